@@ -43,6 +43,8 @@ func withCoordinator(t *testing.T, acls *auth.Authorizer) *world {
 	w.topic(t, cluster.ConsumerOffsetsTopic, offsetsPartitions)
 	for p := range int32(offsetsPartitions) {
 		coordinator.Lead(p, 7, w.cluster.log(cluster.ConsumerOffsetsTopic, p))
+		// Run loads the partition. Until then a raw request gets COORDINATOR_LOAD_IN_PROGRESS.
+		until(t, "the coordinator has loaded its partition", func() bool { return coordinator.Loaded(p) })
 	}
 	return w
 }
