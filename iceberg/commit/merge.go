@@ -129,8 +129,12 @@ func (t *table) planMerge(ctx context.Context) (*Merge, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 	}
+	deletes, err := t.deleteFiles(ctx, manifests)
+	if err != nil {
+		return nil, err
+	}
 	groups := map[string][]smallFile{}
-	seen, after := 0, lastDelete(manifests)
+	seen := 0
 	current := map[string][]smallFile{} // what to keep in t.small
 	for _, m := range manifests {
 		if !t.mergeable(m) || seen >= smallFilesMax {
@@ -144,7 +148,7 @@ func (t *table) planMerge(ctx context.Context) (*Merge, error) {
 		seen += len(small)
 		for _, f := range small {
 			// The file may have rows that an engine deleted. They must not come back.
-			if f.seq > after && t.failed[f.path] < mergeTriesMax {
+			if !deletes.apply(f.path, f.seq) && t.failed[f.path] < mergeTriesMax {
 				key := t.shape(f.path) + f.partition
 				groups[key] = append(groups[key], f)
 			}
@@ -163,18 +167,6 @@ func (t *table) planMerge(ctx context.Context) (*Merge, error) {
 	}
 	t.settled, t.added = true, 0
 	return nil, nil
-}
-
-// lastDelete returns the sequence number up to which data files may have deleted rows, and -1 if no
-// snapshot of the table deleted single rows.
-func lastDelete(manifests []ice.ManifestFile) int64 {
-	last := int64(-1)
-	for _, m := range manifests {
-		if m.ManifestContent() != ice.ManifestContentData && !empty(m) {
-			last = max(last, m.SequenceNum())
-		}
-	}
-	return last
 }
 
 // empty reports whether all files of a manifest were removed from the table.

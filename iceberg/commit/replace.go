@@ -103,7 +103,10 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 	for _, path := range m.merged.Sources {
 		gone[path] = true
 	}
-	after := lastDelete(have)
+	deletes, err := t.deleteFiles(ctx, have)
+	if err != nil {
+		return nil, err
+	}
 	entries := []ice.ManifestEntry{ice.NewManifestEntry(ice.EntryStatusADDED, &m.snapshot, nil, nil, m.merged.File)}
 	var manifests []ice.ManifestFile
 	found := 0
@@ -128,7 +131,7 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 			status, id, seq := ice.EntryStatusEXISTING, e.SnapshotID(), e.SequenceNum()
 			if gone[e.DataFile().FilePath()] {
 				// An engine has deleted rows of the file since the plan. The merged file still has them.
-				if seq <= after {
+				if deletes.apply(e.DataFile().FilePath(), seq) {
 					return nil, errStale
 				}
 				status, id = ice.EntryStatusDELETED, m.snapshot

@@ -36,6 +36,8 @@ type table struct {
 	failed    map[string]int // how often a file could not be read
 	settled   bool
 	added     int
+	// deletes has the delete files of manifests that were read (deletes.go).
+	deletes map[string][]deleteFile
 }
 
 // load reads the table and checks that it is ours and that its snapshots and
