@@ -19,9 +19,12 @@ import (
 // Every commit adds a small data file, and engines get slow with many of them. So the committer
 // also merges small files into larger ones:
 //
-//	PlanMerge    choose files of one table partition          a few small reads
-//	Write        write their rows into a new file             long; runs beside commits
-//	CommitMerge  replace the files by the new one (replace.go)   one short commit
+//	PlanMerge    choose groups of files                       a few small reads
+//	Write        write the rows of each group into one file   long; commits go on meanwhile
+//	CommitMerge  replace the groups by the new files          one short commit (replace.go)
+//
+// A group has files of one table partition. A merge takes the groups of many table partitions, so
+// that a table which gets hundreds of files per commit does not need hundreds of commits for them.
 //
 // Files are chosen by size class, so that a row is rewritten once per class and not once per
 // commit:
@@ -40,9 +43,11 @@ const (
 	// smallFilesMax bounds how many small files a plan looks at. A table that was written without
 	// merges can have millions; the newest are merged first.
 	smallFilesMax = 20_000
-	// mergeSourcesMax bounds the files of one merge, and mergeClasses the size classes.
-	mergeSourcesMax = 256
-	mergeClasses    = 4
+	// groupFilesMax bounds the files that become one, mergeFilesMax those of all groups of a merge, and
+	// mergeClasses the size classes.
+	groupFilesMax = 256
+	mergeFilesMax = 4096
+	mergeClasses  = 4
 	// mergeTriesMax is how often a file that cannot be read is tried before merges leave it out. A
 	// restart of the broker begins again.
 	mergeTriesMax = 3
@@ -76,10 +81,16 @@ type Merge struct {
 	table    *table
 	uuid     uuid.UUID
 	snapshot int64 // the id of the snapshot that replaces the files
-	files    []smallFile
-	request  translate.MergeRequest
-	config   translate.Config
-	merged   translate.Merged
+	spec     ice.PartitionSpec
+	groups   []*group
+}
+
+// group is small files of one table partition that become one file.
+type group struct {
+	files   []smallFile
+	request translate.MergeRequest
+	config  translate.Config
+	merged  translate.Merged // set by Write
 }
 
 // PlanMerge returns the next merge, and nil if no table has enough small files. It reads manifests
@@ -112,6 +123,46 @@ func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
 
 // planMerge chooses files of the table.
 func (t *table) planMerge(ctx context.Context) (*Merge, error) {
+	candidates, err := t.candidates(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var due [][]smallFile
+	for _, files := range candidates {
+		if chosen := t.choose(files); len(chosen) > 0 {
+			due = append(due, chosen)
+		}
+	}
+	if len(due) == 0 {
+		t.settled, t.added = true, 0
+		return nil, nil
+	}
+	// The table partitions with the most files come first, so that none waits for ever.
+	slices.SortStableFunc(due, func(a, b []smallFile) int { return cmp.Compare(len(b), len(a)) })
+	m := &Merge{table: t, uuid: t.meta.TableUUID(), snapshot: int64(t.cfg.Random() >> 1), spec: *t.spec}
+	// A merge is no more work than one large file, so that other tables get their turn. The first
+	// group always fits.
+	files, bytes := 0, int64(0)
+	for _, chosen := range due {
+		if size := sizeOf(chosen); files+len(chosen) <= mergeFilesMax && bytes+size <= t.cfg.MergeBytes {
+			files, bytes = files+len(chosen), bytes+size
+			m.groups = append(m.groups, t.group(chosen))
+		}
+	}
+	return m, nil
+}
+
+// sizeOf returns the size of files in bytes.
+func sizeOf(files []smallFile) (n int64) {
+	for _, f := range files {
+		n += f.bytes
+	}
+	return n
+}
+
+// candidates returns the small files that may be merged. Each list has the files of one table
+// partition that have the same columns.
+func (t *table) candidates(ctx context.Context) ([][]smallFile, error) {
 	s := t.meta.CurrentSnapshot()
 	// From format version 3 on rows have ids, which a merged file would have to keep.
 	if s == nil || t.meta.Version() != 2 {
@@ -133,7 +184,7 @@ func (t *table) planMerge(ctx context.Context) (*Merge, error) {
 	if err != nil {
 		return nil, err
 	}
-	groups := map[string][]smallFile{}
+	lists := map[string][]smallFile{}
 	seen := 0
 	current := map[string][]smallFile{} // what to keep in t.small
 	for _, m := range manifests {
@@ -148,25 +199,21 @@ func (t *table) planMerge(ctx context.Context) (*Merge, error) {
 		seen += len(small)
 		for _, f := range small {
 			// The file may have rows that an engine deleted. They must not come back.
-			if !deletes.apply(f.path, f.seq) && t.failed[f.path] < mergeTriesMax {
-				key := t.shape(f.path) + f.partition
-				groups[key] = append(groups[key], f)
+			if deletes.apply(f.path, f.seq) || t.failed[f.path] >= mergeTriesMax {
+				continue
+			}
+			if id := t.shape(f.path); id != translate.NoSchema {
+				key := fmt.Sprint(id, f.partition)
+				lists[key] = append(lists[key], f)
 			}
 		}
 	}
 	t.small = current
-	// The table partition with the most files comes first, so that none waits for ever.
-	var most []smallFile
-	for _, key := range slices.Sorted(maps.Keys(groups)) {
-		if files := t.choose(groups[key]); len(files) > len(most) {
-			most = files
-		}
+	var out [][]smallFile
+	for _, key := range slices.Sorted(maps.Keys(lists)) {
+		out = append(out, lists[key])
 	}
-	if len(most) > 0 {
-		return t.merge(most), nil
-	}
-	t.settled, t.added = true, 0
-	return nil, nil
+	return out, nil
 }
 
 // empty reports whether all files of a manifest were removed from the table.
@@ -218,19 +265,16 @@ func (t *table) wrote(path string) bool {
 
 // shape returns which columns a file has, as far as that is known. New files have those of the
 // table's schema.
-func (t *table) shape(path string) string {
+func (t *table) shape(path string) int {
 	if id, ok := t.shapes[path]; ok {
-		return fmt.Sprint(id)
+		return id
 	}
-	return fmt.Sprint(t.meta.CurrentSchema().ID)
+	return t.meta.CurrentSchema().ID
 }
 
 // choose returns the files of one table partition to merge next, the oldest first, and none if a
 // merge would not be worth it yet.
 func (t *table) choose(files []smallFile) []smallFile {
-	if id, ok := t.shapes[files[0].path]; ok && id == translate.NoSchema {
-		return nil
-	}
 	var classes [mergeClasses][]smallFile
 	newest := files[0].seq
 	for _, f := range files {
@@ -275,35 +319,59 @@ func (t *table) upTo(files []smallFile) (chosen []smallFile, full bool) {
 	slices.SortFunc(files, func(a, b smallFile) int { return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(a.path, b.path)) })
 	sum := int64(0)
 	for i, f := range files {
-		if sum += f.bytes; sum > t.cfg.MergeBytes || i == mergeSourcesMax {
+		if sum += f.bytes; sum > t.cfg.MergeBytes || i == groupFilesMax {
 			return files[:i], true
 		}
 	}
 	return files, false
 }
 
-// merge returns the merge of files. All that Write needs is copied, because rounds go on meanwhile.
-func (t *table) merge(files []smallFile) *Merge {
-	m := &Merge{table: t, uuid: t.meta.TableUUID(), snapshot: int64(t.cfg.Random() >> 1), files: files}
-	m.request = translate.MergeRequest{Schemas: slices.Clone(t.meta.Schemas()), Spec: *t.spec, Partition: files[0].values, Location: t.meta.Location()}
+// group returns the group of files. All that Write needs is copied, because rounds go on meanwhile.
+func (t *table) group(files []smallFile) *group {
+	g := &group{files: files, config: t.cfg.Translate}
+	g.request = translate.MergeRequest{Schemas: slices.Clone(t.meta.Schemas()), Spec: *t.spec, Partition: files[0].values, Location: t.meta.Location()}
 	for _, f := range files {
-		m.request.Files = append(m.request.Files, translate.MergeFile{Path: f.path, Bytes: f.bytes, Rows: f.rows})
+		g.request.Files = append(g.request.Files, translate.MergeFile{Path: f.path, Bytes: f.bytes, Rows: f.rows})
 	}
 	location := name(t.cfg.Random)
-	m.config = t.cfg.Translate
-	m.config.FS, m.config.Log, m.config.Name = t.fs, t.cfg.Log, func() string { return location }
-	return m
+	g.config.FS, g.config.Log, g.config.Name = t.fs, t.cfg.Log, func() string { return location }
+	return g
 }
 
-// Write writes the merged file. It may run beside the committer's rounds. pace is called after each
-// row group and may wait.
+// Write writes the merged files. It may run at the same time as the committer's rounds. pace is
+// called after each row group and may wait.
 func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) error {
-	m.request.Pace = pace
-	var err error
-	if m.merged, err = translate.MergeFiles(ctx, m.config, m.request); err != nil {
-		return fmt.Errorf("merge small files of table %s: %w", m.table.ident, err)
+	for _, g := range m.groups {
+		g.request.Pace = pace
+		var err error
+		if g.merged, err = translate.MergeFiles(ctx, g.config, g.request); err != nil {
+			return fmt.Errorf("merge small files of table %s: %w", m.table.ident, err)
+		}
 	}
 	return nil
+}
+
+// sources returns the files that a written merge replaces. Files of a group that turned out to have
+// other columns than the rest are not among them.
+func (m *Merge) sources() (files []smallFile) {
+	for _, g := range m.groups {
+		for _, f := range g.files {
+			if slices.Contains(g.merged.Sources, f.path) {
+				files = append(files, f)
+			}
+		}
+	}
+	return files
+}
+
+// results returns the new files of a written merge.
+func (m *Merge) results() (files []ice.DataFile) {
+	for _, g := range m.groups {
+		if g.merged.File != nil {
+			files = append(files, g.merged.File)
+		}
+	}
+	return files
 }
 
 // learn notes which columns the files of a merge have, so that the next plan does not mix them
@@ -320,8 +388,8 @@ func (t *table) learn(m *Merge) {
 	}
 	maps.DeleteFunc(t.shapes, func(path string, _ int) bool { return !live[path] })
 	maps.DeleteFunc(t.failed, func(path string, _ int) bool { return !live[path] })
-	for path, id := range m.merged.Schemas {
-		t.shapes[path] = id
+	for _, g := range m.groups {
+		maps.Copy(t.shapes, g.merged.Schemas)
 	}
 }
 
@@ -356,6 +424,6 @@ func (c *Committer) MergeSmallFiles(ctx context.Context) (replaced int, err erro
 		if err := c.CommitMerge(ctx, m); err != nil {
 			return replaced, err
 		}
-		replaced += len(m.merged.Sources)
+		replaced += len(m.sources())
 	}
 }

@@ -199,8 +199,40 @@ func TestAllPartitionsAndTablesAreMerged(t *testing.T) {
 		if err != nil || m == nil {
 			t.Fatalf("no merge was planned: %v", err)
 		}
-		if m.table != want || len(m.files) != 6 {
-			t.Errorf("%d files of %s are merged, want 6 of %s", len(m.files), m.table.ident, want.ident)
+		if m.table != want || len(m.groups[0].files) != 6 {
+			t.Errorf("%d files of %s are merged first, want 6 of %s", len(m.groups[0].files), m.table.ident, want.ident)
+		}
+	}
+}
+
+// Each commit adds a file to each of many table partitions. One merge, with one snapshot, takes
+// all of them, and every row stays in its table partition.
+func TestOneMergeTakesManyPartitions(t *testing.T) {
+	const carriers, commits = 20, 4
+	w := newWorld(t, 1, true)
+	w.topic.PartitionSpec = "(carrier)"
+	c := merging(w.committer(), commits)
+	for range commits {
+		for n := range carriers {
+			w.parts[0].AppendValues(fmt.Sprintf(`{"carrier": "c%d"}`, n))
+		}
+		w.drain(c)
+	}
+	before := len(c.main.meta.Snapshots())
+	if n := w.merge(c); n != carriers*commits || len(c.main.meta.Snapshots()) != before+1 {
+		t.Errorf("%d files were merged in %d snapshots, want %d in one", n, len(c.main.meta.Snapshots())-before, carriers*commits)
+	}
+	if s := c.Status(); s.Files != carriers || len(w.files()) != carriers {
+		t.Errorf("the table has %d files, by its summary %d; want %d", len(w.files()), s.Files, carriers)
+	}
+	w.equal("table", w.rows(ident()), want(0, upTo(carriers*commits)...))
+	table, err := scan.Open(t.Context(), w.tables(), w.fs(), ident())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n := range carriers {
+		if got, err := table.Count(t.Context(), ice.EqualTo(ice.Reference("carrier"), fmt.Sprint("c", n))); err != nil || got != commits {
+			t.Errorf("carrier c%d has %d rows, want %d: %v", n, got, commits, err)
 		}
 	}
 }
@@ -311,7 +343,7 @@ func TestWhichFilesAreMerged(t *testing.T) {
 		"enough of one size":        {sizes: map[int64]int{38 * kib: 32, 5 * mib: 3}, want: 32},
 		"enough, but of two sizes":  {sizes: map[int64]int{38 * kib: 20, 5 * mib: 20}},
 		"enough for a large file":   {sizes: map[int64]int{50 * mib: 3}, want: 2},
-		"many, after an upgrade":    {sizes: map[int64]int{38 * kib: 5000}, want: mergeSourcesMax},
+		"many, after an upgrade":    {sizes: map[int64]int{38 * kib: 5000}, want: groupFilesMax},
 		"left in a quiet partition": {sizes: map[int64]int{38 * kib: 12, 500 * kib: 2}, quiet: true, want: 14},
 		"late record, quiet":        {sizes: map[int64]int{38 * kib: 1, 60 * mib: 1}, quiet: true},
 		"late records, quiet":       {sizes: map[int64]int{38 * kib: 4, 60 * mib: 1}, quiet: true, want: 4},

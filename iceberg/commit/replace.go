@@ -27,12 +27,13 @@ const manifestFilesMax = 4096
 // errStale: the table changed, so that the merged file does not fit any more.
 var errStale = errors.New("another writer changed the files that were merged; the next plan starts from the table's new state")
 
-// CommitMerge replaces the sources of a written merge by its file. After an error the merge is
-// dropped, and its file may be an orphan.
+// CommitMerge replaces the sources of a written merge by its files. After an error the merge is
+// dropped, and its files may be orphans.
 func (c *Committer) CommitMerge(ctx context.Context, m *Merge) error {
 	t := m.table
 	t.learn(m)
-	if m.merged.File == nil {
+	sources := m.sources()
+	if len(sources) == 0 {
 		return nil // the files have different columns; the next plan knows
 	}
 	// The table may have been loaded again, or be another one, since the merge was planned.
@@ -43,19 +44,9 @@ func (c *Committer) CommitMerge(ctx context.Context, m *Merge) error {
 		c.ready = false // as after a round that failed
 		return fmt.Errorf("replace small files of table %s: %w", t.ident, err)
 	}
-	c.merged.Files += int64(len(m.merged.Sources))
-	c.merged.Bytes += m.bytes()
+	c.merged.Files += int64(len(sources))
+	c.merged.Bytes += sizeOf(sources)
 	return nil
-}
-
-// bytes returns the size of the files that the merge replaces.
-func (m *Merge) bytes() (n int64) {
-	for _, f := range m.files {
-		if slices.Contains(m.merged.Sources, f.path) {
-			n += f.bytes
-		}
-	}
-	return n
 }
 
 // replace commits the merge.
@@ -89,7 +80,7 @@ func (t *table) replace(ctx context.Context, m *Merge) error {
 	return last
 }
 
-// replacement returns the snapshot with the merged file in place of its sources, or errStale.
+// replacement returns the snapshot with the merged files in place of their sources, or errStale.
 func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetable.Snapshot, error) {
 	parent := t.meta.CurrentSnapshot()
 	if parent == nil {
@@ -100,14 +91,17 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
 	}
 	gone := map[string]bool{}
-	for _, path := range m.merged.Sources {
-		gone[path] = true
+	for _, f := range m.sources() {
+		gone[f.path] = true
 	}
 	deletes, err := t.deleteFiles(ctx, have)
 	if err != nil {
 		return nil, err
 	}
-	entries := []ice.ManifestEntry{ice.NewManifestEntry(ice.EntryStatusADDED, &m.snapshot, nil, nil, m.merged.File)}
+	var entries []ice.ManifestEntry
+	for _, f := range m.results() {
+		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &m.snapshot, nil, nil, f))
+	}
 	var manifests []ice.ManifestFile
 	found := 0
 	for _, mf := range have {
@@ -141,11 +135,11 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		}
 	}
 	// An engine has replaced or removed some of the files, or listed one twice.
-	if found != len(m.merged.Sources) {
+	if found != len(gone) {
 		return nil, errStale
 	}
 	for chunk := range slices.Chunk(entries, manifestFilesMax) {
-		one, err := t.writeManifest(ctx, m.snapshot, m.request.Spec, chunk)
+		one, err := t.writeManifest(ctx, m.snapshot, m.spec, chunk)
 		if err != nil {
 			return nil, err
 		}
@@ -170,9 +164,13 @@ func (m *Merge) summary(t *table, parent *icetable.Snapshot) *icetable.Summary {
 	if t.offsets.Seq > 0 {
 		p[SummarySeq], p[SummaryHash] = strconv.FormatUint(t.offsets.Seq, 10), t.offsets.Hash()
 	}
-	rows, files := m.merged.File.Count(), int64(len(m.merged.Sources))
+	sources, results := m.sources(), m.results()
+	var rows, bytes int64
+	for _, f := range results {
+		rows, bytes = rows+f.Count(), bytes+f.FileSizeBytes()
+	}
 	for name, n := range map[string]struct{ added, removed int64 }{
-		"records": {rows, rows}, "data-files": {1, files}, "files-size": {m.merged.File.FileSizeBytes(), m.bytes()},
+		"records": {rows, rows}, "data-files": {int64(len(results)), int64(len(sources))}, "files-size": {bytes, sizeOf(sources)},
 	} {
 		removed := "deleted-" + name
 		if name == "files-size" {
