@@ -46,7 +46,7 @@ func (b *Broker) adminCluster() *admin.Cluster {
 	}
 	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems()}
 	if b.tables != nil {
-		c.ResolveTable = b.tables.Resolve
+		c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain
 	}
 	return c
 }

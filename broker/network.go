@@ -258,6 +258,7 @@ func (b *Broker) openCalls(context.Context) error {
 	if b.tables != nil {
 		b.network.Handle(rpc.Freshen.Answer(b.tables.AnswerFreshen))
 		b.network.Handle(rpc.Resolve.Answer(b.tables.AnswerResolve))
+		b.network.Handle(rpc.Maintain.Answer(b.tables.AnswerMaintain))
 	}
 	if b.bucket != nil && !b.cfg.Replica {
 		b.network.Handle(rpc.Ends.Answer(b.bucket.AnswerEnds))

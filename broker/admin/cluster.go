@@ -22,9 +22,10 @@ type Cluster struct {
 	Controller *cluster.Controller
 	Observer   cluster.Observer // what this broker knows itself
 	Problems   *Problems
-	// ResolveTable carries out what a person chose for a table that stopped. It is nil if this
-	// broker writes no tables.
-	ResolveTable func(ctx context.Context, table catalog.Ident, choice commit.Choice) error
+	// ResolveTable carries out what a person chose for a table that stopped, and MaintainTable does a
+	// maintenance job. Both are nil if this broker writes no tables.
+	ResolveTable  func(ctx context.Context, table catalog.Ident, choice commit.Choice) error
+	MaintainTable func(ctx context.Context, table catalog.Ident, job commit.Job) (commit.Report, error)
 }
 
 // failure is the answer to a request that failed.
@@ -65,6 +66,7 @@ func (cfg *Config) handleCluster(mux *http.ServeMux) {
 	}))
 	handle("PUT /v1/topics/{name}/replicas", (*Cluster).setReplicas)
 	handle("PUT /v1/tables/{name}/choice", (*Cluster).resolveTable)
+	handle("PUT /v1/tables/{name}/job", (*Cluster).maintainTable)
 }
 
 var (
@@ -77,9 +79,9 @@ func statusCode(err error) int {
 	switch {
 	case errors.Is(err, cluster.ErrUnknownBroker), errors.Is(err, cluster.ErrUnknownTopic):
 		return http.StatusNotFound
-	case errors.Is(err, errInput), errors.Is(err, cluster.ErrInvalidReplicationFactor):
+	case errors.Is(err, errInput), errors.Is(err, cluster.ErrInvalidReplicationFactor), errors.Is(err, commit.ErrInvalidJob):
 		return http.StatusBadRequest
-	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, commit.ErrNoChoice):
+	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, commit.ErrNoChoice), errors.Is(err, commit.ErrNotReady):
 		return http.StatusConflict
 	case errors.Is(err, cluster.ErrNotController), errors.Is(err, cluster.ErrNotReady), errors.Is(err, cluster.ErrUnknownOutcome):
 		return http.StatusServiceUnavailable
@@ -166,17 +168,43 @@ func (c *Cluster) resolveTable(r *http.Request) (any, error) {
 	var want struct {
 		Choice commit.Choice `json:"choice"`
 	}
-	if err := body(r, &want); err != nil {
-		return nil, err
-	}
-	ident, err := catalog.ParseIdent(r.PathValue("name"))
+	ident, err := c.tableRequest(r, &want)
 	if err != nil {
-		return nil, fmt.Errorf("%w: table %q: %w", errInput, r.PathValue("name"), err)
-	}
-	if c.ResolveTable == nil {
-		return nil, fmt.Errorf("%w: this broker writes no tables, since it has no bucket of its own", cluster.ErrInvalidRequest)
+		return nil, err
 	}
 	ctx, stop := context.WithTimeout(r.Context(), changeTimeout)
 	defer stop()
 	return struct{}{}, c.ResolveTable(ctx, ident, want.Choice)
+}
+
+// maintainTable does a maintenance job, and returns its report.
+func (c *Cluster) maintainTable(r *http.Request) (any, error) {
+	var job commit.Job
+	ident, err := c.tableRequest(r, &job)
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithTimeout(r.Context(), changeTimeout)
+	defer stop()
+	report, err := c.MaintainTable(ctx, ident, job)
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("the job on table %s did not end within %s; it may still be running, so repeat it later to see what is left: %w", ident, changeTimeout, err)
+	}
+	return report, err
+}
+
+// tableRequest reads the body of a request about a table, and returns the table that its path
+// names.
+func (c *Cluster) tableRequest(r *http.Request, into any) (catalog.Ident, error) {
+	if err := body(r, into); err != nil {
+		return catalog.Ident{}, err
+	}
+	ident, err := catalog.ParseIdent(r.PathValue("name"))
+	if err != nil {
+		return ident, fmt.Errorf("%w: table %q: %w", errInput, r.PathValue("name"), err)
+	}
+	if c.ResolveTable == nil {
+		return ident, fmt.Errorf("%w: this broker writes no tables, since it has no bucket of its own", cluster.ErrInvalidRequest)
+	}
+	return ident, nil
 }

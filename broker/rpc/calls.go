@@ -53,6 +53,9 @@ var (
 	Problems = Call[None, []Problem]{0x50, none, problems}
 	// Reach asks whether a broker reaches the bucket; an error means no.
 	Reach = Call[None, None]{0x51, none, none}
+	// Maintain has the broker that writes a table do a maintenance job: the names of Freshen, then the
+	// job as JSON. The answer is its report as JSON.
+	Maintain = Call[[]string, []byte]{0x52, names, raw}
 )
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.

@@ -3,7 +3,6 @@ package tables
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/rpc"
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
 	"tidewater/internal/loglimit"
 	"tidewater/internal/record"
 )
@@ -111,35 +109,6 @@ func (t *Tables) AnswerFreshen(ctx context.Context, _ int32, names []string) (rp
 		return rpc.None{}, loop.Freshen(ctx)
 	}
 	return rpc.None{}, nil
-}
-
-// Resolve carries out an operator's choice for a table that stopped: here, or by asking the broker
-// that writes it.
-func (t *Tables) Resolve(ctx context.Context, ident catalog.Ident, choice commit.Choice) error {
-	if loop := t.loopOf(ident); loop != nil {
-		return loop.Resolve(ctx, choice)
-	}
-	topic, writer := t.topicOf(ident)
-	switch {
-	case topic == nil:
-		return fmt.Errorf("%w: none has the table %s", cluster.ErrUnknownTopic, ident)
-	case writer == cluster.NoLeader || writer == t.cfg.Node:
-		return fmt.Errorf("%w: no broker writes table %s at this moment; try again", cluster.ErrNotReady, ident)
-	}
-	_, err := rpc.Resolve.Ask(ctx, t.cfg.Network, writer, append(namesOf(ident), string(choice)))
-	return err
-}
-
-// AnswerResolve answers rpc.Resolve. Like AnswerFreshen it asks no other broker.
-func (t *Tables) AnswerResolve(ctx context.Context, _ int32, names []string) (rpc.None, error) {
-	if len(names) < 2 {
-		return rpc.None{}, rpc.ErrMessage
-	}
-	ident, choice := identOf(names[:len(names)-1]), commit.Choice(names[len(names)-1])
-	if loop := t.loopOf(ident); loop != nil {
-		return rpc.None{}, loop.Resolve(ctx, choice)
-	}
-	return rpc.None{}, fmt.Errorf("%w: broker %d no longer writes table %s; try again", cluster.ErrNotReady, t.cfg.Node, ident)
 }
 
 // topicOf returns the topic that a table belongs to and the broker that writes the table, or nil

@@ -28,6 +28,12 @@ func (t *Tables) Metrics() metrics.Collector {
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Merges.Files }) }),
 		metrics.Counters("table_merged_bytes_total", "Size of the small data files that were merged into larger ones, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Merges.Bytes }) }),
+		metrics.Gauges("table_snapshots", "Snapshots of a topic's table.", []string{"topic"},
+			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Snapshots }) }),
+		metrics.Counters("table_expired_snapshots_total", "Old snapshots that were removed, since this broker writes the table.", "topic",
+			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Expired }) }),
+		metrics.Counters("table_deleted_files_total", "Files that were deleted because no snapshot refers to them, since this broker writes the table.", "topic",
+			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Deleted }) }),
 		metrics.Gauge("tables_failing", "Tables written by this broker whose last commit round failed; see the broker's log.",
 			func() float64 { return float64(len(t.Problems())) }),
 	}

@@ -31,7 +31,7 @@ func TestOrphansGoAlthoughTheBrokerIsOftenStarted(t *testing.T) {
 		if err := store.Put(t.Context(), orphan, []byte("deleted rows")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(orphanGrace)
+		time.Sleep(commit.OrphanAge)
 		c, err := commit.New(commit.Config{Catalog: tables, FS: tablefs.FS{Store: store, Root: "s3://lake"}, Ident: Ident("t", "topics"), Topic: commit.Topic{Mode: mode.KeyValue{}},
 			Owner: commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}, Sources: func() []translate.Source { return []translate.Source{part} },
 			BucketEnd: func(record.PartitionID) record.Offset { return part.End() }, Now: time.Now, Random: rand.Uint64})

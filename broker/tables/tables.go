@@ -2,6 +2,7 @@ package tables
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -27,15 +28,13 @@ import (
 )
 
 const (
-	// orphanEvery is how often files that no snapshot refers to are looked for, and orphanGrace how
-	// old they must be: far longer than a catalog may keep an undecided commit. The first search is
-	// between orphanFirst and twice that after a start, and the second orphanSecond later: files are
-	// deleted by the second search that finds them. So a broker which is restarted more often than
-	// every six hours still deletes them, and a query has half an hour to end.
+	// orphanEvery is how often files that no snapshot refers to are looked for. The first search is
+	// between orphanFirst and twice that after a start. The second is orphanSecond later, when the
+	// files that the first one found may be deleted. So a broker which is restarted more often than
+	// every six hours still deletes them.
 	orphanEvery  = 6 * time.Hour
 	orphanFirst  = 10 * time.Minute
-	orphanSecond = 30 * time.Minute
-	orphanGrace  = 24 * time.Hour
+	orphanSecond = commit.UnusedFor + time.Minute
 )
 
 // Config is what tables need of their broker. The functions must be safe for concurrent use.
@@ -231,10 +230,12 @@ func (t *table) collect(ctx context.Context, log *slog.Logger) {
 		case <-ctx.Done():
 			return
 		case <-next.C:
-			next.Reset(wait)
-			if err := t.loop.CollectOrphans(ctx, orphanGrace); err != nil && ctx.Err() == nil {
+			// A table that is not ready has no files yet, or its rounds have logged why they fail.
+			_, err := t.loop.Maintain(ctx, commit.Job{Kind: commit.JobClean})
+			if err != nil && !errors.Is(err, commit.ErrNotReady) && ctx.Err() == nil {
 				log.Warn("failed to delete orphan files of a table", "table", t.ident.String(), "error", err)
 			}
+			next.Reset(wait)
 		}
 	}
 }

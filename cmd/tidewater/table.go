@@ -27,11 +27,11 @@ import (
 func tableCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "table",
-		Short: "List and query the Iceberg tables of topics, through the REST catalog",
+		Short: "List, query and maintain the Iceberg tables of topics",
 	}
 	addCatalog(c)
 	addLogin(c)
-	c.AddCommand(tableList(), tableDescribe(), tableQuery(), tableOffsets(), tableRows(), tableResolve())
+	c.AddCommand(tableList(), tableDescribe(), tableQuery(), tableOffsets(), tableRows(), tableResolve(), tableOptimize(), tableExpire(), tableClean())
 	return c
 }
 
@@ -425,16 +425,11 @@ The broker's log names the stopped tables, and the metric tidewater_tables_faili
 		Args:      cobra.ExactArgs(2),
 		ValidArgs: []string{string(commit.Retranslate), string(commit.Accept)},
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
-			var errs []error
-			for _, name := range tableNames(args[0]) {
-				err := a.put(c.Context(), "/v1/tables/"+url.PathEscape(name)+"/choice", map[string]string{"choice": args[1]}, nil)
-				if err == nil {
-					fmt.Fprintf(c.OutOrStdout(), "table %s resumed\n", name)
-					return nil
-				}
-				errs = append(errs, err)
+			name, err := a.putTable(c.Context(), args[0], "choice", map[string]string{"choice": args[1]}, nil)
+			if err == nil {
+				fmt.Fprintf(c.OutOrStdout(), "table %s resumed\n", name)
 			}
-			return errors.Join(errs...)
+			return err
 		}),
 	}
 	addAdmin(c)

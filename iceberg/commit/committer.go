@@ -44,9 +44,12 @@ type Committer struct {
 
 	letters, dropped int64 // records that got no row in the table since New
 	merged           Merges
-	lettersFirst     bool // the last planned merge was of the topic's table
-	// unused has the files that the last CollectOrphans found, of both tables.
-	unused map[string]bool
+	lettersFirst     bool  // the last planned merge was of the topic's table
+	expired, deleted int64 // snapshots and orphans that were removed since New
+
+	optimization *optimization // the last one; nil if there was none
+	// unused has the orphans of both tables that wait for their deletion, and when each was found.
+	unused map[string]time.Time
 }
 
 // pending is a round whose files are written, and whose commits are not all known to be in their
@@ -473,36 +476,6 @@ func (c *Committer) apply(ctx context.Context, t *table, change *change) error {
 	return err
 }
 
-// expire removes old snapshots of both tables.
-func (c *Committer) expire(ctx context.Context) error {
-	err := c.main.expire(ctx)
-	if c.dead != nil {
-		err = errors.Join(err, c.dead.expire(ctx))
-	}
-	return err
-}
-
-// CollectOrphans deletes files that no snapshot refers to and that are older than grace by the
-// store's clock, if the previous call found them, too: a query may still read a file that was
-// replaced a moment ago. It returns how many. grace must be longer than a catalog may take to apply
-// a commit whose reply was lost. It does nothing while a round is pending, because no snapshot
-// refers to its files yet.
-func (c *Committer) CollectOrphans(ctx context.Context, grace time.Duration) (int, error) {
-	// Only an error leaves a round pending, and it clears ready, too (RunOnce). So the second check is
-	// a safeguard.
-	if !c.ready || c.pending != nil {
-		return 0, nil
-	}
-	before := c.unused
-	c.unused = map[string]bool{}
-	n, err := c.main.collect(ctx, grace, before, c.unused)
-	if err != nil || c.dead == nil {
-		return n, err
-	}
-	m, err := c.dead.collect(ctx, grace, before, c.unused)
-	return n + m, err
-}
-
 // Status describes a table for operators.
 type Status struct {
 	Table   catalog.Ident
@@ -514,12 +487,17 @@ type Status struct {
 	// Files is the number of live data files by the newest snapshot, without those of dead letters.
 	Files  int64
 	Merges Merges
+	// Snapshots is the number of the table's snapshots. Expired and Deleted count the snapshots and
+	// the orphans that were removed since the committer was created, of dead letters too.
+	Snapshots, Expired, Deleted int64
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
-	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged}
+	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
+		Expired: c.expired, Deleted: c.deleted}
 	if c.main.meta != nil && c.main.meta.CurrentSnapshot() != nil {
+		s.Snapshots = int64(len(c.main.meta.Snapshots()))
 		text, _ := property(c.main.meta.CurrentSnapshot(), "total-data-files")
 		s.Files, _ = strconv.ParseInt(text, 10, 64) // an engine may have left no total
 	}

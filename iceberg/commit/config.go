@@ -28,7 +28,8 @@ type Topic struct {
 	// "(day(kafka_timestamp), carrier)"; empty or "()" is unpartitioned. It is
 	// used when the table is made.
 	PartitionSpec string
-	// KeepFiles leaves small data files as they are (tidewater.iceberg.compaction=false).
+	// KeepFiles leaves small data files as they are, except for JobOptimize
+	// (tidewater.iceberg.compaction=false).
 	KeepFiles bool
 }
 

@@ -364,13 +364,8 @@ func TestManyCommitsStayCheap(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.clock = w.clock.Add(48 * time.Hour)
-	// The second search deletes what the first found.
-	if _, err := c.CollectOrphans(context.Background(), 24*time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	n, err := c.CollectOrphans(context.Background(), 24*time.Hour)
-	if err != nil || n < 1 {
-		t.Fatalf("collected %d: %v", n, err)
+	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files < 1 {
+		t.Fatal("no orphan was deleted")
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(rounds)...))
 }

@@ -68,7 +68,7 @@ func TestTableStaysSmall(t *testing.T) {
 			}
 		}
 		if minute%60 == 59 { // replaced files are orphans, and would fill the memory
-			if _, err := c.CollectOrphans(ctx, time.Hour); err != nil {
+			if _, err := c.Maintain(ctx, commit.Job{Kind: commit.JobClean, OlderThan: new(commit.OrphanAgeMin)}); err != nil {
 				t.Fatal(err)
 			}
 		}

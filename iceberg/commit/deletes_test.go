@@ -102,11 +102,7 @@ func TestRowsThatAnEngineDeletedStayDeleted(t *testing.T) {
 			w.clock = w.clock.Add(30 * 24 * time.Hour)
 			w.parts[0].AppendValues("x")
 			w.drain(c)
-			for range 2 { // the second search deletes what the first found
-				if _, err := c.CollectOrphans(t.Context(), time.Hour); err != nil {
-					t.Fatal(err)
-				}
-			}
+			w.maintain(c, Job{Kind: JobClean, Now: true})
 			left = append(left, 35)
 			w.equal("table", w.rows(ident()), want(0, left...))
 			table, err := scan.Open(t.Context(), w.tables(), w.fs(), ident())

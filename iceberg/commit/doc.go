@@ -7,8 +7,9 @@
 //
 // There is one Committer per table. A round looks at how far table and
 // partitions are, translates what lies between, commits the dead-letter table,
-// then the table; now and then it expires snapshots. A Loop runs rounds. Beside
-// them it merges small data files into larger ones (merge.go, replace.go).
+// then the table; now and then it expires snapshots. A Loop runs rounds. Between
+// them it merges small data files into larger ones (merge.go, replace.go) and
+// does the jobs that operators ask for (maintain.go).
 //
 // Invariants:
 //   - The offsets a table has come to (Offsets) are one table property, set in
@@ -36,5 +37,5 @@
 // may be called from any.
 //
 // After a crash all is read back from the catalog; files that no commit took
-// are orphans, found by CollectOrphans by age.
+// are orphans, which JobClean finds by their age (clean.go).
 package commit

@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -14,7 +15,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 )
 
-// Removal of old snapshots and of files that no snapshot refers to. Both follow one rule: find the
+// Removal of old snapshots. Like the removal of orphans (clean.go) it follows one rule: find the
 // candidates first, then load what is used, then delete the difference. A file that is written in
 // between is never a candidate.
 
@@ -25,21 +26,24 @@ const expireBatch = 10
 // metadata, which every commit rewrites.
 const snapshotsMax = 1000
 
-// unusedMax bounds how many unused files are remembered between two searches. A busy table replaces
-// 30,000 files a day.
-const unusedMax = 100_000
+// retention says which snapshots of main are kept: least of them whatever their age, most at most,
+// and those in between for age.
+type retention struct {
+	least, most int
+	age         time.Duration
+}
 
-// kept returns how many snapshots of main are kept whatever their age, how many at most, and for
-// how long in between. The table's properties override the Config.
-func (t *table) kept() (least, most int, age time.Duration) {
+// retention returns the table's retention. The table's properties override the Config.
+func (t *table) retention() retention {
 	said := t.meta.Properties()
-	least, most, age = said.GetInt(icetable.MinSnapshotsToKeepKey, t.cfg.SnapshotsMin), t.cfg.SnapshotsMax, t.cfg.SnapshotAge
+	r := retention{least: said.GetInt(icetable.MinSnapshotsToKeepKey, t.cfg.SnapshotsMin), most: t.cfg.SnapshotsMax, age: t.cfg.SnapshotAge}
 	// An age in the table's properties replaces both limits of the Config. Only snapshotsMax remains.
 	if ms := said.GetInt64(icetable.MaxSnapshotAgeMsKey, 0); ms > 0 {
-		most, age = snapshotsMax, time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond)))*time.Millisecond
+		r.most, r.age = snapshotsMax, time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond)))*time.Millisecond
 	}
-	least = min(max(least, 1), snapshotsMax)
-	return least, max(most, least), age
+	r.least = min(max(r.least, 1), snapshotsMax)
+	r.most = max(r.most, r.least)
+	return r
 }
 
 // due returns the snapshots to remove from the table:
@@ -48,8 +52,7 @@ func (t *table) kept() (least, most int, age time.Duration) {
 //
 // Snapshots that another branch or a tag needs stay. Otherwise only the oldest go: behind a gap in
 // the history, engines do not find a table's state by time.
-func (t *table) due(now time.Time) []int64 {
-	least, most, age := t.kept()
+func (t *table) due(now time.Time, r retention) []int64 {
 	keep := map[int64]bool{}
 	// A ref can point to any snapshot, and engines read the table as it was there.
 	for name, ref := range t.meta.Refs() {
@@ -69,20 +72,16 @@ func (t *table) due(now time.Time) []int64 {
 		newest := isOurs && !ours
 		ours = ours || isOurs
 		// i counts from the newest snapshot.
-		old := now.Sub(time.UnixMilli(s.TimestampMs)) > age
-		if !newest && !keep[s.SnapshotID] && (i >= most || i >= least && old) {
+		old := now.Sub(time.UnixMilli(s.TimestampMs)) > r.age
+		if !newest && !keep[s.SnapshotID] && (i >= r.most || i >= r.least && old) {
 			due = append(due, s.SnapshotID)
 		}
 	}
 	for _, s := range t.meta.Snapshots() {
 		// Neither main nor a ref leads to the snapshot: another writer rolled it back.
-		if !main[s.SnapshotID] && !keep[s.SnapshotID] && now.Sub(time.UnixMilli(s.TimestampMs)) > age {
+		if !main[s.SnapshotID] && !keep[s.SnapshotID] && now.Sub(time.UnixMilli(s.TimestampMs)) > r.age {
 			due = append(due, s.SnapshotID)
 		}
-	}
-	// Wait until the removal is worth a commit.
-	if len(due) < expireBatch {
-		return nil
 	}
 	slices.Sort(due)
 	return due
@@ -101,24 +100,35 @@ func (t *table) ancestry(id int64) []icetable.Snapshot {
 	return icetable.AncestorsOf(id, t.meta.SnapshotByID)
 }
 
-// expire removes due snapshots in a commit of its own, and then the manifest lists and manifests
-// that no snapshot refers to any more. Data files are deleted by CollectOrphans.
-func (t *table) expire(ctx context.Context) error {
-	ids := t.due(t.cfg.Now())
-	if len(ids) == 0 {
-		return nil
+// expire removes the old snapshots of both tables, if there are enough to be worth a commit.
+func (c *Committer) expire(ctx context.Context) error {
+	var errs []error
+	for _, t := range c.tables() {
+		ids := t.due(c.cfg.Now(), t.retention())
+		if len(ids) < expireBatch {
+			continue
+		}
+		err := c.remove(ctx, t, ids)
+		if undecided(err) {
+			err = t.load(ctx) // the next round tries again
+		}
+		errs = append(errs, err)
 	}
+	return errors.Join(errs...)
+}
+
+// remove removes snapshots of a table in a commit of its own, and then the manifest lists and
+// manifests that no snapshot refers to any more. Their data files become orphans (clean.go).
+func (c *Committer) remove(ctx context.Context, t *table, ids []int64) error {
 	// After the commit the table no longer says which files these snapshots had, so list them before.
 	gone, err := t.metadataFiles(ctx, ids)
 	if err != nil {
 		return err
 	}
 	if err := t.send(ctx, t.requirements(), []icetable.Update{icetable.NewRemoveSnapshotsUpdate(ids, false)}); err != nil {
-		if undecided(err) {
-			return t.load(ctx) // the next round tries again
-		}
 		return err
 	}
+	c.expired += int64(len(ids))
 	// Other snapshots share most of these manifests, also some that were committed in the meantime. So
 	// only the metadata after the commit shows what can be deleted. A crash before the deletion leaves
 	// orphans.
@@ -186,107 +196,4 @@ func (t *table) manifestsOf(ctx context.Context, s *icetable.Snapshot) ([]unique
 	}
 	t.lists[s.ManifestList] = locations
 	return locations, nil
-}
-
-// collect deletes objects below data/ and metadata/ that no snapshot refers to and that are older
-// than grace by the store's clock. Of metadata/ only Avro files are ours; the rest belongs to the
-// catalog. Objects that are not in before, the unused ones of the last call, are added to unused
-// and stay until the next call.
-func (t *table) collect(ctx context.Context, grace time.Duration, before, unused map[string]bool) (int, error) {
-	now, err := t.fs.Store.Now(ctx)
-	if err != nil {
-		return 0, fmt.Errorf("collect orphans of %s: %w", t.ident, err)
-	}
-	// List the old objects before loading the table. A file that is committed in between is in the
-	// loaded table; one that is written in between is too young to be listed.
-	prefix, err := t.fs.Key(t.meta.Location() + "/")
-	if err != nil {
-		return 0, err
-	}
-	old, err := t.olderThan(ctx, prefix, now.Add(-grace))
-	if err != nil || len(old) == 0 {
-		return 0, err
-	}
-	if err := t.load(ctx); err != nil {
-		return 0, err
-	}
-	used, err := t.files(ctx)
-	if err != nil {
-		return 0, err
-	}
-	// Compare keys, not locations: s3a://lake/a names the same object as s3://lake/a.
-	inUse := make(map[string]bool, len(used))
-	for location := range used {
-		if key, err := t.fs.Key(location); err == nil { // others are not in this bucket
-			inUse[key] = true
-		}
-	}
-	var keys []string
-	for _, key := range old {
-		switch {
-		case inUse[key]:
-		case before[key]:
-			keys = append(keys, key)
-		case len(unused) < unusedMax:
-			unused[key] = true
-		}
-	}
-	for batch := range slices.Chunk(keys, 1000) {
-		if err := t.fs.Store.Delete(ctx, batch...); err != nil {
-			return 0, fmt.Errorf("delete orphans of %s: %w", t.ident, err)
-		}
-	}
-	return len(keys), nil
-}
-
-// olderThan returns the keys of the committer's files that were last changed before a time.
-func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) (keys []string, err error) {
-	for after := ""; ; {
-		page, err := t.fs.Store.List(ctx, prefix, after, 1000)
-		if err != nil {
-			return nil, fmt.Errorf("list %s: %w", prefix, err)
-		}
-		for _, o := range page.Objects {
-			after = o.Key
-			dir := strings.TrimPrefix(o.Key, prefix)
-			mine := strings.HasPrefix(dir, "data/") || strings.HasPrefix(dir, "metadata/") && path.Ext(o.Key) == ".avro"
-			if mine && o.LastModified.Before(before) {
-				keys = append(keys, o.Key)
-			}
-		}
-		if !page.More {
-			return keys, nil
-		}
-	}
-}
-
-// files returns every file that a snapshot refers to.
-func (t *table) files(ctx context.Context) (map[string]bool, error) {
-	used, err := t.metadataFiles(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	seen := map[string]bool{}
-	for _, s := range t.meta.Snapshots() {
-		manifests, err := s.Manifests(t.fs.IO(ctx))
-		if err != nil {
-			return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
-		}
-		for _, m := range manifests {
-			// Snapshots share most manifests: read each one once.
-			if seen[m.FilePath()] {
-				continue
-			}
-			seen[m.FilePath()] = true
-			// true leaves out entries of files that the snapshot deleted. Older snapshots that still have
-			// them list them, too.
-			for e, err := range m.Entries(t.fs.IO(ctx), true) {
-				if err != nil {
-					return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
-				}
-				used[e.DataFile().FilePath()] = true
-			}
-		}
-	}
-	return used, nil
 }

@@ -41,7 +41,7 @@ func TestExpiryDeletesNothingOfOtherTables(t *testing.T) {
 		w.drain(c)
 	}
 	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-	if err := c.main.expire(t.Context()); err != nil {
+	if err := c.expire(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if c.main.meta.SnapshotByID(7) != nil {

@@ -39,10 +39,8 @@ func TestWaitingFilesAreNoOrphans(t *testing.T) {
 		t.Fatal("committed without a catalog")
 	}
 	w.clock = w.clock.Add(48 * time.Hour)
-	for range 2 { // the second search deletes what the first found
-		if _, err := c.CollectOrphans(context.Background(), 24*time.Hour); err != nil {
-			t.Fatal(err)
-		}
+	if _, err := c.Maintain(t.Context(), Job{Kind: JobClean, Now: true}); !errors.Is(err, ErrNotReady) {
+		t.Fatalf("cleaning during a pending round got %v, want %v", err, ErrNotReady)
 	}
 	w.catalog.Before = nil
 	w.drain(c)
@@ -357,7 +355,7 @@ func TestSnapshotsAreKeptAsTheTableSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		// The library gives tables the true time.
-		if kept := all - len(c.main.due(time.Now().Add(time.Minute))); kept != said.kept {
+		if kept := all - len(c.main.due(time.Now().Add(time.Minute), c.main.retention())); kept != said.kept {
 			t.Errorf("%+v: %d snapshots are kept", said, kept)
 		}
 	}
@@ -374,13 +372,13 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 		w.drain(c)
 	}
 	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-	old := c.main.due(w.clock)[0]
+	old := c.main.due(w.clock, c.main.retention())[0]
 	tag := icetable.NewSetSnapshotRefUpdate("audit", old, icetable.TagRef, 0, 0, 0)
 	if _, _, err := w.tables().CommitTable(context.Background(), ident(), nil, []icetable.Update{tag}); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := c.main.expire(context.Background()); err != nil {
+		if err := c.expire(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -522,11 +520,8 @@ func TestFilesUnderAnotherSchemeAreNoOrphans(t *testing.T) {
 	w.parts[0].AppendValues("b")
 	w.drain(c)
 	w.clock = w.clock.Add(48 * time.Hour)
-	for range 2 { // the second search deletes what the first found
-		if n, err := c.CollectOrphans(t.Context(), 24*time.Hour); err != nil || n != 0 {
-			t.Errorf("%d files deleted, %v", n, err)
-		}
-		w.clock = w.clock.Add(time.Hour)
+	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files != 0 {
+		t.Errorf("%d files were deleted", r.Files)
 	}
 	w.equal("table", w.rows(ident()), want(0, 0, 1))
 }

@@ -61,7 +61,7 @@ type LoopConfig struct {
 type Loop struct {
 	cfg  LoopConfig
 	c    *Committer
-	wake chan func(ctx context.Context) // work for Run: resolve, configure, orphans
+	wake chan func(ctx context.Context) // work for Run: resolve, configure, maintain
 	due  bool                           // a round is to follow the task at hand; Run's, as cfg.TargetLag is
 
 	asked chan struct{} // readers has a new one
@@ -106,6 +106,7 @@ func (l *Loop) Run(ctx context.Context) {
 	demand := time.NewTimer(time.Hour)
 	defer demand.Stop()
 	backoff := backoffMin
+	keepsUp := false // the last round left nothing to translate
 	for {
 		select {
 		case <-ctx.Done():
@@ -129,10 +130,15 @@ func (l *Loop) Run(ctx context.Context) {
 			continue
 		case w := <-l.written:
 			l.replace(ctx, w)
+			l.publish()
+			if keepsUp || l.c.optimization.running() {
+				l.planMerge(ctx)
+			}
 			continue
 		case <-timer.C:
 		}
 		round, err := l.round(ctx)
+		keepsUp = err == nil && !round.Behind
 		switch {
 		case err == nil && round.Behind:
 			timer.Reset(0)
@@ -318,12 +324,39 @@ func (l *Loop) Configure(ctx context.Context, topic Topic, targetLag time.Durati
 	})
 }
 
-// CollectOrphans deletes what no snapshot refers to and is older than grace.
-func (l *Loop) CollectOrphans(ctx context.Context, grace time.Duration) error {
-	return l.do(ctx, func(ctx context.Context) error {
-		_, err := l.c.CollectOrphans(ctx, grace)
+// Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, a job that has
+// been queued is still done.
+func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
+	result := make(chan Report, 1) // the task may end after the caller has left
+	err := l.do(ctx, func(ctx context.Context) error {
+		// The last round may have failed for a passing reason, and the next one may be far away.
+		if !l.c.ready {
+			if _, err := l.round(ctx); err != nil {
+				l.c.optimization.fail(err)
+				if job.Kind != JobProgress {
+					return fmt.Errorf("%w: %w", ErrNotReady, err)
+				}
+			}
+		}
+		report, err := l.c.Maintain(ctx, job)
+		if report.Running {
+			l.planMerge(ctx)
+		}
+		l.publish()
+		result <- report
 		return err
 	})
+	if err != nil {
+		return Report{}, err
+	}
+	return <-result, nil
+}
+
+// publish lets Status show a change that happened between two rounds.
+func (l *Loop) publish() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.status = l.c.Status()
 }
 
 // do has Run do task; a full queue or the end of ctx leaves it.

@@ -15,7 +15,7 @@ import (
 //	RunMerges             └──► write the merged file ───┘
 
 const (
-	// mergeRetry is the pause after a merge that failed.
+	// mergeRetry is the pause after a merge that failed. An optimization does not pause.
 	mergeRetry = time.Minute
 	// mergePauseMax bounds a pause of a merge. Pauses are as long as the work before them, so a merge
 	// takes half a CPU.
@@ -64,7 +64,8 @@ func (l *Loop) write(ctx context.Context, m *Merge) error {
 
 // planMerge gives RunMerges the next merge, if there is one and none is being written.
 func (l *Loop) planMerge(ctx context.Context) {
-	if l.cfg.Merging == nil || l.merging || l.c.cfg.Topic.KeepFiles || l.c.cfg.Now().Before(l.mergeAfter) {
+	paused := l.c.cfg.Now().Before(l.mergeAfter) && !l.c.optimization.running()
+	if l.cfg.Merging == nil || l.merging || paused {
 		return
 	}
 	var m *Merge
@@ -81,10 +82,10 @@ func (l *Loop) planMerge(ctx context.Context) {
 	}
 }
 
-// replace commits a written merge. The next is planned after the next round.
+// replace commits a written merge.
 func (l *Loop) replace(ctx context.Context, w written) {
 	l.merging = false
-	if l.c.cfg.Topic.KeepFiles {
+	if l.c.cfg.Topic.KeepFiles && !l.c.optimization.running() {
 		return // the property was changed meanwhile
 	}
 	if w.err != nil && ctx.Err() == nil {
@@ -101,6 +102,7 @@ func (l *Loop) replace(ctx context.Context, w written) {
 // mergeFailed logs why there was no merge. Nothing is lost: a later plan chooses the same files.
 func (l *Loop) mergeFailed(ctx context.Context, err error) {
 	l.mergeAfter = l.c.cfg.Now().Add(mergeRetry)
+	l.c.optimization.fail(err)
 	switch {
 	case ctx.Err() != nil:
 	case errors.Is(err, errStale):

@@ -99,17 +99,37 @@ func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
 	if !c.ready || c.pending != nil {
 		return nil, nil
 	}
-	tables := []*table{&c.main, c.dead}
+	tables := c.tables()
 	// The tables take turns, since a busy one always has files to merge.
 	if c.lettersFirst {
 		slices.Reverse(tables)
 	}
-	for _, t := range tables {
-		// Nothing was due at the last plan, and few files came since.
-		if t == nil || t.settled && t.added < t.cfg.MergeFiles {
-			continue
+	// An optimization comes first. It ends when neither table has files left for it.
+	if o := c.optimization; o.running() {
+		if m, err := c.planMerge(ctx, tables, o.choose); m != nil || err != nil {
+			return m, err
 		}
-		m, err := t.planMerge(ctx)
+		o.end(nil)
+	}
+	// Skip a table if nothing was due at its last plan, and few files came since.
+	tables = slices.DeleteFunc(tables, func(t *table) bool { return c.cfg.Topic.KeepFiles || t.settled && t.added < t.cfg.MergeFiles })
+	m, err := c.planMerge(ctx, tables, (*table).choose)
+	for _, t := range tables {
+		if err != nil || m != nil && m.table == t {
+			break
+		}
+		t.settled, t.added = true, 0
+	}
+	return m, err
+}
+
+// chooser returns the files of one table partition to merge next, or none.
+type chooser func(t *table, files []smallFile) []smallFile
+
+// planMerge returns a merge for the first of the tables in which choose finds files.
+func (c *Committer) planMerge(ctx context.Context, tables []*table, choose chooser) (*Merge, error) {
+	for _, t := range tables {
+		m, err := t.planMerge(ctx, choose)
 		if err != nil {
 			return nil, fmt.Errorf("plan a merge of small files of table %s: %w", t.ident, err)
 		}
@@ -122,19 +142,18 @@ func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
 }
 
 // planMerge chooses files of the table.
-func (t *table) planMerge(ctx context.Context) (*Merge, error) {
+func (t *table) planMerge(ctx context.Context, choose chooser) (*Merge, error) {
 	candidates, err := t.candidates(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var due [][]smallFile
 	for _, files := range candidates {
-		if chosen := t.choose(files); len(chosen) > 0 {
+		if chosen := choose(t, files); len(chosen) > 0 {
 			due = append(due, chosen)
 		}
 	}
 	if len(due) == 0 {
-		t.settled, t.added = true, 0
 		return nil, nil
 	}
 	// The table partitions with the most files come first, so that none waits for ever.
@@ -351,17 +370,18 @@ func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) err
 	return nil
 }
 
-// sources returns the files that a written merge replaces. Files of a group that turned out to have
-// other columns than the rest are not among them.
+// sources returns the files that a written merge replaces.
 func (m *Merge) sources() (files []smallFile) {
 	for _, g := range m.groups {
-		for _, f := range g.files {
-			if slices.Contains(g.merged.Sources, f.path) {
-				files = append(files, f)
-			}
-		}
+		files = append(files, g.sources()...)
 	}
 	return files
+}
+
+// sources returns the files whose rows the group's new file has. Files that turned out to have
+// other columns than the rest are not among them.
+func (g *group) sources() []smallFile {
+	return slices.DeleteFunc(slices.Clone(g.files), func(f smallFile) bool { return !slices.Contains(g.merged.Sources, f.path) })
 }
 
 // results returns the new files of a written merge.

@@ -85,12 +85,8 @@ func TestSmallFilesAreMerged(t *testing.T) {
 		w.drain(c)
 	}
 	w.clock = w.clock.Add(48 * time.Hour)
-	// A query may have begun before they were replaced, so the first search only finds them.
-	if n, err := c.CollectOrphans(t.Context(), 24*time.Hour); err != nil || n != 0 {
-		t.Errorf("the first search deleted %d files: %v", n, err)
-	}
-	if n, err := c.CollectOrphans(t.Context(), 24*time.Hour); err != nil || n < 40 {
-		t.Errorf("collected %d files, want the 40 sources and more: %v", n, err)
+	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files < 40 {
+		t.Errorf("%d files were deleted, want the 40 sources and more", r.Files)
 	}
 	w.equal("table", w.rows(ident()), want(0, rows...), want(1, 0))
 }

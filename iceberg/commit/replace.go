@@ -46,7 +46,9 @@ func (c *Committer) CommitMerge(ctx context.Context, m *Merge) error {
 	}
 	c.merged.Files += int64(len(sources))
 	c.merged.Bytes += sizeOf(sources)
-	return nil
+	c.optimization.count(m)
+	// Merges add snapshots, too, and an idle topic has no rounds that would remove them.
+	return c.expire(ctx)
 }
 
 // replace commits the merge.

@@ -1,0 +1,152 @@
+package commit
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"tidewater/internal/objstore"
+)
+
+// An orphan is a file in a table's folder that no snapshot refers to: a merge has replaced it, or
+// its commit never happened. It is deleted when it is old enough that no commit can still add it,
+// and unused for long enough that no query can still read it.
+
+// unusedMax bounds how many unused files are remembered between two searches. A busy table replaces
+// 30,000 files a day.
+const unusedMax = 100_000
+
+// clean does JobClean.
+func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
+	age := OrphanAge
+	if job.OlderThan != nil {
+		age = *job.OlderThan
+	}
+	unused := map[string]time.Time{} // the next c.unused; files that are gone drop out
+	for _, t := range c.tables() {
+		orphans, err := t.orphans(ctx, age)
+		if err != nil {
+			return r, err
+		}
+		now := c.cfg.Now()
+		var keys []string
+		for _, o := range orphans {
+			since, known := c.unused[o.Key]
+			if !known {
+				since = now
+			}
+			if job.Now || now.Sub(since) >= UnusedFor {
+				keys = append(keys, o.Key)
+				r.Files, r.Bytes = r.Files+1, r.Bytes+o.Size
+				continue
+			}
+			r.Waiting++
+			if len(unused) < unusedMax {
+				unused[o.Key] = since
+			}
+		}
+		if job.DryRun {
+			continue
+		}
+		for batch := range slices.Chunk(keys, 1000) {
+			if err := t.fs.Store.Delete(ctx, batch...); err != nil {
+				return r, fmt.Errorf("delete orphans of %s: %w", t.ident, err)
+			}
+			c.deleted += int64(len(batch))
+		}
+	}
+	if !job.DryRun {
+		c.unused = unused
+	}
+	return r, nil
+}
+
+// orphans returns the objects below data/ and metadata/ that no snapshot refers to and that are
+// older than age by the store's clock. Of metadata/ only Avro files count; the rest belongs to the
+// catalog.
+func (t *table) orphans(ctx context.Context, age time.Duration) ([]objstore.Info, error) {
+	now, err := t.fs.Store.Now(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("collect orphans of %s: %w", t.ident, err)
+	}
+	// List the old objects before loading the table. A file that is committed in between is in the
+	// loaded table; one that is written in between is too young to be listed.
+	prefix, err := t.fs.Key(t.meta.Location() + "/")
+	if err != nil {
+		return nil, err
+	}
+	old, err := t.olderThan(ctx, prefix, now.Add(-age))
+	if err != nil || len(old) == 0 {
+		return nil, err
+	}
+	if err := t.load(ctx); err != nil {
+		return nil, err
+	}
+	used, err := t.files(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Compare keys, not locations: s3a://lake/a names the same object as s3://lake/a.
+	inUse := make(map[string]bool, len(used))
+	for location := range used {
+		if key, err := t.fs.Key(location); err == nil { // others are not in this bucket
+			inUse[key] = true
+		}
+	}
+	return slices.DeleteFunc(old, func(o objstore.Info) bool { return inUse[o.Key] }), nil
+}
+
+// olderThan returns the committer's files that were last changed before a time.
+func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) (old []objstore.Info, err error) {
+	for after := ""; ; {
+		page, err := t.fs.Store.List(ctx, prefix, after, 1000)
+		if err != nil {
+			return nil, fmt.Errorf("list %s: %w", prefix, err)
+		}
+		for _, o := range page.Objects {
+			after = o.Key
+			dir := strings.TrimPrefix(o.Key, prefix)
+			mine := strings.HasPrefix(dir, "data/") || strings.HasPrefix(dir, "metadata/") && path.Ext(o.Key) == ".avro"
+			if mine && o.LastModified.Before(before) {
+				old = append(old, o)
+			}
+		}
+		if !page.More {
+			return old, nil
+		}
+	}
+}
+
+// files returns every file that a snapshot refers to.
+func (t *table) files(ctx context.Context) (map[string]bool, error) {
+	used, err := t.metadataFiles(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	seen := map[string]bool{}
+	for _, s := range t.meta.Snapshots() {
+		manifests, err := s.Manifests(t.fs.IO(ctx))
+		if err != nil {
+			return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		}
+		for _, m := range manifests {
+			// Snapshots share most manifests: read each one once.
+			if seen[m.FilePath()] {
+				continue
+			}
+			seen[m.FilePath()] = true
+			// true leaves out entries of files that the snapshot deleted. Older snapshots that still have
+			// them list them, too.
+			for e, err := range m.Entries(t.fs.IO(ctx), true) {
+				if err != nil {
+					return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+				}
+				used[e.DataFile().FilePath()] = true
+			}
+		}
+	}
+	return used, nil
+}

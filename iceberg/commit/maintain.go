@@ -1,0 +1,146 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// JobKind is a kind of table maintenance. A committer does all of them by itself; a Job does one
+// at once.
+type JobKind string
+
+// The kinds of jobs. Each works on the topic's table and on its dead-letter table.
+const (
+	// JobOptimize starts to merge all small data files (optimize.go), and JobProgress reports how far
+	// that is.
+	JobOptimize JobKind = "optimize"
+	JobProgress JobKind = "progress"
+	// JobExpire removes old snapshots.
+	JobExpire JobKind = "expire"
+	// JobClean deletes files that no snapshot refers to.
+	JobClean JobKind = "clean"
+)
+
+const (
+	// OrphanAge is how old an unused file must be before JobClean deletes it, and OrphanAgeMin the
+	// least that a job may ask for instead. A younger file may belong to a commit that is still on its
+	// way, of this committer or of an engine.
+	OrphanAge    = 24 * time.Hour
+	OrphanAgeMin = time.Hour
+	// UnusedFor is how long a file stays after JobClean first found it unused. A query that began
+	// while a snapshot had the file has that long to end.
+	UnusedFor = 30 * time.Minute
+)
+
+// ErrInvalidJob is wrapped by the errors of Job.Validate.
+var ErrInvalidJob = errors.New("invalid maintenance job")
+
+// Job is a request for maintenance. It travels as JSON: docs/formats/rpc.md.
+type Job struct {
+	Kind JobKind `json:"kind"`
+	// DryRun reports what the job would do, and changes nothing.
+	DryRun bool `json:"dry_run,omitempty"`
+	// OlderThan is the least age of the snapshots that JobExpire removes, or of the files that JobClean
+	// deletes. Nil: the table's own retention, or OrphanAge.
+	OlderThan *time.Duration `json:"older_than_ns,omitempty"`
+	// Keep is how many of main's newest snapshots JobExpire keeps whatever their age. 0: the table's
+	// own retention.
+	Keep int `json:"keep,omitempty"`
+	// Now has JobClean delete files without waiting for UnusedFor. Running queries may fail.
+	Now bool `json:"now,omitempty"`
+}
+
+// Validate returns an error that wraps ErrInvalidJob if the job is unknown or not safe.
+func (j *Job) Validate() error {
+	switch {
+	case j.Kind != JobOptimize && j.Kind != JobProgress && j.Kind != JobExpire && j.Kind != JobClean:
+		return fmt.Errorf("%w: unknown kind %q; want optimize, progress, expire or clean", ErrInvalidJob, j.Kind)
+	case j.Keep < 0 || j.OlderThan != nil && *j.OlderThan < 0:
+		return fmt.Errorf("%w: the age and the number of snapshots to keep must not be negative", ErrInvalidJob)
+	case j.Kind == JobClean && j.OlderThan != nil && *j.OlderThan < OrphanAgeMin:
+		return fmt.Errorf("%w: files that are %s old may belong to a commit that is still running; use an age of 1h or more", ErrInvalidJob, *j.OlderThan)
+	}
+	return nil
+}
+
+// Report says what a job did, or would do in a dry run.
+type Report struct {
+	// Files were merged or deleted, and had Bytes.
+	Files int64 `json:"files"`
+	Bytes int64 `json:"bytes"`
+	// Snapshots were removed.
+	Snapshots int64 `json:"snapshots"`
+	// Waiting files are unused, but not yet for UnusedFor.
+	Waiting int64 `json:"waiting"`
+	// Running is true until an optimization has ended.
+	Running bool `json:"running"`
+}
+
+// tables returns the topic's table and, if there is one, its dead-letter table.
+func (c *Committer) tables() []*table {
+	if c.dead == nil {
+		return []*table{&c.main}
+	}
+	return []*table{&c.main, c.dead}
+}
+
+// ErrNotReady reports that the table does not exist yet, or that its last round failed.
+var ErrNotReady = errors.New("the table is not ready for maintenance")
+
+// Maintain does a job. JobOptimize only starts the work: PlanMerge and CommitMerge do it.
+func (c *Committer) Maintain(ctx context.Context, job Job) (Report, error) {
+	if err := job.Validate(); err != nil {
+		return Report{}, err
+	}
+	if job.Kind == JobProgress {
+		if c.optimization == nil {
+			return Report{}, fmt.Errorf("no optimization of table %s is known: the broker that writes it has changed or restarted; start the job again", c.cfg.Ident)
+		}
+		return c.optimization.report, c.optimization.err
+	}
+	// No snapshot refers to the files of a pending round yet, so they would look like orphans.
+	if !c.ready || c.pending != nil {
+		return Report{}, fmt.Errorf("%w: %s does not exist yet, or its last commit failed", ErrNotReady, c.cfg.Ident)
+	}
+	// An engine may have changed the tables since the last commit, for example by adding a tag.
+	for _, t := range c.tables() {
+		if err := t.load(ctx); err != nil {
+			return Report{}, err
+		}
+		// After a rollback the operator may still need the snapshots and files that main has lost.
+		if err := t.checkAncestry(); err != nil {
+			return Report{}, err
+		}
+	}
+	switch job.Kind {
+	case JobOptimize:
+		return c.optimize(ctx, job.DryRun)
+	case JobExpire:
+		return c.expireNow(ctx, job)
+	}
+	return c.clean(ctx, job)
+}
+
+// expireNow does JobExpire.
+func (c *Committer) expireNow(ctx context.Context, job Job) (r Report, err error) {
+	for _, t := range c.tables() {
+		keep := t.retention()
+		// A job's age replaces the limit on the number, so that no younger snapshot is removed.
+		if job.OlderThan != nil {
+			keep.age, keep.most = *job.OlderThan, snapshotsMax
+		}
+		if job.Keep > 0 {
+			keep.least, keep.most = job.Keep, max(keep.most, job.Keep)
+		}
+		ids := t.due(c.cfg.Now(), keep)
+		if !job.DryRun && len(ids) > 0 {
+			if err := c.remove(ctx, t, ids); err != nil {
+				return r, err
+			}
+		}
+		r.Snapshots += int64(len(ids))
+	}
+	return r, nil
+}

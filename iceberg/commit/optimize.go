@@ -1,0 +1,108 @@
+package commit
+
+import (
+	"context"
+	"slices"
+
+	"github.com/google/uuid"
+)
+
+// An optimization merges all small files that the tables have when it starts, without waiting for
+// enough files of one size. It consists of ordinary merges (merge.go), so it only changes which
+// files a plan chooses. Files that arrive later are not part of it, so it ends on a busy topic,
+// too.
+
+// optimization is the state of JobOptimize. It does not survive the committer.
+type optimization struct {
+	// lastSeq has, for each table, the sequence number of its newest commit at the start.
+	lastSeq map[uuid.UUID]int64
+	// results are the files that the optimization wrote. They are merged again while they are small.
+	results map[string]bool
+	report  Report
+	// failures counts the attempts that failed in a row, and err is the last one if it ended the
+	// optimization.
+	failures int
+	err      error
+}
+
+// running reports whether there is an optimization that has not ended.
+func (o *optimization) running() bool { return o != nil && o.report.Running }
+
+// covers reports whether a file of a table is part of the optimization.
+func (o *optimization) covers(table uuid.UUID, f smallFile) bool {
+	return f.seq <= o.lastSeq[table] || o.results[f.path]
+}
+
+// choose returns the files of one table partition that the optimization merges next, or none.
+func (o *optimization) choose(t *table, files []smallFile) []smallFile {
+	id := t.meta.TableUUID()
+	covered := slices.DeleteFunc(slices.Clone(files), func(f smallFile) bool { return !o.covers(id, f) })
+	if len(covered) < 2 {
+		return nil
+	}
+	// Any two small files fit into one, so each merge leaves fewer files.
+	chosen, _ := t.upTo(covered)
+	return chosen
+}
+
+// count notes a committed merge. That includes one which was planned before the start.
+func (o *optimization) count(m *Merge) {
+	if !o.running() {
+		return
+	}
+	o.failures = 0
+	for _, g := range m.groups {
+		for _, f := range g.sources() {
+			if !o.covers(m.uuid, f) {
+				continue
+			}
+			// Each file of the start counts once, however often its rows are written.
+			if !o.results[f.path] {
+				o.report.Files, o.report.Bytes = o.report.Files+1, o.report.Bytes+f.bytes
+			}
+			delete(o.results, f.path)
+			o.results[g.merged.File.FilePath()] = true
+		}
+	}
+}
+
+// fail notes an attempt that failed. A conflict with an engine is worth another one, but an
+// operator who waits must learn of an error that stays.
+func (o *optimization) fail(err error) {
+	if !o.running() {
+		return
+	}
+	if o.failures++; o.failures >= mergeTriesMax {
+		o.end(err)
+	}
+}
+
+// end ends the optimization. err is nil if it has merged everything.
+func (o *optimization) end(err error) { o.report.Running, o.results, o.err = false, nil, err }
+
+// optimize starts an optimization, unless one is running or this is a dry run. A dry run reports
+// the files that an optimization would merge.
+func (c *Committer) optimize(ctx context.Context, dryRun bool) (Report, error) {
+	if dryRun {
+		var r Report
+		for _, t := range c.tables() {
+			candidates, err := t.candidates(ctx)
+			if err != nil {
+				return Report{}, err
+			}
+			for _, files := range candidates {
+				if len(files) > 1 {
+					r.Files, r.Bytes = r.Files+int64(len(files)), r.Bytes+sizeOf(files)
+				}
+			}
+		}
+		return r, nil
+	}
+	if !c.optimization.running() {
+		c.optimization = &optimization{lastSeq: map[uuid.UUID]int64{}, results: map[string]bool{}, report: Report{Running: true}}
+		for _, t := range c.tables() {
+			c.optimization.lastSeq[t.meta.TableUUID()] = t.meta.LastSequenceNumber()
+		}
+	}
+	return c.optimization.report, nil
+}
