@@ -388,6 +388,7 @@ func (b *Broker) openLoops(context.Context) error {
 	b.runBucket()
 	if b.tables != nil {
 		b.loop("purge", bucket.CleanupEvery(b.cfg.DeleteGrace), b.topicFollower.Purge)
+		b.run("table lags", func(ctx context.Context) error { return loop.Every(ctx, tables.WatchEvery, b.tables.Watch) })
 	}
 	if b.replica != nil {
 		b.loop("follow", followEvery, b.replica.Step)
@@ -404,6 +405,10 @@ func (b *Broker) openServers(ctx context.Context) error {
 	listeners, err := b.kafkaListeners()
 	if err != nil {
 		return err
+	}
+	var delay func(string, int) time.Duration
+	if b.tables != nil {
+		delay = b.tables.ProduceDelay
 	}
 	var unregistered error
 	b.kafka, err = kafka.Open(kafka.Config{
@@ -423,7 +428,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 		AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics },
 		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic, LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
 		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request,
-		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,
+		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay,
 		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(), ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 	})
 	if unregistered != nil {

@@ -62,6 +62,7 @@ type produceCall struct {
 	begun           time.Time
 	topics          []producedTopic
 	parts           []producedPartition // of all topics, in order
+	delay           time.Duration       // the longest that Config.ProduceDelay returned; the reader's
 
 	mu        sync.Mutex // guards what follows and parts' results
 	pending   int        // appends without an answer
@@ -153,6 +154,9 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 	log := p.log
 	p.log = nil // from now on, finish may change p at any time
 	s.counters.produceBytes.Add(int64(len(p.records)))
+	if s.cfg.ProduceDelay != nil {
+		call.delay = max(call.delay, s.cfg.ProduceDelay(p.topic, int(record.Batch(p.records).RecordCount())))
+	}
 	log.Append(logio.AppendRequest{
 		Batch:  record.Batch(p.records),
 		Acks:   call.acks,

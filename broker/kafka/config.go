@@ -89,6 +89,9 @@ type Config struct {
 	// Took gets the time that each request took, from when it was read until its answer was built,
 	// waits included. It may be nil.
 	Took func(api int16, d time.Duration)
+	// ProduceDelay gets the number of records of each batch that is appended to a topic, and returns
+	// how long the producer has to wait, as for a quota. It must not block. nil delays no producer.
+	ProduceDelay func(topic string, records int) time.Duration
 	// LogDirs returns the data directories for DescribeLogDirs; nil has none.
 	LogDirs func() []logio.LogDir
 	// MoveReplica starts to move this broker's replica of a partition to another data directory. It

@@ -19,7 +19,7 @@ import (
 // clients that have not logged in yet. The methods of a nil use do nothing.
 type use struct {
 	s      *Server
-	quotas *quota.Table // when the request came
+	quotas *quota.Table // when the request came; nil if only a topic slows the client
 	client quota.Client
 	wait   time.Duration // how long the client has to wait, as the answer says
 
@@ -103,6 +103,13 @@ func (u *use) throttleMs() int32 {
 func (c *conn) throttleProduce(x *exchange) {
 	x.use.throttle(quota.ProducerBytes, x.use.take(quota.ProducerBytes, float64(x.bytes)))
 	x.use.throttle(quota.RequestTime, x.use.takeTime())
+	// A topic can slow its producers, too. Clients see no difference to a quota.
+	if x.produce.delay > 0 {
+		if x.use == nil {
+			x.use = &use{s: c.s}
+		}
+		x.use.wait = max(x.use.wait, x.produce.delay)
+	}
 	c.mute(x.use)
 }
 

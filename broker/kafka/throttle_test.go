@@ -65,6 +65,34 @@ func TestProducersAreThrottled(t *testing.T) {
 	}
 }
 
+// A topic slows its producers although no quota is set: the answer says how long to wait, and the
+// next request is not read before.
+func TestTopicDelaysItsProducers(t *testing.T) {
+	const perRecord = 20 * time.Millisecond
+	w := open(t, func(c *Config) {
+		c.ProduceDelay = func(topic string, records int) time.Duration {
+			if topic != "slow" {
+				return 0
+			}
+			return time.Duration(records) * perRecord
+		}
+	})
+	w.topic(t, "slow", 1)
+	w.topic(t, "other", 1)
+	c := w.dial(t)
+	slow, other := produceOf(9, "slow", record.TopicID{}, 0, -1, batchOf(t, 3, record.None)), produceOf(9, "other", record.TopicID{}, 0, -1, batchOf(t, 3, record.None))
+	begun := time.Now()
+	c.send(frameOf(1, slow))
+	c.send(frameOf(2, other))
+	first, second := c.answer(1, slow).(*kmsg.ProduceResponse), c.answer(2, other).(*kmsg.ProduceResponse)
+	if first.ThrottleMillis != 60 || first.Topics[0].Partitions[0].ErrorCode != 0 || second.ThrottleMillis != 0 {
+		t.Errorf("the answers are %+v and %+v, want a wait of 60 ms in the first only", first, second)
+	}
+	if took := time.Since(begun); took < 3*perRecord {
+		t.Errorf("the second request was answered after %v", took)
+	}
+}
+
 // Shows that a consumer that has used up its quota finds nothing and is told to wait,
 // with and without a session, and finds everything when it may go on.
 func TestConsumersAreThrottled(t *testing.T) {

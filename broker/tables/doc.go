@@ -15,12 +15,15 @@
 //     them fails and reads the table again.
 //   - A leader keeps the records that the table lacks (Pin), also while it does not know how far
 //     the table is.
+//   - A leader slows the producers of a topic whose table works but is too far behind
+//     (backpressure.go). It never slows them for a table that has stopped.
 //   - A table belongs to a topic's id, not to its name. A topic that is created again under the
 //     same name gets a table of its own.
 //
-// Each table that is written here has three goroutines: the committer's rounds, the search for
-// orphan files, and the exchange with the leaders of its partitions. Close waits for them. Follow
-// has one caller; all other methods are safe for concurrent use. No lock is held during I/O.
+// Each table that is written here has four goroutines: the committer's rounds, its merges, the
+// search for orphan files, and the exchange with the leaders of its partitions. Close waits for
+// them. Follow and Watch have one caller each; all other methods are safe for concurrent use. No
+// lock is held during I/O.
 //
 // Nothing here survives a crash, and nothing has to: the table's own metadata say how far it is.
 package tables

@@ -10,12 +10,14 @@ import (
 	"tidewater/internal/metrics"
 	"tidewater/internal/problem"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // Metrics say whether tables keep up with their topics.
 func (t *Tables) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauges("table_lag_records", "Committed offsets, in the partitions that this broker leads, that are not in the topic's table yet.", []string{"topic"}, t.lag),
+		metrics.Counters("table_producer_delay_seconds_total", "How long producers had to wait because the topic's table was further behind than tidewater.iceberg.max.lag.ms.", "topic", t.delays),
 		metrics.Counters("table_dead_letters_total", "Records of a topic that did not fit its table and became dead letters, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.DeadLetters }) }),
 		metrics.Counters("table_dropped_records_total", "Records of a topic that did not fit its table and were dropped, since this broker writes the table.", "topic",
@@ -35,31 +37,23 @@ func (t *Tables) Metrics() metrics.Collector {
 		metrics.Counters("table_deleted_files_total", "Files that were deleted because no snapshot refers to them, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Deleted }) }),
 		metrics.Gauge("tables_failing", "Tables written by this broker whose last commit round failed; see the broker's log.",
-			func() float64 { return float64(len(t.Problems())) }),
+			func() float64 { return float64(len(t.failing())) }),
 	}
 }
 
 func (t *Tables) lag() (out []metrics.Sample) {
-	for _, topic := range t.cfg.View().Topics() {
-		if !t.cfg.Settings(topic).Iceberg.On() {
-			continue
+	t.eachLed(func(topic string, _ *topicconfig.Iceberg, led []ledPartition) {
+		behind := record.Offset(0)
+		for _, p := range led {
+			behind += max(p.HighWatermark-p.tableEnd, 0)
 		}
-		led, behind := false, record.Offset(0)
-		for n := range topic.Partitions {
-			id := record.PartitionID{Topic: topic.ID, Partition: int32(n)}
-			r, ok := t.cfg.Replica(id)
-			if !ok || !r.Leadership().Ready {
-				continue
-			}
-			if o, err := r.Offsets(); err == nil {
-				end, _ := t.Pin(id)
-				led, behind = true, behind+max(0, o.HighWatermark-max(end, o.LogStart))
-			}
-		}
-		if led {
-			out = append(out, metrics.Of(float64(behind), topic.Name))
-		}
-	}
+		out = append(out, metrics.Of(float64(behind), topic))
+	})
+	return out
+}
+
+func (t *Tables) delays() (out []metrics.Sample) {
+	t.backpressure.each(func(topic string, p *pace) { out = append(out, metrics.Of(p.delayed.Seconds(), topic)) })
 	return out
 }
 
@@ -74,8 +68,21 @@ func (t *Tables) each(of func(commit.Status) int64) (out []metrics.Sample) {
 	return out
 }
 
-// Problems returns the tables written here whose last round failed, by name.
-func (t *Tables) Problems() (out []problem.Problem) {
+// Problems returns the tables written here whose last round failed, and those for which this broker
+// slows producers, by name.
+func (t *Tables) Problems() []problem.Problem {
+	out := t.failing()
+	t.backpressure.each(func(topic string, p *pace) {
+		if p.logged {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
+				Remedy: "give the broker that leads the topic's partition 0 more CPU, or raise tidewater.iceberg.max.lag.ms (-1 never slows producers)"})
+		}
+	})
+	slices.SortFunc(out, func(x, y problem.Problem) int { return cmp.Compare(x.Cause, y.Cause) })
+	return out
+}
+
+func (t *Tables) failing() (out []problem.Problem) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, one := range t.topics {
@@ -90,6 +97,5 @@ func (t *Tables) Problems() (out []problem.Problem) {
 		}
 		out = append(out, p)
 	}
-	slices.SortFunc(out, func(x, y problem.Problem) int { return cmp.Compare(x.Cause, y.Cause) })
 	return out
 }

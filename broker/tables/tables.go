@@ -103,6 +103,8 @@ type Tables struct {
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
 
+	backpressure backpressure
+
 	mu     sync.Mutex
 	topics map[record.TopicID]*table
 }
@@ -122,6 +124,7 @@ type table struct {
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
+	t.backpressure.log = cfg.Log
 	t.files = tablefs.FS{Store: cfg.Store, Root: rootOf(&cfg.Bucket)}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error

@@ -77,7 +77,9 @@ type Iceberg struct {
 	// unpartitioned table.
 	Partition []PartitionTerm
 	TargetLag time.Duration
-	Invalid   InvalidAction
+	// MaxLag is how far behind the table may be before producers are slowed; Unlimited for never.
+	MaxLag  time.Duration
+	Invalid InvalidAction
 	// DeleteTable: deleting the topic drops its table.
 	DeleteTable bool
 	// Compaction: the broker merges small data files.

@@ -49,6 +49,10 @@ func icebergProperties() []Definition {
 			named("tidewater.iceberg.target.lag.ms", "5000", Medium,
 				"How far the table may be behind the log, in milliseconds. The broker commits this often if it can keep up.").
 			alias("redpanda.iceberg.target.lag.ms"),
+		millis(Unlimited, func(s *Settings, d time.Duration) { s.Iceberg.MaxLag = d }).
+			named("tidewater.iceberg.max.lag.ms", "300000", Medium,
+				"If the table needs longer than this to catch up with the log, producers are slowed to the rate of the table. "+
+					"A table that has stopped slows no producer. -1 never slows producers."),
 		oneOf([]string{"dlq_table", "drop", "fail"}, func(s *Settings, v string) { s.Iceberg.Invalid = InvalidAction(v) }).
 			named("tidewater.iceberg.invalid.record.action", "dlq_table", Medium,
 				"What happens to a record that does not fit the table. dlq_table: it goes to the dead-letter table. drop: it is in no table. fail: the table stops.").
