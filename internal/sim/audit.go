@@ -58,7 +58,7 @@ func (w *world) settle() {
 		if w.failed() {
 			return
 		}
-		if why = w.unrest(); why == "" {
+		if why = w.pendingWork(); why == "" {
 			return
 		}
 	}
@@ -66,12 +66,12 @@ func (w *world) settle() {
 }
 
 // unrest says what is still to be done, "" for nothing.
-func (w *world) unrest() string {
+func (w *world) pendingWork() string {
 	if w.restoring {
 		return "the restore is not through"
 	}
 	for _, n := range w.active.nodes {
-		if l := n.life; !n.lost && (l == nil || !l.up || l.sick || l.tier.ends.Tails() == nil) {
+		if proc := n.process; !n.lost && (proc == nil || !proc.up || proc.sick || proc.tier.ends.Tails() == nil) {
 			return fmt.Sprintf("broker %d does not serve", n.id)
 		}
 		if n.paused() {
@@ -79,10 +79,10 @@ func (w *world) unrest() string {
 		}
 	}
 	for _, n := range w.active.nodes {
-		if n.life == nil {
+		if n.process == nil {
 			continue
 		}
-		if why := n.life.mover.left(); why != "" {
+		if why := n.process.mover.left(); why != "" {
 			return why
 		}
 	}
@@ -92,14 +92,14 @@ func (w *world) unrest() string {
 	for _, p := range w.writers {
 		return fmt.Sprintf("%s %d/%d is not done, with %d batches left", p.id, p.who.producer, p.who.epoch, len(p.left))
 	}
-	for _, p := range w.people {
+	for _, p := range w.producers {
 		if p.idempotent && slices.ContainsFunc(p.queue, func(s *sent) bool { return !s.answered }) {
 			return fmt.Sprintf("producer %d has %d batches unanswered", p.pid, len(p.queue))
 		}
 	}
-	lives := w.active.lives()
+	processes := w.active.processes()
 	for _, t := range w.parts {
-		if why := w.restless(lives, t); why != "" {
+		if why := w.partitionPending(processes, t); why != "" {
 			return why
 		}
 	}
@@ -113,16 +113,16 @@ func (w *world) unrest() string {
 	if slot := w.unshared(); slot >= 0 {
 		return fmt.Sprintf("the share group is not through with partition %d", slot)
 	}
-	if why := w.active.apart(lives); why != "" {
+	if why := w.active.replicaDifference(processes); why != "" {
 		return why
 	}
 	if w.replica != nil && !w.replica.caught {
 		return "the replica is behind the bucket"
 	}
-	for _, l := range lives {
+	for _, proc := range processes {
 		for _, name := range []string{"segments", "retain", "archive", "tail", "keeper", "table", "root"} {
-			if err := l.tier.errs[name]; err != nil {
-				return fmt.Sprintf("broker %d: %s: %v", l.node.id, name, err)
+			if err := proc.tier.errs[name]; err != nil {
+				return fmt.Sprintf("broker %d: %s: %v", proc.node.id, name, err)
 			}
 		}
 	}
@@ -130,9 +130,9 @@ func (w *world) unrest() string {
 }
 
 // restless says what is still to be done about one partition.
-func (w *world) restless(lives []*life, t *truth) string {
-	p := leaderOf(lives, t.slot)
-	first := leaderOf(lives, 0)
+func (w *world) partitionPending(processes []*process, t *model) string {
+	p := leaderOf(processes, t.slot)
+	first := leaderOf(processes, 0)
 	if p == nil || first == nil {
 		return fmt.Sprintf("partition %d: nobody leads", t.slot)
 	}
@@ -146,31 +146,31 @@ func (w *world) restless(lives []*life, t *truth) string {
 	if !t.topic.tiered {
 		return ""
 	}
-	errs := p.life.tier.errs
-	if end := p.life.bucketEnd(t.id); end != o.HighWatermark {
+	errs := p.process.tier.errs
+	if end := p.process.bucketEnd(t.id); end != o.HighWatermark {
 		return fmt.Sprintf("partition %d: the bucket has %d of %d: %v %v", t.slot, end, o.HighWatermark, errs["tail"], errs["archive"])
 	}
 	if t.id.Topic != w.ids.topic {
 		return ""
 	}
-	m, begun := first.life.tier.committer.Offsets().Marks[t.slot]
+	m, begun := first.process.tier.committer.Offsets().Marks[t.slot]
 	if m.End != o.HighWatermark && (begun || o.LogStart < o.HighWatermark) {
-		return fmt.Sprintf("partition %d: the table has %d of %d: %v", t.slot, m.End, o.HighWatermark, first.life.tier.errs["table"])
+		return fmt.Sprintf("partition %d: the table has %d of %d: %v", t.slot, m.End, o.HighWatermark, first.process.tier.errs["table"])
 	}
 	return ""
 }
 
 // apart says where the replicas of a group differ.
-func (c *cluster) apart(lives []*life) string {
+func (c *cluster) replicaDifference(processes []*process) string {
 	for _, id := range c.groupIDs() {
 		var first partition.Agreed
-		for i, l := range lives {
-			a := l.partition(id).Agreed()
+		for i, proc := range processes {
+			a := proc.partition(id).Agreed()
 			if i == 0 {
 				first = a
 			}
 			if a != first {
-				return fmt.Sprintf("group %s: broker %d has %+v, broker %d %+v", id, lives[0].node.id, first, l.node.id, a)
+				return fmt.Sprintf("group %s: broker %d has %+v, broker %d %+v", id, processes[0].node.id, first, proc.node.id, a)
 			}
 		}
 	}
@@ -184,17 +184,17 @@ func (w *world) audit(ctx context.Context, table bool) {
 	for _, t := range w.parts {
 		p := w.active.leader(t.slot)
 		if !t.topic.compacted {
-			w.auditLog(ctx, p.life, p)
+			w.auditLog(ctx, p.process, p)
 			w.auditFollowers(ctx, p)
 		}
 		if t.topic.tiered {
-			w.auditBucket(ctx, p.life, p)
+			w.auditBucket(ctx, p.process, p)
 		}
-		if t.story != nil {
+		if t.referenceLog != nil {
 			w.auditCommitted(ctx, t)
 		}
 	}
-	w.deals.audit(w)
+	w.transactions.audit(w)
 	if w.shape.Copies {
 		w.auditCopies()
 	}
@@ -202,15 +202,15 @@ func (w *world) audit(ctx context.Context, table bool) {
 		w.auditShares()
 	}
 	if table {
-		w.auditTable(ctx, w.active.leader(0).life)
+		w.auditTable(ctx, w.active.leader(0).process)
 	}
 	w.checkTableHeld(ctx)
 }
 
 // auditFollowers reads every other replica to its end.
 func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
-	for _, l := range w.active.lives() {
-		p := l.parts[leader.truth.slot]
+	for _, proc := range w.active.processes() {
+		p := proc.parts[leader.model.slot]
 		if p == leader {
 			continue
 		}
@@ -218,11 +218,11 @@ func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
 		for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
 			batches, err := p.Batches(ctx, at, o.HighWatermark, 16<<10)
 			if err != nil || len(batches) == 0 {
-				w.violate(equal, "%d: broker %d gives nothing at %d of [%d, %d): %v", p.truth.slot, l.node.id, at, o.LogStart, o.HighWatermark, err)
+				w.violate(equal, "%d: broker %d gives nothing at %d of [%d, %d): %v", p.model.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
 				return
 			}
 			for _, b := range batches {
-				p.truth.shown(w, equal, "a follower", b)
+				p.model.shown(w, equal, "a follower", b)
 				at = record.Batch(b).NextOffset()
 			}
 		}
@@ -231,42 +231,42 @@ func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
 
 // auditLog reads a partition from its start to its end: no gap, everything
 // acknowledged, each batch of an idempotent producer once and in order.
-func (w *world) auditLog(ctx context.Context, l *life, p *hosted) {
+func (w *world) auditLog(ctx context.Context, proc *process, p *hosted) {
 	o, err := p.Offsets()
 	if err != nil {
-		w.violate(rest, "%d: %v", p.truth.slot, err)
+		w.violate(rest, "%d: %v", p.model.slot, err)
 		return
 	}
 	found := map[record.Offset]bool{}
 	for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
-		_, next, err := w.read(ctx, l, p, logio.ReadRequest{Offset: at, BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1})
+		_, next, err := w.read(ctx, proc, p, logio.ReadRequest{Offset: at, BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1})
 		if next == at {
-			w.violate(acked, "%d: nothing can be read at %d of [%d, %d): %v", p.truth.slot, at, o.LogStart, o.HighWatermark, err)
+			w.violate(acked, "%d: nothing can be read at %d of [%d, %d): %v", p.model.slot, at, o.LogStart, o.HighWatermark, err)
 		}
 		at = next
 	}
-	next := map[name]int32{}
+	next := map[batchID]int32{}
 	payloads := map[uint64]record.Offset{}
-	for _, base := range p.truth.bases() {
-		f := p.truth.facts[base]
+	for _, base := range p.model.bases() {
+		f := p.model.knownBatches[base]
 		if f.next <= o.LogStart {
 			continue
 		}
 		found[base] = true
 		if f.whole == nil {
-			w.violate(acked, "%d: offset %d was acknowledged and is not in the log [%d, %d)", p.truth.slot, base, o.LogStart, o.HighWatermark)
+			w.violate(acked, "%d: offset %d was acknowledged and is not in the log [%d, %d)", p.model.slot, base, o.LogStart, o.HighWatermark)
 			return
 		}
-		w.auditBatch(p.truth, f.whole, next, payloads)
+		w.auditBatch(p.model, f.whole, next, payloads)
 	}
 }
 
 // auditBatch checks one batch of a log against those before it.
-func (w *world) auditBatch(t *truth, b record.Batch, next map[name]int32, payloads map[uint64]record.Offset) {
+func (w *world) auditBatch(t *model, b record.Batch, next map[batchID]int32, payloads map[uint64]record.Offset) {
 	if b.Control() || t.id.Topic != w.ids.topic {
 		return
 	}
-	if who := nameOf(b); who.producer >= 0 {
+	if who := batchIDOf(b); who.producer >= 0 {
 		who.sequence = 0
 		if want, ok := next[who]; ok && want != b.BaseSequence() {
 			w.violate(once, "%d: producer %d has sequence %d at offset %d, %d would follow", t.slot, who.producer, b.BaseSequence(), b.BaseOffset(), want)
@@ -292,62 +292,62 @@ func (w *world) auditBatch(t *truth, b record.Batch, next map[name]int32, payloa
 
 // auditCommitted reads a partition as readers of committed data do, from every
 // replica. Of a compacted one a key that was deleted must be deleted for them too.
-func (w *world) auditCommitted(ctx context.Context, t *truth) {
-	for _, l := range w.active.lives() {
-		p := l.parts[t.slot]
+func (w *world) auditCommitted(ctx context.Context, t *model) {
+	for _, proc := range w.active.processes() {
+		p := proc.parts[t.slot]
 		o, _ := p.Offsets()
 		last := map[string]record.Offset{}
 		for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
 			res, err := p.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1, Follower: true})
 			if err != nil || len(res.Batches) == 0 {
-				w.violate(lost, "%d: broker %d gives readers of committed data nothing at %d of [%d, %d): %v", t.slot, l.node.id, at, o.LogStart, o.HighWatermark, err)
+				w.violate(lost, "%d: broker %d gives readers of committed data nothing at %d of [%d, %d): %v", t.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
 				return
 			}
 			next := record.Batch(res.Batches[len(res.Batches)-1]).NextOffset()
-			t.story.check(w, t, fmt.Sprintf("a reader of broker %d", l.node.id), at, next, &res)
+			t.referenceLog.check(w, t, fmt.Sprintf("a reader of broker %d", proc.node.id), at, next, &res)
 			for _, r := range kept(w, &res) {
 				last[r.key] = r.offset
 			}
 			at = next
 		}
 		for _, key := range slices.Sorted(maps.Keys(last)) {
-			if of := t.story.newest[key]; t.topic.compacted && of != nil && of.offset != last[key] && !w.failed() {
-				w.violate(revived, "%d: broker %d gives %q as of offset %d, it was deleted at %d", t.slot, l.node.id, key, last[key], of.offset)
+			if of := t.referenceLog.newest[key]; t.topic.compacted && of != nil && of.offset != last[key] && !w.failed() {
+				w.violate(revived, "%d: broker %d gives %q as of offset %d, it was deleted at %d", t.slot, proc.node.id, key, last[key], of.offset)
 			}
 		}
 	}
 }
 
 // auditBucket reads what the bucket holds of a partition as a stranger would.
-func (w *world) auditBucket(ctx context.Context, l *life, p *hosted) {
+func (w *world) auditBucket(ctx context.Context, proc *process, p *hosted) {
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err != nil {
 		w.violate(sane, "open cache: %v", err)
 		return
 	}
-	r := remote.New(remote.Config{Store: w.ground.Mem, Dir: l.dir(p.truth.id), Cache: cache})
+	r := remote.New(remote.Config{Store: w.backingStore.Mem, Dir: proc.dir(p.model.id), Cache: cache})
 	if _, err := r.Refresh(ctx); err != nil {
-		w.violate(cold, "%d: read manifest: %v", p.truth.slot, err)
+		w.violate(cold, "%d: read manifest: %v", p.model.slot, err)
 		return
 	}
 	err = r.Scan(ctx, r.Start(), r.End(), func(b record.Batch) error {
-		p.truth.shown(w, cold, "the bucket", b)
+		p.model.shown(w, cold, "the bucket", b)
 		return nil
 	})
 	if err != nil {
-		w.violate(cold, "%d: read the bucket [%d, %d): %v", p.truth.slot, r.Start(), r.End(), err)
+		w.violate(cold, "%d: read the bucket [%d, %d): %v", p.model.slot, r.Start(), r.End(), err)
 	}
-	report, err := archive.Scrub(ctx, w.ground.Mem, l.dir(p.truth.id), time.Hour, false)
+	report, err := archive.Scrub(ctx, w.backingStore.Mem, proc.dir(p.model.id), time.Hour, false)
 	if err != nil || len(report.Missing) > 0 {
-		w.violate(cold, "%d: scrub: missing %v, %v", p.truth.slot, report.Missing, err)
+		w.violate(cold, "%d: scrub: missing %v, %v", p.model.slot, report.Missing, err)
 	}
 }
 
 // auditTable compares the whole table with the log.
-func (w *world) auditTable(ctx context.Context, l *life) {
-	fs := tablefs.FS{Store: w.ground.Mem, Root: bucketURI}
-	cfg, err := verify.Open(ctx, w.tables, fs, tableIdent(), tableSettings(), l.sources())
-	if errors.Is(err, catalog.ErrNoTable) && l.tier.committer.Offsets().Seq == 0 {
+func (w *world) auditTable(ctx context.Context, proc *process) {
+	fs := tablefs.FS{Store: w.backingStore.Mem, Root: bucketURI}
+	cfg, err := verify.Open(ctx, w.tables, fs, tableIdent(), tableSettings(), proc.sources())
+	if errors.Is(err, catalog.ErrNoTable) && proc.tier.committer.Offsets().Seq == 0 {
 		return // there never was a record to put into it
 	}
 	if err != nil {

@@ -27,7 +27,7 @@ func (o outage) String() string { return [...]string{"healthy", "down", "flaky",
 
 // ground is the bucket itself, below every fault: it sees what really is
 // stored, and holds the rules that no caller may break.
-type ground struct {
+type backingStore struct {
 	*objstore.Mem
 	w    *world
 	sums map[string]uint32 // of every object ever stored, by key
@@ -42,7 +42,7 @@ type manifestSeen struct {
 
 // Put implements objstore.Store. No object of ours is ever overwritten with
 // other bytes, nor comes back with other bytes after it was deleted.
-func (g *ground) Put(ctx context.Context, key string, body []byte) error {
+func (g *backingStore) Put(ctx context.Context, key string, body []byte) error {
 	err := g.Mem.Put(ctx, key, body)
 	if err == nil {
 		g.stored(key, body)
@@ -51,7 +51,7 @@ func (g *ground) Put(ctx context.Context, key string, body []byte) error {
 }
 
 // PutIfAbsent implements objstore.Store.
-func (g *ground) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+func (g *backingStore) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	err := g.Mem.PutIfAbsent(ctx, key, body)
 	if err == nil {
 		g.stored(key, body)
@@ -59,7 +59,7 @@ func (g *ground) PutIfAbsent(ctx context.Context, key string, body []byte) error
 	return err
 }
 
-func (g *ground) stored(key string, body []byte) {
+func (g *backingStore) stored(key string, body []byte) {
 	sum := crc32.ChecksumIEEE(body)
 	if had, ok := g.sums[key]; ok && had != sum {
 		kind := "object"
@@ -79,7 +79,7 @@ func (g *ground) stored(key string, body []byte) {
 
 // manifest holds that numbers of one partition rise by one and their epochs
 // never go back: each number belongs to one (incarnation, epoch).
-func (g *ground) manifest(key string, body []byte) {
+func (g *backingStore) manifest(key string, body []byte) {
 	m, err := manifest.Decode(body)
 	if err != nil {
 		return // a boundary
@@ -96,7 +96,7 @@ func (g *ground) manifest(key string, body []byte) {
 // call before and after it happened, pass lets the time go by that it takes.
 func (w *world) bucketFor(touch func(c objstore.Call, after bool), pass func(time.Duration)) *objstore.Fault {
 	return &objstore.Fault{
-		Store:  w.ground,
+		Store:  w.backingStore,
 		Before: func(c objstore.Call) { pass(w.millis(0, 8)); touch(c, false) },
 		After:  func(c objstore.Call) { touch(c, true); pass(w.millis(0, 8)) },
 		Rule: func(c objstore.Call) objstore.Effect {

@@ -17,10 +17,10 @@ func newCaller(w *world) caller { return caller{w: w, at: map[int32]*node{}} }
 
 // ask sends a request to its coordinator; then gets the answer and who gave it, or nil
 // when none comes in time.
-func (p *caller) ask(req kmsg.Request, then func(r kmsg.Response, code int16, by *life)) {
+func (p *caller) ask(req kmsg.Request, then func(r kmsg.Response, code int16, by *process)) {
 	w, slot := p.w, p.w.coordinator(req).slot
 	answered := false
-	answer := func(r kmsg.Response, code int16, by *life) {
+	answer := func(r kmsg.Response, code int16, by *process) {
 		if !answered {
 			answered = true
 			then(r, code, by)
@@ -32,12 +32,12 @@ func (p *caller) ask(req kmsg.Request, then func(r kmsg.Response, code int16, by
 		}
 		answer(nil, kerr.RequestTimedOut.Code, nil)
 	}})
-	l := p.coordinator(slot)
-	if l == nil {
+	proc := p.coordinator(slot)
+	if proc == nil {
 		return
 	}
-	w.add(w.millis(0, 5), event{life: l, front: true, run: func() {
-		l.ask(req, func(r kmsg.Response) {
+	w.add(w.millis(0, 5), event{process: proc, front: true, run: func() {
+		proc.ask(req, func(r kmsg.Response) {
 			if w.rng.IntN(40) == 0 {
 				return // the connection broke under the answer
 			}
@@ -46,7 +46,7 @@ func (p *caller) ask(req kmsg.Request, then func(r kmsg.Response, code int16, by
 				if code == kerr.NotCoordinator.Code {
 					delete(p.at, slot)
 				}
-				answer(r, code, l)
+				answer(r, code, proc)
 			}})
 		})
 	}})
@@ -76,7 +76,7 @@ func codeOf(r kmsg.Response) int16 {
 }
 
 // coordinator is the log of who answers a request.
-func (w *world) coordinator(req kmsg.Request) *truth {
+func (w *world) coordinator(req kmsg.Request) *model {
 	switch req.(type) {
 	case *kmsg.OffsetFetchRequest, *kmsg.TxnOffsetCommitRequest, *kmsg.ShareGroupHeartbeatRequest:
 		return w.offsets()
@@ -85,16 +85,16 @@ func (w *world) coordinator(req kmsg.Request) *truth {
 }
 
 // coordinator gives the process that the client takes for a coordinator.
-func (p *caller) coordinator(slot int32) *life {
+func (p *caller) coordinator(slot int32) *process {
 	c := p.w.active
 	at := p.at[slot]
 	if at == nil || at.c != c {
 		at = c.bootstrap(slot)
 	}
-	if at == nil || at.life == nil || !at.life.up {
+	if at == nil || at.process == nil || !at.process.up {
 		delete(p.at, slot)
 		return nil
 	}
 	p.at[slot] = at
-	return at.life
+	return at.process
 }

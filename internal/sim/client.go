@@ -16,7 +16,7 @@ import (
 // Without idempotence a batch is sent once, whatever becomes of it.
 type producer struct {
 	w          *world
-	part       *truth
+	part       *model
 	idempotent bool
 	pid        int64
 	seq        int32
@@ -40,7 +40,7 @@ type sent struct {
 
 // try is one request.
 type try struct {
-	life     *life
+	process  *process
 	deadline time.Time
 	replied  bool // an answer is on its way
 }
@@ -57,7 +57,7 @@ func (w *world) newProducer(part int, idempotent bool) *producer {
 	} else if w.rng.IntN(3) == 0 {
 		p.acks = logio.AcksLeader
 	}
-	w.people = append(w.people, p)
+	w.producers = append(w.producers, p)
 	w.tick(p)
 	return p
 }
@@ -86,7 +86,7 @@ func (p *producer) turn() {
 		if s.answered {
 			continue
 		}
-		if t := s.try; t != nil && !t.replied && (t.life.dead || p.w.now.After(t.deadline)) {
+		if t := s.try; t != nil && !t.replied && (t.process.dead || p.w.now.After(t.deadline)) {
 			s.try = nil // no answer will come, or none in time
 			p.at = nil
 		}
@@ -141,7 +141,7 @@ func (p *producer) make() record.Batch {
 const registerKeys = 12
 
 // makeBatch makes a batch for a partition, of records that exist once in the world.
-func (w *world) makeBatch(t *truth, b record.Builder, alien bool) record.Batch {
+func (w *world) makeBatch(t *model, b record.Builder, alien bool) record.Batch {
 	b.Codec = []record.Codec{record.None, record.None, record.Snappy, record.Zstd}[w.rng.IntN(4)]
 	for n := 1 + w.rng.IntN(6); n > 0; n-- {
 		w.payload++
@@ -166,7 +166,7 @@ func (w *world) makeBatch(t *truth, b record.Builder, alien bool) record.Batch {
 
 // broker gives the process that the client takes for the partition's leader,
 // nil if it finds none.
-func (p *producer) broker() *life {
+func (p *producer) broker() *process {
 	c := p.cluster
 	if c == nil {
 		c = p.w.active
@@ -174,33 +174,33 @@ func (p *producer) broker() *life {
 	if p.at == nil || p.at.c != c {
 		p.at = c.bootstrap(p.part.slot)
 	}
-	if p.at == nil || p.at.life == nil || !p.at.life.up {
+	if p.at == nil || p.at.process == nil || !p.at.process.up {
 		p.at = nil
 		return nil
 	}
-	return p.at.life
+	return p.at.process
 }
 
 // bootstrap gives the broker that leads a partition, as any broker tells.
 func (c *cluster) bootstrap(part int32) *node {
-	l := c.anyLife()
-	if l == nil {
+	proc := c.anyProcess()
+	if proc == nil {
 		return nil
 	}
-	if n := leadersView(l, part); n != nil {
+	if n := leadersView(proc, part); n != nil {
 		return n
 	}
-	return l.node
+	return proc.node
 }
 
 // send gives a batch to the broker that leads now, if one runs. What one client
 // sends arrives in order.
 func (p *producer) send(s *sent) {
-	l := p.broker()
-	if l == nil {
+	proc := p.broker()
+	if proc == nil {
 		return
 	}
-	t := &try{life: l, deadline: p.w.now.Add(requestTimeout)}
+	t := &try{process: proc, deadline: p.w.now.Add(requestTimeout)}
 	s.try = t
 	if p.w.rng.IntN(50) == 0 {
 		p.breakOff(p.w.now.Add(p.w.millis(1, 200)))
@@ -209,7 +209,7 @@ func (p *producer) send(s *sent) {
 		p.arrived = p.w.now
 	}
 	p.arrived = p.arrived.Add(time.Duration(p.w.rng.IntN(1000)) * time.Microsecond)
-	p.w.add(p.arrived.Sub(p.w.now), event{life: l, front: true, run: func() { p.arrive(s, t, l) }})
+	p.w.add(p.arrived.Sub(p.w.now), event{process: proc, front: true, run: func() { p.arrive(s, t, proc) }})
 }
 
 // breakOff ends the connection at an instant: nothing that is under way is
@@ -223,9 +223,9 @@ func (p *producer) breakOff(at time.Time) {
 }
 
 // arrive is what the broker does with a batch.
-func (p *producer) arrive(s *sent, t *try, l *life) {
-	l.parts[p.part.slot].Append(logio.AppendRequest{Batch: slices.Clone(s.batch), Acks: p.acks, Done: func(r logio.AppendResult) {
-		if r.Err == nil && l.tier.passed && p.part.topic.tiered {
+func (p *producer) arrive(s *sent, t *try, proc *process) {
+	proc.parts[p.part.slot].Append(logio.AppendRequest{Batch: slices.Clone(s.batch), Acks: p.acks, Done: func(r logio.AppendResult) {
+		if r.Err == nil && proc.tier.passed && p.part.topic.tiered {
 			p.w.violate(fencing, "a broker that knows it is passed acknowledged offset %d of %d", r.BaseOffset, p.part.slot)
 		}
 		if p.w.rng.IntN(50) == 0 {
@@ -234,7 +234,7 @@ func (p *producer) arrive(s *sent, t *try, l *life) {
 		t.replied = true
 		p.w.add(p.w.millis(0, 5), event{front: true, run: func() { p.answer(s, t, r) }})
 	}})
-	l.stepSoon()
+	proc.stepSoon()
 }
 
 // answer takes what the broker said to one request.
@@ -289,13 +289,13 @@ func (p *producer) acknowledged(s *sent, t *try, base record.Offset) {
 		return // nothing was promised
 	}
 	w.stats.Acked++
-	if t.life.node.c != w.active || t.life.node.c.zombie {
+	if t.process.node.c != w.active || t.process.node.c.zombie {
 		// An answer of the incarnation before: it holds as far as the restore
 		// reached, which its cut has checked.
 		p.part.lostPIDs[p.pid] = true
 		return
 	}
-	if s.base < 0 && p.part.gone[lostBatch{base, s.batch.CRC()}] && p.part.facts[base] == nil {
+	if s.base < 0 && p.part.gone[lostBatch{base, s.batch.CRC()}] && p.part.knownBatches[base] == nil {
 		return // the answer took longer than what it was about
 	}
 	if s.base >= 0 && s.base != base && s.at == p.part.cuts(w) {
@@ -319,7 +319,7 @@ func (p *producer) outOfOrder(s *sent, t *try, err error) {
 			return
 		}
 	}
-	if s.answered || s.batch.ProducerID() != p.pid || t.life.node.c.zombie || t.life.dead {
+	if s.answered || s.batch.ProducerID() != p.pid || t.process.node.c.zombie || t.process.dead {
 		return
 	}
 	if !p.part.lostPIDs[p.pid] {

@@ -91,32 +91,32 @@ func (c *cluster) lose() {
 }
 
 // lives are the processes that run and are not stopped, in order.
-func (c *cluster) lives() []*life {
-	var out []*life
+func (c *cluster) processes() []*process {
+	var out []*process
 	for _, n := range c.nodes {
-		if l := n.life; l != nil && !l.dead && l.up && !n.paused() {
-			out = append(out, l)
+		if proc := n.process; proc != nil && !proc.dead && proc.up && !n.paused() {
+			out = append(out, proc)
 		}
 	}
 	return out
 }
 
 // anyLife is one of the processes that answer clients, nil without one.
-func (c *cluster) anyLife() *life {
-	lives := c.lives()
-	if len(lives) == 0 {
+func (c *cluster) anyProcess() *process {
+	processes := c.processes()
+	if len(processes) == 0 {
 		return nil
 	}
-	return lives[c.w.rng.IntN(len(lives))]
+	return processes[c.w.rng.IntN(len(processes))]
 }
 
 // leader is the replica that leads the partition of a truth in the newest term
 // and knows its high watermark; nil while there is none.
-func (c *cluster) leader(part int32) *hosted { return leaderOf(c.lives(), part) }
+func (c *cluster) leader(part int32) *hosted { return leaderOf(c.processes(), part) }
 
-func leaderOf(lives []*life, part int32) (best *hosted) {
-	for _, l := range lives {
-		p := l.parts[part]
+func leaderOf(processes []*process, part int32) (best *hosted) {
+	for _, proc := range processes {
+		p := proc.parts[part]
 		if lead := p.Leadership(); lead.Ready && (best == nil || lead.Term > best.Leadership().Term) {
 			best = p
 		}
@@ -125,10 +125,10 @@ func leaderOf(lives []*life, part int32) (best *hosted) {
 }
 
 // reach is this process and those that it can call.
-func (l *life) reach() []*life {
-	out := []*life{l}
-	for _, o := range l.node.c.lives() {
-		if o != l && !l.node.c.net.cut(l.node, o.node) && !l.node.c.net.cut(o.node, l.node) {
+func (proc *process) reach() []*process {
+	out := []*process{proc}
+	for _, o := range proc.node.c.processes() {
+		if o != proc && !proc.node.c.net.cut(proc.node, o.node) && !proc.node.c.net.cut(o.node, proc.node) {
 			out = append(out, o)
 		}
 	}
@@ -136,9 +136,9 @@ func (l *life) reach() []*life {
 }
 
 // others are the brokers that can be called.
-func (l *life) others() (ids []int32) {
-	for _, o := range l.reach() {
-		if o != l {
+func (proc *process) others() (ids []int32) {
+	for _, o := range proc.reach() {
+		if o != proc {
 			ids = append(ids, o.node.id)
 		}
 	}
@@ -146,8 +146,8 @@ func (l *life) others() (ids []int32) {
 }
 
 // leads reports whether this process leads the controller, with its term.
-func (l *life) leads() (record.LeaderEpoch, bool) {
-	lead := l.controller.Leadership()
+func (proc *process) leads() (record.LeaderEpoch, bool) {
+	lead := proc.controller.Leadership()
 	return record.LeaderEpoch(lead.Term), lead.Ready
 }
 
@@ -159,9 +159,9 @@ func nodeOf(replica uint64) (int32, bool) { return int32(replica % replicaStep),
 const replicaStep = 16
 
 // leadersView is who leads a partition as one broker tells its clients.
-func leadersView(l *life, part int32) *node {
-	if id := l.parts[part].Leadership().Leader; id > 0 {
-		return l.node.c.nodes[id-1]
+func leadersView(proc *process, part int32) *node {
+	if id := proc.parts[part].Leadership().Leader; id > 0 {
+		return proc.node.c.nodes[id-1]
 	}
 	return nil
 }

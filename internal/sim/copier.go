@@ -37,12 +37,12 @@ type copied struct {
 
 // commitOffsets answers a TxnOffsetCommit, once the partition with the offsets is in
 // the transaction.
-func (l *life) commitOffsets(req *kmsg.TxnOffsetCommitRequest, done func(kmsg.Response)) {
-	log := l.parts[l.w.offsets().slot]
-	log.verify(log.check(req.TransactionalID, req.ProducerID, req.ProducerEpoch, -1, req.Version >= 5), l.w.now.Add(verifyWait), func(guard logio.Guard, err error) {
+func (proc *process) commitOffsets(req *kmsg.TxnOffsetCommitRequest, done func(kmsg.Response)) {
+	log := proc.parts[proc.w.offsets().slot]
+	log.verify(log.check(req.TransactionalID, req.ProducerID, req.ProducerEpoch, -1, req.Version >= 5), proc.w.now.Add(verifyWait), func(guard logio.Guard, err error) {
 		if err == nil {
-			l.groups.SubmitTransactional(group.Client{}, req, guard, done)
-			l.stepSoon()
+			proc.groups.SubmitTransactional(group.Client{}, req, guard, done)
+			proc.stepSoon()
 			return
 		}
 		code := kerr.NotCoordinator.Code // the log is led elsewhere
@@ -90,10 +90,10 @@ func (p *writer) copy() {
 }
 
 // take reads on from an offset, and begins to write what it got.
-func (p *writer) take(from *truth, at record.Offset) {
+func (p *writer) take(from *model, at record.Offset) {
 	w := p.w
 	n := w.active.bootstrap(from.slot)
-	if n == nil || n.life == nil || !n.life.up || n.paused() {
+	if n == nil || n.process == nil || !n.process.up || n.paused() {
 		p.again(p.copy)
 		return
 	}
@@ -103,8 +103,8 @@ func (p *writer) take(from *truth, at record.Offset) {
 	}
 	var res logio.ReadResult
 	err := errDied
-	w.guard(n.life, true, func() {
-		res, err = n.life.parts[from.slot].Read(context.Background(), logio.ReadRequest{
+	w.guard(n.process, true, func() {
+		res, err = n.process.parts[from.slot].Read(context.Background(), logio.ReadRequest{
 			Offset: at, Isolation: logio.ReadCommitted, BytesMax: most, MinOne: true, CurrentEpoch: -1,
 		})
 	})
@@ -112,27 +112,27 @@ func (p *writer) take(from *truth, at record.Offset) {
 		p.again(p.copy)
 		return
 	}
-	lines, next := kept(w, &res), record.Batch(res.Batches[len(res.Batches)-1]).NextOffset()
-	for len(lines) > 0 && lines[0].offset < at { // a batch is given whole
-		lines = lines[1:]
+	records, next := kept(w, &res), record.Batch(res.Batches[len(res.Batches)-1]).NextOffset()
+	for len(records) > 0 && records[0].offset < at { // a batch is given whole
+		records = records[1:]
 	}
-	if len(lines) > copiesMax {
-		lines, next = lines[:copiesMax], lines[copiesMax].offset
+	if len(records) > copiesMax {
+		records, next = records[:copiesMax], records[copiesMax].offset
 	}
-	p.idle, p.deal = false, w.deals.begin(p)
+	p.idle, p.transaction = false, w.transactions.begin(p)
 	offset := draft{slot: w.offsets().slot, copied: &copied{from.slot, next}}
-	if len(lines) > 0 {
-		p.left = append(p.left, p.copyOf(from, lines))
+	if len(records) > 0 {
+		p.left = append(p.left, p.copyOf(from, records))
 	}
 	p.left = slices.Insert(p.left, w.rng.IntN(len(p.left)+1), offset)
 	p.write()
 }
 
 // copyOf makes a batch of copies: the key of each says of what.
-func (p *writer) copyOf(from *truth, lines []line) draft {
+func (p *writer) copyOf(from *model, records []loggedRecord) draft {
 	w, to := p.w, p.w.copies(from)
 	b := record.Builder{Transactional: true, Producer: &record.Producer{ID: p.who.producer, Epoch: p.who.epoch, Sequence: p.next[to.slot]}}
-	for _, r := range lines {
+	for _, r := range records {
 		b.Add(w.now.UnixMilli(), copyKey(r), nil)
 	}
 	batch, err := b.Build(0)
@@ -140,15 +140,15 @@ func (p *writer) copyOf(from *truth, lines []line) draft {
 		w.violate(sane, "build copies: %v", err)
 	}
 	p.next[to.slot] += batch.RecordCount()
-	w.deals.write(p.deal, to, batch)
+	w.transactions.write(p.transaction, to, batch)
 	return draft{slot: to.slot, batch: batch}
 }
 
-func copyKey(r line) []byte { return fmt.Appendf(nil, "%d %08x", r.offset, r.sum) }
+func copyKey(r loggedRecord) []byte { return fmt.Appendf(nil, "%d %08x", r.offset, r.sum) }
 
 // copies is where a partition of the table topic is copied to.
-func (w *world) copies(of *truth) *truth {
-	return w.truth(record.PartitionID{Topic: w.ids.copies, Partition: of.id.Partition})
+func (w *world) copies(of *model) *model {
+	return w.model(record.PartitionID{Topic: w.ids.copies, Partition: of.id.Partition})
 }
 
 // commitOffset commits how far the copies of a transaction reach, in it.
@@ -182,7 +182,7 @@ func (w *world) uncopied() int32 {
 		if at == nil || p == nil {
 			return t.slot
 		}
-		at.life.groups.Submit(group.Client{}, askOffset(t.id.Partition), func(r kmsg.Response) {
+		at.process.groups.Submit(group.Client{}, askOffset(t.id.Partition), func(r kmsg.Response) {
 			if codeOf(r) == 0 {
 				done = offsetIn(r)
 			}
@@ -199,13 +199,13 @@ func (w *world) uncopied() int32 {
 func (w *world) auditCopies() {
 	for _, t := range w.parts[:w.shape.Partitions] {
 		to := w.copies(t)
-		want := t.story.counted()
+		want := t.referenceLog.counted()
 		known, seen := map[string]bool{}, map[string]record.Offset{}
 		for _, r := range want {
 			known[string(copyKey(r))] = true
 		}
 		next := 0
-		for _, r := range to.story.counted() {
+		for _, r := range to.referenceLog.counted() {
 			first, twice := seen[r.key]
 			seen[r.key] = r.offset
 			switch {
@@ -229,11 +229,11 @@ func (w *world) auditCopies() {
 }
 
 // counted are the records that readers of committed data are given.
-func (s *story) counted() (lines []line) {
-	for i := range s.told {
-		if s.told[i].fate == counts {
-			lines = append(lines, s.told[i].records...)
+func (s *referenceLog) counted() (records []loggedRecord) {
+	for i := range s.batches {
+		if s.batches[i].fate == visible {
+			records = append(records, s.batches[i].records...)
 		}
 	}
-	return lines
+	return records
 }

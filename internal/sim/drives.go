@@ -64,7 +64,7 @@ func (n *node) cutPower() {
 // dir is a data directory in one life: its journal, and the groups of the replicas in it.
 type dir struct {
 	*drive
-	life     *life
+	process  *process
 	disk     *disk.Fault
 	journal  *journal.Journal
 	raft     *multiraft.Node
@@ -74,16 +74,16 @@ type dir struct {
 
 // dirs are the data directories of a life.
 type dirs struct {
-	life *life
-	all  []*dir
-	at   map[record.PartitionID]int // the directory of each replica
+	process *process
+	all     []*dir
+	at      map[record.PartitionID]int // the directory of each replica
 }
 
 func (ds *dirs) openDisks() {
-	l := ds.life
-	for _, drive := range l.node.drives {
-		d := &dir{drive: drive, life: l, disk: disk.NewFault(drive.disk)}
-		for _, r := range l.w.cfg.Disk {
+	proc := ds.process
+	for _, drive := range proc.node.drives {
+		d := &dir{drive: drive, process: proc, disk: disk.NewFault(drive.disk)}
+		for _, r := range proc.w.cfg.Disk {
 			d.disk.Add(r)
 		}
 		d.disk.Before(d.called)
@@ -93,20 +93,20 @@ func (ds *dirs) openDisks() {
 
 // called is told every call to the disk before it happens.
 func (d *dir) called(c disk.Call) {
-	l := d.life
-	l.w.trace.note("disk", string(c.Op), c.Name)
+	proc := d.process
+	proc.w.trace.note("disk", string(c.Op), c.Name)
 	if c.Op == disk.OpWrite && strings.HasPrefix(c.Name, "journal/") {
 		d.writing = c.Name
 		if c.Offset == 0 {
-			l.w.stats.JournalUses++
+			proc.w.stats.JournalUses++
 		}
 	}
-	l.burn(c.Changes())
+	proc.burn(c.Changes())
 }
 
 // openRaft reads the journals. The product's code decides which directory has each replica.
 func (ds *dirs) openRaft() error {
-	l := ds.life
+	proc := ds.process
 	found := make([][]journal.Group, len(ds.all))
 	for i, d := range ds.all {
 		var err error
@@ -121,31 +121,31 @@ func (ds *dirs) openRaft() error {
 	if ds.at, err = dirmove.Locate(ds.movable(), found); err != nil {
 		return err
 	}
-	l.node.checkPromises(slices.Concat(found...))
+	proc.node.checkPromises(slices.Concat(found...))
 	for i, d := range ds.all {
 		if err := d.openRaft(found[i]); err != nil {
 			return err
 		}
 	}
-	return l.mover.recover(moves)
+	return proc.mover.recover(moves)
 }
 
 func (d *dir) openJournal() (found []journal.Group, err error) {
-	l := d.life
-	w, size := l.w, l.w.shape.JournalFileBytes
+	proc := d.process
+	w, size := proc.w, proc.w.shape.JournalFileBytes
 	d.journal, found, err = journal.Open(journal.Config{
-		FS: d.disk, Dir: "journal", ClusterID: w.ids.cluster, Incarnation: uint64(l.node.c.layout.Incarnation),
+		FS: d.disk, Dir: "journal", ClusterID: w.ids.cluster, Incarnation: uint64(proc.node.c.layout.Incarnation),
 		FileBytes: size, FirstBytes: size, LiveBytesMax: liveFilesMax * size, Salt: w.rng.Uint64, Log: w.log, Fault: w.cfg.Journal,
 	})
 	return found, err
 }
 
 func (d *dir) openRaft(found []journal.Group) (err error) {
-	l := d.life
-	w := l.w
+	proc := d.process
+	w := proc.w
 	d.raft, err = multiraft.NewNode(multiraft.Config{
-		Node: l.node.id, Journal: &spy{Journal: d.journal, drive: d.drive}, Recovered: found, EntryBytesMax: entryBytesMax,
-		PinnedBytesMax: w.shape.JournalFileBytes, Transport: &wire{l}, Log: w.log, Fault: w.cfg.Raft,
+		Node: proc.node.id, Journal: &journalRecorder{Journal: d.journal, drive: d.drive}, Recovered: found, EntryBytesMax: entryBytesMax,
+		PinnedBytesMax: w.shape.JournalFileBytes, Transport: &wire{proc}, Log: w.log, Fault: w.cfg.Raft,
 		RoundTrip: func(int32) time.Duration { return w.roundTrip() },
 		OnDead:    func(error) { d.broken = true },
 	})
@@ -191,8 +191,8 @@ func (ds *dirs) step() (busy bool) {
 
 // work is a step. Where flushes take their time, it is often long before one.
 func (d *dir) work() bool {
-	l := d.life
-	w := l.w
+	proc := d.process
+	w := proc.w
 	if !w.shape.SlowFlushes {
 		return d.raft.Step()
 	}
@@ -204,19 +204,19 @@ func (d *dir) work() bool {
 		return d.raft.Flush() || busy
 	}
 	d.flushing = true
-	w.add(w.millis(1, 60), event{life: l, front: true, run: func() {
+	w.add(w.millis(1, 60), event{process: proc, front: true, run: func() {
 		d.flushing = false
 		if d.raft.Flush() {
-			l.stepSoon()
+			proc.stepSoon()
 		}
-		l.afterStep()
+		proc.afterStep()
 	}})
 	return busy
 }
 
 // look checks a journal after a step.
 func (d *dir) look() {
-	w := d.life.w
+	w := d.process.w
 	if w.rng.IntN(4) == 0 {
 		_, _ = d.journal.Prepare() // a full disk; a dead journal shows in Flush
 	}

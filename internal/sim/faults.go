@@ -16,8 +16,8 @@ import (
 func (w *world) newFaults() {
 	s := &w.shape
 	w.again(s.CrashEvery, func() {
-		if l := w.active.anyLife(); l != nil && l.fuse == 0 {
-			l.arm(1 + w.rng.IntN(80))
+		if proc := w.active.anyProcess(); proc != nil && proc.fuse == 0 {
+			proc.arm(1 + w.rng.IntN(80))
 		}
 	})
 	w.again(s.OutageEvery, w.beginOutage)
@@ -58,17 +58,17 @@ func (w *world) deleteRecords() {
 	if p == nil {
 		return
 	}
-	w.guard(p.life, false, func() {
+	w.guard(p.process, false, func() {
 		o, err := p.Offsets()
 		if err != nil {
 			return
 		}
 		before := o.LogStart + record.Offset(w.rng.Int64N(int64(o.HighWatermark-o.LogStart)+1))
 		start, err := p.Trim(context.Background(), before)
-		w.say("delete records of %d before %d: %v", p.truth.slot, before, err)
+		w.say("delete records of %d before %d: %v", p.model.slot, before, err)
 		switch {
 		case err == nil && start < before:
-			w.violate(offsets, "%d: records before %d were deleted, the log starts at %d", p.truth.slot, before, start)
+			w.violate(offsets, "%d: records before %d were deleted, the log starts at %d", p.model.slot, before, start)
 		case err == nil:
 			w.stats.Deletes++
 		}
@@ -130,14 +130,14 @@ var errMedium = errors.New("medium error")
 // durable never become so, though it can be read: the broker must stop every replica and is started
 // again, with or without a power cut between.
 func (w *world) failSync() {
-	l := w.active.anyLife()
-	if l == nil {
+	proc := w.active.anyProcess()
+	if proc == nil {
 		return
 	}
 	of := []string{"journal/", "partitions/"}[w.stats.SyncFailures%2]
 	w.stats.SyncFailures++
-	w.say("the next sync of a file in %s of broker %d fails", of, l.node.id)
-	l.dirs.all[oneOf(w.rng, len(l.dirs.all))].disk.Add(disk.Rule{Times: 1, Err: errMedium, LoseWrites: true, When: func(c disk.Call) bool {
+	w.say("the next sync of a file in %s of broker %d fails", of, proc.node.id)
+	proc.dirs.all[oneOf(w.rng, len(proc.dirs.all))].disk.Add(disk.Rule{Times: 1, Err: errMedium, LoseWrites: true, When: func(c disk.Call) bool {
 		return c.Op == disk.OpSync && strings.HasPrefix(c.Name, of)
 	}})
 }
@@ -148,7 +148,7 @@ func (w *world) anyNode() *node { return w.active.nodes[w.rng.IntN(len(w.active.
 // on with later, and nothing tells it.
 func (w *world) pause() {
 	n := w.anyNode()
-	if w.active.alone() || n.life == nil || n.paused() {
+	if w.active.alone() || n.process == nil || n.paused() {
 		return
 	}
 	d := w.millis(300, 4000)
@@ -179,9 +179,9 @@ func (w *world) transfer() {
 	ids := w.active.groupIDs()
 	id := ids[w.rng.IntN(len(ids))]
 	to := w.anyNode().replica(id)
-	for _, l := range w.active.lives() {
-		_ = l.dirs.of(id).raft.Do(id, func(g *multiraft.Group) { g.Transfer(to, nil) })
-		l.stepSoon()
+	for _, proc := range w.active.processes() {
+		_ = proc.dirs.of(id).raft.Do(id, func(g *multiraft.Group) { g.Transfer(to, nil) })
+		proc.stepSoon()
 	}
 }
 
@@ -201,9 +201,9 @@ func (w *world) heal() {
 			}
 			n.cutOff = time.Time{}
 			n.slow = false // a stopped process wakes by itself: its loops wait for that time, its readers must not go before them
-			if n.life != nil {
-				n.life.fuse = 0
-				for _, d := range n.life.dirs.all {
+			if n.process != nil {
+				n.process.fuse = 0
+				for _, d := range n.process.dirs.all {
 					d.disk.Clear()
 				}
 			}

@@ -13,28 +13,28 @@ import (
 )
 
 // openGroups opens the coordinator of groups.
-func (l *life) openGroups() (err error) {
-	w := l.w
+func (proc *process) openGroups() (err error) {
+	w := proc.w
 	if !w.shape.groups() {
 		return nil
 	}
-	l.groups, err = group.Open(group.Config{
-		Partitions: one, Topics: w, Random: w, Past: l.past(w.offsets()), Now: l.node.clock, Log: w.log, LogRecords: logRecords, Fault: w.cfg.Groups,
+	proc.groups, err = group.Open(group.Config{
+		Partitions: one, Topics: w, Random: w, Past: proc.past(w.offsets()), Now: proc.node.clock, Log: w.log, LogRecords: logRecords, Fault: w.cfg.Groups,
 	})
 	if err == nil {
-		l.coordinators = append(l.coordinators, &coordinating{coordinates: l.groups, life: l, slot: w.offsets().slot})
+		proc.coordinators = append(proc.coordinators, &coordinating{coordinates: proc.groups, process: proc, slot: w.offsets().slot})
 	}
 	return err
 }
 
 // offsets is the partition with the state of groups.
-func (w *world) offsets() *truth { return w.truth(record.PartitionID{Topic: w.ids.offsets}) }
+func (w *world) offsets() *model { return w.model(record.PartitionID{Topic: w.ids.offsets}) }
 
 // endTransaction appends a marker. Those in its log the coordinator of groups has to
 // know of.
 func (p *hosted) endTransaction(m logio.Marker, done func(error)) {
-	if p.truth.topic.name == offsetsName {
-		p.life.groups.EndTransaction(0, m, done)
+	if p.model.topic.name == offsetsName {
+		p.process.groups.EndTransaction(0, m, done)
 		return
 	}
 	p.EndTransaction(m, done)
@@ -50,8 +50,8 @@ func (c *cluster) groupsLowered() bool {
 	if at == nil {
 		return false
 	}
-	at.life.stepSoon()
-	return at.life.groups.LowerOffsets(func(topic string, partition int32) (record.Offset, bool) {
+	at.process.stepSoon()
+	return at.process.groups.LowerOffsets(func(topic string, partition int32) (record.Offset, bool) {
 		if t := c.w.place(txn.Place{Topic: topic, Partition: partition}); t == nil {
 			return 0, false
 		} else if begun := c.restored[t.id]; begun != nil {
@@ -67,7 +67,7 @@ func (w *world) uncut() string {
 	if !w.shape.groups() {
 		return ""
 	}
-	cut, err := manifest.NewestCut(context.Background(), w.ground.Mem, w.active.layout)
+	cut, err := manifest.NewestCut(context.Background(), w.backingStore.Mem, w.active.layout)
 	if err != nil {
 		return fmt.Sprintf("there is no cut: %v", err)
 	}

@@ -99,8 +99,8 @@ func (w *world) rotBits() {
 	c.hurt, n.rotten = n, true
 	w.stats.Rot++
 	w.say("%s of broker %d rots", name, n.id)
-	if n.life != nil && w.rng.IntN(4) > 0 {
-		n.life.arm(1 + w.rng.IntN(20)) // so that it is read again
+	if n.process != nil && w.rng.IntN(4) > 0 {
+		n.process.arm(1 + w.rng.IntN(20)) // so that it is read again
 	}
 	if n.mends = strings.HasSuffix(name, ".segment"); n.mends {
 		n.inspect()
@@ -114,17 +114,17 @@ func (w *world) rotBits() {
 func (n *node) inspect() {
 	w := n.w
 	w.add(w.millis(300, 900), event{front: true, run: func() {
-		l := n.life
+		proc := n.process
 		if n.lost || !n.rotten || !n.mends {
 			return
 		}
 		n.inspect()
-		if l == nil || !l.up || l.dead || l.missing || n.paused() {
+		if proc == nil || !proc.up || proc.dead || proc.missing || n.paused() {
 			return
 		}
-		w.guard(l, false, func() {
+		w.guard(proc, false, func() {
 			for _, id := range n.c.groupIDs() {
-				p := l.partition(id)
+				p := proc.partition(id)
 				for end := false; !end; {
 					var err error
 					if _, end, err = p.Scrub(context.Background(), 1<<20); err != nil {
@@ -151,10 +151,10 @@ func (n *node) replaceRotten() {
 // changeMembers brings the groups that this broker leads one step nearer to
 // what is assigned: learners first, a learner that has caught up in the place
 // of the voter on its broker, then out with what is left.
-func (l *life) changeMembers() error {
-	c := l.node.c
+func (proc *process) changeMembers() error {
+	c := proc.node.c
 	for _, id := range c.groupIDs() {
-		_ = l.dirs.of(id).raft.Do(id, func(g *multiraft.Group) { // busy: the next turn
+		_ = proc.dirs.of(id).raft.Do(id, func(g *multiraft.Group) { // busy: the next turn
 			if g.Leadership().Ready && g.Settled() {
 				if cc, more := nextChange(g.ConfState(), c.assigned[id]); more {
 					_, _ = g.ProposeConfChangeV2(cc) // refused: the next turn
@@ -165,8 +165,8 @@ func (l *life) changeMembers() error {
 		})
 	}
 	if c.hurt != nil && !c.hurt.rotten && !c.hurt.bare && len(c.agreeing) == len(c.groupIDs()) {
-		l.w.say("broker %d's replicas are whole again", c.hurt.id)
-		l.w.stats.Replaced++
+		proc.w.say("broker %d's replicas are whole again", c.hurt.id)
+		proc.w.stats.Replaced++
 		c.hurt = nil
 	}
 	return nil

@@ -21,21 +21,21 @@ import (
 
 // mover moves the replicas of one life, one at a time.
 type mover struct {
-	life  *life
-	now   *moving              // the move under way, nil without one
-	again []record.PartitionID // to be moved again, since a crash cut off their moves
+	process *process
+	now     *moving              // the move under way, nil without one
+	again   []record.PartitionID // to be moved again, since a crash cut off their moves
 }
 
 // moving is a replica on its way to another directory.
 type moving struct {
 	*dirmove.Move
-	life   *life
-	log    *hosted
-	from   *dir
-	to     int
-	ctx    context.Context // ends when the move is canceled
-	cancel context.CancelFunc
-	next   time.Time // of the next step
+	process *process
+	log     *hosted
+	from    *dir
+	to      int
+	ctx     context.Context // ends when the move is canceled
+	cancel  context.CancelFunc
+	next    time.Time // of the next step
 }
 
 // movable are the data directories as moves use them.
@@ -49,14 +49,14 @@ func (ds *dirs) movable() []dirmove.Dir {
 
 // recover deletes what moves have left that a crash cut off, and notes those to be made again.
 func (r *mover) recover(moves []dirmove.Interrupted) error {
-	dirs := r.life.dirs.movable()
+	dirs := r.process.dirs.movable()
 	for i := range dirs {
 		if err := dirs[i].Sweep(); err != nil {
 			return err
 		}
 	}
 	for i := range moves {
-		r.life.w.stats.MovesCutOff++
+		r.process.w.stats.MovesCutOff++
 		if moves[i].Resume {
 			r.again = append(r.again, moves[i].ID)
 		}
@@ -69,13 +69,13 @@ func (r *mover) recover(moves []dirmove.Interrupted) error {
 
 // turn begins a move, or makes the next step of the one under way.
 func (r *mover) turn() error {
-	l, w := r.life, r.life.w
+	proc, w := r.process, r.process.w
 	m := r.now
 	if m == nil {
 		if m = r.next(); m == nil {
 			return nil
 		}
-		w.say("broker %d moves partition %d to directory %d", l.node.id, m.log.truth.slot, m.to)
+		w.say("broker %d moves partition %d to directory %d", proc.node.id, m.log.model.slot, m.to)
 		r.now = m
 	}
 	if m.next.After(w.now) {
@@ -91,7 +91,7 @@ func (r *mover) turn() error {
 	}
 	r.now = nil
 	m.cancel()
-	w.say("broker %d moved partition %d: %v", l.node.id, m.log.truth.slot, err)
+	w.say("broker %d moved partition %d: %v", proc.node.id, m.log.model.slot, err)
 	switch {
 	case err == nil:
 		w.stats.Moves++
@@ -99,54 +99,54 @@ func (r *mover) turn() error {
 		w.stats.MovesCanceled++
 		return nil
 	case errors.Is(err, dirmove.ErrUndecided):
-		l.end("a move is undecided")
+		proc.end("a move is undecided")
 	}
 	return err
 }
 
 // next begins a move that was cut off, or that of any replica.
 func (r *mover) next() *moving {
-	l, w := r.life, r.life.w
+	proc, w := r.process, r.process.w
 	var p *hosted
 	switch {
 	case len(r.again) > 0:
-		p = l.parts[w.truth(r.again[0]).slot]
+		p = proc.parts[w.model(r.again[0]).slot]
 		r.again = r.again[1:]
 	case w.closing || w.rng.IntN(3) > 0:
 		return nil
 	default:
-		p = l.parts[w.rng.IntN(len(l.parts))]
+		p = proc.parts[w.rng.IntN(len(proc.parts))]
 	}
-	if l.missing {
+	if proc.missing {
 		return nil
 	}
-	from, dirs := l.dirs.at[p.ID()], l.dirs.movable()
-	m := &moving{life: l, log: p, from: l.dirs.all[from], to: 1 - from}
+	from, dirs := proc.dirs.at[p.ID()], proc.dirs.movable()
+	m := &moving{process: proc, log: p, from: proc.dirs.all[from], to: 1 - from}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.Move = dirmove.New(dirmove.Config{
-		Partition: p.Partition, Folder: l.folder(p.ID()), From: dirs[from], To: dirs[m.to], Broker: m,
-		Stopping: func() bool { return l.sick }, Fault: w.cfg.Moves,
+		Partition: p.Partition, Folder: proc.folder(p.ID()), From: dirs[from], To: dirs[m.to], Broker: m,
+		Stopping: func() bool { return proc.sick }, Fault: w.cfg.Moves,
 	})
 	return m
 }
 
 // left says what moves have still to do, or have left behind; "" for nothing.
 func (r *mover) left() string {
-	l := r.life
+	proc := r.process
 	if r.now != nil || len(r.again) > 0 {
-		return fmt.Sprintf("broker %d moves replicas", l.node.id)
+		return fmt.Sprintf("broker %d moves replicas", proc.node.id)
 	}
-	for i, d := range l.dirs.all {
+	for i, d := range proc.dirs.all {
 		if ids := d.raft.Unstarted(); len(ids) > 0 {
-			return fmt.Sprintf("the journal in directory %d of broker %d has replicas that do not run: %v", i, l.node.id, ids)
+			return fmt.Sprintf("the journal in directory %d of broker %d has replicas that do not run: %v", i, proc.node.id, ids)
 		}
 		if files, _ := d.disk.List(datadir.ArrivalsDir); len(files) > 0 {
-			return fmt.Sprintf("directory %d of broker %d says that replicas arrive: %v", i, l.node.id, files)
+			return fmt.Sprintf("directory %d of broker %d says that replicas arrive: %v", i, proc.node.id, files)
 		}
 		folders, _ := d.disk.List(datadir.PartitionsDir)
-		for _, p := range l.parts {
-			if l.dirs.at[p.ID()] != i && slices.Contains(folders, path.Base(l.folder(p.ID()))) {
-				return fmt.Sprintf("directory %d of broker %d has files of partition %d, which is in the other", i, l.node.id, p.truth.slot)
+		for _, p := range proc.parts {
+			if proc.dirs.at[p.ID()] != i && slices.Contains(folders, path.Base(proc.folder(p.ID()))) {
+				return fmt.Sprintf("directory %d of broker %d has files of partition %d, which is in the other", i, proc.node.id, p.model.slot)
 			}
 		}
 	}
@@ -161,20 +161,20 @@ const transferWait = time.Second
 
 // TransferLeadership implements dirmove.Broker.
 func (m *moving) TransferLeadership() {
-	l, p := m.life, m.log
-	if l.node.c.alone() || !p.Leadership().Leading {
+	proc, p := m.process, m.log
+	if proc.node.c.alone() || !p.Leadership().Leading {
 		return
 	}
 	_ = m.from.raft.Do(p.ID(), func(g *multiraft.Group) { // busy: the halt fails, and is tried again
 		for _, to := range g.Members() {
-			if to.Voter && to.Active && !to.Copying && to.Replica != l.node.replica(p.ID()) {
+			if to.Voter && to.Active && !to.Copying && to.Replica != proc.node.replica(p.ID()) {
 				g.Transfer(to.Replica, nil)
 				return
 			}
 		}
 	})
-	l.stepSoon()
-	l.w.during(l, l.w.now.Add(transferWait), func() bool { return !p.Leadership().Leading })
+	proc.stepSoon()
+	proc.w.during(proc, proc.w.now.Add(transferWait), func() bool { return !p.Leadership().Leading })
 }
 
 // Unregister implements dirmove.Broker. Clients have to wait until the partition is open again.
@@ -187,26 +187,26 @@ func (m *moving) Unregister() bool {
 func (m *moving) Register() {}
 
 // Halted implements dirmove.Broker.
-func (m *moving) Halted() { m.life.tier.set.Remove(m.log.ID()) }
+func (m *moving) Halted() { m.process.tier.set.Remove(m.log.ID()) }
 
 // Reopen implements dirmove.Broker.
 func (m *moving) Reopen(moved bool) {
-	l, id := m.life, m.log.ID()
+	proc, id := m.process, m.log.ID()
 	if moved {
-		l.dirs.at[id] = m.to
+		proc.dirs.at[id] = m.to
 	}
-	_, err := l.openPartition(id, func(p *partition.Partition) { m.log.Partition = p })
+	_, err := proc.openPartition(id, func(p *partition.Partition) { m.log.Partition = p })
 	if err != nil {
 		if !errors.Is(err, disk.ErrFull) {
-			l.w.violate(sane, "open a replica after its move: %v", err)
+			proc.w.violate(sane, "open a replica after its move: %v", err)
 		}
-		l.end("a replica is not open")
+		proc.end("a replica is not open")
 		return
 	}
-	if l.tier.ends.Tails() != nil && m.log.truth.topic.tiered {
-		l.archive(m.log)
+	if proc.tier.ends.Tails() != nil && m.log.model.topic.tiered {
+		proc.archive(m.log)
 	}
-	l.stepSoon()
+	proc.stepSoon()
 }
 
 // blocking are the groups of a data directory, as multiraft.Host has them: each call lets
@@ -238,16 +238,16 @@ func (b blocking) Forget(id record.PartitionID) error {
 const waitsMax = 20
 
 func (b blocking) wait(call func(done func(error))) error {
-	l := b.d.life
+	proc := b.d.process
 	answered, err := false, error(nil)
 	call(func(e error) { answered, err = true, e })
 	for n := 0; !answered && n < waitsMax; n++ {
-		if l.stepToRest(); !answered {
-			l.w.during(l, l.w.now.Add(waitMax), func() bool { return answered })
+		if proc.stepToRest(); !answered {
+			proc.w.during(proc, proc.w.now.Add(waitMax), func() bool { return answered })
 		}
 	}
 	if !answered {
-		l.end("a journal does not answer")
+		proc.end("a journal does not answer")
 		return errStuck
 	}
 	return err

@@ -23,18 +23,18 @@ func (n *network) cut(from, to *node) bool { return n.cuts[from.id][to.id] }
 func (n *network) heal() { n.cuts, n.bad = [nodesMax][nodesMax]bool{}, false }
 
 // wire is one process's end of the network.
-type wire struct{ life *life }
+type wire struct{ process *process }
 
 // Send implements multiraft.Transport. Messages of one call to one broker
 // mostly travel together.
 func (s *wire) Send(messages []multiraft.Message) {
-	n := &s.life.node.c.net
+	n := &s.process.node.c.net
 	w := n.c.w
 	together := map[int32][]multiraft.Message{}
 	var order []int32
 	for _, m := range messages {
 		if n.bad && w.rng.IntN(10) == 0 {
-			n.carry(s.life.node, m.Node, []multiraft.Message{m})
+			n.carry(s.process.node, m.Node, []multiraft.Message{m})
 			continue
 		}
 		if together[m.Node] == nil {
@@ -43,10 +43,10 @@ func (s *wire) Send(messages []multiraft.Message) {
 		together[m.Node] = append(together[m.Node], m)
 	}
 	for _, to := range order {
-		n.carry(s.life.node, to, together[to])
+		n.carry(s.process.node, to, together[to])
 		if n.bad && w.rng.IntN(10) == 0 {
 			w.stats.Doubled++
-			n.carry(s.life.node, to, together[to])
+			n.carry(s.process.node, to, together[to])
 		}
 	}
 }
@@ -63,16 +63,16 @@ func (n *network) carry(from *node, to int32, messages []multiraft.Message) {
 	if n.bad && w.rng.IntN(5) == 0 {
 		delay = w.millis(1, 400)
 	}
-	l := target.life // a connection ends with the process at its other end
-	if l == nil || l.dead {
+	proc := target.process // a connection ends with the process at its other end
+	if proc == nil || proc.dead {
 		return
 	}
-	w.add(delay, event{life: l, front: true, run: func() {
-		if n.cut(from, target) || !l.up {
+	w.add(delay, event{process: proc, front: true, run: func() {
+		if n.cut(from, target) || !proc.up {
 			return
 		}
-		l.dirs.receive(messages)
-		l.stepSoon()
+		proc.dirs.receive(messages)
+		proc.stepSoon()
 	}})
 }
 
@@ -86,7 +86,7 @@ func (w *world) partition() {
 	net.heal()
 	a, b := w.rng.IntN(k), w.rng.IntN(k-1)
 	if p := c.leader(int32(w.rng.IntN(len(w.parts)))); p != nil && w.rng.IntN(2) == 0 {
-		a = int(p.life.node.id) - 1 // clients go on writing to it
+		a = int(p.process.node.id) - 1 // clients go on writing to it
 	}
 	if b >= a {
 		b++

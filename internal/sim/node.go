@@ -11,15 +11,15 @@ import (
 
 // node is one data directory and the process on it, if it runs.
 type node struct {
-	w      *world
-	c      *cluster
-	id     int32
-	drives []*drive
-	ran    map[record.PartitionID]uint64       // the newest replica that promised something
-	told   map[record.PartitionID]record.Index // highest that it called committed
-	life   *life                               // nil while it is down
-	boots  int
-	series manifest.Series // of its last life; used again by a planted fault
+	w       *world
+	c       *cluster
+	id      int32
+	drives  []*drive
+	ran     map[record.PartitionID]uint64       // the newest replica that promised something
+	told    map[record.PartitionID]record.Index // highest that it called committed
+	process *process                            // nil while it is down
+	boots   int
+	series  manifest.Series // of its last life; used again by a planted fault
 
 	stopped time.Time     // until then the process is not scheduled
 	cutOff  time.Time     // until then it does not reach the bucket
@@ -48,28 +48,28 @@ func (n *node) paused() bool { return n.stopped.After(n.w.now) }
 
 // boot starts a process on the directory; it may die on the way.
 func (n *node) boot() {
-	if n.life != nil || n.lost {
+	if n.process != nil || n.lost {
 		return
 	}
 	n.boots++
-	l := &life{node: n, w: n.w, boot: n.boots}
-	n.life = l
+	proc := &process{node: n, w: n.w, boot: n.boots}
+	n.process = proc
 	if !n.w.closing && n.w.shape.CrashEvery > 0 && n.boots > 1 && n.w.rng.IntN(5) == 0 {
-		l.arm(1 + n.w.rng.IntN(60))
+		proc.arm(1 + n.w.rng.IntN(60))
 	}
-	n.w.guard(l, false, func() {
-		err := l.start()
+	n.w.guard(proc, false, func() {
+		err := proc.start()
 		n.w.say("node %d.%d boot %d: %v", n.c.layout.Incarnation, n.id, n.boots, err)
 		switch {
 		case err == nil:
-			l.up = true
+			proc.up = true
 			for _, id := range n.c.groupIDs() {
 				n.c.ledgers[id].restarted()
 			}
 			return
 		case n.rotten:
 			n.w.stats.RotSeen++
-			n.life = nil // until the disk is replaced
+			n.process = nil // until the disk is replaced
 			if n.mends {
 				n.mends = false
 				n.w.add(n.w.millis(200, 2000), event{front: true, run: n.replaceRotten})
@@ -77,29 +77,29 @@ func (n *node) boot() {
 		case !errors.Is(err, disk.ErrFull):
 			n.w.violate(sane, "boot %d: %v", n.boots, err)
 		}
-		l.dead = true
+		proc.dead = true
 	})
 }
 
 // died buries a process; the directory is opened again after a while.
-func (n *node) died(l *life) {
+func (n *node) died(proc *process) {
 	w := n.w
-	n.life = nil
+	n.process = nil
 	w.stats.Crashes++
 	power := w.rng.IntN(10) < w.shape.PowerShare
 	if power {
 		w.stats.PowerCuts++
 		n.cutPower()
 	}
-	w.say("node %d.%d boot %d died, power cut %t", n.c.layout.Incarnation, n.id, l.boot, power)
+	w.say("node %d.%d boot %d died, power cut %t", n.c.layout.Incarnation, n.id, proc.boot, power)
 	w.add(w.millis(20, 800), event{front: true, run: n.boot})
 }
 
 // kill ends the process at once.
 func (n *node) kill() {
-	if n.life != nil {
-		n.life.dead = true
-		n.life = nil
+	if n.process != nil {
+		n.process.dead = true
+		n.process = nil
 	}
 }
 

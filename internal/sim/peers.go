@@ -18,29 +18,29 @@ const (
 )
 
 // beat asks every other broker whether it is there, and tells the groups.
-func (l *life) beat() {
-	c := l.node.c
+func (proc *process) beat() {
+	c := proc.node.c
 	for _, n := range c.nodes {
-		if n == l.node {
+		if n == proc.node {
 			continue
 		}
-		if o := n.life; o != nil && o.up && !n.paused() && !c.net.cut(l.node, n) && !c.net.cut(n, l.node) {
-			l.heard[n.id] = l.w.now
-			for _, d := range l.dirs.all {
+		if o := n.process; o != nil && o.up && !n.paused() && !c.net.cut(proc.node, n) && !c.net.cut(n, proc.node) {
+			proc.heard[n.id] = proc.w.now
+			for _, d := range proc.dirs.all {
 				d.raft.PeerUp(n.id, uint64(o.boot))
 			}
-		} else if l.w.now.Sub(l.heard[n.id]) >= lostAfter {
-			for _, d := range l.dirs.all {
+		} else if proc.w.now.Sub(proc.heard[n.id]) >= lostAfter {
+			for _, d := range proc.dirs.all {
 				d.raft.PeerDown(n.id)
 			}
 		}
 	}
-	l.stepSoon()
-	l.w.add(l.w.jitter(beatEvery), event{life: l, front: true, run: l.beat})
+	proc.stepSoon()
+	proc.w.add(proc.w.jitter(beatEvery), event{process: proc, front: true, run: proc.beat})
 }
 
 // copies reaches the segments of other brokers' replicas.
-type copies struct{ life *life }
+type copies struct{ process *process }
 
 var (
 	errUnreachable = errors.New("the broker is not reached")
@@ -49,10 +49,10 @@ var (
 
 // Segments implements partition.SegmentSource. The stream may break off.
 func (s copies) Segments(ctx context.Context, node int32, id record.PartitionID, request []byte) (io.ReadCloser, error) {
-	l, w := s.life, s.life.w
-	l.pass(w.millis(0, 20))
-	var from *life
-	for _, o := range l.reach() {
+	proc, w := s.process, s.process.w
+	proc.pass(w.millis(0, 20))
+	var from *process
+	for _, o := range proc.reach() {
 		if o.node.id == node {
 			from = o
 		}
@@ -67,7 +67,7 @@ func (s copies) Segments(ctx context.Context, node int32, id record.PartitionID,
 		return nil, errors.Join(errBroken, err)
 	}
 	if w.closing || w.rng.IntN(5) > 0 {
-		l.pass(w.millis(0, 100))
+		proc.pass(w.millis(0, 100))
 		return io.NopCloser(&b), nil
 	}
 	part := b.Bytes()[:w.rng.IntN(b.Len()+1)]

@@ -11,7 +11,7 @@ type event struct {
 	seq uint64 // events of one instant run in the order in which they were made
 	// life is the process it belongs to; it does not happen once that is dead.
 	// Nil is the world itself, or a client.
-	life *life
+	process *process
 	// front events wait for nothing: they go on while something waits.
 	front bool
 	// task events are of a process's tasks in the background: they go on while one of
@@ -62,7 +62,7 @@ func (w *world) runUntil(end time.Time) {
 // of l takes its time further up the stack: clients, the network, other brokers,
 // and l's own groups, but no actor that is in the middle of its turn. If l dies
 // of it, what takes its time ends there.
-func (w *world) during(l *life, end time.Time, done func() bool) {
+func (w *world) during(proc *process, end time.Time, done func() bool) {
 	if w.depth >= depthMax || w.still {
 		w.now = later(w.now, end)
 		return
@@ -77,13 +77,13 @@ func (w *world) during(l *life, end time.Time, done func() bool) {
 	}()
 	for len(w.queue) > 0 && !w.queue[0].at.After(end) && !w.failed() && (done == nil || !done()) {
 		e := heap.Pop(&w.queue).(*event)
-		if !e.front && !(e.task && e.life.yields) && (e.life == nil || e.life.working > 0 || w.turns >= turnsMax) {
+		if !e.front && !(e.task && e.process.yields) && (e.process == nil || e.process.working > 0 || w.turns >= turnsMax) {
 			aside = append(aside, e)
 			continue
 		}
 		w.exec(e)
-		if l != nil && l.dead {
-			panic(crash{l})
+		if proc != nil && proc.dead {
+			panic(crash{proc})
 		}
 	}
 	if done == nil || !done() {
@@ -109,14 +109,14 @@ const (
 // exec runs one event and catches the crash of the process it belongs to. What
 // a stopped process would do it does when it goes on.
 func (w *world) exec(e *event) {
-	if e.life != nil && e.life.dead {
+	if e.process != nil && e.process.dead {
 		return
 	}
 	w.now = later(w.now, e.at)
-	if e.life != nil && e.life.node.paused() {
-		w.add(e.life.node.stopped.Sub(w.now), *e)
+	if e.process != nil && e.process.node.paused() {
+		w.add(e.process.node.stopped.Sub(w.now), *e)
 		return
 	}
 	w.events++
-	w.guard(e.life, !e.front, e.run)
+	w.guard(e.process, !e.front, e.run)
 }

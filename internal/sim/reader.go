@@ -43,14 +43,14 @@ func (r *reader) turn(ctx context.Context) {
 		r.at[part] = w.active.bootstrap(part)
 	}
 	n := r.at[part]
-	if n == nil || n.life == nil || !n.life.up || n.paused() {
+	if n == nil || n.process == nil || !n.process.up || n.paused() {
 		r.at[part] = nil
 		return
 	}
-	l := n.life
-	w.guard(l, true, func() {
-		p, seen := l.parts[part], &r.seen[part]
-		t := p.truth
+	proc := n.process
+	w.guard(proc, true, func() {
+		p, seen := proc.parts[part], &r.seen[part]
+		t := p.model
 		hw := max(t.hw, seen.HighWatermark)
 		if hw <= t.logStart {
 			return
@@ -69,16 +69,16 @@ func (r *reader) turn(ctx context.Context) {
 				req.CurrentEpoch = -1
 			}
 		}
-		r.note(ctx, l, p, req, seen)
+		r.note(ctx, proc, p, req, seen)
 	})
 }
 
 // note reads and compares with what this client was shown before.
-func (r *reader) note(ctx context.Context, l *life, p *hosted, req logio.ReadRequest, seen *logio.Offsets) {
+func (r *reader) note(ctx context.Context, proc *process, p *hosted, req logio.ReadRequest, seen *logio.Offsets) {
 	w := r.w
-	shown, _, err := w.read(ctx, l, p, req)
+	shown, _, err := w.read(ctx, proc, p, req)
 	if err != nil {
-		r.at[p.truth.slot] = nil
+		r.at[p.model.slot] = nil
 		if errors.Is(err, logio.ErrUnknownEpoch) || errors.Is(err, logio.ErrFencedEpoch) {
 			seen.Epoch = max(seen.Epoch, record.LeaderEpoch(p.Leadership().Term)) // new metadata
 		}
@@ -88,20 +88,20 @@ func (r *reader) note(ctx context.Context, l *life, p *hosted, req logio.ReadReq
 		return
 	}
 	if shown.HighWatermark < seen.HighWatermark || shown.LastStable < seen.LastStable || shown.LogStart < seen.LogStart || shown.Epoch < seen.Epoch {
-		w.violate(offsets, "%d: a client was shown %+v after %+v", p.truth.slot, shown, *seen)
+		w.violate(offsets, "%d: a client was shown %+v after %+v", p.model.slot, shown, *seen)
 	}
 	*seen = shown
 }
 
 // read reads once and compares with the truth. It gives the offset behind what
 // it got.
-func (w *world) read(ctx context.Context, l *life, p *hosted, r logio.ReadRequest) (logio.Offsets, record.Offset, error) {
+func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.ReadRequest) (logio.Offsets, record.Offset, error) {
 	began := w.now
 	res, err := p.Read(ctx, r)
 	if err != nil {
 		w.trace.note("read", err.Error())
-		if !w.excused(l, p, r.Offset, began, err) {
-			w.violate(working, "%d: read at %d with a healthy bucket: %v", p.truth.slot, r.Offset, err)
+		if !w.excused(proc, p, r.Offset, began, err) {
+			w.violate(working, "%d: read at %d with a healthy bucket: %v", p.model.slot, r.Offset, err)
 		}
 		return res.Offsets, r.Offset, err
 	}
@@ -115,21 +115,21 @@ func (w *world) read(ctx context.Context, l *life, p *hosted, r logio.ReadReques
 	for i, raw := range res.Batches {
 		b := record.Batch(raw)
 		if i == 0 && (b.BaseOffset() > at || b.NextOffset() <= at) || i > 0 && b.BaseOffset() != at {
-			w.violate(offsets, "%d: %s at %d gave a batch [%d, %d) at %d", p.truth.slot, from, r.Offset, b.BaseOffset(), b.NextOffset(), at)
+			w.violate(offsets, "%d: %s at %d gave a batch [%d, %d) at %d", p.model.slot, from, r.Offset, b.BaseOffset(), b.NextOffset(), at)
 		}
 		if b.NextOffset() > res.Offsets.End(r.Isolation) {
-			w.violate(offsets, "%d: %s gave offset %d, committed is %d", p.truth.slot, from, b.LastOffset(), res.Offsets.HighWatermark)
+			w.violate(offsets, "%d: %s gave offset %d, committed is %d", p.model.slot, from, b.LastOffset(), res.Offsets.HighWatermark)
 		}
-		if l.node.c == w.active {
-			p.truth.shown(w, rule, from, b)
+		if proc.node.c == w.active {
+			p.model.shown(w, rule, from, b)
 		}
 		at = b.NextOffset()
 	}
-	if s := p.truth.story; s != nil && r.Isolation == logio.ReadCommitted && l.node.c == w.active {
-		s.check(w, p.truth, from, r.Offset, at, &res)
+	if s := p.model.referenceLog; s != nil && r.Isolation == logio.ReadCommitted && proc.node.c == w.active {
+		s.check(w, p.model, from, r.Offset, at, &res)
 	}
 	if len(res.Batches) == 0 && r.Offset < res.Offsets.End(r.Isolation) {
-		w.violate(acked, "%d: nothing at %d, committed is %d", p.truth.slot, r.Offset, res.Offsets.HighWatermark)
+		w.violate(acked, "%d: nothing at %d, committed is %d", p.model.slot, r.Offset, res.Offsets.HighWatermark)
 	}
 	w.trace.note("read", strconv.FormatInt(int64(at), 10))
 	return res.Offsets, at, nil
@@ -137,14 +137,14 @@ func (w *world) read(ctx context.Context, l *life, p *hosted, r logio.ReadReques
 
 // excused says whether a fault explains that a read failed: the bucket does
 // not answer and is needed, or the broker is just starting or stopping.
-func (w *world) excused(l *life, p *hosted, at record.Offset, began time.Time, err error) bool {
+func (w *world) excused(proc *process, p *hosted, at record.Offset, began time.Time, err error) bool {
 	switch {
-	case l.node.rotten && errors.Is(err, logio.ErrStorage):
+	case proc.node.rotten && errors.Is(err, logio.ErrStorage):
 		w.stats.RotSeen++
 		return true
-	case l.sick || l.dead || !p.ready:
+	case proc.sick || proc.dead || !p.ready:
 		return true
-	case !l.node.c.alone() && refusal(err):
+	case !proc.node.c.alone() && refusal(err):
 		return true // another one leads, or is to
 	case errors.Is(err, logio.ErrOffsetOutOfRange), errors.Is(err, logio.ErrStorage) && !w.disturbedSince(began):
 		o, _ := p.Offsets() // the log start may have moved meanwhile

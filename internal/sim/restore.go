@@ -32,7 +32,7 @@ func (w *world) incarnationTaken() {
 // lose gives up the data directory, with the broker on it or, if stays, only
 // the directory's right to go on; a restore follows.
 func (w *world) lose(stays bool) {
-	numbers, err := manifest.Numbers(context.Background(), w.ground.Mem, w.active.layout.MetadataPrefix(), 1)
+	numbers, err := manifest.Numbers(context.Background(), w.backingStore.Mem, w.active.layout.MetadataPrefix(), 1)
 	if w.restoring || err != nil || len(numbers) == 0 {
 		return // without metadata there is nothing to restore, and nobody promised
 	}
@@ -136,8 +136,8 @@ func (w *world) applyPlan(found *restored.Cluster) {
 		w.violate(once, "restored producer ids begin at %d, %d were handed out", plan.NextProducerID, w.nextPID)
 	}
 	w.nextPID = plan.NextProducerID
-	w.deals.shake(w)
-	w.deals.report(w, plan.Lost)
+	w.transactions.markAtRisk(w)
+	w.transactions.report(w, plan.Lost)
 	if found.Forgotten > 0 {
 		w.violate(torn, "the state of transactions does not say where all of them wrote up to %d", found.Forgotten)
 	}
@@ -150,20 +150,20 @@ func (w *world) applyPlan(found *restored.Cluster) {
 		p := &plan.Partitions[i]
 		w.say("partition %d restored as [%d, %d), of it %d offsets from tails", p.Dir.ID.Partition, p.LogStart, p.End, p.TailRecords)
 		known := record.Offset(0) // where the restored producer state begins
-		t, first := w.truth(p.Dir.ID), w.firstHeld(p)
+		t, first := w.model(p.Dir.ID), w.firstHeld(p)
 		if len(p.Snapshot) == 0 {
 			known = first
 		}
 		t.cut(w, known, p.LogStart, p.End, t.ends(w, p))
 		t.first, t.floor = first, p.FloorTerm
 	}
-	w.deals.restored(w)
+	w.transactions.restored(w)
 }
 
 // ends returns the markers that restores have appended to a log since its newest leader: this
 // restore, or one before it that died when its incarnation was complete. Their epochs are above
 // those of leaders.
-func (t *truth) ends(w *world, p *restore.Partition) (markers [][]byte) {
+func (t *model) ends(w *world, p *restore.Partition) (markers [][]byte) {
 	highest := t.floor
 	for term := range w.active.ledgers[p.Dir.ID].leaders {
 		highest = max(highest, record.LeaderEpoch(term))
@@ -174,7 +174,7 @@ func (t *truth) ends(w *world, p *restore.Partition) (markers [][]byte) {
 	}
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err == nil {
-		log := remote.New(remote.Config{Store: w.ground.Mem, Dir: p.Dir, Cache: cache})
+		log := remote.New(remote.Config{Store: w.backingStore.Mem, Dir: p.Dir, Cache: cache})
 		err = log.Scan(context.Background(), p.Epochs[at].Start, p.End, func(b record.Batch) error {
 			markers = append(markers, slices.Clone(b))
 			return nil
@@ -189,7 +189,7 @@ func (t *truth) ends(w *world, p *restore.Partition) (markers [][]byte) {
 // firstHeld returns where the last gap in a restored partition ends, or its first offset in the
 // bucket if there is no gap: the bucket has all records from there on.
 func (w *world) firstHeld(p *restore.Partition) record.Offset {
-	r := manifest.NewReader(w.ground.Mem, p.Dir)
+	r := manifest.NewReader(w.backingStore.Mem, p.Dir)
 	if err := r.Load(context.Background()); err != nil {
 		w.violate(held, "restored partition has no manifest: %v", err)
 		return 0

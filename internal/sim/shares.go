@@ -26,19 +26,19 @@ const (
 	keepWithin = 600 * time.Millisecond
 )
 
-func (l *life) openShares() {
-	if !l.w.shape.Shares {
+func (proc *process) openShares() {
+	if !proc.w.shape.Shares {
 		return
 	}
-	l.shares = share.New(share.Config{
-		Persister: keeper{l}, Now: l.w.clock, Log: l.w.log, Fault: l.w.cfg.Shares,
+	proc.shares = share.New(share.Config{
+		Persister: keeper{proc}, Now: proc.w.clock, Log: proc.w.log, Fault: proc.w.cfg.Shares,
 		Group: func(string) share.Group {
 			return share.Group{Lock: shareLock, Deliveries: shareTimes, InFlight: 200, Isolation: logio.ReadCommitted, Reset: share.Reset{Earliest: true}}
 		},
 	})
-	l.every("shares", 300*time.Millisecond, func() error {
-		l.shares.Step()
-		for _, p := range l.shares.Unkept() {
+	proc.every("shares", 300*time.Millisecond, func() error {
+		proc.shares.Step()
+		for _, p := range proc.shares.Unkept() {
 			_ = p.Keep(context.Background()) // the next turn
 		}
 		return nil
@@ -46,11 +46,11 @@ func (l *life) openShares() {
 }
 
 // keeper is the way to the coordinator of the share group.
-type keeper struct{ l *life }
+type keeper struct{ proc *process }
 
 // Take implements share.Persister.
 func (k keeper) Take(_ context.Context, key share.Key, epoch record.LeaderEpoch) (state *share.State, err error) {
-	err = k.ask(func(to *life, done func(int16)) {
+	err = k.ask(func(to *process, done func(int16)) {
 		to.groups.TakeShare(key, epoch, func(s *share.State, code int16) {
 			state = s
 			done(code)
@@ -61,23 +61,23 @@ func (k keeper) Take(_ context.Context, key share.Key, epoch record.LeaderEpoch)
 
 // Save implements share.Persister.
 func (k keeper) Save(_ context.Context, key share.Key, s *share.State) error {
-	return k.ask(func(to *life, done func(int16)) { to.groups.SaveShare(key, s, done) })
+	return k.ask(func(to *process, done func(int16)) { to.groups.SaveShare(key, s, done) })
 }
 
 // ask asks the coordinator once, and lets everything else go on until it answers.
-func (k keeper) ask(do func(to *life, done func(code int16))) error {
-	l, w := k.l, k.l.w
-	to := leaderOf(l.reach(), w.offsets().slot)
+func (k keeper) ask(do func(to *process, done func(code int16))) error {
+	proc, w := k.proc, k.proc.w
+	to := leaderOf(proc.reach(), w.offsets().slot)
 	if to == nil {
 		return share.ErrNotKept
 	}
 	answered, code := false, int16(0)
-	l.send(to.life, w.late(), func(answer func(func())) {
-		do(to.life, func(c int16) { answer(func() { answered, code = true, c }) })
-		to.life.stepSoon()
-		to.life.lead()
+	proc.send(to.process, w.late(), func(answer func(func())) {
+		do(to.process, func(c int16) { answer(func() { answered, code = true, c }) })
+		to.process.stepSoon()
+		to.process.lead()
 	})
-	w.during(l, w.now.Add(keepWithin), func() bool { return answered })
+	w.during(proc, w.now.Add(keepWithin), func() bool { return answered })
 	switch {
 	case !answered:
 		return share.ErrNotKept
@@ -106,7 +106,7 @@ type shared struct {
 }
 
 func (w *world) sharedAt(slot int32, o record.Offset) *shared {
-	at := place{slot, name{producer: int64(o)}}
+	at := place{slot, batchID{producer: int64(o)}}
 	s := w.shared[at]
 	if s == nil {
 		s = &shared{}
@@ -116,25 +116,25 @@ func (w *world) sharedAt(slot int32, o record.Offset) *shared {
 }
 
 // give acquires records for a member that asked at some time.
-func (l *life) give(m share.Member, conn any, slot int32, asked int) (got []given, err error) {
-	w, ctx, p := l.w, context.Background(), l.parts[slot]
-	if _, err := l.shares.Enter(m, share.Opening, share.Owner{Conn: conn, Client: m.ID}, []record.PartitionID{p.ID()}, nil); err != nil {
+func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got []given, err error) {
+	w, ctx, p := proc.w, context.Background(), proc.parts[slot]
+	if _, err := proc.shares.Enter(m, share.Opening, share.Owner{Conn: conn, Client: m.ID}, []record.PartitionID{p.ID()}, nil); err != nil {
 		return nil, err
 	}
-	of, err := l.shares.Open(ctx, share.Key{Group: m.Group, PartitionID: p.ID()}, p.Partition)
+	of, err := proc.shares.Open(ctx, share.Key{Group: m.Group, PartitionID: p.ID()}, p.Partition)
 	if err != nil {
 		return nil, err
 	}
 	all, batches, err := of.Fetch(ctx, share.Want{
 		Member: m.ID, Records: 1 + w.rng.IntN(60), Exact: w.rng.IntN(2) == 0, BatchSize: 10, BytesMax: 1 + w.rng.IntN(32<<10), MinOne: true,
 	})
-	if err != nil || l.node.c != w.active {
+	if err != nil || proc.node.c != w.active {
 		return nil, err
 	}
-	lines := w.linesOf(batches)
+	records := w.recordsOf(batches)
 	for _, g := range all {
 		for o := g.First; o <= g.Last; o++ {
-			w.checkGiven(p.truth, o, g.Count, asked, lines[o])
+			w.checkGiven(p.model, o, g.Count, asked, records[o])
 			got = append(got, given{slot, o, g.Count})
 		}
 	}
@@ -142,8 +142,8 @@ func (l *life) give(m share.Member, conn any, slot int32, asked int) (got []give
 }
 
 // linesOf are the records of batches, by offset.
-func (w *world) linesOf(batches []byte) map[record.Offset]line {
-	out := map[record.Offset]line{}
+func (w *world) recordsOf(batches []byte) map[record.Offset]loggedRecord {
+	out := map[record.Offset]loggedRecord{}
 	var r record.Reader
 	for b, err := range record.Batches(batches) {
 		if err == nil {
@@ -154,7 +154,7 @@ func (w *world) linesOf(batches []byte) map[record.Offset]line {
 			return out
 		}
 		for r.Next() {
-			out[r.Record().Offset] = lineOf(r.Record())
+			out[r.Record().Offset] = recordOf(r.Record())
 		}
 	}
 	return out
@@ -162,13 +162,13 @@ func (w *world) linesOf(batches []byte) map[record.Offset]line {
 
 // checkGiven compares a delivery with the story of the partition, and with what the
 // group was told before the member asked.
-func (w *world) checkGiven(t *truth, o record.Offset, count int16, asked int, got line) {
+func (w *world) checkGiven(t *model, o record.Offset, count int16, asked int, got loggedRecord) {
 	s := w.sharedAt(t.slot, o)
 	w.stats.Shared++
-	one := &t.story.told[t.story.find(o)]
+	one := &t.referenceLog.batches[t.referenceLog.find(o)]
 	want := one.records[o-one.base]
 	switch {
-	case one.fate != counts:
+	case one.fate != visible:
 		w.violate(abortedRead, "%d: a share group was given offset %d of producer %d, whose transaction has not committed", t.slot, o, one.name.producer)
 	case got != want:
 		w.violate(same, "%d: a share group was given other bytes at offset %d", t.slot, o)
@@ -197,7 +197,7 @@ func (w *world) unshared() int32 {
 		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: shareGroup, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{
 			{Topic: topicName, Partitions: []int32{t.id.Partition}}}}}
-		at.life.groups.Submit(group.Client{}, req, func(r kmsg.Response) {
+		at.process.groups.Submit(group.Client{}, req, func(r kmsg.Response) {
 			if g := &r.(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0]; g.ErrorCode == 0 {
 				start = g.Topics[0].Partitions[0].StartOffset
 			}
@@ -213,7 +213,7 @@ func (w *world) unshared() int32 {
 // was accepted, rejected, or given up after its last delivery.
 func (w *world) auditShares() {
 	for _, t := range w.parts[:w.shape.Partitions] {
-		for _, r := range t.story.counted() {
+		for _, r := range t.referenceLog.counted() {
 			if s := w.sharedAt(t.slot, r.offset); !s.settled && s.count < shareTimes {
 				w.violate(lost, "%d: the share group is past offset %d, which was given %d times and never accepted or rejected", t.slot, r.offset, s.count)
 				return
@@ -223,9 +223,9 @@ func (w *world) auditShares() {
 }
 
 // acknowledge takes what a member says of records, and returns when that is kept.
-func (l *life) acknowledge(m share.Member, slot int32, acks []share.Acknowledgement) error {
-	ctx, p := context.Background(), l.parts[slot]
-	of, err := l.shares.Open(ctx, share.Key{Group: m.Group, PartitionID: p.ID()}, p.Partition)
+func (proc *process) acknowledge(m share.Member, slot int32, acks []share.Acknowledgement) error {
+	ctx, p := context.Background(), proc.parts[slot]
+	of, err := proc.shares.Open(ctx, share.Key{Group: m.Group, PartitionID: p.ID()}, p.Partition)
 	if err != nil {
 		return err
 	}

@@ -36,99 +36,99 @@ type tier struct {
 const heartbeatEvery = 4 * time.Second
 
 // connect takes the bucket into use, with the broker's own code.
-func (l *life) connect(ctx context.Context) error {
-	w, t := l.w, &l.tier
+func (proc *process) connect(ctx context.Context) error {
+	w, t := proc.w, &proc.tier
 	claim := bucket.Claim{
-		Store: l.bucket, Layout: l.node.c.layout, Node: l.node.id, Boot: 1, InUse: true,
+		Store: proc.bucket, Layout: proc.node.c.layout, Node: proc.node.id, Boot: 1, InUse: true,
 		Probe:  func(context.Context, bool) error { return nil }, // the probe races, which no seed repeats
 		Writer: func() string { return fmt.Sprintf("writer %016x", w.rng.Uint64()) },
 	}
 	series, err := claim.Take(ctx)
 	if errors.Is(err, manifest.ErrFenced) {
-		l.passed()
+		proc.passed()
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if w.cfg.Archive.ReuseTailSeries && l.node.series != (manifest.Series{}) {
-		series = l.node.series
+	if w.cfg.Archive.ReuseTailSeries && proc.node.series != (manifest.Series{}) {
+		series = proc.node.series
 	}
-	l.node.series = series
-	for _, p := range l.parts {
-		if !p.truth.topic.tiered {
+	proc.node.series = series
+	for _, p := range proc.parts {
+		if !p.model.topic.tiered {
 			continue
 		}
-		l.archive(p)
+		proc.archive(p)
 	}
-	t.keeper = archive.NewHousekeeper(l.keeperConfig())
-	if t.committer, err = l.newCommitter(); err != nil {
+	t.keeper = archive.NewHousekeeper(proc.keeperConfig())
+	if t.committer, err = proc.newCommitter(); err != nil {
 		return err
 	}
 	t.ends.Connect(series, archive.NewTails(archive.TailsConfig{
-		Store: l.bucket, Layout: l.node.c.layout, Series: series, Partitions: t.set.List, Now: l.node.clock, Faults: w.cfg.Archive,
+		Store: proc.bucket, Layout: proc.node.c.layout, Series: series, Partitions: t.set.List, Now: proc.node.clock, Faults: w.cfg.Archive,
 		PartitionBytesMax: w.shape.TailBytesMax, Grace: 3 * time.Second, TrimEvery: 2 * time.Second, HeartbeatEvery: heartbeatEvery,
 	}))
 	return nil
 }
 
 // archive uploads a partition's segments from now on.
-func (l *life) archive(p *hosted) {
+func (proc *process) archive(p *hosted) {
 	s := bucket.Source{Partition: p.Partition}
-	l.tier.set.Add(archive.Hosted{Source: s, Archive: archive.NewPartition(archive.Config{
-		Store: l.bucket, Dir: l.dir(p.ID()), Source: s, Name: l.node.series.String(), Grace: 3 * time.Second, KeepManifests: 6,
-		EntriesMax: 8, Now: l.node.clock, Faults: l.w.cfg.Archive,
+	proc.tier.set.Add(archive.Hosted{Source: s, Archive: archive.NewPartition(archive.Config{
+		Store: proc.bucket, Dir: proc.dir(p.ID()), Source: s, Name: proc.node.series.String(), Grace: 3 * time.Second, KeepManifests: 6,
+		EntriesMax: 8, Now: proc.node.clock, Faults: proc.w.cfg.Archive,
 	})})
 }
 
-func (l *life) keeperConfig() archive.HousekeeperConfig {
-	w := l.w
+func (proc *process) keeperConfig() archive.HousekeeperConfig {
+	w := proc.w
 	return archive.HousekeeperConfig{
-		Store: l.bucket, Layout: l.node.c.layout, Now: l.node.clock, TailGrace: 3 * time.Second, CleanupEvery: 5 * time.Second,
-		Leading: l.leads,
+		Store: proc.bucket, Layout: proc.node.c.layout, Now: proc.node.clock, TailGrace: 3 * time.Second, CleanupEvery: 5 * time.Second,
+		Leading: proc.leads,
 		State: func() (archive.ClusterState, error) {
 			return archive.ClusterState{Blob: []byte(topicName), NextProducerID: w.nextPID}, nil
 		},
 		Ends: func(_ context.Context, class manifest.Class) ([]manifest.CutEnd, error) {
-			l.exchange()
+			proc.exchange()
 			var parts []manifest.CutEnd
-			for _, p := range l.parts {
-				if t := p.truth; t.topic.tiered && manifest.ClassOf(t.topic.name) == class {
+			for _, p := range proc.parts {
+				if t := p.model; t.topic.tiered && manifest.ClassOf(t.topic.name) == class {
 					parts = append(parts, manifest.CutEnd{Topic: t.topic.name, Partition: t.id})
 				}
 			}
-			l.tier.ends.Cut(parts)
+			proc.tier.ends.Cut(parts)
 			for _, p := range parts {
-				w.truth(p.Partition).confirm(l, p.End)
+				w.model(p.Partition).confirm(proc, p.End)
 			}
 			return parts, nil
 		},
-		Live: l.tier.ends.Live,
+		Live: proc.tier.ends.Live,
 	}
 }
 
 // exchange asks the other brokers how far the bucket holds what they lead.
-func (l *life) exchange() {
-	for _, o := range l.reach() {
-		if o != l {
+func (proc *process) exchange() {
+	for _, o := range proc.reach() {
+		if o != proc {
 			a := o.tier.ends.Answer(record.TopicID{}, o.tier.set.List())
-			l.tier.ends.Add(o.node.id, &a)
+			proc.tier.ends.Add(o.node.id, &a)
 		}
 	}
 }
 
 // bucketEnd is how far the bucket is known to hold a partition; 0 when it is not known. What was
 // once told must hold after a restore.
-func (l *life) bucketEnd(id record.PartitionID) record.Offset {
-	l.exchange()
-	end := l.tier.ends.End(id)
-	l.w.truth(id).confirm(l, end)
+func (proc *process) bucketEnd(id record.PartitionID) record.Offset {
+	proc.exchange()
+	end := proc.tier.ends.End(id)
+	proc.w.model(id).confirm(proc, end)
 	return end
 }
 
-func (l *life) bucketStart(id record.PartitionID) record.Offset {
-	l.exchange()
-	return l.tier.ends.Start(id)
+func (proc *process) bucketStart(id record.PartitionID) record.Offset {
+	proc.exchange()
+	return proc.tier.ends.Start(id)
 }
 
 // tableIdent names the one table.
@@ -147,59 +147,59 @@ func (w *world) newCatalog(store objstore.Store, l manifest.Layout) (*server.Ser
 // tableSettings are those of the topic that has a table.
 func tableSettings() commit.Topic { return commit.Topic{Mode: mode.KeyValue{}} }
 
-func (l *life) newCommitter() (*commit.Committer, error) {
-	w := l.w
-	catalog, err := w.newCatalog(l.bucket, l.node.c.layout)
+func (proc *process) newCommitter() (*commit.Committer, error) {
+	w := proc.w
+	catalog, err := w.newCatalog(proc.bucket, proc.node.c.layout)
 	if err != nil {
 		return nil, err
 	}
 	return commit.New(commit.Config{
-		Catalog: catalog, FS: tablefs.FS{Store: l.bucket, Root: bucketURI}, Ident: tableIdent(),
-		Owner:   commit.Owner{Topic: w.ids.topic, Incarnation: uint64(l.node.c.layout.Incarnation)},
+		Catalog: catalog, FS: tablefs.FS{Store: proc.bucket, Root: bucketURI}, Ident: tableIdent(),
+		Owner:   commit.Owner{Topic: w.ids.topic, Incarnation: uint64(proc.node.c.layout.Incarnation)},
 		Topic:   tableSettings(),
-		Sources: l.sources, BucketEnd: l.bucketEnd, BucketStart: l.bucketStart, Now: l.node.clock, Random: w.rng.Uint64, Log: w.log,
+		Sources: proc.sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
 		SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, Faults: w.cfg.Commit,
 	})
 }
 
 // logs decides which broker writes the table, and from which logs, as in the product.
-func (l *life) logs() *tables.Logs {
+func (proc *process) logs() *tables.Logs {
 	return &tables.Logs{
-		Fault:   l.w.cfg.Tables,
-		Replica: func(id record.PartitionID) (tables.Replica, bool) { return l.parts[l.w.truth(id).slot], true },
+		Fault:   proc.w.cfg.Tables,
+		Replica: func(id record.PartitionID) (tables.Replica, bool) { return proc.parts[proc.w.model(id).slot], true },
 		BucketEnd: func(id record.PartitionID) (record.Offset, bool) {
-			l.exchange()
-			return l.tier.ends.EndOfLeader(id)
+			proc.exchange()
+			return proc.tier.ends.EndOfLeader(id)
 		},
 	}
 }
 
 // sources are the partitions as the table's committer reads them.
-func (l *life) sources() []translate.Source {
-	return l.logs().Sources(l.w.ids.topic, int32(l.w.shape.Partitions))
+func (proc *process) sources() []translate.Source {
+	return proc.logs().Sources(proc.w.ids.topic, int32(proc.w.shape.Partitions))
 }
 
 // commits reports whether this broker writes the table.
-func (l *life) commits() bool { return l.logs().Writes(l.w.ids.topic) }
+func (proc *process) commits() bool { return proc.logs().Writes(proc.w.ids.topic) }
 
 // translated is what the table is known to have, as the broker that commits
 // tells; retention must not pass it.
-func (l *life) translated(id record.PartitionID) record.Offset {
-	p := leaderOf(l.reach(), 0)
-	if p == nil || p.life.tier.committer == nil {
+func (proc *process) translated(id record.PartitionID) record.Offset {
+	p := leaderOf(proc.reach(), 0)
+	if p == nil || p.process.tier.committer == nil {
 		return 0
 	}
-	status := p.life.tier.committer.Status()
+	status := p.process.tier.committer.Status()
 	return tables.EndsOf(&status.Offsets, id.Topic)[id.Partition].End
 }
 
 // passed ends the acks of a broker whose incarnation is over.
-func (l *life) passed() {
-	if !l.tier.passed {
-		l.tier.passed = true
-		l.w.say("boot %d of incarnation %d knows that it is passed", l.boot, l.node.c.layout.Incarnation)
-		if l.node.c.zombie {
-			l.w.stats.FencedZombies++
+func (proc *process) passed() {
+	if !proc.tier.passed {
+		proc.tier.passed = true
+		proc.w.say("boot %d of incarnation %d knows that it is passed", proc.boot, proc.node.c.layout.Incarnation)
+		if proc.node.c.zombie {
+			proc.w.stats.FencedZombies++
 		}
 	}
 }

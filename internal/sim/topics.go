@@ -57,7 +57,7 @@ func (w *world) newTopics() {
 func (w *world) addTopic(t topic) {
 	w.topics = append(w.topics, &t)
 	for n := range t.partitions {
-		w.parts = append(w.parts, newTruth(&t, n, int32(len(w.parts)), w.shape.Transactions > 0))
+		w.parts = append(w.parts, newModel(&t, n, int32(len(w.parts)), w.shape.Transactions > 0))
 	}
 }
 
@@ -72,7 +72,7 @@ func (w *world) tiered() (out []*topic) {
 }
 
 // truth is what is known of a partition, nil for a group that no client uses.
-func (w *world) truth(id record.PartitionID) *truth {
+func (w *world) model(id record.PartitionID) *model {
 	for _, t := range w.parts {
 		if t.id == id {
 			return t
@@ -83,7 +83,7 @@ func (w *world) truth(id record.PartitionID) *truth {
 
 // dir is where the bucket has a partition.
 func (w *world) dir(l manifest.Layout, id record.PartitionID) manifest.Dir {
-	return manifest.Dir{Layout: l, Topic: w.truth(id).topic.name, ID: id}
+	return manifest.Dir{Layout: l, Topic: w.model(id).topic.name, ID: id}
 }
 
 // coordinatorSettings are those of __transaction_state, as a broker makes it.

@@ -151,23 +151,23 @@ type world struct {
 
 	violations []Violation
 
-	ground *ground
-	tables *server.Server // the catalog, read as it really is
-	outage outage
-	healed time.Time // when the last outage ended
+	backingStore *backingStore
+	tables       *server.Server // the catalog, read as it really is
+	outage       outage
+	healed       time.Time // when the last outage ended
 	// disturbed is until when a broker is, or was, alone kept from the bucket.
-	disturbed time.Time
-	ids       ids
-	active    *cluster // where clients go
-	clusters  []*cluster
-	topics    []*topic
-	parts     []*truth // of all topics, by slot
-	people    []*producer
-	writers   []*writer
-	deals     deals
-	shared    map[place]*shared // by slot and offset
-	sharers   int               // that there ever were
-	replica   *replica          // nil without one
+	disturbed      time.Time
+	ids            ids
+	active         *cluster // where clients go
+	clusters       []*cluster
+	topics         []*topic
+	parts          []*model // of all topics, by slot
+	producers      []*producer
+	writers        []*writer
+	transactions   transactions
+	shared         map[place]*shared // by slot and offset
+	shareConsumers int               // that there ever were
+	replica        *replica          // nil without one
 
 	depth     int  // of during on the stack
 	turns     int  // of actors on the stack
@@ -232,7 +232,7 @@ func newWorld(cfg Config) *world {
 	w := &world{
 		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0x7469646577617465)), trace: newTrace(cfg.Line),
 		start: time.UnixMilli(startMs).UTC(), log: slog.New(slog.DiscardHandler), nextPID: 1000, alien: map[uint64]bool{},
-		deals: deals{by: map[place]*deal{}, cut: map[part]bool{}}, shared: map[place]*shared{},
+		transactions: transactions{by: map[place]*transaction{}, cut: map[part]bool{}}, shared: map[place]*shared{},
 	}
 	w.now = w.start
 	w.shape = draw(w.rng)
@@ -248,7 +248,7 @@ func newWorld(cfg Config) *world {
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
 	}
-	w.ground = &ground{Mem: objstore.NewMem(w.clock), w: w, sums: map[string]uint32{}, epochs: map[string]manifestSeen{}}
+	w.backingStore = &backingStore{Mem: objstore.NewMem(w.clock), w: w, sums: map[string]uint32{}, epochs: map[string]manifestSeen{}}
 	w.random(w.ids.cluster[:])
 	w.random(w.ids.idle[:])
 	w.random(w.ids.controller[:])
@@ -259,12 +259,12 @@ func newWorld(cfg Config) *world {
 // begin makes the first incarnation, its broker and the clients.
 func (w *world) begin(ctx context.Context) {
 	l := manifest.Layout{ClusterID: w.ids.cluster}
-	l, err := manifest.TakeIncarnation(ctx, w.ground, l, 0, manifest.ReasonCreate, "genesis")
+	l, err := manifest.TakeIncarnation(ctx, w.backingStore, l, 0, manifest.ReasonCreate, "genesis")
 	if err != nil {
 		w.violate(sane, "take the first incarnation: %v", err)
 		return
 	}
-	if w.tables, err = w.newCatalog(w.ground.Mem, l); err != nil {
+	if w.tables, err = w.newCatalog(w.backingStore.Mem, l); err != nil {
 		w.violate(sane, "open catalog: %v", err)
 		return
 	}
@@ -283,9 +283,9 @@ func (w *world) begin(ctx context.Context) {
 		w.newWriter(copierID)
 	}
 	if w.shape.Shares {
-		w.newSharer()
-		w.newSharer()
-		w.newSharer()
+		w.newShareConsumer()
+		w.newShareConsumer()
+		w.newShareConsumer()
 	}
 	w.newReader()
 	if w.shape.Replica {
@@ -328,7 +328,7 @@ func (w *world) violateUnlessBlind(rule Rule, format string, args ...any) {
 func (w *world) failed() bool { return len(w.violations) > 0 }
 
 // crash is what a dying process panics with.
-type crash struct{ life *life }
+type crash struct{ process *process }
 
 // over is what ends a world after a panic: whatever is in the middle of
 // something ends there too, since the locks of what panicked are never given
@@ -338,20 +338,20 @@ type over struct{}
 // guard runs something of a process (nil: of the world), a turn of its actors
 // or not, and lets the process die where it was told to. Any other panic is a
 // broken rule.
-func (w *world) guard(l *life, turn bool, run func()) {
-	if turn = turn && l != nil; turn {
-		l.working++
+func (w *world) guard(proc *process, turn bool, run func()) {
+	if turn = turn && proc != nil; turn {
+		proc.working++
 		w.turns++
 	}
-	of := l
+	of := proc
 	defer func() {
 		if turn {
 			of.working--
 			w.turns--
 		}
 		r := recover()
-		if c, ok := r.(crash); ok && c.life != nil {
-			l, r = c.life, nil
+		if c, ok := r.(crash); ok && c.process != nil {
+			proc, r = c.process, nil
 		}
 		if _, ends := r.(over); r != nil && !ends {
 			w.violate(sane, "panic: %v\n%s", r, debug.Stack())
@@ -359,8 +359,8 @@ func (w *world) guard(l *life, turn bool, run func()) {
 		if r != nil {
 			panic(over{})
 		}
-		if l != nil && l.dead && l.node.life == l {
-			l.node.died(l)
+		if proc != nil && proc.dead && proc.node.process == proc {
+			proc.node.died(proc)
 		}
 	}()
 	run()

@@ -21,15 +21,15 @@ type writer struct {
 	// raises: it speaks transactions of version 2 (KIP-890), in which each end gives
 	// a new epoch, and partitions are added by their leaders.
 	raises bool
-	who    name    // producer id and epoch
+	who    batchID // producer id and epoch
 	next   []int32 // sequences, by partition
 	// replaced is when another one under the id was told its epoch, 0 while none was.
 	replaced int
 
-	deal  *deal
-	left  []draft
-	added map[int32]bool // partitions that the coordinator was told of
-	idle  bool           // between transactions
+	transaction *transaction
+	left        []draft
+	added       map[int32]bool // partitions that the coordinator was told of
+	idle        bool           // between transactions
 	// copier: its transactions copy what another topic has got.
 	copier bool
 	gone   bool
@@ -50,7 +50,7 @@ const (
 )
 
 func (w *world) newWriter(id string) *writer {
-	p := &writer{caller: newCaller(w), id: id, raises: w.rng.IntN(2) == 0, who: name{producer: -1, epoch: -1}, next: make([]int32, len(w.parts)), added: map[int32]bool{}, copier: id == copierID}
+	p := &writer{caller: newCaller(w), id: id, raises: w.rng.IntN(2) == 0, who: batchID{producer: -1, epoch: -1}, next: make([]int32, len(w.parts)), added: map[int32]bool{}, copier: id == copierID}
 	w.writers = append(w.writers, p)
 	p.soon(w.shape.ProduceEvery, p.init)
 	return p
@@ -79,8 +79,8 @@ func (p *writer) leave(why string) {
 // comes in time. What one is answered after it was replaced, it must have asked
 // before.
 func (p *writer) ask(req kmsg.Request, then func(r kmsg.Response, code int16)) {
-	w, sent := p.w, p.w.deals.tick()
-	p.caller.ask(req, func(r kmsg.Response, code int16, by *life) {
+	w, sent := p.w, p.w.transactions.tick()
+	p.caller.ask(req, func(r kmsg.Response, code int16, by *process) {
 		_, reads := req.(*kmsg.OffsetFetchRequest)
 		if code == 0 && !reads && p.replaced > 0 && p.replaced < sent && by.node.c == w.active && !by.node.c.zombie {
 			w.violate(fencing, "%s: %d/%d was replaced, and a %T that it sent later was served", p.id, p.who.producer, p.who.epoch, req)
@@ -117,7 +117,7 @@ func (p *writer) init() {
 
 // is takes on an identity.
 func (p *writer) is(producer int64, epoch int16) {
-	if now := (name{producer: producer, epoch: epoch}); now != p.who {
+	if now := (batchID{producer: producer, epoch: epoch}); now != p.who {
 		p.who = now
 		clear(p.next)
 	}
@@ -132,14 +132,14 @@ func (p *writer) replaces() {
 			if p.copier {
 				p.w.stats.CopiersFenced++
 			}
-			o.replaced = p.w.deals.tick()
+			o.replaced = p.w.transactions.tick()
 		}
 	}
 }
 
 // pause ends a transaction; the next one begins after a while.
 func (p *writer) pause() {
-	p.deal, p.left, p.idle = nil, nil, true
+	p.transaction, p.left, p.idle = nil, nil, true
 	clear(p.added)
 	p.soon(p.w.shape.ProduceEvery, func() {
 		switch {
@@ -157,7 +157,7 @@ func (p *writer) pause() {
 func (p *writer) begin() {
 	w := p.w
 	p.idle = false
-	p.deal = w.deals.begin(p)
+	p.transaction = w.transactions.begin(p)
 	for range 1 + w.rng.IntN(4) {
 		slot := int32(w.rng.IntN(len(w.parts)))
 		if t := w.parts[slot].topic; t.internal || t.copy {
@@ -166,7 +166,7 @@ func (p *writer) begin() {
 		who := record.Producer{ID: p.who.producer, Epoch: p.who.epoch, Sequence: p.next[slot]}
 		b := w.makeBatch(w.parts[slot], record.Builder{Transactional: true, Producer: &who}, false)
 		p.next[slot] += b.RecordCount()
-		w.deals.write(p.deal, w.parts[slot], b)
+		w.transactions.write(p.transaction, w.parts[slot], b)
 		p.left = append(p.left, draft{slot: slot, batch: b})
 	}
 	p.write()
@@ -234,18 +234,18 @@ func (p *writer) send(d *draft) {
 	}
 	w.add(requestTimeout, event{front: true, run: func() { answer(kerr.RequestTimedOut) }})
 	n := w.active.bootstrap(d.slot)
-	if n == nil || n.life == nil || !n.life.up {
+	if n == nil || n.process == nil || !n.process.up {
 		return
 	}
-	l, at := n.life, w.deals.tick()
+	proc, at := n.process, w.transactions.tick()
 	p.added[d.slot] = true
-	w.add(w.millis(0, 5), event{life: l, front: true, run: func() {
-		to := l.parts[d.slot]
+	w.add(w.millis(0, 5), event{process: proc, front: true, run: func() {
+		to := proc.parts[d.slot]
 		to.verify(to.check(p.id, p.who.producer, p.who.epoch, d.batch.BaseSequence(), p.raises), w.now.Add(verifyWait), func(guard logio.Guard, err error) {
 			back := func(r logio.AppendResult) {
 				w.add(w.millis(0, 5), event{front: true, run: func() {
 					if r.Err == nil && !answered {
-						p.acked(d, l, at, r.BaseOffset)
+						p.acked(d, proc, at, r.BaseOffset)
 					}
 					answer(r.Err)
 				}})
@@ -259,15 +259,15 @@ func (p *writer) send(d *draft) {
 					back(r)
 				}
 			}})
-			l.stepSoon()
+			proc.stepSoon()
 		})
 	}})
 }
 
 // acked notes that a batch was taken.
-func (p *writer) acked(d *draft, l *life, sent int, base record.Offset) {
+func (p *writer) acked(d *draft, proc *process, sent int, base record.Offset) {
 	w, t := p.w, p.w.parts[d.slot]
-	if l.node.c != w.active || l.node.c.zombie {
+	if proc.node.c != w.active || proc.node.c.zombie {
 		return
 	}
 	w.stats.Acked++
@@ -289,8 +289,8 @@ func (p *writer) sent(err error) {
 	default:
 		// Its epoch is old, its transaction has ended, or a restore lost a batch
 		// before: whatever it is, the transaction is not to count.
-		w.say("%s %d/%d aborts transaction %d: %v", p.id, p.who.producer, p.who.epoch, p.deal.number, err)
-		if errors.Is(err, logio.ErrOutOfOrderSequence) && !p.deal.shaken {
+		w.say("%s %d/%d aborts transaction %d: %v", p.id, p.who.producer, p.who.epoch, p.transaction.number, err)
+		if errors.Is(err, logio.ErrOutOfOrderSequence) && !p.transaction.atRisk {
 			w.violate(once, "%d: producer %d lost its place: %v", p.left[0].slot, p.who.producer, err)
 		}
 		p.end(false)
@@ -305,8 +305,8 @@ func (p *writer) end(commit bool) {
 		p.over(commit)
 		return
 	}
-	if commit && p.deal.asked == 0 {
-		p.deal.asked = w.deals.tick()
+	if commit && p.transaction.asked == 0 {
+		p.transaction.asked = w.transactions.tick()
 	}
 	req := kmsg.NewPtrEndTxnRequest()
 	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = 4, p.id, p.who.producer, p.who.epoch, commit
@@ -317,13 +317,13 @@ func (p *writer) end(commit bool) {
 		switch {
 		case code == 0 && commit:
 			w.stats.Commits++
-			p.deal.acked = w.deals.tick()
-			if !p.deal.shaken {
-				p.deal.decided = w.place(txn.Place{Topic: transactionsName}).story.next
+			p.transaction.acked = w.transactions.tick()
+			if !p.transaction.atRisk {
+				p.transaction.decided = w.place(txn.Place{Topic: transactionsName}).referenceLog.next
 			}
 		case code == 0:
 			w.stats.Aborts++
-			p.deal.aborted = w.deals.tick()
+			p.transaction.aborted = w.transactions.tick()
 		case code == kerr.RequestTimedOut.Code || retriableCode(code):
 			p.again(func() { p.end(commit) })
 			return
@@ -346,7 +346,7 @@ func (p *writer) over(commit bool) {
 		p.pause()
 		return
 	}
-	p.deal, p.left = nil, nil
+	p.transaction, p.left = nil, nil
 	clear(p.added)
 	p.init()
 }

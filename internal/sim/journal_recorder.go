@@ -11,7 +11,7 @@ import (
 
 // spy stands between the groups and their journal and remembers what the
 // journal promised: the states that a Flush which answered made durable.
-type spy struct {
+type journalRecorder struct {
 	*journal.Journal
 	drive *drive
 	since []journal.Write // appended, not flushed
@@ -26,7 +26,7 @@ type promise struct {
 }
 
 // Append implements multiraft.Journal.
-func (s *spy) Append(w journal.Write) error {
+func (s *journalRecorder) Append(w journal.Write) error {
 	err := s.Journal.Append(w)
 	if err == nil {
 		s.since = append(s.since, w)
@@ -49,7 +49,7 @@ func (s *spy) Append(w journal.Write) error {
 }
 
 // Flush implements multiraft.Journal.
-func (s *spy) Flush() error {
+func (s *journalRecorder) Flush() error {
 	if err := s.Journal.Flush(); err != nil {
 		return err
 	}

@@ -14,34 +14,36 @@ import (
 // order, and what became of it. A log may hold less of it, after compaction or
 // where it was cut off at its start; readers of committed data are to be given just
 // what counts of the rest.
-type story struct {
-	told   []told
-	next   record.Offset
-	at     map[name]int       // of each batch in told
-	open   map[int64][]int    // by producer: batches whose transaction has no marker
-	newest map[string]*newest // by key, of what counts
-	reader record.Reader
+type referenceLog struct {
+	batches []loggedBatch
+	next    record.Offset
+	at      map[batchID]int    // of each batch in told
+	open    map[int64][]int    // by producer: batches whose transaction has no marker
+	newest  map[string]*newest // by key, of what counts
+	reader  record.Reader
 	// known is where the producer state of the log begins: batches below are not recognized if
 	// they are sent again.
 	known record.Offset
 }
 
 // name is what tells the batch of an idempotent producer from all others.
-type name struct {
+type batchID struct {
 	producer int64
 	epoch    int16
 	sequence int32
 }
 
-func nameOf(b record.Batch) name { return name{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()} }
+func batchIDOf(b record.Batch) batchID {
+	return batchID{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()}
+}
 
 // told is one batch.
-type told struct {
+type loggedBatch struct {
 	base, next record.Offset
-	name       name
+	name       batchID
 	kind       kind
 	fate       fate
-	records    []line
+	records    []loggedRecord
 }
 
 type kind uint8
@@ -59,12 +61,12 @@ type fate uint8
 
 const (
 	undecided fate = iota
-	counts
+	visible
 	dropped
 )
 
 // line is one record.
-type line struct {
+type loggedRecord struct {
 	offset  record.Offset
 	key     string
 	sum     uint32 // of key and value
@@ -77,24 +79,24 @@ type newest struct {
 	deletes bool
 }
 
-func newStory() *story {
-	return &story{at: map[name]int{}, open: map[int64][]int{}, newest: map[string]*newest{}}
+func newReferenceLog() *referenceLog {
+	return &referenceLog{at: map[batchID]int{}, open: map[int64][]int{}, newest: map[string]*newest{}}
 }
 
 // tell adds what was committed next.
-func (s *story) tell(w *world, t *truth, b record.Batch) {
+func (s *referenceLog) tell(w *world, t *model, b record.Batch) {
 	if b.BaseOffset() != s.next {
 		w.violate(agreed, "%d: offset %d is committed, %d would follow", t.slot, b.BaseOffset(), s.next)
 		return
 	}
-	one := told{base: b.BaseOffset(), next: b.NextOffset(), name: nameOf(b)}
+	one := loggedBatch{base: b.BaseOffset(), next: b.NextOffset(), name: batchIDOf(b)}
 	if err := s.reader.Reset(b, 0); err != nil {
 		w.violate(sane, "%d: batch at %d: %v", t.slot, b.BaseOffset(), err)
 		return
 	}
 	for s.reader.Next() {
 		r := s.reader.Record()
-		one.records = append(one.records, lineOf(r))
+		one.records = append(one.records, recordOf(r))
 		switch {
 		case !b.Control():
 		case isCommit(r):
@@ -106,27 +108,27 @@ func (s *story) tell(w *world, t *truth, b record.Batch) {
 	if b.Transactional() && !b.Control() {
 		one.kind = transactional
 	}
-	if before, ok := s.at[one.name]; ok && one.name.sequence >= 0 && one.name.producer >= 0 && s.told[before].base >= s.known {
-		w.violate(once, "%d: producer %d has sequence %d of epoch %d at offset %d and at %d", t.slot, one.name.producer, one.name.sequence, one.name.epoch, s.told[before].base, one.base)
+	if before, ok := s.at[one.name]; ok && one.name.sequence >= 0 && one.name.producer >= 0 && s.batches[before].base >= s.known {
+		w.violate(once, "%d: producer %d has sequence %d of epoch %d at offset %d and at %d", t.slot, one.name.producer, one.name.sequence, one.name.epoch, s.batches[before].base, one.base)
 	}
 	s.add(one)
 }
 
-func lineOf(r *record.Record) line {
-	return line{r.Offset, string(r.Key), crc32.Update(crc32.ChecksumIEEE(r.Key), crc32.IEEETable, r.Value), r.Value == nil}
+func recordOf(r *record.Record) loggedRecord {
+	return loggedRecord{r.Offset, string(r.Key), crc32.Update(crc32.ChecksumIEEE(r.Key), crc32.IEEETable, r.Value), r.Value == nil}
 }
 
 // add takes a batch in, and decides what it decides.
-func (s *story) add(one told) {
-	at := len(s.told)
-	s.told, s.next = append(s.told, one), one.next
+func (s *referenceLog) add(one loggedBatch) {
+	at := len(s.batches)
+	s.batches, s.next = append(s.batches, one), one.next
 	switch one.kind {
 	case plain:
-		s.settle(at, counts)
+		s.settle(at, visible)
 	case transactional:
 		s.open[one.name.producer] = append(s.open[one.name.producer], at)
 	case commits, aborts:
-		f := counts
+		f := visible
 		if one.kind == aborts {
 			f = dropped
 		}
@@ -143,9 +145,9 @@ func (s *story) add(one told) {
 func isCommit(r *record.Record) bool { return binary.BigEndian.Uint16(r.Key[2:]) == 1 }
 
 // endOf returns the offset of the marker that ended the transaction of a batch.
-func (s *story) endOf(i int) record.Offset {
-	for _, one := range s.told[i:] {
-		if (one.kind == commits || one.kind == aborts) && one.name.producer == s.told[i].name.producer {
+func (s *referenceLog) endOf(i int) record.Offset {
+	for _, one := range s.batches[i:] {
+		if (one.kind == commits || one.kind == aborts) && one.name.producer == s.batches[i].name.producer {
 			return one.base
 		}
 	}
@@ -153,19 +155,19 @@ func (s *story) endOf(i int) record.Offset {
 }
 
 // has says whether a batch was committed at an offset.
-func (s *story) has(b record.Batch, base record.Offset) bool {
+func (s *referenceLog) has(b record.Batch, base record.Offset) bool {
 	if b.ProducerID() >= 0 {
-		i, ok := s.at[nameOf(b)]
-		return ok && s.told[i].base == base
+		i, ok := s.at[batchIDOf(b)]
+		return ok && s.batches[i].base == base
 	}
 	i := s.find(base)
-	return i < len(s.told) && s.told[i].base == base
+	return i < len(s.batches) && s.batches[i].base == base
 }
 
-func (s *story) settle(i int, f fate) {
-	one := &s.told[i]
+func (s *referenceLog) settle(i int, f fate) {
+	one := &s.batches[i]
 	one.fate = f
-	if f != counts {
+	if f != visible {
 		return
 	}
 	for _, r := range one.records {
@@ -178,9 +180,9 @@ func (s *story) settle(i int, f fate) {
 }
 
 // cut makes it the story of a log that was restored up to end.
-func (s *story) cut(end record.Offset) {
-	all, known := s.told, s.known
-	*s = *newStory()
+func (s *referenceLog) cut(end record.Offset) {
+	all, known := s.batches, s.known
+	*s = *newReferenceLog()
 	s.known = known
 	for _, one := range all {
 		if one.next > end {
@@ -202,37 +204,37 @@ func (s *story) cut(end record.Offset) {
 // records all lie below. That is safe: no reader gets any of them, and the last stable offset need
 // not wait. A transaction with a record behind the gap stays open until the restored log has its
 // marker.
-func (s *story) forget(gapEnd record.Offset) {
+func (s *referenceLog) forget(gapEnd record.Offset) {
 	s.known = max(s.known, gapEnd)
 	for producer, batches := range s.open {
-		if s.told[batches[len(batches)-1]].next > gapEnd {
+		if s.batches[batches[len(batches)-1]].next > gapEnd {
 			continue
 		}
 		for _, i := range batches {
-			s.told[i].kind = forgotten // the next restore must not open it again
+			s.batches[i].kind = forgotten // the next restore must not open it again
 		}
 		delete(s.open, producer)
 	}
 }
 
 // stable is where readers of committed data have to stop.
-func (s *story) stable() record.Offset {
+func (s *referenceLog) stable() record.Offset {
 	at := s.next
 	for _, of := range s.open { // the least of them
-		at = min(at, s.told[of[0]].base)
+		at = min(at, s.batches[of[0]].base)
 	}
 	return at
 }
 
 // find gives the first batch that reaches above an offset.
-func (s *story) find(o record.Offset) int {
-	return sort.Search(len(s.told), func(i int) bool { return s.told[i].next > o })
+func (s *referenceLog) find(o record.Offset) int {
+	return sort.Search(len(s.batches), func(i int) bool { return s.batches[i].next > o })
 }
 
 // kept gives the records that a client keeps of what it got as a reader of
 // committed data: those of aborted transactions it leaves out by itself, from where
 // the answer says that they begin up to their marker.
-func kept(w *world, res *logio.ReadResult) (lines []line) {
+func kept(w *world, res *logio.ReadResult) (records []loggedRecord) {
 	aborted := slices.Clone(res.Aborted)
 	slices.SortFunc(aborted, func(a, b logio.AbortedTxn) int { return int(a.FirstOffset - b.FirstOffset) })
 	out := map[int64]bool{}
@@ -254,33 +256,33 @@ func kept(w *world, res *logio.ReadResult) (lines []line) {
 					delete(out, b.ProducerID())
 				}
 			case !b.Transactional() || !out[b.ProducerID()]:
-				lines = append(lines, lineOf(r.Record()))
+				records = append(records, recordOf(r.Record()))
 			}
 		}
 	}
-	return lines
+	return records
 }
 
 // check compares what a reader of committed data got, of [from, to), with the story.
-func (s *story) check(w *world, t *truth, who string, from, to record.Offset, res *logio.ReadResult) {
+func (s *referenceLog) check(w *world, t *model, who string, from, to record.Offset, res *logio.ReadResult) {
 	if from == to {
 		return
 	}
 	got := kept(w, res)
 	next := 0
-	for i := s.find(from); i < len(s.told) && s.told[i].base < to; i++ {
-		one, before := &s.told[i], next
+	for i := s.find(from); i < len(s.batches) && s.batches[i].base < to; i++ {
+		one, before := &s.batches[i], next
 		for _, want := range one.records {
 			found := next < len(got) && got[next].offset == want.offset
 			if found {
 				next++
 			}
 			switch {
-			case found && one.fate != counts:
+			case found && one.fate != visible:
 				w.violate(abortedRead, "%d: %s was given offset %d of producer %d, whose transaction has not committed", t.slot, who, want.offset, one.name.producer)
 			case found && got[next-1] != want:
 				w.violate(same, "%d: %s was given other bytes at offset %d", t.slot, who, want.offset)
-			case !found && one.fate == counts && want.offset >= max(from, res.Offsets.LogStart) && !(t.topic.compacted && s.superseded(want)):
+			case !found && one.fate == visible && want.offset >= max(from, res.Offsets.LogStart) && !(t.topic.compacted && s.superseded(want)):
 				w.violate(lost, "%d: %s was not given offset %d of producer %d in [%d, %d), which counts", t.slot, who, want.offset, one.name.producer, from, to)
 			}
 			if w.failed() {
@@ -288,7 +290,7 @@ func (s *story) check(w *world, t *truth, who string, from, to record.Offset, re
 			}
 		}
 		if next > before {
-			w.deals.read(w, t, one)
+			w.transactions.read(w, t, one)
 		}
 	}
 	if next < len(got) {
@@ -297,4 +299,6 @@ func (s *story) check(w *world, t *truth, who string, from, to record.Offset, re
 }
 
 // superseded: compaction may take the record away.
-func (s *story) superseded(r line) bool { return r.deletes || s.newest[r.key].offset > r.offset }
+func (s *referenceLog) superseded(r loggedRecord) bool {
+	return r.deletes || s.newest[r.key].offset > r.offset
+}

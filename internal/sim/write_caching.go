@@ -72,7 +72,7 @@ func (g *ledger) restarted() {
 }
 
 // Replicated implements multiraft.StateMachine.
-func (x *witness) Replicated(last record.Index) {
+func (x *checkedMachine) Replicated(last record.Index) {
 	g := x.ledger
 	for i := x.committed + 1; i <= last; i++ {
 		if _, ok := g.entries[i]; ok || g.told[i] != nil {
@@ -83,7 +83,7 @@ func (x *witness) Replicated(last record.Index) {
 		m.told = true
 		m.made = bits.OnesCount16(m.had) > len(g.c.nodes)/2
 		g.told[i] = m
-		x.life.w.stats.Replicated++
+		x.process.w.stats.Replicated++
 	}
 	g.restarted()
 	x.StateMachine.Replicated(last)
@@ -91,7 +91,7 @@ func (x *witness) Replicated(last record.Index) {
 
 // settled notes that an entry is committed: what was answered from memory for
 // another one in its place, or behind it in an older term, is lost.
-func (g *ledger) settled(l *life, index record.Index, e entrySum) {
+func (g *ledger) settled(proc *process, index record.Index, e entrySum) {
 	delete(g.memory, memKey{index, e})
 	m := g.told[index]
 	if m == nil {
@@ -101,20 +101,20 @@ func (g *ledger) settled(l *life, index record.Index, e entrySum) {
 	if m.sum == e {
 		return
 	}
-	g.lose(l, index, m)
+	g.lose(proc, index, m)
 	for i := index + 1; ; i++ {
 		m := g.told[i]
 		if m == nil || m.sum.term >= e.term {
 			return
 		}
 		delete(g.told, i)
-		g.lose(l, i, m)
+		g.lose(proc, i, m)
 	}
 }
 
 // lose takes an entry out of the truth.
-func (g *ledger) lose(l *life, index record.Index, m *memory) {
-	w := l.w
+func (g *ledger) lose(proc *process, index record.Index, m *memory) {
+	w := proc.w
 	if !m.doubtful {
 		w.violateUnlessBlind(acked, "group %s entry %d of term %d was answered from memory and is lost, a majority of the brokers never lost it", g.id, index, m.sum.term)
 		return
@@ -122,7 +122,7 @@ func (g *ledger) lose(l *life, index record.Index, m *memory) {
 	w.stats.ReplicatedLost++
 	if m.batch && g.c == w.active { // a zombie is read until the restore is through
 		w.say("%s entry %d, offsets [%d, %d), was in memory only and is lost", g.id, index, m.base, m.end)
-		w.truth(g.id).forget(m)
+		w.model(g.id).forget(m)
 	}
 }
 
@@ -133,15 +133,15 @@ type lostBatch struct {
 }
 
 // forget takes a batch out of what is known.
-func (t *truth) forget(m *memory) {
+func (t *model) forget(m *memory) {
 	t.losses++
 	t.gone[lostBatch{m.base, m.crc}] = true
 	t.lostPIDs[m.pid] = true
 	t.ackedEnd = min(t.ackedEnd, m.base)
-	if f := t.facts[m.base]; f != nil && f.crc == m.crc {
-		delete(t.facts, m.base)
+	if f := t.knownBatches[m.base]; f != nil && f.crc == m.crc {
+		delete(t.knownBatches, m.base)
 	}
 }
 
 // cuts counts how often the truth about a partition was cut back.
-func (t *truth) cuts(w *world) int { return w.restores + t.losses }
+func (t *model) cuts(w *world) int { return w.restores + t.losses }

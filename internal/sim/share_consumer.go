@@ -11,23 +11,25 @@ import (
 
 // sharer is a member of the share group. It reads one partition after the other, and
 // says of each record what became of it before it goes on.
-type sharer struct {
+type shareConsumer struct {
 	caller
 	member share.Member
 	epoch  int32  // 0 while it has not joined
 	told   string // the last error of a read
 }
 
-func (w *world) newSharer() {
-	w.sharers++
-	m := &sharer{caller: newCaller(w), member: share.Member{Group: shareGroup, ID: fmt.Sprintf("sharer-%d", w.sharers)}}
+func (w *world) newShareConsumer() {
+	w.shareConsumers++
+	m := &shareConsumer{caller: newCaller(w), member: share.Member{Group: shareGroup, ID: fmt.Sprintf("sharer-%d", w.shareConsumers)}}
 	m.soon()
 }
 
-func (m *sharer) soon() { m.w.add(m.w.jitter(m.w.shape.ProduceEvery), event{front: true, run: m.turn}) }
+func (m *shareConsumer) soon() {
+	m.w.add(m.w.jitter(m.w.shape.ProduceEvery), event{front: true, run: m.turn})
+}
 
 // turn joins, or reads from some partition.
-func (m *sharer) turn() {
+func (m *shareConsumer) turn() {
 	w := m.w
 	slot := int32(w.rng.IntN(w.shape.Partitions))
 	if w.closing {
@@ -38,7 +40,7 @@ func (m *sharer) turn() {
 	}
 	if m.epoch == 0 {
 		req := &kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: shareGroup, MemberID: m.member.ID, SubscribedTopicNames: []string{topicName}}
-		m.ask(req, func(r kmsg.Response, code int16, _ *life) {
+		m.ask(req, func(r kmsg.Response, code int16, _ *process) {
 			if code == 0 {
 				m.epoch = r.(*kmsg.ShareGroupHeartbeatResponse).MemberEpoch
 			}
@@ -46,12 +48,12 @@ func (m *sharer) turn() {
 		})
 		return
 	}
-	asked := w.deals.tick()
+	asked := w.transactions.tick()
 	var got []given
-	m.call(slot, func(l *life) (err error) {
-		got, err = l.give(m.member, m, slot, asked)
+	m.call(slot, func(proc *process) (err error) {
+		got, err = proc.give(m.member, m, slot, asked)
 		return err
-	}, func(l *life, err error) {
+	}, func(proc *process, err error) {
 		if text := errText(err); text != m.told {
 			m.told = text
 			w.say("%s reads %d: %v", m.member.ID, slot, err)
@@ -60,56 +62,56 @@ func (m *sharer) turn() {
 			m.soon()
 			return
 		}
-		m.work(l, slot, got)
+		m.work(proc, slot, got)
 	})
 }
 
 // call has the leader of a partition do something; then is told what came of it, or
 // that nothing did in time.
-func (m *sharer) call(slot int32, do func(l *life) error, then func(l *life, err error)) {
+func (m *shareConsumer) call(slot int32, do func(proc *process) error, then func(proc *process, err error)) {
 	w := m.w
 	answered := false
-	answer := func(l *life, err error) {
+	answer := func(proc *process, err error) {
 		if !answered {
 			answered = true
-			then(l, err)
+			then(proc, err)
 		}
 	}
 	w.add(requestTimeout, event{front: true, run: func() { answer(nil, errDied) }})
 	n := w.active.bootstrap(slot)
-	if n == nil || n.life == nil || !n.life.up {
+	if n == nil || n.process == nil || !n.process.up {
 		return
 	}
-	l := n.life
-	w.add(w.millis(0, 5), event{life: l, run: func() {
-		err := do(l)
+	proc := n.process
+	w.add(w.millis(0, 5), event{process: proc, run: func() {
+		err := do(proc)
 		if w.rng.IntN(40) == 0 { // the connection broke under the answer
-			w.add(w.millis(0, 50), event{life: l, run: func() { l.shares.LeaveAll(m) }})
+			w.add(w.millis(0, 50), event{process: proc, run: func() { proc.shares.LeaveAll(m) }})
 			return
 		}
-		w.add(w.millis(0, 5), event{front: true, run: func() { answer(l, err) }})
+		w.add(w.millis(0, 5), event{front: true, run: func() { answer(proc, err) }})
 	}})
 }
 
 // work takes its time, and then says what became of the records. Now and then the
 // member dies with them, or takes longer than it may.
-func (m *sharer) work(l *life, slot int32, got []given) {
+func (m *shareConsumer) work(proc *process, slot int32, got []given) {
 	w := m.w
 	d := w.millis(0, 200)
 	switch n := w.rng.IntN(40); {
 	case w.closing:
 		d = 0
 	case n == 0:
-		w.add(d, event{life: l, run: func() { l.shares.LeaveAll(m) }})
-		w.newSharer()
+		w.add(d, event{process: proc, run: func() { proc.shares.LeaveAll(m) }})
+		w.newShareConsumer()
 		return
 	case n == 1:
 		d = shareLock + w.millis(0, 1000)
 	}
 	w.add(d, event{front: true, run: func() {
 		acks := m.judge(got)
-		m.call(slot, func(l *life) error { return l.acknowledge(m.member, slot, acks) }, func(_ *life, err error) {
-			if now := w.deals.tick(); err == nil {
+		m.call(slot, func(proc *process) error { return proc.acknowledge(m.member, slot, acks) }, func(_ *process, err error) {
+			if now := w.transactions.tick(); err == nil {
 				for _, a := range acks {
 					if s := w.sharedAt(slot, a.First); a.Types[0] != share.Release && s.through == 0 {
 						s.through = now
@@ -122,7 +124,7 @@ func (m *sharer) work(l *life, slot int32, got []given) {
 }
 
 // judge says what becomes of records: some make every member fail, some are no good.
-func (m *sharer) judge(got []given) (acks []share.Acknowledgement) {
+func (m *shareConsumer) judge(got []given) (acks []share.Acknowledgement) {
 	for _, g := range got {
 		what := share.Accept
 		switch n := m.w.rng.IntN(20); {

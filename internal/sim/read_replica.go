@@ -25,7 +25,7 @@ type replica struct {
 
 // followed is what a replica showed of one partition, in one incarnation.
 type followed struct {
-	truth        *truth
+	model        *model
 	hw, logStart record.Offset
 	// due is what the bucket had confirmed at since; after followMax a replica
 	// that reaches the bucket must show it.
@@ -92,7 +92,7 @@ func (r *replica) turn(ctx context.Context) {
 		r.incarnation, r.parts = now, nil
 		for _, t := range w.parts {
 			if t.id.Topic == w.ids.topic {
-				r.parts = append(r.parts, followed{truth: t, since: w.now})
+				r.parts = append(r.parts, followed{model: t, since: w.now})
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func (r *replica) turn(ctx context.Context) {
 
 // look checks one partition's marks.
 func (r *replica) look(f *followed) {
-	w, t := r.w, f.truth
+	w, t := r.w, f.model
 	p := r.source.Partition(t.id)
 	if p == nil {
 		r.caught = false
@@ -141,32 +141,32 @@ func (r *replica) look(f *followed) {
 // read reads from a replica somewhere; the bytes are those of the source.
 func (r *replica) read(ctx context.Context, f *followed) {
 	w := r.w
-	p := r.source.Partition(f.truth.id)
+	p := r.source.Partition(f.model.id)
 	if p == nil || f.hw <= f.logStart {
 		return
 	}
 	at := f.logStart + record.Offset(w.rng.Int64N(int64(f.hw-f.logStart)))
 	began := w.now
 	req := logio.ReadRequest{Offset: at, BytesMax: 1 + w.rng.IntN(8<<10), MinOne: true, CurrentEpoch: -1}
-	if f.truth.story != nil {
+	if f.model.referenceLog != nil {
 		req.Isolation = logio.Isolation(w.rng.IntN(2))
 	}
 	res, err := p.Read(ctx, req)
 	if err != nil {
 		w.trace.note("replica read", err.Error())
-		trimmed := errors.Is(err, logio.ErrOffsetOutOfRange) && at < f.truth.logStart
+		trimmed := errors.Is(err, logio.ErrOffsetOutOfRange) && at < f.model.logStart
 		if !w.disturbedSince(began) && !trimmed && !errors.Is(err, logio.ErrNotAvailable) {
-			w.violate(working, "%d: replica read at %d with a healthy bucket: %v", f.truth.slot, at, err)
+			w.violate(working, "%d: replica read at %d with a healthy bucket: %v", f.model.slot, at, err)
 		}
 		return
 	}
 	w.stats.ReplicaReads++
 	to := at
 	for _, b := range res.Batches {
-		f.truth.shown(w, same, "the replica", b)
+		f.model.shown(w, same, "the replica", b)
 		to = record.Batch(b).NextOffset()
 	}
 	if req.Isolation == logio.ReadCommitted {
-		f.truth.story.check(w, f.truth, "a reader of the replica", at, to, &res)
+		f.model.referenceLog.check(w, f.model, "a reader of the replica", at, to, &res)
 	}
 }

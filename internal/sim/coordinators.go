@@ -22,7 +22,7 @@ import (
 // internal topic.
 type coordinating struct {
 	coordinates
-	life    *life
+	process *process
 	slot    int32              // of that partition
 	led     record.LeaderEpoch // in which it was told to lead, 0 for not
 	stepAt  time.Time          // when the next step is to be
@@ -47,34 +47,34 @@ const (
 // logRecords is how many records a coordinator's log has before it is shortened.
 const logRecords = 60
 
-func (l *life) openCoordinators() (err error) {
-	w := l.w
+func (proc *process) openCoordinators() (err error) {
+	w := proc.w
 	if w.shape.Transactions == 0 {
 		return nil
 	}
-	l.txns, err = txn.Open(txn.Config{
+	proc.txns, err = txn.Open(txn.Config{
 		Partitions: one,
 		OffsetsPlace: func(string) (txn.Place, bool) {
 			return txn.Place{Topic: offsetsName}, w.shape.groups()
 		},
 		ProducerID: func(context.Context) (int64, error) { return w.newProducerID(), nil },
-		Past:       l.past(w.decisions()),
-		Mark:       l.mark, Now: l.node.clock, Log: w.log, LogRecords: logRecords, Fault: w.cfg.Txns,
+		Past:       proc.past(w.decisions()),
+		Mark:       proc.mark, Now: proc.node.clock, Log: w.log, LogRecords: logRecords, Fault: w.cfg.Txns,
 	})
 	if err != nil {
 		return err
 	}
-	l.coordinators = append(l.coordinators, &coordinating{coordinates: l.txns, life: l, slot: w.decisions().slot})
-	return l.openGroups()
+	proc.coordinators = append(proc.coordinators, &coordinating{coordinates: proc.txns, process: proc, slot: w.decisions().slot})
+	return proc.openGroups()
 }
 
 // one is the number of partitions of each internal topic.
 func one() int32 { return 1 }
 
 // past is where the records of before a restore end in a coordinator's log.
-func (l *life) past(t *truth) func(int32) record.Offset {
+func (proc *process) past(t *model) func(int32) record.Offset {
 	return func(int32) record.Offset {
-		if r := l.node.c.restored[t.id]; r != nil {
+		if r := proc.node.c.restored[t.id]; r != nil {
 			return r.Next
 		}
 		return 0
@@ -88,20 +88,20 @@ func (w *world) newProducerID() int64 {
 }
 
 // decisions is the partition with the state of transactions.
-func (w *world) decisions() *truth { return w.truth(record.PartitionID{Topic: w.ids.transactions}) }
+func (w *world) decisions() *model { return w.model(record.PartitionID{Topic: w.ids.transactions}) }
 
 // lead tells the coordinators what they lead, and has them stepped when it is due.
-func (l *life) lead() {
-	for _, c := range l.coordinators {
-		if l.up {
+func (proc *process) lead() {
+	for _, c := range proc.coordinators {
+		if proc.up {
 			c.lead()
 		}
 	}
 }
 
 func (c *coordinating) lead() {
-	l := c.life
-	p := l.parts[c.slot]
+	proc := c.process
+	p := proc.parts[c.slot]
 	switch now := p.Leadership(); {
 	case !now.Leading && c.led != 0:
 		c.Resign(0)
@@ -112,13 +112,13 @@ func (c *coordinating) lead() {
 	}
 	if len(c.Woken()) > 0 {
 		<-c.Woken()
-		c.stepWithin(l.w.millis(0, 3))
+		c.stepWithin(proc.w.millis(0, 3))
 	}
 }
 
 // stepWithin has the coordinator stepped after d, unless it is sooner.
 func (c *coordinating) stepWithin(d time.Duration) {
-	l, w := c.life, c.life.w
+	proc, w := c.process, c.process.w
 	at := w.now.Add(d)
 	if c.stepAt.After(w.now) && !at.Before(c.stepAt) {
 		return
@@ -126,45 +126,45 @@ func (c *coordinating) stepWithin(d time.Duration) {
 	c.stepAt = at
 	c.stepped++
 	this := c.stepped
-	w.add(d, event{life: l, run: func() {
+	w.add(d, event{process: proc, run: func() {
 		if this != c.stepped {
 			return
 		}
-		next := c.Step(context.Background(), l.node.clock())
+		next := c.Step(context.Background(), proc.node.clock())
 		c.stepAt = time.Time{}
-		c.stepWithin(min(max(next.Sub(l.node.clock()), time.Millisecond), time.Second))
-		l.stepSoon()
+		c.stepWithin(min(max(next.Sub(proc.node.clock()), time.Millisecond), time.Second))
+		proc.stepSoon()
 	}})
 }
 
 // ask gives a request to its coordinator here.
-func (l *life) ask(req kmsg.Request, done func(kmsg.Response)) {
+func (proc *process) ask(req kmsg.Request, done func(kmsg.Response)) {
 	switch r := req.(type) {
 	case *kmsg.OffsetFetchRequest, *kmsg.ShareGroupHeartbeatRequest:
-		l.groups.Submit(group.Client{}, r, done)
+		proc.groups.Submit(group.Client{}, r, done)
 	case *kmsg.TxnOffsetCommitRequest:
-		l.commitOffsets(r, done)
+		proc.commitOffsets(r, done)
 	default:
-		if err := l.txns.Submit(context.Background(), fair.Client{}, req, done); err != nil {
-			l.w.violate(sane, "submit %T: %v", req, err)
+		if err := proc.txns.Submit(context.Background(), fair.Client{}, req, done); err != nil {
+			proc.w.violate(sane, "submit %T: %v", req, err)
 		}
 	}
-	l.stepSoon()
-	l.lead()
+	proc.stepSoon()
+	proc.lead()
 }
 
 // mark implements txn.Config.Mark with the brokers' own way of markers (broker/coordination). Some
 // markers come late, when their sender has long sent others.
-func (l *life) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
-	w := l.w
-	leaders := map[int32]*life{}
+func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
+	w := proc.w
+	leaders := map[int32]*process{}
 	router := coordination.Router{Fault: w.cfg.Markers, Lead: func(p txn.Place) (int32, record.LeaderEpoch, bool) {
-		to := leaderOf(l.reach(), w.place(p).slot)
+		to := leaderOf(proc.reach(), w.place(p).slot)
 		if to == nil {
 			return controller.NoLeader, 0, true
 		}
-		leaders[to.life.node.id] = to.life
-		return to.life.node.id, record.LeaderEpoch(to.Leadership().Term), true
+		leaders[to.process.node.id] = to.process
+		return to.process.node.id, record.LeaderEpoch(to.Leadership().Term), true
 	}}
 	to, left, _ := router.Route(places)
 	answers, waiting, told := make([]*kmsg.WriteTxnMarkersResponse, len(to)), len(to), false
@@ -177,11 +177,11 @@ func (l *life) mark(m logio.Marker, places []txn.Place, done func(left []txn.Pla
 			left = append(left, to[i].Left(answers[i])...)
 		}
 		done(left)
-		l.lead()
+		proc.lead()
 	}
 	for i := range to {
 		leader := leaders[to[i].Leader]
-		l.send(leader, w.late(), func(answer func(func())) {
+		proc.send(leader, w.late(), func(answer func(func())) {
 			marking := coordination.NewMarking(to[i].Request(m))
 			marking.Start(leader.endHere, func() {
 				answer(func() {
@@ -194,13 +194,13 @@ func (l *life) mark(m logio.Marker, places []txn.Place, done func(left []txn.Pla
 			leader.stepSoon()
 		})
 	}
-	w.add(markTimeout, event{life: l, front: true, run: tell})
+	w.add(markTimeout, event{process: proc, front: true, run: tell})
 }
 
 // endHere ends a transaction in a partition of this process.
-func (l *life) endHere(topic string, partition int32, m logio.Marker, done func(error)) {
+func (proc *process) endHere(topic string, partition int32, m logio.Marker, done func(error)) {
 	m.Dated = true
-	l.parts[l.w.place(txn.Place{Topic: topic, Partition: partition}).slot].endTransaction(m, done)
+	proc.parts[proc.w.place(txn.Place{Topic: topic, Partition: partition}).slot].endTransaction(m, done)
 }
 
 // late is how long a message between brokers takes that nobody sends again at once.
@@ -214,22 +214,22 @@ func (w *world) late() time.Duration {
 
 // send has something done on another process, or on this one, and the answer brought
 // back, unless the network is cut or one of them dies.
-func (l *life) send(to *life, after time.Duration, do func(answer func(func()))) {
-	w, net := l.w, &l.node.c.net
-	w.add(after, event{life: to, front: true, run: func() {
-		if net.cut(l.node, to.node) {
+func (proc *process) send(to *process, after time.Duration, do func(answer func(func()))) {
+	w, net := proc.w, &proc.node.c.net
+	w.add(after, event{process: to, front: true, run: func() {
+		if net.cut(proc.node, to.node) {
 			return
 		}
 		do(func(then func()) {
-			if !net.cut(to.node, l.node) {
-				w.add(w.millis(0, 4), event{life: l, front: true, run: then})
+			if !net.cut(to.node, proc.node) {
+				w.add(w.millis(0, 4), event{process: proc, front: true, run: then})
 			}
 		})
 	}})
 }
 
 // place gives the partition that a transaction names.
-func (w *world) place(p txn.Place) *truth {
+func (w *world) place(p txn.Place) *model {
 	for _, t := range w.parts {
 		if t.topic.name == p.Topic && t.id.Partition == p.Partition {
 			return t
@@ -241,7 +241,7 @@ func (w *world) place(p txn.Place) *truth {
 // verify decides with the product's code whether the batch or the offsets of a transaction may be
 // appended here. It asks the coordinator again until that has decided, or until the time has come.
 func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(guard logio.Guard, err error)) {
-	l, w := p.life, p.life.w
+	proc, w := p.process, p.process.w
 	one := &c.Partitions[0]
 	req := c.Request()
 	if req != nil && w.now.After(until) {
@@ -252,23 +252,23 @@ func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(gu
 		return
 	}
 	again := func() {
-		w.add(w.millis(2, 30), event{life: l, front: true, run: func() { p.verify(c, until, done) }})
+		w.add(w.millis(2, 30), event{process: proc, front: true, run: func() { p.verify(c, until, done) }})
 	}
-	to := leaderOf(l.reach(), w.decisions().slot)
+	to := leaderOf(proc.reach(), w.decisions().slot)
 	if to == nil {
 		again()
 		return
 	}
 	answered := false
-	w.add(verifyWait, event{life: l, front: true, run: func() {
+	w.add(verifyWait, event{process: proc, front: true, run: func() {
 		if !answered {
 			answered = true
 			c.GiveUp(nil)
 			done(one.Guard, one.Err)
 		}
 	}})
-	l.send(to.life, w.millis(0, 4), func(answer func(func())) {
-		to.life.ask(req, func(r kmsg.Response) {
+	proc.send(to.process, w.millis(0, 4), func(answer func(func())) {
+		to.process.ask(req, func(r kmsg.Response) {
 			answer(func() {
 				if answered {
 					return
@@ -288,7 +288,7 @@ func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(gu
 // is for offsets.
 func (p *hosted) check(id string, producer int64, epoch int16, sequence int32, add bool) *kafka.TransactionCheck {
 	return &kafka.TransactionCheck{TransactionalID: id, Producer: producer, Epoch: epoch, Add: add, Partitions: []kafka.CheckedPartition{{
-		Log: p, Topic: p.truth.topic.name, Partition: p.truth.id.Partition, Sequence: sequence,
+		Log: p, Topic: p.model.topic.name, Partition: p.model.id.Partition, Sequence: sequence,
 	}}}
 }
 
@@ -312,7 +312,7 @@ func (c *cluster) leavePast() {
 	}
 	w.add(w.millis(100, 300), event{front: true, run: func() {
 		at := c.leader(w.decisions().slot)
-		if c.lost || c.zombie || at != nil && at.life.txns.Loaded(0) && !at.life.txns.Past() && c.groupsLowered() {
+		if c.lost || c.zombie || at != nil && at.process.txns.Loaded(0) && !at.process.txns.Past() && c.groupsLowered() {
 			return
 		}
 		c.leavePast()

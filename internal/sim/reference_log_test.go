@@ -23,19 +23,19 @@ func TestRestoreForgetsTransactionsBelowGaps(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(Config{Seed: 1})
-			log := newTruth(&topic{}, 0, 0, true)
+			log := newModel(&topic{}, 0, 0, true)
 			for at := record.Offset(0); at < end; at += 10 {
-				one := told{base: at, next: at + 10, name: name{-1, -1, -1}}
+				one := loggedBatch{base: at, next: at + 10, name: batchID{-1, -1, -1}}
 				if at == open || at == c.again {
-					one.kind, one.name = transactional, name{producer, 0, int32(at)}
+					one.kind, one.name = transactional, batchID{producer, 0, int32(at)}
 				}
-				log.story.add(one)
+				log.referenceLog.add(one)
 			}
 			log.logStart = c.logStart
 			// The second restore finds the log as the first one left it.
 			for range 2 {
 				log.cut(w, c.gapEnd, c.logStart, end, nil)
-				if got := log.story.stable(); got != c.stable {
+				if got := log.referenceLog.stable(); got != c.stable {
 					t.Fatalf("stable up to %d, want %d", got, c.stable)
 				}
 				if c.stable == end {
@@ -66,9 +66,9 @@ func TestRestoreForgetsBatchesBelowGaps(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(Config{Seed: 1})
-			log := newTruth(&topic{}, 0, 0, true)
+			log := newModel(&topic{}, 0, 0, true)
 			p := &producer{w: w, part: log, idempotent: true, pid: 7}
-			w.people = append(w.people, p)
+			w.producers = append(w.producers, p)
 			batch := func(base record.Offset) record.Batch {
 				b := record.Builder{Producer: &record.Producer{ID: p.pid}}
 				for range gapEnd {
@@ -80,14 +80,14 @@ func TestRestoreForgetsBatchesBelowGaps(t *testing.T) {
 				}
 				return built
 			}
-			log.story.tell(w, log, batch(0))
+			log.referenceLog.tell(w, log, batch(0))
 			log.logStart = c.logStart
 			p.queue = []*sent{{batch: batch(0), answered: c.answered}}
 			log.cut(w, c.gapEnd, c.logStart, gapEnd, nil)
 			if w.failed() || log.lostPIDs[p.pid] != c.lost {
 				t.Fatalf("may lose its place: %t, want %t; %v", log.lostPIDs[p.pid], c.lost, w.violations)
 			}
-			log.story.tell(w, log, batch(gapEnd))
+			log.referenceLog.tell(w, log, batch(gapEnd))
 			if w.failed() == c.twice {
 				t.Fatalf("may be there twice: %t, want %t", !w.failed(), c.twice)
 			}

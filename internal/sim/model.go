@@ -10,12 +10,12 @@ import (
 
 // truth is what is known of one partition: what was answered to producers and
 // shown to readers. It belongs to the newest incarnation; a restore cuts it.
-type truth struct {
-	id    record.PartitionID
-	topic *topic
-	slot  int32                   // its place among all
-	story *story                  // nil in a world without transactions
-	facts map[record.Offset]*fact // by base offset
+type model struct {
+	id           record.PartitionID
+	topic        *topic
+	slot         int32                         // its place among all
+	referenceLog *referenceLog                 // nil in a world without transactions
+	knownBatches map[record.Offset]*knownBatch // by base offset
 
 	hw, lso, logStart record.Offset      // highest ever shown
 	committed         record.Offset      // highest that a leader knew as committed, also while it served no readers
@@ -36,7 +36,7 @@ type truth struct {
 }
 
 // fact is one batch of the log.
-type fact struct {
+type knownBatch struct {
 	next  record.Offset
 	crc   uint32
 	acked bool
@@ -44,43 +44,43 @@ type fact struct {
 	pid   int64
 }
 
-func newTruth(of *topic, partition, slot int32, storied bool) *truth {
-	t := &truth{
+func newModel(of *topic, partition, slot int32, withReferenceLog bool) *model {
+	t := &model{
 		id: record.PartitionID{Topic: of.id, Partition: partition}, topic: of, slot: slot,
-		facts: map[record.Offset]*fact{}, lostPIDs: map[int64]bool{}, gone: map[lostBatch]bool{},
+		knownBatches: map[record.Offset]*knownBatch{}, lostPIDs: map[int64]bool{}, gone: map[lostBatch]bool{},
 	}
-	if storied {
-		t.story = newStory()
+	if withReferenceLog {
+		t.referenceLog = newReferenceLog()
 	}
 	return t
 }
 
 // emptied resets the truth of a topic that the bucket did not have: after a restore
 // the topic is empty.
-func (t *truth) emptied(w *world) {
-	for _, p := range w.people {
+func (t *model) emptied(w *world) {
+	for _, p := range w.producers {
 		if p.part == t {
 			t.lostPIDs[p.pid] = true
 		}
 	}
-	t.story = newStory()
+	t.referenceLog = newReferenceLog()
 	t.hw, t.committed, t.lso, t.logStart, t.epoch, t.ackedEnd = 0, 0, 0, 0, 0, 0
 }
 
 // acknowledged notes the answer to a producer.
-func (t *truth) acknowledged(w *world, b record.Batch, base record.Offset) {
+func (t *model) acknowledged(w *world, b record.Batch, base record.Offset) {
 	next := base + record.Offset(b.RecordCount())
-	if s := t.story; s != nil && !s.has(b, base) {
+	if s := t.referenceLog; s != nil && !s.has(b, base) {
 		w.violate(lost, "%d: a batch of producer %d was acknowledged at offset %d, it is not committed there", t.slot, b.ProducerID(), base)
 	}
 	if t.topic.compacted {
 		t.ackedEnd = max(t.ackedEnd, next)
 		return
 	}
-	f := t.facts[base]
+	f := t.knownBatches[base]
 	if f == nil {
-		f = &fact{next: next, crc: b.CRC(), pid: b.ProducerID()}
-		t.facts[base] = f
+		f = &knownBatch{next: next, crc: b.CRC(), pid: b.ProducerID()}
+		t.knownBatches[base] = f
 	}
 	if f.crc != b.CRC() || f.next != next {
 		w.violate(acked, "%d: offset %d was acknowledged for a batch with CRC %08x, the log has %08x there", t.slot, base, b.CRC(), f.crc)
@@ -90,7 +90,7 @@ func (t *truth) acknowledged(w *world, b record.Batch, base record.Offset) {
 }
 
 // shown notes a batch that a reader got.
-func (t *truth) shown(w *world, rule Rule, from string, b record.Batch) {
+func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 	base := b.BaseOffset()
 	if err := b.Check(); err != nil {
 		w.violate(sane, "%d: %s gave a broken batch at %d: %v", t.slot, from, base, err)
@@ -99,10 +99,10 @@ func (t *truth) shown(w *world, rule Rule, from string, b record.Batch) {
 	if t.topic.compacted {
 		return // batches change; their records are compared with the story
 	}
-	f := t.facts[base]
+	f := t.knownBatches[base]
 	if f == nil {
-		f = &fact{next: b.NextOffset(), crc: b.CRC(), pid: b.ProducerID()}
-		t.facts[base] = f
+		f = &knownBatch{next: b.NextOffset(), crc: b.CRC(), pid: b.ProducerID()}
+		t.knownBatches[base] = f
 	}
 	switch {
 	case f.crc != b.CRC() || f.next != b.NextOffset():
@@ -116,9 +116,9 @@ func (t *truth) shown(w *world, rule Rule, from string, b record.Batch) {
 }
 
 // bases gives the known batches in order.
-func (t *truth) bases() []record.Offset {
-	out := make([]record.Offset, 0, len(t.facts))
-	for o := range t.facts {
+func (t *model) bases() []record.Offset {
+	out := make([]record.Offset, 0, len(t.knownBatches))
+	for o := range t.knownBatches {
 		out = append(out, o)
 	}
 	slices.Sort(out)
@@ -126,22 +126,22 @@ func (t *truth) bases() []record.Offset {
 }
 
 // confirm notes how far the broker says that the bucket holds the partition.
-func (t *truth) confirm(l *life, end record.Offset) {
-	if !l.node.c.zombie {
+func (t *model) confirm(proc *process, end record.Offset) {
+	if !proc.node.c.zombie {
 		t.confirmed = max(t.confirmed, end)
 	}
 }
 
 // watch looks at a partition after its group moved: its marks, once they can be
 // relied on, never go back, over restarts too.
-func (t *truth) watch(l *life, p *hosted) {
-	w := l.w
-	if l.node.c != w.active {
+func (t *model) watch(proc *process, p *hosted) {
+	w := proc.w
+	if proc.node.c != w.active {
 		return
 	}
 	// A new leader archives what is committed while it still waits for the lease of the old one. So the
 	// bucket, and who reads it, may be ahead of what any reader was shown.
-	if marks, leading := p.Marks(); leading && !l.node.c.zombie {
+	if marks, leading := p.Marks(); leading && !proc.node.c.zombie {
 		t.committed = max(t.committed, marks.HighWatermark)
 	}
 	o, err := p.Offsets()
@@ -149,7 +149,7 @@ func (t *truth) watch(l *life, p *hosted) {
 		return
 	}
 	p.ready = true
-	if l.node.c.zombie {
+	if proc.node.c.zombie {
 		// Retention goes on until the restore is through, and what it took
 		// need not come back.
 		t.logStart = max(t.logStart, o.LogStart)
@@ -175,20 +175,20 @@ func (t *truth) watch(l *life, p *hosted) {
 	if o.LastStable > o.HighWatermark || o.LogStart > o.HighWatermark || o.Archived > o.HighWatermark {
 		w.violate(offsets, "%d: marks out of order: %+v", t.slot, o)
 	}
-	if s := t.story; s != nil && o.LastStable > max(o.LogStart, s.stable()) {
+	if s := t.referenceLog; s != nil && o.LastStable > max(o.LogStart, s.stable()) {
 		w.violateUnlessBlind(stable, "%d: last stable offset %d, a transaction is open since %d", t.slot, o.LastStable, s.stable())
 	}
 	if w.shape.RetentionBytes < 0 && w.shape.DeleteEvery == 0 && o.LogStart > 0 && !t.topic.internal {
 		w.violate(acked, "%d: the log starts at %d and keeps everything", t.slot, o.LogStart)
 	}
 	t.hw, t.lso, t.logStart = max(t.hw, o.HighWatermark), max(t.lso, o.LastStable), max(t.logStart, o.LogStart)
-	t.checkArchived(l, o.Archived)
+	t.checkArchived(proc, o.Archived)
 }
 
 // checkArchived holds that what is committed as archived is in a manifest that
 // lies in the bucket, with its objects.
-func (t *truth) checkArchived(l *life, end record.Offset) {
-	w := l.w
+func (t *model) checkArchived(proc *process, end record.Offset) {
+	w := proc.w
 	if end < t.archived {
 		w.violate(offsets, "%d: archived end %d after %d", t.slot, end, t.archived)
 	}
@@ -196,7 +196,7 @@ func (t *truth) checkArchived(l *life, end record.Offset) {
 		return
 	}
 	ctx := context.Background()
-	r := manifest.NewReader(w.ground.Mem, l.dir(t.id))
+	r := manifest.NewReader(w.backingStore.Mem, proc.dir(t.id))
 	if err := r.Load(ctx); err != nil {
 		w.violateUnlessBlind(archived, "%d: %d is committed as archived, and there is no manifest: %v", t.slot, end, err)
 		return
@@ -206,7 +206,7 @@ func (t *truth) checkArchived(l *life, end record.Offset) {
 		w.violateUnlessBlind(archived, "%d: %d is committed as archived, manifest %d ends at %d", t.slot, end, m.Number, m.End)
 	}
 	for i := range m.Entries {
-		if _, err := w.ground.Head(ctx, m.Entries[i].Key); err != nil {
+		if _, err := w.backingStore.Head(ctx, m.Entries[i].Key); err != nil {
 			w.violateUnlessBlind(archived, "%d: manifest %d names what is not there: %v", t.slot, m.Number, err)
 		}
 	}
@@ -217,7 +217,7 @@ func (t *truth) checkArchived(l *life, end record.Offset) {
 // manifest, and tail objects that follow without a gap, but for records that
 // were deleted before.
 func (w *world) held(ctx context.Context, l manifest.Layout, id record.PartitionID) record.Offset {
-	store := w.ground.Mem
+	store := w.backingStore.Mem
 	r := manifest.NewReader(store, w.dir(l, id))
 	end := record.Offset(0)
 	if r.Load(ctx) == nil {
@@ -259,8 +259,8 @@ func (w *world) held(ctx context.Context, l manifest.Layout, id record.Partition
 // forgetRetries allows producers to lose their place that still wait for the answer to a batch
 // below gapEnd: the restored log does not recognize the batch when it is sent again, and may have a
 // later one of the same producer.
-func (t *truth) forgetRetries(w *world, gapEnd record.Offset) {
-	for _, p := range w.people {
+func (t *model) forgetRetries(w *world, gapEnd record.Offset) {
+	for _, p := range w.producers {
 		for _, s := range p.queue {
 			if p.part == t && p.idempotent && !s.answered && t.mayHave(s.batch, gapEnd) {
 				t.lostPIDs[p.pid] = true
@@ -270,24 +270,24 @@ func (t *truth) forgetRetries(w *world, gapEnd record.Offset) {
 }
 
 // mayHave reports whether a producer's batch may have been committed below an offset.
-func (t *truth) mayHave(b record.Batch, below record.Offset) bool {
-	if t.story == nil {
+func (t *model) mayHave(b record.Batch, below record.Offset) bool {
+	if t.referenceLog == nil {
 		return below > 0 // without a story, committed batches are not recorded
 	}
-	i, ok := t.story.at[nameOf(b)]
-	return ok && t.story.told[i].base < below
+	i, ok := t.referenceLog.at[batchIDOf(b)]
+	return ok && t.referenceLog.batches[i].base < below
 }
 
 // cut makes the truth that of a log restored up to last. Its last batches are the markers that
 // it lacked. The bucket lacks records before gapEnd, and so the producer state; 0: it lacks none.
-func (t *truth) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]byte) {
+func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]byte) {
 	end := last - record.Offset(len(markers))
-	if t.story != nil {
-		t.story.cut(end)
+	if t.referenceLog != nil {
+		t.referenceLog.cut(end)
 		for _, b := range markers {
-			t.story.tell(w, t, b)
+			t.referenceLog.tell(w, t, b)
 		}
-		t.story.forget(min(gapEnd, logStart)) // a gap above the log start excuses nothing there
+		t.referenceLog.forget(min(gapEnd, logStart)) // a gap above the log start excuses nothing there
 	}
 	t.forgetRetries(w, min(gapEnd, logStart))
 	if end < t.frozen {
@@ -297,7 +297,7 @@ func (t *truth) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 		w.violate(acked, "%d: restored log starts at %d, it had started at %d", t.slot, logStart, t.logStart)
 	}
 	for _, base := range t.bases() {
-		f := t.facts[base]
+		f := t.knownBatches[base]
 		switch {
 		case f.next <= end:
 			continue
@@ -307,11 +307,11 @@ func (t *truth) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 		if f.acked && f.pid >= 0 {
 			t.lostPIDs[f.pid] = true
 		}
-		delete(t.facts, base)
+		delete(t.knownBatches, base)
 	}
 	t.hw, t.committed, t.lso, t.logStart = last, last, last, logStart // what was restored is committed
-	if t.story != nil {
-		t.lso = max(logStart, t.story.stable())
+	if t.referenceLog != nil {
+		t.lso = max(logStart, t.referenceLog.stable())
 	}
 	t.epoch, t.ackedEnd = 0, min(t.ackedEnd, end)
 	t.archived, t.confirmed, t.frozen = last, last, last

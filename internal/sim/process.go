@@ -1,0 +1,384 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+
+	"tidewater/broker/bucket"
+	"tidewater/broker/group"
+	"tidewater/broker/multiraft"
+	"tidewater/broker/partition"
+	"tidewater/broker/segment"
+	"tidewater/broker/share"
+	"tidewater/broker/txn"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/remote"
+)
+
+// life is one process on a data directory, from its start to its death. After
+// that nothing of it is used again: what the packages hold in memory is lost.
+type process struct {
+	w    *world
+	node *node
+	boot int
+
+	up      bool // it has started
+	dead    bool
+	fuse    int  // calls until it dies; 0 never
+	missing bool // its replicas are not on its disk
+	sick    bool // its journal or segments failed: it is to be restarted
+
+	dirs   dirs
+	mover  mover
+	bucket *objstore.Fault
+	budget *partition.Budget
+	files  *segment.Cache
+	parts  []*hosted // of the table topic
+	// controller is the group of the cluster's metadata; idle are groups that
+	// nobody writes to, this one too.
+	controller *partition.Partition
+	idle       []*partition.Partition
+	heard      [nodesMax]time.Time // when brokers last answered a heartbeat
+	tier       tier
+	compaction *partition.Compaction
+
+	txns         *txn.Coordinator   // nil in a world without transactions
+	groups       *group.Coordinator // nil in one without groups
+	coordinators []*coordinating
+	shares       *share.Shares // nil without a share group
+
+	stepping bool // a step is scheduled
+	working  int  // its actors' turns on the stack: 0 or 1, and one more for a task
+	yields   bool // the actor waits for a task in the background
+}
+
+// hosted is one partition of the table topic in one life.
+type hosted struct {
+	*partition.Partition
+	process *process
+	model   *model
+	ready   bool // it was seen to answer
+}
+
+// pass lets time go by while the process waits for something outside.
+func (proc *process) pass(d time.Duration) { proc.w.during(proc, proc.w.now.Add(d), nil) }
+
+// arm lets the process die at the n-th call from now that matters.
+func (proc *process) arm(n int) { proc.fuse = n }
+
+// burn counts a call at which a crash makes a difference. A dead process makes
+// no more calls, even if something below has caught its panic.
+func (proc *process) burn(matters bool) {
+	if proc.dead {
+		panic(crash{proc})
+	}
+	if !matters || proc.fuse == 0 {
+		return
+	}
+	if proc.fuse--; proc.fuse == 0 {
+		proc.dead = true
+		panic(crash{proc})
+	}
+}
+
+// start opens what a broker opens, in its order.
+func (proc *process) start() error {
+	w := proc.w
+	proc.dirs.process, proc.mover.process = proc, proc
+	proc.dirs.openDisks()
+	proc.bucket = w.bucketFor(func(c objstore.Call, after bool) { proc.burn(c.Write() || !after) }, proc.pass)
+	others := proc.bucket.Rule
+	proc.bucket.Rule = func(c objstore.Call) objstore.Effect {
+		if proc.node.cutOff.After(w.now) {
+			proc.pass(w.millis(1, 100))
+			return objstore.Effect{Err: objstore.ErrUnavailable}
+		}
+		return others(c)
+	}
+	if err := proc.dirs.openRaft(); err != nil {
+		return err
+	}
+	if err := proc.openCache(); err != nil {
+		return err
+	}
+	if err := proc.openCoordinators(); err != nil {
+		return err
+	}
+	if err := proc.openPartitions(); err != nil {
+		return err
+	}
+	proc.openActors()
+	proc.openShares()
+	return nil
+}
+
+const (
+	// liveFilesMax is the journal's cap, in files: it is reached often.
+	liveFilesMax  = 12
+	entryBytesMax = 10 << 10
+)
+
+// roundTrip is how far apart the brokers consider each other. In each third history leaders request
+// long leases.
+func (w *world) roundTrip() time.Duration {
+	if w.cfg.Seed%3 == 0 {
+		return 300 * time.Millisecond
+	}
+	return 0
+}
+
+func (proc *process) openCache() (err error) {
+	proc.tier.ends = bucket.NewEnds(proc.w.cfg.Bucket)
+	proc.tier.cache, err = remote.OpenCache(remote.CacheConfig{
+		FS: proc.dirs.all[0].disk, Dir: "cache", BytesMax: 64 << 10, FreeBytesMin: 1, MemoryBytesMax: 64 << 10, Alone: true, Now: proc.w.clock,
+		Wake: func(work remote.Work) {
+			proc.w.add(proc.w.millis(1, 100), event{process: proc, run: func() {
+				proc.tier.cache.Do(context.Background(), work)
+				proc.tier.cache.Sweep()
+			}})
+		},
+	})
+	return err
+}
+
+// openPartitions opens every partition and starts its group.
+func (proc *process) openPartitions() error {
+	proc.budget, proc.files = partition.NewBudget(8<<20, 32<<10), segment.NewCache(8, 1<<20)
+	for _, id := range proc.node.c.groupIDs() {
+		p, err := proc.openPartition(id, func(p *partition.Partition) {
+			if t := proc.w.model(id); t != nil {
+				proc.parts = append(proc.parts, &hosted{Partition: p, process: proc, model: t})
+			} else {
+				proc.idle = append(proc.idle, p)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		if id == proc.node.c.controllerID() {
+			proc.controller = p
+		}
+	}
+	proc.stepSoon()
+	if !proc.node.c.alone() {
+		proc.tick(multiraft.TickEveryDefault - 5*time.Millisecond + proc.w.millis(0, 10))
+		proc.beat()
+	}
+	return nil
+}
+
+// openPartition opens a partition where its replica is, and starts its group after use.
+func (proc *process) openPartition(id record.PartitionID, use func(*partition.Partition)) (*partition.Partition, error) {
+	cfg := proc.partitionConfig(id)
+	cfg.Budget, cfg.Cache = proc.budget, proc.files
+	p, err := partition.Open(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("open partition %s: %w", cfg.Topic, err)
+	}
+	use(p)
+	err = proc.dirs.of(id).raft.Start(proc.groupConfig(id, p, cfg))
+	if errors.Is(err, multiraft.ErrMissing) {
+		proc.w.stats.Missing++
+		proc.missing = true
+		return p, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("start partition %s: %w", cfg.Topic, err)
+	}
+	return p, nil
+}
+
+// background runs a task on a goroutine of its own, as far as a broker in one
+// goroutine can.
+func (proc *process) background(task func(context.Context)) {
+	proc.w.add(proc.w.millis(0, 5), event{process: proc, task: true, run: func() {
+		task(context.Background())
+		proc.stepSoon()
+	}})
+}
+
+// after calls fn once when d has passed, if the process still lives.
+func (proc *process) after(d time.Duration, fn func()) {
+	proc.w.add(d, event{process: proc, front: true, run: func() {
+		fn()
+		proc.stepSoon()
+	}})
+}
+
+func (proc *process) groupConfig(id record.PartitionID, p *partition.Partition, cfg partition.Config) multiraft.GroupConfig {
+	at := record.Index(0)
+	if m := p.StartMark(); m != nil {
+		at = m.Index
+	}
+	if cfg.Mark != nil {
+		at = cfg.Mark.Index
+	}
+	group := multiraft.GroupConfig{
+		ID: id, Replica: proc.node.replica(id), Origin: proc.node.origin(id), Voters: proc.node.c.voters(), NodeOf: nodeOf, Mark: p.StartMark(),
+		StateMachine: newCheckedMachine(proc, id, p.StateMachine(), at),
+		Sum:          partition.Sum,
+	}
+	if cfg.Restored != nil {
+		group.FloorTerm = cfg.Restored.FloorTerm
+	}
+	return group
+}
+
+// tick lets raft's clock go on, each broker's a little differently.
+func (proc *process) tick(every time.Duration) {
+	proc.w.add(every, event{process: proc, front: true, run: func() {
+		for _, d := range proc.dirs.all {
+			d.raft.Tick()
+		}
+		proc.stepSoon()
+		proc.tick(every)
+	}})
+}
+
+func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
+	w := proc.w
+	cfg := partition.Config{
+		ID: id, Topic: idleName, Settings: w.shape.idleSettings(), Host: partition.OnNode(proc.dirs.of(id).raft), FS: proc.dirs.of(id).disk,
+		Identity: segment.Identity{ClusterID: w.ids.cluster, Incarnation: uint64(proc.node.c.layout.Incarnation)},
+		Now:      proc.node.clock, Wait: proc.wait, Log: w.log,
+		Source: copies{proc}, Background: proc.background, After: proc.after, Replicas: proc.others, Corruption: &w.rot, Fault: w.cfg.Parts,
+	}
+	if t := w.model(id); t != nil {
+		cfg.Topic, cfg.Settings = t.topic.name, t.topic.settings(&w.shape)
+	}
+	if cfg.Settings.Tiered {
+		cfg.Remote = remote.New(remote.Config{Store: proc.bucket, Dir: proc.dir(id), Cache: proc.tier.cache, ChunkBytes: 4 << 10})
+		cfg.Fenced = func() bool { return proc.tier.passed }
+	}
+	switch id.Topic {
+	case w.ids.topic:
+		cfg.Pin = func() (record.Offset, bool) { return proc.translated(id), true }
+	case w.ids.controller:
+		cfg.Topic = controllerName
+	}
+	cfg.Dir = proc.folder(id)
+	if g, ok := proc.dirs.of(id).raft.Recovered(id); ok {
+		cfg.Mark = &g.Mark
+	}
+	if proc.node.origin(id) != multiraft.Joining {
+		cfg.Restored = proc.node.c.restored[id]
+	}
+	return cfg
+}
+
+// folder is where the files of a replica are.
+func (proc *process) folder(id record.PartitionID) string {
+	topic := idleName
+	if t := proc.w.model(id); t != nil {
+		topic = t.topic.name
+	} else if id.Topic == proc.w.ids.controller {
+		topic = controllerName
+	}
+	return fmt.Sprintf("partitions/%s-%d", topic, id.Partition)
+}
+
+// partition gives a group's log here.
+func (proc *process) partition(id record.PartitionID) *partition.Partition {
+	if t := proc.w.model(id); t != nil {
+		return proc.parts[t.slot].Partition
+	}
+	for _, p := range proc.idle {
+		if p.ID() == id {
+			return p
+		}
+	}
+	return nil
+}
+
+func (proc *process) dir(id record.PartitionID) manifest.Dir {
+	return proc.w.dir(proc.node.c.layout, id)
+}
+
+// errStuck: an entry is not committed although nothing is left to do, because
+// the journal is full or failed, or not within a while, because others are away.
+var errStuck = errors.New("the entry is not committed")
+
+// waitMax is how long a step waits for other brokers.
+const waitMax = time.Second
+
+// wait implements partition.Config.Wait: it steps the groups to rest, and with
+// other brokers lets everything else happen meanwhile. Whether done is closed
+// is asked without a select, which no core may have.
+func (proc *process) wait(ctx context.Context, done <-chan struct{}) error {
+	proc.stepToRest()
+	if !isClosed(done) && !proc.node.c.alone() {
+		proc.w.during(proc, proc.w.now.Add(waitMax), func() bool { return isClosed(done) })
+	}
+	if !isClosed(done) {
+		return errStuck
+	}
+	return ctx.Err()
+}
+
+func isClosed(done <-chan struct{}) bool {
+	x, ok := reflect.ValueOf(done).TryRecv()
+	return !ok && x.IsValid()
+}
+
+// stepSoon schedules a step of the groups, as the flush of a journal takes a while.
+func (proc *process) stepSoon() {
+	if proc.stepping {
+		return
+	}
+	proc.stepping = true
+	flush := proc.w.millis(0, 8)
+	if proc.node.slow {
+		flush = proc.w.millis(20, 300)
+	}
+	proc.w.add(flush, event{process: proc, front: true, run: func() {
+		proc.stepping = false
+		proc.step()
+	}})
+}
+
+// step does what a shard loop and the journal's loop do in one turn.
+func (proc *process) step() {
+	busy := false
+	for _, d := range proc.dirs.all {
+		busy = d.work() || busy
+	}
+	if busy {
+		proc.stepSoon()
+	}
+	proc.afterStep()
+}
+
+func (proc *process) stepToRest() {
+	for n := 0; proc.dirs.step() && n < 1000; n++ {
+		proc.w.trace.note("step")
+	}
+	proc.afterStep()
+}
+
+func (proc *process) afterStep() {
+	for _, d := range proc.dirs.all {
+		d.look()
+	}
+	for _, p := range proc.parts {
+		p.model.watch(proc, p)
+	}
+	proc.lead()
+	if proc.up && !proc.missing && proc.dirs.stopped() {
+		proc.end("every group has stopped")
+	}
+}
+
+// end lets a process end that can do no more, to be started again.
+func (proc *process) end(why string) {
+	if proc.sick {
+		return
+	}
+	proc.sick = true
+	proc.w.say("boot %d: %s", proc.boot, why)
+	proc.w.add(proc.w.millis(10, 200), event{process: proc, run: func() { proc.dead = true }})
+}
