@@ -15,7 +15,8 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// openActors starts what package broker runs in loops.
+// openActors starts the actors of a process. Each actor stands for a background loop of package
+// broker.
 func (proc *process) openActors() {
 	ctx := context.Background()
 	proc.tier.errs = map[string]error{}
@@ -56,7 +57,7 @@ func (proc *process) openActors() {
 	proc.every("root", time.Second, func() error { return watch.RunOnce(ctx) })
 }
 
-// every runs an actor again and again while the process lives.
+// every schedules the turns of an actor, about pause apart, until the process dies.
 func (proc *process) every(name string, pause time.Duration, turn func() error) {
 	var run func()
 	run = func() {
@@ -77,8 +78,8 @@ func (proc *process) every(name string, pause time.Duration, turn func() error) 
 	proc.w.add(proc.w.jitter(pause), event{process: proc, run: run})
 }
 
-// judge tells errors that no fault of ours explains. What a fault explains
-// must go away when the faults end, which the epilogue waits for.
+// judge reports a violation for an actor's error that no injected fault explains. Other errors are
+// tolerated here, but must stop when the faults end: the epilogue waits for that.
 func (proc *process) judge(name string, err error) {
 	var stopped *commit.StoppedError
 	switch {
@@ -87,8 +88,8 @@ func (proc *process) judge(name string, err error) {
 			proc.w.violate(rows, "%s: %v", name, err)
 		}
 	case errors.Is(err, manifest.ErrFenced):
-		// Among several brokers a leader may learn from the bucket that it is
-		// one no longer.
+		// With several brokers this error is legitimate: a replaced leader may first learn of its
+		// successor from the bucket.
 		if !proc.node.c.zombie && proc.node.c.alone() {
 			proc.w.violateUnlessBlind(fencing, "the newest incarnation was fenced: %s: %v", name, err)
 		}
@@ -101,6 +102,8 @@ func (proc *process) judge(name string, err error) {
 	}
 }
 
+// writeSegments writes committed entries to segment files, for the partitions that are due or that
+// keep a journal file in use.
 func (proc *process) writeSegments(ctx context.Context) error {
 	var errs []error
 	pinning := proc.dirs.pinning()
@@ -124,7 +127,7 @@ func (proc *process) writeSegments(ctx context.Context) error {
 	return err
 }
 
-// mend looks through segments for what rotted, and mends it.
+// mend scrubs a part of each partition's segments, and repairs the corrupt ones.
 func (proc *process) mend(ctx context.Context) error {
 	var errs []error
 	for _, id := range proc.node.c.groupIDs() {
@@ -148,8 +151,8 @@ func (proc *process) retain(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// commitTable runs one round; whatever became of it, the table must lie within
-// what the bucket holds.
+// commitTable runs one round of the table committer. Whatever the result, the table must not be
+// ahead of the bucket afterwards.
 func (proc *process) commitTable(ctx context.Context) error {
 	if proc.tier.committer == nil {
 		return errUnreached

@@ -19,15 +19,15 @@ import (
 	"tidewater/tiering/remote"
 )
 
-// epilogue ends all faults and checks everything, three times: as it is, after
-// a power cut, and restored from the bucket alone.
+// epilogue ends all faults and audits the cluster three times: as it is, after a power cut, and
+// after a restore from the bucket alone.
 func (w *world) epilogue(ctx context.Context) {
 	w.say("epilogue")
 	w.heal()
 	for n, then := range []func(){w.cutPower, func() { w.lose(false) }, nil} {
 		w.settle()
 		if !w.failed() {
-			w.audit(ctx, n != 1) // the table did not change in the power cut
+			w.audit(ctx, n != 1) // the power cut does not change the table
 		}
 		if w.failed() || then == nil {
 			return
@@ -35,12 +35,12 @@ func (w *world) epilogue(ctx context.Context) {
 		w.rested = true
 		then()
 		if w.shape.Copies {
-			w.newWriter(copierID) // there is nothing left to copy
+			w.newWriter(copierID) // it must find nothing left to copy
 		}
 	}
 }
 
-// cutPower ends every process and has the disks forget what they may.
+// cutPower kills all processes, drops a random part of their unsynced writes, and restarts them.
 func (w *world) cutPower() {
 	w.say("the power is cut")
 	w.active.kill()
@@ -50,7 +50,8 @@ func (w *world) cutPower() {
 	w.active.boot()
 }
 
-// settle lets the world go on without faults until nothing is left to do.
+// settle runs the simulation without faults until no work is pending. It reports a violation if
+// that takes more than 40 seconds of virtual time.
 func (w *world) settle() {
 	why := ""
 	for range 80 {
@@ -65,7 +66,8 @@ func (w *world) settle() {
 	w.violate(rest, "%s", why)
 }
 
-// unrest says what is still to be done, "" for nothing.
+// pendingWork describes the first unfinished work that it finds, or returns "" if the cluster has
+// settled.
 func (w *world) pendingWork() string {
 	if w.restoring {
 		return "the restore is not through"
@@ -107,7 +109,7 @@ func (w *world) pendingWork() string {
 		return why
 	}
 	if slot := w.uncopied(); slot >= 0 {
-		w.newWriter(copierID) // the last one had gone when this came
+		w.newWriter(copierID) // the previous copier may have exited before these records arrived
 		return fmt.Sprintf("partition %d is not copied to its end", slot)
 	}
 	if slot := w.unshared(); slot >= 0 {
@@ -129,7 +131,8 @@ func (w *world) pendingWork() string {
 	return ""
 }
 
-// restless says what is still to be done about one partition.
+// partitionPending is pendingWork for one partition. The partition must have a leader and no open
+// transaction, and the bucket and the table must have caught up with it.
 func (w *world) partitionPending(processes []*process, t *model) string {
 	p := leaderOf(processes, t.slot)
 	first := leaderOf(processes, 0)
@@ -160,7 +163,8 @@ func (w *world) partitionPending(processes []*process, t *model) string {
 	return ""
 }
 
-// apart says where the replicas of a group differ.
+// replicaDifference describes the first difference between the replicas of a Raft group, or returns
+// "" if there is none.
 func (c *cluster) replicaDifference(processes []*process) string {
 	for _, id := range c.groupIDs() {
 		var first partition.Agreed
@@ -177,7 +181,8 @@ func (c *cluster) replicaDifference(processes []*process) string {
 	return ""
 }
 
-// audit reads everything there is and compares.
+// audit reads all partitions from the leaders, the followers and the bucket, and compares them with
+// the model. If table is set, it also verifies the table. No events run meanwhile.
 func (w *world) audit(ctx context.Context, table bool) {
 	w.still = true
 	defer func() { w.still = false }()
@@ -207,7 +212,7 @@ func (w *world) audit(ctx context.Context, table bool) {
 	w.checkTableHeld(ctx)
 }
 
-// auditFollowers reads every other replica to its end.
+// auditFollowers reads each follower's log to its end and compares it with the model.
 func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
 	for _, proc := range w.active.processes() {
 		p := proc.parts[leader.model.slot]
@@ -229,14 +234,15 @@ func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
 	}
 }
 
-// auditLog reads a partition from its start to its end: no gap, everything
-// acknowledged, each batch of an idempotent producer once and in order.
+// auditLog reads a partition from start to end. The log must have no gap, contain every acked
+// batch, and contain each batch of an idempotent producer once and in order.
 func (w *world) auditLog(ctx context.Context, proc *process, p *hosted) {
 	o, err := p.Offsets()
 	if err != nil {
 		w.violate(rest, "%d: %v", p.model.slot, err)
 		return
 	}
+	// First read the whole log, which stores the bytes of each batch in the model.
 	found := map[record.Offset]bool{}
 	for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
 		_, next, err := w.read(ctx, proc, p, logio.ReadRequest{Offset: at, BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1})
@@ -245,6 +251,7 @@ func (w *world) auditLog(ctx context.Context, proc *process, p *hosted) {
 		}
 		at = next
 	}
+	// A batch of the model that still has no bytes was acked, but no read returned it.
 	next := map[batchID]int32{}
 	payloads := map[uint64]record.Offset{}
 	for _, base := range p.model.bases() {
@@ -261,7 +268,8 @@ func (w *world) auditLog(ctx context.Context, proc *process, p *hosted) {
 	}
 }
 
-// auditBatch checks one batch of a log against those before it.
+// auditBatch checks one batch against the earlier batches of its log. next holds the next sequence
+// of each producer and epoch; payloads holds the offset of each record seen so far.
 func (w *world) auditBatch(t *model, b record.Batch, next map[batchID]int32, payloads map[uint64]record.Offset) {
 	if b.Control() || t.id.Topic != w.ids.topic {
 		return
@@ -290,8 +298,8 @@ func (w *world) auditBatch(t *model, b record.Batch, next map[batchID]int32, pay
 	}
 }
 
-// auditCommitted reads a partition as readers of committed data do, from every
-// replica. Of a compacted one a key that was deleted must be deleted for them too.
+// auditCommitted reads a partition from every replica with read_committed. In a compacted topic,
+// the last record read for a key must be its newest one, so that no deleted key comes back.
 func (w *world) auditCommitted(ctx context.Context, t *model) {
 	for _, proc := range w.active.processes() {
 		p := proc.parts[t.slot]
@@ -318,7 +326,8 @@ func (w *world) auditCommitted(ctx context.Context, t *model) {
 	}
 }
 
-// auditBucket reads what the bucket holds of a partition as a stranger would.
+// auditBucket reads a partition from the bucket alone, with an empty cache, and compares it with
+// the model. It also checks that the bucket lacks no object of the partition.
 func (w *world) auditBucket(ctx context.Context, proc *process, p *hosted) {
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err != nil {
@@ -348,7 +357,7 @@ func (w *world) auditTable(ctx context.Context, proc *process) {
 	fs := tablefs.FS{Store: w.backingStore.Mem, Root: bucketURI}
 	cfg, err := verify.Open(ctx, w.tables, fs, tableIdent(), tableSettings(), proc.sources())
 	if errors.Is(err, catalog.ErrNoTable) && proc.tier.committer.Offsets().Seq == 0 {
-		return // there never was a record to put into it
+		return // no record was ever committed, so the table was never created
 	}
 	if err != nil {
 		w.violate(rows, "open table: %v", err)

@@ -10,28 +10,28 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// outage is what is wrong with the bucket for a while.
+// outage is the current failure mode of the bucket.
 type outage uint8
 
 const (
 	healthy outage = iota
-	// down answers 503 to everything.
+	// down fails every call with 503.
 	down
-	// flaky answers 503 to some calls and loses replies of writes that happened.
+	// flaky fails some calls with 503, and loses the replies to some successful writes.
 	flaky
-	// slow takes up to two seconds a call; clients go on meanwhile.
+	// slow delays each call by up to 700 ms. Clients keep running meanwhile.
 	slow
 )
 
 func (o outage) String() string { return [...]string{"healthy", "down", "flaky", "slow"}[o] }
 
-// ground is the bucket itself, below every fault: it sees what really is
-// stored, and holds the rules that no caller may break.
+// backingStore is the bucket below the fault injection. It receives only the writes that take
+// effect, and checks the invariants that every writer must keep.
 type backingStore struct {
 	*objstore.Mem
 	w    *world
-	sums map[string]uint32 // of every object ever stored, by key
-	// epochs is the highest epoch of the manifests of a partition directory.
+	sums map[string]uint32 // checksum of every object ever stored, by key
+	// epochs holds the number and epoch of the newest manifest in each partition directory.
 	epochs map[string]manifestSeen
 }
 
@@ -40,8 +40,8 @@ type manifestSeen struct {
 	epoch  int32
 }
 
-// Put implements objstore.Store. No object of ours is ever overwritten with
-// other bytes, nor comes back with other bytes after it was deleted.
+// Put implements objstore.Store. It checks that a key is never stored again with different bytes,
+// not even after a delete.
 func (g *backingStore) Put(ctx context.Context, key string, body []byte) error {
 	err := g.Mem.Put(ctx, key, body)
 	if err == nil {
@@ -77,12 +77,12 @@ func (g *backingStore) stored(key string, body []byte) {
 	}
 }
 
-// manifest holds that numbers of one partition rise by one and their epochs
-// never go back: each number belongs to one (incarnation, epoch).
+// manifest checks a newly stored manifest against the previous one of its partition: the number
+// must increase, and the leader epoch must not decrease.
 func (g *backingStore) manifest(key string, body []byte) {
 	m, err := manifest.Decode(body)
 	if err != nil {
-		return // a boundary
+		return // a boundary object, not a manifest
 	}
 	dir := key[:strings.LastIndexByte(key, '/')]
 	was := g.epochs[dir]
@@ -92,8 +92,8 @@ func (g *backingStore) manifest(key string, body []byte) {
 	g.epochs[dir] = manifestSeen{m.Number, int32(m.Epoch)}
 }
 
-// bucketFor gives the bucket as one process reaches it: touch is told of each
-// call before and after it happened, pass lets the time go by that it takes.
+// bucketFor returns one process's view of the bucket, with latency and outages. It calls touch
+// before and after each operation, and pass to let virtual time go by.
 func (w *world) bucketFor(touch func(c objstore.Call, after bool), pass func(time.Duration)) *objstore.Fault {
 	return &objstore.Fault{
 		Store:  w.backingStore,
@@ -107,7 +107,7 @@ func (w *world) bucketFor(touch func(c objstore.Call, after bool), pass func(tim
 	}
 }
 
-// disturb decides what the outage does to a call.
+// disturb decides how the current outage affects a call.
 func (w *world) disturb(c objstore.Call, pass func(time.Duration)) objstore.Effect {
 	switch w.outage {
 	case down:
@@ -128,12 +128,12 @@ func (w *world) disturb(c objstore.Call, pass func(time.Duration)) objstore.Effe
 	return objstore.Effect{}
 }
 
-// disturbedSince reports whether the bucket refused calls at some time since.
+// disturbedSince reports whether a bucket call may have failed at or after the given time.
 func (w *world) disturbedSince(at time.Time) bool {
 	return w.outage == down || w.outage == flaky || !w.healed.Before(at) || !w.disturbed.Before(at)
 }
 
-// millis draws a duration in [lo, hi) milliseconds.
+// millis returns a random duration in [lo, hi) milliseconds.
 func (w *world) millis(lo, hi int) time.Duration {
 	return time.Duration(lo+w.rng.IntN(hi-lo)) * time.Millisecond
 }

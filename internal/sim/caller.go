@@ -7,16 +7,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// caller is a client of coordinators.
+// caller sends a client's requests to the transaction and group coordinators.
 type caller struct {
 	w  *world
-	at map[int32]*node // taken for them, by the slot of their log
+	at map[int32]*node // cached coordinators, by the slot of their log
 }
 
 func newCaller(w *world) caller { return caller{w: w, at: map[int32]*node{}} }
 
-// ask sends a request to its coordinator; then gets the answer and who gave it, or nil
-// when none comes in time.
+// ask sends a request to its coordinator and calls then exactly once, with the response and the
+// process that sent it. After a timeout both are nil.
 func (p *caller) ask(req kmsg.Request, then func(r kmsg.Response, code int16, by *process)) {
 	w, slot := p.w, p.w.coordinator(req).slot
 	answered := false
@@ -39,7 +39,7 @@ func (p *caller) ask(req kmsg.Request, then func(r kmsg.Response, code int16, by
 	w.add(w.millis(0, 5), event{process: proc, front: true, run: func() {
 		proc.ask(req, func(r kmsg.Response) {
 			if w.rng.IntN(40) == 0 {
-				return // the connection broke under the answer
+				return // the connection breaks and the response is lost
 			}
 			w.add(w.millis(0, 5), event{front: true, run: func() {
 				code := codeOf(r)
@@ -75,7 +75,7 @@ func codeOf(r kmsg.Response) int16 {
 	panic(fmt.Sprintf("answer %T", r))
 }
 
-// coordinator is the log of who answers a request.
+// coordinator returns the internal partition whose leader handles the request.
 func (w *world) coordinator(req kmsg.Request) *model {
 	switch req.(type) {
 	case *kmsg.OffsetFetchRequest, *kmsg.TxnOffsetCommitRequest, *kmsg.ShareGroupHeartbeatRequest:
@@ -84,7 +84,8 @@ func (w *world) coordinator(req kmsg.Request) *model {
 	return w.decisions()
 }
 
-// coordinator gives the process that the client takes for a coordinator.
+// coordinator returns the process that the client believes to be the coordinator, or nil if it
+// finds none.
 func (p *caller) coordinator(slot int32) *process {
 	c := p.w.active
 	at := p.at[slot]

@@ -11,38 +11,38 @@ import (
 	"tidewater/internal/record"
 )
 
-// producer is a client that writes to one partition, as clients do: several
-// batches in flight; after a failure everything unanswered again, in order.
-// Without idempotence a batch is sent once, whatever becomes of it.
+// producer is a non-transactional client that writes to one partition. Like a Kafka producer, it
+// keeps several batches in flight. After a failure, an idempotent producer resends all unanswered
+// batches in order. Other producers send each batch only once.
 type producer struct {
 	w          *world
 	part       *model
 	idempotent bool
 	pid        int64
 	seq        int32
-	begun      bool // a batch of pid was acknowledged
+	begun      bool // a batch with this pid was acked
 	acks       logio.Acks
-	cluster    *cluster // where it goes; nil is wherever the newest is
-	at         *node    // the broker that it takes for the leader
+	cluster    *cluster // the cluster to write to; nil means the active one
+	at         *node    // the broker that the producer believes to be the leader
 	arrived    time.Time
 	queue      []*sent
 }
 
-// sent is one batch that a producer made.
+// sent is a batch in a producer's queue.
 type sent struct {
 	batch    record.Batch
 	answered bool
-	base     record.Offset // where it was acknowledged, -1 before
-	at       int           // number of cuts of the truth when base was answered
-	after    record.Offset // what was acked of the partition before it was sent first
-	try      *try          // under way; nil when it is to be sent (again)
+	base     record.Offset // acked base offset, or -1
+	at       int           // model.cuts at the first send or the last ack
+	after    record.Offset // the partition's acked end before the first send
+	try      *try          // the request in flight; nil if the batch must be (re)sent
 }
 
-// try is one request.
+// try is one produce request for a batch.
 type try struct {
 	process  *process
 	deadline time.Time
-	replied  bool // an answer is on its way
+	replied  bool // the response is in transit
 }
 
 const (
@@ -62,7 +62,7 @@ func (w *world) newProducer(part int, idempotent bool) *producer {
 	return p
 }
 
-// renew takes a new producer id.
+// renew switches to a new producer id and drops the queued batches.
 func (p *producer) renew() {
 	p.pid, p.seq, p.begun = p.w.nextPID, 0, false
 	p.w.nextPID++
@@ -76,7 +76,7 @@ func (w *world) tick(p *producer) {
 	}})
 }
 
-// turn looks at what is in flight and sends what is to be sent.
+// turn expires requests that timed out. Then it either retries failed batches or sends a new one.
 func (p *producer) turn() {
 	for len(p.queue) > 0 && p.queue[0].answered {
 		p.queue = p.queue[1:]
@@ -87,7 +87,7 @@ func (p *producer) turn() {
 			continue
 		}
 		if t := s.try; t != nil && !t.replied && (t.process.dead || p.w.now.After(t.deadline)) {
-			s.try = nil // no answer will come, or none in time
+			s.try = nil // the broker died, or the request timed out
 			p.at = nil
 		}
 		if s.try == nil {
@@ -100,6 +100,7 @@ func (p *producer) turn() {
 	case again && !p.idempotent:
 		p.queue = slices.DeleteFunc(p.queue, func(s *sent) bool { return s.try == nil })
 	case again && waiting == 0:
+		// Retry only when nothing is in flight, so that the batches arrive in sequence order.
 		for _, s := range slices.Clone(p.queue) {
 			if !s.answered {
 				p.w.stats.Retries++
@@ -113,9 +114,9 @@ func (p *producer) turn() {
 	}
 }
 
-// window is how many batches may be in flight. A producer that the log does not
-// know may begin with any sequence, so clients send one batch alone until it
-// was taken: else a second one could be taken when the first was refused.
+// window returns how many batches may be in flight. A log accepts any sequence from an unknown
+// producer. So the first batch travels alone: otherwise the broker could reject the first batch and
+// accept the second.
 func (p *producer) window() int {
 	if p.idempotent && !p.begun {
 		return 1
@@ -123,7 +124,7 @@ func (p *producer) window() int {
 	return inFlightMax
 }
 
-// make makes a batch that exists once in the world.
+// make builds the producer's next batch.
 func (p *producer) make() record.Batch {
 	b := record.Builder{}
 	if p.idempotent {
@@ -136,11 +137,12 @@ func (p *producer) make() record.Batch {
 	return batch
 }
 
-// registerKeys is how many keys a compacted partition has; a fifth of what is
-// written deletes one.
+// registerKeys is the number of distinct keys in a compacted partition. A fifth of its records are
+// tombstones.
 const registerKeys = 12
 
-// makeBatch makes a batch for a partition, of records that exist once in the world.
+// makeBatch builds a batch for a partition. Each value starts with a number that is unique in the
+// history. alien marks records that are sent to a zombie cluster.
 func (w *world) makeBatch(t *model, b record.Builder, alien bool) record.Batch {
 	b.Codec = []record.Codec{record.None, record.None, record.Snappy, record.Zstd}[w.rng.IntN(4)]
 	for n := 1 + w.rng.IntN(6); n > 0; n-- {
@@ -164,8 +166,8 @@ func (w *world) makeBatch(t *model, b record.Builder, alien bool) record.Batch {
 	return batch
 }
 
-// broker gives the process that the client takes for the partition's leader,
-// nil if it finds none.
+// broker returns the process that the client believes to be the partition's leader, or nil if it
+// finds none.
 func (p *producer) broker() *process {
 	c := p.cluster
 	if c == nil {
@@ -181,7 +183,8 @@ func (p *producer) broker() *process {
 	return p.at.process
 }
 
-// bootstrap gives the broker that leads a partition, as any broker tells.
+// bootstrap asks a random broker for the leader of a partition, like a Metadata request. It returns
+// that broker itself if it knows no leader, and nil if no broker runs.
 func (c *cluster) bootstrap(part int32) *node {
 	proc := c.anyProcess()
 	if proc == nil {
@@ -193,8 +196,8 @@ func (c *cluster) bootstrap(part int32) *node {
 	return proc.node
 }
 
-// send gives a batch to the broker that leads now, if one runs. What one client
-// sends arrives in order.
+// send sends a batch to the presumed leader, if it runs. The requests of one producer arrive in
+// order.
 func (p *producer) send(s *sent) {
 	proc := p.broker()
 	if proc == nil {
@@ -212,8 +215,8 @@ func (p *producer) send(s *sent) {
 	p.w.add(p.arrived.Sub(p.w.now), event{process: proc, front: true, run: func() { p.arrive(s, t, proc) }})
 }
 
-// breakOff ends the connection at an instant: nothing that is under way is
-// answered any more.
+// breakOff breaks the connection at the given time: the producer stops waiting for the requests
+// that are in flight.
 func (p *producer) breakOff(at time.Time) {
 	for _, s := range p.queue {
 		if s.try != nil && at.Before(s.try.deadline) {
@@ -222,14 +225,14 @@ func (p *producer) breakOff(at time.Time) {
 	}
 }
 
-// arrive is what the broker does with a batch.
+// arrive handles a produce request on the broker.
 func (p *producer) arrive(s *sent, t *try, proc *process) {
 	proc.parts[p.part.slot].Append(logio.AppendRequest{Batch: slices.Clone(s.batch), Acks: p.acks, Done: func(r logio.AppendResult) {
 		if r.Err == nil && proc.tier.passed && p.part.topic.tiered {
 			p.w.violate(fencing, "a broker that knows it is passed acknowledged offset %d of %d", r.BaseOffset, p.part.slot)
 		}
 		if p.w.rng.IntN(50) == 0 {
-			return // the connection broke under the answer
+			return // the connection breaks and the response is lost
 		}
 		t.replied = true
 		p.w.add(p.w.millis(0, 5), event{front: true, run: func() { p.answer(s, t, r) }})
@@ -237,7 +240,7 @@ func (p *producer) arrive(s *sent, t *try, proc *process) {
 	proc.stepSoon()
 }
 
-// answer takes what the broker said to one request.
+// answer handles the response to one produce request.
 func (p *producer) answer(s *sent, t *try, r logio.AppendResult) {
 	w := p.w
 	t.replied = false
@@ -245,7 +248,7 @@ func (p *producer) answer(s *sent, t *try, r logio.AppendResult) {
 	case s.try == t:
 		s.try = nil
 	case r.Err != nil:
-		return // of a connection that is gone; what was taken counts all the same
+		return // ignore an error for an abandoned request; a late ack still counts
 	}
 	w.trace.note("answer", errText(r.Err))
 	switch {
@@ -281,23 +284,26 @@ func retriable(err error) bool {
 	return false
 }
 
+// acknowledged checks an ack and records it in the model.
 func (p *producer) acknowledged(s *sent, t *try, base record.Offset) {
 	w := p.w
 	s.answered = true
 	p.begun = p.begun || s.batch.ProducerID() == p.pid
 	if p.acks != logio.AcksAll {
-		return // nothing was promised
+		return // only acks=all promises durability
 	}
 	w.stats.Acked++
 	if t.process.node.c != w.active || t.process.node.c.zombie {
-		// An answer of the incarnation before: it holds as far as the restore
-		// reached, which its cut has checked.
+		// The ack comes from an old incarnation, so the restore may have lost the batch. model.cut
+		// checks what the restore had to keep.
 		p.part.lostPIDs[p.pid] = true
 		return
 	}
 	if s.base < 0 && p.part.gone[lostBatch{base, s.batch.CRC()}] && p.part.knownBatches[base] == nil {
-		return // the answer took longer than what it was about
+		return // write caching lost the batch before its ack arrived
 	}
+	// A retry must get the same offset, and a new batch must follow all that was acked before it
+	// was sent. Both checks apply only if the model was not cut back in the meantime.
 	if s.base >= 0 && s.base != base && s.at == p.part.cuts(w) {
 		w.violate(once, "%d: one batch was acknowledged at %d and at %d", p.part.slot, s.base, base)
 	}
@@ -308,8 +314,9 @@ func (p *producer) acknowledged(s *sent, t *try, base record.Offset) {
 	p.part.acknowledged(w, s.batch, base)
 }
 
-// outOfOrder is right when an earlier batch is still to be sent again, or when
-// a restore lost one that was acknowledged: then the client starts again with a new producer id.
+// outOfOrder handles OUT_OF_ORDER_SEQUENCE_NUMBER. The error is legitimate if an earlier batch
+// still has to be resent. It is also legitimate if a restore or write caching lost an acked batch;
+// the producer then starts over with a new producer id.
 func (p *producer) outOfOrder(s *sent, t *try, err error) {
 	for _, q := range p.queue {
 		if q == s {

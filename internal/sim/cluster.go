@@ -7,21 +7,21 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// cluster is one incarnation: its brokers' data directories, the network
-// between them, and what its replicas have agreed on.
+// cluster is one incarnation: its brokers, the network between them, and the ledgers of its Raft
+// groups.
 type cluster struct {
 	w        *world
 	layout   manifest.Layout
 	restored map[record.PartitionID]*partition.Restored // nil unless made by a restore
-	nodes    []*node                                    // by id, from 1 on
+	nodes    []*node                                    // index is the broker id minus 1
 	net      network
 	ledgers  map[record.PartitionID]*ledger
 	assigned map[record.PartitionID]assignment
-	agreeing map[record.PartitionID]bool // groups whose members are as assigned
-	hurt     *node                       // its disk was lost or is rotten, and its replicas are not rebuilt yet
+	agreeing map[record.PartitionID]bool // groups whose members match their assignment
+	hurt     *node                       // broker with lost or corrupt replicas, until rebuilt
 
-	zombie bool // another incarnation was taken
-	lost   bool // its directories are gone
+	zombie bool // a newer incarnation exists
+	lost   bool // all data directories are gone
 }
 
 func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*partition.Restored) *cluster {
@@ -38,15 +38,15 @@ func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*p
 	return c
 }
 
-// alone reports a cluster of one broker, whose groups need nobody else.
+// alone reports whether the cluster has a single broker.
 func (c *cluster) alone() bool { return len(c.nodes) == 1 }
 
-// controllerID is the group whose leader keeps the cluster's metadata.
+// controllerID returns the Raft group whose leader acts as the controller.
 func (c *cluster) controllerID() record.PartitionID {
 	return record.PartitionID{Topic: c.w.ids.controller}
 }
 
-// groupIDs are the groups of the cluster, in order.
+// groupIDs returns all Raft groups of the cluster, in a fixed order.
 func (c *cluster) groupIDs() []record.PartitionID {
 	out := []record.PartitionID{c.controllerID()}
 	for _, t := range c.w.parts {
@@ -58,7 +58,7 @@ func (c *cluster) groupIDs() []record.PartitionID {
 	return out
 }
 
-// voters are the replicas that a group begins with.
+// voters returns the initial voters of every group.
 func (c *cluster) voters() []uint64 {
 	var out []uint64
 	for _, n := range c.nodes {
@@ -74,14 +74,14 @@ func (c *cluster) boot() {
 	}
 }
 
-// kill ends every process at once.
+// kill kills all processes at once.
 func (c *cluster) kill() {
 	for _, n := range c.nodes {
 		n.kill()
 	}
 }
 
-// lose gives up every directory and what runs on it.
+// lose kills all processes and discards all data directories.
 func (c *cluster) lose() {
 	c.lost = true
 	c.kill()
@@ -90,7 +90,7 @@ func (c *cluster) lose() {
 	}
 }
 
-// lives are the processes that run and are not stopped, in order.
+// processes returns the processes that have started and are neither dead nor paused, by broker id.
 func (c *cluster) processes() []*process {
 	var out []*process
 	for _, n := range c.nodes {
@@ -101,7 +101,7 @@ func (c *cluster) processes() []*process {
 	return out
 }
 
-// anyLife is one of the processes that answer clients, nil without one.
+// anyProcess returns a random one of processes, or nil if there is none.
 func (c *cluster) anyProcess() *process {
 	processes := c.processes()
 	if len(processes) == 0 {
@@ -110,8 +110,8 @@ func (c *cluster) anyProcess() *process {
 	return processes[c.w.rng.IntN(len(processes))]
 }
 
-// leader is the replica that leads the partition of a truth in the newest term
-// and knows its high watermark; nil while there is none.
+// leader returns the ready leader with the highest term for the partition in a slot, or nil if
+// there is none.
 func (c *cluster) leader(part int32) *hosted { return leaderOf(c.processes(), part) }
 
 func leaderOf(processes []*process, part int32) (best *hosted) {
@@ -124,7 +124,7 @@ func leaderOf(processes []*process, part int32) (best *hosted) {
 	return best
 }
 
-// reach is this process and those that it can call.
+// reach returns this process and the processes that it can exchange messages with.
 func (proc *process) reach() []*process {
 	out := []*process{proc}
 	for _, o := range proc.node.c.processes() {
@@ -135,7 +135,7 @@ func (proc *process) reach() []*process {
 	return out
 }
 
-// others are the brokers that can be called.
+// others returns the ids of the other reachable brokers.
 func (proc *process) others() (ids []int32) {
 	for _, o := range proc.reach() {
 		if o != proc {
@@ -145,20 +145,20 @@ func (proc *process) others() (ids []int32) {
 	return ids
 }
 
-// leads reports whether this process leads the controller, with its term.
+// leads returns the controller group's term, and whether this process is its ready leader.
 func (proc *process) leads() (record.LeaderEpoch, bool) {
 	lead := proc.controller.Leadership()
 	return record.LeaderEpoch(lead.Term), lead.Ready
 }
 
-// nodeOf gives the broker of a replica id: ids are handed out per broker.
+// nodeOf returns the broker of a replica id. See replicaStep.
 func nodeOf(replica uint64) (int32, bool) { return int32(replica % replicaStep), true }
 
-// replicaStep is the distance between the replica ids of one broker's
-// successive disks.
+// replicaStep is added to a broker's replica ids each time its disk is replaced. So a replica id
+// modulo replicaStep is the broker id.
 const replicaStep = 16
 
-// leadersView is who leads a partition as one broker tells its clients.
+// leadersView returns the leader of a partition according to one process, or nil if it knows none.
 func leadersView(proc *process, part int32) *node {
 	if id := proc.parts[part].Leadership().Leader; id > 0 {
 		return proc.node.c.nodes[id-1]

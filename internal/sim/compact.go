@@ -9,7 +9,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// newCompaction bounds the compaction of one process.
+// newCompaction returns the compaction limits and hooks of one process.
 func (proc *process) newCompaction() *partition.Compaction {
 	return &partition.Compaction{
 		KeysBytesMax: 64 << 10,
@@ -18,7 +18,7 @@ func (proc *process) newCompaction() *partition.Compaction {
 			return salt
 		},
 		Pace: func(_ context.Context, bytes int64) error {
-			proc.yields = bytes == 0 // another step uses the segments
+			proc.yields = bytes == 0 // 0 means: wait for a task that uses the segments
 			proc.pass(proc.w.millis(1, 4))
 			proc.yields = false
 			return nil
@@ -27,7 +27,7 @@ func (proc *process) newCompaction() *partition.Compaction {
 	}
 }
 
-// compact keeps compacted topics compact, led here or not.
+// compact compacts and merges the segments of compacted topics, on leaders and followers alike.
 func (proc *process) compact(ctx context.Context) error {
 	var errs []error
 	before, joined := proc.compaction.Segments.Load(), proc.compaction.Joined.Load()
@@ -43,8 +43,9 @@ func (proc *process) compact(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// settled gives the offset below which all replicas have done with tombstones. The
-// members are looked up before the others are asked and after, as a broker does.
+// settled returns the offset below which no replica needs tombstones any more, or 0 if that is
+// unknown. Like a real broker, it reads the members before and after it asks them, because the
+// result is only valid if they did not change.
 func (proc *process) settled(id record.PartitionID) record.Offset {
 	c := proc.node.c
 	if !c.alone() && !c.agreeing[id] {

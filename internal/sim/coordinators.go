@@ -18,17 +18,18 @@ import (
 	"tidewater/internal/record"
 )
 
-// coordinating is one of a process's coordinators, whose state is one partition of an
-// internal topic.
+// coordinating drives one coordinator of a process. The coordinator keeps its state in one
+// partition of an internal topic.
 type coordinating struct {
 	coordinates
 	process *process
-	slot    int32              // of that partition
-	led     record.LeaderEpoch // in which it was told to lead, 0 for not
-	stepAt  time.Time          // when the next step is to be
-	stepped int                // which of the scheduled steps counts
+	slot    int32              // slot of that partition
+	led     record.LeaderEpoch // epoch passed to Lead; 0 while not leading
+	stepAt  time.Time          // time of the next step
+	stepped int                // number of the latest scheduled step; older ones are skipped
 }
 
+// coordinates is what the transaction coordinator and the group coordinator have in common.
 type coordinates interface {
 	Lead(partition int32, epoch record.LeaderEpoch, log coordinator.Log)
 	Resign(partition int32)
@@ -37,14 +38,14 @@ type coordinates interface {
 }
 
 const (
-	// markTimeout is how long the answer to a marker is waited for; a marker that
-	// takes longer arrives all the same.
+	// markTimeout is how long a coordinator waits for the response to a marker. A marker that takes
+	// longer is still delivered.
 	markTimeout = 600 * time.Millisecond
-	// verifyWait is how long a leader asks whether a partition is in a transaction.
+	// verifyWait is how long a leader tries to verify that a partition is part of a transaction.
 	verifyWait = time.Second
 )
 
-// logRecords is how many records a coordinator's log has before it is shortened.
+// logRecords is the number of records at which a coordinator shortens its log.
 const logRecords = 60
 
 func (proc *process) openCoordinators() (err error) {
@@ -68,10 +69,10 @@ func (proc *process) openCoordinators() (err error) {
 	return proc.openGroups()
 }
 
-// one is the number of partitions of each internal topic.
+// one returns the number of partitions of each internal topic.
 func one() int32 { return 1 }
 
-// past is where the records of before a restore end in a coordinator's log.
+// past returns a function that reports where the restored records end in a coordinator's log.
 func (proc *process) past(t *model) func(int32) record.Offset {
 	return func(int32) record.Offset {
 		if r := proc.node.c.restored[t.id]; r != nil {
@@ -81,16 +82,17 @@ func (proc *process) past(t *model) func(int32) record.Offset {
 	}
 }
 
-// newProducerID is what the controller gives out.
+// newProducerID allocates a producer id, in place of the controller.
 func (w *world) newProducerID() int64 {
 	w.nextPID++
 	return w.nextPID - 1
 }
 
-// decisions is the partition with the state of transactions.
+// decisions returns the only partition of __transaction_state.
 func (w *world) decisions() *model { return w.model(record.PartitionID{Topic: w.ids.transactions}) }
 
-// lead tells the coordinators what they lead, and has them stepped when it is due.
+// lead passes leadership changes to the coordinators, and schedules a step for each one that was
+// woken.
 func (proc *process) lead() {
 	for _, c := range proc.coordinators {
 		if proc.up {
@@ -116,7 +118,7 @@ func (c *coordinating) lead() {
 	}
 }
 
-// stepWithin has the coordinator stepped after d, unless it is sooner.
+// stepWithin schedules a step of the coordinator after d, unless an earlier one is scheduled.
 func (c *coordinating) stepWithin(d time.Duration) {
 	proc, w := c.process, c.process.w
 	at := w.now.Add(d)
@@ -137,7 +139,7 @@ func (c *coordinating) stepWithin(d time.Duration) {
 	}})
 }
 
-// ask gives a request to its coordinator here.
+// ask submits a request to the matching coordinator of this process.
 func (proc *process) ask(req kmsg.Request, done func(kmsg.Response)) {
 	switch r := req.(type) {
 	case *kmsg.OffsetFetchRequest, *kmsg.ShareGroupHeartbeatRequest:
@@ -153,8 +155,8 @@ func (proc *process) ask(req kmsg.Request, done func(kmsg.Response)) {
 	proc.lead()
 }
 
-// mark implements txn.Config.Mark with the brokers' own way of markers (broker/coordination). Some
-// markers come late, when their sender has long sent others.
+// mark implements txn.Config.Mark with the broker's marker code (broker/coordination). Some markers
+// are delayed, so that they arrive after newer ones of the same sender.
 func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
 	w := proc.w
 	leaders := map[int32]*process{}
@@ -167,6 +169,8 @@ func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []t
 		return to.process.node.id, record.LeaderEpoch(to.Leadership().Term), true
 	}}
 	to, left, _ := router.Route(places)
+	// Call done once: when all leaders have responded, or after markTimeout. It receives the
+	// partitions that still need a marker.
 	answers, waiting, told := make([]*kmsg.WriteTxnMarkersResponse, len(to)), len(to), false
 	tell := func() {
 		if told {
@@ -197,13 +201,13 @@ func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []t
 	w.add(markTimeout, event{process: proc, front: true, run: tell})
 }
 
-// endHere ends a transaction in a partition of this process.
+// endHere writes a marker to a partition of this process.
 func (proc *process) endHere(topic string, partition int32, m logio.Marker, done func(error)) {
 	m.Dated = true
 	proc.parts[proc.w.place(txn.Place{Topic: topic, Partition: partition}).slot].endTransaction(m, done)
 }
 
-// late is how long a message between brokers takes that nobody sends again at once.
+// late returns the delay of a request between brokers. One in 20 is very late, until the epilogue.
 func (w *world) late() time.Duration {
 	if !w.closing && w.rng.IntN(20) == 0 {
 		w.stats.LateMarkers++
@@ -212,8 +216,9 @@ func (w *world) late() time.Duration {
 	return w.millis(0, 4)
 }
 
-// send has something done on another process, or on this one, and the answer brought
-// back, unless the network is cut or one of them dies.
+// send simulates an RPC. After the delay it runs do on the process to, which may be the sender. do
+// passes a function to answer, and that function runs back on the sender. The request or the
+// response is lost if the network is cut or its receiver dies.
 func (proc *process) send(to *process, after time.Duration, do func(answer func(func()))) {
 	w, net := proc.w, &proc.node.c.net
 	w.add(after, event{process: to, front: true, run: func() {
@@ -228,7 +233,7 @@ func (proc *process) send(to *process, after time.Duration, do func(answer func(
 	}})
 }
 
-// place gives the partition that a transaction names.
+// place returns the model of a partition that is named by topic and number, or nil.
 func (w *world) place(p txn.Place) *model {
 	for _, t := range w.parts {
 		if t.topic.name == p.Topic && t.id.Partition == p.Partition {
@@ -238,8 +243,9 @@ func (w *world) place(p txn.Place) *model {
 	return nil
 }
 
-// verify decides with the product's code whether the batch or the offsets of a transaction may be
-// appended here. It asks the coordinator again until that has decided, or until the time has come.
+// verify uses the broker's code to decide whether a transactional batch or offset commit may be
+// appended to this partition (KIP-890). It retries the coordinator until it has a decision or the
+// deadline passes.
 func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(guard logio.Guard, err error)) {
 	proc, w := p.process, p.process.w
 	one := &c.Partitions[0]
@@ -284,16 +290,15 @@ func (p *hosted) verify(c *kafka.TransactionCheck, until time.Time, done func(gu
 	})
 }
 
-// check is the question whether this partition is in a writer's transaction. A sequence of -1
-// is for offsets.
+// check builds the input for verify. The sequence is -1 for an offset commit.
 func (p *hosted) check(id string, producer int64, epoch int16, sequence int32, add bool) *kafka.TransactionCheck {
 	return &kafka.TransactionCheck{TransactionalID: id, Producer: producer, Epoch: epoch, Add: add, Partitions: []kafka.CheckedPartition{{
 		Log: p, Topic: p.model.topic.name, Partition: p.model.id.Partition, Sequence: sequence,
 	}}}
 }
 
-// retriableCode reports what a coordinator answers that moves, loads, or ends the
-// producer's last transaction.
+// retriableCode reports whether an error code means that the coordinator is moving, loading, or
+// still ending the producer's previous transaction.
 func retriableCode(code int16) bool {
 	for _, e := range []*kerr.Error{kerr.ConcurrentTransactions, kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress} {
 		if e.Code == code {
@@ -303,8 +308,8 @@ func retriableCode(code int16) bool {
 	return false
 }
 
-// leavePast has a restored cluster go on until nothing of before is to be lowered or
-// forgotten, as a restored broker does.
+// leavePast finishes a restore, as a restored broker does. It polls until the transaction
+// coordinator has no ids from before the restore, and no group offset is above the end of its log.
 func (c *cluster) leavePast() {
 	w := c.w
 	if c.restored == nil || w.shape.Transactions == 0 {

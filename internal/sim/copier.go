@@ -14,29 +14,29 @@ import (
 	"tidewater/internal/record"
 )
 
-// A copier is a writer that reads the partitions of the table topic, writes what counts
-// of them to a topic of copies, and commits how far it came: all in one transaction. It
-// keeps nothing in memory from one to the next, and others come up under its
-// transactional id as under those of all writers.
+// A copier is a writer that runs an exactly-once consume-transform-produce loop. In one transaction
+// it writes the visible records of a table topic partition to the copies topic, and commits its
+// input offset. It keeps no position in memory between transactions. Like every writer, it is
+// sometimes fenced by a new instance with the same transactional id.
 
-// copierID is its transactional id, and the name of its group.
+// copierID is the copier's transactional id and its group id.
 const copierID = "copier"
 
 const (
-	// copyBytesMax is read for one transaction at most, and copiesMax records are copied:
-	// they fit into an entry.
+	// One transaction reads at most copyBytesMax bytes and copies at most copiesMax records, so
+	// that the copies fit into one Raft entry.
 	copyBytesMax = 64 << 10
 	copiesMax    = 200
 )
 
-// copied is how far a partition is copied with a transaction.
+// copied is the input offset that a transaction commits.
 type copied struct {
-	from int32 // slot
+	from int32 // slot of the input partition
 	next record.Offset
 }
 
-// commitOffsets answers a TxnOffsetCommit, once the partition with the offsets is in
-// the transaction.
+// commitOffsets handles a TxnOffsetCommit. It first verifies that the partition of
+// __consumer_offsets is part of the transaction.
 func (proc *process) commitOffsets(req *kmsg.TxnOffsetCommitRequest, done func(kmsg.Response)) {
 	log := proc.parts[proc.w.offsets().slot]
 	log.verify(log.check(req.TransactionalID, req.ProducerID, req.ProducerEpoch, -1, req.Version >= 5), proc.w.now.Add(verifyWait), func(guard logio.Guard, err error) {
@@ -45,7 +45,7 @@ func (proc *process) commitOffsets(req *kmsg.TxnOffsetCommitRequest, done func(k
 			proc.stepSoon()
 			return
 		}
-		code := kerr.NotCoordinator.Code // the log is led elsewhere
+		code := kerr.NotCoordinator.Code // another broker leads the partition
 		if known := (*kerr.Error)(nil); errors.As(err, &known) && known != kerr.NotEnoughReplicas {
 			code = known.Code
 		} else if errors.Is(err, logio.ErrInvalidProducerEpoch) {
@@ -57,7 +57,7 @@ func (proc *process) commitOffsets(req *kmsg.TxnOffsetCommitRequest, done func(k
 	})
 }
 
-// askOffset asks how far a partition is copied.
+// askOffset builds an OffsetFetch for the copier's stable offset in a partition.
 func askOffset(partition int32) *kmsg.OffsetFetchRequest {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.RequireStable = 8, true
@@ -69,7 +69,7 @@ func offsetIn(r kmsg.Response) record.Offset {
 	return record.Offset(max(r.(*kmsg.OffsetFetchResponse).Groups[0].Topics[0].Partitions[0].Offset, 0))
 }
 
-// copy begins a transaction with what is not copied of some partition.
+// copy starts the copier's next transaction: it picks a partition and fetches the committed offset.
 func (p *writer) copy() {
 	w := p.w
 	slot := int32(w.rng.IntN(w.shape.Partitions))
@@ -81,7 +81,7 @@ func (p *writer) copy() {
 	}
 	from := w.parts[slot]
 	p.ask(askOffset(from.id.Partition), func(r kmsg.Response, code int16) {
-		if code != 0 { // it moves, or a transaction is about to move the offset
+		if code != 0 { // the coordinator is moving, or an open transaction has a pending offset
 			p.again(p.copy)
 			return
 		}
@@ -89,7 +89,7 @@ func (p *writer) copy() {
 	})
 }
 
-// take reads on from an offset, and begins to write what it got.
+// take reads from an offset with read_committed, and starts a transaction that copies the result.
 func (p *writer) take(from *model, at record.Offset) {
 	w := p.w
 	n := w.active.bootstrap(from.slot)
@@ -113,7 +113,8 @@ func (p *writer) take(from *model, at record.Offset) {
 		return
 	}
 	records, next := kept(w, &res), record.Batch(res.Batches[len(res.Batches)-1]).NextOffset()
-	for len(records) > 0 && records[0].offset < at { // a batch is given whole
+	// The first batch may start before the requested offset.
+	for len(records) > 0 && records[0].offset < at {
 		records = records[1:]
 	}
 	if len(records) > copiesMax {
@@ -128,7 +129,8 @@ func (p *writer) take(from *model, at record.Offset) {
 	p.write()
 }
 
-// copyOf makes a batch of copies: the key of each says of what.
+// copyOf builds the batch of copies. The key of each copy holds the offset and checksum of its
+// original.
 func (p *writer) copyOf(from *model, records []loggedRecord) draft {
 	w, to := p.w, p.w.copies(from)
 	b := record.Builder{Transactional: true, Producer: &record.Producer{ID: p.who.producer, Epoch: p.who.epoch, Sequence: p.next[to.slot]}}
@@ -146,12 +148,12 @@ func (p *writer) copyOf(from *model, records []loggedRecord) draft {
 
 func copyKey(r loggedRecord) []byte { return fmt.Appendf(nil, "%d %08x", r.offset, r.sum) }
 
-// copies is where a partition of the table topic is copied to.
+// copies returns the output partition for a partition of the table topic.
 func (w *world) copies(of *model) *model {
 	return w.model(record.PartitionID{Topic: w.ids.copies, Partition: of.id.Partition})
 }
 
-// commitOffset commits how far the copies of a transaction reach, in it.
+// commitOffset commits the copier's input offset as part of its transaction.
 func (p *writer) commitOffset(d *draft) {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	if req.Version = 4; p.raises {
@@ -170,8 +172,8 @@ func (p *writer) commitOffset(d *draft) {
 	})
 }
 
-// uncopied gives a partition of which something is not copied, or not known to be: -1
-// for none.
+// uncopied returns the slot of a partition that is not known to be fully copied, or -1 if there is
+// none.
 func (w *world) uncopied() int32 {
 	if !w.shape.Copies {
 		return -1
@@ -194,8 +196,8 @@ func (w *world) uncopied() int32 {
 	return -1
 }
 
-// auditCopies compares the copies with what counts of the table topic, when all is
-// copied: each record is there once, in order.
+// auditCopies checks that each visible record of the table topic was copied exactly once and in
+// order. It runs after the copier has finished.
 func (w *world) auditCopies() {
 	for _, t := range w.parts[:w.shape.Partitions] {
 		to := w.copies(t)
@@ -228,7 +230,7 @@ func (w *world) auditCopies() {
 	}
 }
 
-// counted are the records that readers of committed data are given.
+// counted returns all visible records, in offset order.
 func (s *referenceLog) counted() (records []loggedRecord) {
 	for i := range s.batches {
 		if s.batches[i].fate == visible {

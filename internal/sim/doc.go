@@ -1,118 +1,129 @@
-// Package sim plays whole histories of a cluster from one seed and checks them
-// against what is known to be true.
+// Package sim is Tidewater's deterministic simulation test. From one seed it runs a whole cluster
+// with clients and injected faults, and checks what happens against a model.
 //
-// It stands above everything: package broker wires the same packages for real,
-// with loops, sockets and clocks; here the journal, the groups, segments,
-// partitions, archive, tails, restore, committer, catalog and read replica run
-// as they are, stepped by one goroutine, over disks, a network and a bucket in
-// memory.
+// The simulation takes the place of package broker. That package connects the journal, Raft groups,
+// partitions, coordinators, tiering and table writing with goroutines, sockets and real clocks.
+// Here one goroutine steps the same code, with a virtual clock and in-memory disks, network and
+// bucket.
 //
-//	producers, readers, deleters ▸ partition ▸ witness ▸ multiraft.Node ▸ spy ▸ journal ▸ disk.Fault ▸ disk.Mem
-//	                                                       └ network ▸ the other brokers
+//	clients ▸ partition ▸ checkedMachine ▸ multiraft.Node ▸ journalRecorder ▸ journal
+//	                                         └ network ▸ other brokers          └ disk.Fault ▸ disk.Mem
 //	writers, copier ▸ txn.Coordinator ▸ __transaction_state, markers ▸ partition
 //	copier, share group ▸ group.Coordinator ▸ __consumer_offsets
 //	share group ▸ share.Shares ▸ partition
-//	actors: segments, retain, compact, archive, tail, keeper, table, root, members ▸ objstore.Fault ▸ ground ▸ objstore.Mem
-//	restore, read replica, catalog ----------------------------------'
+//	actors, restore, read replica, catalog ▸ objstore.Fault ▸ backingStore ▸ objstore.Mem
 //
-// A world has clusters, one per incarnation, of one or three brokers. A broker
-// is its data directories (node) and the process on them (life); all groups have a
-// replica on each. The controller is a group of its own here: its leader keeps
-// metadata and cut; the table is committed by the leader of partition 0. Who
-// gives out replica ids, and says that a disk has run one, is the world itself.
-// Clients find leaders as clients do, by asking any broker and by being refused.
+// # Terms
 //
-// Something that takes its time (a bucket call, a wait for other brokers, a
-// copy of segments) lets everything else go on meanwhile, on top of the stack
-// (world.during): other brokers, the network, clients, the own groups, but no
-// second actor of the same process.
+//   - A history is one run from one seed. Its [Shape] sets the sizes, workloads and fault rates.
+//   - The world (world.go) holds all state of a history, including one cluster per incarnation.
+//   - A zombie is a cluster whose incarnation was replaced by a restore. It may still be running.
+//   - A node is a broker with its data directories. A process is one run of that broker, from its
+//     start to its crash.
+//   - An actor stands for one background loop of a broker, and a turn is one iteration of it.
+//   - The table topic is the tiered topic that is also written to an Iceberg table.
+//   - A slot is the index of a partition among the partitions of all topics. Most violation
+//     messages start with it.
+//   - The model of a partition (model.go) records the acks and reads that clients received.
+//   - The ledger of a Raft group (ledger.go) records what its replicas committed.
+//   - The reference log of a partition (reference_log.go) records its committed batches and the
+//     outcomes of their transactions. A record is visible if read_committed consumers must get it.
+//   - The epilogue (audit.go) ends all faults, waits until the cluster settles, and audits it.
+//   - A planted fault is a deliberate bug, enabled in [Config], that the checks must catch.
 //
-// What goes wrong, and why it must be survived:
+// # Simplifications
 //
-//   - A process dies at any call to its disk or bucket, also while it starts:
-//     a panic out of the call, after which nothing of the process is used again.
-//     What was flushed is promised.
-//   - The power is cut: of what was not synced a random part survives, by
-//     sectors and by names.
-//   - An fsync of the journal fails, and what it was to make durable can be
-//     read and is lost with the power: the broker stops every replica and is
-//     started again.
-//   - The disk is full for a while, or slow.
-//   - A disk comes back empty: under its replica ids the broker answers
-//     nothing; it gets new ones, as learners that copy segments, and then
-//     takes the place of the old voters in a joint change.
-//   - Flushed bits rot: that is noticed and never served; a segment is mended by
-//     its broker, any other file has the disk replaced.
-//   - The network loses, delays, reorders and doubles messages, and is cut: one
-//     broker alone, one not heard, one that hears nothing, two that do not reach
-//     each other, a ring.
-//   - A process is stopped and goes on as if nothing had been; clocks jump and
-//     go at their own speed; leaders hand over.
-//   - The bucket answers 503, loses replies of writes that happened, or takes
-//     its time while clients go on. The catalog lives in the bucket, so commits
-//     fail, conflict and stay undecided in the same ways.
-//   - All data directories are lost, or left behind with their brokers still
-//     running; a restore, which may die too, makes the next incarnation.
-//   - Connections break under a request or an answer; clients send again.
+// A cluster has one or three brokers, or five in one mix. Every Raft group has a replica on every
+// broker. The controller is an idle Raft group whose leader writes the metadata and the cuts to the
+// bucket. The leader of partition 0 commits the table. The world itself assigns replica ids, and
+// remembers which ones a broker has run. Clients ask a random broker for the leader, and ask again
+// when a request is rejected.
 //
-// Checkers (Rule): what was acknowledged is readable at its offset with the
-// same bytes, from memory, disk, bucket and replica, and after a restore as far
-// as the bucket had confirmed, which the restore must reach; a batch lies behind
-// all that was acknowledged before it was sent, so that the log of a partition
-// is linearizable; idempotent records are there once and in order; offsets have
-// no gap, and no client sees high watermark, last stable offset, log start or
-// archived end go back, whoever leads; replicas commit the same entries and an
-// epoch has one leader; the table equals the log (iceberg/verify) and never
-// passes what the bucket holds; what a flush promised of votes, terms and
-// members is there after every start; archived means that a manifest in the
-// bucket says so; objects never change; a broker of the past acknowledges
-// nothing once it knows, and leaves nothing in log or table; the journal stays
-// bounded; no replica stops but for its disk; and when the faults end, all comes
-// to rest: members are as assigned, replicas equal in log, epochs, producers
-// and marks (partition.Agreed), everything is in bucket and table, also after a
-// power cut and after a restore of that. Tests plant faults (Config) that these
-// must catch.
+// A blocking operation, such as a bucket call or a wait for other brokers, runs other events on top
+// of its own stack (world.during). Clients, the network, other brokers and the process's own Raft
+// groups continue meanwhile. No second actor of the same process runs.
 //
-// That a partition is linearizable is decided without searching for an order, as a general checker
-// has to: an answered append tells its place. The order is that of the offsets, and it explains all
-// answers if and only if no two batches share a place (same, once), what is in the log has no gap
-// (offsets), and no batch lies before another that was answered when it was sent (ordered). Appends
-// without an answer may lie anywhere behind those, or nowhere. Readers may be shown an older end,
-// never one older than they, or an epoch that they name, were shown.
+// # Faults
 //
-// In a third of the histories some producers write in transactions, over several
-// partitions, the table's among them, and there is a topic that is compacted. Others
-// come up under their transactional ids, brokers are asked and ask each other as
-// package broker has them do, markers arrive seconds late, coordinators move and are
-// restored. The replicas tell a story of each partition (story.go): all that they ever
-// committed, in order, by which readers of committed data, on any replica or read
-// replica, get just what counts. What writers know of their transactions is compared
-// with it at rest (deals.go), by Jepsen's names: lost, G0, G1a, G1c, torn.
+//   - A process crashes at a disk or bucket call, possibly while it starts. The call panics, and
+//     nothing of the process is used again. Everything that it flushed must survive.
+//   - The power is cut. A random part of the unsynced sectors and directory entries survives.
+//   - An fsync fails. Its writes stay readable, but are lost in the next power cut. The broker must
+//     stop, and is restarted.
+//   - A disk is full or slow for a while.
+//   - A broker restarts with empty disks, and must not respond under its old replica ids. Its new
+//     replicas join as learners, copy segments, and replace the old voters in a joint
+//     configuration.
+//   - Bits flip in a flushed file. The broker must never serve them. It repairs a segment itself;
+//     for any other file, the disk is replaced.
+//   - The network drops, delays, reorders and duplicates messages, or is partitioned in one or both
+//     directions.
+//   - A process is paused. Clocks jump, and Raft clocks tick at different rates. Leaders transfer
+//     their leadership.
+//   - The bucket returns 503, loses the replies to successful writes, or is slow. The catalog lives
+//     in the bucket, so table commits also fail, conflict or have an unknown outcome.
+//   - All data directories are lost, or are abandoned while their brokers keep running. A restore,
+//     which may crash too, creates the next incarnation.
+//   - Client connections break and lose responses, so that clients retry.
 //
-// Half of those have groups, too. In some a copier reads the table's topic, writes what
-// counts of it to another one, and commits how far it came, in one transaction; others
-// take its transactional id over. At rest each record was copied once, in order
-// (copier.go). In some a share group reads that topic: its members accept records, release
-// or reject them, die with them or keep them for too long. What the group was told that it
-// is through with is not given to anybody who asks later, and at rest it is through with
-// all (shares.go). A process does one thing at a time for its share-partitions; that
-// several members may ask at once, package share tests.
+// # Checks
 //
-// In some others producers are answered from memory (write.caching) and
-// flushes come late. What was answered so may be lost when brokers came back
-// without it, and a majority is without it, and in no other case (held.go).
+// Each violation names a [Rule]. The main ones are:
 //
-// In two of five histories brokers have two data directories, and move replicas between them
-// (moves.go): at any call to either disk the process may die, moves are canceled, and the next one
-// may go back. At rest each replica is in one journal, and no move has left anything.
+//   - An acked batch stays readable at its offset with the same bytes: from memory, disk, the
+//     bucket and the read replica. A restore may lose only batches that were not yet confirmed to
+//     be in the bucket.
+//   - A batch follows all batches that were acked before it was sent. Batches of an idempotent
+//     producer appear once and in order. Offsets have no gaps.
+//   - The high watermark, last stable offset, log start and archived end never decrease, even
+//     across leader changes.
+//   - All replicas commit the same entries, and each epoch has at most one leader. Flushed terms,
+//     votes and members survive every restart.
+//   - The table equals the log (iceberg/verify), and is never ahead of the bucket.
+//   - A manifest in the bucket covers every archived offset. Objects never change.
+//   - A zombie acks no write to a tiered topic once it knows that it is fenced. Nothing that it
+//     accepts after the restore reaches the new log or the table.
+//   - The journal stays bounded, and no replica fails unless its disk does.
+//   - When the faults end, the cluster settles: the members match their assignment, the replicas
+//     are equal (partition.Agreed), and the bucket and the table have every record. The same must
+//     hold after a power cut, and again after a restore.
 //
-// Above the first 200 seeds, which stay quick, one in twenty plays a mix (mix.go): a long history
-// in which most things go wrong at once.
+// These checks prove that the appends to a partition are linearizable. A general checker has to
+// search for a valid order, but here each ack reveals the order through its offset. Offset order
+// explains all acks if and only if no two batches share an offset (rules same and once), the log
+// has no gap (offsets), and no batch precedes one that was acked before it was sent (ordered). An
+// append without an ack may be anywhere after those batches, or absent. Reads may be stale, but
+// never older than what the same reader, or the leader epoch that it names, has already seen.
 //
-// One seed gives one history: all decisions come from one PCG, the clock is
-// virtual, events are ordered by (instant, sequence), no goroutine is started
-// and no map is walked where the order would show. etcd/raft and uuids draw from
-// crypto/rand, which tests replace by the seed (testing/cryptotest). The trace
-// hashes every event, disk call, bucket call and answer; some seeds are played
-// twice and must end equal.
+// # Workloads
+//
+// Every history has plain producers and a reader. The seed selects further workloads:
+//
+//   - A third of the histories add transactional producers (writer.go) and a compacted topic.
+//     Writers fence each other, markers arrive seconds late, and coordinators move and are
+//     restored. Every read_committed response is compared with the reference log. The epilogue
+//     checks for lost and torn transactions, and for Jepsen's anomalies G0, G1a and G1c
+//     (transactions.go).
+//   - A quarter of the histories with transactions add a copier (copier.go). It copies the table
+//     topic to another topic, and commits its offsets in the same transactions. Each record must be
+//     copied exactly once and in order.
+//   - Another quarter add a share group (shares.go). Its members accept, release or reject records,
+//     crash, or let their locks expire. A finished record must not be delivered again, and the
+//     group must finish all records. Concurrent requests to one broker are left to package share's
+//     tests.
+//   - Another third of the histories use write.caching with slow flushes. A batch that was acked
+//     from memory may be lost only if restarts left a majority without it (write_caching.go).
+//   - In two of five histories, brokers move replicas between two data directories (moves.go).
+//     Moves are canceled, interrupted by crashes, and reversed. In the end each replica must be in
+//     one journal, and no move may have left files behind.
+//   - After the first 200 seeds, one seed in 20 runs a mix (mix.go): a long history with many kinds
+//     of fault at once.
+//
+// # Determinism
+//
+// A seed always produces the same history. All decisions come from one PCG generator, the clock is
+// virtual, and events are ordered by time and sequence number. No goroutine is started, and no
+// result depends on map order. etcd/raft and UUIDs draw from crypto/rand, which the tests seed
+// through testing/cryptotest. The trace hashes disk calls, bucket calls, responses and its own
+// lines. The tests run some seeds twice and compare the hashes.
 package sim

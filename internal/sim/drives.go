@@ -15,17 +15,18 @@ import (
 	"tidewater/internal/record"
 )
 
-// drive is one data directory of a broker, and what its journal has promised.
+// drive is one data directory of a broker, with the state that its journal reported as durable. It
+// outlives the broker's processes.
 type drive struct {
 	node     *node
 	id       datadir.DiskID
 	disk     *disk.Mem
 	promised map[record.PartitionID]promise
-	written  map[record.PartitionID][][]uint64     // members given to the journal since the last flush that was answered
-	ends     map[record.PartitionID][]record.Index // last entries given to it since then
-	// writeBytesMax is the data of the largest write that the journal was given.
+	written  map[record.PartitionID][][]uint64     // voter sets appended since the last flush
+	ends     map[record.PartitionID][]record.Index // log ends appended since the last flush
+	// writeBytesMax is the size of the entry data in the largest write to the journal.
 	writeBytesMax int64
-	writing       string // the journal file that is written
+	writing       string // the journal file that was written last
 }
 
 func (n *node) newDrive(i int) *drive {
@@ -35,7 +36,7 @@ func (n *node) newDrive(i int) *drive {
 	}
 }
 
-// newDrives gives a broker empty disks.
+// newDrives replaces a broker's disks with empty ones.
 func (n *node) newDrives() {
 	n.drives = nil
 	for i := range max(n.w.shape.Dirs, 1) {
@@ -43,10 +44,10 @@ func (n *node) newDrives() {
 	}
 }
 
-// anyDrive is one of a broker's data directories.
+// anyDrive returns a random data directory of the broker.
 func (n *node) anyDrive() *drive { return n.drives[oneOf(n.w.rng, len(n.drives))] }
 
-// oneOf draws one of n things. Where there is no choice it draws nothing.
+// oneOf returns a random number in [0, n). It consumes no randomness if n is 1.
 func oneOf(rng *rand.Rand, n int) int {
 	if n == 1 {
 		return 0
@@ -54,14 +55,14 @@ func oneOf(rng *rand.Rand, n int) int {
 	return rng.IntN(n)
 }
 
-// cutPower has all disks of a broker forget what they may.
+// cutPower drops a random part of the unsynced writes on all disks of a broker.
 func (n *node) cutPower() {
 	for _, d := range n.drives {
 		d.disk.Crash(n.w.rng)
 	}
 }
 
-// dir is a data directory in one life: its journal, and the groups of the replicas in it.
+// dir is a drive as one process has opened it: its journal, and the Raft groups of its replicas.
 type dir struct {
 	*drive
 	process  *process
@@ -72,11 +73,11 @@ type dir struct {
 	broken   bool // its journal has failed
 }
 
-// dirs are the data directories of a life.
+// dirs holds the open data directories of a process.
 type dirs struct {
 	process *process
 	all     []*dir
-	at      map[record.PartitionID]int // the directory of each replica
+	at      map[record.PartitionID]int // index in all, for each replica
 }
 
 func (ds *dirs) openDisks() {
@@ -91,7 +92,7 @@ func (ds *dirs) openDisks() {
 	}
 }
 
-// called is told every call to the disk before it happens.
+// called runs before every disk operation. It traces the operation and may crash the process.
 func (d *dir) called(c disk.Call) {
 	proc := d.process
 	proc.w.trace.note("disk", string(c.Op), c.Name)
@@ -104,7 +105,8 @@ func (d *dir) called(c disk.Call) {
 	proc.burn(c.Changes())
 }
 
-// openRaft reads the journals. The product's code decides which directory has each replica.
+// openRaft replays the journals and checks that they kept their promises. Package dirmove decides
+// which directory holds each replica.
 func (ds *dirs) openRaft() error {
 	proc := ds.process
 	found := make([][]journal.Group, len(ds.all))
@@ -152,7 +154,7 @@ func (d *dir) openRaft(found []journal.Group) (err error) {
 	return err
 }
 
-// of returns the directory of a replica. A new one goes to each in turn.
+// of returns the directory of a replica. New replicas are spread by partition number.
 func (ds *dirs) of(id record.PartitionID) *dir {
 	i, ok := ds.at[id]
 	if !ok {
@@ -162,7 +164,7 @@ func (ds *dirs) of(id record.PartitionID) *dir {
 	return ds.all[i]
 }
 
-// receive gives messages to the groups that they are for.
+// receive delivers Raft messages to their groups.
 func (ds *dirs) receive(messages []multiraft.Message) {
 	if len(ds.all) == 1 {
 		ds.all[0].raft.Receive(messages)
@@ -173,7 +175,7 @@ func (ds *dirs) receive(messages []multiraft.Message) {
 	}
 }
 
-// pinning are the groups that keep journal files in use.
+// pinning returns the groups that keep journal files in use.
 func (ds *dirs) pinning() (ids []record.PartitionID) {
 	for _, d := range ds.all {
 		ids = append(ids, d.raft.Pinning()...)
@@ -181,7 +183,7 @@ func (ds *dirs) pinning() (ids []record.PartitionID) {
 	return ids
 }
 
-// step is one step of all groups.
+// step steps all groups once, and reports whether any had work.
 func (ds *dirs) step() (busy bool) {
 	for _, d := range ds.all {
 		busy = d.raft.Step() || busy
@@ -189,7 +191,8 @@ func (ds *dirs) step() (busy bool) {
 	return busy
 }
 
-// work is a step. Where flushes take their time, it is often long before one.
+// work steps the groups of one directory. With Shape.SlowFlushes, half of the flushes are delayed,
+// and the groups keep working meanwhile.
 func (d *dir) work() bool {
 	proc := d.process
 	w := proc.w
@@ -214,21 +217,23 @@ func (d *dir) work() bool {
 	return busy
 }
 
-// look checks a journal after a step.
+// look runs after each step. It sometimes does the journal's background work, and checks that the
+// journal stays within its size limit.
 func (d *dir) look() {
 	w := d.process.w
 	if w.rng.IntN(4) == 0 {
-		_, _ = d.journal.Prepare() // a full disk; a dead journal shows in Flush
+		_, _ = d.journal.Prepare() // a full disk is expected; Flush reports a dead journal
 	}
-	// Entries that were accepted before the cap may pass it by half. The last write that passes is
-	// written whole, however many entries a follower had to catch up on; the ends of files that it
-	// leaves empty at most double its size.
+	// Entries that were accepted before the journal reached its cap may exceed the cap by half. The
+	// last accepted write is stored whole, however far a follower had to catch up. The unused file
+	// ends that this write leaves at most double its size.
 	if live, most := d.journal.LiveBytes(), (liveFilesMax*3/2+1)*w.shape.JournalFileBytes+2*d.writeBytesMax; live > most {
 		w.violate(bounded, "%d bytes are live, at most %d may be", live, most)
 	}
 }
 
-// stopped reports that this process runs no groups any more, or not those of one directory.
+// stopped reports whether the process runs no Raft group any more, or one of several journals has
+// failed.
 func (ds *dirs) stopped() bool {
 	groups := 0
 	for _, d := range ds.all {

@@ -12,7 +12,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// newFaults lets happen what the shape says goes wrong.
+// newFaults schedules the faults that the shape enables.
 func (w *world) newFaults() {
 	s := &w.shape
 	w.again(s.CrashEvery, func() {
@@ -39,7 +39,7 @@ func (w *world) newFaults() {
 	w.again(s.RotEvery, w.rotBits)
 }
 
-// again does something again and again, d apart on average; never if d is 0.
+// again calls do repeatedly until the epilogue, d apart on average. It does nothing if d is 0.
 func (w *world) again(d time.Duration, do func()) {
 	if d == 0 {
 		return
@@ -52,7 +52,8 @@ func (w *world) again(d time.Duration, do func()) {
 	}})
 }
 
-// deleteRecords lets a client move a log start up to somewhere.
+// deleteRecords moves the log start of a random partition to a random offset, like a DeleteRecords
+// request.
 func (w *world) deleteRecords() {
 	p := w.active.leader(int32(w.rng.IntN(w.shape.Partitions)))
 	if p == nil {
@@ -91,7 +92,7 @@ func (w *world) beginOutage() {
 	}})
 }
 
-// cutOff keeps one broker from the bucket for a while; the others reach it.
+// cutOff disconnects one broker from the bucket for a while. The others still reach it.
 func (w *world) cutOff() {
 	n := w.anyNode()
 	n.cutOff = w.now.Add(w.millis(500, 4000))
@@ -107,7 +108,8 @@ func maxTime(a, b time.Time) time.Time {
 	return b
 }
 
-// fillDisk leaves a little room for a while: appends are refused, reads go on.
+// fillDisk leaves less than 64 KiB free on one disk for a while, so that writes fail and reads
+// still work.
 func (w *world) fillDisk() {
 	n := w.anyNode()
 	d := n.anyDrive().disk
@@ -126,9 +128,9 @@ func (w *world) fillDisk() {
 
 var errMedium = errors.New("medium error")
 
-// failSync makes one fsync of the journal or of a segment fail, in turn, and what it was to make
-// durable never become so, though it can be read: the broker must stop every replica and is started
-// again, with or without a power cut between.
+// failSync makes one fsync fail, alternating between journal files and partition files. The
+// affected writes stay readable but never become durable. The broker must stop and restart, with or
+// without a power cut in between.
 func (w *world) failSync() {
 	proc := w.active.anyProcess()
 	if proc == nil {
@@ -144,8 +146,8 @@ func (w *world) failSync() {
 
 func (w *world) anyNode() *node { return w.active.nodes[w.rng.IntN(len(w.active.nodes))] }
 
-// pause stops a process for a while, as SIGSTOP does: what it was doing it goes
-// on with later, and nothing tells it.
+// pause suspends a process for a while, like SIGSTOP. The process later continues without being
+// notified.
 func (w *world) pause() {
 	n := w.anyNode()
 	if w.active.alone() || n.process == nil || n.paused() {
@@ -157,7 +159,7 @@ func (w *world) pause() {
 	w.say("broker %d is stopped for %s", n.id, d)
 }
 
-// jumpClock sets a broker's clock.
+// jumpClock sets a broker's clock to a random skew of up to 40 seconds.
 func (w *world) jumpClock() {
 	n := w.anyNode()
 	n.skew = w.millis(-40_000, 40_000)
@@ -165,7 +167,7 @@ func (w *world) jumpClock() {
 	w.say("broker %d's clock is off by %s", n.id, n.skew)
 }
 
-// slowDisk makes each flush of a broker take long for a while.
+// slowDisk delays each flush of a broker for a while.
 func (w *world) slowDisk() {
 	n := w.anyNode()
 	n.slow = true
@@ -174,7 +176,7 @@ func (w *world) slowDisk() {
 	w.add(w.millis(300, 2500), event{front: true, run: func() { n.slow = false }})
 }
 
-// transfer asks a leader to hand over.
+// transfer asks the leader of a random group to transfer its leadership to a random broker.
 func (w *world) transfer() {
 	ids := w.active.groupIDs()
 	id := ids[w.rng.IntN(len(ids))]
@@ -185,7 +187,7 @@ func (w *world) transfer() {
 	}
 }
 
-// heal ends every fault, and the brokers of the past.
+// heal ends all faults and shuts down the zombie clusters.
 func (w *world) heal() {
 	w.closing = true
 	w.outage, w.healed = healthy, w.now
@@ -200,7 +202,9 @@ func (w *world) heal() {
 				d.disk.SetCapacity(diskBytes)
 			}
 			n.cutOff = time.Time{}
-			n.slow = false // a stopped process wakes by itself: its loops wait for that time, its readers must not go before them
+			// A pause is left to expire. The process's events are already postponed to its end, and
+			// readers must not reach the process before these events run.
+			n.slow = false
 			if n.process != nil {
 				n.process.fuse = 0
 				for _, d := range n.process.dirs.all {

@@ -12,7 +12,7 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// openGroups opens the coordinator of groups.
+// openGroups opens the group coordinator, if the shape needs one.
 func (proc *process) openGroups() (err error) {
 	w := proc.w
 	if !w.shape.groups() {
@@ -27,11 +27,11 @@ func (proc *process) openGroups() (err error) {
 	return err
 }
 
-// offsets is the partition with the state of groups.
+// offsets returns the only partition of __consumer_offsets.
 func (w *world) offsets() *model { return w.model(record.PartitionID{Topic: w.ids.offsets}) }
 
-// endTransaction appends a marker. Those in its log the coordinator of groups has to
-// know of.
+// endTransaction appends a marker. Markers for __consumer_offsets go through the group coordinator,
+// which must apply or drop the pending offsets.
 func (p *hosted) endTransaction(m logio.Marker, done func(error)) {
 	if p.model.topic.name == offsetsName {
 		p.process.groups.EndTransaction(0, m, done)
@@ -40,8 +40,8 @@ func (p *hosted) endTransaction(m logio.Marker, done func(error)) {
 	p.EndTransaction(m, done)
 }
 
-// groupsLowered brings groups that lie above the ends of restored logs back to them, as a
-// restored broker does, and says whether there are none.
+// groupsLowered lowers committed offsets that are above the end of their restored log, as a
+// restored broker does. It reports whether that work is done.
 func (c *cluster) groupsLowered() bool {
 	if !c.w.shape.groups() {
 		return true
@@ -61,8 +61,8 @@ func (c *cluster) groupsLowered() bool {
 	})
 }
 
-// uncut says what of the coordinators' logs the newest cut does not have: by it a restore
-// tells which transactions were decided. "" is nothing.
+// uncut describes a coordinator log that the newest cut does not fully cover, or returns "". A
+// restore uses the cut to determine which transactions were decided.
 func (w *world) uncut() string {
 	if !w.shape.groups() {
 		return ""
@@ -83,8 +83,7 @@ func (w *world) uncut() string {
 	return ""
 }
 
-// The world tells coordinators of groups which topics there are, and is their source of
-// randomness.
+// The world supplies the topic metadata and the randomness of the group coordinators.
 var _ group.Topics = (*world)(nil)
 
 // ByName implements group.Topics.
@@ -119,7 +118,7 @@ func (w *world) Names() (names []string) {
 // Racks implements group.Topics.
 func (w *world) Racks(record.TopicID, int32) []string { return nil }
 
-// Version implements group.Topics: they stay.
+// Version implements group.Topics. The topics never change.
 func (w *world) Version() uint64 { return 1 }
 
 // Read implements io.Reader.

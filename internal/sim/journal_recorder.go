@@ -9,12 +9,12 @@ import (
 	"tidewater/internal/record"
 )
 
-// spy stands between the groups and their journal and remembers what the
-// journal promised: the states that a Flush which answered made durable.
+// journalRecorder wraps the journal of the Raft groups. It records the journal's promises: the
+// state that each successful Flush made durable.
 type journalRecorder struct {
 	*journal.Journal
 	drive *drive
-	since []journal.Write // appended, not flushed
+	since []journal.Write // appended since the last successful flush
 }
 
 // promise is the newest durable state of one group.
@@ -22,7 +22,7 @@ type promise struct {
 	hard   raftpb.HardState
 	voters []uint64
 	index  record.Index // last entry or mark
-	at     int          // of all promises of the world
+	at     int          // orders all promises of the history
 }
 
 // Append implements multiraft.Journal.
@@ -65,7 +65,8 @@ func (s *journalRecorder) Flush() error {
 		if w.ConfState != nil {
 			p.voters = slices.Clone(w.ConfState.Voters)
 		}
-		if w.Mark != nil && w.ConfState != nil { // a RaftSnapshot may replace a longer log that was never committed
+		// A RaftSnapshot may replace a longer log that was never committed.
+		if w.Mark != nil && w.ConfState != nil {
 			p.index = w.Mark.Index
 		}
 		if n := len(w.Entries); n > 0 {
@@ -85,8 +86,8 @@ func (s *journalRecorder) Flush() error {
 	return nil
 }
 
-// checkPromises compares what the journal has after a start with what it
-// promised before.
+// checkPromises runs after a journal replay. It checks that no flushed term, vote, voter set or
+// entry was lost.
 func (n *node) checkPromises(found []journal.Group) {
 	byID := map[record.PartitionID]journal.Group{}
 	for _, g := range found {
@@ -110,17 +111,19 @@ func (n *node) checkPromises(found []journal.Group) {
 		if k := len(g.Entries); k > 0 {
 			last = record.Index(g.Entries[k-1].Index)
 		}
+		// The log may be shorter than promised only if an unflushed write that truncated it has
+		// survived.
 		if last < p.index && !slices.ContainsFunc(n.drives, func(d *drive) bool { return slices.Contains(d.ends[id], last) }) {
 			n.w.violate(acked, "group %s ends at entry %d, the journal promised %d", id, last, p.index)
 		}
-		p.voters = slices.Clone(g.ConfState.Voters) // what a start found is durable
-		p.index = min(p.index, last)                // a new leader's entries were written in the place of some, and last
+		p.voters = slices.Clone(g.ConfState.Voters) // the replayed state is durable
+		p.index = min(p.index, last)                // a surviving truncation is durable too
 		d.promised[id] = p
 	}
 }
 
-// promising returns the data directory whose journal made the newest promise of a group, nil if
-// none has. While a replica moves, two journals have it.
+// promising returns the data directory whose journal made the newest promise for a group, or nil.
+// Two journals can have the group while its replica moves.
 func (n *node) promising(id record.PartitionID) (newest *drive) {
 	for _, d := range n.drives {
 		if p, ok := d.promised[id]; ok && (newest == nil || p.at > newest.promised[id].at) {
@@ -130,7 +133,8 @@ func (n *node) promising(id record.PartitionID) (newest *drive) {
 	return newest
 }
 
-// mayHave reports members that were written and not promised: they may last.
+// mayHave reports whether a voter set was appended but not flushed. Such a write may survive a
+// crash.
 func (n *node) mayHave(id record.PartitionID, voters []uint64) bool {
 	return slices.ContainsFunc(n.drives, func(d *drive) bool {
 		return slices.ContainsFunc(d.written[id], func(w []uint64) bool { return slices.Equal(w, voters) })

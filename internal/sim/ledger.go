@@ -9,21 +9,21 @@ import (
 	"tidewater/internal/record"
 )
 
-// ledger is what the replicas of one group ever called committed, over all
-// their lives: nobody may tell another story.
+// ledger records every entry that any replica of one Raft group has committed, across all restarts.
+// No replica may commit a different entry at the same index.
 type ledger struct {
 	c       *cluster
 	id      record.PartitionID
 	model   *model // nil for a group that no client uses
 	entries map[record.Index]entrySum
-	leaders map[uint64]int32 // by term
+	leaders map[uint64]int32 // broker id, by term
 
-	caching bool // producers are answered from memory
+	caching bool // the topic has write.caching
 	memory  map[memKey]*memory
-	told    map[record.Index]*memory // answered for, and nobody has called it committed
+	told    map[record.Index]*memory // acked from memory, not committed yet
 }
 
-// entrySum stands for an entry.
+// entrySum identifies an entry by its term and the checksum of its data.
 type entrySum struct {
 	term uint64
 	sum  uint32
@@ -36,15 +36,15 @@ func newLedger(c *cluster, id record.PartitionID) *ledger {
 	}
 }
 
-// witness stands between a group and its state machine and holds what passes
+// checkedMachine wraps the state machine of one replica, and checks each call from the Raft group
 // against the ledger.
 type checkedMachine struct {
 	multiraft.StateMachine
 	ledger    *ledger
 	process   *process
-	base      record.Index // below the first of log
+	base      record.Index // index before the first entry of log
 	log       []entrySum
-	data      [][]byte // of log, where there is a story to tell
+	data      [][]byte // data of the entries in log; only kept for a reference log
 	committed record.Index
 }
 
@@ -76,7 +76,8 @@ func (x *checkedMachine) Truncate(last record.Index) {
 	}
 }
 
-// story is that of the partition, while it is the one that clients see.
+// referenceLog returns the partition's reference log, or nil if it has none or this replica's
+// cluster is not the active one.
 func (x *checkedMachine) referenceLog() *referenceLog {
 	if t := x.ledger.model; t != nil && x.ledger.c == x.process.w.active {
 		return t.referenceLog
@@ -90,14 +91,15 @@ func (x *checkedMachine) Commit(last record.Index) {
 	x.process.node.told[x.ledger.id] = max(x.process.node.told[x.ledger.id], last)
 }
 
-// CommittedByOthers implements multiraft.StateMachine: as final as Commit, and on other disks than
-// this one.
+// CommittedByOthers implements multiraft.StateMachine. The entries are as final as with Commit, but
+// are durable only on the disks of other replicas.
 func (x *checkedMachine) CommittedByOthers(last record.Index) {
 	x.process.w.stats.CommittedByOthers++
 	x.commit(last, x.StateMachine.CommittedByOthers)
 }
 
-// commit holds that what this replica commits is what every other one did, or will.
+// commit passes a commit on to the state machine, and checks that all replicas commit the same
+// entry at each index.
 func (x *checkedMachine) commit(last record.Index, tell func(record.Index)) {
 	x.tell(last)
 	tell(last)
@@ -114,7 +116,8 @@ func (x *checkedMachine) commit(last record.Index, tell func(record.Index)) {
 	x.committed = max(x.committed, last)
 }
 
-// tell adds to the story what nobody committed before, before anybody hears of it.
+// tell appends newly committed batches to the reference log. It must run before the state machine
+// learns of the commit, because acks and reads are checked against the reference log.
 func (x *checkedMachine) tell(last record.Index) {
 	s := x.referenceLog()
 	if s == nil {
@@ -128,7 +131,8 @@ func (x *checkedMachine) tell(last record.Index) {
 	}
 }
 
-// Install implements multiraft.StateMachine: the group is stepped when it is done.
+// Install implements multiraft.StateMachine. It schedules a step of the group when the installation
+// ends.
 func (x *checkedMachine) Install(s multiraft.Snapshot, done func(error)) {
 	w := x.process.w
 	w.say("broker %d copies %s up to entry %d from broker %d", x.process.node.id, x.ledger.id, s.Index, s.Node)
@@ -141,7 +145,7 @@ func (x *checkedMachine) Install(s multiraft.Snapshot, done func(error)) {
 	})
 }
 
-// Restore implements multiraft.StateMachine: what is skipped was committed.
+// Restore implements multiraft.StateMachine. It checks that the snapshot ends at a committed entry.
 func (x *checkedMachine) Restore(s multiraft.Snapshot) []byte {
 	mark := x.StateMachine.Restore(s)
 	w := x.process.w
@@ -153,7 +157,7 @@ func (x *checkedMachine) Restore(s multiraft.Snapshot) []byte {
 	return mark
 }
 
-// Lead implements multiraft.StateMachine: one leader per term.
+// Lead implements multiraft.StateMachine. It checks that each term has at most one leader.
 func (x *checkedMachine) Lead(l multiraft.Leadership) {
 	x.StateMachine.Lead(l)
 	if !l.Leading {
@@ -171,8 +175,8 @@ func (x *checkedMachine) Lead(l multiraft.Leadership) {
 	x.ledger.leaders[l.Term] = x.process.node.id
 }
 
-// Stopped implements multiraft.StateMachine: a replica stops when its disk has
-// failed or its process ends, for nothing else.
+// Stopped implements multiraft.StateMachine. It checks that the replica stopped only because its
+// journal failed or it was told to stop.
 func (x *checkedMachine) Stopped(err error) {
 	x.StateMachine.Stopped(err)
 	if !errors.Is(err, multiraft.ErrStopped) && !errors.Is(err, journal.ErrDead) {

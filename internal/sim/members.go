@@ -11,9 +11,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// assignment is the replicas that a group is to have: the replica id on each
-// broker, by broker id less one. Ids are never given twice: a broker's next one
-// is replicaStep higher.
+// assignment lists the replica ids that a group should have, indexed by broker id minus 1. Ids are
+// never reused: a broker's next id is replicaStep higher.
 type assignment []uint64
 
 func (c *cluster) assign() map[record.PartitionID]assignment {
@@ -26,11 +25,11 @@ func (c *cluster) assign() map[record.PartitionID]assignment {
 	return all
 }
 
-// replica is the id that a broker is to run a group's replica under.
+// replica returns this broker's assigned replica id in a group.
 func (n *node) replica(id record.PartitionID) uint64 { return n.c.assigned[id][n.id-1] }
 
-// origin is how a replica begins that the journal does not know. That a disk
-// has run one is known elsewhere, as by the controller.
+// origin returns how a replica starts if the journal has no record of it. node.ran stands in for
+// the controller, which remembers that the broker has run the replica before.
 func (n *node) origin(id record.PartitionID) multiraft.Origin {
 	switch r := n.replica(id); {
 	case n.ran[id] == r:
@@ -41,9 +40,9 @@ func (n *node) origin(id record.PartitionID) multiraft.Origin {
 	return multiraft.Founding
 }
 
-// wipeDisk has a broker come back with an empty disk. Its replicas answer
-// nothing under their old ids; a while later it gets new ones. No second disk
-// is hurt before: what is acked may be on two.
+// wipeDisk restarts a broker with empty disks. The broker must not respond under its old replica
+// ids, and gets new ones a while later. Only one broker is damaged at a time, because an acked
+// entry may be on just two disks.
 func (w *world) wipeDisk() {
 	c := w.active
 	if c.alone() || c.hurt != nil || w.restoring || c.zombie {
@@ -55,7 +54,8 @@ func (w *world) wipeDisk() {
 	n.wipe()
 }
 
-// wipe takes the disk away and puts an empty one in its place.
+// wipe kills the broker and replaces its disks with empty ones. It schedules the restart and the
+// reassignment.
 func (n *node) wipe() {
 	w := n.w
 	w.say("broker %d has a new disk", n.id)
@@ -67,7 +67,7 @@ func (n *node) wipe() {
 	w.add(w.millis(800, 1600), event{front: true, run: n.reassign})
 }
 
-// reassign gives a broker new replicas of every group.
+// reassign assigns the broker a new replica id in every group, and restarts it.
 func (n *node) reassign() {
 	c := n.c
 	if n.lost {
@@ -83,7 +83,7 @@ func (n *node) reassign() {
 	n.boot()
 }
 
-// rotBits flips bits of a flushed file that is not being written.
+// rotBits flips bits in a flushed file other than the active journal file.
 func (w *world) rotBits() {
 	c := w.active
 	if c.alone() || c.hurt != nil || w.restoring || c.zombie {
@@ -100,8 +100,9 @@ func (w *world) rotBits() {
 	w.stats.Rot++
 	w.say("%s of broker %d rots", name, n.id)
 	if n.process != nil && w.rng.IntN(4) > 0 {
-		n.process.arm(1 + w.rng.IntN(20)) // so that it is read again
+		n.process.arm(1 + w.rng.IntN(20)) // a restart makes the broker read the file
 	}
+	// The broker repairs a corrupt segment itself. For any other file, the disk is replaced.
 	if n.mends = strings.HasSuffix(name, ".segment"); n.mends {
 		n.inspect()
 		return
@@ -109,8 +110,8 @@ func (w *world) rotBits() {
 	w.add(w.millis(500, 4000), event{front: true, run: func() { n.replaceRotten() }})
 }
 
-// inspect looks now and then whether a broker has mended its segments. What is
-// left of the rot then is where nothing was written.
+// inspect periodically scrubs all segments of a broker, until it finds none corrupt. Any flipped
+// bits that remain then are in unused parts of a file.
 func (n *node) inspect() {
 	w := n.w
 	w.add(w.millis(300, 900), event{front: true, run: func() {
@@ -141,23 +142,24 @@ func (n *node) inspect() {
 	}})
 }
 
-// replaceRotten is what an operator does with a disk that makes errors.
+// replaceRotten replaces a corrupt disk, as an operator would.
 func (n *node) replaceRotten() {
 	if n.rotten && !n.lost {
 		n.wipe()
 	}
 }
 
-// changeMembers brings the groups that this broker leads one step nearer to
-// what is assigned: learners first, a learner that has caught up in the place
-// of the voter on its broker, then out with what is left.
+// changeMembers moves each group that this broker leads one step toward its assignment. A new
+// replica first joins as a learner. When it has caught up, it replaces the old voter on its broker.
+// Finally, unassigned members are removed.
 func (proc *process) changeMembers() error {
 	c := proc.node.c
 	for _, id := range c.groupIDs() {
-		_ = proc.dirs.of(id).raft.Do(id, func(g *multiraft.Group) { // busy: the next turn
+		// If the group is busy, the next turn retries.
+		_ = proc.dirs.of(id).raft.Do(id, func(g *multiraft.Group) {
 			if g.Leadership().Ready && g.Settled() {
 				if cc, more := nextChange(g.ConfState(), c.assigned[id]); more {
-					_, _ = g.ProposeConfChangeV2(cc) // refused: the next turn
+					_, _ = g.ProposeConfChangeV2(cc) // if refused, the next turn retries
 				} else {
 					c.agreeing[id] = true
 				}
@@ -172,10 +174,11 @@ func (proc *process) changeMembers() error {
 	return nil
 }
 
-// nextChange is one step from a membership to an assignment, false at its end.
+// nextChange returns the next configuration change toward an assignment. more is false if the
+// members already match.
 func nextChange(cs raftpb.ConfState, want assignment) (cc raftpb.ConfChangeV2, more bool) {
 	if len(cs.VotersOutgoing) > 0 {
-		return cc, true // raft leaves the joint configuration by itself
+		return cc, true // Raft leaves the joint configuration by itself
 	}
 	add := func(t raftpb.ConfChangeType, r uint64) {
 		cc.Changes = append(cc.Changes, raftpb.ConfChangeSingle{Type: t, NodeID: r})

@@ -8,39 +8,38 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// truth is what is known of one partition: what was answered to producers and
-// shown to readers. It belongs to the newest incarnation; a restore cuts it.
+// model is the expected state of one partition, built from the acks and reads that clients
+// received. It describes the active incarnation; a restore cuts it back.
 type model struct {
 	id           record.PartitionID
 	topic        *topic
-	slot         int32                         // its place among all
-	referenceLog *referenceLog                 // nil in a world without transactions
+	slot         int32                         // index in world.parts
+	referenceLog *referenceLog                 // nil without transactions
 	knownBatches map[record.Offset]*knownBatch // by base offset
 
-	hw, lso, logStart record.Offset      // highest ever shown
-	committed         record.Offset      // highest that a leader knew as committed, also while it served no readers
-	epoch             record.LeaderEpoch // newest that showed them
-	ackedEnd          record.Offset      // of what was acknowledged
+	hw, lso, logStart record.Offset      // highest values that a leader has served
+	committed         record.Offset      // highest committed end on any leader, serving or not
+	epoch             record.LeaderEpoch // newest leader epoch that has served offsets
+	ackedEnd          record.Offset      // end of the highest acked batch
 	archived          record.Offset
-	confirmed         record.Offset      // highest bucket end ever told
-	frozen            record.Offset      // of it, when the next incarnation was taken
-	first             record.Offset      // the newest restore had all records from there on
-	floor             record.LeaderEpoch // of the newest restore: later leaders have higher ones
-	// lostPIDs had records acknowledged that a restore did not bring back, or
-	// that were lost with memory.
+	confirmed         record.Offset      // highest bucket end that a broker has reported
+	frozen            record.Offset      // value of confirmed when the next incarnation began
+	first             record.Offset      // the last restore had all records from this offset on
+	floor             record.LeaderEpoch // of the last restore; later leaders have higher epochs
+	// lostPIDs holds the producers that may legitimately get a sequence error, because a restore or
+	// write caching lost their batches.
 	lostPIDs map[int64]bool
-	// gone are batches that were answered from memory and lost with it, losses
-	// how many.
+	// gone holds the batches that were acked from memory and then lost. losses counts them.
 	gone   map[lostBatch]bool
 	losses int
 }
 
-// fact is one batch of the log.
+// knownBatch is a batch that was acked or read.
 type knownBatch struct {
 	next  record.Offset
 	crc   uint32
 	acked bool
-	whole []byte // as a reader saw it first; nil before
+	whole []byte // the bytes that the first read returned; nil until then
 	pid   int64
 }
 
@@ -55,8 +54,7 @@ func newModel(of *topic, partition, slot int32, withReferenceLog bool) *model {
 	return t
 }
 
-// emptied resets the truth of a topic that the bucket did not have: after a restore
-// the topic is empty.
+// emptied resets the model of a partition that is not tiered, which is empty after a restore.
 func (t *model) emptied(w *world) {
 	for _, p := range w.producers {
 		if p.part == t {
@@ -67,7 +65,7 @@ func (t *model) emptied(w *world) {
 	t.hw, t.committed, t.lso, t.logStart, t.epoch, t.ackedEnd = 0, 0, 0, 0, 0, 0
 }
 
-// acknowledged notes the answer to a producer.
+// acknowledged records an ack, and checks that no other batch is known at that offset.
 func (t *model) acknowledged(w *world, b record.Batch, base record.Offset) {
 	next := base + record.Offset(b.RecordCount())
 	if s := t.referenceLog; s != nil && !s.has(b, base) {
@@ -89,7 +87,8 @@ func (t *model) acknowledged(w *world, b record.Batch, base record.Offset) {
 	t.ackedEnd = max(t.ackedEnd, next)
 }
 
-// shown notes a batch that a reader got.
+// shown records a batch that a read returned, and checks it against earlier acks and reads. It
+// reports a violation of rule if only the comparison of all bytes fails.
 func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 	base := b.BaseOffset()
 	if err := b.Check(); err != nil {
@@ -97,7 +96,7 @@ func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 		return
 	}
 	if t.topic.compacted {
-		return // batches change; their records are compared with the story
+		return // compaction rewrites batches; the reference log checks their records
 	}
 	f := t.knownBatches[base]
 	if f == nil {
@@ -115,7 +114,7 @@ func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 	}
 }
 
-// bases gives the known batches in order.
+// bases returns the base offsets of the known batches, in order.
 func (t *model) bases() []record.Offset {
 	out := make([]record.Offset, 0, len(t.knownBatches))
 	for o := range t.knownBatches {
@@ -125,22 +124,24 @@ func (t *model) bases() []record.Offset {
 	return out
 }
 
-// confirm notes how far the broker says that the bucket holds the partition.
+// confirm records a broker's report that the bucket holds the partition up to end. It ignores
+// zombies.
 func (t *model) confirm(proc *process, end record.Offset) {
 	if !proc.node.c.zombie {
 		t.confirmed = max(t.confirmed, end)
 	}
 }
 
-// watch looks at a partition after its group moved: its marks, once they can be
-// relied on, never go back, over restarts too.
+// watch checks a replica's offsets after each step of its Raft group. The offsets that leaders
+// serve must never decrease, not even across restarts and leader changes.
 func (t *model) watch(proc *process, p *hosted) {
 	w := proc.w
 	if proc.node.c != w.active {
 		return
 	}
-	// A new leader archives what is committed while it still waits for the lease of the old one. So the
-	// bucket, and who reads it, may be ahead of what any reader was shown.
+	// A new leader archives committed records while it still waits for the old leader's lease to
+	// expire. So the bucket and the read replica may be ahead of every offset that a leader has
+	// served.
 	if marks, leading := p.Marks(); leading && !proc.node.c.zombie {
 		t.committed = max(t.committed, marks.HighWatermark)
 	}
@@ -150,14 +151,14 @@ func (t *model) watch(proc *process, p *hosted) {
 	}
 	p.ready = true
 	if proc.node.c.zombie {
-		// Retention goes on until the restore is through, and what it took
-		// need not come back.
+		// Retention keeps running until the restore finishes, and the restore need not bring back
+		// what retention deleted.
 		t.logStart = max(t.logStart, o.LogStart)
 		return
 	}
 	if o.Epoch < t.epoch {
-		// This leader was replaced and has not noticed yet. It refuses clients that know the
-		// newer leader, and commits nothing.
+		// This leader was replaced and has not noticed yet. It rejects clients that know the newer
+		// epoch, and must not commit anything.
 		if o.HighWatermark > t.hw {
 			w.violate(oneLeader, "%d: the leader of epoch %d shows high watermark %d, that of epoch %d showed %d", t.slot, o.Epoch, o.HighWatermark, t.epoch, t.hw)
 		}
@@ -185,8 +186,8 @@ func (t *model) watch(proc *process, p *hosted) {
 	t.checkArchived(proc, o.Archived)
 }
 
-// checkArchived holds that what is committed as archived is in a manifest that
-// lies in the bucket, with its objects.
+// checkArchived checks that the archived end never decreases, that a manifest in the bucket covers
+// it, and that all objects of that manifest exist.
 func (t *model) checkArchived(proc *process, end record.Offset) {
 	w := proc.w
 	if end < t.archived {
@@ -213,9 +214,9 @@ func (t *model) checkArchived(proc *process, end record.Offset) {
 	t.archived = max(t.archived, end)
 }
 
-// held is how far the bucket holds a partition of an incarnation: its newest
-// manifest, and tail objects that follow without a gap, but for records that
-// were deleted before.
+// held returns how far the bucket really holds a partition of an incarnation. That is the end of
+// the newest manifest, extended by the tail objects that follow without a gap. A gap below the log
+// start does not count.
 func (w *world) held(ctx context.Context, l manifest.Layout, id record.PartitionID) record.Offset {
 	store := w.backingStore.Mem
 	r := manifest.NewReader(store, w.dir(l, id))
@@ -245,6 +246,7 @@ func (w *world) held(ctx context.Context, l manifest.Layout, id record.Partition
 			}
 		}
 	}
+	// The extents are not sorted, so repeat until none of them extends the end.
 	for moved := true; moved; {
 		moved = false
 		for _, x := range extents {
@@ -256,9 +258,9 @@ func (w *world) held(ctx context.Context, l manifest.Layout, id record.Partition
 	return end
 }
 
-// forgetRetries allows producers to lose their place that still wait for the answer to a batch
-// below gapEnd: the restored log does not recognize the batch when it is sent again, and may have a
-// later one of the same producer.
+// forgetRetries allows a sequence error for producers that still wait for the ack of a batch below
+// gapEnd. The restored log does not recognize a retry of that batch, and may hold a later batch of
+// the same producer.
 func (t *model) forgetRetries(w *world, gapEnd record.Offset) {
 	for _, p := range w.producers {
 		for _, s := range p.queue {
@@ -272,14 +274,15 @@ func (t *model) forgetRetries(w *world, gapEnd record.Offset) {
 // mayHave reports whether a producer's batch may have been committed below an offset.
 func (t *model) mayHave(b record.Batch, below record.Offset) bool {
 	if t.referenceLog == nil {
-		return below > 0 // without a story, committed batches are not recorded
+		return below > 0 // without a reference log, committed batches are not recorded
 	}
 	i, ok := t.referenceLog.at[batchIDOf(b)]
 	return ok && t.referenceLog.batches[i].base < below
 }
 
-// cut makes the truth that of a log restored up to last. Its last batches are the markers that
-// it lacked. The bucket lacks records before gapEnd, and so the producer state; 0: it lacks none.
+// cut checks a restored log [logStart, last) against the model, and then cuts the model back to it.
+// markers are the last batches of that log, which restores have appended. gapEnd is where the
+// restored producer state begins, or 0 if it is complete.
 func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]byte) {
 	end := last - record.Offset(len(markers))
 	if t.referenceLog != nil {
@@ -287,7 +290,8 @@ func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 		for _, b := range markers {
 			t.referenceLog.tell(w, t, b)
 		}
-		t.referenceLog.forget(min(gapEnd, logStart)) // a gap above the log start excuses nothing there
+		// A gap above the log start does not excuse anything.
+		t.referenceLog.forget(min(gapEnd, logStart))
 	}
 	t.forgetRetries(w, min(gapEnd, logStart))
 	if end < t.frozen {
@@ -296,12 +300,14 @@ func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 	if logStart > t.logStart {
 		w.violate(acked, "%d: restored log starts at %d, it had started at %d", t.slot, logStart, t.logStart)
 	}
+	// Drop the batches that the restore lost. The restored log must end at a batch boundary, unless
+	// it is empty: the log start may lie inside a batch that never reached the bucket.
 	for _, base := range t.bases() {
 		f := t.knownBatches[base]
 		switch {
 		case f.next <= end:
 			continue
-		case base < end && end != logStart: // else the log start lay inside it, and the rest was not in the bucket
+		case base < end && end != logStart:
 			w.violate(held, "%d: restored to %d, inside the batch [%d, %d)", t.slot, end, base, f.next)
 		}
 		if f.acked && f.pid >= 0 {
@@ -309,7 +315,8 @@ func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 		}
 		delete(t.knownBatches, base)
 	}
-	t.hw, t.committed, t.lso, t.logStart = last, last, last, logStart // what was restored is committed
+	// All restored records are committed.
+	t.hw, t.committed, t.lso, t.logStart = last, last, last, logStart
 	if t.referenceLog != nil {
 		t.lso = max(logStart, t.referenceLog.stable())
 	}

@@ -16,17 +16,17 @@ import (
 	"tidewater/internal/record"
 )
 
-// Brokers with two data directories move replicas between them, by the product's own steps. A move
-// may be cut off at any call to either disk, and may be canceled.
+// Brokers with two data directories move replicas between them, using package dirmove. A move may
+// be canceled, or interrupted by a crash at any call to either disk.
 
-// mover moves the replicas of one life, one at a time.
+// mover moves the replicas of one process, one at a time.
 type mover struct {
 	process *process
-	now     *moving              // the move under way, nil without one
-	again   []record.PartitionID // to be moved again, since a crash cut off their moves
+	now     *moving              // the move in progress, or nil
+	again   []record.PartitionID // replicas whose interrupted moves must be repeated
 }
 
-// moving is a replica on its way to another directory.
+// moving is a replica move in progress. It implements dirmove.Broker.
 type moving struct {
 	*dirmove.Move
 	process *process
@@ -35,10 +35,10 @@ type moving struct {
 	to      int
 	ctx     context.Context // ends when the move is canceled
 	cancel  context.CancelFunc
-	next    time.Time // of the next step
+	next    time.Time // earliest time of the next step
 }
 
-// movable are the data directories as moves use them.
+// movable returns the data directories in the form that package dirmove uses.
 func (ds *dirs) movable() []dirmove.Dir {
 	var out []dirmove.Dir
 	for _, d := range ds.all {
@@ -47,7 +47,7 @@ func (ds *dirs) movable() []dirmove.Dir {
 	return out
 }
 
-// recover deletes what moves have left that a crash cut off, and notes those to be made again.
+// recover cleans up after moves that a crash interrupted, and queues those that must be repeated.
 func (r *mover) recover(moves []dirmove.Interrupted) error {
 	dirs := r.process.dirs.movable()
 	for i := range dirs {
@@ -67,7 +67,7 @@ func (r *mover) recover(moves []dirmove.Interrupted) error {
 	return nil
 }
 
-// turn begins a move, or makes the next step of the one under way.
+// turn starts a move, or runs the next step of the current one.
 func (r *mover) turn() error {
 	proc, w := r.process, r.process.w
 	m := r.now
@@ -104,7 +104,8 @@ func (r *mover) turn() error {
 	return err
 }
 
-// next begins a move that was cut off, or that of any replica.
+// next returns a new move, or nil. Interrupted moves come first; otherwise it sometimes picks a
+// random replica.
 func (r *mover) next() *moving {
 	proc, w := r.process, r.process.w
 	var p *hosted
@@ -130,7 +131,7 @@ func (r *mover) next() *moving {
 	return m
 }
 
-// left says what moves have still to do, or have left behind; "" for nothing.
+// left describes an unfinished move or something that a move left behind, or returns "".
 func (r *mover) left() string {
 	proc := r.process
 	if r.now != nil || len(r.again) > 0 {
@@ -156,7 +157,7 @@ func (r *mover) left() string {
 // Runs implements dirmove.Broker.
 func (m *moving) Runs() bool { return true }
 
-// transferWait is how long another broker may take to lead.
+// transferWait is how long a move waits for a leadership transfer.
 const transferWait = time.Second
 
 // TransferLeadership implements dirmove.Broker.
@@ -165,7 +166,7 @@ func (m *moving) TransferLeadership() {
 	if proc.node.c.alone() || !p.Leadership().Leading {
 		return
 	}
-	_ = m.from.raft.Do(p.ID(), func(g *multiraft.Group) { // busy: the halt fails, and is tried again
+	_ = m.from.raft.Do(p.ID(), func(g *multiraft.Group) { // if busy, the halt fails and is retried
 		for _, to := range g.Members() {
 			if to.Voter && to.Active && !to.Copying && to.Replica != proc.node.replica(p.ID()) {
 				g.Transfer(to.Replica, nil)
@@ -209,8 +210,8 @@ func (m *moving) Reopen(moved bool) {
 	proc.stepSoon()
 }
 
-// blocking are the groups of a data directory, as multiraft.Host has them: each call lets
-// everything else go on until its result is durable.
+// blocking implements dirmove.Groups with blocking calls, like multiraft.Host. Each call runs other
+// events until its result is durable.
 type blocking struct{ d *dir }
 
 // Halt implements dirmove.Groups.
@@ -234,7 +235,8 @@ func (b blocking) Forget(id record.PartitionID) error {
 	return b.wait(func(done func(error)) { b.d.raft.Forget(id, done) })
 }
 
-// waitsMax is how often a call is waited for. Its journal answers sooner, unless it is broken.
+// waitsMax limits the wait for one call, in units of waitMax. Only a broken journal takes that
+// long.
 const waitsMax = 20
 
 func (b blocking) wait(call func(done func(error))) error {

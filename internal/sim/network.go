@@ -6,15 +6,15 @@ import (
 	"tidewater/broker/multiraft"
 )
 
-// network carries messages between the brokers of one cluster. It loses,
-// delays, reorders and doubles them, and is cut one way or both.
+// network carries Raft messages between the brokers of one cluster. It drops, delays, reorders and
+// duplicates messages, and can be cut in one or both directions.
 type network struct {
 	c    *cluster
 	cuts [nodesMax][nodesMax]bool // from, to
-	bad  bool                     // messages are lost, late and doubled often
+	bad  bool                     // messages are often dropped, delayed or duplicated
 }
 
-// nodesMax bounds the brokers of a cluster.
+// nodesMax is the exclusive upper bound of broker ids.
 const nodesMax = 8
 
 func (n *network) cut(from, to *node) bool { return n.cuts[from.id][to.id] }
@@ -25,8 +25,8 @@ func (n *network) heal() { n.cuts, n.bad = [nodesMax][nodesMax]bool{}, false }
 // wire is one process's end of the network.
 type wire struct{ process *process }
 
-// Send implements multiraft.Transport. Messages of one call to one broker
-// mostly travel together.
+// Send implements multiraft.Transport. Messages for the same broker travel together, unless a bad
+// network splits them up.
 func (s *wire) Send(messages []multiraft.Message) {
 	n := &s.process.node.c.net
 	w := n.c.w
@@ -51,7 +51,8 @@ func (s *wire) Send(messages []multiraft.Message) {
 	}
 }
 
-// carry brings messages to whoever runs on the other broker when they arrive.
+// carry delivers messages after a delay to the process that runs on the target broker at the time
+// of sending.
 func (n *network) carry(from *node, to int32, messages []multiraft.Message) {
 	w := n.c.w
 	target := n.c.nodes[to-1]
@@ -63,7 +64,7 @@ func (n *network) carry(from *node, to int32, messages []multiraft.Message) {
 	if n.bad && w.rng.IntN(5) == 0 {
 		delay = w.millis(1, 400)
 	}
-	proc := target.process // a connection ends with the process at its other end
+	proc := target.process // like a connection, messages do not survive a restart of the receiver
 	if proc == nil || proc.dead {
 		return
 	}
@@ -76,7 +77,7 @@ func (n *network) carry(from *node, to int32, messages []multiraft.Message) {
 	}})
 }
 
-// partition cuts the network in one of the ways in which networks are cut.
+// partition injects a random kind of network fault, and heals it after a while.
 func (w *world) partition() {
 	c := w.active
 	net, k := &c.net, len(c.nodes)
@@ -86,7 +87,7 @@ func (w *world) partition() {
 	net.heal()
 	a, b := w.rng.IntN(k), w.rng.IntN(k-1)
 	if p := c.leader(int32(w.rng.IntN(len(w.parts)))); p != nil && w.rng.IntN(2) == 0 {
-		a = int(p.process.node.id) - 1 // clients go on writing to it
+		a = int(p.process.node.id) - 1 // prefer a leader, because clients keep writing to it
 	}
 	if b >= a {
 		b++
@@ -95,23 +96,23 @@ func (w *world) partition() {
 	cut := func(from, to int32) { net.cuts[from][to] = true }
 	kind := w.rng.IntN(6)
 	switch kind {
-	case 0: // one alone
+	case 0: // one broker is isolated
 		for _, n := range c.nodes {
 			cut(one, n.id)
 			cut(n.id, one)
 		}
-	case 1: // one is not heard
+	case 1: // one broker cannot send
 		for _, n := range c.nodes {
 			cut(one, n.id)
 		}
-	case 2: // one hears nothing
+	case 2: // one broker cannot receive
 		for _, n := range c.nodes {
 			cut(n.id, one)
 		}
-	case 3: // two do not reach each other, both reach the rest
+	case 3: // two brokers cannot reach each other, but both reach the rest
 		cut(one, other)
 		cut(other, one)
-	case 4: // a ring: each hears one neighbour only
+	case 4: // a ring: each broker cannot receive from the next one
 		for i := range c.nodes {
 			cut(c.nodes[(i+1)%k].id, c.nodes[i].id)
 		}

@@ -9,26 +9,26 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// node is one data directory and the process on it, if it runs.
+// node is one broker: its data directories, and its current process.
 type node struct {
 	w       *world
 	c       *cluster
 	id      int32
 	drives  []*drive
-	ran     map[record.PartitionID]uint64       // the newest replica that promised something
-	told    map[record.PartitionID]record.Index // highest that it called committed
-	process *process                            // nil while it is down
+	ran     map[record.PartitionID]uint64       // newest replica id that has flushed to a journal
+	told    map[record.PartitionID]record.Index // highest index that the broker has committed
+	process *process                            // nil while the broker is down
 	boots   int
-	series  manifest.Series // of its last life; used again by a planted fault
+	series  manifest.Series // tail series of the last process; a planted fault reuses it
 
-	stopped time.Time     // until then the process is not scheduled
-	cutOff  time.Time     // until then it does not reach the bucket
-	skew    time.Duration // of its clock
-	slow    bool          // its disk is
-	rotten  bool          // flushed bits of it have changed
-	mends   bool          // in a segment, which the broker mends by itself
-	bare    bool          // an empty disk that has no new replicas yet
-	lost    bool          // the directory is gone
+	stopped time.Time     // the process is paused until this time
+	cutOff  time.Time     // the bucket is unreachable until this time
+	skew    time.Duration // offset of the broker's clock
+	slow    bool          // the disks are slow
+	rotten  bool          // a flushed file is corrupt
+	mends   bool          // that file is a segment, which the broker repairs itself
+	bare    bool          // the disks are empty, and no new replica ids are assigned yet
+	lost    bool          // the data directories are gone for good
 }
 
 const diskBytes = 64 << 20
@@ -39,14 +39,13 @@ func newNode(c *cluster, id int32) *node {
 	return n
 }
 
-// clock is the broker's own.
+// clock returns the broker's local time.
 func (n *node) clock() time.Time { return n.w.now.Add(n.skew) }
 
-// paused reports that the process is stopped, as by SIGSTOP, and goes on later
-// as if nothing had been.
+// paused reports whether the process is suspended; see world.pause.
 func (n *node) paused() bool { return n.stopped.After(n.w.now) }
 
-// boot starts a process on the directory; it may die on the way.
+// boot starts a new process on the broker. The process may crash while it starts.
 func (n *node) boot() {
 	if n.process != nil || n.lost {
 		return
@@ -69,7 +68,7 @@ func (n *node) boot() {
 			return
 		case n.rotten:
 			n.w.stats.RotSeen++
-			n.process = nil // until the disk is replaced
+			n.process = nil // the broker stays down until the disk is replaced
 			if n.mends {
 				n.mends = false
 				n.w.add(n.w.millis(200, 2000), event{front: true, run: n.replaceRotten})
@@ -81,7 +80,7 @@ func (n *node) boot() {
 	})
 }
 
-// died buries a process; the directory is opened again after a while.
+// died handles the crash of a process: it may cut the power, and it schedules the restart.
 func (n *node) died(proc *process) {
 	w := n.w
 	n.process = nil
@@ -95,7 +94,7 @@ func (n *node) died(proc *process) {
 	w.add(w.millis(20, 800), event{front: true, run: n.boot})
 }
 
-// kill ends the process at once.
+// kill ends the process at once, and schedules no restart.
 func (n *node) kill() {
 	if n.process != nil {
 		n.process.dead = true
@@ -103,7 +102,7 @@ func (n *node) kill() {
 	}
 }
 
-// jitter draws around d.
+// jitter returns a random duration in [d/2, 3d/2).
 func (w *world) jitter(d time.Duration) time.Duration {
 	return d/2 + time.Duration(w.rng.Int64N(int64(d)))
 }

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// beatEvery is the pause between a broker's heartbeats, lostAfter how long
-	// one is not heard until it counts as down.
+	// beatEvery is the mean interval between a broker's heartbeats. A peer counts as down after
+	// lostAfter without a response.
 	beatEvery = 100 * time.Millisecond
 	lostAfter = 400 * time.Millisecond
 )
 
-// beat asks every other broker whether it is there, and tells the groups.
+// beat simulates one round of heartbeats, and reports each peer to the Raft groups as up or down.
 func (proc *process) beat() {
 	c := proc.node.c
 	for _, n := range c.nodes {
@@ -39,7 +39,7 @@ func (proc *process) beat() {
 	proc.w.add(proc.w.jitter(beatEvery), event{process: proc, front: true, run: proc.beat})
 }
 
-// copies reaches the segments of other brokers' replicas.
+// copies fetches segments from the replicas on other brokers.
 type copies struct{ process *process }
 
 var (
@@ -47,7 +47,7 @@ var (
 	errBroken      = errors.New("the connection broke")
 )
 
-// Segments implements partition.SegmentSource. The stream may break off.
+// Segments implements partition.SegmentSource. One stream in five breaks off, until the epilogue.
 func (s copies) Segments(ctx context.Context, node int32, id record.PartitionID, request []byte) (io.ReadCloser, error) {
 	proc, w := s.process, s.process.w
 	proc.pass(w.millis(0, 20))
@@ -74,7 +74,7 @@ func (s copies) Segments(ctx context.Context, node int32, id record.PartitionID,
 	return io.NopCloser(io.MultiReader(bytes.NewReader(part), broken{})), nil
 }
 
-// broken is what comes of a connection that is gone.
+// broken is a reader that fails like a broken connection.
 type broken struct{}
 
 func (broken) Read([]byte) (int, error) { return 0, errBroken }

@@ -12,8 +12,7 @@ import (
 	"tidewater/tiering/archive"
 )
 
-// three is a history of three brokers in which nothing goes wrong, to be made
-// worse.
+// three returns a fault-free shape with three brokers, modified by change.
 func three(change func(*Shape)) *Shape {
 	return shape(func(s *Shape) {
 		s.Brokers, s.Length = 3, 8*time.Second
@@ -21,11 +20,11 @@ func three(change func(*Shape)) *Shape {
 	})
 }
 
-// seedsMax bounds the seeds within which each planted fault must be caught.
+// seedsMax is the number of seeds within which each planted fault must be caught.
 const seedsMax = 200
 
-// Each rule that keeps a cluster's log one is switched off in turn; each is
-// caught by what clients see, or by what replicas agree on.
+// Each case disables one safeguard of a replicated cluster. The checks on client responses or on
+// replica state must catch it.
 func TestPlantedClusterFaults(t *testing.T) {
 	cut := func(s *Shape) { s.PartitionEvery, s.ProduceEvery = 700*time.Millisecond, 40*time.Millisecond }
 	for _, c := range []struct {
@@ -33,12 +32,12 @@ func TestPlantedClusterFaults(t *testing.T) {
 		cfg   Config
 		rules []Rule
 	}{
-		// A write counts as durable before it is, and the power is cut.
+		// A write is treated as durable before its flush, and the power is cut.
 		{"ack before flush", Config{
 			Shape: three(func(s *Shape) { s.CrashEvery, s.PowerShare = 500*time.Millisecond, 10 }),
 			Raft:  multiraft.Fault{AckBeforeFlush: true},
 		}, []Rule{acked, votes, agreed, sane, once, oneLeader}},
-		// A leader takes its own memory for that of a majority, and falls.
+		// A leader acks entries that only it has in memory, and then loses its leadership.
 		{"ack from own memory alone", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
@@ -53,14 +52,14 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Raft: multiraft.Fault{ReplicatedAlone: true}, Blind: []Rule{acked},
 		}, []Rule{acked, once, ordered}},
-		// A follower takes entries of a leader that was replaced.
+		// A follower accepts entries from a replaced leader.
 		{"stale leader's entries", Config{
 			Shape: three(func(s *Shape) {
 				s.PauseEvery, s.ProduceEvery, s.Length = 150*time.Millisecond, 5*time.Millisecond, 15*time.Second
 			}),
 			Raft: multiraft.Fault{SkipTermCheck: true},
 		}, []Rule{agreed, sane, oneLeader, acked, working}},
-		// A leader that does not know what is committed answers readers.
+		// A new leader serves reads before it knows the commit index.
 		{"stale reads", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
@@ -68,8 +67,8 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Parts: partition.Fault{ShowUnconfirmed: true},
 		}, []Rule{acked, offsets}},
-		// A leader takes itself for confirmed without asking a majority, and
-		// tells producers what its successor knows better.
+		// A leader does not confirm its leadership with a majority, so it answers producers from
+		// stale state.
 		{"stale leader's judgement", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
@@ -77,7 +76,7 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Raft: multiraft.Fault{StaleReads: true},
 		}, []Rule{once, ordered, acked, offsets}},
-		// A journal file is used again without the votes in it.
+		// A journal file is reused without rewriting the votes in it.
 		{"votes lost with a journal file", Config{
 			Shape: three(func(s *Shape) {
 				s.Idle, s.JournalFileBytes, s.ProduceEvery = 5, 32<<10, 30*time.Millisecond
@@ -85,19 +84,19 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Journal: journal.Fault{KeepHardStates: true},
 		}, []Rule{votes, oneLeader, sane}},
-		// Files are made and never named durably.
+		// Directory syncs do nothing, so new files can disappear in a power cut.
 		{"directory not synced", Config{
 			Shape: three(func(s *Shape) { s.CrashEvery, s.PowerShare = time.Second, 10 }),
 			Disk:  []disk.Rule{{Lie: true, When: func(c disk.Call) bool { return c.Op == disk.OpSyncDir }}},
 		}, []Rule{acked, votes, sane}},
-		// A sync fails, the next one does not.
+		// The journal retries a failed sync and trusts the second result.
 		{"sync tried again", Config{
 			Shape: three(func(s *Shape) {
 				s.SyncEvery, s.CrashEvery, s.PowerShare = time.Second, time.Second, 10
 			}),
 			Journal: journal.Fault{RetrySync: true},
 		}, []Rule{acked, votes, sane}},
-		// A broker with an empty disk votes under the id of the one it had.
+		// A broker with an empty disk votes under its old replica id.
 		{"wiped disk votes", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
@@ -105,13 +104,13 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Raft: multiraft.Fault{WipedRejoins: true},
 		}, []Rule{acked, agreed, oneLeader, sane, votes}},
-		// A follower passes stamped batches on to the leader.
+		// A follower assigns offsets to batches and forwards them to the leader.
 		{"proposals forwarded", Config{Shape: three(cut), Raft: multiraft.Fault{Forward: true}, Parts: partition.Fault{AppendAnywhere: true}},
 			[]Rule{sane, agreed, once, acked, rest}},
-		// What a truncation takes away stays known as written.
+		// A truncation does not roll back the producer state.
 		{"producers not rolled back", Config{Shape: three(cut), Parts: partition.Fault{KeepProducers: true}},
 			[]Rule{once, rest, sane, acked, ordered}},
-		// A duplicate is answered before its original is committed.
+		// A duplicate is acked before its original is committed.
 		{"duplicate acked uncommitted", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
@@ -119,7 +118,7 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Parts: partition.Fault{AckUncommittedDuplicates: true},
 		}, []Rule{once, acked, ordered, offsets}},
-		// A leader that was replaced writes a manifest over its successor's.
+		// A replaced leader overwrites its successor's manifest.
 		{"two manifests of one number", Config{
 			Shape: three(func(s *Shape) {
 				cut(s)
@@ -127,8 +126,8 @@ func TestPlantedClusterFaults(t *testing.T) {
 			}),
 			Archive: archive.Faults{OverwriteManifest: true},
 		}, []Rule{reused, fencing}},
-		// After a restore, a broker whose new replica of a partition is still empty begins to write the
-		// table. The log seems to end before the table does.
+		// After a restore, a broker starts to write the table while its new replica of a partition
+		// is still empty. The log then seems to end before the table does.
 		{"a late replica's end is taken for the log's end", Config{
 			Shape: three(func(s *Shape) {
 				s.Partitions, s.Length, s.ProduceEvery = 3, 20*time.Second, 3*time.Second

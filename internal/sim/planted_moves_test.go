@@ -7,8 +7,8 @@ import (
 	"tidewater/broker/replicas/dirmove"
 )
 
-// Replicas move between the two data directories of brokers that die at any step. Each rule of
-// these moves is switched off in turn.
+// Replicas move between two data directories while brokers crash at any step. Each case disables
+// one safeguard of the move.
 func TestPlantedMoveFaults(t *testing.T) {
 	dying := shape(func(s *Shape) { s.Dirs, s.CrashEvery, s.PowerShare = 2, 300*time.Millisecond, 5 })
 	for _, c := range []struct {
@@ -16,11 +16,12 @@ func TestPlantedMoveFaults(t *testing.T) {
 		fault dirmove.Fault
 		rules []Rule
 	}{
-		// The new directory counts, and lacks the journal entries or the newest segments.
+		// The move is recorded as complete while the new directory lacks journal entries or the
+		// newest segments.
 		{"new directory counts before it has all", dirmove.Fault{DecideFirst: true}, []Rule{sane, votes, acked}},
-		// For a moment no journal has the replica.
+		// A crash loses the replica while neither journal has it.
 		{"old journal forgets the replica first", dirmove.Fault{ForgetFirst: true}, []Rule{sane, votes, acked, rest}},
-		// Its files take space, and nothing deletes them.
+		// The copied files use disk space and are never deleted.
 		{"a canceled move leaves its copy", dirmove.Fault{KeepCopy: true}, []Rule{sane, rest}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"tidewater/tiering/archive"
 )
 
-// shape is a history in which nothing goes wrong, to be made worse.
+// shape returns a fault-free shape with one broker, modified by change.
 func shape(change func(*Shape)) *Shape {
 	s := &Shape{
 		Brokers: 1, Partitions: 2, Idle: 1, Length: 10 * time.Second, JournalFileBytes: 64 << 10, SegmentBytes: 8 << 10, LocalBytes: 8 << 10,
@@ -24,8 +24,8 @@ func shape(change func(*Shape)) *Shape {
 	return s
 }
 
-// caught plays seeds with a planted fault until a rule is broken, which must be
-// one of rules, within seedsMax; the same history without the fault breaks none.
+// caught runs up to seedsMax seeds with a planted fault, until one violates a rule. That rule must
+// be one of rules. The same seed must then pass after clean has removed the fault.
 func caught(t *testing.T, seedsMax uint64, cfg Config, clean func(*Config), rules ...Rule) {
 	t.Helper()
 	if testing.Short() {
@@ -51,9 +51,9 @@ func caught(t *testing.T, seedsMax uint64, cfg Config, clean func(*Config), rule
 	t.Fatalf("not caught in %d seeds", seedsMax)
 }
 
-// Acks that come before the flush are lost by a power cut: the journal claims
-// to be durable, or the groups do not wait for it. Readers miss them, or the
-// producer does, whose next batch does not follow what is left.
+// A power cut loses batches that were acked before their flush. Either the journal reports
+// durability too early, or the Raft groups do not wait for it. Readers then miss the batches, or
+// the producer's next batch gets a sequence error.
 func TestAckBeforeFlushIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) { s.CrashEvery, s.PowerShare = 2*time.Second, 10 })
 	t.Run("journal", func(t *testing.T) {
@@ -66,8 +66,8 @@ func TestAckBeforeFlushIsCaught(t *testing.T) {
 	})
 }
 
-// Small journal files are reused in turn under a few idle groups, whose votes are in
-// the oldest file only. The fault: a file is reused without writing its votes again.
+// Small journal files are reused quickly, and a few idle groups have their votes only in the oldest
+// file. The fault reuses a file without rewriting its votes.
 func TestHardStateNotRewrittenIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) {
 		s.Idle, s.JournalFileBytes, s.ProduceEvery = 5, 32<<10, 50*time.Millisecond
@@ -77,9 +77,8 @@ func TestHardStateNotRewrittenIsCaught(t *testing.T) {
 		func(c *Config) { c.Journal = journal.Fault{} }, votes)
 }
 
-// A segment is trimmed on this disk because its manifest was about to be
-// written. Who looks into the bucket sees it at once; blind to that, readers
-// see it when the broker died in between.
+// The fault trims a local segment before its manifest is written. The check of the bucket catches
+// that at once. Without that check, readers miss records after a crash between the two steps.
 func TestTrimBeforeManifestIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) {
 		s.LocalBytes, s.CrashIn, s.CrashShare, s.ProduceEvery = 0, "archive", 3, 40*time.Millisecond
@@ -94,16 +93,16 @@ func TestTrimBeforeManifestIsCaught(t *testing.T) {
 	})
 }
 
-// Local retention goes by its own bounds and not by the archived end: readers
-// miss what was never uploaded.
+// The fault lets local retention ignore the archived end. Readers then miss records that were never
+// uploaded.
 func TestTrimBeforeArchivedIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) { s.LocalBytes, s.OutageEvery = 0, 2*time.Second })
 	caught(t, 20, Config{Shape: s, Parts: partition.Fault{TrimBeforeArchived: true}},
 		func(c *Config) { c.Parts = partition.Fault{} }, working, acked, sane)
 }
 
-// The table is committed up to what is acked; the bucket is behind when the
-// data directory is lost, and the restored log gives the offsets out again.
+// The fault commits acked records to the table before the bucket has them. If the data directory is
+// lost then, the restored log assigns the same offsets to different records.
 func TestTablePastBucketIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) { s.OutageEvery, s.RestoreEvery = 2*time.Second, 4*time.Second })
 	cfg := Config{Shape: s, Commit: commit.Faults{CommitPastBucket: true}}
@@ -116,9 +115,9 @@ func TestTablePastBucketIsCaught(t *testing.T) {
 	})
 }
 
-// A restarted broker writes its tail numbers from one again. Who looks into the
-// bucket sees bytes change under a name; blind to that, a replica misses them,
-// since it waits for numbers above those it has read.
+// The fault makes a restarted broker number its tail objects from 1 again, in the same series. The
+// check of the bucket catches the changed objects. Without that check, a read replica misses them,
+// because it waits for higher numbers.
 func TestReusedTailSeriesIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) {
 		s.Replica, s.CrashEvery, s.SegmentBytes, s.TailBytesMax = true, 3*time.Second, 64<<10, 64<<10
@@ -133,8 +132,8 @@ func TestReusedTailSeriesIsCaught(t *testing.T) {
 	})
 }
 
-// A broker reports what is committed as if the bucket had it. The broker that writes the table
-// believes it, and the table passes the bucket.
+// The fault makes a broker report committed records as stored in the bucket. The broker that writes
+// the table trusts the report, so the table gets ahead of the bucket.
 func TestReportedEndPastBucketIsCaught(t *testing.T) {
 	s := three(func(s *Shape) { s.OutageEvery, s.ProduceEvery = time.Second, 40*time.Millisecond })
 	caught(t, 20, Config{Shape: s, Bucket: bucket.Fault{ReportCommitted: true}}, func(c *Config) { c.Bucket = bucket.Fault{} }, past, held)

@@ -12,8 +12,7 @@ import (
 	"tidewater/broker/txn"
 )
 
-// transacting is a history of three brokers with transactions, in which nothing goes
-// wrong, to be made worse.
+// transacting returns a fault-free shape with three brokers and transactions, modified by change.
 func transacting(change func(*Shape)) *Shape {
 	return three(func(s *Shape) {
 		s.Transactions, s.Partitions, s.Idle, s.ProduceEvery, s.SegmentBytes = 3, 2, 0, 50*time.Millisecond, 16<<10
@@ -21,8 +20,8 @@ func transacting(change func(*Shape)) *Shape {
 	})
 }
 
-// Each rule that keeps transactions whole, or a compacted topic true, is switched off
-// in turn; each is caught by what readers and writers see.
+// Each case disables one safeguard of transactions, share groups or compaction. The checks on what
+// consumers and producers observe must catch it.
 func TestPlantedTransactionFaults(t *testing.T) {
 	moves := func(s *Shape) { s.TransferEvery, s.PartitionEvery = 300*time.Millisecond, 700*time.Millisecond }
 	for _, c := range []struct {
@@ -30,30 +29,32 @@ func TestPlantedTransactionFaults(t *testing.T) {
 		cfg   Config
 		rules []Rule
 	}{
-		// A marker is in a log, the decision is not: who coordinates next decides otherwise.
+		// A marker is written before the decision is durable, and the next coordinator decides
+		// differently.
 		{"marker before the decision", Config{Shape: transacting(moves), Txns: txn.Fault{MarkEarly: true}}, []Rule{torn, abortedRead, lost, rest}},
-		// Readers of committed data pass an open transaction.
+		// read_committed consumers read past an open transaction.
 		{"last stable offset ahead", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{StableAhead: true}}, []Rule{stable}},
 		{"last stable offset ahead, seen by readers", Config{
 			Shape: transacting(func(*Shape) {}), Parts: partition.Fault{StableAhead: true}, Blind: []Rule{stable},
 		}, []Rule{abortedRead, rows}},
-		// A producer goes on under a transactional id that another one has.
+		// A fenced producer keeps working after another one took over its transactional id.
 		{"fenced epoch served", Config{
 			Shape: transacting(func(s *Shape) { s.FenceEvery = 500 * time.Millisecond }), Txns: txn.Fault{ServeFenced: true},
 		}, []Rule{fencing, abortedRead, torn}},
 		{"newest value of a key compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: compact.Fault{DropNewest: true}}}, []Rule{lost}},
-		// Readers go on to leave out what the producer writes next.
+		// Without the abort marker, consumers also skip the producer's later transactions.
 		{"abort marker compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: compact.Fault{DropMarkers: true}}}, []Rule{lost, rest}},
 		// A partition that had no leader when the transaction ended never gets its marker.
 		{"no marker for a partition without a leader", Config{Shape: transacting(moves), Markers: coordination.Fault{SkipUnled: true}}, []Rule{torn, lost, rest}},
-		// The next copier begins behind what nobody has a copy of.
+		// The copier resumes after records whose copies were aborted.
 		{"offsets of an aborted transaction count", Config{Shape: transacting((*Shape).copy), Groups: group.Fault{CountAborted: true}}, []Rule{lost}},
-		// The next leader of a partition does not know what its members were told.
+		// The partition's next leader does not know about acknowledgements that were already
+		// confirmed.
 		{"acknowledgements answered before they are kept", Config{Shape: transacting(func(s *Shape) {
 			moves(s)
 			s.share()
 		}), Shares: share.Fault{AnswerUnkept: true}}, []Rule{again, lost}},
-		// The next leader leaves out what members had and did not acknowledge.
+		// The next leader skips records that members acquired but never acknowledged.
 		{"acquired records kept as acknowledged", Config{Shape: transacting(func(s *Shape) {
 			moves(s)
 			s.share()

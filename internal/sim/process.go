@@ -20,59 +20,60 @@ import (
 	"tidewater/tiering/remote"
 )
 
-// life is one process on a data directory, from its start to its death. After
-// that nothing of it is used again: what the packages hold in memory is lost.
+// process is one run of a broker, from its start to its crash. Nothing in it is reused afterwards,
+// so a crash loses all that the broker's packages held in memory.
 type process struct {
 	w    *world
 	node *node
 	boot int
 
-	up      bool // it has started
+	up      bool // start has succeeded
 	dead    bool
-	fuse    int  // calls until it dies; 0 never
-	missing bool // its replicas are not on its disk
-	sick    bool // its journal or segments failed: it is to be restarted
+	fuse    int  // I/O calls left until the crash; 0 means no crash is planned
+	missing bool // the disk lacks a replica that the broker ran before
+	sick    bool // the process has failed and is about to exit
 
 	dirs   dirs
 	mover  mover
 	bucket *objstore.Fault
 	budget *partition.Budget
 	files  *segment.Cache
-	parts  []*hosted // of the table topic
-	// controller is the group of the cluster's metadata; idle are groups that
-	// nobody writes to, this one too.
+	parts  []*hosted // the partitions that have a model, by slot
+	// controller is the Raft group that stands for the controller. idle holds the groups that no
+	// client writes to, including controller.
 	controller *partition.Partition
 	idle       []*partition.Partition
-	heard      [nodesMax]time.Time // when brokers last answered a heartbeat
+	heard      [nodesMax]time.Time // last heartbeat response, by broker id
 	tier       tier
 	compaction *partition.Compaction
 
-	txns         *txn.Coordinator   // nil in a world without transactions
-	groups       *group.Coordinator // nil in one without groups
+	txns         *txn.Coordinator   // nil without transactions
+	groups       *group.Coordinator // nil without a copier or share group
 	coordinators []*coordinating
 	shares       *share.Shares // nil without a share group
 
 	stepping bool // a step is scheduled
-	working  int  // its actors' turns on the stack: 0 or 1, and one more for a task
-	yields   bool // the actor waits for a task in the background
+	working  int  // actor turns on the stack: 0 or 1, plus one for a background task
+	yields   bool // the running actor waits for a background task
 }
 
-// hosted is one partition of the table topic in one life.
+// hosted is one process's replica of a partition that has a model.
 type hosted struct {
 	*partition.Partition
 	process *process
 	model   *model
-	ready   bool // it was seen to answer
+	ready   bool // the replica has served its offsets since it was opened
 }
 
-// pass lets time go by while the process waits for something outside.
+// pass lets d of virtual time go by while the process waits for I/O.
 func (proc *process) pass(d time.Duration) { proc.w.during(proc, proc.w.now.Add(d), nil) }
 
-// arm lets the process die at the n-th call from now that matters.
+// arm makes the process crash at the n-th call from now that burn counts.
 func (proc *process) arm(n int) { proc.fuse = n }
 
-// burn counts a call at which a crash makes a difference. A dead process makes
-// no more calls, even if something below has caught its panic.
+// burn runs at each disk or bucket call. If a crash at this call matters, burn counts the fuse down
+// and panics at zero. It always panics in a dead process, in case the code under test has recovered
+// from the first panic.
 func (proc *process) burn(matters bool) {
 	if proc.dead {
 		panic(crash{proc})
@@ -86,7 +87,7 @@ func (proc *process) burn(matters bool) {
 	}
 }
 
-// start opens what a broker opens, in its order.
+// start opens the parts of a broker, in the same order as package broker.
 func (proc *process) start() error {
 	w := proc.w
 	proc.dirs.process, proc.mover.process = proc, proc
@@ -118,13 +119,13 @@ func (proc *process) start() error {
 }
 
 const (
-	// liveFilesMax is the journal's cap, in files: it is reached often.
+	// liveFilesMax is the journal's cap, in files. It is small, so that histories reach it often.
 	liveFilesMax  = 12
 	entryBytesMax = 10 << 10
 )
 
-// roundTrip is how far apart the brokers consider each other. In each third history leaders request
-// long leases.
+// roundTrip returns the round-trip time that brokers assume between each other. It is high for
+// every third seed, which makes leaders request long leases.
 func (w *world) roundTrip() time.Duration {
 	if w.cfg.Seed%3 == 0 {
 		return 300 * time.Millisecond
@@ -172,7 +173,8 @@ func (proc *process) openPartitions() error {
 	return nil
 }
 
-// openPartition opens a partition where its replica is, and starts its group after use.
+// openPartition opens a partition in the directory of its replica, calls use, and then starts its
+// Raft group.
 func (proc *process) openPartition(id record.PartitionID, use func(*partition.Partition)) (*partition.Partition, error) {
 	cfg := proc.partitionConfig(id)
 	cfg.Budget, cfg.Cache = proc.budget, proc.files
@@ -193,8 +195,7 @@ func (proc *process) openPartition(id record.PartitionID, use func(*partition.Pa
 	return p, nil
 }
 
-// background runs a task on a goroutine of its own, as far as a broker in one
-// goroutine can.
+// background schedules a task that a real broker would run on its own goroutine.
 func (proc *process) background(task func(context.Context)) {
 	proc.w.add(proc.w.millis(0, 5), event{process: proc, task: true, run: func() {
 		task(context.Background())
@@ -202,7 +203,7 @@ func (proc *process) background(task func(context.Context)) {
 	}})
 }
 
-// after calls fn once when d has passed, if the process still lives.
+// after calls fn after d, unless the process has died.
 func (proc *process) after(d time.Duration, fn func()) {
 	proc.w.add(d, event{process: proc, front: true, run: func() {
 		fn()
@@ -229,7 +230,8 @@ func (proc *process) groupConfig(id record.PartitionID, p *partition.Partition, 
 	return group
 }
 
-// tick lets raft's clock go on, each broker's a little differently.
+// tick advances the Raft clocks of the process at a fixed interval, which differs slightly between
+// processes.
 func (proc *process) tick(every time.Duration) {
 	proc.w.add(every, event{process: proc, front: true, run: func() {
 		for _, d := range proc.dirs.all {
@@ -271,7 +273,7 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 	return cfg
 }
 
-// folder is where the files of a replica are.
+// folder returns the path of a replica's files within its data directory.
 func (proc *process) folder(id record.PartitionID) string {
 	topic := idleName
 	if t := proc.w.model(id); t != nil {
@@ -282,7 +284,7 @@ func (proc *process) folder(id record.PartitionID) string {
 	return fmt.Sprintf("partitions/%s-%d", topic, id.Partition)
 }
 
-// partition gives a group's log here.
+// partition returns this process's replica of a Raft group.
 func (proc *process) partition(id record.PartitionID) *partition.Partition {
 	if t := proc.w.model(id); t != nil {
 		return proc.parts[t.slot].Partition
@@ -299,16 +301,15 @@ func (proc *process) dir(id record.PartitionID) manifest.Dir {
 	return proc.w.dir(proc.node.c.layout, id)
 }
 
-// errStuck: an entry is not committed although nothing is left to do, because
-// the journal is full or failed, or not within a while, because others are away.
+// errStuck means that a wait for a commit gave up, because the journal is full or has failed, or
+// other brokers are unreachable.
 var errStuck = errors.New("the entry is not committed")
 
-// waitMax is how long a step waits for other brokers.
+// waitMax is how long an actor waits for other brokers.
 const waitMax = time.Second
 
-// wait implements partition.Config.Wait: it steps the groups to rest, and with
-// other brokers lets everything else happen meanwhile. Whether done is closed
-// is asked without a select, which no core may have.
+// wait implements partition.Config.Wait. It steps the groups until they are idle. If done is still
+// open and there are other brokers, it runs other events for up to waitMax.
 func (proc *process) wait(ctx context.Context, done <-chan struct{}) error {
 	proc.stepToRest()
 	if !isClosed(done) && !proc.node.c.alone() {
@@ -320,12 +321,14 @@ func (proc *process) wait(ctx context.Context, done <-chan struct{}) error {
 	return ctx.Err()
 }
 
+// isClosed polls a channel. It uses reflection because internal/lint forbids select in this
+// package.
 func isClosed(done <-chan struct{}) bool {
 	x, ok := reflect.ValueOf(done).TryRecv()
 	return !ok && x.IsValid()
 }
 
-// stepSoon schedules a step of the groups, as the flush of a journal takes a while.
+// stepSoon schedules a step of the groups. The delay stands for the duration of a journal flush.
 func (proc *process) stepSoon() {
 	if proc.stepping {
 		return
@@ -341,7 +344,7 @@ func (proc *process) stepSoon() {
 	}})
 }
 
-// step does what a shard loop and the journal's loop do in one turn.
+// step does one iteration of a real broker's shard loop and journal loop.
 func (proc *process) step() {
 	busy := false
 	for _, d := range proc.dirs.all {
@@ -353,6 +356,7 @@ func (proc *process) step() {
 	proc.afterStep()
 }
 
+// stepToRest steps the groups until they have no work left, without advancing the clock.
 func (proc *process) stepToRest() {
 	for n := 0; proc.dirs.step() && n < 1000; n++ {
 		proc.w.trace.note("step")
@@ -360,6 +364,8 @@ func (proc *process) stepToRest() {
 	proc.afterStep()
 }
 
+// afterStep checks the journals and partitions, and reacts to changes of leadership and to failed
+// groups.
 func (proc *process) afterStep() {
 	for _, d := range proc.dirs.all {
 		d.look()
@@ -373,7 +379,7 @@ func (proc *process) afterStep() {
 	}
 }
 
-// end lets a process end that can do no more, to be started again.
+// end makes a failed process exit shortly, so that the broker restarts.
 func (proc *process) end(why string) {
 	if proc.sick {
 		return

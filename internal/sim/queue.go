@@ -5,22 +5,22 @@ import (
 	"time"
 )
 
-// event is something that happens at an instant of the virtual clock.
+// event is a function that runs at a given virtual time.
 type event struct {
 	at  time.Time
-	seq uint64 // events of one instant run in the order in which they were made
-	// life is the process it belongs to; it does not happen once that is dead.
-	// Nil is the world itself, or a client.
+	seq uint64 // orders events with the same time by creation
+	// process owns the event, which is dropped if the process dies. It is nil for events of the
+	// world or of a client.
 	process *process
-	// front events wait for nothing: they go on while something waits.
+	// front marks an event that may always run inside world.during.
 	front bool
-	// task events are of a process's tasks in the background: they go on while one of
-	// its actors waits for them (life.yields).
+	// task marks a background task of a process. It may also run inside world.during while an actor
+	// of the same process waits for it (process.yields).
 	task bool
 	run  func()
 }
 
-// queue is a heap of events by (instant, sequence).
+// queue is a heap of events, ordered by (at, seq).
 type queue []*event
 
 func (q queue) Len() int { return len(q) }
@@ -40,17 +40,17 @@ func (q *queue) Pop() any {
 	return e
 }
 
-// add makes e happen after d.
+// add schedules e to run after d.
 func (w *world) add(d time.Duration, e event) {
 	w.seq++
 	e.at, e.seq = w.now.Add(d), w.seq
 	heap.Push(&w.queue, &e)
 }
 
-// after lets the world, or a client, do something.
+// after schedules an event of the world or of a client. It never runs inside world.during.
 func (w *world) after(d time.Duration, run func()) { w.add(d, event{run: run}) }
 
-// runUntil lets everything happen up to an instant.
+// runUntil runs all events up to and including the time end, or until a rule is violated.
 func (w *world) runUntil(end time.Time) {
 	for len(w.queue) > 0 && !w.queue[0].at.After(end) && !w.failed() {
 		w.exec(heap.Pop(&w.queue).(*event))
@@ -58,11 +58,11 @@ func (w *world) runUntil(end time.Time) {
 	w.now = later(w.now, end)
 }
 
-// during lets happen what comes up to an instant or until done, while something
-// of l takes its time further up the stack: clients, the network, other brokers,
-// and l's own groups, but no actor that is in the middle of its turn. If l dies
-// of it, what takes its time ends there.
+// during simulates a blocking call of proc, which may be nil. It runs other events on top of the
+// caller's stack, until the time end or until done returns true. If proc crashes meanwhile, during
+// panics, so the blocked call never returns.
 func (w *world) during(proc *process, end time.Time, done func() bool) {
+	// At the nesting limit, and during an audit, only the clock advances.
 	if w.depth >= depthMax || w.still {
 		w.now = later(w.now, end)
 		return
@@ -77,6 +77,9 @@ func (w *world) during(proc *process, end time.Time, done func() bool) {
 	}()
 	for len(w.queue) > 0 && !w.queue[0].at.After(end) && !w.failed() && (done == nil || !done()) {
 		e := heap.Pop(&w.queue).(*event)
+		// Front events always run, and so does a task that an actor waits for. Other events need a
+		// process with no turn in progress, and fewer than turnsMax turns on the stack. The rest
+		// goes back into the queue when during returns.
 		if !e.front && !(e.task && e.process.yields) && (e.process == nil || e.process.working > 0 || w.turns >= turnsMax) {
 			aside = append(aside, e)
 			continue
@@ -99,15 +102,15 @@ func later(a, b time.Time) time.Time {
 }
 
 const (
-	// depthMax bounds how many things take their time at once on the stack.
+	// depthMax limits the nested calls of during.
 	depthMax = 6
-	// turnsMax bounds how many of them are turns of actors: each waits for
-	// those that began after it, so that many would never end.
+	// turnsMax limits the actor turns on the stack. A turn cannot return before the turns above it,
+	// so without a limit the lowest one would starve.
 	turnsMax = 2
 )
 
-// exec runs one event and catches the crash of the process it belongs to. What
-// a stopped process would do it does when it goes on.
+// exec runs one event and handles a crash of its process. An event of a paused process is postponed
+// until the pause ends.
 func (w *world) exec(e *event) {
 	if e.process != nil && e.process.dead {
 		return

@@ -14,32 +14,33 @@ import (
 	"tidewater/tiering/remote"
 )
 
-// replica is another cluster that follows this one by its bucket.
+// replica is a read replica: another cluster that follows this one through the bucket.
 type replica struct {
 	w           *world
 	source      *readreplica.Cluster
 	incarnation uint32
 	parts       []followed
-	caught      bool // it has everything that was confirmed
+	caught      bool // it has everything that was confirmed to be in the bucket
 }
 
-// followed is what a replica showed of one partition, in one incarnation.
+// followed tracks the offsets that the read replica served for one partition, in one incarnation.
 type followed struct {
 	model        *model
 	hw, logStart record.Offset
-	// due is what the bucket had confirmed at since; after followMax a replica
-	// that reaches the bucket must show it.
+	// due is the confirmed bucket end at the time since. If the bucket is healthy, the read replica
+	// must reach due within followMax.
 	due   record.Offset
 	since time.Time
 }
 
 const (
 	followEvery = 400 * time.Millisecond
-	// followMax is the time until a broker with nothing new gives a sign of life, by
-	// which a manifest is heard of, a sweep, by which a new series is found, and two turns.
+	// followMax is how far the read replica may lag. It covers the tail heartbeat of an idle
+	// broker, which announces new manifests, one sweep, which finds new tail series, and two turns.
 	followMax = heartbeatEvery + 2*time.Second
-	// quietMax is after how long a replica looks whether what it waits for was retired
-	// meanwhile, as happens when the bucket was slow (tiering/remote).
+	// quietMax is the extra lag allowed after an outage. The tail object that the read replica
+	// waits for may have been deleted, and it checks for that only after this time
+	// (tiering/remote).
 	quietMax = 15 * time.Second
 )
 
@@ -52,7 +53,7 @@ func (w *world) newReplica() {
 	}
 	r.source = readreplica.Open(readreplica.Config{
 		Store: w.bucketFor(func(objstore.Call, bool) {}, func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }), Cache: cache, Layout: manifest.Layout{ClusterID: w.ids.cluster},
-		Topics: func(blob []byte) ([]readreplica.Topic, error) { // internal ones are not followed
+		Topics: func(blob []byte) ([]readreplica.Topic, error) { // without internal topics
 			return []readreplica.Topic{{Name: string(blob), ID: w.ids.topic, Partitions: int32(w.shape.Partitions)}}, nil
 		},
 		SweepEvery: time.Second, Now: w.clock,
@@ -68,13 +69,13 @@ func (r *replica) next() {
 	})
 }
 
-// turn reads what is new, looks at every partition, and reads from one.
+// turn polls the bucket, checks the offsets of every partition, and reads from a random one.
 func (r *replica) turn(ctx context.Context) {
 	w := r.w
 	began := w.now
 	err := r.source.RunOnce(ctx)
-	// Other processes run inside the replica's own requests (world.during). If one of them took long,
-	// the replica could not look meanwhile, so its time to follow starts again.
+	// Other processes run inside the read replica's bucket calls (world.during). If one of them
+	// took long, the read replica could not poll meanwhile, so its deadline restarts.
 	if w.now.Sub(began) > time.Second {
 		for i := range r.parts {
 			r.parts[i].since = w.now
@@ -84,7 +85,7 @@ func (r *replica) turn(ctx context.Context) {
 	if err != nil {
 		w.trace.note("replica", err.Error())
 		for i := range r.parts {
-			r.parts[i].since = w.now // nothing is asked of it until a while after the fault
+			r.parts[i].since = w.now // the deadline restarts after a failure
 		}
 		return
 	}
@@ -97,7 +98,7 @@ func (r *replica) turn(ctx context.Context) {
 		}
 	}
 	if w.restoring || w.active.zombie || r.incarnation != w.active.layout.Incarnation {
-		r.parts = nil // it shows a past that the truth has left
+		r.parts = nil // it still follows an old incarnation, which the model does not describe
 		return
 	}
 	r.caught = true
@@ -107,7 +108,8 @@ func (r *replica) turn(ctx context.Context) {
 	r.read(ctx, &r.parts[w.rng.IntN(len(r.parts))])
 }
 
-// look checks one partition's marks.
+// look checks the offsets of one partition: they never decrease, never exceed what is committed,
+// and catch up with the bucket in time.
 func (r *replica) look(f *followed) {
 	w, t := r.w, f.model
 	p := r.source.Partition(t.id)
@@ -138,7 +140,7 @@ func (r *replica) look(f *followed) {
 	}
 }
 
-// read reads from a replica somewhere; the bytes are those of the source.
+// read fetches from a random offset of the read replica, and checks the result against the model.
 func (r *replica) read(ctx context.Context, f *followed) {
 	w := r.w
 	p := r.source.Partition(f.model.id)

@@ -10,13 +10,13 @@ import (
 	"tidewater/internal/record"
 )
 
-// reader is a client that reads somewhere, again and again. What it was shown
-// of a partition never goes back for it, whoever leads: it names the newest
-// epoch that it has seen, and an older leader refuses.
+// reader is a consumer that keeps fetching from random partitions and offsets. The offsets that it
+// observes must never decrease, even across leader changes. It sends the newest leader epoch that
+// it has seen, so that a stale leader rejects the fetch.
 type reader struct {
 	w       *world
 	cluster *cluster
-	at      []*node // the broker that it takes for the leader, by partition
+	at      []*node // the presumed leader, by slot
 	seen    []logio.Offsets
 }
 
@@ -32,10 +32,10 @@ func (w *world) newReader() {
 	next()
 }
 
-// turn reads once.
+// turn sends one fetch.
 func (r *reader) turn(ctx context.Context) {
 	w := r.w
-	if r.cluster != w.active { // offsets of the past count no more
+	if r.cluster != w.active { // a restore invalidates the offsets seen so far
 		r.cluster, r.at, r.seen = w.active, make([]*node, len(w.parts)), make([]logio.Offsets, len(w.parts))
 	}
 	part := int32(w.rng.IntN(len(w.parts)))
@@ -63,8 +63,8 @@ func (r *reader) turn(ctx context.Context) {
 			req.CurrentEpoch = seen.Epoch
 		}
 		if !r.cluster.alone() && req.Offset > seen.HighWatermark {
-			// Told by another client: with the epoch, as group offsets are, or by
-			// hand, without.
+			// The offset comes from another client: either with its epoch, like a committed group
+			// offset, or without, like a manual seek.
 			if req.CurrentEpoch = t.epoch; w.rng.IntN(2) == 0 {
 				req.CurrentEpoch = -1
 			}
@@ -73,14 +73,16 @@ func (r *reader) turn(ctx context.Context) {
 	})
 }
 
-// note reads and compares with what this client was shown before.
+// note fetches, and checks that no offset or epoch is lower than in this client's previous
+// response.
 func (r *reader) note(ctx context.Context, proc *process, p *hosted, req logio.ReadRequest, seen *logio.Offsets) {
 	w := r.w
 	shown, _, err := w.read(ctx, proc, p, req)
 	if err != nil {
 		r.at[p.model.slot] = nil
 		if errors.Is(err, logio.ErrUnknownEpoch) || errors.Is(err, logio.ErrFencedEpoch) {
-			seen.Epoch = max(seen.Epoch, record.LeaderEpoch(p.Leadership().Term)) // new metadata
+			// Learn the new epoch, as a metadata refresh would.
+			seen.Epoch = max(seen.Epoch, record.LeaderEpoch(p.Leadership().Term))
 		}
 		return
 	}
@@ -93,8 +95,8 @@ func (r *reader) note(ctx context.Context, proc *process, p *hosted, req logio.R
 	*seen = shown
 }
 
-// read reads once and compares with the truth. It gives the offset behind what
-// it got.
+// read fetches once and checks the response against the model. It returns the partition's offsets
+// and the next offset to fetch.
 func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.ReadRequest) (logio.Offsets, record.Offset, error) {
 	began := w.now
 	res, err := p.Read(ctx, r)
@@ -135,8 +137,8 @@ func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.Read
 	return res.Offsets, at, nil
 }
 
-// excused says whether a fault explains that a read failed: the bucket does
-// not answer and is needed, or the broker is just starting or stopping.
+// excused reports whether a failed read is legitimate: for example, the disk is corrupt, the broker
+// is starting or stopping, or the read needed the bucket during an outage.
 func (w *world) excused(proc *process, p *hosted, at record.Offset, began time.Time, err error) bool {
 	switch {
 	case proc.node.rotten && errors.Is(err, logio.ErrStorage):
@@ -145,7 +147,7 @@ func (w *world) excused(proc *process, p *hosted, at record.Offset, began time.T
 	case proc.sick || proc.dead || !p.ready:
 		return true
 	case !proc.node.c.alone() && refusal(err):
-		return true // another one leads, or is to
+		return true // the leadership has moved or is moving
 	case errors.Is(err, logio.ErrOffsetOutOfRange), errors.Is(err, logio.ErrStorage) && !w.disturbedSince(began):
 		o, _ := p.Offsets() // the log start may have moved meanwhile
 		return at < o.LogStart
@@ -156,8 +158,7 @@ func (w *world) excused(proc *process, p *hosted, at record.Offset, began time.T
 	return false
 }
 
-// refusal reports an answer that sends a client to another broker, or to the
-// same in a moment.
+// refusal reports whether err tells a client to try another broker, or to retry shortly.
 func refusal(err error) bool {
 	for _, kind := range []error{logio.ErrNotLeader, logio.ErrNotAvailable, logio.ErrUnknownEpoch, logio.ErrFencedEpoch} {
 		if errors.Is(err, kind) {

@@ -10,23 +10,22 @@ import (
 	"tidewater/internal/record"
 )
 
-// story is everything that the replicas of a partition ever called committed, in
-// order, and what became of it. A log may hold less of it, after compaction or
-// where it was cut off at its start; readers of committed data are to be given just
-// what counts of the rest.
+// referenceLog holds every batch that the replicas of a partition have committed, in order, with
+// the outcome of its transaction. The real log may hold less, after compaction or a move of its
+// start offset. Of the rest, read_committed consumers must receive exactly the visible records.
 type referenceLog struct {
 	batches []loggedBatch
 	next    record.Offset
-	at      map[batchID]int    // of each batch in told
-	open    map[int64][]int    // by producer: batches whose transaction has no marker
-	newest  map[string]*newest // by key, of what counts
+	at      map[batchID]int    // index in batches
+	open    map[int64][]int    // batches of the open transaction, by producer id
+	newest  map[string]*newest // newest visible record, by key
 	reader  record.Reader
-	// known is where the producer state of the log begins: batches below are not recognized if
-	// they are sent again.
+	// known is the offset at which the real log's producer state begins. The log does not detect a
+	// retry of a batch below it as a duplicate.
 	known record.Offset
 }
 
-// name is what tells the batch of an idempotent producer from all others.
+// batchID identifies a batch of an idempotent producer within a partition.
 type batchID struct {
 	producer int64
 	epoch    int16
@@ -37,7 +36,7 @@ func batchIDOf(b record.Batch) batchID {
 	return batchID{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()}
 }
 
-// told is one batch.
+// loggedBatch is one batch of a reference log.
 type loggedBatch struct {
 	base, next record.Offset
 	name       batchID
@@ -50,30 +49,30 @@ type kind uint8
 
 const (
 	plain         kind = iota
-	transactional      // its producer's next marker decides
-	forgotten          // its transaction is not known to the restored log, see forget
-	commits
-	aborts
+	transactional      // the producer's next marker decides its fate
+	forgotten          // the restored log does not know its transaction; see forget
+	commits            // commit marker
+	aborts             // abort marker
 )
 
-// fate is what becomes of records.
+// fate says whether read_committed consumers receive the records of a batch.
 type fate uint8
 
 const (
-	undecided fate = iota
-	visible
-	dropped
+	undecided fate = iota // its transaction has no marker, or it is a marker itself
+	visible               // not transactional, or committed
+	dropped               // aborted
 )
 
-// line is one record.
+// loggedRecord is one record of a reference log.
 type loggedRecord struct {
 	offset  record.Offset
 	key     string
-	sum     uint32 // of key and value
-	deletes bool
+	sum     uint32 // checksum of key and value
+	deletes bool   // it is a tombstone
 }
 
-// newest is the last record of a key that counts.
+// newest is the last visible record of a key.
 type newest struct {
 	offset  record.Offset
 	deletes bool
@@ -83,7 +82,7 @@ func newReferenceLog() *referenceLog {
 	return &referenceLog{at: map[batchID]int{}, open: map[int64][]int{}, newest: map[string]*newest{}}
 }
 
-// tell adds what was committed next.
+// tell appends a newly committed batch. It checks that the batch leaves no gap and is no duplicate.
 func (s *referenceLog) tell(w *world, t *model, b record.Batch) {
 	if b.BaseOffset() != s.next {
 		w.violate(agreed, "%d: offset %d is committed, %d would follow", t.slot, b.BaseOffset(), s.next)
@@ -118,7 +117,7 @@ func recordOf(r *record.Record) loggedRecord {
 	return loggedRecord{r.Offset, string(r.Key), crc32.Update(crc32.ChecksumIEEE(r.Key), crc32.IEEETable, r.Value), r.Value == nil}
 }
 
-// add takes a batch in, and decides what it decides.
+// add appends a batch. A marker also decides the fate of its producer's open batches.
 func (s *referenceLog) add(one loggedBatch) {
 	at := len(s.batches)
 	s.batches, s.next = append(s.batches, one), one.next
@@ -136,12 +135,12 @@ func (s *referenceLog) add(one loggedBatch) {
 			s.settle(i, f)
 		}
 		delete(s.open, one.name.producer)
-		return // a marker is no record that anybody is given
+		return // markers are not looked up by batch id
 	}
 	s.at[one.name] = at
 }
 
-// isCommit tells what a marker's record says.
+// isCommit reports whether a control record is a commit marker.
 func isCommit(r *record.Record) bool { return binary.BigEndian.Uint16(r.Key[2:]) == 1 }
 
 // endOf returns the offset of the marker that ended the transaction of a batch.
@@ -154,7 +153,8 @@ func (s *referenceLog) endOf(i int) record.Offset {
 	return s.next
 }
 
-// has says whether a batch was committed at an offset.
+// has reports whether a batch was committed at an offset. For a batch without a producer id, it
+// only checks that some batch starts there.
 func (s *referenceLog) has(b record.Batch, base record.Offset) bool {
 	if b.ProducerID() >= 0 {
 		i, ok := s.at[batchIDOf(b)]
@@ -179,7 +179,8 @@ func (s *referenceLog) settle(i int, f fate) {
 	}
 }
 
-// cut makes it the story of a log that was restored up to end.
+// cut truncates the reference log at end, after a restore. It replays the remaining batches, so
+// that a transaction whose marker was cut off is open again.
 func (s *referenceLog) cut(end record.Offset) {
 	all, known := s.batches, s.known
 	*s = *newReferenceLog()
@@ -194,16 +195,17 @@ func (s *referenceLog) cut(end record.Offset) {
 	s.next = end
 }
 
-// forget applies what a restore does not know if the bucket has a gap below the log start:
+// forget drops the producer state that a restore cannot rebuild if the bucket has a gap below the
+// log start:
 //
 //	| open transaction | missing | restored batches ...
 //	                             ^ gapEnd, at most the log start
 //
-// The missing records may have had markers and newer batches of the same producers, so the restore
+// The missing records may include markers and newer batches of the same producers, so the restore
 // begins with an empty producer state at gapEnd. It writes no marker for a transaction whose
-// records all lie below. That is safe: no reader gets any of them, and the last stable offset need
-// not wait. A transaction with a record behind the gap stays open until the restored log has its
-// marker.
+// records all lie below gapEnd. That is safe: no consumer receives them, and the last stable offset
+// need not wait for them. A transaction with a record after the gap stays open until the restored
+// log has its marker.
 func (s *referenceLog) forget(gapEnd record.Offset) {
 	s.known = max(s.known, gapEnd)
 	for producer, batches := range s.open {
@@ -217,23 +219,23 @@ func (s *referenceLog) forget(gapEnd record.Offset) {
 	}
 }
 
-// stable is where readers of committed data have to stop.
+// stable returns the last stable offset.
 func (s *referenceLog) stable() record.Offset {
 	at := s.next
-	for _, of := range s.open { // the least of them
+	for _, of := range s.open { // a minimum, so map order does not matter
 		at = min(at, s.batches[of[0]].base)
 	}
 	return at
 }
 
-// find gives the first batch that reaches above an offset.
+// find returns the index of the first batch that ends after offset o.
 func (s *referenceLog) find(o record.Offset) int {
 	return sort.Search(len(s.batches), func(i int) bool { return s.batches[i].next > o })
 }
 
-// kept gives the records that a client keeps of what it got as a reader of
-// committed data: those of aborted transactions it leaves out by itself, from where
-// the answer says that they begin up to their marker.
+// kept filters a read_committed response as a Kafka consumer does, and returns the remaining
+// records. It skips a producer's transactional batches from the first offset of each listed aborted
+// transaction up to the abort marker.
 func kept(w *world, res *logio.ReadResult) (records []loggedRecord) {
 	aborted := slices.Clone(res.Aborted)
 	slices.SortFunc(aborted, func(a, b logio.AbortedTxn) int { return int(a.FirstOffset - b.FirstOffset) })
@@ -263,11 +265,14 @@ func kept(w *world, res *logio.ReadResult) (records []loggedRecord) {
 	return records
 }
 
-// check compares what a reader of committed data got, of [from, to), with the story.
+// check compares a read_committed response for the offsets [from, to) with the reference log.
 func (s *referenceLog) check(w *world, t *model, who string, from, to record.Offset, res *logio.ReadResult) {
 	if from == to {
 		return
 	}
+	// Walk both lists in offset order. Each received record must be visible and unchanged. Each
+	// visible record must be received, unless it is below the fetch offset or the log start, or
+	// compaction may have removed it.
 	got := kept(w, res)
 	next := 0
 	for i := s.find(from); i < len(s.batches) && s.batches[i].base < to; i++ {
@@ -298,7 +303,8 @@ func (s *referenceLog) check(w *world, t *model, who string, from, to record.Off
 	}
 }
 
-// superseded: compaction may take the record away.
+// superseded reports whether compaction may remove a record: it is a tombstone, or its key has a
+// newer visible record.
 func (s *referenceLog) superseded(r loggedRecord) bool {
 	return r.deletes || s.newest[r.key].offset > r.offset
 }

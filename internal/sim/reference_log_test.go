@@ -6,8 +6,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// A restored log need not end a transaction whose records were all deleted, if the bucket also
-// lacks what came after them. It must end every other one.
+// A restore need not end a transaction whose records were all deleted, if the bucket has a gap
+// after them. It must end every other transaction.
 func TestRestoreForgetsTransactionsBelowGaps(t *testing.T) {
 	const producer, open, end = 7, 10, 50
 	for _, c := range []struct {
@@ -49,8 +49,9 @@ func TestRestoreForgetsTransactionsBelowGaps(t *testing.T) {
 	}
 }
 
-// A producer may lose its place, or write a batch twice, only if the restored log cannot know the
-// batch: it lies below a gap, and its producer still waits for the answer.
+// A producer may get a sequence error, or write a batch twice, only if the restored log cannot know
+// the batch because it lies below a gap. The sequence error also requires that the producer still
+// waits for the ack.
 func TestRestoreForgetsBatchesBelowGaps(t *testing.T) {
 	const gapEnd = 10
 	for _, c := range []struct {

@@ -18,8 +18,8 @@ import (
 	"tidewater/tiering/restore"
 )
 
-// incarnationTaken is called when a root was stored: whatever runs now is of
-// the past, and what it had confirmed must be restored.
+// incarnationTaken runs when a new root object is stored. It turns the active cluster into a
+// zombie, and fixes the confirmed bucket ends that the restore must reach.
 func (w *world) incarnationTaken() {
 	for _, t := range w.parts {
 		t.frozen = t.confirmed
@@ -29,12 +29,12 @@ func (w *world) incarnationTaken() {
 	}
 }
 
-// lose gives up the data directory, with the broker on it or, if stays, only
-// the directory's right to go on; a restore follows.
+// lose abandons the active cluster and schedules a restore. If stays is set, the old brokers keep
+// running as zombies. Otherwise they are killed and their data is lost.
 func (w *world) lose(stays bool) {
 	numbers, err := manifest.Numbers(context.Background(), w.backingStore.Mem, w.active.layout.MetadataPrefix(), 1)
 	if w.restoring || err != nil || len(numbers) == 0 {
-		return // without metadata there is nothing to restore, and nobody promised
+		return // a restore is running, or the bucket has no metadata to restore from yet
 	}
 	w.restoring = true
 	w.say("the directory of incarnation %d is lost, its broker stays: %t", w.active.layout.Incarnation, stays)
@@ -46,10 +46,10 @@ func (w *world) lose(stays bool) {
 	w.after(w.millis(10, 400), func() { w.tryRestore(context.Background()) })
 }
 
-// errDied: the restore was killed.
+// errDied means that a process crashed, or did not respond in time.
 var errDied = errors.New("the restoring process died")
 
-// tryRestore restores into an empty directory, again after a while if it fails.
+// tryRestore restores the cluster from the bucket and starts it. It retries after a failure.
 func (w *world) tryRestore(ctx context.Context) {
 	c, err := w.restore(ctx)
 	if w.failed() {
@@ -66,6 +66,7 @@ func (w *world) tryRestore(ctx context.Context) {
 	w.stats.Restores++
 	w.say("restored as incarnation %d", c.layout.Incarnation)
 	w.checkTableHeld(ctx)
+	// Keep writing to the zombie cluster. The audit checks that none of these records survive.
 	if !old.lost && !w.closing {
 		p := w.newProducer(w.rng.IntN(w.shape.Partitions), false)
 		p.cluster = old
@@ -74,8 +75,8 @@ func (w *world) tryRestore(ctx context.Context) {
 	c.leavePast()
 }
 
-// restore is what `tidewater restore` does: the plan, then what each partition
-// goes on with. It may die at any call.
+// restore does the work of `tidewater restore`, and returns the new cluster, not yet started. It
+// may crash at any bucket call.
 func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	fuse := 0
 	if !w.closing && w.rng.IntN(3) == 0 {
@@ -122,6 +123,8 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 		}
 		return nil, err
 	}
+	// Crash after the restore is complete in the bucket, but before its report is read. The next
+	// restore must report the same losses.
 	if n := w.shape.UnreadShare; n > 0 && !w.closing && w.rng.IntN(10) < n {
 		return nil, errDied
 	}
@@ -129,7 +132,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	return w.newCluster(found.Plan.Layout, found.Partitions), nil
 }
 
-// applyPlan checks a plan against the truth, and makes it the truth.
+// applyPlan checks the result of a restore against the models, and then cuts them back to it.
 func (w *world) applyPlan(found *restored.Cluster) {
 	plan := found.Plan
 	if plan.NextProducerID < w.nextPID {
@@ -160,9 +163,9 @@ func (w *world) applyPlan(found *restored.Cluster) {
 	w.transactions.restored(w)
 }
 
-// ends returns the markers that restores have appended to a log since its newest leader: this
-// restore, or one before it that died when its incarnation was complete. Their epochs are above
-// those of leaders.
+// ends returns the markers that restores have appended to a log since its last leader. They come
+// from this restore, or from an earlier one that crashed after it completed its incarnation. Their
+// epochs are higher than that of any leader, which identifies them.
 func (t *model) ends(w *world, p *restore.Partition) (markers [][]byte) {
 	highest := t.floor
 	for term := range w.active.ledgers[p.Dir.ID].leaders {
@@ -186,8 +189,8 @@ func (t *model) ends(w *world, p *restore.Partition) (markers [][]byte) {
 	return markers
 }
 
-// firstHeld returns where the last gap in a restored partition ends, or its first offset in the
-// bucket if there is no gap: the bucket has all records from there on.
+// firstHeld returns the offset from which the bucket has all records of a restored partition: the
+// end of the last gap, or the first offset if there is no gap.
 func (w *world) firstHeld(p *restore.Partition) record.Offset {
 	r := manifest.NewReader(w.backingStore.Mem, p.Dir)
 	if err := r.Load(context.Background()); err != nil {
@@ -206,15 +209,15 @@ func (w *world) firstHeld(p *restore.Partition) record.Offset {
 	return m.First()
 }
 
-// checkTableHeld holds that the table does not pass what the bucket holds of
-// the newest incarnation.
+// checkTableHeld checks that the table is not ahead of what the bucket holds of the active
+// incarnation.
 func (w *world) checkTableHeld(ctx context.Context) {
 	if w.restoring {
-		return // which incarnation counts is being decided
+		return // the active incarnation is about to change
 	}
 	t, err := w.tables.LoadTable(ctx, tableIdent())
 	if err != nil {
-		return // not made yet
+		return // the table does not exist yet
 	}
 	o, err := commit.ParseOffsets(t.Metadata.Properties()[commit.PropertyOffsets])
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"tidewater/broker/txn"
 )
 
-// losing is a history of three brokers with transactions that lose everything every few
-// seconds, while one or another broker does not reach the bucket.
+// losing returns a shape with three brokers and transactions, modified by change. The cluster is
+// lost every few seconds, and single brokers often cannot reach the bucket.
 func losing(change func(*Shape)) *Shape {
 	return transacting(func(s *Shape) {
 		s.Length, s.CutOffEvery, s.TransferEvery = 20*time.Second, time.Second, 2*time.Second
@@ -18,11 +18,12 @@ func losing(change func(*Shape)) *Shape {
 	})
 }
 
-// deleting has clients delete records all the time, also those that prove how a transaction ended.
+// deleting makes clients delete records often, including the markers that prove how a transaction
+// ended.
 func deleting(s *Shape) { s.DeleteEvery = 700 * time.Millisecond }
 
-// A restore ends each transaction the same way in all its partitions, and reports each
-// committed one of which the bucket lacks a part.
+// A restore ends each transaction the same way in all its partitions. It reports each committed
+// transaction that is incomplete in the bucket.
 func TestRestoreEndsTransactionsAlike(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("one seed is played")
@@ -36,10 +37,10 @@ func TestRestoreEndsTransactionsAlike(t *testing.T) {
 	}
 }
 
-// forgetful has most restores die before anybody reads their report.
+// forgetful makes most restores crash before their report is read.
 func forgetful(s *Shape) { s.UnreadShare = 9 }
 
-// Each step that this takes is left out in turn.
+// Each case disables one step that a restore needs to end transactions correctly or report losses.
 func TestPlantedRestoreFaults(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("one seed is played")
@@ -52,7 +53,8 @@ func TestPlantedRestoreFaults(t *testing.T) {
 		{"markers sought in the newest segments only", func(*Shape) {}, restored.Fault{NewestMarkers: true}},
 		{"partitions that lack records are not reported", func(*Shape) {}, restored.Fault{Unreported: true}},
 		{"partitions that lack records are not reported, while records are deleted", deleting, restored.Fault{Unreported: true}},
-		// A later restore finds most of these losses by itself, unless clients have deleted the markers.
+		// A later restore finds most of these losses by itself, unless clients have deleted the
+		// markers.
 		{"losses of a restore that died are not reported", func(s *Shape) { deleting(s); s.UnreadShare = 5 }, restored.Fault{Forgotten: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -61,7 +63,8 @@ func TestPlantedRestoreFaults(t *testing.T) {
 	}
 }
 
-// A coordinator that removes old records, and does not remember where their transactions wrote.
+// The fault makes the coordinator delete old records without remembering which partitions their
+// transactions wrote to.
 func TestForgottenCommitsAreCaught(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("one seed is played")

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Flushed bits flip again and again: no client is shown it, and brokers rebuild
-// their segments.
+// Bits in flushed files flip repeatedly. No client may receive corrupt data, and the brokers must
+// repair their segments.
 func TestRotIsMended(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("one seed is played")

@@ -7,63 +7,62 @@ import (
 	"tidewater/internal/topicconfig"
 )
 
-// Shape is the kind of history a seed gives: sizes, and how often what goes
-// wrong. Each seed leaves most faults out, so that the others get far.
+// Shape holds the parameters of a history: sizes, workloads and fault rates. Each seed disables
+// most faults, so that the cluster makes enough progress to test the remaining ones.
 type Shape struct {
 	Brokers    int
-	Dirs       int  // data directories of each; with two, replicas move between them
-	Partitions int  // of the table topic
-	Idle       int  // groups that nobody writes to
-	Replica    bool // another cluster follows the bucket
-	// Transactions is how many transactional ids write; with them comes a topic that
-	// is compacted.
+	Dirs       int  // data directories per broker; with two, replicas move between them
+	Partitions int  // partitions of the table topic
+	Idle       int  // Raft groups that no client writes to
+	Replica    bool // a read replica follows the bucket
+	// Transactions is the number of transactional ids. If it is not 0, there is also a compacted
+	// topic.
 	Transactions int
-	// Copies: what the table topic gets is copied to another topic, exactly once, in
-	// transactions with the offsets.
+	// Copies adds a client that copies the table topic to another topic, exactly once.
 	Copies bool
-	// Shares: a share group reads the table topic.
+	// Shares adds a share group that reads the table topic.
 	Shares bool
 	Length time.Duration
 
 	JournalFileBytes int64
 	SegmentBytes     int64
 	LocalBytes       int64 // local retention
-	RetentionBytes   int64 // of the log; -1 keeps all
-	SlowFlushes      bool  // journals take their time
-	WriteCaching     bool  // producers are answered from memory
+	RetentionBytes   int64 // total retention; -1 keeps everything
+	SlowFlushes      bool  // journal flushes are often delayed
+	WriteCaching     bool  // producers get acks from memory (write.caching)
 	ValueBytesMax    int
-	TailBytesMax     int // of one partition in one tail object
+	TailBytesMax     int // limit for one partition in one tail object
 
-	ProduceEvery time.Duration // of one producer, on average
+	ProduceEvery time.Duration // mean interval between the batches of one producer
 
-	DeleteEvery time.Duration // clients delete records; 0 is never
-	FenceEvery  time.Duration // another writer comes up under a transactional id
+	DeleteEvery time.Duration // a client deletes records; 0 means never
+	FenceEvery  time.Duration // a new writer takes over a transactional id
 
-	// What goes wrong, as mean pauses; 0 is never.
-	CrashEvery   time.Duration // a process dies at some call
-	CrashIn      string        // an actor that dies more often than others; "" for none
-	CrashShare   int           // it is armed at one of so many of its turns
-	PowerShare   int           // of ten crashes, how many cut the power
+	// Faults. A duration is the mean interval between two faults; 0 means never.
+	CrashEvery   time.Duration // a process crashes at some disk or bucket call
+	CrashIn      string        // an actor that triggers additional crashes; "" for none
+	CrashShare   int           // one in this many turns of that actor triggers a crash
+	PowerShare   int           // crashes out of ten that also cut the power
 	OutageEvery  time.Duration // the bucket is down, flaky or slow
-	CutOffEvery  time.Duration // one broker does not reach it
-	Flaky        bool          // it is never anything but flaky
-	FullEvery    time.Duration // the disk is full
-	SyncEvery    time.Duration // an fsync of the journal, or of a segment or its like, fails
-	RestoreEvery time.Duration // the data directory is lost, or left behind
-	ZombieShare  int           // of ten restores, how many leave the old brokers running
-	UnreadShare  int           // of ten restores, how many die when all is done but the report
+	CutOffEvery  time.Duration // one broker cannot reach the bucket
+	Flaky        bool          // every outage is of the flaky kind
+	FullEvery    time.Duration // a disk is full
+	SyncEvery    time.Duration // an fsync of a journal file or partition file fails
+	RestoreEvery time.Duration // the cluster is abandoned and restored from the bucket
+	ZombieShare  int           // restores out of ten that leave the old brokers running
+	UnreadShare  int           // restores out of ten that crash just before their report
 
-	// Among several brokers.
-	PartitionEvery time.Duration // the network is cut
-	PauseEvery     time.Duration // a process is stopped and goes on
+	// Faults that are mainly for clusters of several brokers.
+	PartitionEvery time.Duration // the network is partitioned
+	PauseEvery     time.Duration // a process is paused
 	ClockEvery     time.Duration // a broker's clock jumps
 	SlowEvery      time.Duration // a broker's disk is slow
-	TransferEvery  time.Duration // a leader hands over
-	WipeEvery      time.Duration // a disk comes back empty
-	RotEvery       time.Duration // flushed bits change
+	TransferEvery  time.Duration // a leader transfers its leadership
+	WipeEvery      time.Duration // a broker restarts with empty disks
+	RotEvery       time.Duration // bits flip in a flushed file
 }
 
-// draw makes a seed's shape.
+// draw returns a random shape.
 func draw(rng *rand.Rand) Shape {
 	pick := func(n ...int64) int64 { return n[rng.IntN(len(n))] }
 	often := func() time.Duration { return time.Duration(2000+rng.IntN(5000)) * time.Millisecond }
@@ -94,7 +93,7 @@ func draw(rng *rand.Rand) Shape {
 	return s
 }
 
-// transact makes it a history with transactions.
+// transact adds transactions to the shape, and sometimes a copier or a share group.
 func (s *Shape) transact(rng *rand.Rand) {
 	s.Transactions, s.Partitions, s.Idle = 1+rng.IntN(3), 1+rng.IntN(2), 0
 	if rng.IntN(2) == 0 {
@@ -111,27 +110,27 @@ func (s *Shape) transact(rng *rand.Rand) {
 	}
 }
 
-// copy makes it a history with a copier.
+// copy adds a copier to the shape.
 func (s *Shape) copy() {
 	s.Copies = true
 	s.keep()
 }
 
-// share makes it a history with a share group.
+// share adds a share group to the shape.
 func (s *Shape) share() {
 	s.Shares = true
 	s.keep()
 }
 
-// keep has the table topic stay as groups read it. A restore in the middle of a history
-// may tear its last transactions (docs/attacks/restore.md), and takes back what was acknowledged
-// last: so there is only the one at its end.
+// keep disables everything that removes records from the table topic while groups read it. That
+// includes restores before the epilogue: they may tear the last transactions
+// (docs/attacks/restore.md) and lose the last acked records.
 func (s *Shape) keep() { s.RetentionBytes, s.DeleteEvery, s.RestoreEvery = -1, 0, 0 }
 
-// groups reports a history with a coordinator of groups.
+// groups reports whether the history needs a group coordinator.
 func (s *Shape) groups() bool { return s.Copies || s.Shares }
 
-// settings are the table topic's properties.
+// settings returns the configuration of the table topic.
 func (s *Shape) settings() topicconfig.Settings {
 	t := topicconfig.Defaults()
 	t.Tiered = true
@@ -142,7 +141,7 @@ func (s *Shape) settings() topicconfig.Settings {
 	return t
 }
 
-// idleSettings are those of the groups that nobody writes to.
+// idleSettings returns the configuration of the partitions that no client writes to.
 func (s *Shape) idleSettings() topicconfig.Settings {
 	t := topicconfig.Defaults()
 	t.Retention, t.RetentionBytes = topicconfig.Unlimited, topicconfig.Unlimited

@@ -9,13 +9,13 @@ import (
 	"tidewater/broker/share"
 )
 
-// sharer is a member of the share group. It reads one partition after the other, and
-// says of each record what became of it before it goes on.
+// shareConsumer is a member of the share group. It fetches from one partition at a time, and
+// acknowledges all records before it fetches again.
 type shareConsumer struct {
 	caller
 	member share.Member
-	epoch  int32  // 0 while it has not joined
-	told   string // the last error of a read
+	epoch  int32  // member epoch; 0 until it has joined
+	told   string // the last fetch error, so that the trace does not repeat it
 }
 
 func (w *world) newShareConsumer() {
@@ -28,7 +28,7 @@ func (m *shareConsumer) soon() {
 	m.w.add(m.w.jitter(m.w.shape.ProduceEvery), event{front: true, run: m.turn})
 }
 
-// turn joins, or reads from some partition.
+// turn joins the group if necessary, and otherwise fetches from a random partition.
 func (m *shareConsumer) turn() {
 	w := m.w
 	slot := int32(w.rng.IntN(w.shape.Partitions))
@@ -66,8 +66,8 @@ func (m *shareConsumer) turn() {
 	})
 }
 
-// call has the leader of a partition do something; then is told what came of it, or
-// that nothing did in time.
+// call runs do on the presumed leader of a partition. It calls then exactly once, with the result
+// or with errDied after a timeout.
 func (m *shareConsumer) call(slot int32, do func(proc *process) error, then func(proc *process, err error)) {
 	w := m.w
 	answered := false
@@ -85,7 +85,7 @@ func (m *shareConsumer) call(slot int32, do func(proc *process) error, then func
 	proc := n.process
 	w.add(w.millis(0, 5), event{process: proc, run: func() {
 		err := do(proc)
-		if w.rng.IntN(40) == 0 { // the connection broke under the answer
+		if w.rng.IntN(40) == 0 { // the connection breaks and the response is lost
 			w.add(w.millis(0, 50), event{process: proc, run: func() { proc.shares.LeaveAll(m) }})
 			return
 		}
@@ -93,8 +93,8 @@ func (m *shareConsumer) call(slot int32, do func(proc *process) error, then func
 	}})
 }
 
-// work takes its time, and then says what became of the records. Now and then the
-// member dies with them, or takes longer than it may.
+// work simulates the processing of records, and then acknowledges them. Sometimes the member
+// crashes instead, or takes longer than the acquisition lock lasts.
 func (m *shareConsumer) work(proc *process, slot int32, got []given) {
 	w := m.w
 	d := w.millis(0, 200)
@@ -123,7 +123,9 @@ func (m *shareConsumer) work(proc *process, slot int32, got []given) {
 	}})
 }
 
-// judge says what becomes of records: some make every member fail, some are no good.
+// judge chooses the acknowledgement for each record. Most records are accepted, and a few are
+// released or rejected at random. One offset in 41 is always released, so that it reaches the
+// delivery limit.
 func (m *shareConsumer) judge(got []given) (acks []share.Acknowledgement) {
 	for _, g := range got {
 		what := share.Accept

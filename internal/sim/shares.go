@@ -13,16 +13,16 @@ import (
 	"tidewater/internal/record"
 )
 
-// A share group reads the table topic. Its share-partitions are led where the
-// partitions are; a process does one thing at a time for them, and has the coordinator
-// keep what became of it, as package broker does.
+// A share group reads the table topic. The leader of a partition also leads its share-partition,
+// and stores the state through the group coordinator, as package broker does. A process runs one
+// share operation at a time.
 
 const (
 	shareGroup = "sharers"
-	// shareLock is how long a member may have a record, shareTimes how often one is given.
+	// shareLock is the duration of an acquisition lock. shareTimes is the delivery limit.
 	shareLock  = 1200 * time.Millisecond
 	shareTimes = 3
-	// keepWithin is how long a coordinator is waited for.
+	// keepWithin is how long a leader waits for the coordinator.
 	keepWithin = 600 * time.Millisecond
 )
 
@@ -39,13 +39,13 @@ func (proc *process) openShares() {
 	proc.every("shares", 300*time.Millisecond, func() error {
 		proc.shares.Step()
 		for _, p := range proc.shares.Unkept() {
-			_ = p.Keep(context.Background()) // the next turn
+			_ = p.Keep(context.Background()) // the next turn retries
 		}
 		return nil
 	})
 }
 
-// keeper is the way to the coordinator of the share group.
+// keeper implements share.Persister with calls to the group coordinator.
 type keeper struct{ proc *process }
 
 // Take implements share.Persister.
@@ -64,7 +64,8 @@ func (k keeper) Save(_ context.Context, key share.Key, s *share.State) error {
 	return k.ask(func(to *process, done func(int16)) { to.groups.SaveShare(key, s, done) })
 }
 
-// ask asks the coordinator once, and lets everything else go on until it answers.
+// ask sends one request to the coordinator, and runs other events until the response arrives or
+// keepWithin has passed.
 func (k keeper) ask(do func(to *process, done func(code int16))) error {
 	proc, w := k.proc, k.proc.w
 	to := leaderOf(proc.reach(), w.offsets().slot)
@@ -91,20 +92,22 @@ func (k keeper) ask(do func(to *process, done func(code int16))) error {
 	return nil
 }
 
-// given is a record that a member has.
+// given is a record that a member has acquired, with its delivery count.
 type given struct {
 	slot   int32
 	offset record.Offset
 	count  int16
 }
 
-// shared is what is known of such a record.
+// shared is the delivery history of one record.
 type shared struct {
-	settled bool  // a member said that it is through, or was about to
-	through int   // when it was told that this is kept, on the deals' clock; 0 is never
-	count   int16 // the last delivery
+	settled bool  // a member decided to accept or reject it
+	through int   // when that was confirmed, by transactions.clock; 0 means never
+	count   int16 // delivery count of the last delivery
 }
 
+// sharedAt returns the delivery history of a record. The map key holds the offset in place of a
+// producer id.
 func (w *world) sharedAt(slot int32, o record.Offset) *shared {
 	at := place{slot, batchID{producer: int64(o)}}
 	s := w.shared[at]
@@ -115,7 +118,8 @@ func (w *world) sharedAt(slot int32, o record.Offset) *shared {
 	return s
 }
 
-// give acquires records for a member that asked at some time.
+// give acquires records for a member, like a ShareFetch, and checks each delivery. asked is the
+// time of the request, by transactions.clock.
 func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got []given, err error) {
 	w, ctx, p := proc.w, context.Background(), proc.parts[slot]
 	if _, err := proc.shares.Enter(m, share.Opening, share.Owner{Conn: conn, Client: m.ID}, []record.PartitionID{p.ID()}, nil); err != nil {
@@ -141,7 +145,7 @@ func (proc *process) give(m share.Member, conn any, slot int32, asked int) (got 
 	return got, nil
 }
 
-// linesOf are the records of batches, by offset.
+// recordsOf returns the records in batches, by offset.
 func (w *world) recordsOf(batches []byte) map[record.Offset]loggedRecord {
 	out := map[record.Offset]loggedRecord{}
 	var r record.Reader
@@ -160,8 +164,9 @@ func (w *world) recordsOf(batches []byte) map[record.Offset]loggedRecord {
 	return out
 }
 
-// checkGiven compares a delivery with the story of the partition, and with what the
-// group was told before the member asked.
+// checkGiven checks one delivery. The record must be visible, match the reference log, and be
+// within the delivery limit. It must not have been confirmed as accepted or rejected before the
+// member sent its request.
 func (w *world) checkGiven(t *model, o record.Offset, count int16, asked int, got loggedRecord) {
 	s := w.sharedAt(t.slot, o)
 	w.stats.Shared++
@@ -183,7 +188,8 @@ func (w *world) checkGiven(t *model, o record.Offset, count int16, asked int, go
 	s.count = count
 }
 
-// unshared gives a partition of which the share group needs something, or may: -1 for none.
+// unshared returns the slot of a partition that the share group is not known to have finished, or
+// -1 if there is none.
 func (w *world) unshared() int32 {
 	if !w.shape.Shares {
 		return -1
@@ -209,8 +215,8 @@ func (w *world) unshared() int32 {
 	return -1
 }
 
-// auditShares looks at each record that counts when the group is past all of them: it
-// was accepted, rejected, or given up after its last delivery.
+// auditShares runs after the share group has finished. Each visible record must have been accepted
+// or rejected, or have reached the delivery limit.
 func (w *world) auditShares() {
 	for _, t := range w.parts[:w.shape.Partitions] {
 		for _, r := range t.referenceLog.counted() {
@@ -222,7 +228,7 @@ func (w *world) auditShares() {
 	}
 }
 
-// acknowledge takes what a member says of records, and returns when that is kept.
+// acknowledge applies a member's acknowledgements, and returns when they are stored.
 func (proc *process) acknowledge(m share.Member, slot int32, acks []share.Acknowledgement) error {
 	ctx, p := context.Background(), proc.parts[slot]
 	of, err := proc.shares.Open(ctx, share.Key{Group: m.Group, PartitionID: p.ID()}, p.Partition)

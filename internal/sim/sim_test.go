@@ -18,20 +18,20 @@ var (
 	shareFlag = flag.String("share", "0/1", "k/n: TestSeeds plays every n-th seed, from k on, so that n processes play all")
 )
 
-// Worlds are short-lived: what they leave is not worth collecting often.
+// TestMain makes garbage collection less frequent, because each history allocates much and is
+// short.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	os.Exit(m.Run())
 }
 
-// shortSeeds is how many seeds `make test` plays; `make test-all` and `make sim` play more.
+// shortSeeds is the number of seeds that `make test` runs. `make test-all` and `make sim` run more.
 const shortSeeds = 40
 
-// twiceEvery is the share of seeds that are played twice and must end equal.
+// One in twiceEvery seeds runs twice, to check that it is deterministic.
 const twiceEvery = 10
 
-// play runs one history with the randomness of the whole process from its seed:
-// etcd/raft draws from crypto/rand.
+// play runs one history. It also seeds crypto/rand, because etcd/raft draws from it.
 func play(t *testing.T, cfg Config) *Report {
 	cryptotest.SetGlobalRandom(t, cfg.Seed)
 	return Run(context.Background(), cfg)
@@ -51,8 +51,8 @@ func report(t *testing.T, r *Report) {
 	t.Errorf("replay it: make sim SEED=%d", r.Seed)
 }
 
-// TestSeeds plays the first seeds: no rule is broken, some histories played
-// twice end equal, and all together they held what the rules are about.
+// TestSeeds runs the first seeds. No rule may be violated, and the seeds that run twice must
+// produce the same trace. A run of at least 200 seeds must also exercise every counter in Stats.
 func TestSeeds(t *testing.T) {
 	if *seedFlag != 0 {
 		return
@@ -94,7 +94,7 @@ func (s *Stats) add(o Stats) {
 	}
 }
 
-// TestSeed plays the one seed that -seed names, twice.
+// TestSeed runs the seed from the -seed flag twice, and compares the traces.
 func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		return

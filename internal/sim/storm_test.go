@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// stormSeeds is how many storms are played; each is worth several usual seeds.
+// stormSeeds is the number of seeds that TestStorm runs. Each has the faults of several ordinary
+// seeds.
 const stormSeeds = 20
 
-// Everything goes wrong often and at once, and no rule is broken.
+// No rule is violated when all single-broker faults are frequent and overlap.
 func TestStorm(t *testing.T) {
 	if *seedFlag != 0 {
 		return
 	}
 	seeds := uint64(stormSeeds)
 	if testing.Short() {
-		seeds = 4 // each kind once
+		seeds = 4 // one seed for each value of CrashIn
 	}
 	for seed := uint64(1); seed <= seeds; seed++ {
 		s := shape(func(s *Shape) {

@@ -21,26 +21,27 @@ import (
 	"tidewater/tiering/remote"
 )
 
-// tier is one life's side of the bucket.
+// tier holds the parts of a process that use the bucket.
 type tier struct {
 	cache     *remote.Cache
-	passed    bool // a newer incarnation owns the bucket
+	passed    bool // the process knows that a newer incarnation owns the bucket
 	set       archive.Set
 	ends      *bucket.Ends
 	keeper    *archive.Housekeeper
 	committer *commit.Committer
-	errs      map[string]error // of each actor's last turn
+	errs      map[string]error // result of each actor's last turn
 }
 
-// heartbeatEvery is how often a broker with nothing new writes a tail object.
+// heartbeatEvery is how often an idle broker writes a tail object.
 const heartbeatEvery = 4 * time.Second
 
-// connect takes the bucket into use, with the broker's own code.
+// connect claims the bucket with the broker's own code, and sets up the archivers, the housekeeper,
+// the table committer and the tail uploads.
 func (proc *process) connect(ctx context.Context) error {
 	w, t := proc.w, &proc.tier
 	claim := bucket.Claim{
 		Store: proc.bucket, Layout: proc.node.c.layout, Node: proc.node.id, Boot: 1, InUse: true,
-		Probe:  func(context.Context, bool) error { return nil }, // the probe races, which no seed repeats
+		Probe:  func(context.Context, bool) error { return nil }, // probes are not deterministic
 		Writer: func() string { return fmt.Sprintf("writer %016x", w.rng.Uint64()) },
 	}
 	series, err := claim.Take(ctx)
@@ -72,7 +73,7 @@ func (proc *process) connect(ctx context.Context) error {
 	return nil
 }
 
-// archive uploads a partition's segments from now on.
+// archive registers a partition for segment uploads.
 func (proc *process) archive(p *hosted) {
 	s := bucket.Source{Partition: p.Partition}
 	proc.tier.set.Add(archive.Hosted{Source: s, Archive: archive.NewPartition(archive.Config{
@@ -107,7 +108,8 @@ func (proc *process) keeperConfig() archive.HousekeeperConfig {
 	}
 }
 
-// exchange asks the other brokers how far the bucket holds what they lead.
+// exchange collects from the reachable brokers how far the bucket holds the partitions that they
+// lead.
 func (proc *process) exchange() {
 	for _, o := range proc.reach() {
 		if o != proc {
@@ -117,8 +119,8 @@ func (proc *process) exchange() {
 	}
 }
 
-// bucketEnd is how far the bucket is known to hold a partition; 0 when it is not known. What was
-// once told must hold after a restore.
+// bucketEnd returns how far the bucket is known to hold a partition, or 0 if that is unknown. The
+// model records the result, and a later restore must reach it.
 func (proc *process) bucketEnd(id record.PartitionID) record.Offset {
 	proc.exchange()
 	end := proc.tier.ends.End(id)
@@ -131,12 +133,12 @@ func (proc *process) bucketStart(id record.PartitionID) record.Offset {
 	return proc.tier.ends.Start(id)
 }
 
-// tableIdent names the one table.
+// tableIdent returns the name of the only table.
 func tableIdent() catalog.Ident {
 	return catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: topicName}
 }
 
-// newCatalog is our own catalog over a store.
+// newCatalog opens Tidewater's built-in catalog on a store.
 func (w *world) newCatalog(store objstore.Store, l manifest.Layout) (*server.Server, error) {
 	return server.New(server.Config{
 		Store: store, Root: bucketURI, Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID),
@@ -144,7 +146,7 @@ func (w *world) newCatalog(store objstore.Store, l manifest.Layout) (*server.Ser
 	})
 }
 
-// tableSettings are those of the topic that has a table.
+// tableSettings returns the table configuration of the table topic.
 func tableSettings() commit.Topic { return commit.Topic{Mode: mode.KeyValue{}} }
 
 func (proc *process) newCommitter() (*commit.Committer, error) {
@@ -162,7 +164,8 @@ func (proc *process) newCommitter() (*commit.Committer, error) {
 	})
 }
 
-// logs decides which broker writes the table, and from which logs, as in the product.
+// logs returns the broker's own logic for choosing which broker writes the table, and from which
+// replicas.
 func (proc *process) logs() *tables.Logs {
 	return &tables.Logs{
 		Fault:   proc.w.cfg.Tables,
@@ -174,7 +177,7 @@ func (proc *process) logs() *tables.Logs {
 	}
 }
 
-// sources are the partitions as the table's committer reads them.
+// sources returns the partitions that the table committer reads.
 func (proc *process) sources() []translate.Source {
 	return proc.logs().Sources(proc.w.ids.topic, int32(proc.w.shape.Partitions))
 }
@@ -182,8 +185,8 @@ func (proc *process) sources() []translate.Source {
 // commits reports whether this broker writes the table.
 func (proc *process) commits() bool { return proc.logs().Writes(proc.w.ids.topic) }
 
-// translated is what the table is known to have, as the broker that commits
-// tells; retention must not pass it.
+// translated returns the table's end offset for a partition, according to the broker that writes
+// the table. Retention must not delete records at or above it.
 func (proc *process) translated(id record.PartitionID) record.Offset {
 	p := leaderOf(proc.reach(), 0)
 	if p == nil || p.process.tier.committer == nil {
@@ -193,7 +196,8 @@ func (proc *process) translated(id record.PartitionID) record.Offset {
 	return tables.EndsOf(&status.Offsets, id.Topic)[id.Partition].End
 }
 
-// passed ends the acks of a broker whose incarnation is over.
+// passed records that a newer incarnation exists. The process must not ack writes to tiered topics
+// afterwards.
 func (proc *process) passed() {
 	if !proc.tier.passed {
 		proc.tier.passed = true
@@ -204,5 +208,5 @@ func (proc *process) passed() {
 	}
 }
 
-// unreached: the bucket was not taken into use yet.
+// errUnreached means that connect has not succeeded yet.
 var errUnreached = errors.New("the bucket has not been reached yet")

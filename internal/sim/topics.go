@@ -8,8 +8,8 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// topic is one that clients use, themselves or through a coordinator. Their
-// partitions have a truth each.
+// topic is a topic that clients use, directly or through a coordinator. Each of its partitions has
+// a model.
 type topic struct {
 	name       string
 	id         record.TopicID
@@ -17,12 +17,12 @@ type topic struct {
 	tiered     bool
 	compacted  bool
 	internal   bool // a coordinator's log
-	copy       bool // of the table topic
+	copy       bool // the copier's output
 	settings   func(*Shape) topicconfig.Settings
 }
 
-// Names that Kafka gives, or that tell topics apart in a trace. The table is made
-// of the first topic, whose partitions are the world's first.
+// Topic names. topicName is the table topic, whose partitions take the first slots. registerName is
+// the compacted topic.
 const (
 	topicName        = "orders"
 	transactionsName = "__transaction_state"
@@ -31,7 +31,7 @@ const (
 	copiesName       = "copies"
 )
 
-// newTopics makes the topics that a shape asks for.
+// newTopics creates the topics that the shape needs.
 func (w *world) newTopics() {
 	w.random(w.ids.topic[:])
 	w.addTopic(topic{name: topicName, id: w.ids.topic, partitions: int32(w.shape.Partitions), tiered: true, settings: (*Shape).settings})
@@ -61,7 +61,7 @@ func (w *world) addTopic(t topic) {
 	}
 }
 
-// tiered are the topics that a bucket has.
+// tiered returns the topics that are stored in the bucket.
 func (w *world) tiered() (out []*topic) {
 	for _, t := range w.topics {
 		if t.tiered {
@@ -71,7 +71,7 @@ func (w *world) tiered() (out []*topic) {
 	return out
 }
 
-// truth is what is known of a partition, nil for a group that no client uses.
+// model returns the model of a partition, or nil for a Raft group that no client uses.
 func (w *world) model(id record.PartitionID) *model {
 	for _, t := range w.parts {
 		if t.id == id {
@@ -81,19 +81,20 @@ func (w *world) model(id record.PartitionID) *model {
 	return nil
 }
 
-// dir is where the bucket has a partition.
+// dir returns the location of a partition in the bucket.
 func (w *world) dir(l manifest.Layout, id record.PartitionID) manifest.Dir {
 	return manifest.Dir{Layout: l, Topic: w.model(id).topic.name, ID: id}
 }
 
-// coordinatorSettings are those of __transaction_state, as a broker makes it.
+// coordinatorSettings returns the configuration of __transaction_state and __consumer_offsets.
 func (s *Shape) coordinatorSettings() topicconfig.Settings {
 	t := s.settings()
 	t.RetentionBytes, t.WriteCaching = topicconfig.Unlimited, false
 	return t
 }
 
-// registerSettings are those of a topic that is compacted as soon as may be.
+// registerSettings returns the configuration of the compacted topic, tuned to compact early and
+// often.
 func (s *Shape) registerSettings() topicconfig.Settings {
 	t := topicconfig.Defaults()
 	t.CleanupDelete, t.CleanupCompact = false, true

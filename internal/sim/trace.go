@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// trace is everything that happened, as a hash, and its last lines as text.
+// trace keeps a hash of everything that happened in a history, and its last lines as text.
 type trace struct {
 	hash hash.Hash64
 	ring [traceLines]string
 	n    int
-	all  func(string) // told every line; nil for nobody
+	all  func(string) // receives every line; may be nil
 }
 
-// traceLines is how much of a history a failure shows.
+// traceLines is the number of lines that a failure report shows.
 const traceLines = 40
 
 func newTrace(all func(string)) trace { return trace{hash: fnv.New64a(), all: all} }
 
-// note hashes what is too frequent for a line.
+// note adds to the hash without a line of text, for frequent events.
 func (t *trace) note(parts ...string) {
 	for _, p := range parts {
 		_, _ = t.hash.Write([]byte(p))

@@ -8,25 +8,28 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// deals are the transactions that clients made, and what they know of them. What
-// Kafka promises is held, by Jepsen's names (harness/lists.go says what is left out):
-// a transaction counts in all its partitions or in none, and never unless its commit
-// was asked for; and what it writes lies behind all that counted before it began.
+// transactions records every transaction that a writer began, and what clients learned about it.
+// The checks cover Kafka's guarantees, and use Jepsen's names for the anomalies (harness/lists.go
+// explains which ones do not apply):
+//
+//   - A transaction is visible in all its partitions or in none.
+//   - A transaction is visible only if its writer requested the commit.
+//   - Its records follow those of all transactions that were committed or read before it began.
 type transactions struct {
-	clock int // goes on with each event
+	clock int // logical clock that orders client events
 	all   []*transaction
 	by    map[place]*transaction
-	// cut are the producers of which a restore has reported that a partition may lack records.
+	// cut holds the producers and partitions for which a restore reported possibly missing records.
 	cut map[part]bool
 }
 
-// part is what a producer wrote to one partition.
+// part identifies the records of one producer in one partition.
 type part struct {
 	slot     int32
 	producer int64
 }
 
-// report notes what a restore says of committed transactions that it found in part.
+// report records the losses that a restore reported for committed transactions.
 func (d *transactions) report(w *world, lost []manifest.LostPart) {
 	for _, x := range lost {
 		if t := w.place(txn.Place{Topic: x.Topic, Partition: x.Partition}); t != nil {
@@ -35,27 +38,31 @@ func (d *transactions) report(w *world, lost []manifest.LostPart) {
 	}
 }
 
-// place names a batch in a partition.
+// place identifies a batch in a partition.
 type place struct {
 	slot int32
 	name batchID
 }
 
-// deal is one transaction. Its times are the deals' clock, 0 is never.
+// transaction is one transaction of a writer. Its times come from transactions.clock; 0 means
+// never.
 type transaction struct {
 	producer *writer
 	number   int
 	wrote    []place
 	began    int
-	asked    int // its commit was about to be asked for
-	acked    int // its commit was answered
-	aborted  int // its abort was answered
-	read     int // a reader of committed data had a record of it
-	atRisk   bool
-	// decided is the end of __transaction_state when the commit was answered: the decision is below.
+	asked    int // the writer first requested the commit
+	acked    int // the commit was acked
+	aborted  int // the abort was acked
+	read     int // a read_committed consumer first received one of its records
+	// atRisk is set if a restore ran after the transaction began, and the cluster had not settled
+	// before that restore.
+	atRisk bool
+	// decided is the end offset of __transaction_state when the commit was acked, so the commit
+	// decision lies below it. It is 0 if a restore may have lost the decision.
 	decided record.Offset
-	// partial: a restore brought only a part of it back, or nothing although the bucket has the
-	// decision to commit it. unproven: the bucket did not prove that it was committed.
+	// partial is set if a restore recovered only some of the batches, or none although the bucket
+	// had the commit decision. unproven is set if the bucket had no proof of the commit then.
 	partial, unproven bool
 }
 
@@ -70,14 +77,14 @@ func (d *transactions) begin(p *writer) *transaction {
 	return x
 }
 
-// write notes a batch that is about to be sent.
+// write records a batch that is about to be sent.
 func (d *transactions) write(x *transaction, t *model, b record.Batch) {
 	at := place{t.slot, batchIDOf(b)}
 	x.wrote = append(x.wrote, at)
 	d.by[at] = x
 }
 
-// read notes that a reader of committed data was given a batch.
+// read records that a read_committed consumer received a batch.
 func (d *transactions) read(w *world, t *model, one *loggedBatch) {
 	x := d.by[place{t.slot, one.name}]
 	if x == nil || x.read > 0 {
@@ -89,9 +96,9 @@ func (d *transactions) read(w *world, t *model, one *loggedBatch) {
 	}
 }
 
-// shake notes a restore. It brings the logs back to moments that differ by up to a
-// second, so that what was not at rest may be there in part; a topic that is not in
-// the bucket is empty.
+// markAtRisk prepares the checks for a restore. The restored logs end at moments up to a second
+// apart, so a transaction may survive only in part unless the cluster had settled. Topics that are
+// not tiered come back empty, so their batches are no longer expected.
 func (d *transactions) markAtRisk(w *world) {
 	for _, p := range w.writers {
 		p.replaced = 0 // the restore may have lost the producer that replaced it
@@ -102,16 +109,16 @@ func (d *transactions) markAtRisk(w *world) {
 	}
 }
 
-// restored looks for transactions of which a restore brings only a part back, or nothing, and
-// whether the bucket proves that they were committed: by a commit marker in any log, or by the
-// decision. Without proof a restore cannot know that records are missing, and need not report it:
+// restored finds the committed transactions that a restore recovered in part or not at all. It also
+// records whether the bucket proves the commit, by a commit marker in any log or by the
+// coordinator's decision. Without proof a restore cannot detect the loss, and need not report it:
 //
 //	| records | marker | deleted by clients | restored ...     partition 0
 //	| records ...      | ends here: the rest is lost           partition 1
 //	                   | ends here: the decision is lost       __transaction_state
 //
-// A log lacks a marker only if clients deleted everything up to it. So nobody can read a part of
-// such a transaction: it looks like one that was lost as a whole.
+// A restored log lacks the marker of a committed batch only if clients deleted everything up to the
+// marker. So no consumer can read a part of such a transaction: it appears to be lost as a whole.
 func (d *transactions) restored(w *world) {
 	decisions := w.place(txn.Place{Topic: transactionsName})
 	for _, x := range d.all {
@@ -130,14 +137,15 @@ func (d *transactions) restored(w *world) {
 				proven = proven || t.referenceLog.endOf(i) >= t.first
 			}
 		}
-		// Only the restore that loses a part can find that out: clients may delete the proof later.
+		// Judge the proof at the restore that loses the batches, because clients may delete it
+		// later.
 		if missing && (kept || x.decided > 0) && !x.partial {
 			x.partial, x.unproven = true, !proven
 		}
 	}
 }
 
-// audit compares what clients know with the logs, when all has come to rest.
+// audit compares what the clients observed with the reference logs, after the cluster has settled.
 func (d *transactions) audit(w *world) {
 	for _, x := range d.all {
 		d.whole(w, x)
@@ -149,10 +157,13 @@ func (d *transactions) audit(w *world) {
 	}
 }
 
-// whole looks whether a transaction counts as its end says.
+// whole checks that a transaction is atomic, and that its visibility matches the outcome that its
+// writer observed.
 func (d *transactions) whole(w *world, x *transaction) {
-	var fates [dropped + 1]int // absent is undecided: nothing is at rest
-	var secret []place         // absent, and no restore has said so
+	// No transaction is open after the cluster has settled, so undecided counts the missing
+	// batches.
+	var fates [dropped + 1]int
+	var secret []place // missing batches that no restore reported
 	for _, at := range x.wrote {
 		s := w.parts[at.slot].referenceLog
 		if i, ok := s.at[at.name]; ok {
@@ -169,12 +180,14 @@ func (d *transactions) whole(w *world, x *transaction) {
 	case n > 0 && (x.asked == 0 || x.aborted > 0):
 		w.violate(abortedRead, "%d batches of transaction %d of %s count, nobody asked to commit it", n, x.number, x.producer.id)
 	case x.unproven:
+		// The restore could not have detected the loss; see restored.
 	case n > 0 && fates[dropped] > 0:
 		w.violate(torn, "%d batches of transaction %d of %s count, %d are there and do not", n, x.number, x.producer.id, fates[dropped])
 	case (n > 0 || x.partial) && len(secret) > 0 && x.atRisk:
 		w.violate(torn, "%d of %d batches of transaction %d of %s count, and no restore reported that partition %d lacks one of producer %d",
 			n, len(x.wrote), x.number, x.producer.id, secret[0].slot, secret[0].name.producer)
 	case x.atRisk:
+		// A restore may lose the whole transaction, or a part that it reports.
 	case n > 0 && n < len(x.wrote):
 		w.violate(torn, "%d of %d batches of transaction %d of %s count", n, len(x.wrote), x.number, x.producer.id)
 	case n == 0 && len(x.wrote) > 0 && (x.acked > 0 || x.read > 0):
@@ -182,8 +195,9 @@ func (d *transactions) whole(w *world, x *transaction) {
 	}
 }
 
-// order looks for transactions that lie before others which were over when they
-// began.
+// order checks that a partition respects the real-time order of transactions. It walks the visible
+// batches and tracks the transaction that began last. No later batch may belong to a transaction
+// that was committed (G0) or read (G1c) before that one began.
 func (d *transactions) order(w *world, t *model) {
 	youngest := &transaction{}
 	for i := range t.referenceLog.batches {

@@ -32,12 +32,12 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Config is one history.
+// Config describes one history.
 type Config struct {
 	Seed uint64
-	// Shape replaces what the seed would draw; nil lets it draw.
+	// Shape overrides the shape that is drawn from the seed, unless it is nil.
 	Shape *Shape
-	// The planted faults. The zero values are the program as it is.
+	// Planted faults: deliberate bugs that the checks must catch. The zero values plant none.
 	Journal journal.Fault
 	Raft    multiraft.Fault
 	Parts   partition.Fault
@@ -51,43 +51,47 @@ type Config struct {
 	Groups  group.Fault
 	Shares  share.Fault
 	Restore restored.Fault
-	Disk    []disk.Rule // of every disk
-	// Blind are rules not to be checked by looking into memory or bucket, to
-	// show that what clients see breaks another rule.
+	Disk    []disk.Rule // applied to every disk
+	// Blind disables the checks of these rules that inspect broker memory or the bucket. Tests use
+	// it to show that the effects of a fault on clients are caught too.
 	Blind []Rule
-	// Line is told every line of the trace; nil for nobody.
+	// Line receives every line of the trace. It may be nil.
 	Line func(string)
 }
 
-// Stats counts what a history had in it, so that a test can see that the
-// checkers were given something to check.
+// Stats counts what happened in a history, so that tests can verify that the checks were exercised.
 type Stats struct {
 	Acked, Reads, ColdReads, Crashes, PowerCuts, Outages, LostReplies, Full, SyncFailures    int
 	Restores, Zombies, FencedZombies, Segments, Rounds, JournalUses, Retries, Rows           int
 	ReplicaReads, Deletes, Elections, Truncations, Partitions, LostMessages, Doubled, Copies int
 	Pauses, ClockJumps, SlowDisks, Wipes, Rot, RotSeen, Missing, Replaced                    int
-	Replicated, ReplicatedLost                                                               int // entries answered for from memory, lost with it
-	CommittedByOthers                                                                        int // how often a leader was told before its own disk was done
-	Commits, Aborts, Fenced, LateMarkers, Compacted, Joined                                  int // of transactions; segments
-	Copied, CopiersFenced, Shared, SharedAgain                                               int // records
-	Moves, MovesCutOff, MovesCanceled                                                        int // of replicas between data directories
+	// Entries that were acked from memory, and those of them that were lost.
+	Replicated, ReplicatedLost int
+	// Commits that a leader learned of before its own flush finished.
+	CommittedByOthers int
+	// Transactions and their markers; compacted and merged segments.
+	Commits, Aborts, Fenced, LateMarkers, Compacted, Joined int
+	// The copier and the share group.
+	Copied, CopiersFenced, Shared, SharedAgain int
+	// Replica moves between data directories.
+	Moves, MovesCutOff, MovesCanceled int
 }
 
 // Report is the outcome of one history.
 type Report struct {
 	Seed       uint64
-	Hash       uint64 // of everything that happened
+	Hash       uint64 // hash of the whole trace
 	Events     int
 	Violations []Violation
-	Last       []string // lines of the trace
-	RotMended  int64    // segments
+	Last       []string // last lines of the trace
+	RotMended  int64    // number of repaired segments
 	Stats      Stats
 }
 
-// Rule names what was violated.
+// Rule names an invariant that the simulation checks.
 type Rule string
 
-// The rules that are checked.
+// The general rules.
 const (
 	acked     Rule = "acked stays readable"
 	same      Rule = "same bytes at the same offset"
@@ -112,8 +116,8 @@ const (
 	sane      Rule = "no panic, no corruption"
 )
 
-// The rules about transactions and compacted topics, by Jepsen's names where it has
-// one; a record that is there twice is "idempotent records once".
+// The rules for transactions, compacted topics and share groups. They use Jepsen's names where one
+// exists. Duplicates are reported under the rule once.
 const (
 	lost        Rule = "lost"
 	writeCycle  Rule = "write cycle (G0)"
@@ -133,8 +137,8 @@ type Violation struct {
 
 func (v Violation) String() string { return string(v.Rule) + ": " + v.Detail }
 
-// world is everything: the clock, the bucket, the disks, the brokers, the
-// clients, and what is known to be true.
+// world is the whole state of one history: the clock, the bucket, the clusters, the clients and the
+// models.
 type world struct {
 	cfg    Config
 	shape  Shape
@@ -146,43 +150,43 @@ type world struct {
 	trace  trace
 	events int
 	stats  Stats
-	rot    partition.Corruption // of all brokers
+	rot    partition.Corruption // corruption counters, shared by all brokers
 	log    *slog.Logger
 
 	violations []Violation
 
 	backingStore *backingStore
-	tables       *server.Server // the catalog, read as it really is
+	tables       *server.Server // the catalog without fault injection, for checks
 	outage       outage
 	healed       time.Time // when the last outage ended
-	// disturbed is until when a broker is, or was, alone kept from the bucket.
+	// disturbed is the latest time until which a single broker is or was cut off from the bucket.
 	disturbed      time.Time
 	ids            ids
-	active         *cluster // where clients go
+	active         *cluster // the cluster that clients use
 	clusters       []*cluster
 	topics         []*topic
-	parts          []*model // of all topics, by slot
+	parts          []*model // partitions of all topics, by slot
 	producers      []*producer
 	writers        []*writer
 	transactions   transactions
 	shared         map[place]*shared // by slot and offset
-	shareConsumers int               // that there ever were
-	replica        *replica          // nil without one
+	shareConsumers int               // number ever created
+	replica        *replica          // the read replica, or nil
 
-	depth     int  // of during on the stack
-	turns     int  // of actors on the stack
-	closing   bool // no new records, no new faults
-	rested    bool // everything had come to rest before what happens now
-	still     bool // an audit reads: nothing else happens
+	depth     int  // calls of during on the stack
+	turns     int  // actor turns on the stack
+	closing   bool // the epilogue has begun: no new records or faults
+	rested    bool // the cluster has settled, and passed the first audit
+	still     bool // an audit is reading, so no events run
 	restoring bool
 	restores  int
 	nextPID   int64
-	promises  int // that journals ever made
+	promises  int // number of promises that all journals have made
 	payload   uint64
-	alien     map[uint64]bool // payloads written to brokers of the past
+	alien     map[uint64]bool // true for payloads that were sent to a zombie cluster
 }
 
-// ids are the identities of the one cluster.
+// ids holds the cluster id and the topic ids, which all incarnations share.
 type ids struct {
 	cluster                 [16]byte
 	topic, idle, controller record.TopicID
@@ -196,11 +200,11 @@ const (
 	bucketURI      = "s3://lake"
 )
 
-// startMs is when a world begins: before the machine's clock, which iceberg-go
-// writes into table metadata, and which must not lie behind a snapshot's time.
+// startMs is the virtual start time. It must be earlier than the real clock: iceberg-go writes the
+// real time into table metadata, and that time must not precede a snapshot's timestamp.
 const startMs = 1_600_000_000_000
 
-// Run plays one history to its end and checks it.
+// Run simulates one history and reports the violations that it found.
 func Run(ctx context.Context, cfg Config) *Report {
 	w := newWorld(cfg)
 	w.trace.line(0, "seed %d: %+v", cfg.Seed, w.shape)
@@ -212,7 +216,7 @@ func Run(ctx context.Context, cfg Config) *Report {
 	}
 }
 
-// play lets the history happen, to its end or to the first panic.
+// play runs the history to its end, or to the first violation or panic.
 func (w *world) play(ctx context.Context) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -256,7 +260,7 @@ func newWorld(cfg Config) *world {
 	return w
 }
 
-// begin makes the first incarnation, its broker and the clients.
+// begin creates the first incarnation, starts its brokers and clients, and schedules the faults.
 func (w *world) begin(ctx context.Context) {
 	l := manifest.Layout{ClusterID: w.ids.cluster}
 	l, err := manifest.TakeIncarnation(ctx, w.backingStore, l, 0, manifest.ReasonCreate, "genesis")
@@ -309,16 +313,17 @@ func (w *world) uuid() (u uuid.UUID) {
 	return u
 }
 
+// say adds a line to the trace.
 func (w *world) say(format string, args ...any) { w.trace.line(w.elapsed(), format, args...) }
 
-// violate notes a broken rule; the history ends there.
+// violate records a violation, which ends the history.
 func (w *world) violate(rule Rule, format string, args ...any) {
 	v := Violation{rule, fmt.Sprintf(format, args...)}
 	w.violations = append(w.violations, v)
 	w.say("VIOLATION %s", v)
 }
 
-// violateUnlessBlind is violate for rules that Config.Blind may name.
+// violateUnlessBlind is like violate, but does nothing if Config.Blind lists the rule.
 func (w *world) violateUnlessBlind(rule Rule, format string, args ...any) {
 	if !slices.Contains(w.cfg.Blind, rule) {
 		w.violate(rule, format, args...)
@@ -327,17 +332,16 @@ func (w *world) violateUnlessBlind(rule Rule, format string, args ...any) {
 
 func (w *world) failed() bool { return len(w.violations) > 0 }
 
-// crash is what a dying process panics with.
+// crash is the panic value of a simulated process crash.
 type crash struct{ process *process }
 
-// over is what ends a world after a panic: whatever is in the middle of
-// something ends there too, since the locks of what panicked are never given
-// back.
+// over is the panic value that ends a history after an unexpected panic. It unwinds the whole
+// stack, because the code that panicked may never release its locks.
 type over struct{}
 
-// guard runs something of a process (nil: of the world), a turn of its actors
-// or not, and lets the process die where it was told to. Any other panic is a
-// broken rule.
+// guard calls run on behalf of proc, or of the world if proc is nil. turn says whether run counts
+// as an actor turn. guard recovers from a simulated crash and schedules the restart. Any other
+// panic is a violation.
 func (w *world) guard(proc *process, turn bool, run func()) {
 	if turn = turn && proc != nil; turn {
 		proc.working++
@@ -350,6 +354,7 @@ func (w *world) guard(proc *process, turn bool, run func()) {
 			w.turns--
 		}
 		r := recover()
+		// The crash may belong to another process that run called into.
 		if c, ok := r.(crash); ok && c.process != nil {
 			proc, r = c.process, nil
 		}

@@ -8,28 +8,30 @@ import (
 	"tidewater/internal/record"
 )
 
-// With write.caching a producer is answered when the memory of a majority has
-// its batch. The ledger of such a group knows which brokers have an entry, in
-// memory or on disk, and whether an answer that was given may be lost: when a
-// majority had the entry at the answer, and so many brokers came back without it
-// since that a majority is without it. In no other case may another entry be
-// committed in its place. What was lost is taken out of what is known to be
-// true; its producer may find that it lost its place.
+// With write.caching, a producer gets its ack when a majority has the batch in memory. Such a batch
+// may be lost, but only if both of these are true:
+//
+//   - A majority had the entry at the time of the ack.
+//   - Since then, so many brokers restarted without it that a majority lacked it.
+//
+// The ledger tracks which brokers have each entry. If another entry is committed in its place in
+// any other case, that is a violation. A legitimately lost batch is removed from the model, and its
+// producer may then get a sequence error.
 
-// memKey names an entry in some broker's log.
+// memKey identifies an entry in some broker's log.
 type memKey struct {
 	index record.Index
 	sum   entrySum
 }
 
-// memory is who has an entry.
+// memory tracks which brokers have an entry, in memory or on disk.
 type memory struct {
 	sum       entrySum
-	had, has  uint16 // brokers, by bit: ever, and unless they came back without it
-	told      bool   // a producer may have been answered for it
-	made      bool   // a majority had it then
-	doubtful  bool   // a majority was without it since
-	batch     bool
+	had, has  uint16 // bit sets of brokers: ever had it; did not lose it in a restart
+	told      bool   // a producer may have received an ack for it
+	made      bool   // a majority had it at the time of the ack
+	doubtful  bool   // a majority has lacked it since, so it may be lost
+	batch     bool   // the entry is a batch, described by the fields below
 	base, end record.Offset
 	crc       uint32
 	pid       int64
@@ -37,7 +39,7 @@ type memory struct {
 
 func bit(n *node) uint16 { return 1 << n.id }
 
-// took notes that a broker has an entry in its log.
+// took records that a broker has appended an entry to its log.
 func (g *ledger) took(n *node, e multiraft.Entry) {
 	if !g.caching {
 		return
@@ -47,6 +49,7 @@ func (g *ledger) took(n *node, e multiraft.Entry) {
 	m := g.memory[key]
 	if m == nil {
 		m = &memory{sum: sum}
+		// A set high bit marks a command. Other non-empty entries are batches.
 		if b := record.Batch(e.Data); len(b) > 0 && b[0]&0x80 == 0 {
 			m.batch, m.base, m.end, m.crc, m.pid = true, b.BaseOffset(), b.NextOffset(), b.CRC(), b.ProducerID()
 		}
@@ -56,14 +59,16 @@ func (g *ledger) took(n *node, e multiraft.Entry) {
 	m.has |= bit(n)
 }
 
-// restarts notes that a broker's memory is gone; what it reads back it has.
+// restarts records that a broker has lost its memory. The journal replay then calls took again for
+// the entries that survived.
 func (g *ledger) restarts(n *node) {
 	for _, m := range g.memory {
 		m.has &^= bit(n)
 	}
 }
 
-// restarted judges what was answered from memory when a broker is back.
+// restarted runs after a broker has replayed its journal. It marks the acked entries that a
+// majority lacks as doubtful.
 func (g *ledger) restarted() {
 	brokers := len(g.c.nodes)
 	for _, m := range g.told {
@@ -71,7 +76,8 @@ func (g *ledger) restarted() {
 	}
 }
 
-// Replicated implements multiraft.StateMachine.
+// Replicated implements multiraft.StateMachine. It records that the uncommitted entries up to last
+// may be acked from memory.
 func (x *checkedMachine) Replicated(last record.Index) {
 	g := x.ledger
 	for i := x.committed + 1; i <= last; i++ {
@@ -89,8 +95,8 @@ func (x *checkedMachine) Replicated(last record.Index) {
 	x.StateMachine.Replicated(last)
 }
 
-// settled notes that an entry is committed: what was answered from memory for
-// another one in its place, or behind it in an older term, is lost.
+// settled records that entry e is committed at index. If a different entry was acked from memory at
+// that index, it is lost, and so are the acked entries of older terms that follow it.
 func (g *ledger) settled(proc *process, index record.Index, e entrySum) {
 	delete(g.memory, memKey{index, e})
 	m := g.told[index]
@@ -112,7 +118,7 @@ func (g *ledger) settled(proc *process, index record.Index, e entrySum) {
 	}
 }
 
-// lose takes an entry out of the truth.
+// lose checks that the loss of an acked entry is legitimate, and removes its batch from the model.
 func (g *ledger) lose(proc *process, index record.Index, m *memory) {
 	w := proc.w
 	if !m.doubtful {
@@ -120,19 +126,19 @@ func (g *ledger) lose(proc *process, index record.Index, m *memory) {
 		return
 	}
 	w.stats.ReplicatedLost++
-	if m.batch && g.c == w.active { // a zombie is read until the restore is through
+	if m.batch && g.c == w.active { // a zombie cluster stays active until the restore finishes
 		w.say("%s entry %d, offsets [%d, %d), was in memory only and is lost", g.id, index, m.base, m.end)
 		w.model(g.id).forget(m)
 	}
 }
 
-// lostBatch names a batch that was answered from memory and lost.
+// lostBatch identifies a batch that was acked from memory and then lost.
 type lostBatch struct {
 	base record.Offset
 	crc  uint32
 }
 
-// forget takes a batch out of what is known.
+// forget removes a lost batch from the model.
 func (t *model) forget(m *memory) {
 	t.losses++
 	t.gone[lostBatch{m.base, m.crc}] = true
@@ -143,5 +149,5 @@ func (t *model) forget(m *memory) {
 	}
 }
 
-// cuts counts how often the truth about a partition was cut back.
+// cuts returns how often the model was cut back, by restores or by losses from memory.
 func (t *model) cuts(w *world) int { return w.restores + t.losses }

@@ -5,10 +5,9 @@ import (
 	"time"
 )
 
-// What producers were answered for from memory is lost when brokers lose their
-// memory and in no other case: not by elections, cuts of the network, stopped
-// processes or slow disks. The rules hold that (held.go); here histories with
-// and without crashes show that both happen.
+// Batches that were acked from memory are lost only when brokers crash: not through elections,
+// network partitions, pauses or slow disks. write_caching.go checks that rule. This test shows that
+// histories with crashes do lose batches, and that histories without crashes do not.
 func TestWriteCachingLosesOnlyWithMemory(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("one seed is played")
@@ -31,7 +30,7 @@ func TestWriteCachingLosesOnlyWithMemory(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			c.shape.WriteCaching, c.shape.SlowFlushes, c.shape.ProduceEvery = true, true, 25*time.Millisecond
 			var sum Stats
-			// Few crashes fall into the time of a flush, so more seeds may be needed.
+			// Few crashes happen during a flush, so a loss may need more seeds.
 			for seed := uint64(1); seed <= 4 || c.losses && sum.ReplicatedLost == 0 && seed <= 20; seed++ {
 				r := play(t, Config{Seed: seed, Shape: c.shape})
 				report(t, r)
@@ -45,8 +44,8 @@ func TestWriteCachingLosesOnlyWithMemory(t *testing.T) {
 	}
 }
 
-// Shows that what followers have on disk, and their leader has not yet, outlives power
-// cuts, elections and slow disks, as everything that was acknowledged does.
+// An entry that is committed on the followers' disks before the leader has flushed it survives
+// power cuts, elections and slow disks, like every other acked entry.
 func TestDecidedOutlivesTheLeader(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("one seed is played")

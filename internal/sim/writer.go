@@ -13,39 +13,40 @@ import (
 	"tidewater/internal/record"
 )
 
-// writer is a client that writes in transactions, over several partitions. Now and
-// then another one comes up under its transactional id while it still runs.
+// writer is a transactional producer that writes to several partitions. Sometimes a new writer
+// takes over its transactional id while it still runs.
 type writer struct {
 	caller
 	id string
-	// raises: it speaks transactions of version 2 (KIP-890), in which each end gives
-	// a new epoch, and partitions are added by their leaders.
+	// raises selects transaction protocol version 2 (KIP-890): each EndTxn bumps the epoch, and
+	// partition leaders add partitions to the transaction.
 	raises bool
 	who    batchID // producer id and epoch
-	next   []int32 // sequences, by partition
-	// replaced is when another one under the id was told its epoch, 0 while none was.
+	next   []int32 // next sequence, by slot
+	// replaced is when a newer writer with the same id received its epoch, by transactions.clock.
+	// It is 0 until then.
 	replaced int
 
 	transaction *transaction
 	left        []draft
-	added       map[int32]bool // partitions that the coordinator was told of
+	added       map[int32]bool // slots that the coordinator may have in the transaction
 	idle        bool           // between transactions
-	// copier: its transactions copy what another topic has got.
+	// copier selects the workload of copier.go instead of random records.
 	copier bool
 	gone   bool
 }
 
-// draft is a batch that is to be written, or an offset of a copier.
+// draft is a pending write of a transaction: a batch, or a copier's offset commit.
 type draft struct {
 	slot   int32
 	batch  record.Batch
 	copied *copied   // nil for a batch
-	until  time.Time // when it is given up
+	until  time.Time // deadline, after which the writer aborts
 }
 
 const (
 	txnTimeout = 2500 * time.Millisecond
-	// draftWait is how long a writer tries to get a batch written.
+	// draftWait is how long a writer retries one draft.
 	draftWait = 4 * time.Second
 )
 
@@ -56,15 +57,16 @@ func (w *world) newWriter(id string) *writer {
 	return p
 }
 
-// soon goes on in about d.
+// soon calls then after about d.
 func (p *writer) soon(d time.Duration, then func()) {
 	p.w.add(p.w.jitter(d), event{front: true, run: then})
 }
 
-// again tries something once more.
+// again calls then after a short retry backoff.
 func (p *writer) again(then func()) { p.soon(60*time.Millisecond, then) }
 
-// leave ends a client that can do no more; another one takes its id over.
+// leave shuts the writer down. Before the epilogue, it starts a new writer if no other has the
+// transactional id.
 func (p *writer) leave(why string) {
 	w := p.w
 	w.say("%s %d/%d is done: %s", p.id, p.who.producer, p.who.epoch, why)
@@ -75,9 +77,9 @@ func (p *writer) leave(why string) {
 	}
 }
 
-// ask sends a request to its coordinator; then gets the answer, or nil when none
-// comes in time. What one is answered after it was replaced, it must have asked
-// before.
+// ask sends a request to its coordinator and calls then with the response, or with nil after a
+// timeout. It checks fencing: a request sent after the writer was replaced must fail, unless it
+// only reads.
 func (p *writer) ask(req kmsg.Request, then func(r kmsg.Response, code int16)) {
 	w, sent := p.w, p.w.transactions.tick()
 	p.caller.ask(req, func(r kmsg.Response, code int16, by *process) {
@@ -89,7 +91,7 @@ func (p *writer) ask(req kmsg.Request, then func(r kmsg.Response, code int16)) {
 	})
 }
 
-// init gets a producer id, or a new epoch of the one it has.
+// init sends InitProducerId, to get a producer id or a new epoch.
 func (p *writer) init() {
 	w := p.w
 	if p.who.producer < 0 && w.closing && !p.copier {
@@ -115,7 +117,7 @@ func (p *writer) init() {
 	})
 }
 
-// is takes on an identity.
+// is sets the writer's producer id and epoch. A change resets the sequences.
 func (p *writer) is(producer int64, epoch int16) {
 	if now := (batchID{producer: producer, epoch: epoch}); now != p.who {
 		p.who = now
@@ -123,7 +125,7 @@ func (p *writer) is(producer int64, epoch int16) {
 	}
 }
 
-// replaces notes who is not to be served any more.
+// replaces marks the older writers with the same transactional id as fenced.
 func (p *writer) replaces() {
 	for _, o := range p.w.writers {
 		older := o.who.producer < p.who.producer || o.who.producer == p.who.producer && o.who.epoch < p.who.epoch
@@ -137,7 +139,7 @@ func (p *writer) replaces() {
 	}
 }
 
-// pause ends a transaction; the next one begins after a while.
+// pause clears the finished transaction, and schedules the next one.
 func (p *writer) pause() {
 	p.transaction, p.left, p.idle = nil, nil, true
 	clear(p.added)
@@ -153,7 +155,7 @@ func (p *writer) pause() {
 	})
 }
 
-// begin begins a transaction.
+// begin starts a transaction with up to four batches for random partitions.
 func (p *writer) begin() {
 	w := p.w
 	p.idle = false
@@ -172,11 +174,12 @@ func (p *writer) begin() {
 	p.write()
 }
 
-// write writes what is left, one batch after the other, then ends the transaction.
+// write sends the next draft. When none is left, it ends the transaction, with an abort one time in
+// five.
 func (p *writer) write() {
 	w := p.w
 	if len(p.left) == 0 {
-		if !w.closing && w.rng.IntN(25) == 0 { // it takes longer than it may
+		if !w.closing && w.rng.IntN(25) == 0 { // commit only after the transaction has timed out
 			w.add(txnTimeout, event{front: true, run: func() { p.end(true) }})
 			return
 		}
@@ -199,7 +202,7 @@ func (p *writer) write() {
 	}
 }
 
-// add tells the coordinator of a partition.
+// add adds a partition to the transaction, with AddPartitionsToTxn or AddOffsetsToTxn.
 func (p *writer) add(slot int32) {
 	t := p.w.parts[slot]
 	add := kmsg.NewPtrAddPartitionsToTxnRequest()
@@ -222,7 +225,8 @@ func (p *writer) add(slot int32) {
 	})
 }
 
-// send gives a batch to its partition's leader.
+// send sends a batch to the partition's presumed leader, which verifies the transaction before it
+// appends.
 func (p *writer) send(d *draft) {
 	w := p.w
 	answered := false
@@ -264,7 +268,8 @@ func (p *writer) send(d *draft) {
 	}})
 }
 
-// acked notes that a batch was taken.
+// acked checks an ack and records it in the model. sent is the time of the request, by
+// transactions.clock.
 func (p *writer) acked(d *draft, proc *process, sent int, base record.Offset) {
 	w, t := p.w, p.w.parts[d.slot]
 	if proc.node.c != w.active || proc.node.c.zombie {
@@ -277,7 +282,7 @@ func (p *writer) acked(d *draft, proc *process, sent int, base record.Offset) {
 	t.acknowledged(w, d.batch, base)
 }
 
-// sent goes on after an answer to a batch.
+// sent handles the response to a draft: it continues, retries or aborts.
 func (p *writer) sent(err error) {
 	w := p.w
 	switch {
@@ -287,8 +292,8 @@ func (p *writer) sent(err error) {
 	case errors.Is(err, kerr.RequestTimedOut), errors.Is(err, kerr.NotEnoughReplicas), errors.Is(err, logio.ErrNotVerified), retriable(err):
 		p.again(p.write)
 	default:
-		// Its epoch is old, its transaction has ended, or a restore lost a batch
-		// before: whatever it is, the transaction is not to count.
+		// The epoch is stale, the transaction has ended, or a restore lost an earlier batch. In
+		// each case the writer must abort.
 		w.say("%s %d/%d aborts transaction %d: %v", p.id, p.who.producer, p.who.epoch, p.transaction.number, err)
 		if errors.Is(err, logio.ErrOutOfOrderSequence) && !p.transaction.atRisk {
 			w.violate(once, "%d: producer %d lost its place: %v", p.left[0].slot, p.who.producer, err)
@@ -297,8 +302,8 @@ func (p *writer) sent(err error) {
 	}
 }
 
-// end commits or aborts until it is told that it has. After an abort with batches
-// whose fate is not known a client goes on with a new epoch.
+// end commits or aborts the transaction. It retries until the coordinator confirms the outcome or
+// returns a fatal error.
 func (p *writer) end(commit bool) {
 	w := p.w
 	if len(p.added) == 0 {
@@ -339,8 +344,8 @@ func (p *writer) end(commit bool) {
 	})
 }
 
-// over goes on after a transaction. What an aborted one did not write has sequences
-// that its epoch will lack.
+// over continues after a transaction. An abort may leave a gap in the sequences, so the writer then
+// needs a new epoch. With protocol version 2, EndTxn has already provided one.
 func (p *writer) over(commit bool) {
 	if commit || p.raises && len(p.added) > 0 {
 		p.pause()
