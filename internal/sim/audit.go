@@ -70,14 +70,14 @@ func (w *world) settle() {
 // settled.
 func (w *world) pendingWork() string {
 	if w.restoring {
-		return "the restore is not through"
+		return "the restore has not finished"
 	}
 	for _, n := range w.active.nodes {
 		if proc := n.process; !n.lost && (proc == nil || !proc.up || proc.sick || proc.tier.ends.Tails() == nil) {
-			return fmt.Sprintf("broker %d does not serve", n.id)
+			return fmt.Sprintf("broker %d is not serving", n.id)
 		}
 		if n.paused() {
-			return fmt.Sprintf("broker %d is stopped", n.id)
+			return fmt.Sprintf("broker %d is paused", n.id)
 		}
 	}
 	for _, n := range w.active.nodes {
@@ -89,7 +89,7 @@ func (w *world) pendingWork() string {
 		}
 	}
 	if n := w.active.hurt; n != nil {
-		return fmt.Sprintf("broker %d's replicas are not whole again: %v", n.id, w.active.agreeing)
+		return fmt.Sprintf("the replicas of broker %d are not rebuilt yet: %v", n.id, w.active.agreeing)
 	}
 	for _, p := range w.writers {
 		return fmt.Sprintf("%s %d/%d is not done, with %d batches left", p.id, p.who.producer, p.who.epoch, len(p.left))
@@ -113,13 +113,13 @@ func (w *world) pendingWork() string {
 		return fmt.Sprintf("partition %d is not copied to its end", slot)
 	}
 	if slot := w.unshared(); slot >= 0 {
-		return fmt.Sprintf("the share group is not through with partition %d", slot)
+		return fmt.Sprintf("the share group has not finished partition %d", slot)
 	}
 	if why := w.active.replicaDifference(processes); why != "" {
 		return why
 	}
 	if w.replica != nil && !w.replica.caught {
-		return "the replica is behind the bucket"
+		return "the read replica is behind the bucket"
 	}
 	for _, proc := range processes {
 		for _, name := range []string{"segments", "retain", "archive", "tail", "keeper", "table", "root"} {
@@ -137,7 +137,7 @@ func (w *world) partitionPending(processes []*process, t *model) string {
 	p := leaderOf(processes, t.slot)
 	first := leaderOf(processes, 0)
 	if p == nil || first == nil {
-		return fmt.Sprintf("partition %d: nobody leads", t.slot)
+		return fmt.Sprintf("partition %d: no leader", t.slot)
 	}
 	o, err := p.Offsets()
 	if err != nil {
@@ -223,7 +223,7 @@ func (w *world) auditFollowers(ctx context.Context, leader *hosted) {
 		for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
 			batches, err := p.Batches(ctx, at, o.HighWatermark, 16<<10)
 			if err != nil || len(batches) == 0 {
-				w.violate(equal, "%d: broker %d gives nothing at %d of [%d, %d): %v", p.model.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
+				w.violate(equal, "%d: broker %d returned no batches at %d of [%d, %d): %v", p.model.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
 				return
 			}
 			for _, b := range batches {
@@ -277,7 +277,7 @@ func (w *world) auditBatch(t *model, b record.Batch, next map[batchID]int32, pay
 	if who := batchIDOf(b); who.producer >= 0 {
 		who.sequence = 0
 		if want, ok := next[who]; ok && want != b.BaseSequence() {
-			w.violate(once, "%d: producer %d has sequence %d at offset %d, %d would follow", t.slot, who.producer, b.BaseSequence(), b.BaseOffset(), want)
+			w.violate(once, "%d: producer %d has sequence %d at offset %d, want %d", t.slot, who.producer, b.BaseSequence(), b.BaseOffset(), want)
 		}
 		next[who] = b.BaseSequence() + b.RecordCount()
 	}
@@ -293,7 +293,7 @@ func (w *world) auditBatch(t *model, b record.Batch, next map[batchID]int32, pay
 		}
 		payloads[id] = r.Record().Offset
 		if w.alien[id] {
-			w.violate(fencing, "%d: the record at %d was written to a broker of the past", t.slot, r.Record().Offset)
+			w.violate(fencing, "%d: the record at %d was written to a zombie broker", t.slot, r.Record().Offset)
 		}
 	}
 }
@@ -308,7 +308,7 @@ func (w *world) auditCommitted(ctx context.Context, t *model) {
 		for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
 			res, err := p.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1, Follower: true})
 			if err != nil || len(res.Batches) == 0 {
-				w.violate(lost, "%d: broker %d gives readers of committed data nothing at %d of [%d, %d): %v", t.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
+				w.violate(lost, "%d: broker %d returned no batches for read_committed at %d of [%d, %d): %v", t.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
 				return
 			}
 			next := record.Batch(res.Batches[len(res.Batches)-1]).NextOffset()
@@ -320,7 +320,7 @@ func (w *world) auditCommitted(ctx context.Context, t *model) {
 		}
 		for _, key := range slices.Sorted(maps.Keys(last)) {
 			if of := t.referenceLog.newest[key]; t.topic.compacted && of != nil && of.offset != last[key] && !w.failed() {
-				w.violate(revived, "%d: broker %d gives %q as of offset %d, it was deleted at %d", t.slot, proc.node.id, key, last[key], of.offset)
+				w.violate(revived, "%d: broker %d returned the value of %q from offset %d, but the key was deleted at %d", t.slot, proc.node.id, key, last[key], of.offset)
 			}
 		}
 	}

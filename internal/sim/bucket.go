@@ -66,7 +66,7 @@ func (g *backingStore) stored(key string, body []byte) {
 		if strings.Contains(key, "/tail/") {
 			kind = "tail object"
 		}
-		g.w.violateUnlessBlind(reused, "%s %s was stored again with other bytes", kind, key)
+		g.w.violateUnlessBlind(reused, "%s %s was stored again with different bytes", kind, key)
 	}
 	g.sums[key] = sum
 	switch {

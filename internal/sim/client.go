@@ -229,7 +229,7 @@ func (p *producer) breakOff(at time.Time) {
 func (p *producer) arrive(s *sent, t *try, proc *process) {
 	proc.parts[p.part.slot].Append(logio.AppendRequest{Batch: slices.Clone(s.batch), Acks: p.acks, Done: func(r logio.AppendResult) {
 		if r.Err == nil && proc.tier.passed && p.part.topic.tiered {
-			p.w.violate(fencing, "a broker that knows it is passed acknowledged offset %d of %d", r.BaseOffset, p.part.slot)
+			p.w.violate(fencing, "a broker that knows it is fenced acknowledged offset %d of %d", r.BaseOffset, p.part.slot)
 		}
 		if p.w.rng.IntN(50) == 0 {
 			return // the connection breaks and the response is lost
@@ -308,7 +308,7 @@ func (p *producer) acknowledged(s *sent, t *try, base record.Offset) {
 		w.violate(once, "%d: one batch was acknowledged at %d and at %d", p.part.slot, s.base, base)
 	}
 	if s.base < 0 && s.at == p.part.cuts(w) && base < s.after {
-		w.violate(ordered, "%d: a batch was acknowledged at %d, what lies up to %d was before it was sent", p.part.slot, base, s.after)
+		w.violate(ordered, "%d: a batch was acknowledged at %d, but offsets up to %d were acknowledged before it was sent", p.part.slot, base, s.after)
 	}
 	s.base, s.at = base, p.part.cuts(w)
 	p.part.acknowledged(w, s.batch, base)
@@ -330,7 +330,7 @@ func (p *producer) outOfOrder(s *sent, t *try, err error) {
 		return
 	}
 	if !p.part.lostPIDs[p.pid] {
-		p.w.violate(once, "%d: producer %d lost its place: %v", p.part.slot, p.pid, err)
+		p.w.violate(once, "%d: producer %d got an unexplained sequence error: %v", p.part.slot, p.pid, err)
 		return
 	}
 	p.w.say("producer %d of %d starts again with a new id", p.pid, p.part.slot)

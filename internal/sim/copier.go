@@ -212,7 +212,7 @@ func (w *world) auditCopies() {
 			seen[r.key] = r.offset
 			switch {
 			case !known[r.key]:
-				w.violate(abortedRead, "%d: %q was copied to offset %d, and does not count", t.slot, r.key, r.offset)
+				w.violate(abortedRead, "%d: %q was copied to offset %d, but is not a visible input record", t.slot, r.key, r.offset)
 			case twice:
 				w.violate(once, "%d: %q was copied to offsets %d and %d", t.slot, r.key, first, r.offset)
 			case next < len(want) && string(copyKey(want[next])) == r.key:
@@ -220,7 +220,7 @@ func (w *world) auditCopies() {
 				w.stats.Copied++
 				continue
 			default:
-				w.violate(lost, "%d: %q was copied to offset %d, offset %d is not copied before it", t.slot, r.key, r.offset, want[next].offset)
+				w.violate(lost, "%d: %q was copied to offset %d, but the earlier input offset %d was skipped", t.slot, r.key, r.offset, want[next].offset)
 			}
 			return
 		}

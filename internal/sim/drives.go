@@ -228,7 +228,7 @@ func (d *dir) look() {
 	// last accepted write is stored whole, however far a follower had to catch up. The unused file
 	// ends that this write leaves at most double its size.
 	if live, most := d.journal.LiveBytes(), (liveFilesMax*3/2+1)*w.shape.JournalFileBytes+2*d.writeBytesMax; live > most {
-		w.violate(bounded, "%d bytes are live, at most %d may be", live, most)
+		w.violate(bounded, "the journal has %d live bytes, the limit is %d", live, most)
 	}
 }
 

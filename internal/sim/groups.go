@@ -77,7 +77,7 @@ func (w *world) uncut() string {
 		}
 		i := slices.IndexFunc(cut.Ends, func(e manifest.CutEnd) bool { return e.Partition == t.id })
 		if i < 0 || cut.Ends[i].End < t.hw {
-			return fmt.Sprintf("partition %d: the newest cut does not have all up to %d", t.slot, t.hw)
+			return fmt.Sprintf("partition %d: the newest cut ends before %d", t.slot, t.hw)
 		}
 	}
 	return ""

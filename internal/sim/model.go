@@ -69,7 +69,7 @@ func (t *model) emptied(w *world) {
 func (t *model) acknowledged(w *world, b record.Batch, base record.Offset) {
 	next := base + record.Offset(b.RecordCount())
 	if s := t.referenceLog; s != nil && !s.has(b, base) {
-		w.violate(lost, "%d: a batch of producer %d was acknowledged at offset %d, it is not committed there", t.slot, b.ProducerID(), base)
+		w.violate(lost, "%d: a batch of producer %d was acknowledged at offset %d, but is not committed there", t.slot, b.ProducerID(), base)
 	}
 	if t.topic.compacted {
 		t.ackedEnd = max(t.ackedEnd, next)
@@ -92,7 +92,7 @@ func (t *model) acknowledged(w *world, b record.Batch, base record.Offset) {
 func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 	base := b.BaseOffset()
 	if err := b.Check(); err != nil {
-		w.violate(sane, "%d: %s gave a broken batch at %d: %v", t.slot, from, base, err)
+		w.violate(sane, "%d: %s returned a corrupt batch at %d: %v", t.slot, from, base, err)
 		return
 	}
 	if t.topic.compacted {
@@ -105,12 +105,12 @@ func (t *model) shown(w *world, rule Rule, from string, b record.Batch) {
 	}
 	switch {
 	case f.crc != b.CRC() || f.next != b.NextOffset():
-		w.violate(acked, "%d: %s gave a batch [%d, %d) with CRC %08x, known is one to %d with %08x",
+		w.violate(acked, "%d: %s returned batch [%d, %d) with CRC %08x, want end %d and CRC %08x",
 			t.slot, from, base, b.NextOffset(), b.CRC(), f.next, f.crc)
 	case f.whole == nil:
 		f.whole = slices.Clone(b)
 	case !slices.Equal(f.whole, b):
-		w.violate(rule, "%d: %s gave other bytes at offset %d than before", t.slot, from, base)
+		w.violate(rule, "%d: %s returned different bytes at offset %d than an earlier read", t.slot, from, base)
 	}
 }
 
@@ -174,13 +174,13 @@ func (t *model) watch(proc *process, p *hosted) {
 			t.slot, o.HighWatermark, o.LastStable, o.LogStart, t.hw, t.lso, t.logStart)
 	}
 	if o.LastStable > o.HighWatermark || o.LogStart > o.HighWatermark || o.Archived > o.HighWatermark {
-		w.violate(offsets, "%d: marks out of order: %+v", t.slot, o)
+		w.violate(offsets, "%d: offsets out of order: %+v", t.slot, o)
 	}
 	if s := t.referenceLog; s != nil && o.LastStable > max(o.LogStart, s.stable()) {
 		w.violateUnlessBlind(stable, "%d: last stable offset %d, a transaction is open since %d", t.slot, o.LastStable, s.stable())
 	}
 	if w.shape.RetentionBytes < 0 && w.shape.DeleteEvery == 0 && o.LogStart > 0 && !t.topic.internal {
-		w.violate(acked, "%d: the log starts at %d and keeps everything", t.slot, o.LogStart)
+		w.violate(acked, "%d: the log starts at %d, although nothing may delete records", t.slot, o.LogStart)
 	}
 	t.hw, t.lso, t.logStart = max(t.hw, o.HighWatermark), max(t.lso, o.LastStable), max(t.logStart, o.LogStart)
 	t.checkArchived(proc, o.Archived)
@@ -208,7 +208,7 @@ func (t *model) checkArchived(proc *process, end record.Offset) {
 	}
 	for i := range m.Entries {
 		if _, err := w.backingStore.Head(ctx, m.Entries[i].Key); err != nil {
-			w.violateUnlessBlind(archived, "%d: manifest %d names what is not there: %v", t.slot, m.Number, err)
+			w.violateUnlessBlind(archived, "%d: manifest %d lists a missing object: %v", t.slot, m.Number, err)
 		}
 	}
 	t.archived = max(t.archived, end)

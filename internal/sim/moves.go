@@ -135,19 +135,19 @@ func (r *mover) next() *moving {
 func (r *mover) left() string {
 	proc := r.process
 	if r.now != nil || len(r.again) > 0 {
-		return fmt.Sprintf("broker %d moves replicas", proc.node.id)
+		return fmt.Sprintf("broker %d is still moving replicas", proc.node.id)
 	}
 	for i, d := range proc.dirs.all {
 		if ids := d.raft.Unstarted(); len(ids) > 0 {
 			return fmt.Sprintf("the journal in directory %d of broker %d has replicas that do not run: %v", i, proc.node.id, ids)
 		}
 		if files, _ := d.disk.List(datadir.ArrivalsDir); len(files) > 0 {
-			return fmt.Sprintf("directory %d of broker %d says that replicas arrive: %v", i, proc.node.id, files)
+			return fmt.Sprintf("directory %d of broker %d still has arrival files: %v", i, proc.node.id, files)
 		}
 		folders, _ := d.disk.List(datadir.PartitionsDir)
 		for _, p := range proc.parts {
 			if proc.dirs.at[p.ID()] != i && slices.Contains(folders, path.Base(proc.folder(p.ID()))) {
-				return fmt.Sprintf("directory %d of broker %d has files of partition %d, which is in the other", i, proc.node.id, p.model.slot)
+				return fmt.Sprintf("directory %d of broker %d has files of partition %d, whose replica is in the other directory", i, proc.node.id, p.model.slot)
 			}
 		}
 	}

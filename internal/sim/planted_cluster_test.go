@@ -139,7 +139,7 @@ func TestPlantedClusterFaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if *seedFlag != 0 {
-				t.Skip("one seed is played")
+				t.Skip("-seed selects a single history")
 			}
 			caught(t, seedsMax, c.cfg, func(cfg *Config) {
 				cfg.Raft, cfg.Journal, cfg.Parts = multiraft.Fault{}, journal.Fault{}, partition.Fault{}

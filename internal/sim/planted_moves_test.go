@@ -26,7 +26,7 @@ func TestPlantedMoveFaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if *seedFlag != 0 {
-				t.Skip("one seed is played")
+				t.Skip("-seed selects a single history")
 			}
 			caught(t, seedsMax, Config{Shape: dying, Moves: c.fault}, func(cfg *Config) { cfg.Moves = dirmove.Fault{} }, c.rules...)
 		})

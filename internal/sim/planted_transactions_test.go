@@ -63,7 +63,7 @@ func TestPlantedTransactionFaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if *seedFlag != 0 {
-				t.Skip("one seed is played")
+				t.Skip("-seed selects a single history")
 			}
 			caught(t, seedsMax, c.cfg, func(cfg *Config) {
 				cfg.Parts, cfg.Txns, cfg.Groups, cfg.Shares, cfg.Markers = partition.Fault{}, txn.Fault{}, group.Fault{}, share.Fault{}, coordination.Fault{}

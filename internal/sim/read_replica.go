@@ -123,11 +123,11 @@ func (r *replica) look(f *followed) {
 		return
 	}
 	if o.HighWatermark < f.hw || o.LogStart < f.logStart {
-		w.violate(offsets, "%d: the replica shows [%d, %d) after [%d, %d)", t.slot, o.LogStart, o.HighWatermark, f.logStart, f.hw)
+		w.violate(offsets, "%d: the read replica serves [%d, %d) after [%d, %d)", t.slot, o.LogStart, o.HighWatermark, f.logStart, f.hw)
 	}
 	f.hw, f.logStart = o.HighWatermark, o.LogStart
 	if o.HighWatermark > max(t.hw, t.committed) {
-		w.violate(past, "%d: the replica shows %d, committed is %d", t.slot, o.HighWatermark, max(t.hw, t.committed))
+		w.violate(past, "%d: the read replica serves up to %d, but only %d is committed", t.slot, o.HighWatermark, max(t.hw, t.committed))
 	}
 	r.caught = r.caught && o.HighWatermark >= t.confirmed
 	switch {
@@ -136,7 +136,7 @@ func (r *replica) look(f *followed) {
 	case o.HighWatermark >= f.due:
 		f.since, f.due = w.now, t.confirmed
 	case w.now.Sub(f.since) > followMax && (w.healed.IsZero() || w.now.Sub(w.healed) > followMax+quietMax):
-		w.violate(follows, "%d: the replica shows %d, the bucket had %d for %s", t.slot, o.HighWatermark, f.due, w.now.Sub(f.since))
+		w.violate(follows, "%d: the read replica serves up to %d, but the bucket has had %d for %s", t.slot, o.HighWatermark, f.due, w.now.Sub(f.since))
 	}
 }
 

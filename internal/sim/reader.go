@@ -90,7 +90,7 @@ func (r *reader) note(ctx context.Context, proc *process, p *hosted, req logio.R
 		return
 	}
 	if shown.HighWatermark < seen.HighWatermark || shown.LastStable < seen.LastStable || shown.LogStart < seen.LogStart || shown.Epoch < seen.Epoch {
-		w.violate(offsets, "%d: a client was shown %+v after %+v", p.model.slot, shown, *seen)
+		w.violate(offsets, "%d: a client saw %+v after %+v", p.model.slot, shown, *seen)
 	}
 	*seen = shown
 }
@@ -117,10 +117,10 @@ func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.Read
 	for i, raw := range res.Batches {
 		b := record.Batch(raw)
 		if i == 0 && (b.BaseOffset() > at || b.NextOffset() <= at) || i > 0 && b.BaseOffset() != at {
-			w.violate(offsets, "%d: %s at %d gave a batch [%d, %d) at %d", p.model.slot, from, r.Offset, b.BaseOffset(), b.NextOffset(), at)
+			w.violate(offsets, "%d: %s at %d returned batch [%d, %d), want offset %d", p.model.slot, from, r.Offset, b.BaseOffset(), b.NextOffset(), at)
 		}
 		if b.NextOffset() > res.Offsets.End(r.Isolation) {
-			w.violate(offsets, "%d: %s gave offset %d, committed is %d", p.model.slot, from, b.LastOffset(), res.Offsets.HighWatermark)
+			w.violate(offsets, "%d: %s returned offset %d, the high watermark is %d", p.model.slot, from, b.LastOffset(), res.Offsets.HighWatermark)
 		}
 		if proc.node.c == w.active {
 			p.model.shown(w, rule, from, b)
@@ -131,7 +131,7 @@ func (w *world) read(ctx context.Context, proc *process, p *hosted, r logio.Read
 		s.check(w, p.model, from, r.Offset, at, &res)
 	}
 	if len(res.Batches) == 0 && r.Offset < res.Offsets.End(r.Isolation) {
-		w.violate(acked, "%d: nothing at %d, committed is %d", p.model.slot, r.Offset, res.Offsets.HighWatermark)
+		w.violate(acked, "%d: no batches at %d, the high watermark is %d", p.model.slot, r.Offset, res.Offsets.HighWatermark)
 	}
 	w.trace.note("read", strconv.FormatInt(int64(at), 10))
 	return res.Offsets, at, nil

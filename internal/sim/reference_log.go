@@ -85,7 +85,7 @@ func newReferenceLog() *referenceLog {
 // tell appends a newly committed batch. It checks that the batch leaves no gap and is no duplicate.
 func (s *referenceLog) tell(w *world, t *model, b record.Batch) {
 	if b.BaseOffset() != s.next {
-		w.violate(agreed, "%d: offset %d is committed, %d would follow", t.slot, b.BaseOffset(), s.next)
+		w.violate(agreed, "%d: offset %d is committed, want %d next", t.slot, b.BaseOffset(), s.next)
 		return
 	}
 	one := loggedBatch{base: b.BaseOffset(), next: b.NextOffset(), name: batchIDOf(b)}
@@ -284,11 +284,11 @@ func (s *referenceLog) check(w *world, t *model, who string, from, to record.Off
 			}
 			switch {
 			case found && one.fate != visible:
-				w.violate(abortedRead, "%d: %s was given offset %d of producer %d, whose transaction has not committed", t.slot, who, want.offset, one.name.producer)
+				w.violate(abortedRead, "%d: %s received offset %d of producer %d, whose transaction has not committed", t.slot, who, want.offset, one.name.producer)
 			case found && got[next-1] != want:
-				w.violate(same, "%d: %s was given other bytes at offset %d", t.slot, who, want.offset)
+				w.violate(same, "%d: %s received different bytes at offset %d", t.slot, who, want.offset)
 			case !found && one.fate == visible && want.offset >= max(from, res.Offsets.LogStart) && !(t.topic.compacted && s.superseded(want)):
-				w.violate(lost, "%d: %s was not given offset %d of producer %d in [%d, %d), which counts", t.slot, who, want.offset, one.name.producer, from, to)
+				w.violate(lost, "%d: %s did not receive the visible offset %d of producer %d in [%d, %d)", t.slot, who, want.offset, one.name.producer, from, to)
 			}
 			if w.failed() {
 				return
@@ -299,7 +299,7 @@ func (s *referenceLog) check(w *world, t *model, who string, from, to record.Off
 		}
 	}
 	if next < len(got) {
-		w.violate(agreed, "%d: %s was given offset %d, which nobody committed", t.slot, who, got[next].offset)
+		w.violate(agreed, "%d: %s received offset %d, which was never committed", t.slot, who, got[next].offset)
 	}
 }
 

@@ -86,11 +86,11 @@ func TestRestoreForgetsBatchesBelowGaps(t *testing.T) {
 			p.queue = []*sent{{batch: batch(0), answered: c.answered}}
 			log.cut(w, c.gapEnd, c.logStart, gapEnd, nil)
 			if w.failed() || log.lostPIDs[p.pid] != c.lost {
-				t.Fatalf("may lose its place: %t, want %t; %v", log.lostPIDs[p.pid], c.lost, w.violations)
+				t.Fatalf("sequence error allowed: %t, want %t; %v", log.lostPIDs[p.pid], c.lost, w.violations)
 			}
 			log.referenceLog.tell(w, log, batch(gapEnd))
 			if w.failed() == c.twice {
-				t.Fatalf("may be there twice: %t, want %t", !w.failed(), c.twice)
+				t.Fatalf("duplicate allowed: %t, want %t", !w.failed(), c.twice)
 			}
 		})
 	}

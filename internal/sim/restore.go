@@ -142,7 +142,7 @@ func (w *world) applyPlan(found *restored.Cluster) {
 	w.transactions.markAtRisk(w)
 	w.transactions.report(w, plan.Lost)
 	if found.Forgotten > 0 {
-		w.violate(torn, "the state of transactions does not say where all of them wrote up to %d", found.Forgotten)
+		w.violate(torn, "__transaction_state lacks the partitions of some transactions up to %d", found.Forgotten)
 	}
 	for _, t := range w.parts {
 		if !t.topic.tiered {
@@ -230,7 +230,7 @@ func (w *world) checkTableHeld(ctx context.Context) {
 			continue
 		}
 		if end := w.held(ctx, w.active.layout, p.id); m.End > end {
-			w.violateUnlessBlind(past, "%d: the table has come to %d, the bucket holds up to %d", p.slot, m.End, end)
+			w.violateUnlessBlind(past, "%d: the table ends at %d, but the bucket ends at %d", p.slot, m.End, end)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func deleting(s *Shape) { s.DeleteEvery = 700 * time.Millisecond }
 // transaction that is incomplete in the bucket.
 func TestRestoreEndsTransactionsAlike(t *testing.T) {
 	if *seedFlag != 0 {
-		t.Skip("one seed is played")
+		t.Skip("-seed selects a single history")
 	}
 	for seed := uint64(1); seed <= 10; seed++ {
 		report(t, play(t, Config{Seed: seed, Shape: losing(func(*Shape) {})}))
@@ -43,7 +43,7 @@ func forgetful(s *Shape) { s.UnreadShare = 9 }
 // Each case disables one step that a restore needs to end transactions correctly or report losses.
 func TestPlantedRestoreFaults(t *testing.T) {
 	if *seedFlag != 0 {
-		t.Skip("one seed is played")
+		t.Skip("-seed selects a single history")
 	}
 	for _, c := range []struct {
 		name  string
@@ -67,7 +67,7 @@ func TestPlantedRestoreFaults(t *testing.T) {
 // transactions wrote to.
 func TestForgottenCommitsAreCaught(t *testing.T) {
 	if *seedFlag != 0 {
-		t.Skip("one seed is played")
+		t.Skip("-seed selects a single history")
 	}
 	caught(t, seedsMax, Config{Shape: losing(forgetful), Txns: txn.Fault{ForgetCommits: true}}, func(cfg *Config) { cfg.Txns = txn.Fault{} }, torn)
 }

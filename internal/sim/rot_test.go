@@ -9,7 +9,7 @@ import (
 // repair their segments.
 func TestRotIsMended(t *testing.T) {
 	if *seedFlag != 0 {
-		t.Skip("one seed is played")
+		t.Skip("-seed selects a single history")
 	}
 	mended := int64(0)
 	for seed := uint64(1); seed <= 6; seed++ {
@@ -18,6 +18,6 @@ func TestRotIsMended(t *testing.T) {
 		mended += r.RotMended
 	}
 	if mended < 3 {
-		t.Errorf("%d segments were mended: the test tests nothing", mended)
+		t.Errorf("only %d segments were repaired, too few for a meaningful test", mended)
 	}
 }

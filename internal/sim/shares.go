@@ -154,7 +154,7 @@ func (w *world) recordsOf(batches []byte) map[record.Offset]loggedRecord {
 			err = r.Reset(b, 0)
 		}
 		if err != nil {
-			w.violate(sane, "a share group's member was given a broken batch: %v", err)
+			w.violate(sane, "a share consumer received a corrupt batch: %v", err)
 			return out
 		}
 		for r.Next() {
@@ -174,13 +174,13 @@ func (w *world) checkGiven(t *model, o record.Offset, count int16, asked int, go
 	want := one.records[o-one.base]
 	switch {
 	case one.fate != visible:
-		w.violate(abortedRead, "%d: a share group was given offset %d of producer %d, whose transaction has not committed", t.slot, o, one.name.producer)
+		w.violate(abortedRead, "%d: a share group received offset %d of producer %d, whose transaction has not committed", t.slot, o, one.name.producer)
 	case got != want:
-		w.violate(same, "%d: a share group was given other bytes at offset %d", t.slot, o)
+		w.violate(same, "%d: a share group received different bytes at offset %d", t.slot, o)
 	case s.through > 0 && s.through < asked:
-		w.violate(again, "%d: offset %d was given as delivery %d to who asked after the group was told that it is through", t.slot, o, count)
+		w.violate(again, "%d: offset %d was delivered again (delivery %d) after it was confirmed as accepted or rejected", t.slot, o, count)
 	case count < 1 || count > shareTimes:
-		w.violate(again, "%d: offset %d was given as delivery %d of at most %d", t.slot, o, count, shareTimes)
+		w.violate(again, "%d: offset %d has delivery count %d, the limit is %d", t.slot, o, count, shareTimes)
 	}
 	if s.count > 0 {
 		w.stats.SharedAgain++
@@ -221,7 +221,7 @@ func (w *world) auditShares() {
 	for _, t := range w.parts[:w.shape.Partitions] {
 		for _, r := range t.referenceLog.counted() {
 			if s := w.sharedAt(t.slot, r.offset); !s.settled && s.count < shareTimes {
-				w.violate(lost, "%d: the share group is past offset %d, which was given %d times and never accepted or rejected", t.slot, r.offset, s.count)
+				w.violate(lost, "%d: the share group is past offset %d, which was delivered %d times and never accepted or rejected", t.slot, r.offset, s.count)
 				return
 			}
 		}

@@ -72,7 +72,7 @@ func TestSeeds(t *testing.T) {
 		sum.add(r.Stats)
 		if seed/n%twiceEvery == 0 {
 			if again := play(t, Config{Seed: seed}); again.Hash != r.Hash {
-				t.Errorf("seed %d: two runs end differently: %d events with hash %016x, %d with %016x", seed, r.Events, r.Hash, again.Events, again.Hash)
+				t.Errorf("seed %d: two runs differ: %d events with hash %016x, %d with %016x", seed, r.Events, r.Hash, again.Events, again.Hash)
 			}
 		}
 	}
@@ -81,7 +81,7 @@ func TestSeeds(t *testing.T) {
 		happened := reflect.ValueOf(sum)
 		for i := range happened.NumField() {
 			if happened.Field(i).Int() < 5 {
-				t.Errorf("%s happened %d times only: the rules about it are not tried", happened.Type().Field(i).Name, happened.Field(i).Int())
+				t.Errorf("%s happened only %d times, too few to exercise the rules about it", happened.Type().Field(i).Name, happened.Field(i).Int())
 			}
 		}
 	}
@@ -106,6 +106,6 @@ func TestSeed(t *testing.T) {
 	r := play(t, cfg)
 	report(t, r)
 	if again := play(t, Config{Seed: *seedFlag}); again.Hash != r.Hash {
-		t.Errorf("two runs end differently: %d events with hash %016x, %d with %016x", r.Events, r.Hash, again.Events, again.Hash)
+		t.Errorf("two runs differ: %d events with hash %016x, %d with %016x", r.Events, r.Hash, again.Events, again.Hash)
 	}
 }

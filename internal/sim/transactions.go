@@ -92,7 +92,7 @@ func (d *transactions) read(w *world, t *model, one *loggedBatch) {
 	}
 	x.read = d.tick()
 	if x.asked == 0 {
-		w.violate(abortedRead, "%d: offset %d was read, nobody had asked to commit transaction %d of %s", t.slot, one.base, x.number, x.producer.id)
+		w.violate(abortedRead, "%d: offset %d was read before a commit was requested for transaction %d of %s", t.slot, one.base, x.number, x.producer.id)
 	}
 }
 
@@ -178,20 +178,20 @@ func (d *transactions) whole(w *world, x *transaction) {
 	n := fates[visible]
 	switch {
 	case n > 0 && (x.asked == 0 || x.aborted > 0):
-		w.violate(abortedRead, "%d batches of transaction %d of %s count, nobody asked to commit it", n, x.number, x.producer.id)
+		w.violate(abortedRead, "%d batches of transaction %d of %s are visible, but it was aborted or no commit was requested", n, x.number, x.producer.id)
 	case x.unproven:
 		// The restore could not have detected the loss; see restored.
 	case n > 0 && fates[dropped] > 0:
-		w.violate(torn, "%d batches of transaction %d of %s count, %d are there and do not", n, x.number, x.producer.id, fates[dropped])
+		w.violate(torn, "%d batches of transaction %d of %s are visible, %d are aborted", n, x.number, x.producer.id, fates[dropped])
 	case (n > 0 || x.partial) && len(secret) > 0 && x.atRisk:
-		w.violate(torn, "%d of %d batches of transaction %d of %s count, and no restore reported that partition %d lacks one of producer %d",
+		w.violate(torn, "%d of %d batches of transaction %d of %s are visible, and no restore reported that partition %d lacks one of producer %d",
 			n, len(x.wrote), x.number, x.producer.id, secret[0].slot, secret[0].name.producer)
 	case x.atRisk:
 		// A restore may lose the whole transaction, or a part that it reports.
 	case n > 0 && n < len(x.wrote):
-		w.violate(torn, "%d of %d batches of transaction %d of %s count", n, len(x.wrote), x.number, x.producer.id)
+		w.violate(torn, "%d of %d batches of transaction %d of %s are visible", n, len(x.wrote), x.number, x.producer.id)
 	case n == 0 && len(x.wrote) > 0 && (x.acked > 0 || x.read > 0):
-		w.violate(lost, "the commit of transaction %d of %s was answered, or it was read, and none of its %d batches count", x.number, x.producer.id, len(x.wrote))
+		w.violate(lost, "transaction %d of %s was acknowledged as committed or was read, but none of its %d batches are visible", x.number, x.producer.id, len(x.wrote))
 	}
 }
 
@@ -208,9 +208,9 @@ func (d *transactions) order(w *world, t *model) {
 		case x.began >= youngest.began:
 			youngest = x
 		case x.acked > 0 && x.acked < youngest.began:
-			w.violate(writeCycle, "%d: offset %d is of transaction %d, committed before transaction %d began, which lies before it", t.slot, one.base, x.number, youngest.number)
+			w.violate(writeCycle, "%d: offset %d belongs to transaction %d, which was committed before transaction %d began but follows it in the log", t.slot, one.base, x.number, youngest.number)
 		case x.read > 0 && x.read < youngest.began:
-			w.violate(circular, "%d: offset %d is of transaction %d, read before transaction %d began, which lies before it", t.slot, one.base, x.number, youngest.number)
+			w.violate(circular, "%d: offset %d belongs to transaction %d, which was read before transaction %d began but follows it in the log", t.slot, one.base, x.number, youngest.number)
 		}
 	}
 }

@@ -105,13 +105,13 @@ const (
 	archived  Rule = "trimmed only what the bucket holds"
 	agreed    Rule = "replicas agree on what is committed"
 	oneLeader Rule = "one leader per epoch"
-	ordered   Rule = "an append is behind all that was acked before it began"
+	ordered   Rule = "an append follows all that was acked before it began"
 	equal     Rule = "replicas at rest are equal"
 	held      Rule = "restore reaches what the bucket confirmed"
 	reused    Rule = "objects are immutable"
-	follows   Rule = "a replica reaches what the bucket confirmed"
+	follows   Rule = "a read replica reaches what the bucket confirmed"
 	fencing   Rule = "a stale writer does nothing that lasts"
-	rest      Rule = "all comes to rest when faults end"
+	rest      Rule = "the cluster settles when faults end"
 	working   Rule = "healthy parts answer"
 	sane      Rule = "no panic, no corruption"
 )
@@ -126,7 +126,7 @@ const (
 	torn        Rule = "torn transaction"
 	stable      Rule = "last stable offset below open transactions"
 	revived     Rule = "deleted key back"
-	again       Rule = "what a share group is through with is not given again"
+	again       Rule = "finished share records are not delivered again"
 )
 
 // Violation is one broken rule.

@@ -10,7 +10,7 @@ import (
 // histories with crashes do lose batches, and that histories without crashes do not.
 func TestWriteCachingLosesOnlyWithMemory(t *testing.T) {
 	if *seedFlag != 0 {
-		t.Skip("one seed is played")
+		t.Skip("-seed selects a single history")
 	}
 	for _, c := range []struct {
 		name   string
@@ -37,7 +37,7 @@ func TestWriteCachingLosesOnlyWithMemory(t *testing.T) {
 				sum.add(r.Stats)
 			}
 			if sum.Replicated < 200 || c.losses != (sum.ReplicatedLost > 0) {
-				t.Errorf("%d entries were answered for from memory, %d lost", sum.Replicated, sum.ReplicatedLost)
+				t.Errorf("%d entries were acknowledged from memory, %d lost", sum.Replicated, sum.ReplicatedLost)
 			}
 			t.Logf("%+v", sum)
 		})
@@ -48,7 +48,7 @@ func TestWriteCachingLosesOnlyWithMemory(t *testing.T) {
 // power cuts, elections and slow disks, like every other acked entry.
 func TestDecidedOutlivesTheLeader(t *testing.T) {
 	if *seedFlag != 0 {
-		t.Skip("one seed is played")
+		t.Skip("-seed selects a single history")
 	}
 	shape := three(func(s *Shape) {
 		s.SlowFlushes, s.ProduceEvery = true, 25*time.Millisecond
@@ -61,7 +61,7 @@ func TestDecidedOutlivesTheLeader(t *testing.T) {
 		sum.add(r.Stats)
 	}
 	if sum.CommittedByOthers < 10 || sum.PowerCuts < 20 {
-		t.Errorf("decided %d times without the leader's disk, %d power cuts", sum.CommittedByOthers, sum.PowerCuts)
+		t.Errorf("committed %d times without the leader's disk, %d power cuts", sum.CommittedByOthers, sum.PowerCuts)
 	}
 	t.Logf("%+v", sum)
 }

@@ -277,7 +277,7 @@ func (p *writer) acked(d *draft, proc *process, sent int, base record.Offset) {
 	}
 	w.stats.Acked++
 	if p.replaced > 0 && p.replaced < sent {
-		w.violate(fencing, "%s: %d/%d was replaced, and a batch that it sent later to %d was taken", p.id, p.who.producer, p.who.epoch, d.slot)
+		w.violate(fencing, "%s: %d/%d was replaced, and a batch that it sent later to %d was accepted", p.id, p.who.producer, p.who.epoch, d.slot)
 	}
 	t.acknowledged(w, d.batch, base)
 }
@@ -296,7 +296,7 @@ func (p *writer) sent(err error) {
 		// each case the writer must abort.
 		w.say("%s %d/%d aborts transaction %d: %v", p.id, p.who.producer, p.who.epoch, p.transaction.number, err)
 		if errors.Is(err, logio.ErrOutOfOrderSequence) && !p.transaction.atRisk {
-			w.violate(once, "%d: producer %d lost its place: %v", p.left[0].slot, p.who.producer, err)
+			w.violate(once, "%d: producer %d got an unexplained sequence error: %v", p.left[0].slot, p.who.producer, err)
 		}
 		p.end(false)
 	}
