@@ -7,38 +7,39 @@ import (
 	"time"
 )
 
-// anomaly is something no run may show. The names are Jepsen's where it has one.
+// anomaly is a kind of violation that must not occur in any run. The names are Jepsen's where
+// Jepsen has one.
 type anomaly string
 
 const (
-	lost         anomaly = "lost"                            // acked, or seen by a consumer, and not in the log at the end
-	duplicate    anomaly = "duplicate"                       // at two offsets, though its producer is idempotent
-	inconsistent anomaly = "inconsistent offset"             // two clients saw two records at one offset
-	nonMonotonic anomaly = "non-monotonic poll"              // a poll went back
-	skipped      anomaly = "skipped poll"                    // a poll passed over offsets that hold records
-	reordered    anomaly = "reordered"                       // a producer's records are not in its order
-	unexpected   anomaly = "unexpected read"                 // nobody sent these bytes
-	writeCycle   anomaly = "write cycle (G0)"                // written by a transaction that was over, behind one that began after
-	abortedRead  anomaly = "aborted read (G1a)"              // a reader of committed data got what nobody asked to commit
-	torn         anomaly = "torn transaction"                // some of a transaction's records count, others do not
-	circular     anomaly = "circular information flow (G1c)" // a transaction wrote before another that was read before it began
-	hanging      anomaly = "hanging transaction"             // readers of committed data do not get to the end of a log
-	revived      anomaly = "deleted key back"                // a compacted log gives a value that a tombstone had deleted
-	commitLost   anomaly = "lost commit"                     // a group's member began below an acked commit
-	miscounted   anomaly = "delivery count wrong"            // a share group gave a record as another delivery than it was
-	highWater    anomaly = "high watermark back"             // the end that a client was told went back
-	fatal        anomaly = "producer state lost"             // an idempotent producer was told that its sequence is unknown
-	tableDiffers anomaly = "table differs"                   // the table is not the log
-	unmended     anomaly = "rot not mended"                  // a flipped bit of a segment is there after the broker read all of them
-	crashed      anomaly = "crash"                           // a broker ended, and nobody had killed it
-	stuck        anomaly = "stuck"                           // the cluster did not come back after the last fault
+	lost         anomaly = "lost"                            // an acked or polled record is not in the final log
+	duplicate    anomaly = "duplicate"                       // an idempotent producer's record is at two offsets
+	inconsistent anomaly = "inconsistent offset"             // two clients saw different records at one offset
+	nonMonotonic anomaly = "non-monotonic poll"              // a poll returned an offset that the reader had passed
+	skipped      anomaly = "skipped poll"                    // a poll skipped offsets that hold records
+	reordered    anomaly = "reordered"                       // a producer's records are not in the order it sent them
+	unexpected   anomaly = "unexpected read"                 // no producer sent these bytes
+	writeCycle   anomaly = "write cycle (G0)"                // a transaction is ordered after one that began after its commit
+	abortedRead  anomaly = "aborted read (G1a)"              // read_committed returned a record that its producer did not commit
+	torn         anomaly = "torn transaction"                // only some records of a transaction are committed
+	circular     anomaly = "circular information flow (G1c)" // a transaction is ordered after one that began after it was read
+	hanging      anomaly = "hanging transaction"             // the last stable offset does not reach the end of the log
+	revived      anomaly = "deleted key back"                // a compacted log returns a value that a tombstone deleted
+	commitLost   anomaly = "lost commit"                     // a group member started below an acked offset commit
+	miscounted   anomaly = "delivery count wrong"            // a share group delivered a record with a wrong delivery count
+	highWater    anomaly = "high watermark back"             // the end offset that brokers report decreased
+	fatal        anomaly = "producer state lost"             // a broker rejected an idempotent producer's sequence or epoch
+	tableDiffers anomaly = "table differs"                   // the Iceberg table differs from the log
+	unmended     anomaly = "rot not mended"                  // the broker did not repair a segment with a flipped bit
+	crashed      anomaly = "crash"                           // a broker exited although the harness did not stop it
+	stuck        anomaly = "stuck"                           // the cluster did not recover from a fault
 )
 
-// anomalies lists all of them, as the report shows them.
+// anomalies lists all kinds in the order of the report.
 var anomalies = []anomaly{lost, duplicate, inconsistent, nonMonotonic, skipped, reordered, unexpected, writeCycle, abortedRead, torn, circular, hanging,
 	revived, commitLost, miscounted, highWater, fatal, tableDiffers, unmended, crashed, stuck}
 
-// found is one anomaly that was seen.
+// found is one occurrence of an anomaly.
 type found struct {
 	At   time.Time `json:"at"`
 	Kind anomaly   `json:"kind"`
@@ -49,10 +50,10 @@ func (f found) String() string {
 	return fmt.Sprintf("%s %s: %s", f.At.Format("15:04:05.000"), f.Kind, f.What)
 }
 
-// foundMax bounds how many are kept in words; all are counted.
+// foundMax limits how many anomalies are stored with a description. All are counted.
 const foundMax = 200
 
-// tally is what is counted of a whole run. It is safe for concurrent use.
+// tally counts the records and anomalies of a whole run. It is safe for concurrent use.
 type tally struct {
 	now func() time.Time
 
@@ -77,7 +78,7 @@ func (t *tally) report(kind anomaly, format string, args ...any) {
 	}
 }
 
-// anomalies gives the counts, and in words those that are kept, the oldest first.
+// anomalies returns the count of each kind and the stored descriptions, oldest first.
 func (t *tally) anomalies() (map[anomaly]int, []found) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,18 +14,19 @@ const (
 	listsTopic      = "lists"
 	listsPartitions = 3
 	appenders       = 3
-	// transactionTimeout is when a broker aborts what nobody ends: in the middle of
-	// the longer faults.
+	// transactionTimeout is the time after which a broker aborts an open transaction. It is shorter
+	// than the longer faults, so some transactions time out during a fault.
 	transactionTimeout = 6 * time.Second
-	// transactionPause bounds the time between two transactions of a producer, and
-	// between two rounds of records of one.
+	// transactionPause is the longest pause between two transactions of a producer, and between two
+	// rounds of records in one transaction.
 	transactionPause = 200 * time.Millisecond
 	// hangingMax is how long after the last fault all transactions may take to end.
 	hangingMax = time.Minute
 )
 
-// appends is the workload that appends to lists in transactions, which end in every
-// way there is, and copies the lists exactly once.
+// appends is the workload for transactions. It treats each partition as a list and appends to the
+// lists in transactions, which commit, abort, time out or are fenced. A consumer group copies the
+// lists to a second topic exactly once.
 type appends struct {
 	*clients
 	cluster *cluster
@@ -48,7 +49,7 @@ func (w *appends) start(s *stages) {
 	w.copiers.start(s.run)
 }
 
-// read reads what is committed of every partition from its start on.
+// read reads every partition from its start with isolation level read_committed.
 func (w *appends) read(ctx context.Context, name string) error {
 	readers := make([]*reader, listsPartitions)
 	for p := range readers {
@@ -58,15 +59,15 @@ func (w *appends) read(ctx context.Context, name string) error {
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 }
 
-// open opens a client under a producer's transactional id, which ends whatever the
-// one before it had open.
+// open creates a client with the producer's transactional id. When the client initializes its
+// producer id, the coordinator aborts any transaction that the previous client left open.
 func (w *appends) open(producer int) (*kgo.Client, error) {
 	return w.client(kgo.TransactionalID(fmt.Sprint("appender ", producer)), kgo.TransactionTimeout(transactionTimeout),
 		kgo.DefaultProduceTopic(listsTopic), kgo.ProducerLinger(0), kgo.ProduceRequestTimeout(3*time.Second))
 }
 
-// appender is one producer: a client after the other until nothing new is sent. The
-// last one leaves a transaction open, which the brokers have to end.
+// appender runs one producer, with one client after another, until the sending stage ends. The last
+// client leaves a transaction open, which the brokers must abort after its timeout.
 func (w *appends) appender(s *stages, producer int) error {
 	random := rand.New(rand.NewPCG(w.seed, uint64(100+producer)))
 	for s.sending.Err() == nil {
@@ -92,8 +93,8 @@ func (w *appends) appender(s *stages, producer int) error {
 	return nil
 }
 
-// live is a client's life: transactions until one fails, or the client is to go in
-// the middle of one.
+// live runs transactions on one client. It returns when a transaction fails, or after it has
+// abandoned one on purpose.
 func (w *appends) live(s *stages, producer int, random *rand.Rand) error {
 	c, err := w.open(producer)
 	if err != nil {
@@ -106,12 +107,13 @@ func (w *appends) live(s *stages, producer int, random *rand.Rand) error {
 			w.told(err)
 			return nil
 		}
+		// Of 100 transactions, 75 commit, 15 abort, 5 are abandoned and 5 are fenced.
 		switch end := random.IntN(100); {
 		case end < 75:
 			w.lists.ask(t)
 			if err := c.EndTransaction(s.drain, kgo.TryCommit); err != nil {
 				w.told(err)
-				return nil // whether it is committed, the log says
+				return nil // the outcome is unknown; the audit accepts both
 			}
 			w.lists.commit(t)
 		case end < 90:
@@ -129,8 +131,8 @@ func (w *appends) live(s *stages, producer int, random *rand.Rand) error {
 	return nil
 }
 
-// write writes some records to some partitions, in one or two rounds, and waits until
-// all are acked.
+// write begins a transaction, produces one or two rounds of records to random partitions, and waits
+// for all acks.
 func (w *appends) write(ctx context.Context, c *kgo.Client, t *transaction, random *rand.Rand) error {
 	if err := c.BeginTransaction(); err != nil {
 		return err
@@ -160,8 +162,9 @@ func (w *appends) round(ctx context.Context, c *kgo.Client, t *transaction, rand
 	return results.FirstErr()
 }
 
-// replace has another client take the transactional id over while the first one
-// writes on and commits: nothing of its transaction may count.
+// replace fences c: a second client takes over the transactional id. Then c tries to commit, in
+// half of the cases after producing more records. The transaction is not marked with lists.ask, so
+// the audit reports an aborted read if any of its records is committed.
 func (w *appends) replace(ctx context.Context, c *kgo.Client, t *transaction, random *rand.Rand) error {
 	next, err := w.open(t.producer)
 	if err != nil {
@@ -192,8 +195,8 @@ func wait(ctx context.Context, random *rand.Rand) {
 	}
 }
 
-// finish waits until no transaction is open and all is copied, and audits lists and
-// copies.
+// finish waits until no transaction is open and the copiers are done. Then it audits the lists and
+// their copies.
 func (w *appends) finish(ctx context.Context) string {
 	logs, ok := w.end(ctx, listsTopic)
 	if ok {
@@ -207,17 +210,18 @@ func (w *appends) finish(ctx context.Context) string {
 	}
 	copies, copied := w.end(ctx, copiesTopic)
 	if !ok || !copied {
-		return "What transactions wrote cannot be read to its end."
+		return "The transactional topics cannot be read to their end."
 	}
 	records := 0
 	for p, log := range logs {
 		records += len(log)
 		w.copied(p, log, copies[p])
 	}
-	return fmt.Sprintf("%d transactions left %d records that count. %s", len(w.lists.all), records, w.verify(ctx, w.cluster, listsTopic))
+	return fmt.Sprintf("%d transactions left %d committed records. %s", len(w.lists.all), records, w.verify(ctx, w.cluster, listsTopic))
 }
 
-// end gives what counts of a topic to which nobody writes any more.
+// end returns the committed records of each partition of a topic that has no more writers. If it
+// cannot read them, it reports an anomaly and returns false.
 func (w *appends) end(ctx context.Context, topic string) ([][]entry, bool) {
 	limit, stop := context.WithTimeout(ctx, hangingMax)
 	defer stop()

@@ -17,24 +17,23 @@ import (
 )
 
 const (
-	// flipsMax is how many segments of a broker rot at a time.
+	// flipsMax is the largest number of segments that one bit rot fault corrupts.
 	flipsMax = 6
-	// mendMax is how long a broker may take from its start until all damaged segments
-	// are rebuilt, or gone.
+	// mendMax is how long a restarted broker may take to repair or remove all corrupt segments.
 	mendMax = 30 * time.Second
-	// failedBytes is what is left of a disk that fails: nothing that matters.
+	// failedBytes is the size to which a failing disk shrinks. It is too small to hold any data.
 	failedBytes = 64 << 10
 )
 
-// flip is a bit that was turned over on a disk.
+// flip is a bit that the nemesis flipped in a file.
 type flip struct {
 	path string
 	at   int64
-	is   byte // what stands there since
+	is   byte // the value of the byte after the flip
 }
 
-// flipIn turns over a bit of a file; false if it has gone meanwhile. Zeros are
-// left alone: most are room that nobody reads.
+// flipIn flips a random bit of a file. It skips zero bytes, because most of them are padding that
+// the broker never reads. It returns false if the file does not exist or if it finds only zeros.
 func flipIn(path string, random *rand.Rand) (flip, bool, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -66,7 +65,7 @@ func flipIn(path string, random *rand.Rand) (flip, bool, error) {
 	return flip{}, false, nil
 }
 
-// there reports whether the bit is still turned over.
+// there reports whether the file still contains the flipped bit.
 func (x flip) there() (bool, error) {
 	f, err := os.Open(x.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -81,7 +80,7 @@ func (x flip) there() (bool, error) {
 	return err == nil && b[0] == x.is, nil
 }
 
-// rot turns over bits of sealed segments of a broker that runs.
+// rot flips bits in the sealed segments of a running broker.
 func (n *nemesis) rot(context.Context) (string, error) {
 	id := n.pick()
 	var paths []string
@@ -89,6 +88,7 @@ func (n *nemesis) rot(context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("list segments: %w", err)
 	}
+	// Only a sealed segment has an index file.
 	for _, name := range names {
 		if _, err := os.Stat(strings.TrimSuffix(name, ".segment") + ".index"); err == nil {
 			paths = append(paths, name)
@@ -109,8 +109,8 @@ func (n *nemesis) rot(context.Context) (string, error) {
 	return fmt.Sprintf("a bit flips in each of %d sealed segments of broker %d", len(n.flips), id), nil
 }
 
-// rotMended kills the broker whose segments rotted and starts it again, which
-// reads all of them, and waits until none is left as it is.
+// rotMended restarts the broker with the corrupt segments, which makes it check all its segments.
+// Then it waits until every flipped bit is gone.
 func (n *nemesis) rotMended(ctx context.Context) error {
 	n.cluster.brokers[n.rotten-1].kill()
 	if err := n.startAll(ctx); err != nil {
@@ -136,14 +136,14 @@ func (n *nemesis) rotMended(ctx context.Context) error {
 	return nil
 }
 
-// diskFails has every read and write of one broker's disk give an I/O error. The
-// broker may end of it.
+// diskFails makes all reads and writes on one broker's disk fail with an I/O error. The broker is
+// allowed to exit because of that.
 func (n *nemesis) diskFails(context.Context) (string, error) {
 	n.failing = n.pick()
-	return fmt.Sprintf("disk of broker %d gives I/O errors", n.failing), limitDisk(n.cluster.mountPoint(n.failing), failedBytes)
+	return fmt.Sprintf("disk of broker %d returns I/O errors", n.failing), limitDisk(n.cluster.mountPoint(n.failing), failedBytes)
 }
 
-// diskReplaced gives the broker its disk back, checked, and starts it again.
+// diskReplaced restores the failed disk, checks its file system and restarts the broker.
 func (n *nemesis) diskReplaced(ctx context.Context) error {
 	id := n.failing
 	n.failing = 0
@@ -151,9 +151,9 @@ func (n *nemesis) diskReplaced(ctx context.Context) error {
 		return nil
 	}
 	point := n.cluster.mountPoint(id)
-	// The disk is whole again before the broker is waited for: until then ext4 may try one
-	// of its writes for ever, and what is in the kernel does not die.
-	_ = n.cluster.brokers[id-1].signal(syscall.SIGKILL) // it may have ended
+	// Restore the disk before waiting for the broker to exit. On the failed disk ext4 may retry a
+	// write forever, and a process that is blocked in the kernel cannot be killed.
+	_ = n.cluster.brokers[id-1].signal(syscall.SIGKILL) // the broker may have exited already
 	if err := limitDisk(point, 0); err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (n *nemesis) diskReplaced(ctx context.Context) error {
 	}
 	out, err := exec.CommandContext(ctx, "e2fsck", "-p", point+".img").CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() == 1 {
-		err = nil // it had something to mend
+		err = nil // exit code 1: e2fsck corrected errors
 	}
 	if err != nil {
 		return fmt.Errorf("check file system of broker %d: %w: %s", id, err, strings.TrimSpace(string(out)))
@@ -174,7 +174,7 @@ func (n *nemesis) diskReplaced(ctx context.Context) error {
 	return n.startAll(ctx)
 }
 
-// canFail tries whether a disk here can be made to fail, with a small one.
+// canFail tests with a small disk whether this machine can make a disk fail. It returns nil if so.
 func canFail(ctx context.Context, point string) error {
 	if err := mount(ctx, point, 16<<20); err != nil {
 		return err
@@ -184,8 +184,8 @@ func canFail(ctx context.Context, point string) error {
 	return errors.Join(err, missing, os.Remove(point), os.Remove(point+".img"))
 }
 
-// limitDisk makes the device under the file system at a path that long; 0 is as
-// long as it was. Whatever lies behind the end fails.
+// limitDisk sets the size of the loop device that is mounted at point. Reads and writes beyond that
+// size fail. A size of 0 restores the full size.
 func limitDisk(point string, bytes uint64) error {
 	dev, err := device(point)
 	if err != nil {
@@ -211,7 +211,7 @@ func limitDisk(point string, bytes uint64) error {
 	return nil
 }
 
-// repairs is what brokers said of damage, in their logs.
+// repairs counts the flipped bits, and the corrupt segments that the brokers logged.
 type repairs struct {
 	Flipped int `json:"bits_flipped"`
 	Found   int `json:"segments_found"`
@@ -223,7 +223,7 @@ func (r repairs) String() string {
 	return fmt.Sprintf("%d bits of segments were flipped; brokers found %d segments damaged, rebuilt %d from replicas or the bucket, and left %d to the bucket.", r.Flipped, r.Found, r.Mended, r.Left)
 }
 
-// repairs reads the brokers' logs.
+// repairs counts the messages about corrupt segments in the brokers' logs.
 func (c *cluster) repairs(flipped int) (repairs, error) {
 	r := repairs{Flipped: flipped}
 	for _, b := range c.brokers {

@@ -20,13 +20,13 @@ import (
 const (
 	// valueMax bounds a value's random padding.
 	valueMax = 2 << 10
-	// bufferedMax is how many records a producer may have waiting; at the
-	// bound it sends nothing new, as an application that sheds load.
+	// bufferedMax limits the unacked records of a producer. At the limit the producer sends no new
+	// records, like an application that sheds load.
 	bufferedMax = 2000
 )
 
-// value is a record's key, its length and sum, and padding, so that bytes that
-// were altered or cut are known.
+// value returns a record value: a CRC-32, the key k and random padding. The checksum reveals
+// altered or truncated values.
 func value(k key, random *rand.Rand) []byte {
 	padding := make([]byte, random.IntN(valueMax))
 	for i := range padding {
@@ -42,7 +42,7 @@ func stamp(k key, padding []byte) []byte {
 	return v
 }
 
-// keyOf takes a value apart; an altered one has key 0.
+// keyOf returns the key stored in a value, or 0 if the value is corrupt.
 func keyOf(v []byte) key {
 	if len(v) < 12 || crc32.ChecksumIEEE(v[4:]) != binary.LittleEndian.Uint32(v) {
 		return 0
@@ -50,14 +50,14 @@ func keyOf(v []byte) key {
 	return key(binary.LittleEndian.Uint64(v[4:]))
 }
 
-// clients is what the clients of all workloads have in common.
+// clients is the state that the clients of all workloads share.
 type clients struct {
 	*tally
 	seeds []string
 	seed  uint64
 
 	mu     sync.Mutex
-	errors map[string]int // what clients were told, by its text
+	errors map[string]int // counts of client errors, by message
 }
 
 func (c *clients) client(opts ...kgo.Opt) (*kgo.Client, error) {
@@ -73,7 +73,7 @@ func (c *clients) options(opts ...kgo.Opt) []kgo.Opt {
 	}, opts...)
 }
 
-// told counts an error that a client was given.
+// told counts an error that a client received.
 func (c *clients) told(err error) {
 	var text string
 	if code := (*kerr.Error)(nil); errors.As(err, &code) {
@@ -86,14 +86,14 @@ func (c *clients) told(err error) {
 	c.errors[text]++
 }
 
-// tiered are a topic's properties that have it in memory, on disk, in the bucket
-// and in a table.
+// tiered is the configuration of a topic whose records are in memory, on disk, in the bucket and in
+// a table.
 var tiered = map[string]string{
 	"retention.ms": "-1", "remote.storage.enable": "true", "local.retention.ms": "30000", "local.retention.bytes": fmt.Sprint(4 << 20),
 	"segment.bytes": fmt.Sprint(1 << 20), "segment.ms": "10000", "tidewater.iceberg.mode": "key_value",
 }
 
-// topic makes a topic.
+// topic creates a topic.
 func (c *clients) topic(ctx context.Context, topic string, partitions int, replicas int16, props map[string]string) error {
 	k, err := c.client()
 	if err != nil {
@@ -111,9 +111,9 @@ func (c *clients) topic(ctx context.Context, topic string, partitions int, repli
 	return nil
 }
 
-// sender sends what next gives, at a rate a second, and then waits for the acks of
-// what is on its way. It calls acked with a record's name and how long no ack had
-// come from its partition.
+// sender produces the records that next returns, rate per second, until the sending stage ends.
+// Then it waits for the outstanding acks. For each ack it calls acked with the record's key and the
+// time since the partition's previous ack.
 func (c *clients) sender(s *stages, l *ledger, producer, rate int, next func() (*kgo.Record, key), acked func(k key, gap time.Duration)) error {
 	k, err := c.client(kgo.DefaultProduceTopic(l.topic), kgo.MaxBufferedRecords(bufferedMax), kgo.ProducerLinger(5*time.Millisecond),
 		kgo.ProduceRequestTimeout(3*time.Second), kgo.StopProducerOnDataLossDetected())
@@ -171,8 +171,8 @@ func (c *clients) follow(ctx context.Context, name, topic string, partitions int
 	return nil
 }
 
-// pollError notes an error of a poll; a position that is out of range is an
-// anomaly, since nothing is trimmed here and positions come from polls.
+// pollError counts an error from a poll. OFFSET_OUT_OF_RANGE is an anomaly, because retention
+// deletes nothing during a run and every position comes from an earlier poll.
 func (c *clients) pollError(ctx context.Context, name, topic string, p int32, err error) {
 	if ctx.Err() != nil {
 		return
@@ -183,8 +183,8 @@ func (c *clients) pollError(ctx context.Context, name, topic string, p int32, er
 	}
 }
 
-// again does something that lasts until its context ends, for so long, again and
-// again until ctx ends.
+// again calls do repeatedly until ctx ends or do fails. Each call gets a context that ends after
+// the duration every.
 func again(ctx context.Context, every time.Duration, do func(ctx context.Context) error) error {
 	for ctx.Err() == nil {
 		turn, stop := context.WithTimeout(ctx, every)
@@ -197,7 +197,8 @@ func again(ctx context.Context, every time.Duration, do func(ctx context.Context
 	return nil
 }
 
-// verify has a topic's table compared with its log.
+// verify runs `tidewater verify` to compare a topic's table with its log. It returns a sentence for
+// the report.
 func (c *clients) verify(ctx context.Context, on *cluster, topic string) string {
 	out, err := exec.CommandContext(ctx, on.binary, "verify", "-b", strings.Join(c.seeds, ","), "--catalog", "http://"+at(brokerHost(1), catalogPort), topic).CombinedOutput()
 	said := strings.TrimSpace(string(out))
@@ -208,7 +209,7 @@ func (c *clients) verify(ctx context.Context, on *cluster, topic string) string 
 	return "Log and table agree: " + said
 }
 
-// leader is the broker that leads a topic's partition 0.
+// leader returns the id of the broker that leads partition 0 of a topic.
 func (c *clients) leader(ctx context.Context, topic string) (int, error) {
 	k, err := c.client()
 	if err != nil {
@@ -223,7 +224,7 @@ func (c *clients) leader(ctx context.Context, topic string) (int, error) {
 	}
 	p, ok := topics[topic].Partitions[0]
 	if !ok || p.Leader < 1 {
-		return 1, nil // nobody leads: any will do
+		return 1, nil // there is no leader, so any broker will do
 	}
 	return int(p.Leader), nil
 }

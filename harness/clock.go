@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// clockCode replaces __vdso_clock_gettime in one process: it asks the kernel
-// and adds the number behind the code to the seconds of CLOCK_REALTIME alone.
-// Timers go by other clocks and are as they were, like after a step of NTP.
+// clockCode is the machine code that replaces __vdso_clock_gettime in one process. It makes the
+// system call and, for CLOCK_REALTIME only, adds an offset to the seconds. The offset is stored
+// after the code. Timers use the monotonic clock and are not affected, as when NTP steps the clock.
 //
 //	mov eax, 228 (clock_gettime); syscall
 //	test edi, edi; jne done
@@ -28,16 +28,16 @@ var clockCode = []byte{
 	0, 0, 0, 0, 0, 0, 0, 0,
 }
 
-// clockOffset is where in clockCode the seconds stand.
+// clockOffset is the position in clockCode of the offset in seconds.
 const clockOffset = 24
 
-// clock is the wall clock of one process, once it was moved.
+// clock controls the wall clock of a process that runs clockCode.
 type clock struct {
 	pid int
-	at  uint64 // of the code in its memory
+	at  uint64 // address of clockCode in the process
 }
 
-// canSkew says why clocks cannot be moved here, nil if they can.
+// canSkew returns nil if this machine can skew clocks, or else the reason why it cannot.
 func canSkew() error {
 	if runtime.GOARCH != "amd64" {
 		return fmt.Errorf("clocks are moved on amd64 only, this is %s", runtime.GOARCH)
@@ -49,10 +49,10 @@ func canSkew() error {
 	return err
 }
 
-// takeClock puts our code into a process that runs.
+// takeClock installs clockCode in a running process.
 func takeClock(pid int) (*clock, error) {
 	if pid <= 0 {
-		return nil, errors.New("no process runs whose clock could be moved")
+		return nil, errors.New("cannot skew the clock: the process is not running")
 	}
 	base, image, err := vdso(pid)
 	if err != nil {
@@ -69,11 +69,11 @@ func takeClock(pid int) (*clock, error) {
 			return c, err
 		}
 	}
-	return nil, fmt.Errorf("process %d is always asking for the time", pid)
+	return nil, fmt.Errorf("patch the clock of process %d: a thread was in the vDSO at every attempt", pid)
 }
 
-// install writes the code while the process stands still, unless one of its
-// threads is inside what is overwritten.
+// install stops the process, writes clockCode and resumes the process. It writes nothing and
+// returns false if a thread is executing the vDSO, which spans the addresses [low, high).
 func (c *clock) install(low, high uint64) (done bool, err error) {
 	if err := syscall.Kill(c.pid, syscall.SIGSTOP); err != nil {
 		return false, fmt.Errorf("stop process %d: %w", c.pid, err)
@@ -84,7 +84,7 @@ func (c *clock) install(low, high uint64) (done bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if at == nil { // it has not stopped yet
+		if at == nil { // the process has not stopped yet
 			time.Sleep(time.Millisecond)
 			continue
 		}
@@ -98,7 +98,7 @@ func (c *clock) install(low, high uint64) (done bool, err error) {
 	return false, fmt.Errorf("process %d does not stop", c.pid)
 }
 
-// set moves the clock by whole seconds against the machine's.
+// set offsets the clock from the machine's clock, in whole seconds.
 func (c *clock) set(by time.Duration) error {
 	return c.write(clockOffset, binary.LittleEndian.AppendUint64(nil, uint64(int64(by/time.Second))))
 }
@@ -112,7 +112,7 @@ func (c *clock) write(at uint64, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// places gives where each thread of a stopped process stands, nil while one runs.
+// places returns the program counter of each thread of a process, or nil if a thread still runs.
 func places(pid int) ([]uint64, error) {
 	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/syscall", pid))
 	if err != nil || len(tasks) == 0 {
@@ -125,7 +125,7 @@ func places(pid int) ([]uint64, error) {
 			continue // the thread has ended
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read where a thread stands: %w", err)
+			return nil, fmt.Errorf("read the program counter of a thread: %w", err)
 		}
 		fields := strings.Fields(string(b))
 		if len(fields) < 3 {
@@ -133,14 +133,14 @@ func places(pid int) ([]uint64, error) {
 		}
 		pc, err := strconv.ParseUint(strings.TrimPrefix(fields[len(fields)-1], "0x"), 16, 64)
 		if err != nil {
-			return nil, fmt.Errorf("read where a thread stands: %w", err)
+			return nil, fmt.Errorf("read the program counter of a thread: %w", err)
 		}
 		out = append(out, pc)
 	}
 	return out, nil
 }
 
-// vdso gives the code that the kernel maps into a process.
+// vdso returns the address and the contents of the vDSO that the kernel maps into a process.
 func vdso(pid int) (base uint64, image []byte, err error) {
 	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
 	if err != nil {
@@ -166,7 +166,7 @@ func vdso(pid int) (base uint64, image []byte, err error) {
 	return 0, nil, errors.New("the kernel maps no vDSO")
 }
 
-// clockSymbol is the address of clock_gettime in the mapped code.
+// clockSymbol returns the address of clock_gettime in the mapped vDSO.
 func clockSymbol(base uint64, image []byte) (uint64, error) {
 	f, err := elf.NewFile(bytes.NewReader(image))
 	if err != nil {
@@ -181,5 +181,5 @@ func clockSymbol(base uint64, image []byte) (uint64, error) {
 			return base + s.Value, nil
 		}
 	}
-	return 0, errors.New("the vDSO has no clock_gettime with room for ours")
+	return 0, errors.New("the vDSO has no clock_gettime that is large enough to patch")
 }

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// tellTime is the environment of the child that prints the time.
+// tellTime is the environment variable that makes the test binary act as the child process.
 const tellTime = "TIDEWATER_HARNESS_TELL_TIME"
 
-// Shows that another process's wall clock is moved, and moved back, while its
-// timers and its other clocks go on: the child prints both for each line it gets.
+// Shows that the harness can skew and restore the wall clock of another process without affecting
+// its monotonic clock. The child prints both clocks for each line of input.
 func TestClockOfAProcessIsMoved(t *testing.T) {
 	if os.Getenv(tellTime) != "" {
 		begin := time.Now()
@@ -26,7 +26,7 @@ func TestClockOfAProcessIsMoved(t *testing.T) {
 		}
 	}
 	if err := canSkew(); err != nil {
-		t.Logf("nothing to show: %v", err)
+		t.Logf("cannot skew clocks here: %v", err)
 		return
 	}
 	child := exec.Command(os.Args[0], "-test.run", "TestClockOfAProcessIsMoved")
@@ -61,7 +61,7 @@ func TestClockOfAProcessIsMoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		if off, since := ask(); off < by-60 || off > by+60 || since > 60 {
-			t.Errorf("moved by %d s, it is off by %d s, and %d s have passed by its other clock", by, off, since)
+			t.Errorf("moved by %d s, it is off by %d s, and %d s have passed on its monotonic clock", by, off, since)
 		}
 	}
 }

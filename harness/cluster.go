@@ -20,11 +20,11 @@ const (
 	bucketName = "tidewater"
 	// readyMax is how long a broker may take from its start until it serves.
 	readyMax = 30 * time.Second
-	// diskBytes is the size of a broker's file system, sparse in its image.
+	// diskBytes is the size of a broker's file system. The image file is sparse.
 	diskBytes = 8 << 30
 )
 
-// process is a program in a namespace, which faults end and start again.
+// process is a program in a network namespace. Faults stop and restart it.
 type process struct {
 	name string
 	host int
@@ -32,7 +32,7 @@ type process struct {
 	log  string
 
 	mu      sync.Mutex
-	running *run.Process // nil while it is not meant to run
+	running *run.Process // nil while the process is stopped on purpose
 }
 
 // cluster is the brokers and the store.
@@ -44,11 +44,11 @@ type cluster struct {
 	brokers []*process // by node id - 1
 	store   *process
 
-	throttle *throttle         // nil where the machine has none
-	cannot   map[string]string // faults that this machine cannot make, with the reason
+	throttle *throttle         // nil if the machine cannot throttle disks
+	cannot   map[string]string // the reason for each fault that this machine cannot inject
 }
 
-// prepare finds out which faults this machine cannot make.
+// prepare finds out which faults this machine cannot inject.
 func (c *cluster) prepare(ctx context.Context) {
 	c.cannot = map[string]string{}
 	var err error
@@ -63,7 +63,7 @@ func (c *cluster) prepare(ctx context.Context) {
 	}
 }
 
-// newCluster says what will run; nothing runs yet.
+// newCluster builds the command lines of the store and the brokers. It starts nothing.
 func newCluster(net *network, binary, dir string, nodes int) *cluster {
 	c := &cluster{net: net, binary: binary, dir: dir}
 	c.store = &process{name: "store", host: storeHost, log: filepath.Join(dir, "store.log"),
@@ -90,10 +90,10 @@ func newCluster(net *network, binary, dir string, nodes int) *cluster {
 
 func at(host, port int) string { return fmt.Sprintf("%s:%d", address(host), port) }
 
-// brokerHost is the last number of a broker's address.
+// brokerHost returns the last octet of a broker's IP address.
 func brokerHost(id int) int { return 10 + id }
 
-// seeds are the Kafka addresses of all brokers.
+// seeds returns the Kafka addresses of all brokers.
 func (c *cluster) seeds() []string {
 	var out []string
 	for _, b := range c.brokers {
@@ -105,8 +105,8 @@ func (c *cluster) seeds() []string {
 func (c *cluster) mountPoint(id int) string { return filepath.Join(c.dir, fmt.Sprintf("disk-%d", id)) }
 func (c *cluster) dataDir(id int) string    { return filepath.Join(c.mountPoint(id), "data") }
 
-// open makes the brokers' file systems, starts everything and waits until all
-// brokers serve.
+// open creates the brokers' file systems, starts the store and the brokers, and waits until all
+// brokers are ready.
 func (c *cluster) open(ctx context.Context) error {
 	for id := range c.brokers {
 		if err := mount(ctx, c.mountPoint(id+1), diskBytes); err != nil {
@@ -124,7 +124,7 @@ func (c *cluster) open(ctx context.Context) error {
 	return c.ready(ctx, readyMax)
 }
 
-// mount makes a file system of its own in a file beside its mount point.
+// mount creates an ext4 file system in the image file point+".img" and mounts it at point.
 func mount(ctx context.Context, point string, bytes int64) error {
 	image := point + ".img"
 	if err := os.MkdirAll(point, 0o755); err != nil {
@@ -143,7 +143,7 @@ func mount(ctx context.Context, point string, bytes int64) error {
 	return runTool(ctx, "mount", "-o", "loop", image, point)
 }
 
-// start starts a process that does not run.
+// start starts a process unless it is already running.
 func (c *cluster) start(p *process) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,7 +162,7 @@ func (c *cluster) start(p *process) error {
 	return nil
 }
 
-// pid is the process's number, 0 while it is not meant to run.
+// pid returns the process id, or 0 while the process is stopped on purpose.
 func (p *process) pid() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,7 +172,7 @@ func (p *process) pid() int {
 	return p.running.PID()
 }
 
-// signal sends a signal to a process that runs.
+// signal sends a signal to the process if it is running.
 func (p *process) signal(s syscall.Signal) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,7 +182,7 @@ func (p *process) signal(s syscall.Signal) error {
 	return p.running.Signal(s)
 }
 
-// kill ends a process at once and forgets it.
+// kill ends the process with SIGKILL and marks it as stopped on purpose.
 func (p *process) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -192,7 +192,7 @@ func (p *process) kill() {
 	}
 }
 
-// stop ends a process as an operator does, and returns an error when it does not end.
+// stop sends SIGTERM, and returns an error if the process does not exit within limit.
 func (p *process) stop(limit time.Duration) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -203,14 +203,14 @@ func (p *process) stop(limit time.Duration) error {
 	return p.running.Stop(syscall.SIGTERM, limit)
 }
 
-// gone reports whether a process that is meant to run has ended by itself.
+// gone reports whether the process has exited although the harness did not stop it.
 func (p *process) gone() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.running != nil && p.running.HasEnded()
 }
 
-// ready waits until every broker says that it serves. The limit is for all of them together.
+// ready waits until every broker reports that it is ready. The limit applies to the whole wait.
 func (c *cluster) ready(ctx context.Context, limit time.Duration) error {
 	end := time.Now().Add(limit)
 	for _, b := range c.brokers {
@@ -224,7 +224,7 @@ func (c *cluster) ready(ctx context.Context, limit time.Duration) error {
 	return nil
 }
 
-// close ends everything; the directories stay.
+// close kills all processes and unmounts the disks. It keeps the directories.
 func (c *cluster) close() {
 	for _, p := range append([]*process{c.store}, c.brokers...) {
 		p.kill()
@@ -237,7 +237,7 @@ func (c *cluster) close() {
 	}
 }
 
-// removeImages removes the brokers' file systems; after anomalies they stay.
+// removeImages deletes the brokers' disk images. A run with anomalies keeps them for debugging.
 func removeImages(dir string) error {
 	images, err := filepath.Glob(filepath.Join(dir, "disk-*.img"))
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// settled waits until a reader of committed data can get to the end of every partition
-// of a topic to which nobody writes any more, and gives the ends.
+// settled waits until the last stable offset of every partition has reached its high watermark, and
+// returns the high watermarks. The topic must have no more writers.
 func (c *clients) settled(ctx context.Context, topic string, partitions int) ([]int64, error) {
 	k, err := c.client()
 	if err != nil {
@@ -27,7 +27,7 @@ func (c *clients) settled(ctx context.Context, topic string, partitions int) ([]
 			end, _ := all.Lookup(topic, int32(p))
 			to, _ := stable.Lookup(topic, int32(p))
 			if ends[p] = end.Offset; to.Offset < end.Offset {
-				open += fmt.Sprintf(" partition %d stands at %d of %d;", p, to.Offset, end.Offset)
+				open += fmt.Sprintf(" partition %d is at offset %d of %d;", p, to.Offset, end.Offset)
 			}
 		}
 		if err = errors.Join(err, stableErr, all.Error(), stable.Error()); err == nil && open == "" {
@@ -41,7 +41,7 @@ func (c *clients) settled(ctx context.Context, topic string, partitions int) ([]
 	}
 }
 
-// committed gives what counts of each partition of a topic, up to its end.
+// committed returns the committed records of each partition of a topic, up to the given ends.
 func (c *clients) committed(ctx context.Context, topic string, ends []int64) ([][]entry, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -54,7 +54,8 @@ func (c *clients) committed(ctx context.Context, topic string, ends []int64) ([]
 	if left == 0 {
 		return logs, nil
 	}
-	// The last record of a log is the marker of a transaction.
+	// Each log ends with a transaction marker. The reader keeps control records, or it could not tell
+	// that it has reached the end.
 	err := c.follow(ctx, "audit", topic, len(ends), func(r *kgo.Record) {
 		if !r.Attrs.IsControl() {
 			logs[r.Partition] = append(logs[r.Partition], entry{r.Offset, keyOf(r.Value)})

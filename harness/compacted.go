@@ -14,17 +14,17 @@ const (
 	registerTopic      = "register"
 	registerPartitions = 3
 	registerProducers  = 2
-	// registerKeys are written the more often the lower they are.
+	// registerKeys is the number of Kafka keys. Lower keys are written more often.
 	registerKeys = 200
-	// registerRate is in records a second and producer: a segment is full within half
-	// a minute, or closed by its age.
+	// registerRate is in records per second and producer. At this rate a segment fills within half a
+	// minute, unless segment.ms rolls it first.
 	registerRate = 50
 	// passPause is the time between two passes over the topic.
 	passPause = 3 * time.Second
 )
 
-// compactSoon are a topic's properties that have compaction remove whatever it may at
-// once, and tombstones soon.
+// compactSoon is a topic configuration that compacts as early as possible and removes tombstones
+// after a few seconds.
 var compactSoon = map[string]string{
 	"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "5000", "segment.bytes": fmt.Sprint(1 << 20), "segment.ms": "5000",
 }
@@ -58,7 +58,7 @@ func (w *compacted) start(s *stages) {
 	})
 }
 
-// write writes keys that no other producer does.
+// write runs one producer. No two producers write the same Kafka key.
 func (w *compacted) write(s *stages, producer int) error {
 	random := rand.New(rand.NewPCG(w.seed, uint64(200+producer)))
 	return w.sender(s, w.register.ledger, producer, registerRate, func() (*kgo.Record, key) {
@@ -68,8 +68,8 @@ func (w *compacted) write(s *stages, producer int) error {
 	}, func(k key, _ time.Duration) { w.register.know(k) })
 }
 
-// record is what the topic holds for a name: a value or a tombstone, which bears its
-// name in a header.
+// record builds the Kafka record for k: a value or a tombstone. A tombstone has no value, so it
+// carries k in a header.
 func (w *compacted) record(k key, random *rand.Rand) *kgo.Record {
 	r := &kgo.Record{Partition: int32(w.register.home(k.producer())), Key: fmt.Append(nil, "key ", k.producer())}
 	if k.deletes() {
@@ -80,7 +80,8 @@ func (w *compacted) record(k key, random *rand.Rand) *kgo.Record {
 	return r
 }
 
-// nameOf is a record's name, 0 if its parts do not fit together.
+// nameOf returns the key that identifies a record, or 0 if the record's Kafka key, value and header
+// are inconsistent.
 func nameOf(r *kgo.Record) key {
 	k := keyOf(r.Value)
 	if r.Value == nil && len(r.Headers) == 1 {
@@ -92,7 +93,8 @@ func nameOf(r *kgo.Record) key {
 	return k
 }
 
-// read is a pass over the whole topic, up to records that it writes itself.
+// read makes one pass over the whole topic. It first writes a record to each partition, and reads
+// until it reaches those records.
 func (w *compacted) read(ctx context.Context) (*pass, error) {
 	p := w.register.pass()
 	ends, err := w.mark(ctx)
@@ -122,7 +124,7 @@ func (w *compacted) read(ctx context.Context) (*pass, error) {
 	return p, nil
 }
 
-// mark writes a value to a key of its own in each partition, and gives the offsets.
+// mark writes a value to a reserved Kafka key in each partition, and returns the offsets.
 func (w *compacted) mark(ctx context.Context) ([]int64, error) {
 	c, err := w.client(kgo.DefaultProduceTopic(registerTopic), kgo.ProducerLinger(0), kgo.ProduceRequestTimeout(3*time.Second))
 	if err != nil {
@@ -135,7 +137,7 @@ func (w *compacted) mark(ctx context.Context) ([]int64, error) {
 		home := w.register.home(of)
 		k := w.register.next(of, home)
 		if k.deletes() {
-			k = w.register.next(of, home) // a tombstone may be gone before it is reached
+			k = w.register.next(of, home) // compaction may remove a tombstone before the pass reads it
 		}
 		r, err := c.ProduceSync(ctx, w.record(k, random)).First()
 		if err != nil {
@@ -148,7 +150,8 @@ func (w *compacted) mark(ctx context.Context) ([]int64, error) {
 	return ends, nil
 }
 
-// finish reads the topic twice: what a pass may find only once is told by the second.
+// finish reads the topic twice, because a deleted value is an anomaly only if two passes in a row
+// return it (see pass.end).
 func (w *compacted) finish(ctx context.Context) string {
 	_, err := w.read(ctx)
 	p, again := w.read(ctx)

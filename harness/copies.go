@@ -15,12 +15,12 @@ const (
 	copiesTopic = "copies"
 	copiesGroup = "copiers"
 	copyWorkers = 2
-	// copyMax is how many records a copier takes into one transaction.
+	// copyMax is the largest number of records that a copier copies in one transaction.
 	copyMax = 100
 )
 
-// copiers are a group that copies the lists exactly once: what a member read, what it
-// wrote and how far it came are of one transaction.
+// copiers is a consumer group that copies the lists exactly once. Each member commits the copied
+// records and its consumer offsets in one transaction.
 type copiers struct {
 	*clients
 	stop    context.CancelFunc
@@ -37,14 +37,14 @@ func (w *copiers) start(ctx context.Context) {
 	}
 }
 
-// close ends the copiers.
+// close stops the copiers and waits for them.
 func (w *copiers) close() error {
 	w.stop()
 	return w.working.Wait()
 }
 
-// copy is one stay in the group. It ends with ctx, in the middle of whatever the member
-// does, or with an error after which an application restarts.
+// copy joins the group and copies records. It returns when ctx ends, even in the middle of a
+// transaction, or after an error that would make an application restart.
 func (w *copiers) copy(ctx context.Context, id string) error {
 	s, err := kgo.NewGroupTransactSession(w.options(kgo.TransactionalID(id), kgo.TransactionTimeout(transactionTimeout), kgo.ConsumerGroup(copiesGroup),
 		kgo.ConsumeTopics(listsTopic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
@@ -54,7 +54,8 @@ func (w *copiers) copy(ctx context.Context, id string) error {
 		return err
 	}
 	defer s.Close()
-	// What the member had open when it left keeps others from its partitions.
+	// Initialize the producer id first, which aborts the transaction that this member left open. Its
+	// pending offsets would keep other members from reading those partitions.
 	if _, _, err := s.Client().ProducerID(ctx); err != nil {
 		w.told(err)
 		return nil
@@ -111,8 +112,7 @@ func (w *copiers) done(ctx context.Context, logs [][]entry) error {
 	}
 }
 
-// copied compares a partition's list with a copy of it that was to be made exactly
-// once, in order.
+// copied checks that a copy contains each record of a partition's log exactly once and in order.
 func (t *tally) copied(partition int, log, copied []entry) {
 	place, seen, newest := map[key]int{}, map[key]int64{}, -1
 	for i, e := range log {
@@ -123,11 +123,11 @@ func (t *tally) copied(partition int, log, copied []entry) {
 		first, twice := seen[e.key]
 		switch {
 		case !ok:
-			t.report(unexpected, "copies: partition %d offset %d: %s does not count in what was copied", partition, e.offset, e.key)
+			t.report(unexpected, "copies: partition %d offset %d: %s is not a committed record of the source", partition, e.offset, e.key)
 		case twice:
 			t.report(duplicate, "copies: partition %d: %s was copied to offsets %d and %d", partition, e.key, first, e.offset)
 		case i < newest:
-			t.report(reordered, "copies: partition %d offset %d: %s, which lies before others that were copied before", partition, e.offset, e.key)
+			t.report(reordered, "copies: partition %d offset %d: %s was copied after records that follow it in the source", partition, e.offset, e.key)
 		}
 		seen[e.key] = e.offset
 		newest = max(newest, i)

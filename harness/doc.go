@@ -1,26 +1,26 @@
-// Command harness runs a cluster of real broker processes through faults while
-// clients work, and counts what no log may do, by the names Jepsen gave them.
+// Command harness injects faults into a cluster of real broker processes while clients use it. It
+// counts anomalies, which are violations of Kafka's guarantees, and uses Jepsen's names for them.
 //
 //	nemesis ── kill -9, SIGSTOP, cut routes, disks full, slow, failing, rotting ──┐
 //	producers ──▸ broker 1 … n (a network namespace each) ──▸ pollers, group members
 //	store (a namespace of its own)                                  └──▸ ledgers ──▸ anomalies, report
 //
-// A disk that fails gives I/O errors to every read and write, by a loop device
-// that ends before them; a disk that rots has bits of sealed segments flipped
-// under the running broker, which then finds all of them and rebuilds the segments
-// from other replicas or the bucket.
+// The nemesis is the part that injects the faults. To make a disk fail, it shrinks the disk's loop
+// device, so that reads and writes return I/O errors. To simulate bit rot, it flips bits in the
+// sealed segments of a running broker. After a restart the broker must find the corrupt segments
+// and repair them from other replicas or the bucket.
 //
-// Each broker, the object store and the clients stand in network namespaces
-// that the harness made and joined by a bridge in the clients' one: nothing
-// reaches the machine's own network. Each broker's data directory is a file
-// system of its own, so that it can be full alone. That needs root.
+// The harness creates a network namespace for each broker, one for the object store and one for the
+// clients. A bridge in the clients' namespace connects them, so no traffic reaches the machine's
+// own network. Each broker has a separate file system, so that one disk can fill up without the
+// others. This requires root.
 //
-// Each workload (queue, appends, compacted, sharing) has topics of its own and a ledger, which
-// holds one key per offset that any client ever saw, from an ack or from a poll, and
-// compares as it goes. At the end the log is read from its start by a new client and
-// compared with all of it, and the topic's table with the log. What transactions,
-// compaction and share groups are held to is said at lists, register and shares.
+// Each workload (queue, appends, compacted, sharing) has its own topics and a ledger. The ledger
+// stores which record a client saw at each offset, in an ack or in a poll, and checks each new
+// observation against the earlier ones. At the end, a new client reads the whole log. The harness
+// compares that log with the ledger, and the topic's Iceberg table with the log. The types lists,
+// register and shares describe the checks for transactions, compaction and share groups.
 //
-// The schedule of faults comes from a seed; real processes and real clocks do not,
-// so a run is repeated in kind and not to the event.
+// The seed determines the schedule of faults, but not the timing of real processes. Two runs with
+// the same seed are similar, not identical.
 package main

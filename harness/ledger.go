@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// key names a record: who sent it and as which of theirs to its partition,
-// counted from 1. 0 is no record.
+// key identifies a record by its producer and its sequence number. The sequence counts that
+// producer's records in one partition, from 1. Key 0 means no record. It is not the Kafka key.
 type key uint64
 
 func makeKey(producer int, seq uint64) key { return key(uint64(producer)<<48 | seq) }
@@ -15,7 +15,7 @@ func (k key) producer() int                { return int(k >> 48) }
 func (k key) seq() uint64                  { return uint64(k) & (1<<48 - 1) }
 func (k key) String() string               { return fmt.Sprintf("%d/%d", k.producer(), k.seq()) }
 
-// ledger is what all clients saw of one topic. It is safe for concurrent use.
+// ledger stores what all clients observed of one topic. It is safe for concurrent use.
 type ledger struct {
 	*tally
 	topic string
@@ -25,14 +25,14 @@ type ledger struct {
 	lastAck    []time.Time // by partition
 }
 
-// book is one partition's part.
+// book is the ledger of one partition.
 type book struct {
-	at      []key           // by offset, what the first to see it saw
-	acked   map[int64]bool  // offsets that a producer was told
-	sent    map[int]uint64  // by producer, its newest
-	commit  int64           // the highest offset whose commit was acked
-	end     int64           // the highest end a client was told
-	members map[int64]uint8 // offsets that the group read
+	at      []key           // by offset: the first record that a client saw there
+	acked   map[int64]bool  // offsets that were acked to a producer
+	sent    map[int]uint64  // by producer: the last sequence number sent
+	commit  int64           // the group's highest acked offset commit
+	end     int64           // the highest end offset that a broker reported
+	members map[int64]uint8 // by offset: how often the group read it
 }
 
 func newLedger(t *tally, topic string, partitions int) *ledger {
@@ -49,7 +49,7 @@ func (l *ledger) add(kind anomaly, format string, args ...any) {
 	l.report(kind, "%s: %s", l.topic, fmt.Sprintf(format, args...))
 }
 
-// next names the record that a producer is about to send.
+// next returns the key for the record that a producer is about to send.
 func (l *ledger) next(producer, partition int) key {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -58,8 +58,8 @@ func (l *ledger) next(producer, partition int) key {
 	return makeKey(producer, b.sent[producer])
 }
 
-// ack notes that a producer was told a record's offset, and gives how long no
-// ack had come from that partition.
+// ack records that a broker acked k at an offset. It returns the time since the partition's
+// previous ack.
 func (l *ledger) ack(partition int, offset int64, k key) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,8 +72,8 @@ func (l *ledger) ack(partition int, offset int64, k key) time.Duration {
 	return gap
 }
 
-// see compares what a client saw at an offset with what others did; the caller
-// holds the lock.
+// see checks that all clients saw the same record at an offset, and that a producer sent it. The
+// caller holds l.mu.
 func (l *ledger) see(partition int, offset int64, k key, how string) {
 	b := &l.partitions[partition]
 	for int64(len(b.at)) <= offset {
@@ -83,26 +83,26 @@ func (l *ledger) see(partition int, offset int64, k key, how string) {
 	case was == 0:
 		b.at[offset] = k
 	case was != k:
-		l.add(inconsistent, "partition %d offset %d: %s was %s, another saw %s", partition, offset, k, how, was)
+		l.add(inconsistent, "partition %d offset %d: %s was %s, but another client saw %s", partition, offset, k, how, was)
 	}
 	if k.seq() == 0 || k.seq() > b.sent[k.producer()] {
 		l.add(unexpected, "partition %d offset %d: %s was never sent", partition, offset, k)
 	}
 }
 
-// session is one reader's way through a partition.
+// session tracks the position of one reader in one partition.
 type session struct {
 	ledger    *ledger
 	name      string
 	partition int
-	next      int64 // offset that must come next, -1 before the first
+	next      int64 // the next expected offset; -1 accepts any
 }
 
 func (l *ledger) session(name string, partition int, from int64) *session {
 	return &session{ledger: l, name: name, partition: partition, next: from}
 }
 
-// poll notes a record that the reader got.
+// poll checks and stores a record that the reader received.
 func (s *session) poll(offset int64, k key) {
 	l := s.ledger
 	l.mu.Lock()
@@ -111,15 +111,16 @@ func (s *session) poll(offset int64, k key) {
 	switch {
 	case s.next < 0:
 	case offset < s.next:
-		l.add(nonMonotonic, "%s: partition %d gave offset %d after %d", s.name, s.partition, offset, s.next-1)
+		l.add(nonMonotonic, "%s: partition %d returned offset %d after %d", s.name, s.partition, offset, s.next-1)
 	case offset > s.next:
-		l.add(skipped, "%s: partition %d gave offset %d after %d", s.name, s.partition, offset, s.next-1)
+		l.add(skipped, "%s: partition %d returned offset %d after %d", s.name, s.partition, offset, s.next-1)
 	}
 	s.next = offset + 1
 	l.see(s.partition, offset, k, "polled")
 }
 
-// ended notes the end of a partition that a client was told.
+// ended records an end offset that a broker reported. asked is the result of l.end from before the
+// request was sent. The reported end must not be lower.
 func (l *ledger) ended(partition int, asked, end int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,38 +131,37 @@ func (l *ledger) ended(partition int, asked, end int64) {
 	b.end = max(b.end, end)
 }
 
-// end is the highest end that was told so far: no later question may be
-// answered by less.
+// end returns the highest end offset reported so far. No later request may return a lower one.
 func (l *ledger) end(partition int) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.partitions[partition].end
 }
 
-// committed notes an acked commit of the group: the next member to get the
-// partition may not begin below it.
+// committed records an acked offset commit of the group. The next member that is assigned the
+// partition must not start below it.
 func (l *ledger) committed(partition int, offset int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.partitions[partition].commit = max(l.partitions[partition].commit, offset)
 }
 
-// commitOf is the highest acked commit.
+// commitOf returns the highest acked offset commit.
 func (l *ledger) commitOf(partition int) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.partitions[partition].commit
 }
 
-// joined notes where a group's member began, and the highest commit that was
-// acked before the partition was given to it.
+// joined checks from, the offset at which a group member started to read a partition. It must not
+// be below acked, the highest commit that was acked before the assignment.
 func (l *ledger) joined(member string, partition int, acked, from int64) {
 	if from < acked {
 		l.add(commitLost, "%s began partition %d at offset %d; a commit of %d had been acked", member, partition, from, acked)
 	}
 }
 
-// worked notes that the group has read an offset.
+// worked records that a member of the group has read an offset.
 func (l *ledger) worked(partition int, offset int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -169,13 +169,13 @@ func (l *ledger) worked(partition int, offset int64) {
 	b.members[offset] = min(b.members[offset]+1, 100)
 }
 
-// audit compares one partition's whole log, from offset 0 to its end, with what
-// everybody saw. Every offset of it holds a record, since nothing is trimmed,
-// compacted or transactional here.
+// audit compares a partition's final log, indexed by offset, with everything that clients observed.
+// Every offset must hold a record, because the topic has no retention, compaction or transactions.
 func (l *ledger) audit(partition int, log []key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := &l.partitions[partition]
+	// Every record that was acked or polled must still be at its offset.
 	for offset, k := range b.at {
 		switch {
 		case k == 0:
@@ -185,6 +185,7 @@ func (l *ledger) audit(partition int, log []key) {
 			l.add(lost, "partition %d offset %d holds %s; %s was %s there", partition, offset, log[offset], k, b.how(offset))
 		}
 	}
+	// Every record in the log must have been sent, appear once, and be in its producer's order.
 	at, newest := map[key]int{}, map[int]uint64{}
 	for offset, k := range log {
 		if k == 0 {
@@ -204,9 +205,10 @@ func (l *ledger) audit(partition int, log []key) {
 		}
 		newest[k.producer()] = max(newest[k.producer()], k.seq())
 	}
+	// The group must have read every offset below its committed offset.
 	for offset := range b.commit {
 		if b.members[offset] == 0 {
-			l.add(skipped, "the group committed partition %d up to %d and nobody in it read offset %d", partition, b.commit, offset)
+			l.add(skipped, "the group committed partition %d up to %d but no member read offset %d", partition, b.commit, offset)
 		}
 	}
 }

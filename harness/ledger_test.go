@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// sender is a ledger in which producer 1 sent n records to partition 0.
+// sender returns a ledger in which producer 1 sent n records to partition 0, and their keys.
 func sender(n int) (*ledger, []key) {
 	l := newLedger(newTally(time.Now), "queue", 1)
 	var log []key
@@ -15,7 +15,7 @@ func sender(n int) (*ledger, []key) {
 	return l, log
 }
 
-// Shows that each anomaly is counted where it is, and nothing where it is not.
+// Shows that the ledger reports each anomaly, and reports none for a correct history.
 func TestAnomaliesAreFound(t *testing.T) {
 	for name, c := range map[string]struct {
 		want anomaly
@@ -75,7 +75,7 @@ func TestAnomaliesAreFound(t *testing.T) {
 	}
 }
 
-// only shows that an anomaly was counted and no other; none for an empty name.
+// only checks that want is the only kind of anomaly counted. An empty want expects none.
 func (y *tally) only(t *testing.T, want anomaly) {
 	t.Helper()
 	counts, kept := y.anomalies()

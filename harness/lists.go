@@ -5,34 +5,35 @@ import (
 	"slices"
 )
 
-// lists is what clients did to a topic whose partitions are lists, appended to in
-// transactions, and what readers of committed data saw of it.
+// lists is the ledger of the transactional workload. Each partition is a list to which transactions
+// append. lists stores what the producers did and what read_committed consumers saw.
 //
-// Kafka promises less than a database. Transactions that are open at one time may
-// lie in another order in each partition, and a reader gets one partition's part of
-// a transaction before another's. Jepsen finds G0 and G1c there, and so it is meant.
-// What is counted here is what the protocol does exclude:
-//   - A transaction counts in all its partitions or in none, and never unless its
-//     commit was asked for.
-//   - Whatever a transaction writes lies behind all that counted before it began: of
-//     transactions whose commit was answered (else G0) or that were read (else G1c).
+// Kafka guarantees less isolation than a database. Concurrent transactions may be ordered
+// differently in each partition, and a consumer may see a transaction in one partition before it
+// sees it in another. Jepsen reports these as G0 and G1c, but Kafka allows them. lists checks only
+// what the protocol guarantees:
+//   - A transaction is committed in all its partitions or in none, and only if its producer
+//     requested the commit.
+//   - If the commit of transaction A was acked before B began, A's records precede B's in every
+//     partition. A violation is G0.
+//   - The same holds if a consumer read a record of A before B began. A violation is G1c.
 type lists struct {
 	*ledger
-	clock   int // goes on with each event
+	clock   int // logical time, incremented at each event
 	all     []*transaction
-	by      []map[key]*transaction // by partition, who wrote a record
+	by      []map[key]*transaction // by partition: the transaction that wrote each record
 	readers []*reader
 }
 
-// transaction is what clients know of one. Its times are the lists' clock, 0 is never.
+// transaction is the history of one transaction. Times are values of lists.clock; 0 means never.
 type transaction struct {
 	producer int
 	number   int
 	wrote    [][]key // by partition
 	began    int
-	asked    int // its commit was about to be asked for
-	acked    int // its commit was answered
-	read     int // a reader of committed data had a record of it
+	asked    int // the producer was about to request the commit
+	acked    int // the commit was acked
+	read     int // a read_committed consumer first received one of its records
 }
 
 func (t *transaction) String() string {
@@ -53,7 +54,7 @@ func newLists(t *tally, topic string, partitions int) *lists {
 	return l
 }
 
-// tick is the time of an event; the caller holds the lock.
+// tick advances the logical clock and returns the new time. The caller holds l.mu.
 func (l *lists) tick() int {
 	l.clock++
 	return l.clock
@@ -67,7 +68,7 @@ func (l *lists) begin(producer int) *transaction {
 	return t
 }
 
-// append names a record that a transaction is about to write.
+// append returns the key for a record that t is about to write.
 func (l *lists) append(t *transaction, partition int) key {
 	k := l.next(t.producer, partition)
 	l.mu.Lock()
@@ -77,26 +78,26 @@ func (l *lists) append(t *transaction, partition int) key {
 	return k
 }
 
-// ask notes that a commit is about to be asked for: it may happen from now on.
+// ask records that the producer is about to commit t. From then on, consumers may see its records.
 func (l *lists) ask(t *transaction) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t.asked = l.tick()
 }
 
-// commit notes that a commit was answered.
+// commit records that the commit of t was acked.
 func (l *lists) commit(t *transaction) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t.acked = l.tick()
 }
 
-// reader is a reader of committed data on its way from a partition's start.
+// reader tracks a read_committed consumer that reads one partition from its start.
 type reader struct {
 	lists     *lists
 	name      string
 	partition int
-	last      int64 // offset
+	last      int64 // the highest offset received
 	records   int
 }
 
@@ -108,32 +109,32 @@ func (l *lists) reader(name string, partition int) *reader {
 	return r
 }
 
-// poll notes a record that the reader got.
+// poll checks and stores a record that the reader received.
 func (r *reader) poll(offset int64, k key) {
 	l := r.lists
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.polled.Add(1)
 	if offset <= r.last {
-		l.add(nonMonotonic, "%s: partition %d gave offset %d after %d", r.name, r.partition, offset, r.last)
+		l.add(nonMonotonic, "%s: partition %d returned offset %d after %d", r.name, r.partition, offset, r.last)
 	}
 	r.last = max(r.last, offset)
 	r.records++
 	l.see(r.partition, offset, k, "polled")
 	t := l.by[r.partition][k]
 	if t == nil {
-		return // see has told of it
+		return // l.see has reported the unknown record
 	}
 	if t.asked == 0 {
-		l.add(abortedRead, "%s got %s at offset %d of partition %d; nobody had asked to commit %s", r.name, k, offset, r.partition, t)
+		l.add(abortedRead, "%s got %s at offset %d of partition %d; the commit of %s was never requested", r.name, k, offset, r.partition, t)
 	}
 	if t.read == 0 {
 		t.read = l.tick()
 	}
 }
 
-// audit compares the whole lists, as a reader of committed data gets them in the end,
-// with what everybody did and saw.
+// audit compares the final committed records of all partitions with everything that clients did and
+// observed.
 func (l *lists) audit(logs [][]entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,16 +146,18 @@ func (l *lists) audit(logs [][]entry) {
 	for _, t := range l.all {
 		l.auditWhole(t, present[t])
 	}
+	// Markers and aborted records leave gaps in the offsets, so poll cannot detect a skipped record.
+	// Instead, count the committed records up to each reader's last offset.
 	for _, r := range l.readers {
 		n, _ := slices.BinarySearchFunc(logs[r.partition], r.last+1, func(e entry, offset int64) int { return int(e.offset - offset) })
-		if r.records < n { // more: some of it is lost, which is told of already
+		if r.records < n { // more than n means lost records, which are reported above
 			l.add(skipped, "%s read %d of %d records of partition %d up to offset %d", r.name, r.records, n, r.partition, r.last)
 		}
 	}
 }
 
-// auditRecords looks at one list's records by themselves, and counts those of each
-// transaction.
+// auditRecords checks one partition for duplicate and reordered records. It adds the number of each
+// transaction's records to present.
 func (l *lists) auditRecords(partition int, log []entry, present map[*transaction]int) {
 	at, newest := map[key]int64{}, map[int]uint64{}
 	for _, e := range log {
@@ -175,7 +178,8 @@ func (l *lists) auditRecords(partition int, log []entry, present map[*transactio
 	}
 }
 
-// auditWhole looks whether a transaction counts as its end says.
+// auditWhole checks that t is atomic and that its outcome matches what clients observed. present is
+// the number of its records that are committed.
 func (l *lists) auditWhole(t *transaction, present int) {
 	wrote := 0
 	for _, keys := range t.wrote {
@@ -183,19 +187,20 @@ func (l *lists) auditWhole(t *transaction, present int) {
 	}
 	switch {
 	case present > 0 && t.asked == 0:
-		l.add(abortedRead, "%d records of %s count, and nobody asked to commit it", present, t)
+		l.add(abortedRead, "%d records of %s are committed, but its commit was never requested", present, t)
 	case present > 0 && present < wrote:
-		l.add(torn, "%d of %d records of %s count", present, wrote, t)
+		l.add(torn, "only %d of %d records of %s are committed", present, wrote, t)
 	case present == 0 && t.acked > 0 && wrote > 0:
-		l.add(lost, "the commit of %s was answered, and none of its %d records count", t, wrote)
+		l.add(lost, "the commit of %s was acked, but none of its %d records is committed", t, wrote)
 	case present == 0 && t.read > 0:
-		l.add(lost, "%s was read, and none of its %d records count", t, wrote)
+		l.add(lost, "%s was read, but none of its %d records is committed", t, wrote)
 	}
 }
 
-// auditOrder looks for transactions that lie before others which were over when they
-// began.
+// auditOrder checks that no transaction is ordered after one that began after it was acked or read.
 func (l *lists) auditOrder(partition int, log []entry) {
+	// youngest is the transaction that began last among those seen so far in the log. If t had
+	// finished before any of them began, it had finished before youngest began.
 	youngest := &transaction{}
 	for _, e := range log {
 		t := l.by[partition][e.key]
@@ -204,9 +209,9 @@ func (l *lists) auditOrder(partition int, log []entry) {
 		case t.began >= youngest.began:
 			youngest = t
 		case t.acked > 0 && t.acked < youngest.began:
-			l.add(writeCycle, "partition %d offset %d: %s had been committed before %s began, which lies before it", partition, e.offset, t, youngest)
+			l.add(writeCycle, "partition %d offset %d: %s had been committed before %s began, but follows it in the log", partition, e.offset, t, youngest)
 		case t.read > 0 && t.read < youngest.began:
-			l.add(circular, "partition %d offset %d: %s had been read before %s began, which lies before it", partition, e.offset, t, youngest)
+			l.add(circular, "partition %d offset %d: %s had been read before %s began, but follows it in the log", partition, e.offset, t, youngest)
 		}
 	}
 }

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// trio is two lists and three transactions of one record in each of them: 0 and 1
-// of two producers at one time, 2 after both were committed.
+// trio is a history of two partitions and three transactions. Each transaction writes one record to
+// each partition. Transactions 0 and 1 are concurrent and committed. Transaction 2 begins after
+// both and is still open.
 type trio struct {
 	*lists
 	t [3]*transaction
@@ -32,8 +33,8 @@ func (s *trio) open(i, producer int) {
 	}
 }
 
-// log is a partition with one record of each of the transactions, in that order, at
-// every other offset.
+// log returns a partition with one record of each given transaction, in that order, at even
+// offsets.
 func (s *trio) log(partition int, of ...int) (out []entry) {
 	for i, t := range of {
 		out = append(out, entry{int64(2 * i), s.k[t][partition]})
@@ -41,7 +42,7 @@ func (s *trio) log(partition int, of ...int) (out []entry) {
 	return out
 }
 
-// readAll has a reader get partition 1.
+// readAll passes the records of log to a new reader of partition 1.
 func (s *trio) readAll(log []entry) {
 	r := s.reader("r", 1)
 	for _, e := range log {
@@ -49,8 +50,7 @@ func (s *trio) readAll(log []entry) {
 	}
 }
 
-// Shows that each anomaly of transactions is counted where it is, and nothing where
-// there is only what Kafka permits.
+// Shows that each transaction anomaly is reported, and that histories that Kafka allows are not.
 func TestTransactionAnomaliesAreFound(t *testing.T) {
 	for name, c := range map[string]struct {
 		want anomaly
@@ -106,7 +106,7 @@ func TestTransactionAnomaliesAreFound(t *testing.T) {
 	}
 }
 
-// Shows that a copy that is not exactly the log is told from one that is.
+// Shows that a copy is accepted only if it has exactly the records of the log, in order.
 func TestCopiesAreCompared(t *testing.T) {
 	log := []entry{{0, 1}, {3, 2}, {4, 3}}
 	for name, c := range map[string]struct {

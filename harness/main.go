@@ -29,12 +29,12 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.binary, "binary", "bin/tidewater", "the broker's program")
-	flag.IntVar(&o.nodes, "nodes", 3, "brokers: 1, 3 or 5")
-	flag.DurationVar(&o.time, "time", 5*time.Minute, "how long faults are made")
-	flag.Uint64Var(&o.seed, "seed", 1, "of the schedule of faults")
-	flag.IntVar(&o.rate, "rate", 200, "records a second of each of the three producers")
-	flag.StringVar(&o.faults, "faults", "", "only these, comma-separated; all that fit the cluster if empty")
+	flag.StringVar(&o.binary, "binary", "bin/tidewater", "path of the tidewater binary")
+	flag.IntVar(&o.nodes, "nodes", 3, "number of brokers: 1, 3 or 5")
+	flag.DurationVar(&o.time, "time", 5*time.Minute, "how long to inject faults")
+	flag.Uint64Var(&o.seed, "seed", 1, "seed of the fault schedule")
+	flag.IntVar(&o.rate, "rate", 200, "records per second for each of the queue workload's three producers")
+	flag.StringVar(&o.faults, "faults", "", "comma-separated faults to inject; empty selects all that fit the cluster")
 	flag.StringVar(&o.out, "out", "", "directory for report, history and logs; a new temporary one if empty")
 	flag.Parse()
 	code, err := start(o)
@@ -45,11 +45,10 @@ func main() {
 	os.Exit(code)
 }
 
-// start runs the harness in namespaces of its own; the code is 2 when there
-// were anomalies.
+// start runs the harness in its own namespaces and returns the exit code: 2 if it found anomalies.
 func start(o options) (int, error) {
 	if os.Geteuid() != 0 {
-		return 0, errors.New("network namespaces and file systems of its own need root")
+		return 0, errors.New("must run as root to create network namespaces and mount file systems")
 	}
 	if os.Getenv(insideEnv) == "" {
 		return enter()
@@ -76,7 +75,8 @@ func start(o options) (int, error) {
 	return 2, nil
 }
 
-// harness is one run: cluster up, clients and faults side by side, audit.
+// harness starts the cluster, runs clients and faults concurrently, and audits the result. It also
+// returns the output directory.
 func harness(ctx context.Context, o options) (*result, string, error) {
 	dir, err := o.out, error(nil)
 	if dir == "" {
@@ -117,7 +117,7 @@ func harness(ctx context.Context, o options) (*result, string, error) {
 	return r, dir, err
 }
 
-// choose gives the faults of this run, and prints which the machine cannot make.
+// choose returns the faults of this run, and prints those that the machine cannot inject.
 func choose(o options, cannot map[string]string) ([]fault, error) {
 	var list []fault
 	var names []string

@@ -13,17 +13,17 @@ import (
 	"time"
 )
 
-// fault is one thing the nemesis can do; heal undoes it, whole.
+// fault is one kind of failure that the nemesis can inject.
 type fault struct {
 	name string
-	// nodes is the least size of a cluster in which it makes sense.
+	// nodes is the smallest cluster size for which the fault makes sense.
 	nodes int
-	// begin does it and gives what was done, in words; heal undoes it.
+	// begin injects the fault and returns a description. heal undoes the fault completely.
 	begin func(n *nemesis, ctx context.Context) (what string, err error)
 	heal  func(n *nemesis, ctx context.Context) error
 }
 
-// faults lists what the nemesis draws from.
+// faults returns all faults that the nemesis can choose from.
 func faults() []fault {
 	return []fault{
 		{"kill", 1, (*nemesis).kill, (*nemesis).startAll},
@@ -45,29 +45,29 @@ func faults() []fault {
 	}
 }
 
-// The faults that not every machine can make.
+// Faults that some machines cannot inject.
 const (
 	faultSlowDisk  = "slow disk"
 	faultClock     = "clock"
 	faultDiskFails = "failing disk"
 )
 
-// nemesis draws faults from a seed and applies them one after the other.
+// nemesis injects faults one at a time, in an order that the seed determines.
 type nemesis struct {
 	cluster *cluster
 	tally   *tally
 	random  *rand.Rand
 	leader  func(ctx context.Context) (node int, err error)
 	events  []event
-	skewed  *clock // the clock that is moved now, if one is
-	failing int    // the broker whose disk gives errors now, 0 for none
+	skewed  *clock // the skewed clock, nil for none
+	failing int    // the broker whose disk is failing, 0 for none
 	full    int    // the broker whose disk is full now, 0 for none
-	rotten  int    // the broker whose segments rotted last
-	flips   []flip // what of it
-	flipped int    // in all
+	rotten  int    // the broker that the last bit rot fault hit
+	flips   []flip // the bits that this fault flipped
+	flipped int    // the number of bits flipped in the whole run
 }
 
-// event is one fault's life, for the report.
+// event describes one injected fault for the report.
 type event struct {
 	Fault string    `json:"fault"`
 	What  string    `json:"what"`
@@ -76,8 +76,8 @@ type event struct {
 	Error string    `json:"error,omitempty"`
 }
 
-// run applies faults until ctx ends and leaves the cluster healed. Each lasts
-// three to eight seconds and is followed by two to five of quiet.
+// run injects faults until ctx ends, and leaves the cluster healed. Each fault lasts three to eight
+// seconds, followed by two to five seconds without a fault. run calls said after each fault.
 func (n *nemesis) run(ctx context.Context, list []fault, said func(event)) error {
 	pause := func(low, high time.Duration) {
 		select {
@@ -85,12 +85,12 @@ func (n *nemesis) run(ctx context.Context, list []fault, said func(event)) error
 		case <-time.After(low + time.Duration(n.random.Int64N(int64(high-low)))):
 		}
 	}
-	after := context.WithoutCancel(ctx) // what began is healed also at the end
+	after := context.WithoutCancel(ctx) // the last fault must be healed even after ctx ends
 	pause(2*time.Second, 3*time.Second)
 	var order []int
 	for ctx.Err() == nil {
 		if len(order) == 0 {
-			order = n.random.Perm(len(list)) // all come before one comes again
+			order = n.random.Perm(len(list)) // every fault runs once before any repeats
 		}
 		f := list[order[0]]
 		order = order[1:]
@@ -137,8 +137,8 @@ func (n *nemesis) killAll(context.Context) (string, error) {
 	return "kill -9 of all brokers", nil
 }
 
-// restart stops brokers cleanly, one after the other, each up again before the
-// next: what an operator does for an upgrade.
+// restart does a rolling restart, as an operator does for an upgrade. It stops each broker cleanly
+// and waits until it is ready again before it stops the next.
 func (n *nemesis) restart(ctx context.Context) (string, error) {
 	for _, b := range n.cluster.brokers {
 		if err := errors.Join(b.stop(readyMax), n.cluster.start(b)); err != nil {
@@ -173,7 +173,7 @@ func (n *nemesis) resumeAll(context.Context) error {
 	return errors.Join(errs...)
 }
 
-// divide cuts both ways between two sets of brokers.
+// divide drops the traffic between two sets of brokers in both directions.
 func (n *nemesis) divide(ctx context.Context, left, right []int) error {
 	var errs []error
 	for _, a := range left {
@@ -194,8 +194,8 @@ func (n *nemesis) others(id int) []int {
 	return out
 }
 
-// isolate cuts a broker from the others; clients still reach it, and must not
-// be told by it what a majority does not know.
+// isolate cuts a broker off from the other brokers. Clients can still reach it, and it must not ack
+// or serve records that a majority has not committed.
 func (n *nemesis) isolate(ctx context.Context) (string, error) {
 	id := n.pick()
 	return fmt.Sprintf("broker %d cut from the other brokers", id), n.divide(ctx, []int{id}, n.others(id))
@@ -227,7 +227,7 @@ func (n *nemesis) oneWay(ctx context.Context) (string, error) {
 	return fmt.Sprintf("nothing broker %d sends reaches the others", id), errors.Join(errs...)
 }
 
-// ring leaves each broker its two neighbours.
+// ring lets each broker reach only its two neighbours.
 func (n *nemesis) ring(ctx context.Context) (string, error) {
 	all := len(n.cluster.brokers)
 	var errs []error
@@ -247,7 +247,7 @@ func (n *nemesis) storeAway(ctx context.Context) (string, error) {
 	for id := range n.cluster.brokers {
 		errs = append(errs, n.cluster.net.cut(ctx, storeHost, brokerHost(id+1)))
 	}
-	return "the object store answers nobody", errors.Join(errs...)
+	return "the object store is unreachable", errors.Join(errs...)
 }
 
 func (n *nemesis) healNetwork(ctx context.Context) error {
@@ -258,16 +258,16 @@ func (n *nemesis) healNetwork(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// filler takes the room on a broker's disk.
+// filler is the name of the file that fills a broker's disk.
 const filler = "filler"
 
-// diskFull fills the disk of a broker that leads something.
+// diskFull fills the disk of the broker that leads partition 0 of the queue topic.
 func (n *nemesis) diskFull(ctx context.Context) (string, error) {
 	id, err := n.leader(ctx)
 	if err != nil {
 		return "", err
 	}
-	if len(n.cluster.brokers) > 1 { // else nobody can take over
+	if len(n.cluster.brokers) > 1 { // a single broker cannot hand over leadership
 		n.full = id
 	}
 	point := n.cluster.mountPoint(id)
@@ -276,7 +276,7 @@ func (n *nemesis) diskFull(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("fill disk: %w", err)
 	}
 	defer f.Close()
-	// From large to small, until not a block is left.
+	// Allocate ever smaller extents until no block is free.
 	at := int64(0)
 	for size := int64(1 << 30); size >= 4096; {
 		if err := syscall.Fallocate(int(f.Fd()), 0, at, size); err != nil {
@@ -288,11 +288,12 @@ func (n *nemesis) diskFull(ctx context.Context) (string, error) {
 	return fmt.Sprintf("disk of broker %d, leader of partition 0, full (%d MiB taken)", id, at>>20), nil
 }
 
-// leaveWithin is how long a broker may go on leading with a full disk, on a busy machine.
+// leaveWithin is how long a broker with a full disk may remain leader. It allows for a busy
+// machine.
 const leaveWithin = 30 * time.Second
 
-// diskFree frees the disk, but not before another broker leads: nobody else would do
-// anything about it.
+// diskFree waits until another broker leads the partition, and then frees the disk. The wait checks
+// that a broker with a full disk gives up leadership without an operator's help.
 func (n *nemesis) diskFree(ctx context.Context) error {
 	var stays error
 	for end := time.Now().Add(leaveWithin); n.full != 0; time.Sleep(100 * time.Millisecond) {
@@ -313,10 +314,10 @@ func (n *nemesis) diskFree(ctx context.Context) error {
 	return errors.Join(stays, n.startAll(ctx))
 }
 
-// diskSlow bounds what one broker's disk writes, to little more than clients do.
+// diskSlow throttles one broker's disk to slightly more than the clients write.
 func (n *nemesis) diskSlow(context.Context) (string, error) {
 	id := n.pick()
-	what := fmt.Sprintf("disk of broker %d writes %d KiB and %d times a second", id, slowBytes>>10, slowRequests)
+	what := fmt.Sprintf("disk of broker %d limited to %d KiB and %d writes per second", id, slowBytes>>10, slowRequests)
 	return what, n.cluster.throttle.slow(brokerHost(id), n.cluster.mountPoint(id))
 }
 
@@ -328,7 +329,7 @@ func (n *nemesis) diskFast(context.Context) error {
 	return errors.Join(errs...)
 }
 
-// clock moves one broker's wall clock by a second up to hours, either way.
+// clock skews one broker's wall clock forward or back, by one second to four hours.
 func (n *nemesis) clock(context.Context) (string, error) {
 	id := n.pick()
 	by := time.Duration(math.Exp(n.random.Float64()*math.Log(4*3600))) * time.Second
@@ -338,7 +339,7 @@ func (n *nemesis) clock(context.Context) (string, error) {
 	b := n.cluster.brokers[id-1]
 	c, err := takeClock(b.pid())
 	if b.gone() {
-		return fmt.Sprintf("broker %d has ended, its clock stays", id), nil
+		return fmt.Sprintf("broker %d has exited, so its clock was not skewed", id), nil
 	}
 	if err != nil {
 		return "", err
@@ -359,16 +360,16 @@ func (n *nemesis) clocksRight(context.Context) error {
 	return err
 }
 
-// ended tells of brokers that ended though nobody killed them, and starts them
-// again, as a supervisor would.
+// ended reports each broker that exited unexpectedly as a crash, and restarts it as a supervisor
+// would.
 func (n *nemesis) ended() error {
 	var errs []error
 	for _, b := range n.cluster.brokers {
 		if b.gone() && b.host == brokerHost(n.failing) {
-			continue // heal starts it
+			continue // a broker with a failing disk may exit; heal restarts it
 		}
 		if b.gone() {
-			n.tally.report(crashed, "%s ended by itself: see the end of %s", b.name, b.log)
+			n.tally.report(crashed, "%s exited unexpectedly: see the end of %s", b.name, b.log)
 			b.kill()
 			errs = append(errs, n.cluster.start(b))
 		}

@@ -15,25 +15,25 @@ const (
 	subnet      = "10.77.0."
 	clientsHost = 1
 	storeHost   = 200
-	// insideEnv tells the harness that it stands in the clients' namespace.
+	// insideEnv is set when the harness already runs in the clients' namespace.
 	insideEnv = "TIDEWATER_HARNESS_INSIDE"
 	netnsDir  = "/run/netns/"
 )
 
-// network is a bridge in the clients' namespace with a leg to each other one.
+// network is a bridge in the clients' namespace, with a veth pair to each other namespace.
 type network struct {
-	names map[int]string // of namespaces, by the last number of the address
+	names map[int]string // namespace names, by the last octet of the address
 }
 
-// enter runs the harness again inside namespaces of its own, one for its
-// network and one for its mounts, and gives its exit code. Whatever it makes
-// there, other namespaces too, goes when the last process in it ends, however
-// that happens.
+// enter re-executes the harness in new network and mount namespaces, and returns its exit code. The
+// kernel removes everything created in them, including further namespaces, when their last process
+// exits, even after a kill -9.
 func enter() (code int, err error) {
 	cmd := exec.Command("unshare", append([]string{"--net", "--mount", "--propagation", "private", os.Args[0]}, os.Args[1:]...)...)
 	cmd.Env = append(os.Environ(), insideEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	// An interrupt reaches both; the inner one ends its brokers and tells how.
+	// Ctrl-C reaches both processes. If only this one dies, the inner one gets SIGTERM and stops its
+	// brokers.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	err = cmd.Run()
 	var exit *exec.ExitError
@@ -43,12 +43,12 @@ func enter() (code int, err error) {
 	return 0, err
 }
 
-// openNetwork makes the bridge and a leg for each host.
+// openNetwork creates the bridge, and a namespace and a veth pair for each host.
 func openNetwork(ctx context.Context, hosts []int) (*network, error) {
 	n := &network{names: map[int]string{}}
 	steps := [][]string{
 		{"mkdir", "-p", netnsDir},
-		{"mount", "-t", "tmpfs", "none", netnsDir}, // names are seen inside only
+		{"mount", "-t", "tmpfs", "none", netnsDir}, // hides the namespaces' names from the rest of the machine
 		{"ip", "link", "set", "lo", "up"},
 		{"ip", "link", "add", "br0", "type", "bridge"},
 		{"ip", "addr", "add", address(clientsHost) + "/24", "dev", "br0"},
@@ -76,23 +76,23 @@ func openNetwork(ctx context.Context, hosts []int) (*network, error) {
 
 func address(host int) string { return fmt.Sprintf("%s%d", subnet, host) }
 
-// command is a command in a host's namespace.
+// command returns a command that runs in a host's namespace.
 func (n *network) command(host int, args ...string) *exec.Cmd {
 	return exec.Command("nsenter", append([]string{"--net=" + netnsDir + n.names[host]}, args...)...)
 }
 
-// cut drops what one host sends to another; the other way stays open, for as
-// far as TCP can use it.
+// cut drops the packets that one host sends to another. The opposite direction stays open, although
+// TCP soon stalls without acknowledgements.
 func (n *network) cut(ctx context.Context, from, to int) error {
 	return runTool(ctx, n.command(from, "ip", "route", "replace", "blackhole", address(to)+"/32").Args...)
 }
 
-// heal opens every way from a host.
+// heal undoes every cut of packets that a host sends.
 func (n *network) heal(ctx context.Context, from int) error {
 	return runTool(ctx, n.command(from, "ip", "route", "flush", "type", "blackhole").Args...)
 }
 
-// runTool runs a command to its end and puts what it printed into its error.
+// runTool runs a command and waits for it. If it fails, the error includes its output.
 func runTool(ctx context.Context, args ...string) error {
 	if out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))

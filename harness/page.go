@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The page's picture, in pixels.
+// Dimensions of the chart, in pixels.
 const (
 	pictureWidth = 1200
 	marginLeft   = 130
@@ -15,23 +15,23 @@ const (
 	laneHeight   = 16
 )
 
-// lane is one kind of fault's row under the rate of acks.
+// lane is the chart row of one kind of fault, drawn below the ack rate.
 type lane struct {
 	Name  string
 	Y     int
 	Times int
-	// Longest is the longest time without an ack on a partition around it.
+	// Longest is the longest time without an ack on a partition during or just after these faults.
 	Longest string
 	Bars    []bar
 }
 
-// bar is a stretch of time.
+// bar is a time interval in the chart. Says is its tooltip.
 type bar struct {
 	X, Width float64
 	Says     string
 }
 
-// picture is what the page's template draws.
+// picture is the data for the page's template.
 type picture struct {
 	*result
 	Length        string
@@ -51,8 +51,8 @@ type row struct {
 	Count int
 }
 
-// html is the report as a page that needs nothing else: acks a second, times
-// without acks, and when which fault was there.
+// html returns the report as a self-contained page. Its chart shows the acks per second, the
+// periods without acks, and the faults.
 func (r *result) html(g *gaps) ([]byte, error) {
 	p := picture{result: r, Length: r.Took.Round(time.Second).String(), Total: r.anomalies(), Width: pictureWidth, Left: marginLeft, Base: rateHeight}
 	p.drawRate(r.Rate)
@@ -124,7 +124,7 @@ func pageTemplate() *template.Template {
 </style>
 <h1>{{.Nodes}} brokers, {{.Length}} of faults, seed {{.Seed}}</h1>
 <p>{{.Acked}} records acked, {{.Polled}} polled, {{len .Events}} faults, <span{{if .Total}} class="bad"{{end}}>{{.Total}} anomalies</span>. {{range .Said}}{{.}} {{end}} {{.Repairs}}</p>
-<svg viewBox="0 0 {{.Width}} {{.Height}}" role="img" aria-label="acks a second, and when which fault was there">
+<svg viewBox="0 0 {{.Width}} {{.Height}}" role="img" aria-label="acks per second and faults over time">
  <text x="0" y="24">{{.RateMax}} acks/s</text><text x="0" y="{{.Base}}">0</text><line class="axis" x1="{{.Left}}" x2="{{.Width}}" y1="{{.Base}}" y2="{{.Base}}"/>
 {{range .Gaps}} <rect class="gap" x="{{printf "%.1f" .X}}" y="16" width="{{printf "%.1f" .Width}}" height="124"><title>{{.Says}}</title></rect>
 {{end}} <polyline class="rate" points="{{.Rate}}"/>
@@ -141,7 +141,7 @@ func pageTemplate() *template.Template {
 {{range .Lanes}}<tr><td>{{.Name}}<td class="n">{{.Times}}<td>{{.Longest}}</tr>
 {{end}}{{range $name, $why := .Cannot}}<tr><td>{{$name}}<td class="n">left out<td>{{$why}}</tr>
 {{end}}</table>
-<table><tr><th>what clients were told and went on<th class="n">times</tr>
+<table><tr><th>client error<th class="n">times</tr>
 {{range .Clients}}<tr><td>{{.Name}}<td class="n">{{.Count}}</tr>
 {{end}}</table>
 </html>

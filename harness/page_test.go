@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Shows that the page holds what a run found, escaped, with a picture that is
-// well-formed and inside its frame.
+// Shows that the page contains the results of a run, HTML-escaped, and that its chart is
+// well-formed and stays inside its frame.
 func TestPage(t *testing.T) {
 	begin := time.Unix(1000, 0)
 	g := &gaps{now: func() time.Time { return begin.Add(3500 * time.Millisecond) }, begin: begin}

@@ -13,28 +13,27 @@ import (
 const (
 	// drainMax is how long acks may take after the last fault was healed.
 	drainMax = 60 * time.Second
-	// auditMax is how long reading all of a short run may take; auditShare of a
-	// long one's time comes on top.
+	// The final audit may take auditMax plus 1/auditShare of the run's duration.
 	auditMax   = 2 * time.Minute
 	auditShare = 10
 )
 
-// workload is clients of one kind, on topics of their own.
+// workload is a set of clients of one kind, with their own topics.
 type workload interface {
-	// create makes the topics.
+	// create creates the topics.
 	create(ctx context.Context, replicas int16) error
 	// start starts the clients.
 	start(s *stages)
-	// finish compares what is there in the end with what clients saw, and says in
-	// a sentence what it was.
+	// finish compares the final state with what clients observed, and returns a sentence for the
+	// report.
 	finish(ctx context.Context) string
 }
 
-// stages are how the clients of a run end: first nothing new is sent, then what was
-// sent is not waited for any more, then nothing is read. A client is bound to more than
-// one of them, so they are contexts in a struct.
+// stages shuts down the clients of a run in three steps. First producers stop sending. Then they
+// wait for outstanding acks, for at most drainMax. Then consumers stop reading. Each step has a
+// context. The contexts are in a struct because most clients use more than one.
 type stages struct {
-	run                                 context.Context // all of it, with the audit
+	run                                 context.Context // the whole run, including the audit
 	sending, drain, reading             context.Context
 	stopSending, stopDrain, stopReading context.CancelFunc
 	send, read                          errgroup.Group
@@ -59,7 +58,8 @@ func (s *stages) end() error {
 	return errors.Join(err, s.read.Wait())
 }
 
-// play runs clients and nemesis on a cluster that serves.
+// play runs the workloads and the nemesis on a ready cluster, audits the result and writes the
+// report.
 func play(ctx context.Context, o options, c *cluster, list []fault) (*result, error) {
 	all := &clients{tally: newTally(time.Now), seeds: c.seeds(), seed: o.seed, errors: map[string]int{}}
 	g := &gaps{now: time.Now, begin: time.Now()}
@@ -99,7 +99,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	return r, r.write(c.dir, g)
 }
 
-// disturb has the nemesis at work for so long, and prints what it does.
+// disturb runs the nemesis for the given time, and prints each fault and each new anomaly.
 func (c *clients) disturb(ctx context.Context, length time.Duration, n *nemesis, list []fault, g *gaps) {
 	printed := 0
 	faults, stop := context.WithTimeout(ctx, length)

@@ -21,18 +21,19 @@ const (
 	groupName       = "workers"
 )
 
-// queue is the workload that produces, polls and works in a group on one topic.
+// queue is the basic workload: idempotent producers, plain consumers and a consumer group on one
+// topic.
 type queue struct {
 	*clients
 	cluster *cluster
-	rate    int           // records a second and producer
-	length  time.Duration // of the faults
+	rate    int           // records per second and producer
+	length  time.Duration // how long faults are injected
 	ledger  *ledger
 	gaps    *gaps
 }
 
-// create makes the topic: tiered, with a table, in small segments, so that
-// readers of history go to memory, disk and bucket.
+// create creates a tiered topic with a table and small segments, so that a consumer that starts at
+// offset 0 reads from the bucket, the disk and memory.
 func (w *queue) create(ctx context.Context, replicas int16) error {
 	return w.topic(ctx, queueTopic, queuePartitions, replicas, tiered)
 }
@@ -67,7 +68,7 @@ func (w *queue) produce(s *stages, producer int) error {
 	}, func(_ key, gap time.Duration) { w.gaps.add(gap) })
 }
 
-// poll reads every partition from its start on.
+// poll reads every partition from its start.
 func (w *queue) poll(ctx context.Context, name string) error {
 	sessions := make([]*session, queuePartitions)
 	for p := range sessions {
@@ -76,7 +77,7 @@ func (w *queue) poll(ctx context.Context, name string) error {
 	return w.follow(ctx, name, queueTopic, queuePartitions, func(r *kgo.Record) { sessions[r.Partition].poll(r.Offset, keyOf(r.Value)) })
 }
 
-// ends asks for the end of every partition again and again.
+// ends lists the end offsets repeatedly and checks that they never decrease.
 func (w *queue) ends(ctx context.Context) error {
 	c, err := w.client()
 	if err != nil {
@@ -108,15 +109,15 @@ func (w *queue) ends(ctx context.Context) error {
 	return nil
 }
 
-// held is what a member knows of its partitions; the client calls from its own
-// goroutines.
+// held is a group member's state of its assigned partitions. It has a mutex because the Kafka
+// client runs callbacks on its own goroutines.
 type held struct {
 	mu       sync.Mutex
-	floor    map[int32]int64 // highest acked commit when the partition came
+	floor    map[int32]int64 // the highest acked commit at the time of the assignment
 	sessions map[int32]*session
 }
 
-// work is one stay of a member in the group: it reads, then commits.
+// work joins the group, and polls and commits until ctx ends.
 func (w *queue) work(ctx context.Context, member string) error {
 	h := &held{floor: map[int32]int64{}, sessions: map[int32]*session{}}
 	c, err := w.client(kgo.ConsumerGroup(groupName), kgo.ConsumeTopics(queueTopic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
@@ -163,7 +164,7 @@ func (w *queue) workedOn(h *held, member string, r *kgo.Record) {
 	w.ledger.worked(int(r.Partition), r.Offset)
 }
 
-// commit commits what was read and notes what was acked.
+// commit commits the offsets in next and records the acked ones in the ledger.
 func (w *queue) commit(ctx context.Context, c *kgo.Client, next map[int32]kgo.EpochOffset) {
 	if len(next) == 0 {
 		return
@@ -188,7 +189,7 @@ func (w *queue) commit(ctx context.Context, c *kgo.Client, next map[int32]kgo.Ep
 	})
 }
 
-// finish audits the log and has the table compared with it.
+// finish audits the log and compares the table with it.
 func (w *queue) finish(ctx context.Context) string {
 	if _, err := w.audit(ctx, w.ledger); err != nil {
 		w.ledger.add(stuck, "the log cannot be read from its start: %v", err)

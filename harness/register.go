@@ -2,33 +2,33 @@ package main
 
 import "slices"
 
-// register is what clients did to a compacted topic and saw of it: of each key the
-// newest value counts, or that it is deleted. A record is named by its Kafka key, as
-// its producer, and by which one of that key it is.
+// register is the ledger of the compacted topic. For each Kafka key, the log must keep the newest
+// record, unless that is a tombstone. Here key.producer is the number of the Kafka key, and key.seq
+// counts the records written to that Kafka key.
 type register struct {
 	*ledger
-	newest []uint64 // by key, the newest that was acked or read
-	back   []key    // by key, what the last pass gave though it was deleted; 0 for nothing
+	newest []uint64 // by Kafka key: the highest sequence that was acked or read
+	back   []key    // by Kafka key: a deleted value that the last pass returned, or 0
 }
 
 func newRegister(t *tally, topic string, partitions, keys int) *register {
 	return &register{ledger: newLedger(t, topic, partitions), newest: make([]uint64, keys), back: make([]key, keys)}
 }
 
-// deletes tells which records are tombstones: every fifth of a key.
+// deletes reports whether the record is a tombstone. Every fifth record of a Kafka key is one.
 func (k key) deletes() bool { return k.seq()%5 == 0 }
 
-// home is the partition of a Kafka key.
+// home returns the partition of a Kafka key.
 func (r *register) home(of int) int { return of % len(r.partitions) }
 
-// know notes that a record is in the log.
+// know records that k was written to the log.
 func (r *register) know(k key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.newest[k.producer()] = max(r.newest[k.producer()], k.seq())
 }
 
-// written is how many records were sent.
+// written returns the number of records sent.
 func (r *register) written() (n uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -40,12 +40,12 @@ func (r *register) written() (n uint64) {
 	return n
 }
 
-// pass is one reading of the whole topic, from its start to its end of then.
+// pass is one read of the whole topic, up to where the topic ended when the pass began.
 type pass struct {
 	*register
-	before []uint64 // by key, what was the newest when it began
-	got    []key    // by key
-	last   []int64  // by partition, offset
+	before []uint64 // by Kafka key: register.newest when the pass began
+	got    []key    // by Kafka key: the newest record received
+	last   []int64  // by partition: the highest offset received
 	count  int
 }
 
@@ -59,21 +59,21 @@ func (r *register) pass() *pass {
 	return p
 }
 
-// poll notes a record that the pass got.
+// poll checks and stores a record that the pass received.
 func (p *pass) poll(partition int, offset int64, k key) {
 	r := p.register
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.polled.Add(1)
 	if offset <= p.last[partition] {
-		r.add(nonMonotonic, "partition %d gave offset %d after %d", partition, offset, p.last[partition])
+		r.add(nonMonotonic, "partition %d returned offset %d after %d", partition, offset, p.last[partition])
 	}
 	p.last[partition] = max(p.last[partition], offset)
 	p.count++
 	r.see(partition, offset, k, "polled")
 	of := k.producer()
 	if k == 0 || of >= len(p.got) {
-		return // see has told of it
+		return // r.see has reported the unknown record
 	}
 	if k.seq() <= p.got[of].seq() {
 		r.add(reordered, "partition %d offset %d: %s after %s", partition, offset, k, p.got[of])
@@ -82,12 +82,13 @@ func (p *pass) poll(partition int, offset int64, k key) {
 	r.newest[of] = max(r.newest[of], k.seq())
 }
 
-// end compares what the pass gave, which read everything that was there when it began.
-// A key that was written meanwhile is passed over: compaction may have taken the old
-// record before the pass came to it, and the new one lies behind the pass's end.
+// end checks that the pass returned, for each Kafka key, the record that was the newest when the
+// pass began. It skips keys with later writes: compaction may have removed the old record before
+// the pass reached it, and the new record may be beyond the end of the pass.
 //
-// A pass that takes long may read a value whose tombstone goes before it gets there.
-// The next one must not: a tombstone goes only after what it deleted.
+// A slow pass may read a value and then miss its tombstone, because compaction removed both in the
+// meantime. The next pass must not return that value again: compaction removes a tombstone only
+// after the values that it deletes.
 func (p *pass) end() {
 	r := p.register
 	r.mu.Lock()
@@ -98,9 +99,9 @@ func (p *pass) end() {
 		switch {
 		case got.seq() >= was || r.partitions[r.home(of)].sent[of] > was:
 		case !want.deletes():
-			r.add(lost, "key %d: %s was its newest, the log gives %s", of, want, got)
+			r.add(lost, "key %d: its newest record was %s, but the log returns %s", of, want, got)
 		case got != 0 && !got.deletes() && got == back:
-			r.add(revived, "key %d: %s had deleted it, the log gives %s, twice", of, want, got)
+			r.add(revived, "key %d: %s deleted it, but two passes returned %s", of, want, got)
 		case got != 0 && !got.deletes():
 			r.back[of] = got
 		}

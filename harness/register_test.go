@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Shows that what a compacted log may not do is counted, and that nothing is where only
-// what was superseded or deleted is gone.
+// Shows that each compaction anomaly is reported, and that removing only superseded or deleted
+// records is not an anomaly.
 func TestCompactionAnomaliesAreFound(t *testing.T) {
-	// read is a pass over records of key 0, each at its number's offset.
+	// read makes a pass over records of Kafka key 0. Each record's offset is its sequence number.
 	read := func(r *register, records ...uint64) {
 		p := r.pass()
 		for _, n := range records {

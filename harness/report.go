@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// gapAfter is how long after a fault gaps still count as its own.
+// gapAfter is how long after a fault is healed a gap is still attributed to that fault.
 const gapAfter = 2 * time.Second
 
-// gapMin is the shortest time without an ack that is worth a line.
+// gapMin is the shortest time without an ack that the report shows.
 const gapMin = 250 * time.Millisecond
 
-// gaps keeps the times in which a partition acked nothing though records waited.
+// gaps collects the periods in which a partition acked nothing although records were waiting.
 type gaps struct {
 	now   func() time.Time
 	begin time.Time
@@ -31,7 +31,7 @@ type gap struct {
 	Length time.Duration `json:"length_ns"`
 }
 
-// add counts an ack, and the time before it in which none came.
+// add counts an ack. length is the time since the partition's previous ack.
 func (g *gaps) add(length time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -45,7 +45,7 @@ func (g *gaps) add(length time.Duration) {
 	}
 }
 
-// longest is the longest gap that touched a stretch of time.
+// longest returns the length of the longest gap that overlaps the given interval.
 func (g *gaps) longest(from, to time.Time) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -58,7 +58,7 @@ func (g *gaps) longest(from, to time.Time) time.Duration {
 	return out
 }
 
-// result is a run as it is kept.
+// result is the outcome of a run, as stored in result.json.
 type result struct {
 	Nodes  int             `json:"nodes"`
 	Seed   uint64          `json:"seed"`
@@ -69,12 +69,12 @@ type result struct {
 	Counts map[anomaly]int `json:"anomalies"`
 	Found  []found         `json:"found"`
 	Events []event         `json:"events"`
-	// Cannot are faults that the machine could not make, with the reason.
+	// Cannot holds the reason for each fault that the machine could not inject.
 	Cannot map[string]string `json:"left_out"`
 	Gaps   []gap             `json:"gaps"`
 	Rate   []int             `json:"acks_per_second"`
 	Told   map[string]int    `json:"client_errors"`
-	// Said is a sentence of each workload.
+	// Said holds one summary sentence per workload.
 	Said    []string `json:"said"`
 	Repairs repairs  `json:"repairs"`
 }
@@ -87,7 +87,7 @@ func (r *result) anomalies() int {
 	return n
 }
 
-// write keeps the raw result and pages to read.
+// write writes result.json, report.md and report.html to dir.
 func (r *result) write(dir string, g *gaps) error {
 	raw, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
@@ -109,7 +109,7 @@ func (r *result) write(dir string, g *gaps) error {
 	return nil
 }
 
-// page is the report as Markdown.
+// page returns the report as Markdown.
 func (r *result) page(g *gaps) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
@@ -142,7 +142,7 @@ func (r *result) page(g *gaps) string {
 	for _, e := range r.Events {
 		line("- %s for %s: %s %s", e.Begin.Format("15:04:05.000"), e.Heal.Sub(e.Begin).Round(100*time.Millisecond), e.What, e.Error)
 	}
-	line("\n## What clients were told and went on\n")
+	line("\n## Client errors\n")
 	for _, text := range sorted(r.Told) {
 		line("- %s: %d", text, r.Told[text])
 	}

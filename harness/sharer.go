@@ -14,24 +14,24 @@ import (
 )
 
 const (
-	// shareWait is how long a broker may wait for records, shareTake how many a member
-	// takes at a time.
+	// shareWait is how long a ShareFetch may wait for records. shareTake is how many records it
+	// requests.
 	shareWait = 200 * time.Millisecond
 	shareTake = 50
-	// heldLong is longer than the group's lock: what a member holds so long goes to others.
+	// heldLong is longer than the acquisition lock (lockMs). Records that a member holds for this
+	// long are delivered to other members.
 	heldLong = 17 * time.Second
 	lockMs   = "15000"
 )
 
-// sharer is a member of a share group. It speaks the protocol (KIP-932) by itself,
-// since kgo's share consumer does not tell when it had asked for a record, or of which
-// records an acknowledgement failed.
+// sharer is a member of a share group (KIP-932). It sends the requests itself, because kgo's share
+// consumer reports neither when it requested a record nor which acknowledgements failed.
 type sharer struct {
 	*clients
 	shares *shares
-	name   string // and member id
+	name   string // also the member id
 	random *rand.Rand
-	calm   func() bool // nobody dies or sleeps any more
+	calm   func() bool // reports whether members must stop simulating crashes and stalls
 
 	client  *kgo.Client
 	epoch   int32
@@ -41,7 +41,7 @@ type sharer struct {
 	session map[int32]*int32 // by broker: the epoch of the next request
 }
 
-// delivery is one record that a member has.
+// delivery is a record that a member has acquired. says is the acknowledgement type to send.
 type delivery struct {
 	partition int32
 	offset    int64
@@ -51,8 +51,8 @@ type delivery struct {
 
 var errDies = errors.New("the member dies")
 
-// live is one life of the member. It ends with ctx or when the member dies, with all
-// that it holds; who comes after it has its name.
+// live runs the member with a new client until ctx ends, a request fails or the member simulates a
+// crash. It does not release the acquired records. The next call rejoins with the same member id.
 func (m *sharer) live(ctx context.Context) (err error) {
 	if m.client, err = m.clients.client(); err != nil {
 		return err
@@ -78,7 +78,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// turn asks each broker once that leads some of the member's partitions.
+// turn fetches and acknowledges records once at each broker that leads an assigned partition.
 func (m *sharer) turn(ctx context.Context) error {
 	limit, stop := context.WithTimeout(ctx, 5*time.Second)
 	defer stop()
@@ -105,6 +105,7 @@ func (m *sharer) turn(ctx context.Context) error {
 		if len(got) == 0 {
 			continue
 		}
+		// Before acknowledging, crash in 2% of the cases, and stall until the lock expires in 0.5%.
 		switch what := m.random.IntN(200); {
 		case m.calm():
 		case what < 4:
@@ -121,8 +122,7 @@ func (m *sharer) turn(ctx context.Context) error {
 	return nil
 }
 
-// heartbeat joins the group, or shows that the member is there, and learns where its
-// partitions are led.
+// heartbeat joins the group or keeps the membership alive, and refreshes the partition leaders.
 func (m *sharer) heartbeat(ctx context.Context) error {
 	req := kmsg.NewPtrShareGroupHeartbeatRequest()
 	req.GroupID, req.MemberID, req.MemberEpoch = sharedGroup, m.name, m.epoch
@@ -157,7 +157,7 @@ func (m *sharer) heartbeat(ctx context.Context) error {
 	return kerr.ErrorForCode(m.topic.ErrorCode)
 }
 
-// fetch asks one broker for records, and decides what to say of them.
+// fetch acquires records from one broker and decides how to acknowledge each.
 func (m *sharer) fetch(ctx context.Context, broker int32, partitions []int32) (got []delivery, err error) {
 	req := kmsg.NewPtrShareFetchRequest()
 	req.GroupID, req.MemberID = kmsg.StringPtr(sharedGroup), &m.name
@@ -188,7 +188,7 @@ func (m *sharer) fetch(ctx context.Context, broker int32, partitions []int32) (g
 		for i := range t.Partitions {
 			if err := kerr.ErrorForCode(t.Partitions[i].ErrorCode); err != nil {
 				m.told(err)
-				m.beat = time.Time{} // who leads it, the next metadata says
+				m.beat = time.Time{} // refresh the leaders in the next turn
 				delete(m.session, broker)
 				continue
 			}
@@ -198,7 +198,8 @@ func (m *sharer) fetch(ctx context.Context, broker int32, partitions []int32) (g
 	return got, nil
 }
 
-// take notes what is acquired of a partition.
+// take reports the acquired records of one partition to m.shares and returns them. asked is when
+// the request was sent.
 func (m *sharer) take(p *kmsg.ShareFetchResponseTopicPartition, asked time.Time) (got []delivery) {
 	raw := kmsg.NewFetchResponseTopicPartition()
 	raw.Partition, raw.RecordBatches = p.Partition, p.Records
@@ -211,7 +212,7 @@ func (m *sharer) take(p *kmsg.ShareFetchResponseTopicPartition, asked time.Time)
 		for o := a.FirstOffset; o <= a.LastOffset; o++ {
 			k, ok := keys[o]
 			if !ok {
-				m.report(unexpected, "%s: partition %d offset %d was given without a record: %v", sharedTopic, p.Partition, o, read.Err)
+				m.report(unexpected, "%s: partition %d offset %d was acquired without a record: %v", sharedTopic, p.Partition, o, read.Err)
 				continue
 			}
 			m.shares.given(m.name, int(p.Partition), o, k, a.DeliveryCount, asked)
@@ -221,8 +222,8 @@ func (m *sharer) take(p *kmsg.ShareFetchResponseTopicPartition, asked time.Time)
 	return got
 }
 
-// judge says what becomes of a record: a few make everybody fail, a few are no good,
-// some need a second try.
+// judge chooses the acknowledgement type for a record. A few records are always released, so they
+// reach the delivery limit. A few are rejected, and some are released on their first delivery.
 func (m *sharer) judge(k key, count int16) int8 {
 	switch {
 	case k.seq()%97 == 5:
@@ -235,11 +236,12 @@ func (m *sharer) judge(k key, count int16) int8 {
 	return accepts
 }
 
-// acknowledge says what became of records, which are of one broker and in order.
+// acknowledge sends the acknowledgements for got. The records must come from this broker, grouped
+// by partition and in offset order.
 func (m *sharer) acknowledge(ctx context.Context, broker int32, got []delivery) error {
 	epoch := m.session[broker]
 	if epoch == nil {
-		return nil // another partition had an error: what the member has of this one goes with the session
+		return nil // fetch dropped the session after an error; the records will be redelivered
 	}
 	req := kmsg.NewPtrShareAcknowledgeRequest()
 	req.GroupID, req.MemberID, req.ShareSessionEpoch = kmsg.StringPtr(sharedGroup), &m.name, *epoch

@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// deliveriesMax is after how many deliveries a share group gives a record up: Kafka's
+// deliveriesMax is the number of deliveries after which a share group gives up on a record: Kafka's
 // group.share.delivery.count.limit.
 const deliveriesMax = 5
 
-// What a member says of a record, in the numbers of Kafka's requests.
+// Acknowledgement types, numbered as in ShareAcknowledge requests.
 const (
 	accepts  int8 = 1
 	releases int8 = 2
 	rejects  int8 = 3
 )
 
-// shares is what the members of a share group were given of a topic, and what they
-// said of it. It is safe for concurrent use.
+// shares stores which records of a topic were delivered to the members of a share group, and how
+// the members acknowledged them. It is safe for concurrent use.
 type shares struct {
 	*tally
 	topic string
@@ -26,16 +26,16 @@ type shares struct {
 	partitions []map[int64]*shared // by offset
 }
 
-// shared is one record, as members know of it.
+// shared is the delivery history of one record.
 type shared struct {
 	key   key
-	times int   // it was given
-	count int16 // the highest number that a delivery had
-	// settled: a member has said that it is through, or was about to.
+	times int   // number of deliveries
+	count int16 // the highest delivery count seen
+	// settled is true once a member is about to accept or reject the record.
 	settled  bool
-	through  time.Time // when that was answered, zero for not yet
-	released int16     // the highest delivery that ended with an answered release
-	again    time.Time // when that was answered
+	through  time.Time // when a broker confirmed the accept or reject; zero until then
+	released int16     // the highest delivery count whose release a broker confirmed
+	again    time.Time // when the broker confirmed that release
 }
 
 func newShares(t *tally, topic string, partitions int) *shares {
@@ -46,9 +46,11 @@ func newShares(t *tally, topic string, partitions int) *shares {
 	return s
 }
 
-// given notes a record that a member got as an answer to what it asked at some time. A
-// request that was on its way when another member was answered may bring what that one
-// is through with: its leader may have given it before it was replaced, or stood still.
+// given checks and stores a delivery. asked is when the member sent the ShareFetch request.
+//
+// A delivery contradicts an acknowledgement only if it was requested after a broker confirmed that
+// acknowledgement. An earlier request may still return the record: the leader may have built the
+// response before it was replaced or paused.
 func (s *shares) given(member string, partition int, offset int64, k key, count int16, asked time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,19 +61,20 @@ func (s *shares) given(member string, partition int, offset int64, k key, count 
 		s.partitions[partition][offset] = r
 	}
 	if r.key != k {
-		s.report(inconsistent, "%s: partition %d offset %d: %s was given to %s, another got %s", s.topic, partition, offset, k, member, r.key)
+		s.report(inconsistent, "%s: partition %d offset %d: %s was delivered to %s, but another member got %s", s.topic, partition, offset, k, member, r.key)
 	}
 	if !r.through.IsZero() && asked.After(r.through) {
-		s.report(duplicate, "%s: partition %d offset %d: %s was given to %s, which asked %s after the group was told that it is through", s.topic, partition, offset, k, member, asked.Sub(r.through))
+		s.report(duplicate, "%s: partition %d offset %d: %s was delivered to %s, which requested it %s after it was accepted or rejected", s.topic, partition, offset, k, member, asked.Sub(r.through))
 	}
+	// After a confirmed release, the next delivery must have a higher count.
 	if count < 1 || count > deliveriesMax || r.released > 0 && asked.After(r.again) && count <= r.released {
-		s.report(miscounted, "%s: partition %d offset %d: %s was given to %s as delivery %d, delivery %d was released", s.topic, partition, offset, k, member, count, r.released)
+		s.report(miscounted, "%s: partition %d offset %d: %s was delivered to %s as delivery %d, delivery %d was released", s.topic, partition, offset, k, member, count, r.released)
 	}
 	r.times++
 	r.count = max(r.count, count)
 }
 
-// says notes what a member is about to say of a record.
+// says records the acknowledgement that a member is about to send.
 func (s *shares) says(partition int, offset int64, what int8) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +83,7 @@ func (s *shares) says(partition int, offset int64, what int8) {
 	}
 }
 
-// told notes that the group has taken what a member said of a delivery.
+// told records that a broker confirmed the acknowledgement of a delivery.
 func (s *shares) told(partition int, offset int64, what int8, count int16) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,8 +96,8 @@ func (s *shares) told(partition int, offset int64, what int8, count int16) {
 	}
 }
 
-// audit looks at all records of a partition when the group has come to its end: each
-// was accepted, rejected, or given up after its last delivery.
+// audit checks a partition after the group has reached its end. Each record must have been
+// accepted, rejected, or delivered deliveriesMax times.
 func (s *shares) audit(partition int, log []key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,14 +105,14 @@ func (s *shares) audit(partition int, log []key) {
 		switch r := s.partitions[partition][int64(offset)]; {
 		case k == 0:
 		case r == nil:
-			s.report(lost, "%s: partition %d offset %d: the group is past %s, and no member was given it", s.topic, partition, offset, k)
+			s.report(lost, "%s: partition %d offset %d: the group is past %s, but no member received it", s.topic, partition, offset, k)
 		case !r.settled && r.count < deliveriesMax:
-			s.report(lost, "%s: partition %d offset %d: the group is past %s, which was given %d times, up to delivery %d, and never accepted or rejected", s.topic, partition, offset, k, r.times, r.count)
+			s.report(lost, "%s: partition %d offset %d: the group is past %s, which was delivered %d times, up to delivery %d, and never accepted or rejected", s.topic, partition, offset, k, r.times, r.count)
 		}
 	}
 }
 
-// deliveries are all that members got.
+// deliveries returns the total number of deliveries to all members.
 func (s *shares) deliveries() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Shows that each anomaly of a share group is counted where it is, and nothing where
-// there is only what Kafka permits.
+// Shows that each share group anomaly is reported, and that histories that Kafka allows are not.
 func TestSharesAnomaliesAreFound(t *testing.T) {
 	const a = key(1)<<48 | 1
 	for name, c := range map[string]struct {

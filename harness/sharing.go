@@ -19,16 +19,17 @@ const (
 	sharedPartitions = 3
 	sharedGroup      = "sharers"
 	sharers          = 4
-	// sharedRate is records a second, sharedProducer the number of who sends them.
+	// sharedRate is in records per second. sharedProducer is the id of the only producer.
 	sharedRate     = 100
 	sharedProducer = 1
-	// sharedMax is how long after the last fault the group may take to come to its end: a
-	// member that is gone keeps what it has for a lock, and its partitions for a session.
+	// sharedMax is how long the group may take to reach the end of the log after the last fault. A
+	// crashed member keeps its records until their locks expire, and its partitions until its session
+	// expires.
 	sharedMax = 90 * time.Second
 )
 
-// sharing is the workload of a share group: records go to its members one by one,
-// and again until one of them has said that they are through.
+// sharing is the workload for share groups. The brokers deliver each record to some member, and
+// redeliver it until a member accepts or rejects it or it reaches the delivery limit.
 type sharing struct {
 	*clients
 	ledger  *ledger
@@ -94,19 +95,18 @@ func (w *sharing) produce(s *stages) error {
 	}, func(key, time.Duration) {})
 }
 
-// finish waits until the group is through with everything, and audits the log and
-// what became of each record.
+// finish audits the log, waits until the group has finished all records, and audits the deliveries.
 func (w *sharing) finish(ctx context.Context) string {
 	defer w.stop()
 	logs, err := w.audit(ctx, w.ledger)
 	if err != nil {
 		w.ledger.add(stuck, "the log cannot be read from its start: %v", err)
-		return "What the share group reads cannot be read."
+		return "The share group's topic cannot be read."
 	}
 	err = w.through(ctx, logs)
 	w.stop()
 	if err = errors.Join(err, w.working.Wait()); err != nil {
-		w.ledger.add(stuck, "the share group does not come to the log's end: %v", err)
+		w.ledger.add(stuck, "the share group does not reach the end of the log: %v", err)
 	}
 	records := 0
 	for p, log := range logs {
@@ -115,10 +115,10 @@ func (w *sharing) finish(ctx context.Context) string {
 			w.shares.audit(p, log)
 		}
 	}
-	return fmt.Sprintf("A share group was given %d records %d times.", records, w.shares.deliveries())
+	return fmt.Sprintf("A share group received %d records in %d deliveries.", records, w.shares.deliveries())
 }
 
-// through waits until the group needs no record of the logs any more.
+// through waits until the group's start offset has reached the end of every log.
 func (w *sharing) through(ctx context.Context, logs [][]key) error {
 	k, err := w.client()
 	if err != nil {
@@ -132,7 +132,7 @@ func (w *sharing) through(ctx context.Context, logs [][]key) error {
 		left := ""
 		for p, log := range logs {
 			if o := all[sharedGroup].Offsets[sharedTopic][int32(p)]; o.Err != nil || o.StartOffset < int64(len(log)) {
-				left += fmt.Sprintf(" partition %d stands at %d of %d;", p, o.StartOffset, len(log))
+				left += fmt.Sprintf(" partition %d is at offset %d of %d;", p, o.StartOffset, len(log))
 			}
 		}
 		if err = errors.Join(err, all.Error()); err == nil && left == "" {

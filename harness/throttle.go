@@ -11,21 +11,21 @@ import (
 	"syscall"
 )
 
-// What a slow disk takes: little more than the clients write, in few requests.
+// The limits of a slow disk: slightly more bytes than the clients write, and few requests.
 const (
-	slowBytes    = 256 << 10 // a second
-	slowRequests = 20        // a second
+	slowBytes    = 256 << 10 // per second
+	slowRequests = 20        // per second
 )
 
-// throttle slows the disks of single brokers: a control group for each, whose
-// direct writes to its file system's device are bounded by the kernel.
+// throttle slows the disks of individual brokers. Each broker runs in its own cgroup, and the
+// kernel limits that cgroup's direct writes to the broker's block device.
 type throttle struct {
-	root    string // where the groups are made
-	unified bool   // control groups of version 2
+	root    string // the directory in which the cgroups are created
+	unified bool   // cgroup v2
 }
 
-// openThrottle mounts a hierarchy that can bound block devices, in the
-// harness's own mount namespace, and tries it.
+// openThrottle mounts a cgroup hierarchy that can throttle block devices, in the harness's mount
+// namespace, and tests it with a short-lived process.
 func openThrottle(ctx context.Context, dir string) (*throttle, error) {
 	t, err := mountThrottle(ctx, dir)
 	if err != nil {
@@ -33,7 +33,7 @@ func openThrottle(ctx context.Context, dir string) (*throttle, error) {
 	}
 	probe := exec.CommandContext(ctx, "sleep", "60")
 	if err := probe.Start(); err != nil {
-		return nil, fmt.Errorf("start a process to hold: %w", err)
+		return nil, fmt.Errorf("start a process to test control groups: %w", err)
 	}
 	defer func() { _ = probe.Process.Kill(); _ = probe.Wait() }()
 	bound := "blkio.throttle.write_iops_device"
@@ -65,7 +65,7 @@ func mountThrottle(ctx context.Context, dir string) (*throttle, error) {
 		}
 	}
 	if one := runTool(ctx, "mount", "-t", "cgroup", "-o", "blkio", "none", at); one != nil {
-		return nil, fmt.Errorf("no control group bounds block devices: %w", errors.Join(two, one))
+		return nil, fmt.Errorf("no control group can throttle block devices: %w", errors.Join(two, one))
 	}
 	return &throttle{root: at}, nil
 }
@@ -74,7 +74,7 @@ func (t *throttle) group(host int) string {
 	return filepath.Join(t.root, fmt.Sprintf("tidewater-%d-%d", os.Getpid(), host))
 }
 
-// hold puts a process under its host's bounds.
+// hold moves a process into its host's cgroup.
 func (t *throttle) hold(host, pid int) error {
 	if err := os.MkdirAll(t.group(host), 0o755); err != nil {
 		return fmt.Errorf("make control group: %w", err)
@@ -82,7 +82,7 @@ func (t *throttle) hold(host, pid int) error {
 	return t.set(host, "cgroup.procs", fmt.Sprint(pid))
 }
 
-// slow bounds a host's writes to the file system at a path.
+// slow limits a host's writes to the file system that contains path.
 func (t *throttle) slow(host int, path string) error {
 	dev, err := device(path)
 	if err != nil {
@@ -95,7 +95,7 @@ func (t *throttle) slow(host int, path string) error {
 		t.set(host, "blkio.throttle.write_iops_device", fmt.Sprintf("%s %d", dev, slowRequests)))
 }
 
-// free lifts a host's bounds.
+// free removes the limits that slow set.
 func (t *throttle) free(host int, path string) error {
 	dev, err := device(path)
 	if err != nil {
@@ -114,7 +114,7 @@ func (t *throttle) set(host int, name, value string) error {
 	return nil
 }
 
-// close removes the groups, whose processes have ended.
+// close removes the cgroups. Their processes must have exited.
 func (t *throttle) close() error {
 	groups, err := filepath.Glob(filepath.Join(t.root, fmt.Sprintf("tidewater-%d-*", os.Getpid())))
 	errs := []error{err}
@@ -124,7 +124,7 @@ func (t *throttle) close() error {
 	return errors.Join(errs...)
 }
 
-// device is the number of a file system's block device, as control groups name it.
+// device returns the block device of the file system that contains path, as "major:minor".
 func device(path string) (string, error) {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {

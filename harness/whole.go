@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// audit reads every partition of a ledger's topic from its start to its end and has
-// the ledger compare it. It gives what it read, by offset.
+// audit reads every partition of the ledger's topic from start to end and checks it with
+// ledger.audit. It returns the keys that it read, by partition and offset.
 func (c *clients) audit(ctx context.Context, l *ledger) ([][]key, error) {
 	k, err := c.client()
 	if err != nil {
@@ -24,7 +24,7 @@ func (c *clients) audit(ctx context.Context, l *ledger) ([][]key, error) {
 		err = ends.Error()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask for the log's ends: %w", err)
+		return nil, fmt.Errorf("list end offsets: %w", err)
 	}
 	logs := make([][]key, len(l.partitions))
 	for p := range logs {
@@ -61,7 +61,7 @@ func (c *clients) readAll(ctx context.Context, topic string, partition int32, en
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			for int64(len(log)) < r.Offset {
-				log = append(log, 0) // a hole: whoever saw a record there finds it lost
+				log = append(log, 0) // a missing offset, which ledger.audit reports
 			}
 			log = append(log, keyOf(r.Value))
 		})

@@ -19,17 +19,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// attack is the attacker's side: some connections of each kind at a time.
+// attack is the state of the attacker process, which runs all kinds of attack concurrently.
 type attack struct {
 	addresses
 	seed uint64
 	apis []kmsg.ApiVersionsResponseApiKey
 
-	// sent and answered count Kafka requests, requests those of HTTP, and calls those that other
-	// brokers make.
+	// sent and answered count Kafka requests, requests counts HTTP requests, and calls counts calls
+	// to the port between brokers.
 	sent, answered, requests, calls atomic.Int64
-	// shaken counts TLS handshakes, loaded loads of the large table, and held connections to the HTTP
-	// servers.
+	// shaken counts TLS handshakes, loaded counts loads of the large table, and held counts the
+	// connections held open to the HTTP servers.
 	shaken, loaded, held atomic.Int64
 }
 
@@ -75,12 +75,12 @@ func runAttacker(ctx context.Context, dir string, o options) error {
 	fmt.Printf("attacker: %d Kafka requests, %d answered; %d HTTP requests; %d calls between brokers; %d TLS handshakes; %d loads of a large table; %d HTTP connections held\n",
 		a.sent.Load(), a.answered.Load(), a.requests.Load(), a.calls.Load(), a.shaken.Load(), a.loaded.Load(), a.held.Load())
 	if a.answered.Load() == 0 || a.requests.Load() == 0 || a.calls.Load() == 0 || a.shaken.Load() == 0 || a.loaded.Load() == 0 || a.held.Load() == 0 {
-		return errors.New("the attack reached nothing")
+		return errors.New("at least one kind of attack never reached the broker")
 	}
 	return nil
 }
 
-// conn is a connection to Kafka's port that checks nothing before it sends.
+// conn is a connection to the Kafka port that sends requests without validating them.
 type conn struct {
 	net.Conn
 	in  *bufio.Reader
@@ -139,7 +139,7 @@ func (c *conn) login(user, password string) error {
 	return err
 }
 
-// versions asks which versions of each API the broker serves.
+// versions returns the versions of each API that the broker supports.
 func (a *attack) versions() ([]kmsg.ApiVersionsResponseApiKey, error) {
 	c, err := dial(a.Kafka)
 	if err != nil {
@@ -199,7 +199,8 @@ func (a *attack) kafka(ctx context.Context, r *rand.Rand) {
 	pause(ctx, time.Duration(r.IntN(2000))*time.Millisecond)
 }
 
-// crowd holds many silent connections on every port, some of which send garbage.
+// crowd holds many connections open on five of the broker's ports. Most are silent, and some send
+// garbage.
 func (a *attack) crowd(ctx context.Context, r *rand.Rand) {
 	var held []net.Conn
 	for _, address := range []string{a.Kafka, a.RPC, a.Admin, a.Registry, a.Catalog} {

@@ -15,8 +15,8 @@ import (
 	"tidewater/broker/peer"
 )
 
-// between calls random methods of the port between brokers, with the certificate of a broker. Who
-// has one may change everything, but broken or hostile bytes must not end the process.
+// between calls random methods on the port between brokers, with a broker's certificate. That
+// certificate authorizes any change, but malformed or hostile bytes must not crash the process.
 func (a *attack) between(ctx context.Context, r *rand.Rand, dir string) {
 	secure, err := brokerTLS(filepath.Join(dir, certificateDir))
 	if err != nil {
@@ -60,8 +60,8 @@ func brokerTLS(dir string) (*peer.TLS, error) {
 	}, nil
 }
 
-// hostileMessage begins like a message between brokers: a version, and counts that claim far more
-// than follows.
+// hostileMessage returns bytes that start like a message between brokers: a version, then counts
+// that claim far more data than follows.
 func hostileMessage(r *rand.Rand) []byte {
 	b := []byte{byte(1 + r.IntN(9))}
 	for range r.IntN(8) {

@@ -22,25 +22,26 @@ const (
 	largeBytes     = 12 << 20
 )
 
-// machine dials from one of 100 addresses: the attacker has several machines.
+// machine returns a dialer with one of 100 source addresses, to simulate an attacker with many
+// machines.
 func machine(r *rand.Rand) *net.Dialer {
 	return &net.Dialer{Timeout: time.Second, LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(2+r.IntN(100)))}}
 }
 
-// handshakes completes one TLS handshake after the other.
+// handshakes completes one TLS handshake and closes the connection. Its worker calls it in a loop.
 func (a *attack) handshakes(ctx context.Context, r *rand.Rand) {
 	address := []string{a.KafkaTLS, a.KafkaTLS, a.RPC}[r.IntN(3)]
 	d := tls.Dialer{NetDialer: machine(r), Config: &tls.Config{InsecureSkipVerify: true}}
 	nc, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {
-		return // the broker may close any of them
+		return // the broker may close any connection
 	}
 	nc.Close()
 	a.shaken.Add(1)
 }
 
-// hold keeps many connections to an HTTP server that have sent a request, most of them with a
-// password. Four at a time have more connections than a server accepts.
+// hold opens many connections to an HTTP server, sends one request on each, and keeps them open.
+// Most requests carry a password. Four concurrent calls exceed the server's connection limit.
 func (a *attack) hold(ctx context.Context, r *rand.Rand, address string) {
 	var held []net.Conn
 	for range 300 {
@@ -66,7 +67,8 @@ func (a *attack) hold(ctx context.Context, r *rand.Rand, address string) {
 	}
 }
 
-// loadLarge loads a table with large metadata, and reads its answer slowly or not at all.
+// loadLarge loads a table with large metadata. Half of the calls wait for up to 9 s before they
+// read the response body.
 func (a *attack) loadLarge(ctx context.Context, r *rand.Rand) {
 	nc, err := machine(r).DialContext(ctx, "tcp", a.Catalog)
 	if err != nil {

@@ -110,11 +110,12 @@ func (a *attack) http(ctx context.Context, r *rand.Rand) {
 		return
 	}
 	defer resp.Body.Close()
-	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<20)) // a part will do
+	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<20)) // there is no need to read more
 	a.requests.Add(1)
 }
 
-// hostileJSON is a body for a request: a schema that grows when it is parsed, or deep or long JSON.
+// hostileJSON returns a request body: a schema that expands when it is parsed, deeply nested or
+// long JSON, or a token request with a long secret.
 func hostileJSON(r *rand.Rand) string {
 	switch r.IntN(8) {
 	case 0:
@@ -138,8 +139,8 @@ func hostileJSON(r *rand.Rand) string {
 	return string(text)
 }
 
-// growingAvro has records whose fields have the record before as type, with defaults: each level
-// doubles the size of the default.
+// growingAvro returns a schema in which each record type has two fields of the previous type, with
+// defaults. Each level doubles the size of the default value.
 func growingAvro(r *rand.Rand) string {
 	var b strings.Builder
 	b.WriteString(`{"type":"record","name":"R","fields":[{"name":"f0","type":{"type":"record","name":"T0","fields":[{"name":"s","type":"string","default":"` + strings.Repeat("x", r.IntN(2000)) + `"}]}}`)

@@ -8,9 +8,10 @@
 //
 //	hostile ─┬─ tidewater s3, tidewater broker     the target, with logins and ACLs
 //	         ├─ nice -n 19 hostile -attack …       the attacker
-//	         └─ witness                            another client, which writes a record and asks for metadata all the time
+//	         └─ witness                            another client, which keeps producing and requesting metadata
 //
-// The run fails if the broker ends, uses too much memory, or leaves the witness without an answer.
+// The run fails if the broker exits, uses too much memory, or answers the witness late or not at
+// all.
 package main
 
 import (
@@ -40,7 +41,7 @@ func main() {
 	flag.DurationVar(&o.time, "time", time.Minute, "how long to attack")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the random requests")
 	flag.Int64Var(&o.memoryMax, "memory", 2048, "MiB of memory that the broker may use")
-	attack := flag.String("attack", "", "directory of a running target: be its attacker (for the program itself)")
+	attack := flag.String("attack", "", "internal: run as the attacker of the target in this directory")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

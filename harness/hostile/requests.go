@@ -16,10 +16,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// request makes a random request whose structure is valid.
+// request returns a random request with a valid structure.
 func (a *attack) request(r *rand.Rand) kmsg.Request {
 	api := a.apis[r.IntN(len(a.apis))]
-	if r.IntN(3) == 0 { // most of a broker's work is behind these
+	if r.IntN(3) == 0 { // favour the APIs that cause the most work
 		api = a.apis[indexOf(a.apis, []kmsg.Key{kmsg.Produce, kmsg.Fetch, kmsg.ListOffsets, kmsg.JoinGroup, kmsg.OffsetCommit}[r.IntN(5)])]
 	}
 	req := kmsg.RequestForKey(api.ApiKey)
@@ -41,11 +41,11 @@ func indexOf(apis []kmsg.ApiVersionsResponseApiKey, key kmsg.Key) int {
 	return 0
 }
 
-// filler sets the fields of a message. Most values are such that the request is understood and has
-// work to do.
+// filler sets the fields of a message to random values. Most values are plausible, so that the
+// request passes validation and causes work.
 type filler struct {
 	*rand.Rand
-	left int // how much may still be added: elements of lists, and 16 bytes of text each
+	left int // remaining size budget; a list element or 16 bytes of text cost 1
 }
 
 func (f *filler) fill(v reflect.Value, name string) {
@@ -80,8 +80,8 @@ func (f *filler) fill(v reflect.Value, name string) {
 	}
 }
 
-// fillSlice makes a list. One in a few is as long as the request may be, with the same elements
-// again and again.
+// fillSlice fills a list. One list in six uses the whole remaining budget, and repeats its first 50
+// elements.
 func (f *filler) fillSlice(v reflect.Value, name string) {
 	if v.Type().Elem().Kind() == reflect.Uint8 {
 		if name == "Records" {
@@ -103,7 +103,7 @@ func (f *filler) fillSlice(v reflect.Value, name string) {
 	for i := range different {
 		f.fill(v.Index(i), name)
 	}
-	// The copies have lists and texts of their own, which count, too.
+	// The lists and strings inside the repeated elements also count against the budget.
 	if inside := before - f.left; inside > 0 {
 		n = min(n, different+max(f.left, 0)*different/inside)
 		f.left -= (n - different) * inside / different
@@ -141,8 +141,8 @@ func (f *filler) text(name string) string {
 	return names[f.IntN(len(names))]
 }
 
-// batch is a record batch with a right checksum. Its records may be missing, more or fewer than it
-// says, or expand to 10,000 times their size.
+// batch returns a record batch with a valid checksum. Its record count may be wrong, and its
+// compressed records may expand to 10,000 times their size.
 func (f *filler) batch() []byte {
 	value := f.value()
 	record := []byte{0, 0, 0, 1} // attributes, timestamp delta, offset delta, no key
@@ -153,7 +153,7 @@ func (f *filler) batch() []byte {
 	if f.IntN(3) == 0 {
 		codec := 1 + f.IntN(4)
 		b.Attributes, b.Records = int16(codec), bombs()[codec]
-		b.MaxTimestamp = -1 // so that the broker has to look for the newest
+		b.MaxTimestamp = -1 // forces the broker to search the records for the newest timestamp
 	}
 	if f.IntN(4) == 0 {
 		b.NumRecords = int32(f.number(32))
@@ -165,19 +165,19 @@ func (f *filler) batch() []byte {
 	return out
 }
 
-// value begins with the id of a schema, so that the table's writer reads it.
+// value returns a record value that starts with a schema id, so that the table writer decodes it.
 func (f *filler) value() []byte {
 	return append([]byte{0, 0, 0, 0, byte(f.IntN(40))}, randomBytes(f.Rand, f.IntN(300))...)
 }
 
-// bombs are 64 MiB of zeros in each of Kafka's codecs, by number. Snappy's is a header that claims
-// 4 GiB.
+// bombs returns 64 MiB of zeros compressed with each of Kafka's codecs, indexed by codec number.
+// The Snappy entry is only a header that claims 4 GiB.
 var bombs = sync.OnceValue(func() [5][]byte {
 	zeros := make([]byte, 64<<20)
 	var out [5][]byte
 	var gz, framed bytes.Buffer
 	w := gzip.NewWriter(&gz)
-	_, _ = w.Write(zeros) // memory takes everything
+	_, _ = w.Write(zeros) // writes to a bytes.Buffer cannot fail
 	_ = w.Close()
 	l := lz4.NewWriter(&framed)
 	_, _ = l.Write(zeros)

@@ -20,7 +20,7 @@ import (
 	"tidewater/internal/devenv/run"
 )
 
-// The users of the target. Each one's password is its name, 16 times.
+// The users of the target. A user's password is the name repeated 16 times.
 const (
 	admin    = "admin"
 	bystand  = "alice"
@@ -29,8 +29,8 @@ const (
 
 func password(user string) string { return strings.Repeat(user, 16) }
 
-// Topics of the target. The attacker may read and write those that start with theirs, and write
-// schemas.
+// Topics of the target. The attacker may read and write the topics with the prefix theirs, and may
+// register schemas.
 const (
 	witnessTopic = "orders"
 	theirs       = "m."
@@ -49,7 +49,7 @@ type target struct {
 	broker    *run.Process
 }
 
-// startTimeout limits the start of each process, stopTimeout their end.
+// startTimeout and stopTimeout limit how long a process may take to start and to exit.
 const startTimeout, stopTimeout = time.Minute, time.Minute
 
 // Files in the target's directory that the attacker reads.
@@ -107,7 +107,7 @@ func (t *target) start(ctx context.Context, binary string) error {
 	return t.prepare(ctx)
 }
 
-// prepare creates the topics and gives each user a few rights.
+// prepare creates the topics, the ACLs and the large table.
 func (t *target) prepare(ctx context.Context) error {
 	client, err := t.client(admin)
 	if err != nil {
@@ -143,7 +143,7 @@ func (t *target) prepare(ctx context.Context) error {
 	return t.createLarge(ctx)
 }
 
-// client is logged in as a user, with a client's defaults.
+// client returns a client that logs in as user and otherwise has the default settings.
 func (t *target) client(user string, opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(t.Kafka), kgo.SASL(plain.Auth{User: user, Pass: password(user)}.AsMechanism())}, opts...)...)
 }
@@ -152,7 +152,7 @@ func (t *target) spawn(binary string, args ...string) (*run.Process, error) {
 	return t.processes.Start(args[0], exec.Command(binary, args...))
 }
 
-// memory is the broker's resident memory in MiB.
+// memory returns the broker's resident memory in MiB.
 func (t *target) memory() (int64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", t.broker.PID()))
 	if err != nil {
@@ -163,5 +163,5 @@ func (t *target) memory() (int64, error) {
 	return kib >> 10, err
 }
 
-// stop kills all processes: their data is thrown away.
+// stop kills all processes. Their data is not needed, so they need no clean shutdown.
 func (t *target) stop() error { return t.processes.Stop(syscall.SIGKILL, stopTimeout) }

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	// answerMax is how long a request of the witness may take. Nearly all of them must be faster than
-	// answerSoon.
+	// answerMax limits one round of the witness's requests. The fraction soonShare of all requests
+	// must finish within answerSoon.
 	answerMax  = 20 * time.Second
 	answerSoon = time.Second
 	soonShare  = 0.99
 )
 
-// witness is a client that has nothing to do with the attack.
+// witness is a well-behaved client. It measures whether the attack affects other clients.
 type witness struct {
 	target  *target
 	client  *kgo.Client
-	took    []time.Duration // of each request
-	highest int64           // MiB of the broker
+	took    []time.Duration // latency of each request
+	highest int64           // the broker's peak resident memory in MiB
 }
 
 func newWitness(ctx context.Context, t *target) (*witness, error) {
@@ -40,8 +40,8 @@ func newWitness(ctx context.Context, t *target) (*witness, error) {
 
 func (w *witness) close() { w.client.Close() }
 
-// ask writes a record, asks for metadata, logs in on a new connection with TLS, and asks for the
-// broker's health.
+// ask runs one round of requests. It produces a record, requests metadata, logs in on a new TLS
+// connection, and checks the broker's health.
 func (w *witness) ask(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerMax)
 	defer cancel()
@@ -51,7 +51,7 @@ func (w *witness) ask(ctx context.Context) error {
 	}
 	written := time.Now()
 	if _, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, w.client); err != nil {
-		return fmt.Errorf("ask for metadata: %w", err)
+		return fmt.Errorf("request metadata: %w", err)
 	}
 	answered := time.Now()
 	w.took = append(w.took, written.Sub(begin), answered.Sub(written))
@@ -72,17 +72,18 @@ func (w *witness) ask(ctx context.Context) error {
 	req.Close = true // each time on a new connection
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return fmt.Errorf("ask for the health: %w", err)
+		return fmt.Errorf("check health: %w", err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("ask for the health: %s", resp.Status)
+		return fmt.Errorf("check health: %s", resp.Status)
 	}
 	w.took = append(w.took, time.Since(known))
 	return nil
 }
 
-// watch asks all the time until the context ends, and returns what went wrong.
+// watch calls ask and checks the broker's memory until ctx ends or a check fails. It returns the
+// failures.
 func (w *witness) watch(ctx context.Context, o options) (faults []error) {
 	for ctx.Err() == nil && len(faults) == 0 {
 		if err := w.ask(ctx); err != nil && ctx.Err() == nil {
@@ -92,7 +93,7 @@ func (w *witness) watch(ctx context.Context, o options) (faults []error) {
 		if w.highest = max(w.highest, used); err != nil {
 			faults = append(faults, err)
 		} else if used > o.memoryMax {
-			faults = append(faults, fmt.Errorf("the broker uses %d MiB, at most %d", used, o.memoryMax))
+			faults = append(faults, fmt.Errorf("the broker uses %d MiB, more than the limit of %d", used, o.memoryMax))
 		}
 		select {
 		case <-ctx.Done():
