@@ -14,18 +14,17 @@ import (
 
 const (
 	coldTopic = "cold"
-	// coldBytesPerSecond times -seconds is the data set, 2 GiB in a full run.
+	// coldBytesPerSecond times -seconds is the size of the data set: 2 GiB in a full run.
 	coldBytesPerSecond = 2 << 30 / 60
-	// coldSegmentMs seals what is left of a segment soon after the load.
+	// coldSegmentMs makes the broker seal the last segment soon after the load ends.
 	coldSegmentMs = "2000"
 	tierTimeout   = 3 * time.Minute
-	// The sizes of the raw loop's GETs. The remote reader asks for 1 MiB at
-	// first and for up to four times as much beside a reader that goes on.
+	// The GET sizes of the raw loop, which is the baseline for Fetch. The broker's remote reader
+	// starts with 1 MiB and requests more at a time for a sequential consumer.
 	chunkBytes, aheadBytes = 1 << 20, 8 << 20
 )
 
-// coldAndRestore answers figures cold and restore on one data set that is only
-// in the bucket: raw GETs, Fetch, raw GETs again, then a lost disk.
+// coldAndRestore runs the figures cold and restore on one data set that exists only in the bucket.
 func coldAndRestore(ctx context.Context, b *bench) (err error) {
 	w, err := b.newWorld()
 	if err != nil {
@@ -51,7 +50,7 @@ func coldAndRestore(ctx context.Context, b *bench) (err error) {
 	return nil
 }
 
-// fillBucket produces the data set and waits until the bucket alone has it.
+// fillBucket produces the data set, and waits until it is in the bucket and deleted from the disk.
 func (w *world) fillBucket(ctx context.Context, k *kgo.Client) error {
 	if err := createTopic(ctx, k, coldTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true", "segment.bytes", "134217728", "segment.ms", coldSegmentMs); err != nil {
 		return err
@@ -72,11 +71,11 @@ func (w *world) fillBucket(ctx context.Context, k *kgo.Client) error {
 	return waitTrimmed(ctx, k, coldTopic, tierTimeout)
 }
 
-// rawSizes are what a reader is compared with.
+// rawSizes returns the GET sizes that Fetch is compared with.
 func rawSizes() []int64 { return []int64{chunkBytes, aheadBytes} }
 
-// coldCases reads the same bytes in turn by raw GETs, by Fetch, and by raw GETs
-// again, so that a machine that changes its mind shows.
+// coldCases reads the same bytes with raw GETs, with Fetch, and with raw GETs again. The second raw
+// loop shows whether the machine's speed changed in the meantime.
 func (w *world) coldCases(ctx context.Context, p, store *run.Process) error {
 	raw := map[int64][]float64{} // MB/s by size of the GETs
 	if err := w.rawLoops(ctx, store, raw); err != nil {
@@ -103,8 +102,8 @@ func (w *world) coldCases(ctx context.Context, p, store *run.Process) error {
 	return w.b.results.add(u.addOther(out))
 }
 
-// rawLoops gets every segment object of the topic, in order, one GET after the
-// other, once with each size.
+// rawLoops reads all segment objects of the topic with sequential GETs, once for each GET size. It
+// appends the throughput to mbps.
 func (w *world) rawLoops(ctx context.Context, store *run.Process, mbps map[int64][]float64) error {
 	s, err := objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.ports.s3, Region: bucketRegion, Bucket: bucketName, AccessKey: readOnlyAccessKey, SecretKey: readOnlySecretKey})
 	if err != nil {

@@ -11,22 +11,23 @@ import (
 	"tidewater/bench/plot"
 )
 
-// The names of figures that goals speak of.
+// Names of the values that goals and notCompared refer to.
 const (
 	rate      = "rate"
 	brokerCPU = "broker"
 	gap       = "longest gap in acks"
-	// What the disk takes to make 16 KiB durable, just before the row.
+	// How long the disk takes to make 16 KiB durable, measured just before the row.
 	diskAlone99  = "disk alone p99"
 	diskAlone999 = "disk alone p99.9"
 )
 
-// notCompared are figures that say how a run was made; all but these get ratios.
+// notCompared returns the values for which the table shows no ratio. Most describe the conditions
+// of a run.
 func notCompared() []string {
 	return []string{"generator", "others used", "withheld by the host", "read from disk", afterwards, diskAlone99, diskAlone999, "lost", "doubled"}
 }
 
-// outcomes is what a run found.
+// outcomes holds the results of a comparison run.
 type outcomes struct {
 	all   []*result
 	plots []plotted
@@ -40,14 +41,15 @@ type plotted struct {
 	latency *generator.Histogram
 }
 
-// goal is what Tidewater is to reach in rows whose names begin with row: a factor
-// of what another contender, or itself in another row, has.
+// goal is a target for one of Tidewater's values in the rows whose names start with row. The bound
+// is absolute, or a factor of another contender's value, or a factor of Tidewater's value in
+// another row.
 type goal struct {
 	row, figure string
-	of, ofRow   string // a contender, or a row of our own
-	least       bool   // else it is the most there may be
+	of, ofRow   string // the baseline: a contender, or another row of Tidewater
+	least       bool   // the bound is a minimum; otherwise a maximum
 	factor      float64
-	halfDisk    bool    // half of what the disk writes is enough: each byte is written twice
+	halfDisk    bool    // cap the bound at half the disk's throughput: each byte is written twice
 	absolute    float64 // instead of a factor
 }
 
@@ -82,7 +84,7 @@ func goals() []goal {
 	}
 }
 
-// value gives a figure of a row and a contender.
+// value returns a contender's value in a row, and whether it was measured.
 func (o *outcomes) value(row, broker, figure string) (float64, bool) {
 	for _, r := range o.all {
 		if r.Figure != row || r.Broker != broker {
@@ -97,7 +99,7 @@ func (o *outcomes) value(row, broker, figure string) (float64, bool) {
 	return 0, false
 }
 
-// judge says of each goal of a row's figure what it wants and whether it is met.
+// judge describes each goal for a value in a row: its bound, and whether Tidewater met it.
 func (o *outcomes) judge(row, figure string) string {
 	ours, ok := o.value(row, tidewater, figure)
 	if !ok {
@@ -158,8 +160,8 @@ func (v *versus) close() error {
 	return errors.Join(failed...)
 }
 
-// table has a line for each figure of each row, a column for each contender, and
-// what Tidewater is of the others.
+// table returns a Markdown table with a line for each value of each row. The columns show each
+// contender, Tidewater's ratio to the others, and the goals.
 func (o *outcomes) table() string {
 	var b strings.Builder
 	b.WriteString("| row | figure | tidewater | kafka | kafka durable | of kafka | of kafka durable | aim |\n|---|---|---|---|---|---|---|---|\n")
@@ -182,7 +184,7 @@ func (o *outcomes) table() string {
 	return b.String()
 }
 
-// figures are the names and units that any contender has in a row.
+// figures returns the names and units of the values that any contender has in a row.
 func (o *outcomes) figures(row string) []value {
 	var all []value
 	for _, r := range o.all {
@@ -214,7 +216,7 @@ func (o *outcomes) ratio(row, broker, figure string) string {
 	return times(ours/theirs) + "×"
 }
 
-// times gives two digits that count.
+// times formats a ratio with two significant digits.
 func times(v float64) string {
 	decimals := 0
 	for below := 10.0; v < below && decimals < 3; below /= 10 {

@@ -16,16 +16,16 @@ import (
 
 const (
 	manyConnections = 10_000
-	// askEvery is how often each connection asks; the first questions are spread
-	// over it.
+	// askEvery is the interval between the requests of one connection. The first requests of all
+	// connections are spread over one interval.
 	askEvery  = time.Second
 	newcomers = 200
-	// betweenThem leaves the broker as it is without new clients.
+	// betweenThem is the pause between two new clients, so that they add little load themselves.
 	betweenThem = 50 * time.Millisecond
 )
 
-// connections answers figure connections: what 10,000 connections cost that do
-// nothing, and that ask once a second, and how a new client is served beside them.
+// connections runs the figure connections. It measures what 10,000 connections cost, first idle and
+// then with one request per second each, and how they affect a new client's latency.
 func connections(ctx context.Context, b *bench) (err error) {
 	w, err := b.newWorld()
 	if err != nil {
@@ -61,7 +61,7 @@ func connections(ctx context.Context, b *bench) (err error) {
 		if all[i], err = dialWire(w.ports.kafka); err != nil {
 			return fmt.Errorf("connection %d: %w", i, err)
 		}
-		if _, err := all[i].ask(fetchOnce()); err != nil { // one that never asked is closed after 30 s
+		if _, err := all[i].ask(fetchOnce()); err != nil { // the broker closes a connection that sends no request within 30 s
 			return fmt.Errorf("connection %d: %w", i, err)
 		}
 	}
@@ -73,7 +73,7 @@ func connections(ctx context.Context, b *bench) (err error) {
 	return err
 }
 
-// fetchOnce asks for records of an empty partition, and does not wait.
+// fetchOnce returns a Fetch request for an empty partition that the broker answers at once.
 func fetchOnce() *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.MaxBytes, req.SessionEpoch = 11, 1<<20, -1
@@ -86,8 +86,9 @@ func fetchOnce() *kmsg.FetchRequest {
 	return req
 }
 
-// served measures how long new clients take from dialing to the answers to their first
-// two questions, while others ask, and what all of them cost the broker.
+// served measures how long a new client takes from dialing to its second response, while the
+// connections in asking send requests. It also measures the broker's CPU and memory, and returns
+// the resident bytes.
 func (w *world) served(ctx context.Context, p *run.Process, name string, asking []*wire, memoryBefore float64) (resident float64, err error) {
 	ended, stop := context.WithCancel(ctx)
 	defer stop()
@@ -106,7 +107,7 @@ func (w *world) served(ctx context.Context, p *run.Process, name string, asking 
 			}
 		})
 	}
-	if err := pause(ctx, 2*askEvery); err != nil { // all ask by then
+	if err := pause(ctx, 2*askEvery); err != nil { // until every connection sends requests
 		return 0, err
 	}
 	asked.Store(0)
@@ -150,7 +151,7 @@ func (w *world) served(ctx context.Context, p *run.Process, name string, asking 
 	return mem["VmRSS"], w.b.results.add(u.addOther(r))
 }
 
-// greet does what a new client does first: it asks what is served, and where topics are.
+// greet connects and sends a new client's first requests: ApiVersions and Metadata.
 func greet(addr string) error {
 	c, err := dialWire(addr)
 	if err != nil {

@@ -20,15 +20,15 @@ import (
 	"tidewater/internal/devenv/run"
 )
 
-// The names of the contenders. Durable Kafka syncs each append before its
-// answer, as Tidewater does; as shipped it leaves that to the operating system.
+// The names of the contenders. Durable Kafka syncs each append before it acks, as Tidewater does.
+// Kafka as shipped leaves syncing to the operating system.
 const (
 	tidewater    = "tidewater"
 	kafkaShipped = "kafka"
 	kafkaDurable = "kafka durable"
 )
 
-// contender is a kind of broker, with its default settings.
+// contender is one of the compared broker configurations.
 type contender struct {
 	name  string
 	start func(ctx context.Context, v *versus, w *world, nodes int) (*running, error)
@@ -54,24 +54,24 @@ func contenderNames() []string {
 	return names
 }
 
-// running is a contender that serves.
+// running is a contender's running cluster.
 type running struct {
 	name    string
 	v       *versus
 	w       *world
 	nodes   int
-	brokers []string      // where clients come
-	pids    map[int32]int // of the brokers, by node
+	brokers []string      // Kafka addresses
+	pids    map[int32]int // process ids, by node id
 	data    []string      // directories whose files hold the log
-	topics  int           // made so far; each row has its own
+	topics  int           // number of topics created; each row has its own
 	// drained waits until every byte is in a segment file.
 	drained func(ctx context.Context) error
-	// allocated is how many objects the broker has put on its heap since it
-	// began; nil where nobody knows.
+	// allocated returns the number of heap objects that the broker has allocated since it started. It
+	// is nil if that number is not available.
 	allocated func(ctx context.Context) (float64, error)
 }
 
-// readyAfter bounds the start of a cluster; a cold JVM takes some seconds.
+// readyAfter limits how long a cluster may take to start. A cold JVM needs several seconds.
 const readyAfter = 2 * time.Minute
 
 // startTidewater runs `tidewater dev`, as a user would.
@@ -103,7 +103,7 @@ func startTidewater(ctx context.Context, v *versus, w *world, nodes int) (*runni
 	return r, nil
 }
 
-// countUp gives n addresses whose ports follow each other.
+// countUp returns n addresses with consecutive ports, starting at first.
 func countUp(first string, n int) ([]string, error) {
 	host, port, err := net.SplitHostPort(first)
 	if err != nil {
@@ -165,15 +165,15 @@ func (v *versus) pinned(cmd *exec.Cmd) *exec.Cmd {
 	return cmd
 }
 
-// kill ends the brokers at once: a Kafka that lost its quorum would wait for it,
-// and nothing of what it holds is read any more.
+// kill ends the brokers with SIGKILL. A clean shutdown of Kafka would wait for a lost quorum, and
+// the data is not needed.
 func (r *running) kill() {
 	for _, pid := range r.pids {
-		_ = syscall.Kill(pid, syscall.SIGKILL) // the failover row may have ended it
+		_ = syscall.Kill(pid, syscall.SIGKILL) // the failover row may have killed it already
 	}
 }
 
-// awaitBrokers waits until all are in each one's metadata.
+// awaitBrokers waits until every broker lists all brokers in its metadata.
 func awaitBrokers(ctx context.Context, p *run.Process, brokers []string) error {
 	return p.Wait(ctx, readyAfter, "to serve", func() bool {
 		for _, addr := range brokers {
@@ -195,13 +195,13 @@ func metadataBrokers(ctx context.Context, addr string) int {
 	defer k.Close()
 	meta, err := kadm.NewClient(k).BrokerMetadata(ctx)
 	if err != nil {
-		return 0 // not yet
+		return 0 // the broker is not ready yet
 	}
 	return len(meta.Brokers)
 }
 
-// withTopic makes a topic for one row and deletes it after; files of a deleted
-// topic are gone, and the page cache is written, before the next row begins.
+// withTopic creates a topic, calls work and deletes the topic. Then it waits until the topic's
+// files are gone and the page cache is flushed, so that one row does not affect the next.
 func (r *running) withTopic(ctx context.Context, partitions int32, work func(topic string) error) error {
 	r.topics++
 	topic := fmt.Sprintf("row-%d", r.topics)
@@ -236,15 +236,15 @@ func (r *running) withTopic(ctx context.Context, partitions int32, work func(top
 }
 
 const (
-	settleFor = 3 * time.Second // Kafka is told to delete after one
-	// The space of removed files is back when no more than settledBytes of it come
-	// within a settleStep. Tidewater gives it back bit by bit (decision 0014).
+	settleFor = 3 * time.Second // Kafka is configured to delete files after 1 s
+	// The disk has settled when its free space grows by at most settledBytes in one settleStep.
+	// Tidewater frees the space of deleted files gradually (decision 0014).
 	settledBytes = 4 << 20
 	settleStep   = time.Second
 	settledAfter = 5 * time.Minute
 )
 
-// settle returns when the disk has nothing left to do for rows before.
+// settle waits until the disk has finished the writes and deletions of earlier rows.
 func (r *running) settle(ctx context.Context) error {
 	syscall.Sync()
 	var last int64
@@ -258,8 +258,8 @@ func (r *running) settle(ctx context.Context) error {
 	})
 }
 
-// warmUp has the broker write and read for a while before anything counts: a JVM
-// compiles what runs often.
+// warmUp produces and fetches for a while before the measurements, so that the JVM compiles its hot
+// paths.
 func (r *running) warmUp(ctx context.Context) error {
 	return r.withTopic(ctx, 16, func(topic string) error {
 		s := r.spec(generator.Produce, topic)

@@ -29,7 +29,8 @@ func fetchCase(ctx context.Context, w *world, p *run.Process, name string, want 
 	return w.b.results.add(u.addOther(out))
 }
 
-// readAll reads a topic whole, measured, with the broker's metrics before and after.
+// readAll reads a whole topic. It returns the time and CPU used, and the broker's metrics from
+// before and after.
 func (w *world) readAll(ctx context.Context, topic string, p ...*run.Process) (r *generator.Reader, u use, before, after map[string]float64, err error) {
 	k, err := w.client(kgo.BrokerMaxReadBytes(generator.AnswerMax))
 	if err != nil {

@@ -20,17 +20,16 @@ const (
 	manyGroups   = 1000
 	groupMembers = 10
 	groupsTopic  = "read"
-	// groupsBeat is how often members are heard; clients' defaults are 3 and 5 s,
-	// which a rebalance then mostly waits for.
+	// groupsBeat is the heartbeat interval. With the defaults of 3 s and 5 s, a rebalance would spend
+	// most of its time waiting for heartbeats.
 	groupsBeat    = time.Second
 	groupsTimeout = 5 * time.Minute
-	// groupsRetry is the pause before a member asks a new coordinator again.
+	// groupsRetry is the pause before a member retries a request to a coordinator that is not ready.
 	groupsRetry = 20 * time.Millisecond
 )
 
-// groups answers figure groups: 1,000 groups of 10 members that all rebalance at the
-// same time, because one more comes to each: how long until all are stable, and what
-// does that take?
+// groups runs the figure groups. One member joins each of 1,000 groups of 10, so that all groups
+// rebalance at once. It measures the time until all are stable, and the CPU and memory used.
 func groups(ctx context.Context, b *bench) error {
 	for _, protocol := range []string{"classic", "consumer"} {
 		if err := groupsOf(ctx, b, protocol); err != nil {
@@ -63,7 +62,7 @@ func groupsOf(ctx context.Context, b *bench, protocol string) (err error) {
 		return err
 	}
 	err = run.Wait(ctx, readyTimeout, "a coordinator", func() (bool, error) {
-		at := kadm.NewClient(k).FindGroupCoordinators(ctx, "group-0") // the first to ask has its topic made
+		at := kadm.NewClient(k).FindGroupCoordinators(ctx, "group-0") // the first request creates the offsets topic
 		return at["group-0"].Err == nil, nil
 	})
 	if err != nil {
@@ -85,7 +84,7 @@ func groupsOf(ctx context.Context, b *bench, protocol string) (err error) {
 	return c.rest(ctx, p)
 }
 
-// crowd are the members of all groups.
+// crowd holds the members of all groups.
 type crowd struct {
 	w        *world
 	protocol string
@@ -93,11 +92,12 @@ type crowd struct {
 	running  sync.WaitGroup
 	members  []*attending
 	err      atomic.Pointer[error]
-	slowest  atomic.Int64 // answer to a heartbeat, nanoseconds
+	slowest  atomic.Int64 // highest heartbeat latency, in nanoseconds
 	beats    atomic.Int64
 }
 
-// attending is a member with what others may know of it.
+// attending is a member with a flag that other goroutines may read. settled is true while the
+// member has joined and owns a partition.
 type attending struct {
 	member
 	settled atomic.Bool
@@ -110,8 +110,8 @@ func (c *crowd) failed() error {
 	return nil
 }
 
-// round has more members come to each group, and measures until all groups are
-// stable and each of the new ones has a partition.
+// round adds more members to each group. It measures the time until all groups are stable and each
+// new member owns a partition.
 func (c *crowd) round(ctx context.Context, k *kgo.Client, p *run.Process, name string, more int) error {
 	c.slowest.Store(0)
 	m := startMeter(p)
@@ -148,12 +148,12 @@ func (c *crowd) round(ctx context.Context, k *kgo.Client, p *run.Process, name s
 func stableGroups(ctx context.Context, k *kgo.Client) int {
 	listed, err := kadm.NewClient(k).ListGroups(ctx, "Stable")
 	if err != nil {
-		return 0 // asked again
+		return 0 // the caller retries
 	}
 	return len(listed)
 }
 
-// rest measures what groups cost in which nothing happens.
+// rest measures the CPU cost of stable groups that only send heartbeats.
 func (c *crowd) rest(ctx context.Context, p *run.Process) error {
 	c.beats.Store(0)
 	m := startMeter(p)
@@ -166,7 +166,7 @@ func (c *crowd) rest(ctx context.Context, p *run.Process) error {
 	return c.w.b.results.add(u.addOther(r))
 }
 
-// come has a new member join a group, and stay.
+// come starts a new member of a group. The member stays until ctx ends.
 func (c *crowd) come(ctx context.Context, group string) error {
 	conn, err := dialWire(c.w.ports.kafka)
 	if err != nil {
@@ -195,20 +195,20 @@ func (c *crowd) attend(ctx context.Context, a *attending) error {
 	for ctx.Err() == nil {
 		at, settled := time.Now(), a.settled.Load()
 		rest, err := a.step()
-		if errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.CoordinatorLoadInProgress) { // it is new
+		if errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.CoordinatorLoadInProgress) { // the coordinator is still starting
 			rest, err = groupsRetry, nil
 		}
 		if err != nil {
 			return err
 		}
-		if took := time.Since(at).Nanoseconds(); settled { // joins wait for others
+		if took := time.Since(at).Nanoseconds(); settled { // do not time joins: they wait for other members
 			c.beats.Add(1)
 			for old := c.slowest.Load(); took > old && !c.slowest.CompareAndSwap(old, took); old = c.slowest.Load() {
 			}
 		}
 		a.settled.Store(a.place() > 0 && a.count() > 0)
 		if err := pause(ctx, rest); err != nil {
-			return nil // the end
+			return nil // ctx has ended
 		}
 	}
 	return nil

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// idleFor is how long the broker rests before its memory is read, and then
-// again while its CPU is.
+// idleFor is how long the broker idles before its memory is read. Its CPU use is then measured over
+// the same duration.
 const idleFor = 10 * time.Second
 
-// idle answers figure idle: `tidewater dev` with its store in one process, one
-// topic made by its first record, and nothing to do.
+// idle runs the figure idle. It measures `tidewater dev`, with the store in the same process, after
+// one record has created one topic.
 func idle(ctx context.Context, b *bench) (err error) {
 	w, err := b.newWorld()
 	if err != nil {

@@ -13,12 +13,13 @@ import (
 	"tidewater/bench/generator"
 )
 
-// javaRecordsPerSecond times the length of a run is how many records the Java
-// tools produce, so that a run lasts about as long as the others on this machine.
+// javaRecordsPerSecond times -seconds is the number of records that the Java tools produce. It
+// makes their run last about as long as the other rows.
 const javaRecordsPerSecond = 100_000
 
-// javaRow has Kafka's own kafka-producer-perf-test write (its default producer but
-// for the row's batch and linger) and kafka-consumer-perf-test read it back.
+// javaRow produces with kafka-producer-perf-test and reads the records back with
+// kafka-consumer-perf-test. The producer uses acks=all, the row's batch size and linger, and
+// otherwise its defaults.
 func javaRow(ctx context.Context, r *running, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		records := r.v.seconds * javaRecordsPerSecond
@@ -31,10 +32,11 @@ func javaRow(ctx context.Context, r *running, of row) error {
 		if err != nil {
 			return err
 		}
-		// The last line sums up: "… records sent, N records/sec (N MB/sec), N ms avg latency, … 99.9th."
+		// The last line is the summary: "… records sent, N records/sec (N MB/sec), N ms avg latency, …
+		// 99.9th."
 		sums := regexp.MustCompile(`records sent, ([\d.]+) records/sec.*?([\d.]+) ms avg latency.*?([\d.]+) ms 99th, ([\d.]+) ms 99.9th`).FindAllStringSubmatch(said, -1)
 		if len(sums) == 0 {
-			return fmt.Errorf("kafka-producer-perf-test said no figures: %s", said)
+			return fmt.Errorf("kafka-producer-perf-test printed no summary: %s", said)
 		}
 		last := sums[len(sums)-1]
 		if err := addAll(out, last[1:], []value{{rate, "MB/s", generator.RecordBytes / 1e6}, {"ack mean", "ms", 1}, {"ack p99", "ms", 1}, {"ack p99.9", "ms", 1}}); err != nil {
@@ -51,17 +53,17 @@ func javaRow(ctx context.Context, r *running, of row) error {
 		if err != nil {
 			return err
 		}
-		// start, end, MB, MB/s, records, records/s, rebalance ms, fetch ms, MB/s of fetching, records/s of
-		// fetching
+		// The fields of the last line: start, end, MB, MB/s, records, records/s, rebalance ms, fetch
+		// ms, fetch MB/s, fetch records/s.
 		f := strings.Split(strings.TrimSpace(said[strings.LastIndexByte(strings.TrimSpace(said), '\n')+1:]), ", ")
 		if len(f) != 10 || f[4] != strconv.Itoa(records) {
 			return fmt.Errorf("kafka-consumer-perf-test did not read %d records: %s", records, said)
 		}
-		return errors.Join(addAll(out, f[8:9], []value{{"read back", "MB/s", (1 << 20) / 1e6}}), r.keep(out)) // its MB are MiB
+		return errors.Join(addAll(out, f[8:9], []value{{"read back", "MB/s", (1 << 20) / 1e6}}), r.keep(out)) // the tool's MB are MiB
 	})
 }
 
-// java runs one of Kafka's tools and gives what it printed and the CPU it used.
+// java runs one of Kafka's tools, and returns its output and the CPU seconds it used.
 func (r *running) java(ctx context.Context, of row, tool string, args ...string) (string, float64, error) {
 	cmd := r.v.kafka.Tool("org.apache.kafka.tools."+tool, args...)
 	if r.v.pin {
@@ -77,7 +79,7 @@ func (r *running) java(ctx context.Context, of row, tool string, args ...string)
 	return out.String(), cpu.Seconds(), r.v.results.keep(name, out.Bytes())
 }
 
-// startAndWait ends the command when ctx does.
+// startAndWait runs a command, and kills it when ctx ends.
 func startAndWait(ctx context.Context, cmd *exec.Cmd) error {
 	if err := cmd.Start(); err != nil {
 		return err
@@ -87,8 +89,8 @@ func startAndWait(ctx context.Context, cmd *exec.Cmd) error {
 	return cmd.Wait()
 }
 
-// addAll adds printed numbers to a result; as says each one's name and unit, and
-// what to multiply it by.
+// addAll parses numbers and adds them to a result. as[i] holds the name and unit of numbers[i], and
+// in Value the factor to multiply it by.
 func addAll(out *result, numbers []string, as []value) error {
 	for i, text := range numbers {
 		v, err := strconv.ParseFloat(text, 64)

@@ -20,18 +20,18 @@ import (
 
 const (
 	generateCommand = "generate"
-	// The cores that -pin gives to brokers and to the generator.
+	// The cores to which -pin binds the brokers and the generator.
 	brokerCore, generatorCore = 0, 1
 )
 
-// versus is a run of the comparison with Apache Kafka: every contender in turn,
-// alone on the machine, does the same rows.
+// versus is one run of the comparison with Apache Kafka. The contenders run one at a time, and each
+// runs the same benchmarks, called rows.
 //
 //	for one node, then three:
 //	  for each contender: disk probe ▸ start ▸ warm up ▸ row ▸ row ▸ … ▸ stop
 //
-// A row makes its own topic, has a generator process drive it, waits until all
-// bytes are in segments, checks what was acked, and deletes the topic.
+// A row creates its own topic, runs a generator process against it, waits until all bytes are in
+// segments, checks the acked records, and deletes the topic.
 type versus struct {
 	*bench
 	kafka   *peer.Kafka
@@ -39,11 +39,11 @@ type versus struct {
 	pin     bool
 	warmFor time.Duration
 	peers   []string
-	runs    *os.File // runs.jsonl: what each generator was asked and what it saw
+	runs    *os.File // runs.jsonl: the Spec and Result of each generator run
 	found   outcomes
 }
 
-// kafkaCommand is `bench kafka`.
+// kafkaCommand implements `bench kafka`.
 func kafkaCommand(ctx context.Context, args []string) error {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -53,14 +53,14 @@ func kafkaCommand(ctx context.Context, args []string) error {
 	var only, peers string
 	f := flag.NewFlagSet("bench kafka", flag.ContinueOnError)
 	f.StringVar(&v.binary, "binary", "bin/tidewater", "the tidewater binary")
-	f.StringVar(&only, "only", "", "rows to make, by the beginnings of their names, separated by commas; all if empty")
-	f.StringVar(&peers, "brokers", "", "brokers to run, of "+strings.Join(contenderNames(), ", ")+"; all if empty")
+	f.StringVar(&only, "only", "", "comma-separated name prefixes of the rows to run; empty runs all")
+	f.StringVar(&peers, "brokers", "", "comma-separated brokers to run, out of "+strings.Join(contenderNames(), ", ")+"; empty runs all")
 	f.IntVar(&v.seconds, "seconds", 60, "length of a run; below 60 is for development")
 	f.BoolVar(&v.quick, "quick", false, "runs of 6 s and small data, for development")
 	f.BoolVar(&v.pin, "pin", false, "pin brokers to one core and the generator to another")
-	f.StringVar(&v.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")+"-kafka"), "where results go")
-	f.StringVar(&v.dir, "dir", os.TempDir(), "where data lies: the disk to measure")
-	f.StringVar(&cache, "cache", filepath.Join(cache, "tidewater-bench"), "where Kafka's jars are kept")
+	f.StringVar(&v.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")+"-kafka"), "directory for the results")
+	f.StringVar(&v.dir, "dir", os.TempDir(), "directory for the data, on the disk to measure")
+	f.StringVar(&cache, "cache", filepath.Join(cache, "tidewater-bench"), "directory in which Kafka's jars are cached")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func kafkaCommand(ctx context.Context, args []string) error {
 	return v.run(ctx)
 }
 
-// choose takes -only and -brokers.
+// choose validates and applies -only and -brokers.
 func (v *versus) choose(only, peers string) error {
 	if v.seconds < 1 {
 		return errors.New("-seconds: want 1 or more")
@@ -139,7 +139,7 @@ func (v *versus) run(ctx context.Context) error {
 	return errors.Join(append(failed, ctx.Err(), v.close())...)
 }
 
-// contend has one contender do the rows.
+// contend starts one contender and runs the chosen rows against it.
 func (v *versus) contend(ctx context.Context, c contender, nodes int, chosen []row) (err error) {
 	w, err := v.newWorld()
 	if err != nil {
@@ -175,7 +175,7 @@ func (v *versus) contend(ctx context.Context, c contender, nodes int, chosen []r
 	return errors.Join(failed...)
 }
 
-// note keeps a few numbers given as name, unit, value.
+// note stores measurements of the machine. values are triples of name, unit and value.
 func (v *versus) note(broker, what string, values ...any) {
 	r := newResult("machine", "%s", what)
 	r.Broker = broker
@@ -187,8 +187,8 @@ func (v *versus) note(broker, what string, values ...any) {
 	}
 }
 
-// generate runs a generator process and keeps what it saw; cpu is all that the
-// process used.
+// generate runs a generator process and appends its result to runs.jsonl. cpu is the process's
+// total CPU seconds.
 func (v *versus) generate(ctx context.Context, broker, row string, s generator.Spec) (r generator.Result, cpu float64, err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -223,7 +223,7 @@ func (v *versus) generate(ctx context.Context, broker, row string, s generator.S
 	return r, cpu, err
 }
 
-// pinTo lets a command run on one core only, with the tool of util-linux.
+// pinTo binds a command to one core with taskset.
 func pinTo(cmd *exec.Cmd, core int) {
 	cmd.Args = append([]string{"taskset", "-c", fmt.Sprint(core), cmd.Path}, cmd.Args[1:]...)
 	cmd.Path = "/usr/bin/taskset"

@@ -18,12 +18,13 @@ import (
 const (
 	lagTopic = "lag"
 	lagEvery = 100 * time.Millisecond
-	// lagWait bounds the wait for the last records, and for the first.
+	// lagWait limits the wait for the first record and for the last records.
 	lagWait = 30 * time.Second
 )
 
-// lag answers figure lag: one record every 100 ms to the source, each seen by a
-// consumer of a read replica that has the bucket's read-only credentials alone.
+// lag runs the figure lag. It produces one record every 100 ms to the source cluster, and measures
+// when a consumer of a read replica receives it. The replica has only read-only access to the
+// bucket.
 func lag(ctx context.Context, b *bench) (err error) {
 	w, err := b.newWorld()
 	if err != nil {
@@ -72,7 +73,7 @@ func (w *world) replica(ctx context.Context) (*run.Process, *kgo.Client, error) 
 	return p, k, err
 }
 
-// follow knows when each record, by its number, was acked and seen.
+// follow stores when each record was acked and when it was consumed, by record number.
 type follow struct {
 	mu          sync.Mutex
 	acked, seen map[uint64]time.Time
@@ -104,7 +105,7 @@ func (f *follow) run(ctx context.Context, source, follower *kgo.Client, last uin
 	return <-done
 }
 
-// consume notes each record until it sees the one with number last.
+// consume stores the arrival time of each record until it receives record number last.
 func (f *follow) consume(ctx context.Context, k *kgo.Client, last uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(last)*lagEvery+lagWait)
 	defer cancel()

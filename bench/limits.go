@@ -11,15 +11,15 @@ import (
 const (
 	// The memory probe copies between regions too large for any cache.
 	copyRegion = 256 << 20
-	// The loopback probe writes in pieces of a large batch for so long.
+	// The loopback probe writes pieces the size of a large batch. Each probe runs for limitsFor.
 	loopbackPiece = 128 << 10
 	limitsFor     = time.Second
 )
 
-// probeCopy gives the MB/s that one core copies from memory to memory.
+// probeCopy returns how many MB/s one core copies from memory to memory.
 func probeCopy() float64 {
 	from, to := make([]byte, copyRegion), make([]byte, copyRegion)
-	for i := 0; i < copyRegion; i += probeBlock { // pages are there before the clock runs
+	for i := 0; i < copyRegion; i += probeBlock { // fault the pages in before timing starts
 		from[i], to[i] = 1, 1
 	}
 	copied, begin := 0, time.Now()
@@ -29,7 +29,7 @@ func probeCopy() float64 {
 	return float64(copied) / 1e6 / time.Since(begin).Seconds()
 }
 
-// probeLoopback gives the MB/s of one TCP connection between two goroutines.
+// probeLoopback returns the MB/s of one loopback TCP connection between two goroutines.
 func probeLoopback() (mbps float64, err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

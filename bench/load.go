@@ -13,28 +13,28 @@ import (
 
 const recordBytes = generator.RecordBytes
 
-// load is what one producer sends: records of 1 KiB without key, acks=all and
-// idempotent (franz-go's defaults), not compressed, to the partitions in turn.
+// load describes what one producer sends: uncompressed 1 KiB records without a key, round-robin to
+// all partitions. The producer is idempotent and uses acks=all (franz-go's defaults).
 type load struct {
 	topic      string
 	batchBytes int32
-	// The load ends after so much time or so many bytes, whichever is first.
+	// The load ends after limit or after bytesMax, whichever comes first.
 	limit    time.Duration
 	bytesMax int64
 }
 
-// loaded is what became of a load.
+// loaded is the result of a load.
 type loaded struct {
 	acked, failed int64
-	// took is from the first record to the last ack.
+	// took is the time from the first record to the last ack.
 	took      time.Duration
 	perSecond []float64 // MB acked in each second
 }
 
 func (l loaded) mb() float64 { return float64(l.acked) * recordBytes / 1e6 }
 
-// flushMax is how long after its end a load may wait for the last acks: a
-// broker that is gone never gives them, and the client would ask for ever.
+// flushMax limits the wait for the last acks of a load. Without it, the client would retry forever
+// if the broker died.
 const flushMax = time.Minute
 
 func (w *world) produce(ctx context.Context, l load) (loaded, error) {
@@ -76,8 +76,7 @@ func (w *world) produce(ctx context.Context, l load) (loaded, error) {
 	return out, err
 }
 
-// everySecond calls f once a second until the returned function is called,
-// which waits for the last call.
+// everySecond calls f once per second until stop is called. stop waits for a running call of f.
 func everySecond(f func()) (stop func()) {
 	end, done := make(chan struct{}), make(chan struct{})
 	go func() {

@@ -20,20 +20,20 @@ import (
 )
 
 const (
-	// The disk probe writes at most so much, for at most so long.
+	// The disk probe writes at most probeBytes, and each of its phases takes at most probeTimeout.
 	probeBytes   = 512 << 20
 	probeWrite   = 1 << 20
 	probeSyncs   = 1000
 	probeTimeout = 5 * time.Second
 	probeBlock   = 4096
-	// The probe before a latency row writes and syncs so much, so often, as a broker does under a light
-	// load.
+	// The probe before a latency row writes and syncs pacedWrite bytes every pacedEvery, like a
+	// broker under light load.
 	pacedWrite = 16 << 10
 	pacedEvery = 2 * time.Millisecond
 	pacedFile  = 64 << 20
 )
 
-// facts are what a reader must know of the machine to compare figures.
+// facts describes the machine and the build, so that readers can compare results.
 type facts struct {
 	Time    time.Time `json:"time"`
 	CPU     string    `json:"cpu"`
@@ -47,13 +47,14 @@ type facts struct {
 	Command string    `json:"command"`
 	LoadAvg string    `json:"load_average_before"`
 	Disk    diskFacts `json:"disk"`
-	// What one core copies in memory, and what one connection carries on loopback.
+	// The throughput of a memory copy on one core, and of one loopback connection.
 	CopyMBps     float64 `json:"memory_copy_mb_per_s"`
 	LoopbackMBps float64 `json:"loopback_mb_per_s"`
 }
 
-// diskFacts are the probe's: sequential O_DIRECT writes of 1 MiB with one
-// fdatasync at the end, reads of the same, and single blocks of 4 KiB each with an fdatasync.
+// diskFacts holds the results of the disk probe. The probe does sequential O_DIRECT writes of 1 MiB
+// with one fdatasync at the end, reads them back, and then writes 4 KiB blocks with an fdatasync
+// after each.
 type diskFacts struct {
 	FileSystem     string  `json:"file_system"`
 	Direct         bool    `json:"o_direct"`
@@ -87,7 +88,7 @@ func machineFacts(ctx context.Context, binary, dir string) (facts, error) {
 	}
 	f.Version = output(ctx, binary, "version")
 	if f.Version == "" {
-		return f, fmt.Errorf("%s version says nothing: is it built? (make build)", binary)
+		return f, fmt.Errorf("%s version printed nothing: is it built? (make build)", binary)
 	}
 	f.CopyMBps = probeCopy()
 	var err error
@@ -99,7 +100,7 @@ func machineFacts(ctx context.Context, binary, dir string) (facts, error) {
 }
 
 func output(ctx context.Context, name string, args ...string) string {
-	out, _ := exec.CommandContext(ctx, name, args...).Output() // a fact that is not known stays empty
+	out, _ := exec.CommandContext(ctx, name, args...).Output() // the output stays empty if the command fails
 	return strings.TrimSpace(string(out))
 }
 
@@ -113,7 +114,7 @@ func lineAfter(file, key string) string {
 	return "unknown"
 }
 
-// probeDisk measures what the disk gives to anybody, beside any broker.
+// probeDisk measures the raw performance of the disk, without a broker.
 func probeDisk(dir string) (diskFacts, error) {
 	d := diskFacts{FileSystem: fileSystem(dir), Direct: true}
 	name := filepath.Join(dir, fmt.Sprintf("tidewater-bench-probe-%d", os.Getpid()))
@@ -143,7 +144,8 @@ func probeDisk(dir string) (diskFacts, error) {
 	return d, d.probeSyncs(f, buf[:probeBlock], written)
 }
 
-// probeReads reads what was written, from the disk where O_DIRECT is possible.
+// probeReads reads the probe's file back and returns the MB/s. With O_DIRECT the reads bypass the
+// page cache.
 func probeReads(f *os.File, buf []byte, size int) (float64, error) {
 	begin, read := time.Now(), 0
 	for ; read < size && time.Since(begin) < probeTimeout; read += len(buf) {
@@ -154,7 +156,8 @@ func probeReads(f *os.File, buf []byte, size int) (float64, error) {
 	return float64(read) / 1e6 / time.Since(begin).Seconds(), nil
 }
 
-// probeSyncs times single blocks, each made durable, in space that is written already.
+// probeSyncs times writes of one block, each followed by an fdatasync. It overwrites existing
+// blocks, so the file system does not allocate.
 func (d *diskFacts) probeSyncs(f *os.File, block []byte, size int) error {
 	var took []float64
 	begin := time.Now()
@@ -174,10 +177,9 @@ func (d *diskFacts) probeSyncs(f *os.File, block []byte, size int) error {
 	return nil
 }
 
-// probePaced gives how many milliseconds small writes take to be durable, sorted, on a disk that
-// has time between them: what comes late here comes late for every broker that waits for its disk.
-// As in a latency row each counts from when it was due, so that a stall is seen by all that were
-// due in it.
+// probePaced returns the sorted latencies, in milliseconds, of small durable writes on a lightly
+// loaded disk. No broker that syncs before it acks can be faster. As in a latency row, a write's
+// latency counts from when it was due, so a stall affects every write that was due during it.
 func probePaced(dir string, span time.Duration) ([]float64, error) {
 	f, err := os.CreateTemp(dir, "tidewater-bench-probe-")
 	if err != nil {
@@ -206,6 +208,7 @@ func probePaced(dir string, span time.Duration) ([]float64, error) {
 		}
 		end := time.Since(begin)
 		took = append(took, float64((end-at).Microseconds())/1000)
+		// Writes that became due during this one would have waited for it. Count them as ending now.
 		for due += pacedEvery; due < end; due += pacedEvery {
 			took = append(took, float64((end-due).Microseconds())/1000)
 		}
@@ -214,7 +217,7 @@ func probePaced(dir string, span time.Duration) ([]float64, error) {
 	return took, nil
 }
 
-// aligned gives n bytes at an address that O_DIRECT takes, not all zero.
+// aligned returns n pseudo-random bytes at an address that is aligned for O_DIRECT.
 func aligned(n int) []byte {
 	raw := make([]byte, n+probeBlock)
 	skip := probeBlock - int(uintptr(unsafe.Pointer(&raw[0]))%probeBlock)
@@ -240,7 +243,7 @@ func freeBytes(dir string) (int64, error) {
 	return int64(s.Bfree) * s.Bsize, err
 }
 
-// percentile takes sorted numbers and gives the one that p percent do not exceed.
+// percentile returns the p-th percentile (0 to 100) of sorted numbers, or 0 if there are none.
 func percentile(sorted []float64, p float64) float64 {
 	if len(sorted) == 0 {
 		return 0

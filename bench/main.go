@@ -1,36 +1,36 @@
-// Command bench makes the first figures of Tidewater: what one broker on this
-// machine does with default settings, measured from outside, as a user runs it.
+// Command bench measures one Tidewater broker with default settings on this machine. It measures
+// from outside the process, and runs the broker as a user would.
 //
-// It starts the tidewater binary on free loopback ports (the development store
-// as a process of its own where a bucket is part of the question), drives it with
-// franz-go, and reads the broker's CPU time (user and system) and resident
-// memory from /proc. Load and broker share the machine's cores, so each result
-// also says what the load generator and everybody else on the machine used.
+// It starts the tidewater binary on free loopback ports. If a benchmark needs a bucket, the
+// development store runs as a separate process. bench generates load with franz-go, and reads the
+// broker's CPU time (user and system) and resident memory from /proc. The load and the broker share
+// the machine's cores, so results also show the CPU use of the load generator and of all other
+// processes.
 //
-// The figures, each with its question; run one with -only:
+// A figure is one benchmark, which answers one question. Select figures with -only:
 //
 //	produce    How many MB/s of 1 KiB records are acked (acks=all, durable), and
 //	           what does a GB cost the broker in CPU seconds? 1 and 16 partitions,
 //	           batches of 128 and 16 KiB. A run ends when all bytes are in segments.
-//	fetch      The same for reading all of that back from offset 0.
+//	fetch      The same questions for reading those records back from offset 0.
 //	start      How long from the start of the process to the first acked record?
-//	idle       What does a broker that does nothing need in memory and CPU?
-//	partitions What do 10,000 partitions cost: made, idle, at a start, under load?
-//	connections What do 10,000 connections cost, and how is a new client served beside them?
+//	idle       How much memory and CPU does an idle broker use?
+//	partitions What do 10,000 partitions cost to create, when idle, at a restart and under load?
+//	connections What do 10,000 connections cost, and do they slow down a new client?
 //	groups     How long do 1,000 groups of 10 members take to rebalance, all at once?
 //	translate  How many MB/s and records/s become table rows, per core?
 //	cold       How fast is a Fetch of bytes that are only in the bucket, against a
 //	           loop of ranged GETs on the same bytes?
 //	lag        How long after its ack does a consumer on a read replica see a record?
-//	restore    How long from a lost disk to the first fetch, for the bytes of cold?
+//	restore    How long from a lost disk to the first fetch, with the data set of cold?
 //
-// Machine facts, the table, every result and the raw samples behind it are kept
-// in -out. Command: go run ./bench -binary bin/tidewater [-only a,b] [-seconds 60].
-// Payloads are pseudo-random from a fixed seed. Every loop has a bound in time;
-// data lies in a directory of its own that is removed at the end.
+// bench writes a description of the machine, the result table, each result and its raw samples to
+// -out. Command: go run ./bench -binary bin/tidewater [-only a,b] [-seconds 60]. Payloads are
+// pseudo-random with a fixed seed. Every loop has a time limit. The data is in a temporary
+// directory that is removed at the end.
 //
-// Command go run ./bench kafka puts one broker, then three, beside Apache Kafka
-// in one run on one machine: see kafka.go.
+// The command go run ./bench kafka compares Tidewater with Apache Kafka in one run on one machine,
+// first with one broker and then with three. See kafka.go.
 package main
 
 import (
@@ -75,15 +75,15 @@ func figuresCommand(ctx context.Context) error {
 	b := &bench{}
 	var only string
 	flag.StringVar(&b.binary, "binary", "bin/tidewater", "the tidewater binary")
-	flag.StringVar(&only, "only", "", "figures to make, separated by commas; all if empty")
-	flag.IntVar(&b.seconds, "seconds", 60, "length of a produce run and of the lag run; below 60 is for debugging only")
-	flag.StringVar(&b.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")), "where results go")
-	flag.StringVar(&b.dir, "dir", os.TempDir(), "where data lies: the disk to measure")
+	flag.StringVar(&only, "only", "", "comma-separated benchmarks to run; empty runs all")
+	flag.IntVar(&b.seconds, "seconds", 60, "duration of each produce run and of the lag run; below 60 is for debugging only")
+	flag.StringVar(&b.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")), "directory for the results")
+	flag.StringVar(&b.dir, "dir", os.TempDir(), "directory for the data, on the disk to measure")
 	flag.Parse()
 	return b.run(ctx, only)
 }
 
-// bench is what all figures share.
+// bench holds the settings and results that all figures share.
 type bench struct {
 	binary, out, dir string
 	seconds          int
@@ -91,7 +91,7 @@ type bench struct {
 	results          *results
 }
 
-// figure is one part of the program; names are what -only may say to run it.
+// figure is one benchmark. Any of its names selects it in -only.
 type figure struct {
 	names []string
 	make  func(context.Context, *bench) error
@@ -111,7 +111,7 @@ func figures() []figure {
 	}
 }
 
-// wants reports whether a figure was asked for.
+// wants reports whether -only selects a figure.
 func (b *bench) wants(name string) bool { return len(b.only) == 0 || slices.Contains(b.only, name) }
 
 func (b *bench) run(ctx context.Context, only string) error {

@@ -12,15 +12,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// wire is a connection that asks one thing after the other: thousands of them fit
-// where a few hundred clients would.
+// wire is a minimal Kafka connection with one request in flight. It is much cheaper than a full
+// client, so one process can hold thousands.
 type wire struct {
 	net.Conn
 	buf []byte
 	seq int32
 }
 
-// askTimeout bounds one question; a member of a group waits for the others in it.
+// askTimeout limits one request. It is long because JoinGroup waits for the other members.
 const askTimeout = 3 * time.Minute
 
 var formatter = kmsg.NewRequestFormatter(kmsg.FormatterClientID("bench"))
@@ -33,7 +33,7 @@ func dialWire(addr string) (*wire, error) {
 	return &wire{Conn: c}, nil
 }
 
-// ask sends a request, whose version is set, and reads its answer.
+// ask sends a request and reads its response. The caller must set the request's version.
 func (w *wire) ask(req kmsg.Request) (kmsg.Response, error) {
 	w.seq++
 	w.buf = formatter.AppendRequest(w.buf[:0], req, w.seq)
@@ -54,7 +54,7 @@ func (w *wire) ask(req kmsg.Request) (kmsg.Response, error) {
 	resp := req.ResponseKind()
 	body := answer[4:]
 	if resp.IsFlexible() && req.Key() != int16(kmsg.ApiVersions) {
-		body = body[1:] // no tags
+		body = body[1:] // skip the header's empty tagged fields
 	}
 	if err := resp.ReadFrom(body); err != nil {
 		return nil, fmt.Errorf("read the answer to %s: %w", kmsg.NameForKey(req.Key()), err)
@@ -62,14 +62,13 @@ func (w *wire) ask(req kmsg.Request) (kmsg.Response, error) {
 	return resp, nil
 }
 
-// member is one of a consumer group, in one of both protocols.
+// member is a consumer group member that uses either the classic or the consumer protocol.
 type member interface {
-	// step asks once, and says how long to wait before the next step.
+	// step joins the group or sends one heartbeat, and returns how long to wait before the next step.
 	step() (rest time.Duration, err error)
-	// place is the epoch or generation in which the member has what it is to have,
-	// 0 while it has not.
+	// place returns the member's epoch or generation, or 0 while it has not joined.
 	place() int32
-	// count is how many partitions it has.
+	// count returns the number of partitions that the member owns.
 	count() int
 }
 
@@ -118,7 +117,7 @@ func (m *classicMember) join() error {
 	subscription := kmsg.ConsumerMemberMetadata{Version: 1, Topics: []string{groupsTopic}}
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}}
 	var joined *kmsg.JoinGroupResponse
-	for range 2 { // the first answer may only give an id
+	for range 2 { // the first response may only assign a member id
 		req.MemberID = m.id
 		answer, err := m.ask(req)
 		if err != nil {
@@ -135,7 +134,7 @@ func (m *classicMember) join() error {
 	}
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, m.group, m.id, joined.Generation
-	for i, other := range joined.Members { // only the leader is told of them
+	for i, other := range joined.Members { // only the group leader receives the member list
 		some := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: groupsTopic, Partitions: []int32{int32(i)}}}}
 		sync.GroupAssignment = append(sync.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: other.MemberID, MemberAssignment: some.AppendTo(nil)})
 	}
@@ -146,7 +145,7 @@ func (m *classicMember) join() error {
 	synced := answer.(*kmsg.SyncGroupResponse)
 	switch err := kerr.ErrorForCode(synced.ErrorCode); {
 	case errors.Is(err, kerr.RebalanceInProgress):
-		return nil // somebody came meanwhile: join again
+		return nil // another member joined in the meantime: join again
 	case err != nil:
 		return fmt.Errorf("sync: %w", err)
 	}
@@ -164,7 +163,7 @@ type consumerMember struct {
 	group, id string
 	epoch     int32
 	has       []kmsg.ConsumerGroupHeartbeatRequestTopic
-	told      bool // the broker knows what the member has
+	told      bool // the member has reported its owned partitions
 }
 
 func (m *consumerMember) place() int32 { return m.epoch }
@@ -201,5 +200,5 @@ func (m *consumerMember) step() (time.Duration, error) {
 	for _, t := range got.Assignment.Topics {
 		m.has = append(m.has, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: t.TopicID, Partitions: t.Partitions})
 	}
-	return 0, nil // a client says at once what it took and gave up
+	return 0, nil // like a real client, acknowledge a new assignment at once
 }

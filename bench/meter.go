@@ -19,13 +19,13 @@ import (
 // ticksPerSecond is the unit of CPU times in /proc (USER_HZ, 100 on Linux).
 const ticksPerSecond = 100
 
-// readCPU gives the user and system CPU seconds that a process has used.
+// readCPU returns the user and system CPU seconds that a process has used.
 func readCPU(pid int) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
 	}
-	_, rest, _ := bytes.Cut(text, []byte(") ")) // the name before may hold spaces
+	_, rest, _ := bytes.Cut(text, []byte(") ")) // skip the command name, which may contain spaces
 	f := strings.Fields(string(rest))
 	if len(f) < 13 {
 		return 0, fmt.Errorf("read /proc/%d/stat: %d fields after the name", pid, len(f))
@@ -41,9 +41,9 @@ func readCPU(pid int) (float64, error) {
 	return (user + system) / ticksPerSecond, nil
 }
 
-// readMachineCPU gives the CPU seconds that everybody on the machine has used,
-// and those that its host withheld from a virtual machine that had work (steal):
-// with many of them everything stands still now and then, and tails show it.
+// readMachineCPU returns the CPU seconds that all processes have used, and the steal time: the
+// seconds for which the hypervisor withheld a CPU from this virtual machine. Steal time pauses all
+// processes and shows up in the tail latency.
 func readMachineCPU() (used, withheld float64) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -63,8 +63,8 @@ func readMachineCPU() (used, withheld float64) {
 	return used, withheld
 }
 
-// memory gives a process's resident bytes by kind: VmRSS, VmHWM (the most there
-// was), RssAnon (its own), RssFile (pages of the binary).
+// memory returns a process's memory counters in bytes, including VmRSS (resident), VmHWM (peak
+// resident), RssAnon (anonymous) and RssFile (file-backed, such as the binary).
 func memory(pid int) (map[string]float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -90,8 +90,8 @@ type meter struct {
 	machine float64
 }
 
-// use is what a meter saw. Other is the CPU seconds of everything on the
-// machine that is neither the processes nor this program.
+// use is the time and the CPU seconds that a meter measured. own is the CPU of this program, and
+// other is the CPU of everything except this program and the measured processes.
 type use struct {
 	took  time.Duration
 	cpu   []float64 // by process, in the order given
@@ -109,7 +109,7 @@ func startMeter(procs ...*run.Process) *meter {
 func (m *meter) read() ([]float64, float64) {
 	out := make([]float64, len(m.procs))
 	for i, p := range m.procs {
-		out[i], _ = readCPU(p.PID()) // a process that died makes the figure fail elsewhere
+		out[i], _ = readCPU(p.PID()) // if the process died, the benchmark fails elsewhere
 	}
 	own, _ := readCPU(os.Getpid())
 	return out, own
@@ -126,13 +126,13 @@ func (m *meter) stop() use {
 	return u
 }
 
-// addOther says in a result how busy others kept the machine: a figure with
-// much of it is worth little.
+// addOther adds the CPU use of unrelated processes to a result. A high value makes the result
+// unreliable.
 func (u use) addOther(r *result) *result {
 	return r.add("others on the machine used", fmt.Sprintf("of %d cores", runtime.NumCPU()), max(0, u.other/u.took.Seconds()))
 }
 
-// metrics reads a broker's /metrics: name with labels, as printed, to value.
+// metrics reads a broker's /metrics. The keys of the map are metric names with their labels.
 func metrics(ctx context.Context, admin string) (map[string]float64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/metrics", nil)
 	if err != nil {
@@ -160,7 +160,7 @@ func metrics(ctx context.Context, admin string) (map[string]float64, error) {
 // fetchSources are the labels of tidewater_fetch_bytes_total.
 var fetchSources = []string{"memory", "disk", "cache", "bucket"}
 
-// addSources adds to a result which share of fetched bytes came from where.
+// addSources adds to a result the percentage of fetched bytes that came from each source.
 func addSources(r *result, before, after map[string]float64) *result {
 	var shares []float64
 	var sum float64
@@ -177,7 +177,7 @@ func addSources(r *result, before, after map[string]float64) *result {
 	return r
 }
 
-// writtenBytes is what a process has had written to the disk.
+// writtenBytes returns how many bytes a process has written to the disk.
 func writtenBytes(pid int) int64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 	for line := range strings.Lines(string(text)) {
@@ -189,7 +189,7 @@ func writtenBytes(pid int) int64 {
 	return 0
 }
 
-// dirBytes is the sum of a directory's files.
+// dirBytes returns the total size of the files in a directory, without subdirectories' contents.
 func dirBytes(dir string) (sum int64) {
 	list, _ := os.ReadDir(dir)
 	for _, e := range list {

@@ -15,18 +15,17 @@ import (
 )
 
 const (
-	// manyPartitions is the topic of figure partitions.
+	// manyPartitions is the number of partitions in the figure partitions.
 	manyPartitions = 10_000
 	manyTopic      = "many"
-	// manyRate is what each partition is sent, in bytes a second.
+	// manyRate is the load on each partition, in bytes per second.
 	manyRate     = 10_000
 	manyTimeout  = 2 * time.Minute
 	manyIdleWait = 10 * time.Second
 )
 
-// manyTopics answers figure partitions: one broker without a bucket and one
-// topic of 10,000 partitions: how long does it take to make it, what does it
-// cost idle, how long are starts, and what comes of a load on all of them.
+// manyTopics runs the figure partitions on one broker without a bucket. For one topic of 10,000
+// partitions it measures creation, idle cost, restarts, and a load on all partitions.
 func manyTopics(ctx context.Context, b *bench) (err error) {
 	w, err := b.newWorld()
 	if err != nil {
@@ -68,7 +67,7 @@ func (w *world) plain(ctx context.Context) (*run.Process, error) {
 	return p, p.Ready(ctx, w.ports.admin, readyTimeout)
 }
 
-// makeMany creates the topic, until each partition has a leader.
+// makeMany creates the topic and measures the time until each partition has a leader.
 func (w *world) makeMany(ctx context.Context, p *run.Process) error {
 	k, err := w.client()
 	if err != nil {
@@ -127,8 +126,8 @@ func (w *world) restIdle(ctx context.Context, p *run.Process, name string) error
 	return w.b.results.add(u.addOther(r))
 }
 
-// restart ends the broker and measures from its next start until it is ready
-// and each partition has a leader.
+// restart stops the broker with signal s and starts it again. It measures the time until the broker
+// is ready and until each partition has a leader.
 func (w *world) restart(ctx context.Context, p *run.Process, s os.Signal, name string) (*run.Process, error) {
 	at := time.Now()
 	if err := p.Stop(s, endTimeout); err != nil {
@@ -154,8 +153,8 @@ func (w *world) restart(ctx context.Context, p *run.Process, s os.Signal, name s
 	return p, w.b.results.add(r)
 }
 
-// loadMany sends each partition manyRate in batches of a second's worth, and
-// says what came of it.
+// loadMany sends one record of manyRate bytes per second to each partition, and measures the
+// throughput and its cost.
 func (w *world) loadMany(ctx context.Context, p *run.Process) error {
 	k, err := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(2*manyPartitions),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(manyTimeout))

@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	// readyTimeout limits the start of a process, endTimeout its end.
+	// readyTimeout and endTimeout limit how long a process may take to start and to exit.
 	readyTimeout = 30 * time.Second
 	endTimeout   = 30 * time.Second
-	// logLines are shown of each process when a measurement fails.
+	// logLines is how many lines of each process's log are printed when a measurement fails.
 	logLines = 10
 )
 
-// world is a directory, ports and processes of one measurement.
+// world holds the directory, the ports and the processes of one measurement.
 type world struct {
 	b         *bench
 	dir       string
@@ -34,7 +34,7 @@ type world struct {
 
 type ports struct{ s3, kafka, admin, catalog, rpc, replicaKafka, replicaAdmin string }
 
-// portsEach leaves room behind a port for those of more brokers, which count up.
+// portsEach is the number of consecutive ports reserved for each purpose: one per broker.
 const portsEach = 3
 
 func (b *bench) newWorld() (*world, error) {
@@ -60,7 +60,7 @@ func (w *world) close(failed *error) {
 	if *failed != nil {
 		w.processes.PrintLogs(os.Stderr, logLines)
 	}
-	// One after the other, the newest first: a broker needs the store until it has ended.
+	// Stop the newest process first, because a broker needs the store while it shuts down.
 	for _, p := range slices.Backward(w.processes.Running()) {
 		*failed = errors.Join(*failed, p.Stop(syscall.SIGTERM, endTimeout))
 	}
@@ -78,7 +78,7 @@ func (w *world) start(name string, cmd *exec.Cmd) (*run.Process, error) {
 	return w.processes.Start(name, cmd)
 }
 
-// store starts the development store as a process of its own.
+// store starts the development store as a separate process.
 func (w *world) store(ctx context.Context) (*run.Process, error) {
 	p, err := w.spawn("store", "s3", "--data-dir", filepath.Join(w.dir, "bucket"), "--addr", w.ports.s3)
 	if err != nil {
@@ -113,7 +113,7 @@ func (w *world) brokerArgs(dir string) []string {
 		"--kafka-addr", w.ports.kafka, "--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog}
 }
 
-// alone is `tidewater dev` with the store in its own process.
+// alone starts `tidewater dev` with the store in the same process as the broker.
 func (w *world) alone(dir string) (*run.Process, error) {
 	return w.spawn("broker", "dev", "--data-dir", filepath.Join(w.dir, dir), "--s3-addr", w.ports.s3,
 		"--kafka-addr", w.ports.kafka, "--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog)

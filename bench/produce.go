@@ -10,11 +10,11 @@ import (
 
 const (
 	loadTopic = "load"
-	// diskMax bounds what one run writes; a run that reaches it ends early and says so.
+	// diskMax limits the bytes that one run writes. A run that reaches it ends early.
 	diskMax = 18 << 30
 )
 
-// produceAndFetch answers figures produce and fetch: each case on a new broker.
+// produceAndFetch runs the figures produce and fetch. Each case uses a new broker.
 func produceAndFetch(ctx context.Context, b *bench) error {
 	for _, partitions := range []int32{1, 16} {
 		for _, batch := range []int32{128 << 10, 16 << 10} {

@@ -15,8 +15,8 @@ import (
 	"tidewater/internal/devenv/run"
 )
 
-// restore answers figure restore: kill -9, the data directory deleted, and the
-// time that each part takes until a client reads offset 0 again.
+// restore runs the figure restore. It kills the broker, deletes its data directory, and times each
+// step until a client can read offset 0 again.
 func (w *world) restore(ctx context.Context, p *run.Process) error {
 	if err := p.Stop(syscall.SIGKILL, endTimeout); err != nil {
 		return err
@@ -62,8 +62,7 @@ func (w *world) restore(ctx context.Context, p *run.Process) error {
 	return w.b.results.add(r.add("the first fetch, leaders elected before it", "ms", ms(fetched.Sub(ready))))
 }
 
-// readAtLast reads the first batch, again and again while that is refused: a
-// leader is elected before it serves.
+// readAtLast reads the first batch, and retries until the partition has a leader that serves it.
 func readAtLast(ctx context.Context, k *kgo.Client, topic string) error {
 	var last error
 	err := run.Wait(ctx, readyTimeout, "the first fetch", func() (bool, error) {

@@ -21,7 +21,7 @@ type value struct {
 type result struct {
 	Figure string  `json:"figure"`
 	Case   string  `json:"case"`
-	Broker string  `json:"broker,omitempty"` // which one, where several are compared
+	Broker string  `json:"broker,omitempty"` // the contender, in a comparison
 	Values []value `json:"values"`
 	Notes  string  `json:"notes,omitempty"`
 }
@@ -35,7 +35,7 @@ func (r *result) add(name, unit string, v float64) *result {
 	return r
 }
 
-// results keeps what a run found, in files and as a table.
+// results collects the results of a run and writes them to files.
 type results struct {
 	dir     string
 	lines   *os.File // results.jsonl, one result a line
@@ -63,19 +63,19 @@ func openResults(dir string, f facts) (*results, error) {
 	return r, err
 }
 
-// keep writes a raw output as a file of its own.
+// keep writes a file to the results directory.
 func (r *results) keep(name string, body []byte) error {
 	return os.WriteFile(filepath.Join(r.dir, name), body, 0o644)
 }
 
-// add prints and keeps a result.
+// add prints a result and appends it to results.jsonl.
 func (r *results) add(one *result) error {
 	r.all = append(r.all, one)
 	say("%s: %s", strings.Trim(strings.Join([]string{one.Figure, one.Case, one.Broker}, ", "), ", "), text(one))
 	return json.NewEncoder(r.lines).Encode(one)
 }
 
-// sample keeps raw numbers: what they are of, their unit, and each.
+// sample appends raw numbers to samples.jsonl. of describes what they measure.
 func (r *results) sample(figure, of, unit string, numbers []float64) error {
 	return json.NewEncoder(r.samples).Encode(struct {
 		Figure  string    `json:"figure"`
@@ -85,7 +85,7 @@ func (r *results) sample(figure, of, unit string, numbers []float64) error {
 	}{figure, of, unit, numbers})
 }
 
-// table has a line for each result.
+// table returns a Markdown table with one line per result.
 func (r *results) table() string {
 	var b strings.Builder
 	b.WriteString("| figure | case | result |\n|---|---|---|\n")
@@ -95,7 +95,7 @@ func (r *results) table() string {
 	return b.String()
 }
 
-// close writes a table below the machine's facts, and prints it.
+// close prints the machine's facts and the table, writes both to table.md, and closes the files.
 func (r *results) close(table string) error {
 	table = r.facts.String() + "\n\n" + table
 	fmt.Print("\n" + table)
@@ -113,7 +113,7 @@ func text(r *result) string {
 	return strings.Join(parts, "; ")
 }
 
-// number gives three digits that count, and all of large numbers.
+// number formats v with up to two decimals: fewer for larger values, and none for integers.
 func number(v float64) string {
 	switch {
 	case v == float64(int64(v)), v >= 100:

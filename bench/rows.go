@@ -18,31 +18,32 @@ import (
 	"tidewater/bench/generator"
 )
 
-// row is one line of the comparison: the same work for every contender.
+// row is one benchmark of the comparison. Every contender runs the same rows.
 type row struct {
 	name  string // for -only
 	title string
 	nodes int
-	// What kinds of work differ in.
+	// Parameters of the workload.
 	partitions int32
 	batch      int32 // bytes
 	rate       float64
 	lingerMs   int
-	bytes      int64 // of the data set of a fetch
+	bytes      int64 // size of the data set that the row fetches
 	make       func(context.Context, *running, row) error
 }
 
 const (
 	latencyPartitions = 8
-	// memoryBytes fits into every broker's memory; diskBytes is read once, from the disk.
+	// Data set sizes. memoryBytes fits in every broker's memory. diskBytes is read from the disk, and
+	// -quick reduces it to quickBytes.
 	memoryBytes, diskBytes, quickBytes = 128 << 20, 2 << 30, 256 << 20
-	// failoverRate is low enough that the acks' gap is the failure's and not the load's.
+	// failoverRate is low, so that a gap in the acks is caused by the failover and not by the load.
 	failoverRate = 5e6
 	afterwards   = "then written by the system"
 	// loadBatch is the size of the batches that fetches read, in bytes.
 	loadBatch = 128 << 10
-	// readerSecondsMax is longer than any run beside a reader, also on a broker
-	// that does not keep up.
+	// readerSecondsMax limits the background reader of readerRow. It is longer than any latency run,
+	// even against a broker that falls behind.
 	readerSecondsMax = 3600
 )
 
@@ -77,7 +78,7 @@ func rows() []row {
 		row{name: "three-failover", nodes: 3, partitions: latencyPartitions, batch: 128 << 10, rate: failoverRate, lingerMs: 5, make: failoverRow, title: "3 nodes: kill -9 of a leader at 5 MB/s"})
 }
 
-// span is what a row used between its begin and its end.
+// span holds the resource counters from the start of a row.
 type span struct {
 	r        *running
 	at       time.Time
@@ -98,7 +99,7 @@ func (r *running) begin() span {
 // used sums the brokers' CPU seconds and bytes to and from disks.
 func (r *running) used() (cpu, wrote, read float64) {
 	for _, pid := range r.pids {
-		c, _ := readCPU(pid) // one that was killed has used nothing more
+		c, _ := readCPU(pid) // a killed broker counts as 0
 		cpu += c
 		io := readIO(pid)
 		wrote += io["write_bytes"]
@@ -107,8 +108,8 @@ func (r *running) used() (cpu, wrote, read float64) {
 	return
 }
 
-// add puts what the brokers used into a result, by GB of payload, and how busy
-// others kept the machine and its host.
+// add adds to a result the resources that the brokers used since the span began, relative to the
+// payload. It also adds the CPU use of unrelated processes and the steal time.
 func (s span) add(out *result, mb, generatorCPU float64) *result {
 	took := time.Since(s.at).Seconds()
 	cpu, wrote, read := s.r.used()
@@ -129,7 +130,7 @@ func (s span) add(out *result, mb, generatorCPU float64) *result {
 
 func readIO(pid int) map[string]float64 {
 	out := map[string]float64{}
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid)) // without rights figures are 0
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid)) // without permission, all values are 0
 	for line := range strings.Lines(string(text)) {
 		var name string
 		var v float64
@@ -146,7 +147,7 @@ func (r *running) result(of row) *result {
 	return out
 }
 
-// keep adds a result to what was found.
+// keep stores a result for the comparison table and in results.jsonl.
 func (r *running) keep(out *result) error {
 	r.v.found.all = append(r.v.found.all, out)
 	return r.v.results.add(out)
@@ -238,7 +239,7 @@ func (r *running) keepLatency(of row, g generator.Result, disk []float64, m span
 	return r.keep(m.add(out, g.MB, cpu))
 }
 
-// readerRow is a latency row while another process reads old records, round and round.
+// readerRow is a latency row during which another process reads old records in a loop.
 func readerRow(ctx context.Context, r *running, of row) error {
 	return r.withTopic(ctx, of.partitions, func(history string) error {
 		if err := r.load(ctx, of, history); err != nil {
@@ -263,7 +264,8 @@ func readerRow(ctx context.Context, r *running, of row) error {
 	})
 }
 
-// load fills a topic and sees to it that nothing of it is in the page cache.
+// load fills a topic. If the row's data set is larger than memoryBytes, load also evicts it from
+// the page cache.
 func (r *running) load(ctx context.Context, of row, topic string) error {
 	s := r.spec(generator.Produce, topic)
 	s.BatchBytes, s.LingerMs, s.BytesMax = loadBatch, 5, of.bytes
@@ -284,7 +286,7 @@ func (r *running) load(ctx context.Context, of row, topic string) error {
 	return dropCaches(r.data)
 }
 
-// dropCaches takes the files below dirs out of the page cache.
+// dropCaches evicts the files below dirs from the page cache.
 func dropCaches(dirs []string) error {
 	for _, dir := range dirs {
 		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -337,8 +339,8 @@ func (r *running) fetch(ctx context.Context, of row, how func(*generator.Spec)) 
 	})
 }
 
-// allocations begins to count what the broker allocates; what it gives adds the
-// count for each batch of a row to its result.
+// allocations starts counting the broker's heap allocations. The returned function adds the
+// allocations per batch to a result.
 func (r *running) allocations(ctx context.Context) (func(out *result, records int64, batchRecords int) error, error) {
 	if r.allocated == nil {
 		return func(*result, int64, int) error { return nil }, nil
@@ -351,7 +353,7 @@ func (r *running) allocations(ctx context.Context) (func(out *result, records in
 	}, err
 }
 
-// failoverRow kills the leader of partition 0 a third into the run.
+// failoverRow kills the leader of partition 0 after a third of the measured time.
 func failoverRow(ctx context.Context, r *running, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		k, err := kgo.NewClient(kgo.SeedBrokers(r.brokers...))

@@ -17,14 +17,14 @@ import (
 const (
 	startRuns  = 7
 	startTopic = "start"
-	// startBytes are in the logs when the broker is stopped or killed.
+	// startBytes is how much is produced before the broker is stopped or killed.
 	startBytes = 64 << 20
 	dialEvery  = time.Millisecond
 )
 
-// start answers figure start: `tidewater dev` with its store, from the start of
-// the process to the first acked record, the topic made by that record when the
-// directory is new.
+// start runs the figure start. It measures the time from starting `tidewater dev`, with its
+// built-in store, to the first acked record. With a new data directory, that includes creating the
+// topic.
 func start(ctx context.Context, b *bench) error {
 	var cold, stopped, killed []float64
 	for range startRuns {
@@ -51,7 +51,8 @@ func start(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// startRun starts on a new directory, stops, starts, kills, starts; in ms.
+// startRun returns three start times in ms: with a new directory, after a clean stop, and after
+// kill -9.
 func startRun(ctx context.Context, b *bench) (cold, stopped, killed float64, err error) {
 	w, err := b.newWorld()
 	if err != nil {
@@ -81,9 +82,9 @@ func startRun(ctx context.Context, b *bench) (cold, stopped, killed float64, err
 	return
 }
 
-// firstAck starts `tidewater dev` and gives the ms until a record is acked. The
-// client begins when the port answers, asked each millisecond: a client that
-// failed to connect would wait longer than the broker needs.
+// firstAck starts `tidewater dev` and returns the ms until a record is acked. It polls the port
+// every millisecond and creates the client only when the port is open. After a failed dial, a
+// client would back off for longer than the broker takes to start.
 func (w *world) firstAck(ctx context.Context) (*run.Process, float64, error) {
 	at := time.Now()
 	p, err := w.alone("data")

@@ -25,7 +25,7 @@ const (
 	readOnlySecretKey = "tidewater"
 )
 
-// createTopic makes a topic with properties given as name, value, name, value.
+// createTopic creates a topic. props alternates config names and values.
 func createTopic(ctx context.Context, k *kgo.Client, topic string, partitions int32, props ...string) error {
 	configs := map[string]*string{}
 	for i := 0; i < len(props); i += 2 {
@@ -38,7 +38,7 @@ func createTopic(ctx context.Context, k *kgo.Client, topic string, partitions in
 	return nil
 }
 
-// alterTopic sets properties of a topic, given as name, value, name, value.
+// alterTopic sets configs of a topic. props alternates names and values.
 func alterTopic(ctx context.Context, k *kgo.Client, topic string, props ...string) error {
 	var changes []kadm.AlterConfig
 	for i := 0; i < len(props); i += 2 {
@@ -56,7 +56,7 @@ func alterTopic(ctx context.Context, k *kgo.Client, topic string, props ...strin
 	return nil
 }
 
-// records is the sum of a topic's high watermarks: what a consumer can read.
+// records returns the sum of a topic's high watermarks.
 func records(ctx context.Context, k *kgo.Client, topic string) (int64, error) {
 	ends, err := kadm.NewClient(k).ListEndOffsets(ctx, topic)
 	if err = errors.Join(err, ends.Error()); err != nil {
@@ -67,7 +67,8 @@ func records(ctx context.Context, k *kgo.Client, topic string) (int64, error) {
 	return sum, nil
 }
 
-// waitSegments waits until no byte of any log is outside a segment, and says how long.
+// waitSegments waits until the broker has written all log bytes to segments, and returns how long
+// that took.
 func (w *world) waitSegments(ctx context.Context) (time.Duration, error) {
 	at := time.Now()
 	err := run.Wait(ctx, time.Minute, "all bytes to be in segments", func() (bool, error) {
@@ -98,7 +99,7 @@ func waitTiered(ctx context.Context, k *kgo.Client, topic string, limit time.Dur
 			return false, fmt.Errorf("list offsets of %s: %w", topic, err)
 		}
 		have = 0
-		offsets.Each(func(o kadm.ListedOffset) { have += o.Offset + 1 }) // it is the offset of a record, -1 for none
+		offsets.Each(func(o kadm.ListedOffset) { have += o.Offset + 1 }) // the last tiered offset is inclusive, -1 for none
 		return have == want, nil
 	})
 	if err != nil {

@@ -19,17 +19,17 @@ import (
 const (
 	flightsTopic      = "flights"
 	flightsPartitions = 3
-	// flightsRounds of the embedded month (27,004 flights) are the backlog.
+	// flightsRounds is how often the backlog repeats the embedded month of 27,004 flights.
 	flightsRounds = 37
 	tableTimeout  = 3 * time.Minute
-	// tableEvery is how often the catalog is asked how far the table is: each
-	// question makes the broker commit what it can, as an engine's would.
+	// tableEvery is how often the table's progress is polled in the catalog. Each load of the table
+	// makes the broker commit its pending rows, as a query engine's load would.
 	tableEvery = 200 * time.Millisecond
 )
 
-// translate answers figure translate twice: end to end, where a backlog that is
-// wholly in the bucket becomes a table when the topic's mode is switched on; and
-// the translator alone on one core, by its own Go benchmark.
+// translate runs the figure translate in two ways. End to end, it enables the table on a topic
+// whose backlog is already in the bucket. In isolation, it runs the translator's Go benchmark on
+// one core.
 func translate(ctx context.Context, b *bench) error {
 	for _, mode := range []string{"json", "key_value"} {
 		if err := translateBacklog(ctx, b, mode); err != nil {
@@ -43,7 +43,7 @@ func translate(ctx context.Context, b *bench) error {
 	return errors.Join(b.results.keep("translate-benchmark.txt", out), addBenchmark(b, out))
 }
 
-// addBenchmark takes MB/s and krows/s off the lines of the Go benchmark.
+// addBenchmark parses MB/s and krows/s from the output of the Go benchmark.
 func addBenchmark(b *bench, out []byte) error {
 	line := regexp.MustCompile(`(?m)^BenchmarkTranslate/(\w+).*\s([\d.]+) MB/s.*\s([\d.]+) krows/s`)
 	found := line.FindAllStringSubmatch(string(out), -1)
@@ -109,7 +109,8 @@ func addTranslate(b *bench, mode string, count, bytes int64, u use) error {
 	return b.results.add(u.addOther(r))
 }
 
-// produceFlights sends the backlog, and gives its records and bytes of keys and values.
+// produceFlights produces the backlog. It returns the number of records and the total size of their
+// keys and values.
 func produceFlights(ctx context.Context, k *kgo.Client) (count, bytes int64, err error) {
 	month, err := flights.Sample()
 	if err != nil {
@@ -141,7 +142,7 @@ func produceFlights(ctx context.Context, k *kgo.Client) (count, bytes int64, err
 	}
 }
 
-// waitTable waits until the table's committed offsets hold so many records.
+// waitTable waits until the table's committed offsets cover want records.
 func (w *world) waitTable(ctx context.Context, want int64) error {
 	var have int64
 	deadline := time.Now().Add(tableTimeout)
@@ -159,8 +160,8 @@ func (w *world) waitTable(ctx context.Context, want int64) error {
 	}
 }
 
-// tableRecords reads how far the table is from its property tidewater.offsets
-// (docs/formats/table.md), which is set in the same commit as the data.
+// tableRecords returns the number of records in the table. It reads the table property
+// tidewater.offsets (docs/formats/table.md), which is committed together with the data.
 func (w *world) tableRecords(ctx context.Context) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+flightsTopic, nil)
 	if err != nil {

@@ -1,23 +1,21 @@
-// Package generator is the load of the comparison with Apache Kafka: a process
-// of its own that produces, consumes or both with franz-go, and says what it saw
-// and what CPU it used. The same work goes to every broker under test.
+// Package generator generates the load for the comparison with Apache Kafka. It runs as a separate
+// process that produces, consumes or both with franz-go, and reports its measurements and its own
+// CPU use. Every broker under test gets the same load.
 //
 //	bench ▸ Spec (JSON, stdin) ▸ generator process ▸ Result (JSON, stdout) ▸ bench
 //
-// Three kinds of work:
+// There are three kinds of load:
 //
-//   - produce: as fast as acks come, records of 1 KiB. A partition gets records
-//     until a batch is full, then the next partition its turn, as Kafka's own
-//     default partitioner does.
-//   - latency: open loop. Record n is due at n/rate after the start whatever the
-//     broker does, and its latency counts from then: a stall is seen by every
-//     record that was due during it. A consumer in the same process reads
-//     everything. At the end each acked record must have been read exactly once.
-//   - fetch: reads a topic by plain Fetch requests and looks at batch headers
-//     only, so that the broker is measured and not a consumer's decoding.
+//   - produce: sends 1 KiB records as fast as the broker acks them. It fills a batch for one
+//     partition and then moves to the next, like Kafka's default partitioner.
+//   - latency: an open loop. Record n is due n/rate after the start, even if the broker is slow,
+//     and its latency counts from that time. A stall therefore affects every record that was due
+//     during it. A consumer in the same process must read each acked record exactly once.
+//   - fetch: reads a topic with plain Fetch requests and parses only the batch headers, so that it
+//     measures the broker and not a consumer's decoding.
 //
-// Producers are idempotent with acks=all, five requests in flight: franz-go's and
-// Kafka's defaults. Values are cut from pseudo-random bytes of a fixed seed.
+// Producers are idempotent, with acks=all and five requests in flight. These are the defaults of
+// franz-go and Kafka. Values are slices of pseudo-random bytes with a fixed seed.
 //
-// Run starts the goroutines it needs and waits for them. Nothing is kept.
+// Run waits for the goroutines that it starts. The package stores nothing.
 package generator

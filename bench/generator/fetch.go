@@ -15,19 +15,19 @@ import (
 	"tidewater/internal/record"
 )
 
-// The bounds of a Fetch that Kafka clients use by default.
+// The default Fetch limits of Kafka clients.
 const (
 	fetchBytes          = 50 << 20
 	fetchPartitionBytes = 1 << 20
 	fetchWaitMs         = 500
-	readMax             = 5 * time.Minute // of one time through a topic
-	// AnswerMax is what a client must be ready to take in one answer.
+	readMax             = 5 * time.Minute // time limit for reading a topic once
+	// AnswerMax is the largest response, in bytes, that the Reader's client must accept.
 	AnswerMax = 2 * fetchBytes
 )
 
-// Reader reads a topic from offset 0 to its ends by plain Fetch requests, all
-// partitions in each, one request after the other. It looks at the headers of
-// the batches only. Bytes may be asked while All runs; all else is for one caller.
+// Reader reads a topic from offset 0 to its end offsets. It sends one Fetch request at a time, for
+// all partitions, and parses only the batch headers. Bytes may be called while All runs. The other
+// methods are not safe for concurrent use.
 type Reader struct {
 	k      *kgo.Client
 	topic  string
@@ -39,7 +39,7 @@ type Reader struct {
 	count  int64 // of records
 }
 
-// Bytes and Records are how much was read so far.
+// Bytes and Records return how much has been read so far.
 func (r *Reader) Bytes() int64   { return r.bytes.Load() }
 func (r *Reader) Records() int64 { return r.count }
 
@@ -63,8 +63,8 @@ func (s Spec) fetch(ctx context.Context) (Result, error) {
 	return out, err
 }
 
-// OpenReader asks for a topic's ends, which are where All stops, and its leader.
-// The client must take answers of AnswerMax bytes (kgo.BrokerMaxReadBytes).
+// OpenReader looks up a topic's end offsets and its leader. One broker must lead all partitions.
+// The client must accept responses of AnswerMax bytes (kgo.BrokerMaxReadBytes).
 func OpenReader(ctx context.Context, k *kgo.Client, topic string) (*Reader, error) {
 	admin := kadm.NewClient(k)
 	meta, err := admin.Metadata(ctx, topic)
@@ -74,13 +74,13 @@ func OpenReader(ctx context.Context, k *kgo.Client, topic string) (*Reader, erro
 	t := meta.Topics[topic]
 	ends, err := admin.ListEndOffsets(ctx, topic)
 	if err = errors.Join(err, t.Err, ends.Error()); err != nil {
-		return nil, fmt.Errorf("ask for topic %s: %w", topic, err)
+		return nil, fmt.Errorf("look up topic %s: %w", topic, err)
 	}
 	r := &Reader{k: k, topic: topic, id: record.TopicID(t.ID), leader: t.Partitions[0].Leader,
 		next: make([]record.Offset, len(t.Partitions)), end: make([]record.Offset, len(t.Partitions))}
 	for i := range r.end {
 		if t.Partitions[int32(i)].Leader != r.leader {
-			return nil, fmt.Errorf("topic %s has several leaders: one broker is read from", topic)
+			return nil, fmt.Errorf("topic %s has several leaders, but the reader supports only one", topic)
 		}
 		o, _ := ends.Lookup(topic, int32(i))
 		r.end[i] = record.Offset(o.Offset)
@@ -88,11 +88,11 @@ func OpenReader(ctx context.Context, k *kgo.Client, topic string) (*Reader, erro
 	return r, nil
 }
 
-// All reads to the ends.
+// All reads every partition up to the end offset that OpenReader found.
 func (r *Reader) All(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readMax)
 	defer cancel()
-	for first := 0; ; first++ { // partitions take turns in being first, as brokers fill an answer in order
+	for first := 0; ; first++ { // rotate the partitions, because brokers fill a response in request order
 		req := r.request(first)
 		if len(req.Topics[0].Partitions) == 0 {
 			return nil
@@ -106,7 +106,7 @@ func (r *Reader) All(ctx context.Context) error {
 			return err
 		}
 		if r.bytes.Load() == before {
-			return fmt.Errorf("fetch: nothing, at offsets %v of %v", r.next, r.end)
+			return fmt.Errorf("fetch returned no records at offsets %v of %v", r.next, r.end)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func (r *Reader) batches(partition int32, raw []byte) error {
 	for len(raw) > 0 {
 		b, rest, err := record.Next(raw)
 		if errors.Is(err, record.ErrShort) {
-			return nil // Kafka may cut the last batch at the bound
+			return nil // Kafka may truncate the last batch at the size limit
 		}
 		if err != nil {
 			return fmt.Errorf("fetch of partition %d: %w", partition, err)

@@ -7,12 +7,12 @@ import (
 	"math/bits"
 )
 
-// subBits gives the histogram's precision: values share a bucket with others up
-// to 1/2^subBits (0.8 %) away; below 2^(subBits+1) each has its own.
+// subBits sets the histogram's precision. Values in one bucket differ by at most 1/2^subBits
+// (0.8%). Each value below 2^(subBits+1) has its own bucket.
 const subBits = 7
 
-// Histogram counts values of any size in buckets whose width grows with the
-// value. It belongs to one goroutine.
+// Histogram counts values of any size in buckets whose width grows with the value. It is not safe
+// for concurrent use.
 type Histogram struct {
 	counts []int64
 	total  int64
@@ -31,12 +31,12 @@ func (h *Histogram) Add(v int64) {
 	h.max = max(h.max, v)
 }
 
-// Total is how many values were counted, Max the largest of them.
+// Total returns the number of values counted, and Max returns the largest.
 func (h *Histogram) Total() int64 { return h.total }
 func (h *Histogram) Max() int64   { return h.max }
 
-// Percentile is the least value that p percent of the values do not exceed, up
-// to the precision of the buckets; 0 without values.
+// Percentile returns the smallest value that p percent of the values do not exceed, rounded up to
+// the end of its bucket. It returns 0 for an empty histogram.
 func (h *Histogram) Percentile(p float64) int64 {
 	want := int64(math.Ceil(p / 100 * float64(h.total)))
 	var seen int64
@@ -48,14 +48,14 @@ func (h *Histogram) Percentile(p float64) int64 {
 	return h.max
 }
 
-// bucketOf is v itself for small values; above, the top subBits+1 bits of v
-// count inside the run of buckets of its power of two.
+// bucketOf returns the bucket of v. A small value is its own bucket. For larger values each power
+// of two has 2^subBits buckets, and the top subBits+1 bits of v select one.
 func bucketOf(v int64) int {
 	shift := max(0, bits.Len64(uint64(v))-subBits-1)
 	return shift<<subBits + int(v>>shift)
 }
 
-// lastOf is the largest value of a bucket.
+// lastOf returns the largest value of a bucket.
 func lastOf(b int) int64 {
 	if b < 2<<subBits {
 		return int64(b)
@@ -64,8 +64,7 @@ func lastOf(b int) int64 {
 	return int64(b-shift<<subBits+1)<<shift - 1
 }
 
-// histogramJSON has the buckets that are not empty: the largest value of each
-// and how many it holds.
+// histogramJSON lists the non-empty buckets, each with its largest value and its count.
 type histogramJSON struct {
 	Unit   string    `json:"unit"`
 	Max    int64     `json:"max"`
@@ -74,7 +73,7 @@ type histogramJSON struct {
 	P      [4]string `json:"p50_p99_p999_p9999"`
 }
 
-// MarshalJSON keeps every bucket, so that any percentile can be had from a file.
+// MarshalJSON encodes all non-empty buckets, so that any percentile can be computed from the file.
 func (h *Histogram) MarshalJSON() ([]byte, error) {
 	out := histogramJSON{Unit: "us", Max: h.max}
 	for b, n := range h.counts {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestHistogramPercentiles shows that percentiles are those of the sorted
-// values up to 0.8 %, at every size, and survive JSON.
+// TestHistogramPercentiles shows that percentiles are within 0.8% of the exact ones at every
+// magnitude, and survive a JSON round trip.
 func TestHistogramPercentiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var h Histogram
@@ -42,8 +42,7 @@ func TestHistogramPercentiles(t *testing.T) {
 	}
 }
 
-// TestHistogramBuckets shows that buckets follow each other without hole or
-// overlap.
+// TestHistogramBuckets shows that consecutive buckets have no gap and no overlap.
 func TestHistogramBuckets(t *testing.T) {
 	for b := range 40 << subBits {
 		if got := bucketOf(lastOf(b)); got != b {

@@ -13,25 +13,24 @@ import (
 const (
 	// latencyRun is how many records in a row go to a partition.
 	latencyRun = 16
-	// wakeEvery is how often the generator looks which records are due.
+	// wakeEvery is how often the generator checks which records are due.
 	wakeEvery = 500 * time.Microsecond
-	// lastWait bounds the wait for records acked and not yet read.
+	// lastWait limits the final wait for records that are acked but not yet read.
 	lastWait = 30 * time.Second
-	// lateMax is how many records may wait in the client when the broker does
-	// not keep up: 512 MiB. Beyond it sending blocks, and later records are late
-	// by as much.
+	// lateMax is how many records (512 MiB) the client buffers when the broker falls behind. Beyond
+	// that, sending blocks, and the delay counts toward the latency of later records.
 	lateMax = 512 << 10
 )
 
-// openLoop is a latency run. Producer callbacks run one at a time, and so do the
-// consumer's polls: each of the two owns its fields.
+// openLoop is the state of a latency run. It needs no lock: producer callbacks run one at a time,
+// one goroutine consumes, and each side owns its fields.
 type openLoop struct {
 	spec  Spec
 	at    time.Time
 	total int64 // records due in the whole run
-	warm  int64 // of them before the latencies count
+	warm  int64 // the first records, whose latency is not measured
 
-	// The producer's callbacks.
+	// Owned by the producer's callbacks.
 	acked   []bool
 	ack     Histogram
 	lastAck map[int32]time.Time
@@ -40,11 +39,11 @@ type openLoop struct {
 	first   error
 	ackedN  atomic.Int64
 
-	// The consumer.
+	// Owned by the consumer.
 	seen     []uint8
 	endToEnd Histogram
 	seenN    atomic.Int64
-	strange  int64 // records that nobody sent
+	strange  int64 // records read that the producer did not send
 }
 
 func (s Spec) latency(ctx context.Context) (Result, error) {
@@ -66,7 +65,7 @@ func (s Spec) latency(ctx context.Context) (Result, error) {
 	}
 	defer consumer.Close()
 	if err := producer.Ping(ctx); err != nil {
-		return Result{}, fmt.Errorf("ask a broker: %w", err)
+		return Result{}, fmt.Errorf("ping a broker: %w", err)
 	}
 	polls, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -82,8 +81,7 @@ func (s Spec) latency(ctx context.Context) (Result, error) {
 	return l.result(out), err
 }
 
-// send gives every record to the client when it is due, or as soon after as
-// the machine and the client let it.
+// send passes each record to the client when it is due, or as soon as possible after that.
 func (l *openLoop) send(ctx context.Context, k *kgo.Client) {
 	values := Payload()
 	for n := int64(0); n < l.total && ctx.Err() == nil; {
@@ -98,7 +96,7 @@ func (l *openLoop) send(ctx context.Context, k *kgo.Client) {
 	}
 }
 
-// dueAt is when record n is to be sent.
+// dueAt returns the time at which record n is due to be sent.
 func (l *openLoop) dueAt(n int64) time.Time {
 	return l.at.Add(time.Duration(float64(n) * RecordBytes / l.spec.Rate * float64(time.Second)))
 }
@@ -115,8 +113,8 @@ func (l *openLoop) done(r *kgo.Record, err error) {
 	n, now := int64(binary.BigEndian.Uint64(r.Value)), time.Now()
 	l.acked[n] = true
 	l.ackedN.Add(1)
-	// A partition is silent from its last ack, or from when the next record was
-	// due if that is later.
+	// A gap in the acks starts at the partition's previous ack, or when this record was due,
+	// whichever is later.
 	since := l.dueAt(n)
 	if last, ok := l.lastAck[r.Partition]; ok && last.After(since) {
 		since = last
@@ -159,7 +157,8 @@ func (l *openLoop) waitSeen(ctx context.Context) {
 	}
 }
 
-// result compares what was acked with what was read, when both have ended.
+// result compares the acked records with those read. The producer and the consumer must have
+// stopped.
 func (l *openLoop) result(out Result) Result {
 	for n := range l.acked {
 		switch {
@@ -174,7 +173,7 @@ func (l *openLoop) result(out Result) Result {
 	out.EndToEnd, out.Ack, out.GapMs = &l.endToEnd, &l.ack, float64(l.gap.Microseconds())/1000
 	switch {
 	case out.Lost+out.Doubled+l.strange > 0:
-		out.Fault = fmt.Sprintf("of %d acked records %d were not read, %d read more than once, and %d were read that nobody sent", out.Records, out.Lost, out.Doubled, l.strange)
+		out.Fault = fmt.Sprintf("of %d acked records %d were not read, %d read more than once, and %d were read but never sent", out.Records, out.Lost, out.Doubled, l.strange)
 	case l.refused > 0:
 		out.Fault = fmt.Sprintf("%d records were refused, the first: %v", l.refused, l.first)
 	}

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// meter measures time and the process's CPU, and looks at a sum once a second.
+// meter measures elapsed time and the process's CPU use, and samples a running total once per
+// second.
 type meter struct {
 	at        time.Time
 	cpu       float64
@@ -14,7 +15,7 @@ type meter struct {
 	end, done chan struct{}
 }
 
-// startMeter begins; sum is called once a second, from a goroutine of its own.
+// startMeter starts a meter. It calls sum once per second from a separate goroutine.
 func startMeter(sum func() float64) *meter {
 	m := &meter{at: time.Now(), cpu: ownCPU(), end: make(chan struct{}), done: make(chan struct{})}
 	go func() {
@@ -47,7 +48,7 @@ func (m *meter) stop(kind string) Result {
 	return out
 }
 
-// ownCPU is the user and system seconds of this process.
+// ownCPU returns the user and system CPU seconds of this process.
 func ownCPU() float64 {
 	var r unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &r) != nil {

@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	// payloadBytes of pseudo-random bytes, which no disk can shrink, are what
-	// values are cut from.
+	// payloadBytes is the size of the buffer that values are sliced from. Its bytes are
+	// pseudo-random, so that no disk can compress them.
 	payloadBytes = 4 << 20
 	// bufferedRecordsMax is 32 MiB of records waiting in the client, the
 	// default buffer.memory of Kafka's own producer.
 	bufferedRecordsMax = 32 << 10
 	// flushMax is how long a run may wait for its last acks.
 	flushMax = 2 * time.Minute
-	// recordOverhead is more than a 1 KiB record takes in a batch beside its
-	// value, headerBytes what the batch itself does.
+	// recordOverhead is an upper bound for the bytes that a 1 KiB record adds to its value in a
+	// batch. headerBytes is the size of a batch header.
 	recordOverhead, headerBytes = 12, 61
 )
 
-// Payload gives the bytes that values are cut from.
+// Payload returns the pseudo-random bytes that values are sliced from.
 func Payload() []byte {
 	seed := [32]byte{1}
 	out := make([]byte, payloadBytes)
@@ -39,12 +39,12 @@ func (s Spec) producer(runs int, opts ...kgo.Opt) (*kgo.Client, error) {
 		kgo.MaxBufferedRecords(bufferedRecordsMax)}, opts...)...)
 }
 
-// BatchRecords is how many records fill a batch.
+// BatchRecords returns how many records fill a batch.
 func (s Spec) BatchRecords() int {
 	return int((s.BatchBytes - headerBytes) / (RecordBytes + recordOverhead))
 }
 
-// produce sends until the time or the bytes are over, then waits for the acks.
+// produce sends records until it reaches Seconds or BytesMax, then waits for the acks.
 func (s Spec) produce(ctx context.Context) (Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(s.Seconds*float64(time.Second))+flushMax)
 	defer cancel()

@@ -8,16 +8,16 @@ import (
 	"runtime/debug"
 )
 
-// A client's buffers for answers are 16 MiB and more, each garbage at once. At
-// Go's defaults collecting it took half of a fetching generator's CPU, and its
-// rate was the generator's and not the broker's.
+// The client allocates response buffers of 16 MiB or more and drops them at once. With Go's default
+// GC settings, collecting them takes half the CPU of a fetch run, and the generator becomes the
+// bottleneck instead of the broker.
 const (
 	garbagePercent = 1000
-	heapBytesMax   = 4 << 30 // from here on it is collected as often as it must be
+	heapBytesMax   = 4 << 30 // near this limit the GC runs as often as necessary
 )
 
-// Run does the work of spec. A fault that the load found in the broker is in the
-// result; an error means that the run could not be made.
+// Run generates the load that s describes. Misbehaviour of the broker is reported in Result.Fault.
+// An error means that the run could not be completed.
 func Run(ctx context.Context, s Spec) (Result, error) {
 	if err := s.validate(); err != nil {
 		return Result{}, fmt.Errorf("read the specification of a load: %w", err)
@@ -32,7 +32,7 @@ func Run(ctx context.Context, s Spec) (Result, error) {
 	}
 }
 
-// Main is a generator process: a Spec from in, a Result to out.
+// Main implements the generator process. It reads a Spec from in and writes a Result to out.
 func Main(ctx context.Context, in io.Reader, out io.Writer) error {
 	debug.SetGCPercent(garbagePercent)
 	debug.SetMemoryLimit(heapBytesMax)

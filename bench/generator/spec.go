@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The kinds of work.
+// The kinds of load.
 const (
 	Produce = "produce"
 	Latency = "latency"
@@ -16,24 +16,26 @@ const (
 // RecordBytes is the length of a record's value.
 const RecordBytes = 1 << 10
 
-// Spec is the work of one run.
+// Spec describes the load of one run.
 type Spec struct {
 	Kind    string   `json:"kind"`
 	Brokers []string `json:"brokers"`
 	Topic   string   `json:"topic"`
-	// BatchBytes bounds a producer's batch, LingerMs how long it waits to fill.
+	// BatchBytes is the producer's maximum batch size. LingerMs is how long it waits for a batch to
+	// fill.
 	BatchBytes int32 `json:"batch_bytes"`
 	LingerMs   int   `json:"linger_ms"`
-	// Seconds bounds the run; for latency, warm seconds come before and count
-	// in the check but not in the latencies.
+	// Seconds limits the run. A latency run first warms up for WarmSeconds. The records of the
+	// warm-up are checked for loss and duplicates, but their latency is not measured.
 	Seconds     float64 `json:"seconds"`
 	WarmSeconds float64 `json:"warm_seconds,omitempty"`
-	// BytesMax ends produce, and a fetch that goes round, after so many bytes; 0: no bound.
+	// BytesMax ends a produce run, or a fetch run with Round, after this many bytes. 0 means no
+	// limit.
 	BytesMax int64 `json:"bytes_max,omitempty"`
-	// Rate is what latency asks for, in bytes of values a second.
+	// Rate is the target rate of a latency run, in value bytes per second.
 	Rate float64 `json:"rate,omitempty"`
-	// Round lets fetch begin again at offset 0 until Seconds are over; without
-	// it the topic is read once.
+	// Round makes a fetch run start again at offset 0 until Seconds have passed. Without it, the run
+	// reads the topic once.
 	Round bool `json:"round,omitempty"`
 }
 
@@ -55,31 +57,33 @@ func (s Spec) validate() error {
 	return nil
 }
 
-// Result is what a run saw. MB are 10^6 bytes of values, for fetch of batches.
+// Result holds the measurements of a run. An MB is 10^6 bytes: of batches in a fetch run, and of
+// values otherwise.
 type Result struct {
 	Kind string `json:"kind"`
-	// Seconds is from the first record to the last ack, or from the first
-	// request to the last byte.
+	// Seconds is the time from the first record to the last ack, or from the first request to the
+	// last byte.
 	Seconds float64 `json:"seconds"`
 	MB      float64 `json:"mb"`
 	Records int64   `json:"records"`
-	// CPUSeconds is the generator's own use, user and system.
+	// CPUSeconds is the generator's own user and system CPU time.
 	CPUSeconds float64 `json:"cpu_seconds"`
 	// PerSecond is the MB acked or read in each second.
 	PerSecond []float64 `json:"mb_per_second"`
 
-	// EndToEnd and Ack count from the time a record was due, in microseconds.
+	// EndToEnd and Ack are the microseconds from when a record was due until it was read or acked.
 	EndToEnd *Histogram `json:"end_to_end,omitempty"`
 	Ack      *Histogram `json:"ack,omitempty"`
 	// GapMs is the longest time in which a partition with records due acked nothing.
 	GapMs float64 `json:"gap_ms,omitempty"`
-	// Of the acked records: never read, and read more than once. Refused were not acked.
+	// Lost counts acked records that were never read, Doubled counts records read more than once, and
+	// Refused counts records that the producer failed to write.
 	Lost    int64 `json:"lost"`
 	Doubled int64 `json:"doubled"`
 	Refused int64 `json:"refused"`
-	// Fault is why the run is worth nothing, if it is.
+	// Fault explains why the run is invalid. It is empty for a valid run.
 	Fault string `json:"fault,omitempty"`
 }
 
-// MBps is the rate of the run.
+// MBps returns the throughput of the run in MB/s.
 func (r Result) MBps() float64 { return r.MB / r.Seconds }

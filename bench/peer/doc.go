@@ -1,12 +1,11 @@
-// Package peer gathers Apache Kafka and says how to run it, so that the
-// comparison can put it beside Tidewater on the same machine. It starts nothing
-// but Maven: processes belong to the caller.
+// Package peer downloads Apache Kafka and builds the commands that run it, so that bench can
+// compare it with Tidewater on the same machine. The package runs only Maven and Kafka's storage
+// tool. The caller starts and stops the brokers.
 //
-// Kafka comes from Maven Central, as the jars of the versions in pom.xml, into a
-// directory outside the repository; Maven's own settings (mirrors, proxies)
-// apply. It needs a Java runtime and Maven: on Debian and Ubuntu
-// `apt-get install default-jre-headless maven`.
+// Maven downloads the jars of the versions in pom.xml from Maven Central into a directory outside
+// the repository. Maven's own settings (mirrors, proxies) apply. The package needs a Java runtime
+// and Maven: on Debian and Ubuntu, `apt-get install default-jre-headless maven`.
 //
-// A node is broker and controller in one process (KRaft), with Kafka's default
-// heap and collector and its default settings, but for what its properties say.
+// Each node is a broker and a KRaft controller in one process. It uses Kafka's default heap size,
+// garbage collector and settings, except for those in Cluster.properties.
 package peer

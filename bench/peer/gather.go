@@ -18,15 +18,15 @@ var pom []byte
 //go:embed log4j2.xml
 var logging []byte
 
-// Kafka is a gathered Kafka.
+// Kafka is a downloaded Kafka installation.
 type Kafka struct {
 	Version string
 	java    string
-	dir     string // of the version; libs/ has the jars
+	dir     string // this version's directory; the jars are in libs/
 }
 
-// Gather returns the Kafka of pom.xml below dir, fetching it if it is not there
-// whole.
+// Gather returns the Kafka version that pom.xml names. It downloads it into dir unless a complete
+// copy is already there.
 func Gather(ctx context.Context, dir string) (*Kafka, error) {
 	java, err := need("java", "a Java runtime: apt-get install default-jre-headless")
 	if err != nil {
@@ -47,7 +47,7 @@ func Gather(ctx context.Context, dir string) (*Kafka, error) {
 	return k, k.writeLogging()
 }
 
-// fetch fills the directory; pom.xml is written last and stands for the whole.
+// fetch downloads the jars. It creates pom.xml last, so that file marks a complete download.
 func (k *Kafka) fetch(ctx context.Context) error {
 	maven, err := need("mvn", "Maven: apt-get install maven")
 	if err != nil {

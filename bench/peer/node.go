@@ -12,31 +12,29 @@ import (
 	"tidewater/internal/devenv/run"
 )
 
-// heap is what kafka-server-start gives a broker.
+// heap is the default heap size of kafka-server-start.
 const heap = "1g"
 
 // Node is one broker with its controller.
 type Node struct {
 	ID         int
 	Dir        string // holds its properties and its data
-	Addr       string // where clients come
-	Advertised string // where clients are told to come; Addr if empty
-	Controller string // where the controllers talk
+	Addr       string // the address of the client listener
+	Advertised string // the advertised address; Addr if empty
+	Controller string // the address of the controller listener
 }
 
-// Cluster is the nodes that know each other, and how they differ from Kafka as
-// shipped.
+// Cluster describes a cluster's nodes and the settings that differ from Kafka's defaults.
 type Cluster struct {
 	ID    string
 	Nodes []Node
-	// Durable makes a broker sync each append before it is answered
-	// (log.flush.interval.messages=1).
+	// Durable makes a broker sync each append before it acks (log.flush.interval.messages=1).
 	Durable bool
 	// Properties are further lines of server.properties.
 	Properties []string
 }
 
-// NewCluster makes the nodes of a cluster below dir, with free ports.
+// NewCluster describes a cluster with directories below dir and free ports. It starts nothing.
 func NewCluster(dir string, nodes int, durable bool) (*Cluster, error) {
 	var id [16]byte
 	_, _ = rand.Read(id[:]) // never fails
@@ -66,30 +64,31 @@ func (k *Kafka) Prepare(c *Cluster, n Node) error {
 	return nil
 }
 
-// Broker is the command that runs a node until it is signalled.
+// Broker returns the command that runs a node.
 func (k *Kafka) Broker(n Node) *exec.Cmd {
 	return k.command(heap, "INFO", "kafka.Kafka", n.properties())
 }
 
-// Tool is the command that runs a tool of Kafka by its class; it logs warnings only.
+// Tool returns the command that runs the Kafka tool with the given main class. The tool logs only
+// warnings and errors.
 func (k *Kafka) Tool(class string, args ...string) *exec.Cmd {
 	return k.command("512m", "WARN", class, args...)
 }
 
-// command runs a class with the collector that Kafka's own scripts ask for.
+// command returns a command that runs a class with the JVM options of Kafka's own scripts.
 func (k *Kafka) command(heap, level, class string, args ...string) *exec.Cmd {
 	return exec.Command(k.java, append([]string{"-Xms" + heap, "-Xmx" + heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
 		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
 		"-Dlog4j2.configurationFile=" + k.logging(), "-Dbench.level=" + level, "-cp", filepath.Join(k.libs(), "*"), class}, args...)...)
 }
 
-// Data is where the node's logs are.
+// Data returns the node's log directory (log.dirs).
 func (n Node) Data() string { return filepath.Join(n.Dir, "data") }
 
 func (n Node) properties() string { return filepath.Join(n.Dir, "server.properties") }
 
-// properties are what a cluster of one or three on loopback needs. Deleted files
-// go after a second and not after a minute, for the room of the next run.
+// properties returns server.properties for a cluster of one or three nodes on loopback. Kafka
+// deletes segment files after a second instead of a minute, to free space for the next run.
 func (c *Cluster) properties(n Node) string {
 	var voters []string
 	for _, v := range c.Nodes {

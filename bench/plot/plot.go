@@ -1,6 +1,5 @@
-// Package plot draws the comparison's figures as SVG: latency by percentile, both
-// axes logarithmic, a line for each broker. It knows nothing of brokers and keeps
-// nothing.
+// Package plot draws latency by percentile as SVG, with logarithmic axes and one line per broker.
+// It has no state and does no I/O.
 package plot
 
 import (
@@ -16,7 +15,7 @@ type Line struct {
 	Ms   []float64
 }
 
-// Percentiles are where lines have their points.
+// Percentiles returns the percentiles at which each line has a point.
 func Percentiles() []float64 { return []float64{50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99} }
 
 // The canvas and the plot inside it, in pixels.
@@ -61,7 +60,7 @@ func Latency(title string, lines []Line) []byte {
 	return b.Bytes()
 }
 
-// bounds are the decades around all points.
+// bounds returns the exponents of the powers of ten that enclose all points.
 func bounds(lines []Line) (lo, hi float64) {
 	lo, hi = math.Inf(1), math.Inf(-1)
 	for _, l := range lines {
@@ -92,6 +91,6 @@ func draw(b *bytes.Buffer, l Line, i int, x, y func(float64) float64) {
 
 func text(b *bytes.Buffer, x, y float64, anchor, colour, s string) {
 	fmt.Fprintf(b, `<text x="%.1f" y="%.1f" text-anchor="%s" fill="%s">`, x, y, anchor, colour)
-	_ = xml.EscapeText(b, []byte(s)) // a buffer takes everything
+	_ = xml.EscapeText(b, []byte(s)) // writes to a bytes.Buffer cannot fail
 	b.WriteString("</text>\n")
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestLatencyIsXML shows that a drawing is well-formed whatever the names and
-// numbers, and has a line with all points for each broker.
+// TestLatencyIsXML shows that a plot is well-formed XML with one line per broker, even with special
+// characters, zero latencies and missing points.
 func TestLatencyIsXML(t *testing.T) {
 	ms := make([]float64, len(Percentiles()))
 	for i := range ms {
