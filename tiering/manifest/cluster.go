@@ -9,7 +9,7 @@ import (
 // Reason is why an incarnation was taken.
 type Reason uint8
 
-// The reasons. Only these take a number.
+// The only operations that take a new incarnation.
 const (
 	ReasonCreate  Reason = 1
 	ReasonRestore Reason = 2
@@ -17,12 +17,12 @@ const (
 	ReasonMount   Reason = 4
 )
 
-// Root is the object by which an incarnation is taken.
+// Root is the object that claims an incarnation. The process that creates it owns that number.
 type Root struct {
-	Header  Header // Header.Incarnation is the one taken
+	Header  Header // Header.Incarnation is the claimed number
 	Parent  uint32 // the incarnation whose data it continues, 0 for none
 	Reason  Reason
-	Writer  string // unique to the taker
+	Writer  string // identifies the process that made the claim
 	Created int64  // milliseconds since the Unix epoch
 }
 
@@ -37,15 +37,14 @@ func (r *Root) AppendTo(b []byte) []byte {
 	return sealFrom(e.b, start)
 }
 
-// Metadata is what a cluster knows of itself, for restores and replicas.
+// Metadata is a snapshot of the cluster's metadata, for restores and read replicas.
 type Metadata struct {
 	Header  Header
 	Number  uint64
 	Epoch   record.LeaderEpoch // the controller's term
 	Created int64              // milliseconds since the Unix epoch by the writer's clock
-	Series  []Series           // of every broker and boot whose tails may matter
-	// NextProducerID and NextSchemaID are the counters after everything that
-	// was handed out.
+	Series  []Series           // all series whose tail objects may still be needed
+	// NextProducerID and NextSchemaID are higher than every id assigned so far.
 	NextProducerID int64
 	NextSchemaID   int64
 	// Blob is the controller's state; its format belongs to broker/cluster.
@@ -70,7 +69,7 @@ func (m *Metadata) AppendTo(b []byte) []byte {
 	return sealFrom(e.b, start)
 }
 
-// DecodeMetadata reads what AppendTo gave. Blob points into p.
+// DecodeMetadata decodes the output of Metadata.AppendTo. Blob aliases p.
 func DecodeMetadata(p []byte) (*Metadata, error) {
 	d, err := unseal(p)
 	if err != nil {
@@ -89,8 +88,8 @@ func DecodeMetadata(p []byte) (*Metadata, error) {
 	return m, d.end("cluster metadata")
 }
 
-// Class orders the capture of a cut: a lower class is captured, and confirmed
-// by the bucket, before a higher one.
+// Class orders the partitions of a cut. The ends of a lower class are captured, and confirmed to be
+// in the bucket, before those of a higher class.
 type Class uint8
 
 // The classes. Group offsets are captured before the data that they refer to, and prepared
@@ -102,7 +101,7 @@ const (
 	ClassData         Class = 3
 )
 
-// ClassOf gives the class of a topic.
+// ClassOf returns the class of a topic.
 func ClassOf(topic string) Class {
 	switch topic {
 	case "__transaction_state":
@@ -113,14 +112,14 @@ func ClassOf(topic string) Class {
 	return ClassData
 }
 
-// CutEnd is how far one partition reaches in a cut.
+// CutEnd is the end offset of one partition in a cut.
 type CutEnd struct {
 	Topic     string
 	Partition record.PartitionID
-	End       record.Offset // exclusive; all below is in the bucket
+	End       record.Offset // exclusive; all lower offsets are in the bucket
 }
 
-// Cut is a set of offsets that fit together.
+// Cut holds the end offsets of all partitions, captured in an order that tears no transaction.
 type Cut struct {
 	Header   Header
 	Number   uint64
@@ -146,7 +145,7 @@ func (c *Cut) AppendTo(b []byte) []byte {
 	return sealFrom(e.b, start)
 }
 
-// DecodeCut reads what AppendTo gave.
+// DecodeCut decodes the output of Cut.AppendTo.
 func DecodeCut(p []byte) (*Cut, error) {
 	d, err := unseal(p)
 	if err != nil {

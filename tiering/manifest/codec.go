@@ -7,7 +7,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// Least encoded sizes, which bound what a count may claim.
+// Minimum encoded sizes. The decoder uses them to reject counts that cannot fit in the input.
 const (
 	entryBytesMin   = 1 + 3*2 + 4*8 + 2*4 + 4 + 4 + 2*8
 	pageBytesMin    = 2 + 2*8 + 4 + 3*8
@@ -48,7 +48,7 @@ func (m *Manifest) AppendTo(b []byte) []byte {
 	return sealFrom(e.b, start)
 }
 
-// Decode reads what AppendTo gave.
+// Decode decodes and validates the output of Manifest.AppendTo.
 func Decode(p []byte) (*Manifest, error) {
 	d, err := unseal(p)
 	if err != nil {
@@ -84,7 +84,7 @@ func Decode(p []byte) (*Manifest, error) {
 	return m, m.check()
 }
 
-// check refuses what no writer writes.
+// check rejects a manifest that no correct writer produces, such as one with overlapping entries.
 func (m *Manifest) check() error {
 	next := record.Offset(-1)
 	for _, p := range m.Pages {
@@ -183,7 +183,7 @@ func (d *decoder) entries() []Entry {
 	return list
 }
 
-// AppendPage encodes spilled entries.
+// AppendPage encodes a page with the entries that Manifest.Spill returned.
 func AppendPage(b []byte, h Header, id record.PartitionID, topic string, entries []Entry) []byte {
 	start := len(b)
 	e := &encoder{b: appendHeader(b, magicPage, h)}
@@ -192,7 +192,7 @@ func AppendPage(b []byte, h Header, id record.PartitionID, topic string, entries
 	return sealFrom(e.b, start)
 }
 
-// DecodePage reads what AppendPage gave.
+// DecodePage decodes the output of AppendPage.
 func DecodePage(p []byte) ([]Entry, error) {
 	d, err := unseal(p)
 	if err != nil {
@@ -209,8 +209,8 @@ func DecodePage(p []byte) ([]Entry, error) {
 	return list, nil
 }
 
-// AppendBoundary encodes a boundary: everything of the partition's manifests
-// below the number in its key may be gone.
+// AppendBoundary encodes a boundary, which declares that the partition's manifests below n may have
+// been deleted.
 func AppendBoundary(b []byte, h Header, n uint64) []byte {
 	start := len(b)
 	e := &encoder{b: appendHeader(b, magicBoundary, h)}

@@ -17,8 +17,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
 
-// format is one object format: a sample of every field, and its decoder as a
-// function that gives back the encoding of what it read.
+// format describes one object format: a sample with every field set, and a function that decodes
+// bytes and encodes the result again.
 type format struct {
 	name   string
 	sample []byte
@@ -113,8 +113,8 @@ func again(x appender, err error) ([]byte, error) {
 	return x.AppendTo(nil), nil
 }
 
-// Bytes written by this version stay readable for ever: each format's sample
-// equals its golden file and decodes to what was encoded.
+// Objects written by this version must stay readable. Each format's sample equals its golden file
+// and survives a round trip.
 func TestFormatsAreGolden(t *testing.T) {
 	for _, f := range formats() {
 		path := filepath.Join("testdata", f.name+".hex")
@@ -135,8 +135,8 @@ func TestFormatsAreGolden(t *testing.T) {
 	}
 }
 
-// Every flipped byte and every cut is noticed; a newer version is refused by
-// name.
+// Decoders detect every flipped byte and every truncation. The error for a newer format names its
+// version.
 func TestDamageIsNoticed(t *testing.T) {
 	for _, f := range formats() {
 		_, head, err := manifest.DecodeSegmentHeader(f.sample)
@@ -166,7 +166,7 @@ func TestDamageIsNoticed(t *testing.T) {
 	}
 }
 
-// FuzzDecode: no decoder panics or hands back what it would not write.
+// FuzzDecode checks that no decoder panics, and that every decoded value survives a round trip.
 func FuzzDecode(f *testing.F) {
 	list := formats()
 	for i, x := range list {
@@ -174,7 +174,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, p []byte) {
 		x := list[int(kind)%len(list)]
-		// Give random bytes a right checksum now and then, to get past it.
+		// Also try the input with a valid checksum, to reach the code after the checksum test.
 		for _, in := range [][]byte{p, resum(p)} {
 			out, err := x.redo(in)
 			if err != nil || x.name == "page" {
@@ -197,7 +197,7 @@ func resum(p []byte) []byte {
 	return append(body, byte(c>>24), byte(c>>16), byte(c>>8), byte(c))
 }
 
-// Keys sort as what they name does, and read back.
+// Keys sort in the order of their numbers and offsets, and can be parsed again.
 func TestKeysAreReadable(t *testing.T) {
 	d := testDir()
 	want := "acme/AQIDBAAAAAAAAAAAAAAAAA/00000003/flights~qrsAAAAAAAAAAAAAAAAAAA/7/00000000000000000100-00000000000000000101-0000000005-1-3.e5.1.8.segment"

@@ -1,15 +1,13 @@
-// Package manifest says what is in the bucket: the layout of keys, the format
-// of every object of a tiered log, and the numbered manifests by which one
-// writer at a time, fenced by incarnation and leader epoch, states which
-// objects hold a partition.
+// Package manifest defines the contents of the bucket: the layout of the keys and the format of
+// every object of a tiered log. Numbered manifests list the objects that hold a partition. One
+// writer at a time writes them, fenced by incarnation and leader epoch.
 //
-// It stands between archive, which writes, and remote, restore and
-// readreplica, which read. docs/formats/bucket.md is the contract that foreign
-// clusters read by; the code follows it.
+// Package archive writes these objects. Packages remote, restore and readreplica read them.
+// docs/formats/bucket.md is the specification that other clusters rely on, and the code follows it.
 //
-//	tenant/cluster/root/00000002                      an incarnation was taken
+//	tenant/cluster/root/00000002                      claims incarnation 2
 //	tenant/cluster/00000002/meta/0000000000000007     cluster metadata
-//	                       /cut/0000000000000031      offsets that fit together
+//	                       /cut/0000000000000031      consistent end offsets
 //	                       /series/1-3                broker 1, boot 3 writes tails
 //	                       /tail/1-3/0000000000000044 newest batches of broker 1
 //	                       /flights~<topic id>/0/manifest/0000000000000012
@@ -17,16 +15,15 @@
 //	                       /flights~<topic id>/0/<base>-<last>-<epoch>-<writer>.index
 //
 // Invariants:
-//   - Objects are immutable and uniquely named; names are never used again
-//     with other bytes.
-//   - Manifest N+1 counts only when, after it was created, N still exists and
-//     nothing above N+1 does, neither a manifest nor a boundary. Manifests are
-//     deleted upwards and only below a boundary that was raised before.
-//   - A manifest's epoch never goes back along its numbers.
-//   - Data before manifest: every key that a manifest names was stored before.
-//   - A key leaves the bucket only when a manifest listed it as retired and
-//     the grace period passed by the store's own clock.
+//   - Objects are immutable. A key is never reused for different bytes.
+//   - Manifest N+1 counts (is valid) only if, after it was created, N still exists and no manifest
+//     or boundary exists above N+1. Manifests are deleted in ascending order, and only below a
+//     boundary that was written first.
+//   - A later manifest never has a lower epoch.
+//   - Every object that a manifest refers to was stored before the manifest.
+//   - An object is deleted only after a manifest has listed it as retired and the grace period has
+//     passed on the store's clock.
 //
-// Writer and Reader belong to one caller at a time and start no goroutine.
-// All their state can be had again from the bucket.
+// Writer and Reader are not safe for concurrent use and start no goroutines. All their state can be
+// reloaded from the bucket.
 package manifest

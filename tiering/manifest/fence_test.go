@@ -44,9 +44,9 @@ func grow(ctx context.Context, w *manifest.Writer) error {
 	return w.Write(ctx, next, 1)
 }
 
-// A writer sleeps at manifest 10 while its successor writes hundreds and
-// collects; it wakes and creates 11, which is absent. The write must not count,
-// readers must not follow it, and the successor goes on.
+// A writer pauses at manifest 10 while its successor writes hundreds more and deletes the old ones.
+// The first writer then creates the deleted number 11. That write must not count, readers must not
+// follow it, and the successor must be able to continue.
 func TestSleepingWriterIsFencedAfterCollection(t *testing.T) {
 	ctx := t.Context()
 	mem := objstore.NewMem(time.Now)
@@ -85,8 +85,8 @@ func TestSleepingWriterIsFencedAfterCollection(t *testing.T) {
 	}
 }
 
-// The stray 11 when the reader polls before anything else changed: 10 is gone,
-// so 11 is not news.
+// A reader at manifest 10 polls after a fenced writer has created number 11 again. Manifest 10 is
+// deleted, so the reader must not accept 11.
 func TestReaderDoesNotFollowAStrayManifest(t *testing.T) {
 	ctx := t.Context()
 	mem := objstore.NewMem(time.Now)
@@ -113,8 +113,8 @@ func TestReaderDoesNotFollowAStrayManifest(t *testing.T) {
 	}
 }
 
-// A manifest's reply is lost: the writer finds its own bytes. Another writer's
-// bytes under the number are a conflict (older epoch) or the end (newer epoch).
+// A writer finds that its manifest number exists. Its own bytes, after a lost reply, mean success.
+// Another writer's bytes mean ErrConflict for an older epoch and ErrFenced for a newer one.
 func TestTakenNumberIsOwnConflictOrFence(t *testing.T) {
 	ctx := t.Context()
 	mem := objstore.NewMem(time.Now)
@@ -147,8 +147,8 @@ func TestTakenNumberIsOwnConflictOrFence(t *testing.T) {
 	}
 }
 
-// Collection dies after every call in turn; whatever is left, the numbers that
-// exist are an upper run, a new writer goes on, and the sleeper stays fenced.
+// Collect crashes at each store call in turn. After every crash the remaining manifests are the
+// newest ones without a gap, a new writer can continue, and a paused writer stays fenced.
 func TestCollectionMayDieAnywhere(t *testing.T) {
 	ctx := t.Context()
 	for call := int64(1); ; call++ {
@@ -178,8 +178,8 @@ func TestCollectionMayDieAnywhere(t *testing.T) {
 	}
 }
 
-// crashAt panics at the given call, counted from the boundary's on: opening and
-// growing before it pass.
+// crashAt returns a hook that panics at the given store call. It starts counting when the boundary
+// is written, so earlier calls succeed.
 func crashAt(call int64) func(objstore.Call) {
 	seen := int64(0)
 	return func(c objstore.Call) {
@@ -191,8 +191,7 @@ func crashAt(call int64) func(objstore.Call) {
 	}
 }
 
-// Two takers race for an incarnation: both get one, not the same; the lower is
-// fenced from then on.
+// Two processes race for an incarnation. They get different numbers, and the lower one is fenced.
 func TestIncarnationsAreTakenOnce(t *testing.T) {
 	ctx := t.Context()
 	mem := objstore.NewMem(time.Now)
@@ -230,8 +229,8 @@ func TestSeriesAreClaimedOnce(t *testing.T) {
 	}
 }
 
-// Something else answers for the object by which the next incarnation would be
-// taken: a broker that took it for one would not ack tiered topics any more.
+// The store returns something other than a root for the next incarnation's key. This must not fence
+// the broker, which would stop acking writes to tiered topics.
 func TestOnlyARootFences(t *testing.T) {
 	mem := objstore.NewMem(time.Now)
 	l, err := manifest.TakeIncarnation(t.Context(), mem, manifest.Layout{ClusterID: [16]byte{1}}, 0, manifest.ReasonCreate, "a")

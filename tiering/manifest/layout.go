@@ -9,21 +9,21 @@ import (
 	"tidewater/internal/record"
 )
 
-// DefaultTenant is the tenant of clusters that name none.
+// DefaultTenant is the tenant of a cluster that does not configure one.
 const DefaultTenant = "default"
 
-// Layout makes the keys of one incarnation of one cluster.
+// Layout builds the keys of one incarnation of one cluster.
 type Layout struct {
 	Tenant      string
 	ClusterID   [16]byte
 	Incarnation uint32
 }
 
-// ClusterName is a cluster id as it stands in keys and as Kafka clients see it:
-// unpadded URL-safe base64.
+// ClusterName formats a cluster id as it appears in keys and to Kafka clients: unpadded URL-safe
+// base64.
 func ClusterName(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
 
-// ParseClusterName reads what ClusterName gives.
+// ParseClusterName parses the output of ClusterName.
 func ParseClusterName(s string) ([16]byte, error) {
 	t, err := record.ParseTopicID(s)
 	if err != nil {
@@ -32,12 +32,12 @@ func ParseClusterName(s string) ([16]byte, error) {
 	return t, nil
 }
 
-// Header is the header of this incarnation's objects.
+// Header returns the header of this incarnation's objects.
 func (l Layout) Header() Header {
 	return Header{ClusterID: l.ClusterID, Incarnation: l.Incarnation, Tenant: l.tenant()}
 }
 
-// At is the same cluster in another incarnation.
+// At returns the layout of another incarnation of the same cluster.
 func (l Layout) At(incarnation uint32) Layout {
 	l.Incarnation = incarnation
 	return l
@@ -52,19 +52,19 @@ func (l Layout) tenant() string {
 
 func (l Layout) cluster() string { return l.tenant() + "/" + ClusterName(l.ClusterID) + "/" }
 
-// Prefix is what every key of the incarnation begins with.
+// Prefix returns the common prefix of the incarnation's keys.
 func (l Layout) Prefix() string { return fmt.Sprintf("%s%08d/", l.cluster(), l.Incarnation) }
 
-// RootPrefix and Root name the objects by which incarnations are taken.
+// RootPrefix and Root return the prefix and the keys of the objects that claim incarnations.
 func (l Layout) RootPrefix() string { return l.cluster() + "root/" }
 func (l Layout) Root(incarnation uint32) string {
 	return fmt.Sprintf("%s%08d", l.RootPrefix(), incarnation)
 }
 
-// number is how a count stands in a key: sorted as text, as by value.
+// number formats n for a key. The padding makes keys sort in numeric order.
 func number(n uint64) string { return fmt.Sprintf("%016d", n) }
 
-// parseNumber reads the last part of a key; false if it is no number.
+// parseNumber parses the last path element of a key. It returns false if that is not a number.
 func parseNumber(key string) (uint64, bool) {
 	s := key[strings.LastIndexByte(key, '/')+1:]
 	if len(s) != 16 {
@@ -74,19 +74,19 @@ func parseNumber(key string) (uint64, bool) {
 	return n, err == nil
 }
 
-// MetadataPrefix and CutPrefix hold numbered objects of the cluster.
+// MetadataPrefix and CutPrefix return the prefixes of the numbered metadata objects and cuts.
 func (l Layout) MetadataPrefix() string { return l.Prefix() + "meta/" }
 func (l Layout) CutPrefix() string      { return l.Prefix() + "cut/" }
 
-// Metadata and Cut are the keys of one of them.
+// Metadata and Cut return the keys of metadata object n and cut n.
 func (l Layout) Metadata(n uint64) string { return l.MetadataPrefix() + number(n) }
 func (l Layout) Cut(n uint64) string      { return l.CutPrefix() + number(n) }
 
-// Losses is the key of what the restore that made this incarnation did not find.
+// Losses returns the key of the Losses object of the restore that created this incarnation.
 func (l Layout) Losses() string { return l.Prefix() + "losses" }
 
-// Series is one life of one broker: the numbers of its tail objects run from 1
-// and no other process ever uses them.
+// Series identifies one run of one broker process. Its tail objects are numbered from 1, and no
+// other process writes to the series.
 type Series struct {
 	Node int32
 	Boot uint32
@@ -94,7 +94,7 @@ type Series struct {
 
 func (s Series) String() string { return fmt.Sprintf("%d-%d", s.Node, s.Boot) }
 
-// ParseSeries reads what String gives.
+// ParseSeries parses the output of Series.String.
 func ParseSeries(text string) (Series, error) {
 	node, boot, ok := strings.Cut(text, "-")
 	n, err := strconv.ParseInt(node, 10, 32)
@@ -105,14 +105,14 @@ func ParseSeries(text string) (Series, error) {
 	return Series{Node: int32(n), Boot: uint32(b)}, nil
 }
 
-// SeriesPrefix and SeriesKey name the objects by which a series is claimed.
+// SeriesPrefix and SeriesKey return the prefix and the keys of the objects that claim series.
 func (l Layout) SeriesPrefix() string       { return l.Prefix() + "series/" }
 func (l Layout) SeriesKey(s Series) string  { return l.SeriesPrefix() + s.String() }
 func (l Layout) TailsPrefix() string        { return l.Prefix() + "tail/" }
 func (l Layout) TailPrefix(s Series) string { return l.TailsPrefix() + s.String() + "/" }
 
-// Tail is the key of one tail object, TailManifest that of a list of them. A
-// list sorts after all tails, so that one listing shows both.
+// Tail returns the key of a tail object, and TailManifest the key of a tail manifest. The manifests
+// sort after all tail objects of their series, so one listing returns both.
 func (l Layout) Tail(s Series, n uint64) string { return l.TailPrefix(s) + number(n) }
 func (l Layout) TailManifestPrefix(s Series) string {
 	return l.TailPrefix(s) + "manifest/"
@@ -121,22 +121,22 @@ func (l Layout) TailManifest(s Series, n uint64) string {
 	return l.TailManifestPrefix(s) + number(n)
 }
 
-// Dir makes the keys of one partition.
+// Dir builds the keys of one partition.
 type Dir struct {
 	Layout Layout
 	Topic  string
 	ID     record.PartitionID
 }
 
-// Prefix is what every key of the partition begins with.
+// Prefix returns the common prefix of the partition's keys.
 func (d Dir) Prefix() string {
 	return fmt.Sprintf("%s%s~%s/%d/", d.Layout.Prefix(), d.Topic, d.ID.Topic, d.ID.Partition)
 }
 
-// ManifestPrefix holds the manifests and, sorted after them, the boundaries.
+// ManifestPrefix returns the prefix of the manifests and boundaries. Boundaries sort last.
 func (d Dir) ManifestPrefix() string { return d.Prefix() + "manifest/" }
 
-// Manifest and Boundary are the keys of one of them.
+// Manifest and Boundary return the keys of manifest n and boundary n.
 func (d Dir) Manifest(n uint64) string { return d.ManifestPrefix() + number(n) }
 func (d Dir) Boundary(n uint64) string { return d.ManifestPrefix() + boundaryWord + number(n) }
 
@@ -151,12 +151,11 @@ func parseBoundary(key string) (uint64, bool) {
 	return parseNumber(s)
 }
 
-// Range says what an object of a partition holds, for its name. Last is
-// inclusive.
+// Range describes the contents of a partition's object, and determines its key. Last is inclusive.
 type Range struct {
 	Base, Last record.Offset
 	Epoch      record.LeaderEpoch
-	// Writer is unique to one write of one process: series and count.
+	// Writer is unique to one write of one process. It consists of the series and a counter.
 	Writer string
 }
 
@@ -164,11 +163,11 @@ func (d Dir) object(r Range, kind string) string {
 	return fmt.Sprintf("%s%020d-%020d-%010d-%s.%s", d.Prefix(), r.Base, r.Last, r.Epoch, r.Writer, kind)
 }
 
-// Segment, Index and Page are keys of data objects.
+// Segment, Index and Page return the keys of data objects.
 func (d Dir) Segment(r Range) string { return d.object(r, "segment") }
 func (d Dir) Index(r Range) string   { return d.object(r, "index") }
 func (d Dir) Page(r Range) string    { return d.object(r, "page") }
 
-// Warehouse is the folder of the cluster's tables. It is of no incarnation: a
-// table's pointers and files go on through restores.
+// Warehouse returns the folder of the cluster's tables. It is outside all incarnations, because a
+// table's pointers and files survive restores.
 func (l Layout) Warehouse() string { return l.cluster() + "warehouse" }

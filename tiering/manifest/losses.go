@@ -9,28 +9,29 @@ import (
 	"tidewater/internal/record"
 )
 
-// Losses is what a restore did not find in the bucket. It is stored with the new incarnation,
-// because only this restore can find it out: the restored logs look complete. If the restore dies
-// before anybody has read its report, the next one continues from here.
+// Losses lists the data that a restore did not find in the bucket. It is stored with the new
+// incarnation because it cannot be computed later: the restored logs look complete. If the restore
+// crashes before the operator has seen its report, the next restore starts from this object.
 type Losses struct {
 	Header Header
-	// NewestTail is when the lost cluster wrote its newest tail object, in ms since the Unix epoch; 0:
-	// it never did.
+	// NewestTail is when the lost cluster wrote its newest tail object, in ms since the Unix epoch.
+	// It is 0 if the cluster wrote none.
 	NewestTail int64
 	// Unlisted are partitions with records whose topic is not in the cluster metadata.
 	Unlisted []record.PartitionID
 	Gaps     []Gap
-	// Parts are those of committed transactions that may lack records.
+	// Parts are the parts of committed transactions that may be missing records.
 	Parts []LostPart
-	// Late are the brokers that had not reached the bucket for long. Builds before wrote none.
+	// Late lists the brokers whose last upload was long before the loss. Older builds omit this
+	// field.
 	Late []LateBroker
 }
 
-// LateBroker is a broker that had not reached the bucket for long before the loss.
+// LateBroker is a broker whose last upload was long before the cluster was lost.
 type LateBroker struct {
 	Node  int32
-	Wrote int64 // when it last did, by its clock, in ms since the Unix epoch
-	// Partitions are those that it led last, as far as the bucket shows that.
+	Wrote int64 // time of the last upload on the broker's clock, in ms since the Unix epoch
+	// Partitions are the partitions that the broker last led, according to the bucket.
 	Partitions []LatePartition
 }
 
@@ -40,15 +41,16 @@ type LatePartition struct {
 	Partition int32
 }
 
-// Gap says that a restored log ends where the bucket lacks records, although the bucket has later
-// ones, up to Behind.
+// Gap describes a restored log that ends early because records are missing from the bucket. The
+// bucket has later records, up to Behind.
 type Gap struct {
 	Partition record.PartitionID
 	Behind    record.Offset // exclusive
 }
 
-// LostPart is what a committed transaction wrote to one partition. The restored log may lack its
-// records from Missing on. First is its first restored record, equal to Missing for none.
+// LostPart is the part of a committed transaction in one partition. Its records from offset Missing
+// on may be absent from the restored log. First is the offset of its first restored record, or
+// equal to Missing if none was restored.
 type LostPart struct {
 	Topic          string
 	Partition      int32
@@ -56,7 +58,7 @@ type LostPart struct {
 	First, Missing record.Offset
 }
 
-// Least encoded sizes.
+// Minimum encoded sizes.
 const (
 	gapBytes         = 16 + 4 + 8
 	lostPartBytesMin = 2 + 4 + 3*8
@@ -86,7 +88,7 @@ func (l *Losses) AppendTo(b []byte) []byte {
 		e.i64(int64(p.Missing))
 	}
 	if len(l.Late) == 0 {
-		return sealFrom(e.b, start) // builds before can read it
+		return sealFrom(e.b, start) // omit the empty list, so that older builds can decode the object
 	}
 	e.u32(uint32(len(l.Late)))
 	for _, b := range l.Late {
@@ -135,8 +137,8 @@ func DecodeLosses(p []byte) (*Losses, error) {
 	return l, d.end("losses of a restore")
 }
 
-// ReadLosses reads what the restore that made an incarnation did not find. It is empty if the
-// incarnation was not made by a restore, or by a build that did not store it.
+// ReadLosses reads the losses of the restore that created an incarnation. The result is empty if no
+// restore created the incarnation, or if an older build did not store its losses.
 func ReadLosses(ctx context.Context, store objstore.Store, l Layout) (*Losses, error) {
 	body, err := store.Get(ctx, l.Losses(), 0, -1)
 	if errors.Is(err, objstore.ErrNotFound) {

@@ -8,20 +8,20 @@ import (
 	"tidewater/internal/record"
 )
 
-// Kind is what an entry points at.
+// Kind is the type of object that an entry refers to.
 type Kind uint8
 
-// The kinds of entries. Extents of shared objects are written by restores and
-// by later versions that merge small partitions, Parquet by later versions that
-// keep one copy.
+// The kinds of entries. An extent is a part of a shared object. Restores write extents, and future
+// versions may use them to merge small partitions. KindParquet is reserved for future versions that
+// keep only one copy of the records.
 const (
 	KindSegment Kind = 1
 	KindExtent  Kind = 2
 	KindParquet Kind = 3
 )
 
-// Entry is a run of batches in the bucket: Length bytes at Position of the
-// object Key. Keys are full, since they may be of an older incarnation.
+// Entry describes consecutive batches in the bucket: Length bytes at Position in the object Key.
+// Keys include their full prefix, because they may belong to an older incarnation.
 type Entry struct {
 	Kind       Kind
 	Key        string
@@ -32,17 +32,17 @@ type Entry struct {
 	Base, Last record.Offset // inclusive
 	// FirstEpoch and LastEpoch are those of the first and last batch.
 	FirstEpoch, LastEpoch record.LeaderEpoch
-	// Generation is 0 as produced; compaction and erase count it up.
+	// Generation is 0 for batches as they were produced. Compaction and erasure increment it.
 	Generation    uint32
 	CRC           uint32 // CRC-32C of the bytes
 	MaxTimestamp  int64  // milliseconds since the Unix epoch, -1 for none
 	MaxProducerID int64  // -1 for none
 }
 
-// Next is the exclusive end.
+// Next returns the offset after the entry's last one.
 func (e *Entry) Next() record.Offset { return e.Last + 1 }
 
-// Page is a list of old entries in an object of its own.
+// Page refers to a separate object that lists old entries, which keeps the manifest small.
 type Page struct {
 	Key        string
 	Base, Last record.Offset
@@ -52,34 +52,32 @@ type Page struct {
 	MaxTimestamp, MaxProducerID int64
 }
 
-// Retired is a key that no entry names any more.
+// Retired is an object that no entry refers to any more. It is deleted after a grace period.
 type Retired struct {
 	Key string
-	// Since is milliseconds since the Unix epoch by the store's clock.
+	// Since is when the object was retired, in ms since the Unix epoch on the store's clock.
 	Since int64
 }
 
-// Manifest states what the bucket holds of a partition: [Start, End) less
-// nothing. It is a value; methods that change it are decisions, Writer.Write
-// makes them true.
+// Manifest lists the objects that hold a partition's offsets [Start, End), without gaps. Its
+// methods change only the value in memory. A change takes effect when Writer.Write stores it.
 type Manifest struct {
 	Header    Header
 	Topic     string
 	Partition record.PartitionID
 	Number    uint64
-	// Writer is unique to one attempt: series, count.
+	// Writer is unique to one write attempt. It consists of the series and a counter.
 	Writer string
 	// Epoch is the leader epoch of the writer.
 	Epoch record.LeaderEpoch
 	// Created is milliseconds since the Unix epoch by the store's clock.
 	Created  int64
 	LogStart record.Offset
-	// End is the exclusive end of what the entries hold; the first offset of
-	// the log if there are none.
+	// End is the offset after the last entry, or the first offset of the log if there are no entries.
 	End record.Offset
-	// StableTo: below it the outcome of every transaction is known and filed.
+	// StableTo is the offset below which the outcome of every transaction is known and stored.
 	StableTo record.Offset
-	// MaxProducerID is the greatest ever archived, -1 for none.
+	// MaxProducerID is the highest producer id ever archived, -1 for none.
 	MaxProducerID int64
 	Epochs        []logio.EpochStart
 	Pages         []Page  // oldest first, before Entries
@@ -87,14 +85,14 @@ type Manifest struct {
 	Retired       []Retired
 }
 
-// Start is the first offset that can be read: the log start, or the first
-// entry when the log begins later in the bucket; End if there is nothing.
+// Start returns the first readable offset: the log start offset or the base offset of the first
+// entry, whichever is higher. It returns End if nothing is readable.
 func (m *Manifest) Start() record.Offset {
 	return max(m.First(), min(m.LogStart, m.End))
 }
 
-// First is the first offset that an entry holds, be it below the log start; End
-// if there is none.
+// First returns the base offset of the first entry, even if it is below the log start offset. It
+// returns End if there are no entries.
 func (m *Manifest) First() record.Offset {
 	switch {
 	case len(m.Pages) > 0:
@@ -105,7 +103,7 @@ func (m *Manifest) First() record.Offset {
 	return m.End
 }
 
-// Clone copies m deeply enough that changes to the copy leave m alone.
+// Clone returns a copy of m that can be changed without affecting m.
 func (m *Manifest) Clone() *Manifest {
 	c := *m
 	c.Epochs = slices.Clone(m.Epochs)
@@ -115,9 +113,9 @@ func (m *Manifest) Clone() *Manifest {
 	return &c
 }
 
-// Append adds an entry at the end. A gap is allowed only where nothing can be
-// read any more: below the log start. The first entry may begin below End, which is
-// inside a batch if clients deleted records up to there before BeginAnew.
+// Append adds an entry at the end. A gap before the entry is allowed only below the log start
+// offset, where nothing is readable. The first entry may start below End: after BeginAnew, End is
+// inside a batch if DeleteRecords moved the log start there.
 func (m *Manifest) Append(e Entry) error {
 	if e.Last < e.Base || e.Length <= 0 {
 		return fmt.Errorf("append manifest entry: offsets %d to %d in %d bytes", e.Base, e.Last, e.Length)
@@ -137,8 +135,8 @@ func (m *Manifest) Append(e Entry) error {
 	return nil
 }
 
-// Replace puts entries in the place of entry i and retires that one's objects; now is the store's
-// clock. They hold the same offsets, except what lies below the log start.
+// Replace replaces entry i with entries and retires the old entry's objects. The new entries must
+// cover the same offsets, but may omit those below the log start. now is the store's time.
 func (m *Manifest) Replace(i int, entries []Entry, now int64) error {
 	old := m.Entries[i]
 	next := old.Base
@@ -156,9 +154,9 @@ func (m *Manifest) Replace(i int, entries []Entry, now int64) error {
 	return nil
 }
 
-// Trim moves the log start up and retires what lies wholly below it; now is
-// the store's clock. It reports whether anything changed. Pages retire whole:
-// their objects are listed by RetirePage.
+// Trim raises the log start offset and retires the entries that are entirely below it. It reports
+// whether anything changed. now is the store's time. While m has pages, Trim retires nothing: the
+// caller must first remove them with OldPage and RetirePage.
 func (m *Manifest) Trim(logStart record.Offset, now int64) bool {
 	changed := false
 	if logStart > m.LogStart {
@@ -176,8 +174,8 @@ func (m *Manifest) Trim(logStart record.Offset, now int64) bool {
 	return changed || n > 0
 }
 
-// BeginAnew retires all entries, and lets the next begin at the log start. There are no
-// pages any more.
+// BeginAnew retires all entries, so that the next entry starts at the log start offset. The caller
+// must have retired all pages.
 func (m *Manifest) BeginAnew(logStart record.Offset, now int64) {
 	for _, e := range m.Entries {
 		m.retireEntry(e, now)
@@ -188,8 +186,8 @@ func (m *Manifest) BeginAnew(logStart record.Offset, now int64) {
 	m.Epochs = slices.DeleteFunc(m.Epochs, func(e logio.EpochStart) bool { return e.Start >= m.End })
 }
 
-// OldPage gives the first page if it lies wholly below the log start; its
-// entries are then read and given to RetirePage.
+// OldPage returns the first page if it is entirely below the log start offset. The caller then
+// reads the page's entries and passes them to RetirePage.
 func (m *Manifest) OldPage() (Page, bool) {
 	if len(m.Pages) > 0 && m.Pages[0].Last < m.LogStart {
 		return m.Pages[0], true
@@ -220,7 +218,7 @@ func (m *Manifest) retire(key string, now int64) {
 	}
 }
 
-// Ripe lists retired keys whose grace period is over.
+// Ripe returns up to keysMax retired keys whose grace period is over.
 func (m *Manifest) Ripe(now, graceMs int64, keysMax int) []string {
 	var keys []string
 	for _, r := range m.Retired {
@@ -236,8 +234,8 @@ func (m *Manifest) Forget(keys []string) {
 	m.Retired = slices.DeleteFunc(m.Retired, func(r Retired) bool { return slices.Contains(keys, r.Key) })
 }
 
-// Spill cuts the oldest n entries off into a page's worth; the caller stores
-// them under key and the page stands in the manifest from then on.
+// Spill replaces the oldest n entries with a page and returns them. The caller must store them
+// under key before it writes the manifest.
 func (m *Manifest) Spill(n int, key string) []Entry {
 	spilled := slices.Clone(m.Entries[:n])
 	p := Page{Key: key, Base: spilled[0].Base, Last: spilled[n-1].Last, Entries: uint32(n), MaxTimestamp: -1, MaxProducerID: -1}
@@ -251,14 +249,14 @@ func (m *Manifest) Spill(n int, key string) []Entry {
 	return spilled
 }
 
-// SetEpochs takes over a history that is at least as long as the one known.
+// SetEpochs replaces the leader epoch history with h, unless h is shorter.
 func (m *Manifest) SetEpochs(h []logio.EpochStart) {
 	if len(h) >= len(m.Epochs) {
 		m.Epochs = slices.Clone(h)
 	}
 }
 
-// Bytes is the size of the data that the entries name.
+// Bytes returns the total data size of all entries, including those in pages.
 func (m *Manifest) Bytes() int64 {
 	var n int64
 	for _, p := range m.Pages {

@@ -8,7 +8,8 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// PutNew stores an object under a name that nobody else uses.
+// PutNew stores an object under a key that no other writer uses. It returns ErrFenced if the key
+// already holds different bytes.
 func PutNew(ctx context.Context, store objstore.Store, key string, body []byte) error {
 	found, err := Create(ctx, store, key, body)
 	if err != nil {
@@ -20,7 +21,7 @@ func PutNew(ctx context.Context, store objstore.Store, key string, body []byte) 
 	return nil
 }
 
-// NewestMetadata reads the newest cluster metadata of an incarnation;
+// NewestMetadata reads the newest cluster metadata of an incarnation. It returns
 // objstore.ErrNotFound if there is none.
 func NewestMetadata(ctx context.Context, store objstore.Store, l Layout) (*Metadata, error) {
 	body, n, err := newestBody(ctx, store, l.MetadataPrefix(), l.Metadata)
@@ -34,7 +35,7 @@ func NewestMetadata(ctx context.Context, store objstore.Store, l Layout) (*Metad
 	return m, nil
 }
 
-// NewestCut reads the newest cut; objstore.ErrNotFound if there is none.
+// NewestCut reads the newest cut. It returns objstore.ErrNotFound if there is none.
 func NewestCut(ctx context.Context, store objstore.Store, l Layout) (*Cut, error) {
 	body, n, err := newestBody(ctx, store, l.CutPrefix(), l.Cut)
 	if err != nil {

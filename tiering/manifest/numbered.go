@@ -10,17 +10,17 @@ import (
 )
 
 var (
-	// ErrFenced: a newer leader or incarnation writes here. The caller stops
-	// writing and deletes nothing.
+	// ErrFenced means that a newer leader or incarnation has taken over. The caller must stop writing
+	// and must not delete anything.
 	ErrFenced = errors.New("a newer writer owns this part of the bucket")
-	// ErrConflict: somebody of the same or an older epoch wrote the next
-	// number, or an earlier write of our own turned out to have happened. The
-	// newest state is loaded; the caller decides again.
+	// ErrConflict means that a writer with the same or an older epoch wrote the next manifest first,
+	// or that an earlier write of this Writer succeeded after all. The Writer has loaded the newest
+	// manifest, and the caller must redo its change on that.
 	ErrConflict = errors.New("another manifest was written first")
 )
 
-// Newest finds the highest number under a prefix of numbered objects, 0 if
-// there is none; after skips numbers known to be older.
+// Newest returns the highest number among the numbered objects under a prefix, or 0 if there is
+// none. It skips the numbers below after.
 func Newest(ctx context.Context, store objstore.Store, prefix string, after uint64) (uint64, error) {
 	found := uint64(0)
 	key := ""
@@ -44,7 +44,7 @@ func Newest(ctx context.Context, store objstore.Store, prefix string, after uint
 	}
 }
 
-// Numbers lists all numbers under a prefix from the given one on, ascending.
+// Numbers returns the numbers under a prefix that are at least from, in ascending order.
 func Numbers(ctx context.Context, store objstore.Store, prefix string, from uint64) ([]uint64, error) {
 	var out []uint64
 	key := ""
@@ -68,8 +68,8 @@ func Numbers(ctx context.Context, store objstore.Store, prefix string, from uint
 	}
 }
 
-// Create stores body under key unless something is there. Found tells that the
-// key holds other bytes; the same bytes are our own of an earlier try.
+// Create stores body under key unless the key exists. found is true if the key holds different
+// bytes. Identical bytes count as success, because an earlier attempt of the caller wrote them.
 func Create(ctx context.Context, store objstore.Store, key string, body []byte) (found bool, err error) {
 	err = store.PutIfAbsent(ctx, key, body)
 	if !errors.Is(err, objstore.ErrExists) {
@@ -82,8 +82,8 @@ func Create(ctx context.Context, store objstore.Store, key string, body []byte) 
 	return !bytes.Equal(there, body), nil
 }
 
-// TakeIncarnation takes the next number on the cluster's root. writer must be
-// unique to this call. Only creation, restore, promote and mount do this.
+// TakeIncarnation claims the cluster's next incarnation by creating its Root. writer must be unique
+// to this call. Only cluster creation, restore, promote and mount call it.
 func TakeIncarnation(ctx context.Context, store objstore.Store, l Layout, parent uint32, reason Reason, writer string) (Layout, error) {
 	const racesMax = 16
 	now, err := store.Now(ctx)
@@ -108,8 +108,8 @@ func TakeIncarnation(ctx context.Context, store objstore.Store, l Layout, parent
 	return l, fmt.Errorf("take incarnation: %w: lost %d races", ErrConflict, racesMax)
 }
 
-// NewestIncarnation is the highest number taken, 0 for a cluster that the
-// bucket does not know.
+// NewestIncarnation returns the highest claimed incarnation, or 0 if the cluster is not in the
+// bucket.
 func NewestIncarnation(ctx context.Context, store objstore.Store, l Layout) (uint32, error) {
 	found, after := uint32(0), ""
 	for {
@@ -130,9 +130,9 @@ func NewestIncarnation(ctx context.Context, store objstore.Store, l Layout) (uin
 	}
 }
 
-// CheckRoot is ErrFenced once a newer incarnation was taken. Roots are never
-// deleted, so one name tells. What only stands under it, as a page that a proxy
-// answers with, fences nobody.
+// CheckRoot returns ErrFenced if a newer incarnation exists. Roots are never deleted, so it only
+// needs to read the key of the next one. A response without a root's magic, such as a proxy's error
+// page, returns ErrCorrupt and does not fence the caller.
 func CheckRoot(ctx context.Context, store objstore.Store, l Layout) error {
 	key := l.Root(l.Incarnation + 1)
 	begin, err := store.Get(ctx, key, 0, int64(len(magicRoot)))
@@ -147,9 +147,9 @@ func CheckRoot(ctx context.Context, store objstore.Store, l Layout) error {
 	return fmt.Errorf("%w: incarnation %d of cluster %s was taken, this is %d", ErrFenced, l.Incarnation+1, ClusterName(l.ClusterID), l.Incarnation)
 }
 
-// ClaimSeries takes a boot number for a broker's tail objects: atLeast, or the
-// one after the highest that the node ever took, so that a broker which lost
-// its count does not take a number again. writer must be unique to this process.
+// ClaimSeries claims a boot number for a broker's tail objects. The number is at least atLeast and
+// higher than all of the node's claims in the bucket, so a broker that lost its boot counter does
+// not reuse one. writer must be unique to this process.
 func ClaimSeries(ctx context.Context, store objstore.Store, l Layout, node int32, atLeast uint32, writer string) (Series, error) {
 	const triesMax = 4096
 	s := Series{Node: node, Boot: max(atLeast, 1)}
@@ -175,7 +175,7 @@ func ClaimSeries(ctx context.Context, store objstore.Store, l Layout, node int32
 	return s, fmt.Errorf("claim series of node %d: boots %d to %d are all taken", node, atLeast, s.Boot)
 }
 
-// AppendSeries encodes a claim; nobody needs to read more than its key.
+// AppendSeries encodes the claim of a series. Readers need only its key.
 func AppendSeries(b []byte, h Header, s Series, writer string) []byte {
 	start := len(b)
 	e := &encoder{b: appendHeader(b, magicSeries, h)}
@@ -185,7 +185,7 @@ func AppendSeries(b []byte, h Header, s Series, writer string) []byte {
 	return sealFrom(e.b, start)
 }
 
-// ListSeries gives every series claimed and not yet retired, in key order.
+// ListSeries returns every series that is claimed and not yet retired, in key order.
 func ListSeries(ctx context.Context, store objstore.Store, l Layout) ([]Series, error) {
 	var out []Series
 	after := ""

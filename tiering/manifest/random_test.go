@@ -12,9 +12,9 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Three leaders, each of which believes that it is the newest, write and collect in random turns:
-// any of them may sleep before or after any request while the others go on. A write that returned
-// without an error must be in all later manifests.
+// Three leaders write and delete manifests in a random interleaving, each assuming that it is the
+// newest. Any of them may pause before or after any request. A write that returned no error must be
+// in all later manifests.
 func TestConfirmedWritesStay(t *testing.T) {
 	seeds := 4000
 	if testing.Short() {

@@ -8,25 +8,25 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// Reader follows the manifests of one partition. One caller at a time.
+// Reader follows the manifests of one partition. It is not safe for concurrent use.
 type Reader struct {
 	store  objstore.Store
 	dir    Dir
 	cur    *Manifest
-	lowest uint64 // lowest number that the last list showed
+	lowest uint64 // the lowest manifest number in the last listing
 }
 
-// NewReader makes a reader that has read nothing.
+// NewReader returns a Reader without a manifest. Call Load or Poll to read one.
 func NewReader(store objstore.Store, dir Dir) *Reader { return &Reader{store: store, dir: dir} }
 
-// Current is the newest manifest read, nil before; nobody changes it.
+// Current returns the newest manifest read, or nil if none was read. The caller must not change it.
 func (r *Reader) Current() *Manifest { return r.cur }
 
-// listRaces is how often a newest manifest may vanish between list and read,
-// because its writer collected it, before that is an error.
+// listRaces limits the attempts of Load. An attempt fails if the writer deletes the listed manifest
+// before Load reads it.
 const listRaces = 4
 
-// Load finds the newest manifest by a list. objstore.ErrNotFound: there is none.
+// Load lists the manifests and reads the newest. It returns objstore.ErrNotFound if there is none.
 func (r *Reader) Load(ctx context.Context) error {
 	for range listRaces {
 		numbers, err := Numbers(ctx, r.store, r.dir.ManifestPrefix(), 0)
@@ -49,11 +49,8 @@ func (r *Reader) Load(ctx context.Context) error {
 	return fmt.Errorf("manifests of %s vanish while they are read: %w", r.dir.ID, objstore.ErrUnavailable)
 }
 
-// Poll follows to the newest manifest; true if there was news. Normally it
-// asks for the next number only. A 404 there means "no news" if our own still
-// exists; else we slept while numbers were collected, and a list tells. The
-// same holds for a number that is there: a writer that slept, too, may have
-// created it.
+// Poll advances to the newest manifest and reports whether it changed. It normally reads the next
+// numbers directly, without a listing.
 func (r *Reader) Poll(ctx context.Context) (bool, error) {
 	if r.cur == nil {
 		err := r.Load(ctx)
@@ -69,6 +66,9 @@ func (r *Reader) Poll(ctx context.Context) (bool, error) {
 		if err != nil && !missing {
 			return r.cur.Number != had, err
 		}
+		// Trust that result only if the current manifest still exists. Otherwise the writer has deleted
+		// old manifests since the last poll. Then the next number may be missing because it was deleted
+		// too, or exist because a fenced writer created it again. Only a listing finds the newest.
 		_, err = r.store.Head(ctx, r.dir.Manifest(r.cur.Number))
 		switch {
 		case errors.Is(err, objstore.ErrNotFound):

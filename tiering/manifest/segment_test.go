@@ -8,10 +8,10 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// A segment's checksums are computed from those of its batches. They are the checksums of the bytes
-// that are stored, whatever sizes the batches have and however many come.
+// A segment's checksums are combined from those of its batches. They must match the stored bytes
+// for any number and size of batches.
 func TestSegmentChecksumsMatchItsBytes(t *testing.T) {
-	for _, expected := range []int64{0, 1 << 20} { // without it, the buffer grows
+	for _, expected := range []int64{0, 1 << 20} { // with a size hint of 0 the buffer has to grow
 		b := manifest.SegmentBuilder{Dir: testDir(), Base: 0, Limit: 1000, Bytes: expected, BlockBytes: 10_000}
 		var all []byte
 		for i := range 40 {
@@ -53,8 +53,7 @@ func TestSegmentChecksumsMatchItsBytes(t *testing.T) {
 	}
 }
 
-// BenchmarkSegmentBuilder: what does it cost to make a segment object of 64 MiB from batches of 128
-// KiB?
+// BenchmarkSegmentBuilder measures building a 64 MiB segment object from 128 KiB batches.
 func BenchmarkSegmentBuilder(b *testing.B) {
 	builder := record.Builder{}
 	builder.Add(0, nil, make([]byte, 128<<10))

@@ -8,25 +8,24 @@ import (
 	"tidewater/internal/wire"
 )
 
-// Extent is what a tail object says of one partition and, if Length is not 0,
-// the batches of it that the object holds.
+// Extent is the state of one partition in a tail object. If Length is not 0, it also locates that
+// partition's batches in the object.
 type Extent struct {
 	Topic     string
 	Partition record.PartitionID
-	// Epoch is the term the writer leads.
+	// Epoch is the writer's leader epoch.
 	Epoch record.LeaderEpoch
-	// Base and Next are the batches' ends; equal when there are none.
+	// The batches cover the offsets [Base, Next). Both are equal if there are no batches.
 	Base, Next    record.Offset
 	HighWatermark record.Offset
 	LastStable    record.Offset
 	LogStart      record.Offset
-	// Manifest is the number of the newest manifest that the writer wrote or
-	// opened, 0 for none; Archived its end.
+	// Manifest is the number of the newest manifest that the writer wrote or opened, 0 for none.
+	// Archived is the End of that manifest.
 	Manifest     uint64
 	Archived     record.Offset
 	MaxTimestamp int64 // milliseconds since the Unix epoch, -1 for none
-	// Open are the transactions that are open at Next, as far as the writer has learnt when
-	// they began.
+	// Open lists the transactions that are open at Next and whose start time the writer knows.
 	Open     []logio.OpenTransaction
 	Position int64 // from the first byte of the object's data
 	Length   int64
@@ -44,7 +43,7 @@ type Tail struct {
 	Data    []byte
 }
 
-// openBytes is an open transaction in an extent.
+// openBytes is the encoded size of an open transaction in an extent.
 const openBytes = 32
 
 const extentBytesMin = 2 + 16 + 4 + 4 + 8*5 + 8 + 8 + 8 + 4 + 8 + 8 + 4
@@ -77,8 +76,8 @@ func (e *encoder) extent(x *Extent) {
 	e.u64(x.Manifest)
 	e.i64(int64(x.Archived))
 	e.i64(x.MaxTimestamp)
-	// Builds before read a list of pairs of numbers, which was always empty, and ignore it.
-	// Each transaction is two pairs.
+	// Older builds decode this field as a list of int64 pairs and ignore it. To stay compatible, each
+	// transaction is encoded as two pairs.
 	e.u32(uint32(2 * len(x.Open)))
 	for _, o := range x.Open {
 		e.i64(o.ProducerID)
@@ -112,8 +111,8 @@ func (d *decoder) extent() Extent {
 	return x
 }
 
-// DecodeTail reads what AppendTo gave. The data is checked per extent, by
-// Batches; Data points into p.
+// DecodeTail decodes the output of Tail.AppendTo. Data aliases p. It does not verify the data:
+// Batches does that for each extent.
 func DecodeTail(p []byte) (*Tail, error) {
 	d := &decoder{wire.NewReader(p)}
 	t := &Tail{}
@@ -148,8 +147,8 @@ func DecodeTail(p []byte) (*Tail, error) {
 	return t, nil
 }
 
-// Batches gives the whole batches of an extent, checked: checksum of the
-// bytes, each batch's own, contiguity.
+// Batches returns the batches of an extent. It verifies the extent's checksum, each batch's
+// checksum, and that the offsets are contiguous.
 func (t *Tail) Batches(x *Extent) ([][]byte, error) {
 	p := t.Data[x.Position : x.Position+x.Length]
 	if got := CRC(p); got != x.CRC {
@@ -176,19 +175,19 @@ func (t *Tail) Batches(x *Extent) ([][]byte, error) {
 	return list, nil
 }
 
-// TailManifest lists the tail objects of a series that readers may still need
-// and those about to go. Only numbers that it lists as retired are deleted.
+// TailManifest lists the tail objects of a series that readers may still need, and those that will
+// be deleted. A tail object is deleted only after a TailManifest has listed it as retired.
 type TailManifest struct {
 	Header Header
 	Series Series
 	Number uint64
-	// First is the lowest live number, End the exclusive end of those written.
+	// The tail objects [First, End) are live.
 	First, End uint64
-	// RetiredFrom up to First (exclusive) are retired since RetiredSince
-	// (milliseconds since the Unix epoch by the store's clock).
+	// The tail objects [RetiredFrom, First) were retired at RetiredSince, in ms since the Unix epoch
+	// on the store's clock.
 	RetiredFrom  uint64
 	RetiredSince int64
-	// Closed: no process writes the series any more.
+	// Closed is true if no process writes to the series any more.
 	Closed bool
 }
 
@@ -211,7 +210,7 @@ func (m *TailManifest) AppendTo(b []byte) []byte {
 	return sealFrom(e.b, start)
 }
 
-// DecodeTailManifest reads what AppendTo gave.
+// DecodeTailManifest decodes the output of TailManifest.AppendTo.
 func DecodeTailManifest(p []byte) (*TailManifest, error) {
 	d, err := unseal(p)
 	if err != nil {

@@ -9,19 +9,19 @@ import (
 	"tidewater/internal/wire"
 )
 
-// Errors of a reader of objects.
+// Errors from decoding an object.
 var (
-	// ErrCorrupt: the object's bytes do not check. It is not used; a person
-	// must look.
+	// ErrCorrupt means that an object failed its checksum or validation. The object is not used, and
+	// an operator must investigate.
 	ErrCorrupt = errors.New("object is corrupt")
-	// ErrVersion: the object was written by a newer version, which says that
-	// this one cannot read it.
+	// ErrVersion means that a newer version wrote the object in a format that this version cannot
+	// read.
 	ErrVersion = errors.New("object needs a newer version to read it")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// CRC is the checksum of all formats here: CRC-32C.
+// CRC returns the CRC-32C of p. All formats in this package use that checksum.
 func CRC(p []byte) uint32 { return crc32.Checksum(p, castagnoli) }
 
 // Magics of the objects.
@@ -40,7 +40,8 @@ const (
 	magicLosses       = "TWls"
 )
 
-// version is the format version of all objects so far; each could move alone.
+// version is the format version. All object types have the same one, but could be versioned
+// separately.
 const version = 1
 
 // Header begins every object.
@@ -116,13 +117,13 @@ func (e *encoder) blob(p []byte) {
 	e.b = append(e.b, p...)
 }
 
-// decoder reads the same.
+// decoder reads the fields that encoder writes.
 type decoder struct{ wire.Reader }
 
 func (d *decoder) str() string  { return string(d.Take(int(d.Uint16()))) }
 func (d *decoder) blob() []byte { return d.Take(int(d.Uint32())) }
 
-// end returns an error unless every field did fit and nothing is left.
+// end returns an error if a field was truncated or bytes remain.
 func (d *decoder) end(what string) error {
 	if err := d.End(); err != nil {
 		return fmt.Errorf("%w: %s: %w", ErrCorrupt, what, err)

@@ -13,9 +13,8 @@ import (
 // The fence between writers of one partition's manifests.
 //
 // An object store can refuse to create an object that exists, but it has no locks, and a writer may
-// pause for any time between two requests. Each manifest gets the next number, and a number is
-// created once, so of two writers one gets it. Old manifests are deleted, though, which makes their
-// numbers free again:
+// pause for any time between two requests. Each manifest gets the next number, and only one of two
+// competing writers can create that number. But deleting old manifests frees their numbers again:
 //
 //	writer A, epoch 5          bucket                              writer B, epoch 6
 //	  │ has read 42            41 42
@@ -24,18 +23,18 @@ import (
 //	  ├─ creates 43 ──►        43  48 … 80  boundary-48
 //	  └─ 42 is gone, and there are numbers above 43: 43 does not count
 //
-// So number n counts only if, after it was created, n-1 still exists and nothing above n does
-// (counts).
+// So manifest n counts (is valid) only if, after it was created, n-1 still exists and nothing above
+// n exists. Writer.counts checks this.
 
 // WriterConfig configures a Writer.
 type WriterConfig struct {
 	Store objstore.Store
 	Dir   Dir
-	// Epoch is the term that the caller leads.
+	// Epoch is the caller's leader epoch.
 	Epoch record.LeaderEpoch
 	// Name is unique to this writer among all processes and terms. Each write adds a count to it.
 	Name string
-	// Keep is how many manifests are kept for readers that are behind; 0 is 32.
+	// Keep is how many manifests are kept for readers that are behind. 0 means 32.
 	Keep uint64
 	// Overwrite is a planted fault: manifests overwrite others of the same number.
 	Overwrite bool
@@ -43,14 +42,15 @@ type WriterConfig struct {
 
 const defaultKeep = 32
 
-// Writer is the single writer of a partition's manifests for one term. One
-// caller at a time.
+// Writer is the only writer of a partition's manifests in one leader epoch. It is not safe for
+// concurrent use.
 type Writer struct {
 	cfg   WriterConfig
-	cur   *Manifest // newest that counts; Number 0 before the first
+	cur   *Manifest // the newest manifest that counts; Number is 0 if there is none
 	count int
-	// pending was sent, and may or may not be in the bucket. Nothing else is written before that is
-	// known. A number is sent again only with the same bytes: a reader may have read them.
+	// pending is a manifest that was sent and may or may not be in the bucket. The Writer writes
+	// nothing else until it knows. It retries only with the same bytes, because a reader may have
+	// read them.
 	pending     *Manifest
 	pendingBody []byte
 	lowest      uint64 // lowest manifest that may still exist
@@ -72,7 +72,7 @@ func OpenWriter(ctx context.Context, cfg WriterConfig) (*Writer, error) {
 // empty and has number 0.
 func (w *Writer) Current() *Manifest { return w.cur }
 
-// Pending reports whether a manifest was sent of which it is not known whether it counts.
+// Pending reports whether the outcome of the last write is still unknown.
 func (w *Writer) Pending() bool { return w.pending != nil }
 
 // NextName returns a unique writer name for an object's key.
@@ -103,9 +103,11 @@ func (w *Writer) reload(ctx context.Context) error {
 	return nil
 }
 
-// Write makes next the current manifest; next must be made from Current().Clone(). After
-// ErrConflict decide again, based on what Current returns then. After ErrFenced stop. After
-// objstore.ErrUnavailable the manifest may have been written: call Settle or Write again later.
+// Write stores next as the current manifest. next must derive from Current().Clone(). After an
+// error, the caller must act as follows:
+//   - ErrConflict: redo the change on the new Current.
+//   - ErrFenced: stop writing.
+//   - objstore.ErrUnavailable: the manifest may have been written. Call Settle or Write later.
 func (w *Writer) Write(ctx context.Context, next *Manifest, nowMs int64) error {
 	// next was made from the manifest before the pending one. If the pending one counts, next does not
 	// follow it. Create would also detect this, because the number is taken.
@@ -121,8 +123,8 @@ func (w *Writer) Write(ctx context.Context, next *Manifest, nowMs int64) error {
 	return w.Settle(ctx)
 }
 
-// Settle finds out whether a write counts whose reply was lost, by sending it again with the same
-// bytes. It returns nil if nothing is pending.
+// Settle resolves a write whose outcome is unknown by sending the same bytes again. It returns nil
+// if the write counts or if no write is pending.
 func (w *Writer) Settle(ctx context.Context) error {
 	if w.pending == nil {
 		return nil
@@ -141,8 +143,8 @@ func (w *Writer) Settle(ctx context.Context) error {
 	if found {
 		return w.passed(ctx, fmt.Sprintf("manifest %d of %s was written by another", n, w.cfg.Dir.ID))
 	}
-	// The number is ours. It counts only if it was not free because of a deletion. If this check fails
-	// without an answer, the write stays pending, and the next call repeats it.
+	// This writer created the number, but it may have been free only because it was deleted. If the
+	// store does not answer the check, the write stays pending and the next call repeats it.
 	if err := w.counts(ctx, n); err != nil {
 		return err
 	}
@@ -154,8 +156,8 @@ func overwrite(ctx context.Context, store objstore.Store, key string, body []byt
 	return false, store.Put(ctx, key, body)
 }
 
-// Check confirms that the current manifest is still the newest. Call it before objects are deleted
-// because of what the manifest says.
+// Check confirms that the current manifest is still the newest. Call it before deleting objects
+// that the manifest lists as retired.
 func (w *Writer) Check(ctx context.Context) error {
 	if w.cur.Number == 0 {
 		return nil
@@ -187,10 +189,10 @@ func (w *Writer) gone(ctx context.Context, err error, n uint64) error {
 	return fmt.Errorf("check manifest %d of %s: %w", n, w.cfg.Dir.ID, err)
 }
 
-// passed handles the case that others wrote later manifests, so that this writer's newest one does
-// not count. It reads the newest manifest. If that has a newer epoch, the error is ErrFenced.
-// Otherwise a former leader wrote it that had not yet noticed the end of its term, and the error is
-// ErrConflict.
+// passed handles the case that another writer wrote later manifests, so that this writer's newest
+// one does not count. It reloads the newest manifest and returns ErrFenced if that has a newer
+// epoch. Otherwise the other writer is a former leader that has not noticed its replacement yet,
+// and passed returns ErrConflict.
 func (w *Writer) passed(ctx context.Context, what string) error {
 	// The write does not count. Sending it again later could create a number that others have deleted.
 	w.pending, w.pendingBody = nil, nil
@@ -229,7 +231,7 @@ func (w *Writer) ReadBack(ctx context.Context) error {
 	if _, err := Decode(got); err != nil {
 		return fmt.Errorf("read back manifest %d of %s: %w", n, w.cfg.Dir.ID, err)
 	}
-	// A number has one content for good. Other bytes mean that a writer ignored the fence: stop.
+	// A manifest never changes. Different bytes mean that a writer ignored the fence, so stop.
 	if !bytes.Equal(got, w.cur.AppendTo(nil)) {
 		return fmt.Errorf("%w: manifest %d of %s holds other bytes than were written", ErrFenced, n, w.cfg.Dir.ID)
 	}
@@ -251,9 +253,9 @@ func (w *Writer) Collect(ctx context.Context) error {
 	}
 	bound := w.cur.Number - w.cfg.Keep
 	store, dir := w.cfg.Store, w.cfg.Dir
-	// From here on no manifest below the boundary counts, even if it is created after the deletion. The
-	// newest manifest, which Collect never deletes, fences such a write, too: the boundary is a second
-	// sign.
+	// From here on, no manifest below the boundary counts, even if it is created after the deletion.
+	// The newest manifest, which Collect never deletes, also fences such a write. The boundary is a
+	// second safeguard.
 	if err := store.Put(ctx, dir.Boundary(bound), AppendBoundary(nil, dir.Layout.Header(), bound)); err != nil {
 		return fmt.Errorf("raise boundary of %s to %d: %w", dir.ID, bound, err)
 	}
