@@ -14,29 +14,27 @@ const PropertyOffsets = "tidewater.offsets"
 
 // Catalog is one Iceberg catalog. All methods are safe for concurrent use.
 type Catalog interface {
-	// LoadTable gives the current metadata (ErrNoTable).
+	// LoadTable returns the current metadata, or ErrNoTable.
 	LoadTable(ctx context.Context, ident Ident) (*Table, error)
 	// CreateTable makes an empty table in an existing namespace
 	// (ErrNoNamespace, ErrExists). After ErrUnknown the table may exist: load
 	// it and compare the schema.
 	CreateTable(ctx context.Context, request CreateRequest) (*Table, error)
-	// CommitTable applies the updates when every requirement holds, and gives
-	// the new metadata and where it is stored. ErrConflict: a requirement does
-	// not hold or another commit came first, nothing was done, load again.
-	// ErrUnknown: the commit may have happened or may still happen; load the
-	// table and look for the own snapshot before anything else.
+	// CommitTable applies the updates if every requirement holds, and returns the new metadata and
+	// its location. ErrConflict means that a requirement failed or another commit came first: nothing
+	// changed, so load the table again. ErrUnknown means that the commit may have happened or may
+	// still happen: first load the table and look for the commit's snapshot.
 	CommitTable(ctx context.Context, ident Ident, requirements []table.Requirement, updates []table.Update) (table.Metadata, string, error)
 	// DropTable removes the table from the catalog (ErrNoTable); purge asks
 	// the catalog to delete its files too, now or later.
 	DropTable(ctx context.Context, ident Ident, purge bool) error
-	// RenameTable gives a table another name in an existing namespace. The table
-	// must be the one with this uuid (ErrNoTable if it is not there any more);
-	// the zero uuid is any. ErrExists: another table has the new name. After
-	// ErrUnknown the same call completes it.
+	// RenameTable renames a table into an existing namespace. It returns ErrNoTable unless the table
+	// has this uuid; the zero uuid matches any table. It returns ErrExists if another table has the
+	// new name. After ErrUnknown, repeat the call to complete the rename.
 	RenameTable(ctx context.Context, from, to Ident, table uuid.UUID) error
 	// EnsureNamespace makes the namespace and its parents unless they exist.
 	EnsureNamespace(ctx context.Context, namespace Namespace, properties map[string]string) error
-	// ListTables gives the tables right in the namespace, sorted by name
+	// ListTables returns the tables directly in the namespace, sorted by name
 	// (ErrNoNamespace).
 	ListTables(ctx context.Context, namespace Namespace) ([]Ident, error)
 }

@@ -19,7 +19,7 @@ import (
 	"tidewater/catalog"
 )
 
-// Run tests the catalog that open gives; each subtest works in a namespace of
+// Run tests the catalog that open returns; each subtest works in a namespace of
 // its own, so one catalog serves all.
 func Run(t *testing.T, open func(t *testing.T) catalog.Catalog) {
 	t.Helper()

@@ -46,7 +46,7 @@ func (c *Client) table(ident catalog.Ident, answer loadedJSON) (*catalog.Table, 
 	return &catalog.Table{Ident: ident, Metadata: m, MetadataLocation: answer.Location, Config: merged(c.config, answer.Config)}, nil
 }
 
-// LoadTable gives the current metadata.
+// LoadTable returns the current metadata.
 func (c *Client) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.Table, error) {
 	if err := ident.Validate(); err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (c *Client) EnsureNamespace(ctx context.Context, n catalog.Namespace, prope
 	return nil
 }
 
-// ListTables gives the tables right in the namespace, sorted by name.
+// ListTables returns the tables directly in the namespace, sorted by name.
 func (c *Client) ListTables(ctx context.Context, n catalog.Namespace) ([]catalog.Ident, error) {
 	if err := n.Validate(); err != nil {
 		return nil, err

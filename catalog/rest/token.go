@@ -16,8 +16,8 @@ import (
 // tokenMargin is how long before its end a token is replaced.
 const tokenMargin = time.Minute
 
-// bearer gives a token that is good for now, fetching one if need be. Two
-// callers may fetch at once; both tokens are good.
+// bearer returns a valid token, and fetches one if necessary. Two callers may fetch at once; both
+// tokens are valid.
 func (c *Client) bearer(ctx context.Context) (string, error) {
 	if c.cfg.Credential == "" {
 		return c.cfg.Token, nil

@@ -17,7 +17,7 @@
 //     gets ErrConflict unless they still hold;
 //   - a server that slept while the series went on and was cleaned behind it
 //     cannot continue it (see series);
-//   - a crash between metadata file and pointer leaves a file nobody names.
+//   - a crash between metadata file and pointer leaves an unreferenced file.
 //
 // A transaction over several tables writes all metadata files first and then
 // the pointers one by one. It is all or nothing against failed requirements and

@@ -19,7 +19,7 @@ import (
 	"tidewater/catalog/server"
 )
 
-// ask sends one request and gives status, body and header.
+// ask sends one request and returns status, body and header.
 func ask(t *testing.T, s http.Handler, method, path, body string, header ...string) (int, string, http.Header) {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
@@ -103,8 +103,8 @@ func TestAnswersOfTheSpecification(t *testing.T) {
 	}
 }
 
-// A load carries an ETag by which the next one costs nothing, and gives only
-// the snapshots that are asked for.
+// A load returns an ETag that lets the next load skip the body, and returns only the requested
+// snapshots.
 func TestLoadWithETagAndRefs(t *testing.T) {
 	s, made := setup(t, mem())
 	m := made.Metadata

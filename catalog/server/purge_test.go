@@ -20,7 +20,7 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// lake is a bucket with a warehouse beside the log's segments.
+// lake is a bucket with both a warehouse and the log's segments.
 type lake struct {
 	t     *testing.T
 	clock time.Time
@@ -72,7 +72,7 @@ func (l *lake) files() []string {
 	})
 }
 
-// commit gives a table a snapshot with these data files, and with the older ones.
+// commit adds a snapshot to a table with these data files and the older ones.
 func (l *lake) commit(s *server.Server, name catalog.Ident, keys ...string) {
 	l.t.Helper()
 	t, err := s.LoadTable(l.t.Context(), name)

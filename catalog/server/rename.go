@@ -73,8 +73,9 @@ func (s *Server) moving(ctx context.Context, gone record) (bool, error) {
 	return !arrived, err
 }
 
-// completeRename gives the table of gone, the newest record of the name from, its new name
-// unless it had it already, and then lets from forget where its table went.
+// completeRename finishes the rename that gone, the newest record of the name from, describes. It
+// creates the new name unless the table already had it, and then removes the reference to the new
+// name from the old one.
 func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone record) error {
 	last := len(gone.RenamedTo) - 1
 	to := catalog.Ident{Namespace: gone.RenamedTo[:last], Name: gone.RenamedTo[last]}
@@ -121,7 +122,7 @@ func (s *Server) arrived(ctx context.Context, to catalog.Ident, gone record) (bo
 	if now.metadata != nil && now.record.Table == gone.Table {
 		return true, nil
 	}
-	// Nobody commits to a table without a name, so that its metadata file stays. If the file is gone,
+	// A table without a name gets no commits, so its metadata file stays. If the file is gone,
 	// the table arrived and left again, and its record there was cleaned, or written by a build without
 	// such ids.
 	key, err := s.cfg.key(gone.Metadata)

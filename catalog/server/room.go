@@ -80,7 +80,8 @@ func partOf(ctx context.Context) *part {
 	return p
 }
 
-// enter gives a request its part of the room. The caller calls leave when the request is answered.
+// enter assigns a part of the room to a request. The caller calls leave when the request is
+// answered.
 func (m *room) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http.Request, leave func()) {
 	p := &part{room: m, ctx: r.Context(), conn: http.NewResponseController(w), client: r.RemoteAddr, tables: map[string]int64{}}
 	who := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}

@@ -33,7 +33,7 @@ const (
 // A write of N+1 counts when N still exists after it. Cleaning leaves the
 // newest recordsKept and what is younger than recordsGrace, so if N is gone,
 // the series went on long ago, and the N+1 just written lies far below its end,
-// where nobody looks: readers take the highest of a list and go on from there.
+// where no reader looks: readers take the highest of a list and go on from there.
 type series struct {
 	store  objstore.Store
 	dir    string // ends in a slash
@@ -70,8 +70,8 @@ func (s series) get(ctx context.Context, number uint64) (record, bool, error) {
 	return r, true, nil
 }
 
-// latest gives the newest object, or the zero record if there is none. known is
-// what the caller had, or zero: then one read tells whether it still holds.
+// latest returns the newest object, or the zero record if there is none. known is the caller's
+// cached record, or zero. With a cached record, one read shows whether it is still the newest.
 func (s series) latest(ctx context.Context, known record) (record, error) {
 	newest := known
 	if newest.Number == 0 {

@@ -41,7 +41,7 @@ func TestWriteBehindTheCleanedPartDoesNotCount(t *testing.T) {
 	if err := s.put(t.Context(), late); !errors.Is(err, catalog.ErrConflict) {
 		t.Fatalf("want a conflict, got %v", err)
 	}
-	// Even if it dies before it takes its object back, nobody follows it.
+	// Even if it dies before it takes its object back, no reader follows it.
 	body, _ := late.encode()
 	if err := s.store.Put(t.Context(), s.key(11), body); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 // Table properties by which engines bound the metadata files of the past.
 const deleteAfterCommit = "write.metadata.delete-after-commit.enabled"
 
-// latest gives the newest pointer of a name and, unless it is dropped, the
+// latest returns the newest pointer of a name and, unless it is dropped, the
 // metadata it names.
 func (s *Server) latest(ctx context.Context, ident catalog.Ident) (*entry, error) {
 	if err := ident.Validate(); err != nil {
@@ -164,7 +164,7 @@ func (s *Server) tableOf(ident catalog.Ident, e *entry) *catalog.Table {
 	return &catalog.Table{Ident: ident, Metadata: e.metadata, MetadataLocation: e.record.Metadata, MetadataBytes: int64(len(e.raw)), Config: s.cfg.ClientConfig}
 }
 
-// LoadTable gives the table as the store has it. It does not freshen.
+// LoadTable returns the table as the store has it. It does not freshen.
 func (s *Server) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.Table, error) {
 	e, err := s.existing(ctx, ident)
 	if err != nil {
@@ -212,7 +212,7 @@ func (s *Server) create(ctx context.Context, request catalog.CreateRequest, stag
 	return e, err
 }
 
-// vacant gives the newest record of a name that no table has, in a namespace
+// vacant returns the newest record of a name that no table has, in a namespace
 // that exists.
 func (s *Server) vacant(ctx context.Context, ident catalog.Ident) (record, error) {
 	e, err := s.latest(ctx, ident)
@@ -220,7 +220,7 @@ func (s *Server) vacant(ctx context.Context, ident catalog.Ident) (record, error
 		return record{}, err
 	}
 	if len(e.record.RenamedTo) > 0 {
-		// A rename of the last table was cut off. Nobody could complete it after the next one.
+		// A rename of the last table was cut off. Complete it now: a new table would hide it.
 		if err := s.completeRename(ctx, ident, e.record); err != nil {
 			return record{}, err
 		}
@@ -340,7 +340,7 @@ func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri str
 }
 
 // dropOldMetadata deletes metadata files that a commit pushed out of the log,
-// when the table asks for it. Clients over HTTP do that themselves after their
+// if the table's properties enable it. Clients over HTTP do that themselves after their
 // commit, so only callers in this process have it done for them.
 func (s *Server) dropOldMetadata(ctx context.Context, before, after table.Metadata) {
 	if on, err := strconv.ParseBool(after.Properties()[deleteAfterCommit]); err != nil || !on {

@@ -10,11 +10,11 @@ import (
 	"tidewater/catalog"
 )
 
-// TakeOver gives every table, and every name given (a table that is not made
-// yet), to this server's incarnation: afterwards a server of an earlier one
-// commits, creates and drops nothing under them. What it committed before
-// stands. A restore calls it after it took its incarnation and before it looks
-// how far the bucket holds the logs; after an error it calls again.
+// TakeOver transfers every table, and each of names (tables that do not exist yet), to this
+// server's incarnation. Afterwards a server of an earlier incarnation cannot commit, create or drop
+// anything under those names. Its earlier commits remain. A restore calls TakeOver after it has
+// claimed its incarnation and before it reads the ends of the logs in the bucket. It repeats the
+// call after an error.
 func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	var dirs []string
 	for _, n := range names {
@@ -37,7 +37,7 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	return nil
 }
 
-// tableDirs gives the folders of the series of all names that tables have or had.
+// tableDirs returns the folders of the series of all names that tables have or had.
 func (s *Server) tableDirs(ctx context.Context) (dirs []string, err error) {
 	for after := ""; ; {
 		page, err := s.cfg.Store.List(ctx, s.root(), after, 1000)
