@@ -91,7 +91,7 @@ func (p *Partition) remember(id int64, e ending) {
 	p.endings[id] = e
 }
 
-// recall closes the open transactions whose markers an earlier search found. It gives the
+// recall closes the open transactions whose markers an earlier search found. It returns the
 // offset where the search for the others begins: at, or higher if earlier searches for all of
 // them went further.
 func (p *Partition) recall(open map[int64]record.Offset, res *logio.ReadResult, at record.Offset) record.Offset {

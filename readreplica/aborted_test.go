@@ -10,9 +10,9 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Shows that a reader of committed data is told of the aborted transactions in what it
-// gets, though their markers lie behind that, and that it gets nothing of one whose
-// marker has not come here, though the source has decided it.
+// Shows that a read_committed fetch lists the aborted transactions among its records, even if their
+// markers are beyond those records. It returns no record of a transaction whose marker has not
+// reached the replica, even if the source has ended it.
 func TestReadersAreToldWhatWasAborted(t *testing.T) {
 	p := newPartition(nil, [16]byte{}, time.Time{})
 	var batches [][]byte

@@ -68,7 +68,7 @@ type Cluster struct {
 
 	mu     sync.Mutex
 	topics []Topic
-	parts  map[record.PartitionID]*follow // looked up by key; ids gives the order
+	parts  map[record.PartitionID]*follow // looked up by key; ids holds the order
 	ids    []record.PartitionID
 	read   time.Time // up to then all that the source had written to the bucket was read
 }
@@ -104,7 +104,7 @@ func (c *Cluster) Topics() []Topic {
 	return c.topics
 }
 
-// Partition gives one, nil if the source does not have it.
+// Partition returns a partition, or nil if the source does not have it.
 func (c *Cluster) Partition(id record.PartitionID) *Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -337,7 +337,7 @@ func (c *Cluster) readManifests(ctx context.Context, now time.Time) error {
 	return errors.Join(faults...)
 }
 
-// due gives the indexes of the partitions whose manifests are to be looked for: first the
+// due returns the indexes of the partitions whose manifests are to be looked for: first the
 // urgent ones, which are new or hold too much memory, then those that can wait, by turns.
 func (c *Cluster) due(parts []*follow, now time.Time) (list []int, urgent int) {
 	heaviest := c.heaviest(now)

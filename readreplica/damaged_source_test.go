@@ -337,8 +337,9 @@ func TestManifestsDoNotHoldUpTheTail(t *testing.T) {
 	}
 }
 
-// The last tail object of a broker that is no more is damaged. That is told once: it is not
-// read at each look for ever, and is no lag of logs that others lead now.
+// The last tail object of a dead broker is corrupt. The replica reports that once. It does not read
+// the object again at every poll, and does not count it as lag of partitions that other brokers now
+// lead.
 func TestDamagedEndOfADeadSeriesIsToldOnce(t *testing.T) {
 	c := archivetest.NewCluster(t, 1)
 	c.Fill(0, 1)

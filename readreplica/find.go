@@ -84,8 +84,8 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 	return found, nil
 }
 
-// eachTail gives the batches that may be in no segment yet, oldest first: of the chunks in the
-// spool those that are wanted, then what is in memory. Nobody changes them.
+// eachTail calls fn with the batches that may not be in a segment yet, oldest first: the wanted
+// chunks of the spool, then the batches in memory. The batches are read-only.
 func (p *Partition) eachTail(wanted func(*chunk) bool, fn func([]record.Batch) error) error {
 	p.mu.Lock()
 	chunks, run := slices.Clone(p.spooled), slices.Clone(p.run)

@@ -211,8 +211,8 @@ func (p *Partition) takeDropped() []chunk {
 	return old
 }
 
-// oldest gives about bytesMax bytes of the oldest batches in memory, and their size. Only the
-// caller of apply and covered may ask, who changes the run.
+// oldest returns about bytesMax bytes of the oldest batches in memory, and their size. Only the
+// goroutine that calls apply and covered may call it, because those calls change the run.
 func (p *Partition) oldest(bytesMax int64) (run []piece, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -297,7 +297,7 @@ func (p *Partition) readOnly() error {
 // Guard implements kafka.Partition.
 func (p *Partition) Guard(int64, int16, int32) (uint64, bool, error) { return 0, false, p.readOnly() }
 
-// Producers implements kafka.Partition: nobody writes here.
+// Producers implements kafka.Partition: a read replica has no producers.
 func (p *Partition) Producers() ([]logio.ProducerState, error) { return nil, nil }
 
 // Offsets implements kafka.Partition.

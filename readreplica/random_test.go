@@ -14,8 +14,8 @@ import (
 	"tidewater/tiering/restore"
 )
 
-// history is one seeded life of a source that dies and comes back, beside a
-// replica that sometimes sleeps, over a bucket that refuses and loses replies.
+// history is one seeded run. The source dies and restarts, the replica sometimes pauses, and the
+// bucket refuses requests and loses replies.
 type history struct {
 	*archivetest.Cluster
 	t     *testing.T

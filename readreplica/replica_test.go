@@ -70,7 +70,7 @@ func consume(t *testing.T, p *readreplica.Partition, from record.Offset) []byte 
 	return out
 }
 
-// A replica polls beside a live writer that seals, archives, trims and
+// A replica polls while a live writer seals, archives, trims and
 // collects. After every second it shows all that the bucket holds, with the
 // source's bytes; its marks never go back; it writes nothing.
 func TestReplicaFollowsALiveWriter(t *testing.T) {
@@ -113,8 +113,8 @@ func TestReplicaFollowsALiveWriter(t *testing.T) {
 	}
 }
 
-// A replica that slept for an hour beside a writer that collected everything
-// it knew catches up by lists and manifests.
+// A replica pauses for an hour while the writer deletes every object that the replica had read. It
+// then catches up from listings and manifests.
 func TestReplicaCatchesUpAfterSleep(t *testing.T) {
 	c := archivetest.NewCluster(t, 1)
 	c.Fill(0, 3)

@@ -40,7 +40,7 @@ type Spool struct {
 	next uint64 // number of the next file
 }
 
-// spoolFile is removed when nobody needs a chunk of it any more.
+// spoolFile is removed when none of its chunks is needed any more.
 type spoolFile struct {
 	fs   disk.FS
 	name string
@@ -70,7 +70,7 @@ func OpenSpool(filesystem disk.FS, dir string) (*Spool, error) {
 	return &Spool{fs: filesystem, dir: dir}, nil
 }
 
-// write stores runs of batches in one new file. It gives the chunks of each run; their caller drops
+// write stores runs of batches in one new file. It returns the chunks of each run; the caller drops
 // them. bytes is the size of all.
 func (s *Spool) write(runs [][]piece, bytes int64) (chunks [][]chunk, err error) {
 	free, err := s.fs.Free()
@@ -169,7 +169,7 @@ func (f *spoolFile) drop() {
 	}
 }
 
-// read gives the batches of a chunk, checked. The caller holds its file.
+// read returns the batches of a chunk, checked. The caller holds its file.
 func (c *chunk) read() ([]piece, error) {
 	file, err := c.file.fs.Open(c.file.name)
 	if err != nil {

@@ -24,8 +24,8 @@ func followWithSpool(t *testing.T, c *archivetest.Cluster, store objstore.Store,
 }
 
 // A source has written far more to quiet partitions than a replica has memory for, archives none of
-// it, and falls silent. The replica shows all of it, finds it by time, and gives the disk back when
-// the source has archived it.
+// it, and falls silent. The replica shows all of it, finds it by time, and frees the disk space
+// when the source has archived it.
 func TestReplicaShowsMoreThanItsMemoryHolds(t *testing.T) {
 	const partitions, seconds = 5, 60
 	c := archivetest.NewCluster(t, partitions)
