@@ -9,8 +9,8 @@
 //
 //	texts ▸ JSON ▸ defaults become properties, references become definitions ▸ one text ▸ library ▸ *avro.Schema
 //
-// Parse therefore gives the library one text without defaults. Who has to know them finds them
-// under DefaultProperty.
+// Parse therefore passes the library one text without defaults. Callers that need the defaults find
+// them under DefaultProperty.
 //
 // There is no state, no goroutine and no lock.
 package avroschema

@@ -282,8 +282,8 @@ func hideDefaults(v map[string]any) {
 // definingKeys are what some types have next to their "type".
 var definingKeys = map[string]string{"record": "fields", "error": "fields", "enum": "symbols", "fixed": "size", "array": "items", "map": "values"}
 
-// lift gives a field a type of its own if keys of the field define it, as some libraries write it.
-// Each key is then in one of the two only.
+// lift moves the keys that define a field's type from the field into a separate type object. Some
+// libraries write them in the field itself. Afterwards each key is in only one of the two.
 func lift(f map[string]any) {
 	kind, _ := f["type"].(string)
 	if _, flat := f[definingKeys[kind]]; !flat {

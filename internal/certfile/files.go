@@ -18,7 +18,7 @@ import (
 // Config names the files.
 type Config struct {
 	Cert, Key string
-	CA        string // has the authorities that sign clients' certificates; empty asks for none
+	CA        string // has the authorities that sign clients' certificates; empty requests no client certificate
 	Options   string // that name the files, for errors
 	Log       *slog.Logger
 }

@@ -156,7 +156,7 @@ func (m *Mem) Rot(rng *rand.Rand, may func(name string) bool) string {
 	f := m.durable[name]
 	b := make([]byte, 1)
 	at := rng.Int64N(f.durable.size)
-	for range 16 { // most zeros are padding that nobody reads
+	for range 16 { // most zeros are padding that is never read
 		if f.durable.read(b, at); b[0] != 0 {
 			break
 		}

@@ -125,7 +125,7 @@ func TestRenameIsOneOperation(t *testing.T) {
 	}
 }
 
-// The same seed gives the same disk, and a clone leaves the original alone.
+// The same seed produces the same disk, and a clone leaves the original alone.
 func TestCrashIsDeterministic(t *testing.T) {
 	build := func() *Mem {
 		m := NewMem(0)
@@ -160,7 +160,7 @@ func TestCrashIsDeterministic(t *testing.T) {
 	}
 }
 
-// A disk has a size; overwriting needs none of it, removing gives it back.
+// A disk has a size; overwriting uses no more space, and removing frees it.
 func TestMemIsBounded(t *testing.T) {
 	m := NewMem(8 * BlockBytes)
 	f, err := m.Create("a")

@@ -78,8 +78,8 @@ func soleOwner(f *os.File) error {
 	return err
 }
 
-// hugePages asks for huge pages behind b, also where small ones are already. It
-// is only about speed: what the system refuses stays as it is.
+// hugePages requests huge pages for b, even where small pages are already mapped. This only affects
+// speed, so errors are ignored.
 func hugePages(b []byte) {
 	_ = unix.Madvise(b, unix.MADV_HUGEPAGE)
 	_ = unix.Madvise(b, unix.MADV_COLLAPSE)

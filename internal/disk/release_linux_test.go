@@ -30,8 +30,8 @@ func unlinked(t *testing.T, d *OS, name string) *removed {
 	return &removed{file: f, dir: d.root, bytes: releaseBytes}
 }
 
-// The space of a large file goes back in small steps with pauses: a device that is told of
-// half a gigabyte at once lets every sync wait for a quarter of a second.
+// The space of a large file is freed in small steps with pauses. Freeing half a gigabyte at once
+// blocks every sync on the device for a quarter of a second.
 func TestLargeFilesAreReleasedInSteps(t *testing.T) {
 	d := newOS(t)
 	largeFile(t, d, "f")

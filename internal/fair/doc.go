@@ -1,5 +1,5 @@
 // Package fair shares a limit, such as an amount of memory, among clients. One connection, one
-// address or one user can use nearly all of it while nobody else needs it, and can never keep
+// address or one user can use nearly all of it while no other client needs it, and can never keep
 // others out.
 //
 // Four rules do this:

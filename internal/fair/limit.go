@@ -205,7 +205,7 @@ func (s *Share) Excessive() bool {
 }
 
 // Over reports whether s holds more than an equal part of total: total is divided by address, and
-// then by connection, among those that hold something. If nobody who is over gets more, all
+// then by connection, among those that hold something. If no share that is over gets more, all
 // together hold at most total more.
 func (s *Share) Over(total int64) bool {
 	s.limit.mu.Lock()
@@ -320,9 +320,9 @@ type waiter struct {
 	place int // in the queue
 }
 
-// enqueue gives w its turn. The tag is one request behind the newest one of the same user (or
-// address, if the user is unknown), but never earlier than the turn that is served now: nobody
-// saves up turns.
+// enqueue assigns w its turn. The tag is one request behind the newest one of the same user (or
+// address, if the user is unknown). It is never earlier than the turn being served, so an idle
+// client cannot save up turns.
 func (l *Limit) enqueue(w *waiter) {
 	whose := w.share.user
 	if whose == nil {
@@ -342,7 +342,7 @@ func (l *Limit) serve() {
 	var passed []*waiter
 	for len(l.waiting) > 0 && len(passed) < passedMax && l.used < l.cfg.Max {
 		// Administrators are first in the queue. If one of the others is next and only the reserve is left,
-		// nobody can have more.
+		// no waiter can get more.
 		if !l.waiting[0].share.client.Admin && l.used >= l.cfg.Max-l.cfg.Reserve {
 			break
 		}

@@ -154,9 +154,9 @@ func TestExcessive(t *testing.T) {
 	}
 }
 
-// Shows that nobody starves: many greedy clients always have requests in the queue, hold as much as
-// they can, and release in any order. A newcomer gets its turn after at most one turn of each other
-// client.
+// Shows that no client starves: many greedy clients always have requests in the queue, hold as much
+// as they can, and release in any order. A newcomer gets its turn after at most one turn of each
+// other client.
 func TestNobodyStarves(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 0))

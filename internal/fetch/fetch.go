@@ -43,7 +43,7 @@ type Partition struct {
 	leader int32
 }
 
-// Open asks for a topic's partitions and their leaders.
+// Open looks up a topic's partitions and their leaders.
 func Open(ctx context.Context, client *kgo.Client, topic string) (*Topic, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	t := kmsg.NewMetadataRequestTopic()
@@ -78,7 +78,7 @@ func (p *Partition) ID() record.PartitionID {
 	return record.PartitionID{Topic: p.id, Partition: p.number}
 }
 
-// Offsets asks for log start, last stable offset and high watermark; the log
+// Offsets returns log start, last stable offset and high watermark; the log
 // end a client can see is the high watermark.
 func (p *Partition) Offsets(ctx context.Context) (logio.Offsets, error) {
 	var o logio.Offsets
@@ -144,7 +144,7 @@ func (p *Partition) atLeader(ctx context.Context, ask func(leader *kgo.Broker) e
 			return err
 		case <-time.After(leaderPause):
 		}
-		// While nobody leads, the answer is an error, and the last leader is asked again.
+		// While the partition has no leader, Open fails, and the retry goes to the last known leader.
 		if t, unknown := Open(ctx, p.client, p.topic); unknown == nil && t.ID == p.id && int(p.number) < len(t.Partitions) {
 			p.leader = t.Partitions[p.number].leader
 		}

@@ -8,7 +8,7 @@
 //	Read: bytes of the client ──► wait for a turn ──► compute ──► Write, or the next Read: the turn ends
 //
 // A turn covers work only. While the server waits for a client, others have theirs, so slow clients
-// delay nobody.
+// do not delay other clients.
 package handshake
 
 import (

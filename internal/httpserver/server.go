@@ -100,8 +100,8 @@ func (s *Server) Close(ctx context.Context) error {
 	return nil
 }
 
-// LoggedIn gives the connection of a request its place among those of a user. Administrators have
-// connections in reserve.
+// LoggedIn counts the connection of a request toward a user's share. Some connections are reserved
+// for administrators.
 func LoggedIn(r *http.Request, user string, administrator bool) {
 	c, _ := r.Context().Value(connKey{}).(*conn)
 	if c == nil {
@@ -126,7 +126,7 @@ func follow(nc net.Conn, state http.ConnState) {
 // connKey is the key of a request's *conn in its context.
 type connKey struct{}
 
-// listener gives each connection a place, and TLS if the server has it.
+// listener counts each connection toward the limit, and adds TLS if the server uses it.
 type listener struct {
 	net.Listener
 	server *Server

@@ -8,12 +8,12 @@ import (
 	"tidewater/internal/topicconfig"
 )
 
-// Broker is what a broker was told of Kafka's properties; what is not in it has its
-// default. Properties in it that are not of Brokers do not matter.
+// Broker holds the Kafka properties that are set on a broker. Missing properties have their
+// defaults, and properties that are not in Brokers are ignored.
 type Broker map[string]string
 
-// Brokers are the broker properties that are known by their Kafka names, but for those
-// that give topics' defaults, which are topicconfig's.
+// Brokers returns the broker properties that are known by their Kafka names. It omits those that
+// set topic defaults, which belong to package topicconfig.
 func Brokers() Table { return brokers() }
 
 var brokers = sync.OnceValue(func() Table {

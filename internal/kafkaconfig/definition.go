@@ -16,13 +16,13 @@ import (
 type Definition struct {
 	Name    string
 	Type    topicconfig.Type
-	Default string // a group's, if no broker property gives it
+	Default string // a group's default, if no broker property sets it
 	// Doc is one or more whole sentences for DescribeConfigs.
 	Doc string
 	// Allowed says in words which values are accepted.
 	Allowed string
 
-	// Broker is the broker property that gives a group's default; Least and Most
+	// Broker is the broker property that sets a group's default; Least and Most
 	// are those that bound its value. Empty for none.
 	Broker, Least, Most string
 	// Above is another property of the group whose value this one must exceed.
@@ -39,7 +39,7 @@ func table(rows ...Definition) Table {
 	return rows
 }
 
-// Find gives the definition of a name.
+// Find returns the definition of a name.
 func (t Table) Find(name string) (*Definition, bool) {
 	at, ok := slices.BinarySearchFunc(t, name, func(d Definition, name string) int { return strings.Compare(d.Name, name) })
 	if !ok {
@@ -57,7 +57,7 @@ func (t Table) must(name string) *Definition {
 	return d
 }
 
-// own gives those of props that are in the table.
+// own returns the entries of props that are in the table.
 func (t Table) own(props map[string]string) map[string]string {
 	own := map[string]string{}
 	for name, value := range props {

@@ -84,7 +84,7 @@ func shareReset(v string) (earliest bool, back time.Duration, ok bool) {
 
 var iso8601 = regexp.MustCompile(`(?i)^P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d{1,9})?)S)?)?$`)
 
-// duration reads an ISO 8601 duration as Java does, but for negative ones.
+// duration reads an ISO 8601 duration as Java does, but does not accept negative ones.
 func duration(text string) (d time.Duration, ok bool) {
 	parts := iso8601.FindStringSubmatch(text)
 	if parts == nil || strings.HasSuffix(strings.ToUpper(text), "T") || len(text) < 3 {

@@ -112,8 +112,8 @@ func newKey(secret []byte) (k key, err error) {
 	return k, err
 }
 
-// Seal encrypts a secret with the first key. The context says what the secret is, for example
-// whose: Open needs the same, so that nobody can exchange two secrets.
+// Seal encrypts a secret with the first key. The context identifies the secret, for example by its
+// owner. Open requires the same context, so an attacker cannot swap two secrets.
 func (r *Ring) Seal(context string, secret []byte) []byte {
 	k := &r.keys[0]
 	mac := hmac.New(sha256.New, k.nonce)

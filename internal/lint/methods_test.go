@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// methodsMax is how many methods a type may have. A type with more does several jobs, and nobody
-// can keep it in mind.
+// methodsMax is how many methods a type may have. A type with more does several jobs and is too
+// large to keep in mind.
 const methodsMax = 60
 
 // TestTypesStaySmall shows that no type has more methods than methodsMax. Older types that have are

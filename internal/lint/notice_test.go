@@ -91,7 +91,7 @@ func TestNotice(t *testing.T) {
 	}
 }
 
-// licenceOf works out the licence of a module from the files beside its go.mod.
+// licenceOf works out the licence of a module from the files next to its go.mod.
 func licenceOf(dir string) (string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

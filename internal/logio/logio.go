@@ -76,7 +76,7 @@ const (
 // AppendRequest is one record batch to append.
 type AppendRequest struct {
 	// Batch has passed record.Batch.Check. The log owns its memory from now on
-	// and stamps base offset and leader epoch in place; nobody else writes it.
+	// and stamps base offset and leader epoch in place; no other code may write to it.
 	Batch record.Batch
 	Acks  Acks
 	// Client is who sent the batch. Clients take turns where a batch needs much work.
@@ -186,7 +186,7 @@ const (
 	ReadCommitted   Isolation = 1
 )
 
-// ReadRequest asks for whole batches from the one that holds Offset on.
+// ReadRequest requests whole batches from the one that holds Offset on.
 type ReadRequest struct {
 	Offset    record.Offset
 	Isolation Isolation
@@ -218,7 +218,7 @@ const SourceCount = int(sources)
 func (s Source) String() string { return [...]string{"memory", "disk", "cache", "bucket"}[s] }
 
 // ReadResult is what a read found. Batches are whole record batches, in
-// order, to be written one after the other; nobody writes to them.
+// order, to be written one after the other; they are read-only.
 type ReadResult struct {
 	Offsets Offsets
 	Batches [][]byte
@@ -226,8 +226,8 @@ type ReadResult struct {
 	// Followed: a replica that does not lead gave this answer.
 	Followed bool
 	Bytes    [SourceCount]int64
-	// Release, where there is one, may be called once when nobody looks at
-	// Batches any more: their memory serves other reads then.
+	// Release, if not nil, may be called once when Batches is no longer in use. Other reads then
+	// reuse the memory.
 	Release func()
 }
 

@@ -20,7 +20,7 @@ const (
 // are only cut.
 //
 // Lines has the lower limits, for what clients cause directly. Handler holds for all lines, since
-// clients also cause some in ways that nobody thought of.
+// clients also cause some in unforeseen ways.
 type Handler struct {
 	slog.Handler
 	counts *counts // shared with the handlers that WithAttrs and WithGroup make

@@ -1,5 +1,5 @@
 // Package metrics describes Prometheus metrics whose values are read from a package's own counters
-// when a scrape asks for them, so that nothing is counted twice.
+// at each scrape, so that nothing is counted twice.
 //
 // A part of the broker returns its metrics as a Collector. The broker registers all of them
 // together.

@@ -102,7 +102,7 @@ func records(t testing.TB, b Batch) []Record {
 	return out
 }
 
-// Every codec's batch gives its records back, null and empty told apart, and
+// Every codec's batch returns its records, with null distinct from empty, and
 // batches made by franz-go read the same.
 func TestRecordsComeBack(t *testing.T) {
 	for _, c := range codecs {
@@ -272,7 +272,7 @@ func TestRefusals(t *testing.T) {
 }
 
 // A record section that does not fit its header is found by the reader.
-// Batches gives those of all pieces in order, and ends with the first that is not whole.
+// Batches yields the batches of all pieces in order, and stops at the first incomplete one.
 func TestBatches(t *testing.T) {
 	one, two := build(t, None), build(t, None)
 	two.SetBaseOffset(one.NextOffset())

@@ -56,7 +56,7 @@ func (b *Builder) Add(ms int64, key, value []byte, headers ...Header) {
 func (b *Builder) Len() int   { return int(b.count) }
 func (b *Builder) Bytes() int { return len(b.body) }
 
-// Build gives the batch at the given base offset and empties the builder. It
+// Build returns the batch at the given base offset and empties the builder. It
 // must hold at least one record.
 func (b *Builder) Build(base Offset) (Batch, error) {
 	body := b.body

@@ -44,7 +44,7 @@ func BenchmarkExtent(b *testing.B) {
 }
 
 // Extent, Heads and Records accept the same batches, and agree on times and keys. So what a topic
-// accepts can be read by everybody who reads it later.
+// accepts is valid for every later reader.
 func FuzzExtent(f *testing.F) {
 	addBatches(f)
 	f.Fuzz(func(t *testing.T, data []byte) {

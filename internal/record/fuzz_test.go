@@ -13,8 +13,8 @@ func addBatches(f *testing.F) {
 	f.Add([]byte{})
 }
 
-// Next never gives more or less than it was given, and what it gives splits
-// the same way alone; Check does not panic.
+// Next returns exactly the bytes of its input, and a returned batch splits the same way on its own.
+// Check does not panic.
 func FuzzNext(f *testing.F) {
 	addBatches(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -37,7 +37,7 @@ func FuzzNext(f *testing.F) {
 	})
 }
 
-// Reader never gives more records than the header counts, nor a record outside
+// Reader never returns more records than the header counts, nor a record outside
 // its offsets, and what it reads without error a Builder can write again.
 func FuzzReader(f *testing.F) {
 	addBatches(f)

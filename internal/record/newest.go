@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Newest gives the first record with the greatest timestamp among those of
+// Newest returns the first record with the greatest timestamp among those of
 // [from, end) in batches, which are whole and in offset order: its offset, its
 // timestamp (milliseconds since the Unix epoch) and its batch's epoch, all -1
 // if there is none. Control records do not count.

@@ -55,8 +55,8 @@ func (r *Reader) Reset(b Batch, bodyBytesMax int) error {
 // Body returns the decompressed records that a Reset has left to read.
 func (r *Reader) Body() []byte { return r.body }
 
-// Records gives the records of a batch whose checksum holds, up to the first that cannot
-// be read, which Err tells: its producer made it so, and no consumer gets past it.
+// Records yields the records of a batch with a valid checksum. It stops at the first malformed
+// record, which Err reports. The producer wrote that record, and no consumer can read past it.
 func (r *Reader) Records(b Batch) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
 		if r.Reset(b, 0) != nil {
@@ -126,8 +126,8 @@ func (r *Reader) decode() error {
 	return nil
 }
 
-// place gives the record its offset and time by the fields for them; false when there is no
-// such offset in the batch.
+// place sets the record's offset and timestamp from its delta fields. It returns false if the
+// offset is outside the batch.
 func (r *Reader) place(ms, delta int64) bool {
 	r.rec.Offset = r.batch.BaseOffset() + Offset(delta)
 	r.rec.Timestamp = r.batch.BaseTimestamp() + ms

@@ -6,11 +6,10 @@ import (
 	"math"
 )
 
-// Retain gives the batch with only the records that keep wants, each with its
-// offset, its timestamp and its bytes as they were: compaction does this. The
-// header keeps base and last offset and who sent it, so that offsets have no
-// gap and the producer's sequence is still told. When all are kept it is b
-// itself; when none is, a header alone. r is the caller's, to be used again.
+// Retain returns the batch with only the records that keep accepts, for compaction. Each record
+// keeps its offset, timestamp and bytes. The header keeps the base offset, last offset and producer
+// fields, so offsets have no gap and the producer's sequence is preserved. If all records are kept,
+// the result is b itself; if none is, only a header. r is a Reader that the caller can reuse.
 func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 	if err := r.Reset(b, 0); err != nil {
 		return nil, err
@@ -37,7 +36,7 @@ func (b Batch) Retain(r *Reader, keep func(*Record) bool) (Batch, error) {
 	return b.with(body, count, newest)
 }
 
-// with gives the batch with other records, fewer than it had; newest is their
+// with returns the batch with other records, fewer than it had; newest is their
 // greatest timestamp.
 func (b Batch) with(body []byte, count int32, newest int64) (Batch, error) {
 	out := make(Batch, HeaderBytes, HeaderBytes+len(body))
@@ -61,7 +60,7 @@ func (b Batch) with(body []byte, count int32, newest int64) (Batch, error) {
 	return out, nil
 }
 
-// Committed gives a copy of a transactional batch that is not transactional any
+// Committed returns a copy of a transactional batch that is not transactional any
 // more, for one whose transaction was committed long ago.
 func (b Batch) Committed() Batch {
 	out := append(Batch(nil), b...)

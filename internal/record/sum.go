@@ -28,7 +28,7 @@ const (
 // hash/crc32 does: the highest bit is the coefficient of x^0.
 const castagnoliPoly = crc32.Castagnoli
 
-// shiftSum gives the CRC sum times x^8n: what it adds to the sum of n bytes more.
+// shiftSum returns the CRC sum times x^8n: what it adds to the sum of n bytes more.
 func shiftSum(sum, n uint32) uint32 {
 	for i := 0; n != 0; i, n = i+1, n>>4 {
 		if digit := n & 15; digit != 0 {
@@ -54,7 +54,7 @@ func makeByteShifts() (shifts [8][16]uint32) {
 	return shifts
 }
 
-// multiply gives a·b modulo castagnoliPoly.
+// multiply returns a·b modulo castagnoliPoly.
 func multiply(a, b uint32) (product uint32) {
 	for ; a != 0; a <<= 1 {
 		product ^= b & -(a >> 31)

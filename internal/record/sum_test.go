@@ -81,8 +81,8 @@ func FuzzSumAfter(f *testing.F) {
 	})
 }
 
-// BenchmarkSumAfter: what does a batch's sum cost from its header, beside one
-// pass over its bytes?
+// BenchmarkSumAfter compares computing a batch's checksum from its header with one pass over its
+// bytes.
 func BenchmarkSumAfter(b *testing.B) {
 	for _, size := range []int{4 << 10, 16 << 10, 128 << 10} {
 		batch := sumBatch(rand.NewChaCha8([32]byte{}), size+77)

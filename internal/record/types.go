@@ -23,13 +23,13 @@ type LeaderEpoch int32
 // again under the same name has another. The zero value means "none".
 type TopicID [16]byte
 
-// String gives Kafka's form: unpadded URL-safe base64, 22 characters.
+// String returns Kafka's form: unpadded URL-safe base64, 22 characters.
 func (t TopicID) String() string { return base64.RawURLEncoding.EncodeToString(t[:]) }
 
 // IsZero reports whether t is Kafka's "no topic id".
 func (t TopicID) IsZero() bool { return t == TopicID{} }
 
-// ParseTopicID reads what String gives.
+// ParseTopicID parses the output of String.
 func ParseTopicID(s string) (TopicID, error) {
 	var t TopicID
 	b, err := base64.RawURLEncoding.DecodeString(s)

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// BrokerDefaults gives the topic defaults that broker properties stand for:
+// BrokerDefaults returns the topic defaults that broker properties stand for:
 // log.retention.hours=24 becomes retention.ms=86400000. Broker properties that
 // are no synonym are left out; bad values are faults under the broker's name.
 func BrokerDefaults(broker map[string]string) (map[string]string, []Fault) {

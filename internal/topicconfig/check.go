@@ -99,8 +99,8 @@ func CheckJSONSchema(old, now Settings) []Fault {
 		Reason: "describes no object with properties, of which the table's columns are made", Allowed: "a JSON Schema with properties"}}
 }
 
-// CheckOwn finds what is wrong with the settings of a topic that is not made as the copy of
-// another cluster's: nobody would serve it if it were to follow a bucket.
+// CheckOwn checks the settings of a topic that is not a copy of another cluster's topic. Such a
+// topic must not follow a bucket, because no broker would serve it.
 func CheckOwn(s Settings) []Fault {
 	if s.ReadReplica == "" {
 		return nil

@@ -93,7 +93,7 @@ func Lookup(name string) (Definition, bool) {
 	return Definition{}, false
 }
 
-// Canonical gives the one stored name of a property; false if there is none.
+// Canonical returns the one stored name of a property; false if there is none.
 func Canonical(name string) (string, bool) {
 	d, ok := Lookup(name)
 	return d.Name, ok

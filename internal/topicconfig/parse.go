@@ -63,7 +63,7 @@ func Parse(props map[string]string) (Settings, []Fault) {
 	return s, faults
 }
 
-// Normalize gives the properties under their canonical names. Unknown names,
+// Normalize returns the properties under their canonical names. Unknown names,
 // and two names of one property with different values, are faults.
 func Normalize(props map[string]string) (map[string]string, []Fault) {
 	out := make(map[string]string, len(props))

@@ -47,8 +47,8 @@ type Settings struct {
 
 	// Tiered is remote.storage.enable: sealed segments go to the bucket.
 	Tiered bool
-	// RemoteDeleteOnDisable lets Tiered be switched off, which gives up what
-	// is only in the bucket.
+	// RemoteDeleteOnDisable allows switching Tiered off, which discards the records that are only in
+	// the bucket.
 	RemoteDeleteOnDisable bool
 	// RemoteDelete: deleting the topic deletes its objects (after the grace
 	// period).

@@ -57,9 +57,9 @@ func Sites(hosts []string, option string, lines *loglimit.Lines, next http.Handl
 	})
 }
 
-// Types refuses bodies of the media types that a web page can send without a preflight, as
-// text/plain. One of them stays: curl sends application/x-www-form-urlencoded unless it is told
-// otherwise. A page's request with that type has the headers by which Sites refuses it.
+// Types refuses bodies of the media types that a web page can send without a preflight, such as
+// text/plain. It allows application/x-www-form-urlencoded, because curl sends that by default.
+// Sites refuses a web page's request of that type by its headers.
 func Types(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")) // what cannot be read is no type of these
@@ -72,7 +72,7 @@ func Types(next http.Handler) http.Handler {
 	})
 }
 
-// open reports whether a request is for health or metrics, which are for everybody.
+// open reports whether a request is for health or metrics, which are public.
 func open(r *http.Request) bool {
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && (strings.HasPrefix(r.URL.Path, "/health/") || r.URL.Path == "/metrics")
 }
@@ -90,7 +90,7 @@ func onLoopback(r *http.Request) bool {
 	return ok && clientnet.Addr(local.String()).IsLoopback()
 }
 
-// reserved are domains whose names nobody can register, so that no web page comes from them.
+// reserved are domains that cannot be registered, so no web page comes from them.
 // Container engines use the second for the machine that they run on, such as host.docker.internal.
 var reserved = []string{".localhost", ".internal"}
 

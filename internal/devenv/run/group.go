@@ -28,7 +28,7 @@ func (g *Group) Start(name string, cmd *exec.Cmd) (*Process, error) {
 	return p, err
 }
 
-// Running returns the programs that nobody has stopped, in the order of their start. A program that
+// Running returns the programs that were not stopped, in the order of their start. A program that
 // ended by itself is among them.
 func (g *Group) Running() []*Process {
 	g.all = slices.DeleteFunc(g.all, func(p *Process) bool { return p.stopped.Load() })

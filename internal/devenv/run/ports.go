@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// The ports to choose from lie below those that the system gives to outgoing connections (from
+// The ports to choose from lie below those that the system assigns to outgoing connections (from
 // 32768 on). Another connection could otherwise take a port before the program listens on it.
 const portMin, portMax = 20000, 29000
 

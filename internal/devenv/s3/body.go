@@ -38,7 +38,7 @@ type verified struct {
 	trailer http.Header // filled by r when it ends; nil without one
 }
 
-// newBody gives the bytes a request carries, decoded and to be verified.
+// newBody returns the bytes a request carries, decoded and to be verified.
 func newBody(r *http.Request) (*verified, error) {
 	v := &verified{r: r.Body, sums: map[string]*sum{}}
 	payload := r.Header.Get("X-Amz-Content-Sha256")
@@ -91,7 +91,7 @@ func (v *verified) expect(name, value string) {
 	v.sums[name] = s
 }
 
-// decodeSum gives the bytes of a base64 checksum; one that cannot be read is
+// decodeSum returns the bytes of a base64 checksum; one that cannot be read is
 // empty and so matches nothing.
 func decodeSum(value string) []byte {
 	b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(value))

@@ -48,7 +48,7 @@ func openDirectory(path string, noSync bool) (*directory, error) {
 	return &directory{path: path, noSync: noSync}, nil
 }
 
-// bucket gives the directory of a bucket that exists.
+// bucket returns the directory of a bucket that exists.
 func (d *directory) bucket(name string) (string, error) {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, "/\x00") {
 		return "", noSuchBucket()
@@ -60,7 +60,7 @@ func (d *directory) bucket(name string) (string, error) {
 	return dir, nil
 }
 
-// object gives the file of a key in a bucket that exists.
+// object returns the file of a key in a bucket that exists.
 func (d *directory) object(bucket, key string) (string, error) {
 	dir, err := d.bucket(bucket)
 	if err != nil {
@@ -186,8 +186,8 @@ type published struct {
 	modified time.Time
 }
 
-// publishAs gives a staged file its key, if the conditions hold at that
-// instant. It takes the staged file: afterwards it is published or removed.
+// publishAs publishes a staged file under its key, if the conditions hold at that instant. It takes
+// ownership of the staged file, which is either published or removed.
 func (d *directory) publishAs(staged *os.File, file string, c conditions) (published, error) {
 	defer staged.Close()
 	info, err := d.rename(staged, file, c)

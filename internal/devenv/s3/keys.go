@@ -10,7 +10,7 @@ const (
 	nameBytesMax = 255
 )
 
-// fileName gives the path of a key below its bucket. Each level of the key is
+// fileName returns the path of a key below its bucket. Each level of the key is
 // one name; what a file system cannot have as a name is written with percent
 // signs, so no key leads out of the bucket and none is lost.
 func fileName(key string) (string, error) {

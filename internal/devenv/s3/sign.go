@@ -20,7 +20,7 @@ const (
 )
 
 // authorize checks the request's signature (version 4, in the header) and
-// gives the access key it was made with.
+// returns the access key it was made with.
 func authorize(r *http.Request, secrets map[string]string, now time.Time) (string, error) {
 	header := r.Header.Get("Authorization")
 	if header == "" {

@@ -124,7 +124,7 @@ func Open(cfg Config) (*Store, error) {
 }
 
 // lockDirectory makes the directory and takes its lock, which the kernel
-// gives back when the process ends in any way.
+// releases when the process ends in any way.
 func lockDirectory(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("open development store: %w", err)

@@ -532,7 +532,7 @@ func TestKillInTheMiddleOfAPut(t *testing.T) {
 	}
 }
 
-// killing gives zeros and calls kill when so many bytes were read.
+// killing returns zeros and calls kill when so many bytes were read.
 type killing struct {
 	kill   func()
 	after  int

@@ -19,7 +19,7 @@ const (
 	partNumbers  = 10000
 )
 
-// upload gives the directory of the upload the request names.
+// upload returns the directory of the upload the request names.
 func (f *front) upload(r *http.Request) (string, error) {
 	id := r.URL.Query().Get("uploadId")
 	if id == "" || strings.ContainsAny(id, "/\x00") {
@@ -168,8 +168,8 @@ func (f *front) abortUpload(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// listUploads gives none: keys of uploads are not kept, and what is left over
-// goes at the next start.
+// listUploads returns an empty list. The store does not keep the keys of uploads, and deletes
+// unfinished uploads at its next start.
 func (f *front) listUploads(w http.ResponseWriter, r *http.Request, bucket string) error {
 	writeXML(w, r, http.StatusOK, struct {
 		XMLName     xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ ListMultipartUploadsResult"`
@@ -179,7 +179,7 @@ func (f *front) listUploads(w http.ResponseWriter, r *http.Request, bucket strin
 	return nil
 }
 
-// listParts gives the parts an upload has so far.
+// listParts returns the parts an upload has so far.
 func (f *front) listParts(w http.ResponseWriter, r *http.Request, bucket, key string) error {
 	dir, err := f.upload(r)
 	if err != nil {
