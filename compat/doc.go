@@ -9,6 +9,6 @@
 // outside the repository. A suite says of each of its tests what `go test -v`
 // would say, which is all that is read of it.
 //
-// Only loopback is spoken to, on free ports, but for Sarama's suite: it wants
-// its brokers at 29091 and up.
+// All traffic stays on loopback. The ports are chosen freely, except for Sarama's suite, which
+// requires its brokers at 29091 and up.
 package main

@@ -12,8 +12,8 @@ import (
 	"tidewater/internal/devenv/run"
 )
 
-// proxies has Toxiproxy listen where clients are told that the brokers are. The
-// suite speaks of more brokers than there are: behind the last are the first.
+// proxies makes Toxiproxy listen on the brokers' advertised addresses. The suite expects more
+// brokers than are running, so the extra proxies lead to the first brokers again.
 func proxies(ctx context.Context, address string, w *world) error {
 	for i := range saramaNodes {
 		one := map[string]any{"name": fmt.Sprintf("kafka%d", i+1), "listen": run.Loopback(saramaPort + i), "upstream": w.brokers[i%len(w.brokers)], "enabled": true}
@@ -24,7 +24,7 @@ func proxies(ctx context.Context, address string, w *world) error {
 	return nil
 }
 
-// post sends JSON, and tries again while nobody listens yet.
+// post sends JSON, and retries until the server listens.
 func post(ctx context.Context, url string, body any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

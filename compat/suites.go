@@ -22,7 +22,7 @@ type suite struct {
 	second bool
 	// settings are what the project sets in its own brokers.
 	settings []setting
-	// prepare gets the suite into dir, or finds it there, and gives its command.
+	// prepare gets the suite into dir, or finds it there, and returns its command.
 	prepare func(ctx context.Context, dir string) ([]string, error)
 	// environment says where the brokers are; it may start what stands between.
 	environment func(ctx context.Context, w *world) ([]string, error)
@@ -139,7 +139,7 @@ func saramaEnvironment(ctx context.Context, w *world) ([]string, error) {
 	return []string{"TOXIPROXY_ADDR=" + address, "KAFKA_VERSION=4.0.0"}, nil
 }
 
-// command runs a step of a preparation; what it printed is told if it fails.
+// command runs one step of a preparation, and reports its output if it fails.
 func command(ctx context.Context, dir string, args ...string) error {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = dir

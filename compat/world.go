@@ -104,8 +104,8 @@ func startTidewater(ctx context.Context, w *world) error {
 	return w.ready(ctx)
 }
 
-// startKafka runs the reference as it is shipped, but for what the suites of
-// clients set in their own brokers.
+// startKafka runs Apache Kafka as the reference. It uses the default settings, except for those
+// that the client suites set in their own brokers.
 func startKafka(ctx context.Context, w *world) error {
 	k, err := gatherKafka(ctx, w.tools)
 	if err != nil {

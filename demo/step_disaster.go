@@ -75,7 +75,7 @@ func disaster(ctx context.Context, d *demo) error {
 	return d.verify(ctx, "after")
 }
 
-// acked is what a producer was told: for each partition the time of each ack.
+// acked holds the time of each ack that a producer received, by partition.
 type acked struct {
 	mu sync.Mutex
 	at [partitions]map[record.Offset]time.Time

@@ -54,8 +54,8 @@ func replica(ctx context.Context, d *demo) error {
 	return d.replicaCannotWrite(ctx)
 }
 
-// refusedProduce shows what a producer is told, with the message that most
-// clients keep to their logs.
+// refusedProduce shows the error that a producer receives, including the message that most clients
+// only log.
 func refusedProduce(ctx context.Context, k *kgo.Client) error {
 	t, err := fetch.Open(ctx, k, topic)
 	if err != nil {

@@ -63,7 +63,7 @@ func (d *demo) waitTable(ctx context.Context) error {
 	return err
 }
 
-// query runs `tidewater table query` and gives its rows.
+// query runs `tidewater table query` and returns its rows.
 func (d *demo) query(ctx context.Context, args ...string) ([]map[string]any, error) {
 	return d.table(ctx, "query", args...)
 }

@@ -13,7 +13,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// fetchBytes is how much of a partition one fetch asks for.
+// fetchBytes is how much of a partition one fetch requests.
 const fetchBytes = 4 << 20
 
 // topicLog is a topic read from offset 0 as raw record batches: per partition

@@ -37,7 +37,7 @@ var numeric = map[string]bool{
 	"distance": true, "hour": true, "minute": true,
 }
 
-// Sample gives all flights of the embedded month, in the file's order.
+// Sample returns all flights of the embedded month, in the file's order.
 func Sample() ([]Flight, error) {
 	z, err := gzip.NewReader(bytes.NewReader(sample))
 	if err != nil {
