@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"testing"
@@ -24,6 +25,13 @@ func heapGrown() func() int64 {
 	}
 	before := heap()
 	return func() int64 { return heap() - before }
+}
+
+// suspendCloseStalled makes closeStalled do nothing until resume is called. Otherwise a wait for
+// memory can end after 100 ms, and a test that polls for the wait misses it on a busy machine.
+func (w *world) suspendCloseStalled() (resume func()) {
+	w.stalledChecked.Store(math.MaxInt64)
+	return func() { w.stalledChecked.Store(0) }
 }
 
 // Shows that a topic that a request names very often is described once.
@@ -119,10 +127,12 @@ func TestFetchesThatWaitLeaveMemory(t *testing.T) {
 	w.cluster.log("t", 0).with(func(l *fakeLog) { l.append(batch) })
 	ask := fetchOf(11, "t", record.TopicID{}, 0)
 	ask.MinBytes, ask.MaxWaitMillis = 1<<30, int32((2 * patience).Milliseconds())
+	resume := w.suspendCloseStalled()
 	for range clients {
 		w.dial(t).send(frameOf(1, ask))
 	}
 	until(t, "the memory for answers is used up", func() bool { return w.limits.fetched.Waiting() > 0 })
+	resume()
 	one := fetchOf(11, "t", record.TopicID{}, 0)
 	for range 4 {
 		if _, err := w.client(t, kgo.RequestTimeoutOverhead(patience)).Request(within(t), one); err != nil {

@@ -304,6 +304,7 @@ func TestDecodedNamesAreCounted(t *testing.T) {
 	wait.MaxWaitMillis = math.MaxInt32
 	many := kmsg.NewPtrMetadataRequest()
 	many.Version, many.Topics = 9, make([]kmsg.MetadataRequestTopic, names)
+	w.suspendCloseStalled() // only the end of its connection ends the Fetch
 	first, second := w.dial(t), w.dial(t)
 	first.send(append(frameOf(1, wait), frameOf(2, many)...))
 	until(t, "the first is held", func() bool { return w.limits.decoded.Used() == names*namedBytes })
@@ -326,6 +327,7 @@ func TestHalfRequestsTakeBoundedMemory(t *testing.T) {
 	batch, _ := b.Build(0)
 	req := produceOf(9, "t", record.TopicID{}, 0, -1, batch)
 	bytes := frameOf(1, req)
+	resume := w.suspendCloseStalled()
 	var all []rawConn
 	for range many {
 		c := w.dial(t)
@@ -335,6 +337,7 @@ func TestHalfRequestsTakeBoundedMemory(t *testing.T) {
 	until(t, "as many have begun as there is room for, and the others wait", func() bool {
 		return int(w.limits.large.Used()/trustBytesMin)+w.limits.large.Waiting() == many
 	})
+	resume()
 	for _, c := range all {
 		c.Write(bytes[100 : len(bytes)-1]) // an error is a connection that was cut
 	}
