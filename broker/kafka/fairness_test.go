@@ -3,7 +3,9 @@ package kafka
 import (
 	"context"
 	"crypto/tls"
+	"encoding/binary"
 	"errors"
+	"io"
 	"math"
 	"net"
 	"net/netip"
@@ -121,9 +123,8 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 		w.dial(t)
 	}
 	until(t, "all have come", func() bool { return w.Stats().Accepted == 60 })
-	if n := w.Stats().Connections; n > 80/pendingShare {
-		t.Errorf("%d connections without a login are open", n)
-	}
+	// A connection that was closed for a newer one counts until its loops have ended.
+	until(t, "few connections without a login are open", func() bool { return w.Stats().Connections <= 80/pendingShare })
 	time.Sleep(silentAfter) // so that the client need not try again
 	honest := w.strictClient(t, kgo.SASL(scram.Auth{User: "alice", Pass: "pencil"}.AsSha256Mechanism()), kgo.DefaultProduceTopic("t"))
 	if err := honest.ProduceSync(within(t), kgo.StringRecord("x")).FirstErr(); err != nil {
@@ -141,12 +142,46 @@ func TestLoginHasADeadline(t *testing.T) {
 		return err != nil
 	})
 	// One that has logged in stays.
-	c = w.dial(t)
-	c.logIn("\x00alice\x00pencil")
+	c = w.logInPromptly(t)
 	time.Sleep(3 * loginHalves * w.cfg.HalfTimeout / 2)
 	meta := kmsg.NewPtrMetadataRequest()
 	c.send(frameOf(1, meta))
 	c.answer(1, meta)
+}
+
+// logInPromptly returns a connection on which alice has logged in within HalfTimeout. On a busy
+// machine a login can take longer, and the broker is right to close that connection.
+func (w *world) logInPromptly(t *testing.T) (c rawConn) {
+	t.Helper()
+	shake := kmsg.NewPtrSASLHandshakeRequest()
+	shake.Version, shake.Mechanism = 1, "PLAIN"
+	token := kmsg.NewPtrSASLAuthenticateRequest()
+	token.Version, token.SASLAuthBytes = 2, []byte("\x00alice\x00pencil")
+	ask := func(req kmsg.Request) error {
+		if _, err := c.Write(frameOf(1, req)); err != nil {
+			return err
+		}
+		var size uint32
+		if err := binary.Read(c, binary.BigEndian, &size); err != nil {
+			return err
+		}
+		_, err := io.CopyN(io.Discard, c, int64(size))
+		return err
+	}
+	until(t, "a login within the deadline", func() bool {
+		began := time.Now()
+		c = w.dial(t)
+		err := errors.Join(ask(shake), ask(token))
+		if time.Since(began) >= w.cfg.HalfTimeout {
+			c.Close()
+			return false
+		}
+		if err != nil {
+			t.Fatalf("a login within the deadline: %v", err)
+		}
+		return true
+	})
+	return c
 }
 
 // A user changes the cluster on as many connections as it can, and the controller is slow. Shows
