@@ -25,8 +25,9 @@ func decodedBytesMax(frame int) uint64 { return 64<<10 + 128*uint64(frame) }
 func FuzzRequest(f *testing.F) {
 	w := newWorld(newFakeCluster())
 	s := newServer(w.config().withDefaults())
-	rnd := rand.New(rand.NewPCG(5, 6))
 	for key, a := range s.apis {
+		// One for each API, so that the order of the map changes no request.
+		rnd := rand.New(rand.NewPCG(5, uint64(key)))
 		for _, v := range []int16{a.min, (a.min + a.max) / 2, a.max} {
 			req := kmsg.RequestForKey(key)
 			fill(rnd, reflect.ValueOf(req).Elem())

@@ -63,11 +63,12 @@ func fill(rnd *rand.Rand, v reflect.Value) {
 // version are walked to their last byte, and no part of one is taken for whole.
 func TestShapesAreThoseOfMessages(t *testing.T) {
 	w := newServer(newWorld(newFakeCluster()).config().withDefaults())
-	rnd := rand.New(rand.NewPCG(3, 4))
 	for key, a := range w.apis {
 		if key == int16(kmsg.Produce) {
 			continue
 		}
+		// One for each API, so that the order of the map changes no request.
+		rnd := rand.New(rand.NewPCG(3, uint64(key)))
 		for v := a.min; v <= a.max; v++ {
 			for range 30 {
 				req := kmsg.RequestForKey(key)
