@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"tidewater/internal/clientnet"
 	"tidewater/internal/loglimit"
 )
 
@@ -32,9 +35,25 @@ func attempted(t *testing.T) (l *Logins, pass func(time.Duration), computed func
 	}
 }
 
+// separate chooses seeds until key shares its place with none of the others. With a random seed,
+// any two keys share their failures once in 8,192 times.
+func (f *failures) separate(key failureKey, others ...failureKey) {
+	for slices.ContainsFunc(others, func(o failureKey) bool { return f.place(o) == f.place(key) }) {
+		f.seed = maphash.MakeSeed()
+	}
+}
+
 // Wrong passwords cost CPU time only a few times; then they are refused without being checked.
 func TestWrongPasswordsAreCheckedRarely(t *testing.T) {
 	l, pass, computed := attempted(t)
+	const users = 30
+	here, elsewhere := clientnet.Of(office), clientnet.Of(other)
+	guessed := []failureKey{{here, "alice"}}
+	for i := range users {
+		guessed = append(guessed, failureKey{here, fmt.Sprint("user", i)})
+	}
+	l.Attempts.perUser.separate(failureKey{elsewhere, "alice"}, guessed...)
+	l.Attempts.perClient.separate(failureKey{client: elsewhere}, failureKey{client: here})
 	guess := func(user string) (denied int) {
 		for i := range 200 {
 			switch _, err := l.Password(user, fmt.Sprint("guess", i), office); {
@@ -51,7 +70,7 @@ func TestWrongPasswordsAreCheckedRarely(t *testing.T) {
 	}
 	// Other names do not help for long.
 	if n := computed(func() {
-		for i := range 30 {
+		for i := range users {
 			guess(fmt.Sprint("user", i))
 		}
 	}); n != 20 {
