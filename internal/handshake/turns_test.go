@@ -27,6 +27,8 @@ func (c addressConn) RemoteAddr() net.Addr {
 // A client connects again and again, and many of its handshakes wait. Another client, which comes
 // last, has the next turn.
 func TestGreedyClientDelaysNobody(t *testing.T) {
+	// Two cores have one turn, so handshakes reach the gate in the order of their turns.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	turns, cert := handshake.NewTurns(), handshaketest.Certificate(t)
 	gate := handshaketest.Guard(&cert)
 	var all sync.WaitGroup
