@@ -95,8 +95,11 @@ func TestGreedyClientKeepsNobodyOut(t *testing.T) {
 	if !asks(early, "early") {
 		t.Error("a client that was there before gets no answer")
 	}
-	if !strings.Contains(w.logged.String(), "too many HTTP connections") {
-		t.Errorf("the log does not say that connections were closed: %s", &w.logged)
+	// The loop of a closed connection writes the line, and no answer waits for that loop.
+	for end := time.Now().Add(testwait.Max); !strings.Contains(w.logged.String(), "too many HTTP connections"); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("the log does not say that connections were closed: %s", &w.logged)
+		}
 	}
 }
 
