@@ -16,6 +16,8 @@ import (
 
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/schema"
+	"tidewater/internal/objstore"
+	"tidewater/internal/testwait"
 )
 
 // merging has c merge files in groups of n.
@@ -364,10 +366,14 @@ func TestWhichFilesAreMerged(t *testing.T) {
 // A running loop merges files beside its rounds, and stops doing so when the topic's property says.
 func TestLoopMergesFiles(t *testing.T) {
 	w := newWorld(t, 1, false)
+	// Rounds and merges both use the world's clock: directly, and when the store dates an object.
 	var clock sync.Mutex
-	now := w.config().Now
+	tick := w.config().Now
+	now := func() time.Time { clock.Lock(); defer clock.Unlock(); return tick() }
+	w.mem = objstore.NewMem(now)
+	w.store.Store = w.mem
 	c := merging(w.committer(), 2)
-	c.cfg.Now = func() time.Time { clock.Lock(); defer clock.Unlock(); return now() }
+	c.cfg.Now = now
 	l := NewLoop(c, LoopConfig{TargetLag: 20 * time.Millisecond, Merging: semaphore.NewWeighted(1)})
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -379,7 +385,7 @@ func TestLoopMergesFiles(t *testing.T) {
 	until := func(what string, wanted func(operations []icetable.Operation) bool) {
 		t.Helper()
 		var last []icetable.Operation
-		for began := time.Now(); time.Since(began) < time.Minute; {
+		for began := time.Now(); time.Since(began) < testwait.Max; {
 			w.parts[0].AppendValues("x")
 			if err := l.Freshen(ctx); err != nil {
 				t.Fatal(err)
