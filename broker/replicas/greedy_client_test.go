@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -59,6 +60,11 @@ func (logOnly) Stopped(error)                  {}
 // room. Another client's records, in partitions whose followers answer, are committed without a
 // wait. So are those of the broker itself.
 func TestGreedyClientLeavesRoomForUncommittedRecords(t *testing.T) {
+	// With a real clock, a pause of the machine makes leaders refuse appends, or elects other ones.
+	synctest.Test(t, greedyClientLeavesRoom)
+}
+
+func greedyClientLeavesRoom(t *testing.T) {
 	const memory, slow, healthy, size = 64 << 20, 300, 8, 128 << 10
 	network := &slowNetwork{slow: slow, hosts: map[int32]*multiraft.Host{}}
 	quiet := slog.New(slog.DiscardHandler)
