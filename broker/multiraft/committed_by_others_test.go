@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidewater/internal/record"
@@ -58,6 +59,11 @@ func TestFollowersDecideWithoutTheLeadersDisk(t *testing.T) {
 // A broker whose disk stops for a moment continues with the disks of its followers, for more than a
 // few batches. If the stop lasts, other brokers become leaders.
 func TestHostWorksWhileItsDiskStandsStill(t *testing.T) {
+	// With a real clock, a busy machine may not commit all entries within standsAfter.
+	synctest.Test(t, hostWorksWhileItsDiskStandsStill)
+}
+
+func hostWorksWhileItsDiskStandsStill(t *testing.T) {
 	h, still, moves := openStandingHosts(t)
 	machines := startThree(t, h, 1)
 	leader := <-machines[0][1].ready
