@@ -145,12 +145,20 @@ func TestDirectoryOfAnotherNodeIsRefused(t *testing.T) {
 // refused says that a broker does not open, by an error that names words.
 func refused(t *testing.T, cfg Config, kind error, words ...string) {
 	t.Helper()
-	n := &node{t: t, logged: &logged{}}
-	b, err := Open(t.Context(), cfg, slogOf(n.logged))
-	if err == nil {
+	var err error
+	until(t, "the bucket answers within connectTimeout", func() error {
+		var b *Broker
+		said := &logged{}
+		if b, err = Open(t.Context(), cfg, slogOf(said)); err != nil {
+			return nil
+		}
 		_ = b.Close()
-		t.Fatalf("a broker opens, want an error that names %v", words)
-	}
+		// A broker starts without a bucket that is too slow, so it has not checked that bucket.
+		if said.count("cannot reach the bucket") == 0 {
+			t.Fatalf("a broker opens, want an error that names %v", words)
+		}
+		return errors.New(said.tail())
+	})
 	if kind != nil && !errors.Is(err, kind) {
 		t.Errorf("error %v, want %v", err, kind)
 	}

@@ -57,7 +57,7 @@ func (w *secretWorld) config(keyFile string) Config {
 }
 
 func loginAs(user, password string) []kgo.Opt {
-	return []kgo.Opt{kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism()), kgo.RequestRetries(2)}
+	return []kgo.Opt{kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism())}
 }
 
 // source is a cluster with the user billing, who may read the topic t and not the topic other; both

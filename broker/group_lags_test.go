@@ -91,7 +91,10 @@ func TestGroupLagIsTold(t *testing.T) {
 		t.Errorf("%v offsets are ahead of their logs, want none", n)
 	}
 	until(t, "a group commits an offset above the end", func() error { return n.commitOffset("g", "jobs", 50) })
-	if n := ahead(); n != 1 {
-		t.Errorf("%v offsets are ahead of their logs, want 1", n)
-	}
+	until(t, "the offset is counted", func() error { // it is not if the leader answers too late
+		if n := ahead(); n != 1 {
+			return fmt.Errorf("%v offsets are ahead of their logs, want 1", n)
+		}
+		return nil
+	})
 }

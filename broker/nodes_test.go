@@ -122,13 +122,10 @@ func patientClient(t *testing.T, name string, seeds []string, opts ...kgo.Opt) *
 	return c
 }
 
-// leader is who leads a partition, as broker i knows it.
+// leader waits until broker i knows who leads a partition, and returns that broker.
 func (ns *nodes) leader(i int, id record.PartitionID) *node {
-	p := ns.all[i].controller.View().PartitionOf(id)
-	if p == nil || p.Leader < 1 {
-		return nil
-	}
-	return ns.all[p.Leader-1]
+	ns.t.Helper()
+	return ns.all[ns.all[i].leaderOf(id)-1]
 }
 
 // ready waits until a broker says that it is, and fails the test if one of its
@@ -510,9 +507,6 @@ func TestTableAndBucketOverLeaderChanges(t *testing.T) {
 	for p := range int32(partitions) {
 		until(t, "the log is in the bucket alone", func() error {
 			n := ns.leader(0, record.PartitionID{Topic: id, Partition: p})
-			if n == nil {
-				return errors.New("no leader")
-			}
 			h, err := n.parts.Get(record.PartitionID{Topic: id, Partition: p})
 			if err != nil {
 				return err

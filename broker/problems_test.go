@@ -20,9 +20,16 @@ func TestStatusListsProblemsOfAllBrokers(t *testing.T) {
 	w := newWorld(t)
 	ns := openNodes(t, threeOf(t, w.configIn))
 	until(t, "the brokers are ready", func() error { return ns.all[1].readiness() })
-	if got := ns.all[0].adminCluster().Status(t.Context()).Problems; len(got) != 0 {
-		t.Errorf("a healthy cluster reports %+v", got)
-	}
+	until(t, "all brokers answer in time", func() error {
+		got := ns.all[0].adminCluster().Status(t.Context()).Problems
+		if slices.ContainsFunc(got, func(p admin.Problem) bool { return p.Kind == admin.ProblemUnanswered }) {
+			return fmt.Errorf("%+v", got)
+		}
+		if len(got) != 0 {
+			t.Errorf("a healthy cluster reports %+v", got)
+		}
+		return nil
+	})
 	w.way.all(cut)
 	until(t, "every broker reports the bucket", func() error {
 		var who []int32

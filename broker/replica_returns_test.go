@@ -115,7 +115,9 @@ func TestPartitionThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	d.Add(disk.Rule{Err: disk.ErrFull, When: func(c disk.Call) bool {
 		return strings.HasPrefix(c.Name, datadir.PartitionsDir) && c.Op == disk.OpList
 	}})
-	n.topic("t", 1, nil)
+	if _, err := n.admin.CreateTopic(t.Context(), 1, 1, nil, "t"); err != nil { // it gets no leader
+		t.Fatal(err)
+	}
 	until(t, "the partition is not opened", func() error {
 		if n.logged.count("failed to open or remove partitions") == 0 {
 			return errors.New("nothing in the log")

@@ -12,13 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/admin"
+	"tidewater/broker/cluster"
 	"tidewater/broker/offline"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
 
-// untilInBucket waits until the newest cut holds all that is committed of
-// tiered topics.
+// untilInBucket waits until the newest cut holds all that is committed of tiered topics, and the
+// newest metadata has all topics. A cut may have a topic that was created after its metadata.
 func (n *node) untilInBucket() {
 	n.t.Helper()
 	until(n.t, "the bucket has it", func() error {
@@ -37,6 +38,19 @@ func (n *node) untilInBucket() {
 			}
 			if h.Tiered() && ends[h.ID()] < o.HighWatermark {
 				return fmt.Errorf("cut %d holds %s to %d of %d", cut.Number, h.Name(), ends[h.ID()], o.HighWatermark)
+			}
+		}
+		m, err := manifest.NewestMetadata(n.t.Context(), n.bucket.Store(), n.bucket.Layout())
+		if err != nil {
+			return err
+		}
+		saved, err := cluster.DecodeView(m.Blob)
+		if err != nil {
+			return err
+		}
+		for _, topic := range n.controller.View().Topics() {
+			if saved.Topic(topic.ID) == nil {
+				return fmt.Errorf("metadata %d lacks topic %s", m.Number, topic.Name)
 			}
 		}
 		return nil

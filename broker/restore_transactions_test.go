@@ -112,6 +112,7 @@ func TestRestoreEndsTransactions(t *testing.T) {
 // write has a batch appended as a coordinator's is, past what checks clients.
 func (n *node) write(topic string, partition int32, b record.Builder) {
 	n.t.Helper()
+	n.epochOf(topic, partition) // waits until this broker leads it
 	h, err := n.parts.Get(record.PartitionID{Topic: n.controller.View().TopicByName(topic).ID, Partition: partition})
 	if err != nil {
 		n.t.Fatal(err)

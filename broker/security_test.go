@@ -103,7 +103,7 @@ func (s *signer) secureConfig() Config {
 }
 
 func (s *signer) as(user, password string) []kgo.Opt {
-	return []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: s.pool}), kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism()), kgo.RequestRetries(2)}
+	return []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: s.pool}), kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism())}
 }
 
 // Shows a secured broker from its first start on: the administrator of the file

@@ -18,7 +18,7 @@ import (
 func faulty(cfg *Config) *atomic.Pointer[disk.Fault] {
 	var d atomic.Pointer[disk.Fault]
 	cfg.disk = func(below disk.FS) disk.FS {
-		f := disk.NewFault(below)
+		f := disk.NewFault(emptyDisk{below})
 		d.Store(f)
 		return f
 	}
@@ -37,9 +37,7 @@ func TestFullDiskOfOneBrokerStopsNobody(t *testing.T) {
 	ns.topic(1, "t", partitions, map[string]string{"segment.bytes": fmt.Sprint(1 << 20)})
 	l := ns.load("t")
 	l.more(t, 50)
-	if err := ns.all[1].commitOffset("g", "t", 1); err != nil {
-		t.Fatal(err)
-	}
+	until(t, "a group commits", func() error { return ns.all[1].commitOffset("g", "t", 1) })
 	until(t, "broker 1 leads something", func() error {
 		if ns.all[0].values("partitions_led")[""] == 0 {
 			return errors.New("it does not")
@@ -65,9 +63,12 @@ func TestFullDiskOfOneBrokerStopsNobody(t *testing.T) {
 		}
 		return fmt.Errorf("%+v", ns.all[1].adminCluster().Status(t.Context()).Problems)
 	})
-	if full := ns.all[0].values("data_dir_full")[cfgs[0].DataDir]; full != 1 {
-		t.Errorf("the metric of the full disk is %v", full)
-	}
+	until(t, "the metric says so", func() error { // it is 0 while a check of the disk is overdue
+		if full := ns.all[0].values("data_dir_full")[cfgs[0].DataDir]; full != 1 {
+			return fmt.Errorf("it is %v", full)
+		}
+		return nil
+	})
 	if err := ns.all[0].readiness(); err != nil {
 		t.Errorf("a broker with a full disk is not ready: %v", err)
 	}
@@ -126,8 +127,10 @@ func TestShortSpaceFreesWhatBucketHas(t *testing.T) {
 func TestOldestSegmentsAreFreedFirst(t *testing.T) {
 	w := newWorld(t)
 	n := openNode(t, w.config())
-	n.topic("a", 1, tiered())
-	n.topic("b", 1, tiered())
+	configs := tiered()
+	delete(configs, "segment.ms") // only seal ends a segment, so each has five records
+	n.topic("a", 1, configs)
+	n.topic("b", 1, configs)
 	for i := range 3 { // a and b in turn
 		for _, topic := range []string{"a", "b"} {
 			n.fill(topic, 0, 5*i, 5*i+5)

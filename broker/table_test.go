@@ -278,16 +278,23 @@ func TestReaderGetsMoreThanATailObject(t *testing.T) {
 	configs["tidewater.iceberg.target.lag.ms"] = "3600000" // only readers have the table written
 	n.topic("t", 1, configs)
 	until(t, "the table is written here", n.measures(`tidewater_table_dead_letters_total{topic="t"} 0`))
+	// A reader does not wait for a partition whose uploads have not begun.
+	n.fill("t", 0, 0, 1)
+	n.untilInBucket()
 	const records = 24
 	for range records {
 		if p := n.produce("t", 0, batchOf(t, nil, make([]byte, 500<<10))); p.ErrorCode != 0 {
 			t.Fatal(code(p.ErrorCode))
 		}
 	}
-	if _, err := n.tables.AnswerFreshen(t.Context(), 0, []string{"topics", "t"}); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.agrees("t", records); err != nil {
+	until(t, "the upload ends within its time limit", func() error {
+		_, err := n.tables.AnswerFreshen(t.Context(), 0, []string{"topics", "t"})
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, objstore.ErrUnavailable) {
+			t.Fatal(err)
+		}
+		return err
+	})
+	if err := n.agrees("t", 1+records); err != nil {
 		t.Error(err)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/internal/devenv/s3"
+	"tidewater/internal/disk"
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -80,8 +81,16 @@ func testConfig(dir string) Config {
 	c.GroupInitialDelay = 0
 	c.Memory = memoryMin
 	c.TailEvery = 100 * time.Millisecond
+	c.disk = func(below disk.FS) disk.FS { return emptyDisk{below} }
 	return c
 }
+
+// emptyDisk reports all its space as free. On a machine whose disk is nearly full, brokers would
+// otherwise report problems and remove local segments.
+type emptyDisk struct{ disk.FS }
+
+// Free implements disk.FS.
+func (d emptyDisk) Free() (int64, error) { return d.Total() }
 
 // node is a running broker with a client and what it logged.
 type node struct {
@@ -125,11 +134,16 @@ func (n *node) begin(cfg Config) {
 	n.client, n.admin = openClient(t, n.KafkaAddr())
 }
 
+// A client of openClient repeats a request after retryPause, for up to retryFor. The default of 20
+// retries would be over before a coordinator on a busy machine has loaded its state.
+const retryPause, retryFor = 20 * time.Millisecond, 30 * time.Second
+
 // openClient makes a client that ends with the test.
 func openClient(t *testing.T, addr string, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
 	t.Helper()
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0), kgo.MetadataMinAge(20 * time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond })}, opts...)...)
+		kgo.ProducerLinger(0), kgo.MetadataMinAge(20 * time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
+		kgo.RequestRetries(int(retryFor / retryPause))}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -194,7 +208,8 @@ func until(t *testing.T, what string, ok func() error) {
 	}
 }
 
-// topic makes a topic.
+// topic makes a topic, and waits until its partitions have leaders. The broker itself waits for
+// them only for a few seconds.
 func (n *node) topic(name string, partitions int32, configs map[string]string) record.TopicID {
 	n.t.Helper()
 	values := map[string]*string{}
@@ -205,7 +220,24 @@ func (n *node) topic(name string, partitions int32, configs map[string]string) r
 	if err != nil {
 		n.t.Fatalf("create topic %s: %v: %s", name, err, r.ErrMessage)
 	}
+	for p := range partitions {
+		n.leaderOf(record.PartitionID{Topic: record.TopicID(r.ID), Partition: p})
+	}
 	return record.TopicID(r.ID)
+}
+
+// leaderOf waits until a partition has a leader in this broker's view, and returns its node id.
+func (n *node) leaderOf(id record.PartitionID) (leader int32) {
+	n.t.Helper()
+	until(n.t, "the partition has a leader", func() error {
+		p := n.controller.View().PartitionOf(id)
+		if p == nil || p.Leader < 1 {
+			return fmt.Errorf("%s is %+v", id, p)
+		}
+		leader = p.Leader
+		return nil
+	})
+	return leader
 }
 
 // tiered and withTable are properties of topics that go to the bucket at once.
