@@ -24,12 +24,15 @@ func TestClusterIsOperated(t *testing.T) {
 	bs.fill("t", 0, 100, 0, 1, 2)
 	bs.whole(1, 3)
 
-	out := must(t, "", "cluster", "status", bs.admin(2))
-	for _, want := range []string{"Controller  broker", "8 of 1 topics; 0 under-replicated, 0 leaderless", "active"} {
-		if !strings.Contains(out, want) {
-			t.Errorf("status does not say %q:\n%s", want, out)
+	until(t, "another broker has the same status", func() error { // leaders may still move
+		out := must(t, "", "cluster", "status", bs.admin(2))
+		for _, want := range []string{"Controller  broker", "8 of 1 topics; 0 under-replicated, 0 leaderless", "active"} {
+			if !strings.Contains(out, want) {
+				return fmt.Errorf("status does not say %q:\n%s", want, out)
+			}
 		}
-	}
+		return nil
+	})
 	until(t, "8 partitions are ok", func() error { // one whose lead moves has none for a moment
 		if out := must(t, "", "partition", "list", "t", bs.admin(0)); strings.Count(out, "ok") != 8 {
 			return errors.New(out)

@@ -56,18 +56,20 @@ func TestDataOfAnEarlierBuild(t *testing.T) {
 	t.Parallel()
 	bs := newBrokers(t, 1, 1)
 	bs.earlier = buildEarlier(t)
-	bs.withBucket("bucket", ".8")
+	store := bs.withBucket("bucket", ".8")
 	bs.start(0)
 	bs.writeEverything()
 	before := bs.everything()
 	bs.untilArchived()
 	bs.untilNewestIn("bucket")
 	bs.all[0].end(syscall.SIGKILL)
+	store.end(syscall.SIGTERM) // it may still rename the file of the broker's last upload
 	if err := os.CopyFS(filepath.Join(bs.dir, "copy"), os.DirFS(filepath.Join(bs.dir, "bucket"))); err != nil {
 		t.Fatal(err)
 	}
 
 	bs.earlier = ""
+	bs.withBucket("bucket", ".8")
 	bs.start(0)
 	same(t, "in its data directory", before, bs.everything())
 	bs.goesOn()
@@ -126,11 +128,13 @@ func same(t *testing.T, where, want, got string) {
 	t.Fatalf("%s: what the earlier build wrote is not the same.\nmissing:\n%s\nnew:\n%s", where, without(had, has), without(has, had))
 }
 
-// withBucket has all brokers use a bucket in a directory. host is the end of its address.
-func (bs *brokers) withBucket(dir, host string) {
+// withBucket has all brokers use a bucket in a directory, and returns the store that serves it.
+// host is the end of its address.
+func (bs *brokers) withBucket(dir, host string) *process {
 	bs.t.Helper()
 	s3 := bs.host + host + ":9000"
-	start(bs.t, bs.dir, "s3", "--data-dir", filepath.Join(bs.dir, dir), "--addr", s3).says(bs.t, s3)
+	store := start(bs.t, bs.dir, "s3", "--data-dir", filepath.Join(bs.dir, dir), "--addr", s3)
+	store.says(bs.t, s3)
 	for i, k := range bs.keys {
 		k["bucket"] = fmt.Sprintf("s3://tidewater?endpoint=http://%s&region=us-east-1", s3)
 		k["bucket-access-key"], k["bucket-secret-key"] = "tidewater", "tidewater"
@@ -138,6 +142,7 @@ func (bs *brokers) withBucket(dir, host string) {
 		k["catalog-addr"], k["registry-addr"] = fmt.Sprintf("%s.%d:8181", bs.host, i+1), fmt.Sprintf("%s.%d:8081", bs.host, i+1)
 		k["compaction-bytes-per-second"] = 0 // compaction would change what is compared
 	}
+	return store
 }
 
 // client connects to all brokers.
@@ -316,7 +321,9 @@ func (bs *brokers) everything() string {
 	}
 	until(t, "the schema is there", func() error {
 		schema, err := bs.registry(http.MethodGet, "/subjects/orders/versions/1", nil)
-		add("schema", schema)
+		if err == nil {
+			add("schema", schema)
+		}
 		return err
 	})
 	slices.Sort(lines)
@@ -329,14 +336,14 @@ func (bs *brokers) recordsOf(topic string, isolation kgo.IsolationLevel) (record
 	t.Helper()
 	cl := bs.client(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(isolation), kgo.KeepControlRecords())
 	defer cl.Close()
-	starts, err := kadm.NewClient(cl).ListStartOffsets(t.Context(), topic)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ends, err := kadm.NewClient(cl).ListEndOffsets(t.Context(), topic)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var starts, ends kadm.ListedOffsets
+	until(t, "all partitions have leaders", func() (err error) { // one without would look empty
+		if starts, err = kadm.NewClient(cl).ListStartOffsets(t.Context(), topic); err != nil {
+			return err
+		}
+		ends, err = kadm.NewClient(cl).ListEndOffsets(t.Context(), topic)
+		return errors.Join(err, starts.Error(), ends.Error())
+	})
 	left := map[int32]int64{}
 	ends.Each(func(o kadm.ListedOffset) {
 		if start, _ := starts.Lookup(topic, o.Partition); start.Offset < o.Offset {
