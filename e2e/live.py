@@ -8,6 +8,8 @@ import os
 import sysconfig
 import threading
 import time
+import urllib.error
+import urllib.request
 
 import duckdb
 from confluent_kafka import Producer
@@ -39,6 +41,18 @@ def connect():
     return d
 
 
+def table_exists():
+    """The broker creates the table a moment after the topic. HEAD does not bring it up to date."""
+    url = f"{os.environ['CATALOG']}/v1/namespaces/topics/tables/{TOPIC}"
+    try:
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(urllib.request.Request(url, method="HEAD")).close()
+    except urllib.error.HTTPError as e:
+        if e.code != 404:
+            raise
+        return False
+    return True
+
+
 def query(d):
     before, began = acked[0], time.monotonic()
     rows = d.execute(f"SELECT count(*) FROM c.topics.{TOPIC}").fetchone()[0]
@@ -54,6 +68,9 @@ try:
     d = connect()
     while acked[0] == 0:
         assert time.monotonic() < deadline and not faults, f"no record was acked: {faults}"
+        time.sleep(0.1)
+    while not table_exists():
+        assert time.monotonic() < deadline, "the topic has no table"
         time.sleep(0.1)
     done = 0
     while done < QUERIES and (done < 5 or time.monotonic() < deadline):

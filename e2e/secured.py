@@ -10,7 +10,7 @@ import time
 import duckdb
 import pyarrow as pa
 from pyiceberg.catalog import load_catalog
-from pyiceberg.exceptions import ForbiddenError, OAuthError, UnauthorizedError
+from pyiceberg.exceptions import ForbiddenError, NoSuchNamespaceError, OAuthError, UnauthorizedError
 
 url, s3, ca = os.environ["CATALOG"], os.environ["S3"], os.environ["CA"]
 for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
@@ -31,11 +31,18 @@ def refused(error, text, call):
     raise AssertionError(f"nothing was refused; want {text}")
 
 
+def topic_tables(c):
+    try:
+        return c.list_tables("topics")
+    except NoSuchNamespaceError:  # the broker creates it with the first table
+        return []
+
+
 refused(UnauthorizedError, "log in", lambda: catalog())
 refused(OAuthError, "invalid_client", lambda: catalog(credential="alice:guess"))
 alice = catalog(credential="alice:pencil")
 deadline = time.monotonic() + 60
-while not alice.list_tables("topics"):
+while not topic_tables(alice):
     assert time.monotonic() < deadline, "the topic has no table"
     time.sleep(0.2)
 assert alice.list_tables("topics") == [("topics", "hers")], alice.list_tables("topics")
