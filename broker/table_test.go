@@ -276,25 +276,47 @@ func TestReaderGetsMoreThanATailObject(t *testing.T) {
 	n := openNode(t, w.config())
 	configs := withTable()
 	configs["tidewater.iceberg.target.lag.ms"] = "3600000" // only readers have the table written
+	until(t, "the bucket is in use", func() error { return n.bucket.UploadTail(t.Context(), 0) })
 	n.topic("t", 1, configs)
 	until(t, "the table is written here", n.measures(`tidewater_table_dead_letters_total{topic="t"} 0`))
-	// A reader does not wait for a partition whose uploads have not begun.
-	n.fill("t", 0, 0, 1)
-	n.untilInBucket()
 	const records = 24
 	for range records {
 		if p := n.produce("t", 0, batchOf(t, nil, make([]byte, 500<<10))); p.ErrorCode != 0 {
 			t.Fatal(code(p.ErrorCode))
 		}
 	}
-	until(t, "the upload ends within its time limit", func() error {
-		_, err := n.tables.AnswerFreshen(t.Context(), 0, []string{"topics", "t"})
+	n.freshen("t")
+	if err := n.agrees("t", records); err != nil {
+		t.Error(err)
+	}
+}
+
+// A query arrives right after the first record of a new topic, before the broker has read the
+// partition's manifest. The table has the record all the same.
+func TestReaderOfANewTopicGetsItsFirstRecord(t *testing.T) {
+	n := openNode(t, newWorld(t).config())
+	configs := withTable()
+	configs["tidewater.iceberg.target.lag.ms"] = "3600000" // only readers have the table written
+	until(t, "the bucket is in use", func() error { return n.bucket.UploadTail(t.Context(), 0) })
+	for _, topic := range []string{"a", "b", "c"} {
+		n.topic(topic, 1, configs)
+		until(t, "the table is written here", n.measures(`tidewater_table_dead_letters_total{topic="`+topic+`"} 0`))
+		n.fill(topic, 0, 0, 1)
+		n.freshen(topic)
+		if err := n.agrees(topic, 1); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// freshen does what the catalog does for a query. It repeats that if a busy machine runs into the
+// time limit of the upload.
+func (n *node) freshen(topic string) {
+	until(n.t, "the upload ends within its time limit", func() error {
+		_, err := n.tables.AnswerFreshen(n.t.Context(), 0, []string{"topics", topic})
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, objstore.ErrUnavailable) {
-			t.Fatal(err)
+			n.t.Fatal(err)
 		}
 		return err
 	})
-	if err := n.agrees("t", 1+records); err != nil {
-		t.Error(err)
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -77,9 +78,12 @@ type Bucket struct {
 	tokens   [remote.WorkCount]chan struct{} // see RunCache
 	claim    Claim
 	archives archive.Set
-	passed   atomic.Bool // a newer incarnation owns the bucket
-	lag      lag
-	metadata metadata
+	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
+	passes     atomic.Int64
+	passFailed atomic.Bool
+	passed     atomic.Bool // a newer incarnation owns the bucket
+	lag        lag
+	metadata   metadata
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.
 	steps []*step
 	// turn holds a token while a tail object is written.
@@ -154,10 +158,14 @@ func (b *Bucket) untiered(id record.PartitionID) bool {
 // several.
 func (b *Bucket) UploadTopic(ctx context.Context, topic record.TopicID) error {
 	want := map[record.PartitionID]record.Offset{}
+	var archives []*archive.Partition
 	for _, led := range b.archives.List() {
 		if id, marks := led.Archive.Dir().ID, led.Source.Marks(); id.Topic == topic && marks.Leading {
-			want[id] = marks.HighWatermark
+			want[id], archives = marks.HighWatermark, append(archives, led.Archive)
 		}
+	}
+	if err := b.awaitManifests(ctx, archives); err != nil {
+		return err
 	}
 	var before record.Offset
 	for {
@@ -169,13 +177,31 @@ func (b *Bucket) UploadTopic(ctx context.Context, topic record.TopicID) error {
 			have := b.ownEnd(id)
 			stored, missing = stored+have, missing+max(0, end-have)
 		}
-		// Without progress there is nothing to wait for: this broker no longer leads, or does not know
-		// the manifest yet.
+		// Without progress there is nothing to wait for: this broker no longer leads, or cannot read
+		// the manifest.
 		if missing == 0 || stored <= before {
 			return nil
 		}
 		before = stored
 	}
+}
+
+// awaitManifests waits until the archive loop has read the manifests of partitions, or has tried
+// to. Until then no tail object has their records, which is so for a moment after a topic was
+// created or its leader changed.
+func (b *Bucket) awaitManifests(ctx context.Context, partitions []*archive.Partition) error {
+	unread := func(p *archive.Partition) bool { _, _, known := p.Manifest(); return !known }
+	// The pass that is running may have begun too early, so the one after it counts. After a failed
+	// pass the loop pauses for long, and the wait would hold up the other partitions.
+	tried := b.passes.Load() + 2
+	for b.Tails() != nil && slices.ContainsFunc(partitions, unread) && b.passes.Load() < tried && !b.passFailed.Load() {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(archiveEvery / 10):
+		}
+	}
+	return nil
 }
 
 // UploadTail uploads one tail object with the newest records, unless the last one is younger than

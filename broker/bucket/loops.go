@@ -121,7 +121,10 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			return b.UploadTail(ctx, b.cfg.TailEvery)
 		})),
 		b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
-			return b.archives.RunWith(ctx, archiveWorkers)
+			err := b.archives.RunWith(ctx, archiveWorkers)
+			b.passFailed.Store(err != nil)
+			b.passes.Add(1)
+			return err
 		})),
 		b.loop("housekeeper", keepEvery, func(ctx context.Context) error { return b.keepHouse(ctx, housekeeper) }),
 		b.scrub,
