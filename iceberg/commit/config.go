@@ -40,6 +40,8 @@ func (t Topic) deadLetters() bool { return !t.Mode.FitsAll() && t.Invalid == tra
 type Faults struct {
 	// CommitPastBucket lets commits pass BucketEnd.
 	CommitPastBucket bool
+	// CommitStaleMerge commits a merge although another writer has replaced its sources.
+	CommitStaleMerge bool
 }
 
 // Config is what a Committer needs.

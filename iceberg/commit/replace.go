@@ -137,7 +137,7 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		}
 	}
 	// An engine has replaced or removed some of the files, or listed one twice.
-	if found != len(gone) {
+	if found != len(gone) && !t.cfg.Faults.CommitStaleMerge {
 		return nil, errStale
 	}
 	for chunk := range slices.Chunk(entries, manifestFilesMax) {

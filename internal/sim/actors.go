@@ -52,7 +52,12 @@ func (proc *process) openActors() {
 	if len(proc.dirs.all) > 1 {
 		proc.every("moves", 60*time.Millisecond, proc.mover.turn)
 	}
-	proc.every("table", 2*time.Second, func() error { return proc.commitTable(ctx) })
+	commitEvery := 2 * time.Second
+	if proc.w.shape.Merges {
+		commitEvery = 700 * time.Millisecond // for more files
+		startMerges(ctx, proc)
+	}
+	proc.every("table", commitEvery, func() error { return proc.commitTable(ctx) })
 	watch := &archive.RootWatch{Store: proc.bucket, Layout: proc.node.c.layout, Passed: func(error) { proc.passed() }}
 	proc.every("root", time.Second, func() error { return watch.RunOnce(ctx) })
 }

@@ -114,6 +114,7 @@
 //   - Another third of the histories use write.caching with slow flushes. A batch that was acked
 //     from memory may be lost only if restarts left a majority without it (write_caching.go).
 //   - In two of five histories, brokers move replicas between two data directories (moves.go).
+//   - In one of seven, the broker and outside writers merge the table's files (merges.go).
 //     Moves are canceled, interrupted by crashes, and reversed. In the end each replica must be in
 //     one journal, and no move may have left files behind.
 //   - After the first 200 seeds, one seed in 20 runs a mix (mix.go): a long history with many kinds

@@ -138,3 +138,10 @@ func TestReportedEndPastBucketIsCaught(t *testing.T) {
 	s := three(func(s *Shape) { s.OutageEvery, s.ProduceEvery = time.Second, 40*time.Millisecond })
 	caught(t, 20, Config{Shape: s, Bucket: bucket.Fault{ReportCommitted: true}}, func(c *Config) { c.Bucket = bucket.Fault{} }, past, held)
 }
+
+// A merge is committed although another writer has replaced its files, so the table has their rows
+// twice.
+func TestStaleMergeIsCaught(t *testing.T) {
+	s := shape(func(s *Shape) { s.Merges = true })
+	caught(t, 20, Config{Shape: s, Commit: commit.Faults{CommitStaleMerge: true}}, func(c *Config) { c.Commit = commit.Faults{} }, rows)
+}

@@ -22,6 +22,8 @@ type Shape struct {
 	Copies bool
 	// Shares adds a share group that reads the table topic.
 	Shares bool
+	// Merges has the broker and outside writers merge the table's files (merges.go).
+	Merges bool
 	Length time.Duration
 
 	JournalFileBytes int64

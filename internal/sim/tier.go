@@ -63,7 +63,7 @@ func (proc *process) connect(ctx context.Context) error {
 		proc.archive(p)
 	}
 	t.keeper = archive.NewHousekeeper(proc.keeperConfig())
-	if t.committer, err = proc.newCommitter(); err != nil {
+	if t.committer, err = proc.newCommitter(proc.sources); err != nil {
 		return err
 	}
 	t.ends.Connect(series, archive.NewTails(archive.TailsConfig{
@@ -149,7 +149,7 @@ func (w *world) newCatalog(store objstore.Store, l manifest.Layout) (*server.Ser
 // tableSettings returns the table configuration of the table topic.
 func tableSettings() commit.Topic { return commit.Topic{Mode: mode.KeyValue{}} }
 
-func (proc *process) newCommitter() (*commit.Committer, error) {
+func (proc *process) newCommitter(sources func() []translate.Source) (*commit.Committer, error) {
 	w := proc.w
 	catalog, err := w.newCatalog(proc.bucket, proc.node.c.layout)
 	if err != nil {
@@ -159,8 +159,8 @@ func (proc *process) newCommitter() (*commit.Committer, error) {
 		Catalog: catalog, FS: tablefs.FS{Store: proc.bucket, Root: bucketURI}, Ident: tableIdent(),
 		Owner:   commit.Owner{Topic: w.ids.topic, Incarnation: uint64(proc.node.c.layout.Incarnation)},
 		Topic:   tableSettings(),
-		Sources: proc.sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
-		SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, Faults: w.cfg.Commit,
+		Sources: sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
+		SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
 	})
 }
 

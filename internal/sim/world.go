@@ -71,6 +71,8 @@ type Stats struct {
 	CommittedByOthers int
 	// Transactions and their markers; compacted and merged segments.
 	Commits, Aborts, Fenced, LateMarkers, Compacted, Joined int
+	// Merges of table files that the broker committed, and those of outside writers.
+	Merges, Rewrites int
 	// The copier and the share group.
 	Copied, CopiersFenced, Shared, SharedAgain int
 	// Replica moves between data directories.
@@ -249,6 +251,7 @@ func newWorld(cfg Config) *world {
 	if cfg.Seed%5 < 2 {
 		w.shape.Dirs = 2
 	}
+	w.shape.Merges = cfg.Seed%7 == 6
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
 	}
