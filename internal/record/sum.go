@@ -1,6 +1,9 @@
 package record
 
-import "hash/crc32"
+import (
+	"hash/crc32"
+	"math"
+)
 
 // SumAfter extends sum, the CRC-32C of some bytes, by the whole batch, as
 // crc32.Update does, but from the CRC in the batch's header: it reads the header
@@ -13,6 +16,14 @@ func (b Batch) SumAfter(sum uint32) uint32 {
 	}
 	sum = crc32.Update(sum, castagnoli, b[:crcEnd])
 	return shiftSum(sum, uint32(len(b)-crcEnd)) ^ b.CRC()
+}
+
+// JoinSums returns the CRC-32C of some bytes followed by n more, from the CRC-32C of both parts.
+func JoinSums(first, second uint32, n int64) uint32 {
+	for ; n > math.MaxUint32; n -= math.MaxUint32 {
+		first = shiftSum(first, math.MaxUint32)
+	}
+	return shiftSum(first, uint32(n)) ^ second
 }
 
 const (

@@ -53,6 +53,21 @@ func TestSumsFollowEachOther(t *testing.T) {
 	}
 }
 
+// The joined sums of two parts are the sum of the whole, wherever it is split.
+func TestJoinSumsIsTheSumOfBothParts(t *testing.T) {
+	all := make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{9}).Read(all)
+	want := crc32.Checksum(all, castagnoli)
+	for _, at := range []int{0, 1, 100, 70_000, len(all) - 1, len(all)} {
+		if got := JoinSums(crc32.Checksum(all[:at], castagnoli), crc32.Checksum(all[at:], castagnoli), int64(len(all)-at)); got != want {
+			t.Errorf("split at %d: got %08x, want %08x", at, got, want)
+		}
+	}
+	if got, twice := JoinSums(want, 0, 6<<30), JoinSums(JoinSums(want, 0, 3<<30), 0, 3<<30); got != twice {
+		t.Errorf("6 GiB at once: got %08x, in two halves %08x", got, twice)
+	}
+}
+
 // A batch that changed after its CRC was checked, wherever, has another sum
 // than its bytes: it does not pass for sound.
 func TestSumAfterOfAChangedBatchIsAnother(t *testing.T) {
