@@ -132,6 +132,18 @@ func (f *Fault) PutIfAbsent(ctx context.Context, key string, body []byte) error 
 	})
 }
 
+// PutStreamIfAbsent implements Store. The call is an OpPutIfAbsent, as the bucket gets the same
+// request.
+func (f *Fault) PutStreamIfAbsent(ctx context.Context, key string, body Stream) error {
+	return f.do(ctx, OpPutIfAbsent, key, func(Effect) error {
+		err := f.Store.PutStreamIfAbsent(ctx, key, body)
+		if err == nil {
+			f.noteCreated(key)
+		}
+		return err
+	})
+}
+
 // Get implements Store.
 func (f *Fault) Get(ctx context.Context, key string, offset, length int64) (body []byte, err error) {
 	err = f.do(ctx, OpGet, key, func(Effect) (err error) {

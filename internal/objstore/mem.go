@@ -59,6 +59,15 @@ func (m *Mem) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	return m.put(ctx, key, body, true)
 }
 
+// PutStreamIfAbsent implements Store.
+func (m *Mem) PutStreamIfAbsent(ctx context.Context, key string, body Stream) error {
+	all, err := body.ReadAll(ctx)
+	if err != nil {
+		return fmt.Errorf("put object %s: %w", key, err)
+	}
+	return m.PutIfAbsent(ctx, key, all)
+}
+
 func (m *Mem) put(ctx context.Context, key string, body []byte, absent bool) error {
 	if err := ctx.Err(); err != nil {
 		return unavailable("put", key, err)

@@ -1,6 +1,6 @@
 // Package objstore is object storage as the rest of the tree sees it: whole
-// immutable objects, conditional creation, ranged reads, sorted listing, and
-// the store's own clock.
+// immutable objects, conditional creation from memory or from a checked stream,
+// ranged reads, sorted listing, and the store's own clock.
 //
 // Implementations: S3 (any S3-compatible store, over minio-go), Mem (tests and
 // simulation), Fault (wraps one: errors, 503s, delays, lost replies of
@@ -47,6 +47,10 @@ type Store interface {
 	// PutIfAbsent writes a whole object unless one exists (ErrExists).
 	// After ErrUnavailable the object may exist: read it back and compare.
 	PutIfAbsent(ctx context.Context, key string, body []byte) error
+	// PutStreamIfAbsent is PutIfAbsent for a body that is read while it is sent. If the stream fails
+	// or does not match its size and checksum (ErrChanged), the error wraps that cause and no object
+	// is created. After ErrUnavailable the object may exist, and is then complete.
+	PutStreamIfAbsent(ctx context.Context, key string, body Stream) error
 	// Get reads length bytes from offset; length -1 reads to the end. A range
 	// that starts at or past the end gives no bytes and no error.
 	Get(ctx context.Context, key string, offset, length int64) ([]byte, error)

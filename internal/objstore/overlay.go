@@ -124,6 +124,15 @@ func (o *Overlay) PutIfAbsent(ctx context.Context, key string, body []byte) erro
 	return o.put(ctx, key, body, true)
 }
 
+// PutStreamIfAbsent implements Store. It holds the whole body in memory.
+func (o *Overlay) PutStreamIfAbsent(ctx context.Context, key string, body Stream) error {
+	all, err := body.ReadAll(ctx)
+	if err != nil {
+		return fmt.Errorf("put object %s: %w", key, err)
+	}
+	return o.PutIfAbsent(ctx, key, all)
+}
+
 func (o *Overlay) put(ctx context.Context, key string, body []byte, absent bool) error {
 	now, err := o.base.Now(ctx)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -17,7 +18,7 @@ import (
 
 // S3 is a bucket of any S3-compatible store. Payloads are sent unsigned (the
 // cheapest by far); what is stored is checked by the checksums inside our own
-// formats when it is read.
+// formats when it is read. A Stream also has its checksum in the request.
 //
 // Every request is tried up to Config.Attempts times here and nowhere else.
 type S3 struct {
@@ -106,14 +107,24 @@ func (s *S3) Put(ctx context.Context, key string, body []byte) error {
 // been stored although its reply was lost, an object with the same bytes
 // counts as ours.
 func (s *S3) PutIfAbsent(ctx context.Context, key string, body []byte) error {
-	return s.retry(ctx, "put", key, len(body), func(ctx context.Context, again bool) error {
-		err := s.putOnce(ctx, key, body, true)
+	put := func(ctx context.Context) error { return s.putOnce(ctx, key, body, true) }
+	return s.create(ctx, key, len(body), put, func(ctx context.Context) (bool, error) {
+		there, err := s.getOnce(ctx, key, 0, -1)
+		return bytes.Equal(there, body), err
+	})
+}
+
+// create retries the conditional write put. same reports whether the object under the key has the
+// bytes that put writes.
+func (s *S3) create(ctx context.Context, key string, size int, put func(context.Context) error, same func(context.Context) (bool, error)) error {
+	return s.retry(ctx, "put", key, size, func(ctx context.Context, again bool) error {
+		err := put(ctx)
 		if !again || err == nil {
 			return err
 		}
 		if errors.Is(err, ErrExists) {
-			there, gerr := s.getOnce(ctx, key, 0, -1)
-			if gerr == nil && bytes.Equal(there, body) {
+			ours, gerr := same(ctx)
+			if gerr == nil && ours {
 				return nil
 			}
 			if gerr == nil {
@@ -130,15 +141,24 @@ func (s *S3) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 }
 
 func (s *S3) putOnce(ctx context.Context, key string, body []byte, absent bool) error {
+	return classify(s.send(ctx, key, bytes.NewReader(body), int64(len(body)), putOptions(absent)))
+}
+
+func putOptions(absent bool) minio.PutObjectOptions {
 	opts := minio.PutObjectOptions{DisableContentSha256: true, ContentType: "application/octet-stream"}
 	if absent {
 		opts.SetMatchETagExcept("*")
 	}
-	info, err := s.core.PutObject(ctx, s.cfg.Bucket, s.prefix+key, bytes.NewReader(body), int64(len(body)), "", "", opts)
+	return opts
+}
+
+// send makes one PUT request. The caller classifies the error.
+func (s *S3) send(ctx context.Context, key string, body io.Reader, size int64, opts minio.PutObjectOptions) error {
+	info, err := s.core.PutObject(ctx, s.cfg.Bucket, s.prefix+key, body, size, "", "", opts)
 	if err == nil && info.ETag == "" {
 		return fmt.Errorf("%w: a write was answered without an ETag, as no object store does; what answers at %s?", ErrUnavailable, s.cfg.Endpoint)
 	}
-	return classify(err)
+	return err
 }
 
 // Get implements Store.

@@ -92,6 +92,9 @@ func classify(err error) error {
 	case "ConditionalRequestConflict", "OperationAborted":
 		// Another conditional write is under way: its end decides.
 		return fmt.Errorf("%w: %s", ErrUnavailable, resp.Code)
+	case "BadDigest", "XAmzContentChecksumMismatch":
+		// The bytes matched their checksum when they were sent, so another attempt may succeed.
+		return fmt.Errorf("%w: the body was damaged on its way to the store: %s", ErrUnavailable, resp.Code)
 	case "RequestTimeTooSkewed":
 		// It passes when the clock is set, and is no matter of keys.
 		return fmt.Errorf("%w: the clocks of this machine and of the store are too far apart, set this one: %s", ErrUnavailable, resp.Message)

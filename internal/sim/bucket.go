@@ -59,6 +59,15 @@ func (g *backingStore) PutIfAbsent(ctx context.Context, key string, body []byte)
 	return err
 }
 
+// PutStreamIfAbsent implements objstore.Store.
+func (g *backingStore) PutStreamIfAbsent(ctx context.Context, key string, body objstore.Stream) error {
+	all, err := body.ReadAll(ctx)
+	if err != nil {
+		return err
+	}
+	return g.PutIfAbsent(ctx, key, all)
+}
+
 func (g *backingStore) stored(key string, body []byte) {
 	sum := crc32.ChecksumIEEE(body)
 	if had, ok := g.sums[key]; ok && had != sum {

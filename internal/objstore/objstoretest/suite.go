@@ -36,6 +36,10 @@ func Run(t *testing.T, open func(t *testing.T) objstore.Store) {
 		{"ProbeAccepts", probe},
 		{"CancelledCallsFail", cancelled},
 		{"LargeObjectsSurvive", large},
+		{"StreamsAreStored", streams},
+		{"StreamsDoNotReplaceObjects", streamIfAbsent},
+		{"BadStreamsLeaveNoObject", badStreams},
+		{"CancelledStreamsLeaveNoObject", cancelledStream},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) { tt.run(t, open(t), "objstoretest/"+tt.name+"/") })
