@@ -275,16 +275,24 @@ func (p *Partition) gatherRemote(ctx context.Context, g *gathering) error {
 // limit. It returns about bytesMax bytes, but at least one batch, and nothing at the end of what is
 // committed.
 func (p *Partition) Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
+	batches, _, err := Borrow(ctx, p, from, limit, bytesMax)
+	return batches, err
+}
+
+// Borrow is p.Batches for a caller that needs the batches only for a while. release lets other
+// reads use their buffers, which saves an allocation for each read from the disk. The batches must
+// not be used afterwards. After an error there is nothing to release.
+func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error) {
 	p.mu.Lock()
 	o, closed := p.offsets(), p.closed
 	p.mu.Unlock()
 	if closed {
-		return nil, fmt.Errorf("%w: %s", logio.ErrClosed, p.Name())
+		return nil, nil, fmt.Errorf("%w: %s", logio.ErrClosed, p.Name())
 	}
 	if from < o.LogStart || from > o.HighWatermark {
-		return nil, fmt.Errorf("%w: %s: offset %d, committed is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), from, o.LogStart, o.HighWatermark)
+		return nil, nil, fmt.Errorf("%w: %s: offset %d, committed is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), from, o.LogStart, o.HighWatermark)
 	}
-	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true}
-	err := p.gather(ctx, &g)
-	return g.batches, err
+	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true, lease: &segment.Lease{}}
+	err = p.gather(ctx, &g)
+	return g.batches, g.lease.Release, err
 }
