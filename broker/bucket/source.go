@@ -30,6 +30,11 @@ func (s Source) Sealed(from record.Offset) []archive.Segment {
 	return out
 }
 
+// Borrow implements archive.Source.
+func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
+	return partition.Borrow(ctx, s.Partition, from, limit, bytesMax)
+}
+
 // History implements archive.Source.
 func (s Source) History(ctx context.Context, base, end record.Offset) (archive.History, error) {
 	h, err := s.Partition.History(ctx, base, end)

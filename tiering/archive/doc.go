@@ -13,6 +13,9 @@
 //   - Batches are checked before they are uploaded: each must be committed, have the right CRC, and
 //     begin where the one before it ends. A segment that fails a check is not archived, and the
 //     error says where it failed.
+//   - An upload has no copy of its segment: it holds Config.HeldBytesMax and one read. It reads the
+//     rest twice, first to check it and then into the request (body.go). The object is created only
+//     if both reads return the same bytes.
 //   - SetArchived is called only after the manifest was read back, the fence accepts it, and its
 //     objects exist in full size.
 //   - A tail series belongs to one run of one broker. If the upload of a number is tried again, it
@@ -24,6 +27,7 @@
 // Goroutines: Partition, Tails and Housekeeper have none. Each has a method RunOnce for one caller
 // at a time, and getters that other goroutines may call meanwhile. No mutex is held during a call
 // to another package. Loop repeats such a step. Set.RunWith starts workers and waits for them.
+// While RunOnce waits for an upload, the store may call Source.Borrow from another goroutine.
 //
 // After a crash everything is read again from the bucket and the Source.
 package archive

@@ -40,9 +40,12 @@ type Config struct {
 	Source Source
 	// Name is unique to this process in the whole cluster: the tail series.
 	Name string
-	// ObjectBytesMax bounds a segment object, which is held in memory while it
-	// is built; a longer local segment becomes several. 0 is 64 MiB.
+	// ObjectBytesMax bounds a segment object, and so what a failed request has to send again. A longer
+	// local segment becomes several objects. 0 is 64 MiB.
 	ObjectBytesMax int64
+	// HeldBytesMax is how many bytes of an object stay in memory between their check and their upload.
+	// The rest is read a second time. 0 is 2 MiB.
+	HeldBytesMax int64
 	// SegmentsPerRunMax bounds how many objects one manifest adds, and so how long one RunOnce takes. 0
 	// is 4.
 	SegmentsPerRunMax int
@@ -61,6 +64,7 @@ type Config struct {
 
 const (
 	defaultObjectBytes = 64 << 20
+	defaultHeldBytes   = 2 << 20
 	defaultSegments    = 4
 	defaultEntries     = 512
 	defaultGrace       = 10 * time.Minute
@@ -108,6 +112,9 @@ type Result struct {
 func NewPartition(cfg Config) *Partition {
 	if cfg.ObjectBytesMax == 0 {
 		cfg.ObjectBytesMax = defaultObjectBytes
+	}
+	if cfg.HeldBytesMax == 0 {
+		cfg.HeldBytesMax = defaultHeldBytes
 	}
 	if cfg.SegmentsPerRunMax == 0 {
 		cfg.SegmentsPerRunMax = defaultSegments

@@ -60,6 +60,7 @@ func (r *random) boot(n int) {
 	r.calm = true
 	r.parts[n] = r.partition(r.reps[n], func(c *archive.Config) {
 		c.ObjectBytesMax, c.EntriesMax, c.KeepManifests, c.Grace = 2<<10, 6, 3, time.Minute
+		c.HeldBytesMax = 512 // some objects are read once, others twice
 	})
 	r.tails[n] = r.world.tails(int32(n), archive.Faults{}, archive.Hosted{Source: r.reps[n], Archive: r.parts[n]})
 	r.calm = calm

@@ -108,7 +108,7 @@ func (p *Partition) storeAgain(ctx context.Context, marks Marks, e *manifest.Ent
 	var again []manifest.Entry
 	least, from := e.Base, max(e.Base, marks.LogStart)
 	for from < e.Next() {
-		u, err := p.store(ctx, least, from, e.Next(), e.Length)
+		u, err := p.store(ctx, least, from, e.Next())
 		if err != nil {
 			return nil, err
 		}

@@ -39,6 +39,9 @@ type Source interface {
 	// one batch; none at all when from is the end. They come from memory or
 	// local disk and are not written to.
 	Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error)
+	// Borrow is Batches with buffers that the Source uses again. Unless it fails, the caller calls
+	// release once, and does not use the batches afterwards.
+	Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error)
 	// OpenedBefore gives the transactions that are open in the log up to next, as far as it is
 	// known when they began.
 	OpenedBefore(next record.Offset) []logio.OpenTransaction

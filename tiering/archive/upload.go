@@ -73,13 +73,12 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 		}
 		// A segment longer than ObjectBytesMax becomes several objects. One that was wholly deleted becomes
 		// none.
-		left := s.Bytes
 		for from < s.Next {
 			if len(stored) == p.cfg.SegmentsPerRunMax {
 				res.More = true
 				return stored, nil
 			}
-			u, err := p.store(ctx, least, from, s.Next, left)
+			u, err := p.store(ctx, least, from, s.Next)
 			if err != nil {
 				return nil, err
 			}
@@ -93,7 +92,6 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 			stored = append(stored, u)
 			res.Segments++
 			res.Bytes += u.entry.Length
-			left -= u.entry.Length
 			from = u.entry.Next()
 			least = from
 		}
@@ -120,19 +118,16 @@ func (p *Partition) manifestsLost(m *manifest.Manifest, next record.Offset) erro
 // from is the log start if that is inside the segment, and DeleteRecords may have moved that into
 // the middle of a batch. Batches are stored whole, so the object then begins before from, but never
 // below least: those offsets are in the bucket already.
-//
-// bytes is about the size of [from, limit). The last batch may make an object longer than
-// ObjectBytesMax, so the buffer has room for one.
-func (p *Partition) store(ctx context.Context, least, from, limit record.Offset, bytes int64) (upload, error) {
-	b := manifest.SegmentBuilder{Dir: p.cfg.Dir, Base: from, Limit: limit, Bytes: min(bytes, p.cfg.ObjectBytesMax+readBytes)}
+func (p *Partition) store(ctx context.Context, least, from, limit record.Offset) (upload, error) {
+	b := manifest.SegmentBuilder{Dir: p.cfg.Dir, Base: from, Limit: limit}
+	// The second read begins at from, too: the base of the first batch may be below the log start.
+	body := segmentBody{source: p.cfg.Source, resume: from}
+	defer body.release()
 	for b.Next() < limit && b.Len() < p.cfg.ObjectBytesMax {
 		want := int(min(readBytes, p.cfg.ObjectBytesMax-b.Len()))
-		batches, err := p.cfg.Source.Batches(ctx, b.Next(), limit, want)
+		batches, release, err := borrow(ctx, p.cfg.Source, b.Next(), limit, want)
 		if err != nil {
-			return upload{}, fmt.Errorf("read segment at offset %d: %w", b.Next(), err)
-		}
-		if len(batches) == 0 {
-			return upload{}, fmt.Errorf("read segment at offset %d: nothing there, segment ends at %d: %w", b.Next(), limit, record.ErrCorrupt)
+			return upload{}, err
 		}
 		for _, batch := range batches {
 			if base := record.Batch(batch).BaseOffset(); b.Len() == 0 && base >= least && base < from {
@@ -141,8 +136,15 @@ func (p *Partition) store(ctx context.Context, least, from, limit record.Offset,
 			// Add checks the batch's CRC, that it follows the one before, and that it ends at limit or
 			// below.
 			if err := b.Add(batch); err != nil {
+				release()
 				return upload{}, fmt.Errorf("archive %s-%d: %w", p.cfg.Dir.Topic, p.cfg.Dir.ID.Partition, err)
 			}
+		}
+		// Len only grows, so the held batches are the first ones, without a gap.
+		if b.Len() <= p.cfg.HeldBytesMax {
+			body.hold(batches, release)
+		} else {
+			release()
 		}
 	}
 	// The index carries the producer state and the epochs, so that a restore does not replay the whole
@@ -151,17 +153,17 @@ func (p *Partition) store(ctx context.Context, least, from, limit record.Offset,
 	if err != nil {
 		return upload{}, fmt.Errorf("read state at offsets %d and %d: %w", b.Base, b.Next(), err)
 	}
-	return p.put(ctx, &b, h)
+	return p.put(ctx, &b, &body, h)
 }
 
 // put stores the segment, then its index. Both names are new (NextName), so an object never has two
 // contents.
-func (p *Partition) put(ctx context.Context, b *manifest.SegmentBuilder, h History) (upload, error) {
-	object, index, entry := b.Finish(p.w.NextName(), manifest.Index{
+func (p *Partition) put(ctx context.Context, b *manifest.SegmentBuilder, body *segmentBody, h History) (upload, error) {
+	header, index, entry := b.Finish(p.w.NextName(), manifest.Index{
 		Epochs: h.Epochs, ProducersAtBase: h.ProducersAtBase, ProducersAtEnd: h.ProducersAtEnd,
 	})
 	u := upload{entry: entry, history: h}
-	if err := manifest.PutNew(ctx, p.cfg.Store, entry.Key, object); err != nil {
+	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, body.stream(header, &entry)); err != nil {
 		return u, err
 	}
 	return u, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)

@@ -155,3 +155,9 @@ func (s *diskSource) Sealed(record.Offset) []archive.Segment { return []archive.
 func (s *diskSource) Batches(_ context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
 	return s.segments.Read(from, bytesMax, limit)
 }
+
+func (s *diskSource) Borrow(_ context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
+	lease := &segment.Lease{}
+	batches, err := s.segments.ReadLeased(from, bytesMax, limit, lease)
+	return batches, lease.Release, err
+}

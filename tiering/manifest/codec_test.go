@@ -56,9 +56,10 @@ func formats() []format {
 	if err := b.Add(batch); err != nil {
 		panic(err)
 	}
-	segment, index, _ := b.Finish("1-3.e5.1.8", manifest.Index{
+	header, index, _ := b.Finish("1-3.e5.1.8", manifest.Index{
 		Epochs: []logio.EpochStart{{Epoch: 5, Start: 100}}, ProducersAtBase: []byte("state"), ProducersAtEnd: []byte("later"),
 	})
+	segment := append(header, batch...)
 	tail := &manifest.Tail{
 		Header: h, Series: manifest.Series{Node: 1, Boot: 3}, Number: 44, Created: 1_700_000_001_000, Data: batch,
 		Extents: []manifest.Extent{{

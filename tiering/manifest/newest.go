@@ -21,6 +21,26 @@ func PutNew(ctx context.Context, store objstore.Store, key string, body []byte) 
 	return nil
 }
 
+// PutNewStream is PutNew for a body that is not in memory.
+func PutNewStream(ctx context.Context, store objstore.Store, key string, body objstore.Stream) error {
+	err := store.PutStreamIfAbsent(ctx, key, body)
+	if err == nil {
+		return nil
+	}
+	if !errors.Is(err, objstore.ErrExists) {
+		return fmt.Errorf("upload: %w", err)
+	}
+	// As in Create, the same bytes are those of an earlier try.
+	same, err := body.Matches(ctx, func(offset, length int64) ([]byte, error) { return store.Get(ctx, key, offset, length) })
+	if err != nil {
+		return fmt.Errorf("upload: read back %s: %w", key, err)
+	}
+	if !same {
+		return fmt.Errorf("upload %s: %w: the name is taken by other bytes", key, ErrFenced)
+	}
+	return nil
+}
+
 // NewestMetadata reads the newest cluster metadata of an incarnation. It returns
 // objstore.ErrNotFound if there is none.
 func NewestMetadata(ctx context.Context, store objstore.Store, l Layout) (*Metadata, error) {

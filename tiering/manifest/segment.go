@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"tidewater/internal/logio"
-	"tidewater/internal/rawbytes"
 	"tidewater/internal/record"
 )
 
@@ -118,11 +117,11 @@ func (x *Index) check() error {
 	return nil
 }
 
-// SegmentBuilder checks batches as they come, and puts them into a segment object with its index.
-// The zero value with Dir, Base and Limit set is ready.
+// SegmentBuilder checks batches as they come, and builds the header and the index of their segment
+// object. The zero value with Dir, Base and Limit set is ready.
 //
-// The object is built in one buffer, with room for the header at its start. So each batch is copied
-// once. Checksums of blocks and of the object are computed from those of the batches.
+// It does not keep the batches. Checksums of blocks and of the object are computed from those of
+// the batches.
 type SegmentBuilder struct {
 	Dir  Dir
 	Base record.Offset // first offset wanted
@@ -130,12 +129,9 @@ type SegmentBuilder struct {
 	Limit record.Offset
 	// BlockBytes is the size from which a block is closed; 0 is 64 KiB.
 	BlockBytes int64
-	// Bytes is about how many bytes of batches will come. The buffer grows if there are more.
-	Bytes int64
 
 	next       record.Offset
-	object     []byte // room for the header, then the batches
-	headerRoom int
+	length     int64  // of the batches
 	sum        uint32 // CRC of the batches
 	blocks     []Block
 	maxTime    int64
@@ -145,7 +141,7 @@ type SegmentBuilder struct {
 
 const defaultBlockBytes = 64 << 10
 
-// Add takes the next batch; it copies it. A batch that does not check, does
+// Add counts the next batch. A batch that does not check, does
 // not follow, or is not committed is refused: the caller must not archive.
 func (s *SegmentBuilder) Add(p []byte) error {
 	b := record.Batch(p)
@@ -160,7 +156,6 @@ func (s *SegmentBuilder) Add(p []byte) error {
 	}
 	if len(s.blocks) == 0 {
 		s.first, s.max, s.maxTime, s.producer = b.Epoch(), b.Epoch(), -1, -1
-		s.allocate(len(p))
 	} else if b.Epoch() < s.max {
 		return fmt.Errorf("%w: batch at offset %d has epoch %d after %d", record.ErrCorrupt, b.BaseOffset(), b.Epoch(), s.max)
 	}
@@ -172,17 +167,9 @@ func (s *SegmentBuilder) Add(p []byte) error {
 	s.max = b.Epoch()
 	s.maxTime = max(s.maxTime, b.MaxTimestamp())
 	s.producer = max(s.producer, b.ProducerID())
-	s.object = append(s.object, p...)
+	s.length += int64(len(p))
 	s.next = b.NextOffset()
 	return nil
-}
-
-// allocate makes the buffer for a segment whose first batch has n bytes.
-func (s *SegmentBuilder) allocate(n int) {
-	// All fields but the names have a fixed size. So a header without offsets is as long as the real
-	// one.
-	s.headerRoom = len(s.header().AppendTo(nil))
-	s.object = rawbytes.Make(s.headerRoom + max(int(s.Bytes), n))[:s.headerRoom]
 }
 
 func (s *SegmentBuilder) header() SegmentHeader {
@@ -213,24 +200,25 @@ func (s *SegmentBuilder) wanted() record.Offset {
 }
 
 // Len is the number of bytes of batches so far, Next the exclusive end.
-func (s *SegmentBuilder) Len() int64          { return int64(len(s.object) - s.headerRoom) }
+func (s *SegmentBuilder) Len() int64          { return s.length }
 func (s *SegmentBuilder) Next() record.Offset { return s.wanted() }
 
-// Finish returns both objects and the entry that names them in Dir. writer is unique. There must be
-// at least one batch. x has the state of the partition at the ends of the segment, and may be
-// empty.
-func (s *SegmentBuilder) Finish(writer string, x Index) (object, index []byte, entry Entry) {
+// Finish returns the header of the segment object, the index object, and the entry that names both
+// objects in Dir. The segment object is the header followed by the batches. writer is unique. There
+// must be at least one batch. x has the state of the partition at the ends of the segment, and may
+// be empty.
+func (s *SegmentBuilder) Finish(writer string, x Index) (header, index []byte, entry Entry) {
 	dir := s.Dir
-	s.header().AppendTo(s.object[:0])
+	header = s.header().AppendTo(nil)
 	x.Header, x.Topic, x.Partition = dir.Layout.Header(), dir.Topic, dir.ID
 	x.Base, x.Next, x.Length, x.Blocks = s.Base, s.next, s.Len(), s.blocks
 	r := Range{Base: s.Base, Last: s.next - 1, Epoch: s.max, Writer: writer}
 	entry = Entry{
-		Kind: KindSegment, Key: dir.Segment(r), Index: dir.Index(r), Position: int64(s.headerRoom), Length: s.Len(),
+		Kind: KindSegment, Key: dir.Segment(r), Index: dir.Index(r), Position: int64(len(header)), Length: s.Len(),
 		Base: s.Base, Last: s.next - 1, FirstEpoch: s.first, LastEpoch: s.max, CRC: s.sum,
 		MaxTimestamp: s.maxTime, MaxProducerID: s.producer,
 	}
-	return s.object, x.AppendTo(nil), entry
+	return header, x.AppendTo(nil), entry
 }
 
 // SplitBatches cuts bytes that hold whole batches; the slices point into p.

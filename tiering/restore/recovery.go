@@ -194,7 +194,8 @@ func (r *recovery) store(ctx context.Context, p *Partition, m *manifest.Manifest
 		m.Epochs = extendEpochs(m.Epochs, record.Batch(batches[n]))
 		n++
 	}
-	object, index, entry := b.Finish(w.NextName(), manifest.Index{Epochs: m.Epochs})
+	header, index, entry := b.Finish(w.NextName(), manifest.Index{Epochs: m.Epochs})
+	object := slices.Concat(append([][]byte{header}, batches[:n]...)...)
 	// Both objects are stored before the manifest that names them.
 	if err := manifest.PutNew(ctx, r.cfg.Store, entry.Key, object); err != nil {
 		return nil, err

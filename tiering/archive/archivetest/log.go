@@ -195,6 +195,12 @@ func (l *Log) Batches(_ context.Context, from, limit record.Offset, bytesMax int
 	return out, nil
 }
 
+// Borrow implements archive.Source.
+func (l *Log) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
+	batches, err := l.Batches(ctx, from, limit, bytesMax)
+	return batches, func() {}, err
+}
+
 // History implements archive.Source; a snapshot is the offset it is of.
 func (l *Log) History(_ context.Context, base, end record.Offset) (archive.History, error) {
 	l.mu.Lock()
