@@ -79,7 +79,7 @@ func newCluster(net *network, binary, dir string, nodes int) *cluster {
 			"--bucket", fmt.Sprintf("s3://%s?endpoint=http://%s&region=us-east-1", bucketName, at(storeHost, storePort)),
 			"--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater",
 			"--catalog-access-key", "tidewater", "--catalog-secret-key", "tidewater",
-			"--group-initial-delay", "200ms", "--memory", fmt.Sprint(256 << 20)}
+			"--group-initial-delay", "200ms", "--memory", fmt.Sprint(256 << 20), "--admin-token-file", c.tokenFile()}
 		if nodes > 1 {
 			args = append(args, "--rpc-addr", at(h, rpcPort), "--seeds", strings.Join(seeds, ","), "--rack", fmt.Sprintf("rack-%d", id))
 		}
@@ -108,6 +108,9 @@ func (c *cluster) dataDir(id int) string    { return filepath.Join(c.mountPoint(
 // open creates the brokers' file systems, starts the store and the brokers, and waits until all
 // brokers are ready.
 func (c *cluster) open(ctx context.Context) error {
+	if err := os.WriteFile(c.tokenFile(), []byte(adminToken), 0o600); err != nil {
+		return fmt.Errorf("write admin token: %w", err)
+	}
 	for id := range c.brokers {
 		if err := mount(ctx, c.mountPoint(id+1), diskBytes); err != nil {
 			return err

@@ -66,7 +66,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	q := &queue{clients: all, cluster: c, rate: o.rate, length: o.time, ledger: newLedger(all.tally, queueTopic, queuePartitions), gaps: g}
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
 	k := &compacted{clients: all, register: newRegister(all.tally, registerTopic, registerPartitions, registerKeys+registerPartitions)}
-	workloads := []workload{q, a, k, newSharing(all)}
+	workloads := []workload{q, a, k, newSharing(all), &outside{clients: all, cluster: c, length: o.time}}
 	for _, w := range workloads {
 		if err := w.create(ctx, int16(min(3, o.nodes))); err != nil {
 			return nil, err
