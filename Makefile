@@ -78,6 +78,9 @@ bench: build ## what Tidewater does alone: produce, fetch, start, restore and mo
 bench-kafka: build ## Tidewater beside Apache Kafka in one run, with ratios (QUICK=1, ONLY=produce,latency)
 	$(GO) run ./bench kafka -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
+bench-lakehouse: build ## the same load on plain topics, tiered topics and tables, with ratios (QUICK=1, ONLY=plain-10,json-10)
+	$(GO) run ./bench lakehouse -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
+
 harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
 	@why=$$(harness/needs) || { echo "harness: $$why"; exit 1; }
 	$(GO) build -o bin/harness ./harness
@@ -90,4 +93,4 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 clean: ## what make made
 	rm -rf bin data
 
-.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e engines compat docker-test bench bench-kafka harness hostile clean
+.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e engines compat docker-test bench bench-kafka bench-lakehouse harness hostile clean

@@ -60,6 +60,8 @@ func main() {
 	switch command {
 	case "kafka":
 		err = kafkaCommand(ctx, os.Args[2:])
+	case "lakehouse":
+		err = lakehouseCommand(ctx, os.Args[2:])
 	case generateCommand:
 		err = generator.Main(ctx, os.Stdin, os.Stdout)
 	default:

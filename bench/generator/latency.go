@@ -2,7 +2,6 @@ package generator
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -30,6 +29,8 @@ type openLoop struct {
 	total int64 // records due in the whole run
 	warm  int64 // the first records, whose latency is not measured
 
+	values values
+
 	// Owned by the producer's callbacks.
 	acked   []bool
 	ack     Histogram
@@ -38,17 +39,24 @@ type openLoop struct {
 	refused int64
 	first   error
 	ackedN  atomic.Int64
+	bytes   int64
+	acks    Acks
 
 	// Owned by the consumer.
 	seen     []uint8
 	endToEnd Histogram
 	seenN    atomic.Int64
+	seenSize atomic.Int64
 	strange  int64 // records read that the producer did not send
 }
 
 func (s Spec) latency(ctx context.Context) (Result, error) {
-	perSecond := s.Rate / RecordBytes
-	l := &openLoop{spec: s, warm: int64(s.WarmSeconds * perSecond), lastAck: map[int32]time.Time{}}
+	values, err := s.values()
+	if err != nil {
+		return Result{}, err
+	}
+	perSecond := s.Rate / values.nominalBytes
+	l := &openLoop{spec: s, values: values, warm: int64(s.WarmSeconds * perSecond), lastAck: map[int32]time.Time{}}
 	l.total = l.warm + int64(s.Seconds*perSecond)
 	l.acked, l.seen = make([]bool, l.total), make([]uint8, l.total)
 	ctx, cancel := context.WithTimeout(ctx, time.Duration((s.Seconds+s.WarmSeconds)*float64(time.Second))+flushMax+lastWait)
@@ -58,8 +66,7 @@ func (s Spec) latency(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer producer.Close()
-	consumer, err := kgo.NewClient(kgo.SeedBrokers(s.Brokers...), kgo.ClientID("bench-consumer"), kgo.ConsumeTopics(s.Topic),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer, err := s.consumer(ctx, producer)
 	if err != nil {
 		return Result{}, err
 	}
@@ -69,7 +76,7 @@ func (s Spec) latency(ctx context.Context) (Result, error) {
 	}
 	polls, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
-	m := startMeter(func() float64 { return float64(l.seenN.Load()) * RecordBytes / 1e6 })
+	m := startMeter(func() float64 { return float64(l.seenSize.Load()) / 1e6 })
 	l.at = m.at
 	go func() { defer close(done); l.consume(polls, consumer) }()
 	l.send(ctx, producer)
@@ -83,14 +90,10 @@ func (s Spec) latency(ctx context.Context) (Result, error) {
 
 // send passes each record to the client when it is due, or as soon as possible after that.
 func (l *openLoop) send(ctx context.Context, k *kgo.Client) {
-	values := Payload()
 	for n := int64(0); n < l.total && ctx.Err() == nil; {
-		due := min(l.total, 1+int64(time.Since(l.at).Seconds()*l.spec.Rate/RecordBytes))
+		due := min(l.total, 1+int64(time.Since(l.at).Seconds()*l.spec.Rate/l.values.nominalBytes))
 		for ; n < due; n++ {
-			v := make([]byte, RecordBytes)
-			copy(v, values[n*RecordBytes%payloadBytes:])
-			binary.BigEndian.PutUint64(v, uint64(n))
-			k.Produce(ctx, &kgo.Record{Value: v}, l.done)
+			k.Produce(ctx, &kgo.Record{Value: l.values.encode(n)}, l.done)
 		}
 		time.Sleep(wakeEvery)
 	}
@@ -98,7 +101,7 @@ func (l *openLoop) send(ctx context.Context, k *kgo.Client) {
 
 // dueAt returns the time at which record n is due to be sent.
 func (l *openLoop) dueAt(n int64) time.Time {
-	return l.at.Add(time.Duration(float64(n) * RecordBytes / l.spec.Rate * float64(time.Second)))
+	return l.at.Add(time.Duration(float64(n) * l.values.nominalBytes / l.spec.Rate * float64(time.Second)))
 }
 
 // done is the producer's callback.
@@ -110,7 +113,9 @@ func (l *openLoop) done(r *kgo.Record, err error) {
 		}
 		return
 	}
-	n, now := int64(binary.BigEndian.Uint64(r.Value)), time.Now()
+	n, now := l.values.number(r.Value), time.Now()
+	l.bytes += int64(len(r.Value))
+	l.acks.add(now)
 	l.acked[n] = true
 	l.ackedN.Add(1)
 	// A gap in the acks starts at the partition's previous ack, or when this record was due,
@@ -132,17 +137,14 @@ func (l *openLoop) consume(ctx context.Context, k *kgo.Client) {
 		fetches := k.PollFetches(ctx)
 		now := time.Now()
 		fetches.EachRecord(func(r *kgo.Record) {
-			if len(r.Value) != RecordBytes {
-				l.strange++
-				return
-			}
-			n := int64(binary.BigEndian.Uint64(r.Value))
+			n := l.values.number(r.Value)
 			if n < 0 || n >= l.total {
 				l.strange++
 				return
 			}
 			l.seen[n] = min(l.seen[n]+1, 2)
 			l.seenN.Add(1)
+			l.seenSize.Add(int64(len(r.Value)))
 			if n >= l.warm {
 				l.endToEnd.Add(now.Sub(l.dueAt(n)).Microseconds())
 			}
@@ -169,7 +171,10 @@ func (l *openLoop) result(out Result) Result {
 		}
 	}
 	out.Records, out.Refused = l.ackedN.Load(), l.refused
-	out.MB = float64(out.Records) * RecordBytes / 1e6
+	out.MB = float64(l.bytes) / 1e6
+	if l.spec.KeepAcks {
+		out.Acks = &l.acks
+	}
 	out.EndToEnd, out.Ack, out.GapMs = &l.endToEnd, &l.ack, float64(l.gap.Microseconds())/1000
 	switch {
 	case out.Lost+out.Doubled+l.strange > 0:

@@ -37,6 +37,15 @@ type Spec struct {
 	// Round makes a fetch run start again at offset 0 until Seconds have passed. Without it, the run
 	// reads the topic once.
 	Round bool `json:"round,omitempty"`
+
+	// Values selects what a latency run sends: Random, JSON or Avro. If it is empty, values are cut
+	// from Payload. SchemaID is the registry's id of AvroSchema.
+	Values   string `json:"values,omitempty"`
+	SchemaID int32  `json:"schema_id,omitempty"`
+	// FromEnd makes a latency run skip the records that the topic already has.
+	FromEnd bool `json:"from_end,omitempty"`
+	// KeepAcks makes a latency run return Result.Acks.
+	KeepAcks bool `json:"keep_acks,omitempty"`
 }
 
 func (s Spec) linger() time.Duration { return time.Duration(s.LingerMs) * time.Millisecond }
@@ -83,6 +92,8 @@ type Result struct {
 	Refused int64 `json:"refused"`
 	// Fault explains why the run is invalid. It is empty for a valid run.
 	Fault string `json:"fault,omitempty"`
+
+	Acks *Acks `json:"acks,omitempty"`
 }
 
 // MBps returns the throughput of the run in MB/s.
