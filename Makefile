@@ -78,7 +78,7 @@ bench: build ## what Tidewater does alone: produce, fetch, start, restore and mo
 bench-kafka: build ## Tidewater beside Apache Kafka in one run, with ratios (QUICK=1, ONLY=produce,latency)
 	$(GO) run ./bench kafka -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
-bench-lakehouse: build ## the same load on plain topics, tiered topics and tables, with ratios (QUICK=1, ONLY=plain-10,json-10)
+bench-lakehouse: build ## what tiering and tables cost, next to Kafka with its Iceberg sink (QUICK=1, ONLY=plain-10,json-10)
 	$(GO) run ./bench lakehouse -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
 harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidewater/bench/generator"
+	"tidewater/bench/peer"
 )
 
 // lakehouse is a run of `bench lakehouse`, which measures what tiering and tables add to the cost
@@ -24,6 +25,7 @@ import (
 // The relay and the table watcher are goroutines of this process.
 type lakehouse struct {
 	*versus
+	sink       *peer.Sink // nil if no row runs Kafka
 	memoryDir  string
 	repeats    int // runs of a repeated row
 	segmentMiB int
@@ -41,7 +43,7 @@ type lakeJob struct {
 	name   string
 	values string // a kind of values of the generator
 	tiered bool
-	mode   string // tidewater.iceberg.mode; empty without a table
+	mode   string // tidewater.iceberg.mode, which the sink imitates; empty without a table
 	// repeated jobs run several times, and their figures are medians.
 	repeated bool
 	// plain names the job that has the same records, without tiering and table.
@@ -57,6 +59,8 @@ func lakeJobs() []lakeJob {
 		{name: "plain-json", values: generator.JSON, start: startLakeBroker},
 		{name: "json", values: generator.JSON, tiered: true, mode: "json", plain: "plain-json", start: startLakeBroker},
 		{name: "avro", values: generator.Avro, tiered: true, mode: "value_schema_id_prefix", plain: "plain-json", start: startLakeBroker},
+		{name: kafkaJobPrefix + "key_value", values: generator.Random, mode: "key_value", start: startKafkaWithSink},
+		{name: kafkaJobPrefix + "json", values: generator.JSON, mode: "json", start: startKafkaWithSink},
 	}
 }
 
@@ -93,6 +97,10 @@ func lakeRows() []lakeRow {
 
 // lakehouseCommand is `bench lakehouse`.
 func lakehouseCommand(ctx context.Context, args []string) error {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return err
+	}
 	l := &lakehouse{versus: &versus{bench: &bench{}}}
 	var only string
 	f := flag.NewFlagSet("bench lakehouse", flag.ContinueOnError)
@@ -106,6 +114,7 @@ func lakehouseCommand(ctx context.Context, args []string) error {
 	f.StringVar(&l.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")+"-lakehouse"), "directory for the results")
 	f.StringVar(&l.dir, "dir", os.TempDir(), "directory for data, on the disk to measure")
 	f.StringVar(&l.memoryDir, "memory-dir", "/dev/shm", "directory for the store's files in memory")
+	f.StringVar(&cache, "cache", filepath.Join(cache, "tidewater-bench"), "directory for the jars of Kafka and the sink")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -124,6 +133,9 @@ func lakehouseCommand(ctx context.Context, args []string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.limit)
 	defer cancel()
+	if err := l.gatherKafka(ctx, chosen, cache); err != nil {
+		return err
+	}
 	return l.run(ctx, chosen)
 }
 
@@ -158,6 +170,9 @@ func (l *lakehouse) run(ctx context.Context, chosen []lakeRow) error {
 	facts, err := machineFacts(ctx, l.binary, l.dir)
 	if err != nil {
 		return err
+	}
+	if l.sink != nil {
+		facts.Kafka = l.kafka.Version + " with Iceberg sink " + l.sink.Version
 	}
 	if l.results, err = openResults(l.out, facts); err != nil {
 		return err

@@ -27,6 +27,8 @@ const (
 	// tieringCPUMax is the CPU-s per GB that tiering may add, keyValueCPUMax what a key_value table
 	// may add to that.
 	tieringCPUMax, keyValueCPUMax = 1, 2
+	// kafkaCPUShareMax is the aim for Tidewater's CPU time, relative to Kafka's with the sink.
+	kafkaCPUShareMax = 0.25
 )
 
 // lakeReport formats the results of `bench lakehouse`.
@@ -110,7 +112,7 @@ func (p lakeReport) ratioCells(row, other string, figures ...string) []string {
 	return cells
 }
 
-func (p lakeReport) tables() string { return p.figures() + p.againstPlain() }
+func (p lakeReport) tables() string { return p.figures() + p.againstPlain() + p.againstKafka() }
 
 func (p lakeReport) figures() string {
 	var lines [][]string
@@ -150,6 +152,19 @@ func (p lakeReport) againstPlain() string {
 		lines = append(lines, append(cells, strings.Join(aims, "; ")))
 	}
 	return markdownTable("Relative to a plain topic", lines, "row", "relative to", "p50", "p99", "p99.9", "CPU per record", peakMemory, "aims")
+}
+
+func (p lakeReport) againstKafka() string {
+	var lines [][]string
+	for _, r := range p.rows {
+		kafka := r.nameFor(kafkaJobPrefix + r.job.name)
+		if cells := p.ratioCells(r.name(), kafka, "p50", "p99", "p99.9", cpuPerMillion, peakMemory, toDisk, toStore, ackToRow50, ackToRow99); cells != nil {
+			share, _ := p.ratio(r.name(), kafka, cpuPerMillion)
+			lines = append(lines, append(cells, verdict("CPU ratio", share, kafkaCPUShareMax)))
+		}
+	}
+	return markdownTable("Relative to Kafka with the Iceberg sink", lines,
+		"row", "relative to", "p50", "p99", "p99.9", "CPU per record", peakMemory, toDisk, toStore, ackToRow50, ackToRow99, "aim")
 }
 
 // addedCPU judges the CPU time that a row needs in addition to another. It returns nothing if the

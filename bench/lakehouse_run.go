@@ -21,8 +21,9 @@ const (
 	lakeTopic = "events"
 	// lakeLingerMs and lakeBatchBytes are those of the rows latency-R-5 of `bench kafka`.
 	lakeLingerMs, lakeBatchBytes = 5, 128 << 10
-	// lakeWarmSeconds is the longest warm-up load of a Tidewater broker.
-	lakeWarmSeconds = 3
+	// lakeWarmSeconds is the longest warm-up load of a Tidewater broker. A new broker fills journal
+	// files with zeros, and reuses them later.
+	lakeWarmSeconds = 10
 	// connectSeconds of load precede the latencies of a run, while the clients connect. All other
 	// figures include them.
 	connectSeconds = 1
@@ -89,6 +90,12 @@ func (r *lakeRun) close(failed *error) {
 	}
 	if r.client != nil {
 		r.client.Close()
+	}
+	if r.broker == kafkaWithSink {
+		// A shutdown can outlast endTimeout, and nothing reads their data again.
+		for _, p := range r.measured {
+			_ = p.Signal(os.Kill) // fails only if the process has ended
+		}
 	}
 	memoryDir, notLinked := os.Readlink(r.storeDir())
 	// The relay closes after the processes, because a broker uploads while it shuts down.

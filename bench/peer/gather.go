@@ -41,34 +41,35 @@ func Gather(ctx context.Context, dir string) (*Kafka, error) {
 	if have, err := os.ReadFile(filepath.Join(k.dir, "pom.xml")); err == nil && string(have) == string(pom) {
 		return k, k.writeLogging()
 	}
-	if err := k.fetch(ctx); err != nil {
+	if err := fetch(ctx, k.dir, pom); err != nil {
 		return nil, fmt.Errorf("gather Kafka %s: %w", k.Version, err)
 	}
 	return k, k.writeLogging()
 }
 
-// fetch downloads the jars. It creates pom.xml last, so that file marks a complete download.
-func (k *Kafka) fetch(ctx context.Context) error {
+// fetch downloads the jars into dir. It creates pom.xml last, so that file marks a complete
+// download.
+func fetch(ctx context.Context, dir string, pom []byte) error {
 	maven, err := need("mvn", "Maven: apt-get install maven")
 	if err != nil {
 		return err
 	}
-	if err := os.RemoveAll(k.dir); err != nil {
+	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(k.dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	asked := filepath.Join(k.dir, "pom.xml.asked")
+	asked := filepath.Join(dir, "pom.xml.asked")
 	if err := os.WriteFile(asked, pom, 0o644); err != nil {
 		return err
 	}
 	out, err := exec.CommandContext(ctx, maven, "-q", "-B", "-f", asked, "dependency:copy-dependencies",
-		"-DincludeScope=runtime", "-DoutputDirectory="+k.libs()).CombinedOutput()
+		"-DincludeScope=runtime", "-DoutputDirectory="+filepath.Join(dir, "libs")).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("mvn: %w: %s", err, strings.TrimSpace(string(out)))
 	}
-	return os.Rename(asked, filepath.Join(k.dir, "pom.xml"))
+	return os.Rename(asked, filepath.Join(dir, "pom.xml"))
 }
 
 func (k *Kafka) writeLogging() error { return os.WriteFile(k.logging(), logging, 0o644) }
