@@ -88,6 +88,8 @@ func (r *lakeRun) createSinkTable(ctx context.Context) error {
 	if r.row.job.values == generator.JSON {
 		columns = generator.Columns()
 	}
+	// The sink leaves this column null. Only countRows needs it.
+	columns = append(columns, generator.Column{Name: partitionColumn, Type: "int"})
 	var fields []object
 	for i, c := range columns {
 		fields = append(fields, object{"id": i + 1, "name": c.Name, "type": c.Type, "required": false})
@@ -130,7 +132,9 @@ func (r *lakeRun) startConnect(ctx context.Context) error {
 		if p.HasEnded() {
 			return false, fmt.Errorf("%s has ended", p.Name)
 		}
-		var status struct{ Tasks []struct{ State, Trace string } }
+		var status struct {
+			Tasks []struct{ State, Trace string }
+		}
 		// An error means that the worker does not serve yet, and leaves status empty.
 		_ = callJSON(ctx, http.MethodGet, "http://"+addr+"/connectors/"+sinkConnector+"/status", nil, &status)
 		started := 0

@@ -23,6 +23,8 @@ import (
 const (
 	// tableNamespace is the default of tidewater.iceberg.namespace.
 	tableNamespace = "topics"
+	// partitionColumn must be in each table whose rows `tidewater table query` reads.
+	partitionColumn = "kafka_partition"
 	// watchEvery is the resolution of the commit times.
 	watchEvery = 20 * time.Millisecond
 )
@@ -155,14 +157,21 @@ func (t *tableWatcher) await(ctx context.Context, acked int64, limit time.Durati
 	return nil
 }
 
-// countRows adds up the rows of the data files in a table's manifests.
-func (w *world) countRows(ctx context.Context, table string) (int64, error) {
-	out, err := exec.CommandContext(ctx, w.b.binary, "table", "query", table, "--catalog", "http://"+w.ports.catalog).CombinedOutput()
-	words := strings.Fields(string(out))
-	if err == nil && len(words) > 0 {
-		if rows, err := strconv.ParseInt(words[len(words)-1], 10, 64); err == nil {
-			return rows, nil
-		}
+// countRows reads partitionColumn from all data files of a table, and returns the number of rows.
+func (w *world) countRows(ctx context.Context, table string) (sum int64, err error) {
+	cmd := exec.CommandContext(ctx, w.b.binary, "table", "query", table, "--group-by", partitionColumn, "--catalog", "http://"+w.ports.catalog)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return 0, fmt.Errorf("query table %s: %w: %s", table, err, out)
 	}
-	return 0, errors.Join(fmt.Errorf("query table %s: got %q instead of a row count", table, out), err)
+	_, groups, _ := strings.Cut(string(out), "\n") // the first line has the headings
+	for line := range strings.Lines(groups) {
+		var partition string
+		var rows int64
+		if _, err := fmt.Sscan(line, &partition, &rows); err != nil {
+			return 0, fmt.Errorf("query table %s: line %q: %w", table, line, err)
+		}
+		sum += rows
+	}
+	return sum, nil
 }
