@@ -191,7 +191,10 @@ func (t *Table) countFiles(ctx context.Context) (n int64, ok bool, err error) {
 		if len(task.DeleteFiles)+len(task.EqualityDeleteFiles)+len(task.DeletionVectorFiles) > 0 {
 			return 0, false, nil
 		}
-		n += task.File.Count()
+		// A large file has several tasks, each for a range of its bytes. Count it with the first.
+		if task.Start == 0 {
+			n += task.File.Count()
+		}
 	}
 	return n, true, nil
 }
