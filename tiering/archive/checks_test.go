@@ -20,9 +20,9 @@ type faultySource struct {
 	change func(from record.Offset, batches [][]byte) [][]byte
 }
 
-func (s *faultySource) Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
-	batches, err := s.Log.Batches(ctx, from, limit, bytesMax)
-	return s.change(from, batches), err
+func (s *faultySource) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
+	batches, release, err := s.Log.Borrow(ctx, from, limit, bytesMax)
+	return s.change(from, batches), release, err
 }
 
 // A tail object may hold only committed batches without a gap: a restore appends them to the log as

@@ -34,13 +34,10 @@ type Source interface {
 	Marks() Marks
 	// Sealed lists the sealed local segments whose Next is above from, in order.
 	Sealed(from record.Offset) []Segment
-	// Batches gives committed whole batches from the one that holds from on,
-	// none that begins at or above limit, about bytesMax bytes but at least
-	// one batch; none at all when from is the end. They come from memory or
-	// local disk and are not written to.
-	Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error)
-	// Borrow is Batches with buffers that the Source uses again. Unless it fails, the caller calls
-	// release once, and does not use the batches afterwards.
+	// Borrow returns whole committed batches, starting with the one that contains from. None begins at
+	// or above limit. It returns about bytesMax bytes but at least one batch, and none if from is the
+	// end. The batches are read-only, in buffers that the Source uses again: unless Borrow fails, the
+	// caller calls release once, and does not use them afterwards.
 	Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error)
 	// OpenedBefore gives the transactions that are open in the log up to next, as far as it is
 	// known when they began.

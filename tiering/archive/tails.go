@@ -84,6 +84,9 @@ type Tails struct {
 	number  uint64 // last number used
 	pending []byte // encoded object of that number, if it may or may not be in the bucket
 	extents []manifest.Extent
+	// data is the buffer in which collect gathers batches. Growing a new one for each object would
+	// copy each byte several times.
+	data []byte
 	// first is the partition that begins the next object: the first one that found no room in the last.
 	first   record.PartitionID
 	lastPut time.Time
@@ -194,6 +197,9 @@ func (t *Tails) RunOnce(ctx context.Context) error {
 		tail.Number = t.number
 		// Keep the object until the store confirms it. Until then nothing in it counts as sent (see put).
 		t.pending, t.extents = tail.AppendTo(nil), tail.Extents
+		if cap(tail.Data) <= 2*t.cfg.ObjectBytesMax { // one huge batch must not keep its memory
+			t.data = tail.Data[:0]
+		}
 		if err := t.put(ctx); err != nil {
 			return errors.Join(append(faults, err)...)
 		}
@@ -247,7 +253,7 @@ func (t *Tails) turn() []Hosted {
 // collect builds the next object: an extent for each partition with new batches or new marks,
 // within the bounds.
 func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
-	tail := &manifest.Tail{Header: t.cfg.Layout.Header(), Series: t.cfg.Series, Created: t.cfg.Now().UnixMilli()}
+	tail := &manifest.Tail{Header: t.cfg.Layout.Header(), Series: t.cfg.Series, Created: t.cfg.Now().UnixMilli(), Data: t.data}
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open
 	full := false
@@ -321,28 +327,17 @@ func (t *Tails) addBatches(ctx context.Context, src Source, x *manifest.Extent, 
 	}
 	start := len(tail.Data)
 	for x.Next < x.HighWatermark && len(tail.Data)-start < budget {
-		batches, err := src.Batches(ctx, x.Next, x.HighWatermark, budget-(len(tail.Data)-start))
+		batches, release, err := src.Borrow(ctx, x.Next, x.HighWatermark, budget-(len(tail.Data)-start))
+		if err == nil {
+			err = appendBatches(tail, start, x, batches)
+			release()
+		}
 		if err != nil {
 			tail.Data = tail.Data[:start]
 			return err
 		}
 		if len(batches) == 0 {
 			break
-		}
-		for _, p := range batches {
-			b := record.Batch(p)
-			// DeleteRecords can move the log start into the middle of a batch. Batches are stored whole, so
-			// the extent then begins below the log start.
-			if len(tail.Data) == start && b.BaseOffset() < x.Next && x.Next <= b.LastOffset() {
-				x.Base, x.Next = b.BaseOffset(), b.BaseOffset()
-			}
-			if err := checkNext(b, x.Next, x.HighWatermark); err != nil {
-				tail.Data = tail.Data[:start]
-				return err
-			}
-			tail.Data = append(tail.Data, p...)
-			x.Next = b.NextOffset()
-			x.MaxTimestamp = max(x.MaxTimestamp, b.MaxTimestamp())
 		}
 	}
 	if x.Next < x.HighWatermark {
@@ -351,6 +346,25 @@ func (t *Tails) addBatches(ctx context.Context, src Source, x *manifest.Extent, 
 	}
 	x.Position, x.Length = int64(start), int64(len(tail.Data)-start)
 	x.CRC = manifest.CRC(tail.Data[start:])
+	return nil
+}
+
+// appendBatches copies batches to the object, in which the data of extent x begins at start.
+func appendBatches(tail *manifest.Tail, start int, x *manifest.Extent, batches [][]byte) error {
+	for _, p := range batches {
+		b := record.Batch(p)
+		// DeleteRecords can move the log start into the middle of a batch. Batches are stored whole, so
+		// the extent then begins below the log start.
+		if len(tail.Data) == start && b.BaseOffset() < x.Next && x.Next <= b.LastOffset() {
+			x.Base, x.Next = b.BaseOffset(), b.BaseOffset()
+		}
+		if err := checkNext(b, x.Next, x.HighWatermark); err != nil {
+			return err
+		}
+		tail.Data = append(tail.Data, p...)
+		x.Next = b.NextOffset()
+		x.MaxTimestamp = max(x.MaxTimestamp, b.MaxTimestamp())
+	}
 	return nil
 }
 

@@ -152,10 +152,6 @@ func (s *diskSource) Marks() archive.Marks {
 
 func (s *diskSource) Sealed(record.Offset) []archive.Segment { return []archive.Segment{s.sealed} }
 
-func (s *diskSource) Batches(_ context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
-	return s.segments.Read(from, bytesMax, limit)
-}
-
 func (s *diskSource) Borrow(_ context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
 	lease := &segment.Lease{}
 	batches, err := s.segments.ReadLeased(from, bytesMax, limit, lease)

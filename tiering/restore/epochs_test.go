@@ -90,11 +90,11 @@ type producerLog struct {
 	id int64
 }
 
-func (l producerLog) Batches(context.Context, record.Offset, record.Offset, int) ([][]byte, error) {
+func (l producerLog) Borrow(context.Context, record.Offset, record.Offset, int) ([][]byte, func(), error) {
 	b := record.Builder{Producer: &record.Producer{ID: l.id}}
 	b.Add(1, nil, []byte("value"))
 	batch, err := b.Build(0)
-	return [][]byte{batch}, err
+	return [][]byte{batch}, func() {}, err
 }
 
 // Only a tail object of a topic that the metadata lacks has the newest producer id. The restored

@@ -173,7 +173,7 @@ func (l *Log) Sealed(from record.Offset) []archive.Segment {
 	return out
 }
 
-// Batches implements archive.Source.
+// Batches is Borrow without a release.
 func (l *Log) Batches(_ context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
