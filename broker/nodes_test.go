@@ -579,9 +579,12 @@ func TestGroupsJoinWhileCoordinatorsMove(t *testing.T) {
 	var moving sync.WaitGroup
 	moving.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
+			began := time.Now()
 			ns.all[i%len(ns.all)].handOver()
+			// The pause grows with the time of a transfer. On a slow machine a group would otherwise never
+			// have a coordinator for long enough, and its client would give up.
 			select {
-			case <-time.After(time.Duration(rand.IntN(200)) * time.Millisecond):
+			case <-time.After(2*time.Since(began) + time.Duration(rand.IntN(200))*time.Millisecond):
 			case <-ctx.Done():
 			}
 		}

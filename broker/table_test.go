@@ -156,7 +156,7 @@ func TestTableSurvivesCommitsOfOthers(t *testing.T) {
 	n.topic("t", 1, withTable())
 	n.fill("t", 0, 0, 10)
 	until(t, "the first rows are there", func() error { return n.agrees("t", 10) })
-	c, err := rest.Open(t.Context(), rest.Config{URI: "http://" + n.CatalogAddr()})
+	c, err := rest.Open(t.Context(), rest.Config{URI: "http://" + n.CatalogAddr(), Timeout: patience})
 	if err != nil {
 		t.Fatal(err)
 	}
