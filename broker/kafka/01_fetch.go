@@ -22,6 +22,8 @@ import (
 // Behaviour decided:
 //   - The answer waits for min bytes, but no longer than max wait, which Config.FetchWaitMax
 //     limits. An error of any partition ends the wait.
+//   - A replica that cannot serve reads for a moment is asked again before the client gets
+//     OFFSET_NOT_AVAILABLE (fetch.askAgain).
 //   - If the request has a partition more than once, the last entry counts.
 //   - Max bytes limit the answer and each partition. The first batch of an answer is complete,
 //     whatever its size is. If the memory for answers is short, answers get smaller. If it is used
@@ -59,6 +61,9 @@ const (
 	// fetchedBytes is about the memory for a partition while the answer is written, in addition to its
 	// records.
 	fetchedBytes = 512
+	// unavailableWait bounds how long one Fetch waits for replicas that cannot serve reads. It is
+	// longer than the pause between two Raft heartbeats, which renew a leader's lease.
+	unavailableWait = 250 * time.Millisecond
 )
 
 // fetch is the Fetch that a connection answers at the moment. Its writer reuses it.
@@ -73,6 +78,7 @@ type fetch struct {
 	granted     int    // bytes that are reserved for the answer
 	size        int    // bytes of the records that were read
 	failed      bool
+	patience    time.Duration // what is left of unavailableWait
 	wake        chan struct{} // has a token if some partition is dirty
 	head        []byte        // the encoded answer without records
 	cuts        []int         // the offsets in head where the records of each shown partition belong
@@ -159,6 +165,8 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 		return f.nothing(), nil
 	}
 	f.isolation, f.rack = isolation(m.IsolationLevel), m.Rack
+	wait := min(time.Duration(m.MaxWaitMillis)*time.Millisecond, c.s.cfg.FetchWaitMax)
+	f.patience = min(wait, unavailableWait)
 	f.wanted = min(int(max(m.MaxBytes, 0)), c.s.cfg.FetchBytesMax)
 	f.wanted = r.use.atOnce(quota.ConsumerBytes, f.within(f.wanted))
 	if !c.grantFetch(ctx) {
@@ -169,7 +177,7 @@ func (c *conn) runFetch(ctx context.Context, r *request, m *kmsg.FetchRequest) (
 		c.s.readFetch(ctx, r, f, &f.parts[i])
 	}
 	enough := min(int(m.MinBytes), f.wanted, f.granted)
-	if wait := min(time.Duration(m.MaxWaitMillis)*time.Millisecond, c.s.cfg.FetchWaitMax); wait > 0 && !f.done(enough) {
+	if wait > 0 && !f.done(enough) {
 		c.holdFetch(f.size)
 		c.waitFetch(ctx, r, wait, enough)
 		if r.access.old() {
@@ -271,14 +279,18 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 	if p.log == nil {
 		return
 	}
-	if p.want.lastEpoch >= 0 && s.checkDiverging(r, f, p) {
+	if p.want.lastEpoch >= 0 && s.checkDiverging(ctx, r, f, p) {
 		return
 	}
 	others := f.size - p.size
-	res, err := p.log.Read(ctx, logio.ReadRequest{
+	want := logio.ReadRequest{
 		Offset: p.want.offset, Isolation: f.isolation, CurrentEpoch: p.want.currentEpoch, Follower: f.rack != "",
 		BytesMax: max(min(p.want.bytesMax, f.wanted-others, f.granted-others), 0), MinOne: others == 0,
-	})
+	}
+	res, err := p.log.Read(ctx, want)
+	for f.askAgain(ctx, r, err) {
+		res, err = p.log.Read(ctx, want)
+	}
 	if err != nil {
 		s.failFetch(r, f, p, err)
 		return
@@ -293,6 +305,20 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 	p.batches, p.aborted, p.sources, p.release = res.Batches, res.Aborted, res.Bytes, res.Release
 	p.size = res.Size()
 	f.size = others + p.size
+}
+
+// askAgain waits a moment and returns true if err says that a replica cannot serve reads just now:
+// a leader is new, or a late heartbeat let its lease end. That usually passes within milliseconds.
+// The error would cost the client a backoff and a metadata refresh, and some clients refresh only
+// every few seconds.
+func (f *fetch) askAgain(ctx context.Context, r *request, err error) bool {
+	if f.patience <= 0 || !errors.Is(err, logio.ErrNotAvailable) {
+		return false
+	}
+	began := time.Now()
+	waited := newHints(ctx, r, f.patience).sleep()
+	f.patience -= time.Since(began)
+	return waited
 }
 
 // nameLeaders adds the leaders of the partitions that this broker does not lead, with their
@@ -315,8 +341,11 @@ func (s *Server) nameLeaders(ctx context.Context, r *request, f *fetch) {
 // last record reaches up to its fetch offset here. If the client knows a newer epoch than this
 // leader, it gets an error. Otherwise it could take the records of the new leader for diverged or
 // lost.
-func (s *Server) checkDiverging(r *request, f *fetch, p *fetchedPartition) bool {
+func (s *Server) checkDiverging(ctx context.Context, r *request, f *fetch, p *fetchedPartition) bool {
 	end, err := p.log.EpochEnd(p.want.lastEpoch)
+	for f.askAgain(ctx, r, err) {
+		end, err = p.log.EpochEnd(p.want.lastEpoch)
+	}
 	if err == nil {
 		offsets, _ := p.log.Offsets() // an error was EpochEnd's, too
 		if err = checkEpoch(offsets.Epoch, int32(p.want.currentEpoch)); err == nil && p.want.lastEpoch > offsets.Epoch {

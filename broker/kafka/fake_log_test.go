@@ -13,21 +13,22 @@ import (
 // fakeLog is a Partition in memory: every append is committed at once, unless
 // held. Idempotent producers are checked as a log does.
 type fakeLog struct {
-	mu        sync.Mutex
-	batches   []record.Batch
-	offsets   logio.Offsets
-	aborted   []logio.AbortedTxn
-	sequences map[int64]sequence // by producer id: the newest batch
-	listeners map[int]listener
-	listened  int
-	appendErr error
-	readErr   error
-	held      []func() // answers of appends, while holding
-	holding   bool
-	reads     int
-	bytesMax  int                       // max.message.bytes, 0 for none
-	copies    bool                      // what is read is a copy, as from a disk
-	searching func(ctx context.Context) // called by Find, nil for nothing
+	mu          sync.Mutex
+	batches     []record.Batch
+	offsets     logio.Offsets
+	aborted     []logio.AbortedTxn
+	sequences   map[int64]sequence // by producer id: the newest batch
+	listeners   map[int]listener
+	listened    int
+	appendErr   error
+	readErr     error
+	held        []func() // answers of appends, while holding
+	holding     bool
+	reads       int
+	unavailable int                       // so many reads fail at first
+	bytesMax    int                       // max.message.bytes, 0 for none
+	copies      bool                      // what is read is a copy, as from a disk
+	searching   func(ctx context.Context) // called by Find, nil for nothing
 }
 
 type sequence struct {
@@ -121,6 +122,9 @@ func (l *fakeLog) Read(_ context.Context, r logio.ReadRequest) (logio.ReadResult
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
+	if l.reads <= l.unavailable {
+		return logio.ReadResult{}, logio.ErrNotAvailable
+	}
 	end := l.offsets.End(r.Isolation)
 	if l.readErr != nil {
 		return logio.ReadResult{}, l.readErr

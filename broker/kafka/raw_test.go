@@ -138,6 +138,35 @@ func fetchOf(version int16, topic string, id record.TopicID, offset int64) *kmsg
 	return req
 }
 
+// A leader whose lease has ended for a moment answers a Fetch with records. The client gets the
+// error only if the leader stays unavailable, or if the client does not want to wait.
+func TestFetchOutwaitsAnUnavailableLeader(t *testing.T) {
+	w := open(t, nil)
+	c := w.dial(t)
+	for i, test := range []struct {
+		unavailable int
+		maxWait     int32
+		want        int16
+	}{{1, 60_000, 0}, {1, 0, kerr.OffsetNotAvailable.Code}, {1 << 30, 60_000, kerr.OffsetNotAvailable.Code}} {
+		topic := fmt.Sprint("t", i)
+		w.topic(t, topic, 1)
+		produce := produceOf(9, topic, record.TopicID{}, 0, -1, batchOf(t, 1, record.None))
+		c.send(frameOf(1, produce))
+		c.answer(1, produce)
+		log := w.cluster.log(topic, 0)
+		log.mu.Lock()
+		log.unavailable = test.unavailable
+		log.mu.Unlock()
+		req := fetchOf(11, topic, record.TopicID{}, 0)
+		req.MaxWaitMillis = test.maxWait
+		c.send(frameOf(2, req))
+		got := c.answer(2, req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		if got.ErrorCode != test.want || (len(got.RecordBatches) > 0) != (test.want == 0) {
+			t.Errorf("%+v: error %d and %d bytes of records", test, got.ErrorCode, len(got.RecordBatches))
+		}
+	}
+}
+
 // Shows Produce and Fetch in every version, byte for byte as kmsg encodes them,
 // and that the batch fetched is the batch produced but for its stamps.
 func TestProduceAndFetchInEveryVersion(t *testing.T) {

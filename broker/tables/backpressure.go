@@ -129,7 +129,8 @@ func (p *pace) observe(now time.Time, one progress) {
 	}
 }
 
-// rate returns how many records per second the table can take, or 0 if the samples do not show that.
+// rate returns how many records per second the table can take, or 0 if the samples do not show
+// that.
 func (p *pace) rate() float64 {
 	if len(p.samples) <= rateSamples {
 		return 0
