@@ -63,7 +63,7 @@ e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg an
 	./e2e/run
 	./e2e/operator
 
-engines: build ## Spark and Trino create, read and change tables while a topic is written; needs 4 GB of memory (ONLY=trino)
+engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino SCANS=1)
 	./e2e/engines
 
 compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
