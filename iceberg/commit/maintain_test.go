@@ -227,3 +227,46 @@ func TestJobsKeepTheirJSON(t *testing.T) {
 		}
 	}
 }
+
+// A merge stands still for an hour, and an operator's cleaning deletes its file as an orphan. The
+// merge must not be committed.
+func TestOldMergeIsNotCommitted(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := merging(w.committer(), 4)
+	w.commits(c, 4)
+	m, err := c.PlanMerge(t.Context())
+	if err != nil || m == nil {
+		t.Fatalf("no merge was planned: %v", err)
+	}
+	if err := m.Write(t.Context(), unpaced); err != nil {
+		t.Fatal(err)
+	}
+	w.clock = w.clock.Add(OrphanAgeMin + time.Minute)
+	if r := w.maintain(c, Job{Kind: JobClean, OlderThan: new(OrphanAgeMin), Now: true}); r.Files != 1 {
+		t.Fatalf("%d files were deleted, want the merged one", r.Files)
+	}
+	if err := c.CommitMerge(t.Context(), m); err == nil {
+		t.Error("committed a merge whose file was deleted")
+	}
+	w.equal("table", w.rows(ident()), want(0, upTo(4)...))
+}
+
+// On a slow store a merge of many table partitions commits those that it has written in time.
+func TestSlowMergeCommitsWhatItHas(t *testing.T) {
+	w := newWorld(t, 1, true)
+	w.topic.PartitionSpec = "(carrier)"
+	c := merging(w.committer(), 2)
+	for range 2 {
+		w.parts[0].AppendValues(`{"carrier": "a"}`, `{"carrier": "b"}`, `{"carrier": "c"}`)
+		w.drain(c)
+	}
+	m, err := c.PlanMerge(t.Context())
+	if err != nil || m == nil {
+		t.Fatalf("no merge was planned: %v", err)
+	}
+	slow := func(context.Context) error { w.clock = w.clock.Add(mergeAgeMax / 2); return nil }
+	if err := errors.Join(m.Write(t.Context(), slow), c.CommitMerge(t.Context(), m)); err != nil || len(w.files()) != 5 {
+		t.Errorf("the table has %d files, want 5, since one table partition was merged: %v", len(w.files()), err)
+	}
+	w.equal("table", w.rows(ident()), want(0, upTo(6)...))
+}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	"github.com/google/uuid"
@@ -51,6 +52,11 @@ const (
 	// mergeTriesMax is how often a file that cannot be read is tried before merges leave it out. A
 	// restart of the broker begins again.
 	mergeTriesMax = 3
+	// Until its commit a merged file looks like an orphan, and JobClean may delete those that are
+	// OrphanAgeMin old. So a merge that is older than mergeAgeMax is dropped. On a slow store it ends
+	// after mergeWriteMax with the groups that it has written.
+	mergeAgeMax   = OrphanAgeMin / 2
+	mergeWriteMax = mergeAgeMax / 3
 	// A table partition is quiet if none of the last quietCommits commits added a file to it, for
 	// example yesterday's partition in a table by day. Its files are then merged in groups of
 	// quietFiles and more, if none is larger than quietRatio times the others together. So what is left
@@ -83,6 +89,7 @@ type Merge struct {
 	snapshot int64 // the id of the snapshot that replaces the files
 	spec     ice.PartitionSpec
 	groups   []*group
+	began    time.Time // when Write was called
 }
 
 // group is small files of one table partition that become one file.
@@ -360,7 +367,11 @@ func (t *table) group(files []smallFile) *group {
 // Write writes the merged files. It may run at the same time as the committer's rounds. pace is
 // called after each row group and may wait.
 func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) error {
-	for _, g := range m.groups {
+	m.began = m.table.cfg.Now()
+	for i, g := range m.groups {
+		if i > 0 && m.table.cfg.Now().Sub(m.began) > mergeWriteMax {
+			break
+		}
 		g.request.Pace = pace
 		var err error
 		if g.merged, err = translate.MergeFiles(ctx, g.config, g.request); err != nil {

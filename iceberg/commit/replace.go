@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -67,6 +68,9 @@ func (t *table) replace(ctx context.Context, m *Merge) error {
 		s, err := t.replacement(ctx, m, attempt)
 		if err != nil {
 			return err
+		}
+		if age := t.cfg.Now().Sub(m.began); age > mergeAgeMax {
+			return fmt.Errorf("the merge began %s ago, so its files may have been deleted as orphans", age.Round(time.Second))
 		}
 		last = t.send(ctx, t.requirements(), []icetable.Update{
 			icetable.NewAddSnapshotUpdate(s),
