@@ -24,13 +24,14 @@ var (
 )
 
 // TestProseLinesAreShort shows that comments and documents have lines that people can read without
-// losing their place. Code, tables, figures and the pages of docs/reference do not count.
+// losing their place. Code, tables, figures and generated pages (docs/reference, the folders of
+// bench/results) do not count.
 func TestProseLinesAreShort(t *testing.T) {
 	err := fs.WalkDir(os.DirFS(root), ".", func(file string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "bin" || file == "docs/reference") {
+		if d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "bin" || file == "docs/reference" || strings.HasPrefix(file, "bench/results/")) {
 			return fs.SkipDir
 		}
 		var long []string
