@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -70,7 +71,7 @@ func (w *witness) ask(ctx context.Context) error {
 		return err
 	}
 	req.Close = true // each time on a new connection
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := prober.Do(req)
 	if err != nil {
 		return fmt.Errorf("check health: %w", err)
 	}
@@ -81,6 +82,10 @@ func (w *witness) ask(ctx context.Context) error {
 	w.took = append(w.took, time.Since(known))
 	return nil
 }
+
+// prober checks the broker's health from an address that the attacker does not use. A health check
+// has no login, so the broker can tell it from the attacker's connections only by its address.
+var prober = &http.Client{Transport: &http.Transport{DialContext: (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 200)}}).DialContext}}
 
 // watch calls ask and checks the broker's memory until ctx ends or a check fails. It returns the
 // failures.
