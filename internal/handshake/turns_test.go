@@ -25,7 +25,7 @@ func (c addressConn) RemoteAddr() net.Addr {
 }
 
 // A client connects again and again, and many of its handshakes wait. Another client, which comes
-// last, has the next turn.
+// last, does not wait behind them.
 func TestGreedyClientDelaysNobody(t *testing.T) {
 	// Two cores have one turn, so handshakes reach the gate in the order of their turns.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
@@ -61,6 +61,16 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 	other := shake("10.0.0.2:1")
 	waiting(greedy + 1)
 	gate.Let(turns.Max() + 2)
+	// A handshake takes a turn for each read, and the greedy client gets one in between. So a few more
+	// signatures may be needed. Without fair turns, the other client needs all of them.
+	for extra := 0; extra < greedy/2 && len(other) == 0; extra++ {
+		for end := time.Now().Add(time.Second); len(other) == 0 && time.Now().Before(end); {
+			time.Sleep(time.Millisecond)
+		}
+		if len(other) == 0 {
+			gate.Let(1)
+		}
+	}
 	select {
 	case err := <-other:
 		if err != nil {
