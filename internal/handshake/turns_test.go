@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidewater/internal/handshake"
@@ -25,10 +26,14 @@ func (c addressConn) RemoteAddr() net.Addr {
 }
 
 // A client connects again and again, and many of its handshakes wait. Another client, which comes
-// last, does not wait behind them.
+// last, has the next turn.
 func TestGreedyClientDelaysNobody(t *testing.T) {
 	// Two cores have one turn, so handshakes reach the gate in the order of their turns.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	synctest.Test(t, greedyClientDelaysNobody)
+}
+
+func greedyClientDelaysNobody(t *testing.T) {
 	turns, cert := handshake.NewTurns(), handshaketest.Certificate(t)
 	gate := handshaketest.Guard(&cert)
 	var all sync.WaitGroup
@@ -43,7 +48,10 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 			c.End()
 			c.End() // does nothing
 		})
-		all.Go(func() { done <- tls.Client(near, &tls.Config{InsecureSkipVerify: true}).Handshake() })
+		// X25519 keeps the client's hello small. A large one takes several reads, and a turn for each.
+		all.Go(func() {
+			done <- tls.Client(near, &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}).Handshake()
+		})
 		return done
 	}
 	waiting := func(n int) {
@@ -58,25 +66,22 @@ func TestGreedyClientDelaysNobody(t *testing.T) {
 		shake("10.0.0.1:1")
 	}
 	waiting(greedy)
+	synctest.Wait()
 	other := shake("10.0.0.2:1")
 	waiting(greedy + 1)
-	gate.Let(turns.Max() + 2)
-	// A handshake takes a turn for each read, and the greedy client gets one in between. So a few more
-	// signatures may be needed. Without fair turns, the other client needs all of them.
-	for extra := 0; extra < greedy/2 && len(other) == 0; extra++ {
-		for end := time.Now().Add(time.Second); len(other) == 0 && time.Now().Before(end); {
-			time.Sleep(time.Millisecond)
-		}
-		if len(other) == 0 {
-			gate.Let(1)
-		}
+	// Each signature passes only when all handshakes are blocked. Otherwise the greedy client could use
+	// up the signatures while the other one is between two of its turns.
+	for range turns.Max() + 2 {
+		synctest.Wait()
+		gate.Let(1)
 	}
+	synctest.Wait()
 	select {
 	case err := <-other:
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(testwait.Max):
+	default:
 		t.Error("another client waits behind all handshakes of the first")
 	}
 	gate.Open()
