@@ -141,8 +141,11 @@ func (d *directory) stage(r io.Reader, etag string) (_ *os.File, err error) {
 	}()
 	sum := md5.New()
 	to := io.Writer(f)
+	if !d.noSync {
+		to = &writeBehind{file: f}
+	}
 	if etag == byMD5 {
-		to = io.MultiWriter(f, sum)
+		to = io.MultiWriter(to, sum)
 	}
 	// The plain types keep io.CopyBuffer from going around the buffer.
 	if _, err = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{r}, make([]byte, copyBufferBytes)); err != nil {
