@@ -360,8 +360,7 @@ func (p *parser) skip(depth int) bool {
 	case 'n':
 		return p.literal("null")
 	}
-	_, ok := p.digits()
-	return ok
+	return p.digits(&decimal{})
 }
 
 func (p *parser) skipNested(open byte, depth int) bool {

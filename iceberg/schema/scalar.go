@@ -124,44 +124,47 @@ type decimal struct {
 
 const exponentMax = 100_000
 
-func (p *parser) digits() (decimal, bool) {
-	d := decimal{exact: true}
+// digits reads the number at the cursor into d, which must be zero.
+func (p *parser) digits(d *decimal) bool {
+	d.exact = true
 	start := p.i
 	if p.i < len(p.b) && p.b[p.i] == '-' {
 		d.negative = true
 		p.i++
 	}
-	whole := p.run(&d)
+	whole := p.run(d)
 	if whole == 0 || whole > 1 && p.b[p.i-whole] == '0' {
-		return d, p.notJSON()
+		return p.notJSON()
 	}
 	if p.i < len(p.b) && p.b[p.i] == '.' {
 		p.i++
-		if d.scale = p.run(&d); d.scale == 0 {
-			return d, p.notJSON()
+		if d.scale = p.run(d); d.scale == 0 {
+			return p.notJSON()
 		}
 	}
 	if p.i < len(p.b) && (p.b[p.i] == 'e' || p.b[p.i] == 'E') {
-		if !p.exponent(&d) {
-			return d, p.notJSON()
+		if !p.exponent(d) {
+			return p.notJSON()
 		}
 	}
 	d.text = p.b[start:p.i]
-	return d, true
+	return true
 }
 
-// run reads digits into the mantissa and gives their number.
+// run reads digits into the mantissa and returns their number.
 func (p *parser) run(d *decimal) int {
-	start := p.i
-	for p.i < len(p.b) && p.b[p.i]-'0' <= 9 {
-		c := uint64(p.b[p.i] - '0')
-		if d.mantissa > (math.MaxUint64-c)/10 {
+	rest, mantissa, n := p.b[p.i:], d.mantissa, 0
+	for ; n < len(rest) && rest[n]-'0' <= 9; n++ {
+		c := uint64(rest[n] - '0')
+		// The first comparison spares short numbers the division.
+		if mantissa >= math.MaxUint64/10 && mantissa > (math.MaxUint64-c)/10 {
 			d.exact = false
 		}
-		d.mantissa = d.mantissa*10 + c
-		p.i++
+		mantissa = mantissa*10 + c
 	}
-	return p.i - start
+	d.mantissa = mantissa
+	p.i += n
+	return n
 }
 
 func (p *parser) exponent(d *decimal) bool {
@@ -184,8 +187,8 @@ func (p *parser) exponent(d *decimal) bool {
 
 func (p *parser) number(n *node, rep int16) bool {
 	at := p.i
-	d, ok := p.digits()
-	if !ok {
+	var d decimal
+	if !p.digits(&d) {
 		return false
 	}
 	if n.kind == Double {
@@ -223,8 +226,8 @@ func (p *parser) decimal(n *node, rep int16, encoded bool) bool {
 		v, ok = ParseDecimal(digits)
 		ok = ok && err == nil && len(digits) > 0
 	} else {
-		d, isNumber := p.digits()
-		if !isNumber {
+		var d decimal
+		if !p.digits(&d) {
 			return false
 		}
 		v, ok = d.scaled(t.Scale())
