@@ -7,6 +7,7 @@ package icebergtest
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"tidewater/internal/logio"
@@ -17,6 +18,8 @@ import (
 type Partition struct {
 	// Codec compresses batches appended from now on.
 	Codec record.Codec
+	// NoCopies has Read return the log's own batches; for benchmarks.
+	NoCopies bool
 
 	mu      sync.Mutex
 	id      record.PartitionID
@@ -173,7 +176,8 @@ func (p *Partition) flip(offset record.Offset) record.Batch {
 	panic("no batch holds the offset")
 }
 
-// Read implements translate.Source.
+// Read implements translate.Source. It returns copies, and Release erases them, so that a reader
+// which uses them afterwards gets wrong values.
 func (p *Partition) Read(_ context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,6 +194,17 @@ func (p *Partition) Read(_ context.Context, r logio.ReadRequest) (logio.ReadResu
 			break
 		}
 		out.Batches = append(out.Batches, b)
+	}
+	if p.NoCopies {
+		return out, nil
+	}
+	for i, b := range out.Batches {
+		out.Batches[i] = slices.Clone(b)
+	}
+	out.Release = func() {
+		for _, b := range out.Batches {
+			clear(b)
+		}
 	}
 	return out, nil
 }

@@ -82,6 +82,23 @@ func (f FS) Write(ctx context.Context, location string, body []byte) error {
 	return nil
 }
 
+// WriteStream is Write for a body that is not in one piece of memory.
+func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stream) error {
+	key, err := f.Key(location)
+	if err != nil {
+		return err
+	}
+	err = f.Store.PutStreamIfAbsent(ctx, key, body)
+	if !errors.Is(err, objstore.ErrExists) {
+		return err
+	}
+	same, errGet := body.Matches(ctx, func(offset, length int64) ([]byte, error) { return f.Store.Get(ctx, key, offset, length) })
+	if errGet != nil || same {
+		return errGet
+	}
+	return err
+}
+
 // IO gives the bucket to iceberg-go for the time of ctx.
 func (f FS) IO(ctx context.Context) iceio.IO { return bucketIO{ctx: ctx, fs: f} }
 

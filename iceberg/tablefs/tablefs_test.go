@@ -3,8 +3,10 @@ package tablefs
 import (
 	"context"
 	"errors"
+	"hash/crc32"
 	"io"
 	"io/fs"
+	"strings"
 	"testing"
 	"time"
 
@@ -72,5 +74,24 @@ func TestOpen(t *testing.T) {
 	}
 	if _, err := f.IO(context.Background()).Open("s3://lake/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing file: %v", err)
+	}
+}
+
+// A stream whose reply was lost is sent again. Other bytes under its name are an error.
+func TestWriteStreamIsIdempotent(t *testing.T) {
+	fs, _ := bucket()
+	write := func(body string) error {
+		return fs.WriteStream(t.Context(), fs.Location("file"), objstore.Stream{
+			Size: int64(len(body)), CRC: crc32.Checksum([]byte(body), crc32.MakeTable(crc32.Castagnoli)),
+			Open: func(context.Context) io.ReadCloser { return io.NopCloser(strings.NewReader(body)) },
+		})
+	}
+	if err := errors.Join(write("rows"), write("rows")); err != nil {
+		t.Fatal(err)
+	}
+	for _, other := range []string{"ROWS", "row", "rows and more"} {
+		if err := write(other); !errors.Is(err, objstore.ErrExists) {
+			t.Errorf("write %q: got %v, want %v", other, err, objstore.ErrExists)
+		}
 	}
 }

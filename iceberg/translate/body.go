@@ -1,15 +1,24 @@
 package translate
 
 import (
-	"bytes"
+	"context"
+	"hash/crc32"
+	"io"
+	"net"
+	"slices"
 	"sync"
+
+	"tidewater/internal/objstore"
+	"tidewater/internal/rawbytes"
 )
 
-// body holds a file while it is encoded, in pieces: nothing that is written is moved when more
-// follows.
+// body holds a file in pieces, from its encoding to the end of its upload. The pieces are never
+// joined: Go cannot interrupt one large copy, so a garbage collection that starts meanwhile would
+// stop the whole broker until the copy ends.
 type body struct {
 	pieces [][]byte
 	size   int
+	crc    uint32 // CRC-32C of all bytes
 }
 
 // Each piece is as large as all before it, within these bounds. A round may have a thousand small
@@ -19,11 +28,15 @@ const (
 	pieceBytesMax = 1 << 20
 )
 
-// pieces are used again, but for the smaller ones.
-var pieces = sync.Pool{New: func() any { return new([pieceBytesMax]byte) }}
+// pieces has unused pieces of the largest size.
+var pieces = sync.Pool{New: func() any { return (*[pieceBytesMax]byte)(rawbytes.Make(pieceBytesMax)) }}
 
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Write appends p. It never fails.
 func (b *body) Write(p []byte) (int, error) {
 	written := len(p)
+	b.crc = crc32.Update(b.crc, castagnoli, p)
 	for len(p) > 0 {
 		last := len(b.pieces) - 1
 		if last < 0 || len(b.pieces[last]) == cap(b.pieces[last]) {
@@ -48,20 +61,20 @@ func newPiece(size int) []byte {
 // Tell returns the number of bytes written.
 func (b *body) Tell() int64 { return int64(b.size) }
 
-// finish returns all that was written and empties the body. The store may read the result for as
-// long as it likes: nothing else uses its memory.
-func (b *body) finish() []byte {
-	if len(b.pieces) == 1 && cap(b.pieces[0]) != pieceBytesMax {
-		whole := b.pieces[0]
-		*b = body{}
-		return whole
-	}
-	whole := bytes.Join(b.pieces, nil)
+// stream returns all that was written. It is valid until release.
+func (b *body) stream() objstore.Stream {
+	return objstore.Stream{Size: int64(b.size), CRC: b.crc, Open: func(context.Context) io.ReadCloser {
+		unread := net.Buffers(slices.Clone(b.pieces)) // reading changes the list
+		return io.NopCloser(&unread)
+	}}
+}
+
+// release empties the body, and lets other files use its memory.
+func (b *body) release() {
 	for _, p := range b.pieces {
 		if cap(p) == pieceBytesMax {
 			pieces.Put((*[pieceBytesMax]byte)(p[:pieceBytesMax]))
 		}
 	}
 	*b = body{}
-	return whole
 }

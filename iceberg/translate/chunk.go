@@ -53,8 +53,9 @@ func (w *chunkWriter) release() {
 }
 
 // write writes column c as the next chunk of a row group. It returns a column that has each
-// different value of c at least once, which is valid until the next call.
-func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *schema.Column, group, column int) (different *schema.Column, err error) {
+// different value of c at least once, which is valid until the next call. It calls step after each
+// page.
+func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *schema.Column, group, column int, step func(bytes int) error) (different *schema.Column, err error) {
 	path := chunk.Descr().Path()
 	different = c
 	inDictionary := c.Store != schema.Bools && writerProperties.DictionaryEnabledFor(path) && w.dictionary.build(c)
@@ -80,6 +81,9 @@ func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder
 	}
 	for {
 		if err := w.writePage(pager, next.entry-at.entry, inDictionary); err != nil {
+			return nil, err
+		}
+		if err := step(len(w.page)); err != nil {
 			return nil, err
 		}
 		if next.entry == entries(c) {

@@ -253,7 +253,7 @@ func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(1, 2))
-	f := newDataFile("f", pqschema.NewSchema(columns), nil, len(rows.Leaves()), 0)
+	f := newDataFile("f", pqschema.NewSchema(columns), nil, len(rows.Leaves()))
 	want := newMetrics(len(rows.Leaves()))
 	var groups [][]*schema.Column
 	for _, c := range []struct{ rows, different, size int }{
@@ -274,14 +274,17 @@ func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 			want.add(i, leaf, leaf)
 		}
 		groups = append(groups, group)
-		if err := f.write(rows); err != nil {
+		if err := f.write(rows, func(int) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if want.sizes = f.metrics.sizes; fmt.Sprint(f.metrics) != fmt.Sprint(want) {
 		t.Errorf("metrics are\n%v, want\n%v", f.metrics, want)
 	}
-	_, content, err := f.close(&writer{rows: rows})
+	if _, err := f.close(&writer{rows: rows}); err != nil {
+		t.Fatal(err)
+	}
+	content, err := f.body.stream().ReadAll(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

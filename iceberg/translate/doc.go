@@ -25,7 +25,8 @@
 // that it pays (chunkWriter). Engines read them as any other Parquet file.
 //
 // Translate runs in its caller's goroutine and keeps no state between rounds. All translators share
-// buffers for encoding. Memory is bounded by RowGroupBytes and FileBytes for the table
-// and as much again for dead letters. A batch that unpacks to more than largeBytes takes
-// several times that; of such one is worked on at a time (Config.Large).
+// buffers for columns, pages and files. A round works in small steps, between which the caller may
+// pause it (Config.Step). Memory is bounded by RowGroupBytes and FileBytes for the table, and as
+// much again for dead letters. A batch that unpacks to more than largeBytes takes several times
+// that, so only one round at a time works on such a batch (Config.Large).
 package translate

@@ -43,7 +43,9 @@ func (m *markers) within(ctx context.Context, a *Range, b record.Batch, readByte
 		if len(got.Batches) == 0 {
 			return false, nil
 		}
-		if err := m.note(a, got.Batches); err != nil {
+		err = m.note(a, got.Batches)
+		release(got)
+		if err != nil {
 			return false, err
 		}
 	}

@@ -27,9 +27,6 @@ const groupBytesMax = 64 << 20
 
 var errLarge = fmt.Errorf("the row group needs more than %d bytes of memory", groupBytesMax)
 
-// expectedSlack is the part by which a merged file may be larger than its sources.
-const expectedSlack = 16
-
 // MergeFile is a data file to merge.
 type MergeFile struct {
 	Path        string
@@ -177,16 +174,14 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 	if err != nil {
 		return nil, err
 	}
+	rows.Reuse()
+	defer rows.Recycle()
 	node, err := parquetSchema(sc)
 	if err != nil {
 		return nil, err
 	}
 	cfg.FileBytes = math.MaxInt // the caller bounds the sources
 	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location}, rows: rows, parquet: pqschema.NewSchema(node)}
-	// The merged file is about as large as its sources. In one piece it is never copied.
-	for _, f := range files {
-		w.expected += int(f.Bytes + f.Bytes/expectedSlack)
-	}
 	// Row groups are gathered until they have the usual size, since engines skip whole row groups.
 	flush := func(atLeast int) error {
 		if rows.Rows() == 0 || rows.Bytes() < atLeast {

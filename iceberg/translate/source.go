@@ -145,6 +145,10 @@ type Config struct {
 	// twenty kilobytes can hold 200 MB, and their rows and files take several times that.
 	// Nil is a translator's own.
 	Large *semaphore.Weighted
+	// Step is called after each small step of work with the bytes that it processed: a batch, a page,
+	// a part of an upload. It may wait, so that requests come first. Its error ends the round. It must
+	// be safe for concurrent use. Nil never waits.
+	Step func(ctx context.Context, bytes int) error
 }
 
 func (c *Config) withDefaults() {
@@ -162,6 +166,9 @@ func (c *Config) withDefaults() {
 	}
 	if c.Large == nil {
 		c.Large = semaphore.NewWeighted(1)
+	}
+	if c.Step == nil {
+		c.Step = func(context.Context, int) error { return nil }
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

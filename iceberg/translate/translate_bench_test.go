@@ -85,7 +85,7 @@ func noise(i int) []byte {
 
 func flights(n int, codec record.Codec, flight func(int) []byte) (*icebergtest.Partition, int64) {
 	p := icebergtest.NewPartition(record.TopicID{1}, 0)
-	p.Codec = codec
+	p.Codec, p.NoCopies = codec, true
 	var bytes int64
 	const batch = 500
 	for i := 0; i < n; i += batch {

@@ -47,6 +47,8 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 	if r.table, err = newWriter(&t.cfg, request.Table, request.Mode.Columns()); err != nil {
 		return Result{}, fmt.Errorf("write table %s: %w", request.Table.Location, err)
 	}
+	r.table.rows.Reuse()
+	defer r.table.rows.Recycle()
 	r.rows = request.Mode.Rows(r.table.rows, mode.Table{
 		Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled,
 	})
@@ -104,11 +106,20 @@ func (r *round) translateRange(ctx context.Context, a *Range) error {
 		if len(got.Batches) == 0 {
 			return nil
 		}
-		if err := r.batches(ctx, a, got); err != nil {
+		err = r.batches(ctx, a, got)
+		release(got) // the rows have copies of all values
+		if err != nil {
 			return fmt.Errorf("translate partition %s: %w", id, err)
 		}
 	}
 	return nil
+}
+
+// release lets later reads use the memory of a read's batches.
+func release(got logio.ReadResult) {
+	if got.Release != nil {
+		got.Release()
+	}
 }
 
 // full reports whether the range has used up its share of the round, or the round its
@@ -137,8 +148,13 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 				return err
 			}
 		}
+		before := r.done.ValueBytes
 		end, err := r.batch(ctx, a, b, got.Aborted)
 		if err != nil {
+			return err
+		}
+		// A compressed batch is more work than its size says.
+		if err := r.cfg.Step(ctx, max(len(b), int(r.done.ValueBytes-before))); err != nil {
 			return err
 		}
 		if end > r.done.To {

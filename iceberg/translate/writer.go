@@ -11,6 +11,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/schema"
+	"tidewater/iceberg/tablefs"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -25,8 +27,6 @@ type writer struct {
 	parquet *pqschema.Schema
 	open    []*dataFile // by group
 	files   []ice.DataFile
-	// expected is the size that a file will have, if known.
-	expected int
 	// since the rows were last looked at: records and their bytes
 	records, bytes int
 }
@@ -131,9 +131,9 @@ func (w *writer) group(ctx context.Context, g int, tuple map[int]any, rows *sche
 	}
 	if w.open[g] == nil {
 		name := w.target.Location + "/data/" + w.cfg.Name() + ".parquet"
-		w.open[g] = newDataFile(name, w.parquet, tuple, len(rows.Leaves()), w.expected)
+		w.open[g] = newDataFile(name, w.parquet, tuple, len(rows.Leaves()))
 	}
-	if err := w.open[g].write(rows); err != nil {
+	if err := w.open[g].write(rows, func(bytes int) error { return w.cfg.Step(ctx, bytes) }); err != nil {
 		return fmt.Errorf("encode data file %s: %w", w.open[g].name, err)
 	}
 	if w.open[g].body.size >= w.cfg.FileBytes {
@@ -145,11 +145,13 @@ func (w *writer) group(ctx context.Context, g int, tuple map[int]any, rows *sche
 func (w *writer) finish(ctx context.Context, g int) error {
 	f := w.open[g]
 	w.open[g] = nil
-	df, content, err := f.close(w)
+	defer f.body.release()
+	df, err := f.close(w)
 	if err != nil {
 		return fmt.Errorf("encode data file %s: %w", f.name, err)
 	}
-	if err := w.cfg.FS.Write(ctx, f.name, content); err != nil {
+	paced := tablefs.FS{Store: objstore.Paced{Store: w.cfg.FS.Store, Step: w.cfg.Step}, Root: w.cfg.FS.Root}
+	if err := paced.WriteStream(ctx, f.name, f.body.stream()); err != nil {
 		return fmt.Errorf("upload data file: %w", err)
 	}
 	w.files = append(w.files, df)
@@ -185,24 +187,21 @@ type dataFile struct {
 
 const parquetMagic = "PAR1"
 
-func newDataFile(name string, parquet *pqschema.Schema, tuple map[int]any, leaves, expected int) *dataFile {
+func newDataFile(name string, parquet *pqschema.Schema, tuple map[int]any, leaves int) *dataFile {
 	f := &dataFile{name: name, tuple: tuple, metrics: newMetrics(leaves), parquet: metadata.NewFileMetadataBuilder(parquet, writerProperties, nil)}
-	if expected > 0 {
-		f.body.pieces = append(f.body.pieces, make([]byte, 0, expected))
-	}
 	_, _ = f.body.Write([]byte(parquetMagic)) // memory takes all
 	return f
 }
 
-// write adds one row group.
-func (f *dataFile) write(rows *schema.Builder) error {
+// write adds one row group. It calls step after each page.
+func (f *dataFile) write(rows *schema.Builder, step func(bytes int) error) error {
 	f.splits = append(f.splits, f.body.Tell())
 	number, group := len(f.splits)-1, f.parquet.AppendRowGroup()
 	chunks := chunkWriters.Get().(*chunkWriter)
 	defer chunks.release()
 	for i, c := range rows.Leaves() {
 		chunk := group.NextColumnChunk()
-		different, err := chunks.write(&f.body, chunk, c, number, i)
+		different, err := chunks.write(&f.body, chunk, c, number, i, step)
 		if err != nil {
 			return fmt.Errorf("column %v: %w", c.Path, err)
 		}
@@ -214,24 +213,23 @@ func (f *dataFile) write(rows *schema.Builder) error {
 	return group.Finish(0, int16(number))
 }
 
-// close ends the file and returns its content.
-func (f *dataFile) close(w *writer) (ice.DataFile, []byte, error) {
+// close writes the footer, and returns the file's entry for a manifest.
+func (f *dataFile) close(w *writer) (ice.DataFile, error) {
 	footer, err := f.parquet.Finish()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	size, err := footer.WriteTo(&f.body, nil)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	_, _ = f.body.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(size)), parquetMagic...))
-	content := f.body.finish()
 	m := f.metrics
 	m.finish(w.rows.Leaves())
-	b, err := ice.NewDataFileBuilder(w.target.Spec, ice.EntryContentData, f.name, ice.ParquetFile, f.tuple, nil, nil, f.rows, int64(len(content)))
+	b, err := ice.NewDataFileBuilder(w.target.Spec, ice.EntryContentData, f.name, ice.ParquetFile, f.tuple, nil, nil, f.rows, f.body.Tell())
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	return b.ColumnSizes(m.sizes).ValueCounts(m.values).NullValueCounts(m.nulls).NaNValueCounts(m.nans).
-		LowerBoundValues(m.lower).UpperBoundValues(m.upper).SplitOffsets(f.splits).Build(), content, nil
+		LowerBoundValues(m.lower).UpperBoundValues(m.upper).SplitOffsets(f.splits).Build(), nil
 }
