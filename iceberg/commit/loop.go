@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -77,6 +78,9 @@ type Loop struct {
 	merging    bool      // a merge is planned or being written
 	mergeAfter time.Time // no merge before
 
+	// waiting counts the calls of Freshen that have not returned.
+	waiting atomic.Int32
+
 	mu      sync.Mutex
 	status  Status
 	err     error        // of the last round
@@ -137,6 +141,7 @@ func (l *Loop) Run(ctx context.Context) {
 			continue
 		case <-timer.C:
 		}
+		began := l.c.cfg.Now()
 		round, err := l.round(ctx)
 		keepsUp = err == nil && !round.Behind
 		switch {
@@ -144,7 +149,9 @@ func (l *Loop) Run(ctx context.Context) {
 			timer.Reset(0)
 			backoff = backoffMin
 		case err == nil:
-			timer.Reset(l.cfg.TargetLag / 2)
+			// The interval counts from the start of a round, so that long rounds do not add to the lag
+			// twice.
+			timer.Reset(l.cfg.TargetLag/2 - max(0, l.c.cfg.Now().Sub(began)))
 			backoff = backoffMin
 			l.planMerge(ctx) // only while the table keeps up
 		default:
@@ -212,6 +219,8 @@ func (l *Loop) Status() (Status, error) {
 // Freshen brings the table up to everything that was acked when it was called, and returns
 // when that is done, has failed, or ctx ends. A table that has it all is not committed to.
 func (l *Loop) Freshen(ctx context.Context) error {
+	l.waiting.Add(1)
+	defer l.waiting.Add(-1)
 	done := make(chan error, 1)
 	l.mu.Lock()
 	if len(l.readers) >= waitersMax {
@@ -231,6 +240,9 @@ func (l *Loop) Freshen(ctx context.Context) error {
 		return ctx.Err()
 	}
 }
+
+// ReadersWait reports whether a call of Freshen is waiting. Rounds should then run at full speed.
+func (l *Loop) ReadersWait() bool { return l.waiting.Load() > 0 }
 
 // freshen uploads the tail, commits it and answers the calls of Freshen that came before. Those
 // that come from now on may be about newer records, and wait for the next time. It reports whether

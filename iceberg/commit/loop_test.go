@@ -52,6 +52,36 @@ func TestLoopKeepsTheTargetLag(t *testing.T) {
 	})
 }
 
+// Rounds begin twice in the target lag, also if they take a good part of that time. While a reader
+// waits, the loop says so.
+func TestSlowRoundsKeepTheirInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, false)
+		l := start(t, w, LoopConfig{TargetLag: 4 * time.Second})
+		var rounds, forReaders atomic.Int32
+		end := l.c.cfg.BucketEnd
+		if err := l.do(t.Context(), func(context.Context) error {
+			l.c.cfg.BucketEnd = func(id record.PartitionID) record.Offset {
+				if rounds.Add(1); l.ReadersWait() {
+					forReaders.Add(1)
+				}
+				time.Sleep(time.Second)
+				return end(id)
+			}
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute + time.Second/2)
+		if n := rounds.Load(); n < 30 || n > 31 || forReaders.Load() != 0 {
+			t.Errorf("%d rounds in a minute, %d of them for readers; want 30 and none", n, forReaders.Load())
+		}
+		if err := l.Freshen(t.Context()); err != nil || forReaders.Load() == 0 || l.ReadersWait() {
+			t.Errorf("%d rounds for a reader: %v", forReaders.Load(), err)
+		}
+	})
+}
+
 // A panic in a round or a task is an error of this table. The loop goes on, and the table catches
 // up.
 func TestLoopOutlivesAPanic(t *testing.T) {
