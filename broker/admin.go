@@ -209,7 +209,7 @@ func (b *Broker) metrics() metrics.Collector {
 		c = append(c, admin.PeerMetrics(b.network.Stats)...)
 	}
 	if b.bucket != nil {
-		c = append(c, b.bucket.Metrics()...)
+		c = append(append(c, b.bucket.Metrics()...), b.pacer.Metrics()...)
 	}
 	if b.tables != nil {
 		c = append(c, b.tables.Metrics()...)

@@ -43,6 +43,7 @@ import (
 	"tidewater/internal/loglevel"
 	"tidewater/internal/loglimit"
 	"tidewater/internal/loop"
+	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/webguard"
 )
@@ -72,6 +73,7 @@ type Broker struct {
 	handshakes *handshake.Turns
 	attempts   *auth.Attempts // limits failed logins at all ports
 	took       *admin.Durations
+	pacer      pace.Pacer
 	began      time.Time
 
 	controller   *cluster.Controller

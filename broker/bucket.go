@@ -81,6 +81,7 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 	if b.network != nil {
 		cfg.Network = b.network
 	}
+	cfg.Pacer = &b.pacer
 	cfg.Store, err = b.bucketStore()
 	return cfg, err
 }
@@ -139,4 +140,5 @@ func (b *Broker) runBucket() {
 		b.run("bucket", run)
 	}
 	b.run("freeing", b.parts.FreeSpace)
+	b.run("pacer", b.pacer.Run)
 }

@@ -72,7 +72,10 @@ func (b *Broker) openRaft(context.Context) error {
 	cfg := replicas.DirsConfig{
 		Node: b.cfg.NodeID, ClusterID: b.identity.ClusterID, Incarnation: b.identity.Incarnation,
 		Memory: b.cfg.Memory, TickEvery: b.cfg.tickEvery, Log: b.log,
-		Flushed: func(dir string, took time.Duration) { b.took.Flushes.WithLabelValues(dir).Observe(took.Seconds()) },
+		Flushed: func(dir string, took time.Duration) {
+			b.took.Flushes.WithLabelValues(dir).Observe(took.Seconds())
+			b.pacer.Flushed(took)
+		},
 	}
 	if b.network != nil {
 		cfg.Transport, cfg.Answers, cfg.RoundTrip = b.network, b.network.Answers, b.roundTrip

@@ -33,7 +33,7 @@ func (b *Broker) openTables(context.Context) error {
 	}
 	door := doors[0] // kafka-addr, whose security the catalog has
 	cfg := tables.Config{
-		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace,
+		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace, Pacer: &b.pacer,
 		Bucket: where, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
 		Engines: tables.Engines{Endpoint: b.cfg.CatalogS3Endpoint, AccessKey: b.cfg.CatalogAccessKey, SecretKey: b.cfg.CatalogSecretKey, ShareKey: b.cfg.CatalogShareBucketKey},
 		View:    b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings, Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/rpc"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
+	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/tiering/archive"
@@ -54,6 +55,9 @@ type Config struct {
 	Network rpc.Network
 	Others  func() []int32
 
+	// Pacer makes the uploads of segments yield to requests.
+	Pacer *pace.Pacer
+
 	Now    func() time.Time
 	Random func() uint64
 	Log    *slog.Logger
@@ -78,6 +82,8 @@ type Bucket struct {
 	tokens   [remote.WorkCount]chan struct{} // see RunCache
 	claim    Claim
 	archives archive.Set
+	// segments is Config.Store for the archives of partitions. Their uploads are paced.
+	segments objstore.Store
 	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
 	passes     atomic.Int64
 	passFailed atomic.Bool
@@ -99,9 +105,14 @@ type archived struct {
 	p     *partition.Partition
 }
 
+// pacedDelayMax is the budget for the pauses of segment uploads (pace.Lane). It is small, because
+// the records of a busy partition reach the bucket in segments and not in tail objects.
+const pacedDelayMax = 300 * time.Millisecond
+
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {
 	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
+	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacedDelayMax).Step}
 	return b, b.openCache()
 }
 
@@ -130,7 +141,7 @@ func (b *Bucket) Archive(topic string, p *partition.Partition) {
 func (b *Bucket) upload(a archived) {
 	source := Source{a.p}
 	b.archives.Add(archive.Hosted{Source: source, Archive: archive.NewPartition(archive.Config{
-		Store: b.cfg.Store, Dir: b.dir(a.topic, a.p.ID()), Source: source, Name: b.Live()[0].String(), Grace: b.cfg.DeleteGrace,
+		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: source, Name: b.Live()[0].String(), Grace: b.cfg.DeleteGrace,
 	})})
 }
 

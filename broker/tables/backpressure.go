@@ -57,11 +57,11 @@ type backpressure struct {
 	active atomic.Bool
 
 	mu     sync.Mutex
-	topics map[string]*pace
+	topics map[string]*topicLimit
 }
 
-// pace is the state of one topic.
-type pace struct {
+// topicLimit is the state of one topic.
+type topicLimit struct {
 	ends    map[record.PartitionID]record.Offset
 	samples []sample // the oldest first
 	// limit is what producers may write, in records per second; 0 is no limit. Their records so far
@@ -83,11 +83,11 @@ type sample struct {
 func (b *backpressure) observe(now time.Time, all []progress) {
 	var released []string
 	b.mu.Lock()
-	topics, active := map[string]*pace{}, false
+	topics, active := map[string]*topicLimit{}, false
 	for _, one := range all {
 		p := b.topics[one.topic]
 		if p == nil {
-			p = &pace{}
+			p = &topicLimit{}
 		}
 		p.observe(now, one)
 		if p.logged && p.limit == 0 {
@@ -103,7 +103,7 @@ func (b *backpressure) observe(now time.Time, all []progress) {
 	}
 }
 
-func (p *pace) observe(now time.Time, one progress) {
+func (p *topicLimit) observe(now time.Time, one progress) {
 	next := sample{at: now, backlog: one.backlog}
 	if n := len(p.samples); n > 0 {
 		next.records = p.samples[n-1].records
@@ -131,7 +131,7 @@ func (p *pace) observe(now time.Time, one progress) {
 
 // rate returns how many records per second the table can take, or 0 if the samples do not show
 // that.
-func (p *pace) rate() float64 {
+func (p *topicLimit) rate() float64 {
 	if len(p.samples) <= rateSamples {
 		return 0
 	}
@@ -170,7 +170,7 @@ func (b *backpressure) delay(now time.Time, topic string, records int) time.Dura
 }
 
 // each calls fn for each topic, with the lock held.
-func (b *backpressure) each(fn func(topic string, p *pace)) {
+func (b *backpressure) each(fn func(topic string, p *topicLimit)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for topic, p := range b.topics {

@@ -53,7 +53,7 @@ func (t *Tables) lag() (out []metrics.Sample) {
 }
 
 func (t *Tables) delays() (out []metrics.Sample) {
-	t.backpressure.each(func(topic string, p *pace) { out = append(out, metrics.Of(p.delayed.Seconds(), topic)) })
+	t.backpressure.each(func(topic string, p *topicLimit) { out = append(out, metrics.Of(p.delayed.Seconds(), topic)) })
 	return out
 }
 
@@ -72,7 +72,7 @@ func (t *Tables) each(of func(commit.Status) int64) (out []metrics.Sample) {
 // slows producers, by name.
 func (t *Tables) Problems() []problem.Problem {
 	out := t.failing()
-	t.backpressure.each(func(topic string, p *pace) {
+	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
 				Remedy: "give the broker that leads the topic's partition 0 more CPU, or raise tidewater.iceberg.max.lag.ms (-1 never slows producers)"})

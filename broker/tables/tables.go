@@ -22,6 +22,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/fair"
 	"tidewater/internal/objstore"
+	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/tiering/manifest"
@@ -35,6 +36,8 @@ const (
 	orphanEvery  = 6 * time.Hour
 	orphanFirst  = 10 * time.Minute
 	orphanSecond = commit.UnusedFor + time.Minute
+	// pacedDelayMax is the budget for the pauses of all tables (pace.Lane).
+	pacedDelayMax = time.Second
 )
 
 // Config is what tables need of their broker. The functions must be safe for concurrent use.
@@ -46,6 +49,8 @@ type Config struct {
 	// DeleteGrace is how long the tables of a deleted topic stay, with
 	// tidewater.iceberg.delete=true.
 	DeleteGrace time.Duration
+	// Pacer makes rounds and merges yield to requests.
+	Pacer *pace.Pacer
 
 	// Bucket says where Store is. Layout has the cluster's id and incarnation.
 	Bucket objstore.Config
@@ -99,6 +104,7 @@ type Tables struct {
 	logs    Logs
 	large   *semaphore.Weighted // translate.Config.Large of all tables
 	merging *semaphore.Weighted // commit.LoopConfig.Merging of all tables
+	lane    *pace.Lane          // of the rounds and merges of all tables
 	names   tableNames
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
@@ -115,6 +121,7 @@ type table struct {
 	name   string // of the topic
 	ident  catalog.Ident
 	loop   *commit.Loop
+	lane   *pace.Lane
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 	// release gives the memory of the table's metadata back, when done.
@@ -124,7 +131,7 @@ type table struct {
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
-	t.backpressure.log = cfg.Log
+	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacedDelayMax)
 	t.files = tablefs.FS{Store: cfg.Store, Root: rootOf(&cfg.Bucket)}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
@@ -187,11 +194,12 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 	}
 	ident := Ident(topic.Name, s.Iceberg.Namespace)
 	limited := limitCatalog(t.catalog, t.metadata, topic.ID.String())
+	started := &table{topic: topic, name: topic.Name, ident: ident, lane: t.lane, release: limited.release}
 	c, err := commit.New(commit.Config{
 		Catalog: limited, FS: t.files, Ident: ident, Topic: want,
 		Owner:     commit.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)},
 		Sources:   func() []translate.Source { return t.sources(topic.ID) },
-		Translate: translate.Config{Large: t.large},
+		Translate: translate.Config{Large: t.large, Step: started.step},
 		MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
 			return t.mayHave(ctx, topic.ID, name, other)
 		},
@@ -202,7 +210,7 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 		return fmt.Errorf("open table %s: %w", ident, err)
 	}
 	run, cancel := context.WithCancel(t.cfg.Running)
-	started := &table{topic: topic, name: topic.Name, ident: ident, cancel: cancel, release: limited.release}
+	started.cancel = cancel
 	started.loop = commit.NewLoop(c, commit.LoopConfig{TargetLag: s.Iceberg.TargetLag, Merging: t.merging, Log: t.cfg.Log,
 		Upload: func(ctx context.Context) error { return t.upload(ctx, topic.ID) }})
 	started.done.Go(func() { started.loop.Run(run) })
@@ -222,6 +230,14 @@ func (t *Tables) sources(id record.TopicID) []translate.Source {
 		return nil
 	}
 	return t.logs.Sources(id, int32(len(topic.Partitions)))
+}
+
+// step lets the table's work pause for requests, unless a query waits for that work.
+func (t *table) step(ctx context.Context, bytes int) error {
+	if t.loop.ReadersWait() {
+		return nil
+	}
+	return t.lane.Step(ctx, bytes)
 }
 
 // collect deletes orphan files now and then.
