@@ -30,7 +30,7 @@ const (
 	dictionaryBytesMax  = 1 << 20
 	// dictionaryTrial is how many different values come in any case. Beyond that half of the values
 	// must have come before.
-	dictionaryTrial = 1024
+	dictionaryTrial = 8192
 	// pageOverhead is about what a further page costs.
 	pageOverhead = 64
 )
