@@ -1,8 +1,8 @@
 """Scan times of a table whose files are as after a day, and of a copy that PyIceberg has just written. Only prints them.
 
 After a day at 1,000 records a second a table has a few large files, up to 31 of 1.2 MB and up to 31 of 38 KB (see
-iceberg/commit/day_test.go). Here the small files are at their most, and the large ones have 200 MB instead of 1.1 GB. So the
-small files weigh more than in a real table.
+iceberg/commit/day_test.go). Here the small files are at their most. The large ones have 1.1 GB, as after that day; SCANS_MB
+sets another size.
 """
 import json
 import os
@@ -15,9 +15,9 @@ from confluent_kafka import Producer
 
 from cluster import BROKER, PARTITIONS, catalog, create_topic, load, offset_ends, optimize, wait_for
 
-LARGE_BYTES = int(os.environ.get("SCANS_MB", 200)) * 10**6
+LARGE_BYTES = int(os.environ.get("SCANS_MB", 1100)) * 10**6
 MEDIUM_BYTES, SMALL_BYTES, FILES_PER_SIZE = 1_200_000, 38_000, 31
-RUNS = 7
+RUNS = 5
 AIM = 1.3
 SCHEMA = {"type": "object", "properties": {
     "visitor": {"type": "integer"}, "page": {"type": "string"}, "session": {"type": "string"}, "seconds": {"type": "number"}}}
@@ -77,12 +77,12 @@ def run(engines):
         sizes = files(name)
         classes = {"large": [s for s in sizes if s >= 4e6], "medium": [s for s in sizes if 2e5 <= s < 4e6], "small": [s for s in sizes if s < 2e5]}
         print(f"{name}: {len(sizes)} files: " + ", ".join(f"{len(s)} {c} with {sum(s) / 1e6:.1f} MB" for c, s in classes.items() if s))
-    print(f"\nMedians of {RUNS} scans, taken in turns after two to warm up. The aim is a ratio of at most {AIM}.")
+    print(f"\nMedians of {RUNS} scans, taken in turns after one to warm up. The aim is a ratio of at most {AIM}.")
     print(f"  {'engine':10} {'day s':>7} {'copy s':>7} {'ratio':>6}")
     for name in "DuckDB", "PyIceberg", "Spark", "Trino":
         if name not in engines:
             continue
-        pairs = [(scan(engines[name], "day"), scan(engines[name], "day_copy")) for _ in range(2 + RUNS)][2:]
+        pairs = [(scan(engines[name], "day"), scan(engines[name], "day_copy")) for _ in range(1 + RUNS)][1:]
         assert all(day[1] == copy[1] for day, copy in pairs), f"{name}: table and copy differ: {pairs[0]}"
         day, copy = (statistics.median(seconds for seconds, _ in side) for side in zip(*pairs))
         print(f"  {name:10} {day:7.2f} {copy:7.2f} {day / copy:6.2f}", flush=True)
