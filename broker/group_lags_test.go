@@ -25,7 +25,7 @@ func (n *node) values(name string) map[string]float64 {
 				for _, l := range m.GetLabel() {
 					labels = append(labels, l.GetValue())
 				}
-				out[strings.Join(labels, " ")] = m.GetGauge().GetValue()
+				out[strings.Join(labels, " ")] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
 			}
 		}
 	}

@@ -87,7 +87,8 @@ type Bucket struct {
 	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
 	passes     atomic.Int64
 	passFailed atomic.Bool
-	passed     atomic.Bool // a newer incarnation owns the bucket
+	passed     atomic.Bool  // a newer incarnation owns the bucket
+	merges     atomic.Int64 // merged segments that were stored
 	lag        lag
 	metadata   metadata
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.

@@ -88,6 +88,7 @@ func (b *Bucket) MetadataFailing(now time.Time) (time.Duration, error) {
 func (b *Bucket) Metrics() metrics.Collector {
 	c := metrics.Collector{
 		metrics.Gauge("cache_bytes", "Bytes of bucket data in the disk cache.", func() float64 { return float64(b.cache.Used()) }),
+		metrics.Counter("bucket_merged_segments_total", "Segments that this broker has made of small ones in the bucket.", func() float64 { return float64(b.merges.Load()) }),
 		metrics.Gauge("bucket_fenced", "1 if this cluster is fenced because a newer incarnation owns the bucket.", func() float64 {
 			if b.Fenced() {
 				return 1
@@ -127,6 +128,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			return err
 		})),
 		b.loop("housekeeper", keepEvery, func(ctx context.Context) error { return b.keepHouse(ctx, housekeeper) }),
+		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), b.mergeSegments),
 		b.scrub,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })

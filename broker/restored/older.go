@@ -12,7 +12,6 @@ import (
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
-	"tidewater/tiering/remote"
 	"tidewater/tiering/restore"
 )
 
@@ -43,7 +42,7 @@ func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn
 		}
 		var before []byte
 		if e.Index != "" {
-			x, err := remote.ReadIndex(ctx, r.Restore.Store, &e)
+			x, err := manifest.ReadIndex(ctx, r.Restore.Store, &e)
 			if err != nil {
 				return err
 			}

@@ -28,6 +28,9 @@ func (proc *process) openActors() {
 		proc.every("compact", 400*time.Millisecond, func() error { return proc.compact(ctx) })
 	}
 	proc.every("archive", 300*time.Millisecond, func() error { return proc.tier.set.RunOnce(ctx) })
+	if proc.w.shape.SegmentMerges {
+		proc.every("merge segments", 500*time.Millisecond, func() error { return mergeSegments(ctx, proc) })
+	}
 	proc.every("tail", 700*time.Millisecond, func() error {
 		if proc.tier.ends.Tails() == nil {
 			return proc.connect(ctx)

@@ -24,6 +24,8 @@ type Shape struct {
 	Shares bool
 	// Merges has the broker and outside writers merge the table's files (merges.go).
 	Merges bool
+	// SegmentMerges has leaders merge small segments in the bucket.
+	SegmentMerges bool
 	Length time.Duration
 
 	JournalFileBytes int64

@@ -73,6 +73,22 @@ func (proc *process) connect(ctx context.Context) error {
 	return nil
 }
 
+// mergeSegments prepares merges in the bucket. Its limits are far wider than a broker's, so that
+// the few segments of a history are merged.
+func mergeSegments(ctx context.Context, proc *process) error {
+	limits := archive.MergeLimits{Bytes: 8 * proc.w.shape.SegmentBytes, Span: time.Hour, Segments: 2}
+	for _, p := range proc.tier.set.List() {
+		prepared, err := p.Archive.PrepareMerge(ctx, limits)
+		if err != nil {
+			return err
+		}
+		if prepared {
+			proc.w.stats.SegmentMerges++
+		}
+	}
+	return nil
+}
+
 // archive registers a partition for segment uploads.
 func (proc *process) archive(p *hosted) {
 	s := bucket.Source{Partition: p.Partition}

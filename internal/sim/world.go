@@ -73,6 +73,8 @@ type Stats struct {
 	Commits, Aborts, Fenced, LateMarkers, Compacted, Joined int
 	// Merges of table files that the broker committed, and those of outside writers.
 	Merges, Rewrites int
+	// SegmentMerges counts the merged segments that were stored in the bucket.
+	SegmentMerges int
 	// The copier and the share group.
 	Copied, CopiersFenced, Shared, SharedAgain int
 	// Replica moves between data directories.
@@ -252,6 +254,7 @@ func newWorld(cfg Config) *world {
 		w.shape.Dirs = 2
 	}
 	w.shape.Merges = cfg.Seed%7 == 6
+	w.shape.SegmentMerges = cfg.Seed%4 >= 2 && !w.shape.Merges
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
 	}

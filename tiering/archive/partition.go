@@ -20,6 +20,7 @@ import (
 //	commit     write a manifest that names them       crash here: the next run announces it
 //	announce   read it back, check its objects,
 //	           then commit its end in the log         from here on the local segments may be deleted
+//	merge      name a merged segment instead of small ones (merge.go)
 //	collect    delete objects that were retired a grace period ago
 
 // Faults are planted by tests and the simulation, to prove that their checks find them.
@@ -91,6 +92,8 @@ type Partition struct {
 	whole   bool     // in this term, the manifests named all that the log has recorded as archived
 	deleted []string // keys deleted from the bucket that the manifest still lists as retired
 	looked  time.Time
+	// mergeFrom is the offset below which nothing is merged any more. It belongs to PrepareMerge.
+	mergeFrom record.Offset
 
 	mu        sync.Mutex
 	number    uint64        // newest manifest known here
@@ -98,6 +101,9 @@ type Partition struct {
 	open      bool          // number and end are valid for the term that this broker leads
 	settled   bool          // see Settled
 	repairAll bool          // see RepairObjects
+
+	current *manifest.Manifest // the newest one while settled is true, otherwise nil
+	merged  *merge             // waits for its commit
 }
 
 // Result describes one run.
@@ -154,6 +160,9 @@ func (p *Partition) publish() {
 	defer p.mu.Unlock()
 	p.open = p.w != nil
 	p.settled = p.open && p.whole && !p.w.Pending()
+	if p.current = nil; p.settled {
+		p.current = p.w.Current()
+	}
 	if p.open {
 		p.number, p.end = p.w.Current().Number, p.w.Current().End
 	}
@@ -168,6 +177,7 @@ func (p *Partition) RunOnce(ctx context.Context) (Result, error) {
 	if !marks.Leading {
 		p.w, p.deleted = nil, nil
 		p.publish()
+		p.dropMerge()
 		return Result{}, nil
 	}
 	res, err := p.run(ctx, marks)
@@ -203,6 +213,9 @@ func (p *Partition) run(ctx context.Context, marks Marks) (Result, error) {
 		}
 	}
 	res, err := p.advance(ctx, marks)
+	if err == nil {
+		err = p.commitMerge(ctx, marks)
+	}
 	if err != nil {
 		return Result{}, errors.Join(err, lost)
 	}

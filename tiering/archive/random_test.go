@@ -69,7 +69,7 @@ func (r *random) boot(n int) {
 func (r *random) step() {
 	n := r.rng.IntN(2)
 	r.clock = r.clock.Add(time.Duration(r.rng.IntN(20)) * time.Second)
-	switch r.rng.IntN(10) {
+	switch r.rng.IntN(12) {
 	case 0: // an election; the loser may go on believing
 		r.epoch++
 		loser := r.lead
@@ -95,6 +95,9 @@ func (r *random) step() {
 		}
 	case 6, 7:
 		r.may(n, func() { r.parts[n].RunOnce(r.t.Context()) })
+	case 8, 9: // a later run commits the merge, perhaps in another term
+		limits := archive.MergeLimits{Bytes: 8 << 10, Span: time.Hour, Segments: 2}
+		r.may(n, func() { r.parts[n].PrepareMerge(r.t.Context(), limits) })
 	default:
 		r.may(n, func() { r.tails[n].RunOnce(r.t.Context()) })
 	}
@@ -163,7 +166,7 @@ func TestRandomHistories(t *testing.T) {
 	}
 	for seed := range seeds {
 		r := newRandom(t, seed)
-		for range 120 {
+		for range 150 {
 			r.step()
 			if r.rng.IntN(12) == 0 {
 				r.check()

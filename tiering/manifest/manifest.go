@@ -154,6 +154,27 @@ func (m *Manifest) Replace(i int, entries []Entry, now int64) error {
 	return nil
 }
 
+// Merge replaces Entries[i:end] with one entry that has the same offsets and the same number of
+// bytes, and retires their objects. now is the store's time.
+func (m *Manifest) Merge(i, end int, merged Entry, now int64) error {
+	next, length := merged.Base, int64(0)
+	for _, old := range m.Entries[i:end] {
+		if old.Base != next || old.Key == merged.Key {
+			return fmt.Errorf("merge manifest entries into %s: %s begins at offset %d, want another object at %d", merged.Key, old.Key, old.Base, next)
+		}
+		next, length = old.Next(), length+old.Length
+	}
+	if next != merged.Next() || length != merged.Length {
+		return fmt.Errorf("merge manifest entries into %s: they end at offset %d after %d bytes, not at %d after %d",
+			merged.Key, next, length, merged.Next(), merged.Length)
+	}
+	for _, old := range m.Entries[i:end] {
+		m.retireEntry(old, now)
+	}
+	m.Entries = slices.Replace(m.Entries, i, end, merged)
+	return nil
+}
+
 // Trim raises the log start offset and retires the entries that are entirely below it. It reports
 // whether anything changed. now is the store's time. While m has pages, Trim retires nothing: the
 // caller must first remove them with OldPage and RetirePage.

@@ -7,7 +7,6 @@ import (
 	"sort"
 
 	"tidewater/internal/logio"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -90,29 +89,12 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 	if x, ok := p.cfg.Cache.indexes.get(e.Index); ok {
 		return x, nil
 	}
-	full, err := ReadIndex(ctx, p.cfg.Store, e)
+	full, err := manifest.ReadIndex(ctx, p.cfg.Store, e)
 	if err != nil {
 		return nil, err
 	}
 	x := newIndex(full.Blocks, full.Length, p.cfg.ChunkBytes)
 	p.cfg.Cache.indexes.put(e.Index, x)
-	return x, nil
-}
-
-// ReadIndex reads the index object of an entry, and checks that it belongs to the entry.
-func ReadIndex(ctx context.Context, store objstore.Store, e *manifest.Entry) (*manifest.Index, error) {
-	body, err := store.Get(ctx, e.Index, 0, -1)
-	if err != nil {
-		return nil, fmt.Errorf("read index: %w", err)
-	}
-	x, err := manifest.DecodeIndex(body)
-	if err != nil {
-		return nil, fmt.Errorf("read index %s: %w", e.Index, err)
-	}
-	if x.Base != e.Base || x.Next != e.Next() || x.Length != e.Length {
-		return nil, fmt.Errorf("read index %s: %w: it covers %d to %d in %d bytes, the manifest says %d to %d in %d",
-			e.Index, manifest.ErrCorrupt, x.Base, x.Next, x.Length, e.Base, e.Next(), e.Length)
-	}
 	return x, nil
 }
 

@@ -10,7 +10,6 @@ import (
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
-	"tidewater/tiering/remote"
 )
 
 // Recovery of one partition from the source incarnation.
@@ -233,7 +232,7 @@ func (r *recovery) snapshot(ctx context.Context, p *Partition, m *manifest.Manif
 		if e.Index == "" {
 			continue
 		}
-		x, err := remote.ReadIndex(ctx, r.cfg.Store, e)
+		x, err := manifest.ReadIndex(ctx, r.cfg.Store, e)
 		if err != nil {
 			return err
 		}
