@@ -23,10 +23,8 @@ const (
 	archiveEvery   = 200 * time.Millisecond
 	archiveWorkers = 4
 	rootEvery      = time.Second
-	// scrubEvery is how often each partition's objects are compared with its manifest. scrubGrace is
-	// how old an orphan must be: far longer than an upload takes until its manifest is written.
+	// scrubEvery is how often each partition's objects are compared with its manifest.
 	scrubEvery = 6 * time.Hour
-	scrubGrace = 24 * time.Hour
 	keepEvery  = time.Second
 	// cleanupEvery is the pause between two looks for dead tail series and deleted topics; shorter if
 	// the grace period is.
@@ -200,7 +198,7 @@ func (b *Bucket) scrub(ctx context.Context) error {
 				continue
 			}
 			dir := led.Archive.Dir()
-			report, err := archive.Scrub(ctx, b.cfg.Store, dir, scrubGrace, true)
+			report, err := archive.Scrub(ctx, b.cfg.Store, dir, archive.OrphanGrace, true)
 			if err != nil {
 				b.cfg.Log.Warn("failed to check a partition's objects in the bucket", "topic", dir.Topic, "partition", dir.ID.Partition, "error", err)
 				continue

@@ -47,10 +47,9 @@ func Scrub(ctx context.Context, store objstore.Store, dir manifest.Dir, grace ti
 	there := map[string]bool{}
 	for _, o := range listed {
 		there[o.Key] = true
-		if strings.HasPrefix(o.Key, dir.ManifestPrefix()) || wanted[o.Key] || now.Sub(o.LastModified) < grace {
-			continue
+		if isOrphan(o, wanted, now, grace) {
+			rep.Orphans = append(rep.Orphans, o)
 		}
-		rep.Orphans = append(rep.Orphans, o)
 	}
 	rep.Missing, err = missing(ctx, store, dir, there)
 	if err != nil || !collect {
@@ -66,6 +65,15 @@ func Scrub(ctx context.Context, store objstore.Store, dir manifest.Dir, grace ti
 		rep.Deleted++
 	}
 	return rep, nil
+}
+
+// OrphanGrace is how old an object without a manifest must be to count as an orphan: far longer
+// than an upload takes until its manifest is written.
+const OrphanGrace = 24 * time.Hour
+
+// isOrphan reports whether an object in a partition's folder is an orphan. Manifests never are.
+func isOrphan(o objstore.Info, wanted map[string]bool, now time.Time, grace time.Duration) bool {
+	return !strings.Contains(o.Key, "/manifest/") && !wanted[o.Key] && now.Sub(o.LastModified) >= grace
 }
 
 func listAll(ctx context.Context, store objstore.Store, prefix string) ([]objstore.Info, error) {

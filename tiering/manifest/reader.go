@@ -118,3 +118,20 @@ func ReadPage(ctx context.Context, store objstore.Store, p Page) ([]Entry, error
 	}
 	return entries, nil
 }
+
+// ReadIndex reads the index object of an entry, and checks that it belongs to the entry.
+func ReadIndex(ctx context.Context, store objstore.Store, e *Entry) (*Index, error) {
+	body, err := store.Get(ctx, e.Index, 0, -1)
+	if err != nil {
+		return nil, fmt.Errorf("read index: %w", err)
+	}
+	x, err := DecodeIndex(body)
+	if err != nil {
+		return nil, fmt.Errorf("read index %s: %w", e.Index, err)
+	}
+	if x.Base != e.Base || x.Next != e.Next() || x.Length != e.Length {
+		return nil, fmt.Errorf("read index %s: %w: it covers %d to %d in %d bytes, the manifest says %d to %d in %d",
+			e.Index, ErrCorrupt, x.Base, x.Next, x.Length, e.Base, e.Next(), e.Length)
+	}
+	return x, nil
+}

@@ -1,11 +1,9 @@
 package manifest
 
 import (
-	"context"
 	"fmt"
 
 	"tidewater/internal/logio"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -105,23 +103,6 @@ func DecodeIndex(p []byte) (*Index, error) {
 		return nil, fmt.Errorf("decode index: %w", err)
 	}
 	return x, x.check()
-}
-
-// ReadIndex reads the index object of an entry, and checks that it belongs to the entry.
-func ReadIndex(ctx context.Context, store objstore.Store, e *Entry) (*Index, error) {
-	body, err := store.Get(ctx, e.Index, 0, -1)
-	if err != nil {
-		return nil, fmt.Errorf("read index: %w", err)
-	}
-	x, err := DecodeIndex(body)
-	if err != nil {
-		return nil, fmt.Errorf("read index %s: %w", e.Index, err)
-	}
-	if x.Base != e.Base || x.Next != e.Next() || x.Length != e.Length {
-		return nil, fmt.Errorf("read index %s: %w: it covers %d to %d in %d bytes, the manifest says %d to %d in %d",
-			e.Index, ErrCorrupt, x.Base, x.Next, x.Length, e.Base, e.Next(), e.Length)
-	}
-	return x, nil
 }
 
 func (x *Index) check() error {
