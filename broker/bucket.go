@@ -128,6 +128,9 @@ func openStore(cfg Config) (objstore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
+	if cfg.store != nil {
+		return cfg.store(store), nil
+	}
 	return store, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
 	"tidewater/internal/disk"
+	"tidewater/internal/objstore"
 )
 
 // Config has the settings of a broker. Each field is a key of tidewater.yaml, a flag and an
@@ -174,6 +175,8 @@ type Config struct {
 
 	// disk wraps the file system of each data directory, for tests with a bad disk; nil wraps nothing.
 	disk func(disk.FS) disk.FS
+	// store wraps the client of the bucket, for a drill; nil wraps nothing.
+	store func(objstore.Store) objstore.Store
 	// tickEvery and heartbeatEvery are the intervals of Raft's clock and of heartbeats between brokers;
 	// 0 is the default. Tests with several brokers change them.
 	tickEvery, heartbeatEvery time.Duration

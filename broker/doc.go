@@ -43,6 +43,8 @@
 //	replica.go    mirror: a read replica
 //	offline.go    offline: restore and recovery, and what the next start completes of them
 //	rehearsal.go  what a broker on a rehearsed restore does not do
+//	drill.go      drill: the throw-away cluster of a restore drill
+//	audit.go      tiering/audit: what the inventory and the check of a bucket need of a cluster
 //
 // What survives a crash is in the packages below (docs/formats/data-directory.md).
 package broker

@@ -36,6 +36,10 @@ type Topic struct {
 // Partition reads one partition from its leader, whoever that is. It has one user at a
 // time.
 type Partition struct {
+	// ReturnStorageErrors returns kerr.KafkaStorageError at once. Otherwise a request waits for
+	// another leader, whose disk may work.
+	ReturnStorageErrors bool
+
 	client *kgo.Client
 	topic  string
 	id     record.TopicID
@@ -136,7 +140,7 @@ const (
 func (p *Partition) atLeader(ctx context.Context, ask func(leader *kgo.Broker) error) error {
 	for end := time.Now().Add(leaderMax); ; {
 		err := ask(p.client.Broker(int(p.leader)))
-		if err == nil || !gone(err) || time.Now().After(end) {
+		if err == nil || !gone(err) || time.Now().After(end) || p.ReturnStorageErrors && errors.Is(err, kerr.KafkaStorageError) {
 			return err
 		}
 		select {

@@ -1,0 +1,58 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+
+	"tidewater/broker/bucket"
+	"tidewater/broker/cluster"
+	"tidewater/broker/tables"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/audit"
+	"tidewater/tiering/manifest"
+)
+
+// Audit returns what package audit needs to examine the cluster in the bucket of cfg. It makes no
+// request. The store refuses writes.
+func Audit(cfg Config) (a audit.Config, err error) {
+	if cfg.ReplicaOf != "" {
+		if a.ClusterID, err = cluster.ParseID(cfg.ReplicaOf); err != nil {
+			return a, fmt.Errorf("replica-of: %w", err)
+		}
+	}
+	where, err := objstore.Parse(cfg.Bucket)
+	if err != nil {
+		return a, fmt.Errorf("bucket: %w", err)
+	}
+	store, err := openStore(cfg)
+	if err != nil {
+		return a, err
+	}
+	reading := objstore.NewReadOnly(store, 0)
+	a.Store, a.Topics = reading, auditTopics
+	a.Tables = func(ctx context.Context, l manifest.Layout, metadata []byte) (map[string]record.TopicID, error) {
+		v, err := cluster.DecodeView(metadata)
+		if err != nil {
+			return nil, fmt.Errorf("read cluster metadata: %w", err)
+		}
+		return tables.Folders(ctx, &where, reading, l, v.Topics())
+	}
+	return a, nil
+}
+
+// OpenStore returns a client for the bucket of cfg that may write and delete.
+func OpenStore(cfg Config) (objstore.Store, error) { return openStore(cfg) }
+
+// auditTopics is audit.Config.Topics.
+func auditTopics(metadata []byte) (audit.Topics, error) {
+	v, err := cluster.DecodeView(metadata)
+	if err != nil {
+		return audit.Topics{}, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	topics := audit.Topics{Tiered: bucket.Topics(v)}
+	for _, d := range v.Deletions() {
+		topics.Deleting = append(topics.Deleting, d.Topic)
+	}
+	return topics, nil
+}

@@ -1,0 +1,48 @@
+package tables
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"tidewater/broker/cluster"
+	"tidewater/catalog"
+	"tidewater/catalog/server"
+	"tidewater/iceberg/commit"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+	"tidewater/tiering/manifest"
+)
+
+// Folders returns the topic of each table that is made from one of topics, by the table's folder: a
+// key prefix that ends in a slash. Dead letters count as a table. It only reads the bucket.
+func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store, l manifest.Layout, topics []*cluster.Topic) (map[string]record.TopicID, error) {
+	tables, err := server.New(catalogConfig(bucket, store, l))
+	if err != nil {
+		return nil, fmt.Errorf("open catalog: %w", err)
+	}
+	folders := map[string]record.TopicID{}
+	for _, t := range topics {
+		s, _ := topicconfig.Parse(t.Configs) // a topic with faults may still have a table
+		if !s.Iceberg.On() {
+			continue
+		}
+		for _, name := range commit.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID) {
+			table, err := tables.LoadTable(ctx, name)
+			if errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace) || errors.Is(err, catalog.ErrInvalid) {
+				continue
+			}
+			if err != nil {
+				return nil, fmt.Errorf("load table %s: %w", name, err)
+			}
+			// The name may belong to the table of another topic.
+			if owner, ok := commit.OwnerOf(table.Metadata); ok && owner == t.ID {
+				folder := strings.TrimPrefix(table.Metadata.Location(), rootOf(bucket)+"/")
+				folders[strings.TrimSuffix(folder, "/")+"/"] = owner
+			}
+		}
+	}
+	return folders, nil
+}
