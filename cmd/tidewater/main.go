@@ -24,7 +24,7 @@ import (
 const (
 	exitFailed     = 1 // the command failed
 	exitUsage      = 2 // the command line is wrong
-	exitDifference = 3 // verify found that log and table differ
+	exitDifference = 3 // verify found that log and table differ, or a drill or check of the bucket failed
 )
 
 // errDifference is verify's own failure: everything worked, and the answer is no.
@@ -93,7 +93,7 @@ Start here:
   echo hello | tidewater produce orders         produce one record per line
   tidewater consume orders --from earliest      print all records
 
-Exit codes: 0 success, 1 failure, 2 invalid command line, 3 verify found a difference.`,
+Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found a fault.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
@@ -107,6 +107,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 verify found a diffe
 	root.PersistentFlags().String("format", "table", "output: table or json (one object per line)")
 	root.AddCommand(devCommand(), brokerCommand(), clusterCommand(), partitionCommand(), topicCommand(), groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
 		schemaCommand(), tableCommand(), verifyCommand(), replicaCommand(), restoreCommand(), s3Command(), certCommand(), featuresCommand(), versionCommand())
+	root.AddCommand(bucketCommand())
 	shortOutput(root)
 	markUsage(root)
 	return root

@@ -12,13 +12,7 @@ import (
 	"tidewater/broker/offline"
 )
 
-func restoreCommand() *cobra.Command {
-	cfg := broker.Default()
-	var file string
-	c := &cobra.Command{
-		Use:   "restore --data-dir DIR --bucket URL",
-		Short: "Restore a cluster from its bucket into an empty data directory",
-		Long: `Restore a cluster from its bucket into an empty data directory. This brings back topics with
+const restoreHelp = `Restore a cluster from its bucket into an empty data directory. This brings back topics with
 their properties and records, group offsets and producer state, as far as the bucket has them.
 No segment is copied: reads go to the bucket. Topics that are not tiered come back empty, and
 the command lists them. Afterwards start the cluster with 'tidewater broker' or 'tidewater dev'
@@ -29,8 +23,22 @@ topics reject new records. Therefore the command fails if a cluster wrote to the
 the last minute. If you know that its brokers are gone, add --take-over.
 
 To practise a recovery, use --rehearse: it writes nothing to the bucket, and the old cluster
-keeps running. A broker that you start on the directory only serves reads.`,
+keeps running. A broker that you start on the directory only serves reads.
+
+To prove that a recovery works, use --drill: it rehearses in a throw-away directory, reads the
+records through the Kafka API, and reports data loss and recovery time. If the verification
+fails, the exit code is 3.`
+
+func restoreCommand() *cobra.Command {
+	cfg := broker.Default()
+	var file string
+	var drill *drillFlags
+	c := &cobra.Command{
+		Use:   "restore --data-dir DIR --bucket URL",
+		Short: "Restore a cluster from its bucket into an empty data directory",
+		Long:  restoreHelp,
 		Example: `  tidewater restore --data-dir /var/lib/tidewater --bucket 's3://logs?region=eu-west-1'
+  tidewater restore --drill --bucket 's3://logs?region=eu-west-1' --report-dir reports
 
   Restore the cluster of a 'tidewater dev' into a new directory:
   tidewater s3 --data-dir tidewater-data/bucket &
@@ -41,6 +49,12 @@ keeps running. A broker that you start on the directory only serves reads.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := fillConfig(c, file); err != nil {
 				return err
+			}
+			if err := drill.validate(c, &cfg); err != nil {
+				return usageError{err}
+			}
+			if drill.on {
+				return drill.run(c, cfg)
 			}
 			if cfg.Rehearse && cfg.TakeOver {
 				return usageError{errors.New("--rehearse does not affect the old cluster and --take-over fences it: choose one")}
@@ -67,6 +81,7 @@ keeps running. A broker that you start on the directory only serves reads.`,
 	c.Flags().BoolVar(&cfg.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
 	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false, "restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
 	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
+	drill = addDrillFlags(c)
 	hideFlags(c, "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
 		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "replica")
 	return c

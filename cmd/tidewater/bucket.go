@@ -1,0 +1,49 @@
+package main
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"tidewater/broker"
+	"tidewater/tiering/audit"
+)
+
+func bucketCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "bucket",
+		Short: "Count and check the objects of a cluster in its bucket",
+	}
+	c.AddCommand(bucketInventoryCommand(), bucketCheckCommand())
+	return c
+}
+
+// onBucket makes c a command that works on a cluster's bucket, without a broker. It accepts the
+// configuration file of a broker, and uses only the keys of the bucket.
+func onBucket(c *cobra.Command, do func(broker.Config, audit.Config) error) {
+	cfg := broker.Default()
+	all := pflag.NewFlagSet("broker", pflag.ContinueOnError)
+	brokerFlags(all, &cfg)
+	all.VisitAll(func(f *pflag.Flag) {
+		f.Hidden = !slices.Contains([]string{"bucket", "bucket-access-key", "bucket-secret-key", "replica-of"}, f.Name)
+	})
+	all.Lookup("bucket").Usage = "object store, s3://NAME?endpoint=http://HOST:PORT&region=R"
+	all.Lookup("replica-of").Usage = "ID of the cluster; optional if the bucket holds only one"
+	c.Flags().AddFlagSet(all)
+	file := c.Flags().String("config", "", "configuration file; "+configFile+" if there is one")
+	c.Args = cobra.NoArgs
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		if err := fillConfig(c, *file); err != nil {
+			return err
+		}
+		if err := needBucket(cfg); err != nil {
+			return usageError{err}
+		}
+		cluster, err := broker.Audit(cfg)
+		if err != nil {
+			return usageError{err}
+		}
+		return do(cfg, cluster)
+	}
+}
