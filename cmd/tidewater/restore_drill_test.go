@@ -9,6 +9,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -81,15 +82,16 @@ func TestDrillAndBucketCommandsNoticeALostSegment(t *testing.T) {
 	}
 	metrics := filepath.Join(dir, "reports", "drill.prom")
 	p := start(t, dir, "restore", "--drill", config, "--drill-dir", dir, "--every=1s", "--report-dir=reports", "--metrics-file", metrics)
-	until(t, "check and drill fail", func() error {
-		for _, args := range [][]string{{"bucket", "check", config}, {"restore", "--drill", config, "--drill-dir", dir}} {
+	var commands sync.WaitGroup
+	for _, args := range [][]string{{"bucket", "check", config}, {"restore", "--drill", config, "--drill-dir", dir}} {
+		commands.Go(func() {
 			out, said, err := cli(t, "", args...)
 			if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != exitDifference || !strings.Contains(out, segment) {
-				return fmt.Errorf("%v: %s%s%v", args, out, said, err)
+				t.Errorf("%v: %s%s%v", args, out, said, err)
 			}
-		}
-		return nil
-	})
+		})
+	}
+	commands.Wait()
 	until(t, "two drills have saved their reports", func() error {
 		if pages, _ := filepath.Glob(filepath.Join(dir, "reports", "*.html")); len(pages) < 2 {
 			return fmt.Errorf("pages: %v", pages)

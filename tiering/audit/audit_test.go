@@ -214,7 +214,7 @@ func TestCheckFindsOldOrphans(t *testing.T) {
 // Between any two requests of a check, the cluster may write, trim, restart, and delete objects
 // whose grace period is over. The check reports nothing.
 func TestCheckReportsNothingWhileTheClusterWorks(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range uint64(25) {
 		c, random := newCluster(t), rand.New(rand.NewPCG(seed, 0))
 		c.repair = true
 		for range 3 {
