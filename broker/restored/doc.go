@@ -9,7 +9,8 @@
 // transaction, another only its records. Their producers are refused from now on, so
 // nobody would end them. Each gets its marker here, before the new incarnation is
 // complete: the restored logs have no open transaction, whoever reads or restores them
-// next. Which marker, package txn decides.
+// next. Which marker, package txn decides. Only a promote that has everything of its source
+// leaves them open (Config.KeepOpen).
 //
 // A committed transaction lacks records in a partition if the log ends before the transaction's
 // marker there. Plan.Lost names each such part, if the bucket proves the commit: by a marker in any

@@ -21,6 +21,11 @@ type Config struct {
 	Cache   *remote.Cache
 	// Metadata decodes the cluster's metadata.
 	Metadata func(blob []byte) (Metadata, error)
+	// KeepOpen writes no markers. It is for a source that has stopped with all its logs complete in the
+	// bucket: the coordinators then continue its transactions, as after a restart.
+	KeepOpen bool
+	// SaveFork stores where the restored logs leave those of the source (restore.Fork).
+	SaveFork bool
 	// Fault plants errors that the simulation's checkers must catch.
 	Fault Fault
 }
@@ -130,6 +135,9 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 		r.replayed[p.Dir.ID], of[at] = found, p
 		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers}
 	}
+	if r.KeepOpen {
+		return nil, nil, r.saveFork(ctx, plan, logs, nil)
+	}
 	// A cluster that never ran has no tail.
 	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created), metadata.Dated)
 	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
@@ -151,7 +159,39 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 			}
 		}
 	}
-	return r.lacking(past, metadata.Dated, of)
+	ends, cut := past.Ends()
+	if err := r.saveFork(ctx, plan, logs, ends); err != nil {
+		return nil, nil, err
+	}
+	return r.lacking(ends, cut, metadata.Dated, of)
+}
+
+// saveFork stores where the restored logs end, before they get the markers in ends.
+func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, ends []txn.End) error {
+	if !r.SaveFork {
+		return nil
+	}
+	type part struct {
+		txn.Place
+		producer int64
+	}
+	committed := map[part]bool{}
+	for _, x := range ends {
+		committed[part{x.Place, x.Marker.ProducerID}] = x.Marker.Commit
+	}
+	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen}
+	for i := range plan.Partitions {
+		d := plan.Partitions[i].Dir
+		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}
+		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
+		for _, x := range logs[at].Producers {
+			if x.TxnStart >= 0 && !committed[part{at, x.ID}] {
+				p.Open[x.ID] = x.TxnStart
+			}
+		}
+		f.Partitions = append(f.Partitions, p)
+	}
+	return f.Save(ctx, r.Restore.Store, plan.Layout)
 }
 
 // readDecisions reads the restored state of transactions.
@@ -168,8 +208,7 @@ func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *
 
 // lacking returns the markers that logs lack, as batches, and the parts of committed transactions
 // that may lack records.
-func (r *restorer) lacking(past *txn.Past, dated bool, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
-	ends, cut := past.Ends()
+func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, dated bool, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
 	markers := map[record.PartitionID][][]byte{}
 	for _, x := range ends {
 		x.Marker.Dated = dated

@@ -26,6 +26,9 @@
 // the same losses. Nothing of the old incarnation is changed or deleted.
 // Every group starts above FloorTerm, the counters above all that was seen.
 //
+// A promote is a restore after a handover, which stops the writes of a running source
+// (handover.go). A failback reads where the restored logs left the old ones (fork.go).
+//
 // There is no goroutine. Tail data is held in memory while the plan is made;
 // a source cluster bounds it per broker.
 package restore

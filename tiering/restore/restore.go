@@ -16,6 +16,9 @@ import (
 // ErrNothing: the bucket holds no complete cluster to restore.
 var ErrNothing = errors.New("bucket holds nothing to restore")
 
+// ErrOtherSource reports that Config.Source is not the newest incarnation.
+var ErrOtherSource = errors.New("another promote or restore came first")
+
 // Topic is one topic of the cluster metadata that is tiered.
 type Topic struct {
 	Name       string
@@ -35,6 +38,9 @@ type Config struct {
 	Topics func(blob []byte) ([]Topic, error)
 	// Writer is unique to this restore.
 	Writer string
+	// Source, if not 0, is the incarnation to continue. Run fails with ErrOtherSource if the
+	// newest complete one is another.
+	Source uint32
 	// Reason is manifest.ReasonRestore if zero.
 	Reason manifest.Reason
 	// Fence, if not nil, is called when the incarnation l is taken and before
@@ -136,8 +142,16 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := cfg.checkSource(ctx, source); err != nil {
+		return nil, err
+	}
 	layout, err := manifest.TakeIncarnation(ctx, cfg.Store, source, source.Incarnation, cfg.Reason, cfg.Writer)
 	if err != nil {
+		return nil, err
+	}
+	// Another restore may have become complete meanwhile, and its cluster may have acked records. One
+	// that becomes complete from now on is fenced before it starts.
+	if err := cfg.checkSource(ctx, source); err != nil {
 		return nil, err
 	}
 	plan := &Plan{Layout: layout, Source: source}
@@ -176,6 +190,18 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 		}
 	}
 	return plan, plan.complete(ctx, cfg, tails)
+}
+
+// checkSource fails if Config.Source is set, and is not the newest complete incarnation.
+func (cfg *Config) checkSource(ctx context.Context, l manifest.Layout) error {
+	if cfg.Source == 0 {
+		return nil
+	}
+	newest, err := newestComplete(ctx, cfg.Store, l)
+	if err == nil && newest.Incarnation != cfg.Source {
+		err = fmt.Errorf("%w: incarnation %d has replaced %d", ErrOtherSource, newest.Incarnation, cfg.Source)
+	}
+	return err
 }
 
 // end has open transactions end.
