@@ -89,6 +89,7 @@ type Bucket struct {
 	passFailed atomic.Bool
 	passed     atomic.Bool  // a newer incarnation owns the bucket
 	merges     atomic.Int64 // merged segments that were stored
+	handover   *handover
 	lag        lag
 	metadata   metadata
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.
@@ -114,6 +115,7 @@ const pacedDelayMax = 300 * time.Millisecond
 func Open(cfg Config) (*Bucket, error) {
 	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacedDelayMax).Step}
+	b.handover = newHandover(b)
 	return b, b.openCache()
 }
 

@@ -58,7 +58,8 @@ func (c *Claim) Take(ctx context.Context) (series manifest.Series, err error) {
 		}
 	}
 	if newest != c.Layout.Incarnation {
-		return series, fmt.Errorf("%w: the bucket is owned by incarnation %d of this cluster, this data directory belongs to incarnation %d: the cluster was restored or promoted elsewhere", manifest.ErrFenced, newest, c.Layout.Incarnation)
+		return series, fmt.Errorf("%w: the bucket is owned by incarnation %d of this cluster, this data directory belongs to incarnation %d: the cluster was restored or promoted elsewhere; "+
+			"'tidewater replica failback' saves the records that only this directory has", manifest.ErrFenced, newest, c.Layout.Incarnation)
 	}
 	if !c.InUse {
 		if err := c.SaveInUse(); err != nil {
@@ -93,6 +94,10 @@ func (b *Bucket) Connect(ctx context.Context) error {
 		b.passed.Store(true)
 	}
 	if err != nil {
+		return err
+	}
+	// A broker that restarts during a promote must not ack again.
+	if err := b.handover.read(ctx); err != nil {
 		return err
 	}
 	b.mu.Lock()

@@ -13,6 +13,8 @@
 //     the bucket, and has claimed a tail series. Both are tried again until they succeed.
 //   - Once a newer incarnation owns the bucket, Fenced stays true, and tiered topics take no
 //     records.
+//   - While a promote has stopped the cluster (handover.go), tiered topics append nothing. Records
+//     that are in a log already are still acked and uploaded.
 //   - An end that a broker reported holds for good, since the bucket keeps what it has. So an old
 //     answer is a bound that is too low, never too high.
 //

@@ -106,6 +106,17 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		}
 	}}
 	housekeeper := archive.NewHousekeeper(b.housekeeperConfig())
+	// Two loops run the housekeeper. keeping holds a token while one of them does.
+	keeping := make(chan struct{}, 1)
+	keepHouse := func(ctx context.Context) error {
+		keeping <- struct{}{}
+		defer func() { <-keeping }()
+		return b.keepHouse(ctx, housekeeper)
+	}
+	saveMetadata := func(ctx context.Context) bool {
+		before := b.cfg.Controller().Leadership()
+		return before.Leading && before.Ready && keepHouse(ctx) == nil && b.cfg.Controller().Leadership() == before
+	}
 	loops := []func(context.Context) error{
 		b.loop("root", rootEvery, b.watch("the bucket has been unreachable", func(ctx context.Context) error {
 			if err := root.RunOnce(ctx); !errors.Is(err, manifest.ErrFenced) {
@@ -125,8 +136,9 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			b.passes.Add(1)
 			return err
 		})),
-		b.loop("housekeeper", keepEvery, func(ctx context.Context) error { return b.keepHouse(ctx, housekeeper) }),
 		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), b.mergeSegments),
+		b.loop("housekeeper", keepEvery, keepHouse),
+		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.step(ctx, saveMetadata) }),
 		b.scrub,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })

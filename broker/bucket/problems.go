@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidewater/internal/problem"
+	"tidewater/tiering/restore"
 )
 
 // awayAfter is how long work on the bucket must fail before that is a problem:
@@ -13,9 +14,22 @@ const awayAfter = 20 * time.Second
 
 // Problems reports that a newer incarnation owns the bucket, or that data do not reach it.
 func (b *Bucket) Problems(now time.Time) []problem.Problem {
+	step := b.handover.newest.Load()
+	if b.Fenced() && step.Action == restore.Promote {
+		return []problem.Problem{{Cause: "a read replica was promoted, and it owns the bucket: tiered topics here reject all writes",
+			Remedy: "point clients to the promoted cluster and stop this one; then run 'tidewater replica failback' on each of its brokers"}}
+	}
 	if b.Fenced() {
 		return []problem.Problem{{Cause: "this cluster was restored elsewhere, and the restored cluster owns the bucket: tiered topics here reject all writes",
 			Remedy: "point clients to the restored cluster and stop this one; do not start its data directories again"}}
+	}
+	if step.Action == restore.Promote {
+		return []problem.Problem{{Cause: "a read replica is being promoted: tiered topics here reject all writes", Remedy: ErrPromoting.Error()}}
+	}
+	if step.Action == restore.Stop {
+		left := max(time.Duration(step.ExpiresMs)*time.Millisecond-now.Sub(step.at), 0)
+		return []problem.Problem{{Cause: "a read replica is being promoted: tiered topics here reject all writes",
+			Remedy: fmt.Sprintf("if the promote has failed, writes continue in %s, or at once after 'tidewater replica cancel-promote'", left.Round(time.Second))}}
 	}
 	if d, err := b.MetadataFailing(now); d >= awayAfter {
 		return []problem.Problem{{Cause: fmt.Sprintf("the cluster's metadata has not been saved to the bucket for %s, by any broker: %v", d.Round(time.Second), err),

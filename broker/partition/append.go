@@ -140,6 +140,10 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 	if err := p.fenced(); err != nil {
 		return nil, err
 	}
+	if p.cfg.Stopped != nil && p.cfg.Stopped() {
+		// Clients retry this error, and read the metadata again before they do.
+		return nil, fmt.Errorf("%w: %s: writes are stopped, because a read replica is being promoted", logio.ErrNotLeader, p.Name())
+	}
 	if err := p.checkLeader(g); err != nil {
 		return nil, err
 	}

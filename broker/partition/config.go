@@ -64,6 +64,9 @@ type Config struct {
 	// Fenced reports whether a newer incarnation of the cluster owns the bucket. Then nothing is
 	// acknowledged any more. nil: never.
 	Fenced func() bool
+	// Stopped reports whether a promote has stopped the cluster's writes. Then nothing is appended,
+	// but batches that are in the log are still acknowledged. nil: never.
+	Stopped func() bool
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
 	// up.

@@ -91,6 +91,8 @@ type Bucket interface {
 	Drop(record.PartitionID)
 	// Fenced reports whether a newer incarnation of the cluster owns the bucket.
 	Fenced() bool
+	// Stopped reports whether a promote has stopped the writes of this cluster.
+	Stopped() bool
 	// FreeCache deletes cached chunks of bucket objects and returns how many bytes that has freed.
 	FreeCache(bytes int64) int64
 }

@@ -284,6 +284,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		// must not acknowledge records of tiered topics any more.
 		cfg.Remote = ps.cfg.Bucket.Remote(t.Name, id)
 		cfg.Fenced = func() bool { return h.Tiered() && ps.cfg.Bucket.Fenced() }
+		cfg.Stopped = func() bool { return h.Tiered() && ps.cfg.Bucket.Stopped() }
 	}
 	if ps.cfg.Source != nil {
 		cfg.Source, cfg.Background = ps.cfg.Source, ps.copyInBackground
