@@ -44,7 +44,7 @@ func (b *Broker) adminCluster() *admin.Cluster {
 	if !b.known.Load() {
 		return nil
 	}
-	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems()}
+	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems(), Promotion: adminPromotion(b)}
 	if b.tables != nil {
 		c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain
 	}

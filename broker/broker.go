@@ -57,6 +57,10 @@ const (
 
 // Broker is a running broker. Open starts it, and Close stops it.
 type Broker struct {
+	// Promotion makes a read replica the writable cluster. When its channel Restored is closed, the
+	// owner of the broker calls OpenPromoted.
+	Promotion *mirror.Promotion
+
 	cfg      Config
 	log      *slog.Logger
 	levels   *loglevel.Levels // of log
@@ -127,6 +131,10 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	promoted, err := loadPromotion(&cfg, log)
+	if err != nil {
+		return nil, err
+	}
 	watched, err := cfg.watchCertificates()
 	if err != nil {
 		return nil, err
@@ -141,6 +149,10 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	if cfg.Replica {
 		b.source = &access.Source{Keys: b.keys, Open: cfg.openToAll(), Log: b.log}
 	}
+	b.Promotion = mirror.NewPromotion(promoteFunc(b), b.log)
+	if promoted != nil {
+		b.Promotion.Starting()
+	}
 	done, cancel := context.WithCancelCause(context.Background())
 	b.loops, b.done = errgroup.WithContext(done)
 	b.cancel = cancel
@@ -152,13 +164,16 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	}
 	for _, open := range []func(context.Context) error{
 		b.openDisk, b.openAdmin, b.openNetwork, b.openMembership, b.openBucket, b.openRaft, b.openController, b.openTables, b.openPartitions,
-		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, b.openLoops, b.openServers,
+		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, b.openLoops, restoreOffsets(b, promoted), b.openServers,
 	} {
 		if err := open(ctx); err != nil {
 			return nil, errors.Join(err, b.Close())
 		}
 	}
 	b.ready.Store(true)
+	if promoted != nil {
+		b.Promotion.Done(&promoted.Report)
+	}
 	return b, nil
 }
 
@@ -394,6 +409,7 @@ func (b *Broker) openLoops(context.Context) error {
 	}
 	if b.replica != nil {
 		b.loop("follow", followEvery, b.replica.Step)
+		b.run("promotion", b.Promotion.Run)
 	}
 	b.wakeController()
 	b.known.Store(true)

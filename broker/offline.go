@@ -42,12 +42,19 @@ func Restore(ctx context.Context, cfg Config, report func(*offline.RestoreReport
 			return nil, err
 		}
 	}
-	keys := access.Keys{File: cfg.MetadataKeyFile, Log: slog.Default()}
-	return offline.Restore(ctx, offline.RestoreConfig{
-		Dirs: cfg.dataDirs(), Bucket: cfg.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: cfg.fenceTables,
-		CacheBytes: cfg.CacheBytes, Report: report,
-		EndAtDamage: cfg.EndAtDamage, TakeOver: cfg.TakeOver, WithoutPasswords: cfg.WithoutPasswords, Rehearse: cfg.Rehearse,
-	})
+	r := cfg.restoreConfig(store, id, slog.Default())
+	r.Report = report
+	return offline.Restore(ctx, r)
+}
+
+// restoreConfig says how the cluster id is restored into this broker's data directories.
+func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logger) offline.RestoreConfig {
+	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
+	return offline.RestoreConfig{
+		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
+		CacheBytes:  c.CacheBytes,
+		EndAtDamage: c.EndAtDamage, TakeOver: c.TakeOver, WithoutPasswords: c.WithoutPasswords, Rehearse: c.Rehearse,
+	}
 }
 
 // fenceTables takes the tables of every topic over from a broker that may still run: from then on
@@ -62,6 +69,16 @@ func (c *Config) fenceTables(ctx context.Context, store objstore.Store, l manife
 		return fmt.Errorf("bucket: %w", err)
 	}
 	return tables.TakeOver(ctx, &bucket, store, l, v.Topics())
+}
+
+// Failback frees the data directories of a stopped broker whose cluster was replaced; see
+// offline.Failback.
+func Failback(ctx context.Context, cfg Config, log *slog.Logger) (*offline.FailbackReport, error) {
+	store, err := openStore(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return offline.Failback(ctx, offline.FailbackConfig{Dirs: cfg.dataDirs(), Store: store, Log: log})
 }
 
 // PlanRecovery plans how a stopped broker continues after a majority is lost for good; see

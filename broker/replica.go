@@ -4,16 +4,13 @@ import (
 	"context"
 	"time"
 
+	"tidewater/broker/datadir"
 	"tidewater/broker/mirror"
 	"tidewater/readreplica"
 )
 
-const (
-	// followEvery is how often a read replica looks for news.
-	followEvery = 250 * time.Millisecond
-	// spoolDir has what a read replica's memory has no room for; it is emptied at each start.
-	spoolDir = "spool"
-)
+// followEvery is how often a read replica looks for news.
+const followEvery = 250 * time.Millisecond
 
 // openReplica finds the cluster that a read replica follows, and reads it once.
 func (b *Broker) openReplica(ctx context.Context) error {
@@ -27,7 +24,7 @@ func (b *Broker) openReplica(ctx context.Context) error {
 	if err := b.register(ctx, nil); err != nil { // topics are placed on brokers that are known
 		return err
 	}
-	spool, err := readreplica.OpenSpool(b.disk, spoolDir)
+	spool, err := readreplica.OpenSpool(b.disk, datadir.SpoolDir)
 	if err != nil {
 		return err
 	}

@@ -182,6 +182,9 @@ func (m *Mirror) epoch(id record.PartitionID) record.LeaderEpoch {
 	return 0
 }
 
+// SourceID returns the id of the followed cluster.
+func (m *Mirror) SourceID() [16]byte { return m.cfg.Source.Layout.ClusterID }
+
 // Partition returns a followed partition, nil if the source has none of this id.
 func (m *Mirror) Partition(id record.PartitionID) *readreplica.Partition {
 	return m.source.Partition(id)

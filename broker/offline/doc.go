@@ -17,6 +17,13 @@
 // the recovery its plan. A start that is cut off applies the plan again. The broker deletes the
 // plan when everything in it has lasted.
 //
+// Two more commands build on these:
+//
+//   - Promote is a restore next to a running read replica, after the source has stopped its writes.
+//     SwitchToPromoted then replaces the replica's files ('tidewater replica promote').
+//   - Failback saves the records that only a replaced broker has, and moves its files aside
+//     ('tidewater replica failback').
+//
 // What a restore works out from the logs in the bucket is in tiering/restore and broker/restored,
 // which have no disk and no clock of their own: the simulation runs them.
 //

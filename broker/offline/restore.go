@@ -109,6 +109,11 @@ type RestoreConfig struct {
 	// Rehearse writes nothing to the bucket. What a restore would write there goes to
 	// datadir.RehearsalDir, and a broker on the directory only serves reads.
 	Rehearse bool
+
+	// promoted is the incarnation that a promote continues; 0 for a restore.
+	promoted uint32
+	// keepOpen lets open transactions continue (restored.Config.KeepOpen).
+	keepOpen bool
 }
 
 // progressEvery is the time between two log lines about the progress of a restore.
@@ -199,6 +204,9 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		},
 		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now,
 	}
+	if r.cfg.promoted != 0 {
+		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote
+	}
 	last := time.Now()
 	c.Progress = func(done, all int) {
 		if time.Since(last) >= progressEvery {
@@ -206,7 +214,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			slog.Info("restoring partitions", "done", done, "all", all)
 		}
 	}
-	return restored.Run(ctx, restored.Config{Restore: c, Cache: cache, Metadata: func(blob []byte) (restored.Metadata, error) {
+	return restored.Run(ctx, restored.Config{Restore: c, Cache: cache, SaveFork: true, KeepOpen: r.cfg.keepOpen, Metadata: func(blob []byte) (restored.Metadata, error) {
 		v, err := cluster.DecodeView(blob)
 		if err != nil {
 			return restored.Metadata{}, err
@@ -225,7 +233,7 @@ func (r *restorer) save(found *restored.Cluster) (*RestoreReport, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan := RestorePlan{Metadata: metadata, NextProducerID: found.Plan.NextProducerID}
+	plan := RestorePlan{Metadata: metadata, NextProducerID: found.Plan.NextProducerID, KeptOpen: r.cfg.keepOpen}
 	for _, p := range found.Plan.Partitions {
 		plan.Partitions = append(plan.Partitions, RestoredPartition{p.Dir.ID, *found.Partitions[p.Dir.ID]})
 	}

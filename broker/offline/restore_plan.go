@@ -28,6 +28,9 @@ type RestorePlan struct {
 	Metadata       []byte              `json:"metadata"` // cluster.View as exported
 	NextProducerID int64               `json:"next_producer_id"`
 	Partitions     []RestoredPartition `json:"partitions"`
+	// KeptOpen says that the logs are those of a cluster that stopped with everything in the bucket.
+	// The coordinators continue from them as after a restart.
+	KeptOpen bool `json:"kept_open,omitempty"`
 
 	dir  string
 	byID map[record.PartitionID]*partition.Restored
@@ -41,12 +44,15 @@ type RestoredPartition struct {
 	Restored partition.Restored
 }
 
-// restoreVersion is 2 since no restored log has an open transaction.
-const restoreVersion = 2
+// restoreVersion is 2 since no restored log has an open transaction. A plan with KeptOpen has 3: a
+// build that does not know it would forget the transactions, and never end them.
+const restoreVersion, restoreVersionKeptOpen = 2, 3
 
 // Save writes the plan into a data directory.
 func (p *RestorePlan) Save(dir string) error {
-	p.Version = restoreVersion
+	if p.Version = restoreVersion; p.KeptOpen {
+		p.Version = restoreVersionKeptOpen
+	}
 	text, err := json.Marshal(p)
 	if err != nil {
 		return err
@@ -57,8 +63,11 @@ func (p *RestorePlan) Save(dir string) error {
 // LoadRestorePlan reads the plan of a restored data directory; nil if there is none.
 func LoadRestorePlan(dir string) (*RestorePlan, error) {
 	plan := &RestorePlan{dir: dir, byID: map[record.PartitionID]*partition.Restored{}}
-	if found, err := readPlan(filepath.Join(dir, RestoreFile), restoreVersion, plan); !found {
-		return nil, err
+	path := filepath.Join(dir, RestoreFile)
+	if keptOpen, _ := readPlan(path, restoreVersionKeptOpen, plan); !keptOpen {
+		if found, err := readPlan(path, restoreVersion, plan); !found {
+			return nil, err
+		}
 	}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
@@ -142,7 +151,7 @@ func (p *RestorePlan) LogEnd(v *cluster.View) func(topic string, partition int32
 func (p *RestorePlan) PastEnds(topic string, view func() *cluster.View) func(partition int32) record.Offset {
 	return func(partition int32) record.Offset {
 		t := view().TopicByName(topic)
-		if p == nil || p.removed.Load() || t == nil {
+		if p == nil || p.KeptOpen || p.removed.Load() || t == nil {
 			return 0
 		}
 		if begun := p.Partition(record.PartitionID{Topic: t.ID, Partition: partition}); begun != nil {

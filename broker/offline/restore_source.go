@@ -35,7 +35,7 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 	if err != nil {
 		return l, err
 	}
-	if r.empty, err = r.untieredTopics(m.Blob); err != nil {
+	if r.empty, err = r.untieredTopics(m.Blob, cluster.InternalTopic); err != nil {
 		return l, err
 	}
 	// Before anything is fenced: a missing key is a mistake that the operator can correct.
@@ -53,6 +53,9 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 		if age < sourceQuiet {
 			return l, r.stillWrites(l, age)
 		}
+	}
+	if r.cfg.promoted != 0 {
+		return l, nil // the promote has probed the bucket, before it stopped the source
 	}
 	if err := objstore.Probe(ctx, r.store, fmt.Sprintf("%016x", rand.Uint64())); err != nil {
 		return l, fmt.Errorf("probe the bucket: %w", err)
@@ -95,9 +98,9 @@ func topicNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// untieredTopics reads the users' topics out of a metadata blob whose records are not in the
-// bucket.
-func (r *restorer) untieredTopics(blob []byte) ([]string, error) {
+// untieredTopics reads the topics out of a metadata blob whose records are not in the bucket,
+// except those to skip.
+func (r *restorer) untieredTopics(blob []byte, skip func(topic string) bool) ([]string, error) {
 	v, err := cluster.DecodeView(blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
@@ -112,7 +115,7 @@ func (r *restorer) untieredTopics(blob []byte) ([]string, error) {
 	}
 	var out []string
 	for _, t := range v.Topics() {
-		if !cluster.InternalTopic(t.Name) && !inBucket[t.ID] {
+		if !skip(t.Name) && !inBucket[t.ID] {
 			out = append(out, t.Name)
 		}
 	}

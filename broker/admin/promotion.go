@@ -1,0 +1,39 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+)
+
+// Promotion is a broker's part in the promote of a read replica.
+type Promotion struct {
+	// Begin starts to promote this broker, and Status says how far that is.
+	Begin  func(options json.RawMessage) error
+	Status func() any
+	// Cancel lets this cluster accept records again after a promote has stopped it. It reports whether
+	// one had.
+	Cancel func(context.Context) (bool, error)
+}
+
+// Canceled is the answer to DELETE /v1/promotion.
+type Canceled struct {
+	Canceled bool `json:"canceled"`
+}
+
+func (c *Cluster) beginPromotion(r *http.Request) (any, error) {
+	options := json.RawMessage("{}")
+	if err := body(r, &options); err != nil {
+		return nil, err
+	}
+	// The status before the request tells a caller whether an earlier promote has done the work.
+	before := c.Promotion.Status()
+	return before, c.Promotion.Begin(options)
+}
+
+func (c *Cluster) cancelPromotion(r *http.Request) (any, error) {
+	ctx, stop := context.WithTimeout(r.Context(), changeTimeout)
+	defer stop()
+	canceled, err := c.Promotion.Cancel(ctx)
+	return Canceled{canceled}, err
+}

@@ -1,0 +1,125 @@
+package broker
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/offline"
+)
+
+// savedValues returns the values in the files of a failback, by topic.
+func savedValues(t *testing.T, report *offline.FailbackReport) map[string][]string {
+	t.Helper()
+	values := map[string][]string{}
+	for _, f := range report.Files {
+		text, err := os.ReadFile(f.Path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		name := f.Topic
+		if f.Undecided {
+			name += ", undecided"
+		}
+		for line := range bytes.Lines(text) {
+			var r offline.SavedRecord
+			if err := json.Unmarshal(line, &r); err != nil {
+				t.Fatal(err)
+			}
+			values[name] = append(values[name], string(r.Value))
+		}
+	}
+	return values
+}
+
+// A source loses its way to the bucket and keeps acking, while a replica takes over. Shows that the
+// promote needs TakeOver, and that a failback saves exactly what readers of the new cluster do not
+// get.
+func TestFailbackSavesWhatOnlyTheOldClusterHas(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config()
+	cfg.MoreDataDirs = []string{t.TempDir()}
+	old := openNode(t, cfg)
+	old.topic("t", 1, tiered())
+	old.topic("txn", 1, tiered())
+	old.topic("local", 1, nil)
+	old.fill("t", 0, 0, 3)
+	old.fill("local", 0, 0, 1)
+	endTransaction(t, old.beginWith("a", "txn", "in both"), kgo.TryCommit)
+	spanning := old.beginWith("b", "txn", "aborted by the promote")
+	old.untilInBucket()
+	replica := openNode(t, w.replicaConfig())
+
+	w.way.all(cut)
+	endTransaction(t, spanning, kgo.TryCommit)
+	old.fill("t", 0, 3, 5)
+	endTransaction(t, old.beginWith("c", "txn", "aborted"), kgo.TryAbort)
+	old.beginWith("d", "txn", "open")
+	old.topic("new", 1, tiered())
+	old.fill("new", 0, 0, 1)
+	until(t, "the markers are written", func() error { return markersWritten(old, "txn", 7) })
+	_, err := Failback(t.Context(), old.cfg, old.log)
+	wantRefusal(t, err, "stop this broker")
+	old.close()
+	direct := old.cfg
+	direct.Bucket = replica.cfg.Bucket
+	_, err = Failback(t.Context(), direct, old.log)
+	wantRefusal(t, err, "nothing to fail back from")
+
+	o := offline.PromoteOptions{Wait: time.Millisecond, WithoutUntiered: true}
+	wantRefusal(t, replica.tryPromote(o), "does not answer", "--take-over")
+	o.TakeOver = true
+	n, promoted := replica.promote(o)
+	if promoted.Complete || promoted.Restore.NewestTail.IsZero() {
+		t.Errorf("the report is %+v", promoted)
+	}
+	n.fill("t", 0, 3, 10) // other records get the same offsets
+	_, err = Open(t.Context(), direct, old.log)
+	wantRefusal(t, err, "promoted elsewhere", "replica failback")
+	asReplica := direct
+	asReplica.Replica, asReplica.MoreDataDirs = true, nil
+	_, err = Open(t.Context(), asReplica, old.log)
+	wantRefusal(t, err, "replica failback")
+
+	report, err := Failback(t.Context(), direct, old.log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := map[string][]string{
+		"t": {value(0, 3), value(0, 4)}, "local": {value(0, 0)}, "new": {value(0, 0)},
+		"txn": {"aborted by the promote"}, "txn, undecided": {"open"},
+	}
+	if got := savedValues(t, report); !maps.EqualFunc(got, want, slices.Equal) || report.Whole || len(report.Gaps) > 0 {
+		t.Errorf("saved %q, want %q; report %+v", got, want, report)
+	}
+	_, err = Failback(t.Context(), direct, old.log)
+	wantRefusal(t, err, "is done", "report.json")
+
+	// The old directory takes over again, from a cluster that runs.
+	o = patient()
+	o.WithoutUntiered = true
+	back, promoted := openNode(t, asReplica).promote(o)
+	back.fill("t", 0, 10, 12)
+	back.mustHold("t", 0, 12)
+	n.close()
+	if report, err = Failback(t.Context(), n.cfg, n.log); err != nil || len(report.Files) > 0 || !promoted.Complete {
+		t.Errorf("after a promote without loss (%+v) the failback has %+v, %v", promoted, report, err)
+	}
+}
+
+// markersWritten fails while partition 0 of a topic has fewer offsets than want.
+func markersWritten(n *node, topic string, want int) error {
+	values, err := n.read(topic, 0, 0)
+	if err == nil && len(values) < want {
+		err = errors.New("the log has only " + strings.Join(values, ", "))
+	}
+	return err
+}

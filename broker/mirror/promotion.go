@@ -1,0 +1,118 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/offline"
+)
+
+// PromotionState says how far the promote of a broker is.
+type PromotionState string
+
+// The states of a promote. After PromotionFailed, another one can begin.
+const (
+	PromotionNone    PromotionState = "none"
+	PromotionRunning PromotionState = "running"
+	PromotionFailed  PromotionState = "failed"
+	PromotionDone    PromotionState = "done"
+)
+
+const stepStarting = "starting the writable cluster"
+
+// PromotionStatus is what the admin address shows of a promote.
+type PromotionStatus struct {
+	State PromotionState `json:"state"`
+	// Step is what a running promote does, Error why one failed, Report what one has done.
+	Step   string                 `json:"step,omitempty"`
+	Error  string                 `json:"error,omitempty"`
+	Report *offline.PromoteReport `json:"report,omitempty"`
+}
+
+// PromoteFunc is offline.Promote for one broker.
+type PromoteFunc func(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error)
+
+// Promotion runs the promotes of a broker, one at a time. A promote outlasts the request that
+// begins it: the admin address closes before the promoted cluster starts.
+type Promotion struct {
+	promote  PromoteFunc // nil unless the broker is a read replica
+	log      *slog.Logger
+	begun    chan offline.PromoteOptions // holds one
+	restored chan struct{}
+
+	mu     sync.Mutex // guards status
+	status PromotionStatus
+}
+
+// NewPromotion returns a Promotion that does not run yet. promote is nil unless the broker is a
+// read replica.
+func NewPromotion(promote PromoteFunc, log *slog.Logger) *Promotion {
+	return &Promotion{promote: promote, log: log, begun: make(chan offline.PromoteOptions, 1), restored: make(chan struct{}),
+		status: PromotionStatus{State: PromotionNone}}
+}
+
+// Begin has Run promote the broker. It does nothing if a promote runs or has made this cluster.
+func (p *Promotion) Begin(o offline.PromoteOptions) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.status.State == PromotionRunning, p.status.State == PromotionDone:
+	case p.promote == nil:
+		return fmt.Errorf("%w: this broker is not a read replica: set --admin to the admin address of the replica", cluster.ErrInvalidRequest)
+	default:
+		p.status = PromotionStatus{State: PromotionRunning}
+		p.begun <- o // Run has taken the last one: it has failed since
+	}
+	return nil
+}
+
+// Run carries out promotes until one has restored the cluster, or the context ends.
+func (p *Promotion) Run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case o := <-p.begun:
+			report, err := p.promote(ctx, o, func(step string) {
+				p.log.Info("promoting", "step", step)
+				p.set(PromotionStatus{State: PromotionRunning, Step: step})
+			})
+			if err != nil {
+				p.log.Error("promote failed; this broker stays a read replica", "error", err)
+				p.set(PromotionStatus{State: PromotionFailed, Error: err.Error()})
+				continue
+			}
+			p.set(PromotionStatus{State: PromotionRunning, Step: stepStarting, Report: report})
+			close(p.restored)
+			return nil
+		}
+	}
+}
+
+// Restored returns a channel that is closed when the promoted cluster is ready to replace the read
+// replica. Status has the report then.
+func (p *Promotion) Restored() <-chan struct{} { return p.restored }
+
+// Starting notes that this broker is the result of a promote, and does not serve clients yet.
+func (p *Promotion) Starting() { p.set(PromotionStatus{State: PromotionRunning, Step: stepStarting}) }
+
+// Done follows Starting when the broker serves clients.
+func (p *Promotion) Done(report *offline.PromoteReport) {
+	p.set(PromotionStatus{State: PromotionDone, Report: report})
+}
+
+// Status returns how far the promote is.
+func (p *Promotion) Status() PromotionStatus {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.status
+}
+
+func (p *Promotion) set(s PromotionStatus) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.status = s
+}

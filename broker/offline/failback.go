@@ -1,0 +1,195 @@
+package offline
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/datadir"
+	"tidewater/broker/journal"
+	"tidewater/internal/disk"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
+)
+
+// A failback deletes nothing. It leaves a folder in each data directory:
+//
+//	failback-INCARNATION/
+//	  records/      1. what only this broker has, a file per topic (first directory only)
+//	  report.json   2. names these files
+//	  old/          3. the broker's files; the first directory's identity.json moves last
+//
+// Until that identity has moved, the directory belongs to the fenced cluster, and the failback can
+// run again.
+const (
+	failbackReportFile = "report.json"
+	failbackVersion    = 1
+)
+
+// FailbackConfig says which stopped broker leaves a cluster that was replaced.
+type FailbackConfig struct {
+	Dirs  datadir.Config
+	Store objstore.Store
+	Log   *slog.Logger
+}
+
+// FailbackReport says what a failback has saved.
+type FailbackReport struct {
+	Version int    `json:"version"`
+	Cluster string `json:"cluster"`
+	// Folder has the saved records, this report and the broker's old files.
+	Folder string `json:"folder"`
+	// Whole says that the bucket does not show where the new cluster's logs begin. All local records
+	// are saved then, also those that the new cluster has.
+	Whole bool        `json:"whole,omitempty"`
+	Files []SavedFile `json:"files"`
+	// Gaps name offsets that the new cluster lacks, and that this broker does not have either.
+	Gaps []string `json:"gaps,omitempty"`
+}
+
+// SavedFile has records of one topic, a SavedRecord per line.
+type SavedFile struct {
+	Topic string `json:"topic"`
+	Path  string `json:"path"`
+	// Undecided says that the records belong to transactions whose outcome this broker's log does
+	// not show.
+	Undecided bool `json:"undecided,omitempty"`
+	// Schemas says that the records are the schema registry's. Their ids may be taken by now, so they
+	// must not be produced again.
+	Schemas bool         `json:"schemas,omitempty"`
+	Ranges  []SavedRange `json:"ranges"`
+}
+
+// SavedRange is what a SavedFile has of one partition. Last is inclusive.
+type SavedRange struct {
+	Partition int32         `json:"partition"`
+	First     record.Offset `json:"first"`
+	Last      record.Offset `json:"last"`
+	Records   int64         `json:"records"`
+}
+
+// Failback prepares the data directories of a stopped broker for a read replica, after a promote or
+// restore has replaced its cluster. It saves the records that the new cluster lacks, and moves the
+// broker's files aside. It only reads the bucket.
+func Failback(ctx context.Context, cfg FailbackConfig) (*FailbackReport, error) {
+	dir := cfg.Dirs.First
+	id, _, err := datadir.LoadIdentity(dir)
+	if err != nil {
+		return nil, err
+	}
+	if !id.InBucket || id.Rehearsal {
+		if done, _ := filepath.Glob(filepath.Join(dir, "failback-*", failbackReportFile)); len(done) > 0 {
+			return nil, fmt.Errorf("the failback of %s is done: %s names the saved records; 'tidewater replica' can use the directory", dir, done[len(done)-1])
+		}
+		return nil, fmt.Errorf("%s is not the data directory of a writable cluster with a bucket: set --data-dir as for the old broker", dir)
+	}
+	folder := fmt.Sprintf("failback-%d", id.Incarnation)
+	report := &FailbackReport{Version: failbackVersion, Cluster: id.Cluster, Folder: filepath.Join(dir, folder)}
+	// Until a journal has moved, the broker can start and ack more, so an earlier report may be old.
+	saved := slices.ContainsFunc(append([]string{dir}, cfg.Dirs.More...), func(d string) bool {
+		return exists(filepath.Join(d, folder, "old", datadir.JournalDir))
+	})
+	if saved {
+		saved, err = readPlan(filepath.Join(report.Folder, failbackReportFile), failbackVersion, report)
+		if err == nil && !saved {
+			err = fmt.Errorf("%s is missing: move the files in %s/old of each data directory back", filepath.Join(report.Folder, failbackReportFile), folder)
+		}
+	} else {
+		err = saveOwnRecords(ctx, cfg, report)
+	}
+	if err == nil {
+		err = moveAside(cfg.Dirs, &id, folder)
+	}
+	if errors.Is(err, disk.ErrLocked) {
+		return nil, fmt.Errorf("stop this broker first: %v", err) // not the advice to take another directory
+	}
+	return report, err
+}
+
+// saveOwnRecords writes the files with records, and then the report.
+func saveOwnRecords(ctx context.Context, cfg FailbackConfig, report *FailbackReport) error {
+	locked, err := datadir.Lock(cfg.Dirs)
+	if err != nil {
+		return err
+	}
+	defer locked.Unlock()
+	id := &locked.Identity
+	fork, err := restore.FindFork(ctx, cfg.Store, manifest.Layout{ClusterID: id.ClusterID, Incarnation: uint32(id.Incarnation)})
+	if errors.Is(err, restore.ErrNotReplaced) {
+		return fmt.Errorf("%w, %s, so there is nothing to fail back from: start the broker as usual", err, id.Cluster)
+	}
+	if err != nil {
+		return fmt.Errorf("find the cluster that replaced %s: %w", id.Cluster, err)
+	}
+	report.Whole = fork == nil
+	s := newSaver(id, fork, report)
+	// A broker that never started after its restore has no journal, and no records of its own.
+	v := &cluster.View{}
+	for _, d := range locked.Dirs {
+		groups, err := readJournal(d.Path, id, cfg.Log)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(groups, func(g journal.Group) bool { return g.ID == cluster.GroupID() }); i >= 0 {
+			if v, err = cluster.RecoveredView(filepath.Join(cfg.Dirs.First, datadir.ControllerDir), &groups[i], cfg.Log); err != nil {
+				return err
+			}
+		}
+		if err := s.add(d.Path, groups, cfg.Log); err != nil {
+			return err
+		}
+	}
+	if err := s.saveAll(ctx, v); err != nil {
+		return fmt.Errorf("save records: %w; the broker's files are still in place", err)
+	}
+	text, err := json.MarshalIndent(report, "", "  ")
+	if err != nil {
+		return err
+	}
+	return errors.Join(datadir.WriteFile(filepath.Join(report.Folder, failbackReportFile), text), datadir.SyncDir(cfg.Dirs.First))
+}
+
+// moveAside moves the broker's files into folder/old of each data directory.
+func moveAside(dirs datadir.Config, id *datadir.Identity, folder string) error {
+	all := append(slices.Clone(dirs.More), dirs.First)
+	for _, dir := range all {
+		unlock, err := disk.Lock(dir)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		// After an interruption the list of directories may be another one than that which was checked.
+		other, found, err := datadir.LoadIdentity(dir)
+		if err != nil || found && (other.Cluster != id.Cluster || other.Incarnation != id.Incarnation || other.NodeID != id.NodeID) {
+			return errors.Join(err, fmt.Errorf("data directory %s belongs to another broker: correct more-data-dirs", dir))
+		}
+	}
+	return runSteps(asideSteps(all, folder))
+}
+
+// asideSteps returns what is left of moveAside.
+func asideSteps(dirs []string, folder string) (steps []func() error) {
+	// The journal goes first: no broker starts on a directory that has lost it.
+	names := []string{datadir.JournalDir, RestoreFile, recoverFile, PromoteFile, datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir,
+		datadir.JournalEndFile, datadir.IdentityFile}
+	for _, dir := range dirs {
+		old := filepath.Join(dir, folder, "old")
+		steps = append(steps, func() error {
+			return errors.Join(os.MkdirAll(old, 0o700), datadir.SyncDir(filepath.Dir(old)), datadir.SyncDir(dir))
+		})
+		for _, name := range names {
+			if exists(filepath.Join(dir, name)) {
+				steps = append(steps, func() error { return move(name, dir, old) })
+			}
+		}
+	}
+	return steps
+}

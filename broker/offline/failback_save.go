@@ -1,0 +1,213 @@
+package offline
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/datadir"
+	"tidewater/broker/journal"
+	"tidewater/broker/partition"
+	"tidewater/broker/segment"
+	"tidewater/internal/disk"
+	"tidewater/internal/record"
+	"tidewater/tiering/restore"
+)
+
+// schemasTopic is the topic of the schema registry.
+const schemasTopic = "_schemas"
+
+// saver writes the records that only a stopped broker has to files.
+type saver struct {
+	id       *datadir.Identity
+	forks    map[record.PartitionID]restore.ForkPartition // without logs of which the new cluster has nothing
+	keptOpen bool                                         // see restore.Fork
+	report   *FailbackReport
+	replicas map[record.TopicID][]stoppedReplica
+}
+
+// stoppedReplica is a replica in a data directory.
+type stoppedReplica struct {
+	fs    disk.FS
+	group *journal.Group
+}
+
+func newSaver(id *datadir.Identity, fork *restore.Fork, report *FailbackReport) *saver {
+	s := &saver{id: id, report: report, forks: map[record.PartitionID]restore.ForkPartition{}, replicas: map[record.TopicID][]stoppedReplica{}}
+	if fork == nil {
+		return s
+	}
+	s.keptOpen = fork.KeptOpen
+	for _, p := range fork.Partitions {
+		if topic, err := record.ParseTopicID(p.TopicID); err == nil { // otherwise the whole log is saved
+			s.forks[record.PartitionID{Topic: topic, Partition: p.Partition}] = p
+		}
+	}
+	return s
+}
+
+// add notes the replicas of a data directory.
+func (s *saver) add(dir string, groups []journal.Group, log *slog.Logger) error {
+	fs, err := disk.NewOS(dir, log)
+	if err != nil {
+		return fmt.Errorf("open data directory %s: %w", dir, err)
+	}
+	for i := range groups {
+		topic := groups[i].ID.Topic
+		s.replicas[topic] = append(s.replicas[topic], stoppedReplica{fs, &groups[i]})
+	}
+	return nil
+}
+
+// saveAll saves the topics of v. Those of the coordinators have no records that clients produce.
+func (s *saver) saveAll(ctx context.Context, v *cluster.View) error {
+	dir := filepath.Join(s.report.Folder, "records")
+	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, "undecided"), 0o700)); err != nil {
+		return err
+	}
+	for _, t := range v.Topics() {
+		if cluster.InternalTopic(t.Name) {
+			continue
+		}
+		// A topic's name has up to 249 characters, so that the suffix fits into a file's name.
+		decided := &recordFile{SavedFile: SavedFile{Topic: t.Name, Path: filepath.Join(dir, t.Name+".jsonl")}}
+		undecided := &recordFile{SavedFile: SavedFile{Topic: t.Name, Path: filepath.Join(dir, "undecided", t.Name+".jsonl"), Undecided: true}}
+		if t.Name == schemasTopic {
+			decided.Path, decided.Schemas = filepath.Join(s.report.Folder, "schemas.jsonl"), true
+		}
+		replicas := s.replicas[t.ID]
+		slices.SortFunc(replicas, func(a, b stoppedReplica) int { return a.group.ID.Compare(b.group.ID) })
+		var err error
+		for _, r := range replicas {
+			if err = s.save(ctx, t.Name, r, decided, undecided); err != nil {
+				err = fmt.Errorf("%s-%d: %w", t.Name, r.group.ID.Partition, err)
+				break
+			}
+		}
+		for _, f := range []*recordFile{decided, undecided} {
+			if f.file != nil {
+				err = errors.Join(err, f.close())
+				s.report.Files = append(s.report.Files, f.SavedFile)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(datadir.SyncDir(filepath.Join(dir, "undecided")), datadir.SyncDir(dir))
+}
+
+// save writes the records of one replica that readers of the new cluster do not get: those behind
+// the fork, and those of transactions that the restore aborted. It leaves out transactions that
+// were aborted here, too.
+func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, decided, undecided *recordFile) error {
+	id := r.group.ID
+	folder := fmt.Sprintf("%s/%s-%d~%s", datadir.PartitionsDir, topic, id.Partition, id.Topic)
+	log, err := partition.OpenStopped(r.fs, folder, segment.Identity{ClusterID: s.id.ClusterID, Incarnation: s.id.Incarnation, Partition: id}, r.group)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	fork := s.forks[id]
+	from := fork.End
+	for _, first := range fork.Open { // a minimum: the order does not matter
+		from = min(from, first)
+	}
+	if from = max(from, log.LogStart); from < log.LocalStart && !s.report.Whole {
+		s.report.Gaps = append(s.report.Gaps, fmt.Sprintf("%s-%d: offsets %d to %d", topic, id.Partition, from, log.LocalStart-1))
+	}
+	ends, err := transactionEnds(log, from)
+	if err != nil {
+		return err
+	}
+	return log.Scan(from, func(b record.Batch) error {
+		first, open := fork.Open[b.ProducerID()]
+		if inBoth := b.NextOffset() <= fork.End && (!b.Transactional() || !open || b.BaseOffset() < first); inBoth || b.Control() {
+			return ctx.Err()
+		}
+		to := decided
+		if b.Transactional() {
+			markers := ends[b.ProducerID()]
+			next, _ := slices.BinarySearchFunc(markers, b.BaseOffset(), func(e transactionEnd, at record.Offset) int { return cmp.Compare(e.offset, at) })
+			// The new cluster has such a batch, and decides its transaction itself.
+			kept := s.keptOpen && b.NextOffset() <= fork.End
+			switch ended := next < len(markers); {
+			case ended && !markers[next].commit, !ended && kept:
+				return nil
+			case !ended, kept:
+				to = undecided
+			}
+		}
+		return errors.Join(to.write(id.Partition, b, log.LogStart), ctx.Err())
+	})
+}
+
+// transactionEnd is a marker in a log.
+type transactionEnd struct {
+	offset record.Offset
+	commit bool
+}
+
+// transactionEnds returns the markers of a log from an offset on, by producer id.
+func transactionEnds(log *partition.Stopped, from record.Offset) (map[int64][]transactionEnd, error) {
+	ends := map[int64][]transactionEnd{}
+	return ends, log.Scan(from, func(b record.Batch) error {
+		if !b.Control() || b.ProducerID() < 0 {
+			return nil
+		}
+		commit, err := partition.Commits(b)
+		list := ends[b.ProducerID()]
+		if n := len(list); n > 0 && list[n-1].commit == commit {
+			list = list[:n-1] // one entry stands for a run of equal ends, which saves memory
+		}
+		ends[b.ProducerID()] = append(list, transactionEnd{b.BaseOffset(), commit})
+		return err
+	})
+}
+
+// recordFile writes a SavedFile. The first record creates it.
+type recordFile struct {
+	SavedFile
+	file   *os.File
+	out    *bufio.Writer
+	reader record.Reader
+}
+
+// write appends the records of a batch, except those below logStart.
+func (f *recordFile) write(partition int32, b record.Batch, logStart record.Offset) error {
+	if err := f.reader.Reset(b, 0); err != nil {
+		return fmt.Errorf("read batch at offset %d: %w", b.BaseOffset(), err)
+	}
+	for f.reader.Next() {
+		r := f.reader.Record()
+		if r.Offset < logStart {
+			continue
+		}
+		if f.file == nil {
+			file, err := os.OpenFile(f.Path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+			if err != nil {
+				return err
+			}
+			f.file, f.out = file, bufio.NewWriter(file)
+		}
+		if err := json.NewEncoder(f.out).Encode(savedRecord(f.Topic, partition, b.Epoch(), r)); err != nil {
+			return err
+		}
+		if n := len(f.Ranges); n == 0 || f.Ranges[n-1].Partition != partition {
+			f.Ranges = append(f.Ranges, SavedRange{Partition: partition, First: r.Offset})
+		}
+		at := &f.Ranges[len(f.Ranges)-1]
+		at.Last, at.Records = r.Offset, at.Records+1
+	}
+	return f.reader.Err()
+}
+
+func (f *recordFile) close() error { return errors.Join(f.out.Flush(), f.file.Sync(), f.file.Close()) }

@@ -1,0 +1,145 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/bucket"
+	"tidewater/broker/cluster"
+	"tidewater/broker/datadir"
+	"tidewater/broker/mirror"
+	"tidewater/broker/offline"
+)
+
+const (
+	// promoteCloseTimeout is how long a promoted read replica still answers its clients' requests.
+	promoteCloseTimeout = 500 * time.Millisecond
+	// promoteGroupsTimeout bounds how long a promote waits for the coordinator of groups.
+	promoteGroupsTimeout = 20 * time.Second
+)
+
+// loadPromotion finishes a promote in the data directory, and returns the one that made it, nil for
+// none. After a promote the broker is no read replica, whatever the configuration says: its command
+// line stays valid.
+func loadPromotion(cfg *Config, log *slog.Logger) (*offline.Promotion, error) {
+	p, err := offline.SwitchToPromoted(cfg.DataDir)
+	if err != nil || !cfg.Replica {
+		return p, err
+	}
+	if p != nil {
+		cfg.Replica = false
+		log.Info("this read replica was promoted; it runs as the writable cluster", "incarnation", p.Report.Restore.Incarnation)
+		return p, nil
+	}
+	if offline.PromoteInterrupted(cfg.DataDir) {
+		log.Warn("a promote was interrupted, and the source accepts no more records; run 'tidewater replica promote' again")
+	}
+	id, _, err := datadir.LoadIdentity(cfg.DataDir)
+	if err == nil && id.InBucket && !id.Rehearsal {
+		err = fmt.Errorf("data directory %s belongs to the writable cluster %s: choose another --data-dir, "+
+			"or if that cluster was replaced, run 'tidewater replica failback' on the directory first", cfg.DataDir, id.Cluster)
+	}
+	return nil, err
+}
+
+// promoteFunc returns how a broker is promoted, nil unless it is a read replica.
+func promoteFunc(b *Broker) mirror.PromoteFunc {
+	if !b.cfg.Replica {
+		return nil
+	}
+	return func(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error) {
+		cfg := b.cfg.restoreConfig(b.bucket.Store(), b.replica.SourceID(), b.log)
+		return offline.Promote(ctx, cfg, o, progress)
+	}
+}
+
+// adminPromotion is what the admin address does about promotes.
+func adminPromotion(b *Broker) admin.Promotion {
+	return admin.Promotion{
+		Begin: func(options json.RawMessage) error {
+			o := offline.PromoteOptions{Wait: offline.PromoteWaitDefault}
+			if err := json.Unmarshal(options, &o); err != nil {
+				return fmt.Errorf("%w: %w", cluster.ErrInvalidRequest, err)
+			}
+			return b.Promotion.Begin(o)
+		},
+		Status: func() any { return b.Promotion.Status() },
+		Cancel: func(ctx context.Context) (bool, error) {
+			if b.bucket == nil || b.readsOnly() {
+				return false, fmt.Errorf("%w: this broker is not the source of a read replica: set --admin to a broker of the source", cluster.ErrInvalidRequest)
+			}
+			resumed, err := b.bucket.Resume(ctx)
+			if errors.Is(err, bucket.ErrPromoting) {
+				err = fmt.Errorf("%w: %w", cluster.ErrInvalidRequest, err)
+			}
+			return resumed, err
+		},
+	}
+}
+
+// OpenPromoted closes a read replica, and opens the promoted cluster on its data directory and at
+// its addresses. Call it when replica.Promotion.Restored() is closed.
+func OpenPromoted(ctx context.Context, replica *Broker, log *slog.Logger) (*Broker, error) {
+	cfg := replica.cfg
+	// The system may have chosen the ports.
+	cfg.KafkaAddr, cfg.AdminAddr = withPort(cfg.KafkaAddr, replica.KafkaAddr()), withPort(cfg.AdminAddr, replica.AdminAddr())
+	if err := errors.Join(stagePromotion(ctx, replica), replica.Close()); err != nil {
+		return nil, fmt.Errorf("promote: %w; start the read replica again, and run 'tidewater replica promote' again", err)
+	}
+	return Open(ctx, cfg, log)
+}
+
+// withPort returns the address at which a server listens if the configured one has port 0.
+func withPort(configured, listening string) string {
+	if _, port, _ := net.SplitHostPort(configured); port == "0" {
+		return listening
+	}
+	return configured
+}
+
+// stagePromotion disconnects the clients of a read replica, and saves what the promoted cluster
+// needs of it.
+func stagePromotion(ctx context.Context, b *Broker) error {
+	b.ready.Store(false)
+	closing, stop := context.WithTimeout(ctx, promoteCloseTimeout)
+	defer stop()
+	if err := b.kafka.Close(closing); err != nil {
+		return err
+	}
+	p := offline.Promotion{Report: *b.Promotion.Status().Report}
+	v := b.controller.View()
+	p.Report.OwnAccess = len(v.Credentials()) > 0 || len(v.Rules().All()) > 0
+	// A signal must not cost the groups their offsets.
+	reading, stop := context.WithTimeout(context.WithoutCancel(ctx), promoteGroupsTimeout)
+	defer stop()
+	mirror.SaveOffsets(reading, b.coordinators.Groups, &p)
+	return p.Stage(b.cfg.DataDir)
+}
+
+// restoreOffsets returns the step of a start that commits the offsets which groups had on the read
+// replica. p is nil unless a promote made the data directory.
+func restoreOffsets(b *Broker, p *offline.Promotion) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if p == nil || len(p.Offsets) == 0 {
+			return nil
+		}
+		spec := b.coordinatorTopic()
+		spec.Name, spec.ReplicationFactor = cluster.ConsumerOffsetsTopic, 1
+		if _, err := b.topics.CreateTopic(ctx, spec, false); err != nil && !errors.Is(err, cluster.ErrTopicExists) {
+			return fmt.Errorf("create %s: %w", spec.Name, err)
+		}
+		committing, stop := context.WithTimeout(ctx, promoteGroupsTimeout)
+		defer stop()
+		mirror.RestoreOffsets(committing, b.coordinators.Groups, p)
+		if err := ctx.Err(); err != nil {
+			return err // the next start tries again
+		}
+		return p.Save(b.cfg.DataDir)
+	}
+}
