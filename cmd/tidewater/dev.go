@@ -115,6 +115,15 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 	settle(cfg.Memory)
 	spareProcessor()
 	select {
+	case <-b.Promotion.Restored():
+		if b, err = broker.OpenPromoted(c.Context(), b, log); err != nil {
+			return err
+		}
+		fmt.Fprintln(c.OutOrStdout(), promotedBanner(b))
+	case <-c.Context().Done():
+	case <-b.Done():
+	}
+	select {
 	case <-c.Context().Done():
 		fmt.Fprintln(c.ErrOrStderr(), "shutting down")
 	case <-b.Done():

@@ -131,7 +131,9 @@ func markUsage(c *cobra.Command) {
 			}
 			return nil
 		}
-		c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+		if c.RunE == nil {
+			c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+		}
 		return
 	}
 	check := c.Args

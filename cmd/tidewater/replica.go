@@ -7,14 +7,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/broker"
+	"tidewater/broker/mirror"
 )
+
+const replicaAdminAddr = "127.0.0.1:9744"
 
 func replicaCommand() *cobra.Command {
 	cfg := broker.Default()
 	cfg.Replica = true
 	cfg.Build = buildName()
 	cfg.DataDir = "tidewater-replica"
-	cfg.KafkaAddr, cfg.AdminAddr, cfg.CatalogAddr = "127.0.0.1:9192", "127.0.0.1:9744", ""
+	cfg.KafkaAddr, cfg.AdminAddr, cfg.CatalogAddr = "127.0.0.1:9192", replicaAdminAddr, ""
 	var file string
 	c := &cobra.Command{
 		Use:   "replica --bucket URL",
@@ -22,7 +25,10 @@ func replicaCommand() *cobra.Command {
 		Long: `Run a read replica: a cluster that serves another cluster's topics from its bucket. It never
 contacts the source cluster, and read-only credentials for the bucket are enough. Consumers
 work as on the source, one to three seconds behind it; their groups belong to the replica.
-Produce requests fail.`,
+Produce requests fail.
+
+'tidewater replica promote' makes it the writable cluster. The same command line starts that
+cluster from then on; the settings for writing and catalog-addr take effect then.`,
 		Example: `  tidewater replica --bucket 's3://tidewater?endpoint=http://127.0.0.1:9000' \
       --bucket-access-key tidewater-readonly --bucket-secret-key tidewater`,
 		Args: cobra.NoArgs,
@@ -34,12 +40,21 @@ Produce requests fail.`,
 				return usageError{err}
 			}
 			return serve(c, cfg, func(w io.Writer, b *broker.Broker) {
+				if b.Promotion.Status().State == mirror.PromotionDone {
+					fmt.Fprintln(w, promotedBanner(b))
+					return
+				}
 				fmt.Fprintf(w, "read replica is ready: Kafka on %s, following %s\n", b.KafkaAddr(), cfg.Bucket)
 			})
 		},
 	}
 	brokerFlags(c.Flags(), &cfg)
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
-	hideFlags(c, "replica", "auto-create-topics", "default-partitions", "tail-every", "delete-grace")
+	hideFlags(c, "replica")
+	c.AddCommand(promoteCommand(), cancelPromoteCommand(), failbackCommand(), replayCommand())
 	return c
+}
+
+func promotedBanner(b *broker.Broker) string {
+	return fmt.Sprintf("promoted replica is ready: writable cluster %s, Kafka on %s", b.ClusterID(), b.KafkaAddr())
 }
