@@ -1,7 +1,8 @@
 // Command demo runs the main job from one end to the other on this machine, on
 // real input, and says at each step what it did and what it measured: produce,
 // keep in a bucket, trim and read cold, query as a table, follow as a read
-// replica, lose the cluster, restore it, and prove that log and table agree.
+// replica, lose the cluster, restore it, prove that log and table agree, and
+// promote the replica.
 //
 // It uses what a user would: the tidewater binary, a normal Kafka client
 // (franz-go) and the bucket's own S3 interface. Everything runs on loopback, in a
@@ -64,6 +65,7 @@ type demo struct {
 	dir       string
 	processes run.Group
 	broker    *run.Process // the newest
+	replica   *run.Process
 	ports     ports
 	log       *topicLog // what the producer knows of topic flights
 }
@@ -97,6 +99,7 @@ func play(ctx context.Context, binary string, keep bool) error {
 		{"The topic is a table", table},
 		{"A read replica from the bucket alone", replica},
 		{"kill -9 under load, delete the disk, restore from the bucket", disaster},
+		{"Promote the read replica, and lose nothing", promote},
 	}
 	for i, s := range steps {
 		fmt.Printf("\n%d. %s\n", i+1, s.title)

@@ -40,8 +40,8 @@ func (d *demo) cli(ctx context.Context, args ...string) (string, error) {
 // ports are where the demo's servers listen: the documented ports where they
 // are free, others where they are not.
 type ports struct {
-	s3, kafka, admin, catalog, replicaKafka, replicaAdmin string
-	lock                                                  *os.File // open as long as they are used
+	s3, kafka, admin, catalog, replicaKafka, replicaAdmin, replicaCatalog string
+	lock                                                                  *os.File // open as long as they are used
 }
 
 // freePorts chooses the ports. The documented ones are for one demo at a time, by a lock that ends
@@ -55,10 +55,10 @@ func freePorts() (ports, error) {
 	}
 	p.lock = lock
 	alone := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
-	if err := run.FreeAddrs(&p.s3, &p.kafka, &p.admin, &p.catalog, &p.replicaKafka, &p.replicaAdmin); err != nil || !alone {
+	if err := run.FreeAddrs(&p.s3, &p.kafka, &p.admin, &p.catalog, &p.replicaKafka, &p.replicaAdmin, &p.replicaCatalog); err != nil || !alone {
 		return p, err
 	}
-	for port, addr := range map[int]*string{9000: &p.s3, 9092: &p.kafka, 9644: &p.admin, 8181: &p.catalog, 9192: &p.replicaKafka, 9744: &p.replicaAdmin} {
+	for port, addr := range map[int]*string{9000: &p.s3, 9092: &p.kafka, 9644: &p.admin, 8181: &p.catalog, 9192: &p.replicaKafka, 9744: &p.replicaAdmin, 8281: &p.replicaCatalog} {
 		if run.IsFree(port) {
 			*addr = run.Loopback(port)
 		}

@@ -21,13 +21,7 @@ const followTimeout = 90 * time.Second
 
 // replica starts a second broker that knows only the bucket, and may not write it.
 func replica(ctx context.Context, d *demo) error {
-	p, err := d.spawn("replica", "replica", "--data-dir", filepath.Join(d.dir, "replica"), "--bucket", d.bucketURL(),
-		"--bucket-access-key", readOnlyAccessKey, "--bucket-secret-key", readOnlySecretKey,
-		"--kafka-addr", d.ports.replicaKafka, "--admin-addr", d.ports.replicaAdmin)
-	if err != nil {
-		return err
-	}
-	if err := p.Ready(ctx, d.ports.replicaAdmin, readyTimeout); err != nil {
+	if err := d.startReplica(ctx, readOnlyAccessKey, readOnlySecretKey); err != nil {
 		return err
 	}
 	if err := d.consumeReplica(ctx); err != nil {
@@ -52,6 +46,16 @@ func replica(ctx context.Context, d *demo) error {
 		return err
 	}
 	return d.replicaCannotWrite(ctx)
+}
+
+// startReplica runs `tidewater replica` with a key of the bucket.
+func (d *demo) startReplica(ctx context.Context, key, secret string, more ...string) (err error) {
+	args := []string{"replica", "--data-dir", filepath.Join(d.dir, "replica"), "--bucket", d.bucketURL(), "--bucket-access-key", key,
+		"--bucket-secret-key", secret, "--kafka-addr", d.ports.replicaKafka, "--admin-addr", d.ports.replicaAdmin}
+	if d.replica, err = d.spawn("replica", append(args, more...)...); err != nil {
+		return err
+	}
+	return d.replica.Ready(ctx, d.ports.replicaAdmin, readyTimeout)
 }
 
 // refusedProduce shows the error that a producer receives, including the message that most clients
