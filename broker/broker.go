@@ -428,6 +428,10 @@ func (b *Broker) openServers(ctx context.Context) error {
 	if b.tables != nil {
 		delay = b.tables.ProduceDelay
 	}
+	var tieredSizes func() map[record.PartitionID]logio.TieredSize
+	if b.bucket != nil {
+		tieredSizes = b.bucket.TieredSizes
+	}
 	var unregistered error
 	b.kafka, err = kafka.Open(kafka.Config{
 		Listeners: listeners, Authorizer: b.authorizer(), NodeID: b.cfg.NodeID, Log: b.log, Loggers: b.levels,
@@ -446,7 +450,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 		AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics },
 		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic, LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
 		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request,
-		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay,
+		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay, DiskDelay: b.dataDirs.ProduceDelay, TieredSizes: tieredSizes,
 		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(), ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 	})
 	if unregistered != nil {

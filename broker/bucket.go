@@ -144,4 +144,5 @@ func (b *Broker) runBucket() {
 	}
 	b.run("freeing", b.parts.FreeSpace)
 	b.run("pacer", b.pacer.Run)
+	b.run("early sealing", replicas.EarlySealing{Set: b.parts}.Run)
 }

@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/datadir"
 	"tidewater/broker/multiraft"
 	"tidewater/broker/peer"
+	"tidewater/broker/replicas"
 	"tidewater/broker/rpc"
 	"tidewater/internal/record"
 )
@@ -264,6 +265,7 @@ func (b *Broker) openCalls(context.Context) error {
 		b.network.Handle(rpc.Ends.Answer(b.bucket.AnswerEnds))
 		b.network.Handle(rpc.Table.Answer(b.bucket.AnswerEnds))
 		b.network.Handle(rpc.Reach.Answer(b.bucket.AnswerReach))
+		b.network.Handle(rpc.Hurry.Answer(replicas.EarlySealing{Set: b.parts}.Hurry))
 	}
 	return nil
 }

@@ -37,13 +37,7 @@ type ledLog struct {
 
 // ledHere returns the tiered logs that this broker leads.
 func (b *Bucket) ledHere() (logs []ledLog) {
-	b.mu.Lock()
-	parts := make([]archived, 0, len(b.parts))
-	for _, a := range b.parts {
-		parts = append(parts, a)
-	}
-	b.mu.Unlock()
-	for _, a := range parts {
+	for _, a := range b.hosted() {
 		if o, leading := a.p.Marks(); leading {
 			logs = append(logs, ledLog{a.p.ID(), o.HighWatermark, max(b.ownEnd(a.p.ID()), o.Archived, o.LogStart)})
 		}

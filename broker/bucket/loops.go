@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -94,7 +95,7 @@ func (b *Bucket) Metrics() metrics.Collector {
 			return 0
 		}),
 	}
-	return append(append(c, b.lag.metrics()...), b.metadata.metrics()...)
+	return slices.Concat(c, b.lag.metrics(), b.metadata.metrics(), b.sizeMetrics())
 }
 
 // Loops returns what has to run while the broker uploads to the bucket. Each loop ends with its

@@ -62,7 +62,7 @@ type produceCall struct {
 	begun           time.Time
 	topics          []producedTopic
 	parts           []producedPartition // of all topics, in order
-	delay           time.Duration       // the longest that Config.ProduceDelay returned; the reader's
+	delay           time.Duration       // the longest of Config.ProduceDelay and DiskDelay; the reader's
 
 	mu        sync.Mutex // guards what follows and parts' results
 	pending   int        // appends without an answer
@@ -79,8 +79,9 @@ type producedTopic struct {
 type producedPartition struct {
 	partition  int32
 	records    []byte
-	log        Partition   // nil if the partition was refused, or its log has the records
-	topic      string      // its name
+	log        Partition // nil if the partition was refused, or its log has the records
+	topic      string    // its name
+	topicID    record.TopicID
 	guard      logio.Guard // of a transactional batch
 	repeated   bool        // the request had it before
 	answered   bool
@@ -133,7 +134,7 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 		call.finish(i, logio.AppendResult{Err: refuse(kerr.InvalidRequest, fmt.Sprintf("partition %d is in the request more than once", p.partition))})
 		return false
 	}
-	log, name, err := s.producible(r, call.acks, t, p.partition)
+	log, topic, err := s.producible(r, call.acks, t, p.partition)
 	if err == nil {
 		err = checkRecords(r.version, p.records)
 	}
@@ -141,7 +142,7 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 		call.finish(i, logio.AppendResult{Err: err})
 		return false
 	}
-	p.log, p.topic = log, name
+	p.log, p.topic, p.topicID = log, topic.name, topic.id
 	return record.Batch(p.records).Transactional()
 }
 
@@ -157,6 +158,9 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 	if s.cfg.ProduceDelay != nil {
 		call.delay = max(call.delay, s.cfg.ProduceDelay(p.topic, int(record.Batch(p.records).RecordCount())))
 	}
+	if s.cfg.DiskDelay != nil {
+		call.delay = max(call.delay, s.cfg.DiskDelay(record.PartitionID{Topic: p.topicID, Partition: p.partition}, len(p.records)))
+	}
 	log.Append(logio.AppendRequest{
 		Batch:  record.Batch(p.records),
 		Acks:   call.acks,
@@ -167,22 +171,22 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 }
 
 // producible returns the log to append to.
-func (s *Server) producible(r *request, acks logio.Acks, t producedTopic, partition int32) (log Partition, name string, err error) {
+func (s *Server) producible(r *request, acks logio.Acks, t producedTopic, partition int32) (log Partition, topic topicRef, err error) {
 	if r.version < produceVersionMin {
-		return nil, "", refuse(kerr.UnsupportedVersion, fmt.Sprintf("Produce v%d is not supported, the oldest supported version is v%d", r.version, produceVersionMin))
+		return nil, topic, refuse(kerr.UnsupportedVersion, fmt.Sprintf("Produce v%d is not supported, the oldest supported version is v%d", r.version, produceVersionMin))
 	}
-	topic, err := s.resolveFor(r, auth.Write, t.name, t.id, r.version >= produceIDsMin)
+	topic, err = s.resolveFor(r, auth.Write, t.name, t.id, r.version >= produceIDsMin)
 	if err != nil {
-		return nil, "", err
+		return nil, topic, err
 	}
 	if acks < logio.AcksAll || acks > logio.AcksLeader {
-		return nil, "", refuse(kerr.InvalidRequiredAcks, fmt.Sprintf("acks is %d, want -1, 0 or 1", acks))
+		return nil, topic, refuse(kerr.InvalidRequiredAcks, fmt.Sprintf("acks is %d, want -1, 0 or 1", acks))
 	}
 	if topic.internal {
-		return nil, "", refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", topic.name))
+		return nil, topic, refuse(kerr.InvalidTopicException, fmt.Sprintf("topic %s is internal: clients cannot write to it", topic.name))
 	}
 	log, err = s.partition(topic, partition)
-	return log, topic.name, err
+	return log, topic, err
 }
 
 // checkRecords checks everything about a client's records that can be checked without decoding

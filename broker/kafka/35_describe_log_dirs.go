@@ -17,6 +17,8 @@ import (
 //     is listed with KAFKA_STORAGE_ERROR.
 //   - A replica that moves to another directory (AlterReplicaLogDirs) is listed in
 //     both: there as a future one, with what was copied.
+//   - The protocol has no field for sizes in the bucket. A client that sets
+//     logio.TieredSizeTag in its request gets them under that tag.
 //
 // Versions: v2 flexible; v3 error code on top; v4 total and usable bytes.
 func (s *Server) describeLogDirs(_ context.Context, r *request, m *kmsg.DescribeLogDirsRequest) kmsg.Response {
@@ -40,11 +42,17 @@ func (s *Server) describeLogDirs(_ context.Context, r *request, m *kmsg.Describe
 			asked[t.Topic][p] = true
 		}
 	}
+	var tiered map[record.PartitionID]logio.TieredSize
+	m.UnknownTags.Each(func(tag uint32, _ []byte) {
+		if tag == logio.TieredSizeTag && s.cfg.TieredSizes != nil {
+			tiered = s.cfg.TieredSizes()
+		}
+	})
 	for _, d := range s.cfg.LogDirs() {
 		rd := kmsg.NewDescribeLogDirsResponseDir()
 		rd.Dir, rd.TotalBytes, rd.UsableBytes = d.Path, d.TotalBytes, d.UsableBytes
 		rd.ErrorCode, _ = s.code(r, d.Err)
-		rd.Topics = s.logDirTopics(d, asked)
+		rd.Topics = s.logDirTopics(d, asked, tiered)
 		resp.Dirs = append(resp.Dirs, rd)
 	}
 	return resp
@@ -52,7 +60,7 @@ func (s *Server) describeLogDirs(_ context.Context, r *request, m *kmsg.Describe
 
 // logDirTopics lists the partitions of a directory that were asked for; nil
 // asks for all.
-func (s *Server) logDirTopics(d logio.LogDir, asked map[string]map[int32]bool) []kmsg.DescribeLogDirsResponseDirTopic {
+func (s *Server) logDirTopics(d logio.LogDir, asked map[string]map[int32]bool, tiered map[record.PartitionID]logio.TieredSize) []kmsg.DescribeLogDirsResponseDirTopic {
 	var out []kmsg.DescribeLogDirsResponseDirTopic
 	for _, t := range s.cfg.View().Topics() {
 		partitions := asked[t.Name]
@@ -72,6 +80,8 @@ func (s *Server) logDirTopics(d logio.LogDir, asked map[string]map[int32]bool) [
 			rp.Partition, rp.Size = p, size
 			if !here {
 				rp.Size, rp.OffsetLag, rp.IsFuture = future.Bytes, future.Lag, true
+			} else if size, ok := tiered[id]; ok {
+				rp.UnknownTags.Set(logio.TieredSizeTag, size.Encode())
 			}
 			rt.Partitions = append(rt.Partitions, rp)
 		}

@@ -103,7 +103,7 @@ func (u *use) throttleMs() int32 {
 func (c *conn) throttleProduce(x *exchange) {
 	x.use.throttle(quota.ProducerBytes, x.use.take(quota.ProducerBytes, float64(x.bytes)))
 	x.use.throttle(quota.RequestTime, x.use.takeTime())
-	// A topic can slow its producers, too. Clients see no difference to a quota.
+	// A table or a disk can slow producers, too. Clients see no difference to a quota.
 	if x.produce.delay > 0 {
 		if x.use == nil {
 			x.use = &use{s: c.s}

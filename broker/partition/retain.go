@@ -189,6 +189,10 @@ func (s *sized) above(o record.Offset) int64 {
 	return n
 }
 
+// localSealBytesMin is the smallest segment that is sealed for local.retention.bytes, so that a
+// target near 0 does not make tiny objects.
+const localSealBytesMin = 16 << 20
+
 // trimLocal deletes segments from this disk: those below the committed log start and, for a tiered
 // topic, those that local retention does not keep.
 func (p *Partition) trimLocal(s *topicconfig.Settings) error {
@@ -218,6 +222,10 @@ func (p *Partition) trim(s *topicconfig.Settings) error {
 			local = min(local, o.Archived)
 		}
 		target = max(target, local)
+		// An open segment may grow far beyond the target, and only a sealed one can go.
+		if in, ok := p.segments.Active(); ok && s.LocalRetentionBytes >= 0 && in.PayloadBytes >= max(s.LocalRetentionBytes, localSealBytesMin) {
+			p.Seal()
+		}
 	}
 	return p.removeBefore(infos, min(target, stable))
 }

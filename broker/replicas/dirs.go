@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
@@ -26,7 +28,11 @@ type Dir struct {
 	// pending are the replicas in which records may wait for the segments loop.
 	pending replicaSet
 	space   space
-	freeing loglimit.Repeated // of freeSpace
+	brake   brake
+	freeing loglimit.Repeated // of FreeSpace
+	// freedLogged is when FreeSpace last logged that it removed segments, freeFailed when it last
+	// failed.
+	freedLogged, freeFailed time.Time
 }
 
 // Free returns the free bytes of the file system, -1 if they are unknown.
@@ -57,6 +63,8 @@ type Dirs struct {
 	interrupted []dirmove.Interrupted
 	dead        chan error        // gets the error of the first journal that fails
 	memory      *multiraft.Memory // of the entries in all directories, nil until Start
+	// braking is true while a directory limits its producers, so that other requests take no lock.
+	braking atomic.Bool
 
 	mu sync.RWMutex // guards what follows
 	// at has the directory of each replica, and held the number of replicas in each directory.

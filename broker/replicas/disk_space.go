@@ -19,8 +19,9 @@ import (
 //
 //	free          what happens
 //	───────────   ─────────────────────────────────────────────────────────────────
-//	below 15 %    chunks of the bucket's cache, then segments that the bucket has, are removed (free_space.go)
-//	below 10 %    the broker reports the disk as nearly full
+//	below 15 %    chunks of the bucket's cache, then segments that the bucket has, are removed (free_space.go);
+//	              if few of them are left, open segments are sealed and uploaded (seal_early.go)
+//	below 10 %    the broker reports the disk as nearly full, and slows producers (slow_producers.go)
 //	below 2 %     the disk counts as full, as it does when a write found no space:
 //	              other brokers lead its partitions (broker/cluster/space.go)
 //
@@ -30,8 +31,9 @@ const (
 	nearlyShare, nearlyBytesMax = 0.10, 32 << 30
 	fullShare, fullBytesMax     = 0.02, 2 << 30
 
-	// spaceEvery is how often the free space is read.
-	spaceEvery = time.Second
+	// spaceEvery is how often the free space is read. Fast producers write some tens of megabytes
+	// in this time, which a small disk must have between two limits.
+	spaceEvery = 100 * time.Millisecond
 	// fullFor is how long a disk counts as full after a write found no space: partitions
 	// write again at least once a second while records wait for it.
 	fullFor = 3 * time.Second
@@ -96,11 +98,21 @@ func (s *space) state(now time.Time) cluster.Space {
 	return cluster.SpaceEnough
 }
 
-// lacks returns how many bytes should be freed, 0 if none.
-func (s *space) lacks() int64 {
+// read returns the free and total bytes at the last look.
+func (s *space) read() (free, total int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return max(TightBytes(s.total)-s.free, 0)
+	return s.free, s.total
+}
+
+// lacks returns how many bytes should be freed, 0 if none. That is a tenth of the limit more than
+// needed: the disk of an endless topic stays at its limit, and each round lists all its segments.
+func (s *space) lacks() int64 {
+	free, total := s.read()
+	if tight := TightBytes(total); free < tight {
+		return tight + tight/10 - free
+	}
+	return 0
 }
 
 // problem describes a disk that is full or nearly full, and returns "" for others.
@@ -113,17 +125,22 @@ func (s *space) problem(now time.Time) string {
 	case full:
 		return "is full: " + left + "; produce to partitions led there fails, and other brokers take over those that have a replica with disk space"
 	case s.free < s.bound(nearlyShare, nearlyBytesMax):
-		return "is nearly full: " + left
+		return fmt.Sprintf("is nearly full: %s; producers of partitions led there are limited to %d KiB/s", left, producerLimit(s.free, s.total)>>10)
 	}
 	return ""
 }
 
-// watchSpace reads the free space of all data directories.
+// watchSpace reads the free space of all data directories, and sets their limits for producers.
 func (ds *Dirs) watchSpace(ctx context.Context) error {
 	return loop.Every(ctx, spaceEvery, func() {
+		braking := false
 		for _, d := range ds.all {
 			d.look(time.Now())
+			limit := producerLimit(d.space.read())
+			d.brake.limit.Store(limit)
+			braking = braking || limit > 0
 		}
+		ds.braking.Store(braking)
 	})
 }
 
@@ -164,7 +181,7 @@ func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 	for _, d := range ds.all {
 		if what := d.space.problem(now); what != "" {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("the disk of data directory %s %s", d.Path, what),
-				Remedy: "enlarge the disk or remove other files from it; or lower retention.ms or retention.bytes of large topics ('tidewater topic alter'); or add a broker, which takes over some of the partitions"})
+				Remedy: "enlarge the disk or remove other files from it; or let uploads catch up, if tidewater_topic_upload_waiting_bytes is high; or lower retention.ms or retention.bytes of large topics ('tidewater topic alter'); or add a broker, which takes over some of the partitions"})
 		}
 	}
 	return out

@@ -14,6 +14,7 @@
 //	sync.go, sweep.go  open, configure and remove replicas until they match the view
 //	move.go            the queue of moves between data directories; package dirmove has the protocol
 //	jobs.go            the loops that write segments, apply retention, repair, compact and free space
+//	disk_space.go      what happens as a disk fills, and the files that do it
 //	transfer.go        give leadership to other brokers, for a shutdown or a move
 //	catch_up.go        when a broker that has started may be called ready
 //

@@ -10,13 +10,19 @@ import (
 	"tidewater/broker/partition"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
+	"tidewater/internal/record"
 )
 
 const (
 	// freeEvery is how often the loop checks the free space. freeTimeout limits one round, which
 	// asks the bucket for each segment whether it has it.
-	freeEvery   = time.Second
+	freeEvery   = 2 * spaceEvery
 	freeTimeout = time.Minute
+	// freeRetryAfter is the pause after a round that failed, so that the bucket is not asked in
+	// vain several times a second. freeLogEvery is the pause between two lines about removed
+	// segments.
+	freeRetryAfter = time.Second
+	freeLogEvery   = 10 * time.Minute
 )
 
 // FreeSpace frees local disk space while a data directory runs short of it: first chunks of
@@ -25,50 +31,93 @@ const (
 // It has its own loop because it waits for the bucket.
 func (ps *Set) FreeSpace(ctx context.Context) error {
 	return loop.Every(ctx, freeEvery, func() {
-		for i, d := range ps.dirs.all {
-			need := d.space.lacks()
-			if i == 0 && need > 0 { // the cache is in the first directory
-				need -= ps.cfg.Bucket.FreeCache(need)
-			}
-			if need <= 0 {
-				continue
-			}
-			round, stop := context.WithTimeout(ctx, freeTimeout)
-			freed, err := ps.FreeSegments(round, d, need)
-			stop()
-			if freed > 0 {
-				d.space.freed.Add(freed)
-				ps.cfg.Log.Info("disk space is low; removed local segments that are in the bucket", "dir", d.Path, "bytes", freed)
-			}
-			if d.freeing.Worth(err, time.Now()) && err != nil && ctx.Err() == nil {
-				ps.cfg.Log.Warn("disk space is low, but removing local segments failed; retrying", "dir", d.Path, "error", err)
+		for _, d := range ps.dirs.all {
+			if d.space.lacks() > 0 && time.Since(d.freeFailed) >= freeRetryAfter {
+				freeIn(ctx, ps, d)
 			}
 		}
 	})
+}
+
+// freeIn is one round of FreeSpace in a directory.
+func freeIn(ctx context.Context, ps *Set, d *Dir) {
+	d.look(time.Now()) // the last look may be from before the last round
+	need := d.space.lacks()
+	if d == ps.dirs.all[0] && need > 0 { // the cache is in the first directory
+		need -= ps.cfg.Bucket.FreeCache(need)
+	}
+	if need <= 0 {
+		return
+	}
+	round, stop := context.WithTimeout(ctx, freeTimeout)
+	defer stop()
+	freed, err := ps.FreeSegments(round, d, need)
+	d.space.freed.Add(freed)
+	now := time.Now()
+	if freed > 0 && now.Sub(d.freedLogged) >= freeLogEvery {
+		d.freedLogged = now
+		ps.cfg.Log.Info("disk space is low; removed local segments that are in the bucket", "dir", d.Path, "bytes", freed, "bytes_since_start", d.Freed())
+	}
+	if err != nil {
+		d.freeFailed = now
+	}
+	if d.freeing.Worth(err, now) && err != nil && ctx.Err() == nil {
+		ps.cfg.Log.Warn("disk space is low, but removing local segments failed; retrying", "dir", d.Path, "error", err)
+	}
 }
 
 // spare is a segment that can be removed from the disk, since the bucket has it.
 type spare struct {
 	of *Replica
 	partition.Spare
+	// unread: a table has yet to read its records from this replica.
+	unread bool
 }
 
 // FreeSegments removes segments that the bucket has, the oldest first whichever topic they
-// belong to, until need bytes are free.
+// belong to, until need bytes are free. Segments that a table has yet to read go last: the table
+// then reads them from the bucket, which is slower.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
 	var spares []spare
 	for _, h := range ps.In(d) {
+		own := h.Spares()
+		if len(own) == 0 {
+			continue
+		}
 		newest := int64(0)
-		for _, s := range h.Spares() {
+		tableEnd, read := tableEndIn(ps, h)
+		for _, s := range own {
 			// A partition gives up its segments from the front, so none is older than the one
 			// before.
 			newest = max(newest, s.Newest)
 			s.Newest = newest
-			spares = append(spares, spare{h, s})
+			spares = append(spares, spare{h, s, read && s.Next > tableEnd})
 		}
 	}
-	slices.SortStableFunc(spares, func(x, y spare) int { return cmp.Compare(x.Newest, y.Newest) })
+	slices.SortStableFunc(spares, compareSpares)
 	return freeOldest(ctx, spares, need, func(s spare) (int64, error) { return s.of.FreeBefore(ctx, s.Next) })
+}
+
+// compareSpares orders segments as they are removed.
+func compareSpares(x, y spare) int {
+	switch {
+	case x.unread == y.unread:
+		return cmp.Compare(x.Newest, y.Newest)
+	case x.unread:
+		return 1
+	}
+	return -1
+}
+
+// tableEndIn returns the offset from which a table will read this replica, and false if none does.
+// A table reads from the broker that writes it, which leads partition 0, or from a partition's
+// leader.
+func tableEndIn(ps *Set, h *Replica) (record.Offset, bool) {
+	writer, _ := ps.Leader(record.PartitionID{Topic: h.ID().Topic})
+	if ps.cfg.Pin == nil || writer != ps.cfg.Node && !h.Leadership().Leading {
+		return 0, false
+	}
+	return ps.cfg.Pin(h.ID())
 }
 
 // freeErrorsMax limits the errors that one round reports.

@@ -3,6 +3,7 @@ package replicas
 import (
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"tidewater/broker/partition"
 	"tidewater/internal/metrics"
@@ -60,6 +61,8 @@ func (ds *Dirs) metrics() metrics.Collector {
 		metrics.Gauges("data_dir_total_bytes", "Size of a data directory's file system.", dir, each(func(d *Dir) float64 { return float64(d.Total()) })),
 		metrics.Gauges("data_dir_full", "1 while a data directory's disk is full, so that other brokers lead its partitions.", dir, each(func(d *Dir) float64 { return metrics.Flag(d.Full()) })),
 		metrics.Counters("data_dir_freed_bytes_total", "Bytes of segments that were removed from a data directory because its disk ran short of space and the bucket has them.", dir[0], each(func(d *Dir) float64 { return float64(d.Freed()) })),
+		metrics.Gauges("data_dir_producer_limit_bytes", "Bytes per second that producers may write to the partitions led in a data directory whose disk is nearly full; 0 if there is no limit.", dir, each(func(d *Dir) float64 { return float64(d.brake.limit.Load()) })),
+		metrics.Counters("data_dir_producer_delay_seconds_total", "Time during which producers had to wait because a data directory's disk was nearly full.", dir[0], each(func(d *Dir) float64 { return time.Duration(d.brake.delayed.Load()).Seconds() })),
 		metrics.Gauges("data_dir_replicas", "Replicas of partitions in a data directory.", dir, each(func(d *Dir) float64 { return float64(ds.Replicas(d)) })),
 		metrics.Gauges("data_dir_direct_io", "1 if a data directory is used without the page cache.", dir, each(func(d *Dir) float64 { return metrics.Flag(d.Disk.Direct()) })),
 		metrics.Gauges("data_dir_journal_full", "1 while the journal of a data directory refuses entries.", dir, each(func(d *Dir) float64 { return metrics.Flag(d.Host.Stats().Full) })),

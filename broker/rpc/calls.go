@@ -56,6 +56,9 @@ var (
 	// Maintain has the broker that writes a table do a maintenance job: the names of Freshen, then the
 	// job as JSON. The answer is its report as JSON.
 	Maintain = Call[[]string, []byte]{0x52, names, raw}
+	// Hurry asks a leader to upload its partitions up to the ends of the marks, since the asking
+	// broker's disk runs short of space.
+	Hurry = Call[EndsRequest, None]{0x58, endsRequest, none}
 )
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -8,9 +9,14 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/logio"
 )
 
 func topicCommand() *cobra.Command {
@@ -133,18 +139,24 @@ func topicDescribe() *cobra.Command {
 	return &cobra.Command{
 		Use:               "describe NAME",
 		ValidArgsFunction: completeTopics,
-		Short:             "Show a topic's partitions with their offsets, and its properties",
+		Short:             "Show a topic's partitions with their offsets and sizes, and its properties",
 		Args:              cobra.ExactArgs(1),
-		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, args []string) error {
-			if err := describePartitions(c, adm, args[0]); err != nil {
+		RunE: func(c *cobra.Command, args []string) error {
+			k, err := client(c)
+			if err != nil {
 				return err
 			}
-			return describeProperties(c, adm, args[0])
-		}),
+			defer k.Close()
+			if err := describePartitions(c, k, args[0]); err != nil {
+				return err
+			}
+			return describeProperties(c, kadm.NewClient(k), args[0])
+		},
 	}
 }
 
-func describePartitions(c *cobra.Command, adm *kadm.Client, name string) error {
+func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
+	adm := kadm.NewClient(k)
 	topics, err := adm.ListTopicsWithInternal(c.Context(), name)
 	if err != nil {
 		return fmt.Errorf("describe topic %s: %w", name, err)
@@ -160,18 +172,90 @@ func describePartitions(c *cobra.Command, adm *kadm.Client, name string) error {
 	if err != nil {
 		return fmt.Errorf("list end offsets of %s: %w", name, err)
 	}
-	r, err := newRows(c, "Partition", "Leader", "Epoch", "Replicas", "Log start", "High watermark")
+	sizes := partitionSizes(c.Context(), k, topics[name])
+	r, err := newRows(c, "Partition", "Leader", "Epoch", "Replicas", "Log start", "High watermark", "Local bytes", "Bucket bytes", "Waiting bytes")
 	if err != nil {
 		return err
 	}
 	for _, p := range topics[name].Partitions.Sorted() {
 		start, _ := starts.Lookup(name, p.Partition)
 		end, _ := ends.Lookup(name, p.Partition)
-		if err := r.add(p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, start.Offset, end.Offset); err != nil {
+		size := sizes[p.Partition]
+		if err := r.add(p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, start.Offset, end.Offset, size.local, size.bucket, size.waiting); err != nil {
 			return err
 		}
 	}
 	return r.then(c)
+}
+
+// partitionSize is where the bytes of a partition are, as its leader reports it.
+type partitionSize struct{ local, bucket, waiting knownBytes }
+
+// knownBytes is a size that may be missing: "-" in a table, null in JSON.
+type knownBytes struct {
+	bytes int64
+	known bool
+}
+
+func (b knownBytes) String() string {
+	if !b.known {
+		return "-"
+	}
+	return fmt.Sprint(b.bytes)
+}
+
+// MarshalJSON implements json.Marshaler.
+func (b knownBytes) MarshalJSON() ([]byte, error) {
+	if !b.known {
+		return []byte("null"), nil
+	}
+	return []byte(b.String()), nil
+}
+
+// sizesTimeout limits the wait for the leaders' sizes.
+const sizesTimeout = 5 * time.Second
+
+// partitionSizes asks the leaders for the sizes of a topic's partitions. Sizes are missing if a
+// leader does not answer, or if the user may describe the topic but not the cluster.
+func partitionSizes(ctx context.Context, k *kgo.Client, t kadm.TopicDetail) map[int32]partitionSize {
+	ctx, stop := context.WithTimeout(ctx, sizesTimeout)
+	defer stop()
+	led := map[int32][]int32{}
+	for _, p := range t.Partitions {
+		if p.Leader >= 0 {
+			led[p.Leader] = append(led[p.Leader], p.Partition)
+		}
+	}
+	sizes := map[int32]partitionSize{}
+	for leader, partitions := range led {
+		req := kmsg.NewPtrDescribeLogDirsRequest()
+		req.Topics = []kmsg.DescribeLogDirsRequestTopic{{Topic: t.Topic, Partitions: partitions}}
+		req.UnknownTags.Set(logio.TieredSizeTag, nil)
+		resp, err := req.RequestWith(ctx, k.Broker(int(leader)))
+		if err != nil {
+			continue
+		}
+		for _, dir := range resp.Dirs {
+			for _, topic := range dir.Topics {
+				for _, p := range topic.Partitions {
+					if !p.IsFuture {
+						sizes[p.Partition] = sizeOf(&p)
+					}
+				}
+			}
+		}
+	}
+	return sizes
+}
+
+func sizeOf(p *kmsg.DescribeLogDirsResponseDirTopicPartition) partitionSize {
+	size := partitionSize{local: knownBytes{p.Size, true}}
+	p.UnknownTags.Each(func(tag uint32, value []byte) {
+		if s, ok := logio.DecodeTieredSize(value); ok && tag == logio.TieredSizeTag {
+			size.bucket, size.waiting = knownBytes{s.BucketBytes, s.BucketBytes >= 0}, knownBytes{s.WaitingBytes, true}
+		}
+	})
+	return size
 }
 
 func describeProperties(c *cobra.Command, adm *kadm.Client, name string) error {

@@ -98,6 +98,7 @@ type Partition struct {
 	mu        sync.Mutex
 	number    uint64        // newest manifest known here
 	end       record.Offset // its end
+	bytes     int64         // of the batches that it names
 	open      bool          // number and end are valid for the term that this broker leads
 	settled   bool          // see Settled
 	repairAll bool          // see RepairObjects
@@ -145,6 +146,17 @@ func (p *Partition) Manifest() (number uint64, end record.Offset, known bool) {
 	return p.number, p.end, p.open
 }
 
+// Bytes returns the size of the batches that the newest manifest names, or -1 until it was read in
+// the term that this broker leads.
+func (p *Partition) Bytes() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.open {
+		return -1
+	}
+	return p.bytes
+}
+
 // Settled reports whether the manifests in the bucket name every object that they should. While a
 // manifest may be on its way, or if manifests were lost, an object that none names may still be
 // needed, however old it is. A new leader has to complete a run first.
@@ -164,7 +176,11 @@ func (p *Partition) publish() {
 		p.current = p.w.Current()
 	}
 	if p.open {
-		p.number, p.end = p.w.Current().Number, p.w.Current().End
+		m := p.w.Current()
+		if m.Number != p.number || m.End != p.end {
+			p.bytes = m.Bytes()
+		}
+		p.number, p.end = m.Number, m.End
 	}
 }
 

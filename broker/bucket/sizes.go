@@ -1,0 +1,67 @@
+package bucket
+
+import (
+	"maps"
+	"slices"
+
+	"tidewater/broker/partition"
+	"tidewater/internal/logio"
+	"tidewater/internal/metrics"
+	"tidewater/internal/record"
+)
+
+// TieredSizes returns where the bytes are of each tiered partition that this broker leads. It asks
+// the bucket nothing.
+func (b *Bucket) TieredSizes() map[record.PartitionID]logio.TieredSize {
+	sizes := map[record.PartitionID]logio.TieredSize{}
+	for _, a := range b.hosted() {
+		if _, leading := a.p.Marks(); leading {
+			sizes[a.p.ID()] = logio.TieredSize{BucketBytes: -1, WaitingBytes: partition.UsageOf(a.p).WaitingBytes}
+		}
+	}
+	for _, led := range b.archives.List() {
+		id := led.Archive.Dir().ID
+		if size, ok := sizes[id]; ok {
+			size.BucketBytes = led.Archive.Bytes()
+			sizes[id] = size
+		}
+	}
+	return sizes
+}
+
+// hosted returns the partitions that belong in the bucket, in no order.
+func (b *Bucket) hosted() []archived {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Collect(maps.Values(b.parts))
+}
+
+// sizeMetrics returns the sizes of tiered topics.
+func (b *Bucket) sizeMetrics() metrics.Collector {
+	byTopic := func(size func(archived) int64) []metrics.Sample {
+		sums := map[string]int64{}
+		for _, a := range b.hosted() {
+			sums[a.topic] += size(a)
+		}
+		var out []metrics.Sample
+		for topic, sum := range sums { // a scrape sorts them
+			out = append(out, metrics.Of(float64(sum), topic))
+		}
+		return out
+	}
+	ofLed := func(size func(logio.TieredSize) int64) func() []metrics.Sample {
+		return func() []metrics.Sample {
+			sizes := b.TieredSizes()
+			return byTopic(func(a archived) int64 { return size(sizes[a.p.ID()]) })
+		}
+	}
+	topic := []string{"topic"}
+	return metrics.Collector{
+		metrics.Gauges("topic_local_bytes", "Bytes of a tiered topic on this broker's disks, those of followers included.", topic,
+			func() []metrics.Sample { return byTopic(func(a archived) int64 { return a.p.LocalBytes() }) }),
+		metrics.Gauges("topic_bucket_bytes", "Bytes of a tiered topic's segments in the bucket, in the partitions that this broker leads.", topic,
+			ofLed(func(s logio.TieredSize) int64 { return max(s.BucketBytes, 0) })),
+		metrics.Gauges("topic_upload_waiting_bytes", "Bytes of a tiered topic that are in no segment of the bucket yet and so cannot leave the disk, in the partitions that this broker leads.", topic,
+			ofLed(func(s logio.TieredSize) int64 { return s.WaitingBytes })),
+	}
+}

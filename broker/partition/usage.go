@@ -1,0 +1,61 @@
+package partition
+
+import "tidewater/internal/record"
+
+// Usage says what a replica keeps on its disk, and how much of that the bucket has.
+//
+//	├──── sealed ────┼──── sealed ────┼──── open ────┼─ in no segment yet ─┤
+//	├──── Spare ─────┤      ▲ Archived ▲ SealedEnd
+//	                        ├───────────────── Waiting ────────────────────┤
+type Usage struct {
+	// Uploads is true if the topic's segments go to the bucket.
+	Uploads bool
+	// LocalBytes is Partition.LocalBytes. SpareBytes is the part in sealed segments that the bucket
+	// has, and OpenBytes the part in the active segment.
+	LocalBytes, SpareBytes, OpenBytes int64
+	// WaitingBytes are the batches of a tiered topic that are in no segment of the bucket yet. For
+	// a segment of which the bucket has a part, they are estimated from its offsets.
+	WaitingBytes int64
+	// Archived and SealedEnd are the exclusive ends of the segments in the bucket, and of the
+	// sealed ones on this disk. SealedEnd is 0 if there are none.
+	Archived, SealedEnd record.Offset
+}
+
+// UsageOf returns what a replica keeps on its disk. It reads nothing from disk or bucket.
+func UsageOf(p *Partition) Usage {
+	p.mu.Lock()
+	tiered, o, pending := p.settings.Tiered, p.offsets(), p.tail.pendingBytes
+	p.mu.Unlock()
+	u := Usage{Uploads: tiered, LocalBytes: pending, WaitingBytes: pending, Archived: o.Archived}
+	stored := max(o.Archived, o.LogStart) // deleted records are not uploaded
+	for _, in := range p.segments.Segments() {
+		u.LocalBytes += in.Bytes
+		switch {
+		case in.Base == in.Next:
+			continue
+		case in.Sealed:
+			u.SealedEnd = in.Next
+		default:
+			u.OpenBytes = in.Bytes
+		}
+		if in.Next > stored {
+			share := float64(in.Next-max(in.Base, stored)) / float64(in.Next-in.Base)
+			u.WaitingBytes += int64(share * float64(in.PayloadBytes))
+		} else if in.Sealed {
+			u.SpareBytes += in.Bytes
+		}
+	}
+	if !tiered {
+		u.SpareBytes, u.WaitingBytes = 0, 0
+	}
+	return u
+}
+
+// Hurry makes the leader upload the records below end soon, since a replica needs their disk space.
+// Replicas seal at different offsets, so the leader may still have them in its active segment.
+// Calling Hurry again with the same end seals no further segment.
+func Hurry(p *Partition, end record.Offset) {
+	if u := UsageOf(p); u.Uploads && max(u.Archived, u.SealedEnd) < end {
+		p.Seal()
+	}
+}
