@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
 	"tidewater/broker/offline"
+	"tidewater/broker/partition"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -36,7 +37,7 @@ func (n *node) untilInBucket() {
 			if err != nil {
 				return err
 			}
-			if h.Tiered() && ends[h.ID()] < o.HighWatermark {
+			if h.Tiered() && !partition.CopyDisabled(h.Partition) && ends[h.ID()] < o.HighWatermark {
 				return fmt.Errorf("cut %d holds %s to %d of %d", cut.Number, h.Name(), ends[h.ID()], o.HighWatermark)
 			}
 		}

@@ -37,6 +37,8 @@ type Config struct {
 	InUse     bool
 	SaveInUse func() error
 
+	// Properties are those that the broker started with, under Kafka's names.
+	Properties map[string]string
 	// TailEvery is the pause between two tail objects. DeleteGrace is how long retired objects stay.
 	TailEvery, DeleteGrace time.Duration
 	// Disk has the cache of bucket objects in CacheDir, with up to CacheBytes. FreeBytesMin of the
@@ -84,6 +86,7 @@ type Bucket struct {
 	archives archive.Set
 	// segments is Config.Store for the archives of partitions. Their uploads are paced.
 	segments objstore.Store
+	limiter  archive.Limiter
 	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
 	passes     atomic.Int64
 	passFailed atomic.Bool
@@ -116,6 +119,7 @@ func Open(cfg Config) (*Bucket, error) {
 	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacedDelayMax).Step}
 	b.handover = newHandover(b)
+	b.limiter.Limits, b.limiter.Now = b.limits, cfg.Now
 	return b, b.openCache()
 }
 
@@ -144,7 +148,7 @@ func (b *Bucket) Archive(topic string, p *partition.Partition) {
 func (b *Bucket) upload(a archived) {
 	source := Source{a.p}
 	b.archives.Add(archive.Hosted{Source: source, Archive: archive.NewPartition(archive.Config{
-		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: source, Name: b.Live()[0].String(), Grace: b.cfg.DeleteGrace,
+		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: source, Name: b.Live()[0].String(), Grace: b.cfg.DeleteGrace, Limiter: &b.limiter,
 	})})
 }
 

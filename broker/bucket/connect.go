@@ -103,7 +103,7 @@ func (b *Bucket) Connect(ctx context.Context) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.Ends.Connect(series, archive.NewTails(archive.TailsConfig{
-		Store: b.cfg.Store, Layout: b.cfg.Layout, Series: series, Partitions: b.archives.List, Untiered: b.untiered, Now: b.cfg.Now,
+		Store: b.cfg.Store, Layout: b.cfg.Layout, Series: series, Partitions: b.archives.List, Untiered: b.untiered, Limiter: &b.limiter, Now: b.cfg.Now,
 	}))
 	for _, a := range b.parts { // a set: the order does not matter
 		b.upload(a)

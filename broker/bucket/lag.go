@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/broker/partition"
 	"tidewater/internal/metrics"
 	"tidewater/internal/record"
 )
@@ -35,10 +36,11 @@ type ledLog struct {
 	committed, there record.Offset
 }
 
-// ledHere returns the tiered logs that this broker leads.
+// ledHere returns the tiered logs that this broker leads. It leaves out topics whose copy is
+// disabled: the bucket is not meant to have their records.
 func (b *Bucket) ledHere() (logs []ledLog) {
 	for _, a := range b.hosted() {
-		if o, leading := a.p.Marks(); leading {
+		if o, leading := a.p.Marks(); leading && !partition.CopyDisabled(a.p) {
 			logs = append(logs, ledLog{a.p.ID(), o.HighWatermark, max(b.ownEnd(a.p.ID()), o.Archived, o.LogStart)})
 		}
 	}

@@ -14,6 +14,11 @@ const awayAfter = 20 * time.Second
 
 // Problems reports that a newer incarnation owns the bucket, or that data do not reach it.
 func (b *Bucket) Problems(now time.Time) []problem.Problem {
+	return append(b.failures(now), b.pausedProblems()...)
+}
+
+// failures returns the gravest problem that no operator has chosen, if there is one.
+func (b *Bucket) failures(now time.Time) []problem.Problem {
 	step := b.handover.newest.Load()
 	if b.Fenced() && step.Action == restore.Promote {
 		return []problem.Problem{{Cause: "a read replica was promoted, and it owns the bucket: tiered topics here reject all writes",

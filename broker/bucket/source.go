@@ -17,7 +17,7 @@ var _ archive.Source = Source{}
 func (s Source) Marks() archive.Marks {
 	o, leading := s.Partition.Marks()
 	end, manifest := s.Partition.Archived()
-	return archive.Marks{Offsets: o, Leading: leading, Forgotten: end == 0 && manifest > 0}
+	return archive.Marks{Offsets: o, Leading: leading, Forgotten: end == 0 && manifest > 0, CopyDisabled: partition.CopyDisabled(s.Partition)}
 }
 
 // Sealed implements archive.Source.

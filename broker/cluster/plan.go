@@ -270,8 +270,9 @@ func (p planner) brokerFaults(node int32, props map[string]string) []topicconfig
 	_, faults := topicconfig.BrokerDefaults(props)
 	faults = append(faults, kafkaconfig.IdleFaults(props)...)
 	faults = append(faults, kafkaconfig.ClusterFaults(props)...)
+	faults = append(faults, kafkaconfig.UploadFaults(props)...)
 	known := map[string]bool{}
-	for _, d := range kafkaconfig.Idle() {
+	for _, d := range slices.Concat(kafkaconfig.Idle(), kafkaconfig.Uploads()) {
 		known[d.Name] = true
 	}
 	for _, d := range kafkaconfig.Cluster() {

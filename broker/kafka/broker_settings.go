@@ -81,6 +81,10 @@ func (s *BrokerSettings) known() []BrokerConfig {
 		text := kafkaconfig.Broker(s.Properties).Text(d.Name)
 		out = append(out, BrokerConfig{Name: d.Name, Value: text, Default: text == d.Default, Type: d.Type, Doc: d.Doc})
 	}
+	for _, d := range kafkaconfig.Uploads() {
+		text := kafkaconfig.UploadText(d.Name, s.Properties)
+		out = append(out, BrokerConfig{Name: d.Name, Value: text, Default: text == d.Default, Dynamic: true, Type: d.Type, Doc: d.Doc})
+	}
 	return out
 }
 

@@ -83,6 +83,8 @@ type Partition struct {
 	writeWanted bool
 	// sealWanted: the next WriteSegments seals the active segment.
 	sealWanted bool
+	// urgentEnd: the upload of records below it is not delayed (Seal, Hurry).
+	urgentEnd record.Offset
 	// activeSinceMs is when the first chunk of the active segment was written.
 	activeSinceMs int64
 	// released is the Index of the last mark that the group got.

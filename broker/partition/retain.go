@@ -99,8 +99,8 @@ func (p *Partition) Shorten(before, kept record.Offset) (done bool, err error) {
 	p.mu.Unlock()
 	if !tiered || o.Archived >= kept {
 		p.moveLogStart(before)
-	} else if len(p.Sealed(kept-1)) == 0 {
-		p.Seal() // only sealed segments go to the bucket
+	} else {
+		Hurry(p, kept) // only sealed segments go to the bucket
 	}
 	return false, nil
 }

@@ -24,9 +24,9 @@ type Usage struct {
 // UsageOf returns what a replica keeps on its disk. It reads nothing from disk or bucket.
 func UsageOf(p *Partition) Usage {
 	p.mu.Lock()
-	tiered, o, pending := p.settings.Tiered, p.offsets(), p.tail.pendingBytes
+	tiered, disabled, o, pending := p.settings.Tiered, p.settings.CopyDisabled, p.offsets(), p.tail.pendingBytes
 	p.mu.Unlock()
-	u := Usage{Uploads: tiered, LocalBytes: pending, WaitingBytes: pending, Archived: o.Archived}
+	u := Usage{Uploads: tiered && !disabled, LocalBytes: pending, WaitingBytes: pending, Archived: o.Archived}
 	stored := max(o.Archived, o.LogStart) // deleted records are not uploaded
 	for _, in := range p.segments.Segments() {
 		u.LocalBytes += in.Bytes
@@ -51,11 +51,21 @@ func UsageOf(p *Partition) Usage {
 	return u
 }
 
-// Hurry makes the leader upload the records below end soon, since a replica needs their disk space.
-// Replicas seal at different offsets, so the leader may still have them in its active segment.
-// Calling Hurry again with the same end seals no further segment.
+// Hurry makes the leader upload the records below end soon, whatever the topic's copy lag is. It
+// seals the active segment only if that has some of them, so calling it again with the same end
+// seals no further segment.
 func Hurry(p *Partition, end record.Offset) {
+	p.mu.Lock()
+	p.urgentEnd = max(p.urgentEnd, end)
+	p.mu.Unlock()
 	if u := UsageOf(p); u.Uploads && max(u.Archived, u.SealedEnd) < end {
 		p.Seal()
 	}
+}
+
+// CopyDisabled reports whether the topic has stopped its uploads (remote.log.copy.disable).
+func CopyDisabled(p *Partition) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.settings.CopyDisabled
 }

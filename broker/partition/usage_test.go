@@ -1,6 +1,9 @@
 package partition
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // tieredWorld is an open partition of a tiered topic that keeps everything and seals nothing by
 // itself.
@@ -55,6 +58,28 @@ func TestLocalTargetSealsALargeOpenSegment(t *testing.T) {
 		w.write(false)
 		if sealed := len(w.p.Sealed(0)) > 0; sealed != (written == localSealBytesMin) {
 			t.Fatalf("after %d bytes: sealed is %v", written, sealed)
+		}
+	}
+}
+
+// A sealed segment is delayed until it is old enough, until enough bytes follow it, or until the
+// bucket or a disk needs it.
+func TestCopyLagDelaysSealedSegments(t *testing.T) {
+	for name, end := range map[string]func(*world){
+		"age":   func(w *world) { w.now = w.now.Add(time.Hour) },
+		"bytes": func(w *world) { w.append(w.batch(1, 5000, nil)) },
+		"seal":  func(w *world) { w.p.Seal() },
+		"hurry": func(w *world) { Hurry(w.p, 1) },
+	} {
+		w, _ := tieredWorld(t, func(w *world) { w.settings.CopyLag, w.settings.CopyLagBytes = time.Minute, 5000 })
+		w.append(w.batch(1, 6000, nil))
+		w.write(true)
+		if s := w.p.Sealed(0); len(s) != 1 || !s[0].Delayed {
+			t.Fatalf("at first: %+v", s)
+		}
+		end(w)
+		if s := w.p.Sealed(0); s[0].Delayed {
+			t.Errorf("after %s: %+v", name, s)
 		}
 	}
 }

@@ -226,12 +226,13 @@ func (p *Partition) seal() error {
 	return nil
 }
 
-// Seal makes the next WriteSegments write what is committed, and seal the active segment. It does
-// not block.
+// Seal makes the next WriteSegments write what is committed, and seal the active segment. The
+// topic's copy lag ends for these records, since the caller needs them in the bucket or off the
+// disk. It does not block.
 func (p *Partition) Seal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.sealWanted = true
+	p.sealWanted, p.urgentEnd = true, max(p.urgentEnd, p.highWatermark)
 }
 
 // Due reports whether WriteSegments has something to do:
@@ -274,14 +275,21 @@ type SealedSegment struct {
 	Next         record.Offset // exclusive end
 	Bytes        int64         // of record batches
 	MaxTimestamp int64         // ms since the Unix epoch
+	Delayed      bool          // by remote.copy.lag.*: its upload is not due yet
 }
 
 // Sealed returns the sealed segments whose Next is above from, in order.
 func (p *Partition) Sealed(from record.Offset) []SealedSegment {
+	infos := p.segmentInfos()
+	p.mu.Lock()
+	settings, urgentEnd, newer := p.settings, p.urgentEnd, p.tail.pendingBytes
+	p.mu.Unlock()
+	newer += sizes(infos).bytes
 	var out []SealedSegment
-	for _, in := range p.segmentInfos() {
-		if in.Sealed && in.Next > from {
-			out = append(out, SealedSegment{Base: in.Base, Next: in.Next, Bytes: in.PayloadBytes, MaxTimestamp: in.MaxTimestamp})
+	for _, in := range infos {
+		if newer -= in.PayloadBytes; in.Sealed && in.Next > from {
+			delayed := in.Base >= urgentEnd && settings.DelaysCopy(p.cfg.Now().Sub(time.UnixMilli(in.MaxTimestamp)), newer)
+			out = append(out, SealedSegment{Base: in.Base, Next: in.Next, Bytes: in.PayloadBytes, MaxTimestamp: in.MaxTimestamp, Delayed: delayed})
 		}
 	}
 	return out

@@ -95,7 +95,26 @@ func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int6
 		}
 	}
 	slices.SortStableFunc(spares, compareSpares)
-	return freeOldest(ctx, spares, need, func(s spare) (int64, error) { return s.of.FreeBefore(ctx, s.Next) })
+	return freeOldest(ctx, spares, need, func(s spare) (int64, error) { return s.free(ctx) })
+}
+
+// A partition whose segments another step uses is tried busyTries times, busyPause apart. Then
+// younger segments go first.
+const busyTries, busyPause = 4, 20 * time.Millisecond
+
+// free removes the segment, and returns how many bytes that has freed.
+func (s spare) free(ctx context.Context) (int64, error) {
+	for try := 1; ; try++ {
+		n, err := s.of.FreeBefore(ctx, s.Next)
+		if n > 0 || err != nil || try == busyTries {
+			return n, err
+		}
+		select {
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		case <-time.After(busyPause):
+		}
+	}
 }
 
 // compareSpares orders segments as they are removed.

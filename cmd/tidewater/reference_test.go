@@ -99,6 +99,7 @@ This page is made from the code by ` + "`make reference`" + `. Brokers take thes
 	}
 	list("Brokers", "Restart a broker after a change.", kafkaconfig.Brokers())
 	list("Groups", "Set them with `kafka-configs.sh --entity-type groups`. Where the default is a name, it is the broker property of that name.", kafkaconfig.Groups())
+	list("Uploads", "Set them in `kafka-properties`, or with `kafka-configs.sh --entity-type brokers` for one broker or for all.", kafkaconfig.Uploads())
 	list("The whole cluster", "Set them for all brokers at once: `kafka-configs.sh --entity-type brokers --entity-default`.", kafkaconfig.Cluster())
 	list("Accepted without effect", "Kafka's tools set these while brokers run. Here they change nothing.", kafkaconfig.Idle())
 	reference.Check(t, "kafka-properties.md", strings.TrimSuffix(b.String(), "\n"))

@@ -12,9 +12,11 @@ import (
 func CheckBroker(properties map[string]string) []topicconfig.Fault {
 	_, faults := topicconfig.BrokerDefaults(properties)
 	faults = append(faults, Broker(properties).Faults()...)
+	faults = append(faults, UploadFaults(properties)...)
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
 		ofTopics := slices.ContainsFunc(topicconfig.Definitions(), func(d topicconfig.Definition) bool { return hasSynonym(d, name) })
-		if _, ok := Brokers().Find(name); !ok && !ofTopics {
+		_, ofUploads := Uploads().Find(name)
+		if _, ok := Brokers().Find(name); !ok && !ofTopics && !ofUploads {
 			faults = append(faults, topicconfig.Fault{Name: name,
 				Reason: "cannot be set by its Kafka name; see docs/operations/from-kafka.md for the name in Tidewater"})
 		}

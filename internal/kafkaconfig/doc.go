@@ -12,5 +12,7 @@
 // has its effect, Group{…}.Millis("share.session.timeout.ms"). Nothing else needs
 // to know of it.
 //
+// Uploads are the broker properties that limit and pause uploads to the bucket.
+//
 // It is a leaf without state.
 package kafkaconfig

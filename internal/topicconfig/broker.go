@@ -28,6 +28,7 @@ func BrokerDefaults(broker map[string]string) (map[string]string, []Fault) {
 			break
 		}
 	}
+	faults = append(faults, checkDefaultLags(out)...)
 	sortFaults(faults)
 	return out, faults
 }

@@ -16,6 +16,7 @@ func check(s *Settings, props map[string]string) []Fault {
 	}
 	if s.Tiered {
 		checkTiered(s, add)
+		checkCopy(*s, add)
 	}
 	checkIceberg(s, add)
 	return faults

@@ -18,7 +18,7 @@ func definitions() []Definition { return table() }
 // table is made at first use and never changes.
 var table = sync.OnceValue(func() []Definition {
 	all := slices.Concat(cleanupProperties(), compressionProperties(), timeProperties(), sizeProperties(),
-		retentionProperties(), ignoredProperties(), tidewaterProperties())
+		retentionProperties(), copyProperties(), ignoredProperties(), tidewaterProperties())
 	slices.SortFunc(all, func(a, b Definition) int { return strings.Compare(a.Name, b.Name) })
 	return all
 })
@@ -121,8 +121,6 @@ func retentionProperties() []Definition {
 		boolean(func(s *Settings, b bool) { s.Tiered = b }).named("remote.storage.enable", "false", Medium,
 			"Whether segments are uploaded to the bucket, and read from there when they are no longer on the local disk.").
 			alias("redpanda.remote.write", "redpanda.remote.read"),
-		ignored(boolean(nil)).named("remote.log.copy.disable", "false", Medium,
-			"Accepted without effect: tiered topics are always uploaded."),
 		boolean(func(s *Settings, b bool) { s.RemoteDeleteOnDisable = b }).named("remote.log.delete.on.disable", "false", Medium,
 			"Allows you to set remote.storage.enable to false, which deletes the topic's records from the bucket."),
 	}

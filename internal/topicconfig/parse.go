@@ -59,6 +59,7 @@ func Parse(props map[string]string) (Settings, []Fault) {
 		faults = check(&s, canonical)
 	}
 	resolveLocal(&s)
+	resolveCopy(&s)
 	sortFaults(faults)
 	return s, faults
 }

@@ -47,6 +47,12 @@ type Settings struct {
 
 	// Tiered is remote.storage.enable: sealed segments go to the bucket.
 	Tiered bool
+	// CopyDisabled is remote.log.copy.disable: no new record goes to the bucket.
+	CopyDisabled bool
+	// CopyLag and CopyLagBytes delay the upload of sealed segments (DelaysCopy). Kafka's -1 is
+	// already replaced by local retention; Unlimited means that the lag is not checked.
+	CopyLag      time.Duration
+	CopyLagBytes int64
 	// RemoteDeleteOnDisable allows switching Tiered off, which discards the records that are only in
 	// the bucket.
 	RemoteDeleteOnDisable bool

@@ -19,6 +19,8 @@
 //   - SetArchived is called only after the manifest was read back, the fence accepts it, and its
 //     objects exist in full size.
 //   - Small segments are replaced by a merged one only after that was read back (merge.go).
+//   - A topic can delay or disable its uploads, and a Limiter can slow or pause those of a broker.
+//     That only keeps the archived end from moving, so no local segment is deleted because of it.
 //   - A tail series belongs to one run of one broker. If the upload of a number is tried again, it
 //     has the same bytes.
 //   - An object is deleted only if a list in the bucket has named it for a grace period, by the

@@ -96,6 +96,8 @@ func (r *RootWatch) RunOnce(ctx context.Context) error {
 type Set struct {
 	mu   sync.Mutex
 	list []Hosted // sorted by partition id
+	// first begins the next RunWith: the first partition that the Limiter let upload nothing.
+	first record.PartitionID
 }
 
 // Add puts a partition in; one with the same id is replaced.
@@ -135,49 +137,63 @@ func (s *Set) List() []Hosted {
 func (s *Set) RunOnce(ctx context.Context) error {
 	var faults []error
 	for _, p := range s.List() {
-		if err := runPartition(ctx, p); err != nil {
+		if _, err := runPartition(ctx, p); err != nil {
 			faults = append(faults, err)
 		}
 	}
 	return errors.Join(faults...)
 }
 
-// RunWith does the same with several uploads at a time and waits for them.
+// RunWith does the same with several uploads at a time and waits for them. If the Limiter allows
+// less than the partitions have, they take turns.
 func (s *Set) RunWith(ctx context.Context, workers int) error {
 	list := s.List()
-	work := make(chan Hosted)
+	begin, _ := slices.BinarySearchFunc(list, s.first, compareHosted)
+	at := func(i int) Hosted { return list[(begin+i)%len(list)] }
+	work := make(chan int)
 	var mu sync.Mutex
 	var faults []error
+	firstStarved := len(list)
 	var wg sync.WaitGroup
 	for range min(workers, len(list)) {
 		wg.Go(func() {
-			for p := range work {
-				if err := runPartition(ctx, p); err != nil {
-					mu.Lock()
+			for i := range work {
+				starved, err := runPartition(ctx, at(i))
+				mu.Lock()
+				if err != nil {
 					faults = append(faults, err)
-					mu.Unlock()
 				}
+				if starved {
+					firstStarved = min(firstStarved, i)
+				}
+				mu.Unlock()
 			}
 		})
 	}
-	for _, p := range list {
-		work <- p
+	for i := range list {
+		work <- i
 	}
 	close(work)
 	wg.Wait()
+	if firstStarved < len(list) {
+		s.first = at(firstStarved).Archive.Dir().ID
+	}
 	return errors.Join(faults...)
 }
 
-func runPartition(ctx context.Context, p Hosted) error {
+// runPartition runs a partition until it has nothing more to do now. starved reports that it has
+// something to upload, and the Limiter allowed none of it.
+func runPartition(ctx context.Context, p Hosted) (starved bool, err error) {
+	uploaded := 0
 	for ctx.Err() == nil {
 		res, err := p.Archive.RunOnce(ctx)
 		if err != nil {
 			d := p.Archive.Dir()
-			return fmt.Errorf("archive %s-%d: %w", d.Topic, d.ID.Partition, err)
+			return false, fmt.Errorf("archive %s-%d: %w", d.Topic, d.ID.Partition, err)
 		}
-		if !res.More {
-			return nil
+		if uploaded += res.Segments; !res.More {
+			return res.Limited && uploaded == 0, nil
 		}
 	}
-	return ctx.Err()
+	return false, ctx.Err()
 }

@@ -58,6 +58,8 @@ type Config struct {
 	Grace time.Duration
 	// KeepManifests: see manifest.WriterConfig.
 	KeepManifests uint64
+	// Limiter is shared by all partitions of the broker; nil limits nothing.
+	Limiter *Limiter
 	// Now limits how often retired objects are looked for, nothing else. Nil: on every run.
 	Now    func() time.Time
 	Faults Faults
@@ -102,6 +104,7 @@ type Partition struct {
 	open      bool          // number and end are valid for the term that this broker leads
 	settled   bool          // see Settled
 	repairAll bool          // see RepairObjects
+	coverEnd  record.Offset // see cover
 
 	current *manifest.Manifest // the newest one while settled is true, otherwise nil
 	merged  *merge             // waits for its commit
@@ -113,6 +116,8 @@ type Result struct {
 	Bytes    int64
 	// More: there is work left; run again at once.
 	More bool
+	// Limited: there is work left, but the Limiter does not allow it now.
+	Limited bool
 }
 
 // NewPartition returns the archive of one partition. It reads nothing.

@@ -13,6 +13,7 @@ type Segment struct {
 	Next         record.Offset // exclusive end
 	Bytes        int64         // batches only, without local padding
 	MaxTimestamp int64         // milliseconds since the Unix epoch, -1 if none
+	Delayed      bool          // the topic wants it uploaded later
 }
 
 // Marks is what an archive must know of a partition before each step.
@@ -25,6 +26,8 @@ type Marks struct {
 	// Forgotten: something was archived, and counts no more, since the log was compacted
 	// while it was not tiered.
 	Forgotten bool
+	// CopyDisabled: the topic wants no new record in the bucket.
+	CopyDisabled bool
 }
 
 // Source is a partition as the archive sees it; broker/partition implements
@@ -55,7 +58,7 @@ type Source interface {
 	// after the call, that this one leads: only then is anything deleted.
 	Confirm(ctx context.Context) error
 	// Seal asks that the active segment be sealed soon, because too many bytes
-	// wait for the bucket. It does not block.
+	// wait for the bucket. No segment with the records so far stays Delayed. It does not block.
 	Seal()
 }
 

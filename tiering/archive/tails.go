@@ -62,8 +62,10 @@ type TailsConfig struct {
 	Grace time.Duration
 	// TrimEvery is the pause between checks for covered objects. 0 is 15 s.
 	TrimEvery time.Duration
-	Now       func() time.Time
-	Faults    Faults
+	// Limiter can pause the upload of batches; nil never does.
+	Limiter *Limiter
+	Now     func() time.Time
+	Faults  Faults
 }
 
 const (
@@ -109,6 +111,15 @@ type sentMarks struct {
 	logStart record.Offset
 	manifest uint64
 	archived record.Offset // end of that manifest
+}
+
+// newsSince reports whether the changes since last are worth an object. The growth of a log whose
+// records are held back is not.
+func (m sentMarks) newsSince(last sentMarks, held bool) bool {
+	if held {
+		m.hw, m.lso = last.hw, last.lso
+	}
+	return m != last
 }
 
 // NewTails returns the writer of a series that has no objects yet.
@@ -229,11 +240,11 @@ func (t *Tails) RunOnce(ctx context.Context) error {
 func (t *Tails) sealOld() {
 	// For each partition with batches in objects before the newest liveTailsMax: where they end.
 	old := t.trim.old(liveTailsMax)
-	if len(old) == 0 {
+	if len(old) == 0 || t.cfg.Limiter.paused() {
 		return
 	}
 	for _, p := range t.cfg.Partitions() {
-		if _, end, known := p.Archive.Manifest(); known && end < old[p.Archive.Dir().ID] {
+		if _, end, known := p.Archive.Manifest(); known && end < old[p.Archive.Dir().ID] && !p.Source.Marks().CopyDisabled {
 			p.Source.Seal()
 		}
 	}
@@ -255,8 +266,8 @@ func (t *Tails) turn() []Hosted {
 func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
 	tail := &manifest.Tail{Header: t.cfg.Layout.Header(), Series: t.cfg.Series, Created: t.cfg.Now().UnixMilli(), Data: t.data}
 	var faults []error
-	var open []manifest.Extent // extents that only repeat which transactions are open
-	full := false
+	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
+	full, paused := false, t.cfg.Limiter.paused()
 	for _, p := range t.turn() {
 		id := p.Archive.Dir().ID
 		marks := p.Source.Marks()
@@ -278,6 +289,9 @@ func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
 		if !ok || s.epoch != marks.Epoch || end < s.archived {
 			s.next = end
 		}
+		if marks.CopyDisabled && s.next > max(end, marks.LogStart) {
+			p.Archive.cover(s.next)
+		}
 		// Batches that a segment covers, or that were deleted, are not needed in the tail.
 		s.next = max(s.next, end, marks.LogStart)
 		x := manifest.Extent{
@@ -285,21 +299,25 @@ func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
 			HighWatermark: marks.HighWatermark, LastStable: marks.LastStable, LogStart: marks.LogStart,
 			Manifest: number, Archived: end, MaxTimestamp: -1,
 		}
-		if err := t.addBatches(ctx, p.Source, &x, tail); err != nil {
-			faults = append(faults, fmt.Errorf("tail of %s-%d: %w", x.Topic, id.Partition, err))
-			continue
+		// A partition that is held back sends its marks only: deleted records have to stay deleted.
+		held := paused || marks.CopyDisabled
+		if !held {
+			if err := t.addBatches(ctx, p.Source, &x, tail); err != nil {
+				faults = append(faults, fmt.Errorf("tail of %s-%d: %w", x.Topic, id.Partition, err))
+				continue
+			}
 		}
 		// The first partition that has new records and found the object full begins the next object.
-		if !full && x.Next == x.Base && x.Next < x.HighWatermark && len(tail.Data) >= t.cfg.ObjectBytesMax {
+		if !full && !held && x.Next == x.Base && x.Next < x.HighWatermark && len(tail.Data) >= t.cfg.ObjectBytesMax {
 			full, t.first = true, id
 		}
 		// Write an extent only if something changed. Marks count, too: a restore takes the log start from
 		// them, and a read replica the high watermark.
 		now := sentMarks{epoch: marks.Epoch, next: x.Next, hw: x.HighWatermark, lso: x.LastStable, logStart: x.LogStart, manifest: number, archived: end}
 		x.Open = p.Source.OpenedBefore(x.Next)
-		if !ok || now != t.sent[id] {
+		if !ok || now.newsSince(t.sent[id], held) {
 			tail.Extents = append(tail.Extents, x)
-		} else if len(x.Open) > 0 {
+		} else if len(x.Open) > 0 || now != t.sent[id] {
 			open = append(open, x)
 		}
 	}

@@ -41,7 +41,7 @@ func checkStored(ctx context.Context, store objstore.Store, e *manifest.Entry) e
 
 // upload stores what is sealed above next.End and appends it to next. Batches that were wholly
 // deleted before their upload are left out. It stops at SegmentsPerRunMax objects and sets
-// res.More.
+// res.More. It also stops where the topic or the Limiter holds the upload back.
 //
 // What is already in the bucket, the local disk and the log start decide what is uploaded:
 //
@@ -73,12 +73,20 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 		}
 		// A segment longer than ObjectBytesMax becomes several objects. One that was wholly deleted becomes
 		// none.
-		for from < s.Next {
+		limit := p.uploadEnd(marks, s)
+		for from < limit {
 			if len(stored) == p.cfg.SegmentsPerRunMax {
 				res.More = true
 				return stored, nil
 			}
-			u, err := p.store(ctx, least, from, s.Next)
+			// What the log has recorded as archived is never held back. It may leave the disk at
+			// any time, and until a manifest names it again, Scrub takes its old objects for
+			// orphans.
+			if from >= marks.Archived && !p.cfg.Limiter.admit() {
+				res.Limited = true
+				return stored, nil
+			}
+			u, err := p.store(ctx, least, from, limit)
 			if err != nil {
 				return nil, err
 			}
@@ -95,6 +103,10 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 			from = u.entry.Next()
 			least = from
 		}
+		// The rest of this segment is held back, and later ones would leave a gap.
+		if from < s.Next {
+			break
+		}
 	}
 	// The log has recorded that everything below Archived is in the bucket, but the manifest ends
 	// lower, and the local disk does not have the rest either. Without this check the next upload would
@@ -103,6 +115,30 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 		return nil, p.manifestsLost(next, marks.Archived)
 	}
 	return stored, nil
+}
+
+// uploadEnd returns the exclusive end of what the topic wants uploaded of a segment now.
+func (p *Partition) uploadEnd(marks Marks, s Segment) record.Offset {
+	switch {
+	case marks.CopyDisabled:
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return min(s.Next, max(marks.Archived, p.coverEnd))
+	case s.Delayed:
+		return min(s.Next, marks.Archived)
+	}
+	return s.Next
+}
+
+// cover has the records below end uploaded although the topic's copy is disabled. Tail objects have
+// them already. Until a segment has them too, these objects and all later ones of the series stay.
+func (p *Partition) cover(end record.Offset) {
+	p.mu.Lock()
+	p.coverEnd = max(p.coverEnd, end)
+	p.mu.Unlock()
+	if len(p.cfg.Source.Sealed(end-1)) == 0 {
+		p.cfg.Source.Seal()
+	}
 }
 
 // manifestsLost reports that records between the end of m and offset next are neither in m nor on
@@ -163,6 +199,7 @@ func (p *Partition) put(ctx context.Context, b *manifest.SegmentBuilder, body *s
 		Epochs: h.Epochs, ProducersAtBase: h.ProducersAtBase, ProducersAtEnd: h.ProducersAtEnd,
 	})
 	u := upload{entry: entry, history: h}
+	p.cfg.Limiter.charge(entry.Length)
 	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, body.stream(header, &entry)); err != nil {
 		return u, err
 	}

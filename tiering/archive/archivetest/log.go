@@ -32,6 +32,8 @@ type Log struct {
 	wantSeal  bool
 	// Open are the transactions of which it is known when they began.
 	Open []logio.OpenTransaction
+	// CopyDisabled is that of the Marks. Delayed is that of all segments, until Seal.
+	CopyDisabled, Delayed bool
 	// FailSet, if not nil, is asked before SetArchived takes effect.
 	FailSet func() error
 }
@@ -145,7 +147,7 @@ func (l *Log) Bytes(from, to record.Offset) []byte {
 func (l *Log) Marks() archive.Marks {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return archive.Marks{Leading: l.leading, Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
+	return archive.Marks{Leading: l.leading, CopyDisabled: l.CopyDisabled, Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
 		LogStart: l.logStart, LocalLogStart: max(l.local, l.logStart), Archived: l.archived,
 		LastStable: l.end, HighWatermark: l.end, LogEnd: l.end, Epoch: l.epoch,
 	}}
@@ -166,7 +168,7 @@ func (l *Log) Sealed(from record.Offset) []archive.Segment {
 	base := l.local
 	for _, next := range l.sealed {
 		if next > from {
-			out = append(out, archive.Segment{Base: base, Next: next})
+			out = append(out, archive.Segment{Base: base, Next: next, Delayed: l.Delayed})
 		}
 		base = next
 	}
@@ -262,7 +264,7 @@ func (l *Log) Confirm(context.Context) error {
 func (l *Log) Seal() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.wantSeal = true
+	l.wantSeal, l.Delayed = true, false
 }
 
 // NewAt is a log that goes on at end, as after a restore: everything below is
