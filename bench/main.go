@@ -23,6 +23,8 @@
 //	           loop of ranged GETs on the same bytes?
 //	lag        How long after its ack does a consumer on a read replica see a record?
 //	restore    How long from a lost disk to the first fetch, with the data set of cold?
+//	endless    How full does a small disk get while an endless topic takes many times its size,
+//	           and does any produce fail?
 //
 // bench writes a description of the machine, the result table, each result and its raw samples to
 // -out. Command: go run ./bench -binary bin/tidewater [-only a,b] [-seconds 60]. Payloads are
@@ -110,6 +112,7 @@ func figures() []figure {
 		{[]string{"translate"}, translate},
 		{[]string{"cold", "restore"}, coldAndRestore},
 		{[]string{"lag"}, lag},
+		{[]string{"endless"}, endless},
 	}
 }
 
