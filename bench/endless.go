@@ -25,7 +25,7 @@ const (
 	// written endlessDisks times as much.
 	smallDiskBytes = 2 << 30
 	endlessDisks   = 8
-	// slowUploadBytes is the upload limit of the second case, in bytes per second.
+	// slowUploadBytes is the upload limit of endlessLimited, in bytes per second.
 	slowUploadBytes = 50_000_000
 	// diskLookEvery is how often the use of the disk is read.
 	diskLookEvery = 5 * time.Millisecond
@@ -33,9 +33,10 @@ const (
 
 // endless writes to a topic that keeps everything, as fast as one client can. The broker has a
 // small disk and default settings.
-func endless(ctx context.Context, b *bench) error {
-	return errors.Join(endlessCase(ctx, b, 0), endlessCase(ctx, b, slowUploadBytes))
-}
+func endless(ctx context.Context, b *bench) error { return endlessCase(ctx, b, 0) }
+
+// endlessLimited is endless with uploads that are slower than the client.
+func endlessLimited(ctx context.Context, b *bench) error { return endlessCase(ctx, b, slowUploadBytes) }
 
 // endlessCase runs with a limit for uploads, in bytes per second; 0 is none.
 func endlessCase(ctx context.Context, b *bench, uploadBytes int64) (err error) {

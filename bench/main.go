@@ -24,7 +24,7 @@
 //	lag        How long after its ack does a consumer on a read replica see a record?
 //	restore    How long from a lost disk to the first fetch, with the data set of cold?
 //	endless    How full does a small disk get while an endless topic takes many times its size,
-//	           and does any produce fail?
+//	           and does any produce fail? endless-limited asks the same with slow uploads.
 //
 // bench writes a description of the machine, the result table, each result and its raw samples to
 // -out. Command: go run ./bench -binary bin/tidewater [-only a,b] [-seconds 60]. Payloads are
@@ -113,6 +113,7 @@ func figures() []figure {
 		{[]string{"cold", "restore"}, coldAndRestore},
 		{[]string{"lag"}, lag},
 		{[]string{"endless"}, endless},
+		{[]string{"endless-limited"}, endlessLimited},
 	}
 }
 
