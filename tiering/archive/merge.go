@@ -61,7 +61,8 @@ type merge struct {
 }
 
 // PrepareMerge stores the next merged segment, if enough small ones exist and this broker leads the
-// partition. It reports whether it did. The next RunOnce commits the merge.
+// partition. It reports whether it did. The next RunOnce commits the merge. The Limiter treats a
+// merge as any other upload.
 //
 // PrepareMerge belongs to one caller at a time, which may run at the same time as RunOnce. If a
 // segment is missing or damaged, it returns the error once, and merges only later ones afterwards.
@@ -70,12 +71,12 @@ func (p *Partition) PrepareMerge(ctx context.Context, limits MergeLimits) (bool,
 	m, waiting := p.current, p.merged != nil
 	p.mu.Unlock()
 	marks := p.cfg.Source.Marks()
-	if m == nil || waiting || !marks.Leading || len(m.Retired) > retiredMax {
+	if m == nil || waiting || !marks.Leading || marks.CopyDisabled || len(m.Retired) > retiredMax {
 		return false, nil
 	}
 	// Deleted records are not copied. Segments above Archived may still need a repair (announce).
 	sources := smallRun(m.Entries, max(m.LogStart, marks.LogStart, p.mergeFrom), marks.Archived, limits)
-	if sources == nil {
+	if sources == nil || !p.cfg.Limiter.admit() {
 		return false, nil
 	}
 	began, err := p.cfg.Store.Now(ctx)
@@ -164,6 +165,7 @@ func (p *Partition) storeMerged(ctx context.Context, sources []manifest.Entry, w
 		Epochs: atEnd.Epochs, ProducersAtBase: atBase.ProducersAtBase, ProducersAtEnd: atEnd.ProducersAtEnd,
 	})
 	stream := body.stream(header, &entry)
+	p.cfg.Limiter.charge(entry.Length)
 	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, stream); err != nil {
 		return entry, err
 	}

@@ -114,6 +114,21 @@ func TestMergesKeepTheirLimits(t *testing.T) {
 	}
 }
 
+// While an operator has paused uploads, nothing is merged.
+func TestPauseStopsMerges(t *testing.T) {
+	w := newWorld(t)
+	var limits archive.Limits
+	p := w.partition(w.log, func(c *archive.Config) {
+		c.Limiter = &archive.Limiter{Limits: func() archive.Limits { return limits }, Now: w.now}
+	})
+	w.trickle(p, 17)
+	for _, limits.Paused = range []bool{true, false} {
+		if prepared, err := p.PrepareMerge(t.Context(), wide); err != nil || prepared == limits.Paused {
+			t.Errorf("paused %t: prepared %t, %v", limits.Paused, prepared, err)
+		}
+	}
+}
+
 // A reader with a manifest from before the merge reads on, also after the old objects are deleted.
 func TestReaderOutlivesAMerge(t *testing.T) {
 	w := newWorld(t)
