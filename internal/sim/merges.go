@@ -56,7 +56,7 @@ func startMerges(ctx context.Context, proc *process) {
 		}
 		return err
 	})
-	proc.every("rewrite", 1200*time.Millisecond, func() (err error) {
+	proc.every("rewrite", 500*time.Millisecond, func() (err error) {
 		if proc.tier.committer == nil || w.closing {
 			return nil
 		}
