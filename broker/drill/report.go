@@ -97,6 +97,7 @@ type Topic struct {
 	// Verified records were read and decoded.
 	Verified int64 `json:"verified"`
 	// Expired offsets were to be read, but retention or a client had deleted them since the restore.
+	// It also counts those that the live cluster had merged into another segment.
 	Expired int64 `json:"expired"`
 	// Newest is the highest timestamp of the verified records.
 	Newest time.Time `json:"newest_record,omitzero"`

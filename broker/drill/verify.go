@@ -198,7 +198,13 @@ func (v *verifier) explain(ctx context.Context, l *log, at record.Offset, failed
 			v.report.fail(audit.FindingOf(l.dir, defect))
 			return max(defect.Next, at), nil
 		}
-		start = live
+		// The live cluster may have merged the objects that the restore found, and deleted them. The
+		// merged segment has passed the check above.
+		merged, err := archive.MergedSince(ctx, v.store, l.dir, at, v.report.Started)
+		if err != nil {
+			return at, err
+		}
+		start = max(live, merged)
 	}
 	next := max(min(start, l.end), at)
 	l.topic.Expired += int64(next - at)

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"time"
 
 	"tidewater/internal/objstore"
@@ -97,6 +99,30 @@ func (p *Partition) PrepareMerge(ctx context.Context, limits MergeLimits) (bool,
 	defer p.mu.Unlock()
 	p.merged = &merge{sources: sources, entry: entry, began: began}
 	return true, nil
+}
+
+// mergedKey matches the key of a merged segment. Its group is when the merge began.
+var mergedKey = regexp.MustCompile(`\.m\d+\.(\d+)\.segment$`)
+
+// MergedSince returns the exclusive end of the segment that has offset o, if a merge may have
+// committed that segment after since. Otherwise it returns o. It is for readers that cannot load a
+// newer manifest, such as a drill.
+func MergedSince(ctx context.Context, store objstore.Store, dir manifest.Dir, o record.Offset, since time.Time) (record.Offset, error) {
+	c := checker{store: store, dir: dir}
+	m, err := c.newest(ctx)
+	if err != nil || m == nil {
+		return o, err
+	}
+	end := o
+	err = c.walk(ctx, m, o, o+1, func(d Defect) error { return d.Err }, func(e *manifest.Entry) error {
+		if match := mergedKey.FindStringSubmatch(e.Key); match != nil {
+			if began, err := strconv.ParseInt(match[1], 10, 64); err == nil && since.Sub(time.Unix(began, 0)) <= mergeAgeMax {
+				end = e.Next()
+			}
+		}
+		return nil
+	})
+	return end, err
 }
 
 // smallRun returns the oldest neighbors within offsets [from, to) that are worth a merge, or nil.

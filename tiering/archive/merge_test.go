@@ -203,6 +203,42 @@ func TestMergePassesDamage(t *testing.T) {
 	}
 }
 
+// If the manifest that names a merged segment is lost after the small ones were deleted, a scrub
+// keeps the merged segment: it is the only copy.
+func TestScrubKeepsAMergedSegmentWhoseManifestIsLost(t *testing.T) {
+	w := newWorld(t)
+	p := w.partition(w.log)
+	w.trickle(p, 17)
+	w.merge(p, wide)
+	merged := w.entries()[1]
+	w.clock = w.clock.Add(2 * archive.OrphanGrace)
+	w.run(p)
+	number, _, _ := p.Manifest()
+	w.must(w.mem.Delete(t.Context(), w.dir.Manifest(number)))
+	rep, err := archive.Scrub(t.Context(), w.mem, w.dir, archive.OrphanGrace, true)
+	w.must(err)
+	if _, err := w.mem.Head(t.Context(), merged.Key); err != nil || len(rep.Missing) == 0 {
+		t.Errorf("the merged segment: %v; missing: %v", err, rep.Missing)
+	}
+}
+
+// A reader with a frozen manifest can find out that its offsets were merged since.
+func TestMergedSince(t *testing.T) {
+	w := newWorld(t)
+	p := w.partition(w.log)
+	w.trickle(p, 18)
+	frozen := w.clock
+	w.merge(p, wide)
+	for _, c := range []struct {
+		at, want record.Offset
+		since    time.Time
+	}{{0, 0, frozen}, {7, 54, frozen}, {7, 7, frozen.Add(time.Hour)}, {54, 54, frozen}} {
+		if got, err := archive.MergedSince(t.Context(), w.mem, w.dir, c.at, c.since); err != nil || got != c.want {
+			t.Errorf("offset %d since %v: got %d, %v; want %d", c.at, c.since, got, err, c.want)
+		}
+	}
+}
+
 // garbling is a store that confirms a write of one kind of object, and keeps other bytes.
 type garbling struct {
 	*objstore.Mem

@@ -52,7 +52,9 @@ func Scrub(ctx context.Context, store objstore.Store, dir manifest.Dir, grace ti
 		}
 	}
 	rep.Missing, err = missing(ctx, store, dir, there)
-	if err != nil || !collect {
+	// If objects are missing, the newest manifests may be lost. What looks like an orphan may then be a
+	// merged segment, and the only copy of its records.
+	if err != nil || !collect || len(rep.Missing) > 0 {
 		return rep, err
 	}
 	if err := manifest.CheckRoot(ctx, store, dir.Layout); err != nil {
