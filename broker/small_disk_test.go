@@ -14,6 +14,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/partition"
+	"tidewater/broker/replicas"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -170,16 +171,16 @@ func TestSegmentsThatATableNeedsAreFreedLast(t *testing.T) {
 			return errors.Join(n.seal(), unless(o.Archived == 5 && len(n.part(topic).Spares()) > 0, "it is not"))
 		})
 	}
-	order := []string{"plain", "older"}
-	for i, topic := range order {
+	// A busy partition is passed over, so the order in which segments go is not always this one.
+	if first := replicas.NextToFree(n.parts, n.dirs[0]); first == nil || first.ID() != n.part("plain").ID() {
+		t.Error("the table's segments would go first")
+	}
+	for _, topic := range []string{"plain", "older"} {
 		until(t, topic+" is freed", func() error {
 			_, err := n.parts.FreeSegments(t.Context(), n.dirs[0], 1)
 			o, _ := n.part(topic).Marks()
 			return errors.Join(err, unless(o.LocalLogStart == 5, "it is not"))
 		})
-		if o, _ := n.part("older").Marks(); i == 0 && o.LocalLogStart != 0 {
-			t.Errorf("the table's segments went first: %+v", o)
-		}
 	}
 	if err := n.alter("older", "tidewater.iceberg.invalid.record.action", "dlq_table"); err != nil {
 		t.Fatal(err)

@@ -78,6 +78,19 @@ type spare struct {
 // belong to, until need bytes are free. Segments that a table has yet to read go last: the table
 // then reads them from the bucket, which is slower.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
+	return freeOldest(ctx, sparesIn(ps, d), need, func(s spare) (int64, error) { return s.free(ctx) })
+}
+
+// NextToFree returns the replica whose segment FreeSegments tries first, nil if there is none.
+func NextToFree(ps *Set, d *Dir) *Replica {
+	if spares := sparesIn(ps, d); len(spares) > 0 {
+		return spares[0].of
+	}
+	return nil
+}
+
+// sparesIn returns the segments of a directory that may be removed, in the order of their removal.
+func sparesIn(ps *Set, d *Dir) []spare {
 	var spares []spare
 	for _, h := range ps.In(d) {
 		own := h.Spares()
@@ -95,7 +108,7 @@ func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int6
 		}
 	}
 	slices.SortStableFunc(spares, compareSpares)
-	return freeOldest(ctx, spares, need, func(s spare) (int64, error) { return s.free(ctx) })
+	return spares
 }
 
 // A partition whose segments another step uses is tried busyTries times, busyPause apart. Then
