@@ -82,6 +82,9 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 		cfg.Network = b.network
 	}
 	cfg.Pacer = &b.pacer
+	if cfg.Stop, cfg.SaveStop, err = promoteStop(b.cfg.DataDir, b.identity); err != nil {
+		return cfg, err
+	}
 	cfg.Store, err = b.bucketStore()
 	return cfg, err
 }

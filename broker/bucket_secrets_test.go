@@ -242,3 +242,14 @@ func TestReadReplicaIsNoOpenDoor(t *testing.T) {
 		n.close()
 	}
 }
+
+// Shows that a replica which would not enforce the source's ACLs is not promoted.
+func TestPromoteKeepsAuthorization(t *testing.T) {
+	w := newSecretWorld(t)
+	w.source(w.config(w.keys(firstKey)))
+	cfg := w.config("")
+	cfg.Replica, cfg.Authorization, cfg.SuperUsers = true, false, nil
+	o := patient()
+	o.WithoutPasswords, o.WithoutUntiered = true, true
+	wantRefusal(t, openNode(t, cfg).tryPromote(o), "ACLs", "authorization")
+}

@@ -52,7 +52,7 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
-		CacheBytes:  c.CacheBytes,
+		CacheBytes: c.CacheBytes, Authorization: c.Authorization,
 		EndAtDamage: c.EndAtDamage, TakeOver: c.TakeOver, WithoutPasswords: c.WithoutPasswords, Rehearse: c.Rehearse,
 	}
 }

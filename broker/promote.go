@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/datadir"
 	"tidewater/broker/mirror"
 	"tidewater/broker/offline"
+	"tidewater/tiering/restore"
 )
 
 const (
@@ -46,6 +47,15 @@ func loadPromotion(cfg *Config, log *slog.Logger) (*offline.Promotion, error) {
 			"or if that cluster was replaced, run 'tidewater replica failback' on the directory first", cfg.DataDir, id.Cluster)
 	}
 	return nil, err
+}
+
+// promoteStop returns bucket.Config.Stop and SaveStop for a data directory.
+func promoteStop(dir string, id datadir.Identity) (stop restore.Step, save func(restore.Step) error, err error) {
+	saved, err := datadir.LoadStop(dir, &id)
+	if saved.Step > 0 {
+		stop = restore.Step{Number: saved.Step, Action: restore.Stop, ExpiresMs: saved.ExpiresMs}
+	}
+	return stop, func(s restore.Step) error { return datadir.Stop{Step: s.Number, ExpiresMs: s.ExpiresMs}.Save(dir, &id) }, err
 }
 
 // promoteFunc returns how a broker is promoted, nil unless it is a read replica.

@@ -20,6 +20,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/bucket"
+	"tidewater/broker/datadir"
 	"tidewater/broker/mirror"
 	"tidewater/broker/offline"
 	"tidewater/internal/devenv/s3"
@@ -332,6 +333,57 @@ func TestSourceResumesAfterAnAbandonedPromote(t *testing.T) {
 	// A promote that was only slow must not go on: the source has acked again.
 	if step, err := steps.Follow(t.Context(), expired, restore.Step{Action: restore.Promote, Complete: true}); err != nil || step.Action != restore.Resume {
 		t.Errorf("a late promote gets %+v, %v", step, err)
+	}
+}
+
+// Shows that a broker which has answered a stop acks nothing after a restart without its bucket, and
+// that it does again once it has seen the promote canceled.
+func TestAnswerToAStopHoldsWithoutTheBucket(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	source.topic("t", 1, tiered())
+	steps := restore.Handover{Store: source.bucket.Store(), Layout: source.bucket.Layout()}
+	stop, err := steps.Follow(t.Context(), restore.Step{}, restore.Step{Action: restore.Stop, ExpiresMs: time.Hour.Milliseconds()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the source answers", func() error {
+		answers, err := steps.Answers(t.Context(), stop)
+		return errors.Join(err, unless(len(answers) == 1, "it has not"))
+	})
+	restart := func() {
+		source.close()
+		w.way.all(busy)
+		source = openNode(t, source.cfg)
+	}
+	restart()
+	if !source.bucket.Stopped() {
+		t.Error("the source accepts records behind its answer")
+	}
+	w.way.set(nil)
+	until(t, "the promote is canceled", func() error {
+		_, err := source.bucket.Resume(t.Context())
+		saved, errSaved := datadir.LoadStop(source.cfg.DataDir, &source.identity)
+		return errors.Join(err, errSaved, unless(saved.Step == 0, "the data directory has the stop"))
+	})
+	restart()
+	source.fill("t", 0, 0, 5)
+}
+
+// Shows that a promote names the topics whose copy is disabled, and does not wait for their records
+// once the operator has given them up.
+func TestPromoteWithADisabledCopy(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	source.topic("frozen", 1, map[string]string{"remote.storage.enable": "true", "remote.log.copy.disable": "true"})
+	source.fill("frozen", 0, 0, 5)
+	source.untilMetadataHas("frozen")
+	replica := openNode(t, w.replicaConfig())
+	o := patient()
+	wantRefusal(t, replica.tryPromote(o), "frozen", "remote.log.copy.disable", "--without-untiered")
+	o.WithoutUntiered = true
+	if _, report := replica.promote(o); !report.Complete || report.TransactionsContinue {
+		t.Errorf("the report is %+v", report)
 	}
 }
 

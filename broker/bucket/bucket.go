@@ -21,6 +21,7 @@ import (
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/remote"
+	"tidewater/tiering/restore"
 )
 
 // Config is what this package needs of its broker.
@@ -36,6 +37,10 @@ type Config struct {
 	// SaveInUse stores that. Connect calls it before it uploads anything.
 	InUse     bool
 	SaveInUse func() error
+	// Stop is the stop of a promote that this broker answered before its start; the zero value if there
+	// is none. SaveStop stores such a stop, or the zero value when it has ended.
+	Stop     restore.Step
+	SaveStop func(restore.Step) error
 
 	// Properties are those that the broker started with, under Kafka's names.
 	Properties map[string]string

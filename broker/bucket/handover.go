@@ -38,6 +38,7 @@ type handover struct {
 
 	// The handover loop owns the rest.
 	looked    time.Time
+	promised  uint64                                    // the stop that the data directory has, 0 for none
 	stop      uint64                                    // the step that the next fields are about
 	confirmed map[record.PartitionID]record.LeaderEpoch // terms that a majority confirmed since the stop
 	saved     bool                                      // this broker has saved the metadata since the stop
@@ -52,7 +53,8 @@ type seenStep struct {
 
 func newHandover(b *Bucket) *handover {
 	h := &handover{b: b, steps: restore.Handover{Store: b.cfg.Store, Layout: b.cfg.Layout}}
-	h.newest.Store(&seenStep{})
+	h.newest.Store(&seenStep{b.cfg.Stop, b.cfg.Now()})
+	h.promised = b.cfg.Stop.Number
 	return h
 }
 
@@ -121,6 +123,9 @@ func (h *handover) step(ctx context.Context, saveMetadata func(context.Context) 
 		return err
 	}
 	stop := h.newest.Load()
+	if err := h.promise(stop.Step); err != nil {
+		return err
+	}
 	if stop.Action != restore.Stop || h.b.Fenced() {
 		return nil
 	}
@@ -143,6 +148,22 @@ func (h *handover) step(ctx context.Context, saveMetadata func(context.Context) 
 		return fmt.Errorf("answer the promote: %w", err)
 	}
 	h.answered = a
+	return nil
+}
+
+// promise stores a stop in the data directory before it is answered, and removes it after a resume.
+// Otherwise a broker that restarts without its bucket would ack again, behind its own answer.
+func (h *handover) promise(step restore.Step) error {
+	if step.Action == restore.Resume {
+		step = restore.Step{}
+	}
+	if step.Action == restore.Promote || step.Number == h.promised {
+		return nil
+	}
+	if err := h.b.cfg.SaveStop(step); err != nil {
+		return fmt.Errorf("answer the promote: %w", err)
+	}
+	h.promised = step.Number
 	return nil
 }
 

@@ -202,7 +202,7 @@ func (m *Mirror) topics(blob []byte) ([]readreplica.Topic, error) {
 	var out []readreplica.Topic
 	for _, t := range bucket.Topics(v) {
 		if !cluster.InternalTopic(t.Name) {
-			out = append(out, readreplica.Topic(t))
+			out = append(out, readreplica.Topic{Name: t.Name, ID: t.ID, Partitions: t.Partitions})
 		}
 	}
 	return out, nil

@@ -179,7 +179,7 @@ func moveAside(dirs datadir.Config, id *datadir.Identity, folder string) error {
 func asideSteps(dirs []string, folder string) (steps []func() error) {
 	// The journal goes first: no broker starts on a directory that has lost it.
 	names := []string{datadir.JournalDir, RestoreFile, recoverFile, PromoteFile, datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir,
-		datadir.JournalEndFile, datadir.IdentityFile}
+		datadir.StopFile, datadir.JournalEndFile, datadir.IdentityFile}
 	for _, dir := range dirs {
 		old := filepath.Join(dir, folder, "old")
 		steps = append(steps, func() error {

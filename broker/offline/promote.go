@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -169,7 +170,36 @@ func (p *promoter) topics(ctx context.Context) ([]restore.Topic, error) {
 		return nil, fmt.Errorf("these topics are not tiered and would be empty after the promote: %s; "+
 			"set remote.storage.enable=true for them on the source, or add --without-untiered", topicNames(untiered))
 	}
-	return p.cfg.Topics(m.Blob)
+	v, err := cluster.DecodeView(m.Blob)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	if len(v.Rules().All()) > 0 && !p.cfg.Authorization {
+		return nil, errors.New("the source has ACLs, and this replica would not enforce them: " +
+			"restart it with the source's authorization, super-users and metadata-key-file, and promote it then")
+	}
+	topics, err := p.cfg.Topics(m.Blob)
+	if err != nil {
+		return nil, err
+	}
+	return p.markNotCopied(v, topics)
+}
+
+// markNotCopied marks the topics with remote.log.copy.disable=true. They lose their newer records,
+// as topics that are not tiered lose all.
+func (p *promoter) markNotCopied(v *cluster.View, topics []restore.Topic) ([]restore.Topic, error) {
+	var names []string
+	for i := range topics {
+		t := &topics[i]
+		if t.NotCopied, _ = strconv.ParseBool(v.Topic(t.ID).Configs["remote.log.copy.disable"]); t.NotCopied {
+			names, p.untiered = append(names, t.Name), true
+		}
+	}
+	if len(names) > 0 && !p.options.WithoutUntiered {
+		return nil, fmt.Errorf("the bucket lacks the newer records of these topics: %s; "+
+			"set remote.log.copy.disable=false for them on the source, or add --without-untiered", topicNames(names))
+	}
+	return topics, nil
 }
 
 // handOver stops the source and decides that the promote goes on. If it fails, the source
@@ -248,9 +278,12 @@ func (p *promoter) await(ctx context.Context, stop restore.Step) (missing []stri
 		switch {
 		case missing == nil:
 			return nil, nil
-		case len(answers) == 0 && (quiet >= sourceQuiet || p.options.TakeOver && waited >= takeOverWait):
+		// No broker has run in the incarnation that an interrupted promote left behind.
+		case len(answers) == 0 && (quiet == restore.Never || p.options.TakeOver && waited >= takeOverWait):
 			return missing, nil
-		case waited >= p.options.Wait && p.options.TakeOver:
+		// A quiet source gets the whole wait, too. It may just have got its bucket back, and then the
+		// promote can still be complete.
+		case waited >= p.options.Wait && (p.options.TakeOver || len(answers) == 0 && quiet >= sourceQuiet):
 			return missing, nil
 		case waited >= p.options.Wait:
 			return nil, p.unconfirmed(quiet+waited, len(answers) > 0, missing)

@@ -106,6 +106,8 @@ type RestoreConfig struct {
 	TakeOver bool
 	// WithoutPasswords goes on if Keys cannot decrypt the users' passwords.
 	WithoutPasswords bool
+	// Authorization says that the broker will enforce ACLs. Only a promote checks it.
+	Authorization bool
 	// Rehearse writes nothing to the bucket. What a restore would write there goes to
 	// datadir.RehearsalDir, and a broker on the directory only serves reads.
 	Rehearse bool

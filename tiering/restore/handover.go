@@ -192,6 +192,7 @@ func missingRecords(answers []Answer, topics []Topic) (lines []string) {
 	for _, t := range topics {
 		for n := range t.Partitions {
 			switch p, ok := logs[name(t.ID.String(), n)]; {
+			case t.NotCopied:
 			case !ok || p.Stored < 0:
 				lines = append(lines, fmt.Sprintf("%s-%d: no leader has answered", t.Name, n))
 			case p.Stored < p.Acked:

@@ -3,15 +3,18 @@ package restore
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 )
 
+// Never is what Quiet returns for an incarnation in which no broker has written.
+const Never = time.Duration(math.MaxInt64)
+
 // Quiet is how long ago the brokers of an incarnation wrote last, by the store's clock. A running
-// broker stores a tail object every ten seconds at least. If they never wrote, it is a very long
-// time.
+// broker stores a tail object every ten seconds at least. If they never wrote, it is Never.
 func Quiet(ctx context.Context, store objstore.Store, l manifest.Layout) (time.Duration, error) {
 	now, err := store.Now(ctx)
 	if err != nil {
@@ -34,6 +37,9 @@ func Quiet(ctx context.Context, store objstore.Store, l manifest.Layout) (time.D
 				break
 			}
 		}
+	}
+	if newest.IsZero() {
+		return Never, nil
 	}
 	return max(now.Sub(newest), 0), nil
 }

@@ -24,6 +24,8 @@ type Topic struct {
 	Name       string
 	ID         record.TopicID
 	Partitions int32
+	// NotCopied says that its newer records stay on the brokers. Missing does not wait for them.
+	NotCopied bool
 }
 
 // Config of a restore.
