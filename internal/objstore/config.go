@@ -20,11 +20,14 @@ type Config struct {
 	// Prefix is put before every key, with a slash between; empty for none.
 	Prefix string
 	// AccessKey empty: the environment (AWS_… or MINIO_… variables), the AWS
-	// credentials file, or the machine's role.
+	// profile, web identity, or the role of the container or machine.
 	AccessKey, SecretKey, SessionToken string
 	// VirtualHost puts the bucket into the host name; default is the path,
 	// which works on every store.
 	VirtualHost bool
+	// SSE is the server-side encryption that each write requests: "s3" or "kms". Empty leaves it to
+	// the bucket's default. KMSKey names the key for "kms"; empty is the store's default key.
+	SSE, KMSKey string
 	// AttemptTimeout bounds one request that moves no data to speak of; one
 	// that does gets another second per MiB. 0 is 10 s.
 	AttemptTimeout time.Duration
@@ -41,7 +44,7 @@ const (
 	defaultRegion         = "us-east-1"
 )
 
-// Parse reads s3://bucket/prefix?endpoint=URL&region=R&style=path|virtual.
+// Parse reads s3://bucket/prefix?endpoint=URL&region=R&style=path|virtual&sse=s3|kms&kms-key=K.
 // Keys are no part of it: a URL ends up in logs.
 func Parse(raw string) (Config, error) {
 	u, err := url.Parse(raw)
@@ -56,6 +59,7 @@ func Parse(raw string) (Config, error) {
 	}
 	q := u.Query()
 	c := Config{Bucket: u.Host, Prefix: strings.Trim(u.Path, "/"), Endpoint: q.Get("endpoint"), Region: q.Get("region")}
+	c.SSE, c.KMSKey = q.Get("sse"), q.Get("kms-key")
 	switch q.Get("style") {
 	case "", "path":
 	case "virtual":
@@ -65,9 +69,9 @@ func Parse(raw string) (Config, error) {
 	}
 	for k := range q {
 		switch k {
-		case "endpoint", "region", "style":
+		case "endpoint", "region", "style", "sse", "kms-key":
 		default:
-			return Config{}, fmt.Errorf("parse bucket %q: unknown setting %q; known are endpoint, region, style", raw, k)
+			return Config{}, fmt.Errorf("parse bucket %q: unknown setting %q; known are endpoint, region, style, sse, kms-key", raw, k)
 		}
 	}
 	if c.Endpoint != "" && !strings.Contains(c.Endpoint, "://") {
@@ -92,6 +96,12 @@ func (c Config) String() string {
 	if c.VirtualHost {
 		q.Set("style", "virtual")
 	}
+	if c.SSE != "" {
+		q.Set("sse", c.SSE)
+	}
+	if c.KMSKey != "" {
+		q.Set("kms-key", c.KMSKey)
+	}
 	u.RawQuery = q.Encode()
 	return u.String()
 }
@@ -110,6 +120,12 @@ func (c Config) Validate() error {
 		case u.Scheme != "http" && u.Scheme != "https", u.Host == "", strings.Trim(u.Path, "/") != "":
 			faults = append(faults, fmt.Errorf("endpoint %q is not http(s)://host:port", c.Endpoint))
 		}
+	}
+	if c.SSE != "" && c.SSE != "s3" && c.SSE != "kms" {
+		faults = append(faults, fmt.Errorf("sse is %q, want s3 or kms", c.SSE))
+	}
+	if c.KMSKey != "" && c.SSE != "kms" {
+		faults = append(faults, errors.New("kms-key requires sse=kms"))
 	}
 	if (c.AccessKey == "") != (c.SecretKey == "") {
 		faults = append(faults, errors.New("access key and secret key go together"))

@@ -12,7 +12,7 @@ import (
 
 // ErrUnfit: the store does not keep a promise that fencing rests on. Nothing
 // may be tiered to it.
-var ErrUnfit = errors.New("object store is not fit for tiering")
+var ErrUnfit = errors.New("object store is not fit for tiering (see docs/operations/stores.md)")
 
 const (
 	probeRounds  = 3
@@ -84,6 +84,8 @@ func probeRace(ctx context.Context, s Store, key string) error {
 			return fmt.Errorf("%w: two conditional writes (If-None-Match: *) of %s both succeeded; the store ignores the condition", ErrUnfit, key)
 		case err == nil:
 			winner = i
+		case errors.Is(err, errNotImplemented):
+			return fmt.Errorf("%w: it rejects a conditional write (If-None-Match: *), or the encryption that sse requests: %v", ErrUnfit, err)
 		case !errors.Is(err, ErrExists):
 			return fmt.Errorf("probe conditional write: %w", err)
 		}
@@ -110,6 +112,9 @@ func probeReads(ctx context.Context, s Store, key string, want []byte) error {
 		return fmt.Errorf("%w: a conditional write over existing %s answers %v, want %v", ErrUnfit, key, err, ErrExists)
 	}
 	got, err := s.Get(ctx, key, 0, -1)
+	if errors.Is(err, ErrNotFound) {
+		return fmt.Errorf("%w: a read right after a write does not find %s; the store lacks read-after-write consistency", ErrUnfit, key)
+	}
 	if err != nil {
 		return fmt.Errorf("probe read: %w", err)
 	}

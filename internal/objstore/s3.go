@@ -3,29 +3,36 @@ package objstore
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 )
 
 // S3 is a bucket of any S3-compatible store. Payloads are sent unsigned (the
 // cheapest by far); what is stored is checked by the checksums inside our own
-// formats when it is read. A Stream also has its checksum in the request.
+// formats when it is read. Every write also has its CRC-32C in the request.
 //
 // Every request is tried up to Config.Attempts times here and nowhere else.
 type S3 struct {
 	cfg    Config
 	core   *minio.Core
-	client *http.Client // for nothing but closing idle connections
-	prefix string       // "" or ends in a slash
+	client *http.Client       // for nothing but closing idle connections
+	prefix string             // "" or ends in a slash
+	sse    encrypt.ServerSide // nil if writes request no encryption
+	// noChecksums is set once the store has rejected a write with a checksum and accepted it without.
+	noChecksums atomic.Bool
 }
 
 var _ Store = (*S3)(nil)
@@ -41,13 +48,9 @@ func OpenS3(cfg Config) (*S3, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse endpoint %q: %w", cfg.Endpoint, err)
 	}
-	var creds *credentials.Credentials
-	if cfg.AccessKey != "" {
-		creds = credentials.NewStaticV4(cfg.AccessKey, cfg.SecretKey, cfg.SessionToken)
-	} else {
-		creds = credentials.NewChainCredentials([]credentials.Provider{
-			&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
-		})
+	sse, err := encryption(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
 	}
 	lookup := minio.BucketLookupPath
 	if cfg.VirtualHost {
@@ -55,14 +58,14 @@ func OpenS3(cfg Config) (*S3, error) {
 	}
 	transport := newTransport()
 	core, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: creds, Secure: u.Scheme == "https", Region: cfg.Region,
+		Creds: credentialsOf(cfg), Secure: u.Scheme == "https", Region: cfg.Region,
 		BucketLookup: lookup, Transport: answers{transport}, MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
 	}
 	core.SetAppInfo(UserAgent, "1")
-	s := &S3{cfg: cfg, core: core, client: &http.Client{Transport: transport}}
+	s := &S3{cfg: cfg, core: core, sse: sse, client: &http.Client{Transport: transport}}
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
@@ -141,15 +144,55 @@ func (s *S3) create(ctx context.Context, key string, size int, put func(context.
 }
 
 func (s *S3) putOnce(ctx context.Context, key string, body []byte, absent bool) error {
-	return classify(s.send(ctx, key, bytes.NewReader(body), int64(len(body)), putOptions(absent)))
+	return s.checked(absent, crc32.Checksum(body, castagnoli), func(opts minio.PutObjectOptions) (bool, error) {
+		err := s.send(ctx, key, bytes.NewReader(body), int64(len(body)), opts)
+		return unsupported(err), classify(err)
+	})
 }
 
-func putOptions(absent bool) minio.PutObjectOptions {
-	opts := minio.PutObjectOptions{DisableContentSha256: true, ContentType: "application/octet-stream"}
+// checked makes a write with its checksum. The store can then reject bytes that were damaged on the
+// way, and AWS accepts no write without a checksum in a bucket with Object Lock. put sends one
+// request, and reports whether the store does not support something in it.
+func (s *S3) checked(absent bool, crc uint32, put func(minio.PutObjectOptions) (refused bool, _ error)) error {
+	opts := minio.PutObjectOptions{DisableContentSha256: true, ContentType: "application/octet-stream", ServerSideEncryption: s.sse}
 	if absent {
 		opts.SetMatchETagExcept("*")
 	}
-	return opts
+	if !s.noChecksums.Load() {
+		with := opts
+		// The library sends this name as a header, not as metadata.
+		with.UserMetadata = map[string]string{
+			"x-amz-checksum-crc32c": base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, crc)),
+		}
+		if refused, err := put(with); !refused {
+			return err
+		}
+	}
+	// Not every S3-compatible store accepts the header. If the write is refused without it, too, the
+	// header was not the cause, and the next write has it again.
+	refused, err := put(opts)
+	if refused || err == nil {
+		s.noChecksums.Store(!refused)
+	}
+	return err
+}
+
+// unsupported reports whether the store rejected a request for something that it does not support.
+func unsupported(err error) bool {
+	var resp minio.ErrorResponse
+	return errors.As(err, &resp) &&
+		(resp.StatusCode == http.StatusNotImplemented || resp.Code == "InvalidArgument" || resp.Code == "InvalidRequest")
+}
+
+// encryption returns the server-side encryption that cfg requests, nil for none.
+func encryption(cfg Config) (encrypt.ServerSide, error) {
+	switch cfg.SSE {
+	case "s3":
+		return encrypt.NewSSE(), nil
+	case "kms":
+		return encrypt.NewSSEKMS(cfg.KMSKey, nil)
+	}
+	return nil, nil
 }
 
 // send makes one PUT request. The caller classifies the error.

@@ -67,6 +67,9 @@ func (s *S3) pause(ctx context.Context, n int) bool {
 	}
 }
 
+// errNotImplemented is status 501.
+var errNotImplemented = errors.New("the store does not implement the request")
+
 // classify turns the library's error into one of ours.
 func classify(err error) error {
 	if err == nil {
@@ -108,6 +111,9 @@ func classify(err error) error {
 		return ErrExists
 	case st == http.StatusUnauthorized, st == http.StatusForbidden:
 		return fmt.Errorf("%w: %s: %s", ErrDenied, resp.Code, resp.Message)
+	case st == http.StatusNotImplemented:
+		// No outage: waiting does not help.
+		return fmt.Errorf("%w: %s: %s", errNotImplemented, resp.Code, resp.Message)
 	case st == 0, st >= 500, st == http.StatusTooManyRequests, st == http.StatusRequestTimeout, st == http.StatusConflict:
 		return fmt.Errorf("%w: status %d: %s", ErrUnavailable, st, resp.Code)
 	}
