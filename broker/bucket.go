@@ -85,8 +85,18 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 	if cfg.Stop, cfg.SaveStop, err = promoteStop(b.cfg.DataDir, b.identity); err != nil {
 		return cfg, err
 	}
-	cfg.Store, err = b.bucketStore()
+	store, err := b.bucketStore()
+	cfg.Store = &objstore.DeleteGate{Store: store, Clock: time.Now, Changed: b.deletesChanged}
 	return cfg, err
+}
+
+// deletesChanged logs that the bucket has begun or ceased to refuse deletes.
+func (b *Broker) deletesChanged(refusal error) {
+	if refusal == nil {
+		b.log.Info("the bucket allows deletes again", "bucket", b.cfg.Bucket)
+		return
+	}
+	b.log.Info("the bucket refuses deletes; unused objects stay; unless it is meant to be immutable, allow s3:DeleteObject", "bucket", b.cfg.Bucket, "answer", refusal)
 }
 
 // saveInBucket stores in the data directory that the cluster uses a bucket. It may run while others

@@ -9,6 +9,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -73,10 +74,17 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 // Purge deletes the files of dropped tables after their time of grace. The controller's leader
 // calls it.
 func (t *Tables) Purge(ctx context.Context) error {
+	if time.Since(time.Unix(t.purgeRefused.Load(), 0)) < objstore.RefusedPause {
+		return nil
+	}
 	// A restored cluster may have taken the bucket over, and its tables with it.
 	if err := manifest.CheckRoot(ctx, t.cfg.Store, t.cfg.Layout); err != nil {
 		return err
 	}
 	_, err := t.catalog.Purge(ctx, t.cfg.DeleteGrace)
+	if errors.Is(err, objstore.ErrDeleteRefused) {
+		t.purgeRefused.Store(time.Now().Unix())
+		return nil
+	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -110,6 +111,8 @@ type Tables struct {
 	metadata *fair.Limit
 
 	backpressure backpressure
+	// purgeRefused is when the bucket refused to delete the files of a dropped table, in Unix seconds.
+	purgeRefused atomic.Int64
 
 	mu     sync.Mutex
 	topics map[record.TopicID]*table

@@ -218,7 +218,7 @@ func (s *Server) folders(ctx context.Context, dir string) (map[string]bool, erro
 			return nil, storeError("list", dir, err)
 		}
 		for _, o := range page.Objects {
-			after = o.Key
+			after = pastSeries(o.Key)
 			folder, _, _ := strings.Cut(strings.TrimPrefix(o.Key, dir), "/")
 			if strings.Contains(folder, ".") {
 				found[folder] = true

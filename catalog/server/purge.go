@@ -69,7 +69,9 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 			continue
 		}
 		if !all.tables[r.Table] {
-			if err := s.purge(ctx, r.record, all); err != nil {
+			if err := s.purge(ctx, r.record, all); errors.Is(err, objstore.ErrDeleteRefused) {
+				return purged, err // so are those of the other tables
+			} else if err != nil {
 				faults = append(faults, fmt.Errorf("purge table with metadata %s: %w", r.Metadata, err))
 				continue
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -137,6 +138,17 @@ type listed struct {
 	info   objstore.Info
 }
 
+// pastSeries returns the key after which a search for folders continues that has come to a key: it
+// skips the rest of the key's series, which is endless in a bucket that refuses deletes.
+func pastSeries(key string) string {
+	dir := key[:strings.LastIndexByte(key, '/')+1]
+	if _, ok := numberOf(key, dir); !ok || !strings.HasSuffix(dir, tableSuffix) {
+		return key
+	}
+	return series{dir: dir}.key(math.MaxUint64)
+}
+
+// list returns objects of the series in ascending order. It may leave out all but the newest ones.
 func (s series) list(ctx context.Context) ([]listed, error) {
 	var out []listed
 	after := ""
@@ -154,6 +166,13 @@ func (s series) list(ctx context.Context) ([]listed, error) {
 		if !page.More {
 			return out, nil
 		}
+		// Only a bucket that refuses deletes has more than a page of them.
+		last, _ := numberOf(after, s.dir)
+		near, err := objstore.SkipAhead(ctx, s.store, s.dir, s.key, last)
+		if err != nil {
+			return nil, storeError("list", s.dir, err)
+		}
+		after = max(after, s.key(near))
 	}
 }
 
@@ -232,7 +251,7 @@ func (s series) clean(ctx context.Context, newest uint64) error {
 	if len(old) == 0 {
 		return nil
 	}
-	return s.store.Delete(ctx, old...)
+	return objstore.DeleteIfAllowed(ctx, s.store, old...)
 }
 
 // storeError turns the store's kinds into the catalog's.

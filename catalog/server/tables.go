@@ -363,7 +363,7 @@ func (s *Server) deleteFiles(ctx context.Context, keys []string) {
 	if len(keys) == 0 {
 		return
 	}
-	if err := s.cfg.Store.Delete(ctx, keys...); err != nil {
+	if err := objstore.DeleteIfAllowed(ctx, s.cfg.Store, keys...); err != nil {
 		s.cfg.Log.Warn("failed to delete old metadata files", "files", len(keys), "error", err)
 	}
 }

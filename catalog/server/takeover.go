@@ -45,7 +45,7 @@ func (s *Server) tableDirs(ctx context.Context) (dirs []string, err error) {
 			return nil, storeError("list", s.root(), err)
 		}
 		for _, o := range page.Objects {
-			after = o.Key
+			after = pastSeries(o.Key)
 			if i := strings.LastIndexByte(o.Key, '/'); strings.HasSuffix(o.Key[:i+1], tableSuffix) {
 				dirs = append(dirs, o.Key[:i+1])
 			}

@@ -144,6 +144,9 @@ A query that is running may still read such a file. So a file is deleted only if
 found it unused at least 30 minutes ago, unless you pass --now.`,
 		Example: "  tidewater table clean topics.flights --older-than 2h --now",
 	}, job, func(table string, r commit.Report) string {
+		if r.Refused {
+			return fmt.Sprintf("kept the unused files of table %s: the bucket does not allow deletes; --dry-run counts them", table)
+		}
 		line := fmt.Sprintf("%s %s of table %s", did(job, "delete"), filesAndBytes(r), table)
 		if r.Waiting > 0 {
 			line += fmt.Sprintf("\nkept %s that running queries may still read; clean again in 30 minutes, or pass --now", count(r.Waiting, "unused file"))

@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -52,7 +53,9 @@ func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
 			continue
 		}
 		for batch := range slices.Chunk(keys, 1000) {
-			if err := t.fs.Store.Delete(ctx, batch...); err != nil {
+			if err := t.fs.Store.Delete(ctx, batch...); errors.Is(err, objstore.ErrDeleteRefused) {
+				return Report{Refused: true}, nil
+			} else if err != nil {
 				return r, fmt.Errorf("delete orphans of %s: %w", t.ident, err)
 			}
 			c.deleted += int64(len(batch))

@@ -13,6 +13,8 @@ import (
 	"unique"
 
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/internal/objstore"
 )
 
 // Removal of old snapshots. Like the removal of orphans (clean.go) it follows one rule: find the
@@ -151,7 +153,7 @@ func (c *Committer) remove(ctx context.Context, t *table, ids []int64) error {
 		}
 	}
 	slices.Sort(keys)
-	if err := t.fs.Store.Delete(ctx, keys...); err != nil {
+	if err := objstore.DeleteIfAllowed(ctx, t.fs.Store, keys...); err != nil {
 		return fmt.Errorf("delete metadata of expired snapshots of %s: %w", t.ident, err)
 	}
 	return nil

@@ -74,6 +74,8 @@ type Report struct {
 	Snapshots int64 `json:"snapshots"`
 	// Waiting files are unused, but not yet for UnusedFor.
 	Waiting int64 `json:"waiting"`
+	// Refused means that JobClean found unused files, but the bucket does not allow deletes.
+	Refused bool `json:"refused,omitempty"`
 	// Running is true until an optimization has ended.
 	Running bool `json:"running"`
 }

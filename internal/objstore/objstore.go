@@ -59,7 +59,8 @@ type Store interface {
 	// List gives up to max (at most 1000) objects whose keys begin with prefix
 	// and are greater than after.
 	List(ctx context.Context, prefix, after string, max int) (Page, error)
-	// Delete removes objects; missing ones are no error.
+	// Delete removes objects; missing ones are no error. It works in the order of keys and stops at
+	// the first failure, which is ErrDeleteRefused in an immutable bucket.
 	Delete(ctx context.Context, keys ...string) error
 	// Now is the store's own clock (its Date header), the only clock by which
 	// ages of objects are judged.

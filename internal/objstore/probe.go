@@ -65,7 +65,7 @@ func probeList(ctx context.Context, s Store, prefix string) error {
 	if len(page.Objects) != 2 || page.Objects[0].Key != keys[1] || page.Objects[1].Key != keys[2] || !page.More {
 		return fmt.Errorf("%w: a list of two keys after %s gives %v, more: %t; the store's lists are not sorted, or ignore start-after", ErrUnfit, keys[0], page.Objects, page.More)
 	}
-	return s.Delete(ctx, keys...)
+	return DeleteIfAllowed(ctx, s, keys...)
 }
 
 func probeRace(ctx context.Context, s Store, key string) error {
@@ -135,5 +135,5 @@ func probeReads(ctx context.Context, s Store, key string, want []byte) error {
 	if len(page.Objects) != 1 || page.Objects[0].Key != key {
 		return fmt.Errorf("%w: a list right after a write does not show %s", ErrUnfit, key)
 	}
-	return s.Delete(ctx, key)
+	return DeleteIfAllowed(ctx, s, key)
 }

@@ -301,7 +301,12 @@ func (s *S3) List(ctx context.Context, prefix, after string, max int) (Page, err
 func (s *S3) Delete(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
 		err := s.retry(ctx, "delete", key, 0, func(ctx context.Context, _ bool) error {
-			return classify(s.core.Client.RemoveObject(ctx, s.cfg.Bucket, s.prefix+key, minio.RemoveObjectOptions{}))
+			err := s.core.Client.RemoveObject(ctx, s.cfg.Bucket, s.prefix+key, minio.RemoveObjectOptions{})
+			// Wrong or expired credentials have other codes.
+			if resp := (minio.ErrorResponse{}); errors.As(err, &resp) && resp.Code == "AccessDenied" {
+				return fmt.Errorf("%w: %s", ErrDeleteRefused, resp.Message)
+			}
+			return classify(err)
 		})
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err

@@ -88,6 +88,8 @@ type Housekeeper struct {
 	dead      map[manifest.Series]*seriesTrim // looked up by key only
 	// readableAt is when dropReadable looks next.
 	readableAt time.Time
+	// reapRefused is when the bucket refused to delete the objects of a deleted topic.
+	reapRefused time.Time
 }
 
 // NewHousekeeper returns a Housekeeper that has read nothing.
@@ -275,7 +277,7 @@ func (k *Housekeeper) dropOld(ctx context.Context, n uint64, key func(uint64) st
 	if n <= numberedKeep {
 		return nil
 	}
-	return k.cfg.Store.Delete(ctx, key(n-numberedKeep))
+	return objstore.DeleteIfAllowed(ctx, k.cfg.Store, key(n-numberedKeep))
 }
 
 // cleanUp deletes the tail objects of dead series, the objects of deleted topics, and metadata with
@@ -293,8 +295,12 @@ func (k *Housekeeper) cleanUp(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("retire series %s: %w", s, err))
 		}
 	}
-	if _, err := ReapTopics(ctx, k.cfg.Store, k.cfg.Layout, k.cfg.TopicGrace); err != nil {
-		faults = append(faults, err)
+	if now := k.cfg.Now(); now.Sub(k.reapRefused) >= objstore.RefusedPause {
+		if _, err := ReapTopics(ctx, k.cfg.Store, k.cfg.Layout, k.cfg.TopicGrace); errors.Is(err, objstore.ErrDeleteRefused) {
+			k.reapRefused = now
+		} else if err != nil {
+			faults = append(faults, err)
+		}
 	}
 	if err := k.dropReadable(ctx); err != nil {
 		faults = append(faults, err)
@@ -329,6 +335,9 @@ func (k *Housekeeper) retire(ctx context.Context, s manifest.Series) error {
 		}
 		k.dead[s] = t
 	}
+	if k.cfg.Now().Sub(t.refused) < objstore.RefusedPause {
+		return nil
+	}
 	// A damaged object ends what is known of the series. The objects before it can still be retired, so
 	// the damage is reported only after that.
 	damage := k.loadDead(ctx, t)
@@ -346,7 +355,11 @@ func (k *Housekeeper) retire(ctx context.Context, s manifest.Series) error {
 	if !t.damaged.IsZero() || len(t.live) > 0 || t.cur.RetiredFrom < t.cur.First {
 		return damage
 	}
-	return k.forgetSeries(ctx, t)
+	if err := k.forgetSeries(ctx, t); !errors.Is(err, objstore.ErrDeleteRefused) {
+		return err
+	}
+	t.refused = k.cfg.Now()
+	return nil
 }
 
 // loadDead reads the next tail objects of a dead series. It is not known which records a damaged
@@ -389,20 +402,29 @@ func (k *Housekeeper) forgetSeries(ctx context.Context, t *seriesTrim) error {
 	if now.Sub(info.LastModified) < seriesAgeMin {
 		return nil
 	}
-	left, err := listAll(ctx, k.cfg.Store, k.cfg.Layout.TailPrefix(s))
+	left, err := k.cfg.Store.List(ctx, k.cfg.Layout.TailPrefix(s), "", forgetObjectsMax)
 	if err != nil {
 		return err
 	}
-	// What is left are tail manifests. The claim goes last: without it a crash would leave them for
-	// good.
-	for _, o := range left {
+	// What is left are tail manifests, and objects that the bucket once refused to delete. The claim
+	// goes last: without it a crash would leave them for good.
+	for _, o := range left.Objects {
 		if err := k.cfg.Store.Delete(ctx, o.Key); err != nil {
 			return err
 		}
 	}
+	if left.More {
+		return nil
+	}
+	if err := k.cfg.Store.Delete(ctx, k.cfg.Layout.SeriesKey(s)); err != nil {
+		return err
+	}
 	delete(k.dead, s)
-	return k.cfg.Store.Delete(ctx, k.cfg.Layout.SeriesKey(s))
+	return nil
 }
+
+// forgetObjectsMax bounds the deletes for one series in one cleanup, which delays the next cut.
+const forgetObjectsMax = 200
 
 // seriesAgeMin is how old a claim must be before it can be deleted.
 const seriesAgeMin = 10 * time.Minute

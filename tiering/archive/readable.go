@@ -47,6 +47,9 @@ func (k *Housekeeper) dropReadable(ctx context.Context) error {
 				continue
 			}
 			if err := k.cfg.Store.Delete(ctx, o.Key); err != nil {
+				if errors.Is(err, objstore.ErrDeleteRefused) {
+					k.readableAt = now.Add(readableAgain) // worth a warning, but only one a day
+				}
 				return fmt.Errorf("delete cluster metadata with readable passwords: %w", err)
 			}
 		}

@@ -61,7 +61,9 @@ func Scrub(ctx context.Context, store objstore.Store, dir manifest.Dir, grace ti
 		return rep, err
 	}
 	for _, o := range rep.Orphans {
-		if err := store.Delete(ctx, o.Key); err != nil {
+		if err := store.Delete(ctx, o.Key); errors.Is(err, objstore.ErrDeleteRefused) {
+			break
+		} else if err != nil {
 			return rep, fmt.Errorf("delete orphan: %w", err)
 		}
 		rep.Deleted++
@@ -93,6 +95,10 @@ func listAll(ctx context.Context, store objstore.Store, prefix string) ([]objsto
 	}
 }
 
+// wantedManifestsMax bounds the manifests that wantedKeys reads. A writer keeps at most 64, and
+// older ones exist only because the bucket refuses deletes.
+const wantedManifestsMax = 256
+
 // wantedKeys are those that any manifest in the bucket names: a read replica may use an
 // older one. It gives nil when there is no manifest, since nobody knows then what is an
 // orphan.
@@ -102,7 +108,7 @@ func wantedKeys(ctx context.Context, store objstore.Store, dir manifest.Dir) (ma
 		return nil, err
 	}
 	wanted := map[string]bool{}
-	for _, n := range numbers {
+	for _, n := range numbers[max(len(numbers)-wantedManifestsMax, 0):] {
 		keys, err := manifestKeys(ctx, store, dir, n, n < numbers[len(numbers)-1])
 		if err != nil {
 			return nil, err

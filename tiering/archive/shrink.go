@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -101,7 +102,8 @@ func (p *Partition) deleteRipe(ctx context.Context, m *manifest.Manifest) error 
 	if err := p.cfg.Source.Confirm(ctx); err != nil {
 		return err
 	}
-	if err := p.cfg.Store.Delete(ctx, ripe...); err != nil {
+	// Objects that the bucket keeps leave the manifest, too. They become orphans.
+	if err := objstore.DeleteIfAllowed(ctx, p.cfg.Store, ripe...); err != nil {
 		return fmt.Errorf("delete retired objects of %s: %w", p.cfg.Dir.ID, err)
 	}
 	p.deleted = append(p.deleted, ripe...)

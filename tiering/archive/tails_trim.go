@@ -29,6 +29,8 @@ type seriesTrim struct {
 	// damaged is when an object was found that cannot be decoded; zero: none was. It and
 	// those after it are not live.
 	damaged time.Time
+	// refused is when the bucket refused to delete the rest of a dead series.
+	refused time.Time
 }
 
 type liveTail struct {
@@ -171,15 +173,16 @@ func (t *seriesTrim) archivedEnd(ctx context.Context, archived func(record.Parti
 }
 
 // deleteRetired deletes the numbers that the newest tail manifest lists, and
-// the tail manifests before it.
+// the tail manifests before it. Readers skip the objects that an immutable bucket keeps
+// (manifest.TailsFrom).
 func (t *seriesTrim) deleteRetired(ctx context.Context) error {
 	for n := t.cur.RetiredFrom; n < t.cur.First; n++ {
-		if err := t.store.Delete(ctx, t.layout.Tail(t.cur.Series, n)); err != nil {
+		if err := objstore.DeleteIfAllowed(ctx, t.store, t.layout.Tail(t.cur.Series, n)); err != nil {
 			return fmt.Errorf("delete tail %s/%d: %w", t.cur.Series, n, err)
 		}
 	}
 	for ; t.oldest < t.cur.Number; t.oldest++ {
-		if err := t.store.Delete(ctx, t.layout.TailManifest(t.cur.Series, t.oldest)); err != nil {
+		if err := objstore.DeleteIfAllowed(ctx, t.store, t.layout.TailManifest(t.cur.Series, t.oldest)); err != nil {
 			return fmt.Errorf("delete tail manifest %s/%d: %w", t.cur.Series, t.oldest, err)
 		}
 	}

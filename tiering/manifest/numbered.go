@@ -41,6 +41,12 @@ func Newest(ctx context.Context, store objstore.Store, prefix string, after uint
 		if !page.More || len(page.Objects) == 0 {
 			return found, nil
 		}
+		// Only a bucket that refuses deletes has more than a page of them.
+		near, err := objstore.SkipAhead(ctx, store, prefix, func(n uint64) string { return prefix + number(n) }, found)
+		if err != nil {
+			return 0, fmt.Errorf("list %s: %w", prefix, err)
+		}
+		key = max(key, prefix+number(near))
 	}
 }
 

@@ -54,6 +54,8 @@ type Writer struct {
 	pending     *Manifest
 	pendingBody []byte
 	lowest      uint64 // lowest manifest that may still exist
+	// collectFrom is the number before which Collect does nothing, after the bucket refused a delete.
+	collectFrom uint64
 }
 
 // OpenWriter reads the newest manifest. The error is ErrFenced if that has a newer epoch.
@@ -242,7 +244,21 @@ func (w *Writer) ReadBack(ctx context.Context) error {
 // also after a crash: first raise the boundary, then delete the manifests below it, the lowest
 // first. A paused writer can then create a deleted number n, but n-1 was deleted before n, and the
 // boundary is above it.
+//
+// If the bucket refuses deletes, no number is freed and the fence needs no boundary. Each attempt
+// would leave one more, so the next attempt waits until there are twice as many manifests.
 func (w *Writer) Collect(ctx context.Context) error {
+	if w.cur.Number < w.collectFrom {
+		return nil
+	}
+	if err := w.collect(ctx); !errors.Is(err, objstore.ErrDeleteRefused) {
+		return err
+	}
+	w.collectFrom = 2 * w.cur.Number
+	return nil
+}
+
+func (w *Writer) collect(ctx context.Context) error {
 	// Wait until there are 2*Keep manifests, so that this runs once in Keep writes.
 	if w.cur.Number <= w.cfg.Keep || w.cur.Number-w.cfg.Keep < w.lowest+w.cfg.Keep {
 		return nil

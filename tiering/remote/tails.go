@@ -22,7 +22,7 @@ type TailReader struct {
 	now    func() time.Time
 }
 
-// NewTailReader returns a reader that begins at the oldest object in the bucket.
+// NewTailReader returns a reader that begins at the oldest object that is not due for deletion.
 func NewTailReader(store objstore.Store, l manifest.Layout, s manifest.Series, now func() time.Time) *TailReader {
 	return &TailReader{store: store, layout: l, series: s, now: now}
 }
@@ -130,7 +130,14 @@ func (r *TailReader) Listed(ctx context.Context) (key string, err error) {
 // seek moves to the lowest number in the list, from the next one on. It returns false if there is
 // none.
 func (r *TailReader) seek(ctx context.Context) (found bool, err error) {
-	numbers, err := manifest.Numbers(ctx, r.store, r.layout.TailPrefix(r.series), r.next)
+	// A bucket that refuses deletes has all objects since the series began. Skip the retired ones.
+	from := r.next
+	if from == 0 {
+		if from, err = manifest.TailsFrom(ctx, r.store, r.layout, r.series); err != nil {
+			return false, err
+		}
+	}
+	numbers, err := manifest.Numbers(ctx, r.store, r.layout.TailPrefix(r.series), from)
 	if err != nil {
 		return false, err
 	}

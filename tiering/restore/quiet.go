@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"tidewater/internal/objstore"
@@ -36,10 +37,24 @@ func Quiet(ctx context.Context, store objstore.Store, l manifest.Layout) (time.D
 			if !page.More || len(page.Objects) == 0 {
 				break
 			}
+			if after, err = pastRetired(ctx, store, l, after); err != nil {
+				return 0, fmt.Errorf("look when the cluster wrote last: %w", err)
+			}
 		}
 	}
 	if newest.IsZero() {
 		return Never, nil
 	}
 	return max(now.Sub(newest), 0), nil
+}
+
+// pastRetired returns the key after which a listing continues that has come to a key. It skips the
+// retired tail objects that an immutable bucket keeps. Their tail manifest is newer than they are.
+func pastRetired(ctx context.Context, store objstore.Store, l manifest.Layout, key string) (string, error) {
+	name, rest, _ := strings.Cut(strings.TrimPrefix(key, l.TailsPrefix()), "/")
+	if s, err := manifest.ParseSeries(name); err == nil && !strings.Contains(rest, "/") {
+		from, err := manifest.TailsFrom(ctx, store, l, s)
+		return max(key, l.Tail(s, max(from, 1)-1)), err
+	}
+	return key, nil
 }
