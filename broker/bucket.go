@@ -132,12 +132,12 @@ func (b *Broker) tryNewBucket(ctx context.Context) error {
 
 // openStore makes a client for the configured bucket; it asks the store nothing.
 func openStore(cfg Config) (objstore.Store, error) {
-	s3, err := objstore.Parse(cfg.Bucket)
+	where, err := objstore.Parse(cfg.Bucket)
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
-	s3.AccessKey, s3.SecretKey = cfg.BucketAccessKey, cfg.BucketSecretKey
-	store, err := objstore.OpenS3(s3)
+	where.AccessKey, where.SecretKey = cfg.BucketAccessKey, cfg.BucketSecretKey
+	store, err := objstore.Open(where)
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
 	}

@@ -239,7 +239,8 @@ func (c *Config) Validate() error {
 		f.when(a.addr != "" && !isHostPort(a.addr), "%s: %q: want host:port", a.key, a.addr)
 	}
 	f.when(!isHostPort(c.KafkaAddr), "kafka-addr: %q: want host:port", c.KafkaAddr)
-	f.when(c.Bucket != "" && !isURL(c.Bucket, "s3"), "bucket: %q: want s3://NAME, with ?endpoint=http://HOST:PORT for stores other than AWS", c.Bucket)
+	f.when(c.Bucket != "" && !isURL(c.Bucket, "s3") && !strings.HasPrefix(c.Bucket, "file:///"),
+		"bucket: %q: want s3://NAME, with ?endpoint=http://HOST:PORT for stores other than AWS, or file:///PATH", c.Bucket)
 	f.when(c.Replica && c.Bucket == "", "bucket: a read replica requires the bucket of its source")
 	f.when(c.CatalogShareBucketKey && c.CatalogAccessKey == "", "catalog-share-bucket-key: there is no key to share: set catalog-access-key and catalog-secret-key")
 	f.when(c.CatalogS3Endpoint != "" && !isURL(c.CatalogS3Endpoint, "http", "https"),

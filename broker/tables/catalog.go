@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -32,8 +31,7 @@ type Engines struct {
 // openCatalog opens the catalog with the security of the cluster.
 func (t *Tables) openCatalog() (*server.Server, error) {
 	cfg := catalogConfig(&t.cfg.Bucket, t.cfg.Store, t.cfg.Layout)
-	accessKey, secretKey := t.engineKey()
-	cfg.ClientConfig = server.S3Client(cmp.Or(t.cfg.Engines.Endpoint, t.cfg.Bucket.Endpoint), t.cfg.Bucket.Region, accessKey, secretKey)
+	cfg.ClientConfig = t.clientConfig()
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf = t.topicNameOf
@@ -46,18 +44,30 @@ func (t *Tables) openCatalog() (*server.Server, error) {
 // catalogConfig configures the catalog of a cluster's incarnation.
 func catalogConfig(bucket *objstore.Config, store objstore.Store, l manifest.Layout) server.Config {
 	return server.Config{
-		Store: store, Root: rootOf(bucket), Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID), Incarnation: uint64(l.Incarnation),
+		Store: store, Root: bucket.Root(), Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID), Incarnation: uint64(l.Incarnation),
 		Now: time.Now, UUID: uuid.New,
 	}
 }
 
-// rootOf returns the URI of the bucket's empty key.
-func rootOf(bucket *objstore.Config) string {
-	root := "s3://" + bucket.Bucket
-	if bucket.Prefix != "" {
-		root += "/" + strings.Trim(bucket.Prefix, "/")
+// clientConfig returns the properties with which engines reach the bucket. A directory needs none.
+func (t *Tables) clientConfig() map[string]string {
+	b := &t.cfg.Bucket
+	if b.Dir != "" {
+		return map[string]string{}
 	}
-	return root
+	accessKey, secretKey := t.engineKey()
+	config := server.S3Client(cmp.Or(t.cfg.Engines.Endpoint, b.Endpoint), b.Region, accessKey, secretKey)
+	// The style is that of the broker's endpoint. Another one may have no host name for the bucket.
+	if b.VirtualHost && t.cfg.Engines.Endpoint == "" {
+		config["s3.path-style-access"] = "false"
+	}
+	if b.SSE != "" {
+		config["s3.sse.type"] = b.SSE
+	}
+	if b.KMSKey != "" {
+		config["s3.sse.key"] = b.KMSKey
+	}
+	return config
 }
 
 // engineKey returns the bucket key that the catalog hands out. The key opens every table, so it

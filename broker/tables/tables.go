@@ -135,7 +135,7 @@ type table struct {
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacedDelayMax)
-	t.files = tablefs.FS{Store: cfg.Store, Root: rootOf(&cfg.Bucket)}
+	t.files = tablefs.FS{Store: cfg.Store, Root: cfg.Bucket.Root()}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
 	if t.catalog, err = t.openCatalog(); err != nil {

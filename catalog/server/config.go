@@ -37,7 +37,7 @@ const (
 // Config configures a Server.
 type Config struct {
 	Store objstore.Store
-	// Root is the URI of the store's root: s3://bucket, or s3://bucket/prefix if the store adds one.
+	// Root is the URI of the store's root: s3://bucket, s3://bucket/prefix or file:///path.
 	Root string
 	// Prefix is the warehouse: the folder below Root with pointers and tables. Empty means "warehouse".
 	Prefix string
@@ -111,7 +111,7 @@ func (c Config) Validate() error {
 		faults = append(faults, errors.New("catalog: no store given"))
 	}
 	u, err := url.Parse(c.Root)
-	if err != nil || u.Scheme == "" || u.Host == "" {
+	if err != nil || u.Scheme == "" || u.Host == "" && u.Scheme != "file" {
 		faults = append(faults, fmt.Errorf("catalog: root %q is not a URI like s3://bucket", c.Root))
 	}
 	if c.FreshenWait < 0 {
@@ -122,14 +122,8 @@ func (c Config) Validate() error {
 
 // key returns the store's key for a URI below Root.
 func (c Config) key(uri string) (string, error) {
-	// s3a and s3n name the same objects as s3 (Hadoop's clients).
-	for _, alias := range []string{"s3a://", "s3n://"} {
-		if rest, ok := strings.CutPrefix(uri, alias); ok && strings.HasPrefix(c.Root, "s3://") {
-			uri = "s3://" + rest
-		}
-	}
-	key, ok := strings.CutPrefix(uri, c.Root+"/")
-	if !ok || key == "" {
+	key, ok := objstore.KeyOf(c.Root, uri)
+	if !ok {
 		return "", fmt.Errorf("%w: location %q is not below %s/", catalog.ErrInvalid, uri, c.Root)
 	}
 	return key, nil

@@ -65,7 +65,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.BoolVar(&c.RegistryIfFree, "registry-if-free", c.RegistryIfFree, "start without the schema registry if registry-addr is in use")
 	f.StringVar(&c.CatalogAddr, "catalog-addr", c.CatalogAddr, "listen address of the Iceberg REST catalog, host:port, with the security of kafka-addr; empty disables it")
 	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, such as the name that a proxy forwards; a list")
-	f.StringVar(&c.Bucket, "bucket", c.Bucket, "object store, s3://NAME?endpoint=http://HOST:PORT&region=R; empty stores everything on local disks only")
+	f.StringVar(&c.Bucket, "bucket", c.Bucket, "object store, s3://NAME?endpoint=http://HOST:PORT&region=R or file:///PATH; empty stores everything on local disks only")
 	f.StringVar(&c.BucketAccessKey, "bucket-access-key", c.BucketAccessKey, "access key of the bucket")
 	f.StringVar(&c.BucketSecretKey, "bucket-secret-key", c.BucketSecretKey, "secret key of the bucket")
 	f.StringVar(&c.MetadataKeyFile, "metadata-key-file", c.MetadataKeyFile, "file with the keys that encrypt users' passwords in the bucket, the same on all brokers, restores and read replicas; the first line encrypts, all lines decrypt; reread when it changes; without it the bucket has no passwords")

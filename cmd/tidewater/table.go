@@ -136,11 +136,15 @@ func loadTable(ctx context.Context, c catalog.Catalog, name string) (*catalog.Ta
 // tableFiles is the bucket that holds a table, by the catalog's configuration.
 func tableFiles(t *catalog.Table) (tablefs.FS, error) {
 	u, err := url.Parse(t.Metadata.Location())
+	if err == nil && u.Scheme == "file" {
+		// This machine must have the directory under the same path as the brokers.
+		return tablefs.FS{Store: objstore.OpenDir("/"), Root: "file://"}, nil
+	}
 	if err != nil || u.Scheme != "s3" {
-		return tablefs.FS{}, fmt.Errorf("table %s is at %s: only s3:// locations are supported", t.Ident, t.Metadata.Location())
+		return tablefs.FS{}, fmt.Errorf("table %s is at %s: only s3:// and file:// locations are supported", t.Ident, t.Metadata.Location())
 	}
 	store, err := objstore.OpenS3(objstore.Config{
-		Endpoint: t.Config["s3.endpoint"], Region: t.Config["s3.region"], Bucket: u.Host,
+		Endpoint: t.Config["s3.endpoint"], Region: t.Config["s3.region"], Bucket: u.Host, VirtualHost: t.Config["s3.path-style-access"] == "false",
 		AccessKey: t.Config["s3.access-key-id"], SecretKey: t.Config["s3.secret-access-key"], SessionToken: t.Config["s3.session-token"],
 	})
 	if err != nil {

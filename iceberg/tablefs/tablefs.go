@@ -13,7 +13,6 @@ import (
 	"io"
 	"io/fs"
 	"path"
-	"strings"
 	"time"
 
 	iceio "github.com/apache/iceberg-go/io"
@@ -29,21 +28,15 @@ const wholeBytesMax = 4 << 20
 type FS struct {
 	Store objstore.Store
 	// Root is the bucket's location without a slash at the end, such as
-	// "s3://bucket".
+	// "s3://bucket" or "file:///path".
 	Root string
 }
 
 // Key turns a location into an object key. A location in another bucket is an
 // error: we write and read tables in our bucket only.
 func (f FS) Key(location string) (string, error) {
-	rest, ok := strings.CutPrefix(location, f.Root+"/")
-	for _, alias := range []string{"s3a", "s3n"} {
-		if !ok && strings.HasPrefix(f.Root, "s3://") {
-			// Hadoop's clients write s3a or s3n for the same bucket.
-			rest, ok = strings.CutPrefix(location, alias+strings.TrimPrefix(f.Root, "s3")+"/")
-		}
-	}
-	if !ok || rest == "" {
+	rest, ok := objstore.KeyOf(f.Root, location)
+	if !ok {
 		return "", fmt.Errorf("location %q is outside the bucket %s", location, f.Root)
 	}
 	return rest, nil

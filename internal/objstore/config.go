@@ -10,6 +10,8 @@ import (
 
 // Config says where a bucket is and how to ask it.
 type Config struct {
+	// Dir is the absolute path of a directory that is the store. All other fields are for S3.
+	Dir string
 	// Endpoint is the store's base URL (http://127.0.0.1:9000,
 	// https://minio.example). Empty is AWS.
 	Endpoint string
@@ -44,15 +46,19 @@ const (
 	defaultRegion         = "us-east-1"
 )
 
-// Parse reads s3://bucket/prefix?endpoint=URL&region=R&style=path|virtual&sse=s3|kms&kms-key=K.
+// Parse reads s3://bucket/prefix?endpoint=URL&region=R&style=path|virtual&sse=s3|kms&kms-key=K,
+// or file:///path.
 // Keys are no part of it: a URL ends up in logs.
 func Parse(raw string) (Config, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
 		return Config{}, fmt.Errorf("parse bucket %q: %w", raw, err)
 	}
+	if u.Scheme == "file" {
+		return parseDir(raw)
+	}
 	if u.Scheme != "s3" {
-		return Config{}, fmt.Errorf("parse bucket %q: scheme is %q, want s3://bucket/prefix?endpoint=…&region=…", raw, u.Scheme)
+		return Config{}, fmt.Errorf("parse bucket %q: scheme is %q, want s3://bucket/prefix?endpoint=…&region=… or file:///path", raw, u.Scheme)
 	}
 	if u.User != nil {
 		return Config{}, fmt.Errorf("parse bucket s3://…@%s: keys do not belong in the URL; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", u.Host)
@@ -82,6 +88,9 @@ func Parse(raw string) (Config, error) {
 
 // String is the bucket as Parse reads it; it holds no keys.
 func (c Config) String() string {
+	if c.Dir != "" {
+		return c.Root()
+	}
 	u := url.URL{Scheme: "s3", Host: c.Bucket}
 	if c.Prefix != "" {
 		u.Path = "/" + c.Prefix
@@ -109,7 +118,7 @@ func (c Config) String() string {
 // Validate collects everything wrong with c.
 func (c Config) Validate() error {
 	var faults []error
-	if c.Bucket == "" {
+	if c.Bucket == "" && c.Dir == "" {
 		faults = append(faults, errors.New("bucket name is empty"))
 	}
 	if c.Endpoint != "" {
