@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"tidewater/broker/access"
@@ -86,17 +87,19 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 		return cfg, err
 	}
 	store, err := b.bucketStore()
-	cfg.Store = &objstore.DeleteGate{Store: store, Clock: time.Now, Changed: b.deletesChanged}
+	cfg.Store = &objstore.DeleteGate{Store: store, Clock: time.Now, Changed: logDeletes(b.log, b.cfg.Bucket)}
 	return cfg, err
 }
 
-// deletesChanged logs that the bucket has begun or ceased to refuse deletes.
-func (b *Broker) deletesChanged(refusal error) {
-	if refusal == nil {
-		b.log.Info("the bucket allows deletes again", "bucket", b.cfg.Bucket)
-		return
+// logDeletes returns a function that logs when the bucket begins or ceases to refuse deletes.
+func logDeletes(log *slog.Logger, url string) func(refusal error) {
+	return func(refusal error) {
+		if refusal == nil {
+			log.Info("the bucket allows deletes again", "bucket", url)
+			return
+		}
+		log.Info("the bucket refuses deletes; unused objects stay; unless it is meant to be immutable, allow s3:DeleteObject", "bucket", url, "answer", refusal)
 	}
-	b.log.Info("the bucket refuses deletes; unused objects stay; unless it is meant to be immutable, allow s3:DeleteObject", "bucket", b.cfg.Bucket, "answer", refusal)
 }
 
 // saveInBucket stores in the data directory that the cluster uses a bucket. It may run while others
