@@ -5,7 +5,9 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 )
 
@@ -25,6 +27,9 @@ const rootElementBytes = 1 << 10
 
 // RoundTrip implements http.RoundTripper.
 func (a answers) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodPut && r.Header.Get("If-None-Match") != "" {
+		return a.conditional(r)
+	}
 	resp, err := a.RoundTripper.RoundTrip(r)
 	if err != nil {
 		return resp, err
@@ -46,6 +51,20 @@ func (a answers) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	return resp, nil
+}
+
+// conditional sends a conditional write, and drops the connection if the condition fails. MinIO
+// closes it then, without saying so. The next write on it would fail with an unknown outcome.
+func (a answers) conditional(r *http.Request) (*http.Response, error) {
+	var conn net.Conn
+	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
+	resp, err := a.RoundTripper.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	if err == nil && resp.StatusCode == http.StatusPreconditionFailed {
+		// The status says it all. Reading the body to its end would put the connection back in the pool.
+		_, _ = conn.Close(), resp.Body.Close()
+		resp.Body = http.NoBody
+	}
+	return resp, err
 }
 
 // wantElement looks at the beginning of a reply without taking it.
