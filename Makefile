@@ -55,13 +55,16 @@ fuzz: ## every fuzzer for TIME each (default 20s)
 
 lint: ## gofmt, vet, staticcheck, the tree's own rules
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo 'gofmt: format the files above'; exit 1; }
-	$(GO) vet ./...
+	$(GO) vet -tags stores ./...
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION) ./...
 	$(GO) test ./internal/lint
 
 e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB; Kafka's operator tools on three brokers
 	./e2e/run
 	./e2e/operator
+
+stores: build ## the conformance suite, a broker and a restore on a real MinIO and on a directory; needs micromamba
+	./e2e/stores
 
 engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino SCANS=1)
 	./e2e/engines
@@ -93,4 +96,4 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 clean: ## what make made
 	rm -rf bin data
 
-.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e engines compat docker-test bench bench-kafka bench-lakehouse harness hostile clean
+.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e stores engines compat docker-test bench bench-kafka bench-lakehouse harness hostile clean
