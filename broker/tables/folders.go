@@ -39,7 +39,7 @@ func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store,
 			}
 			// The name may belong to the table of another topic.
 			if owner, ok := commit.OwnerOf(table.Metadata); ok && owner == t.ID {
-				folder := strings.TrimPrefix(table.Metadata.Location(), rootOf(bucket)+"/")
+				folder := strings.TrimPrefix(table.Metadata.Location(), bucket.Root()+"/")
 				folders[strings.TrimSuffix(folder, "/")+"/"] = owner
 			}
 		}
