@@ -26,7 +26,7 @@ type Shape struct {
 	Merges bool
 	// SegmentMerges has leaders merge small segments in the bucket.
 	SegmentMerges bool
-	Length time.Duration
+	Length        time.Duration
 
 	JournalFileBytes int64
 	SegmentBytes     int64
