@@ -336,8 +336,8 @@ func TestSourceResumesAfterAnAbandonedPromote(t *testing.T) {
 	}
 }
 
-// Shows that a broker which has answered a stop acks nothing after a restart without its bucket, and
-// that it does again once it has seen the promote canceled.
+// Shows that a broker which has answered a stop acks nothing after a restart without its bucket,
+// and that it does again once it has seen the promote canceled.
 func TestAnswerToAStopHoldsWithoutTheBucket(t *testing.T) {
 	w := newWorld(t)
 	source := openNode(t, w.config())

@@ -20,7 +20,8 @@ type Stop struct {
 	ExpiresMs int64  `json:"expires_ms"`
 }
 
-// stopFile is the content of StopFile. It counts only for the cluster and incarnation that it names.
+// stopFile is the content of StopFile. It counts only for the cluster and incarnation that it
+// names.
 type stopFile struct {
 	Version     int    `json:"version"`
 	Cluster     string `json:"cluster_id"`
