@@ -508,3 +508,42 @@ func TestWrongPricesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+// The objects of promotes and restores are metadata, also after their incarnation was replaced.
+func TestInventoryCountsObjectsOfPromotesAsMetadata(t *testing.T) {
+	c := newCluster(t)
+	c.restore()
+	c.restore()
+	before := c.inventory()
+	for _, key := range []string{"handover/0000000000000001", "handover-answers/0000000000000001/1", "fork", "losses"} {
+		c.stray(c.Layout.Prefix() + key)
+	}
+	if got := c.inventory(); got[" other"] != 0 || got[" metadata"] != before[" metadata"]+4 {
+		t.Errorf("the rows are %v, and were %v", got, before)
+	}
+}
+
+// A store that refuses deletes does not end a repair: each orphan is reported as not deleted.
+func TestRepairContinuesIfDeletesAreRefused(t *testing.T) {
+	c := newCluster(t)
+	for n := range 2 {
+		c.stray(c.Dir(n).Segment(manifest.Range{Writer: "crashed"}))
+	}
+	c.Clock = c.Clock.Add(archive.OrphanGrace)
+	c.write(true)
+	immutable := &objstore.Fault{Store: c.Mem, Rule: func(call objstore.Call) objstore.Effect {
+		if call.Write() {
+			return objstore.Effect{Err: objstore.ErrDeleteRefused}
+		}
+		return objstore.Effect{}
+	}}
+	s, err := audit.Check(t.Context(), c.config(nil), audit.CheckOptions{OrphanGrace: archive.OrphanGrace, DeleteFrom: immutable, Found: func(f audit.Finding) error {
+		if f.Deleted || !strings.Contains(f.Detail, "not deleted") {
+			t.Errorf("found %+v", f)
+		}
+		return nil
+	}})
+	if err != nil || s.Orphaned != 2 || s.Deleted != 0 {
+		t.Errorf("the summary is %+v, %v", s, err)
+	}
+}

@@ -192,7 +192,9 @@ func (c *checker) checkPartition(ctx context.Context, dir manifest.Dir, promised
 	for _, o := range rep.Orphans {
 		f := Finding{Problem: Orphaned, Key: o.Key, Partition: PartitionName(dir), Detail: fmt.Sprintf("no manifest names it; %d bytes", o.Size)}
 		if c.DeleteFrom != nil {
-			if f.Deleted, err = rep.DeleteOrphan(ctx, c.DeleteFrom, dir, o); err != nil {
+			if f.Deleted, err = rep.DeleteOrphan(ctx, c.DeleteFrom, dir, o); errors.Is(err, objstore.ErrDeleteRefused) {
+				f.Detail += "; not deleted: the store refuses deletes"
+			} else if err != nil {
 				return err
 			}
 		}

@@ -142,7 +142,10 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 		return name, kind, err
 	}
 	switch {
-	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted", "losses"}, folder):
+	case slices.Contains([]string{"handover", "handover-answers", "fork", "losses"}, folder):
+		// These describe the change from one incarnation to the next, so earlier ones count, too.
+		return "", Metadata, nil
+	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted"}, folder):
 		return "", Other, nil
 	case uint32(incarnation) != v.layout.Incarnation:
 		return "", Unused, nil
