@@ -135,6 +135,9 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkFounding(&cfg); err != nil {
+		return nil, err
+	}
 	watched, err := cfg.watchCertificates()
 	if err != nil {
 		return nil, err

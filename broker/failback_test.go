@@ -2,10 +2,12 @@ package broker
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -103,6 +105,15 @@ func TestFailbackSavesWhatOnlyTheOldClusterHas(t *testing.T) {
 	_, err = Failback(t.Context(), direct, old.log)
 	wantRefusal(t, err, "is done", "report.json")
 
+	// The broker's usual command founds no cluster, neither before nor after a read replica has run.
+	usual := direct
+	usual.MoreDataDirs = nil
+	_, err = Open(t.Context(), usual, old.log)
+	wantRefusal(t, err, "does not found a new cluster", "tidewater replica")
+	openNode(t, asReplica).close()
+	_, err = Open(t.Context(), usual, old.log)
+	wantRefusal(t, err, "does not found a new cluster", "tidewater replica")
+
 	// The old directory takes over again, from a cluster that runs.
 	o = patient()
 	o.WithoutUntiered = true
@@ -122,4 +133,54 @@ func markersWritten(n *node, topic string, want int) error {
 		err = errors.New("the log has only " + strings.Join(values, ", "))
 	}
 	return err
+}
+
+// Brokers that restart together after a failback found no cluster, not even with a broker whose
+// directory is empty. A restore works on such a directory, and the others then join its cluster.
+func TestBrokersOnlyJoinAfterAFailback(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	source.topic("t", 1, tiered())
+	source.fill("t", 0, 0, 3)
+	source.untilInBucket()
+	source.close()
+	cfgs := threeOf(t, func(string) Config { return w.config() })
+	for _, cfg := range cfgs[1:] { // node 1 would be the founder
+		folder := filepath.Join(cfg.DataDir, "failback-1")
+		if err := errors.Join(os.Mkdir(folder, 0o700), os.WriteFile(filepath.Join(folder, "report.json"), []byte("{}"), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, len(cfgs))
+	logs := []*logged{{}, {}, {}}
+	for i, cfg := range cfgs {
+		go func() {
+			b, err := Open(ctx, cfg, slogOf(logs[i]))
+			if err == nil {
+				_ = b.Close() // the test fails anyway
+			}
+			ended <- err
+		}()
+	}
+	for _, l := range logs {
+		until(t, "the broker says why it waits", func() error { return unless(l.count("does not found a new cluster") > 0, l.tail()) })
+	}
+	stop()
+	for range cfgs {
+		wantRefusal(t, <-ended, "join a cluster")
+	}
+
+	cfgs[1].TakeOver = true
+	if _, err := Restore(t.Context(), cfgs[1], nil); err != nil {
+		t.Fatal(err)
+	}
+	openNode(t, cfgs[1]).mustHold("t", 0, 3)
+	joined := openNode(t, cfgs[2])
+	if joined.ClusterID() != source.ClusterID() {
+		t.Errorf("the broker is in cluster %s, want %s", joined.ClusterID(), source.ClusterID())
+	}
+	joined.close()
+	openNode(t, cfgs[2])
 }

@@ -113,7 +113,8 @@ func (b *Broker) openMembership(ctx context.Context) error {
 
 // join answers brokers that look for a cluster. If this broker has none, it looks for one itself.
 func (b *Broker) join(ctx context.Context, m *cluster.Membership, seeds []string) (cluster.Membership, error) {
-	joiner := cluster.NewJoiner(cluster.JoinConfig{Registration: b.registration(), Seeds: seeds, Peers: rpc.Advised{Network: b.network, CA: b.cfg.RPCCA}, Save: b.saveMembership, Log: b.log}, m)
+	joiner := cluster.NewJoiner(cluster.JoinConfig{Registration: b.registration(), Seeds: seeds, Peers: rpc.Advised{Network: b.network, CA: b.cfg.RPCCA},
+		Save: b.saveMembership, JoinOnly: b.cfg.refuseFounding(), Log: b.log}, m)
 	b.network.Handle(cluster.MethodHello, joiner.Hello)
 	b.made = b.made || m == nil
 	joined, err := joiner.Join(ctx)

@@ -77,6 +77,9 @@ func adminPromotion(b *Broker) admin.Promotion {
 			if err := json.Unmarshal(options, &o); err != nil {
 				return fmt.Errorf("%w: %w", cluster.ErrInvalidRequest, err)
 			}
+			if err := checkWritable(b); err != nil {
+				return err
+			}
 			return b.Promotion.Begin(o)
 		},
 		Status: func() any { return b.Promotion.Status() },
@@ -123,6 +126,7 @@ func stagePromotion(ctx context.Context, b *Broker) error {
 		return err
 	}
 	p := offline.Promotion{Report: *b.Promotion.Status().Report}
+	p.Report.Promoted = time.Now().UTC()
 	v := b.controller.View()
 	p.Report.OwnAccess = len(v.Credentials()) > 0 || len(v.Rules().All()) > 0
 	// A signal must not cost the groups their offsets.
@@ -152,4 +156,53 @@ func restoreOffsets(b *Broker, p *offline.Promotion) func(context.Context) error
 		}
 		return p.Save(b.cfg.DataDir)
 	}
+}
+
+// refuseFounding returns why this broker must not found a cluster, nil if it may.
+func (c *Config) refuseFounding() error {
+	if c.Replica || c.Bucket == "" {
+		return nil
+	}
+	return offline.RefuseFounding(c.DataDir)
+}
+
+// checkFounding refuses a start that would put a new cluster into the bucket after a failback. It
+// runs before the start changes the data directory. With seeds, the Joiner refuses instead.
+func checkFounding(cfg *Config) error {
+	refusal := cfg.refuseFounding()
+	if refusal == nil {
+		return nil
+	}
+	id, _, err := datadir.LoadIdentity(cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	if !id.Known() && len(cfg.seeds()) == 0 {
+		return refusal
+	}
+	// A read replica has founded a cluster of its own, which a writable broker would put into the
+	// bucket. A restore and a promote make a later incarnation.
+	if m := id.Membership(); m != nil && m.Founder && id.Incarnation == 1 && !id.InBucket && !id.Rehearsal {
+		return fmt.Errorf("data directory %s has belonged to a read replica since its failback, so this broker does not found a new cluster: "+
+			"run 'tidewater replica' on it; to join the running cluster through seeds, use an empty data directory; "+
+			"if you do want a new, empty cluster, move the failback-N folders out of the directory", cfg.DataDir)
+	}
+	return nil
+}
+
+// checkWritable fails if the cluster that an earlier promote made has been stopped or replaced.
+func checkWritable(b *Broker) error {
+	s := b.Promotion.Status()
+	if s.State != mirror.PromotionDone || b.bucket == nil {
+		return nil
+	}
+	switch {
+	case b.bucket.Fenced():
+		return fmt.Errorf("%w: nothing was done: this cluster was promoted %s, but a later promote or restore has fenced it; "+
+			"to make it writable again, stop it, run 'tidewater replica failback', start 'tidewater replica', and promote that", cluster.ErrInvalidRequest, s.Report.When())
+	case b.bucket.Stopped():
+		return fmt.Errorf("%w: nothing was done: this cluster was promoted %s, but the promote of another replica has stopped its writes; "+
+			"'tidewater cluster status' says how to go on", cluster.ErrInvalidRequest, s.Report.When())
+	}
+	return nil
 }

@@ -29,6 +29,9 @@ type JoinConfig struct {
 	// one.
 	Identity  Identity
 	Restoring bool
+	// JoinOnly, if not nil, is why this broker takes no part in founding a cluster. It waits until a
+	// seed has one.
+	JoinOnly error
 	// Every (500 ms) is the pause between two rounds.
 	Every  time.Duration
 	Random io.Reader    // crypto/rand
@@ -66,6 +69,10 @@ func NewJoiner(cfg JoinConfig, m *Membership) *Joiner {
 func (j *Joiner) Hello(context.Context, int32, []byte) ([]byte, error) {
 	h := hello{Node: j.cfg.Registration.ID, Disk: j.cfg.Registration.Disk, Seeds: seedsHash(j.cfg.Seeds),
 		Brings: j.cfg.Identity != Identity{}, Member: j.member.Load()}
+	if h.Member == nil && j.cfg.JoinOnly != nil {
+		// A new cluster needs the answer of every seed, so no other broker founds one with this one.
+		return nil, j.cfg.JoinOnly
+	}
 	return h.encode(), nil
 }
 
@@ -85,7 +92,11 @@ func (j *Joiner) Join(ctx context.Context) (Membership, error) {
 			return Membership{}, err
 		}
 		if why := err.Error(); why != last {
-			j.cfg.Log.Info("waiting for a cluster", "reason", why)
+			level := slog.LevelInfo
+			if errors.Is(err, j.cfg.JoinOnly) {
+				level = slog.LevelWarn // an operator may have to act
+			}
+			j.cfg.Log.Log(ctx, level, "waiting for a cluster", "reason", why)
 			last = why
 		}
 		select {
@@ -173,6 +184,9 @@ func (j *Joiner) decide(answers []seedAnswer) (decision, error) {
 	}
 	if found != nil {
 		return decision{via: found.addr}, nil
+	}
+	if j.cfg.JoinOnly != nil {
+		return decision{}, fmt.Errorf("no seed has a cluster: %w", j.cfg.JoinOnly)
 	}
 	return j.found(answers)
 }

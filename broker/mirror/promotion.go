@@ -21,7 +21,8 @@ const (
 	PromotionDone    PromotionState = "done"
 )
 
-const stepStarting = "starting the writable cluster"
+// StepStarting is the last step of a promote.
+const StepStarting = "starting the writable cluster"
 
 // PromotionStatus is what the admin address shows of a promote.
 type PromotionStatus struct {
@@ -85,7 +86,8 @@ func (p *Promotion) Run(ctx context.Context) error {
 				p.set(PromotionStatus{State: PromotionFailed, Error: err.Error()})
 				continue
 			}
-			p.set(PromotionStatus{State: PromotionRunning, Step: stepStarting, Report: report})
+			p.log.Info("promoting", "step", StepStarting)
+			p.set(PromotionStatus{State: PromotionRunning, Step: StepStarting, Report: report})
 			close(p.restored)
 			return nil
 		}
@@ -97,7 +99,7 @@ func (p *Promotion) Run(ctx context.Context) error {
 func (p *Promotion) Restored() <-chan struct{} { return p.restored }
 
 // Starting notes that this broker is the result of a promote, and does not serve clients yet.
-func (p *Promotion) Starting() { p.set(PromotionStatus{State: PromotionRunning, Step: stepStarting}) }
+func (p *Promotion) Starting() { p.set(PromotionStatus{State: PromotionRunning, Step: StepStarting}) }
 
 // Done follows Starting when the broker serves clients.
 func (p *Promotion) Done(report *offline.PromoteReport) {

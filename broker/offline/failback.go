@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -86,7 +87,7 @@ func Failback(ctx context.Context, cfg FailbackConfig) (*FailbackReport, error) 
 		return nil, err
 	}
 	if !id.InBucket || id.Rehearsal {
-		if done, _ := filepath.Glob(filepath.Join(dir, "failback-*", failbackReportFile)); len(done) > 0 {
+		if done := failbackReports(dir); len(done) > 0 {
 			return nil, fmt.Errorf("the failback of %s is done: %s names the saved records; 'tidewater replica' can use the directory", dir, done[len(done)-1])
 		}
 		return nil, fmt.Errorf("%s is not the data directory of a writable cluster with a bucket: set --data-dir as for the old broker", dir)
@@ -192,4 +193,25 @@ func asideSteps(dirs []string, folder string) (steps []func() error) {
 		}
 	}
 	return steps
+}
+
+// RefuseFounding returns why a writable broker must not found a cluster in a data directory, and
+// nil if it may. After a failback, the broker's usual command would put a second, empty cluster
+// into the bucket of the first.
+func RefuseFounding(dir string) error {
+	if len(failbackReports(dir)) == 0 {
+		return nil
+	}
+	return fmt.Errorf("data directory %s was freed by a failback, so this broker does not found a new cluster: "+
+		"run 'tidewater replica' on it, or set seeds to brokers of the running cluster to join that; "+
+		"if you do want a new, empty cluster, move the failback-N folders out of the directory", dir)
+}
+
+// failbackReports returns the paths of the reports of all failbacks in a data directory.
+func failbackReports(dir string) []string {
+	found, _ := fs.Glob(os.DirFS(dir), "failback-*/"+failbackReportFile) // the pattern is valid
+	for i, name := range found {
+		found[i] = filepath.Join(dir, name)
+	}
+	return found
 }

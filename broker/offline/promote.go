@@ -64,6 +64,16 @@ type PromoteReport struct {
 	// OwnAccess says that the read replica had users or ACLs of its own. Those of the source replace
 	// them.
 	OwnAccess bool `json:"own_access,omitempty"`
+	// Promoted is when the read replica stopped for the writable cluster. Older reports lack it.
+	Promoted time.Time `json:"promoted,omitzero"`
+}
+
+// When returns the time of the promote as part of a sentence.
+func (r *PromoteReport) When() string {
+	if r.Promoted.IsZero() {
+		return "earlier"
+	}
+	return "at " + r.Promoted.Format(time.RFC3339)
 }
 
 // Promote makes the cluster in the bucket ready to continue in the data directory of a read

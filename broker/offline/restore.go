@@ -131,7 +131,8 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", dir, err)
 	}
-	if _, found, err := datadir.LoadIdentity(dir); err != nil || found {
+	// After a failback, a broker that has waited for its seeds leaves an identity without a cluster.
+	if id, found, err := datadir.LoadIdentity(dir); err != nil || found && (id.Known() || len(failbackReports(dir)) == 0) {
 		return nil, errors.Join(err, fmt.Errorf("data directory %s already belongs to a cluster: a restore needs an empty directory", dir))
 	}
 	locked, err := datadir.Lock(cfg.Dirs) // it fails if a further directory is not empty
@@ -168,6 +169,9 @@ func onlyRestored(dir string) error {
 		return fmt.Errorf("read data directory: %w", err)
 	}
 	for _, e := range entries {
+		if e.IsDir() && strings.HasPrefix(e.Name(), "failback-") {
+			continue // no broker uses these files
+		}
 		name, _, _ := strings.Cut(e.Name(), ".new-") // a file that datadir.WriteFile was writing
 		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.RehearsalDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): a restore needs an empty directory", dir, e.Name())
