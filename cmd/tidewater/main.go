@@ -57,7 +57,7 @@ func explain(ctx context.Context, err error) error {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return fmt.Errorf("%w (see 'tidewater group list')", err)
 	case errors.Is(err, kgo.ErrRecordTimeout):
-		return fmt.Errorf("%w (the partition has no leader, or its leader rejects records, for example because its disk is full: see 'tidewater cluster status' and the brokers' logs)", err)
+		return fmt.Errorf("%w (the partition has no leader, or its leader rejects records, for example because its disk is full, or because a promote or restore has stopped or fenced this cluster: see 'tidewater cluster status' and the brokers' logs)", err)
 	case errors.Is(err, disk.ErrLocked):
 		return fmt.Errorf("%w (stop that process, or choose another directory with --data-dir)", err)
 	case errors.Is(err, objstore.ErrDenied):

@@ -36,7 +36,8 @@ fails and changes nothing. If you know that its brokers are gone, add --take-ove
 
 Groups keep their offsets; a group that has offsets on both sides keeps those of the source.
 Open transactions continue, unless something may be missing. If the promote is interrupted,
-run it again.`,
+run it again. On a cluster that was promoted earlier it does nothing, and it fails if that
+cluster has been stopped or fenced since.`,
 		Example: `  tidewater replica promote --admin 127.0.0.1:9744
   tidewater replica promote --admin 127.0.0.1:9744 --take-over`,
 		Args: cobra.NoArgs,
@@ -50,7 +51,9 @@ run it again.`,
 				return err
 			}
 			if before.State == mirror.PromotionDone {
-				fmt.Fprintln(c.ErrOrStderr(), "this replica was promoted before; this is the report of that promote")
+				fmt.Fprintf(c.ErrOrStderr(), "nothing was done: this cluster was promoted %s, and is not a read replica\n"+
+					"the report of that earlier promote follows\n", before.Report.When())
+				return printPromotion(c, before.Report, 0)
 			}
 			report, err := awaitPromotion(c, a)
 			if err != nil {
@@ -82,6 +85,9 @@ func awaitPromotion(c *cobra.Command, a *adminClient) (*offline.PromoteReport, e
 		case err != nil:
 			return nil, fmt.Errorf("%w; read the replica's log, start it again if it has ended, and run this command again", err)
 		case s.State == mirror.PromotionDone:
+			if step != mirror.StepStarting { // the admin address is closed for most of that step
+				fmt.Fprintln(c.ErrOrStderr(), mirror.StepStarting)
+			}
 			return s.Report, nil
 		case s.State == mirror.PromotionFailed:
 			return nil, errors.New(s.Error)

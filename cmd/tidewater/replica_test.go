@@ -255,3 +255,85 @@ func TestReplayProducesSavedRecords(t *testing.T) {
 		t.Errorf("the new cluster has\n%swant\n%s", got, want)
 	}
 }
+
+// A replay produces nothing until the cluster has all partitions, and no run doubles what an
+// earlier one has produced.
+func TestReplayChecksFirstAndContinues(t *testing.T) {
+	t.Parallel()
+	a, _ := newSites(t)
+	a.run("broker", "is ready")
+	must(t, "", "topic", "create", "orders", "-p", "1", "-b", a.kafka)
+	dir := t.TempDir()
+	write := func(name string, lines ...string) string {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.Join(lines, "\n")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return filepath.Join(dir, name)
+	}
+	line := func(topic string, partition, offset int, key string) string {
+		return fmt.Sprintf(`{"topic":%q,"partition":%d,"offset":%d,"timestamp_ms":%d,"key":%s,"value":"v"}`, topic, partition, offset, time.Now().UnixMilli(), key)
+	}
+	holds := func(topic string, want int) {
+		t.Helper()
+		if got := must(t, "", "consume", topic, "--from", "earliest", "-b", a.kafka); strings.Count(got, "\n") != want {
+			t.Fatalf("%s has %q, want %d records", topic, got, want)
+		}
+	}
+	replay := func(args ...string) []string { return append([]string{"replica", "replay", "-b", a.kafka}, args...) }
+	first, keyed := line("orders", 0, 0, "null"), line("users", 0, 0, `"k"`)
+	one, other := write("one", first, line("orders", 0, 1, "null")), write("other", first)
+	users := write("users", keyed, line("users", 1, 0, "null"))
+	refused(t, replay(one, write("wide", line("orders", 2, 0, "null")), users), "nothing was produced", "add-partitions orders 2", "topic create users -p 2")
+	holds("orders", 0)
+
+	// A compacted topic rejects the record without a key.
+	must(t, "", "topic", "create", "users", "-p", "2", "-c", "cleanup.policy=compact", "-b", a.kafka)
+	refused(t, replay(one, users), "3 of 4 records acked", "line 2 of "+users)
+	write("users", keyed, line("users", 1, 0, `"k"`))
+	must(t, "", replay(other, users, one)...)
+	must(t, "", replay(one, users)...)
+	must(t, "", replay(other)...)
+	holds("orders", 2)
+	holds("users", 2)
+
+	write("one", line("orders", 0, 7, "null"), first)
+	refused(t, replay(one), "has changed", "--force")
+	must(t, "", replay(one, "--force")...)
+	holds("orders", 4)
+}
+
+// A second promote says that it does nothing, and fails once the cluster is fenced. Commands that
+// need the writable cluster say so on a read replica.
+func TestPromoteOfAPromotedCluster(t *testing.T) {
+	t.Parallel()
+	a, b := newSites(t)
+	source := a.run("broker", "is ready")
+	must(t, "", "topic", "create", "orders", "--tiered", "-b", a.kafka)
+	untilFollowable(t, a)
+	b.run("replica", "read replica is ready")
+	file := filepath.Join(t.TempDir(), "orders.jsonl")
+	if err := os.WriteFile(file, []byte(`{"topic":"orders"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	refused(t, []string{"replica", "replay", file, "-b", b.kafka}, "nothing was produced", "is a read replica")
+	refused(t, []string{"verify", "orders", "-b", b.kafka}, "is on a read replica")
+	if said := b.promote("--wait", patience.String()); !strings.Contains(said, "starting the writable cluster") {
+		t.Errorf("the promote says %q", said)
+	}
+	if said := b.promote(); !strings.Contains(said, "nothing was done: this cluster was promoted at 20") {
+		t.Errorf("the second promote says %q", said)
+	}
+	source.end(syscall.SIGTERM)
+	must(t, "", append([]string{"replica", "failback", "--data-dir", a.dir}, a.bucket...)...)
+	a.run("replica", "read replica is ready")
+	a.promote("--wait", patience.String())
+	// The cluster has answered the stop, and learns of the fence a little later.
+	again := []string{"replica", "promote", "--admin", b.admin}
+	refused(t, again, "nothing was done", "was promoted at")
+	until(t, "the promote names the fence", func() error {
+		if _, said, err := cli(t, "", again...); err == nil || !strings.Contains(said, "has fenced it") {
+			return errors.New(said)
+		}
+		return nil
+	})
+}

@@ -19,6 +19,7 @@ import (
 	"tidewater/iceberg/verify"
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
+	"tidewater/internal/topicconfig"
 )
 
 func verifyCommand() *cobra.Command {
@@ -30,6 +31,10 @@ func verifyCommand() *cobra.Command {
 catalog, by offset and checksum, up to the offsets that the table covers. Every committed
 record must be in the table or in the dead-letter table, exactly once. It must also be in a
 file that query engines find by table partition and column bounds.
+
+The command reads the table's files from the bucket, so it needs credentials for the bucket.
+Unless the catalog passes a key, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to one that
+may read. Run it against the writable cluster, not a read replica.
 
 Exit code 0: log and table match. 3: they differ; the output shows the first differences.`,
 		Example: "  tidewater verify flights",
@@ -52,6 +57,9 @@ func verifyTopic(c *cobra.Command, topic string) error {
 	props, err := topicProperties(ctx, kadm.NewClient(k), topic)
 	if err != nil {
 		return err
+	}
+	if onReadReplica(props) {
+		return fmt.Errorf("topic %s is on a read replica, which serves no tables: set --brokers and --catalog to the source cluster", topic)
 	}
 	registry, err := registryClient(c)
 	if err != nil {
@@ -150,6 +158,12 @@ func topicProperties(ctx context.Context, adm *kadm.Client, topic string) (map[s
 		}
 	}
 	return props, nil
+}
+
+// onReadReplica reports whether a topic's properties are those of a topic on a read replica.
+func onReadReplica(props map[string]string) bool {
+	s, _ := topicconfig.Parse(props) // a fault in another property does not matter here
+	return s.ReadReplica != ""
 }
 
 // fetched is a partition read through the Fetch API, as verify wants it.
