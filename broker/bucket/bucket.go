@@ -115,14 +115,14 @@ type archived struct {
 	p     *partition.Partition
 }
 
-// pacedDelayMax is the budget for the pauses of segment uploads (pace.Lane). It is small, because
-// the records of a busy partition reach the bucket in segments and not in tail objects.
-const pacedDelayMax = 300 * time.Millisecond
+// pacing delays the uploads of segments only a little, because the records of a busy partition
+// reach the bucket in segments and not in tail objects.
+var pacing = pace.LaneConfig{Speedup: 2, Budget: 300 * time.Millisecond}
 
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {
 	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
-	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacedDelayMax).Step}
+	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
 	b.handover = newHandover(b)
 	b.limiter.Limits, b.limiter.Now = b.limits, cfg.Now
 	return b, b.openCache()

@@ -37,9 +37,10 @@ const (
 	orphanEvery  = 6 * time.Hour
 	orphanFirst  = 10 * time.Minute
 	orphanSecond = commit.UnusedFor + time.Minute
-	// pacedDelayMax is the budget for the pauses of all tables (pace.Lane).
-	pacedDelayMax = time.Second
 )
+
+// pacing spreads a round over two thirds of the time until the next one. All tables share it.
+var pacing = pace.LaneConfig{Speedup: 1.5, Budget: time.Second}
 
 // Config is what tables need of their broker. The functions must be safe for concurrent use.
 type Config struct {
@@ -134,7 +135,7 @@ type table struct {
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
-	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacedDelayMax)
+	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.files = tablefs.FS{Store: cfg.Store, Root: cfg.Bucket.Root()}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error

@@ -14,14 +14,12 @@ const (
 	bytesPerSecondMin = 32 << 20
 	// pauseMin is the shortest pause. Shorter ones add up first, since each costs a wake-up.
 	pauseMin = 2 * time.Millisecond
-	// pausedShareMax is the share of the time for which a Lane may pause in the long run.
-	pausedShareMax = 0.5
 )
 
 // Lane is one kind of background work. All goroutines that do it share the Lane's limit.
 type Lane struct {
-	pacer    *Pacer
-	delayMax time.Duration
+	pacer *Pacer
+	cfg   LaneConfig
 
 	mu   sync.Mutex
 	last time.Time // of the last step
@@ -34,12 +32,18 @@ type Lane struct {
 	budget      time.Duration
 }
 
-// Lane returns a new Lane. delayMax is its budget for pauses when it has been idle. Each second
-// adds half a second to the budget, up to delayMax. So pauses delay a burst by at most twice
-// delayMax plus the time that the burst itself takes.
-func (p *Pacer) Lane(delayMax time.Duration) *Lane {
-	return &Lane{pacer: p, delayMax: delayMax, budget: delayMax}
+// LaneConfig says how long the work of a Lane may be delayed.
+type LaneConfig struct {
+	// Speedup is the lowest limit, as a multiple of the Lane's average speed; more than 1. Regular
+	// bursts then take their period divided by Speedup.
+	Speedup float64
+	// Budget is for how long the Lane may pause after it has been idle. Each second adds 1/Speedup
+	// seconds, up to Budget. So one burst pauses for at most Budget plus that part of its duration.
+	Budget time.Duration
 }
+
+// Lane returns a new Lane.
+func (p *Pacer) Lane(cfg LaneConfig) *Lane { return &Lane{pacer: p, cfg: cfg, budget: cfg.Budget} }
 
 // Step reports that the caller has processed some bytes, and pauses if the Lane is ahead of its
 // limit. Steps should take about a millisecond or less. The only error is that of ctx.
@@ -67,13 +71,13 @@ func (l *Lane) pause(now time.Time, bytes int) time.Duration {
 	elapsed := min(now.Sub(l.last), time.Hour)
 	l.last = now
 	l.recent = l.recent*math.Exp(-elapsed.Seconds()/averageOver.Seconds()) + float64(bytes)
-	l.budget = min(l.delayMax, l.budget+time.Duration(pausedShareMax*float64(elapsed)))
+	l.budget = min(l.cfg.Budget, l.budget+time.Duration(float64(elapsed)/l.cfg.Speedup))
 
-	speedup := l.pacer.speedup.Load()
-	if speedup == 0 {
+	ease := l.pacer.ease.Load()
+	if ease == 0 {
 		return 0
 	}
-	limit := max(bytesPerSecondMin, float64(speedup)*l.recent/averageOver.Seconds())
+	limit := max(bytesPerSecondMin, float64(ease)*l.cfg.Speedup*l.recent/averageOver.Seconds())
 	// The time that the step took counts toward its share, so work that waits for a slow store does
 	// not pause. Idle time is not saved up: that would allow the next burst.
 	share := time.Duration(float64(bytes) / limit * float64(time.Second))

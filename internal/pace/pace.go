@@ -8,7 +8,7 @@
 //
 // A Pacer watches two latencies: journal flushes, and the time that runnable goroutines wait for a
 // processor. While they are low, nothing pauses. When they rise, each kind of work (a Lane) may run
-// only a few times as fast as its own recent average.
+// only a little faster than its own recent average.
 //
 // Pacing cannot build up a backlog. The limit is always above the average, so work that is behind
 // raises its own limit. In addition, a Lane has a budget for its pauses, which bounds the delay
@@ -40,10 +40,9 @@ const (
 	flushSlow    = 2 * time.Millisecond
 	scheduleSlow = time.Millisecond
 
-	// Raised latency limits a Lane to speedupMin times its average at once. The factor doubles after
-	// each calmWindows without raised latency. Above speedupMax there is no limit.
-	speedupMin  = 2
-	speedupMax  = 16
+	// Raised latency sets all lanes to their lowest limit at once. The limits double after each
+	// calmWindows without raised latency. Above easeMax times the lowest, there is none.
+	easeMax     = 8
 	calmWindows = 10
 )
 
@@ -53,10 +52,10 @@ type Pacer struct {
 	// flushes[i] counts the flushes of this window that took less than 2^i microseconds, and at least
 	// half of that.
 	flushes [32]atomic.Uint64
-	// speedup is how many times its average speed a Lane may run; 0 is no limit.
-	speedup atomic.Int64
-	paused  atomic.Int64 // nanoseconds, of all lanes
-	calm    int          // windows since speedup changed or latency was raised; Run's
+	// ease is the factor by which the lanes' limits are above their lowest; 0 is no limit.
+	ease   atomic.Int64
+	paused atomic.Int64 // nanoseconds, of all lanes
+	calm   int          // windows since ease changed or latency was raised; Run's
 }
 
 // Flushed reports how long one flush of a journal took.
@@ -90,7 +89,7 @@ func (p *Pacer) Run(ctx context.Context) error {
 // processor.
 func (p *Pacer) endWindow(scheduling time.Duration) {
 	if p.flushesSlow() || scheduling > scheduleSlow {
-		p.speedup.Store(speedupMin)
+		p.ease.Store(1)
 		p.calm = 0
 		return
 	}
@@ -98,11 +97,11 @@ func (p *Pacer) endWindow(scheduling time.Duration) {
 		return
 	}
 	p.calm = 0
-	next := 2 * p.speedup.Load()
-	if next > speedupMax {
+	next := 2 * p.ease.Load()
+	if next > easeMax {
 		next = 0
 	}
-	p.speedup.Store(next)
+	p.ease.Store(next)
 }
 
 // flushesSlow reports whether the slowest flushes since its last call were far slower than usual.
@@ -137,8 +136,8 @@ func percentile(counts []uint64, percent float64) (bucket int, ok bool) {
 func (p *Pacer) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauge("background_speed_limit_ratio",
-			"How many times their recent average speed uploads and table commits may run, because latency is raised. 0 is no limit.",
-			func() float64 { return float64(p.speedup.Load()) }),
+			"Speed limit of uploads and table commits, as a multiple of the lowest one: 1 while latency is raised, 0 for no limit.",
+			func() float64 { return float64(p.ease.Load()) }),
 		metrics.Counter("background_paused_seconds_total", "Time for which uploads and table commits paused in favor of produce and fetch.",
 			func() float64 { return time.Duration(p.paused.Load()).Seconds() }),
 	}

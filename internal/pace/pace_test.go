@@ -19,10 +19,10 @@ type worker struct {
 	speed float64 // bytes per second without pauses
 }
 
-func newWorker(speedup int64, delayMax time.Duration, speed float64) *worker {
+func newWorker(ease int64, delayMax time.Duration, speed float64) *worker {
 	p := &Pacer{}
-	p.speedup.Store(speedup)
-	return &worker{lane: p.Lane(delayMax), now: time.Unix(1e9, 0), speed: speed}
+	p.ease.Store(ease)
+	return &worker{lane: p.Lane(LaneConfig{Speedup: 2, Budget: delayMax}), now: time.Unix(1e9, 0), speed: speed}
 }
 
 // burst processes bytes in steps. It returns the time that this took, and the longest time without
@@ -54,7 +54,7 @@ func (w *worker) every(period time.Duration, count, bytes int) (took, unbroken, 
 
 // Regular bursts are stretched to about half of their period, in steps of a few milliseconds.
 func TestBurstsAreSpreadOut(t *testing.T) {
-	w := newWorker(speedupMin, time.Second, 1000*mib)
+	w := newWorker(1, time.Second, 1000*mib)
 	took, unbroken, _ := w.every(time.Second, 60, 50*mib)
 	if took < 400*time.Millisecond || took > 600*time.Millisecond || unbroken > 2*time.Millisecond {
 		t.Errorf("a burst of 50 ms took %v and ran for %v without a pause; want about 500 ms and at most 2 ms", took, unbroken)
@@ -65,7 +65,7 @@ func TestBurstsAreSpreadOut(t *testing.T) {
 func TestNoPausesWithoutNeed(t *testing.T) {
 	for name, w := range map[string]*worker{
 		"low latency": newWorker(0, time.Second, 1000*mib),
-		"slow store":  newWorker(speedupMin, time.Second, 20*mib),
+		"slow store":  newWorker(1, time.Second, 20*mib),
 	} {
 		w.every(time.Second, 20, 10*mib)
 		if paused := w.lane.pacer.paused.Load(); paused != 0 {
@@ -79,7 +79,7 @@ func TestNoPausesWithoutNeed(t *testing.T) {
 func TestPausesBuildNoBacklog(t *testing.T) {
 	const speed, delayMax = 1000 * mib, 300 * time.Millisecond
 	for _, rate := range []int{20, 100, 400, 700, 950} {
-		w := newWorker(speedupMin, delayMax, speed)
+		w := newWorker(1, delayMax, speed)
 		began := w.now
 		_, _, lagMax := w.every(time.Second, 120, rate*mib)
 		if lagMax > averageOver || w.now.Sub(began) > 120*time.Second {
@@ -88,12 +88,12 @@ func TestPausesBuildNoBacklog(t *testing.T) {
 	}
 }
 
-// A backlog is worked off at nearly full speed, and one burst is delayed by no more than Pacer.Lane
+// A backlog is worked off at nearly full speed, and one burst is delayed by no more than LaneConfig
 // promises.
 func TestDelayIsBounded(t *testing.T) {
 	const speed, delayMax = 500 * mib, time.Second
 	for _, work := range []time.Duration{100 * time.Millisecond, time.Second, 10 * time.Minute} {
-		took, _ := newWorker(speedupMin, delayMax, speed).burst(int(work.Seconds() * speed))
+		took, _ := newWorker(1, delayMax, speed).burst(int(work.Seconds() * speed))
 		if delay := took - work; delay <= 0 || delay > min(2*delayMax+work, 5*time.Second) {
 			t.Errorf("work of %v was delayed by %v", work, delay)
 		}
@@ -102,7 +102,7 @@ func TestDelayIsBounded(t *testing.T) {
 
 // Goroutines that pause at the same time wait one after the other, and pay for the time once.
 func TestGoroutinesShareTheLimit(t *testing.T) {
-	w := newWorker(speedupMin, time.Second, 0)
+	w := newWorker(1, time.Second, 0)
 	w.lane.pause(w.now, 0)
 	var last time.Duration
 	for range 4 {
@@ -118,7 +118,7 @@ func TestGoroutinesShareTheLimit(t *testing.T) {
 }
 
 func TestPauseEndsWithItsContext(t *testing.T) {
-	w := newWorker(speedupMin, time.Hour, 0)
+	w := newWorker(1, time.Hour, 0)
 	w.lane.pause(time.Now(), 0)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -141,8 +141,8 @@ func TestWhatCountsAsRaisedLatency(t *testing.T) {
 		{"one slow flush in a thousand", ms / 5, 50 * ms, 0, 1000, 1, 0},
 		{"slower flushes that are still fast", ms / 20, ms, 0, 1000, 100, 0},
 		{"too few flushes", ms / 5, 50 * ms, 0, 5, 1, 0},
-		{"two slow flushes in a hundred", ms / 5, 5 * ms, 0, 1000, 20, speedupMin},
-		{"goroutines wait", ms / 5, ms / 5, 2 * ms, 1000, 0, speedupMin},
+		{"two slow flushes in a hundred", ms / 5, 5 * ms, 0, 1000, 20, 1},
+		{"goroutines wait", ms / 5, ms / 5, 2 * ms, 1000, 0, 1},
 	} {
 		var p Pacer
 		for i := range c.flushes {
@@ -152,8 +152,8 @@ func TestWhatCountsAsRaisedLatency(t *testing.T) {
 				p.Flushed(c.usual)
 			}
 		}
-		if p.endWindow(c.scheduling); p.speedup.Load() != c.want {
-			t.Errorf("%s: the limit is %d, want %d", c.name, p.speedup.Load(), c.want)
+		if p.endWindow(c.scheduling); p.ease.Load() != c.want {
+			t.Errorf("%s: the limit is %d, want %d", c.name, p.ease.Load(), c.want)
 		}
 	}
 }
@@ -162,9 +162,9 @@ func TestWhatCountsAsRaisedLatency(t *testing.T) {
 func TestLimitRecovers(t *testing.T) {
 	var p Pacer
 	p.endWindow(time.Second)
-	for _, want := range []int64{2, 4, 8, 16, 0, 0} {
+	for _, want := range []int64{1, 2, 4, 8, 0, 0} {
 		for range calmWindows {
-			if got := p.speedup.Load(); got != want {
+			if got := p.ease.Load(); got != want {
 				t.Fatalf("the limit is %d, want %d", got, want)
 			}
 			p.endWindow(0)
