@@ -66,8 +66,8 @@ func (o *optimization) count(m *Merge) {
 	}
 }
 
-// fail notes an attempt that failed. A conflict with an engine is worth another one, but an
-// operator who waits must learn of an error that stays.
+// fail counts a failed attempt. A conflict with an engine is retried. An error that persists ends
+// the optimization, so that the waiting command reports it.
 func (o *optimization) fail(err error) {
 	if !o.running() {
 		return
