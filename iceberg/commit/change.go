@@ -69,7 +69,12 @@ func (t *table) fits(c *change) bool {
 	for p, from := range c.from {
 		m, ok := t.offsets.Marks[p]
 		// A partition that the table does not have yet begins at the change's start.
-		if ok && m.End != from || !ok && c.to[p].Start != from {
+		if !ok {
+			m = Mark{Start: from, End: from}
+		}
+		// The end alone is not enough. A change for an empty table begins at the log start, and retention
+		// may have moved that to the end of another committer's rows.
+		if m.End != from || m.Start != c.to[p].Start {
 			return false
 		}
 	}

@@ -232,6 +232,26 @@ func TestEveryMoveMakesASnapshot(t *testing.T) {
 	}
 }
 
+// A committer that loaded the table while it was empty begins at the log start. If retention has
+// moved that to the table's end meanwhile, the table must still say where its rows begin.
+func TestLateCommitterKeepsTheStart(t *testing.T) {
+	w := newWorld(t, 1, false)
+	late := w.committer()
+	w.drain(late)
+	w.parts[0].AppendValues("a", "b")
+	w.drain(w.committer())
+	w.parts[0].Trim(2)
+	w.parts[0].AppendValues("c")
+	if _, err := late.RunOnce(t.Context()); err != nil && !errors.Is(err, ErrMoved) {
+		t.Fatal(err)
+	}
+	w.drain(late)
+	if m := late.Status().Offsets.Marks[0]; m.Start != 0 || m.End != 3 {
+		t.Errorf("the table claims %+v, want offsets 0 to 3", m)
+	}
+	w.equal("table", w.rows(ident()), want(0, upTo(3)...))
+}
+
 // An outside tool rolls main back: the table stops with a named choice; either
 // choice ends in order (ATTACKS 14b).
 func TestRollbackIsFound(t *testing.T) {
