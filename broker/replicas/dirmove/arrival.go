@@ -124,10 +124,12 @@ func (a *Arrival) Write(fsys disk.FS) error {
 	return a.publish(fsys)
 }
 
-// Remove deletes the file, durably.
+// Remove deletes the file, and the temporary one that a failed write may have left, durably.
 func (a *Arrival) Remove(fsys disk.FS) error {
-	if err := fsys.Remove(a.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove %s: %w", a.name(), err)
+	for _, name := range []string{a.name() + temporary, a.name()} {
+		if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("remove %s: %w", name, err)
+		}
 	}
 	if err := fsys.SyncDir(datadir.ArrivalsDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("sync directory %s: %w", datadir.ArrivalsDir, err)
