@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"time"
+
 	"tidewater/broker/multiraft"
 	"tidewater/broker/partition"
 	"tidewater/internal/record"
@@ -19,6 +21,8 @@ type cluster struct {
 	assigned map[record.PartitionID]assignment
 	agreeing map[record.PartitionID]bool // groups whose members match their assignment
 	hurt     *node                       // broker with lost or corrupt replicas, until rebuilt
+	// joinAt is when Shape.JoinDelay ends for the replicas of that broker.
+	joinAt time.Time
 
 	zombie bool // a newer incarnation exists
 	lost   bool // all data directories are gone

@@ -73,6 +73,7 @@ func (n *node) reassign() {
 	if n.lost {
 		return
 	}
+	c.joinAt = n.w.now.Add(n.w.shape.JoinDelay)
 	for _, id := range c.groupIDs() {
 		c.assigned[id][n.id-1] += replicaStep
 	}
@@ -155,6 +156,9 @@ func (n *node) replaceRotten() {
 func (proc *process) changeMembers() error {
 	c := proc.node.c
 	for _, id := range c.groupIDs() {
+		if id.Partition != 0 && proc.w.now.Before(c.joinAt) {
+			continue
+		}
 		// If the group is busy, the next turn retries.
 		_ = proc.dirs.of(id).raft.Do(id, func(g *multiraft.Group) {
 			if g.Leadership().Ready && g.Settled() {

@@ -130,9 +130,9 @@ func TestPlantedClusterFaults(t *testing.T) {
 		// is still empty. The log then seems to end before the table does.
 		{"a late replica's end is taken for the log's end", Config{
 			Shape: three(func(s *Shape) {
-				s.Partitions, s.Length, s.ProduceEvery = 3, 20*time.Second, 3*time.Second
-				s.RestoreEvery, s.WipeEvery, s.TransferEvery = 4*time.Second, 700*time.Millisecond, 300*time.Millisecond
-				s.PartitionEvery, s.SlowEvery = 700*time.Millisecond, time.Second
+				s.Partitions, s.Length, s.ProduceEvery = 3, 30*time.Second, 8*time.Second
+				s.RestoreEvery, s.WipeEvery, s.TransferEvery = 8*time.Second, 700*time.Millisecond, 150*time.Millisecond
+				s.JoinDelay = 5 * time.Second
 			}),
 			Tables: tables.Fault{TrustLateReplica: true},
 		}, []Rule{rows}},

@@ -26,7 +26,10 @@ type Shape struct {
 	Merges bool
 	// SegmentMerges has leaders merge small segments in the bucket.
 	SegmentMerges bool
-	Length        time.Duration
+	// JoinDelay is how much later than partition 0 the other replicas of a wiped broker join their
+	// groups.
+	JoinDelay time.Duration
+	Length    time.Duration
 
 	JournalFileBytes int64
 	SegmentBytes     int64
