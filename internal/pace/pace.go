@@ -12,7 +12,7 @@
 //
 // Pacing cannot build up a backlog. The limit is always above the average, so work that is behind
 // raises its own limit. In addition, a Lane has a budget for its pauses, which bounds the delay
-// after a sudden rise in load. docs/decisions/0019 has the measurements.
+// after a sudden rise in load. docs/decisions/0019 has the reasons.
 //
 // The caller runs Pacer.Run in one goroutine. All other methods are safe for concurrent use.
 package pace
