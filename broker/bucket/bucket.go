@@ -117,7 +117,7 @@ type archived struct {
 
 // pacing delays the uploads of segments only a little, because the records of a busy partition
 // reach the bucket in segments and not in tail objects.
-var pacing = pace.LaneConfig{Speedup: 2, Budget: 300 * time.Millisecond}
+var pacing = pace.LaneConfig{Speedup: 2, Allowed: 32 << 20, Budget: 300 * time.Millisecond}
 
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {

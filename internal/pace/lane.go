@@ -10,8 +10,6 @@ import (
 const (
 	// averageOver is about how far back a Lane's average speed looks. It spans several bursts.
 	averageOver = 5 * time.Second
-	// bytesPerSecondMin is the lowest limit. Slower work does not disturb requests.
-	bytesPerSecondMin = 32 << 20
 	// pauseMin is the shortest pause. Shorter ones add up first, since each costs a wake-up.
 	pauseMin = 2 * time.Millisecond
 )
@@ -37,6 +35,8 @@ type LaneConfig struct {
 	// Speedup is the lowest limit, as a multiple of the Lane's average speed; more than 1. Regular
 	// bursts then take their period divided by Speedup.
 	Speedup float64
+	// Allowed is the speed that never causes a pause, in bytes per second; more than 0.
+	Allowed float64
 	// Budget is for how long the Lane may pause after it has been idle. Each second adds 1/Speedup
 	// seconds, up to Budget. So one burst pauses for at most Budget plus that part of its duration.
 	Budget time.Duration
@@ -77,7 +77,7 @@ func (l *Lane) pause(now time.Time, bytes int) time.Duration {
 	if ease == 0 {
 		return 0
 	}
-	limit := max(bytesPerSecondMin, float64(ease)*l.cfg.Speedup*l.recent/averageOver.Seconds())
+	limit := max(l.cfg.Allowed, float64(ease)*l.cfg.Speedup*l.recent/averageOver.Seconds())
 	// The time that the step took counts toward its share, so work that waits for a slow store does
 	// not pause. Idle time is not saved up: that would allow the next burst.
 	share := time.Duration(float64(bytes) / limit * float64(time.Second))

@@ -22,7 +22,7 @@ type worker struct {
 func newWorker(ease int64, delayMax time.Duration, speed float64) *worker {
 	p := &Pacer{}
 	p.ease.Store(ease)
-	return &worker{lane: p.Lane(LaneConfig{Speedup: 2, Budget: delayMax}), now: time.Unix(1e9, 0), speed: speed}
+	return &worker{lane: p.Lane(LaneConfig{Speedup: 2, Allowed: 32 << 20, Budget: delayMax}), now: time.Unix(1e9, 0), speed: speed}
 }
 
 // burst processes bytes in steps. It returns the time that this took, and the longest time without
