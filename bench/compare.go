@@ -24,7 +24,7 @@ const (
 // notCompared returns the values for which the table shows no ratio. Most describe the conditions
 // of a run.
 func notCompared() []string {
-	return []string{"generator", "others used", "withheld by the host", "read from disk", afterwards, diskAlone99, diskAlone999, "lost", "doubled"}
+	return []string{"generator", othersUsed, withheldByHost, "read from disk", afterwards, diskAlone99, diskAlone999, "lost", "doubled"}
 }
 
 // outcomes holds the results of a comparison run.

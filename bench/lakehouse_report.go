@@ -9,15 +9,16 @@ import (
 
 // The names of figures of `bench lakehouse`.
 const (
-	recordRate    = "records"
-	cpuPerGB      = "CPU-s per GB"
-	cpuPerMillion = "CPU-s per million records"
-	peakMemory    = "peak memory"
-	toDisk        = "written to disk"
-	toStore       = "sent to the store"
-	ackToRow50    = "ack to row p50"
-	ackToRow99    = "ack to row p99"
-	othersUsed    = "others used"
+	recordRate     = "records"
+	cpuPerGB       = "CPU-s per GB"
+	cpuPerMillion  = "CPU-s per million records"
+	peakMemory     = "peak memory"
+	toDisk         = "written to disk"
+	toStore        = "sent to the store"
+	ackToRow50     = "ack to row p50"
+	ackToRow99     = "ack to row p99"
+	othersUsed     = "others used"
+	withheldByHost = "withheld by the host"
 )
 
 // The aims of the main job.
@@ -125,11 +126,11 @@ func (p lakeReport) figures() string {
 		lines = append(lines, []string{row, runs, p.cell(row, rate), p.cell(row, recordRate),
 			p.cell(row, "p50"), p.cell(row, "p99") + p.spread(row, "p99"), p.cell(row, "p99.9"),
 			p.cell(row, cpuPerGB) + p.spread(row, cpuPerGB), p.cell(row, cpuPerMillion), p.cell(row, peakMemory),
-			p.cell(row, toDisk), p.cell(row, toStore), p.cell(row, ackToRow50, ackToRow99), p.cell(row, othersUsed)})
+			p.cell(row, toDisk), p.cell(row, toStore), p.cell(row, ackToRow50, ackToRow99), p.cell(row, othersUsed, withheldByHost)})
 	}
 	return markdownTable("Figures (medians; lowest and highest run in parentheses)", lines,
 		"row", "runs", "MB/s", "records/s", "p50 ms", "p99 ms", "p99.9 ms", cpuPerGB, cpuPerMillion, "peak memory MB",
-		"to disk per byte", "to store per byte", "ack to row p50 / p99 s", "others used, cores")
+		"to disk per byte", "to store per byte", "ack to row p50 / p99 s", "cores: others used / host withheld")
 }
 
 func (p lakeReport) againstPlain() string {

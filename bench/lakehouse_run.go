@@ -282,6 +282,7 @@ func (r *lakeRun) measure(ctx context.Context, out *result) error {
 	}
 	out.add("generator", "CPU-s per GB", generatorCPU/gb).add("relay and watcher", "CPU-s per GB", u.own/gb)
 	out.add(othersUsed, "cores", max(0, u.other-generatorCPU)/u.took.Seconds())
+	out.add(withheldByHost, "cores", u.withheld/u.took.Seconds())
 	return r.checkRows(ctx)
 }
 

@@ -83,25 +83,27 @@ func memory(pid int) (map[string]float64, error) {
 
 // meter measures time and CPU between its start and its stop.
 type meter struct {
-	procs   []*run.Process
-	at      time.Time
-	cpu     []float64
-	own     float64
-	machine float64
+	procs    []*run.Process
+	at       time.Time
+	cpu      []float64
+	own      float64
+	machine  float64
+	withheld float64
 }
 
 // use is the time and the CPU seconds that a meter measured. own is the CPU of this program, and
 // other is the CPU of everything except this program and the measured processes.
 type use struct {
-	took  time.Duration
-	cpu   []float64 // by process, in the order given
-	own   float64
-	other float64
+	took     time.Duration
+	cpu      []float64 // by process, in the order given
+	own      float64
+	other    float64
+	withheld float64 // steal time
 }
 
 func startMeter(procs ...*run.Process) *meter {
 	m := &meter{procs: procs, at: time.Now()}
-	m.machine, _ = readMachineCPU()
+	m.machine, m.withheld = readMachineCPU()
 	m.cpu, m.own = m.read()
 	return m
 }
@@ -117,8 +119,9 @@ func (m *meter) read() ([]float64, float64) {
 
 func (m *meter) stop() use {
 	cpu, own := m.read()
-	machine, _ := readMachineCPU()
+	machine, withheld := readMachineCPU()
 	u := use{took: time.Since(m.at), cpu: cpu, own: own - m.own, other: machine - m.machine - (own - m.own)}
+	u.withheld = withheld - m.withheld
 	for i := range cpu {
 		u.cpu[i] -= m.cpu[i]
 		u.other -= u.cpu[i]

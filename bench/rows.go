@@ -125,7 +125,7 @@ func (s span) add(out *result, mb, generatorCPU float64) *result {
 	out.add("resident", "MB", resident)
 	machine, withheld := readMachineCPU()
 	out.add("others used", "cores", max(0, (machine-s.machine-(cpu-s.cpu)-generatorCPU)/took))
-	return out.add("withheld by the host", "cores", (withheld-s.withheld)/took)
+	return out.add(withheldByHost, "cores", (withheld-s.withheld)/took)
 }
 
 func readIO(pid int) map[string]float64 {
