@@ -40,8 +40,8 @@ const (
 )
 
 // pacing spreads a round over two thirds of the time until the next one. All tables share it.
-// A byte counts three times: when it is read, encoded and uploaded. So at 10 MB/s a round takes about
-// half a second, and its rows stay within the default target lag.
+// A byte counts three times: when it is read, encoded and uploaded. So at 10 MB/s a round takes
+// about half a second, and its rows stay within the default target lag.
 var pacing = pace.LaneConfig{Speedup: 1.5, Allowed: 128 << 20, Budget: time.Second}
 
 // Config is what tables need of their broker. The functions must be safe for concurrent use.
