@@ -52,8 +52,10 @@ func ProbeAgain(ctx context.Context, s Store, nonce string) error {
 // owns a partition is read from what stands after its newest manifest. Directory
 // buckets of S3 Express do neither.
 func probeList(ctx context.Context, s Store, prefix string) error {
-	keys := []string{prefix + "1", prefix + "2", prefix + "3", prefix + "4"}
-	for _, i := range []int{2, 0, 3, 1} {
+	// The list starts after the second key. A client of a store with an inclusive start drops the key
+	// that it starts after, so a store that ignores the start would pass with the first.
+	keys := []string{prefix + "1", prefix + "2", prefix + "3", prefix + "4", prefix + "0"}
+	for _, i := range []int{2, 0, 4, 3, 1} {
 		if err := s.Put(ctx, keys[i], nil); err != nil {
 			return fmt.Errorf("probe write: %w", err)
 		}
