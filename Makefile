@@ -8,7 +8,8 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 STATICCHECK_VERSION := v0.8.2
 # Packages whose goroutines and locks are worth the race detector's price; the
 # simulation has one goroutine.
-RACE := ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...
+# The clients of the clouds would make it compile their libraries a second time.
+RACE = $(filter-out %/objstore/gcs %/objstore/azure,$(shell $(GO) list ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...))
 
 help: ## this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -26,8 +27,8 @@ test-all: ## the same tests with more seeds and crash points, and those that tak
 	$(GO) test -timeout 120m ./...
 
 race: ## the same tests under the race detector
-	CGO_ENABLED=1 $(GO) build -race $(RACE) # on all cores; -p 1 below also holds for compiling
-	CGO_ENABLED=1 $(GO) test -race -p 1 -timeout 15m $$($(GO) list $(RACE) | grep -v /internal/sim)
+	@CGO_ENABLED=1 $(GO) build -race $(RACE) # on all cores; -p 1 below also holds for compiling
+	@CGO_ENABLED=1 $(GO) test -race -p 1 -timeout 15m $$($(GO) list $(RACE) | grep -v /internal/sim)
 
 sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
 	$(GO) test -c -o bin/sim.test ./internal/sim
@@ -63,7 +64,7 @@ e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg an
 	./e2e/run
 	./e2e/operator
 
-stores: build ## the conformance suite, a broker and a restore on a real MinIO and on a directory; needs micromamba
+stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
 	./e2e/stores
 
 engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino SCANS=1)

@@ -106,7 +106,7 @@ type Config struct {
 	// (webguard).
 	HTTPHosts []string
 
-	// Bucket is the object store, s3://name?endpoint=http://host:port&region=…. If it is empty,
+	// Bucket is the object store, as objstore.Parse reads it. If it is empty,
 	// everything stays on local disks, without tiering or tables.
 	Bucket string
 	// BucketAccessKey and BucketSecretKey are its credentials.
@@ -239,8 +239,11 @@ func (c *Config) Validate() error {
 		f.when(a.addr != "" && !isHostPort(a.addr), "%s: %q: want host:port", a.key, a.addr)
 	}
 	f.when(!isHostPort(c.KafkaAddr), "kafka-addr: %q: want host:port", c.KafkaAddr)
-	f.when(c.Bucket != "" && !isURL(c.Bucket, "s3") && !strings.HasPrefix(c.Bucket, "file:///"),
-		"bucket: %q: want s3://NAME, with ?endpoint=http://HOST:PORT for stores other than AWS, or file:///PATH", c.Bucket)
+	f.when(c.Bucket != "" && !isURL(c.Bucket, "s3", "gs", "abfss") && !strings.HasPrefix(c.Bucket, "file:///"),
+		"bucket: %q: want s3://NAME, with ?endpoint=http://HOST:PORT for stores other than AWS, gs://NAME, "+
+			"abfss://CONTAINER@ACCOUNT.dfs.core.windows.net, or file:///PATH", c.Bucket)
+	f.when(strings.HasPrefix(c.Bucket, "gs://") && c.CatalogAccessKey != "",
+		"catalog-access-key: gs:// has no access keys: remove it, and give each engine a service account")
 	f.when(c.Replica && c.Bucket == "", "bucket: a read replica requires the bucket of its source")
 	f.when(c.CatalogShareBucketKey && c.CatalogAccessKey == "", "catalog-share-bucket-key: there is no key to share: set catalog-access-key and catalog-secret-key")
 	f.when(c.CatalogS3Endpoint != "" && !isURL(c.CatalogS3Endpoint, "http", "https"),

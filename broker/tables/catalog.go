@@ -56,6 +56,9 @@ func (t *Tables) clientConfig() map[string]string {
 		return map[string]string{}
 	}
 	accessKey, secretKey := t.engineKey()
+	if b.Scheme != "" {
+		return b.CloudProperties(t.cfg.Engines.Endpoint, secretKey)
+	}
 	config := server.S3Client(cmp.Or(t.cfg.Engines.Endpoint, b.Endpoint), b.Region, accessKey, secretKey)
 	// The style is that of the broker's endpoint. Another one may have no host name for the bucket.
 	if b.VirtualHost && t.cfg.Engines.Endpoint == "" {

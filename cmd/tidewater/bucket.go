@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"tidewater/broker"
+	"tidewater/internal/objstore"
 	"tidewater/tiering/audit"
 )
 
@@ -28,7 +29,7 @@ func onBucket(c *cobra.Command, do func(broker.Config, audit.Config) error) {
 	all.VisitAll(func(f *pflag.Flag) {
 		f.Hidden = !slices.Contains([]string{"bucket", "bucket-access-key", "bucket-secret-key", "replica-of"}, f.Name)
 	})
-	all.Lookup("bucket").Usage = "object store, s3://NAME?endpoint=http://HOST:PORT&region=R"
+	all.Lookup("bucket").Usage = "object store, " + objstore.Forms
 	all.Lookup("replica-of").Usage = "ID of the cluster; optional if the bucket holds only one"
 	c.Flags().AddFlagSet(all)
 	file := c.Flags().String("config", "", "configuration file; "+configFile+" if there is one")

@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tidewater/broker"
+	"tidewater/internal/objstore"
 )
 
 // configFile is read when --config names none and it exists.
@@ -65,14 +66,14 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.BoolVar(&c.RegistryIfFree, "registry-if-free", c.RegistryIfFree, "start without the schema registry if registry-addr is in use")
 	f.StringVar(&c.CatalogAddr, "catalog-addr", c.CatalogAddr, "listen address of the Iceberg REST catalog, host:port, with the security of kafka-addr; empty disables it")
 	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, such as the name that a proxy forwards; a list")
-	f.StringVar(&c.Bucket, "bucket", c.Bucket, "object store, s3://NAME?endpoint=http://HOST:PORT&region=R or file:///PATH; empty stores everything on local disks only")
-	f.StringVar(&c.BucketAccessKey, "bucket-access-key", c.BucketAccessKey, "access key of the bucket")
-	f.StringVar(&c.BucketSecretKey, "bucket-secret-key", c.BucketSecretKey, "secret key of the bucket")
+	f.StringVar(&c.Bucket, "bucket", c.Bucket, "object store, "+objstore.Forms+"; empty stores everything on local disks only")
+	f.StringVar(&c.BucketAccessKey, "bucket-access-key", c.BucketAccessKey, "access key of the bucket; on Azure, the name of the storage account")
+	f.StringVar(&c.BucketSecretKey, "bucket-secret-key", c.BucketSecretKey, "secret key of the bucket; on Azure, an account key or a SAS token")
 	f.StringVar(&c.MetadataKeyFile, "metadata-key-file", c.MetadataKeyFile, "file with the keys that encrypt users' passwords in the bucket, the same on all brokers, restores and read replicas; the first line encrypts, all lines decrypt; reread when it changes; without it the bucket has no passwords")
 	f.StringVar(&c.CatalogAccessKey, "catalog-access-key", c.CatalogAccessKey, "access key that the catalog passes to query engines; not on a cluster with logins or ACLs, see catalog-share-bucket-key")
 	f.StringVar(&c.CatalogSecretKey, "catalog-secret-key", c.CatalogSecretKey, "secret key that the catalog passes to query engines")
 	f.BoolVar(&c.CatalogShareBucketKey, "catalog-share-bucket-key", c.CatalogShareBucketKey, "pass catalog-access-key to engines even if the cluster has logins or ACLs; every user who logs in can then read all tables")
-	f.StringVar(&c.CatalogS3Endpoint, "catalog-s3-endpoint", c.CatalogS3Endpoint, "S3 endpoint that the catalog passes to query engines, http://HOST:PORT; empty uses the endpoint in bucket")
+	f.StringVar(&c.CatalogS3Endpoint, "catalog-s3-endpoint", c.CatalogS3Endpoint, "endpoint of the store that the catalog passes to query engines, http://HOST:PORT; empty uses the endpoint in bucket")
 	f.BoolVar(&c.Replica, "replica", c.Replica, "run as a read replica: serve a cluster from its bucket, read-only")
 	f.StringVar(&c.ReplicaOf, "replica-of", c.ReplicaOf, "ID of the cluster that a read replica serves; optional if the bucket holds only one")
 	f.BoolVar(&c.AutoCreateTopics, "auto-create-topics", c.AutoCreateTopics, "create a topic when a client first uses it")

@@ -60,6 +60,7 @@ do not see the topics of a 'tidewater dev' without --nodes, which keeps its data
 				return usageError{fmt.Errorf("--nodes %d: want 1, 3 or 5", nodes)}
 			}
 			cfg.RegistryIfFree = cfg.RegistryIfFree || !c.Flags().Changed("registry-addr")
+			dropDevKeys(&cfg)
 			return runDev(c, cfg, s3Addr, nodes)
 		},
 	}

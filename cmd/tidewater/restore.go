@@ -10,6 +10,7 @@ import (
 
 	"tidewater/broker"
 	"tidewater/broker/offline"
+	"tidewater/internal/objstore"
 )
 
 const restoreHelp = `Restore a cluster from its bucket into an empty data directory. This brings back topics with
@@ -90,7 +91,7 @@ func restoreCommand() *cobra.Command {
 // needBucket refuses what works from a bucket alone without one.
 func needBucket(cfg broker.Config) error {
 	if cfg.Bucket == "" {
-		return errors.New("--bucket is missing: name the bucket to read, s3://NAME?endpoint=http://HOST:PORT&region=R")
+		return errors.New("--bucket is missing: name the bucket to read, " + objstore.Forms)
 	}
 	return nil
 }

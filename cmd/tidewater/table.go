@@ -140,8 +140,11 @@ func tableFiles(t *catalog.Table) (tablefs.FS, error) {
 		// This machine must have the directory under the same path as the brokers.
 		return tablefs.FS{Store: objstore.OpenDir("/"), Root: "file://"}, nil
 	}
+	if err == nil && (u.Scheme == objstore.SchemeGCS || u.Scheme == objstore.SchemeAzure) {
+		return cloudFiles(t, u)
+	}
 	if err != nil || u.Scheme != "s3" {
-		return tablefs.FS{}, fmt.Errorf("table %s is at %s: only s3:// and file:// locations are supported", t.Ident, t.Metadata.Location())
+		return tablefs.FS{}, fmt.Errorf("table %s is at %s: only s3://, gs://, abfss:// and file:// locations are supported", t.Ident, t.Metadata.Location())
 	}
 	store, err := objstore.OpenS3(objstore.Config{
 		Endpoint: t.Config["s3.endpoint"], Region: t.Config["s3.region"], Bucket: u.Host, VirtualHost: t.Config["s3.path-style-access"] == "false",
@@ -175,6 +178,9 @@ func deniedFiles(t *catalog.Table, err error) error {
 		return err
 	}
 	// This text replaces the one for denied buckets in main, which is for brokers.
+	if at := t.Metadata.Location(); strings.HasPrefix(at, "gs:") || strings.HasPrefix(at, "abfss:") {
+		return fmt.Errorf("%v (use credentials that can read the table's files: see docs/operations/stores.md)", err)
+	}
 	return fmt.Errorf("%v (this catalog passes no key for the bucket: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that can read the table's files)", err)
 }
 

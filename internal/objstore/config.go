@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -10,10 +11,18 @@ import (
 
 // Config says where a bucket is and how to ask it.
 type Config struct {
-	// Dir is the absolute path of a directory that is the store. All other fields are for S3.
+	// Dir is the absolute path of a directory that is the store. It needs no other field.
 	Dir string
+	// Scheme is SchemeGCS or SchemeAzure, and empty for S3. Region, SessionToken, VirtualHost, SSE and
+	// KMSKey are only for S3.
+	Scheme string
+	// AccountHost is Azure's ACCOUNT.dfs.core.windows.net. Bucket is then the container, AccessKey the
+	// account's name, and SecretKey its key or a SAS token.
+	AccountHost string
+	// NoOwnTokens forbids sending the Google or Azure tokens of this process to the endpoint.
+	NoOwnTokens bool
 	// Endpoint is the store's base URL (http://127.0.0.1:9000,
-	// https://minio.example). Empty is AWS.
+	// https://minio.example). Empty is AWS, or the cloud of Scheme.
 	Endpoint string
 	// Region is signed into every request. Empty is us-east-1, which stores
 	// without regions accept.
@@ -47,7 +56,7 @@ const (
 )
 
 // Parse reads s3://bucket/prefix?endpoint=URL&region=R&style=path|virtual&sse=s3|kms&kms-key=K,
-// or file:///path.
+// gs://bucket/prefix, abfss://container@account.dfs.core.windows.net/prefix, or file:///path.
 // Keys are no part of it: a URL ends up in logs.
 func Parse(raw string) (Config, error) {
 	u, err := url.Parse(raw)
@@ -57,8 +66,11 @@ func Parse(raw string) (Config, error) {
 	if u.Scheme == "file" {
 		return parseDir(raw)
 	}
+	if u.Scheme == SchemeGCS || u.Scheme == SchemeAzure {
+		return parseCloud(u)
+	}
 	if u.Scheme != "s3" {
-		return Config{}, fmt.Errorf("parse bucket %q: scheme is %q, want s3://bucket/prefix?endpoint=…&region=… or file:///path", raw, u.Scheme)
+		return Config{}, fmt.Errorf("parse bucket %q: scheme is %q, want %s", raw, u.Scheme, Forms)
 	}
 	if u.User != nil {
 		return Config{}, fmt.Errorf("parse bucket s3://…@%s: keys do not belong in the URL; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", u.Host)
@@ -91,7 +103,10 @@ func (c Config) String() string {
 	if c.Dir != "" {
 		return c.Root()
 	}
-	u := url.URL{Scheme: "s3", Host: c.Bucket}
+	u := url.URL{Scheme: cmp.Or(c.Scheme, "s3"), Host: c.Bucket}
+	if c.Scheme == SchemeAzure {
+		u.User, u.Host = url.User(c.Bucket), c.AccountHost
+	}
 	if c.Prefix != "" {
 		u.Path = "/" + c.Prefix
 	}
@@ -117,7 +132,7 @@ func (c Config) String() string {
 
 // Validate collects everything wrong with c.
 func (c Config) Validate() error {
-	var faults []error
+	faults := []error{c.validateCloud()}
 	if c.Bucket == "" && c.Dir == "" {
 		faults = append(faults, errors.New("bucket name is empty"))
 	}
@@ -126,7 +141,8 @@ func (c Config) Validate() error {
 		switch {
 		case err != nil:
 			faults = append(faults, fmt.Errorf("endpoint: %w", err))
-		case u.Scheme != "http" && u.Scheme != "https", u.Host == "", strings.Trim(u.Path, "/") != "":
+		// An emulator of Azure has the account in the path.
+		case u.Scheme != "http" && u.Scheme != "https", u.Host == "", strings.Trim(u.Path, "/") != "" && c.Scheme != SchemeAzure:
 			faults = append(faults, fmt.Errorf("endpoint %q is not http(s)://host:port", c.Endpoint))
 		}
 	}

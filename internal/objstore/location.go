@@ -14,6 +14,9 @@ func Open(cfg Config) (Store, error) {
 	if cfg.Dir != "" {
 		return OpenDir(cfg.Dir), nil
 	}
+	if cfg.Scheme != "" {
+		return openRegistered(cfg)
+	}
 	s, err := OpenS3(cfg)
 	if err != nil {
 		return nil, err
@@ -36,6 +39,9 @@ func (c Config) Root() string {
 	if c.Dir != "" {
 		return "file://" + c.Dir
 	}
+	if c.Scheme != "" {
+		return strings.TrimSuffix(c.cloudRoot()+"/"+strings.Trim(c.Prefix, "/"), "/")
+	}
 	return strings.TrimSuffix("s3://"+c.Bucket+"/"+strings.Trim(c.Prefix, "/"), "/")
 }
 
@@ -43,7 +49,7 @@ func (c Config) Root() string {
 // several spellings for one object: Hadoop writes s3a:// or s3n:// for s3://, and file:/path or
 // /path for file:///path.
 func KeyOf(root, location string) (key string, ok bool) {
-	spellings := []string{root}
+	spellings := append(cloudSpellings(root), root)
 	if rest, ok := strings.CutPrefix(root, "s3://"); ok {
 		spellings = append(spellings, "s3a://"+rest, "s3n://"+rest)
 	} else if rest, ok := strings.CutPrefix(root, "file://"); ok {

@@ -2,7 +2,8 @@
 // immutable objects, conditional creation from memory or from a checked stream,
 // ranged reads, sorted listing, and the store's own clock.
 //
-// Implementations: S3 (any S3-compatible store, over minio-go), Dir (a directory,
+// Implementations: S3 (any S3-compatible store, over minio-go), Cloud (Google Cloud
+// Storage and Azure Blob Storage, over the packages gcs and azure), Dir (a directory,
 // for NFS), Mem (tests and simulation), Fault (wraps one: errors, 503s, delays,
 // lost replies of successful writes, stale lists). One suite in objstoretest
 // runs on all. immutable.go has what callers need if a bucket refuses deletes.

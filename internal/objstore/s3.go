@@ -26,7 +26,7 @@ import (
 //
 // Every request is tried up to Config.Attempts times here and nowhere else.
 type S3 struct {
-	cfg    Config
+	retrier
 	core   *minio.Core
 	client *http.Client       // for nothing but closing idle connections
 	prefix string             // "" or ends in a slash
@@ -65,7 +65,7 @@ func OpenS3(cfg Config) (*S3, error) {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
 	}
 	core.SetAppInfo(UserAgent, "1")
-	s := &S3{cfg: cfg, core: core, sse: sse, client: &http.Client{Transport: transport}}
+	s := &S3{retrier: retrier{cfg}, core: core, sse: sse, client: &http.Client{Transport: transport}}
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
@@ -119,7 +119,7 @@ func (s *S3) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 
 // create retries the conditional write put. same reports whether the object under the key has the
 // bytes that put writes.
-func (s *S3) create(ctx context.Context, key string, size int, put func(context.Context) error, same func(context.Context) (bool, error)) error {
+func (s *retrier) create(ctx context.Context, key string, size int, put func(context.Context) error, same func(context.Context) (bool, error)) error {
 	return s.retry(ctx, "put", key, size, func(ctx context.Context, again bool) error {
 		err := put(ctx)
 		if !again || err == nil {

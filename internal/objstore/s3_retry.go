@@ -20,10 +20,13 @@ const (
 	bytesPerSecondMin = 1 << 20
 )
 
+// retrier repeats the requests of S3 and Cloud.
+type retrier struct{ cfg Config }
+
 // retry calls once until it gives anything but ErrUnavailable, the attempts
 // are used up, or ctx ends. again tells once that an earlier attempt may have
 // been carried out.
-func (s *S3) retry(ctx context.Context, verb, key string, size int, once func(ctx context.Context, again bool) error) error {
+func (s *retrier) retry(ctx context.Context, verb, key string, size int, once func(ctx context.Context, again bool) error) error {
 	limit := s.cfg.AttemptTimeout + time.Duration(size/bytesPerSecondMin)*time.Second
 	var err error
 	for n := range s.cfg.Attempts {
@@ -50,7 +53,7 @@ func (s *S3) retry(ctx context.Context, verb, key string, size int, once func(ct
 }
 
 // pause waits before attempt n (from 1); false when ctx ended.
-func (s *S3) pause(ctx context.Context, n int) bool {
+func (s *retrier) pause(ctx context.Context, n int) bool {
 	random := s.cfg.Jitter
 	if random == nil {
 		random = rand.Float64

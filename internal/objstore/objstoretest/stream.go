@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
@@ -115,6 +116,27 @@ func badStreams(t *testing.T, s objstore.Store, p string) {
 	// None of the failed writes has taken the key.
 	must(t, s.PutStreamIfAbsent(t.Context(), p+"k", StreamOf(t, body)))
 	wantBody(t, s, p+"k", body)
+}
+
+// largeStreams are sent in several requests by some stores. A failure in the last byte leaves no
+// object. Of two writers one wins, and the other changes none of its bytes.
+func largeStreams(t *testing.T, s objstore.Store, p string) {
+	bodies := [2][]byte{make([]byte, 9<<20), RandomBytes(9 << 20)}
+	short := announce(t, bodies[0], func() io.Reader { return bytes.NewReader(bodies[0][1:]) })
+	wantErr(t, s.PutStreamIfAbsent(t.Context(), p+"k", short), objstore.ErrChanged)
+	_, err := s.Head(t.Context(), p+"k")
+	wantErr(t, err, objstore.ErrNotFound)
+
+	var racers sync.WaitGroup
+	var errs [2]error
+	for i, body := range bodies {
+		racers.Go(func() { errs[i] = s.PutStreamIfAbsent(t.Context(), p+"k", StreamOf(t, body)) })
+	}
+	racers.Wait()
+	won := max(slices.Index(errs[:], nil), 0)
+	must(t, errs[won])
+	wantErr(t, errs[1-won], objstore.ErrExists)
+	wantBody(t, s, p+"k", bodies[won])
 }
 
 // readerFunc is a function as an io.Reader.

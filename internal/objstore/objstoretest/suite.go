@@ -39,6 +39,7 @@ func Run(t *testing.T, open func(t *testing.T) objstore.Store) {
 		{"StreamsAreStored", streams},
 		{"StreamsDoNotReplaceObjects", streamIfAbsent},
 		{"BadStreamsLeaveNoObject", badStreams},
+		{"LargeStreamsAreAtomic", largeStreams},
 		{"CancelledStreamsLeaveNoObject", cancelledStream},
 	}
 	for _, tt := range tests {
