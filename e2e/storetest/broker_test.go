@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/objstore"
@@ -26,13 +27,15 @@ type cluster struct {
 }
 
 func (c *cluster) flags(dir string) []string {
-	return []string{"--data-dir", dir, "--bucket", c.url, "--bucket-access-key", c.key, "--bucket-secret-key", secret}
+	access, secret := keys(c.url, c.key)
+	return []string{"--data-dir", dir, "--bucket", c.url, "--bucket-access-key", access, "--bucket-secret-key", secret}
 }
 
 func (c *cluster) start(dir string) {
 	must(c.t, run.FreeAddrs(&c.kafka, &c.admin, &c.catalog))
+	access, secret := keys(c.url, c.key)
 	args := append([]string{"broker", "--kafka-addr", c.kafka, "--admin-addr", c.admin, "--catalog-addr", c.catalog, "--registry-addr", "",
-		"--catalog-access-key", c.key, "--catalog-secret-key", secret, "--tail-every", "100ms", "--delete-grace", "1s"}, c.flags(dir)...)
+		"--catalog-access-key", access, "--catalog-secret-key", secret, "--tail-every", "100ms", "--delete-grace", "1s"}, c.flags(dir)...)
 	// Engines cannot resolve the name for virtual-host style.
 	if strings.Contains(c.url, domain) {
 		args = append(args, "--catalog-s3-endpoint", "http://"+minioAddr)
@@ -113,6 +116,10 @@ func TestBrokerIsRestored(t *testing.T) {
 		},
 		"delete-markers": func(t *testing.T) (string, string) { return lockedBucket(t, "markers", "s3:DeleteObject"), "markers" },
 		"no-deletes":     func(t *testing.T) (string, string) { return lockedBucket(t, "immutable"), "immutable" },
+
+		"gcs":                  func(t *testing.T) (string, string) { return gcsBucket(t), "" },
+		"azure":                func(t *testing.T) (string, string) { return azureBucket(t), account },
+		"azure-sas-no-deletes": func(t *testing.T) (string, string) { return azureBucket(t), sasToken(t, "rwl", time.Hour) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := &cluster{t: t}
@@ -131,7 +138,7 @@ func TestBrokerIsRestored(t *testing.T) {
 			do(t, "tidewater", "table", "expire", "orders", "--older-than", "0s", "--keep", "1", "--admin", c.admin)
 			c.check()
 			refusals, want := strings.Count(c.broker.Output(), "the bucket refuses deletes"), 0
-			if name == "no-deletes" {
+			if strings.HasSuffix(name, "no-deletes") {
 				want = 1
 			}
 			if refusals != want {

@@ -1,7 +1,8 @@
 //go:build stores
 
-// Package storetest runs the conformance suite and whole brokers on a real MinIO and on a
-// directory. Run it with `make stores`, which puts the programs that it needs into PATH.
+// Package storetest runs the conformance suite and whole brokers on a real MinIO, on a directory,
+// and on emulators of Google Cloud Storage and Azure Blob Storage. Run it with `make stores`, which
+// puts the programs that it needs into PATH.
 package storetest
 
 import (
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/objstore/azure"
+	"tidewater/internal/objstore/gcs"
 )
 
 const (
@@ -31,6 +34,8 @@ const (
 var minioAddr string
 
 func TestMain(m *testing.M) {
+	gcs.Register()
+	azure.Register()
 	if err := withMinIO(func() { m.Run() }); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

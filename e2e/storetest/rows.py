@@ -14,10 +14,22 @@ def check(engine, table):
     assert got == list(range(int(n))), f"{engine} reads {len(got)} rows, which are not 0 to {n}"
 
 
-check("PyIceberg", load_catalog("tidewater", type="rest", uri=url).load_table(name).scan().to_arrow())
+# The catalog passes no credentials for Google Cloud Storage. The emulator accepts any token.
+own = {"gcs.oauth2.token": "any", "gcs.oauth2.token-expires-at": "4102444800000"}
+table = load_catalog("tidewater", type="rest", uri=url, **own).load_table(name)
+check("PyIceberg", table.scan().to_arrow())
 db = duckdb.connect(config={"allow_unsigned_extensions": "true"})
-for extension in ("avro", "httpfs", "iceberg"):
+for extension in ("avro", "azure", "httpfs", "iceberg"):
     path = glob.glob(f"{sysconfig.get_path('purelib')}/duckdb_extension_{extension}/extensions/*/{extension}.duckdb_extension")[0]
     db.execute(f"LOAD '{path}'")
-db.execute(f"ATTACH '' AS tidewater (TYPE iceberg, ENDPOINT '{url}', AUTHORIZATION_TYPE 'none')")
+# In the clouds, DuckDB gets a secret of its own: it does not take an emulator's address from the catalog.
+properties, options = table.io.properties, ", ACCESS_DELEGATION_MODE 'none'"
+if host := properties.get("gcs.service.host"):
+    db.execute(f"CREATE SECRET (TYPE gcs, KEY_ID 'any', SECRET 'any', ENDPOINT '{host.removeprefix('http://')}', USE_SSL false, URL_STYLE 'path')")
+elif connection := properties.get("adls.connection-string"):
+    dfs = connection.split(";")[0].replace("BlobEndpoint", "DfsEndpoint")
+    db.execute(f"CREATE SECRET (TYPE azure, CONNECTION_STRING '{dfs};AccountName={properties['adls.account-name']};{connection}')")
+else:
+    options = ""
+db.execute(f"ATTACH '' AS tidewater (TYPE iceberg, ENDPOINT '{url}', AUTHORIZATION_TYPE 'none'{options})")
 check("DuckDB", db.execute(f"SELECT kafka_value FROM tidewater.{name}").to_arrow_table())

@@ -20,7 +20,7 @@ import (
 func open(t *testing.T, url, key string) objstore.Store {
 	cfg, err := objstore.Parse(url)
 	must(t, err)
-	cfg.AccessKey, cfg.SecretKey = key, secret
+	cfg.AccessKey, cfg.SecretKey = keys(url, key)
 	s, err := objstore.Open(cfg)
 	must(t, err)
 	return s
