@@ -45,6 +45,7 @@ func (m *Manifest) AppendTo(b []byte) []byte {
 		e.str(r.Key)
 		e.i64(r.Since)
 	}
+	e.compaction(start, m.Compaction)
 	return sealFrom(e.b, start)
 }
 
@@ -78,6 +79,7 @@ func Decode(p []byte) (*Manifest, error) {
 	for range d.Count32(retiredBytesMin) {
 		m.Retired = append(m.Retired, Retired{Key: d.str(), Since: d.Int64()})
 	}
+	m.Compaction = d.compaction(p)
 	if err := d.end("manifest"); err != nil {
 		return nil, fmt.Errorf("decode manifest: %w", err)
 	}
@@ -101,6 +103,9 @@ func (m *Manifest) check() error {
 			return fmt.Errorf("decode manifest: %w: entry %d to %d after %d", ErrCorrupt, e.Base, e.Last, next)
 		}
 		next = e.Next()
+	}
+	if m.Compaction.CleanTo > max(m.End, 0) {
+		return fmt.Errorf("decode manifest: %w: compacted up to %d, it ends at %d", ErrCorrupt, m.Compaction.CleanTo, m.End)
 	}
 	if next > m.End || m.Number == 0 {
 		return fmt.Errorf("decode manifest: %w: number %d, entries end at %d, manifest at %d", ErrCorrupt, m.Number, next, m.End)

@@ -78,6 +78,10 @@ func formats() []format {
 	}
 	late := *losses
 	late.Late = []manifest.LateBroker{{Node: 2, Wrote: 1_700_000_000_000, Partitions: []manifest.LatePartition{{Topic: d.Topic, Partition: 7}}}, {Node: 3, Wrote: 4}}
+	compacted := m.Clone()
+	compacted.Compaction = manifest.Compaction{
+		CleanTo: 19, Tombstones: manifest.Expiry{Done: 10, End: 15, SinceMs: 1_700_000_000_000}, Markers: manifest.Expiry{Done: 4, End: 10, SinceMs: 99},
+	}
 	return []format{
 		{"manifest", m.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.Decode(p)) }},
 		{"page", manifest.AppendPage(nil, h, d.ID, d.Topic, m.Entries), func(p []byte) ([]byte, error) {
@@ -102,6 +106,7 @@ func formats() []format {
 		{"cut", cut.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeCut(p)) }},
 		{"losses", losses.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeLosses(p)) }},
 		{"losses-late", late.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeLosses(p)) }},
+		{"manifest-compacted", compacted.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.Decode(p)) }},
 	}
 }
 

@@ -83,6 +83,7 @@ type Manifest struct {
 	Pages         []Page  // oldest first, before Entries
 	Entries       []Entry // contiguous, oldest first
 	Retired       []Retired
+	Compaction    Compaction
 }
 
 // Start returns the first readable offset: the log start offset or the base offset of the first
@@ -201,7 +202,7 @@ func (m *Manifest) BeginAnew(logStart record.Offset, now int64) {
 	for _, e := range m.Entries {
 		m.retireEntry(e, now)
 	}
-	m.Entries = nil
+	m.Entries, m.Compaction = nil, Compaction{}
 	m.LogStart = max(m.LogStart, logStart)
 	m.End, m.StableTo = m.LogStart, m.LogStart
 	m.Epochs = slices.DeleteFunc(m.Epochs, func(e logio.EpochStart) bool { return e.Start >= m.End })
@@ -259,15 +260,21 @@ func (m *Manifest) Forget(keys []string) {
 // under key before it writes the manifest.
 func (m *Manifest) Spill(n int, key string) []Entry {
 	spilled := slices.Clone(m.Entries[:n])
-	p := Page{Key: key, Base: spilled[0].Base, Last: spilled[n-1].Last, Entries: uint32(n), MaxTimestamp: -1, MaxProducerID: -1}
-	for _, e := range spilled {
+	m.Pages = append(m.Pages, pageOf(key, spilled))
+	m.Entries = slices.Delete(m.Entries, 0, n)
+	return spilled
+}
+
+// pageOf describes the page that has the entries.
+func pageOf(key string, entries []Entry) Page {
+	n := len(entries)
+	p := Page{Key: key, Base: entries[0].Base, Last: entries[n-1].Last, Entries: uint32(n), MaxTimestamp: -1, MaxProducerID: -1}
+	for _, e := range entries {
 		p.Bytes += e.Length
 		p.MaxTimestamp = max(p.MaxTimestamp, e.MaxTimestamp)
 		p.MaxProducerID = max(p.MaxProducerID, e.MaxProducerID)
 	}
-	m.Pages = append(m.Pages, p)
-	m.Entries = slices.Delete(m.Entries, 0, n)
-	return spilled
+	return p
 }
 
 // SetEpochs replaces the leader epoch history with h, unless h is shorter.

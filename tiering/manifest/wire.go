@@ -40,8 +40,7 @@ const (
 	magicLosses       = "TWls"
 )
 
-// version is the format version. All object types have the same one, but could be versioned
-// separately.
+// version is the format version of all objects, except manifests of compactionVersion.
 const version = 1
 
 // Header begins every object.
@@ -72,8 +71,12 @@ func readHeader(d *decoder, magic string) (Header, error) {
 	if d.Err() != nil || got != magic {
 		return h, fmt.Errorf("%w: magic is %q, want %q", ErrCorrupt, got, magic)
 	}
-	if needed > version {
-		return h, fmt.Errorf("%w: %q version %d, readable from version %d on; this is version %d", ErrVersion, magic, written, needed, version)
+	newest := uint16(version)
+	if magic == magicManifest {
+		newest = compactionVersion
+	}
+	if needed > newest {
+		return h, fmt.Errorf("%w: %q version %d, readable from version %d on; this is version %d", ErrVersion, magic, written, needed, newest)
 	}
 	h.ClusterID = d.ID()
 	h.Incarnation, h.KeyID, h.Flags = d.Uint32(), d.Uint32(), d.Uint32()
