@@ -19,6 +19,7 @@
 //   - SetArchived is called only after the manifest was read back, the fence accepts it, and its
 //     objects exist in full size.
 //   - Small segments are replaced by a merged one only after that was read back (merge.go).
+//     The same holds for compacted segments (rewrite.go).
 //   - A topic can delay or disable its uploads, and a Limiter can slow or pause those of a broker.
 //     That only keeps the archived end from moving, so no local segment is deleted because of it.
 //   - A tail series belongs to one run of one broker. If the upload of a number is tried again, it
@@ -30,7 +31,7 @@
 // Goroutines: Partition, Tails and Housekeeper have none. Each has a method RunOnce for one caller
 // at a time, and getters that other goroutines may call meanwhile. No mutex is held during a call
 // to another package. Loop repeats such a step. Set.RunWith starts workers and waits for them.
-// Partition.PrepareMerge may run next to RunOnce.
+// Partition.PrepareMerge and the steps of a Rewrite may run next to RunOnce.
 // While RunOnce waits for an upload, the store may call Source.Borrow from another goroutine.
 //
 // After a crash everything is read again from the bucket and the Source.

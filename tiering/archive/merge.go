@@ -187,9 +187,14 @@ func (p *Partition) storeMerged(ctx context.Context, sources []manifest.Entry, w
 		}
 		body.held = append(body.held, batches...)
 	}
-	header, index, entry := b.Finish(writer, manifest.Index{
+	return p.putChecked(ctx, &b, &body, writer, manifest.Index{
 		Epochs: atEnd.Epochs, ProducersAtBase: atBase.ProducersAtBase, ProducersAtEnd: atEnd.ProducersAtEnd,
 	})
+}
+
+// putChecked stores a segment that is held in memory and its index, and reads both back.
+func (p *Partition) putChecked(ctx context.Context, b *manifest.SegmentBuilder, body *segmentBody, writer string, x manifest.Index) (manifest.Entry, error) {
+	header, index, entry := b.Finish(writer, x)
 	stream := body.stream(header, &entry)
 	p.cfg.Limiter.charge(entry.Length)
 	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, stream); err != nil {

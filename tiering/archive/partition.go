@@ -21,6 +21,7 @@ import (
 //	announce   read it back, check its objects,
 //	           then commit its end in the log         from here on the local segments may be deleted
 //	merge      name a merged segment instead of small ones (merge.go)
+//	rewrite    name compacted segments instead of the old ones (rewrite.go)
 //	collect    delete objects that were retired a grace period ago
 
 // Faults are planted by tests and the simulation, to prove that their checks find them.
@@ -108,6 +109,10 @@ type Partition struct {
 
 	current *manifest.Manifest // the newest one while settled is true, otherwise nil
 	merged  *merge             // waits for its commit
+	rewrite *Rewrite           // likewise
+	// currentEpoch is the term in which current was read.
+	currentEpoch record.LeaderEpoch
+	retired      int // objects that current lists as retired, and that were not deleted yet
 }
 
 // Result describes one run.
@@ -178,7 +183,8 @@ func (p *Partition) publish() {
 	p.open = p.w != nil
 	p.settled = p.open && p.whole && !p.w.Pending()
 	if p.current = nil; p.settled {
-		p.current = p.w.Current()
+		p.current, p.currentEpoch = p.w.Current(), p.epoch
+		p.retired = len(p.current.Retired) - len(p.deleted)
 	}
 	if p.open {
 		m := p.w.Current()
@@ -199,6 +205,7 @@ func (p *Partition) RunOnce(ctx context.Context) (Result, error) {
 		p.w, p.deleted = nil, nil
 		p.publish()
 		p.dropMerge()
+		p.dropRewrite(nil)
 		return Result{}, nil
 	}
 	res, err := p.run(ctx, marks)
@@ -236,6 +243,9 @@ func (p *Partition) run(ctx context.Context, marks Marks) (Result, error) {
 	res, err := p.advance(ctx, marks)
 	if err == nil {
 		err = p.commitMerge(ctx, marks)
+	}
+	if err == nil {
+		err = p.commitRewrite(ctx, marks)
 	}
 	if err != nil {
 		return Result{}, errors.Join(err, lost)

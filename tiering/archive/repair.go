@@ -61,6 +61,9 @@ func (p *Partition) repairObjects(ctx context.Context, marks Marks, from record.
 			return missing
 		}
 		again, err := p.storeAgain(ctx, marks, &e)
+		if err == nil {
+			err = keepsCompaction(next, &e, again)
+		}
 		if err != nil && p.temporary(ctx, marks, err) {
 			return err
 		}
@@ -122,6 +125,19 @@ func (p *Partition) storeAgain(ctx context.Context, marks Marks, e *manifest.Ent
 		least = from
 	}
 	return again, nil
+}
+
+// keepsCompaction refuses to replace a compacted segment by anything but its own bytes. A disk may
+// have old values whose tombstones compaction has removed, or is about to remove.
+func keepsCompaction(m *manifest.Manifest, e *manifest.Entry, again []manifest.Entry) error {
+	if e.Generation == 0 && e.Base >= m.Compaction.CleanTo {
+		return nil
+	}
+	if len(again) != 1 || again[0].Base != e.Base { // storeAgain has compared the checksums otherwise
+		return errors.New("the object was compacted")
+	}
+	again[0].Generation = e.Generation
+	return nil
 }
 
 // objectLost reports that the object of e is lost and that err keeps the log from replacing it.

@@ -46,11 +46,19 @@ func (p *Partition) shrink(ctx context.Context, next *manifest.Manifest, logStar
 // spill stores the older half of the entries as a page.
 func (p *Partition) spill(ctx context.Context, next *manifest.Manifest) error {
 	n := len(next.Entries) / 2
-	first, last := next.Entries[0], next.Entries[n-1]
+	key, err := p.putPage(ctx, next.Entries[:n])
+	if err == nil {
+		next.Spill(n, key)
+	}
+	return err
+}
+
+// putPage stores entries as a page, and returns its key.
+func (p *Partition) putPage(ctx context.Context, entries []manifest.Entry) (string, error) {
+	first, last := entries[0], entries[len(entries)-1]
 	key := p.cfg.Dir.Page(manifest.Range{Base: first.Base, Last: last.Last, Epoch: last.LastEpoch, Writer: p.w.NextName()})
-	entries := next.Spill(n, key)
 	body := manifest.AppendPage(nil, p.cfg.Dir.Layout.Header(), p.cfg.Dir.ID, p.cfg.Dir.Topic, entries)
-	return manifest.PutNew(ctx, p.cfg.Store, key, body)
+	return key, manifest.PutNew(ctx, p.cfg.Store, key, body)
 }
 
 // collect deletes retired objects whose time has come, and old manifests. The

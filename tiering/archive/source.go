@@ -28,6 +28,8 @@ type Marks struct {
 	Forgotten bool
 	// CopyDisabled: the topic wants no new record in the bucket.
 	CopyDisabled bool
+	// Compacted: the topic wants its segments in the bucket compacted.
+	Compacted bool
 }
 
 // Source is a partition as the archive sees it; broker/partition implements

@@ -34,6 +34,8 @@ type Log struct {
 	Open []logio.OpenTransaction
 	// CopyDisabled is that of the Marks. Delayed is that of all segments, until Seal.
 	CopyDisabled, Delayed bool
+	// Compacted is that of the Marks.
+	Compacted bool
 	// FailSet, if not nil, is asked before SetArchived takes effect.
 	FailSet func() error
 }
@@ -75,7 +77,19 @@ func (l *Log) Append(count int, ms int64) record.Offset {
 	if err != nil {
 		panic(err)
 	}
+	return l.add(batch)
+}
+
+// AppendBatch commits a batch at the end, and returns its first offset.
+func (l *Log) AppendBatch(batch record.Batch) record.Offset {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.add(batch)
+}
+
+func (l *Log) add(batch record.Batch) record.Offset {
 	batch.SetEpoch(l.epoch)
+	batch.SetBaseOffset(l.end)
 	base := l.end
 	l.batches = append(l.batches, batch)
 	l.end = batch.NextOffset()
@@ -147,7 +161,7 @@ func (l *Log) Bytes(from, to record.Offset) []byte {
 func (l *Log) Marks() archive.Marks {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return archive.Marks{Leading: l.leading, CopyDisabled: l.CopyDisabled, Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
+	return archive.Marks{Leading: l.leading, CopyDisabled: l.CopyDisabled, Compacted: l.Compacted, Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
 		LogStart: l.logStart, LocalLogStart: max(l.local, l.logStart), Archived: l.archived,
 		LastStable: l.end, HighWatermark: l.end, LogEnd: l.end, Epoch: l.epoch,
 	}}
