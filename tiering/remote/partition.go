@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -23,6 +24,12 @@ type Config struct {
 	// AheadMax is how many chunks one request may have, for a reader that continues for long. Up to
 	// twice as many are read ahead for it. 0 is 8.
 	AheadMax int
+	// Compacted says that the topic is compacted, before its manifest shows that. Reads of such a
+	// log use no manifest that was last confirmed more than ManifestAgeMax ago (0 is 5 s). Now
+	// measures that time; nil is the clock of the cache.
+	Compacted      bool
+	ManifestAgeMax time.Duration
+	Now            func() time.Time
 }
 
 const (
@@ -36,6 +43,8 @@ type Partition struct {
 
 	mu  sync.Mutex
 	cur *manifest.Manifest // nil before the first look; a manifest never changes
+	// polled is when the last look began that found cur to be the newest.
+	polled time.Time
 
 	// streams are the last readers, the one that was quiet for longest first. The mutex of the cache's
 	// memory guards it.
@@ -55,6 +64,12 @@ func New(cfg Config) *Partition {
 	if cfg.AheadMax == 0 {
 		cfg.AheadMax = defaultAhead
 	}
+	if cfg.ManifestAgeMax == 0 {
+		cfg.ManifestAgeMax = ManifestAgeMax
+	}
+	if cfg.Now == nil && cfg.Cache != nil {
+		cfg.Now = cfg.Cache.cfg.Now
+	}
 	return &Partition{cfg: cfg, reader: manifest.NewReader(cfg.Store, cfg.Dir)}
 }
 
@@ -70,15 +85,29 @@ func (p *Partition) Manifest() *manifest.Manifest {
 func (p *Partition) Refresh(ctx context.Context) (bool, error) {
 	p.refresh.Lock()
 	defer p.refresh.Unlock()
+	return p.poll(ctx)
+}
+
+// poll is Refresh for a caller that holds p.refresh.
+func (p *Partition) poll(ctx context.Context) (bool, error) {
+	var began time.Time
+	if p.cfg.Now != nil {
+		began = p.cfg.Now()
+	}
 	news, err := p.reader.Poll(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cur = p.reader.Current()
+	if p.cur = p.reader.Current(); err == nil {
+		p.polled = began
+	}
 	return news, storageError(err)
 }
 
 // known returns a manifest that reaches beyond an offset, if there is one.
 func (p *Partition) known(ctx context.Context, o record.Offset) (*manifest.Manifest, error) {
+	if err := p.refreshCompacted(ctx); err != nil {
+		return nil, err
+	}
 	m := p.Manifest()
 	if m == nil || o >= m.End {
 		if _, err := p.Refresh(ctx); err != nil && m == nil {

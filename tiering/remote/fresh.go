@@ -1,0 +1,43 @@
+package remote
+
+import (
+	"context"
+	"time"
+
+	"tidewater/tiering/manifest"
+)
+
+// ManifestAgeMax is the default of Config.ManifestAgeMax.
+const ManifestAgeMax = 5 * time.Second
+
+// refreshCompacted loads the newest manifest of a compacted log, unless that was done a moment ago.
+//
+// The cache can serve the objects of an old manifest long after they were deleted. In a compacted
+// log, a consumer would get an old value from there. Its next read would need the bucket, and miss
+// the tombstone that compaction has removed since. So compaction relies on this bound, and a read
+// fails if the bucket cannot confirm the manifest.
+func (p *Partition) refreshCompacted(ctx context.Context) error {
+	m := p.Manifest()
+	if m == nil || p.cfg.Now == nil || m.Compaction == (manifest.Compaction{}) && !p.cfg.Compacted {
+		return nil
+	}
+	if p.fresh() {
+		return nil
+	}
+	p.refresh.Lock()
+	defer p.refresh.Unlock()
+	if p.fresh() {
+		return nil // another read has just loaded it
+	}
+	_, err := p.poll(ctx)
+	return err
+}
+
+// fresh reports whether the manifest was the newest one at most ManifestAgeMax ago.
+func (p *Partition) fresh() bool {
+	now := p.cfg.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	age := now.Sub(p.polled)
+	return age >= 0 && age <= p.cfg.ManifestAgeMax
+}
