@@ -20,6 +20,8 @@ type Cleaner struct {
 	Needed func(record.Batch) bool
 	// DropTombstones removes records without a value.
 	DropTombstones bool
+	// KeepMarkers keeps the markers of committed transactions above the log start.
+	KeepMarkers bool
 	// Tombstones counts those that stayed.
 	Tombstones int64
 	Fault      Fault
@@ -162,6 +164,9 @@ func (c *Cleaner) Clean(b record.Batch) (record.Batch, error) {
 func (c *Cleaner) markerGoes(b record.Batch) (bool, error) {
 	if b.NextOffset() <= c.LogStart || c.Fault.DropMarkers {
 		return true, nil
+	}
+	if c.KeepMarkers {
+		return false, nil
 	}
 	if err := c.reader.Reset(b, 0); err != nil {
 		return false, err

@@ -3,7 +3,7 @@
 // what is left of each batch.
 //
 // It is a pure core. broker/partition reads and writes the segments, and drives
-// it; broker says when and how fast.
+// it; broker/tiercompact does the same in the bucket. broker says when and how fast.
 //
 //	Make     which part of the sealed segments is new, and whether it is time
 //	Keys     the newest offset of each key of that part, in bounded memory
