@@ -253,6 +253,7 @@ func (b *Broker) openCalls(context.Context) error {
 	b.network.Handle(rpc.SaveShare.Answer(b.coordinators.AnswerSaveShare))
 	b.network.Handle(rpc.InStep.Answer(b.parts.InStep))
 	b.network.Handle(rpc.Settled.Answer(b.parts.Settled))
+	b.network.Handle(rpc.Trimmed.Answer(replicas.AnswerTrimmed(b.parts)))
 	b.network.Handle(rpc.Watermarks.Answer(b.coordinators.AnswerWatermarks))
 	b.network.Handle(rpc.Problems.Answer(b.answerProblems))
 	b.network.Handle(rpc.Schemas.Answer(b.schemas.Answer))

@@ -97,6 +97,7 @@ type Bucket struct {
 	passFailed atomic.Bool
 	passed     atomic.Bool  // a newer incarnation owns the bucket
 	merges     atomic.Int64 // merged segments that were stored
+	compaction compaction
 	handover   *handover
 	lag        lag
 	metadata   metadata
@@ -123,6 +124,7 @@ var pacing = pace.LaneConfig{Speedup: 2, Allowed: 32 << 20, Budget: 300 * time.M
 func Open(cfg Config) (*Bucket, error) {
 	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
+	b.compaction.lane = cfg.Pacer.Lane(compactPacing)
 	b.handover = newHandover(b)
 	b.limiter.Limits, b.limiter.Now = b.limits, cfg.Now
 	return b, b.openCache()

@@ -73,6 +73,6 @@ func workCache(ctx context.Context, c *remote.Cache, w remote.Work, token <-chan
 }
 
 // Remote returns the part of a partition's log that is in the bucket.
-func (b *Bucket) Remote(topic string, id record.PartitionID) partition.Remote {
-	return remote.New(remote.Config{Store: b.cfg.Store, Dir: b.dir(topic, id), Cache: b.cache})
+func (b *Bucket) Remote(topic string, id record.PartitionID, compacted bool) partition.Remote {
+	return remote.New(remote.Config{Store: b.cfg.Store, Dir: b.dir(topic, id), Cache: b.cache, Compacted: compacted})
 }

@@ -46,5 +46,8 @@ func mergeLimits(s *topicconfig.Settings) archive.MergeLimits {
 	if s.Retention >= 0 {
 		limits.Span = min(limits.Span, s.Retention/retentionSteps)
 	}
+	if s.CleanupCompact {
+		limits.Span = min(limits.Span, s.MaxCompactionLag) // compaction goes by a segment's newest record
+	}
 	return limits
 }

@@ -17,7 +17,10 @@ var _ archive.Source = Source{}
 func (s Source) Marks() archive.Marks {
 	o, leading := s.Partition.Marks()
 	end, manifest := s.Partition.Archived()
-	return archive.Marks{Offsets: o, Leading: leading, Forgotten: end == 0 && manifest > 0, CopyDisabled: partition.CopyDisabled(s.Partition)}
+	return archive.Marks{
+		Offsets: o, Leading: leading, Forgotten: end == 0 && manifest > 0,
+		CopyDisabled: partition.CopyDisabled(s.Partition), Compacted: partition.Compacted(s.Partition),
+	}
 }
 
 // Sealed implements archive.Source.
@@ -32,7 +35,15 @@ func (s Source) Sealed(from record.Offset) []archive.Segment {
 
 // Borrow implements archive.Source.
 func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
-	return partition.Borrow(ctx, s.Partition, from, limit, bytesMax)
+	batches, release, err := partition.Borrow(ctx, s.Partition, from, limit, bytesMax)
+	// The log may have been compacted before it was tiered. Each replica did that by itself, so the
+	// uploads of an earlier leader can end inside a hole of this one.
+	if len(batches) > 0 {
+		if b := record.Batch(batches[0]); b.Hole() && b.BaseOffset() < from {
+			batches[0] = record.NewHole(from, b.NextOffset(), b.Epoch())
+		}
+	}
+	return batches, release, err
 }
 
 // History implements archive.Source.

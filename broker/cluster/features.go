@@ -60,6 +60,9 @@ const (
 	// LevelFarBrokers: replicas far from their leader promise it longer leases, and each new leader
 	// waits for them.
 	LevelFarBrokers uint32 = 7
+	// LevelTieredCompaction: tiered topics may be compacted, and their manifests say how far they
+	// are.
+	LevelTieredCompaction uint32 = 8
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

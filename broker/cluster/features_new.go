@@ -4,7 +4,7 @@ package cluster
 
 // The newest that this build reads: feature level, commands, stored values.
 const (
-	featureLevelMax = 7
+	featureLevelMax = 8
 	commandVersion  = 9
 	entityVersion   = 8
 )

@@ -44,6 +44,22 @@ func (p planner) checked(own map[string]string) (map[string]string, topicconfig.
 	return canonical, settings, nil
 }
 
+// checkTieredCompaction finds why a topic cannot be both tiered and compacted.
+func (p planner) checkTieredCompaction(topic string, s *topicconfig.Settings) []topicconfig.Fault {
+	fault := topicconfig.Fault{Name: "cleanup.policy", Value: "compact", Allowed: "delete, while remote.storage.enable=true"}
+	switch {
+	case !s.Tiered || !s.CleanupCompact || s.ReadReplica != "":
+		return nil
+	case InternalTopic(topic):
+		fault.Reason = "a restore needs all records of this topic, and its coordinator keeps it short"
+	case p.v.featureLevel < LevelTieredCompaction:
+		fault.Reason = fmt.Sprintf("a tiered topic can be compacted from feature level %d on: upgrade all brokers and read replicas, then run 'tidewater features raise'", LevelTieredCompaction)
+	default:
+		return nil
+	}
+	return []topicconfig.Fault{fault}
+}
+
 func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 	if err := CheckTopicName(s.Name); err != nil {
 		return nil, err
@@ -57,6 +73,7 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 	}
 	if s.ID.IsZero() { // a copy has the id of the topic that it follows
 		faults := append(topicconfig.CheckOwn(settings), topicconfig.CheckJSONSchema(topicconfig.Settings{}, settings)...)
+		faults = append(faults, p.checkTieredCompaction(s.Name, &settings)...)
 		if len(faults) > 0 {
 			return nil, &ConfigError{Faults: faults}
 		}
@@ -187,7 +204,7 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 		return nil, err
 	}
 	old, _ := topicconfig.Parse(p.props(t.Configs))
-	if faults := topicconfig.CheckChange(old, now); len(faults) > 0 {
+	if faults := append(topicconfig.CheckChange(old, now), p.checkTieredCompaction(t.Name, &now)...); len(faults) > 0 {
 		return nil, &ConfigError{Faults: faults}
 	}
 	return &SetTopicConfigs{Topic: id, Expected: t.ConfigVersion, Props: canonical}, nil

@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/segment"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // Compaction of a topic with cleanup.policy=compact.
@@ -125,9 +126,9 @@ func (r *compaction) begin() []segment.Info {
 	s, logStart, released := p.settings, p.marks.logStart, p.released
 	// The last stable offset. It may be below the log start.
 	end := p.live.producers.txns.firstUndecided(p.highWatermark)
-	// Tiered topics are archived as they were written, so they are not compacted, and neither is a
-	// topic that still has an archived part (ForgetArchive). If p.repaired is set, Repair has rewritten
-	// a segment and must put it in place first.
+	// Tiered topics are compacted in the bucket, not here, and a topic that still has an archived
+	// part waits (ForgetArchive). If p.repaired is set, Repair has rewritten a segment and must put
+	// it in place first.
 	idle := !s.CleanupCompact || s.Tiered || p.marks.archived > 0 || p.stopped != nil || p.repaired != nil
 	if !idle {
 		r.cleaner.Aborted(p.live.producers.txns.aborted)
@@ -141,13 +142,7 @@ func (r *compaction) begin() []segment.Info {
 			end = min(end, at)
 		}
 	}
-	r.rules = compact.Rules{
-		DirtyRatio: s.MinCleanableDirtyRatio, MinLag: s.MinCompactionLag, MaxLag: s.MaxCompactionLag, DeleteRetention: s.DeleteRetention,
-		JoinedBytesMax: min(s.SegmentBytes, segment.SegmentBytesDefault),
-	}
-	if s.CleanupDelete && s.Retention >= 0 {
-		r.rules.JoinedSpan = max(s.Retention/joinedSpans, time.Millisecond)
-	}
+	r.rules = compactionRules(&s)
 	r.cleaner.LogStart, r.cleaner.Needed, r.cleaner.Fault = logStart, p.mayComeAgain, p.cfg.Fault.Compact
 	infos := p.segmentInfos()
 	// Only sealed segments are rewritten, and only those below the group's mark, below the last stable
@@ -160,6 +155,18 @@ func (r *compaction) begin() []segment.Info {
 	return infos
 }
 
+// compactionRules returns the rules that follow from a topic's settings.
+func compactionRules(s *topicconfig.Settings) compact.Rules {
+	rules := compact.Rules{
+		DirtyRatio: s.MinCleanableDirtyRatio, MinLag: s.MinCompactionLag, MaxLag: s.MaxCompactionLag, DeleteRetention: s.DeleteRetention,
+		JoinedBytesMax: min(s.SegmentBytes, segment.SegmentBytesDefault),
+	}
+	if s.CleanupDelete && s.Retention >= 0 {
+		rules.JoinedSpan = max(s.Retention/joinedSpans, time.Millisecond)
+	}
+	return rules
+}
+
 // Settled returns the offset below which this replica has had only one value of each key for
 // delete.retention.ms. If that is true of all replicas, tombstones below it are not needed any
 // more. No consumer that is still reading has seen the deleted value, and no replica can copy a
@@ -167,7 +174,8 @@ func (r *compaction) begin() []segment.Info {
 func (p *Partition) Settled() record.Offset {
 	p.mu.Lock()
 	retention, now := p.settings.DeleteRetention.Milliseconds(), p.nowMs()
-	if !p.settings.CleanupCompact || p.stopped != nil || p.closed || p.prepared != nil {
+	// The bucket may have values that this disk has not.
+	if !p.settings.CleanupCompact || p.settings.Tiered || p.marks.archived > 0 || p.stopped != nil || p.closed || p.prepared != nil {
 		p.mu.Unlock()
 		return 0
 	}

@@ -323,6 +323,11 @@ func (r *refilling) fromBucket(ctx context.Context) error {
 				// The bucket may return more than the stretch needs.
 				break
 			}
+			if b.RecordCount() != b.LastOffsetDelta()+1 {
+				// A hole stands for any number of entries, so the batches would get the wrong
+				// Index.
+				return fmt.Errorf("its batch at offset %d is compacted", next)
+			}
 			next = b.NextOffset()
 			m.addBatch(b)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/partition"
 	"tidewater/internal/guard"
 	"tidewater/internal/loop"
 )
@@ -35,10 +36,7 @@ func (c *compactor) run(ctx context.Context) error {
 	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
 	limits := &c.ps.Compaction
 	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, c.settled
-	limits.Salt = func() (salt [16]byte) {
-		_, _ = rand.Read(salt[:]) // never fails
-		return salt
-	}
+	limits.Salt = keysSalt
 	return loop.Every(ctx, compactEvery, func() {
 		level := c.ps.view().FeatureLevel()
 		if level < cluster.LevelCompaction {
@@ -57,6 +55,31 @@ func (c *compactor) run(ctx context.Context) error {
 			c.ps.stepped(ctx, h, "compaction", &h.compacting, err)
 		}
 	})
+}
+
+// runInBucket compacts the tiered partitions that this broker leads, until the context ends. It is
+// a job of its own, so that a slow bucket does not delay the compaction of local topics.
+func (c *compactor) runInBucket(ctx context.Context) error {
+	cfg := &c.ps.cfg
+	if cfg.CompactionBytesPerSecond == 0 || cfg.Bucket == nil {
+		return nil
+	}
+	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
+	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: c.trimmed, Salt: keysSalt}
+	return loop.Every(ctx, compactEvery, func() {
+		if c.ps.view().FeatureLevel() < cluster.LevelTieredCompaction {
+			return
+		}
+		for _, h := range c.ps.All() {
+			err := guard.Call(func() error { return cfg.Bucket.Compact(ctx, h.Partition, limits) })
+			c.ps.stepped(ctx, h, "compaction in the bucket", &h.compactingBucket, err)
+		}
+	})
+}
+
+func keysSalt() (salt [16]byte) {
+	_, _ = rand.Read(salt[:]) // never fails
+	return salt
 }
 
 // pace limits the rate of one reader and writer.

@@ -35,6 +35,7 @@ func (ps *Set) Jobs() []Job {
 		Job{"repair", (&repairer{ps: ps}).run},
 		Job{"moves", ps.Moves.run},
 		Job{"compaction", (&compactor{ps: ps}).run},
+		Job{"bucket compaction", (&compactor{ps: ps}).runInBucket},
 	)
 	if ps.cfg.Network != nil {
 		jobs = append(jobs, Job{"followers", ps.watchFollowers})

@@ -32,7 +32,9 @@ type Replica struct {
 	on                             *Dir   // the data directory that it is in
 	folder                         string // in that directory
 	followers                      followersInStep
-	archived                       bool              // its segments are uploaded to the bucket
+	archived                       bool // its segments are uploaded to the bucket
+	compacted                      bool // its reader of the bucket expects compaction
+	compactingBucket               loglimit.Repeated
 	writing, retaining             loglimit.Repeated // of the loops that write segments and apply retention
 	mending, scrubbing, compacting loglimit.Repeated // of the loops that repair and compact
 }
@@ -85,7 +87,9 @@ type Controller interface {
 // Bucket is this broker's side of the bucket as replicas use it.
 type Bucket interface {
 	// Remote returns the part of a partition's log that is in the bucket.
-	Remote(topic string, id record.PartitionID) partition.Remote
+	Remote(topic string, id record.PartitionID, compacted bool) partition.Remote
+	// Compact compacts a partition in the bucket until nothing is due, if this broker leads it.
+	Compact(ctx context.Context, p *partition.Partition, limits *partition.Compaction) error
 	// Archive uploads the partition's segments from now on, until Drop.
 	Archive(topic string, p *partition.Partition)
 	Drop(record.PartitionID)

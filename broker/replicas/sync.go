@@ -282,7 +282,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 	if ps.cfg.Bucket != nil {
 		// Another cluster may have been restored from the bucket and own it now. Then this one
 		// must not acknowledge records of tiered topics any more.
-		cfg.Remote = ps.cfg.Bucket.Remote(t.Name, id)
+		cfg.Remote = ps.cfg.Bucket.Remote(t.Name, id, r.settings.CleanupCompact)
 		cfg.Fenced = func() bool { return h.Tiered() && ps.cfg.Bucket.Fenced() }
 		cfg.Stopped = func() bool { return h.Tiered() && ps.cfg.Bucket.Stopped() }
 	}
@@ -361,12 +361,18 @@ func (ps *Set) InSync(id record.PartitionID) (up, replicas int) {
 // archive starts or stops the upload of a partition to the bucket when its topic's settings
 // change.
 func (ps *Set) archive(h *Replica, s topicconfig.Settings) {
-	if ps.cfg.Bucket == nil || s.Tiered == h.archived {
+	if ps.cfg.Bucket == nil {
+		return
+	}
+	if s.Tiered && (!h.archived || s.CleanupCompact != h.compacted) {
+		h.compacted = s.CleanupCompact
+		h.SetRemote(ps.cfg.Bucket.Remote(h.Topic, h.ID(), h.compacted)) // the old one may list replaced objects
+	}
+	if s.Tiered == h.archived {
 		return
 	}
 	h.archived = s.Tiered
 	if s.Tiered {
-		h.SetRemote(ps.cfg.Bucket.Remote(h.Topic, h.ID())) // the old one may list replaced objects
 		ps.cfg.Bucket.Archive(h.Topic, h.Partition)
 	} else {
 		ps.cfg.Bucket.Drop(h.ID())

@@ -17,10 +17,25 @@ const settledTimeout = 5 * time.Second
 // settled returns the offset below which no replica of a partition has a record that a tombstone
 // deletes. Only there may compaction remove tombstones: on a replica that still has such a record,
 // the record would come back to life.
+func (c *compactor) settled(ctx context.Context, p *partition.Partition) record.Offset {
+	return c.lowest(ctx, p, (*partition.Partition).Settled, rpc.Settled)
+}
+
+// trimmed returns the offset below which no replica of a partition has a record on its disk. Only
+// there may compaction remove tombstones from the bucket.
+func (c *compactor) trimmed(ctx context.Context, p *partition.Partition) record.Offset {
+	return c.lowest(ctx, p, partition.Trimmed, rpc.Trimmed)
+}
+
+// offsetCall asks another broker for an offset of its replica.
+type offsetCall = rpc.Call[rpc.Replica, record.Offset]
+
+// lowest returns the lowest answer of all replicas of a partition, 0 if one does not answer. own
+// answers for this broker.
 //
 // Each replica's broker is asked. The members must be the same before and after that: a new member
 // may meanwhile have copied segments with records that the others have removed since.
-func (c *compactor) settled(ctx context.Context, p *partition.Partition) record.Offset {
+func (c *compactor) lowest(ctx context.Context, p *partition.Partition, own func(*partition.Partition) record.Offset, call offsetCall) record.Offset {
 	ctx, stop := context.WithTimeout(ctx, settledTimeout)
 	defer stop()
 	members := func(v *cluster.View) []cluster.Replica {
@@ -29,10 +44,10 @@ func (c *compactor) settled(ctx context.Context, p *partition.Partition) record.
 		}
 		return nil
 	}
-	replicas, at := members(c.ps.view()), p.Settled()
+	replicas, at := members(c.ps.view()), own(p)
 	for _, r := range replicas {
 		if r.Node != c.ps.cfg.Node {
-			at = min(at, c.askSettled(ctx, r, p.ID()))
+			at = min(at, c.ask(ctx, call, r, p.ID()))
 		}
 	}
 	v := c.ps.view()
@@ -48,12 +63,12 @@ func (c *compactor) settled(ctx context.Context, p *partition.Partition) record.
 	return at
 }
 
-// askSettled asks the broker of a replica. It returns 0 if there is no answer.
-func (c *compactor) askSettled(ctx context.Context, r cluster.Replica, id record.PartitionID) record.Offset {
+// ask asks the broker of a replica. It returns 0 if there is no answer.
+func (c *compactor) ask(ctx context.Context, call offsetCall, r cluster.Replica, id record.PartitionID) record.Offset {
 	if !c.ps.up(r.Node) {
 		return 0
 	}
-	at, err := rpc.Settled.Ask(ctx, c.ps.cfg.Network, r.Node, rpc.Replica{Partition: id, Number: r.ID})
+	at, err := call.Ask(ctx, c.ps.cfg.Network, r.Node, rpc.Replica{Partition: id, Number: r.ID})
 	if err != nil {
 		c.ps.cfg.Log.Debug("a broker does not tell how far its replica is compacted", "peer", r.Node, "error", err)
 		return 0
@@ -67,4 +82,14 @@ func (ps *Set) Settled(_ context.Context, _ int32, r rpc.Replica) (record.Offset
 		return h.Settled(), nil
 	}
 	return 0, nil
+}
+
+// AnswerTrimmed returns the function that answers rpc.Trimmed.
+func AnswerTrimmed(ps *Set) func(context.Context, int32, rpc.Replica) (record.Offset, error) {
+	return func(_ context.Context, _ int32, r rpc.Replica) (record.Offset, error) {
+		if h, err := ps.Get(r.Partition); err == nil && h.ReplicaID == r.Number {
+			return partition.Trimmed(h.Partition), nil
+		}
+		return 0, nil
+	}
 }

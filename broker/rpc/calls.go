@@ -59,6 +59,9 @@ var (
 	// Hurry asks a leader to upload its partitions up to the ends of the marks, since the asking
 	// broker's disk runs short of space.
 	Hurry = Call[EndsRequest, None]{0x58, endsRequest, none}
+	// Trimmed asks for the offset below which a replica has no record on its disk; 0 if it is not
+	// there.
+	Trimmed = Call[Replica, record.Offset]{0x5c, replica, offset}
 )
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.

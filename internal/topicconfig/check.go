@@ -24,7 +24,7 @@ func check(s *Settings, props map[string]string) []Fault {
 
 func checkTiered(s *Settings, add func(name, reason, allowed string)) {
 	if s.CleanupCompact {
-		add("cleanup.policy", "a tiered topic cannot be compacted", "delete, while remote.storage.enable=true")
+		checkTieredCompaction(s, add)
 	}
 	if exceeds(int64(s.LocalRetention), int64(s.Retention)) {
 		add("local.retention.ms", "is longer than retention.ms", "-2 or at most retention.ms")

@@ -42,7 +42,9 @@ func checkCopy(s Settings, add func(name, reason, allowed string)) {
 	if s.Iceberg.On() {
 		add(name, "a table gets only records that the bucket has, so it would stop", "false, or true with tidewater.iceberg.mode=disabled")
 	}
-	if s.LocalRetention != s.Retention || s.LocalRetentionBytes != s.RetentionBytes {
+	if s.CleanupCompact {
+		add(name, "a tiered topic is compacted in the bucket, so new records would never be compacted", "false, or true with cleanup.policy=delete")
+	} else if s.LocalRetention != s.Retention || s.LocalRetentionBytes != s.RetentionBytes {
 		add(name, "new records stay on the local disks, so local retention cannot be shorter than retention",
 			"false, or true with local.retention.ms=-2 and local.retention.bytes=-2")
 	}

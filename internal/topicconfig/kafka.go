@@ -113,7 +113,8 @@ func retentionProperties() []Definition {
 		long(-1, func(s *Settings, n int64) { s.RetentionBytes = n }).named("retention.bytes", "-1", Medium,
 			"How many bytes a partition keeps; -1 means no limit.", same("log.retention.bytes")),
 		millis(-2, func(s *Settings, d time.Duration) { s.LocalRetention = d }).named("local.retention.ms", "-2", Medium,
-			"How long records of a tiered topic stay on the local disk after their upload; -2 means retention.ms.",
+			"How long records of a tiered topic stay on the local disk after their upload; -2 means retention.ms. "+
+				"A compacted topic is compacted only where it has left the disk; there -2 means one hour, and max.compaction.lag.ms is the limit.",
 			same("log.local.retention.ms")),
 		long(-2, func(s *Settings, n int64) { s.LocalRetentionBytes = n }).named("local.retention.bytes", "-2", Medium,
 			"How many uploaded bytes per partition of a tiered topic stay on the local disk; -2 means retention.bytes.",

@@ -1,0 +1,141 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"tidewater/broker/compact"
+	"tidewater/broker/partition"
+	"tidewater/broker/tiercompact"
+	"tidewater/internal/metrics"
+	"tidewater/internal/pace"
+	"tidewater/internal/record"
+	"tidewater/tiering/archive"
+	"tidewater/tiering/remote"
+)
+
+const (
+	// compactWaitMax is how long a pass of compaction waits for the archive or for the upload
+	// limit. Then it gives its memory to the next partition.
+	compactWaitMax = time.Minute
+	// After a failure, a partition pauses for compactRetryMin, and twice as long after each further
+	// one. A pass may read the whole log before it fails.
+	compactRetryMin, compactRetryMax = 5 * time.Second, time.Hour
+)
+
+// compactPacing lets compaction yield for longer than uploads, since nothing waits for it.
+var compactPacing = pace.LaneConfig{Speedup: 2, Budget: 2 * time.Second}
+
+// compaction is the state of compaction in the bucket. Its partitions belong to the caller of
+// Compact.
+type compaction struct {
+	counters tiercompact.Counters
+	lane     *pace.Lane
+	parts    map[*archive.Partition]*compacted
+}
+
+// compacted is a partition of a compacted topic.
+type compacted struct {
+	*tiercompact.Compactor
+	failure error // of the last try
+	pause   time.Duration
+	retryAt time.Time
+}
+
+// CompactorConfig returns the part of a compactor's configuration that comes from its partition and
+// from the limits of compaction. limits.Settled must return where all replicas are Trimmed.
+func CompactorConfig(p *partition.Partition, a *archive.Partition, limits *partition.Compaction) tiercompact.Config {
+	return tiercompact.Config{
+		Archive: a, DecidedBefore: partition.DecidedBefore, ReadersLag: remote.ManifestAgeMax,
+		Log:          func() compact.Tiered { return partition.ForTieredCompaction(p) },
+		Trimmed:      func(ctx context.Context) record.Offset { return limits.Settled(ctx, p) },
+		KeysBytesMax: limits.KeysBytesMax, Salt: limits.Salt, Pace: limits.Pace,
+	}
+}
+
+// Compact compacts a partition in the bucket until nothing is due, if this broker leads it. It has
+// one caller. See CompactorConfig for limits.
+func (b *Bucket) Compact(ctx context.Context, p *partition.Partition, limits *partition.Compaction) error {
+	c := b.compactorOf(p, limits)
+	if c == nil {
+		return nil
+	}
+	if b.cfg.Now().Before(c.retryAt) {
+		return c.failure
+	}
+	if c.failure = c.run(ctx); c.failure == nil {
+		c.pause = 0
+		return nil
+	}
+	c.pause = min(max(2*c.pause, compactRetryMin), compactRetryMax)
+	c.retryAt = b.cfg.Now().Add(c.pause)
+	return c.failure
+}
+
+// compactorOf returns the compactor of a partition, or nil if this broker does not compact it.
+func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compaction) *compacted {
+	if _, leading := p.Marks(); !leading || !partition.Compacted(p) {
+		return nil
+	}
+	list, parts := b.archives.List(), b.compaction.parts
+	i, found := slices.BinarySearchFunc(list, p.ID(), func(h archive.Hosted, id record.PartitionID) int { return h.Archive.Dir().ID.Compare(id) })
+	if !found || list[i].Source != (Source{p}) {
+		return nil
+	}
+	a := list[i].Archive
+	if c := parts[a]; c != nil {
+		return c
+	}
+	// Forget the partitions that were dropped, so that the map is no larger than the broker needs.
+	b.compaction.parts = map[*archive.Partition]*compacted{}
+	for _, h := range list {
+		if c := parts[h.Archive]; c != nil {
+			b.compaction.parts[h.Archive] = c
+		}
+	}
+	cfg := CompactorConfig(p, a, limits)
+	cfg.Store, cfg.Now, cfg.Counters = b.cfg.Store, b.cfg.Now, &b.compaction.counters
+	cfg.Pace = func(ctx context.Context, bytes int64) error {
+		return errors.Join(limits.Pace(ctx, bytes), b.compaction.lane.Step(ctx, int(bytes)))
+	}
+	b.compaction.parts[a] = &compacted{Compactor: tiercompact.New(cfg)}
+	return b.compaction.parts[a]
+}
+
+// run steps the compactor until it is idle. It leaves no keys in memory.
+func (c *compacted) run(ctx context.Context) error {
+	defer c.Abandon()
+	for waited := time.Duration(0); waited < compactWaitMax; {
+		status, err := c.Step(ctx)
+		if err != nil || status == tiercompact.Idle {
+			return err
+		}
+		if status == tiercompact.Working {
+			waited = 0
+			continue
+		}
+		const pause = archiveEvery / 4
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+			waited += pause
+		}
+	}
+	return nil
+}
+
+func (c *compaction) metrics() metrics.Collector {
+	counter := func(name, help string, n interface{ Load() int64 }) metrics.Collector {
+		return metrics.Collector{metrics.Counter("bucket_compaction_"+name+"_total", help, func() float64 { return float64(n.Load()) })}
+	}
+	return slices.Concat(
+		counter("passes", "Complete passes of log compaction over partitions in the bucket.", &c.counters.Passes),
+		counter("segments", "Segments in the bucket that log compaction has replaced.", &c.counters.Segments),
+		counter("read_bytes", "Bytes of batches that log compaction has read from the bucket.", &c.counters.Read),
+		counter("written_bytes", "Bytes of batches that log compaction has written to the bucket.", &c.counters.Written),
+		counter("removed_bytes", "Bytes of batches that log compaction has removed from the bucket.", &c.counters.Removed),
+	)
+}

@@ -1,0 +1,70 @@
+package partition
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"tidewater/internal/record"
+)
+
+// A damaged segment is not filled with batches that were compacted in the bucket, where one hole
+// stands for several entries. The segment leaves the disk instead.
+func TestDamageIsNotMendedFromACompactedBucket(t *testing.T) {
+	w := newWorld(t)
+	b := &bucket{}
+	w.remote, w.budget = b, NewBudget(1<<30, 1)
+	w.settings.Tiered = true
+	w.open()
+	for range 3 {
+		for range 6 {
+			w.append(w.batch(2, 900, nil))
+		}
+		w.write(true)
+	}
+	b.archive(t, w.p)
+	w.step()
+	want := w.readAll(12)
+	first := &b.segments[0]
+	for i, raw := range first.batches {
+		old := record.Batch(raw)
+		first.batches[i] = record.NewHole(old.BaseOffset(), old.NextOffset(), old.Epoch())
+	}
+	in := w.p.segments.Segments()[0]
+	rot(t, w.mem, w.p.segments.Path(in), in.Bytes-3000)
+	if err := mended(t, w.p); err != nil || w.offsets().LocalLogStart != in.Next {
+		t.Fatalf("repair: %v; the disk begins at %d, want %d", err, w.offsets().LocalLogStart, in.Next)
+	}
+	if got := w.readAll(0); !slices.EqualFunc(got, slices.Concat(first.batches, want), bytes.Equal) {
+		t.Errorf("the log has %d other batches", len(got))
+	}
+}
+
+// Compaction in the bucket ends where the disk begins, and the disk of a tiered topic never counts
+// as settled.
+func TestTieredCompactionEndsAtTheDisk(t *testing.T) {
+	k := newKeyed(t, 1)
+	k.world.open()
+	k.work(100)
+	k.endAll()
+	k.write(true)
+	k.compact()
+	k.settings.DeleteRetention = 0
+	k.p.Configure(k.settings)
+	if k.p.Settled() == 0 {
+		t.Fatal("the local topic is not settled")
+	}
+	b := &bucket{}
+	k.settings.Tiered, k.settings.LocalRetentionBytes = true, 0
+	k.p.SetRemote(b)
+	k.p.Configure(k.settings)
+	b.archive(t, k.p)
+	k.step()
+	if end, settled := ForTieredCompaction(k.p).End, k.p.Settled(); end != 0 || Trimmed(k.p) != 0 || settled != 0 {
+		t.Errorf("with all on the disk: end %d, trimmed %d, settled %d", end, Trimmed(k.p), settled)
+	}
+	k.retain()
+	if end, want := ForTieredCompaction(k.p).End, k.offsets().LocalLogStart; want == 0 || end != want || Trimmed(k.p) != want {
+		t.Errorf("end %d, trimmed %d, want %d", end, Trimmed(k.p), want)
+	}
+}
