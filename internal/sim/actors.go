@@ -26,6 +26,10 @@ func (proc *process) openActors() {
 	if proc.w.shape.Transactions > 0 {
 		proc.compaction = proc.newCompaction()
 		proc.every("compact", 400*time.Millisecond, func() error { return proc.compact(ctx) })
+		if proc.w.shape.TieredRegister {
+			c := &bucketCompactor{proc: proc}
+			proc.every("compact bucket", 150*time.Millisecond, func() error { return c.turn(ctx) })
+		}
 	}
 	proc.every("archive", 300*time.Millisecond, func() error { return proc.tier.set.RunOnce(ctx) })
 	if proc.w.shape.SegmentMerges {

@@ -339,7 +339,9 @@ func (w *world) auditBucket(ctx context.Context, proc *process, p *hosted) {
 		w.violate(cold, "%d: read manifest: %v", p.model.slot, err)
 		return
 	}
+	keys := map[string]record.Offset{}
 	err = r.Scan(ctx, r.Start(), r.End(), func(b record.Batch) error {
+		auditCompacted(w, p.model, r.Manifest(), b, keys)
 		p.model.shown(w, cold, "the bucket", b)
 		return nil
 	})

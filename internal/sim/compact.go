@@ -23,7 +23,9 @@ func (proc *process) newCompaction() *partition.Compaction {
 			proc.yields = false
 			return nil
 		},
-		Settled: func(_ context.Context, p *partition.Partition) record.Offset { return proc.settled(p.ID()) },
+		Settled: func(_ context.Context, p *partition.Partition) record.Offset {
+			return proc.lowest(p.ID(), (*partition.Partition).Settled)
+		},
 	}
 }
 
@@ -43,23 +45,23 @@ func (proc *process) compact(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// settled returns the offset below which no replica needs tombstones any more, or 0 if that is
-// unknown. Like a real broker, it reads the members before and after it asks them, because the
-// result is only valid if they did not change.
-func (proc *process) settled(id record.PartitionID) record.Offset {
+// lowest returns the lowest answer of a partition's replicas, or 0 if that is unknown. Like a real
+// broker, it reads the members before and after it asks them, because the result is only valid if
+// they did not change.
+func (proc *process) lowest(id record.PartitionID, ask func(*partition.Partition) record.Offset) record.Offset {
 	c := proc.node.c
 	if !c.alone() && !c.agreeing[id] {
 		return 0
 	}
 	members := slices.Clone(c.assigned[id])
-	at := proc.partition(id).Settled()
+	at := ask(proc.partition(id))
 	for _, n := range c.nodes {
 		proc.pass(proc.w.millis(0, 4))
 		o := n.process
 		if o == nil || !slices.Contains(proc.reach(), o) {
 			return 0
 		}
-		at = min(at, o.partition(id).Settled())
+		at = min(at, ask(o.partition(id)))
 	}
 	if !slices.Equal(members, c.assigned[id]) || !c.alone() && !c.agreeing[id] {
 		return 0

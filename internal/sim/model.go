@@ -29,6 +29,9 @@ type model struct {
 	// lostPIDs holds the producers that may legitimately get a sequence error, because a restore or
 	// write caching lost their batches.
 	lostPIDs map[int64]bool
+	// ackedEnds holds the end of each producer's highest acked batch in a compacted topic, which
+	// has no knownBatches.
+	ackedEnds map[int64]record.Offset
 	// gone holds the batches that were acked from memory and then lost. losses counts them.
 	gone   map[lostBatch]bool
 	losses int
@@ -47,6 +50,7 @@ func newModel(of *topic, partition, slot int32, withReferenceLog bool) *model {
 	t := &model{
 		id: record.PartitionID{Topic: of.id, Partition: partition}, topic: of, slot: slot,
 		knownBatches: map[record.Offset]*knownBatch{}, lostPIDs: map[int64]bool{}, gone: map[lostBatch]bool{},
+		ackedEnds: map[int64]record.Offset{},
 	}
 	if withReferenceLog {
 		t.referenceLog = newReferenceLog()
@@ -72,7 +76,7 @@ func (t *model) acknowledged(w *world, b record.Batch, base record.Offset) {
 		w.violate(lost, "%d: a batch of producer %d was acknowledged at offset %d, but is not committed there", t.slot, b.ProducerID(), base)
 	}
 	if t.topic.compacted {
-		t.ackedEnd = max(t.ackedEnd, next)
+		t.ackedEnd, t.ackedEnds[b.ProducerID()] = max(t.ackedEnd, next), max(t.ackedEnds[b.ProducerID()], next)
 		return
 	}
 	f := t.knownBatches[base]
@@ -314,6 +318,11 @@ func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 			t.lostPIDs[f.pid] = true
 		}
 		delete(t.knownBatches, base)
+	}
+	for pid, next := range t.ackedEnds { // the order does not matter
+		if next > end && pid >= 0 {
+			t.lostPIDs[pid], t.ackedEnds[pid] = true, end
+		}
 	}
 	// All restored records are committed.
 	t.hw, t.committed, t.lso, t.logStart = last, last, last, logStart

@@ -9,6 +9,7 @@ import (
 	"tidewater/broker/group"
 	"tidewater/broker/partition"
 	"tidewater/broker/share"
+	"tidewater/broker/tiercompact"
 	"tidewater/broker/txn"
 )
 
@@ -59,6 +60,8 @@ func TestPlantedTransactionFaults(t *testing.T) {
 			moves(s)
 			s.share()
 		}), Shares: share.Fault{KeepAhead: true}}, []Rule{lost}},
+		// A pass leaves old values in the bucket's older segments, and their tombstones go later.
+		{"old values stay in the bucket", Config{Shape: transacting(func(s *Shape) { s.TieredRegister = true }), Tiered: tiercompact.Fault{SkipOld: true}}, []Rule{revived}},
 		{"tombstone compacted away at once", Config{Shape: transacting(moves), Parts: partition.Fault{Compact: compact.Fault{DropTombstones: true}}}, []Rule{revived}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -67,6 +70,7 @@ func TestPlantedTransactionFaults(t *testing.T) {
 			}
 			caught(t, seedsMax, c.cfg, func(cfg *Config) {
 				cfg.Parts, cfg.Txns, cfg.Groups, cfg.Shares, cfg.Markers = partition.Fault{}, txn.Fault{}, group.Fault{}, share.Fault{}, coordination.Fault{}
+				cfg.Tiered = tiercompact.Fault{}
 			}, c.rules...)
 		})
 	}

@@ -254,7 +254,10 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 		cfg.Topic, cfg.Settings = t.topic.name, t.topic.settings(&w.shape)
 	}
 	if cfg.Settings.Tiered {
-		cfg.Remote = remote.New(remote.Config{Store: proc.bucket, Dir: proc.dir(id), Cache: proc.tier.cache, ChunkBytes: 4 << 10})
+		cfg.Remote = remote.New(remote.Config{
+			Store: proc.bucket, Dir: proc.dir(id), Cache: proc.tier.cache, ChunkBytes: 4 << 10,
+			Compacted: cfg.Settings.CleanupCompact, ManifestAgeMax: manifestAgeMax, Now: w.clock,
+		})
 		cfg.Fenced = func() bool { return proc.tier.passed }
 	}
 	switch id.Topic {

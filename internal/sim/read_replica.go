@@ -54,7 +54,11 @@ func (w *world) newReplica() {
 	r.source = readreplica.Open(readreplica.Config{
 		Store: w.bucketFor(func(objstore.Call, bool) {}, func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }), Cache: cache, Layout: manifest.Layout{ClusterID: w.ids.cluster},
 		Topics: func(blob []byte) ([]readreplica.Topic, error) { // without internal topics
-			return []readreplica.Topic{{Name: string(blob), ID: w.ids.topic, Partitions: int32(w.shape.Partitions)}}, nil
+			topics := []readreplica.Topic{{Name: string(blob), ID: w.ids.topic, Partitions: int32(w.shape.Partitions)}}
+			if w.shape.TieredRegister && w.shape.Transactions > 0 {
+				topics = append(topics, readreplica.Topic{Name: registerName, ID: w.ids.register, Partitions: 1})
+			}
+			return topics, nil
 		},
 		SweepEvery: time.Second, Now: w.clock,
 	})
@@ -92,7 +96,7 @@ func (r *replica) turn(ctx context.Context) {
 	if now := r.source.Incarnation(); now != r.incarnation || r.parts == nil {
 		r.incarnation, r.parts = now, nil
 		for _, t := range w.parts {
-			if t.id.Topic == w.ids.topic {
+			if t.id.Topic == w.ids.topic || t.topic.compacted && t.topic.tiered {
 				r.parts = append(r.parts, followed{model: t, since: w.now})
 			}
 		}

@@ -26,6 +26,8 @@ type Shape struct {
 	Merges bool
 	// SegmentMerges has leaders merge small segments in the bucket.
 	SegmentMerges bool
+	// TieredRegister makes the compacted topic a tiered one, which leaders compact in the bucket.
+	TieredRegister bool
 	// JoinDelay is how much later than partition 0 the other replicas of a wiped broker join their
 	// groups.
 	JoinDelay time.Duration

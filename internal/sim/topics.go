@@ -41,7 +41,7 @@ func (w *world) newTopics() {
 	w.random(w.ids.transactions[:])
 	w.addTopic(topic{name: transactionsName, id: w.ids.transactions, partitions: 1, tiered: true, internal: true, settings: (*Shape).coordinatorSettings})
 	w.random(w.ids.register[:])
-	w.addTopic(topic{name: registerName, id: w.ids.register, partitions: 1, compacted: true, settings: (*Shape).registerSettings})
+	w.addTopic(topic{name: registerName, id: w.ids.register, partitions: 1, compacted: true, tiered: w.shape.TieredRegister, settings: (*Shape).registerSettings})
 	if !w.shape.groups() {
 		return
 	}
@@ -101,5 +101,9 @@ func (s *Shape) registerSettings() topicconfig.Settings {
 	t.Retention, t.RetentionBytes = topicconfig.Unlimited, topicconfig.Unlimited
 	t.SegmentBytes, t.SegmentAge = s.SegmentBytes/4, time.Second
 	t.MinCleanableDirtyRatio, t.DeleteRetention = 0.2, 1500*time.Millisecond
+	if s.TieredRegister {
+		t.Tiered, t.LocalRetention, t.LocalRetentionBytes = true, topicconfig.Unlimited, s.LocalBytes/8
+		t.DeleteRetention = 300 * time.Millisecond
+	}
 	return t
 }

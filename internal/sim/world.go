@@ -22,6 +22,7 @@ import (
 	"tidewater/broker/restored"
 	"tidewater/broker/share"
 	"tidewater/broker/tables"
+	"tidewater/broker/tiercompact"
 	"tidewater/broker/txn"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
@@ -51,6 +52,7 @@ type Config struct {
 	Groups  group.Fault
 	Shares  share.Fault
 	Restore restored.Fault
+	Tiered  tiercompact.Fault
 	Disk    []disk.Rule // applied to every disk
 	// Blind disables the checks of these rules that inspect broker memory or the bucket. Tests use
 	// it to show that the effects of a fault on clients are caught too.
@@ -75,6 +77,8 @@ type Stats struct {
 	Merges, Rewrites int
 	// SegmentMerges counts the merged segments that were stored in the bucket.
 	SegmentMerges int
+	// CompactedInBucket counts the segments in the bucket that compaction has replaced.
+	CompactedInBucket int
 	// The copier and the share group.
 	Copied, CopiersFenced, Shared, SharedAgain int
 	// Replica moves between data directories.
@@ -255,6 +259,7 @@ func newWorld(cfg Config) *world {
 	}
 	w.shape.Merges = cfg.Seed%7 == 6
 	w.shape.SegmentMerges = cfg.Seed%4 >= 2 && !w.shape.Merges
+	w.shape.TieredRegister = cfg.Seed%9 == 4 || cfg.Seed > quickSeeds && cfg.Seed%9 == 7
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
 	}
