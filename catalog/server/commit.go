@@ -107,6 +107,9 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 	if err == nil && next != nil && c.Placed != nil && next.Location() != old.metadata.Location() {
 		err = c.Placed(next.Location())
 	}
+	if err == nil && next != nil && c.Placed != nil && s.cfg.Moved {
+		err = checkArrived(ctx, &s.cfg, old.metadata, next)
+	}
 	return old, next, err
 }
 

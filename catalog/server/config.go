@@ -51,6 +51,9 @@ type Config struct {
 	// ClientConfig is sent to clients with /v1/config and every table: s3.endpoint, s3.access-key-id,
 	// s3.secret-access-key, s3.path-style-access, s3.region.
 	ClientConfig map[string]string
+	// Moved says that the warehouse may have been in another bucket. The server then checks that the
+	// snapshots of HTTP clients are in this one.
+	Moved bool
 	// Access checks the rights of HTTP clients. nil allows everything.
 	Access Access
 

@@ -1,0 +1,165 @@
+// Package relocate gives the files of Iceberg tables the paths of another bucket. It rewrites the
+// catalog's pointers, metadata files, manifest lists and manifests, one at a time and in any order.
+// A bucket move (tiering/move) calls it for each object that it copies.
+//
+// Only paths and the lengths of manifests change. Keys, snapshot ids and all other bytes stay, so
+// every snapshot reads as before. The result depends only on the old bucket's objects.
+//
+// There are no goroutines. A mutex guards the cache of manifest lengths.
+package relocate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"strings"
+	"sync"
+
+	"tidewater/catalog/server"
+	"tidewater/internal/objstore"
+)
+
+// lengthsMax bounds the cache of manifest lengths. Snapshots share most of their manifests.
+const lengthsMax = 100_000
+
+// Rewriter rewrites the objects of one bucket. It is safe for concurrent use.
+type Rewriter struct {
+	// Store is the old bucket. From and To are the URIs of both buckets, as objstore.Config.Root
+	// returns them.
+	Store    objstore.Store
+	From, To string
+	// Prefix is the folder that moves, with a slash at the end. Paths outside it stay.
+	Prefix string
+
+	mu      sync.Mutex
+	lengths map[string]int64 // of rewritten manifests, by key
+}
+
+// Rewrite returns the bytes that an object has in the new bucket.
+func (r *Rewriter) Rewrite(ctx context.Context, key string, body []byte) ([]byte, error) {
+	switch {
+	case !strings.Contains(key, "/warehouse/"):
+		return body, nil
+	case strings.HasSuffix(key, ".metadata.json"):
+		return r.metadata(body), nil
+	case path.Ext(key) == ".avro" && path.Base(path.Dir(key)) == "metadata":
+		if r.From == r.To {
+			return body, nil
+		}
+		return r.avro(ctx, body, true)
+	}
+	return r.pointer(ctx, key, body)
+}
+
+// moved returns the key and the new URI of a location, or false if it does not move.
+func (r *Rewriter) moved(location string) (key, to string, ok bool) {
+	key, ok = objstore.KeyOf(r.From, location)
+	if !ok || !strings.HasPrefix(key, r.Prefix) {
+		return "", location, false
+	}
+	return key, r.To + "/" + key, true
+}
+
+func (r *Rewriter) pointer(ctx context.Context, key string, body []byte) ([]byte, error) {
+	p, err := server.ReadPointer(key, body)
+	if p == nil || p.Metadata == "" {
+		return body, err
+	}
+	var ok bool
+	if _, p.Metadata, ok = r.moved(p.Metadata); ok {
+		return p.Encode()
+	}
+	if p.Next == "" {
+		return body, nil
+	}
+	// The catalog could not load the table after the move, unless a later pointer replaces this one.
+	if _, err = r.Store.Head(ctx, p.Next); errors.Is(err, objstore.ErrNotFound) {
+		return nil, fmt.Errorf("the table at %s is outside the folder %s, which is all that moves: drop it from the catalog first", p.Metadata, r.Prefix)
+	}
+	return body, err
+}
+
+var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// metadata rewrites each string of a metadata file that is a path: the location, manifest lists,
+// earlier metadata files, statistics, and properties such as write.data.path.
+func (r *Rewriter) metadata(body []byte) []byte {
+	if r.From == r.To {
+		return body
+	}
+	return jsonString.ReplaceAllFunc(body, func(quoted []byte) []byte {
+		var text string
+		if json.Unmarshal(quoted, &text) != nil {
+			return quoted
+		}
+		if _, to, ok := r.moved(text); ok {
+			quoted, _ = json.Marshal(to) // a string always has a JSON form
+		}
+		return quoted
+	})
+}
+
+// positionDeletes is the content of a file that names rows by the path of their data file.
+const positionDeletes = 1
+
+// avro rewrites a manifest or, if lists is true, a manifest list.
+func (r *Rewriter) avro(ctx context.Context, body []byte, lists bool) ([]byte, error) {
+	// The specification puts a manifest's path before its length.
+	var manifest string
+	return editAvro(body, edits{
+		text: func(field, value string) string {
+			key, to, _ := r.moved(value)
+			switch field {
+			case "manifest_path":
+				manifest = key
+				return to
+			case "data_file.file_path", "data_file.referenced_data_file":
+				return to
+			}
+			return value
+		},
+		number: func(field string, value int64) (int64, error) {
+			switch {
+			case field == "data_file.content" && value == positionDeletes:
+				return 0, errors.New("this manifest names position delete files, whose rows have the old paths: " +
+					"rewrite the table's data files with an engine, expire its old snapshots, and delete its orphan files")
+			case field == "manifest_length" && manifest != "" && lists:
+				return r.length(ctx, manifest, value)
+			}
+			return value, nil
+		},
+	})
+}
+
+// length returns the length that a manifest has in the new bucket. Engines read only that many
+// bytes of it.
+func (r *Rewriter) length(ctx context.Context, key string, old int64) (int64, error) {
+	r.mu.Lock()
+	n, known := r.lengths[key]
+	r.mu.Unlock()
+	if known {
+		return n, nil
+	}
+	body, err := r.Store.Get(ctx, key, 0, -1)
+	if errors.Is(err, objstore.ErrNotFound) {
+		return old, nil // the list belongs to an expired snapshot
+	}
+	if err == nil && path.Ext(key) == ".avro" && path.Base(path.Dir(key)) == "metadata" {
+		body, err = r.avro(ctx, body, false)
+	} else if err == nil {
+		err = errors.New("it is no .avro file in a folder named metadata, so its paths would stay: rewrite the table's manifests there")
+	}
+	if err != nil {
+		return 0, fmt.Errorf("manifest %s: %w", key, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lengths == nil || len(r.lengths) >= lengthsMax {
+		r.lengths = map[string]int64{}
+	}
+	r.lengths[key] = int64(len(body))
+	return int64(len(body)), nil
+}
