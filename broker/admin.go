@@ -170,8 +170,8 @@ func (b *Broker) problems() *admin.Problems {
 		replica = b.replica.Problems
 	}
 	var bucket, table, security func(time.Time) []problem.Problem
-	if b.bucket != nil && !b.readsOnly() {
-		bucket = b.bucket.Problems
+	if b.bucket != nil {
+		bucket = func(now time.Time) []problem.Problem { return bucketProblems(b, now) }
 	}
 	if b.tables != nil {
 		table = func(time.Time) []problem.Problem { return b.tables.Problems() }
@@ -209,7 +209,7 @@ func (b *Broker) metrics() metrics.Collector {
 		c = append(c, admin.PeerMetrics(b.network.Stats)...)
 	}
 	if b.bucket != nil {
-		c = append(append(c, b.bucket.Metrics()...), b.pacer.Metrics()...)
+		c = slices.Concat(c, b.bucket.Metrics(), b.pacer.Metrics(), b.buckets.Metrics(), b.checker.Metrics(), deleteMetrics(b))
 	}
 	if b.tables != nil {
 		c = append(c, b.tables.Metrics()...)

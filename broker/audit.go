@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"log/slog"
 
 	"tidewater/broker/bucket"
 	"tidewater/broker/cluster"
@@ -21,22 +22,19 @@ func Audit(cfg Config) (a audit.Config, err error) {
 			return a, fmt.Errorf("replica-of: %w", err)
 		}
 	}
-	where, err := objstore.Parse(cfg.Bucket)
-	if err != nil {
-		return a, fmt.Errorf("bucket: %w", err)
-	}
-	store, err := openStore(cfg)
+	buckets, err := OpenBuckets(cfg, slog.Default())
 	if err != nil {
 		return a, err
 	}
-	reading := objstore.NewReadOnly(store, 0)
+	reading := objstore.NewReadOnly(buckets, 0)
 	a.Store, a.Topics = reading, auditTopics
 	a.Tables = func(ctx context.Context, l manifest.Layout, metadata []byte) (map[string]record.TopicID, error) {
 		v, err := cluster.DecodeView(metadata)
 		if err != nil {
 			return nil, fmt.Errorf("read cluster metadata: %w", err)
 		}
-		return tables.Folders(ctx, &where, reading, l, v.Topics())
+		current, _ := buckets.Pinned()
+		return tables.Folders(ctx, &current.Where, reading, l, v.Topics())
 	}
 	return a, nil
 }

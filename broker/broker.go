@@ -20,11 +20,13 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/auth"
 	"tidewater/broker/bucket"
+	"tidewater/broker/bucketcheck"
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordination"
 	"tidewater/broker/datadir"
 	"tidewater/broker/kafka"
 	"tidewater/broker/mirror"
+	"tidewater/broker/moving"
 	"tidewater/broker/multiraft"
 	"tidewater/broker/offline"
 	"tidewater/broker/peer"
@@ -43,6 +45,7 @@ import (
 	"tidewater/internal/loglevel"
 	"tidewater/internal/loglimit"
 	"tidewater/internal/loop"
+	"tidewater/internal/objstore"
 	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/webguard"
@@ -84,7 +87,10 @@ type Broker struct {
 	parts        *replicas.Set
 	coordinators *coordination.Coordinators
 	schemas      *registry.Registry
-	bucket       *bucket.Bucket // nil without a bucket
+	bucket       *bucket.Bucket  // nil without a bucket
+	buckets      *moving.Buckets // the store of bucket
+	checker      bucketcheck.Checker
+	deletes      *objstore.DeleteGate
 	tables       *tables.Tables // nil without a bucket or on a replica
 	replica      *mirror.Mirror // nil but on a read replica
 	topics       *topics.Admin

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"tidewater/broker/access"
@@ -12,6 +13,7 @@ import (
 	"tidewater/broker/datadir"
 	"tidewater/broker/replicas"
 	"tidewater/internal/objstore"
+	"tidewater/internal/problem"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 )
@@ -87,7 +89,8 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 		return cfg, err
 	}
 	store, err := b.bucketStore()
-	cfg.Store = &objstore.DeleteGate{Store: store, Clock: time.Now, Changed: logDeletes(b.log, b.cfg.Bucket)}
+	b.deletes = &objstore.DeleteGate{Store: store, Clock: time.Now, Changed: logDeletes(b.log, b.cfg.Bucket)}
+	cfg.Store, cfg.Pinned = b.deletes, func() objstore.Store { return pinnedStore(b) }
 	return cfg, err
 }
 
@@ -133,31 +136,33 @@ func (b *Broker) tryNewBucket(ctx context.Context) error {
 	return nil
 }
 
-// openStore makes a client for the configured bucket; it asks the store nothing.
+// openStore makes a client that follows the configured bucket's moves; it asks the store nothing.
 func openStore(cfg Config) (objstore.Store, error) {
-	where, err := objstore.Parse(cfg.Bucket)
+	buckets, err := OpenBuckets(cfg, slog.Default())
 	if err != nil {
-		return nil, fmt.Errorf("bucket: %w", err)
+		return nil, err
 	}
-	where.AccessKey, where.SecretKey = cfg.BucketAccessKey, cfg.BucketSecretKey
-	store, err := objstore.Open(where)
-	if err != nil {
-		return nil, fmt.Errorf("bucket: %w", err)
+	return cfg.storeOf(buckets), nil
+}
+
+// bucketProblems returns what is wrong with the broker's bucket.
+func bucketProblems(b *Broker, now time.Time) []problem.Problem {
+	if b.readsOnly() {
+		return b.buckets.Problems()
 	}
-	if cfg.store != nil {
-		return cfg.store(store), nil
-	}
-	return store, nil
+	return slices.Concat(b.bucket.Problems(now), b.buckets.Problems(), b.checker.Problems())
 }
 
 // runBucket runs the loops of the bucket.
 func (b *Broker) runBucket() {
+	attendMoves(b)
 	if b.bucket == nil || b.readsOnly() {
 		return
 	}
 	for _, run := range b.bucket.Loops() {
 		b.run("bucket", run)
 	}
+	checkBucket(b)
 	b.run("freeing", b.parts.FreeSpace)
 	b.run("pacer", b.pacer.Run)
 	b.run("early sealing", replicas.EarlySealing{Set: b.parts}.Run)

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -112,6 +113,10 @@ type Config struct {
 	// BucketAccessKey and BucketSecretKey are its credentials.
 	BucketAccessKey string
 	BucketSecretKey string
+	// BucketKeysFile lists other buckets that a move may lead to, with their keys. It need not exist.
+	BucketKeysFile string
+	// BucketCheckRequestsPerHour limits the background check of the bucket; 0 disables it.
+	BucketCheckRequestsPerHour int
 	// MetadataKeyFile has the keys that encrypt passwords and other secrets in the bucket's cluster
 	// metadata, one per line in base64, the same on all brokers. The first one encrypts. Without keys
 	// the bucket has no secrets.
@@ -177,6 +182,12 @@ type Config struct {
 	disk func(disk.FS) disk.FS
 	// store wraps the client of the bucket, for a drill; nil wraps nothing.
 	store func(objstore.Store) objstore.Store
+	// storeFollows says that the result of store follows bucket moves by itself.
+	storeFollows bool
+	// moveLease replaces the lease of bucket moves in tests.
+	moveLease time.Duration
+	// checkSleep replaces the pauses of the bucket's background check in tests.
+	checkSleep func(context.Context, time.Duration) error
 	// tickEvery and heartbeatEvery are the intervals of Raft's clock and of heartbeats between brokers;
 	// 0 is the default. Tests with several brokers change them.
 	tickEvery, heartbeatEvery time.Duration
@@ -193,6 +204,7 @@ func Default() Config {
 		AdminAddr:         "127.0.0.1:9644",
 		CatalogAddr:       "127.0.0.1:8181",
 		DefaultPartitions: 1,
+		BucketKeysFile:    "bucket-keys.yaml",
 		KafkaSecurity:     string(access.Plaintext),
 		SASLMechanisms:    []string{string(auth.ScramSHA256), string(auth.ScramSHA512)},
 		SASLClaim:         "sub",
@@ -202,6 +214,8 @@ func Default() Config {
 		GroupInitialDelay:          3 * time.Second,
 		Memory:                     512 << 20,
 		CacheBytes:                 1 << 30,
+		// At the prices of S3, that is between half a cent and five cents for each hour of checking.
+		BucketCheckRequestsPerHour: 10_000,
 		// 20 MB/s are 1.7 TB a day, and two percent of a slow SSD's rate.
 		ScrubBytesPerSecond: 20 << 20,
 		// A core could do several times as much, but clients come first.
@@ -254,6 +268,8 @@ func (c *Config) Validate() error {
 	f.when(c.ReplicaOf != "" && err != nil, "replica-of: %q: want a cluster id of 22 characters, as 'tidewater replica' lists them", c.ReplicaOf)
 	f.when(c.DefaultPartitions < 1, "default-partitions: %d: want 1 or more", c.DefaultPartitions)
 	f.when(c.Memory < memoryMin, "memory: %d bytes: want at least %d", c.Memory, memoryMin)
+	f.when(c.BucketCheckRequestsPerHour != 0 && (c.BucketCheckRequestsPerHour < bucketCheckRateMin || c.BucketCheckRequestsPerHour > 1e9),
+		"bucket-check-requests-per-hour: %d: want 0, or from %d to 1000000000", c.BucketCheckRequestsPerHour, bucketCheckRateMin)
 	f.when(c.ScrubBytesPerSecond < 0, "scrub-bytes-per-second: %d: want 0 or more", c.ScrubBytesPerSecond)
 	f.when(c.BalanceAfter < 0, "balance-after: %s: want 0 or more", c.BalanceAfter)
 	f.when(c.CompactionBytesPerSecond < 0, "compaction-bytes-per-second: %d: want 0 or more", c.CompactionBytesPerSecond)

@@ -43,7 +43,7 @@ const drillMemory = 128 << 20
 func (c *Config) forDrill(store objstore.Store, dir string) Config {
 	d := Default()
 	d.DataDir, d.Rehearse = dir, true
-	d.store = func(objstore.Store) objstore.Store { return store }
+	d.store, d.storeFollows = func(objstore.Store) objstore.Store { return store }, true
 	d.Bucket, d.BucketAccessKey, d.BucketSecretKey, d.ReplicaOf = c.Bucket, c.BucketAccessKey, c.BucketSecretKey, c.ReplicaOf
 	d.MetadataKeyFile, d.WithoutPasswords, d.EndAtDamage = c.MetadataKeyFile, c.WithoutPasswords, c.EndAtDamage
 	d.KafkaProperties, d.Build = c.KafkaProperties, c.Build // they have the default retention

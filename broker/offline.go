@@ -32,9 +32,17 @@ func Restore(ctx context.Context, cfg Config, report func(*offline.RestoreReport
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	store, err := openStore(cfg)
+	buckets, err := OpenBuckets(cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err
+	}
+	// A restore fences the cluster that it finds. It must not follow a move to a bucket that the
+	// operator did not name. It also copies paths of tables, so it fails if the bucket switches.
+	store := buckets.Configured()
+	if !cfg.storeFollows {
+		if store, err = buckets.Stayed(ctx); err != nil {
+			return nil, fmt.Errorf("restore from %s: %w", cfg.Bucket, err)
+		}
 	}
 	var id [16]byte // of the only cluster
 	if cfg.ReplicaOf != "" {

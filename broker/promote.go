@@ -64,7 +64,7 @@ func promoteFunc(b *Broker) mirror.PromoteFunc {
 		return nil
 	}
 	return func(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error) {
-		cfg := b.cfg.restoreConfig(b.bucket.Store(), b.replica.SourceID(), b.log)
+		cfg := b.cfg.restoreConfig(pinnedStore(b), b.replica.SourceID(), b.log)
 		return offline.Promote(ctx, cfg, o, progress)
 	}
 }

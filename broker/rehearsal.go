@@ -43,10 +43,13 @@ func (b *Broker) beginRehearsal() {
 }
 
 // bucketStore is the bucket as this broker may use it.
-func (b *Broker) bucketStore() (objstore.Store, error) {
-	store, err := openStore(b.cfg)
-	if err != nil || !b.identity.Rehearsal {
-		return store, err
+func (b *Broker) bucketStore() (_ objstore.Store, err error) {
+	if b.buckets, err = OpenBuckets(b.cfg, b.log); err != nil {
+		return nil, err
+	}
+	store := b.cfg.storeOf(b.buckets)
+	if !b.identity.Rehearsal {
+		return store, nil
 	}
 	return objstore.OpenOverlay(store, filepath.Join(b.cfg.DataDir, datadir.RehearsalDir))
 }

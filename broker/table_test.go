@@ -110,11 +110,8 @@ func TestTableCatchesUpAfterCatalogTrouble(t *testing.T) {
 
 // tableFiles are the tables' files.
 func (n *node) tableFiles() tablefs.FS {
-	bucket, err := objstore.Parse(n.cfg.Bucket)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return tablefs.FS{Store: n.bucket.Store(), Root: "s3://" + bucket.Bucket}
+	bucket, _ := n.buckets.Pinned()
+	return tablefs.FS{Store: n.bucket.Store(), Root: bucket.Where.Root()}
 }
 
 // measures waits for lines among the metrics.

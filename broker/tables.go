@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"tidewater/broker/catalogauth"
@@ -11,7 +10,6 @@ import (
 	"tidewater/broker/schema"
 	"tidewater/broker/tables"
 	"tidewater/internal/logio"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -23,10 +21,6 @@ func (b *Broker) openTables(context.Context) error {
 	if b.bucket == nil || b.readsOnly() {
 		return nil
 	}
-	where, err := objstore.Parse(b.cfg.Bucket)
-	if err != nil {
-		return fmt.Errorf("bucket: %w", err)
-	}
 	doors, err := b.kafkaListeners()
 	if err != nil {
 		return err
@@ -34,9 +28,8 @@ func (b *Broker) openTables(context.Context) error {
 	door := doors[0] // kafka-addr, whose security the catalog has
 	cfg := tables.Config{
 		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace, Pacer: &b.pacer,
-		Bucket: where, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
-		Engines: tables.Engines{Endpoint: b.cfg.CatalogS3Endpoint, AccessKey: b.cfg.CatalogAccessKey, SecretKey: b.cfg.CatalogSecretKey, ShareKey: b.cfg.CatalogShareBucketKey},
-		View:    b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings, Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
+		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await, Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
+		View: b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings, Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
 		Replica: func(id record.PartitionID) (tables.Replica, bool) {
 			h, err := b.parts.Get(id)
 			return h, err == nil
@@ -55,7 +48,7 @@ func (b *Broker) openTables(context.Context) error {
 	if b.cfg.CatalogAddr == "" {
 		return nil
 	}
-	return b.serve("catalog", "catalog-addr", b.cfg.CatalogAddr, door.TLS, b.tables.Catalog())
+	return b.serve("catalog", "catalog-addr", b.cfg.CatalogAddr, door.TLS, b.tables)
 }
 
 // catalogSecurity returns the logins of kafka-addr and the cluster's ACLs, for the catalog. It is

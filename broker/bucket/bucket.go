@@ -27,8 +27,11 @@ import (
 // Config is what this package needs of its broker.
 type Config struct {
 	// URL is the bucket as the operator wrote it, for messages.
-	URL    string
-	Store  objstore.Store
+	URL   string
+	Store objstore.Store
+	// Pinned returns Store without its following of a bucket move. Probes need that: a move does not
+	// copy their objects.
+	Pinned func() objstore.Store
 	Layout manifest.Layout
 	Node   int32
 	// Boot counts the starts of the data directory. Each start has a tail series of its own.

@@ -118,9 +118,9 @@ func (cfg *Config) claim() Claim {
 		URL: cfg.URL, Store: cfg.Store, Layout: cfg.Layout, Node: cfg.Node, Boot: cfg.Boot, InUse: cfg.InUse, SaveInUse: cfg.SaveInUse, Writer: writer,
 		Probe: func(ctx context.Context, isNew bool) error {
 			if isNew {
-				return objstore.Probe(ctx, cfg.Store, writer())
+				return objstore.Probe(ctx, cfg.Pinned(), writer())
 			}
-			return objstore.ProbeAgain(ctx, cfg.Store, writer())
+			return objstore.ProbeAgain(ctx, cfg.Pinned(), writer())
 		},
 	}
 }

@@ -63,6 +63,8 @@ const (
 	// LevelTieredCompaction: tiered topics may be compacted, and their manifests say how far they
 	// are.
 	LevelTieredCompaction uint32 = 8
+	// LevelBucketMove: brokers follow the steps of a bucket move.
+	LevelBucketMove uint32 = 8
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

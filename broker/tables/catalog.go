@@ -29,9 +29,9 @@ type Engines struct {
 }
 
 // openCatalog opens the catalog with the security of the cluster.
-func (t *Tables) openCatalog() (*server.Server, error) {
-	cfg := catalogConfig(&t.cfg.Bucket, t.cfg.Store, t.cfg.Layout)
-	cfg.ClientConfig = t.clientConfig()
+func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
+	cfg := catalogConfig(&p.Bucket, p.Store, t.cfg.Layout)
+	cfg.ClientConfig, cfg.Moved = t.clientConfig(p), p.Moved
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf = t.topicNameOf
@@ -50,18 +50,18 @@ func catalogConfig(bucket *objstore.Config, store objstore.Store, l manifest.Lay
 }
 
 // clientConfig returns the properties with which engines reach the bucket. A directory needs none.
-func (t *Tables) clientConfig() map[string]string {
-	b := &t.cfg.Bucket
+func (t *Tables) clientConfig(p *Place) map[string]string {
+	b := &p.Bucket
 	if b.Dir != "" {
 		return map[string]string{}
 	}
-	accessKey, secretKey := t.engineKey()
+	accessKey, secretKey := t.engineKey(p)
 	if b.Scheme != "" {
-		return b.CloudProperties(t.cfg.Engines.Endpoint, secretKey)
+		return b.CloudProperties(p.Engines.Endpoint, secretKey)
 	}
-	config := server.S3Client(cmp.Or(t.cfg.Engines.Endpoint, b.Endpoint), b.Region, accessKey, secretKey)
+	config := server.S3Client(cmp.Or(p.Engines.Endpoint, b.Endpoint), b.Region, accessKey, secretKey)
 	// The style is that of the broker's endpoint. Another one may have no host name for the bucket.
-	if b.VirtualHost && t.cfg.Engines.Endpoint == "" {
+	if b.VirtualHost && p.Engines.Endpoint == "" {
 		config["s3.path-style-access"] = "false"
 	}
 	if b.SSE != "" {
@@ -76,8 +76,8 @@ func (t *Tables) clientConfig() map[string]string {
 // engineKey returns the bucket key that the catalog hands out. The key opens every table, so it
 // would undo the ACLs. On a secured cluster only catalog-share-bucket-key hands it out, and only to
 // clients that logged in.
-func (t *Tables) engineKey() (access, secret string) {
-	e, s := &t.cfg.Engines, t.cfg.Security
+func (t *Tables) engineKey(p *Place) (access, secret string) {
+	e, s := &p.Engines, t.cfg.Security
 	switch {
 	case e.AccessKey == "" || s == nil:
 		return e.AccessKey, e.SecretKey

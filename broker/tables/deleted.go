@@ -54,7 +54,7 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 	}
 	t.stop(d.Topic)
 	for _, name := range commit.Names(Ident(d.Name, d.Namespace), d.Topic) {
-		table, err := t.catalog.LoadTable(ctx, name)
+		table, err := t.Catalog().LoadTable(ctx, name)
 		if errors.Is(err, catalog.ErrNoTable) {
 			continue
 		}
@@ -64,7 +64,7 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 		if owner, ok := commit.OwnerOf(table.Metadata); !ok || owner != d.Topic {
 			continue
 		}
-		if err := t.catalog.RemoveTable(ctx, name, table.Metadata.TableUUID()); err != nil && !errors.Is(err, catalog.ErrNoTable) {
+		if err := t.Catalog().RemoveTable(ctx, name, table.Metadata.TableUUID()); err != nil && !errors.Is(err, catalog.ErrNoTable) {
 			return err
 		}
 	}
@@ -78,10 +78,10 @@ func (t *Tables) Purge(ctx context.Context) error {
 		return nil
 	}
 	// A restored cluster may have taken the bucket over, and its tables with it.
-	if err := manifest.CheckRoot(ctx, t.cfg.Store, t.cfg.Layout); err != nil {
+	if err := manifest.CheckRoot(ctx, t.place().Store, t.cfg.Layout); err != nil {
 		return err
 	}
-	_, err := t.catalog.Purge(ctx, t.cfg.DeleteGrace)
+	_, err := t.Catalog().Purge(ctx, t.cfg.DeleteGrace)
 	if errors.Is(err, objstore.ErrDeleteRefused) {
 		t.purgeRefused.Store(time.Now().Unix())
 		return nil

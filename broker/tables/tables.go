@@ -19,10 +19,8 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/fair"
-	"tidewater/internal/objstore"
 	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -56,13 +54,13 @@ type Config struct {
 	// Pacer makes rounds and merges yield to requests.
 	Pacer *pace.Pacer
 
-	// Bucket says where Store is. Layout has the cluster's id and incarnation.
-	Bucket objstore.Config
-	Store  objstore.Store
+	// Place returns the bucket in use. AwaitMove waits while a move pauses it, and reports whether a
+	// move was under way.
+	Place     func() Place
+	AwaitMove func(context.Context) bool
+	// Layout has the cluster's id and incarnation.
 	Layout manifest.Layout
 
-	// Engines is what the catalog tells query engines about the bucket.
-	Engines Engines
 	// Security says how clients of the catalog log in and what they may do. Open sets its TopicOf.
 	// Nil lets everybody do everything.
 	Security *catalogauth.Config
@@ -103,8 +101,7 @@ type Ends struct {
 // Tables keeps a committer for each topic whose table this broker writes, and serves the catalog.
 type Tables struct {
 	cfg     Config
-	catalog *server.Server
-	files   tablefs.FS
+	placed  atomic.Pointer[place]
 	logs    Logs
 	large   *semaphore.Weighted // translate.Config.Large of all tables
 	merging *semaphore.Weighted // commit.LoopConfig.Merging of all tables
@@ -123,6 +120,7 @@ type Tables struct {
 
 // table is one topic's committer and its goroutines.
 type table struct {
+	place  *place
 	topic  *cluster.Topic
 	name   string // of the topic
 	ident  catalog.Ident
@@ -138,17 +136,17 @@ type table struct {
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
-	t.files = tablefs.FS{Store: cfg.Store, Root: cfg.Bucket.Root()}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
-	var err error
-	if t.catalog, err = t.openCatalog(); err != nil {
-		return nil, fmt.Errorf("open catalog: %w", err)
+	p, err := t.openPlace()
+	if err != nil {
+		return nil, err
 	}
+	t.placed.Store(p)
 	return t, nil
 }
 
-// Catalog returns the catalog, which is also an HTTP handler.
-func (t *Tables) Catalog() *server.Server { return t.catalog }
+// Catalog returns the catalog in the bucket that is in use.
+func (t *Tables) Catalog() *server.Server { return t.place().catalog }
 
 // Follow starts, configures and stops committers until they match the view. It has one caller.
 func (t *Tables) Follow(ctx context.Context, v *cluster.View) {
@@ -191,7 +189,10 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 	if err != nil {
 		return err
 	}
-	if running := t.get(topic.ID); running != nil {
+	p := t.place()
+	if running := t.get(topic.ID); running != nil && running.place != p {
+		t.stop(topic.ID) // the bucket has moved
+	} else if running != nil {
 		if running.topic.ConfigVersion == topic.ConfigVersion {
 			return nil
 		}
@@ -199,10 +200,10 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 		return running.loop.Configure(ctx, want, s.Iceberg.TargetLag)
 	}
 	ident := Ident(topic.Name, s.Iceberg.Namespace)
-	limited := limitCatalog(t.catalog, t.metadata, topic.ID.String())
-	started := &table{topic: topic, name: topic.Name, ident: ident, lane: t.lane, release: limited.release}
+	limited := limitCatalog(p.catalog, t.metadata, topic.ID.String())
+	started := &table{place: p, topic: topic, name: topic.Name, ident: ident, lane: t.lane, release: limited.release}
 	c, err := commit.New(commit.Config{
-		Catalog: limited, FS: t.files, Ident: ident, Topic: want,
+		Catalog: limited, FS: p.files, Ident: ident, Topic: want,
 		Owner:     commit.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)},
 		Sources:   func() []translate.Source { return t.sources(topic.ID) },
 		Translate: translate.Config{Large: t.large, Step: started.step},

@@ -14,9 +14,9 @@ import (
 func bucketCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "bucket",
-		Short: "Count and check the objects of a cluster in its bucket",
+		Short: "Count, check and move the objects of a cluster in its bucket",
 	}
-	c.AddCommand(bucketInventoryCommand(), bucketCheckCommand())
+	c.AddCommand(bucketInventoryCommand(), bucketCheckCommand(), bucketMoveCommand())
 	return c
 }
 

@@ -1,5 +1,5 @@
-// Package loop has the two helpers that most background loops need: a step at fixed intervals, and
-// a wake-up that never blocks the caller.
+// Package loop has the helpers that most background loops need: a step at fixed intervals, a pause,
+// and a wake-up that never blocks the caller.
 package loop
 
 import (
@@ -28,5 +28,15 @@ func Wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
+	}
+}
+
+// Sleep waits for a time. It returns the context's error if that ends first.
+func Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -35,6 +36,8 @@ type DeleteGate struct {
 	// Changed is called at the first refusal, with its error, and with nil when deletes work again.
 	Changed func(refusal error)
 
+	refused atomic.Int64
+
 	mu        sync.Mutex
 	refusal   error // nil while deletes work
 	refusedAt time.Time
@@ -42,6 +45,26 @@ type DeleteGate struct {
 
 // Delete implements Store.
 func (g *DeleteGate) Delete(ctx context.Context, keys ...string) error {
+	return g.delete(ctx, g.Store, keys)
+}
+
+// Refused returns how many calls of Delete have returned ErrDeleteRefused.
+func (g *DeleteGate) Refused() int64 { return g.refused.Load() }
+
+// Around returns another client of the gate's bucket, with its deletes behind the gate.
+func (g *DeleteGate) Around(s Store) Store { return gated{s, g} }
+
+type gated struct {
+	Store
+	gate *DeleteGate
+}
+
+// Delete implements Store.
+func (g gated) Delete(ctx context.Context, keys ...string) error {
+	return g.gate.delete(ctx, g.Store, keys)
+}
+
+func (g *DeleteGate) delete(ctx context.Context, s Store, keys []string) error {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -50,11 +73,15 @@ func (g *DeleteGate) Delete(ctx context.Context, keys ...string) error {
 	closed := g.refusal != nil && now.Sub(g.refusedAt) < RefusedPause
 	g.mu.Unlock()
 	if closed {
+		g.refused.Add(1)
 		return fmt.Errorf("delete object %s: %w", keys[0], ErrDeleteRefused)
 	}
-	err := g.Store.Delete(ctx, keys...)
+	err := s.Delete(ctx, keys...)
 	if err != nil && !errors.Is(err, ErrDeleteRefused) {
 		return err // says nothing about the rights
+	}
+	if err != nil {
+		g.refused.Add(1)
 	}
 	g.mu.Lock()
 	changed := (g.refusal == nil) != (err == nil)

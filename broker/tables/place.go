@@ -1,0 +1,96 @@
+package tables
+
+import (
+	"fmt"
+	"net/http"
+
+	"tidewater/catalog/server"
+	"tidewater/iceberg/tablefs"
+	"tidewater/internal/objstore"
+)
+
+// Place is the bucket that has the tables, until a bucket move takes them to another one. Tables
+// have the bucket's URI in their files, so Store does not follow the move: it fails from then on.
+type Place struct {
+	// Bucket says where Store is.
+	Bucket objstore.Config
+	Store  objstore.Store
+	// Engines is what the catalog tells query engines about the bucket.
+	Engines Engines
+	// Moved is true if the tables were in another bucket before. Left reports that they have left this
+	// one.
+	Moved bool
+	Left  func() bool
+}
+
+// place is a Place with its catalog.
+type place struct {
+	Place
+	catalog *server.Server
+	files   tablefs.FS
+}
+
+func (t *Tables) openPlace() (*place, error) {
+	p := &place{Place: t.cfg.Place()}
+	p.files = tablefs.FS{Store: p.Store, Root: p.Bucket.Root()}
+	var err error
+	if p.catalog, err = t.openCatalog(&p.Place); err != nil {
+		return nil, fmt.Errorf("open catalog: %w", err)
+	}
+	return p, nil
+}
+
+// place returns where the tables are now.
+func (t *Tables) place() *place {
+	old := t.placed.Load()
+	if !old.Left() {
+		return old
+	}
+	next, err := t.openPlace()
+	if err != nil {
+		t.cfg.Log.Error("cannot use the tables in the new bucket", "error", err)
+		return old
+	}
+	t.placed.CompareAndSwap(old, next)
+	return t.placed.Load()
+}
+
+// ServeHTTP serves the catalog. Requests wait while a move pauses the bucket. A read that the
+// switch interrupts is repeated in the new bucket.
+func (t *Tables) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if t.cfg.AwaitMove(r.Context()) && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+		p := t.place()
+		first := &firstTry{ResponseWriter: w, left: p.Left}
+		if p.catalog.ServeHTTP(first, r); !first.dropped {
+			return
+		}
+		w.Header().Del("Retry-After")
+		w.Header().Del("Content-Length")
+	}
+	t.place().catalog.ServeHTTP(w, r)
+}
+
+// firstTry drops an error response if the tables have left the bucket.
+type firstTry struct {
+	http.ResponseWriter
+	left    func() bool
+	dropped bool
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (f *firstTry) WriteHeader(status int) {
+	if f.dropped = status >= http.StatusInternalServerError && f.left(); !f.dropped {
+		f.ResponseWriter.WriteHeader(status)
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (f *firstTry) Write(b []byte) (int, error) {
+	if f.dropped {
+		return len(b), nil
+	}
+	return f.ResponseWriter.Write(b)
+}
+
+// Unwrap is for http.ResponseController.
+func (f *firstTry) Unwrap() http.ResponseWriter { return f.ResponseWriter }
