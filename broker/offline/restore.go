@@ -208,7 +208,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		Fence: func(ctx context.Context, l manifest.Layout, metadata []byte) error {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
-		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now,
+		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: atOnce,
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote

@@ -66,14 +66,12 @@ func Run(ctx context.Context, cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := r.replayAll(ctx, plan); err != nil {
+		return nil, err
+	}
 	out := &Cluster{Plan: plan, Partitions: map[record.PartitionID]*partition.Restored{}, Forgotten: r.forgotten}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		if r.replayed[p.Dir.ID] == nil {
-			if r.replayed[p.Dir.ID], err = r.replay(ctx, p); err != nil {
-				return nil, err
-			}
-		}
 		number := p.Manifest
 		if p.End == 0 {
 			number = 0 // nothing is archived; with a manifest, it would count as forgotten (archive.Marks)
@@ -120,19 +118,19 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 	if err != nil {
 		return nil, nil, err
 	}
+	if err := r.replayAll(ctx, plan); err != nil {
+		return nil, nil, err
+	}
 	logs, of := map[txn.Place]txn.Log{}, map[txn.Place]*restore.Partition{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		found, err := r.replay(ctx, p)
-		if err != nil {
-			return nil, nil, err
-		}
+		found := r.replayed[p.Dir.ID]
 		for i := range found.Producers {
 			x := &found.Producers[i]
 			x.Began = p.Began[restore.Opening{ProducerID: x.ID, FirstOffset: x.TxnStart}]
 		}
 		at := txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
-		r.replayed[p.Dir.ID], of[at] = found, p
+		of[at] = p
 		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers}
 	}
 	if r.KeepOpen {

@@ -66,6 +66,10 @@ type Config struct {
 	// Progress, if not nil, is told after each partition.
 	Progress func(done, all int)
 	Now      func() time.Time
+	// AtOnce, if not nil, calls do for the numbers from 0 to n, exclusive, several at a time. It
+	// returns when all calls have ended: with nil only if each was made and has succeeded. Without it,
+	// partitions are restored one after the other, and the latencies of their requests add up.
+	AtOnce func(ctx context.Context, n int, do func(ctx context.Context, i int) error) error
 }
 
 const (
@@ -173,7 +177,7 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read topics of cluster metadata %d: %w", plan.Metadata.Number, err)
 	}
-	tails, err := readTails(ctx, cfg.Store, source, cfg.Now)
+	tails, err := readTails(ctx, cfg.tailStore(source), source, cfg.Now)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +217,7 @@ func (plan *Plan) end(ctx context.Context, cfg Config) error {
 		return err
 	}
 	plan.lose(lost)
-	for i := range plan.Partitions {
+	return cfg.Each(ctx, len(plan.Partitions), func(ctx context.Context, i int) error {
 		p := &plan.Partitions[i]
 		if list := markers[p.Dir.ID]; len(list) > 0 {
 			r := &recovery{cfg: cfg, plan: plan}
@@ -221,8 +225,8 @@ func (plan *Plan) end(ctx context.Context, cfg Config) error {
 				return fmt.Errorf("%s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
 			}
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // Find gives the newest complete incarnation of a cluster, or of the only
@@ -340,25 +344,30 @@ func Clusters(ctx context.Context, store objstore.Store, tenant string) ([][16]b
 
 // partitions recovers every partition of every topic.
 func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, tails *tails) error {
-	all, done := 0, 0
-	for _, t := range topics {
-		all += int(t.Partitions)
-	}
+	var all []*recovery
+	var extents [][]extent
 	for _, t := range topics {
 		for n := range t.Partitions {
 			r := &recovery{cfg: cfg, plan: plan, dir: manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}}
-			extents := tails.take(r.dir.ID)
-			p, err := r.run(ctx, extents)
-			if err != nil {
-				return fmt.Errorf("restore %s-%d: %w", t.Name, n, err)
-			}
-			plan.addLate(&p, extents)
-			plan.Partitions = append(plan.Partitions, p)
-			plan.NextProducerID = max(plan.NextProducerID, r.maxProducer+1)
-			if done++; cfg.Progress != nil {
-				cfg.Progress(done, all)
-			}
+			all, extents = append(all, r), append(extents, tails.take(r.dir.ID))
 		}
+	}
+	// Each call writes only the objects of its partition, and only its own element of the plan.
+	plan.Partitions = make([]Partition, len(all))
+	count := cfg.counter(len(all))
+	if err := cfg.Each(ctx, len(all), func(ctx context.Context, i int) (err error) {
+		r := all[i]
+		if plan.Partitions[i], err = r.run(ctx, extents[i]); err != nil {
+			return fmt.Errorf("restore %s-%d: %w", r.dir.Topic, r.dir.ID.Partition, err)
+		}
+		count()
+		return nil
+	}); err != nil {
+		return err
+	}
+	for i, r := range all {
+		plan.addLate(&plan.Partitions[i], extents[i])
+		plan.NextProducerID = max(plan.NextProducerID, r.maxProducer+1)
 	}
 	plan.Unlisted = tails.left()
 	return nil
