@@ -16,12 +16,23 @@ type index struct {
 	blocks []manifest.Block
 	chunks []int // the first block of each chunk
 	length int64
+	// small has the same blocks in smaller chunks, for small reads. It is nil in that index itself.
+	small *index
 }
+
+// smallChunks is how many small chunks are as large as a normal one.
+const smallChunks = 4
 
 // page is a manifest page in the form that reads use.
 type page struct{ entries []manifest.Entry }
 
 func newIndex(blocks []manifest.Block, length, chunkBytes int64) *index {
+	x := groupBlocks(blocks, length, chunkBytes)
+	x.small = groupBlocks(blocks, length, chunkBytes/smallChunks)
+	return x
+}
+
+func groupBlocks(blocks []manifest.Block, length, chunkBytes int64) *index {
 	x := &index{blocks: blocks, length: length}
 	start := int64(0)
 	for i, b := range blocks {

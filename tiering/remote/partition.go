@@ -197,6 +197,9 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 		if err != nil {
 			return res, err
 		}
+		if p.smallRead(&e, x, at, r) {
+			x = x.small
+		}
 		c := x.chunkOf(at)
 		chunk, from, err := p.chunk(ctx, &e, x, c, chunks)
 		if err != nil {
@@ -215,6 +218,19 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 		}
 	}
 	return res, nil
+}
+
+// smallRead reports whether a read should use small chunks. Memory cannot keep a chunk for each of
+// many slow readers, and the disk cache may not either. With normal chunks, each of their reads
+// would then load many times what it returns. A fast reader finds normal chunks, which were read
+// ahead for it.
+func (p *Partition) smallRead(e *manifest.Entry, x *index, at record.Offset, r logio.ReadRequest) bool {
+	cache := p.cfg.Cache
+	if cache.cfg.Wake == nil || int64(r.BytesMax) > p.cfg.ChunkBytes/smallChunks {
+		return false
+	}
+	key := chunkKey(e, x, x.chunkOf(at))
+	return !cache.memory.has(key) && !cache.has(key)
 }
 
 // fits reports whether another batch can fit into an answer of this size. For the last partitions
@@ -326,8 +342,8 @@ func (p *Partition) fetch(ctx context.Context, e *manifest.Entry, from, to int64
 }
 
 func chunkKey(e *manifest.Entry, x *index, c int) string {
-	from, _ := x.span(c)
-	return fmt.Sprintf("%s@%d", e.Key, e.Position+from)
+	from, to := x.span(c)
+	return fmt.Sprintf("%s@%d-%d", e.Key, e.Position+from, e.Position+to)
 }
 
 // chunkEnd returns the offset after a chunk.

@@ -1,0 +1,66 @@
+package remote_test
+
+import (
+	"testing"
+
+	"tidewater/internal/record"
+	"tidewater/tiering/remote"
+)
+
+// largeChunks makes the partition use chunks of four index blocks.
+func (b *beside) largeChunks() {
+	b.p = remote.New(remote.Config{Store: b.store(), Dir: b.c.Dir(0), Cache: b.cache, ChunkBytes: 4 * besideChunk, AheadMax: 2})
+}
+
+func total(gets []int64) (sum int64) {
+	for _, n := range gets {
+		sum += n
+	}
+	return sum
+}
+
+// The cache has less than a normal chunk for each of ten slow readers. The bucket still sends
+// little more than they read.
+func TestSlowReadersDoNotEvictEachOther(t *testing.T) {
+	const readers, budget = 10, 16 * besideChunk
+	b := newBeside(t, remote.CacheConfig{BytesMax: budget, MemoryBytesMax: 4 * besideChunk})
+	b.largeChunks()
+	var at [readers]record.Offset
+	for i := range at {
+		at[i] = b.end / readers * record.Offset(i)
+	}
+	for at[0] < b.end/readers {
+		for i := range at {
+			next, err := b.read(t.Context(), at[i], besideChunk/8)
+			must(t, err)
+			at[i] = next
+			b.do(remote.Fill)
+			b.audit(budget)
+		}
+	}
+	if got := total(b.asks(nil)); got > int64(len(b.log))*3/2 {
+		t.Fatalf("the bucket sent %d bytes for %d that were read", got, len(b.log))
+	}
+}
+
+// A fast reader with small reads gets normal chunks by reading ahead, and a small read uses the
+// normal chunks that the cache has.
+func TestSmallReadsUseNormalChunks(t *testing.T) {
+	b := newBeside(t, remote.CacheConfig{BytesMax: 8 << 20, MemoryBytesMax: 32 * besideChunk})
+	for round, ownMax := range []int{4, 0} {
+		b.largeChunks()
+		own := 0
+		for at := record.Offset(0); at < b.end; {
+			next, err := b.read(t.Context(), at, besideChunk/8)
+			must(t, err)
+			at, own = next, own+len(b.asks(nil))
+			b.do(remote.Ahead)
+			b.do(remote.Fill)
+			b.asks(nil)
+			b.audit(8 << 20)
+		}
+		if own > ownMax {
+			t.Fatalf("reader %d waited for %d requests, want at most %d", round+1, own, ownMax)
+		}
+	}
+}
