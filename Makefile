@@ -85,6 +85,9 @@ bench-kafka: build ## Tidewater beside Apache Kafka in one run, with ratios (QUI
 bench-lakehouse: build ## what tiering and tables cost, next to Kafka with its Iceberg sink (QUICK=1, ONLY=plain-10,json-10)
 	$(GO) run ./bench lakehouse -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
+bench-bucket: build ## cold reads, loss, promote and large restores next to their bounds (QUICK=1, ONLY=loss,failover)
+	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
+
 harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
 	@why=$$(harness/needs) || { echo "harness: $$why"; exit 1; }
 	$(GO) build -o bin/harness ./harness
@@ -97,4 +100,4 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 clean: ## what make made
 	rm -rf bin data
 
-.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e stores engines compat docker-test bench bench-kafka bench-lakehouse harness hostile clean
+.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness hostile clean

@@ -105,11 +105,11 @@ func (w *world) coldCases(ctx context.Context, p, store *run.Process) error {
 // rawLoops reads all segment objects of the topic with sequential GETs, once for each GET size. It
 // appends the throughput to mbps.
 func (w *world) rawLoops(ctx context.Context, store *run.Process, mbps map[int64][]float64) error {
-	s, err := objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.ports.s3, Region: bucketRegion, Bucket: bucketName, AccessKey: readOnlyAccessKey, SecretKey: readOnlySecretKey})
+	s, err := w.openBucket()
 	if err != nil {
 		return err
 	}
-	objects, err := segmentObjects(ctx, s)
+	objects, err := segmentObjects(ctx, s, "", coldTopic)
 	if err != nil {
 		return err
 	}
@@ -147,18 +147,23 @@ func getAll(ctx context.Context, s objstore.Store, o objstore.Info, size int64) 
 	return bytes, nil
 }
 
-// segmentObjects lists the topic's segments in the order of their keys, which
-// is the order of their offsets.
-func segmentObjects(ctx context.Context, s objstore.Store) ([]objstore.Info, error) {
+// openBucket returns the broker's own S3 client, with credentials that may only read.
+func (w *world) openBucket() (*objstore.S3, error) {
+	return objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.endpoint, Region: bucketRegion, Bucket: bucketName, AccessKey: readOnlyAccessKey, SecretKey: readOnlySecretKey})
+}
+
+// segmentObjects lists a topic's segments under a prefix in the order of their keys, which is the
+// order of their offsets.
+func segmentObjects(ctx context.Context, s objstore.Store, prefix, topic string) ([]objstore.Info, error) {
 	var out []objstore.Info
 	for after := ""; ; {
-		page, err := s.List(ctx, "", after, 1000)
+		page, err := s.List(ctx, prefix, after, 1000)
 		if err != nil {
 			return nil, err
 		}
 		for _, o := range page.Objects {
 			after = o.Key
-			if strings.HasSuffix(o.Key, ".segment") && strings.Contains(o.Key, "/"+coldTopic+"~") {
+			if strings.HasSuffix(o.Key, ".segment") && strings.Contains(o.Key, "/"+topic+"~") {
 				out = append(out, o)
 			}
 		}

@@ -190,6 +190,23 @@ func (v *versus) note(broker, what string, values ...any) {
 // generate runs a generator process and appends its result to runs.jsonl. cpu is the process's
 // total CPU seconds.
 func (v *versus) generate(ctx context.Context, broker, row string, s generator.Spec) (r generator.Result, cpu float64, err error) {
+	if r, cpu, err = runGenerator(ctx, s, v.pin); err != nil {
+		return r, cpu, err
+	}
+	err = json.NewEncoder(v.runs).Encode(struct {
+		Row    string           `json:"row"`
+		Broker string           `json:"broker"`
+		Spec   generator.Spec   `json:"spec"`
+		Result generator.Result `json:"result"`
+	}{row, broker, s, r})
+	if err == nil && r.Fault != "" {
+		err = errors.New(r.Fault)
+	}
+	return r, cpu, err
+}
+
+// runGenerator runs a generator process. With pin, it runs on generatorCore.
+func runGenerator(ctx context.Context, s generator.Spec, pin bool) (r generator.Result, cpu float64, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return r, 0, err
@@ -201,7 +218,7 @@ func (v *versus) generate(ctx context.Context, broker, row string, s generator.S
 	cmd := exec.CommandContext(ctx, self, generateCommand)
 	var out, said bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
-	if v.pin {
+	if pin {
 		pinTo(cmd, generatorCore)
 	}
 	if err := cmd.Run(); err != nil {
@@ -211,16 +228,7 @@ func (v *versus) generate(ctx context.Context, broker, row string, s generator.S
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
 		return r, cpu, fmt.Errorf("generator: %w", err)
 	}
-	err = json.NewEncoder(v.runs).Encode(struct {
-		Row    string          `json:"row"`
-		Broker string          `json:"broker"`
-		Spec   generator.Spec  `json:"spec"`
-		Result json.RawMessage `json:"result"`
-	}{row, broker, s, out.Bytes()})
-	if err == nil && r.Fault != "" {
-		err = errors.New(r.Fault)
-	}
-	return r, cpu, err
+	return r, cpu, nil
 }
 
 // pinTo binds a command to one core with taskset.

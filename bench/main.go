@@ -32,7 +32,8 @@
 // directory that is removed at the end.
 //
 // The command go run ./bench kafka compares Tidewater with Apache Kafka in one run on one machine,
-// first with one broker and then with three. See kafka.go.
+// first with one broker and then with three. See kafka.go. The command go run ./bench bucket
+// measures cold reads, restores and promotes against their bounds. See bucket.go.
 package main
 
 import (
@@ -64,6 +65,8 @@ func main() {
 		err = kafkaCommand(ctx, os.Args[2:])
 	case "lakehouse":
 		err = lakehouseCommand(ctx, os.Args[2:])
+	case "bucket":
+		err = bucketCommand(ctx, os.Args[2:])
 	case generateCommand:
 		err = generator.Main(ctx, os.Stdin, os.Stdout)
 	default:
@@ -76,7 +79,7 @@ func main() {
 }
 
 func figuresCommand(ctx context.Context) error {
-	b := &bench{}
+	b := &bench{figures: figures()}
 	var only string
 	flag.StringVar(&b.binary, "binary", "bin/tidewater", "the tidewater binary")
 	flag.StringVar(&only, "only", "", "comma-separated benchmarks to run; empty runs all")
@@ -92,7 +95,11 @@ type bench struct {
 	binary, out, dir string
 	seconds          int
 	only             []string
-	results          *results
+	figures          []figure // those that -only selects from
+	// quick and memoryDir are flags of the command bucket.
+	quick     bool
+	memoryDir string
+	results   *results
 }
 
 // figure is one benchmark. Any of its names selects it in -only.
@@ -136,7 +143,7 @@ func (b *bench) run(ctx context.Context, only string) error {
 		return err
 	}
 	var failed []error
-	for _, f := range figures() {
+	for _, f := range b.figures {
 		if !slices.ContainsFunc(f.names, b.wants) || ctx.Err() != nil {
 			continue
 		}
@@ -151,7 +158,7 @@ func (b *bench) run(ctx context.Context, only string) error {
 
 func (b *bench) choose(only string) error {
 	var known []string
-	for _, f := range figures() {
+	for _, f := range b.figures {
 		known = append(known, f.names...)
 	}
 	if b.seconds < 1 {

@@ -30,6 +30,10 @@ type world struct {
 	dir       string
 	ports     ports
 	processes run.Group
+	// bucketDir has the files of the store. endpoint is the address at which brokers reach the store,
+	// and relay, if not nil, listens there.
+	bucketDir, endpoint string
+	relay               *slowRelay
 }
 
 type ports struct{ s3, kafka, admin, catalog, rpc, replicaKafka, replicaAdmin string }
@@ -51,6 +55,7 @@ func (b *bench) newWorld() (*world, error) {
 	for i, at := range all {
 		*at = run.Loopback(first + portsEach*i)
 	}
+	w.bucketDir, w.endpoint = filepath.Join(dir, "bucket"), w.ports.s3
 	return w, nil
 }
 
@@ -64,7 +69,10 @@ func (w *world) close(failed *error) {
 	for _, p := range slices.Backward(w.processes.Running()) {
 		*failed = errors.Join(*failed, p.Stop(syscall.SIGTERM, endTimeout))
 	}
-	*failed = errors.Join(*failed, os.RemoveAll(w.dir))
+	if w.relay != nil {
+		w.relay.close()
+	}
+	*failed = errors.Join(*failed, os.RemoveAll(w.bucketDir), os.RemoveAll(w.dir))
 }
 
 // spawn starts the binary with its output in the world's directory.
@@ -80,7 +88,7 @@ func (w *world) start(name string, cmd *exec.Cmd) (*run.Process, error) {
 
 // store starts the development store as a separate process.
 func (w *world) store(ctx context.Context) (*run.Process, error) {
-	p, err := w.spawn("store", "s3", "--data-dir", filepath.Join(w.dir, "bucket"), "--addr", w.ports.s3)
+	p, err := w.spawn("store", "s3", "--data-dir", w.bucketDir, "--addr", w.ports.s3)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +128,7 @@ func (w *world) alone(dir string) (*run.Process, error) {
 }
 
 func (w *world) bucketURL() string {
-	return fmt.Sprintf("s3://%s?endpoint=http://%s&region=%s", bucketName, w.ports.s3, bucketRegion)
+	return fmt.Sprintf("s3://%s?endpoint=http://%s&region=%s", bucketName, w.endpoint, bucketRegion)
 }
 
 func (w *world) client(opts ...kgo.Opt) (*kgo.Client, error) {

@@ -18,6 +18,7 @@ var mayImport = map[string][]string{
 	"cmd":                 {"broker", "internal", "iceberg", "tiering", "catalog"},
 	"demo":                {"internal", "demo"},
 	"bench":               {"internal", "demo"},
+	"bench/history":       {"broker/cluster", "broker/partition", "broker/segment", "tiering/manifest", "internal"}, // it writes like an archive
 	"compat":              {"bench/peer", "internal/devenv"},
 	"harness":             {"internal/devenv"},
 	"harness/hostile":     {"internal/devenv", "broker/peer"}, // it calls like a broker

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"tidewater/internal/devenv/run"
+)
+
+// liveTails is how many tail objects a broker keeps before it seals slow partitions' segments.
+// With default settings, that takes a quarter of an hour.
+const liveTails = 1000
+
+// restoreTails runs the figure restore-tails: the restore of a broker that has run for long. To get
+// there sooner, the broker uploads a tail object every 5 ms.
+func restoreTails(ctx context.Context, b *bench) (err error) {
+	w, err := b.newWorld()
+	if err != nil {
+		return err
+	}
+	defer w.close(&err)
+	if _, err := w.slowStore(ctx); err != nil {
+		return err
+	}
+	w.limitStore(false)
+	l := &ledger{}
+	objects, err := w.leaveTails(ctx, l, b.scaled(liveTails))
+	if err != nil {
+		return err
+	}
+	r := newResult("restore-tails", "%d tail objects, %s", objects, w.limitStore(true))
+	begin := time.Now()
+	_, peakBytes, err := w.restoreTo(ctx, "restored")
+	if err != nil {
+		return err
+	}
+	r.add("the command", "s", time.Since(begin).Seconds()).add("its peak memory", "MB", peakBytes/1e6)
+	if _, err := w.broker(ctx, "restored"); err != nil {
+		return err
+	}
+	k, err := w.client()
+	if err != nil {
+		return err
+	}
+	defer k.Close()
+	if err := readAtLast(ctx, k, ledgerTopic); err != nil {
+		return err
+	}
+	took := time.Since(begin)
+	a, err := l.check(ctx, w.ports.kafka)
+	if err == nil && a.lost > 0 {
+		err = fmt.Errorf("the restore lacks %d of %d records that were in the bucket", a.lost, a.acked)
+	}
+	if err != nil {
+		return err
+	}
+	return b.results.add(r.add("first fetch after", "s", took.Seconds()).aim(took <= firstFetchAim, "first fetch within %s", firstFetchAim))
+}
+
+// leaveTails runs a broker under load until it has written at least n tail objects, and kills it
+// when they have all acked records. It returns their number.
+func (w *world) leaveTails(ctx context.Context, l *ledger, n int) (objects int, err error) {
+	p, err := w.spawn("broker", append(w.brokerArgs("node"), "--tail-every", "5ms")...)
+	if err != nil {
+		return 0, err
+	}
+	defer p.Kill()
+	brokers := []string{w.ports.kafka}
+	if err := errors.Join(p.Ready(ctx, w.ports.admin, readyTimeout), createLedgerTopic(ctx, brokers)); err != nil {
+		return 0, err
+	}
+	await := func(n int) error {
+		return run.Wait(ctx, time.Minute, fmt.Sprintf("%d tail objects", n), func() (bool, error) {
+			files, err := filepath.Glob(filepath.Join(w.bucketDir, bucketName, "*", "*", "*", "tail", "*", "0*"))
+			objects = len(files)
+			return objects >= n, err
+		})
+	}
+	stop, err := l.load(ctx, brokers, 0)
+	if err != nil {
+		return 0, err
+	}
+	err = errors.Join(await(n), l.err())
+	if stop(); err != nil {
+		return 0, err
+	}
+	return objects, pause(ctx, time.Second) // two hundred times the interval of uploads
+}
