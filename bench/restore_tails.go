@@ -10,12 +10,12 @@ import (
 	"tidewater/internal/devenv/run"
 )
 
-// liveTails is how many tail objects a broker keeps before it seals slow partitions' segments.
-// With default settings, that takes a quarter of an hour.
-const liveTails = 1000
+// liveTails is a little less than the 1,000 tail objects that a broker keeps before it seals the
+// segments of slow partitions. With default settings, that takes a quarter of an hour.
+const liveTails = 900
 
 // restoreTails runs the figure restore-tails: the restore of a broker that has run for long. To get
-// there sooner, the broker uploads a tail object every 5 ms.
+// there sooner, the broker uploads a tail object every 100 ms.
 func restoreTails(ctx context.Context, b *bench) (err error) {
 	w, err := b.newWorld()
 	if err != nil {
@@ -27,7 +27,7 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 	}
 	w.limitStore(false)
 	l := &ledger{}
-	objects, err := w.leaveTails(ctx, l, b.scaled(liveTails))
+	objects, stored, err := w.leaveTails(ctx, l, b.scaled(liveTails))
 	if err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 	}
 	took := time.Since(begin)
 	a, err := l.check(ctx, w.ports.kafka)
-	if err == nil && a.lost > 0 {
-		err = fmt.Errorf("the restore lacks %d of %d records that were in the bucket", a.lost, a.acked)
+	if err == nil && a.lost > 0 && a.firstLost.Before(stored) {
+		err = fmt.Errorf("the restore lacks %d of %d acked records, among them some that were in the bucket", a.lost, a.acked)
 	}
 	if err != nil {
 		return err
@@ -60,32 +60,35 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 	return b.results.add(r.add("first fetch after", "s", took.Seconds()).aim(took <= firstFetchAim, "first fetch within %s", firstFetchAim))
 }
 
-// leaveTails runs a broker under load until it has written at least n tail objects, and kills it
-// when they have all acked records. It returns their number.
-func (w *world) leaveTails(ctx context.Context, l *ledger, n int) (objects int, err error) {
-	p, err := w.spawn("broker", append(w.brokerArgs("node"), "--tail-every", "5ms")...)
+// leaveTails runs a broker under load until it has written at least n tail objects, and kills it.
+// It returns their number, and a time before which all acked records are in the bucket.
+func (w *world) leaveTails(ctx context.Context, l *ledger, n int) (objects int, stored time.Time, err error) {
+	p, err := w.spawn("broker", append(w.brokerArgs("node"), "--tail-every", "100ms")...)
 	if err != nil {
-		return 0, err
+		return 0, stored, err
 	}
 	defer p.Kill()
 	brokers := []string{w.ports.kafka}
 	if err := errors.Join(p.Ready(ctx, w.ports.admin, readyTimeout), createLedgerTopic(ctx, brokers)); err != nil {
-		return 0, err
+		return 0, stored, err
 	}
 	await := func(n int) error {
-		return run.Wait(ctx, time.Minute, fmt.Sprintf("%d tail objects", n), func() (bool, error) {
+		return run.Wait(ctx, commandMax, fmt.Sprintf("%d tail objects", n), func() (bool, error) {
 			files, err := filepath.Glob(filepath.Join(w.bucketDir, bucketName, "*", "*", "*", "tail", "*", "0*"))
 			objects = len(files)
-			return objects >= n, err
+			return objects >= n, errors.Join(err, l.err())
 		})
 	}
 	stop, err := l.load(ctx, brokers, 0)
 	if err != nil {
-		return 0, err
+		return 0, stored, err
 	}
-	err = errors.Join(await(n), l.err())
-	if stop(); err != nil {
-		return 0, err
+	defer stop()
+	if err := await(n); err != nil {
+		return 0, stored, err
 	}
-	return objects, pause(ctx, time.Second) // two hundred times the interval of uploads
+	// Some of the next objects may have been collected already. The later ones have all acks so far.
+	stored = time.Now()
+	err = await(objects + 10)
+	return objects, stored, err
 }
