@@ -10,11 +10,11 @@ import (
 // A tiered topic is compacted in the bucket only (broker/tiercompact). Its local segments stay as
 // they were written, until local retention removes them.
 
-// Compacted reports whether the topic is both compacted and tiered.
+// Compacted reports whether the topic is compacted in the bucket.
 func Compacted(p *Partition) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.settings.CleanupCompact && p.settings.Tiered
+	return p.settings.CompactedInBucket()
 }
 
 // ForTieredCompaction returns what compaction in the bucket needs of the leader's log.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // A damaged segment is not filled with batches that were compacted in the bucket, where one hole
@@ -66,5 +67,18 @@ func TestTieredCompactionEndsAtTheDisk(t *testing.T) {
 	k.retain()
 	if end, want := ForTieredCompaction(k.p).End, k.offsets().LocalLogStart; want == 0 || end != want || Trimmed(k.p) != want {
 		t.Errorf("end %d, trimmed %d, want %d", end, Trimmed(k.p), want)
+	}
+}
+
+// A topic with a table can get cleanup.policy=compact from a changed default of the cluster, which
+// no check refuses. Its records and its local retention must stay as they are.
+func TestTopicWithTableIsNotCompactedInBucket(t *testing.T) {
+	w := newWorld(t)
+	w.settings, _ = topicconfig.Parse(map[string]string{
+		"remote.storage.enable": "true", "tidewater.iceberg.mode": "key_value", "cleanup.policy": "compact",
+	})
+	w.open()
+	if Compacted(w.p) || w.settings.LocalRetention != w.settings.Retention {
+		t.Errorf("compacted: %v, local retention: %v", Compacted(w.p), w.settings.LocalRetention)
 	}
 }

@@ -95,7 +95,7 @@ func (d Definition) same(a, b string) bool {
 
 // resolveLocal replaces Kafka's -2 ("as the whole log") in the local bounds.
 func resolveLocal(s *Settings) {
-	if s.Tiered && s.CleanupCompact {
+	if s.CompactedInBucket() {
 		s.LocalRetention = compactedLocalRetention(s)
 	}
 	if s.LocalRetention == sameAsTotal {
