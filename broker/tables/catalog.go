@@ -79,7 +79,9 @@ func (t *Tables) clientConfig(p *Place) map[string]string {
 func (t *Tables) engineKey(p *Place) (access, secret string) {
 	e, s := &p.Engines, t.cfg.Security
 	switch {
-	case e.AccessKey == "" || s == nil:
+	case e.AccessKey == "":
+		return "", "" // for Azure, the secret alone opens the bucket
+	case s == nil:
 		return e.AccessKey, e.SecretKey
 	case !e.ShareKey:
 		t.cfg.Log.Warn("the catalog does not pass catalog-access-key to query engines, because the key reads tables that ACLs protect; give each engine a key of its own, or set catalog-share-bucket-key")

@@ -1,0 +1,24 @@
+package tables
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"tidewater/broker/catalogauth"
+	"tidewater/internal/objstore"
+)
+
+// Azure needs no access key besides the secret. Shows that a secured cluster still keeps the secret
+// to itself.
+func TestSecretWithoutAccessKeyIsNotHandedOut(t *testing.T) {
+	bucket, err := objstore.Parse("abfss://logs@acme.dfs.core.windows.net")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tables := &Tables{cfg: Config{Security: &catalogauth.Config{}, Log: slog.New(slog.DiscardHandler)}}
+	if got := fmt.Sprint(tables.clientConfig(&Place{Bucket: bucket, Engines: Engines{SecretKey: "hunter2"}})); strings.Contains(got, "hunter2") {
+		t.Errorf("engines get %s", got)
+	}
+}
