@@ -39,13 +39,15 @@ func (cfg *Config) find(to objstore.Config) (Access, error) {
 	for i, a := range listed {
 		where, err := objstore.Parse(a.Bucket)
 		if err != nil {
-			return Access{}, fmt.Errorf("bucket-keys-file %s: entry %d: %w", cfg.KeysFile, i+1, err)
+			// The parser's error quotes the URL, which may have a key, and brokers answer a move with it.
+			return Access{}, fmt.Errorf("bucket-keys-file %s: entry %d: want a bucket without keys, as in %s", cfg.KeysFile, i+1, objstore.Forms)
 		}
 		if where.String() == to.String() {
 			return a, nil
 		}
 	}
-	if isS3(home) && isS3(to) && home.Endpoint == to.Endpoint && home.Region == to.Region {
+	// The virtual style would turn the bucket's name into another host below the endpoint's domain.
+	if isS3(home) && isS3(to) && home.Endpoint == to.Endpoint && home.Region == to.Region && (home.VirtualHost || !to.VirtualHost) {
 		return cfg.Home, nil
 	}
 	return Access{}, fmt.Errorf("%s is not at the S3 endpoint of the configured bucket: list it with its keys in bucket-keys-file (%s)", to, cfg.KeysFile)

@@ -26,13 +26,25 @@ func TestOnlyAllowedBucketsAreOpened(t *testing.T) {
 	for url, want := range map[string]string{
 		"s3://a?region=r": "home", "s3://b/p?region=r": "home", "s3://b?endpoint=https://other": "listed",
 		"s3://b?region=r&endpoint=https://evil": "", "s3://b?region=evil.example": "", "s3://c?endpoint=other": "", "file:///etc": "",
+		"s3://www?region=r&style=virtual": "",
 	} {
 		got, err := find("- bucket: s3://b/?endpoint=other\n  bucket-secret-key: listed\n", url)
 		if got.SecretKey != want || (err != nil) != (want == "") {
 			t.Errorf("%s has the key %q, %v; want %q", url, got.SecretKey, err, want)
 		}
 	}
-	if _, err := find("- hunter2\n", "s3://b"); err == nil || strings.Contains(err.Error(), "hunter2") {
-		t.Errorf("error is %v", err)
+	for _, file := range []string{"- hunter2\n", "- bucket: s3://b?secret=hunter2\n", "- bucket: s3://key:hunter2/x@b\n"} {
+		if _, err := find(file, "s3://b"); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("error is %v", err)
+		}
+	}
+	// The clouds have no region, and by default no endpoint. That must not make them one service.
+	all := []string{"s3://a", "gs://a", "gs://b", "gs://a?endpoint=evil", "abfss://a@x.dfs.core.windows.net", "abfss://a@x.dfs.evil.example"}
+	for _, cfg.Home.Bucket = range all {
+		for _, url := range all {
+			if _, err := find("", url); (err == nil) != (url == cfg.Home.Bucket) {
+				t.Errorf("from %s to %s: error is %v", cfg.Home.Bucket, url, err)
+			}
+		}
 	}
 }
