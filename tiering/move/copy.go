@@ -167,7 +167,7 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present bool) error {
 	if large {
 		return m.copyInParts(ctx, o, present)
 	}
-	body, err := m.from.Store.Get(ctx, o.Key, 0, -1)
+	body, err := readWhole(ctx, m.from.Store, o.Key, o.Size)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return m.remove(ctx, o.Key) // it was deleted after the list
 	}
@@ -178,7 +178,7 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present bool) error {
 		return err
 	}
 	if present {
-		if have, err := m.To.Store.Get(ctx, o.Key, 0, -1); err != nil && !errors.Is(err, objstore.ErrNotFound) {
+		if have, err := readWhole(ctx, m.To.Store, o.Key, int64(len(body))); err != nil && !errors.Is(err, objstore.ErrNotFound) {
 			return err
 		} else if err == nil && bytes.Equal(have, body) {
 			return nil
@@ -192,6 +192,16 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present bool) error {
 	}
 	m.copied(int64(len(body)))
 	return nil
+}
+
+// readWhole reads an object that probably has the given size. A store's client allows more time for
+// a large read only if the request names its length.
+func readWhole(ctx context.Context, store objstore.Store, key string, size int64) ([]byte, error) {
+	body, err := store.Get(ctx, key, 0, size+1)
+	if int64(len(body)) > size {
+		return store.Get(ctx, key, 0, -1)
+	}
+	return body, err
 }
 
 func (m *mover) copied(size int64) {
