@@ -107,7 +107,7 @@ func (c *Checker) check(ctx context.Context, cfg Config) error {
 		}
 		return err
 	}}
-	s, err := audit.Check(ctx, cfg.Audit, audit.CheckOptions{OrphanGrace: archive.OrphanGrace, Found: func(f audit.Finding) error {
+	s, err := audit.Check(ctx, cfg.Audit, audit.CheckOptions{OrphanGrace: archive.OrphanGrace, SkipRetiredTails: true, Found: func(f audit.Finding) error {
 		if f.Problem != audit.Orphaned && logged < loggedMax {
 			logged++
 			cfg.Log.Error("background check found a defect in the bucket", "problem", f.Problem, "object", f.Key, "partition", f.Partition, "detail", f.Detail)

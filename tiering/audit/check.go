@@ -57,6 +57,9 @@ type CheckOptions struct {
 	// ReadAll and OrphanGrace: see archive.CheckConfig.
 	ReadAll     bool
 	OrphanGrace time.Duration
+	// SkipRetiredTails leaves out the tail objects that manifests cover. A bucket that refuses deletes
+	// keeps all of them.
+	SkipRetiredTails bool
 	// DeleteFrom is the bucket with the right to delete. If it is set, Check deletes the orphans that
 	// archive.CheckReport.DeleteOrphan accepts, in partitions without other findings.
 	DeleteFrom objstore.Store

@@ -60,7 +60,17 @@ func (c *checker) checkTails(ctx context.Context) error {
 			return err
 		}
 		next := uint64(1)
+		if c.SkipRetiredTails {
+			// With a damaged tail manifest, all objects are read.
+			if next, err = firstLiveTail(ctx, c.Store, c.layout, s); err != nil && !errors.Is(err, manifest.ErrCorrupt) {
+				return err
+			}
+			next = max(next, 1)
+		}
 		for _, n := range numbers {
+			if n < next {
+				continue
+			}
 			if n > next {
 				if err := c.checkHole(ctx, s, next, n); err != nil {
 					return err
