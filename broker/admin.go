@@ -55,7 +55,9 @@ func (b *Broker) adminCluster() *admin.Cluster {
 func (b *Broker) observer() cluster.Observer {
 	return cluster.Observer{Up: b.up, Leader: func(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
 		if b.replica != nil {
-			return 0, 0, false
+			if node, epoch, ok := b.replica.Leaders.Of(id); ok {
+				return node, epoch, true
+			}
 		}
 		h, err := b.parts.Get(id)
 		if err != nil {

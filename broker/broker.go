@@ -93,6 +93,7 @@ type Broker struct {
 	deletes      *objstore.DeleteGate
 	tables       *tables.Tables // nil without a bucket or on a replica
 	replica      *mirror.Mirror // nil but on a read replica
+	roles        *mirror.Roles  // nil in a cluster of one
 	topics       *topics.Admin
 	// topicFollower updates tables, bucket and groups when topics change.
 	topicFollower *topics.Follower
@@ -137,6 +138,10 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	if cfg.Replica && cfg.RPCAddr != "" && !cfg.watchesJoin {
+		return openOrJoin(ctx, cfg, log)
+	}
+	cfg.watchesJoin = false // the broker's settings may be used for another start
 	promoted, err := loadPromotion(&cfg, log)
 	if err != nil {
 		return nil, err
@@ -158,7 +163,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	if cfg.Replica {
 		b.source = &access.Source{Keys: b.keys, Open: cfg.openToAll(), Log: b.log}
 	}
-	b.Promotion = mirror.NewPromotion(promoteFunc(b), b.log)
+	b.Promotion = mirror.NewPromotion(promoteFunc(b), joinFunc(b), b.log)
 	if promoted != nil {
 		b.Promotion.Starting()
 	}
@@ -182,6 +187,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	b.ready.Store(true)
 	if promoted != nil {
 		b.Promotion.Done(&promoted.Report)
+		gatherBrokers(b, promoted)
 	}
 	return b, nil
 }
@@ -349,7 +355,7 @@ func (b *Broker) openCoordinators(context.Context) error {
 		Past:    func(topic string) func(int32) record.Offset { return b.restored.PastEnds(topic, b.controller.View) },
 		Replica: func(id record.PartitionID) (coordination.Replica, error) { return b.parts.Get(id) },
 		Offsets: func(id record.PartitionID) (logio.Offsets, error) {
-			p, err := b.Partition(id)
+			p, err := anyPartition(b, id)
 			if err != nil {
 				return logio.Offsets{}, err
 			}
@@ -417,8 +423,7 @@ func (b *Broker) openLoops(context.Context) error {
 		b.run("table lags", func(ctx context.Context) error { return loop.Every(ctx, tables.WatchEvery, b.tables.Watch) })
 	}
 	if b.replica != nil {
-		b.loop("follow", followEvery, b.replica.Step)
-		b.run("promotion", b.Promotion.Run)
+		runReplica(b)
 	}
 	b.wakeController()
 	b.known.Store(true)
@@ -456,6 +461,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 		ControllerID:     func() int32 { return b.controller.Leadership().Leader },
 		Alive:            b.alive,
 		Answers:          b.answers,
+		Followed:         followedTopics(b),
 		AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics },
 		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic, LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
 		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request,
@@ -480,7 +486,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 func (b *Broker) Partition(id record.PartitionID) (kafka.Partition, error) {
 	if b.replica != nil {
 		if p := b.replica.Partition(id); p != nil {
-			return p, nil
+			return ledPartition(b, id, p)
 		}
 	}
 	h, err := b.parts.Get(id)
@@ -498,9 +504,6 @@ func (b *Broker) Partition(id record.PartitionID) (kafka.Partition, error) {
 
 // Leader implements kafka.Partitions.
 func (b *Broker) Leader(id record.PartitionID) (int32, record.LeaderEpoch) {
-	if b.replica != nil {
-		return cluster.NoLeader, -1 // the controller does not know the leaders of followed logs
-	}
 	return b.parts.Leader(id)
 }
 

@@ -14,6 +14,8 @@ import (
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
+	"tidewater/broker/mirror"
+	"tidewater/broker/offline"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
 )
@@ -135,6 +137,8 @@ type Config struct {
 	// cluster. It may be empty if the bucket has only one.
 	Replica   bool
 	ReplicaOf string
+	// ReplicaTopics are the topics that a read replica follows, as names or patterns; empty is all.
+	ReplicaTopics []string
 	// EndAtDamage is for Restore: end a log before damaged records in a tail object.
 	EndAtDamage bool
 	// TakeOver is for Restore: the lost cluster has stopped for good, even if it wrote a moment ago.
@@ -177,6 +181,11 @@ type Config struct {
 
 	// Build is the version of this program. The brokers of a cluster know each other's.
 	Build string
+
+	// join is set if this broker belonged to a read replica of which another broker was promoted.
+	// watchesJoin is set by openOrJoin.
+	join        *offline.Join
+	watchesJoin bool
 
 	// disk wraps the file system of each data directory, for tests with a bad disk; nil wraps nothing.
 	disk func(disk.FS) disk.FS
@@ -266,6 +275,9 @@ func (c *Config) Validate() error {
 		"http-hosts: %q: want host names without scheme and port", c.HTTPHosts)
 	_, err := cluster.ParseID(c.ReplicaOf)
 	f.when(c.ReplicaOf != "" && err != nil, "replica-of: %q: want a cluster id of 22 characters, as 'tidewater replica' lists them", c.ReplicaOf)
+	err = mirror.Choice(c.ReplicaTopics).Validate()
+	f.when(err != nil, "replica-topics: %w", err)
+	f.when(len(c.ReplicaTopics) > 0 && !c.Replica, "replica-topics: only a read replica follows topics: remove this setting, or run 'tidewater replica'")
 	f.when(c.DefaultPartitions < 1, "default-partitions: %d: want 1 or more", c.DefaultPartitions)
 	f.when(c.Memory < memoryMin, "memory: %d bytes: want at least %d", c.Memory, memoryMin)
 	f.when(c.BucketCheckRequestsPerHour != 0 && (c.BucketCheckRequestsPerHour < bucketCheckRateMin || c.BucketCheckRequestsPerHour > 1e9),

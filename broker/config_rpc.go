@@ -68,7 +68,8 @@ func (c *Config) validateRPC(f *faults) {
 	}
 	f.when(len(seeds) != len(c.Seeds), "seeds: an address is listed twice")
 	f.when(len(c.Seeds) > 0 && c.RPCAddr == "", "rpc-addr: a broker with seeds requires an address for the other brokers")
-	f.when(c.Replica && c.RPCAddr != "", "rpc-addr: a read replica is a single broker: remove this setting")
+	f.when(c.Replica && c.RPCAddr != "" && len(c.MoreDataDirs) > 0, "more-data-dirs: a broker of a read replica with rpc-addr has one data directory: "+
+		"remove this setting; after a promote, start the broker with 'tidewater broker' to use it")
 	host, _, err := net.SplitHostPort(rpcAddress(c.RPCAddr))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()
 	f.when(err == nil && everywhere && c.RPCAdvertised == "", "rpc-advertised: other brokers cannot connect to %s: set the address that they can use", c.RPCAddr)

@@ -31,7 +31,7 @@ func TestConfigurationBetweenBrokers(t *testing.T) {
 		"rpc-names: certificates have names": func(c *Config) { c.RPCNames = []string{"b"} },
 		"rpc-names: a name is empty":         func(c *Config) { c.RPCNames = []string{""} },
 		"rpc-allow-plaintext: has no effect": func(c *Config) { c.RPCAllowPlaintext = true },
-		"a read replica is a single":         func(c *Config) { c.Replica, c.Bucket, c.RPCAddr = true, "s3://b", "a" },
+		"has one data directory":             func(c *Config) { c.Replica, c.Bucket, c.RPCAddr, c.MoreDataDirs = true, "s3://b", "a", []string{"d"} },
 	} {
 		c := testConfig(t.TempDir())
 		change(&c)

@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
+	"tidewater/broker/mirror"
 	"tidewater/broker/multiraft"
 	"tidewater/broker/peer"
 	"tidewater/broker/replicas"
@@ -33,6 +34,15 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 		return err
 	}
 	cfg.Addr = listen
+	if j := b.cfg.join; j != nil && !b.identity.Known() {
+		// Brokers that still belong to the read replica must not connect: their Raft messages would reach
+		// the groups of the promoted cluster.
+		id, err := cluster.ParseID(j.Report.Restore.ClusterID)
+		if err != nil {
+			return err
+		}
+		b.clusterID.Store(&id)
+	}
 	cfg.ClusterID = func() [16]byte { return *b.clusterID.Load() }
 	cfg.Receive = func(messages []multiraft.Message) {
 		if h := b.receiver.Load(); h != nil {
@@ -43,7 +53,8 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w (choose another with --rpc-addr)", err)
 	}
-	return nil
+	b.roles = mirror.ServeRoles(b.network, mirror.Role{Replica: b.cfg.Replica, Topics: b.cfg.ReplicaTopics}, b.Promotion)
+	return checkRoles(ctx, b)
 }
 
 // rpcAdvertised returns the address at which other brokers reach this one.
@@ -79,6 +90,9 @@ func (b *Broker) openMembership(ctx context.Context) error {
 	}
 	m := b.identity.Membership()
 	seeds := b.cfg.seeds()
+	if b.cfg.join != nil && m == nil {
+		seeds = []string{b.cfg.join.Addr} // the other seeds may still belong to the read replica
+	}
 	if m == nil && (len(seeds) == 0 || b.identity.Known()) {
 		// A restored directory, or one from before clusters had several brokers, has a controller with one
 		// replica. Other brokers can join it.
@@ -258,6 +272,9 @@ func (b *Broker) openCalls(context.Context) error {
 	b.network.Handle(rpc.Problems.Answer(b.answerProblems))
 	b.network.Handle(rpc.Schemas.Answer(b.schemas.Answer))
 	b.network.HandleStream(rpc.AnswerSegments(b.parts.ServeSegments))
+	if b.replica != nil {
+		b.network.Handle(rpc.GroupOffsets.Answer(replicaGroups(b).Answer))
+	}
 	if b.tables != nil {
 		b.network.Handle(rpc.Freshen.Answer(b.tables.AnswerFreshen))
 		b.network.Handle(rpc.Resolve.Answer(b.tables.AnswerResolve))

@@ -30,6 +30,14 @@ const (
 // line stays valid.
 func loadPromotion(cfg *Config, log *slog.Logger) (*offline.Promotion, error) {
 	p, err := offline.SwitchToPromoted(cfg.DataDir)
+	if p == nil && err == nil {
+		if cfg.join, err = offline.SwitchToJoin(cfg.DataDir); cfg.join != nil {
+			p = &offline.Promotion{Report: cfg.join.Report}
+		}
+	}
+	if cfg.join != nil && cfg.RPCAddr == "" {
+		err = fmt.Errorf("data directory %s belongs to a promoted cluster of several brokers: set --rpc-addr", cfg.DataDir)
+	}
 	if err != nil || !cfg.Replica {
 		return p, err
 	}
@@ -64,6 +72,15 @@ func promoteFunc(b *Broker) mirror.PromoteFunc {
 		return nil
 	}
 	return func(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error) {
+		if len(b.cfg.ReplicaTopics) > 0 {
+			return nil, errors.New("this read replica follows only the topics in replica-topics, but a promote takes over the whole source: " +
+				"start all its brokers without replica-topics, and promote it then")
+		}
+		if b.network != nil {
+			if err := b.roles.AnnouncePromote(ctx, otherAddrs(b)); err != nil {
+				return nil, err
+			}
+		}
 		cfg := b.cfg.restoreConfig(pinnedStore(b), b.replica.SourceID(), b.log)
 		return offline.Promote(ctx, cfg, o, progress)
 	}
@@ -102,6 +119,7 @@ func OpenPromoted(ctx context.Context, replica *Broker, log *slog.Logger) (*Brok
 	cfg := replica.cfg
 	// The system may have chosen the ports.
 	cfg.KafkaAddr, cfg.AdminAddr = withPort(cfg.KafkaAddr, replica.KafkaAddr()), withPort(cfg.AdminAddr, replica.AdminAddr())
+	cfg.CatalogAddr = withPort(cfg.CatalogAddr, replica.CatalogAddr())
 	if err := errors.Join(stagePromotion(ctx, replica), replica.Close()); err != nil {
 		return nil, fmt.Errorf("promote: %w; start the read replica again, and run 'tidewater replica promote' again", err)
 	}
@@ -120,6 +138,9 @@ func withPort(configured, listening string) string {
 // needs of it.
 func stagePromotion(ctx context.Context, b *Broker) error {
 	b.ready.Store(false)
+	if join := b.Promotion.Join(); join != nil {
+		return join.Stage(b.cfg.DataDir)
+	}
 	closing, stop := context.WithTimeout(ctx, promoteCloseTimeout)
 	defer stop()
 	if err := b.kafka.Close(closing); err != nil {
@@ -129,10 +150,17 @@ func stagePromotion(ctx context.Context, b *Broker) error {
 	p.Report.Promoted = time.Now().UTC()
 	v := b.controller.View()
 	p.Report.OwnAccess = len(v.Credentials()) > 0 || len(v.Rules().All()) > 0
+	if p.Report.Brokers = len(v.Brokers()); p.Report.Brokers > 1 && b.network != nil {
+		p.Replica = b.identity.Cluster
+		// The first announcement may be long ago. Brokers that are down must not delay the promote.
+		announcing, stop := context.WithTimeout(ctx, promoteCloseTimeout)
+		defer stop()
+		_ = b.roles.AnnouncePromote(announcing, otherAddrs(b)) // it is too late to give way
+	}
 	// A signal must not cost the groups their offsets.
 	reading, stop := context.WithTimeout(context.WithoutCancel(ctx), promoteGroupsTimeout)
 	defer stop()
-	mirror.SaveOffsets(reading, b.coordinators.Groups, &p)
+	replicaGroups(b).SaveOffsets(reading, &p)
 	return p.Stage(b.cfg.DataDir)
 }
 

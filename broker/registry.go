@@ -18,7 +18,7 @@ func (b *Broker) newRegistry() *registry.Registry {
 	cfg := registry.Config{
 		Node: b.cfg.NodeID, Incarnation: b.identity.Incarnation, ReadReplica: b.cfg.Replica, Log: b.log,
 		View: b.controller.View, Leader: func(t *cluster.Topic) int32 { return b.coordinators.LeaderOf(t, 0) },
-		Partition: func(id record.PartitionID) (schema.Log, error) { return b.Partition(id) },
+		Partition: func(id record.PartitionID) (schema.Log, error) { return anyPartition(b, id) },
 		CreateTopic: func(ctx context.Context) error {
 			spec := b.coordinatorTopic()
 			spec.Name, spec.Partitions = schema.Topic, 1

@@ -69,6 +69,9 @@ func (b *balancer) targetLoads() *placer {
 		pl.loads[id] = Load{}
 	}
 	for _, t := range b.v.topics {
+		if t.Followed() {
+			continue
+		}
 		for i := range t.Partitions {
 			for j, r := range t.Partitions[i].Target() {
 				if _, ok := pl.loads[r.Node]; ok {
@@ -89,7 +92,7 @@ func (b *balancer) each(fn func(id record.PartitionID, p *Partition)) {
 			if b.room <= 0 {
 				return
 			}
-			if p := &t.Partitions[i]; !b.busy[id] && p.Leader != NoLeader {
+			if p := &t.Partitions[i]; !b.busy[id] && p.Leader != NoLeader && !t.Followed() {
 				fn(id, p)
 			}
 		}

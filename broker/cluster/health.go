@@ -66,6 +66,12 @@ func (v *View) healthOf(t *Topic, number int32, o Observer) PartitionHealth {
 	if h.Leader != NoLeader && !o.Up(h.Leader) {
 		h.Leader = NoLeader
 	}
+	if t.Followed() {
+		if !h.Leaderless() {
+			h.Replicas = []int32{h.Leader}
+		}
+		return h
+	}
 	voters, alive := 0, 0
 	for _, r := range p.Replicas {
 		there := v.there(r, o.Up)

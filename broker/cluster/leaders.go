@@ -146,7 +146,7 @@ func (c *Controller) ElectLeaders(ctx context.Context, ids []record.PartitionID)
 	if all {
 		for _, t := range v.Topics() {
 			for i := range t.Partitions {
-				if first := t.Partitions[i].Target(); len(first) > 0 && first[0].Node != t.Partitions[i].Leader {
+				if first := t.Partitions[i].Target(); len(first) > 0 && first[0].Node != t.Partitions[i].Leader && !t.Followed() {
 					ids = append(ids, record.PartitionID{Topic: t.ID, Partition: int32(i)})
 				}
 			}
@@ -182,7 +182,7 @@ func (v *View) election(id record.PartitionID, s spaces) (leaderMove, error) {
 	}
 	first := p.Target()[0]
 	switch {
-	case p.Leader == first.Node:
+	case p.Leader == first.Node, v.Topic(id.Topic).Followed():
 		return leaderMove{}, ErrElectionNotNeeded
 	case !v.eligible(p, first):
 		return leaderMove{}, fmt.Errorf("%w: broker %d is offline, in maintenance or still copying", ErrPreferredNotAvailable, first.Node)

@@ -17,6 +17,9 @@ func (s *state) count(t *Topic, n int) {
 		s.v.loads, s.sharedLoads = maps.Clone(s.v.loads), false
 	}
 	s.v.partitions += n * len(t.Partitions)
+	if t.Followed() {
+		return
+	}
 	for i := range t.Partitions {
 		if t.Partitions[i].Move != nil {
 			s.v.moves += n

@@ -92,6 +92,9 @@ func planReassignment(v *View, r Reassignment) (op MoveOp, later bool, err error
 	if p == nil {
 		return op, false, fmt.Errorf("%w: partition %s", ErrUnknownTopic, r.Partition)
 	}
+	if t := v.Topic(r.Partition.Topic); t.Followed() {
+		return op, false, fmt.Errorf("%w: every broker of a read replica can serve topic %s, so it has no replicas to move", ErrPolicy, t.Name)
+	}
 	op = MoveOp{Partition: r.Partition, Expected: idsOf(p.Replicas), Target: r.Target}
 	if r.Target == nil {
 		if p.Move == nil {

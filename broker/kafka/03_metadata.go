@@ -219,7 +219,7 @@ func (s *Server) metadataTopic(h *hints, r *request, t *cluster.Topic) kmsg.Meta
 		rp := kmsg.NewMetadataResponseTopicPartition()
 		l := s.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: int32(i)}, p)
 		rp.Partition, rp.LeaderEpoch = int32(i), int32(l.epoch)
-		rp.Replicas = p.Nodes()
+		rp.Replicas = replicasOf(t, p, l)
 		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas)
 		rp.Leader = l.node
 		if l.node == cluster.NoLeader {

@@ -131,7 +131,7 @@ func (s *Server) describeTopicConfigs(m *kmsg.DescribeConfigsRequest, res kmsg.D
 	if err != nil {
 		return nil, err
 	}
-	layers := append([]configLayer{{kmsg.ConfigSourceDynamicTopicConfig, t.Configs}}, s.defaultLayers()...)
+	layers := append([]configLayer{{kmsg.ConfigSourceDynamicTopicConfig, s.cfg.Followed.properties(t)}}, s.defaultLayers()...)
 	var out []kmsg.DescribeConfigsResponseResourceConfig
 	for _, d := range topicconfig.Definitions() {
 		for _, name := range append([]string{d.Name}, d.Aliases...) {

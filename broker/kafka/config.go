@@ -86,6 +86,8 @@ type Config struct {
 	// Answers asks another broker for a response. It returns false if the broker has stopped; Alive
 	// notices that a little later. nil uses Alive only.
 	Answers func(ctx context.Context, node int32) bool
+	// Followed is set on a read replica.
+	Followed Followed
 	// Took gets the time that each request took, from when it was read until its answer was built,
 	// waits included. It may be nil.
 	Took func(api int16, d time.Duration)

@@ -21,6 +21,9 @@ type leading struct {
 // leader returns the newest leader that this broker knows: from its own replica, which hears
 // elections, or from the controller. Only the replica knows whether this broker still leads.
 func (s *Server) leader(id record.PartitionID, p *cluster.Partition) leading {
+	if l, ok := s.cfg.Followed.leader(id); ok {
+		return l
+	}
 	node, epoch := s.cfg.Partitions.Leader(id)
 	switch hosted := epoch >= 0; {
 	case node >= 0 && epoch > p.LeaderEpoch:
@@ -80,6 +83,9 @@ func (s *Server) hint(h *hints, code int16, name []byte, id record.TopicID, byID
 		return none
 	}
 	p := record.PartitionID{Topic: t.id, Partition: partition}
+	if s.cfg.Followed.has(p) {
+		return none // its leader changes within an epoch, and clients ignore such a hint
+	}
 	s.awaitLeader(h, p, &t.partitions[partition])
 	l := s.leader(p, &t.partitions[partition])
 	if l.node == s.cfg.NodeID || l.node < 0 || !s.alive(l.node) {
@@ -114,7 +120,7 @@ func (s *Server) livingLeader(h *hints, id record.PartitionID, p *cluster.Partit
 			return l
 		}
 		l.node = cluster.NoLeader
-		if !s.electable(p) || time.Now().After(h.until) {
+		if !s.electable(p) && !s.cfg.Followed.has(id) || time.Now().After(h.until) {
 			return l
 		}
 		if !h.sleep() {

@@ -6,12 +6,13 @@
 //	                                          └ records               ▸ clients, through Partition
 //
 // Package readreplica reads the bucket. This package keeps the metadata of this cluster like the
-// source's (mirror.go), and reports partitions that fall behind (lag.go). It also runs the promote
-// that makes the replica the writable cluster (promotion.go), and carries the offsets of the
-// replica's own groups over (groups.go). What a promote does to bucket and disk is in
-// broker/offline.
+// source's (topics.go), divides the partitions among the brokers (leaders.go), checks that all
+// brokers follow the same (role.go), and reports partitions that fall behind (lag.go). It also runs
+// the promote that makes the replica the writable cluster (promotion.go), carries the offsets of
+// the replica's own groups over (groups.go), and plans the replicas of the brokers that join the
+// promoted one (spread.go). What a promote does to bucket and disk is in broker/offline.
 //
-// There are no goroutines. One loop of the broker calls Step, another Promotion.Run; the other
-// methods may be called at the same time. Nothing here survives a crash and nothing needs to: the
-// next start reads the source again.
+// Step, Sync, Leaders.Update and Promotion.Run each have a loop of the broker; the other methods
+// may be called at the same time. No goroutine outlasts a call. Nothing here survives a crash and
+// nothing needs to: the next start reads the source again.
 package mirror

@@ -2,49 +2,150 @@ package mirror
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/group"
 	"tidewater/broker/offline"
+	"tidewater/broker/rpc"
+	"tidewater/internal/record"
 )
 
 // A promote replaces the read replica's own __consumer_offsets by that of the source. SaveOffsets
-// reads the replica's offsets after its last client has gone, and RestoreOffsets commits them in
-// the promoted cluster before its first client comes.
+// reads the replica's offsets after the last client of the promoted broker has gone, and
+// RestoreOffsets commits them in the promoted cluster before its first client comes.
 
 const (
 	// groupsAgain is the pause before a coordinator that is not ready is asked again.
 	groupsAgain = 20 * time.Millisecond
+	// groupWait bounds how long one broker is asked for one group.
+	groupWait = time.Second
 	// Versions of the requests: ListGroups has the type of a group, the others name topics.
 	listVersion, fetchVersion, commitVersion = 5, 7, 8
 )
 
+// Groups are the consumer groups of a read replica, on all its brokers.
+type Groups struct {
+	Node int32
+	Here *group.Coordinator
+	View func() *cluster.View
+	// Leader returns the broker that leads a partition of __consumer_offsets.
+	Leader  func(t *cluster.Topic, partition int32) int32
+	Network rpc.Network // nil in a cluster of one
+}
+
+// partitionOffsets are the groups in one partition of __consumer_offsets: the answer to
+// rpc.GroupOffsets.
+type partitionOffsets struct {
+	Offsets []offline.GroupOffsets `json:"offsets,omitempty"`
+	Lost    []string               `json:"lost,omitempty"`
+}
+
 // SaveOffsets adds the committed offsets of all groups to a promotion. Its report names the groups
-// that cannot be read.
-func SaveOffsets(ctx context.Context, groups *group.Coordinator, p *offline.Promotion) {
-	req := &kmsg.ListGroupsRequest{Version: listVersion}
-	list, err := ask(ctx, groups, req, func(r *kmsg.ListGroupsResponse) int16 { return r.ErrorCode })
-	if err != nil {
-		p.Report.LostGroups = append(p.Report.LostGroups, fmt.Sprintf("all groups (%v)", err))
+// that cannot be read before the context ends.
+func (g *Groups) SaveOffsets(ctx context.Context, p *offline.Promotion) {
+	t := g.View().TopicByName(cluster.ConsumerOffsetsTopic)
+	if t == nil {
 		return
 	}
-	for _, g := range list.Groups {
-		offsets, err := committed(ctx, groups, g.Group)
-		if g.GroupType == "share" {
-			err = errors.New("it is a share group")
+	// Side by side, so that a partition without a leader does not use up the time of the others.
+	found := make([]partitionOffsets, len(t.Partitions))
+	var asking sync.WaitGroup
+	for n := range found {
+		asking.Go(func() { found[n] = g.await(ctx, int32(n)) })
+	}
+	asking.Wait()
+	for _, f := range found {
+		p.Offsets, p.Report.LostGroups = append(p.Offsets, f.Offsets...), append(p.Report.LostGroups, f.Lost...)
+	}
+}
+
+// await asks the leader of a partition until it answers, or the context ends.
+func (g *Groups) await(ctx context.Context, partition int32) partitionOffsets {
+	for {
+		found, err := g.askLeader(ctx, partition)
+		if err == nil {
+			return found
 		}
-		if err != nil {
-			p.Report.LostGroups = append(p.Report.LostGroups, fmt.Sprintf("%s (%v)", g.Group, err))
-		} else if len(offsets) > 0 {
-			p.Offsets = append(p.Offsets, offline.GroupOffsets{Group: g.Group, Offsets: offsets})
+		select {
+		case <-ctx.Done():
+			return partitionOffsets{Lost: []string{fmt.Sprintf("all groups in %s-%d (%v)", cluster.ConsumerOffsetsTopic, partition, err)}}
+		case <-time.After(groupsAgain):
 		}
 	}
+}
+
+func (g *Groups) askLeader(ctx context.Context, partition int32) (found partitionOffsets, err error) {
+	leader := g.Leader(g.View().TopicByName(cluster.ConsumerOffsetsTopic), partition)
+	if leader == g.Node {
+		return g.read(ctx, partition)
+	}
+	if leader == cluster.NoLeader || g.Network == nil {
+		return found, errors.New("it has no leader")
+	}
+	answer, err := rpc.GroupOffsets.Ask(ctx, g.Network, leader, strconv.AppendInt(nil, int64(partition), 10))
+	if err != nil {
+		return found, fmt.Errorf("ask broker %d: %w", leader, err)
+	}
+	err = json.Unmarshal(answer, &found)
+	return found, err
+}
+
+// Answer answers rpc.GroupOffsets.
+func (g *Groups) Answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
+	var partition int32
+	if err := json.Unmarshal(request, &partition); err != nil {
+		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
+	}
+	found, err := g.read(ctx, partition)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(found)
+}
+
+// read returns the groups of a partition that this broker leads.
+func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffsets, err error) {
+	// The list lacks the groups of a partition that is not led here, before or after it is made.
+	t := g.View().TopicByName(cluster.ConsumerOffsetsTopic)
+	if t == nil || !g.Here.Loaded(partition) {
+		return found, kerr.NotCoordinator
+	}
+	list, err := ask(ctx, g.Here, &kmsg.ListGroupsRequest{Version: listVersion}, func(r *kmsg.ListGroupsResponse) int16 { return r.ErrorCode })
+	if err != nil {
+		return found, err
+	}
+	for _, listed := range list.Groups {
+		if record.KeyedPartition(listed.Group, int32(len(t.Partitions))) != partition {
+			continue
+		}
+		if listed.GroupType == "share" {
+			found.Lost = append(found.Lost, listed.Group+" (it is a share group)")
+			continue
+		}
+		// The caller asks the next leader soon if the partition moves.
+		asking, stop := context.WithTimeout(ctx, groupWait)
+		offsets, err := committed(asking, g.Here, listed.Group)
+		if stop(); err != nil {
+			return found, err
+		}
+		if len(offsets) > 0 {
+			found.Offsets = append(found.Offsets, offline.GroupOffsets{Group: listed.Group, Offsets: offsets})
+		}
+	}
+	if !g.Here.Loaded(partition) {
+		return found, kerr.NotCoordinator
+	}
+	return found, nil
 }
 
 // RestoreOffsets commits the offsets of a promotion for the groups that have none, and moves all

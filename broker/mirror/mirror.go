@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"tidewater/broker/access"
@@ -13,7 +13,6 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
-	"tidewater/internal/topicconfig"
 	"tidewater/readreplica"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -29,8 +28,11 @@ type Config struct {
 	// Bucket is the URL of the source's bucket. The followed topics have it as a property.
 	Bucket string
 	// Source says where the source's records are, and which memory and disk may have them. Open sets
-	// Topics, Changed, Requests and Now.
+	// Topics, Requests and Now.
 	Source readreplica.Config
+	Topics Choice
+	// Session returns the session of a broker that is up. That may be this broker.
+	Session func(node int32) (uint64, bool)
 	// Users takes over the source's users and ACLs.
 	Users      *access.Source
 	Controller Controller
@@ -42,7 +44,6 @@ type Config struct {
 // Controller is the controller of this broker's own cluster.
 type Controller interface {
 	View() *cluster.View
-	Settings(*cluster.Topic) topicconfig.Settings
 	CreateTopic(ctx context.Context, s cluster.TopicSpec, validateOnly bool) (*cluster.Topic, error)
 	CreatePartitions(ctx context.Context, id record.TopicID, count int32, assignment [][]int32, validateOnly bool) (*cluster.Topic, error)
 	DeleteTopic(ctx context.Context, id record.TopicID) error
@@ -51,12 +52,20 @@ type Controller interface {
 
 // Mirror follows the source.
 type Mirror struct {
+	Leaders *Leaders
+
 	cfg    Config
 	source *readreplica.Cluster
-	// changed says that the source's topics must be brought in. Only Step uses it.
-	changed bool
-	watch   lagWatch
+	view   atomic.Pointer[cluster.View] // of the source
+	read   atomic.Pointer[readTopics]
+	watch  lagWatch
+	// compared is when Sync last read the source's metadata. Only Sync uses it.
+	compared time.Time
 }
+
+// readTopics are the topics at the end of a Step, which has looked for their manifests. A partition
+// gets its first leader only after that: before, it would look empty.
+type readTopics struct{ topics []readreplica.Topic }
 
 // Find returns where the source is in a bucket. id is the cluster's, and may be empty if the bucket
 // holds one cluster.
@@ -75,15 +84,16 @@ func Find(ctx context.Context, store objstore.Store, bucketURL, id string) (mani
 	return l, nil
 }
 
-// Open reads the source once, so that its topics are there when clients come.
+// Open reads the source once. Sync then brings its topics into this cluster.
 func Open(ctx context.Context, cfg Config) (*Mirror, error) {
-	m := &Mirror{cfg: cfg, changed: true}
+	m := &Mirror{cfg: cfg}
 	source := cfg.Source
-	source.Topics, source.Changed = m.topics, func([]readreplica.Topic) { m.changed = true }
-	source.Requests, source.Now = requests, time.Now
+	source.Topics, source.Requests, source.Now = m.topics, requests, time.Now
 	m.source = readreplica.Open(source)
+	m.Leaders = &Leaders{node: cfg.Node, view: cfg.Controller.View, session: cfg.Session, source: m.source, now: time.Now, logs: map[record.PartitionID]*Log{}}
+	m.Leaders.Update()
 	err := m.Step(ctx)
-	if err != nil && m.changed {
+	if err != nil && (m.SourceView() == nil || len(m.source.Topics()) == 0) {
 		return nil, fmt.Errorf("follow cluster %s: %w", manifest.ClusterName(source.Layout.ClusterID), err)
 	}
 	if err != nil {
@@ -92,100 +102,29 @@ func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	return m, nil
 }
 
-// Step reads what is new, and brings changed topics into this cluster, also when a
-// partition of theirs cannot be read.
+// Step reads what is new in the bucket.
 func (m *Mirror) Step(ctx context.Context) error {
 	err := m.source.RunOnce(ctx)
 	if errors.Is(err, access.ErrOpenReplica) {
 		m.cfg.Stop(err)
 		return err
 	}
+	m.read.Store(&readTopics{m.source.Topics()})
 	m.watch.step(m.cfg.Log, time.Now(), m.behind(), err)
-	if m.changed && (err == nil || len(m.source.Topics()) > 0) {
-		if err := m.syncTopics(ctx); err != nil {
-			return err
-		}
-		m.changed = false
-	}
-	return errors.Join(err, m.tellEpochs(ctx))
-}
-
-// syncTopics makes the followed topics of this cluster those of the source.
-func (m *Mirror) syncTopics(ctx context.Context) error {
-	topics := m.source.Topics()
-	if err := m.dropOthers(ctx, topics); err != nil { // first: their names may have been given again
-		return err
-	}
-	for _, t := range topics {
-		if err := m.follow(ctx, t); err != nil {
-			return fmt.Errorf("follow topic %s: %w", t.Name, err)
-		}
-	}
-	return nil
-}
-
-// tellEpochs tells the controller the leader epochs of the source. Clients fetch with
-// the epoch that Metadata has, and are refused while the log is in another one.
-func (m *Mirror) tellEpochs(ctx context.Context) error {
-	var reports []cluster.LeaderReport
-	for _, t := range m.source.Topics() {
-		for n := range t.Partitions {
-			id := record.PartitionID{Topic: t.ID, Partition: n}
-			reports = append(reports, cluster.LeaderReport{Partition: id, Leader: m.cfg.Node, Epoch: m.epoch(id)})
-		}
-	}
-	return m.cfg.Controller.ReportLeaders(ctx, reports) // writes only what is new
-}
-
-// dropOthers deletes the followed topics that the source has no more.
-func (m *Mirror) dropOthers(ctx context.Context, followed []readreplica.Topic) error {
-	c := m.cfg.Controller
-	for _, t := range c.View().Topics() {
-		there := slices.ContainsFunc(followed, func(f readreplica.Topic) bool { return f.ID == t.ID })
-		if there || c.Settings(t).ReadReplica == "" {
-			continue
-		}
-		if err := c.DeleteTopic(ctx, t.ID); err != nil {
-			return fmt.Errorf("drop topic %s, which the source deleted: %w", t.Name, err)
-		}
-	}
-	return nil
-}
-
-// follow makes one topic of the source known here.
-func (m *Mirror) follow(ctx context.Context, t readreplica.Topic) error {
-	c := m.cfg.Controller
-	here := c.View().Topic(t.ID)
-	if here == nil {
-		nodes := slices.Repeat([][]int32{{m.cfg.Node}}, int(t.Partitions))
-		_, err := c.CreateTopic(ctx, cluster.TopicSpec{Name: t.Name, ID: t.ID, Assignment: nodes,
-			Configs: map[string]string{"tidewater.readreplica": m.cfg.Bucket}}, false)
-		if errors.Is(err, cluster.ErrTopicExists) {
-			return fmt.Errorf("%w here under another id: delete it to follow the source's", err)
-		}
-		return err
-	}
-	if int32(len(here.Partitions)) < t.Partitions {
-		_, err := c.CreatePartitions(ctx, t.ID, t.Partitions, nil, false)
-		return err
-	}
-	return nil
-}
-
-// epoch is the source's leader epoch of a partition, 0 before it is known.
-func (m *Mirror) epoch(id record.PartitionID) record.LeaderEpoch {
-	if p := m.source.Partition(id); p != nil {
-		if o, err := p.Offsets(); err == nil {
-			return max(o.Epoch, 0)
-		}
-	}
-	return 0
+	return err
 }
 
 // SourceID returns the id of the followed cluster.
 func (m *Mirror) SourceID() [16]byte { return m.cfg.Source.Layout.ClusterID }
 
-// Partition returns a followed partition, nil if the source has none of this id.
+// Layout returns where the source is in the bucket. Its incarnation is that at the start.
+func (m *Mirror) Layout() manifest.Layout { return m.cfg.Source.Layout }
+
+// SourceView returns the newest metadata of the source that this broker has read.
+func (m *Mirror) SourceView() *cluster.View { return m.view.Load() }
+
+// Partition returns a followed partition, whichever broker leads it. It returns nil if none with
+// this id is followed.
 func (m *Mirror) Partition(id record.PartitionID) *readreplica.Partition {
 	return m.source.Partition(id)
 }
@@ -199,11 +138,6 @@ func (m *Mirror) topics(blob []byte) ([]readreplica.Topic, error) {
 	if err := m.cfg.Users.Follow(v); err != nil {
 		return nil, err
 	}
-	var out []readreplica.Topic
-	for _, t := range bucket.Topics(v) {
-		if !cluster.InternalTopic(t.Name) {
-			out = append(out, readreplica.Topic{Name: t.Name, ID: t.ID, Partitions: t.Partitions})
-		}
-	}
-	return out, nil
+	m.view.Store(v)
+	return m.cfg.Topics.of(v), nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/offline"
@@ -24,6 +25,14 @@ const (
 // StepStarting is the last step of a promote.
 const StepStarting = "starting the writable cluster"
 
+const (
+	// joinEvery is how often a broker checks whether another one of its read replica was promoted. For
+	// joinSoonFor after that broker has announced a promote, it checks every joinSoonEvery.
+	joinEvery     = 10 * time.Second
+	joinSoonEvery = 100 * time.Millisecond
+	joinSoonFor   = 30 * time.Second
+)
+
 // PromotionStatus is what the admin address shows of a promote.
 type PromotionStatus struct {
 	State PromotionState `json:"state"`
@@ -36,22 +45,28 @@ type PromotionStatus struct {
 // PromoteFunc is offline.Promote for one broker.
 type PromoteFunc func(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error)
 
+// JoinFunc is offline.FindJoin for one broker.
+type JoinFunc func(context.Context) (*offline.Join, error)
+
 // Promotion runs the promotes of a broker, one at a time. A promote outlasts the request that
 // begins it: the admin address closes before the promoted cluster starts.
 type Promotion struct {
 	promote  PromoteFunc // nil unless the broker is a read replica
+	findJoin JoinFunc    // nil unless it may have other brokers, too
 	log      *slog.Logger
 	begun    chan offline.PromoteOptions // holds one
 	restored chan struct{}
 
-	mu     sync.Mutex // guards status
-	status PromotionStatus
+	mu        sync.Mutex // guards what follows
+	status    PromotionStatus
+	join      *offline.Join
+	announced time.Time // when another broker last announced a promote
 }
 
 // NewPromotion returns a Promotion that does not run yet. promote is nil unless the broker is a
 // read replica.
-func NewPromotion(promote PromoteFunc, log *slog.Logger) *Promotion {
-	return &Promotion{promote: promote, log: log, begun: make(chan offline.PromoteOptions, 1), restored: make(chan struct{}),
+func NewPromotion(promote PromoteFunc, findJoin JoinFunc, log *slog.Logger) *Promotion {
+	return &Promotion{promote: promote, findJoin: findJoin, log: log, begun: make(chan offline.PromoteOptions, 1), restored: make(chan struct{}),
 		status: PromotionStatus{State: PromotionNone}}
 }
 
@@ -70,13 +85,30 @@ func (p *Promotion) Begin(o offline.PromoteOptions) error {
 	return nil
 }
 
-// Run carries out promotes until one has restored the cluster, or the context ends.
+// Run carries out promotes until one has restored the cluster, another broker of the read replica
+// has been promoted, or the context ends.
 func (p *Promotion) Run(ctx context.Context) error {
-	for {
+	var tick <-chan time.Time
+	if p.findJoin != nil {
+		ticker := time.NewTicker(joinSoonEvery)
+		defer ticker.Stop()
+		tick = ticker.C
+	}
+	for looked := (time.Time{}); ; {
 		select {
 		case <-ctx.Done():
 			return nil
+		case now := <-tick:
+			if now.Sub(looked) < joinEvery && !p.expectsJoin(now) {
+				continue
+			}
+			if looked = now; p.joins(ctx) {
+				return nil
+			}
 		case o := <-p.begun:
+			if p.findJoin != nil && p.joins(ctx) { // a second promote would fence the first
+				return nil
+			}
 			report, err := p.promote(ctx, o, func(step string) {
 				p.log.Info("promoting", "step", step)
 				p.set(PromotionStatus{State: PromotionRunning, Step: step})
@@ -92,6 +124,43 @@ func (p *Promotion) Run(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// joins reports whether another broker of the read replica has been promoted, and closes Restored
+// then. After an error it reports false: the loop that follows the source reports the bucket.
+func (p *Promotion) joins(ctx context.Context) bool {
+	join, err := p.findJoin(ctx)
+	if join == nil {
+		if err != nil {
+			p.log.Debug("failed to check whether this read replica was promoted; retrying", "error", err)
+		}
+		return false
+	}
+	p.log.Info("another broker of this read replica was promoted; joining it", "address", join.Addr)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.join, p.status = join, PromotionStatus{State: PromotionRunning, Step: StepStarting, Report: &join.Report}
+	close(p.restored)
+	return true
+}
+
+func (p *Promotion) expectJoin() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.announced = time.Now()
+}
+
+func (p *Promotion) expectsJoin(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return now.Sub(p.announced) < joinSoonFor
+}
+
+// Join returns where the promoted cluster is if another broker was promoted, else nil.
+func (p *Promotion) Join() *offline.Join {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.join
 }
 
 // Restored returns a channel that is closed when the promoted cluster is ready to replace the read

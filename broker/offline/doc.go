@@ -20,7 +20,8 @@
 // Two more commands build on these:
 //
 //   - Promote is a restore next to a running read replica, after the source has stopped its writes.
-//     SwitchToPromoted then replaces the replica's files ('tidewater replica promote').
+//     SwitchToPromoted then replaces the replica's files ('tidewater replica promote'), and
+//     SwitchToJoin deletes those of its other brokers.
 //   - Failback saves the records that only a replaced broker has, and moves its files aside
 //     ('tidewater replica failback').
 //

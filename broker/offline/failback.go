@@ -179,7 +179,7 @@ func moveAside(dirs datadir.Config, id *datadir.Identity, folder string) error {
 // asideSteps returns what is left of moveAside.
 func asideSteps(dirs []string, folder string) (steps []func() error) {
 	// The journal goes first: no broker starts on a directory that has lost it.
-	names := []string{datadir.JournalDir, RestoreFile, recoverFile, PromoteFile, datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir,
+	names := []string{datadir.JournalDir, RestoreFile, recoverFile, PromoteFile, JoinFile, datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir,
 		datadir.StopFile, datadir.JournalEndFile, datadir.IdentityFile}
 	for _, dir := range dirs {
 		old := filepath.Join(dir, folder, "old")

@@ -64,6 +64,8 @@ type PromoteReport struct {
 	// OwnAccess says that the read replica had users or ACLs of its own. Those of the source replace
 	// them.
 	OwnAccess bool `json:"own_access,omitempty"`
+	// Brokers is how many brokers the read replica had. Older reports lack it.
+	Brokers int `json:"brokers,omitempty"`
 	// Promoted is when the read replica stopped for the writable cluster. Older reports lack it.
 	Promoted time.Time `json:"promoted,omitzero"`
 }

@@ -32,6 +32,10 @@ type Promotion struct {
 	Report  PromoteReport `json:"report"`
 	// Offsets are what groups committed on the read replica, until the promoted cluster has them.
 	Offsets []GroupOffsets `json:"offsets,omitempty"`
+	// Replica is the id of the read replica's own cluster if it had other brokers; see Join. Spread
+	// says that they have joined, and have been given replicas.
+	Replica string `json:"replica,omitempty"`
+	Spread  bool   `json:"spread,omitempty"`
 }
 
 // GroupOffsets are the committed offsets of one group.

@@ -41,6 +41,16 @@ func (c *Call[Request, Answer]) Ask(ctx context.Context, n Network, node int32, 
 	return c.answer.decode(answer)
 }
 
+// AskAt is Ask for the broker at an address, which need not be a member of this one's cluster yet.
+func (c *Call[Request, Answer]) AskAt(ctx context.Context, n *peer.Network, addr string, r Request) (Answer, error) {
+	answer, err := n.Ask(ctx, addr, c.method, c.request.encode(r))
+	if err != nil {
+		var none Answer
+		return none, err
+	}
+	return c.answer.decode(answer)
+}
+
 // Reply is what one of several brokers answered.
 type Reply[Answer any] struct {
 	Node   int32

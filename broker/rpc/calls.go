@@ -62,6 +62,12 @@ var (
 	// Trimmed asks for the offset below which a replica has no record on its disk; 0 if it is not
 	// there.
 	Trimmed = Call[Replica, record.Offset]{0x5c, replica, offset}
+	// Role exchanges what two brokers are for: writable, or a read replica and of what. Both messages
+	// are JSON.
+	Role = Call[[]byte, []byte]{0x68, raw, raw}
+	// GroupOffsets asks a broker of a read replica for the committed offsets in a partition of
+	// __consumer_offsets that it leads. Both messages are JSON.
+	GroupOffsets = Call[[]byte, []byte]{0x69, raw, raw}
 )
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.

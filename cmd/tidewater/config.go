@@ -78,6 +78,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringVar(&c.CatalogS3Endpoint, "catalog-s3-endpoint", c.CatalogS3Endpoint, "endpoint of the store that the catalog passes to query engines, http://HOST:PORT; empty uses the endpoint in bucket")
 	f.BoolVar(&c.Replica, "replica", c.Replica, "run as a read replica: serve a cluster from its bucket, read-only")
 	f.StringVar(&c.ReplicaOf, "replica-of", c.ReplicaOf, "ID of the cluster that a read replica serves; optional if the bucket holds only one")
+	f.StringSliceVar(&c.ReplicaTopics, "replica-topics", c.ReplicaTopics, "topics that a read replica follows, as names or patterns such as orders-*, the same on all its brokers; empty follows all; a list")
 	f.BoolVar(&c.AutoCreateTopics, "auto-create-topics", c.AutoCreateTopics, "create a topic when a client first uses it")
 	f.DurationVar(&c.GroupInitialDelay, "group-initial-delay", c.GroupInitialDelay, "how long a new consumer group waits for more members before the first rebalance")
 	f.StringToStringVar(&c.KafkaProperties, "kafka-properties", c.KafkaProperties, "Kafka broker properties for groups, offsets and topic defaults, by their Kafka names, such as group.max.size=200,log.retention.hours=24")

@@ -25,10 +25,11 @@ func replicaCommand() *cobra.Command {
 		Long: `Run a read replica: a cluster that serves another cluster's topics from its bucket. It never
 contacts the source cluster, and read-only credentials for the bucket are enough. Consumers
 work as on the source, one to three seconds behind it; their groups belong to the replica.
-Produce requests fail.
+Produce requests fail. With --rpc-addr and --seeds, several brokers share the partitions and
+readers. With --replica-topics, the replica follows only some topics.
 
 'tidewater replica promote' makes it the writable cluster. The same command line starts that
-cluster from then on; the settings for writing and catalog-addr take effect then.`,
+cluster from then on; the settings for writing take effect then.`,
 		Example: `  tidewater replica --bucket 's3://tidewater?endpoint=http://127.0.0.1:9000' \
       --bucket-access-key tidewater-readonly --bucket-secret-key tidewater`,
 		Args: cobra.NoArgs,

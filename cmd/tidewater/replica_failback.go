@@ -23,9 +23,9 @@ func failbackCommand() *cobra.Command {
 the records that the new cluster lacks, in a file per topic, and moves the broker's files
 aside. It deletes nothing, and only reads the bucket. Run it on every broker of the old cluster.
 
-Then start 'tidewater replica' on one of the directories. Promote that replica only if you want
-the writes back on this site. 'tidewater broker' does not found a new cluster on these
-directories: it only joins a running one through its seeds.`,
+Then start 'tidewater replica' on the directories, with the brokers' usual seeds. Promote that
+replica only if you want the writes back on this site. 'tidewater broker' does not found a new
+cluster on these directories: it only joins a running one through its seeds.`,
 		Example: `  tidewater replica failback --config /etc/tidewater.yaml
   tidewater replica failback --data-dir /var/lib/tidewater --bucket 's3://logs?region=eu-west-1'`,
 		Args: cobra.NoArgs,
@@ -91,7 +91,6 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 		fmt.Fprintf(w, "%s/undecided has records of transactions whose outcome is not known here: replay them only if their producer saw the commit succeed, and the new cluster lacks them\n", records)
 	}
 	fmt.Fprintf(w, "the broker's files are in %s/old; delete them when the failback is over\n", report.Folder)
-	fmt.Fprintln(w, "next: start 'tidewater replica' on one old broker. Promote it only if you want the writes back on this site")
-	fmt.Fprintln(w, "the other old brokers stay stopped until they can join a running cluster through their seeds")
+	fmt.Fprintln(w, "next: start 'tidewater replica' on the old brokers. Promote it only if you want the writes back on this site")
 	return nil
 }

@@ -34,6 +34,8 @@ good. Replica and source meet only in the bucket, so the replica needs credentia
 If the source does not answer and wrote to the bucket within the last minute, the promote
 fails and changes nothing. If you know that its brokers are gone, add --take-over.
 
+On a replica of several brokers, run it on one of them; the others join that one by themselves.
+
 Groups keep their offsets; a group that has offsets on both sides keeps those of the source.
 Open transactions continue, unless something may be missing. If the promote is interrupted,
 run it again. On a cluster that was promoted earlier it does nothing, and it fails if that
@@ -43,7 +45,7 @@ cluster has been stopped or fenced since.`,
 		Args: cobra.NoArgs,
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, _ []string) error {
 			if len(a.urls) > 1 {
-				return usageError{errors.New("--admin: want the address of one read replica")}
+				return usageError{errors.New("--admin: want the address of one broker of the read replica")}
 			}
 			begin := time.Now()
 			var before mirror.PromotionStatus
@@ -136,6 +138,9 @@ func printPromotion(c *cobra.Command, r *offline.PromoteReport, took time.Durati
 		if len(groups.names) > 0 {
 			fmt.Fprintf(w, "%s: %s\n", groups.text, strings.Join(groups.names, ", "))
 		}
+	}
+	if r.Brokers > 1 {
+		fmt.Fprintf(w, "the other brokers of the replica (%d) join this one and get replicas; 'tidewater cluster status' shows when they have\n", r.Brokers-1)
 	}
 	if r.OwnAccess {
 		fmt.Fprintln(w, "the users and ACLs of the source have replaced those that were created on the replica: create them again if you need them")

@@ -59,7 +59,7 @@ func verifyTopic(c *cobra.Command, topic string) error {
 		return err
 	}
 	if onReadReplica(props) {
-		return fmt.Errorf("topic %s is on a read replica, which serves no tables: set --brokers and --catalog to the source cluster", topic)
+		return fmt.Errorf("topic %s is on a read replica, whose log can be behind the table: set --brokers and --catalog to the source cluster", topic)
 	}
 	registry, err := registryClient(c)
 	if err != nil {

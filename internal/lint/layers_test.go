@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"broker/admin":        {"broker/rpc", "broker/kafka", "broker/quota", "broker/cluster", "broker/peer", "catalog", "iceberg/commit", "internal"},
 	"broker/catalogauth":  {"broker/auth", "catalog", "internal"},
 	"broker/registry":     {"broker/schema", "broker/auth", "broker/cluster", "broker/peer", "broker/rpc", "internal"},
-	"broker/mirror":       {"broker/access", "broker/bucket", "broker/cluster", "broker/group", "broker/offline", "readreplica", "tiering/manifest", "tiering/restore", "internal"},
+	"broker/mirror":       {"broker/access", "broker/bucket", "broker/cluster", "broker/group", "broker/offline", "broker/peer", "broker/rpc", "readreplica", "tiering/manifest", "tiering/restore", "internal"},
 	"broker/bucketcheck":  {"tiering/audit", "tiering/archive", "internal"},
 	"broker/moving":       {"broker/cluster", "iceberg/relocate", "tiering/move", "tiering/restore", "tiering/manifest", "internal"},
 	"broker/topics":       {"broker/cluster", "broker/group", "internal"},

@@ -1,0 +1,181 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"tidewater/broker/bucket"
+	"tidewater/broker/cluster"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+	"tidewater/readreplica"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
+)
+
+const (
+	// schemasTopic is the schema registry's topic. Consumers of any topic may need it.
+	schemasTopic = "_schemas"
+	// compareEvery is the shortest time between two reads of the metadata by Sync.
+	compareEvery = time.Second
+)
+
+// Choice names the topics that a read replica follows, as names or patterns of path.Match. An empty
+// choice is the whole source.
+type Choice []string
+
+// Validate returns an error for the first invalid pattern.
+func (c Choice) Validate() error {
+	for _, pattern := range c {
+		if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
+			return fmt.Errorf("%q: want a topic's name, or a pattern such as orders-*", pattern)
+		}
+	}
+	return nil
+}
+
+// Has reports whether a topic is chosen.
+func (c Choice) Has(topic string) bool {
+	return len(c) == 0 || topic == schemasTopic || slices.ContainsFunc(c, func(pattern string) bool {
+		matches, _ := path.Match(pattern, topic) // Validate has checked the pattern
+		return matches
+	})
+}
+
+// of returns the chosen topics whose records are in the bucket. v is the source's metadata.
+func (c Choice) of(v *cluster.View) (out []readreplica.Topic) {
+	for _, t := range bucket.Topics(v) {
+		if !cluster.InternalTopic(t.Name) && c.Has(t.Name) {
+			out = append(out, readreplica.Topic{Name: t.Name, ID: t.ID, Partitions: t.Partitions})
+		}
+	}
+	return out
+}
+
+// Sync brings the source's topics and leader epochs into the controller of this cluster. It may
+// wait for the controller, so it does not share a loop with Step.
+func (m *Mirror) Sync(ctx context.Context) error {
+	var err error
+	if !sameTopics(m.cfg.Controller.View(), m.source.Topics()) && time.Since(m.compared) >= compareEvery {
+		m.compared = time.Now()
+		err = m.syncTopics(ctx)
+	}
+	return errors.Join(err, m.tellEpochs(ctx))
+}
+
+// sameTopics reports whether a view follows exactly these topics.
+func sameTopics(v *cluster.View, topics []readreplica.Topic) bool {
+	followed := slices.DeleteFunc(v.Topics(), func(t *cluster.Topic) bool { return !t.Followed() })
+	return len(followed) == len(topics) && !slices.ContainsFunc(topics, func(t readreplica.Topic) bool { return !hasTopic(v, t) })
+}
+
+func hasTopic(v *cluster.View, t readreplica.Topic) bool {
+	here := v.Topic(t.ID)
+	return here != nil && int32(len(here.Partitions)) >= t.Partitions
+}
+
+// syncTopics makes the followed topics of this cluster those of the source. Every broker does that,
+// possibly at the same time.
+func (m *Mirror) syncTopics(ctx context.Context) error {
+	// Another broker may have read newer metadata than Step has, and a dropped topic loses the offsets
+	// of its groups. So read the metadata again, after the view: a topic that is in the view and
+	// not in that metadata was deleted.
+	before := m.cfg.Controller.View()
+	topics, err := m.newestTopics(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.dropOthers(ctx, before, topics); err != nil { // first: their names may have been given again
+		return err
+	}
+	for _, t := range topics {
+		if err := m.follow(ctx, t); err != nil && !hasTopic(m.cfg.Controller.View(), t) {
+			return fmt.Errorf("follow topic %s: %w", t.Name, err)
+		}
+	}
+	return nil
+}
+
+// newestTopics reads the chosen topics from the bucket.
+func (m *Mirror) newestTopics(ctx context.Context) ([]readreplica.Topic, error) {
+	store := m.cfg.Source.Store
+	l, err := restore.Find(ctx, store, "", m.SourceID(), bucket.ReadTopics)
+	if err != nil {
+		return nil, err
+	}
+	newest, err := manifest.NewestMetadata(ctx, store, l)
+	if err != nil {
+		return nil, err
+	}
+	v, err := cluster.DecodeView(newest.Blob)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	return m.cfg.Topics.of(v), nil
+}
+
+// tellEpochs tells the controller the leader epochs of the source. Clients fetch with
+// the epoch that Metadata has, and are refused while the log is in another one.
+func (m *Mirror) tellEpochs(ctx context.Context) error {
+	var reports []cluster.LeaderReport
+	for _, t := range m.read.Load().topics {
+		for n := range t.Partitions {
+			id := record.PartitionID{Topic: t.ID, Partition: n}
+			reports = append(reports, cluster.LeaderReport{Partition: id, Leader: m.cfg.Node, Epoch: epochOf(m.source.Partition(id))})
+		}
+	}
+	return m.cfg.Controller.ReportLeaders(ctx, reports) // writes only what is new
+}
+
+// dropOthers deletes the followed topics of a view that are not among followed.
+func (m *Mirror) dropOthers(ctx context.Context, v *cluster.View, followed []readreplica.Topic) error {
+	stays := map[record.TopicID]bool{}
+	for _, t := range followed {
+		stays[t.ID] = true
+	}
+	for _, t := range v.Topics() {
+		if stays[t.ID] || !t.Followed() {
+			continue
+		}
+		if err := m.cfg.Controller.DeleteTopic(ctx, t.ID); err != nil && !errors.Is(err, cluster.ErrUnknownTopic) {
+			return fmt.Errorf("drop topic %s, which is no longer followed: %w", t.Name, err)
+		}
+	}
+	return nil
+}
+
+// follow makes one topic of the source known here.
+func (m *Mirror) follow(ctx context.Context, t readreplica.Topic) error {
+	c := m.cfg.Controller
+	placeholders := func(n int) [][]int32 { return slices.Repeat([][]int32{{m.cfg.Node}}, n) }
+	here := c.View().Topic(t.ID)
+	if here == nil {
+		_, err := c.CreateTopic(ctx, cluster.TopicSpec{Name: t.Name, ID: t.ID, Assignment: placeholders(int(t.Partitions)),
+			Configs: map[string]string{cluster.FollowedProperty: m.cfg.Bucket}}, false)
+		if errors.Is(err, cluster.ErrTopicExists) {
+			return fmt.Errorf("%w here under another id: delete it to follow the source's", err)
+		}
+		return err
+	}
+	if more := int(t.Partitions) - len(here.Partitions); more > 0 {
+		_, err := c.CreatePartitions(ctx, t.ID, t.Partitions, placeholders(more), false)
+		return err
+	}
+	return nil
+}
+
+// Properties returns the properties that a followed topic has on the source, including the defaults
+// that were set there for all brokers.
+func (m *Mirror) Properties(t *cluster.Topic) map[string]string {
+	v := m.SourceView()
+	there := v.Topic(t.ID)
+	if there == nil {
+		return t.Configs
+	}
+	defaults, _ := topicconfig.BrokerDefaults(v.BrokerConfigs(cluster.ClusterDefault)) // the source has checked them
+	return topicconfig.Merge(topicconfig.Merge(defaults, there.Configs), t.Configs)
+}

@@ -1,0 +1,146 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"tidewater/broker/datadir"
+	"tidewater/broker/mirror"
+	"tidewater/broker/offline"
+	"tidewater/internal/objstore"
+)
+
+const (
+	// spreadEvery is the pause between two checks whether a promoted cluster can get more replicas.
+	spreadEvery = 250 * time.Millisecond
+	// joinEvery is how often a starting broker checks whether its read replica was promoted.
+	joinEvery = 2 * time.Second
+)
+
+// otherAddrs returns the addresses of the other brokers, as far as this one knows them.
+func otherAddrs(b *Broker) []string {
+	addrs := b.cfg.seeds()
+	if m := b.identity.Membership(); m != nil {
+		for _, o := range m.Members {
+			addrs = append(addrs, o.Addr)
+		}
+	}
+	if b.controller != nil {
+		for _, o := range b.controller.View().Brokers() {
+			addrs = append(addrs, o.RPCAddr)
+		}
+	}
+	slices.Sort(addrs)
+	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == "" || addr == b.rpcAdvertised() })
+}
+
+// checkRoles refuses a start that would mix read replicas and writable brokers in one cluster. A
+// writable broker asks only until it is sure of its cluster.
+func checkRoles(ctx context.Context, b *Broker) error {
+	sure := b.identity.InBucket || b.identity.Known() && b.cfg.Bucket == "" || b.cfg.join != nil
+	if b.network == nil || sure && !b.cfg.Replica {
+		return nil
+	}
+	return b.roles.Check(ctx, otherAddrs(b))
+}
+
+// joinFunc returns how a broker of a read replica finds out that another one was promoted, nil if
+// it has no other brokers.
+func joinFunc(b *Broker) mirror.JoinFunc {
+	if !b.cfg.Replica || b.cfg.RPCAddr == "" {
+		return nil
+	}
+	return func(ctx context.Context) (*offline.Join, error) {
+		return offline.FindJoin(ctx, b.bucket.Store(), b.replica.Layout(), b.identity.Cluster)
+	}
+}
+
+// openOrJoin is Open for a broker of a read replica. If the replica is promoted while this broker
+// is down or starts, its cluster has no majority and the start would never end. So it watches the
+// bucket meanwhile, and joins the promoted cluster instead.
+func openOrJoin(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
+	cfg.watchesJoin = true
+	id, _, err := datadir.LoadIdentity(cfg.DataDir)
+	if err != nil || !id.Known() || id.InBucket {
+		return Open(ctx, cfg, log)
+	}
+	store, err := openStore(cfg)
+	if err != nil {
+		return nil, err
+	}
+	opening, stop := context.WithCancel(ctx)
+	var join *offline.Join
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		if join = awaitJoin(opening, &cfg, store, id.Cluster); join != nil {
+			stop()
+		}
+	})
+	b, err := Open(opening, cfg, log)
+	stop()
+	watching.Wait()
+	if err == nil || join == nil || ctx.Err() != nil {
+		return b, err
+	}
+	if err := join.Stage(cfg.DataDir); err != nil {
+		return nil, err
+	}
+	return Open(ctx, cfg, log)
+}
+
+// awaitJoin returns the Join for a read replica, or nil when the context ends. It ignores errors:
+// the start reads the same bucket, and reports them.
+func awaitJoin(ctx context.Context, cfg *Config, store objstore.Store, replica string) *offline.Join {
+	for {
+		if source, err := mirror.Find(ctx, store, cfg.Bucket, cfg.ReplicaOf); err == nil {
+			if join, _ := offline.FindJoin(ctx, store, source, replica); join != nil {
+				return join
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(joinEvery):
+		}
+	}
+}
+
+// gatherBrokers lets the other brokers of the promoted read replica join this one, and gives them
+// replicas. It does nothing unless p has other brokers. After a crash, the next start continues.
+func gatherBrokers(b *Broker, p *offline.Promotion) {
+	if p == nil || p.Replica == "" || b.network == nil || b.bucket == nil {
+		return
+	}
+	internal := min(p.Report.Brokers, replicationDefault)
+	want := internal
+	if b.cfg.DefaultReplicationFactor > 0 {
+		want = min(p.Report.Brokers, int(b.cfg.DefaultReplicationFactor))
+	}
+	published := false
+	b.loop("promoted brokers", spreadEvery, func(ctx context.Context) error {
+		if !published {
+			join := offline.Join{Replica: p.Replica, Addr: b.rpcAdvertised(), Report: p.Report}
+			if err := join.Publish(ctx, b.bucket.Store(), b.bucket.Layout()); err != nil {
+				return err
+			}
+			published = true
+		}
+		if p.Spread {
+			return nil
+		}
+		moves, done := mirror.PlanSpread(b.controller.View(), want, internal, p.Report.Promoted)
+		if p.Spread = done; done {
+			b.log.Info("the brokers of the promoted read replica have joined", "replicas", want)
+			return p.Save(b.cfg.DataDir)
+		}
+		if len(moves) == 0 {
+			return nil
+		}
+		errs, err := b.controller.AlterReassignments(ctx, moves)
+		return errors.Join(append(errs, err)...)
+	})
+}
