@@ -248,6 +248,9 @@ func (b *Broker) openController(ctx context.Context) error {
 			cfg.ReachBucket = b.bucket.Reaching
 		}
 	}
+	if b.bucket != nil {
+		cfg.Stopped = b.bucket.Stopped
+	}
 	var err error
 	if b.controller, err = cluster.Open(cfg); err != nil {
 		return fmt.Errorf("open controller: %w", err)

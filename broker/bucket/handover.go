@@ -37,12 +37,12 @@ type handover struct {
 	newest atomic.Pointer[seenStep]
 
 	// The handover loop owns the rest.
-	looked    time.Time
-	promised  uint64                                    // the stop that the data directory has, 0 for none
-	stop      uint64                                    // the step that the next fields are about
-	confirmed map[record.PartitionID]record.LeaderEpoch // terms that a majority confirmed since the stop
-	saved     bool                                      // this broker has saved the metadata since the stop
-	answered  *restore.Answer
+	looked         time.Time
+	promised       uint64                                    // the stop that the data directory has, 0 for none
+	stop           uint64                                    // the step that the next fields are about
+	confirmed      map[record.PartitionID]record.LeaderEpoch // terms that a majority confirmed since the stop
+	changed, saved record.Index                              // see restore.Answer
+	answered       *restore.Answer
 }
 
 // seenStep is a step, and when this broker read it.
@@ -135,11 +135,15 @@ func (h *handover) step(ctx context.Context, saveMetadata func(context.Context) 
 		return err
 	}
 	if h.stop != stop.Number {
-		h.stop, h.confirmed, h.saved, h.answered = stop.Number, map[record.PartitionID]record.LeaderEpoch{}, false, nil
+		h.stop, h.confirmed, h.saved, h.answered = stop.Number, map[record.PartitionID]record.LeaderEpoch{}, 0, nil
+		h.changed = h.b.cfg.Controller().View().Applied()
 	}
 	// A failed upload shows in the answer, and the tail loop reports it.
 	_ = h.b.UploadTail(ctx, 0)
-	h.saved = h.saved || saveMetadata(ctx)
+	// Brokers that have not stopped yet may still change the metadata.
+	if applied := h.b.cfg.Controller().View().Applied(); applied > h.saved && saveMetadata(ctx) {
+		h.saved = applied
+	}
 	a, err := h.answer(ctx)
 	if err != nil || reflect.DeepEqual(a, h.answered) {
 		return err
@@ -176,7 +180,7 @@ func (h *handover) answer(ctx context.Context) (*restore.Answer, error) {
 	if err := h.confirm(ctx, parts); err != nil {
 		return nil, err
 	}
-	a := &restore.Answer{Node: b.cfg.Node, Metadata: h.saved}
+	a := &restore.Answer{Node: b.cfg.Node, Metadata: h.saved > 0, Changed: h.changed, Saved: h.saved}
 	for _, node := range b.cfg.Others() {
 		if _, up := b.cfg.Network.Up(node); up {
 			a.Up = append(a.Up, node)

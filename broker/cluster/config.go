@@ -109,6 +109,8 @@ type Config struct {
 	// ReachBucket returns the brokers that reach the bucket, which may include this one. nil: there is
 	// no bucket.
 	ReachBucket func(ctx context.Context) []int32
+	// Stopped reports whether a promote has stopped this broker's writes; nil is never.
+	Stopped func() bool
 
 	Now    func() time.Time // time.Now
 	Random io.Reader        // crypto/rand; for topic ids

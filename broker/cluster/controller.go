@@ -201,10 +201,18 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 		if err == nil {
 			err = c.checkRoom(cmd, p.by)
 		}
+		if err == nil && c.cfg.stoppedFor(cmd) {
+			err = errStopped
+		}
 		if err != nil || validateOnly {
 			return nil, err
 		}
 		result, err := c.do(ctx, cmd)
+		// This check comes after the view shows the change. So the view that a stopped broker names in its
+		// answer to the promote has every change that the broker confirms.
+		if err == nil && c.cfg.stoppedFor(cmd) {
+			return nil, errStoppedMeanwhile
+		}
 		if !errors.Is(err, ErrConflict) {
 			return result, err
 		}

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -59,7 +60,12 @@ type Answer struct {
 	// Up are the other brokers that answer its heartbeats. They may still ack.
 	Up []int32 `json:"up"`
 	// Metadata says that it leads the controller, and has saved the metadata since the stop.
-	Metadata   bool              `json:"metadata"`
+	Metadata bool `json:"metadata"`
+	// Changed is an Index of the controller's log, at or above every change of topics, users and ACLs
+	// that this broker has confirmed or will confirm. Saved is the Index up to which it has saved the
+	// metadata. Builds that confirm changes after a stop have neither.
+	Changed    record.Index      `json:"changed,omitempty"`
+	Saved      record.Index      `json:"saved,omitempty"`
 	Partitions []AnswerPartition `json:"partitions"`
 }
 
@@ -157,8 +163,10 @@ func Missing(answers []Answer, topics []Topic) []string {
 	}
 	var lines []string
 	silent, saved := map[int32]bool{}, false
+	// Brokers stop one by one, so one may have confirmed a change after the metadata was saved.
+	changed := slices.MaxFunc(answers, func(a, b Answer) int { return cmp.Compare(a.Changed, b.Changed) }).Changed
 	for _, a := range answers {
-		saved = saved || a.Metadata
+		saved = saved || a.Metadata && (a.Saved >= changed || a.Saved == 0)
 		for _, node := range a.Up {
 			silent[node] = true
 		}
