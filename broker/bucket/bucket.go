@@ -101,7 +101,7 @@ type Bucket struct {
 	passed     atomic.Bool  // a newer incarnation owns the bucket
 	merges     atomic.Int64 // merged segments that were stored
 	compaction compaction
-	handover   *handover
+	handover   *Handover
 	lag        lag
 	metadata   metadata
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.

@@ -97,7 +97,7 @@ func (b *Bucket) Connect(ctx context.Context) error {
 		return err
 	}
 	// A broker that restarts during a promote must not ack again.
-	if err := b.handover.read(ctx); err != nil {
+	if err := b.handover.Read(ctx); err != nil {
 		return err
 	}
 	b.mu.Lock()

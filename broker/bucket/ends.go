@@ -36,6 +36,8 @@ type Ends struct {
 type Fault struct {
 	// ReportCommitted lets a broker report what is committed as if the bucket had it.
 	ReportCommitted bool
+	// ForgetStop lets a broker that has answered a promote ack again after a restart.
+	ForgetStop bool
 }
 
 // NewEnds returns Ends that know nothing.

@@ -139,7 +139,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		})),
 		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), b.mergeSegments),
 		b.loop("housekeeper", keepEvery, keepHouse),
-		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.step(ctx, saveMetadata) }),
+		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, saveMetadata) }),
 		b.scrub,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })

@@ -15,6 +15,8 @@ import (
 type Stopped struct {
 	// LogStart is the first offset that was not deleted, and LocalStart the first that this disk has.
 	LogStart, LocalStart record.Offset
+	// CommittedOnly is a planted fault: Scan leaves out the entries that are not known to be committed.
+	CommittedOnly bool
 
 	segments *segment.Log
 	marked   record.Offset // where the journal's entries begin
@@ -71,6 +73,9 @@ func (s *Stopped) Scan(from record.Offset, fn func(record.Batch) error) error {
 		}
 	}
 	for i := range s.group.Entries {
+		if s.CommittedOnly && s.group.Entries[i].Index > s.group.HardState.Commit {
+			break
+		}
 		if data := s.group.Entries[i].Data; isBatch(data) && len(data) >= record.HeaderBytes && record.Batch(data).NextOffset() > from {
 			if err := fn(data); err != nil {
 				return err

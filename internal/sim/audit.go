@@ -72,6 +72,9 @@ func (w *world) pendingWork() string {
 	if w.restoring {
 		return "the restore has not finished"
 	}
+	if why := promotePending(w); why != "" {
+		return why
+	}
 	for _, n := range w.active.nodes {
 		if proc := n.process; !n.lost && (proc == nil || !proc.up || proc.sick || proc.tier.ends.Tails() == nil) {
 			return fmt.Sprintf("broker %d is not serving", n.id)

@@ -69,6 +69,9 @@ func (g *backingStore) PutStreamIfAbsent(ctx context.Context, key string, body o
 }
 
 func (g *backingStore) stored(key string, body []byte) {
+	if strings.Contains(key, "/handover-answers/") {
+		return // a broker replaces its answer to a promote
+	}
 	sum := crc32.ChecksumIEEE(body)
 	if had, ok := g.sums[key]; ok && had != sum {
 		kind := "object"

@@ -231,6 +231,9 @@ func (p *producer) arrive(s *sent, t *try, proc *process) {
 		if r.Err == nil && proc.tier.passed && p.part.topic.tiered {
 			p.w.violate(fencing, "a broker that knows it is fenced acknowledged offset %d of %d", r.BaseOffset, p.part.slot)
 		}
+		if r.Err == nil && p.acks == logio.AcksAll {
+			noteAck(proc, p.part, s.batch, r.BaseOffset)
+		}
 		if p.w.rng.IntN(50) == 0 {
 			return // the connection breaks and the response is lost
 		}

@@ -24,6 +24,8 @@ type cluster struct {
 	// joinAt is when Shape.JoinDelay ends for the replicas of that broker.
 	joinAt time.Time
 
+	handover handover
+
 	zombie bool // a newer incarnation exists
 	lost   bool // all data directories are gone
 }

@@ -64,6 +64,8 @@
 //     in the bucket, so table commits also fail, conflict or have an unknown outcome.
 //   - All data directories are lost, or are abandoned while their brokers keep running. A restore,
 //     which may crash too, creates the next incarnation.
+//   - A read replica is promoted while the cluster runs. The promote may die, give up or take
+//     over, and the replaced brokers fail back (promote.go).
 //   - Client connections break and lose responses, so that clients retry.
 //
 // # Checks
@@ -83,6 +85,8 @@
 //   - A manifest in the bucket covers every archived offset. Objects never change.
 //   - A zombie acks no write to a tiered topic once it knows that it is fenced. Nothing that it
 //     accepts after the restore reaches the new log or the table.
+//   - A complete promote has every acked batch. A failback finds every acked batch that the new
+//     cluster lacks on the old disks.
 //   - The journal stays bounded, and no replica fails unless its disk does.
 //   - When the faults end, the cluster settles: the members match their assignment, the replicas
 //     are equal (partition.Agreed), and the bucket and the table have every record. The same must

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
+	"tidewater/tiering/restore"
 )
 
 // drive is one data directory of a broker, with the state that its journal reported as durable. It
@@ -38,7 +39,7 @@ func (n *node) newDrive(i int) *drive {
 
 // newDrives replaces a broker's disks with empty ones.
 func (n *node) newDrives() {
-	n.drives = nil
+	n.drives, n.stop = nil, restore.Step{}
 	for i := range max(n.w.shape.Dirs, 1) {
 		n.drives = append(n.drives, n.newDrive(i))
 	}

@@ -30,6 +30,7 @@ func (w *world) newFaults() {
 		w.again(s.FenceEvery, func() { w.newWriter(copierID) })
 	}
 	w.again(s.RestoreEvery, func() { w.lose(w.rng.IntN(10) < s.ZombieShare) })
+	w.again(s.PromoteEvery, func() { beginPromote(w) })
 	w.again(s.PartitionEvery, w.partition)
 	w.again(s.PauseEvery, w.pause)
 	w.again(s.ClockEvery, w.jumpClock)

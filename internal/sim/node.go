@@ -7,6 +7,7 @@ import (
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // node is one broker: its data directories, and its current process.
@@ -21,6 +22,7 @@ type node struct {
 	boots   int
 	series  manifest.Series // tail series of the last process; a planted fault reuses it
 
+	stop    restore.Step  // the stop of a promote that the data directory has
 	stopped time.Time     // the process is paused until this time
 	cutOff  time.Time     // the bucket is unreachable until this time
 	skew    time.Duration // offset of the broker's clock

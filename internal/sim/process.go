@@ -114,6 +114,7 @@ func (proc *process) start() error {
 		return err
 	}
 	proc.openActors()
+	openHandover(proc)
 	proc.openShares()
 	return nil
 }
@@ -259,6 +260,7 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 			Compacted: cfg.Settings.CleanupCompact, ManifestAgeMax: manifestAgeMax, Now: w.clock,
 		})
 		cfg.Fenced = func() bool { return proc.tier.passed }
+		cfg.Stopped = func() bool { return proc.tier.handover != nil && proc.tier.handover.Stopped() }
 	}
 	switch id.Topic {
 	case w.ids.topic:

@@ -71,6 +71,7 @@ func (w *world) tryRestore(ctx context.Context) {
 		p := w.newProducer(w.rng.IntN(w.shape.Partitions), false)
 		p.cluster = old
 	}
+	replaced(ctx, old)
 	c.boot()
 	c.leavePast()
 }
@@ -98,7 +99,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	found, err := restored.Run(ctx, restored.Config{Cache: cache, Fault: w.cfg.Restore, Metadata: func([]byte) (restored.Metadata, error) {
+	found, err := restored.Run(ctx, restored.Config{Cache: cache, SaveFork: w.shape.PromoteEvery > 0, Fault: w.cfg.Restore, Metadata: func([]byte) (restored.Metadata, error) {
 		return restored.Metadata{Dated: true, Has: func(string, int32) bool { return true }}, nil
 	}, Restore: restore.Config{
 		Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,

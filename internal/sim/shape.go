@@ -58,6 +58,7 @@ type Shape struct {
 	FullEvery    time.Duration // a disk is full
 	SyncEvery    time.Duration // an fsync of a journal file or partition file fails
 	RestoreEvery time.Duration // the cluster is abandoned and restored from the bucket
+	PromoteEvery time.Duration // a read replica is promoted, and replaced clusters fail back
 	ZombieShare  int           // restores out of ten that leave the old brokers running
 	UnreadShare  int           // restores out of ten that crash just before their report
 

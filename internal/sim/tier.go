@@ -27,6 +27,7 @@ type tier struct {
 	passed    bool // the process knows that a newer incarnation owns the bucket
 	set       archive.Set
 	ends      *bucket.Ends
+	handover  *bucket.Handover // nil without Shape.PromoteEvery
 	keeper    *archive.Housekeeper
 	committer *commit.Committer
 	errs      map[string]error // result of each actor's last turn
@@ -51,6 +52,11 @@ func (proc *process) connect(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if t.handover != nil {
+		if err := t.handover.Read(ctx); err != nil {
+			return err
+		}
 	}
 	if w.cfg.Archive.ReuseTailSeries && proc.node.series != (manifest.Series{}) {
 		series = proc.node.series

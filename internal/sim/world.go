@@ -53,7 +53,9 @@ type Config struct {
 	Shares  share.Fault
 	Restore restored.Fault
 	Tiered  tiercompact.Fault
-	Disk    []disk.Rule // applied to every disk
+	// FailbackCommitted sets partition.Stopped.CommittedOnly.
+	FailbackCommitted bool
+	Disk              []disk.Rule // applied to every disk
 	// Blind disables the checks of these rules that inspect broker memory or the bucket. Tests use
 	// it to show that the effects of a fault on clients are caught too.
 	Blind []Rule
@@ -83,6 +85,9 @@ type Stats struct {
 	Copied, CopiersFenced, Shared, SharedAgain int
 	// Replica moves between data directories.
 	Moves, MovesCutOff, MovesCanceled int
+	// Promotes that were complete, and those that died, gave up or took over; failbacks, and the
+	// batches that they saved.
+	Promotes, Unconfirmed, Failbacks, Saved int
 }
 
 // Report is the outcome of one history.
@@ -119,6 +124,8 @@ const (
 	reused    Rule = "objects are immutable"
 	follows   Rule = "a read replica reaches what the bucket confirmed"
 	fencing   Rule = "a stale writer does nothing that lasts"
+	handed    Rule = "a complete promote has every acked record"
+	saved     Rule = "a failback saves what the new cluster lacks"
 	rest      Rule = "the cluster settles when faults end"
 	working   Rule = "healthy parts answer"
 	sane      Rule = "no panic, no corruption"
@@ -187,6 +194,7 @@ type world struct {
 	rested    bool // the cluster has settled, and passed the first audit
 	still     bool // an audit is reading, so no events run
 	restoring bool
+	promoting bool // a promote has not reached its restore yet
 	restores  int
 	nextPID   int64
 	promises  int // number of promises that all journals have made
@@ -260,6 +268,9 @@ func newWorld(cfg Config) *world {
 	w.shape.Merges = cfg.Seed%7 == 6
 	w.shape.SegmentMerges = cfg.Seed%4 >= 2 && !w.shape.Merges
 	w.shape.TieredRegister = cfg.Seed%9 == 4 || cfg.Seed > quickSeeds && cfg.Seed%9 == 7
+	if cfg.Seed%5 == 3 && !w.shape.WriteCaching && !w.shape.groups() {
+		w.shape.PromoteEvery = 4 * time.Second
+	}
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
 	}
