@@ -93,6 +93,10 @@ harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
 	$(GO) build -o bin/harness ./harness
 	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1)
 
+failover: build ## real brokers of two sites promote and fail back under load and kills (ROUNDS=10 SEED=1)
+	$(GO) build -o bin/failover ./harness/failover
+	bin/failover -binary bin/tidewater -rounds $(or $(ROUNDS),10) -seed $(or $(SEED),1)
+
 hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
 	$(GO) build -o bin/hostile ./harness/hostile
 	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)
@@ -100,4 +104,4 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 clean: ## what make made
 	rm -rf bin data
 
-.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness hostile clean
+.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean
