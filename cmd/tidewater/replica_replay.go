@@ -23,7 +23,7 @@ import (
 const replayBytes = 256 << 10
 
 func replayCommand() *cobra.Command {
-	r := &replayer{seen: savedSet{}}
+	r := &replayer{sequences: map[replayedPartition]int32{}}
 	c := &cobra.Command{
 		Use:   "replay FILE...",
 		Short: "Produce the records that a failback has saved",
@@ -33,9 +33,8 @@ that is in several of the files is produced once. Nothing is produced if the clu
 topic or partition, or is a read replica.
 
 FILE.replayed notes how many lines of FILE are acked, and a second run continues there. If a
-run fails or is killed, the next one can double the records that were under way: at most
-256 KiB of one partition, or one larger record. Always name the files of all brokers, and do
-not run two replays at the same time.`,
+run fails or is killed, run it again within a day: then no record is doubled. Always name the
+files of all brokers, and do not run two replays at the same time.`,
 		Example: "  tidewater replica replay /var/lib/tidewater/failback-1/records/*.jsonl --brokers standby:9092",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    r.run,
@@ -53,28 +52,33 @@ type replayer struct {
 	client  *kgo.Client
 	seen    savedSet // the records that are acked or under way
 	acked   int64
+	// sequences are the next ones of this run's producer.
+	sequences map[replayedPartition]int32
 }
 
 func (r *replayer) run(c *cobra.Command, paths []string) error {
-	// Read everything first. An earlier run may have produced a record from another broker's file.
-	var files []*savedFile
-	for _, path := range paths {
-		f, err := openSaved(path, r.force, r.seen)
-		if err != nil {
-			return err
-		}
-		files = append(files, f)
+	var err error
+	if r.client, err = client(c); err != nil {
+		return err
+	}
+	defer r.client.Close()
+	files, err := r.open(paths)
+	if err != nil {
+		return err
+	}
+	// Whether these batches are acked decides what is left of all files.
+	finished, err := r.finishEarlier(c.Context(), files)
+	if finished && err == nil {
+		files, err = r.open(paths)
+	}
+	if err != nil {
+		return err
 	}
 	earlier := r.seen.count()
 	total, partitions, err := unproduced(files, maps.Clone(r.seen))
 	if err != nil {
 		return err
 	}
-	r.client, err = client(c, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(lineBytesMax), kgo.MaxBufferedBytes(2*lineBytesMax))
-	if err != nil {
-		return err
-	}
-	defer r.client.Close()
 	cluster, err := checkReplayTarget(c.Context(), kadm.NewClient(r.client), partitions)
 	if err == nil {
 		err = beginReplay(files, cluster)
@@ -92,6 +96,20 @@ func (r *replayer) run(c *cobra.Command, paths []string) error {
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "%d of %s acked\n", r.acked, count(total, "record"))
 	return err
+}
+
+// open reads the progress of all files first: an earlier run may have produced a record from
+// another broker's file.
+func (r *replayer) open(paths []string) (files []*savedFile, _ error) {
+	r.seen = savedSet{}
+	for _, path := range paths {
+		f, err := openSaved(path, r.force, r.seen)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, f)
+	}
+	return files, nil
 }
 
 // unproduced counts the records that are not in seen, and the partitions that their topics need.
@@ -154,10 +172,8 @@ func (r *replayer) produce(ctx context.Context, f *savedFile) error {
 		if end = at; !r.seen.add(s) {
 			return nil
 		}
-		next := &kgo.Record{Topic: s.Topic, Partition: s.Partition, Key: s.Key, Value: s.Value, Timestamp: time.UnixMilli(s.Timestamp)}
 		bytes := len(s.Key) + len(s.Value) + record.HeaderBytes
 		for _, h := range s.Headers {
-			next.Headers = append(next.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 			bytes += len(h.Key) + len(h.Value)
 		}
 		// One partition at a time, so that a failure leaves one place from which to continue.
@@ -167,7 +183,7 @@ func (r *replayer) produce(ctx context.Context, f *savedFile) error {
 			}
 			pending, size = nil, 0
 		}
-		pending, size = append(pending, pendingRecord{next, at}), size+bytes
+		pending, size = append(pending, pendingRecord{s, at}), size+bytes
 		return nil
 	})
 	if err == nil && len(pending) > 0 {
@@ -178,35 +194,4 @@ func (r *replayer) produce(ctx context.Context, f *savedFile) error {
 	}
 	// The last lines may have been produced from other files.
 	return f.save(end)
-}
-
-// pendingRecord is a record, and the position behind its line.
-type pendingRecord struct {
-	*kgo.Record
-	at savedPosition
-}
-
-// send produces records of one partition, and saves how far they are acked without a gap.
-func (r *replayer) send(ctx context.Context, f *savedFile, pending []pendingRecord) (failed error) {
-	ctx, stop := context.WithTimeout(ctx, r.timeout)
-	defer stop()
-	records := make([]*kgo.Record, len(pending))
-	for i, p := range pending {
-		records[i] = p.Record
-	}
-	errs := map[*kgo.Record]error{} // results come in any order
-	for _, res := range r.client.ProduceSync(ctx, records...) {
-		errs[res.Record] = res.Err
-	}
-	acked := f.progress.savedPosition
-	for _, p := range pending {
-		if err := errs[p.Record]; err != nil {
-			failed = fmt.Errorf("produce line %d of %s to %s-%d: %w; remove the cause and run the same command again, which continues at this line",
-				p.at.Lines, f.path, p.Topic, p.Partition, err)
-			break
-		}
-		acked = p.at
-		r.acked++
-	}
-	return errors.Join(failed, f.save(acked))
 }

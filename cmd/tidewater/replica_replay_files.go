@@ -32,6 +32,8 @@ type replayProgress struct {
 	Version int    `json:"version"`
 	Cluster string `json:"cluster_id"`
 	savedPosition
+	// Sent is the batch under way, nil for none.
+	Sent *sentBatch `json:"sent,omitempty"`
 }
 
 // savedPosition is the place behind the first lines of a file. The checksum covers only those
@@ -72,9 +74,8 @@ func openSaved(path string, force bool, acked savedSet) (*savedFile, error) {
 // beginReplay checks that earlier runs went to the same cluster, and that progress can be saved.
 func beginReplay(files []*savedFile, cluster string) error {
 	for _, f := range files {
-		if f.progress.Lines > 0 && f.progress.Cluster != cluster {
-			return fmt.Errorf("an earlier run has produced %s to cluster %s, and this is cluster %s: correct --brokers, or add --force to produce all records here",
-				f.path, f.progress.Cluster, cluster)
+		if err := f.checkCluster(cluster); err != nil {
+			return err
 		}
 	}
 	for _, f := range files {
@@ -82,6 +83,15 @@ func beginReplay(files []*savedFile, cluster string) error {
 		if err := f.save(f.progress.savedPosition); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// checkCluster fails if an earlier run has produced the file to another cluster.
+func (f *savedFile) checkCluster(cluster string) error {
+	if (f.progress.Lines > 0 || f.progress.Sent != nil) && f.progress.Cluster != cluster {
+		return fmt.Errorf("an earlier run has produced %s to cluster %s, and this is cluster %s: correct --brokers, or add --force to produce all records here",
+			f.path, f.progress.Cluster, cluster)
 	}
 	return nil
 }
