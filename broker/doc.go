@@ -41,6 +41,7 @@
 //	tables.go     tables: the Iceberg catalog, and the tables of topics
 //	registry.go   registry: the schema registry
 //	replica.go    mirror: a read replica
+//	promote*.go   mirror, offline: a promote, and how the replica's other brokers join
 //	offline.go    offline: restore and recovery, and what the next start completes of them
 //	rehearsal.go  what a broker on a rehearsed restore does not do
 //	drill.go      drill: the throw-away cluster of a restore drill
