@@ -45,6 +45,7 @@ func (b *Broker) adminCluster() *admin.Cluster {
 		return nil
 	}
 	c := &admin.Cluster{Node: b.cfg.NodeID, Controller: b.controller, Observer: b.observer(), Problems: b.problems(), Promotion: adminPromotion(b)}
+	c.TopicJobs = adminTopicJobs(b)
 	if b.tables != nil {
 		c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain
 	}

@@ -26,6 +26,7 @@ import (
 	"tidewater/broker/datadir"
 	"tidewater/broker/kafka"
 	"tidewater/broker/mirror"
+	"tidewater/broker/mount"
 	"tidewater/broker/moving"
 	"tidewater/broker/multiraft"
 	"tidewater/broker/offline"
@@ -94,6 +95,7 @@ type Broker struct {
 	tables       *tables.Tables // nil without a bucket or on a replica
 	replica      *mirror.Mirror // nil but on a read replica
 	roles        *mirror.Roles  // nil in a cluster of one
+	mounts       *mount.Service // nil unless the broker writes to a bucket
 	topics       *topics.Admin
 	// topicFollower updates tables, bucket and groups when topics change.
 	topicFollower *topics.Follower
@@ -178,7 +180,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	}
 	for _, open := range []func(context.Context) error{
 		b.openDisk, b.openAdmin, b.openNetwork, b.openMembership, b.openBucket, b.openRaft, b.openController, b.openTables, b.openPartitions,
-		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, b.openLoops, restoreOffsets(b, promoted), b.openServers,
+		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, openMounts(b), b.openLoops, restoreOffsets(b, promoted), b.openServers,
 	} {
 		if err := open(ctx); err != nil {
 			return nil, errors.Join(err, b.Close())
@@ -323,6 +325,7 @@ func (b *Broker) openPartitions(context.Context) error {
 		ScrubBytesPerSecond: b.cfg.ScrubBytesPerSecond, CompactionBytesPerSecond: b.cfg.CompactionBytesPerSecond,
 		Pin: b.pin, Restored: b.restored.Partition, Look: b.wakeController, Started: b.began, LeaderlessFor: b.cfg.leaderlessFor, Done: b.done, Log: b.log,
 	}
+	cfg.Mounted = mountedStarts(b)
 	if b.network != nil {
 		cfg.Network, cfg.Source = b.network, segmentSource{b.network}
 	}
@@ -333,7 +336,7 @@ func (b *Broker) openPartitions(context.Context) error {
 	// Without a leader of the controller, this view may be old. A replica that was removed since stops
 	// when its group tells it. One that was added is opened with the newer view.
 	err := b.parts.Sync(b.controller.View())
-	if errors.Is(err, replicas.ErrNotFresh) {
+	if errors.Is(err, replicas.ErrNotFresh) || errors.Is(err, replicas.ErrNoStart) {
 		b.log.Info("some partitions will open later", "reason", err)
 		return nil // the controller's loop tries them again
 	}

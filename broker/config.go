@@ -141,6 +141,8 @@ type Config struct {
 	ReplicaTopics []string
 	// EndAtDamage is for Restore: end a log before damaged records in a tail object.
 	EndAtDamage bool
+	// Restore is for Restore: which time and topics, and whether it only plans.
+	Restore offline.Scope
 	// TakeOver is for Restore: the lost cluster has stopped for good, even if it wrote a moment ago.
 	TakeOver bool
 	// WithoutPasswords is for Restore: continue if MetadataKeyFile lacks the key of the users'
@@ -174,6 +176,8 @@ type Config struct {
 	TailEvery time.Duration
 	// DeleteGrace is how long unreferenced objects stay in the bucket, by the store's clock.
 	DeleteGrace time.Duration
+	// RestoreWindow is how far back a restore can go; 0 is DeleteGrace.
+	RestoreWindow time.Duration
 
 	// BalanceAfter is how long the load of the brokers must be uneven before partitions move to balance
 	// it.
@@ -286,6 +290,7 @@ func (c *Config) Validate() error {
 	f.when(c.BalanceAfter < 0, "balance-after: %s: want 0 or more", c.BalanceAfter)
 	f.when(c.CompactionBytesPerSecond < 0, "compaction-bytes-per-second: %d: want 0 or more", c.CompactionBytesPerSecond)
 	f.when(c.TailEvery < 100*time.Millisecond, "tail-every: %s: want at least 100ms (each upload costs a PUT request)", c.TailEvery)
+	f.when(c.RestoreWindow != 0 && c.RestoreWindow < c.DeleteGrace, "restore-window: %s: want 0, or at least delete-grace (%s)", c.RestoreWindow, c.DeleteGrace)
 	f.when(c.DeleteGrace <= 0, "delete-grace: %s: want more than 0, so that readers can finish", c.DeleteGrace)
 	return errors.Join(f...)
 }

@@ -21,6 +21,7 @@ import (
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // Restore makes an empty data directory continue a cluster from its bucket; see offline.Restore.
@@ -51,7 +52,7 @@ func Restore(ctx context.Context, cfg Config, report func(*offline.RestoreReport
 		}
 	}
 	r := cfg.restoreConfig(store, id, slog.Default())
-	r.Report = report
+	r.Report, r.Scope, r.RewindTables = report, cfg.Restore, cfg.rewindTables
 	return offline.Restore(ctx, r)
 }
 
@@ -77,6 +78,23 @@ func (c *Config) fenceTables(ctx context.Context, store objstore.Store, l manife
 		return fmt.Errorf("bucket: %w", err)
 	}
 	return tables.TakeOver(ctx, &bucket, store, l, v.Topics())
+}
+
+// rewindTables is offline.RestoreConfig.RewindTables.
+func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *restore.Plan) ([]string, error) {
+	v, err := cluster.DecodeView(plan.Blob)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	bucket, err := objstore.Parse(c.Bucket)
+	if err != nil {
+		return nil, fmt.Errorf("bucket: %w", err)
+	}
+	r := tables.Rewind{Layout: plan.Layout, Source: plan.Source.Incarnation, Topics: v.Topics(), Ends: map[record.PartitionID]record.Offset{}}
+	for _, p := range plan.Partitions {
+		r.Ends[p.Dir.ID] = p.Fork
+	}
+	return r.SetAside(ctx, &bucket, store)
 }
 
 // Failback frees the data directories of a stopped broker whose cluster was replaced; see

@@ -23,6 +23,7 @@ type Cluster struct {
 	Observer   cluster.Observer // what this broker knows itself
 	Problems   *Problems
 	Promotion  Promotion
+	TopicJobs  *TopicJobs // nil if this broker does not write to a bucket
 	// ResolveTable carries out what a person chose for a table that stopped, and MaintainTable does a
 	// maintenance job. Both are nil if this broker writes no tables.
 	ResolveTable  func(ctx context.Context, table catalog.Ident, choice commit.Choice) error
@@ -68,6 +69,8 @@ func (cfg *Config) handleCluster(mux *http.ServeMux) {
 	handle("PUT /v1/topics/{name}/replicas", (*Cluster).setReplicas)
 	handle("PUT /v1/tables/{name}/choice", (*Cluster).resolveTable)
 	handle("PUT /v1/tables/{name}/job", (*Cluster).maintainTable)
+	handle("POST /v1/topic-jobs", (*Cluster).beginTopicJob)
+	handle("GET /v1/topic-jobs/{id}", (*Cluster).topicJob)
 	handle("GET /v1/promotion", func(c *Cluster, _ *http.Request) (any, error) { return c.Promotion.Status(), nil })
 	handle("PUT /v1/promotion", (*Cluster).beginPromotion)
 	handle("DELETE /v1/promotion", (*Cluster).cancelPromotion)

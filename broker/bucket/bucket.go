@@ -49,6 +49,8 @@ type Config struct {
 	Properties map[string]string
 	// TailEvery is the pause between two tail objects. DeleteGrace is how long retired objects stay.
 	TailEvery, DeleteGrace time.Duration
+	// RestoreWindow is how far back a restore can go, if that is longer than DeleteGrace.
+	RestoreWindow time.Duration
 	// Disk has the cache of bucket objects in CacheDir, with up to CacheBytes. FreeBytesMin of the
 	// disk are left alone. Memory is the broker's budget, of which the cache takes a share.
 	Disk                     disk.FS
@@ -103,6 +105,7 @@ type Bucket struct {
 	compaction compaction
 	handover   *Handover
 	lag        lag
+	deleted    deleted
 	metadata   metadata
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.
 	steps []*step
@@ -118,6 +121,9 @@ type archived struct {
 	topic string
 	p     *partition.Partition
 }
+
+// window returns the restore window.
+func (c *Config) window() time.Duration { return max(c.RestoreWindow, c.DeleteGrace) }
 
 // pacing delays the uploads of segments only a little, because the records of a busy partition
 // reach the bucket in segments and not in tail objects.
@@ -159,6 +165,7 @@ func (b *Bucket) upload(a archived) {
 	source := Source{a.p}
 	b.archives.Add(archive.Hosted{Source: source, Archive: archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: source, Name: b.Live()[0].String(), Grace: b.cfg.DeleteGrace, Limiter: &b.limiter,
+		Window: b.cfg.window(), Expired: func() record.Offset { return partition.Expired(a.p) },
 	})})
 }
 
@@ -261,5 +268,9 @@ var errNotConnected = errors.New("the bucket has not been reached yet")
 
 // MarkDeleted notes in the bucket that a topic was deleted. Its objects stay for DeleteGrace.
 func (b *Bucket) MarkDeleted(ctx context.Context, topic string, id record.TopicID) error {
-	return archive.MarkDeleted(ctx, b.cfg.Store, b.cfg.Layout, topic, id)
+	err := archive.MarkDeleted(ctx, b.cfg.Store, b.cfg.Layout, topic, id)
+	if err == nil && b.cfg.DeleteGrace >= saveGraceMin {
+		b.deleted.add(restore.Topic{Name: topic, ID: id}, b.cfg.Now())
+	}
+	return err
 }

@@ -140,6 +140,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), b.mergeSegments),
 		b.loop("housekeeper", keepEvery, keepHouse),
 		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, saveMetadata) }),
+		b.loop("deleted topics", keepEvery, b.saveDeleted),
 		b.scrub,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })
@@ -185,6 +186,7 @@ func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
 			l := b.cfg.Controller().Leadership()
 			return record.LeaderEpoch(l.Term), l.Leading && l.Ready
 		},
+		Window: b.cfg.window(), Start: b.Start,
 		State: b.cfg.State, Ends: b.cutEnds, Live: b.Live,
 		Gone:     func(node int32) bool { return b.cfg.Controller().View().Broker(node) == nil },
 		Untiered: b.untiered, Readable: cluster.ReadableSecrets, MetadataGrace: b.cfg.DeleteGrace,

@@ -133,6 +133,9 @@ func (d *DeleteTopic) apply(s *state) (any, error) {
 	gone.Name, gone.Partitions = t.Name, int32(len(t.Partitions))
 	s.putTopic(t.ID, nil)
 	deletionTable.put(s, t.ID, &gone)
+	if s.v.mounts[t.ID] != nil {
+		mountTable.remove(s, t.ID)
+	}
 	if gone.KeepTable && gone.Namespace != "" {
 		keptTableTable.put(s, t.ID, &KeptTable{Topic: t.ID, Name: t.Name, Namespace: gone.Namespace, DeletedMs: gone.DeletedMs})
 	}

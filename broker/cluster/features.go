@@ -65,6 +65,8 @@ const (
 	LevelTieredCompaction uint32 = 8
 	// LevelBucketMove: brokers follow the steps of a bucket move.
 	LevelBucketMove uint32 = 8
+	// levelMounts: topics may begin with records in the bucket, and may be closed for an unmount.
+	levelMounts uint32 = 8
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

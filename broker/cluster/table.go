@@ -28,6 +28,7 @@ type entities struct {
 	quotas        map[quota.Entity]quota.Limits
 	resources     map[Resource]ResourceConfig
 	delegations   map[string]*auth.Delegation // by id
+	mounts        map[record.TopicID]*Mount
 }
 
 var tables = []anyTable{
@@ -43,6 +44,7 @@ var tables = []anyTable{
 	&quotaTable,
 	&resourceTable,
 	&delegationTable,
+	&mountTable,
 	&secretValue,
 	&loginValue,
 }

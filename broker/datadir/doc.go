@@ -30,4 +30,6 @@ const (
 	SpoolDir = "spool"
 	// RehearsalDir has what a rehearsed restore would have written to the bucket.
 	RehearsalDir = "rehearsal"
+	// CopyingDir has the files of restores of single topics while they run.
+	CopyingDir = "copying"
 )

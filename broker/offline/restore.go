@@ -29,6 +29,7 @@ type RestoreReport struct {
 	ClusterID   string
 	Incarnation uint32 // the new one
 	Source      uint32 // the one that was continued
+	// The totals count the topics of users, not those of groups, transactions and schemas.
 	Topics      int
 	Partitions  int
 	Records     int64 // offsets from the logs' starts to their ends
@@ -52,6 +53,18 @@ type RestoreReport struct {
 	// Forgotten is up to when committed transactions may lack records that Cut does not name; zero for
 	// none.
 	Forgotten time.Time
+
+	// Logs are the partitions that the totals count.
+	Logs []LogReport
+	// At is the time of the restore point, zero unless Scope.At is set. Missing is what the logs had
+	// then and lack now. SetAside are the new names of tables that have later rows.
+	At       time.Time
+	Missing  []MissingRecords
+	SetAside []string
+	// Omitted are topics that the old cluster had last, and that the restored one does not have.
+	Omitted []string
+	// Unmounted are topics that the cluster had at that time, and has unmounted since.
+	Unmounted []string
 }
 
 // LateBroker is a broker that had not reached the bucket for long before the loss.
@@ -93,6 +106,9 @@ type RestoreConfig struct {
 	Topics func(metadata []byte) ([]restore.Topic, error)
 	// FenceTables stops the old cluster from committing to its tables.
 	FenceTables func(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error
+	// RewindTables renames the tables that are ahead of logs which were restored to a past time.
+	RewindTables func(ctx context.Context, store objstore.Store, plan *restore.Plan) (renamed []string, err error)
+	Scope        Scope
 	// CacheBytes bounds the disk cache of chunks that the restore reads.
 	CacheBytes int64
 	// Report gets the report before the data directory is complete; nil is allowed. A restore that is
@@ -126,6 +142,12 @@ const progressEvery = 10 * time.Second
 // Therefore Restore fails if the old cluster may still run, unless the caller knows better
 // (TakeOver), and a rehearsal leaves the bucket as it is.
 func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
+	if cfg.Scope.DryRun {
+		return dryRun(ctx, cfg)
+	}
+	if cfg.Scope.Partial() && !cfg.Scope.Confirmed && !cfg.Rehearse {
+		return nil, ErrUnconfirmed
+	}
 	dir := cfg.Dirs.First
 	local, err := disk.NewOS(dir, slog.Default())
 	if err != nil {
@@ -173,7 +195,7 @@ func onlyRestored(dir string) error {
 			continue // no broker uses these files
 		}
 		name, _, _ := strings.Cut(e.Name(), ".new-") // a file that datadir.WriteFile was writing
-		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.RehearsalDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
+		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.CopyingDir, datadir.RehearsalDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): a restore needs an empty directory", dir, e.Name())
 		}
 	}
@@ -191,6 +213,9 @@ type restorer struct {
 	locked []string
 	// overlay is the store of a rehearsal, else nil.
 	overlay *objstore.Overlay
+	// These go into the RestoreReport.
+	at                           time.Time
+	setAside, omitted, unmounted []string
 }
 
 // find reads the bucket and takes the new incarnation.
@@ -213,6 +238,9 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote
 	}
+	if err := r.scope(ctx, source, &c); err != nil {
+		return nil, err
+	}
 	last := time.Now()
 	c.Progress = func(done, all int) {
 		if time.Since(last) >= progressEvery {
@@ -227,7 +255,8 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		}
 		return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(topic string, number int32) bool {
 			t := v.TopicByName(topic)
-			return t != nil && int(number) < len(t.Partitions)
+			// What a partial restore leaves out is not lost.
+			return t != nil && int(number) < len(t.Partitions) || r.cfg.Scope.Partial()
 		}}, nil
 	}})
 }
@@ -265,18 +294,14 @@ func (r *restorer) save(found *restored.Cluster) (*RestoreReport, error) {
 
 func (r *restorer) report(c *restored.Cluster) *RestoreReport {
 	found := c.Plan
-	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Partitions: len(found.Partitions), Empty: r.empty, NewPasswords: r.locked}
-	topics := map[record.TopicID]bool{}
+	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
+	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
 	for _, p := range found.Partitions {
-		topics[p.Dir.ID.Topic] = true
-		out.Records += int64(p.End - p.LogStart)
-		out.TailRecords += p.TailRecords
-		out.TailBytes += p.TailBytes
+		out.addLog(&p)
 		if p.Behind > 0 {
 			out.LeftOut = append(out.LeftOut, LeftOut{p.Dir.Topic, p.Dir.ID.Partition, p.End, p.Behind})
 		}
 	}
-	out.Topics = len(topics)
 	if found.NewestTail > 0 {
 		out.NewestTail = time.UnixMilli(found.NewestTail)
 	}

@@ -67,3 +67,24 @@ func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, n
 	out.Snapshot, out.Producers = encodeSnapshot(id, next, &s), s.states()
 	return &out, nil
 }
+
+// Outcome reports whether a control batch commits its transaction, and when that began, in ms since
+// the Unix epoch; 0 if the marker does not say.
+func Outcome(b record.Batch) (commit bool, began int64, err error) {
+	m, err := parseMarker(b)
+	return m.commit, m.began, err
+}
+
+// WithoutProducers returns a snapshot that has the aborted transactions of the given one, and no
+// producers. It fails if a transaction is open.
+func WithoutProducers(snapshot []byte) ([]byte, error) {
+	id, next, s, err := decodeSnapshot(snapshot)
+	if err != nil {
+		return nil, fmt.Errorf("read producer snapshot: %w", err)
+	}
+	if len(s.txns.undecided) > 0 {
+		return nil, fmt.Errorf("the log has an open transaction from offset %d", s.txns.undecided[0].first)
+	}
+	s.byID = nil
+	return encodeSnapshot(id, next, &s), nil
+}

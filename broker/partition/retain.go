@@ -45,10 +45,24 @@ func (p *Partition) Retain(ctx context.Context) error {
 // proposeLogStart moves the log start as far as retention requires.
 func (p *Partition) proposeLogStart(ctx context.Context, s *topicconfig.Settings) error {
 	target, err := p.retentionTarget(ctx, s)
-	if err == nil {
-		p.moveLogStart(target)
+	if err != nil {
+		return err
 	}
-	return err
+	p.mu.Lock()
+	if target > p.marks.logStart {
+		p.expired = target
+	}
+	p.mu.Unlock()
+	p.moveLogStart(target)
+	return nil
+}
+
+// Expired returns the offset below which retention on this replica has given up the records of p.
+// If the log starts above it, a client may have deleted the rest.
+func Expired(p *Partition) record.Offset {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.expired
 }
 
 // moveLogStart proposes a log start, unless one at least as high was proposed before. It does not

@@ -62,6 +62,8 @@ type Config struct {
 	Pin func(record.PartitionID) (record.Offset, bool)
 	// Restored returns what a partition begins with after a restore, nil for all others.
 	Restored func(record.PartitionID) *partition.Restored
+	// Mounted reads from the bucket what a partition of a mounted topic begins with.
+	Mounted func(topic string, id record.PartitionID) (*partition.Restored, error)
 	// Look is called when Sync has to run although the view has not changed.
 	Look func()
 	// Started is when the broker began to start. LeaderlessFor is for tests (0: leaderlessFor).

@@ -81,6 +81,7 @@ type absent struct {
 	id       uint64
 	settings topicconfig.Settings // of the topic
 	version  uint64               // of the properties that they come from
+	mounted  bool                 // the partition begins with records in the bucket
 }
 
 // compare compares one partition with the view. It removes a replica that was reassigned, and
@@ -122,7 +123,8 @@ func (ps *Set) compare(v *cluster.View, t *cluster.Topic, number int32, s topicc
 		// Not ours, or the folder that it would get is still in use.
 		return r, false, nil
 	}
-	return absent{topic: t, number: number, id: held.ID, settings: s, version: v.PropertiesVersion(t, ps.cfg.Node)}, true, nil
+	return absent{topic: t, number: number, id: held.ID, settings: s, version: v.PropertiesVersion(t, ps.cfg.Node),
+		mounted: number < v.Mount(t.ID).FromBucket}, true, nil
 }
 
 // ErrNotFresh: replicas that may found their Raft groups wait until the controller answers.
@@ -258,6 +260,10 @@ func (ps *Set) place(id record.PartitionID, folder string) (*Dir, error) {
 func (ps *Set) openFiles(r *absent) (*opening, error) {
 	t, id := r.topic, record.PartitionID{Topic: r.topic.ID, Partition: r.number}
 	folder := fmt.Sprintf("%s/%s-%d~%s", datadir.PartitionsDir, t.Name, id.Partition, id.Topic)
+	first, err := ps.first(r, id)
+	if err != nil {
+		return nil, err
+	}
 	d, err := ps.place(id, folder)
 	if err != nil {
 		return nil, fmt.Errorf("open partition %s-%d: %w", t.Name, id.Partition, err)
@@ -272,7 +278,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		// h.Partition is set below. Nothing calls Pending before the group has started.
 		Pending:  func() { d.pending.add(h) },
-		Restored: ps.cfg.Restored(id),
+		Restored: first, Closed: func() bool { return ps.view().Mount(id.Topic).ClosedAt > 0 },
 	}
 	if g, ok := d.Host.Recovered(id); ok {
 		// The journal has the group. Its mark says how far the segments go; the start replays the
@@ -300,6 +306,13 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		return nil, fmt.Errorf("open partition %s-%d: %w", t.Name, id.Partition, err)
 	}
 	h.Partition = p
+	return &opening{h, groupOf(ps, r, p, first)}, nil
+}
+
+// groupOf returns the configuration of a replica's Raft group. first is what the partition begins
+// with, or nil.
+func groupOf(ps *Set, r *absent, p *partition.Partition, first *partition.Restored) multiraft.GroupConfig {
+	t, id := r.topic, p.ID()
 	// Clients know terms as leader epochs and ignore older ones. So the terms of a new group begin
 	// above the last epoch that is known to the controller or, after a restore, to the bucket.
 	group := multiraft.GroupConfig{
@@ -315,10 +328,10 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		// not vote before.
 		group.Origin = multiraft.Joining
 	}
-	if cfg.Restored != nil {
-		group.FloorTerm = max(group.FloorTerm, cfg.Restored.FloorTerm)
+	if first != nil {
+		group.FloorTerm = max(group.FloorTerm, first.FloorTerm)
 	}
-	return &opening{h, group}, nil
+	return group
 }
 
 // LedBytes returns the bytes on this broker's disks of each partition that it leads.

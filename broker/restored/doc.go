@@ -18,5 +18,8 @@
 // elsewhere, so no reader can see a part of it. Records that clients or retention deleted are not
 // lost.
 //
+// A restore to a past time first moves the ends of logs up, so that committed transactions are
+// whole (extend.go).
+//
 // There is no loop and no lock. A restore that dies on the way starts again from the beginning.
 package restored

@@ -46,6 +46,8 @@ type Fault struct {
 	Unreported bool
 	// Forgotten keeps back what a restore that died did not find.
 	Forgotten bool
+	// Unextended ends the logs exactly at a restore point.
+	Unextended bool
 }
 
 // Cluster is a restored cluster.
@@ -61,7 +63,7 @@ type Cluster struct {
 // Run restores from the bucket.
 func Run(ctx context.Context, cfg Config) (*Cluster, error) {
 	r := &restorer{Config: cfg, replayed: map[record.PartitionID]*partition.Replayed{}}
-	r.Restore.Markers, r.Restore.ForgetLosses = r.markers, cfg.Fault.Forgotten
+	r.Restore.Markers, r.Restore.Extend, r.Restore.ForgetLosses = r.markers, r.extend, cfg.Fault.Forgotten
 	plan, err := restore.Run(ctx, r.Restore)
 	if err != nil {
 		return nil, err
@@ -89,6 +91,14 @@ type restorer struct {
 	replayed map[record.PartitionID]*partition.Replayed
 	// forgotten is Cluster.Forgotten.
 	forgotten int64
+	// whole are the parts of committed transactions that extend has found complete.
+	whole map[part]bool
+}
+
+// part is what a producer wrote to a partition.
+type part struct {
+	txn.Place
+	producer int64
 }
 
 func (r *restorer) log(p *restore.Partition) *remote.Partition {
@@ -118,10 +128,31 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 	if err != nil {
 		return nil, nil, err
 	}
+	logs, of, err := r.logs(ctx, plan)
+	if err != nil {
+		return nil, nil, err
+	}
+	if r.KeepOpen {
+		return nil, nil, r.saveFork(ctx, plan, logs, nil)
+	}
+	past, err := r.past(ctx, plan, logs, metadata)
+	if err != nil {
+		return nil, nil, err
+	}
+	ends, cut := past.Ends()
+	if err := r.saveFork(ctx, plan, logs, ends); err != nil {
+		return nil, nil, err
+	}
+	return r.lacking(ends, cut, metadata.Dated, of)
+}
+
+// logs returns what each log says about transactions, and its partition. It replays only logs whose
+// state is not known yet.
+func (r *restorer) logs(ctx context.Context, plan *restore.Plan) (logs map[txn.Place]txn.Log, of map[txn.Place]*restore.Partition, err error) {
 	if err := r.replayAll(ctx, plan); err != nil {
 		return nil, nil, err
 	}
-	logs, of := map[txn.Place]txn.Log{}, map[txn.Place]*restore.Partition{}
+	logs, of = map[txn.Place]txn.Log{}, map[txn.Place]*restore.Partition{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		found := r.replayed[p.Dir.ID]
@@ -133,14 +164,16 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 		of[at] = p
 		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers}
 	}
-	if r.KeepOpen {
-		return nil, nil, r.saveFork(ctx, plan, logs, nil)
-	}
+	return logs, of, nil
+}
+
+// past collects all that the logs say about the outcomes of transactions.
+func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, metadata Metadata) (*txn.Past, error) {
 	// A cluster that never ran has no tail.
 	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created), metadata.Dated)
 	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
 	if err := r.readDecisions(ctx, plan, past); err != nil {
-		return nil, nil, fmt.Errorf("read the state of transactions: %w", err)
+		return nil, fmt.Errorf("read the state of transactions: %w", err)
 	}
 	r.forgotten = past.Forgotten()
 	sought := map[txn.Place][]txn.Sought{}
@@ -153,25 +186,17 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 		p := &plan.Partitions[i]
 		if list := sought[txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}]; len(list) > 0 {
 			if err := r.unlessLost(r.older(ctx, p, list, past.See)); err != nil {
-				return nil, nil, fmt.Errorf("look for the ends of transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
+				return nil, fmt.Errorf("look for the ends of transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
 			}
 		}
 	}
-	ends, cut := past.Ends()
-	if err := r.saveFork(ctx, plan, logs, ends); err != nil {
-		return nil, nil, err
-	}
-	return r.lacking(ends, cut, metadata.Dated, of)
+	return past, nil
 }
 
 // saveFork stores where the restored logs end, before they get the markers in ends.
 func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, ends []txn.End) error {
 	if !r.SaveFork {
 		return nil
-	}
-	type part struct {
-		txn.Place
-		producer int64
 	}
 	committed := map[part]bool{}
 	for _, x := range ends {
@@ -181,7 +206,7 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 	for i := range plan.Partitions {
 		d := plan.Partitions[i].Dir
 		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}
-		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
+		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, Start: plan.Partitions[i].LogStart, End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
 		for _, x := range logs[at].Producers {
 			if x.TxnStart >= 0 && !committed[part{at, x.ID}] {
 				p.Open[x.ID] = x.TxnStart
@@ -223,6 +248,9 @@ func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, dated bool, of map[txn
 	}
 	var lost []manifest.LostPart
 	for _, x := range cut {
+		if r.whole[part{x.Place, x.ProducerID}] {
+			continue
+		}
 		lost = append(lost, manifest.LostPart{Topic: x.Topic, Partition: x.Partition, ProducerID: x.ProducerID, First: x.First, Missing: x.Missing})
 	}
 	return markers, lost, nil

@@ -68,6 +68,9 @@ var (
 	// GroupOffsets asks a broker of a read replica for the committed offsets in a partition of
 	// __consumer_offsets that it leads. Both messages are JSON.
 	GroupOffsets = Call[[]byte, []byte]{0x69, raw, raw}
+	// Closed asks whether a broker has closed a topic for its unmount, and where the logs that it leads
+	// end. Request and answer are JSON (package broker/mount).
+	Closed = Call[[]byte, []byte]{0x5d, raw, raw}
 )
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.

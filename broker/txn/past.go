@@ -31,3 +31,14 @@ func (c *Coordinator) Past() (left bool) {
 	})
 	return left
 }
+
+// NewestCommit returns when the newest transaction of a producer began that is known as committed
+// and may have written to a partition, in ms since the Unix epoch; 0 if that is not known.
+func (p *Past) NewestCommit(at Place, producer int64) (began int64) {
+	for _, d := range p.history(producer) {
+		if d.outcome == committed && d.wrote.may(at) {
+			began = max(began, d.began)
+		}
+	}
+	return began
+}

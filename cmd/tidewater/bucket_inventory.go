@@ -21,8 +21,10 @@ func bucketInventoryCommand() *cobra.Command {
 		Long: `Count the objects and bytes of a cluster in its bucket, by topic and kind. With --prices, also
 show what storing them costs per month. The command only reads the bucket, and needs no broker.
 
-Kinds: log, table, tails (the newest records of all topics), metadata, deleting (waits for its
-grace period), unused (neither read nor deleted by the cluster), other (not from Tidewater).`,
+Kinds: log, table, tails (the newest records of all topics), metadata, history (restore
+points), deleting (waits for its grace period or the end of the restore window), unmounted
+(belongs to the cluster that mounts the topic), unused (neither read nor deleted by the cluster),
+other (not from Tidewater).`,
 		Example: `  printf 'currency: USD\nper-gib-month: 0.023\n' > prices.yaml
   tidewater bucket inventory --bucket 's3://logs?region=eu-west-1' --prices prices.yaml`,
 	}

@@ -91,6 +91,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.DurationVar(&c.BalanceAfter, "balance-after", c.BalanceAfter, "how long the load must be uneven before partitions move to even it out")
 	_ = f.MarkHidden("balance-after") // only tests are in such a hurry
 	f.DurationVar(&c.TailEvery, "tail-every", c.TailEvery, "interval between uploads of the newest records to the bucket; a restore can lose this much")
+	f.DurationVar(&c.RestoreWindow, "restore-window", c.RestoreWindow, "how far back 'restore --at' can go; segments that retention removes stay in the bucket this long; 0 uses delete-grace")
 	f.DurationVar(&c.DeleteGrace, "delete-grace", c.DeleteGrace, "how long unreferenced objects stay in the bucket before they are deleted")
 }
 

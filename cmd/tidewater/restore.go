@@ -23,6 +23,12 @@ The restored cluster fences the old one for good: if the old cluster still runs,
 topics reject new records. Therefore the command fails if a cluster wrote to the bucket within
 the last minute. If you know that its brokers are gone, add --take-over.
 
+To see what a restore would bring back, use --dry-run: it prints the plan and writes nothing.
+
+To go back to a past time, use --at; to restore only some topics, --topics. Both print the plan
+and stop, unless you add --confirm. To get a copy of a topic in a cluster that keeps running,
+use 'tidewater topic restore' instead.
+
 To practise a recovery, use --rehearse: it writes nothing to the bucket, and the old cluster
 keeps running. A broker that you start on the directory only serves reads.
 
@@ -34,11 +40,13 @@ func restoreCommand() *cobra.Command {
 	cfg := broker.Default()
 	var file string
 	var drill *drillFlags
+	var readScope func(drill bool) error
 	c := &cobra.Command{
 		Use:   "restore --data-dir DIR --bucket URL",
 		Short: "Restore a cluster from its bucket into an empty data directory",
 		Long:  restoreHelp,
 		Example: `  tidewater restore --data-dir /var/lib/tidewater --bucket 's3://logs?region=eu-west-1'
+  tidewater restore --at 2026-03-01T14:05:00Z --dry-run --bucket 's3://logs?region=eu-west-1'
   tidewater restore --drill --bucket 's3://logs?region=eu-west-1' --report-dir reports
 
   Restore the cluster of a 'tidewater dev' into a new directory:
@@ -54,6 +62,9 @@ func restoreCommand() *cobra.Command {
 			if err := drill.validate(c, &cfg); err != nil {
 				return usageError{err}
 			}
+			if err := readScope(drill.on); err != nil {
+				return err
+			}
 			if drill.on {
 				return drill.run(c, cfg)
 			}
@@ -62,6 +73,9 @@ func restoreCommand() *cobra.Command {
 			}
 			if err := errors.Join(needBucket(cfg), cfg.Validate()); err != nil {
 				return usageError{err}
+			}
+			if s := &cfg.Restore; s.DryRun || s.Partial() && !s.Confirmed && !cfg.Rehearse {
+				return printPlan(c, cfg)
 			}
 			begin := time.Now()
 			_, err := broker.Restore(c.Context(), cfg, func(report *offline.RestoreReport) error {
@@ -82,9 +96,9 @@ func restoreCommand() *cobra.Command {
 	c.Flags().BoolVar(&cfg.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
 	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false, "restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
 	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
-	drill = addDrillFlags(c)
+	drill, readScope = addDrillFlags(c), addScopeFlags(c, &cfg.Restore)
 	hideFlags(c, "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
-		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "replica")
+		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
 	return c
 }
 
@@ -110,12 +124,21 @@ func printRestore(c *cobra.Command, report *offline.RestoreReport, took time.Dur
 		return err
 	}
 	last := "never"
-	if !report.NewestTail.IsZero() {
+	if !report.At.IsZero() {
+		last = "-" // the restore point is printed instead
+	} else if !report.NewestTail.IsZero() {
 		last = report.NewestTail.UTC().Format(time.RFC3339Nano)
 	}
 	if err := r.add(report.ClusterID, report.Incarnation, report.Topics, report.Partitions, report.Records, report.TailRecords, last, took.Milliseconds()); err != nil {
 		return err
 	}
+	printRestoreNotes(c, report)
+	return r.flush()
+}
+
+// printRestoreNotes prints what a restore does not bring back.
+func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
+	printScopeNotes(c, report)
 	if len(report.Empty) > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "topics that are not tiered come back empty: %s\n", strings.Join(report.Empty, ", "))
 	}
@@ -147,5 +170,4 @@ func printRestore(c *cobra.Command, report *offline.RestoreReport, took time.Dur
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: a committed transaction of producer %d may lack records: %s\n", x.Topic, x.Partition, x.ProducerID, part)
 	}
-	return r.flush()
 }

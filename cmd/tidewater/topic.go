@@ -25,7 +25,7 @@ func topicCommand() *cobra.Command {
 		Short: "Create, list, describe, change and delete topics",
 	}
 	addBrokers(c)
-	c.AddCommand(topicCreate(), topicList(), topicDescribe(), topicAlter(), topicAddPartitions(), topicTrim(), topicDelete())
+	c.AddCommand(topicCreate(), topicList(), topicDescribe(), topicAlter(), topicAddPartitions(), topicTrim(), topicDelete(), topicRestore(), topicUnmount(), topicMount())
 	return c
 }
 

@@ -54,6 +54,10 @@ type HousekeeperConfig struct {
 	// metadata with such a blob is deleted MetadataGrace after it was written. nil: none has.
 	Readable      func(blob []byte) bool
 	MetadataGrace time.Duration
+	// Window is how long restore points are kept; with 0 none are written. Start returns the log start
+	// that the bucket has stored for a partition.
+	Window time.Duration
+	Start  func(record.PartitionID) record.Offset
 	// TailGrace: see TailsConfig.Grace. 0 is one minute.
 	TailGrace time.Duration
 	// CleanupEvery is the pause between two cleanups. 0 is 30 s.
@@ -90,6 +94,7 @@ type Housekeeper struct {
 	readableAt time.Time
 	// reapRefused is when the bucket refused to delete the objects of a deleted topic.
 	reapRefused time.Time
+	history     history
 }
 
 // NewHousekeeper returns a Housekeeper that has read nothing.
@@ -127,6 +132,9 @@ func (k *Housekeeper) RunOnce(ctx context.Context) error {
 	if err := k.writeCut(ctx); err != nil {
 		return err
 	}
+	if err := k.writePoint(ctx); err != nil {
+		return err
+	}
 	if now := k.cfg.Now(); now.Sub(k.cleanedUp) >= k.cfg.CleanupEvery {
 		k.cleanedUp = now
 		return k.cleanUp(ctx)
@@ -146,7 +154,7 @@ func (k *Housekeeper) load(ctx context.Context, epoch record.LeaderEpoch) error 
 	if err != nil && !errors.Is(err, objstore.ErrNotFound) {
 		return err
 	}
-	k.meta, k.cut = manifest.Metadata{}, manifest.Cut{}
+	k.meta, k.cut, k.history.last = manifest.Metadata{}, manifest.Cut{}, nil
 	if meta != nil {
 		k.meta = *meta
 	}
@@ -305,7 +313,7 @@ func (k *Housekeeper) cleanUp(ctx context.Context) error {
 	if err := k.dropReadable(ctx); err != nil {
 		faults = append(faults, err)
 	}
-	return errors.Join(faults...)
+	return errors.Join(append(faults, k.expireHistory(ctx))...)
 }
 
 // over reports whether no broker will write to a series that is not known to be live.

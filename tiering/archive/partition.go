@@ -57,6 +57,10 @@ type Config struct {
 	// Grace is how long a retired object is kept, by the store's clock. 0 is 10 minutes: longer than
 	// any read by a read replica takes.
 	Grace time.Duration
+	// Window is the restore window. If it is longer than Grace, objects that retention has retired stay
+	// that long. Expired then returns the offset below which retention has given up the records.
+	Window  time.Duration
+	Expired func() record.Offset
 	// KeepManifests: see manifest.WriterConfig.
 	KeepManifests uint64
 	// Limiter is shared by all partitions of the broker; nil limits nothing.

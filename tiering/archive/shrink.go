@@ -18,6 +18,7 @@ func (p *Partition) shrinks(m *manifest.Manifest, logStart record.Offset) bool {
 
 // shrink applies the log start to next and spills old entries to a page.
 func (p *Partition) shrink(ctx context.Context, next *manifest.Manifest, logStart record.Offset, now int64) (changed bool, err error) {
+	defer p.keepExpired(next, len(next.Retired))
 	changed = next.Trim(logStart, now)
 	for {
 		page, ok := next.OldPage()

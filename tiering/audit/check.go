@@ -260,6 +260,10 @@ func (c *checker) checkFolder(ctx context.Context, prefix, name string, id recor
 	if deleted, err := archive.MarkedDeleted(ctx, c.Store, c.layout, name, id); err != nil || deleted {
 		return err
 	}
+	// The objects of an unmounted topic belong to the cluster that mounts it.
+	if unmounted, err := c.exists(ctx, c.layout.Offer(name, id)); err != nil || unmounted {
+		return err
+	}
 	var objects, bytes int64
 	young := false
 	err := each(ctx, c.Store, prefix, func(o objstore.Info) error {

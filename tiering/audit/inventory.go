@@ -27,8 +27,13 @@ const (
 	Tails Kind = "tails"
 	// Metadata are the cluster's own objects, and those of the catalog.
 	Metadata Kind = "metadata"
+	// History are the restore points, and the cluster metadata that they name.
+	History Kind = "history"
 	// Deleting are retired objects and those of deleted topics, which wait for their grace period.
 	Deleting Kind = "deleting"
+	// Unmounted are the objects of topics that the cluster has unmounted. They belong to the cluster
+	// that mounts the topic.
+	Unmounted Kind = "unmounted"
 	// Unused are objects that the cluster neither reads nor deletes: those of topics that it does not
 	// have or tier, and the manifests, tails and metadata of other incarnations.
 	Unused Kind = "unused"
@@ -54,6 +59,8 @@ type inventory struct {
 	tiered  map[record.TopicID]string // names
 	deleted map[record.TopicID]bool   // marked in the bucket
 	tables  map[string]record.TopicID // by folder
+	// unmounted are the topics with an offer.
+	unmounted map[record.TopicID]bool
 
 	// The list is sorted, so the objects of a partition or a series follow each other. folder is the
 	// current one. retired are its retired keys, and liveTail is the key of its first tail object that
@@ -81,7 +88,7 @@ func Inventory(ctx context.Context, cfg Config, prices Prices) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	order := []Kind{Log, Table, Tails, Metadata, Deleting, Unused, Other}
+	order := []Kind{Log, Table, Tails, Metadata, History, Deleting, Unmounted, Unused, Other}
 	return slices.SortedFunc(maps.Values(rows), func(a, b Row) int {
 		// '~' is above every character of a topic's name.
 		return cmp.Or(cmp.Compare(cmp.Or(a.Topic, "~"), cmp.Or(b.Topic, "~")), cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind)))
@@ -106,6 +113,18 @@ func (v *inventory) load(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	v.unmounted = map[record.TopicID]bool{}
+	offers := v.layout.UnmountedPrefix()
+	err = each(ctx, v.Store, offers, func(o objstore.Info) error {
+		folder, _, _ := strings.Cut(o.Key[len(offers):], "/")
+		if _, id, ok := parseTopicFolder(folder); ok {
+			v.unmounted[id] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
 	marks := v.layout.Prefix() + "deleted/"
 	return each(ctx, v.Store, marks, func(o objstore.Info) error {
 		if _, id, ok := parseTopicFolder(o.Key[len(marks):]); ok {
@@ -120,7 +139,7 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 	top, rest, _ := strings.Cut(key[len(v.root):], "/")
 	folder, rest, _ := strings.Cut(rest, "/")
 	switch {
-	case top == "root", top == "warehouse" && (folder == "catalog" || folder == ".purge"):
+	case top == "root", top == "unmounted", top == "warehouse" && (folder == "catalog" || folder == ".purge"):
 		return "", Metadata, nil
 	case top == "warehouse":
 		for i := range len(key) {
@@ -145,6 +164,8 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 	case slices.Contains([]string{"handover", "handover-answers", "fork", "losses"}, folder):
 		// These describe the change from one incarnation to the next, so earlier ones count, too.
 		return "", Metadata, nil
+	case folder == "history":
+		return "", History, nil
 	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted"}, folder):
 		return "", Other, nil
 	case uint32(incarnation) != v.layout.Incarnation:
@@ -161,6 +182,10 @@ func (v *inventory) classifyLog(ctx context.Context, key string, incarnation uin
 	number, name, _ := strings.Cut(rest, "/")
 	partition, err := strconv.ParseInt(number, 10, 32)
 	switch {
+	case v.unmounted[dir.ID.Topic]:
+		return Unmounted, nil
+	case number == "start":
+		return Metadata, nil
 	case err != nil:
 		return Other, nil
 	case incarnation > v.layout.Incarnation, incarnation < v.layout.Incarnation && strings.HasPrefix(name, "manifest/"):

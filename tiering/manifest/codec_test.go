@@ -76,6 +76,7 @@ func formats() []format {
 		Header: h, NewestTail: 1_700_000_001_000, Unlisted: []record.PartitionID{d.ID}, Gaps: []manifest.Gap{{Partition: d.ID, Behind: 130}},
 		Parts: []manifest.LostPart{{Topic: d.Topic, Partition: 7, ProducerID: 42, First: 100, Missing: 102}},
 	}
+	point := &manifest.Point{Header: h, Created: 8, Metadata: 7, Logs: []manifest.PointLog{{Partition: d.ID, Span: manifest.Span{Start: 5, End: 102}}}}
 	late := *losses
 	late.Late = []manifest.LateBroker{{Node: 2, Wrote: 1_700_000_000_000, Partitions: []manifest.LatePartition{{Topic: d.Topic, Partition: 7}}}, {Node: 3, Wrote: 4}}
 	compacted := m.Clone()
@@ -104,6 +105,7 @@ func formats() []format {
 		{"root", root.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeRoot(p)) }},
 		{"metadata", meta.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeMetadata(p)) }},
 		{"cut", cut.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeCut(p)) }},
+		{"point", point.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodePoint(p)) }},
 		{"losses", losses.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeLosses(p)) }},
 		{"losses-late", late.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.DecodeLosses(p)) }},
 		{"manifest-compacted", compacted.AppendTo(nil), func(p []byte) ([]byte, error) { return again(manifest.Decode(p)) }},

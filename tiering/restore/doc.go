@@ -26,6 +26,9 @@
 // the same losses. Nothing of the old incarnation is changed or deleted.
 // Every group starts above FloorTerm, the counters above all that was seen.
 //
+// A restore to a past time goes by a restore point instead (moment.go, past.go, rewind.go). A new
+// topic can begin with a stored log (adopt.go).
+//
 // A promote is a restore after a handover, which stops the writes of a running source
 // (handover.go). A failback reads where the restored logs left the old ones (fork.go).
 //

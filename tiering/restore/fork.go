@@ -28,6 +28,7 @@ type Fork struct {
 type ForkPartition struct {
 	TopicID   string        `json:"topic_id"`
 	Partition int32         `json:"partition"`
+	Start     record.Offset `json:"start,omitempty"`
 	End       record.Offset `json:"end"`
 	// Open has the first offsets of the transactions that were open at End and that the restore did
 	// not commit, by producer id. The source may have committed them later.

@@ -50,7 +50,7 @@ func TestHandoverObjectsKeepTheirBytes(t *testing.T) {
 		`{"version":1,"node":1,"up":[2],"metadata":true,"partitions":[{"topic":"t","topic_id":"i","partition":3,"acked":4,"stored":-1}]}`: Answer{
 			Node: 1, Up: []int32{2}, Metadata: true, Partitions: []AnswerPartition{{"t", "i", 3, 4, -1}}},
 		`{"version":1,"source":1,"kept_open":true,"partitions":[{"topic_id":"i","partition":3,"end":9,"open":{"7":8}}]}`: Fork{
-			Source: 1, KeptOpen: true, Partitions: []ForkPartition{{"i", 3, 9, map[int64]record.Offset{7: 8}}}},
+			Source: 1, KeptOpen: true, Partitions: []ForkPartition{{TopicID: "i", Partition: 3, End: 9, Open: map[int64]record.Offset{7: 8}}}},
 	} {
 		if got := string(encodeJSON(v)); got != want {
 			t.Errorf("got %s, want %s", got, want)

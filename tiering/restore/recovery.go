@@ -71,6 +71,7 @@ func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error)
 	}
 	r.maxProducer = m.MaxProducerID
 	p.LogStart, p.End, p.Manifest, p.Epochs = m.LogStart, m.End, m.Number, m.Epochs
+	p.Fork = p.End
 	// Nothing is missing: the log has all that the tail objects have.
 	if p.Behind <= p.End {
 		p.Behind = 0

@@ -56,6 +56,16 @@ type Config struct {
 	// incarnation, and before that is complete: what is restored later has them. lost are parts of
 	// committed transactions that may lack records.
 	Markers func(ctx context.Context, plan *Plan) (markers map[record.PartitionID][][]byte, lost []manifest.LostPart, err error)
+	// At, if not nil, is the past state to restore instead of the newest one.
+	At *Moment
+	// Edit, if not nil, changes the metadata blob before anything goes by it, for example to leave out
+	// topics.
+	Edit func(blob []byte) ([]byte, error)
+	// Extend, if not nil, is called in a restore to a past time, when the logs can be read beyond their
+	// ends. It may move these ends up (Partition.EndAt).
+	Extend func(ctx context.Context, plan *Plan) error
+	// Finish, if not nil, is called when all logs are final, before the incarnation is complete.
+	Finish func(ctx context.Context, plan *Plan) error
 	// EndAtDamage has a log end before what is damaged of it in a tail object, if nothing
 	// else has that. Without it this is an error, since it is for a person to decide: the next
 	// restore does not look there again.
@@ -132,11 +142,24 @@ type Partition struct {
 	// Began is when transactions began that may be open at End, by their coordinators' clocks,
 	// in ms since the Unix epoch.
 	Began map[Opening]int64
+	// Fork is End before the restore has appended markers.
+	Fork record.Offset
 	// Behind is the end of what tail objects have behind End and a gap, and what is therefore
 	// left out; 0: there is none.
 	Behind record.Offset
 	// TailBytes of TailRecords offsets were in tail objects only.
 	TailBytes, TailRecords int64
+
+	// The rest is set by a restore to a past time only. Missing are the offsets that the log had then
+	// and that the bucket no longer has. Later is how many offsets the bucket has after that time.
+	Missing []manifest.Span
+	Later   int64
+	// whole has the later records too, until the log is truncated. shortened says that records were
+	// deleted since that time.
+	whole     *manifest.Manifest
+	shortened bool
+	newest    record.Offset // where the later records end
+	writers   int
 }
 
 // Run makes the plan and takes the new incarnation.
@@ -151,7 +174,11 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err := cfg.checkSource(ctx, source); err != nil {
 		return nil, err
 	}
-	layout, err := manifest.TakeIncarnation(ctx, cfg.Store, source, source.Incarnation, cfg.Reason, cfg.Writer)
+	parent := source
+	if cfg.At != nil {
+		parent = cfg.At.Source
+	}
+	layout, err := manifest.TakeIncarnation(ctx, cfg.Store, source, parent.Incarnation, cfg.Reason, cfg.Writer)
 	if err != nil {
 		return nil, err
 	}
@@ -164,20 +191,31 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if plan.Metadata, err = manifest.NewestMetadata(ctx, cfg.Store, source); err != nil {
 		return nil, err
 	}
-	plan.Blob = plan.Metadata.Blob
+	if err := plan.choose(&cfg); err != nil {
+		return nil, err
+	}
 	if cfg.Fence != nil {
 		if err := cfg.Fence(ctx, layout, plan.Blob); err != nil {
 			return nil, fmt.Errorf("fence what depends on the old cluster: %w", err)
 		}
 	}
-	if plan.Cut, err = manifest.NewestCut(ctx, cfg.Store, source); err != nil && !errors.Is(err, objstore.ErrNotFound) {
+	if plan.Cut, err = manifest.NewestCut(ctx, cfg.Store, plan.Source); err != nil && !errors.Is(err, objstore.ErrNotFound) {
 		return nil, err
 	}
+	return plan.logs(ctx, cfg)
+}
+
+// logs restores the logs, and completes the incarnation.
+func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 	topics, err := cfg.Topics(plan.Blob)
 	if err != nil {
 		return nil, fmt.Errorf("read topics of cluster metadata %d: %w", plan.Metadata.Number, err)
 	}
-	tails, err := readTails(ctx, cfg.tailStore(source), source, cfg.Now)
+	var only []Topic
+	if cfg.partial() {
+		only = append([]Topic{}, topics...)
+	}
+	tails, err := readTailsOf(ctx, cfg.tailStore(plan.Source), plan.Source, cfg.Now, only)
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +223,12 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err := plan.partitions(ctx, cfg, topics, tails); err != nil {
 		return nil, err
 	}
-	if !tails.ran && !cfg.ForgetLosses {
+	if cfg.point() != nil {
+		plan.Late = nil
+		if err := plan.rewind(ctx, cfg); err != nil {
+			return nil, err
+		}
+	} else if !tails.ran && !cfg.ForgetLosses {
 		if err := plan.inherit(ctx, cfg); err != nil {
 			return nil, err
 		}
@@ -193,6 +236,11 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if cfg.Markers != nil {
 		if err := plan.end(ctx, cfg); err != nil {
 			return nil, fmt.Errorf("end open transactions: %w", err)
+		}
+	}
+	if cfg.Finish != nil {
+		if err := cfg.Finish(ctx, plan); err != nil {
+			return nil, err
 		}
 	}
 	return plan, plan.complete(ctx, cfg, tails)
@@ -344,6 +392,13 @@ func Clusters(ctx context.Context, store objstore.Store, tenant string) ([][16]b
 
 // partitions recovers every partition of every topic.
 func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, tails *tails) error {
+	var past map[record.PartitionID]manifest.Span
+	var err error
+	if cfg.point() != nil {
+		if past, err = plan.wanted(ctx, &cfg); err != nil {
+			return err
+		}
+	}
 	var all []*recovery
 	var extents [][]extent
 	for _, t := range topics {
@@ -357,7 +412,12 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 	count := cfg.counter(len(all))
 	if err := cfg.Each(ctx, len(all), func(ctx context.Context, i int) (err error) {
 		r := all[i]
-		if plan.Partitions[i], err = r.run(ctx, extents[i]); err != nil {
+		if past != nil {
+			plan.Partitions[i], err = r.past(ctx, extents[i], past[r.dir.ID])
+		} else {
+			plan.Partitions[i], err = r.run(ctx, extents[i])
+		}
+		if err != nil {
 			return fmt.Errorf("restore %s-%d: %w", r.dir.Topic, r.dir.ID.Partition, err)
 		}
 		count()

@@ -24,6 +24,8 @@ type tails struct {
 	ran         bool // a broker of the incarnation reached the bucket
 	// wrote is when each broker made its newest object, by its clock, in ms since the Unix epoch.
 	wrote map[int32]int64
+	// only are the topics whose extents are kept, nil for all.
+	only map[record.TopicID]bool
 }
 
 // extent is one partition's part of one tail object.
@@ -44,7 +46,18 @@ const looksMax = 4
 
 // readTails reads all tail objects that still exist.
 func readTails(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time) (*tails, error) {
+	return readTailsOf(ctx, store, l, now, nil)
+}
+
+// readTailsOf is readTails for some topics, or for all if only is nil.
+func readTailsOf(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, only []Topic) (*tails, error) {
 	t := &tails{layout: l, byID: map[record.PartitionID][]extent{}, maxProducer: -1, wrote: map[int32]int64{}}
+	if only != nil {
+		t.only = map[record.TopicID]bool{}
+	}
+	for _, topic := range only {
+		t.only[topic.ID] = true
+	}
 	series, err := manifest.ListSeries(ctx, store, l)
 	if err != nil {
 		return nil, err
@@ -108,6 +121,15 @@ func (t *tails) add(tail *manifest.Tail) {
 		}
 		for _, b := range batches {
 			t.maxProducer = max(t.maxProducer, record.Batch(b).ProducerID())
+		}
+		if t.only != nil {
+			if !t.only[x.Partition.Topic] {
+				continue
+			}
+			// Copies let go of the object, of which most belongs to other topics.
+			for n := range batches {
+				batches[n] = slices.Clone(batches[n])
+			}
 		}
 		t.byID[x.Partition] = append(t.byID[x.Partition], extent{*x, batches, damage, tail.Series.Node})
 	}

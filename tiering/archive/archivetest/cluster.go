@@ -33,8 +33,12 @@ type Cluster struct {
 	EntriesMax int
 	// Node is the broker's id; as above. A later broker's tail objects are read first if its id is
 	// lower.
-	Node  int32
-	boots int
+	Node int32
+	// Window is the restore window, 0 for none; as above. Retention has given up the records below
+	// Expired.
+	Window  time.Duration
+	Expired record.Offset
+	boots   int
 }
 
 // NewCluster makes one in a new bucket.
@@ -77,6 +81,7 @@ func (c *Cluster) Boot(store objstore.Store) {
 	for n, l := range c.Logs {
 		c.Set.Add(archive.Hosted{Source: l, Archive: archive.NewPartition(archive.Config{
 			Store: store, Dir: c.Dir(n), Source: l, Name: s.String(), ObjectBytesMax: c.ObjectBytesMax, EntriesMax: c.EntriesMax, KeepManifests: 4, Grace: time.Minute, Now: c.Now,
+			Window: c.Window, Expired: func() record.Offset { return c.Expired },
 		})})
 	}
 	c.Tails = archive.NewTails(archive.TailsConfig{Store: store, Layout: c.Layout, Series: s, Partitions: c.Set.List, Now: c.Now})
@@ -86,7 +91,7 @@ func (c *Cluster) Boot(store objstore.Store) {
 		State: func() (archive.ClusterState, error) {
 			return archive.ClusterState{Blob: []byte(c.Topic), NextProducerID: 1000, NextSchemaID: 3}, nil
 		},
-		Ends: c.ends,
+		Ends: c.ends, Window: c.Window, Start: c.Tails.BucketStart,
 		Live: func() []manifest.Series { return []manifest.Series{s} },
 	})
 }

@@ -1,0 +1,36 @@
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"tidewater/broker/cluster"
+)
+
+// TopicJobs unmount, mount and restore topics (package broker/mount). They may take longer than a
+// request, so Begin only starts one.
+type TopicJobs struct {
+	Begin  func(request json.RawMessage) (any, error)
+	Status func(id string) (any, error)
+}
+
+var errNoJobs = fmt.Errorf("%w: this broker has no bucket or only serves reads, so it cannot unmount, mount or restore topics", cluster.ErrInvalidRequest)
+
+func (c *Cluster) beginTopicJob(r *http.Request) (any, error) {
+	request := json.RawMessage("{}")
+	if err := body(r, &request); err != nil {
+		return nil, err
+	}
+	if c.TopicJobs == nil {
+		return nil, errNoJobs
+	}
+	return c.TopicJobs.Begin(request)
+}
+
+func (c *Cluster) topicJob(r *http.Request) (any, error) {
+	if c.TopicJobs == nil {
+		return nil, errNoJobs
+	}
+	return c.TopicJobs.Status(r.PathValue("id"))
+}

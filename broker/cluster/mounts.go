@@ -1,0 +1,243 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tidewater/internal/record"
+	"tidewater/internal/wire"
+)
+
+// Topics that come from the bucket, or leave for it (package broker/mount):
+//
+//	MountTopic ──► open ── CloseTopic ──► closed ── ReleaseTopic ──► released ── ForgetMount
+//	                 ▲─────── CloseTopic (open) ──┘                  the topic is gone
+
+const (
+	kindMountTopic   = 26
+	kindCloseTopic   = 27
+	kindReleaseTopic = 28
+	kindForgetMount  = 29
+
+	mountCommandVersion = 10
+	mountEntityVersion  = 9
+)
+
+var mountTable = table[record.TopicID, *Mount]{
+	about: about{letter: 'n', title: "mounted and unmounted topics", commands: map[uint64]func() Command{
+		kindMountTopic:   func() Command { return &MountTopic{} },
+		kindCloseTopic:   func() Command { return &CloseTopic{} },
+		kindReleaseTopic: func() Command { return &ReleaseTopic{} },
+		kindForgetMount:  func() Command { return &ForgetMount{} },
+	}},
+	rows:    func(v *View) *map[record.TopicID]*Mount { return &v.mounts },
+	key:     topicKeys,
+	version: mountEntityVersion,
+	codec:   withKey(appendMount, decodeMount, func(m *Mount) record.TopicID { return m.Topic }),
+}
+
+// Mount is the state of a topic that was mounted, or that is being unmounted.
+type Mount struct {
+	Topic record.TopicID
+	// FromBucket is how many of the first partitions began with records in the bucket.
+	FromBucket int32
+	// ClosedAt is the Index of the command since which the topic accepts no records, 0 if it does.
+	ClosedAt record.Index
+	// Released is the topic as it was last, once the cluster has given it up; nil before.
+	Released *Topic
+}
+
+// Mount returns the state of a topic, the zero value for one that was neither mounted nor closed.
+func (v *View) Mount(id record.TopicID) Mount {
+	if m := v.mounts[id]; m != nil {
+		return *m
+	}
+	return Mount{Topic: id}
+}
+
+// Released returns the topics that the cluster has given up and not offered to others yet, by name.
+func Released(v *View) (topics []*Topic) {
+	for m := range maps.Values(v.mounts) {
+		if m.Released != nil {
+			topics = append(topics, m.Released)
+		}
+	}
+	slices.SortFunc(topics, func(a, b *Topic) int { return strings.Compare(a.Name+" "+a.ID.String(), b.Name+" "+b.ID.String()) })
+	return topics
+}
+
+// mountVersion is part of the commands in this file.
+type mountVersion struct{}
+
+func (mountVersion) version() byte { return mountCommandVersion }
+
+// MountTopic creates a topic whose partitions begin with records in the bucket. The result is the
+// *Topic.
+type MountTopic struct {
+	CreateTopic
+	mountVersion
+}
+
+func (m *MountTopic) kind() uint64 { return kindMountTopic }
+
+func (m *MountTopic) apply(s *state) (any, error) {
+	t, err := m.CreateTopic.apply(s)
+	if err == nil {
+		mountTable.put(s, m.ID, &Mount{Topic: m.ID, FromBucket: int32(len(m.Assignment))})
+	}
+	return t, err
+}
+
+// CloseTopic makes a topic refuse new records, or with Open accept them again.
+type CloseTopic struct {
+	mountVersion
+	Topic record.TopicID
+	Open  bool
+}
+
+func (k *CloseTopic) kind() uint64 { return kindCloseTopic }
+func (k *CloseTopic) appendTo(p []byte) []byte {
+	return wire.AppendBool(append(p, k.Topic[:]...), k.Open)
+}
+func (k *CloseTopic) decode(c *cursor) { k.Topic, k.Open = c.ID(), c.bool() }
+
+func (k *CloseTopic) apply(s *state) (any, error) {
+	if s.v.topics[k.Topic] == nil {
+		return nil, fmt.Errorf("%w: %s", ErrUnknownTopic, k.Topic)
+	}
+	m := s.v.Mount(k.Topic)
+	if k.Open {
+		m.ClosedAt = 0
+	} else if m.ClosedAt == 0 {
+		m.ClosedAt = s.v.applied
+	}
+	mountTable.put(s, k.Topic, &m)
+	return nil, nil
+}
+
+// ReleaseTopic removes a closed topic and keeps its objects and tables. The other fields are the
+// state of the topic when the sender found all its records in the bucket.
+type ReleaseTopic struct {
+	mountVersion
+	Deletion      Deletion
+	ClosedAt      record.Index
+	ConfigVersion uint64
+}
+
+func (r *ReleaseTopic) kind() uint64 { return kindReleaseTopic }
+
+func (r *ReleaseTopic) appendTo(p []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(appendDeletion(p, &r.Deletion), uint64(r.ClosedAt)), r.ConfigVersion)
+}
+
+func (r *ReleaseTopic) decode(c *cursor) {
+	r.Deletion, r.ClosedAt, r.ConfigVersion = *decodeDeletion(c), record.Index(c.uvarint()), c.uvarint()
+}
+
+func (r *ReleaseTopic) apply(s *state) (any, error) {
+	id := r.Deletion.Topic
+	t := s.v.topics[id]
+	if t == nil {
+		return nil, fmt.Errorf("%w: %s", ErrUnknownTopic, id)
+	}
+	if r.ClosedAt == 0 || s.v.Mount(id).ClosedAt != r.ClosedAt || t.ConfigVersion != r.ConfigVersion || len(t.Partitions) != int(r.Deletion.Partitions) {
+		return nil, fmt.Errorf("%w: topic %s was changed during its unmount, or the unmount was canceled", ErrInvalidRequest, t.Name)
+	}
+	gone, err := (&DeleteTopic{r.Deletion}).apply(s)
+	mountTable.put(s, id, &Mount{Topic: id, Released: t})
+	return gone, err
+}
+
+// ForgetMount removes a released topic from the state.
+type ForgetMount struct {
+	mountVersion
+	Topic record.TopicID
+}
+
+func (f *ForgetMount) kind() uint64             { return kindForgetMount }
+func (f *ForgetMount) appendTo(p []byte) []byte { return append(p, f.Topic[:]...) }
+func (f *ForgetMount) decode(c *cursor)         { f.Topic = c.ID() }
+
+func (f *ForgetMount) apply(s *state) (any, error) {
+	if s.v.Mount(f.Topic).Released != nil {
+		mountTable.remove(s, f.Topic)
+	}
+	return nil, nil
+}
+
+func appendMount(b []byte, m *Mount) []byte {
+	b = binary.AppendUvarint(binary.AppendVarint(append(b, m.Topic[:]...), int64(m.FromBucket)), uint64(m.ClosedAt))
+	if b = wire.AppendBool(b, m.Released != nil); m.Released != nil {
+		b = topicTable.appendStored(b, m.Topic, m.Released)
+	}
+	return b
+}
+
+func decodeMount(c *cursor) *Mount {
+	m := &Mount{Topic: c.ID(), FromBucket: c.int32(), ClosedAt: record.Index(c.uvarint())}
+	if c.bool() {
+		m.Released = versioned(decodeTopic)(c)
+	}
+	return m
+}
+
+// Mounts sends the commands about mounted and unmounted topics.
+type Mounts struct{ *Controller }
+
+// canMount returns an error if some broker may not understand these commands.
+func (p planner) canMount() error {
+	if p.v.featureLevel < levelMounts {
+		return fmt.Errorf("%w: this needs feature level %d: upgrade all brokers, then run 'tidewater features raise'", ErrInvalidRequest, levelMounts)
+	}
+	return p.ready()
+}
+
+// NewTopicID returns an id for Mount.
+func (c Mounts) NewTopicID() (record.TopicID, error) { return newTopicID(c.cfg.Random) }
+
+// Mount is CreateTopic for a topic whose partitions begin with records in the bucket.
+func (c Mounts) Mount(ctx context.Context, s TopicSpec, validateOnly bool) error {
+	_, err := c.change(ctx, validateOnly, func(p planner) (Command, error) {
+		if err := p.canMount(); err != nil {
+			return nil, err
+		}
+		create, err := p.createTopic(s)
+		if err != nil {
+			return nil, err
+		}
+		return &MountTopic{CreateTopic: *create}, nil
+	})
+	return err
+}
+
+// SetClosed makes a topic refuse new records, or accept them again.
+func (c Mounts) SetClosed(ctx context.Context, id record.TopicID, closed bool) error {
+	_, err := c.change(ctx, false, func(p planner) (Command, error) {
+		return asCommand(&CloseTopic{Topic: id, Open: !closed}, p.canMount())
+	})
+	return err
+}
+
+// Release removes a closed topic, if it still is as in the view seen. Its objects and tables stay.
+func (c Mounts) Release(ctx context.Context, seen *View, id record.TopicID) error {
+	t := seen.Topic(id)
+	_, err := c.change(ctx, false, func(p planner) (Command, error) {
+		d, err := p.deleteTopic(id)
+		if err != nil {
+			return nil, err
+		}
+		d.Deletion.KeepObjects, d.Deletion.KeepTable, d.Deletion.Partitions = true, true, int32(len(t.Partitions))
+		return &ReleaseTopic{Deletion: d.Deletion, ClosedAt: seen.Mount(id).ClosedAt, ConfigVersion: t.ConfigVersion}, nil
+	})
+	return err
+}
+
+// Forget removes a released topic from the state, after it was offered.
+func (c Mounts) Forget(ctx context.Context, id record.TopicID) error {
+	_, err := c.do(ctx, &ForgetMount{Topic: id})
+	return err
+}

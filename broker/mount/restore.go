@@ -1,0 +1,124 @@
+package mount
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/restored"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/archive"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/remote"
+	"tidewater/tiering/restore"
+)
+
+// restore creates a topic with a copy of the records that another one has or had.
+func (j *job) restore(ctx context.Context) (Result, error) {
+	j.step("reading the bucket")
+	at, last, err := j.moment(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	v, err := cluster.DecodeView(at.Metadata.Blob)
+	if err != nil {
+		return Result{}, err
+	}
+	t := v.TopicByName(j.Topic)
+	if t == nil {
+		return Result{}, errors.New("the cluster had no such topic at that time: choose another time with --at")
+	}
+	if !j.cfg.Controller.Settings(t).Tiered {
+		return Result{}, errors.New("it was not tiered, so the bucket has none of its records")
+	}
+	from := &source{name: t.Name, id: t.ID, partitions: int32(len(t.Partitions)), replicas: t.ReplicationFactor(), configs: t.Configs}
+	id, err := j.cfg.Controller.NewTopicID()
+	if err != nil {
+		return Result{}, err
+	}
+	spec, err := j.plan(ctx, from, id)
+	if err != nil {
+		return Result{}, err
+	}
+	dir := filepath.Join(j.cfg.Dir, j.id)
+	defer os.RemoveAll(dir)
+	if from.store, err = objstore.NewOverlay(j.cfg.Store, dir); err != nil {
+		return Result{}, err
+	}
+	result, err := j.rehearse(ctx, from, at, v, last)
+	if result.Topic = spec.Name; err != nil || j.DryRun {
+		return result, err
+	}
+	var bytes int64
+	_, err = j.prepare(ctx, from, spec, func(n int64) {
+		bytes += n
+		j.step("copied %d MiB", bytes>>20)
+	})
+	if err != nil {
+		// No topic has this id, so the copies go the way of a deleted topic's objects.
+		return result, errors.Join(fmt.Errorf("copy its records: %w", err), archive.MarkDeleted(ctx, j.cfg.Store, j.cfg.Layout, spec.Name, id))
+	}
+	return result, j.create(ctx, spec)
+}
+
+// moment returns the state of the cluster from which the topic is restored. last are the offsets
+// that a deleted topic is known to have had in the end.
+func (j *job) moment(ctx context.Context) (at *restore.Moment, last map[record.PartitionID]manifest.Span, err error) {
+	if !j.At.IsZero() {
+		at, err = restore.FindMoment(ctx, j.cfg.Store, j.cfg.Layout, j.At)
+		return at, nil, err
+	}
+	at, err = restore.FindLastWith(ctx, j.cfg.Store, j.cfg.Layout, func(blob []byte) (bool, error) {
+		v, err := cluster.DecodeView(blob)
+		return err == nil && v.TopicByName(j.Topic) != nil, err
+	})
+	if err == nil && at == nil {
+		err = errors.New("the bucket knows no such topic within the restore window; if the cluster was restored since it had the topic, add --at with a time before that")
+	}
+	if err == nil && at.Point != nil {
+		last, at.Point = at.Point.Spans(), nil
+	}
+	return at, last, err
+}
+
+// rehearse restores the topic, with the state of transactions, into the overlay from.store. The
+// logs there end at the wanted time, and have no open transaction.
+func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v *cluster.View, last map[record.PartitionID]manifest.Span) (r Result, err error) {
+	topics := []restore.Topic{{Name: from.name, ID: from.id, Partitions: from.partitions}}
+	if t := v.TopicByName(cluster.TransactionStateTopic); t != nil {
+		topics = append(topics, restore.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})
+	}
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	if err != nil {
+		return r, err
+	}
+	found, err := restored.Run(ctx, restored.Config{
+		Cache: cache,
+		Restore: restore.Config{Store: from.store, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: time.Now,
+			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
+		Metadata: func([]byte) (restored.Metadata, error) {
+			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }}, nil
+		},
+	})
+	if err != nil {
+		return r, err
+	}
+	if from.layout = found.Plan.Layout; at.Point != nil {
+		r.At = time.UnixMilli(at.Point.Created)
+	}
+	for _, p := range found.Plan.Partitions[:from.partitions] {
+		log := Log{Start: p.LogStart, End: p.End, Later: p.Later, Missing: p.Missing}
+		if end := max(p.Behind, last[p.Dir.ID].End); end > p.Fork {
+			log.Missing = append(log.Missing, manifest.Span{Start: p.Fork, End: end})
+		}
+		log.Torn = slices.ContainsFunc(found.Plan.Lost, func(x manifest.LostPart) bool { return x.Topic == from.name && x.Partition == p.Dir.ID.Partition })
+		r.Logs = append(r.Logs, log)
+	}
+	return r, nil
+}

@@ -1,0 +1,74 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/cluster"
+	"tidewater/broker/datadir"
+	"tidewater/broker/mount"
+	"tidewater/broker/partition"
+	"tidewater/broker/rpc"
+	"tidewater/internal/record"
+)
+
+// openMounts returns the step of a start that lets the broker unmount, mount and restore topics.
+func openMounts(b *Broker) func(context.Context) error {
+	return func(context.Context) error {
+		if b.bucket == nil || b.readsOnly() {
+			return nil
+		}
+		cfg := mount.Config{
+			Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: cluster.Mounts{Controller: b.controller},
+			Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log,
+			Replica: func(id record.PartitionID) *partition.Partition {
+				if h, err := b.parts.Get(id); err == nil {
+					return h.Partition
+				}
+				return nil
+			},
+		}
+		if b.network != nil {
+			cfg.Network = b.network
+		}
+		if b.mounts = mount.New(cfg); b.network != nil {
+			b.network.Handle(rpc.Closed.Answer(b.mounts.AnswerClosed))
+		}
+		b.run("topic jobs", b.mounts.Run)
+		return nil
+	}
+}
+
+// mountedStarts implements replicas.Config.Mounted.
+func mountedStarts(b *Broker) func(string, record.PartitionID) (*partition.Restored, error) {
+	if b.bucket == nil {
+		return func(string, record.PartitionID) (*partition.Restored, error) {
+			return nil, errors.New("its records are in the bucket: set --bucket")
+		}
+	}
+	starts := &mount.Starts{Store: b.bucket.Store(), Layout: b.bucket.Layout()}
+	return func(topic string, id record.PartitionID) (*partition.Restored, error) {
+		return starts.Read(b.done, topic, id)
+	}
+}
+
+// adminTopicJobs returns the jobs of the broker for its admin address.
+func adminTopicJobs(b *Broker) *admin.TopicJobs {
+	if b.mounts == nil {
+		return nil
+	}
+	return &admin.TopicJobs{
+		Status: func(id string) (any, error) { return b.mounts.Job(id) },
+		Begin: func(text json.RawMessage) (any, error) {
+			var r mount.Request
+			if err := json.Unmarshal(text, &r); err != nil {
+				return nil, fmt.Errorf("%w: %w", cluster.ErrInvalidRequest, err)
+			}
+			return b.mounts.Begin(r)
+		},
+	}
+}

@@ -1,0 +1,80 @@
+package tables
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"tidewater/broker/cluster"
+	"tidewater/catalog"
+	"tidewater/catalog/server"
+	"tidewater/iceberg/commit"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+)
+
+// Rewind says which logs a restore to a past time has made.
+type Rewind struct {
+	// Layout is the new incarnation, and Source the one whose logs it continues.
+	Layout manifest.Layout
+	Source uint32
+	Topics []*cluster.Topic
+	Ends   map[record.PartitionID]record.Offset
+}
+
+// SetAside renames the tables that have rows which the restored logs lack, and returns their new
+// names. Their topics then get new tables, made from the logs. No row or file is deleted.
+func (r *Rewind) SetAside(ctx context.Context, bucket *objstore.Config, store objstore.Store) (renamed []string, err error) {
+	tables, err := server.New(catalogConfig(bucket, store, r.Layout))
+	if err != nil {
+		return nil, fmt.Errorf("open catalog: %w", err)
+	}
+	for _, t := range r.Topics {
+		ident, _, err := Of(t.Name, t.Configs, nil)
+		if err != nil {
+			continue // it has no table
+		}
+		names, err := r.setAside(ctx, tables, commit.Names(ident, t.ID), t.ID)
+		if err != nil {
+			return nil, fmt.Errorf("set aside the table of topic %s: %w", t.Name, err)
+		}
+		renamed = append(renamed, names...)
+	}
+	return renamed, nil
+}
+
+// setAside renames a topic's table and its dead letters, if one of them is ahead of the log.
+func (r *Rewind) setAside(ctx context.Context, tables *server.Server, names []catalog.Ident, topic record.TopicID) (renamed []string, err error) {
+	var own []catalog.Ident
+	var loaded []*catalog.Table
+	ahead := false
+	for _, name := range names {
+		table, err := tables.LoadTable(ctx, name)
+		if errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace) || errors.Is(err, catalog.ErrInvalid) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		offsets, err := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
+		if err != nil || offsets.Owner().Topic != topic {
+			continue
+		}
+		own, loaded = append(own, name), append(loaded, table)
+		// After an earlier restore, the table may have other records at the same offsets.
+		ahead = ahead || offsets.Owner().Incarnation > uint64(r.Source)
+		for p, m := range offsets.Marks {
+			ahead = ahead || m.End > r.Ends[record.PartitionID{Topic: topic, Partition: p}]
+		}
+	}
+	for i := 0; ahead && i < len(own); i++ {
+		suffix := fmt.Sprintf("__before_restore_%d", r.Layout.Incarnation)
+		to := catalog.Ident{Namespace: own[i].Namespace, Name: own[i].Name[:min(len(own[i].Name), catalog.LevelBytesMax-len(suffix))] + suffix}
+		if err := tables.RenameTable(ctx, own[i], to, loaded[i].Metadata.TableUUID()); err != nil {
+			return nil, err
+		}
+		renamed = append(renamed, to.String())
+	}
+	return renamed, nil
+}

@@ -1,0 +1,23 @@
+package manifest
+
+import (
+	"fmt"
+
+	"tidewater/internal/record"
+)
+
+// UnmountedPrefix returns the prefix of the folders of the cluster's unmounted topics. It is
+// outside all incarnations, because no restore brings such a topic back.
+func (l Layout) UnmountedPrefix() string { return l.cluster() + "unmounted/" }
+
+// Offer returns the key of the object which says that the cluster has unmounted a topic. From then
+// on the topic's objects belong to the cluster that mounts it.
+func (l Layout) Offer(topic string, id record.TopicID) string {
+	return fmt.Sprintf("%s%s~%s/offer", l.UnmountedPrefix(), topic, id)
+}
+
+// Start returns the key of the state with which the replicas of a mounted partition begin. It is in
+// the topic's folder, but not in the partition's, where it would be an orphan.
+func (d Dir) Start() string {
+	return fmt.Sprintf("%s%s~%s/start/%d", d.Layout.Prefix(), d.Topic, d.ID.Topic, d.ID.Partition)
+}
