@@ -108,7 +108,7 @@ func (proc *process) keeperConfig() archive.HousekeeperConfig {
 	w := proc.w
 	return archive.HousekeeperConfig{
 		Store: proc.bucket, Layout: proc.node.c.layout, Now: proc.node.clock, TailGrace: 3 * time.Second, CleanupEvery: 5 * time.Second,
-		Leading: proc.leads,
+		Leading: proc.leads, Window: w.cfg.window(), Start: proc.tier.ends.Start,
 		State: func() (archive.ClusterState, error) {
 			return archive.ClusterState{Blob: []byte(topicName), NextProducerID: w.nextPID}, nil
 		},

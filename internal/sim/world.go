@@ -38,6 +38,8 @@ type Config struct {
 	Seed uint64
 	// Shape overrides the shape that is drawn from the seed, unless it is nil.
 	Shape *Shape
+	// PastEvery, if not 0, is the pause between two restores of a copy of the bucket to a past time.
+	PastEvery time.Duration
 	// Planted faults: deliberate bugs that the checks must catch. The zero values plant none.
 	Journal journal.Fault
 	Raft    multiraft.Fault
@@ -242,6 +244,9 @@ func (w *world) play(ctx context.Context) {
 		}
 	}()
 	w.begin(ctx)
+	if w.cfg.PastEvery > 0 {
+		w.after(w.cfg.PastEvery, func() { restorePast(ctx, w) })
+	}
 	w.runUntil(w.start.Add(w.shape.Length))
 	if !w.failed() {
 		w.epilogue(ctx)
