@@ -11,7 +11,6 @@ import (
 	"tidewater/broker/mirror"
 	"tidewater/broker/tables"
 	"tidewater/internal/loop"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
 )
@@ -75,21 +74,17 @@ func serveSourceTables(b *Broker) error {
 	if b.cfg.CatalogAddr == "" {
 		return nil
 	}
-	where, err := objstore.Parse(b.cfg.Bucket)
-	if err != nil {
-		return fmt.Errorf("bucket: %w", err)
-	}
 	doors, err := b.kafkaListeners()
 	if err != nil {
 		return err
 	}
 	catalog, err := tables.ReadOnlyCatalog(tables.Config{
-		Node: b.cfg.NodeID, Log: b.log, Bucket: where, Store: b.bucket.Store(), Layout: b.replica.Layout(), Security: b.catalogSecurity(&doors[0]),
-		Engines: tables.Engines{Endpoint: b.cfg.CatalogS3Endpoint, AccessKey: b.cfg.CatalogAccessKey, SecretKey: b.cfg.CatalogSecretKey, ShareKey: b.cfg.CatalogShareBucketKey},
-		View:    b.replica.SourceView, Settings: b.controller.Settings,
+		Node: b.cfg.NodeID, Log: b.log, Layout: b.replica.Layout(), Security: b.catalogSecurity(&doors[0]),
+		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await,
+		View: b.replica.SourceView, Settings: b.controller.Settings,
 	})
 	if err != nil {
-		return fmt.Errorf("open catalog: %w", err)
+		return err
 	}
 	return b.serve("catalog", "catalog-addr", b.cfg.CatalogAddr, doors[0].TLS, catalog)
 }
