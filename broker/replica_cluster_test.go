@@ -2,9 +2,11 @@ package broker
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"testing"
@@ -211,6 +213,53 @@ func TestReplicaFollowsChangedACLs(t *testing.T) {
 		ends, err := admin.ListEndOffsets(t.Context(), "t")
 		return unless(errors.Is(errors.Join(err, ends.Error()), kerr.TopicAuthorizationFailed), fmt.Sprint(ends, err))
 	})
+}
+
+// Shows that a user of the source gets a token from the replica's catalog, that it opens only the
+// tables of the user's ACLs, and that it ends with the user.
+func TestReplicaCatalogLetsInUsersOfTheSource(t *testing.T) {
+	w := newSecretWorld(t)
+	source := w.source(w.config(w.keys(firstKey)))
+	source.topic("secret", 1, withTable())
+	source.fill("secret", 0, 0, 3)
+	source.freshen("secret")
+	source.untilMetadataHas("secret")
+	cfg := w.config(w.keys(firstKey))
+	cfg.Replica, cfg.CatalogAddr = true, "127.0.0.1:0"
+	at := "http://" + openNode(t, cfg).CatalogAddr() + "/v1/"
+	resp, err := http.PostForm(at+"oauth/tokens", url.Values{"grant_type": {"client_credentials"}, "client_secret": {"billing:letmein"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	var got struct {
+		Token string `json:"access_token"`
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&got); err != nil || got.Token == "" {
+		t.Fatalf("the request for a token is answered %s, %v", resp.Status, err)
+	}
+	answers := func(path, token string, want int) error {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, at+path, nil)
+		if err != nil {
+			return err
+		}
+		r.Header.Set("Authorization", "Bearer "+token)
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return err
+		}
+		return errors.Join(resp.Body.Close(), unless(resp.StatusCode == want, path+": "+resp.Status))
+	}
+	const table = "namespaces/topics/tables/secret"
+	err = errors.Join(answers("config", got.Token, http.StatusOK), answers(table, got.Token, http.StatusForbidden), answers(table, "", http.StatusUnauthorized))
+	if err != nil {
+		t.Error(err)
+	}
+	gone, err := source.admin.AlterUserSCRAMs(t.Context(), []kadm.DeleteSCRAM{{User: "billing", Mechanism: kadm.ScramSha512}}, nil)
+	if err := errors.Join(err, gone.Error()); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the token ends", func() error { return answers("config", got.Token, http.StatusUnauthorized) })
 }
 
 // joinPromoted does for a broker of a read replica what the program does after another one was

@@ -98,7 +98,11 @@ func (u *Users) Stamp(user string) ([]byte, bool) {
 	}
 	stamp, found := []byte("cluster "), false
 	for _, m := range []auth.Mechanism{auth.ScramSHA256, auth.ScramSHA512} {
-		if c, ok := u.View().Credential(user, m); ok {
+		c, ok := u.View().Credential(user, m)
+		if !ok {
+			c, ok = u.Source.Credential(user, m)
+		}
+		if ok {
 			stamp, found = append(append(stamp, m...), c.StoredKey...), true // the salt is in StoredKey
 		}
 	}
