@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -148,7 +149,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkFounding(&cfg); err != nil {
+	if err := cmp.Or(checkFounding(&cfg), checkLeftBehind(ctx, &cfg)); err != nil {
 		return nil, err
 	}
 	watched, err := cfg.watchCertificates()

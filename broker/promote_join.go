@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -12,6 +13,8 @@ import (
 	"tidewater/broker/mirror"
 	"tidewater/broker/offline"
 	"tidewater/internal/objstore"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 const (
@@ -107,6 +110,33 @@ func awaitJoin(ctx context.Context, cfg *Config, store objstore.Store, replica s
 		case <-time.After(joinEvery):
 		}
 	}
+}
+
+// checkLeftBehind refuses the start of a writable broker whose read replica was promoted while it
+// was down. It would put the replica's own cluster into the bucket, and wait for ever for a
+// majority. Errors are ignored: the start reads the same files and bucket, and reports them.
+func checkLeftBehind(ctx context.Context, cfg *Config) error {
+	if cfg.Replica || cfg.RPCAddr == "" || cfg.Bucket == "" {
+		return nil
+	}
+	id, _, err := datadir.LoadIdentity(cfg.DataDir)
+	if err != nil || !id.Known() || id.InBucket {
+		return nil
+	}
+	store, err := openStore(*cfg)
+	if err != nil {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, connectTimeout)
+	defer stop()
+	sources, _ := restore.Clusters(ctx, store, "")
+	for _, source := range sources {
+		if join, _ := offline.FindJoin(ctx, store, manifest.Layout{ClusterID: source}, id.Cluster); join != nil {
+			return fmt.Errorf("data directory %s belongs to a read replica that was promoted while this broker was down: "+
+				"start it once with 'tidewater replica', which joins the promoted cluster", cfg.DataDir)
+		}
+	}
+	return nil
 }
 
 // gatherBrokers lets the other brokers of the promoted read replica join this one, and gives them

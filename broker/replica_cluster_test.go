@@ -19,6 +19,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/mirror"
 	"tidewater/internal/record"
+	"tidewater/tiering/restore"
 )
 
 // replicaConfigs are those of a read replica of three brokers.
@@ -302,6 +303,19 @@ func TestPromoteOfAReplicaCluster(t *testing.T) {
 	if !report.Complete || report.Brokers != 3 || !slices.Equal(report.Groups, groups) || len(report.LostGroups) > 0 {
 		t.Errorf("the report is %+v", report)
 	}
+	// As a writable broker, the third would put the replica's own cluster into the bucket.
+	writable := ns.all[2].cfg
+	writable.Replica = false
+	starting, stop := context.WithTimeout(t.Context(), patience)
+	defer stop()
+	b, err := Open(starting, writable, ns.all[2].log)
+	if err == nil {
+		err = b.Close()
+	}
+	if ids, _ := restore.Clusters(t.Context(), first.bucket.Store(), ""); len(ids) != 1 {
+		t.Fatalf("the bucket has %d clusters after a start that ended with %v", len(ids), err)
+	}
+	wantRefusal(t, err, "was promoted", "tidewater replica")
 	ns.all = []*node{first, second, openNode(t, ns.all[2].cfg)}
 	for _, n := range ns.all {
 		if s := n.Promotion.Status(); n.ClusterID() != source.ClusterID() || s.State != mirror.PromotionDone {
