@@ -51,7 +51,7 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	l := &pastLog{recovery: r, extents: withoutLost(extents, now), sizes: map[string]int64{}, listed: map[string]bool{}}
 	l.m = &manifest.Manifest{Topic: r.dir.Topic, Partition: r.dir.ID, LogStart: want.Start, End: want.Start,
 		MaxProducerID: now.MaxProducerID, Epochs: slices.Clone(now.Epochs), Retired: slices.Clone(now.Retired)}
-	if err := l.find(ctx, now, want.Start); err != nil {
+	if err := l.find(ctx, now, want); err != nil {
 		return Partition{}, err
 	}
 	to := r.dir
@@ -76,20 +76,22 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	return p, p.EndAt(ctx, r.cfg.Store, min(want.End, l.m.End))
 }
 
-// find collects the segments that still exist and have offsets from start on.
-func (l *pastLog) find(ctx context.Context, now *manifest.Manifest, start record.Offset) error {
-	candidates := retiredSegments(now.Retired)
-	var named []manifest.Entry
-	for _, page := range now.Pages {
-		// A later incarnation may have deleted a page. Its records are then named as missing.
-		entries, err := manifest.ReadPage(ctx, l.cfg.Store, page)
-		if err != nil && !errors.Is(err, objstore.ErrNotFound) {
-			return err
-		}
-		named = append(named, entries...)
+// find collects the segments that still exist and have offsets from the wanted start on.
+func (l *pastLog) find(ctx context.Context, now *manifest.Manifest, want manifest.Span) error {
+	named, err := namedSegments(ctx, l.cfg.Store, now)
+	if err != nil {
+		return err
 	}
-	for _, e := range slices.Concat(candidates, named, now.Entries) {
-		if e.Next() <= start {
+	retired := retiredSegments(now.Retired)
+	// The source may have compacted more since checkPast.
+	if err := checkCompaction(now, slices.Concat(named, retired), l.cfg.point(), want); err != nil {
+		return err
+	}
+	retired = withoutReplaced(retired, named)
+	// A merged segment comes before the small ones that it has replaced.
+	slices.SortStableFunc(retired, func(a, b manifest.Entry) int { return cmp.Or(cmp.Compare(a.Base, b.Base), cmp.Compare(b.Last, a.Last)) })
+	for _, e := range slices.Concat(retired, named) {
+		if e.Next() <= want.Start {
 			continue
 		}
 		if ok, err := l.exist(ctx, e.Key, e.Index); err != nil {
@@ -103,8 +105,8 @@ func (l *pastLog) find(ctx context.Context, now *manifest.Manifest, start record
 	return nil
 }
 
-// retiredSegments returns the segments in a list of retired objects, by offset. A manifest retires
-// a segment and its index one after the other.
+// retiredSegments returns the segments in a list of retired objects. A manifest retires a segment
+// and its index one after the other.
 func retiredSegments(list []manifest.Retired) (segments []manifest.Entry) {
 	for i := 0; i+1 < len(list); i++ {
 		r, kind := manifest.ParseObjectKey(list[i].Key)
@@ -113,8 +115,6 @@ func retiredSegments(list []manifest.Retired) (segments []manifest.Entry) {
 			segments = append(segments, manifest.Entry{Kind: manifest.KindSegment, Key: list[i].Key, Index: list[i+1].Key, Base: r.Base, Last: r.Last, LastEpoch: r.Epoch})
 		}
 	}
-	// A merged segment comes before the small ones that it has replaced.
-	slices.SortStableFunc(segments, func(a, b manifest.Entry) int { return cmp.Or(cmp.Compare(a.Base, b.Base), cmp.Compare(b.Last, a.Last)) })
 	return segments
 }
 

@@ -174,6 +174,9 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err := cfg.checkSource(ctx, source); err != nil {
 		return nil, err
 	}
+	if err := cfg.checkPast(ctx); err != nil {
+		return nil, err
+	}
 	parent := source
 	if cfg.At != nil {
 		parent = cfg.At.Source
