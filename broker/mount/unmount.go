@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -257,14 +258,22 @@ func (s *Service) AnswerClosed(ctx context.Context, _ int32, request []byte) ([]
 	return json.Marshal(logs)
 }
 
-// withRetention returns a topic's own properties, with the retention that it has by this cluster's
-// defaults. The defaults of another cluster could delete its records at once.
+// withRetention returns a topic's own properties, with the retention and the cleanup policy that it
+// has by this cluster's defaults. The defaults of another cluster could delete its records at once.
 func (j *job) withRetention(t *cluster.Topic) map[string]string {
 	s, configs := j.cfg.Controller.Settings(t), tieredConfigs(t.Configs)
 	configs["retention.bytes"], configs["retention.ms"] = fmt.Sprint(s.RetentionBytes), "-1"
 	if s.Retention >= 0 {
 		configs["retention.ms"] = fmt.Sprint(s.Retention.Milliseconds())
 	}
+	var policy []string
+	if s.CleanupCompact {
+		policy = append(policy, "compact")
+	}
+	if s.CleanupDelete {
+		policy = append(policy, "delete")
+	}
+	configs["cleanup.policy"] = strings.Join(policy, ",")
 	return configs
 }
 
