@@ -11,6 +11,11 @@ import (
 	"time"
 
 	ice "github.com/apache/iceberg-go"
+	"github.com/bufbuild/protocompile"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
@@ -76,6 +81,42 @@ func avroFlight(i int) []byte {
 	return b
 }
 
+// protobufFlightSchema has the columns of flightSchema.
+const protobufFlightSchema = `syntax = "proto3"; import "google/protobuf/timestamp.proto"; message Flight {
+	int64 year = 1; int64 month = 2; int64 day = 3;
+	optional int64 dep_time = 4; int64 sched_dep_time = 5; optional double dep_delay = 6;
+	optional int64 arr_time = 7; int64 sched_arr_time = 8; optional double arr_delay = 9;
+	string carrier = 10; int64 flight = 11; optional string tailnum = 12;
+	string origin = 13; string dest = 14; optional double air_time = 15; double distance = 16;
+	int64 hour = 17; int64 minute = 18; google.protobuf.Timestamp time_hour = 19; }`
+
+// protobufFlights returns the compiled protobufFlightSchema, and flight in Protobuf's binary form.
+func protobufFlights(b *testing.B) (protoreflect.FileDescriptor, func(int) []byte) {
+	source := protocompile.SourceAccessorFromMap(map[string]string{"flight.proto": protobufFlightSchema})
+	compiler := protocompile.Compiler{Resolver: protocompile.WithStandardImports(&protocompile.SourceResolver{Accessor: source})}
+	files, err := compiler.Compile(b.Context(), "flight.proto")
+	if err != nil {
+		b.Fatal(err)
+	}
+	return files[0], func(i int) []byte {
+		m := dynamicpb.NewMessage(files[0].Messages().Get(0))
+		if err := protojson.Unmarshal(flight(i), m); err != nil {
+			b.Fatal(err)
+		}
+		value, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+		if err != nil {
+			b.Fatal(err)
+		}
+		return value
+	}
+}
+
+// bySchemaID returns a request for values that name one schema by its id.
+func bySchemaID(value *schema.Type, written mode.Written) Request {
+	schemas := func(context.Context, int32) (mode.Written, error) { return written, nil }
+	return Request{Table: Target{Schema: schema.TableSchema(value)}, Mode: mode.SchemaID{Schemas: schemas}}
+}
+
 // noise is a value that does not compress.
 func noise(i int) []byte {
 	b := make([]byte, 1<<10)
@@ -99,10 +140,9 @@ func flights(n int, codec record.Codec, flight func(int) []byte) (*icebergtest.P
 	return p, bytes
 }
 
-// How fast are batches (zstd from the producer, 500 records of a flight each, as JSON or, where
-// values name their schema, Avro; or records of 1 KiB that do not compress) turned into a Parquet
-// file? On a machine with other work, look at the figures per CPU second. Run: go test -run X
-// -bench Translate -cpu 1.
+// How fast are batches (zstd from the producer, 500 records of a flight each, as JSON, Avro or
+// Protobuf; or records of 1 KiB that do not compress) turned into a Parquet file? On a machine with
+// other work, look at the figures per CPU second. Run: go test -run X -bench Translate -cpu 1.
 func BenchmarkTranslate(b *testing.B) {
 	const n = 200_000
 	value, err := schema.Compile(flightSchema)
@@ -113,22 +153,27 @@ func BenchmarkTranslate(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+	file, protobufFlight := protobufFlights(b)
+	message, err := schema.CompileProtobuf(file.Messages().Get(0))
+	if err != nil {
+		b.Fatal(err)
+	}
 	for name, request := range map[string]Request{
 		"noise":     {Table: Target{Schema: schema.TableSchema(schema.KeyValue())}, Mode: mode.KeyValue{}},
 		"key_value": {Table: Target{Schema: schema.TableSchema(schema.KeyValue())}, Mode: mode.KeyValue{}},
 		"json":      {Table: Target{Schema: schema.TableSchema(value)}, Mode: mode.JSON{Value: value}},
-		"value_schema_id_prefix": {Table: Target{Schema: schema.TableSchema(written.Type)},
-			Mode: mode.SchemaID{Schemas: func(context.Context, int32) (mode.Written, error) {
-				return mode.Written{Language: "AVRO", Text: avroFlightSchema}, nil
-			}}},
+		"avro":      bySchemaID(written.Type, mode.Written{Language: "AVRO", Text: avroFlightSchema}),
+		"protobuf":  bySchemaID(message.Type, mode.Written{Language: "PROTOBUF", File: file}),
 	} {
 		b.Run(name, func(b *testing.B) {
 			flight, codec := flight, record.Zstd
-			if name == "noise" {
+			switch name {
+			case "noise":
 				flight, codec = noise, record.None
-			}
-			if request.Mode.ColumnsFromValues() {
+			case "avro":
 				flight = func(i int) []byte { return append([]byte{0, 0, 0, 0, 1}, avroFlight(i)...) }
+			case "protobuf": // the last byte of the prefix means the file's first message
+				flight = func(i int) []byte { return append([]byte{0, 0, 0, 0, 1, 0}, protobufFlight(i)...) }
 			}
 			p, bytes := flights(n, codec, flight)
 			request.Table.Spec, request.Table.Location, request.Ranges = *ice.UnpartitionedSpec, "s3://lake/t", []Range{{Source: p, To: n}}
