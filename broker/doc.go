@@ -31,13 +31,15 @@
 // The files, and the packages that they wire:
 //
 //	config*.go    Config: defaults, checks, and what follows from several options
-//	broker.go     opens everything in order, runs the loops, serves clients, and closes everything
+//	broker.go     opens everything in order, runs the loops, and serves clients
+//	close.go      hands leadership over, and closes everything in reverse order
 //	loops.go      follows the controller's view, and reports which partitions this broker leads
 //	datadirs.go   datadir, replicas: locks the data directories, and opens their journals
 //	network.go    peer, rpc: finds the cluster, registers there, and answers other brokers' calls
 //	security.go   access, auth: how clients log in, and what they may do
 //	admin.go      admin: health, metrics, status and problems
-//	bucket.go     bucket: connects to the bucket, and starts the loops that use it
+//	bucket*.go    bucket, bucketcheck, moving: connects to the bucket, checks it, follows its moves
+//	mounts.go     mount: unmounts, mounts and restores topics
 //	tables.go     tables: the Iceberg catalog, and the tables of topics
 //	registry.go   registry: the schema registry
 //	replica.go    mirror: a read replica
