@@ -38,9 +38,6 @@ func committedRecords(ctx context.Context, addr string) (list []string, err erro
 // tombstone. A Kafka client reads that from the broker, from a read replica and from a restored
 // cluster.
 func TestCompactedTopicIsTiered(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for two rounds of compaction")
-	}
 	t.Parallel()
 	a, b := newSites(t)
 	source := a.run("broker", "is ready")
