@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"strconv"
 	"sync"
 	"time"
@@ -137,12 +138,16 @@ func (c *Cache) has(key string) bool {
 
 // get returns a chunk; ok is false if the disk does not have it. The caller checks the bytes, and
 // calls drop if they are wrong.
-func (c *Cache) get(key string) ([]byte, bool) {
+func (c *Cache) get(key string) ([]byte, bool) { return c.getPart(key, 0, math.MaxInt64) }
+
+// getPart is get for at most length bytes of a chunk, from a position in it on.
+func (c *Cache) getPart(key string, position, length int64) ([]byte, bool) {
 	at := c.pin(key)
 	if at.file == nil {
 		return nil, false
 	}
-	p, err := c.read(at)
+	lo := at.file.cuts[at.i] + position
+	p, err := c.read(at.file, lo, lo+min(length, at.file.cuts[at.i+1]-lo))
 	c.unpin(at.file)
 	if err != nil {
 		c.drop(key)
@@ -169,14 +174,13 @@ func (c *Cache) unpin(f *cacheFile) {
 	f.users--
 }
 
-// read reads the blocks with a chunk.
-func (c *Cache) read(at filed) ([]byte, error) {
-	file, err := c.cfg.FS.Open(at.file.name)
+// read returns the bytes [lo, hi) of a file.
+func (c *Cache) read(f *cacheFile, lo, hi int64) ([]byte, error) {
+	file, err := c.cfg.FS.Open(f.name)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	lo, hi := at.file.cuts[at.i], at.file.cuts[at.i+1]
 	from := lo / disk.BlockBytes * disk.BlockBytes
 	p := disk.Alloc(int(padded(hi - from)))
 	if n, err := file.ReadAt(p, from); err != nil && !(errors.Is(err, io.EOF) && int64(n) >= hi-from) {

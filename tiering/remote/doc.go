@@ -13,7 +13,8 @@
 // A segment object is read in chunks of whole index blocks. If neither memory nor the disk cache
 // has a chunk, the read requests it from the bucket and answers; the chunk is written to the disk
 // afterwards. A read of at most a quarter of a chunk requests only such a quarter, so that many
-// slow readers do not push each other's chunks out of the cache.
+// slow readers do not push each other's chunks out of the cache. From the disk cache, such a read
+// takes single blocks.
 //
 // If a reader continues where its last read stopped, the cache reads ahead for it, in overlapping
 // requests: up to twice the bytes that the reader has read so far, and at most 16 chunks. A reader

@@ -45,9 +45,11 @@ func groupBlocks(blocks []manifest.Block, length, chunkBytes int64) *index {
 }
 
 // chunkOf returns the chunk that has an offset.
-func (x *index) chunkOf(o record.Offset) int {
-	b := sort.Search(len(x.blocks), func(i int) bool { return x.blocks[i].Base > o }) - 1
-	return x.chunkOfBlock(max(b, 0))
+func (x *index) chunkOf(o record.Offset) int { return x.chunkOfBlock(x.blockOf(o)) }
+
+// blockOf returns the block that has an offset.
+func (x *index) blockOf(o record.Offset) int {
+	return max(sort.Search(len(x.blocks), func(i int) bool { return x.blocks[i].Base > o })-1, 0)
 }
 
 func (x *index) chunkOfBlock(b int) int {
@@ -78,11 +80,16 @@ func (x *index) position(b int) int64 {
 
 // check verifies the bytes of a chunk, block by block.
 func (x *index) check(c int, p []byte) error {
-	from, to := x.span(c)
+	lo, hi := x.blockRange(c)
+	return x.checkBlocks(lo, hi, p)
+}
+
+// checkBlocks verifies the bytes of the blocks [lo, hi).
+func (x *index) checkBlocks(lo, hi int, p []byte) error {
+	from, to := x.position(lo), x.position(hi)
 	if int64(len(p)) != to-from {
 		return fmt.Errorf("%w: %d bytes, want %d", manifest.ErrCorrupt, len(p), to-from)
 	}
-	lo, hi := x.blockRange(c)
 	for b := lo; b < hi; b++ {
 		part := p[x.position(b)-from : x.position(b+1)-from]
 		if got := manifest.CRC(part); got != x.blocks[b].CRC {

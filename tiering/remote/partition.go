@@ -197,11 +197,18 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 		if err != nil {
 			return res, err
 		}
-		if p.smallRead(&e, x, at, r) {
+		small := p.smallRead(&e, x, at, r)
+		if small {
 			x = x.small
 		}
 		c := x.chunkOf(at)
-		chunk, from, err := p.chunk(ctx, &e, x, c, chunks)
+		chunk, from := []byte(nil), logio.FromCache
+		if small {
+			chunk = p.blockFromDisk(&e, x, at)
+		}
+		if chunk == nil {
+			chunk, from, err = p.chunk(ctx, &e, x, c, chunks)
+		}
 		if err != nil {
 			if size > 0 {
 				break // return what was read; the next read gets the error
@@ -231,6 +238,25 @@ func (p *Partition) smallRead(e *manifest.Entry, x *index, at record.Offset, r l
 	}
 	key := chunkKey(e, x, x.chunkOf(at))
 	return !cache.memory.has(key) && !cache.has(key)
+}
+
+// blockFromDisk returns the checked bytes of the index block that has an offset, if its chunk is on
+// the disk and not in memory; otherwise nil. A chunk has left memory when many slow readers take
+// turns. Loading it again would read several times the bytes of the answer from the disk that the
+// journal writes to, and would push the chunk of another reader out.
+func (p *Partition) blockFromDisk(e *manifest.Entry, x *index, at record.Offset) []byte {
+	block := x.blockOf(at)
+	c := x.chunkOfBlock(block)
+	key, cache := chunkKey(e, x, c), p.cfg.Cache
+	if cache.memory.has(key) {
+		return nil
+	}
+	begin, _ := x.span(c)
+	b, ok := cache.getPart(key, x.position(block)-begin, x.position(block+1)-x.position(block))
+	if !ok || x.checkBlocks(block, block+1, b) != nil {
+		return nil // loading the whole chunk finds the damage again, and replaces the file
+	}
+	return b
 }
 
 // fits reports whether another batch can fit into an answer of this size. For the last partitions

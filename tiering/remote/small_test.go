@@ -1,8 +1,10 @@
 package remote_test
 
 import (
+	"errors"
 	"testing"
 
+	"tidewater/internal/disk"
 	"tidewater/internal/record"
 	"tidewater/tiering/remote"
 )
@@ -63,4 +65,39 @@ func TestSmallReadsUseNormalChunks(t *testing.T) {
 			t.Fatalf("reader %d waited for %d requests, want at most %d", round+1, own, ownMax)
 		}
 	}
+}
+
+// Memory has no room for the chunks of all slow readers. They then read about what they need from
+// the disk cache, and not a whole chunk for each answer. Damage there does not reach them.
+func TestSlowReadersReadBlocksFromTheDiskCache(t *testing.T) {
+	b := newBeside(t, remote.CacheConfig{BytesMax: 8 << 20, MemoryBytesMax: -1})
+	b.p = remote.New(remote.Config{Store: b.store(), Dir: b.c.Dir(0), Cache: b.cache, ChunkBytes: 16 * besideChunk})
+	readAll := func() {
+		for at := record.Offset(0); at < b.end; {
+			next, err := b.read(t.Context(), at, besideChunk/2)
+			must(t, err)
+			at = next
+		}
+	}
+	readAll()
+	b.asks(nil)
+	fromDisk := 0
+	b.fault.Before(func(c disk.Call) {
+		if c.Op == disk.OpRead {
+			fromDisk += c.Bytes
+		}
+	})
+	readAll()
+	if gets := b.asks(nil); len(gets) > 0 || fromDisk > 4*len(b.log) {
+		t.Fatalf("reading %d bytes took %d bytes from the disk and %d requests", len(b.log), fromDisk, len(gets))
+	}
+	names, err := b.fs.List("cache")
+	must(t, err)
+	for _, name := range names {
+		f, err := b.fs.Open("cache/" + name)
+		must(t, err)
+		_, err = f.WriteAt(disk.Alloc(disk.BlockBytes), 0)
+		must(t, errors.Join(err, f.Close()))
+	}
+	readAll()
 }
