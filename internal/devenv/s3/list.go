@@ -3,6 +3,7 @@ package s3
 import (
 	"encoding/xml"
 	"errors"
+	"io"
 	"io/fs"
 	"net/http"
 	"os"
@@ -13,7 +14,11 @@ import (
 	"time"
 )
 
-const listKeysMax = 1000
+const (
+	listKeysMax = 1000
+	// probeEntries is how many entries of a directory probe reads at a time.
+	probeEntries = 64
+)
 
 type objectXML struct {
 	Key          string
@@ -62,6 +67,9 @@ var errEnough = errors.New("page is full")
 
 // walk lists the directory dir, whose keys all begin with base.
 func (l *listing) walk(dir, base string) error {
+	if l.full() {
+		return l.probe(dir, base)
+	}
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || isNotDirectory(err) {
 		return nil // a delete emptied it meanwhile, or there are no such keys
@@ -72,10 +80,7 @@ func (l *listing) walk(dir, base string) error {
 	keys := make(map[string]fs.DirEntry, len(entries))
 	sorted := make([]string, 0, len(entries))
 	for _, e := range entries {
-		key := base + levelOf(e.Name())
-		if e.IsDir() {
-			key += "/"
-		}
+		key := keyOf(base, e)
 		keys[key] = e
 		sorted = append(sorted, key)
 	}
@@ -87,6 +92,38 @@ func (l *listing) walk(dir, base string) error {
 	}
 	return nil
 }
+
+// probe is walk for a page that is full. It only looks for one further key, so the order does not
+// matter. That saves reading and sorting a directory that can have millions of files.
+func (l *listing) probe(dir, base string) error {
+	f, err := os.Open(dir)
+	if err == nil {
+		defer f.Close()
+	}
+	for err == nil {
+		var entries []fs.DirEntry
+		entries, err = f.ReadDir(probeEntries)
+		for _, e := range entries {
+			if err := l.visit(keyOf(base, e), e, dir); err != nil {
+				return err
+			}
+		}
+	}
+	if err == io.EOF || errors.Is(err, fs.ErrNotExist) || isNotDirectory(err) {
+		return nil
+	}
+	return err
+}
+
+// keyOf returns the key of a file, or the prefix of the keys in a directory.
+func keyOf(base string, e fs.DirEntry) string {
+	if e.IsDir() {
+		return base + levelOf(e.Name()) + "/"
+	}
+	return base + levelOf(e.Name())
+}
+
+func (l *listing) full() bool { return len(l.objects)+len(l.prefixes) >= l.max }
 
 func (l *listing) visit(key string, e fs.DirEntry, dir string) error {
 	if l.skip != "" && strings.HasPrefix(key, l.skip) {
@@ -104,7 +141,7 @@ func (l *listing) visit(key string, e fs.DirEntry, dir string) error {
 	if !strings.HasPrefix(key, l.prefix) || key <= l.after {
 		return nil
 	}
-	if len(l.objects)+len(l.prefixes) >= l.max {
+	if l.full() {
 		l.more = true
 		return errEnough
 	}
