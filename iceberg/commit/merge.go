@@ -265,7 +265,7 @@ func (t *table) smallFiles(ctx context.Context, m ice.ManifestFile) ([]smallFile
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
 		f := e.DataFile()
-		if !t.wrote(f.FilePath()) || f.FileSizeBytes() >= t.cfg.MergeBytes/2 || len(small) >= smallFilesMax {
+		if !t.wrote(f.FilePath()) || !t.isSmall(f.FileSizeBytes()) || len(small) >= smallFilesMax {
 			continue
 		}
 		one := smallFile{path: f.FilePath(), bytes: f.FileSizeBytes(), rows: f.Count(), seq: e.SequenceNum(), values: f.Partition()}
@@ -278,6 +278,9 @@ func (t *table) smallFiles(ctx context.Context, m ice.ManifestFile) ([]smallFile
 	}
 	return small, nil
 }
+
+// isSmall reports whether a file of this size in bytes is still merged with others.
+func (t *table) isSmall(bytes int64) bool { return bytes < t.cfg.MergeBytes/2 }
 
 // wrote reports whether a committer wrote the data file, going by its name (translate.Config.Name).
 // An engine's files are not merged: they may be encoded in any way, need any amount of memory, or
@@ -356,6 +359,8 @@ func (t *table) upTo(files []smallFile) (chosen []smallFile, full bool) {
 func (t *table) group(files []smallFile) *group {
 	g := &group{files: files, config: t.cfg.Translate}
 	g.request = translate.MergeRequest{Schemas: slices.Clone(t.meta.Schemas()), Spec: *t.spec, Partition: files[0].values, Location: t.meta.Location()}
+	// The merged file can be smaller than its sources together, so leave a margin of a third.
+	g.request.Final = !t.isSmall(sizeOf(files) * 2 / 3)
 	for _, f := range files {
 		g.request.Files = append(g.request.Files, translate.MergeFile{Path: f.path, Bytes: f.bytes, Rows: f.rows})
 	}

@@ -413,3 +413,33 @@ func TestLoopMergesFiles(t *testing.T) {
 	}
 	until("compaction is off", func(o []icetable.Operation) bool { return len(o) > 10 && !slices.Contains(o[:10], icetable.OpReplace) })
 }
+
+// A file that is never merged again gets larger row groups, which engines scan faster. Smaller
+// files keep the usual ones, so that the next merge can hold them.
+func TestFinalFilesHaveLargerRowGroups(t *testing.T) {
+	const files = 15
+	rowGroups := func(final bool) int {
+		w := newWorld(t, 1, true)
+		c := merging(w.committer(), files)
+		for n := range files {
+			w.parts[0].AppendValues(fmt.Sprintf(`{"carrier": "%01000d"}`, n))
+			w.drain(c)
+		}
+		c.cfg.Translate.RowGroupBytes = 1000
+		m, err := c.PlanMerge(t.Context())
+		if err != nil || m == nil || m.groups[0].request.Final {
+			t.Fatalf("the plan for small files is %+v, %v", m, err)
+		}
+		if final {
+			c.cfg.MergeBytes = sizeOf(m.groups[0].files)
+			m.groups[0] = c.main.group(m.groups[0].files)
+		}
+		if err := m.Write(t.Context(), unpaced); err != nil {
+			t.Fatal(err)
+		}
+		return len(m.results()[0].SplitOffsets())
+	}
+	if small, final := rowGroups(false), rowGroups(true); small != files || final != files/5 {
+		t.Errorf("a small file has %d row groups and a final one %d, want %d and %d", small, final, files, files/5)
+	}
+}

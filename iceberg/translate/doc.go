@@ -28,5 +28,6 @@
 // buffers for columns, pages and files. A round works in small steps, between which the caller may
 // pause it (Config.Step). Memory is bounded by RowGroupBytes and FileBytes for the table, and as
 // much again for dead letters. A batch that unpacks to more than largeBytes takes several times
-// that, so only one round at a time works on such a batch (Config.Large).
+// that, so only one round at a time works on such a batch (Config.Large). A merge holds about six
+// times RowGroupBytes.
 package translate

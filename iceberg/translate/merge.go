@@ -20,10 +20,16 @@ import (
 // column that the table got later is missing in it, as it is in the sources, so engines read the
 // same values (null, or the column's default) from both.
 
-// groupBytesMax bounds the row groups that can be merged, in memory. Files written here have much
-// smaller ones. The footer does not say how large a row group gets: a megabyte can hold a million
-// references to one long value. So the limit is checked while values are copied.
+// groupBytesMax bounds the row groups that can be merged, in memory. Small files written here have
+// much smaller ones. The footer does not say how large a row group gets: a megabyte can hold a
+// million references to one long value. So the limit is checked while values are copied.
 const groupBytesMax = 64 << 20
+
+// finalGroupFactor is how many times Config.RowGroupBytes a row group of a final file has. Readers
+// built on Arrow scan row groups of a million narrow rows much faster than those of 300,000, since
+// they need fewer page faults (bench/README.md, "Scans of a table after a day"). Only one merge runs
+// at a time, so it may take more memory than each table's translator.
+const finalGroupFactor = 5
 
 var errLarge = fmt.Errorf("the row group needs more than %d bytes of memory", groupBytesMax)
 
@@ -52,6 +58,9 @@ type MergeRequest struct {
 	Location  string // of the table
 	// Files are in the order in which their rows shall be.
 	Files []MergeFile
+	// Final says that the merged file is expected to be too large for further merges. It then gets
+	// larger row groups, which a further merge may refuse.
+	Final bool
 	// Pace is called after each row group. It may wait, so that merging takes only a share of a CPU.
 	// Its error ends the merge.
 	Pace func(context.Context) error
@@ -182,7 +191,10 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 	}
 	cfg.FileBytes = math.MaxInt // the caller bounds the sources
 	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location}, rows: rows, parquet: pqschema.NewSchema(node)}
-	// Row groups are gathered until they have the usual size, since engines skip whole row groups.
+	if request.Final {
+		cfg.RowGroupBytes *= finalGroupFactor
+	}
+	// The row groups of the sources are gathered until they have the wanted size.
 	flush := func(atLeast int) error {
 		if rows.Rows() == 0 || rows.Bytes() < atLeast {
 			return nil
