@@ -27,8 +27,8 @@ const groupBytesMax = 64 << 20
 
 // finalGroupFactor is how many times Config.RowGroupBytes a row group of a final file has. Readers
 // built on Arrow scan row groups of a million narrow rows much faster than those of 300,000, since
-// they need fewer page faults (bench/README.md, "Scans of a table after a day"). Only one merge runs
-// at a time, so it may take more memory than each table's translator.
+// they need fewer page faults (bench/README.md, "Scans of a table after a day"). Only one merge
+// runs at a time, so it may take more memory than each table's translator.
 const finalGroupFactor = 5
 
 var errLarge = fmt.Errorf("the row group needs more than %d bytes of memory", groupBytesMax)
