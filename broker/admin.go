@@ -35,6 +35,7 @@ func (b *Broker) openAdmin(context.Context) error {
 	}
 	return b.serve("admin", "admin-addr", b.cfg.AdminAddr, secure, admin.NewHandler(admin.Config{
 		TokenFile: b.cfg.AdminTokenFile, Loopback: loopback, Log: b.log, Lines: b.lines, Ready: b.readiness, Metrics: b.registry, Cluster: b.adminCluster,
+		Bundle: b.cfg.Bundle,
 	}))
 }
 

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/datadir"
 	"tidewater/broker/mirror"
 	"tidewater/broker/offline"
+	"tidewater/internal/bundle"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
 )
@@ -185,6 +186,8 @@ type Config struct {
 
 	// Build is the version of this program. The brokers of a cluster know each other's.
 	Build string
+	// Bundle has the recent log and the settings for debug bundles; nil serves neither.
+	Bundle *bundle.Source
 
 	// join is set if this broker belonged to a read replica of which another broker was promoted.
 	// watchesJoin is set by openOrJoin.

@@ -47,6 +47,7 @@
 //	offline.go    offline: restore and recovery, and what the next start completes of them
 //	rehearsal.go  what a broker on a rehearsed restore does not do
 //	drill.go      drill: the throw-away cluster of a restore drill
+//	preflight.go  preflight: what 'tidewater check' tests for a Config
 //	audit.go      tiering/audit: what the inventory and the check of a bucket need of a cluster
 //
 // What survives a crash is in the packages below (docs/formats/data-directory.md).

@@ -2,7 +2,7 @@
 // JSON for 'tidewater cluster' and 'tidewater partition' (docs/operations/brokers.md).
 //
 //	request ─► /health/, /metrics                     open to everyone who reaches the address
-//	      └──► token ─► /debug/pprof/
+//	      └──► token ─► /debug/pprof/, /debug/log, /debug/settings
 //	                └─► /v1/  Cluster ─► Status, Partitions     what this broker knows
 //	                              └────► the controller         changes, on whichever broker it is
 //

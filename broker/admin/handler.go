@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"tidewater/internal/bundle"
 	"tidewater/internal/loglimit"
 )
 
@@ -20,6 +21,7 @@ type Config struct {
 	Loopback  bool
 	Log       *slog.Logger
 	Lines     *loglimit.Lines // of Log, for lines that clients can cause
+	Bundle    *bundle.Source  // nil serves no log and no settings
 	// Ready returns why the broker cannot serve clients yet, nil when it can.
 	Ready   func() error
 	Metrics prometheus.Gatherer
@@ -47,6 +49,9 @@ func NewHandler(cfg Config) http.Handler {
 	guarded.HandleFunc("GET /debug/pprof/", pprof.Index)
 	guarded.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	guarded.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	if cfg.Bundle != nil {
+		cfg.Bundle.Handle(guarded)
+	}
 	cfg.handleCluster(guarded)
 	g := guard{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, log: cfg.Log, lines: cfg.Lines}
 	open.Handle("/", g.before(guarded))

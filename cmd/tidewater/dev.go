@@ -104,7 +104,8 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 	if err := cfg.Validate(); err != nil {
 		return usageError{err}
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	cfg.Bundle = bundleSource(cfg)
+	log := slog.New(slog.NewTextHandler(io.MultiWriter(cfg.Bundle.Log, os.Stderr), nil))
 	if err := coarseTimers(); err != nil {
 		log.Info("failed to set timer slack; the process may use more CPU time", "error", err)
 	}

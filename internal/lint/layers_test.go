@@ -38,6 +38,7 @@ var mayImport = map[string][]string{
 	"broker/tables":       {"broker/catalogauth", "broker/cluster", "broker/multiraft", "broker/rpc", "broker/schema", "iceberg", "catalog", "tiering/manifest", "internal"},
 	"broker/coordination": {"broker/kafka", "broker/group", "broker/txn", "broker/share", "broker/coordinator", "broker/cluster", "broker/multiraft", "broker/rpc", "internal"},
 	"broker/coordinator":  {"internal"},
+	"broker/preflight":    {"internal"},
 	"broker/quota":        {"internal"},
 	"broker/cluster":      {"broker/auth", "broker/quota", "broker/multiraft", "broker/journal", "broker/peer", "internal"},
 	"broker/txn":          {"broker/coordinator", "internal"},

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"archive/zip"
+	"bytes"
+	"compress/gzip"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// A broker has secrets in its settings and files, and a client makes it log them. The bundle needs
+// the token, has every file, and has no secret.
+func TestBundleHasNoSecrets(t *testing.T) {
+	t.Parallel()
+	bs := newBrokers(t, 1, 1)
+	keys := bs.keys[0]
+	secrets := []string{"PLANTED-admin-token", "PLANTED-password", "PLANTED" + strings.Repeat("A", 36) + "=", "PLANTED-bucket", "PLANTED-catalog"}
+	for key, text := range map[string]string{"admin-token-file": secrets[0], "sasl-users-file": "alice:" + secrets[1], "metadata-key-file": secrets[2]} {
+		keys[key] = filepath.Join(bs.dir, key)
+		if err := os.WriteFile(filepath.Join(bs.dir, key), []byte(text+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	keys["bucket-secret-key"], keys["catalog-secret-key"] = secrets[3], secrets[4]
+	bs.start(0)
+	admin := "http://" + bs.list("admin-addr", nil)
+	for _, p := range []string{"/debug/log", "/debug/settings", "/" + strings.Join(secrets, "/")} {
+		res, err := http.Get(admin + p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if res.Body.Close(); res.StatusCode != http.StatusUnauthorized {
+			t.Errorf("%s without the token: %s", p, res.Status)
+		}
+	}
+	bs.all[0].says(t, secrets[4])
+	file := filepath.Join(bs.dir, "bundle.zip")
+	args := []string{"debug", "bundle", bs.admin(), "--token-file", keys["admin-token-file"].(string), "--file", file, "--cpu-profile", "1s"}
+	must(t, "", args...)
+	refused(t, args, "file exists")
+	archive, err := zip.OpenReader(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer archive.Close()
+	want := map[string]string{
+		"README.txt": "Debug bundle", "ready.txt": "", "log.txt": "/[removed]/[removed]/[removed]/[removed]/[removed]", "settings.json": `"node-id": "1"`,
+		"cluster.json": `"brokers"`, "partitions.json": "[", "promotion.json": "{", "metrics.txt": "tidewater_", "goroutines.txt": "tidewater.serve+",
+		"heap.pprof": "inuse_space", "cpu.pprof": "nanoseconds",
+	}
+	for _, f := range archive.File {
+		text, err := fs.ReadFile(archive, f.Name)
+		if unzipped, notZipped := gzip.NewReader(bytes.NewReader(text)); notZipped == nil {
+			text, err = io.ReadAll(unzipped)
+		}
+		if name := path.Base(f.Name); err != nil || bytes.Contains(text, []byte("PLANTED")) || !bytes.Contains(text, []byte(want[name])) {
+			t.Errorf("%s has a secret, or lacks %q: %v\n%.3000s", name, want[name], err, text)
+		}
+		delete(want, path.Base(f.Name))
+	}
+	if len(want) > 0 {
+		t.Errorf("the bundle lacks %v", want)
+	}
+}
