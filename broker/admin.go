@@ -39,6 +39,9 @@ func (b *Broker) openAdmin(context.Context) error {
 	}))
 }
 
+// Readiness returns the check behind /health/ready. It returns why b is not ready, or nil.
+func Readiness(b *Broker) func() error { return b.readiness }
+
 // adminCluster is what the admin address shows and changes, nil until the broker has found its
 // cluster.
 func (b *Broker) adminCluster() *admin.Cluster {

@@ -109,11 +109,14 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 	if err := coarseTimers(); err != nil {
 		log.Info("failed to set timer slack; the process may use more CPU time", "error", err)
 	}
+	notify(log, "STATUS=starting; the log says what the broker waits for")
 	b, err := broker.Open(c.Context(), cfg, log)
 	if err != nil {
 		return err
 	}
 	banner(c.OutOrStdout(), b)
+	stopNotifying := notifyWhenReady(log, broker.Readiness(b))
+	defer stopNotifying()
 	settle(cfg.Memory)
 	spareProcessor()
 	select {
@@ -122,6 +125,8 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 			return err
 		}
 		fmt.Fprintln(c.OutOrStdout(), promotedBanner(b))
+		stopNotifying()
+		defer notifyWhenReady(log, broker.Readiness(b))()
 	case <-c.Context().Done():
 	case <-b.Done():
 	}
@@ -131,6 +136,7 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 	case <-b.Done():
 		err = b.Err()
 	}
+	notify(log, "STOPPING=1")
 	closed := ignoreCanceled(b.Close())
 	if errors.Is(closed, err) {
 		return closed // Close also returns why the broker stopped

@@ -24,6 +24,9 @@ func coarseTimers() error {
 		return fmt.Errorf("list own threads: %w", err)
 	}
 	value := []byte(strconv.FormatInt(timerSlack.Nanoseconds(), 10))
+	if set, _ := os.ReadFile("/proc/self/timerslack_ns"); string(set) == string(value)+"\n" {
+		return nil // inherited from what started the broker
+	}
 	for _, t := range threads {
 		// Of a thread that has ended there is nothing to set.
 		err := os.WriteFile("/proc/"+t.Name()+"/timerslack_ns", value, 0)
