@@ -101,7 +101,22 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 	$(GO) build -o bin/hostile ./harness/hostile
 	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)
 
+# The public address of releases. There is none yet.
+DOWNLOAD_URL ?=
+
+release: ## dist/: archives, SBOMs, Debian packages, image, chart, checksums (VERSION=v1.2.3 PLATFORMS=linux/amd64 PARTS="archive deb")
+	rm -rf dist
+	GO="$(GO)" DOWNLOAD_URL="$(DOWNLOAD_URL)" ./deploy/release/build
+
+package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
+	./e2e/package
+
+helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
+	./e2e/helm
+
+.PHONY: release package-test helm-test
+
 clean: ## what make made
-	rm -rf bin data
+	rm -rf bin data dist
 
 .PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean

@@ -1,11 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
 )
+
+// releaseVersion is set by the linker in a release (deploy/release/build).
+var releaseVersion string
 
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
@@ -42,7 +46,7 @@ func buildFacts() (version, revision string, modified bool) {
 	if !ok {
 		return "unknown", "unknown", false
 	}
-	version, revision = info.Main.Version, "unknown"
+	version, revision = cmp.Or(releaseVersion, info.Main.Version), "unknown"
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":
