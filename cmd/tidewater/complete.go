@@ -31,6 +31,9 @@ func complete(c *cobra.Command, ask func(context.Context, *kadm.Client) []string
 	ctx, stop := context.WithTimeout(c.Context(), completeTimeout)
 	defer stop()
 	c.SetContext(ctx)
+	if applyProfile(c, nil) != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
 	k, err := client(c)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -194,7 +193,7 @@ func printRecord(w io.Writer, r *kgo.Record, format string) error {
 			}
 			p.Headers[h.Key] = string(h.Value)
 		}
-		return json.NewEncoder(w).Encode(p)
+		return newEncoder(w, format).Encode(p)
 	}
 }
 

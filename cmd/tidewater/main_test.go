@@ -37,7 +37,7 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 // Shows that -o is the short form of --format, and that it is checked before a
 // broker is asked.
 func TestShortOutput(t *testing.T) {
-	refused(t, []string{"topic", "list", "-o", "yaml"}, "want table or json")
+	refused(t, []string{"topic", "list", "-o", "xml"}, "want table, json or yaml")
 }
 
 // Shows that numbers of bytes are read with their units, written in the largest

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -14,7 +13,7 @@ import (
 // heading, or one JSON object per line with the headings, in lower case with
 // underscores, as keys.
 type rows struct {
-	json  *json.Encoder
+	json  encoder // of JSON or YAML; nil for a table
 	table *tabwriter.Writer
 	keys  []string
 }
@@ -22,8 +21,8 @@ type rows struct {
 // checkFormat refuses a --format that no command knows, before anything is done.
 func checkFormat(c *cobra.Command) error {
 	format, err := c.Flags().GetString("format")
-	if err == nil && format != "table" && format != "json" {
-		return usageError{fmt.Errorf("--format %q: want table or json", format)}
+	if err == nil && format != "table" && format != "json" && format != "yaml" {
+		return usageError{fmt.Errorf("--format %q: want table, json or yaml", format)}
 	}
 	return err
 }
@@ -33,8 +32,8 @@ func newRows(c *cobra.Command, headings ...string) (*rows, error) {
 	if err != nil {
 		return nil, err
 	}
-	if format == "json" {
-		r := &rows{json: json.NewEncoder(c.OutOrStdout())}
+	if format != "table" {
+		r := &rows{json: newEncoder(c.OutOrStdout(), format)}
 		for _, h := range headings {
 			r.keys = append(r.keys, strings.ReplaceAll(strings.ToLower(h), " ", "_"))
 		}
@@ -45,12 +44,13 @@ func newRows(c *cobra.Command, headings ...string) (*rows, error) {
 	return r, nil
 }
 
-// printJSON prints a value as one JSON object if --format asks for it.
+// printJSON prints a value as one JSON object, or as a YAML document, if --format asks for it.
 func printJSON(c *cobra.Command, v any) (done bool, err error) {
-	if format, err := c.Flags().GetString("format"); err != nil || format != "json" {
+	format, err := c.Flags().GetString("format")
+	if err != nil || format == "table" {
 		return false, err
 	}
-	return true, json.NewEncoder(c.OutOrStdout()).Encode(v)
+	return true, newEncoder(c.OutOrStdout(), format).Encode(v)
 }
 
 // then parts two tables of one command by an empty line.

@@ -31,6 +31,9 @@ func TestMain(m *testing.M) {
 		main() // its own children are commands, too
 		os.Exit(0)
 	}
+	// No test may use the developer's profiles, which name real clusters.
+	os.Setenv(profilesFileEnv, os.DevNull)
+	os.Unsetenv(profileEnv)
 	os.Exit(m.Run())
 }
 

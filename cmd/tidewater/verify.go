@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -130,11 +129,11 @@ func printReport(c *cobra.Command, report *verify.Report) error {
 	if err != nil {
 		return err
 	}
-	if format != "json" {
+	if format == "table" {
 		_, err := fmt.Fprint(c.OutOrStdout(), report)
 		return err
 	}
-	return json.NewEncoder(c.OutOrStdout()).Encode(struct {
+	return newEncoder(c.OutOrStdout(), format).Encode(struct {
 		Agree bool `json:"agree"`
 		*verify.Report
 	}{report.OK(), report})

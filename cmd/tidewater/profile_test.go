@@ -1,0 +1,51 @@
+package main
+
+import (
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// A profile fills the flags that nothing else has set, and its login does not go to another
+// address by accident.
+func TestProfilesFillFlags(t *testing.T) {
+	t.Setenv(profilesFileEnv, filepath.Join(t.TempDir(), "new", "profiles.yaml"))
+	expect := func(line, want string) {
+		t.Helper()
+		root, got := rootCommand(), ""
+		list, _, _ := root.Find([]string{"topic", "list"})
+		list.RunE = func(c *cobra.Command, _ []string) error {
+			got = flagOr(c, "brokers", "") + " as " + flagOr(c, "user", userEnv)
+			return nil
+		}
+		root.SetArgs(strings.Fields(line))
+		root.SetOut(io.Discard)
+		if err := root.Execute(); err != nil {
+			got = err.Error()
+		}
+		if got != want && (want == "" || !strings.HasPrefix(got, want+",") && !strings.HasPrefix(got, want+":")) {
+			t.Errorf("%s: %q, want %q", line, got, want)
+		}
+	}
+	expect("profile set prod brokers=prod:1 user=alice admin=prod:2", "")
+	expect("profile set test brokers=test:1", "")
+	expect("topic list", "127.0.0.1:9092 as ")
+	expect("profile use prod", "")
+	expect("topic list", "prod:1 as alice")
+	expect("topic list --user bob", "prod:1 as bob")
+	expect("topic list -b other:1", "other:1 as ")
+	expect("topic list -b other:1 --profile prod", "other:1 as alice")
+	expect("topic list --profile test", "test:1 as ")
+	expect("topic list --profile prd", `there is no profile "prd"`)
+	expect("profile use prd", `there is no profile "prd"`)
+	expect("profile set prod password=secret", `a profile has no key "password"`)
+	t.Setenv(userEnv, "carol")
+	expect("topic list", "prod:1 as carol")
+	expect("profile delete prod", "")
+	expect("topic list", "127.0.0.1:9092 as carol")
+	t.Setenv(profileEnv, "test")
+	expect("topic list", "test:1 as carol")
+}
