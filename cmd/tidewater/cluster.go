@@ -179,6 +179,22 @@ func brokerID(text string) (int32, error) {
 	return int32(id), nil
 }
 
+// brokerOrSelf is brokerID, and accepts "self" for the broker at the admin address. That is for
+// hooks of containers, which have no shell to insert the ID.
+func (a *adminClient) brokerOrSelf(ctx context.Context, text string) (int32, error) {
+	if text != "self" {
+		return brokerID(text)
+	}
+	if len(a.urls) > 1 {
+		return 0, usageError{errors.New("'self' needs exactly one address in --admin; or name the broker by its ID")}
+	}
+	var s admin.ClusterStatus
+	if err := a.get(ctx, "/v1/cluster", &s); err != nil {
+		return 0, fmt.Errorf("read the broker's ID: %w", err)
+	}
+	return s.Asked, nil
+}
+
 // followEvery is how often the progress is checked.
 const followEvery = 500 * time.Millisecond
 
@@ -193,14 +209,15 @@ command returns when the broker leads no partition that another broker can lead.
 the broker then. Its replicas stay and follow. Maintenance lasts across restarts until you turn
 it off.
 The command fails if partitions, or the controller, would lose their majority without this
-broker because others are down or in maintenance. --force overrides this.`,
+broker because others are down or in maintenance. --force overrides this.
+BROKER is an ID, or 'self' for the broker at --admin.`,
 		Example: "  tidewater cluster maintenance on 2\n  tidewater cluster maintenance off 2",
 		Args:    cobra.ExactArgs(2),
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
 			if args[0] != "on" && args[0] != "off" {
 				return usageError{fmt.Errorf("%q: want on or off, then the broker, as in 'tidewater cluster maintenance on 2'", args[0])}
 			}
-			id, err := brokerID(args[1])
+			id, err := a.brokerOrSelf(c.Context(), args[1])
 			if err != nil {
 				return err
 			}

@@ -1,0 +1,162 @@
+// Package test checks the Helm chart without Kubernetes. It is a module of its own, so that the
+// product does not depend on Kubernetes' libraries. e2e/helm runs it.
+package test
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"os/exec"
+	"strings"
+	"testing"
+
+	certs "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+	policy "k8s.io/api/policy/v1"
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+const namespace = "streams"
+
+// chart has the rendered objects by KIND/NAME.
+type chart map[string]runtime.Object
+
+func helm(values string) ([]byte, error) {
+	c := exec.Command("helm", "template", "tidewater", "../tidewater", "--namespace", namespace, "--kube-version", "1.35.0", "--values", "-")
+	var said bytes.Buffer
+	c.Stdin, c.Stderr = strings.NewReader(values), &said
+	out, err := c.Output()
+	if err != nil {
+		return nil, errors.Join(err, errors.New(said.String()))
+	}
+	return out, nil
+}
+
+const image = "image: {repository: registry.example/tidewater}\n"
+
+// decode fails on unknown kinds, unknown or repeated fields, and values of a wrong type.
+func decode(text []byte) (chart, error) {
+	scheme := runtime.NewScheme()
+	if err := errors.Join(core.AddToScheme(scheme), apps.AddToScheme(scheme), policy.AddToScheme(scheme), certs.AddToScheme(scheme)); err != nil {
+		return nil, err
+	}
+	strict := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
+	all := chart{}
+	for documents := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text))); ; {
+		document, err := documents.Read()
+		if errors.Is(err, io.EOF) {
+			return all, nil
+		} else if err != nil {
+			return nil, err
+		}
+		object, kind, err := strict.Decode(document, nil, nil)
+		if err != nil {
+			return nil, errors.Join(err, errors.New(string(document)))
+		}
+		all[kind.Kind+"/"+object.(meta.Object).GetName()] = object
+	}
+}
+
+func render(t *testing.T, values string) chart {
+	t.Helper()
+	text, err := helm(image + values)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, err := decode(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func (c chart) brokers() *apps.StatefulSet { return c["StatefulSet/tidewater"].(*apps.StatefulSet) }
+
+const everyValue = `
+brokers: 5
+bucket: s3://logs?region=eu-west-1
+serviceAccount: {annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::1:role/tidewater"}}
+podLabels: {azure.workload.identity/use: true}
+podAnnotations: {port: 9644}
+envFrom: [{secretRef: {name: bucket}}]
+tls: {issuerRef: {name: company, kind: ClusterIssuer}}
+auth: {existingSecret: admin, metadataKeySecret: keys}
+zones: {whenUnsatisfiable: ScheduleAnyway}
+oneBrokerPerNode: false
+nodeSelector: {disk: ssd}
+tolerations: [{key: brokers, operator: Exists}]
+storage: {size: 1Ti, className: fast}
+settings: {cache-bytes: 10737418240, super-users: ["User:ops"]}
+`
+
+func TestObjectsAreValidAndFitTogether(t *testing.T) {
+	for name, c := range map[string]struct {
+		values  string
+		objects int
+	}{"defaults": {"", 11}, "open": {"tls: {enabled: false}\nauth: {enabled: false}", 7}, "every value": {everyValue, 7}} {
+		t.Run(name, func(t *testing.T) {
+			all := render(t, c.values)
+			if len(all) != c.objects {
+				t.Errorf("%d objects, want %d", len(all), c.objects)
+			}
+			set := all.brokers().Spec
+			peers, budget := all["Service/"+set.ServiceName].(*core.Service).Spec, all["PodDisruptionBudget/tidewater"].(*policy.PodDisruptionBudget).Spec
+			if set.PodManagementPolicy != apps.ParallelPodManagement || !peers.PublishNotReadyAddresses || peers.ClusterIP != core.ClusterIPNone {
+				t.Error("brokers cannot find each other before they are ready")
+			}
+			if budget.MaxUnavailable.IntValue() != 1 {
+				t.Errorf("%s brokers may be away at once", budget.MaxUnavailable)
+			}
+			for _, selector := range []labels.Set{set.Selector.MatchLabels, peers.Selector, budget.Selector.MatchLabels,
+				all["Service/tidewater"].(*core.Service).Spec.Selector, set.Template.Spec.TopologySpreadConstraints[0].LabelSelector.MatchLabels} {
+				if len(selector) == 0 || !selector.AsSelector().Matches(labels.Set(set.Template.Labels)) {
+					t.Errorf("%v does not select the brokers", selector)
+				}
+			}
+			account := all["ServiceAccount/"+set.Template.Spec.ServiceAccountName].(*core.ServiceAccount)
+			if c.values == everyValue && (len(account.Annotations) != 1 || set.Template.Labels["azure.workload.identity/use"] != "true") {
+				t.Error("the pods have no workload identity")
+			}
+		})
+	}
+}
+
+func TestMisspelledFieldIsFound(t *testing.T) {
+	text, err := helm(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, field := range []string{"preStop:", "dnsNames:"} {
+		if _, err := decode(bytes.Replace(text, []byte(field), bytes.ToLower([]byte(field)), 1)); err == nil {
+			t.Errorf("%s is accepted in lower case", field)
+		}
+	}
+}
+
+func TestWrongValuesAreRefused(t *testing.T) {
+	for values, want := range map[string]string{
+		"":                               "image.repository: set it",
+		image + "brokers: 2":             "want 3 or more",
+		image + "tls: {enabled: false}":  "auth.enabled needs tls.enabled",
+		image + "settings: {seeds: [a]}": "the chart sets this key",
+		image + "settings: {bucket-secret-key: a}": "must not have secrets",
+	} {
+		if _, err := helm(values); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", values, err, want)
+		}
+	}
+}
+
+// Changed settings restart the brokers, and more brokers do not.
+func TestOnlyChangesRestartBrokers(t *testing.T) {
+	template := func(values string) string { return render(t, values).brokers().Spec.Template.String() }
+	if before := template(""); before != template("brokers: 4") || before == template("settings: {memory: 1GiB}") {
+		t.Error("the template of the pods changes with their number, or not with their settings")
+	}
+}

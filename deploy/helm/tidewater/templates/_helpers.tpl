@@ -1,0 +1,66 @@
+{{/* The name of all objects. A StatefulSet's name may have 52 characters. */}}
+{{- define "tidewater.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-tidewater" .Release.Name) (contains "tidewater" .Release.Name) -}}
+{{- if gt (len $name) 52 }}{{ fail "the name of the release is too long: use at most 42 characters" }}{{ end -}}
+{{- $name -}}
+{{- end -}}
+
+{{- define "tidewater.selector" -}}
+app.kubernetes.io/name: tidewater
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "tidewater.labels" -}}
+{{ include "tidewater.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* The host name at which clients begin. */}}
+{{- define "tidewater.host" -}}
+{{ include "tidewater.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The domain of the pods' host names. */}}
+{{- define "tidewater.domain" -}}
+{{ include "tidewater.name" . }}-brokers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "tidewater.secret" -}}
+{{ .Values.auth.existingSecret | default (printf "%s-admin" (include "tidewater.name" .)) }}
+{{- end -}}
+
+{{/* The settings that all brokers share. The StatefulSet sets the others as variables. */}}
+{{- define "tidewater.settings" -}}
+{{- $name := include "tidewater.name" . -}}
+{{- $domain := include "tidewater.domain" . -}}
+data-dir: /var/lib/tidewater/data
+kafka-addr: ":9092"
+admin-addr: ":9644"
+registry-addr: ":8081"
+catalog-addr: ":8181"
+rpc-addr: ":33145"
+# The first three brokers found the cluster. Later ones join it.
+seeds:
+{{- range until 3 }}
+  - {{ $name }}-{{ . }}.{{ $domain }}:33145
+{{- end }}
+bucket: {{ .Values.bucket | quote }}
+admin-token-file: /etc/tidewater/admin/admin-token
+{{- if .Values.tls.enabled }}
+{{- range list "kafka" "admin" "rpc" }}
+{{ . }}-cert: /etc/tidewater/tls/tls.crt
+{{ . }}-key: /etc/tidewater/tls/tls.key
+{{- end }}
+rpc-ca: /etc/tidewater/tls/ca.crt
+rpc-names: ["*.{{ $domain }}"]
+kafka-security: {{ ternary "SASL_SSL" "SSL" .Values.auth.enabled }}
+{{- end }}
+{{- if .Values.auth.enabled }}
+sasl-users-file: /etc/tidewater/admin/users
+authorization: true
+{{- end }}
+{{- if .Values.auth.metadataKeySecret }}
+metadata-key-file: /etc/tidewater/keys/metadata-keys
+{{- end }}
+{{- end -}}

@@ -1,0 +1,42 @@
+{{- $own := include "tidewater.settings" . | fromYaml -}}
+{{- $settings := deepCopy .Values.settings -}}
+{{- range $key, $_ := $settings -}}
+{{- if or (hasKey $own $key) (has $key (list "node-id" "rack" "kafka-advertised" "rpc-advertised")) -}}
+{{- fail (printf "settings.%s: the chart sets this key: remove it, and see values.yaml for the value that controls it" $key) -}}
+{{- end -}}
+{{- if hasSuffix "secret-key" $key -}}
+{{- fail (printf "settings.%s: a ConfigMap must not have secrets: use workload identity, or a Secret in envFrom" $key) -}}
+{{- end -}}
+{{- end -}}
+{{- $hosts := list (include "tidewater.host" .) (include "tidewater.name" .) -}}
+{{- $_ := set $settings "http-hosts" (concat $hosts (get $settings "http-hosts" | default list)) -}}
+{{- if .Values.auth.enabled -}}
+{{- $_ := set $settings "super-users" (prepend (get $settings "super-users" | default list) "User:admin") -}}
+{{- end -}}
+{{- $scheme := ternary "https" "http" .Values.tls.enabled -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "tidewater.name" . }}
+  labels: {{- include "tidewater.labels" . | nindent 4 }}
+data:
+  tidewater.yaml: |
+    {{- include "tidewater.settings" . | nindent 4 }}
+    {{- toYaml $settings | nindent 4 }}
+  # For the hooks, and for commands in `kubectl exec`.
+  profiles.yaml: |
+    profiles:
+      pod:
+        brokers: localhost:9092
+        admin: {{ $scheme }}://localhost:9644
+        registry: {{ $scheme }}://localhost:8081
+        catalog: {{ $scheme }}://localhost:8181
+        token-file: /etc/tidewater/admin/admin-token
+        {{- if .Values.tls.enabled }}
+        tls-ca: /etc/tidewater/tls/ca.crt
+        admin-ca: /etc/tidewater/tls/ca.crt
+        {{- end }}
+        {{- if .Values.auth.enabled }}
+        user: admin
+        password-file: /etc/tidewater/admin/admin-password
+        {{- end }}

@@ -1,0 +1,63 @@
+# docs/operations/kubernetes.md explains the chart.
+
+image:
+  # Required. There is no public image yet: copy the image of `make release` to your registry.
+  repository: ""
+  # The chart's appVersion if empty.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# At least 3. Decommission a broker before you lower this number.
+brokers: 3
+clusterDomain: cluster.local
+
+# For tiered topics and tables: s3://NAME?region=R, gs://NAME or abfss://CONTAINER@ACCOUNT.dfs.core.windows.net.
+bucket: ""
+
+# Workload identity gives the brokers their credentials for the bucket.
+serviceAccount:
+  # eks.amazonaws.com/role-arn, iam.gke.io/gcp-service-account or azure.workload.identity/client-id.
+  annotations: {}
+# Azure also needs azure.workload.identity/use: "true".
+podLabels: {}
+podAnnotations: {}
+# For a store without workload identity: a secretRef with TIDEWATER_BUCKET_ACCESS_KEY and TIDEWATER_BUCKET_SECRET_KEY.
+envFrom: []
+
+tls:
+  # TLS at all ports, with a certificate from cert-manager.
+  enabled: true
+  # An issuer that fills ca.crt, as {name: NAME, kind: ClusterIssuer}. If empty, the chart creates an authority.
+  issuerRef: {}
+
+auth:
+  # SASL SCRAM and ACLs, with the super user admin. Needs TLS.
+  enabled: true
+  # A Secret with the keys admin-token, admin-password, and users (a line admin:PASSWORD). If empty, the chart creates one.
+  # Set it if you render the chart without a cluster, as Argo CD does: each rendering would have new passwords.
+  existingSecret: ""
+  # A Secret with the key metadata-keys. Without it, a restore does not bring back the users' passwords.
+  metadataKeySecret: ""
+
+zones:
+  # DoNotSchedule spreads the brokers evenly over the zones, and needs nodes with a zone. ScheduleAnyway only prefers that.
+  whenUnsatisfiable: DoNotSchedule
+# Never run two brokers on one node.
+oneBrokerPerNode: true
+nodeSelector: {}
+tolerations: []
+
+storage:
+  size: 100Gi
+  # The cluster's default if empty. Use block volumes on SSDs, with volumeBindingMode WaitForFirstConsumer.
+  className: ""
+
+# Keep the memory limit at least 256Mi above settings.memory.
+resources:
+  requests: {cpu: "1", memory: 3Gi}
+  limits: {memory: 3Gi}
+
+# Further keys of tidewater.yaml (docs/reference/settings.md).
+settings:
+  memory: 2GiB
