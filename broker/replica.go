@@ -7,6 +7,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
+	"tidewater/broker/group"
 	"tidewater/broker/kafka"
 	"tidewater/broker/mirror"
 	"tidewater/broker/tables"
@@ -42,7 +43,8 @@ func (b *Broker) openReplica(ctx context.Context) error {
 	}
 	b.replica, err = mirror.Open(ctx, mirror.Config{
 		Node: b.cfg.NodeID, Bucket: b.cfg.Bucket, Topics: b.cfg.ReplicaTopics, Users: b.source, Controller: b.controller, Stop: b.cancel, Log: b.log,
-		Source: readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), MemoryMax: b.cfg.Memory / 4, Spool: spool},
+		GroupsBytesMax: b.cfg.Memory / 8,
+		Source:         readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), MemoryMax: b.cfg.Memory / 4, Spool: spool},
 		Session: func(node int32) (uint64, bool) {
 			if node == b.cfg.NodeID || b.network == nil {
 				return b.identity.Session, node == b.cfg.NodeID
@@ -65,6 +67,7 @@ func (b *Broker) openReplica(ctx context.Context) error {
 func runReplica(b *Broker) {
 	b.loop("follow", followEvery, b.replica.Step)
 	b.loop("followed topics", followEvery, b.replica.Sync)
+	b.loop("followed groups", followEvery, b.replica.FollowGroups)
 	b.run("followed leaders", func(ctx context.Context) error { return loop.Every(ctx, mirror.LeadersEvery, b.replica.Leaders.Update) })
 	b.run("promotion", b.Promotion.Run)
 }
@@ -115,6 +118,14 @@ func anyPartition(b *Broker, id record.PartitionID) (kafka.Partition, error) {
 		}
 	}
 	return b.Partition(id)
+}
+
+// inheritedOffsets returns group.Config.Inherited. Clients come after openReplica.
+func inheritedOffsets(b *Broker) func(string) group.Inheritance {
+	if !b.cfg.Replica {
+		return nil
+	}
+	return func(name string) group.Inheritance { return b.replica.Inherited(name) }
 }
 
 // replicaGroups returns the groups of a read replica.

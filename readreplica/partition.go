@@ -23,6 +23,7 @@ type Partition struct {
 
 	mu       sync.Mutex
 	closed   bool
+	opened   bool          // a look for the manifest has succeeded
 	archived record.Offset // end of the manifest
 	manifest uint64        // its number
 	logStart record.Offset
@@ -168,7 +169,7 @@ func (p *Partition) take(i int) {
 // covers goes.
 func (p *Partition) covered(m *manifest.Manifest) {
 	p.mu.Lock()
-	p.doubted = time.Time{}
+	p.doubted, p.opened = time.Time{}, true
 	if m != nil && m.Number > p.manifest {
 		p.manifest, p.archived = m.Number, m.End
 		p.logStart = max(p.logStart, m.LogStart)
@@ -271,6 +272,14 @@ func (p *Partition) memory() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.bytes
+}
+
+// Opened reports whether the manifest was read, or found not to exist. Until then the log looks
+// empty.
+func (p *Partition) Opened() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.opened
 }
 
 func (p *Partition) known() uint64 {

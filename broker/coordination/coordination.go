@@ -45,6 +45,8 @@ type Config struct {
 	ProducerID func(context.Context) (int64, error)
 	// Past returns where the records from before a restore end in a coordinator's log.
 	Past func(topic string) func(partition int32) record.Offset
+	// Inherited is group.Config.Inherited.
+	Inherited func(name string) group.Inheritance
 
 	// Replica returns this broker's replica of a partition, and an error if it has none.
 	Replica func(record.PartitionID) (Replica, error)

@@ -26,7 +26,7 @@ func (c *Coordinators) groupConfig() group.Config {
 		Modern:     func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelGroups },
 		Sharing:    func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelShares },
 		Streams:    func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelStreams },
-		Properties: c.groupProperties, LostFrom: c.lostFrom, Past: c.cfg.Past(cluster.ConsumerOffsetsTopic),
+		Properties: c.groupProperties, LostFrom: c.lostFrom, Past: c.cfg.Past(cluster.ConsumerOffsetsTopic), Inherited: c.cfg.Inherited,
 
 		SessionMin: own.Millis("group.min.session.timeout.ms"), SessionMax: own.Millis("group.max.session.timeout.ms"),
 		InitialDelay: c.cfg.GroupDelay, MembersMax: int(own.Int("group.max.size")), ConsumersMax: int(own.Int("group.consumer.max.size")),

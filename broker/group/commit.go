@@ -40,7 +40,14 @@ func (c *core) commit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, t
 		c.answer(reply, r)
 		return
 	}
-	g := c.groupOf(req.Group, cl.Host, now)
+	c.groupOf(req.Group, cl.Host, now).writeOffsets(c, now, cl.Host, offsets, func(code int16) {
+		setCodes(r, commitCode(code))
+		c.answer(reply, r)
+	})
+}
+
+// writeOffsets writes offsets of a group to the log. host is the client that accounts for them.
+func (g *group) writeOffsets(c *core, now time.Time, host string, offsets []commitOffset, then func(code int16)) {
 	records := make([]kv, len(offsets))
 	for i, o := range offsets {
 		records[i] = offsetRecord(g.id, o.place, o.offset)
@@ -48,7 +55,7 @@ func (c *core) commit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, t
 	}
 	var w *write
 	w = c.write(g, now, records, func(_ time.Time, code int16) {
-		g.storage.set(&g.stored, cl.Host, g.stored.bytes) // the client that commits accounts for the group's offsets
+		g.storage.set(&g.stored, host, g.stored.bytes)
 		for i, o := range offsets {
 			o.offset.at = w.base + record.Offset(i)
 			g.committed(o.place)
@@ -57,10 +64,9 @@ func (c *core) commit(now time.Time, cl Client, req *kmsg.OffsetCommitRequest, t
 			}
 		}
 		if code != 0 {
-			setCodes(r, commitCode(code))
 			c.dropUnused(g)
 		}
-		c.answer(reply, r)
+		then(code)
 	})
 }
 

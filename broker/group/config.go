@@ -40,6 +40,8 @@ type Config struct {
 	// Past returns where the restored records of a partition of __consumer_offsets end; nil is 0 for
 	// all (LowerOffsets).
 	Past func(partition int32) record.Offset
+	// Inherited returns a group's offsets on the source of a read replica; nil elsewhere.
+	Inherited func(group string) Inheritance
 
 	SessionMin          time.Duration // group.min.session.timeout.ms, 6 s
 	SessionMax          time.Duration // group.max.session.timeout.ms, 30 min

@@ -27,10 +27,8 @@ import (
 const (
 	// groupsAgain is the pause before a coordinator that is not ready is asked again.
 	groupsAgain = 20 * time.Millisecond
-	// groupWait bounds how long one broker is asked for one group.
-	groupWait = time.Second
-	// Versions of the requests: ListGroups has the type of a group, the others name topics.
-	listVersion, fetchVersion, commitVersion = 5, 7, 8
+	// listVersion is the first version of ListGroups that has the type of a group.
+	listVersion = 5
 )
 
 // Groups are the consumer groups of a read replica, on all its brokers.
@@ -120,8 +118,12 @@ func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffs
 	if t == nil || !g.Here.Loaded(partition) {
 		return found, kerr.NotCoordinator
 	}
-	list, err := ask(ctx, g.Here, &kmsg.ListGroupsRequest{Version: listVersion}, func(r *kmsg.ListGroupsResponse) int16 { return r.ErrorCode })
+	resp, err := g.Here.Do(ctx, group.Client{ID: "promote"}, &kmsg.ListGroupsRequest{Version: listVersion})
 	if err != nil {
+		return found, err
+	}
+	list := resp.(*kmsg.ListGroupsResponse)
+	if err := kerr.ErrorForCode(list.ErrorCode); err != nil {
 		return found, err
 	}
 	for _, listed := range list.Groups {
@@ -132,14 +134,16 @@ func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffs
 			found.Lost = append(found.Lost, listed.Group+" (it is a share group)")
 			continue
 		}
-		// The caller asks the next leader soon if the partition moves.
-		asking, stop := context.WithTimeout(ctx, groupWait)
-		offsets, err := committed(asking, g.Here, listed.Group)
-		if stop(); err != nil {
+		commits, err := g.Here.Commits(listed.Group)
+		if err != nil {
 			return found, err
 		}
-		if len(offsets) > 0 {
-			found.Offsets = append(found.Offsets, offline.GroupOffsets{Group: listed.Group, Offsets: offsets})
+		saved := offline.GroupOffsets{Group: listed.Group}
+		for _, o := range commits {
+			saved.Offsets = append(saved.Offsets, offline.GroupOffset(o))
+		}
+		if len(commits) > 0 {
+			found.Offsets = append(found.Offsets, saved)
 		}
 	}
 	if !g.Here.Loaded(partition) {
@@ -148,24 +152,19 @@ func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffs
 	return found, nil
 }
 
-// RestoreOffsets commits the offsets of a promotion for the groups that have none, and moves all
+// RestoreOffsets commits the offsets of a promotion that are newer than the source's, and moves all
 // groups from its offsets to its report. It can run again after a crash.
 func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.Promotion) {
 	r := &p.Report
 	for _, g := range p.Offsets {
-		has, err := committed(ctx, groups, g.Group)
-		if err == nil && len(has) > 0 {
-			r.SourceGroups = append(r.SourceGroups, g.Group)
-			continue
-		}
-		if err == nil {
-			err = commit(ctx, groups, g)
-		}
-		if err != nil {
+		switch all, err := adopt(ctx, groups, g); {
+		case err != nil:
 			r.LostGroups = append(r.LostGroups, fmt.Sprintf("%s (%v)", g.Group, err))
-			continue
+		case all:
+			r.Groups = append(r.Groups, g.Group)
+		default:
+			r.SourceGroups = append(r.SourceGroups, g.Group)
 		}
-		r.Groups = append(r.Groups, g.Group)
 	}
 	p.Offsets = nil
 	for _, names := range [][]string{r.Groups, r.SourceGroups, r.LostGroups} {
@@ -173,63 +172,19 @@ func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.P
 	}
 }
 
-// committed returns all committed offsets of a group.
-func committed(ctx context.Context, groups *group.Coordinator, name string) (offsets []offline.GroupOffset, err error) {
-	req := &kmsg.OffsetFetchRequest{Version: fetchVersion, Group: name}
-	r, err := ask(ctx, groups, req, func(r *kmsg.OffsetFetchResponse) int16 { return r.ErrorCode })
-	if err != nil {
-		return nil, err
+// adopt calls Coordinator.Adopt until its error is not retriable, or the context ends.
+func adopt(ctx context.Context, groups *group.Coordinator, g offline.GroupOffsets) (all bool, err error) {
+	commits := make([]group.Commit, len(g.Offsets))
+	for i, o := range g.Offsets {
+		commits[i] = group.Commit(o)
 	}
-	for _, t := range r.Topics {
-		for _, p := range t.Partitions {
-			if p.Offset >= 0 {
-				offsets = append(offsets, offline.GroupOffset{Topic: t.Topic, Partition: p.Partition, Offset: p.Offset, Metadata: p.Metadata})
-			}
-		}
-	}
-	return offsets, nil
-}
-
-// commit commits the offsets of a group without members.
-func commit(ctx context.Context, groups *group.Coordinator, g offline.GroupOffsets) error {
-	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.Generation = commitVersion, g.Group, -1
-	for _, o := range g.Offsets {
-		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != o.Topic {
-			req.Topics = append(req.Topics, kmsg.OffsetCommitRequestTopic{Topic: o.Topic})
-		}
-		t := &req.Topics[len(req.Topics)-1]
-		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1, Metadata: o.Metadata})
-	}
-	_, err := ask(ctx, groups, req, func(r *kmsg.OffsetCommitResponse) int16 {
-		for _, t := range r.Topics {
-			for _, p := range t.Partitions {
-				// The source may have deleted a topic a moment ago.
-				if p.ErrorCode != 0 && p.ErrorCode != kerr.UnknownTopicOrPartition.Code {
-					return p.ErrorCode
-				}
-			}
-		}
-		return 0
-	})
-	return err
-}
-
-// ask sends a request to the coordinator until code finds no retriable error in the response, or
-// the context ends.
-func ask[R kmsg.Response](ctx context.Context, groups *group.Coordinator, req kmsg.Request, code func(R) int16) (r R, err error) {
 	for {
-		resp, err := groups.Do(ctx, group.Client{ID: "promote"}, req)
-		if err != nil {
-			return r, err
-		}
-		r = resp.(R)
-		if err = kerr.ErrorForCode(code(r)); !kerr.IsRetriable(err) {
-			return r, err
+		if all, err = groups.Adopt(ctx, g.Group, commits); !kerr.IsRetriable(err) {
+			return all, err
 		}
 		select {
 		case <-ctx.Done():
-			return r, err
+			return false, err
 		case <-time.After(groupsAgain):
 		}
 	}

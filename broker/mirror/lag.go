@@ -34,7 +34,7 @@ func (m *Mirror) lag() []metrics.Sample {
 }
 
 func (m *Mirror) eachLag(fn func(topic string, partition int32, lag time.Duration)) {
-	for _, t := range m.source.Topics() {
+	for _, t := range m.followed() {
 		for n := range t.Partitions {
 			fn(t.Name, n, m.source.Lag(record.PartitionID{Topic: t.ID, Partition: n}))
 		}
@@ -79,13 +79,13 @@ func (b behind) problem(err error) []problem.Problem {
 	return []problem.Problem{p}
 }
 
-// Problems reports whether partitions are behind the source.
+// Problems reports whether partitions are behind the source, or its groups' offsets are missing.
 func (m *Mirror) Problems(time.Time) []problem.Problem {
 	var err error
 	if last := m.watch.err.Load(); last != nil {
 		err = *last
 	}
-	return m.behind().problem(err)
+	return append(m.behind().problem(err), m.groups.problems()...)
 }
 
 // lagWatch logs when a read replica falls behind its source, whatever the reason, and when it has

@@ -161,6 +161,10 @@ func (g *Log) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, 
 		if behind := g.current(rangeMargin); behind != nil {
 			return res, behind
 		}
+		// The client may have its offset from a coordinator that has read further (source_groups.go).
+		if lag := g.leaders.source.Lag(g.id); !g.alone && lag >= rangeMargin {
+			return res, fmt.Errorf("%w: this broker is %s behind the source in %s", logio.ErrNotAvailable, lag.Round(time.Second), g.id)
+		}
 	}
 	return res, err
 }

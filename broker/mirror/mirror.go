@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +32,8 @@ type Config struct {
 	// Topics, Requests and Now.
 	Source readreplica.Config
 	Topics Choice
+	// GroupsBytesMax limits the memory for the offsets of the source's groups.
+	GroupsBytesMax int64
 	// Session returns the session of a broker that is up. That may be this broker.
 	Session func(node int32) (uint64, bool)
 	// Users takes over the source's users and ACLs.
@@ -59,6 +62,7 @@ type Mirror struct {
 	view   atomic.Pointer[cluster.View] // of the source
 	read   atomic.Pointer[readTopics]
 	watch  lagWatch
+	groups sourceGroups
 	// compared is when Sync last read the source's metadata. Only Sync uses it.
 	compared time.Time
 }
@@ -90,10 +94,11 @@ func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	source := cfg.Source
 	source.Topics, source.Requests, source.Now = m.topics, requests, time.Now
 	m.source = readreplica.Open(source)
+	m.groups.source, m.groups.view, m.groups.keeps, m.groups.room.BytesMax = m.source, cfg.Controller.View, cfg.Topics.Has, cfg.GroupsBytesMax
 	m.Leaders = &Leaders{node: cfg.Node, view: cfg.Controller.View, session: cfg.Session, source: m.source, now: time.Now, logs: map[record.PartitionID]*Log{}}
 	m.Leaders.Update()
 	err := m.Step(ctx)
-	if err != nil && (m.SourceView() == nil || len(m.source.Topics()) == 0) {
+	if err != nil && (m.SourceView() == nil || len(m.followed()) == 0) {
 		return nil, fmt.Errorf("follow cluster %s: %w", manifest.ClusterName(source.Layout.ClusterID), err)
 	}
 	if err != nil {
@@ -109,7 +114,8 @@ func (m *Mirror) Step(ctx context.Context) error {
 		m.cfg.Stop(err)
 		return err
 	}
-	m.read.Store(&readTopics{m.source.Topics()})
+	m.read.Store(&readTopics{m.followed()})
+	m.look(err != nil)
 	m.watch.step(m.cfg.Log, time.Now(), m.behind(), err)
 	return err
 }
@@ -139,5 +145,17 @@ func (m *Mirror) topics(blob []byte) ([]readreplica.Topic, error) {
 		return nil, err
 	}
 	m.view.Store(v)
-	return m.cfg.Topics.of(v), nil
+	topics := m.cfg.Topics.of(v)
+	for _, t := range bucket.Topics(v) {
+		if t.Name == cluster.ConsumerOffsetsTopic {
+			topics = append(topics, readreplica.Topic{Name: t.Name, ID: t.ID, Partitions: t.Partitions})
+		}
+	}
+	return topics, nil
+}
+
+// followed returns the source's topics that clients get here: all that are read, except for the
+// offsets of its groups.
+func (m *Mirror) followed() []readreplica.Topic {
+	return slices.DeleteFunc(slices.Clone(m.source.Topics()), func(t readreplica.Topic) bool { return t.Name == cluster.ConsumerOffsetsTopic })
 }

@@ -60,7 +60,7 @@ func (c Choice) of(v *cluster.View) (out []readreplica.Topic) {
 // wait for the controller, so it does not share a loop with Step.
 func (m *Mirror) Sync(ctx context.Context) error {
 	var err error
-	if !sameTopics(m.cfg.Controller.View(), m.source.Topics()) && time.Since(m.compared) >= compareEvery {
+	if !sameTopics(m.cfg.Controller.View(), m.followed()) && time.Since(m.compared) >= compareEvery {
 		m.compared = time.Now()
 		err = m.syncTopics(ctx)
 	}

@@ -56,8 +56,8 @@ type PromoteReport struct {
 	Restore  *RestoreReport `json:"restore"`
 	// TransactionsContinue says that open transactions go on. Otherwise they end as in a restore.
 	TransactionsContinue bool `json:"transactions_continue"`
-	// Groups had offsets on the read replica only, and keep them. SourceGroups had offsets on both
-	// sides, and keep those of the source. LostGroups lose their offsets; each has the reason.
+	// Groups keep the offsets that they committed on the read replica. SourceGroups keep those of the
+	// source instead, in some partitions. LostGroups lose their offsets; each has the reason.
 	Groups       []string `json:"groups,omitempty"`
 	SourceGroups []string `json:"source_groups,omitempty"`
 	LostGroups   []string `json:"lost_groups,omitempty"`

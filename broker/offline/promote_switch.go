@@ -46,10 +46,11 @@ type GroupOffsets struct {
 
 // GroupOffset is a committed offset.
 type GroupOffset struct {
-	Topic     string  `json:"topic"`
-	Partition int32   `json:"partition"`
-	Offset    int64   `json:"offset"`
-	Metadata  *string `json:"metadata,omitempty"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Metadata  string `json:"metadata,omitempty"`
+	TimeMs    int64  `json:"time_ms,omitempty"` // of the commit; 0 from older builds
 }
 
 // Stage decides that the next start on the data directory dir is that of the promoted cluster.

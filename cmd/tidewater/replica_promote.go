@@ -36,7 +36,7 @@ fails and changes nothing. If you know that its brokers are gone, add --take-ove
 
 On a replica of several brokers, run it on one of them; the others join that one by themselves.
 
-Groups keep their offsets; a group that has offsets on both sides keeps those of the source.
+Groups keep their offsets; where a group has committed on both sides, the newer commit counts.
 Open transactions continue, unless something may be missing. If the promote is interrupted,
 run it again. On a cluster that was promoted earlier it does nothing, and it fails if that
 cluster has been stopped or fenced since.`,
@@ -132,7 +132,7 @@ func printPromotion(c *cobra.Command, r *offline.PromoteReport, took time.Durati
 		names []string
 	}{
 		{"groups that keep their offsets of the replica", r.Groups},
-		{"groups that had offsets on both sides, and keep those of the source", r.SourceGroups},
+		{"groups that also ran on the source, and keep its offsets in some partitions", r.SourceGroups},
 		{"groups that lose their offsets of the replica", r.LostGroups},
 	} {
 		if len(groups.names) > 0 {

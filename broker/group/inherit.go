@@ -1,0 +1,169 @@
+package group
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/coordinator"
+)
+
+// On a read replica, a group that has committed no offset for a partition gets the one that it has
+// on the source (Config.Inherited). A promote goes the other way: the promoted cluster has the
+// source's log, and adopts what the groups committed on the replica.
+
+// adoptLead is by how much a commit on the replica must be newer than the source's if the group
+// still has members on the source. Otherwise the group ran on both sides, and the members on the
+// source must not skip what only those on the replica have read.
+const adoptLead = time.Minute
+
+// Commit is a committed offset of a group.
+type Commit struct {
+	Topic     string
+	Partition int32
+	Offset    int64
+	Metadata  string
+	TimeMs    int64 // of the commit, since the Unix epoch
+}
+
+// Inheritance are the offsets that a group has on the source of a read replica.
+type Inheritance struct {
+	// Offsets are sorted by topic and partition.
+	Offsets []Commit
+	// Incomplete says that the group may have more. A client that needs one of them has to try again:
+	// without an offset, it would skip records or read all of them again.
+	Incomplete bool
+}
+
+// inherit adds a group's offsets on the source to the answer of an OffsetFetch, where the group has
+// none here. topics are those of the request, unless it asks for all.
+func (c *Config) inherit(version int16, all bool, topics []topicName, a *kmsg.OffsetFetchResponseGroup) {
+	if c.Inherited == nil || a.ErrorCode != 0 {
+		return
+	}
+	from := c.Inherited(a.Group)
+	unknown := all && from.Incomplete
+	if all {
+		a.Topics, topics = c.withInherited(version, a.Topics, from.Offsets)
+	}
+	for i, t := range a.Topics {
+		for j := range t.Partitions {
+			p := &t.Partitions[j]
+			if p.Offset >= 0 || p.ErrorCode != 0 {
+				continue
+			}
+			n, found := slices.BinarySearchFunc(from.Offsets, place{topics[i].name, p.Partition}, func(o Commit, p place) int {
+				return place{o.Topic, o.Partition}.compare(p)
+			})
+			if found {
+				p.Offset, p.Metadata = from.Offsets[n].Offset, &from.Offsets[n].Metadata
+			}
+			unknown = unknown || !found && from.Incomplete
+		}
+	}
+	if unknown {
+		*a = kmsg.OffsetFetchResponseGroup{Group: a.Group, ErrorCode: kerr.CoordinatorLoadInProgress.Code}
+	}
+}
+
+// withInherited adds the partitions of inherited to the answer of allOffsets, without offsets.
+func (c *Config) withInherited(version int16, own []kmsg.OffsetFetchResponseGroupTopic, inherited []Commit) (out []kmsg.OffsetFetchResponseGroupTopic, names []topicName) {
+	all := map[place]kmsg.OffsetFetchResponseGroupTopicPartition{}
+	for _, o := range inherited {
+		all[place{o.Topic, o.Partition}] = noOffset(o.Partition, 0)
+	}
+	for _, t := range own {
+		for _, p := range t.Partitions {
+			all[place{t.Topic, p.Partition}] = p
+		}
+	}
+	for _, p := range slices.SortedFunc(maps.Keys(all), place.compare) {
+		if n := len(out); n == 0 || out[n-1].Topic != p.topic {
+			t, known := kmsg.OffsetFetchResponseGroupTopic{Topic: p.topic}, true
+			if version >= topicIDVersion {
+				t.TopicID, known = c.topicID(p.topic)
+			}
+			if !known {
+				continue
+			}
+			out, names = append(out, t), append(names, topicName{name: p.topic})
+		}
+		last := &out[len(out)-1]
+		last.Partitions = append(last.Partitions, all[p])
+	}
+	return out, names
+}
+
+// Commits returns the offsets that a group has committed in this cluster. The error is a Kafka
+// error.
+func (c *Coordinator) Commits(id string) (list []Commit, err error) {
+	c.With(id, func(k *core) {
+		if err = kerr.ErrorForCode(k.blocked(id)); err == nil && k.groups[id] != nil {
+			list = commitsOf(k.groups[id].offsets)
+		}
+	})
+	return list, err
+}
+
+// Adopt commits the offsets that a group had on a read replica, where they are newer than those
+// here. all is false if an offset here stays and differs. A second call changes nothing. The error
+// is a Kafka error or that of the context.
+func (c *Coordinator) Adopt(ctx context.Context, id string, offsets []Commit) (all bool, err error) {
+	type outcome struct {
+		all  bool
+		code int16
+	}
+	o, err := coordinator.Wait(ctx, func(done func(outcome)) {
+		c.With(id, func(k *core) {
+			adopt(k, c.cfg.Now(), id, offsets, func(all bool, code int16) { k.tell(func() { done(outcome{all, code}) }) })
+		})
+	})
+	if err != nil {
+		return false, err
+	}
+	return o.all, kerr.ErrorForCode(o.code)
+}
+
+// adopt is Adopt in the core of the group.
+func adopt(c *core, now time.Time, id string, offsets []Commit, done func(all bool, code int16)) {
+	code, g := c.blocked(id), c.groups[id]
+	switch {
+	case code != 0 || g == nil:
+	case g.restoredAbove() || g.state == dead:
+		code = kerr.CoordinatorLoadInProgress.Code
+	case g.shares() != nil:
+		code = kerr.GroupIDNotFound.Code
+	}
+	if code != 0 {
+		done(false, code)
+		return
+	}
+	g = c.groupOf(id, "", now)
+	all, lead := true, int64(0)
+	if g.state != empty {
+		lead = adoptLead.Milliseconds()
+	}
+	var adopted []commitOffset
+	for _, o := range offsets {
+		p := place{o.Topic, o.Partition}
+		here, has := g.offsets[p]
+		switch partitions, known := c.cfg.partitionCount(p.topic); {
+		case !known || p.partition >= partitions: // the source has deleted the topic
+		case has && here.offset == o.Offset:
+		case g.unstable[p] > 0 || has && o.TimeMs <= here.committed+lead:
+			all = false
+		default:
+			adopted = append(adopted, commitOffset{p, offset{offset: o.Offset, epoch: -1, metadata: o.Metadata, committed: now.UnixMilli(), expires: -1}})
+		}
+	}
+	if len(adopted) == 0 {
+		c.dropUnused(g)
+		done(all, 0)
+		return
+	}
+	g.writeOffsets(c, now, "", adopted, func(code int16) { done(all, code) })
+}

@@ -1,0 +1,114 @@
+package group
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/record"
+)
+
+// Shows that a Foreign counts only committed transactions and chosen topics, stays within its
+// memory, and names the groups that lack offsets because of that.
+func TestForeignOffsets(t *testing.T) {
+	room := &ForeignRoom{BytesMax: 8 << 10}
+	f := NewForeign(room, func(topic string) bool { return topic == "t" })
+	next := record.Offset(0)
+	add := func(producer int64, control bool, r kv) {
+		b := record.Builder{Transactional: producer >= 0, Control: control, Producer: &record.Producer{ID: producer}}
+		b.Add(0, r.key, r.value)
+		batch, err := b.Build(next)
+		if next++; err != nil || f.Take(new(record.Reader), batch) != nil {
+			t.Fatal("the batch is not taken:", err)
+		}
+	}
+	commit := func(producer int64, group string, p place, at int64) {
+		add(producer, false, offsetRecord(group, p, offset{offset: at, expires: -1}))
+	}
+	for p := range int32(5) {
+		commit(-1, "g", place{"t", p}, 1)
+	}
+	commit(-1, "g", place{"other", 0}, 1)
+	add(-1, false, kv{key: offsetKey("g", place{"t", 0})})
+	commit(1, "g", place{"t", 1}, 2)
+	commit(1, "g", place{"t", 4}, 2)
+	commit(-1, "g", place{"t", 4}, 3)
+	commit(2, "g", place{"t", 2}, 2)
+	commit(3, "g", place{"t", 3}, 2)
+	add(1, true, kv{key: []byte{0, 0, 0, 1}}) // 1 commits
+	add(2, true, kv{key: []byte{0, 0, 0, 0}}) // 2 aborts, 3 stays open
+	for i := range 100 {
+		commit(-1, fmt.Sprint("late", i), place{"t", 0}, 1)
+	}
+	commit(-1, "g", place{"t", 1}, 4) // needs no more memory
+	if got, complete := f.Of("g"); fmt.Sprint(got) != "[{t 1 4  0} {t 2 1  0} {t 3 1  0} {t 4 3  0}]" || !complete {
+		t.Errorf("the offsets are %v, complete: %v", got, complete)
+	}
+	if got, complete := f.Of("late99"); len(got) > 0 || complete || room.used.Load() > room.BytesMax {
+		t.Errorf("a group that does not fit has %v, complete: %v; %d bytes are used", got, complete, room.used.Load())
+	}
+	if f.Close(); room.used.Load() != 0 {
+		t.Errorf("%d bytes stay in use", room.used.Load())
+	}
+}
+
+// Shows that OffsetFetch uses the source's offsets only where the group has none, and waits only if
+// it needs one that is not known.
+func TestOffsetFetchInherits(t *testing.T) {
+	w := newWorld(t)
+	w.topic("t", 3)
+	from := Inheritance{Offsets: []Commit{{Topic: "t", Offset: 10}, {Topic: "t", Partition: 1, Offset: 11}}}
+	w.c.cfg.Inherited = func(string) Inheritance { return from }
+	if _, err := w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Partition: 1, Offset: 5}}); err != nil {
+		t.Fatal(err)
+	}
+	want := func(want string, partitions ...int32) {
+		t.Helper()
+		for _, version := range []int16{8, topicIDVersion} {
+			ask := kmsg.OffsetFetchRequestGroup{Group: "g"}
+			if partitions != nil {
+				ask.Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", TopicID: fakeID("t"), Partitions: partitions}}
+			}
+			resp, _ := w.c.Do(t.Context(), Client{}, &kmsg.OffsetFetchRequest{Version: version, Groups: []kmsg.OffsetFetchRequestGroup{ask}})
+			a := resp.(*kmsg.OffsetFetchResponse).Groups[0]
+			got := fmt.Sprint("code ", a.ErrorCode)
+			for _, topic := range a.Topics {
+				for _, p := range topic.Partitions {
+					got += fmt.Sprint(" ", p.Offset)
+				}
+			}
+			if got != want {
+				t.Errorf("version %d, partitions %v: %s, want %s", version, partitions, got, want)
+			}
+		}
+	}
+	want("code 0 10 5 -1", 0, 1, 2)
+	want("code 0 10 5")
+	from.Incomplete = true
+	want("code 0 10 5", 0, 1)
+	want("code 14", 2)
+	want("code 14")
+}
+
+// Shows which side's offset a promote keeps.
+func TestAdoptKeepsTheNewerCommit(t *testing.T) {
+	for _, c := range []struct {
+		state state
+		newer time.Duration
+		want  int64
+	}{{empty, -time.Second, 1}, {empty, time.Second, 2}, {stable, time.Second, 1}, {stable, 2 * adoptLead, 2}} {
+		w := newWorld(t)
+		w.topic("t", 2)
+		_, _ = w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Offset: 1}})
+		w.c.With("g", func(k *core) { k.groups["g"].state = c.state })
+		for range 2 { // the second time is after a crash
+			all, err := w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Offset: 2, TimeMs: w.now.Add(c.newer).UnixMilli()}, {Topic: "t", Partition: 1, Offset: 7}, {Topic: "gone"}})
+			got, _ := w.c.Commits("g")
+			if err != nil || all != (c.want == 2) || len(got) != 2 || got[0].Offset != c.want || got[1].Offset != 7 {
+				t.Errorf("%+v: the group has %v; %v, %v", c, got, all, err)
+			}
+		}
+	}
+}
