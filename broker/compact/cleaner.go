@@ -49,8 +49,8 @@ func (c *Cleaner) Aborted(txns []logio.AbortedTxn) {
 	}
 }
 
-// isAborted reports whether the batch belongs to an aborted transaction.
-func (c *Cleaner) isAborted(b record.Batch) bool {
+// IsAborted reports whether the batch belongs to an aborted transaction.
+func (c *Cleaner) IsAborted(b record.Batch) bool {
 	if !b.Transactional() || b.Control() {
 		return false
 	}
@@ -63,7 +63,7 @@ func (c *Cleaner) isAborted(b record.Batch) bool {
 // keys are known now. That is before the batch's end if Keys is full.
 func (c *Cleaner) Gather(b record.Batch, from record.Offset) record.Offset {
 	next := b.NextOffset()
-	if b.Control() || b.RecordCount() == 0 || c.isAborted(b) {
+	if b.Control() || b.RecordCount() == 0 || c.IsAborted(b) {
 		return next
 	}
 	for one := range c.reader.Records(b) {
@@ -133,7 +133,7 @@ func (c *Cleaner) Clean(b record.Batch) (record.Batch, error) {
 	if b.Hole() {
 		return nil, nil
 	}
-	aborted, tombstones := c.isAborted(b), c.Tombstones
+	aborted, tombstones := c.IsAborted(b), c.Tombstones
 	out, err := b.Retain(&c.reader, func(one *record.Record) bool {
 		stays := !aborted && !c.goes(one)
 		if stays && one.Key != nil && one.Value == nil {

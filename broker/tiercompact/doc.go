@@ -14,6 +14,8 @@
 //   - A record is removed only for a newer one that the same manifest names. If that one is
 //     transactional, the manifest names its commit marker, too. So every manifest is a log that a
 //     restore or a read replica can use alone.
+//   - The markers in the bucket decide whether a transaction was aborted, also if the leader has
+//     forgotten it (markers.go).
 //   - A tombstone is removed delete.retention.ms after the older values of its key have left the
 //     bucket and the disks of all replicas.
 //   - The marker of a commit is removed at least a day after its batches lost their transactional

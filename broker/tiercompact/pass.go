@@ -19,6 +19,7 @@ type pass struct {
 	number  uint64 // of the newest manifest that a step has seen
 	rules   compact.Rules
 	cleaner compact.Cleaner
+	proof   proof
 	// before is the manifest's state during the pass, and after the one that the pass ends with.
 	before, after manifest.Compaction
 
@@ -56,6 +57,13 @@ func (p *pass) step(ctx context.Context, m *manifest.Manifest, epoch record.Lead
 	p.number = m.Number
 	if p.gathered < p.gatherEnd {
 		return true, p.gather(ctx, m)
+	}
+	if len(p.proof.open) > 0 && !p.cfg.Fault.IgnoreMarkers {
+		return true, p.findMarkers(ctx, m)
+	}
+	if len(p.proof.found) > 0 {
+		p.gatherAgain()
+		return true, nil
 	}
 	if p.at < p.end {
 		return true, p.rewriteNext(ctx, m)
@@ -117,6 +125,9 @@ func (p *pass) gather(ctx context.Context, m *manifest.Manifest) error {
 	} else if _, err = p.scan(ctx, &list[0], func(b record.Batch) error {
 		if b.NextOffset() <= p.gathered {
 			return nil
+		}
+		if err := p.proof.take(b, !p.cleaner.IsAborted(b)); err != nil {
+			return err
 		}
 		if p.gathered = p.cleaner.Gather(b, p.gathered); p.gathered < b.NextOffset() || p.gathered >= p.gatherEnd {
 			p.gatherEnd = p.gathered

@@ -44,6 +44,7 @@ func (c *Compactor) plan(ctx context.Context, m *manifest.Manifest, epoch record
 		return nil, nil
 	}
 	p.cleaner.Aborted(log.Aborted)
+	p.proof = proof{from: p.gathered, aborted: log.Aborted, open: map[int64]record.Offset{}, hole: -1}
 	return p, nil
 }
 

@@ -42,6 +42,8 @@ type world struct {
 	counters  tiercompact.Counters
 	// followerStart is where the disk of another replica begins.
 	followerStart record.Offset
+	// forgotten is the offset at which the leader has lost its producer state.
+	forgotten record.Offset
 
 	batches []record.Batch // as they were written
 	txns    []*txn
@@ -93,15 +95,17 @@ func (w *world) end() record.Offset { return w.log.Marks().HighWatermark }
 
 func (w *world) state() compact.Tiered {
 	m := w.log.Marks()
-	return compact.Tiered{
-		Rules: w.rules, LogStart: m.LogStart, End: min(m.LocalLogStart, m.Archived, w.decided(w.end())), Aborted: w.aborted(w.end()),
+	aborted := slices.DeleteFunc(w.aborted(w.end()), func(a logio.AbortedTxn) bool { return a.LastOffset <= w.forgotten })
+	for i := range aborted {
+		aborted[i].FirstOffset = max(aborted[i].FirstOffset, w.forgotten)
 	}
+	return compact.Tiered{Rules: w.rules, LogStart: m.LogStart, End: min(m.LocalLogStart, m.Archived, w.decided(w.end())), Aborted: aborted}
 }
 
 // decided returns the last stable offset of the log below end.
 func (w *world) decided(end record.Offset) record.Offset {
 	for _, x := range w.txns {
-		if x.marker >= end {
+		if x.marker >= end && x.first >= w.forgotten {
 			return min(end, x.first)
 		}
 	}
