@@ -81,14 +81,14 @@ func (c *Config) fenceTables(ctx context.Context, store objstore.Store, l manife
 }
 
 // rewindTables is offline.RestoreConfig.RewindTables.
-func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *restore.Plan) ([]string, error) {
+func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *restore.Plan) (setAside, renamed []string, _ error) {
 	v, err := cluster.DecodeView(plan.Blob)
 	if err != nil {
-		return nil, fmt.Errorf("read cluster metadata: %w", err)
+		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
 	bucket, err := objstore.Parse(c.Bucket)
 	if err != nil {
-		return nil, fmt.Errorf("bucket: %w", err)
+		return nil, nil, fmt.Errorf("bucket: %w", err)
 	}
 	r := tables.Rewind{Layout: plan.Layout, Source: plan.Source.Incarnation, Topics: v.Topics(), Ends: map[record.PartitionID]record.Offset{}}
 	for _, p := range plan.Partitions {

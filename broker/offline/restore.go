@@ -62,7 +62,11 @@ type RestoreReport struct {
 	Missing  []MissingRecords
 	SetAside []string
 	// Omitted are topics that the old cluster had last, and that the restored one does not have.
-	Omitted []string
+	// Replaced are further ones, whose names belong to earlier topics again.
+	Omitted  []string
+	Replaced []string `json:",omitempty"`
+	// Renamed has "A to B" for each table that was renamed for such an earlier topic.
+	Renamed []string `json:",omitempty"`
 	// Unmounted are topics that the cluster had at that time, and has unmounted since.
 	Unmounted []string
 }
@@ -106,8 +110,9 @@ type RestoreConfig struct {
 	Topics func(metadata []byte) ([]restore.Topic, error)
 	// FenceTables stops the old cluster from committing to its tables.
 	FenceTables func(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error
-	// RewindTables renames the tables that are ahead of logs which were restored to a past time.
-	RewindTables func(ctx context.Context, store objstore.Store, plan *restore.Plan) (renamed []string, err error)
+	// RewindTables renames the tables that are ahead of logs which were restored to a past time,
+	// and those whose names a later topic has taken.
+	RewindTables func(ctx context.Context, store objstore.Store, plan *restore.Plan) (setAside, renamed []string, err error)
 	Scope        Scope
 	// CacheBytes bounds the disk cache of chunks that the restore reads.
 	CacheBytes int64
@@ -216,6 +221,7 @@ type restorer struct {
 	// These go into the RestoreReport.
 	at                           time.Time
 	setAside, omitted, unmounted []string
+	replaced, renamed            []string
 }
 
 // find reads the bucket and takes the new incarnation.
@@ -296,6 +302,7 @@ func (r *restorer) report(c *restored.Cluster) *RestoreReport {
 	found := c.Plan
 	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
+	out.Replaced, out.Renamed = r.replaced, r.renamed
 	for _, p := range found.Partitions {
 		out.addLog(&p)
 		if p.Behind > 0 {

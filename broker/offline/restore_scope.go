@@ -86,7 +86,7 @@ func (r *restorer) scope(ctx context.Context, newest manifest.Layout, c *restore
 		}
 		then, r.at = c.At.Metadata, time.UnixMilli(c.At.Point.Created)
 		c.Finish = func(ctx context.Context, plan *restore.Plan) (err error) {
-			r.setAside, err = r.cfg.RewindTables(ctx, r.store, plan)
+			r.setAside, r.renamed, err = r.cfg.RewindTables(ctx, r.store, plan)
 			return err
 		}
 	}
@@ -101,7 +101,7 @@ func (r *restorer) scope(ctx context.Context, newest manifest.Layout, c *restore
 	if r.empty, err = r.untieredTopics(blob, cluster.InternalTopic); err != nil {
 		return err
 	}
-	r.omitted, err = omittedTopics(now.Blob, blob)
+	r.omitted, r.replaced, err = omittedTopics(now.Blob, blob)
 	return err
 }
 
@@ -134,22 +134,27 @@ func (r *restorer) edit(ctx context.Context, l manifest.Layout, blob []byte) ([]
 	}).EncodeWithSecrets(), nil
 }
 
-// omittedTopics returns the topics of the newest metadata that the restored ones lack.
-func omittedTopics(newest, restored []byte) (names []string, err error) {
+// omittedTopics returns the topics of the newest metadata that the restored ones lack. Those whose
+// name another restored topic has are in replaced.
+func omittedTopics(newest, restored []byte) (names, replaced []string, err error) {
 	now, err := cluster.DecodeView(newest)
 	if err != nil {
-		return nil, fmt.Errorf("read cluster metadata: %w", err)
+		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
 	then, err := cluster.DecodeView(restored)
 	if err != nil {
-		return nil, fmt.Errorf("read cluster metadata: %w", err)
+		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
 	for _, t := range now.Topics() {
-		if then.Topic(t.ID) == nil && !cluster.InternalTopic(t.Name) {
+		switch {
+		case then.Topic(t.ID) != nil || cluster.InternalTopic(t.Name):
+		case then.TopicByName(t.Name) != nil:
+			replaced = append(replaced, t.Name)
+		default:
 			names = append(names, t.Name)
 		}
 	}
-	return names, nil
+	return names, replaced, nil
 }
 
 // addLog adds a restored log to the report. The totals count only the records of users.

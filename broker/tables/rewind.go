@@ -24,11 +24,16 @@ type Rewind struct {
 }
 
 // SetAside renames the tables that have rows which the restored logs lack, and returns their new
-// names. Their topics then get new tables, made from the logs. No row or file is deleted.
-func (r *Rewind) SetAside(ctx context.Context, bucket *objstore.Config, store objstore.Store) (renamed []string, err error) {
+// names. Their topics then get new tables, made from the logs. The other tables get the names
+// back that a later topic has taken; moved describes these renames. No row or file is deleted.
+func (r *Rewind) SetAside(ctx context.Context, bucket *objstore.Config, store objstore.Store) (renamed, moved []string, err error) {
 	tables, err := server.New(catalogConfig(bucket, store, r.Layout))
 	if err != nil {
-		return nil, fmt.Errorf("open catalog: %w", err)
+		return nil, nil, fmt.Errorf("open catalog: %w", err)
+	}
+	restored := map[record.TopicID]bool{}
+	for _, t := range r.Topics {
+		restored[t.ID] = true
 	}
 	for _, t := range r.Topics {
 		ident, _, err := Of(t.Name, t.Configs, nil)
@@ -37,11 +42,15 @@ func (r *Rewind) SetAside(ctx context.Context, bucket *objstore.Config, store ob
 		}
 		names, err := r.setAside(ctx, tables, commit.Names(ident, t.ID), t.ID)
 		if err != nil {
-			return nil, fmt.Errorf("set aside the table of topic %s: %w", t.Name, err)
+			return nil, nil, fmt.Errorf("set aside the table of topic %s: %w", t.Name, err)
 		}
-		renamed = append(renamed, names...)
+		renames, err := commit.Reclaim(ctx, tables, ident, t.ID, restored)
+		if err != nil {
+			return nil, nil, fmt.Errorf("give the tables of topic %s their names back: %w", t.Name, err)
+		}
+		renamed, moved = append(renamed, names...), append(moved, renames...)
 	}
-	return renamed, nil
+	return renamed, moved, nil
 }
 
 // setAside renames a topic's table and its dead letters, if one of them is ahead of the log.

@@ -100,6 +100,12 @@ func printScopeNotes(c *cobra.Command, report *offline.RestoreReport) {
 	if len(report.Omitted) > 0 {
 		fmt.Fprintf(w, "topics that are not restored (their objects and tables stay in the bucket): %s\n", strings.Join(report.Omitted, ", "))
 	}
+	for _, name := range report.Replaced {
+		fmt.Fprintf(w, "topic %s was deleted and created again: the earlier topic is restored; the objects and tables of the later one stay in the bucket\n", name)
+	}
+	for _, rename := range report.Renamed {
+		fmt.Fprintf(w, "renames table %s\n", rename)
+	}
 	if len(report.Unmounted) > 0 {
 		fmt.Fprintf(w, "topics that were unmounted since are not restored; 'tidewater topic restore --at' can copy them: %s\n", strings.Join(report.Unmounted, ", "))
 	}
