@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"time"
 
 	"tidewater/internal/objstore"
@@ -87,7 +85,7 @@ func (p *Partition) PrepareMerge(ctx context.Context, limits MergeLimits) (bool,
 	}
 	// One manifest has only one set of bytes for a range, so its number makes the name safe. With the
 	// time in the name, a later try does not adopt an old orphan that a scrub is about to delete.
-	entry, err := p.storeMerged(ctx, sources, fmt.Sprintf("%s.m%d.%d", p.cfg.Name, m.Number, began.Unix()))
+	entry, err := p.storeMerged(ctx, sources, manifest.MergedWriter(p.cfg.Name, m.Number, began))
 	if errors.Is(err, errNoState) {
 		return false, nil
 	}
@@ -101,9 +99,6 @@ func (p *Partition) PrepareMerge(ctx context.Context, limits MergeLimits) (bool,
 	return true, nil
 }
 
-// mergedKey matches the key of a merged segment. Its group is when the merge began.
-var mergedKey = regexp.MustCompile(`\.m\d+\.(\d+)\.segment$`)
-
 // MergedSince returns the exclusive end of the segment that has offset o, if a merge may have
 // committed that segment after since. Otherwise it returns o. It is for readers that cannot load a
 // newer manifest, such as a drill.
@@ -115,10 +110,8 @@ func MergedSince(ctx context.Context, store objstore.Store, dir manifest.Dir, o 
 	}
 	end := o
 	err = c.walk(ctx, m, o, o+1, func(d Defect) error { return d.Err }, func(e *manifest.Entry) error {
-		if match := mergedKey.FindStringSubmatch(e.Key); match != nil {
-			if began, err := strconv.ParseInt(match[1], 10, 64); err == nil && since.Sub(time.Unix(began, 0)) <= mergeAgeMax {
-				end = e.Next()
-			}
+		if began, ok := manifest.ReplacedAt(e.Key); ok && since.Sub(began) <= mergeAgeMax {
+			end = e.Next()
 		}
 		return nil
 	})

@@ -2,7 +2,6 @@ package archive
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -75,8 +74,7 @@ func (p *Partition) BeginRewrite(ctx context.Context, m *manifest.Manifest, epoc
 	if err != nil {
 		return nil, err
 	}
-	// The name ends like that of a merged segment, so that MergedSince finds it.
-	name := fmt.Sprintf("%s.c%x.m%d.%d", p.cfg.Name, unique, m.Number, began.Unix())
+	name := manifest.CompactedWriter(p.cfg.Name, unique, m.Number, began)
 	return &Rewrite{Compaction: m.Compaction, p: p, base: m, epoch: epoch, name: name, began: began, old: old}, nil
 }
 

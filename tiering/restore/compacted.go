@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"time"
 
 	"tidewater/internal/objstore"
@@ -23,19 +21,6 @@ var ErrCompacted = errors.New("compaction may have removed values that it had th
 // compactedMargin is how long before a restore point a compaction counts as later than it. The
 // point has a broker's time and ends that are a little older. A segment has the store's time.
 const compactedMargin = time.Minute
-
-// compactedKey matches the keys that archive.BeginRewrite gives to segments.
-var compactedKey = regexp.MustCompile(`\.c[0-9a-f]+\.m\d+\.(\d+)\.segment$`)
-
-// compactedAt returns when compaction wrote a segment. ok is false if it did not.
-func compactedAt(key string) (at time.Time, ok bool) {
-	match := compactedKey.FindStringSubmatch(key)
-	if match == nil {
-		return at, false
-	}
-	seconds, err := strconv.ParseInt(match[1], 10, 64)
-	return time.Unix(seconds, 0), err == nil
-}
 
 // namedSegments returns the entries of m and of its pages. A later incarnation may have deleted a
 // page. Its records are then named as missing.
@@ -60,7 +45,7 @@ func checkCompaction(now *manifest.Manifest, segments []manifest.Entry, point *m
 	var last time.Time
 	for _, e := range segments {
 		// A segment that begins at the end counts, because Config.Extend may need it.
-		if at, ok := compactedAt(e.Key); ok && e.Base <= want.End && e.Next() > want.Start && at.After(last) {
+		if at, ok := manifest.CompactedAt(e.Key); ok && e.Base <= want.End && e.Next() > want.Start && at.After(last) {
 			last = at
 		}
 	}
@@ -122,7 +107,7 @@ func withoutReplaced(retired, named []manifest.Entry) (left []manifest.Entry) {
 		}
 	}
 	for _, e := range slices.Backward(retired) {
-		if _, ok := compactedAt(e.Key); ok {
+		if _, ok := manifest.CompactedAt(e.Key); ok {
 			e.Generation = 1
 		}
 		if !slices.ContainsFunc(later, func(x manifest.Entry) bool { return x.Base <= e.Last && e.Base <= x.Last }) {
