@@ -53,7 +53,7 @@ type CheckReport struct {
 	End     record.Offset
 	Defects []Defect
 	// Orphans are in the partition's folder of this incarnation or an earlier one. They are not known
-	// if there are defects.
+	// if there are defects. Of very many, Check finds the first windowKeys.
 	Orphans []objstore.Info
 	// written is when the newest manifest was made, by the store's clock.
 	written time.Time
@@ -87,9 +87,9 @@ func (r *CheckReport) DeleteOrphan(ctx context.Context, store objstore.Store, di
 const checkRaces = 4
 
 // Check verifies all objects that the newest manifest of a partition names, also those in pages and
-// in earlier incarnations. Like Scrub, it holds the keys of the partition in memory.
+// in earlier incarnations. Like Scrub, it holds a bounded number of keys in memory.
 func Check(ctx context.Context, store objstore.Store, dir manifest.Dir, cfg CheckConfig) (CheckReport, error) {
-	c := checker{store: store, dir: dir, readAll: cfg.ReadAll, listed: map[string]objstore.Info{}, folders: map[string]bool{}}
+	c := checker{store: store, dir: dir, readAll: cfg.ReadAll, folders: map[string]objstore.Page{}}
 	now, err := store.Now(ctx)
 	if err != nil {
 		return CheckReport{}, err
@@ -99,7 +99,7 @@ func Check(ctx context.Context, store objstore.Store, dir manifest.Dir, cfg Chec
 		c.report.End, c.report.written = max(m.End, m.LogStart), time.UnixMilli(m.Created)
 		err = c.walk(ctx, m, 0, m.End, c.suspect, func(e *manifest.Entry) error {
 			// A list costs one request for a thousand objects.
-			if err := c.list(ctx, path.Dir(e.Key)+"/"); err != nil {
+			if err := c.list(ctx, e.Key); err != nil {
 				return err
 			}
 			return c.entry(ctx, e)
@@ -157,22 +157,27 @@ type checker struct {
 	store   objstore.Store
 	dir     manifest.Dir
 	readAll bool
-	listed  map[string]objstore.Info // by key
-	folders map[string]bool          // prefixes that were listed
+	folders map[string]objstore.Page // the page that was listed last, by folder
 	report  CheckReport              // its defects are suspects until confirm
 }
 
-// list adds the objects of a folder to those that are known, once.
-func (c *checker) list(ctx context.Context, prefix string) error {
-	if c.folders[prefix] {
-		return nil
+// list continues the list of a key's folder up to the page with that key. Keys sort by offset, so a
+// walk lists each page once.
+func (c *checker) list(ctx context.Context, key string) (err error) {
+	folder := path.Dir(key)
+	for {
+		page, begun := c.folders[folder]
+		after := ""
+		if n := len(page.Objects); n > 0 {
+			after = page.Objects[n-1].Key
+		}
+		if begun && (!page.More || after == "" || after >= key) {
+			return nil
+		}
+		if c.folders[folder], err = c.store.List(ctx, folder+"/", after, min(windowKeys, listKeys)); err != nil {
+			return fmt.Errorf("list %s/: %w", folder, err)
+		}
 	}
-	c.folders[prefix] = true
-	objects, err := listAll(ctx, c.store, prefix)
-	for _, o := range objects {
-		c.listed[o.Key] = o
-	}
-	return err
 }
 
 // newest returns the newest manifest. It is nil if there is none, or if it is damaged, which is a
@@ -251,11 +256,12 @@ func (c *checker) entry(ctx context.Context, e *manifest.Entry) error {
 // exists checks that an object has at least size bytes. A list may be old, so an object that it
 // lacks is requested by its key.
 func (c *checker) exists(ctx context.Context, key string, size int64) (err error) {
-	info, ok := c.listed[key]
-	if !ok {
-		if info, err = c.store.Head(ctx, key); err != nil {
-			return err
-		}
+	var info objstore.Info
+	listed := c.folders[path.Dir(key)].Objects
+	if i, ok := slices.BinarySearchFunc(listed, key, func(o objstore.Info, k string) int { return strings.Compare(o.Key, k) }); ok {
+		info = listed[i]
+	} else if info, err = c.store.Head(ctx, key); err != nil {
+		return err
 	}
 	if info.Size < size {
 		return fmt.Errorf("%w: it has %d bytes, want at least %d", manifest.ErrCorrupt, info.Size, size)
@@ -328,16 +334,20 @@ func (c *checker) confirm(ctx context.Context) error {
 
 // orphans finds old objects that no manifest of this incarnation names, by the rule of Scrub.
 func (c *checker) orphans(ctx context.Context, now time.Time, grace time.Duration) error {
-	// As in Scrub, the lists come before the manifests.
+	var prefixes []string
 	for d := c.dir; d.Layout.Incarnation > 0; d.Layout.Incarnation-- {
-		if err := c.list(ctx, d.Prefix()); err != nil {
-			return err
+		prefixes = append(prefixes, d.Prefix())
+	}
+	var found []objstore.Info
+	// As in Scrub, the lists come before the manifests.
+	err := eachWindow(ctx, c.store, prefixes, func(w *window) error {
+		orphans, err := orphansAmong(ctx, c.store, c.dir, w.objects, now, grace)
+		for try := 1; try < checkRaces && errors.Is(err, objstore.ErrNotFound); try++ {
+			orphans, err = orphansAmong(ctx, c.store, c.dir, w.objects, now, grace)
 		}
-	}
-	wanted, err := wantedKeys(ctx, c.store, c.dir)
-	for try := 1; try < checkRaces && errors.Is(err, objstore.ErrNotFound); try++ {
-		wanted, err = wantedKeys(ctx, c.store, c.dir)
-	}
+		found = append(found, orphans[:min(len(orphans), windowKeys-len(found))]...)
+		return err
+	})
 	// The newest manifest is sound, so an older one is damaged. That stops the leader's Scrub.
 	if errors.Is(err, manifest.ErrCorrupt) {
 		c.report.Defects = []Defect{{Key: c.dir.ManifestPrefix(), Err: err}}
@@ -345,16 +355,13 @@ func (c *checker) orphans(ctx context.Context, now time.Time, grace time.Duratio
 	}
 	// A page is gone that is below the log start, or whose topic is being deleted. What it named is not
 	// known.
-	if errors.Is(err, objstore.ErrNotFound) {
+	if errors.Is(err, objstore.ErrNotFound) || errors.Is(err, errNoManifest) {
 		return nil
 	}
-	if err != nil || wanted == nil {
+	if err != nil {
 		return err
 	}
-	for _, o := range c.listed {
-		if !isOrphan(o, wanted, now, grace) {
-			continue
-		}
+	for _, o := range found {
 		// The object may have been retired, deleted and forgotten since the list.
 		if _, err := c.store.Head(ctx, o.Key); err == nil {
 			c.report.Orphans = append(c.report.Orphans, o)

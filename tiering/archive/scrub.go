@@ -1,9 +1,11 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +17,8 @@ import (
 type ScrubReport struct {
 	Objects int
 	// Orphans are objects that no manifest names and that are older than the
-	// grace period: left by crashes between data and manifest.
+	// grace period: left by crashes between data and manifest. Of very many, a scrub finds the
+	// first windowKeys.
 	Orphans []objstore.Info
 	// Missing are keys that the newest manifest names and the bucket lacks:
 	// loss of data, for a person to look at.
@@ -33,25 +36,22 @@ func Scrub(ctx context.Context, store objstore.Store, dir manifest.Dir, grace ti
 	if err != nil {
 		return rep, err
 	}
-	// The list comes before the manifest: what is listed and old is either in
-	// the manifest read after it or never will be.
-	listed, err := listAll(ctx, store, dir.Prefix())
-	if err != nil {
-		return rep, err
-	}
-	rep.Objects = len(listed)
-	wanted, err := wantedKeys(ctx, store, dir)
-	if err != nil || wanted == nil {
-		return rep, err
-	}
-	there := map[string]bool{}
-	for _, o := range listed {
-		there[o.Key] = true
-		if isOrphan(o, wanted, now, grace) {
-			rep.Orphans = append(rep.Orphans, o)
+	err = eachWindow(ctx, store, []string{dir.Prefix()}, func(w *window) error {
+		rep.Objects += len(w.objects)
+		// The list comes before the manifest: what is listed and old is either in
+		// the manifest read after it or never will be.
+		orphans, err := orphansAmong(ctx, store, dir, w.objects, now, grace)
+		if err != nil {
+			return err
 		}
+		rep.Orphans = append(rep.Orphans, orphans[:min(len(orphans), windowKeys-len(rep.Orphans))]...)
+		lost, err := missing(ctx, store, dir, w)
+		rep.Missing = append(rep.Missing, lost...)
+		return err
+	})
+	if errors.Is(err, errNoManifest) {
+		return ScrubReport{Objects: rep.Objects}, nil
 	}
-	rep.Missing, err = missing(ctx, store, dir, there)
 	// If objects are missing, the newest manifests may be lost. What looks like an orphan may then be a
 	// merged segment, and the only copy of its records.
 	if err != nil || !collect || len(rep.Missing) > 0 {
@@ -75,10 +75,44 @@ func Scrub(ctx context.Context, store objstore.Store, dir manifest.Dir, grace ti
 // than an upload takes until its manifest is written.
 const OrphanGrace = 24 * time.Hour
 
-// isOrphan reports whether an object in a partition's folder is an orphan. Manifests never are.
-func isOrphan(o objstore.Info, wanted map[string]bool, now time.Time, grace time.Duration) bool {
-	return !strings.Contains(o.Key, "/manifest/") && !wanted[o.Key] && now.Sub(o.LastModified) >= grace
+// windowKeys limits the listed objects in memory, which take about 400 bytes each. The manifests
+// and their pages are read once for each window. Tests lower it.
+var windowKeys = 50_000
+
+// window is a part of a list: the objects with keys in (after, last].
+type window struct {
+	objects     []objstore.Info
+	after, last string // last is empty in the last window
 }
+
+// eachWindow lists folders, and calls fn for about windowKeys objects at a time, at least once.
+func eachWindow(ctx context.Context, store objstore.Store, prefixes []string, fn func(*window) error) error {
+	var w window
+	for _, prefix := range prefixes {
+		for after, more := "", true; more; {
+			page, err := store.List(ctx, prefix, after, min(windowKeys, listKeys))
+			if err != nil {
+				return fmt.Errorf("list %s: %w", prefix, err)
+			}
+			w.objects = append(w.objects, page.Objects...)
+			if more = page.More && len(page.Objects) > 0; more {
+				after = page.Objects[len(page.Objects)-1].Key
+			}
+			if len(w.objects) < windowKeys {
+				continue
+			}
+			w.last = w.objects[len(w.objects)-1].Key
+			if err := fn(&w); err != nil {
+				return err
+			}
+			w = window{after: w.last}
+		}
+	}
+	return fn(&w)
+}
+
+// listKeys is the size of a page of a list.
+const listKeys = 1000
 
 func listAll(ctx context.Context, store objstore.Store, prefix string) ([]objstore.Info, error) {
 	var out []objstore.Info
@@ -95,59 +129,75 @@ func listAll(ctx context.Context, store objstore.Store, prefix string) ([]objsto
 	}
 }
 
-// wantedManifestsMax bounds the manifests that wantedKeys reads. A writer keeps at most 64, and
+// wantedManifestsMax bounds the manifests that orphansAmong reads. A writer keeps at most 64, and
 // older ones exist only because the bucket refuses deletes.
 const wantedManifestsMax = 256
 
-// wantedKeys are those that any manifest in the bucket names: a read replica may use an
-// older one. It gives nil when there is no manifest, since nobody knows then what is an
-// orphan.
-func wantedKeys(ctx context.Context, store objstore.Store, dir manifest.Dir) (map[string]bool, error) {
+// errNoManifest reports that nothing says which objects of a partition are orphans.
+var errNoManifest = errors.New("the partition has no manifest")
+
+// orphansAmong returns the listed objects that are old, and that no manifest in the bucket names: a
+// read replica may use an older one. Manifests are never orphans.
+func orphansAmong(ctx context.Context, store objstore.Store, dir manifest.Dir, listed []objstore.Info, now time.Time, grace time.Duration) (orphans []objstore.Info, _ error) {
 	numbers, err := manifest.Numbers(ctx, store, dir.ManifestPrefix(), 0)
 	if err != nil || len(numbers) == 0 {
-		return nil, err
+		return nil, cmp.Or(err, errNoManifest)
 	}
-	wanted := map[string]bool{}
+	unnamed, pagesRead := map[string]bool{}, map[string]bool{}
+	for _, o := range listed {
+		unnamed[o.Key] = !strings.Contains(o.Key, "/manifest/") && now.Sub(o.LastModified) >= grace
+	}
 	for _, n := range numbers[max(len(numbers)-wantedManifestsMax, 0):] {
-		keys, err := manifestKeys(ctx, store, dir, n, n < numbers[len(numbers)-1])
-		if err != nil {
+		if err := dropNamed(ctx, store, dir.Manifest(n), n < numbers[len(numbers)-1], unnamed, pagesRead); err != nil {
 			return nil, err
 		}
-		for _, k := range keys {
-			wanted[k] = true
+	}
+	for _, o := range listed {
+		if unnamed[o.Key] {
+			orphans = append(orphans, o)
 		}
 	}
-	return wanted, nil
+	return orphans, nil
 }
 
-// manifestKeys are those that one manifest names, its pages' included. An older manifest
-// and its pages may be deleted meanwhile: they name nothing then.
-func manifestKeys(ctx context.Context, store objstore.Store, dir manifest.Dir, n uint64, older bool) ([]string, error) {
+// dropNamed removes the keys that one manifest and its pages name from keys. It skips the pages
+// that were read for another manifest, since a page never changes. An older manifest and its pages
+// may be deleted meanwhile: they name nothing then.
+func dropNamed(ctx context.Context, store objstore.Store, key string, older bool, keys, pagesRead map[string]bool) error {
 	deleted := func(err error) bool { return older && errors.Is(err, objstore.ErrNotFound) }
-	body, err := store.Get(ctx, dir.Manifest(n), 0, -1)
+	drop := func(names []string) {
+		for _, k := range names {
+			delete(keys, k)
+		}
+	}
+	body, err := store.Get(ctx, key, 0, -1)
 	if deleted(err) {
-		return nil, nil
+		return nil
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	m, err := manifest.Decode(body)
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", dir.Manifest(n), err)
+		return fmt.Errorf("read %s: %w", key, err)
 	}
-	keys := named(m.Entries, m.Retired)
+	drop(named(m.Entries, m.Retired))
 	for _, p := range m.Pages {
+		if pagesRead[p.Key] {
+			continue
+		}
 		entries, err := manifest.ReadPage(ctx, store, p)
 		if err != nil && !deleted(err) {
-			return nil, err
+			return err
 		}
-		keys = append(append(keys, p.Key), named(entries, nil)...)
+		pagesRead[p.Key] = err == nil
+		drop(append(named(entries, nil), p.Key))
 	}
-	return keys, nil
+	return nil
 }
 
-// missing lists the newest manifest's keys that the bucket lacks.
-func missing(ctx context.Context, store objstore.Store, dir manifest.Dir, there map[string]bool) ([]string, error) {
+// missing lists the newest manifest's keys in the range of a window that the bucket lacks.
+func missing(ctx context.Context, store objstore.Store, dir manifest.Dir, w *window) ([]string, error) {
 	r := manifest.NewReader(store, dir)
 	err := r.Load(ctx)
 	if errors.Is(err, objstore.ErrNotFound) {
@@ -163,7 +213,8 @@ func missing(ctx context.Context, store objstore.Store, dir manifest.Dir, there 
 	}
 	var lost []string
 	for _, k := range keys {
-		if there[k] {
+		_, there := slices.BinarySearchFunc(w.objects, k, func(o objstore.Info, k string) int { return strings.Compare(o.Key, k) })
+		if there || k <= w.after || w.last != "" && k > w.last {
 			continue
 		}
 		if _, err := store.Head(ctx, k); errors.Is(err, objstore.ErrNotFound) {

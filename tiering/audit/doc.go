@@ -13,8 +13,8 @@
 //     move: the cut promises offsets, tail objects hold them, and a manifest covers them before a
 //     tail object is deleted. So a promised offset is found in one of the two, or it is lost.
 //   - Check reports a defect only after it has read again that the object is still needed.
-//   - Inventory holds one page of the list, one manifest and a row per topic. Check holds the keys
-//     of one partition, one tail object, and a few offsets per partition.
+//   - Inventory holds one page of the list, one manifest and a row per topic. Check holds a
+//     bounded number of keys, one tail object, and a few offsets per partition.
 //
 // There are no goroutines, and no state survives a call.
 package audit
