@@ -69,6 +69,7 @@ func (cfg *Config) handleCluster(mux *http.ServeMux) {
 	handle("PUT /v1/topics/{name}/replicas", (*Cluster).setReplicas)
 	handle("PUT /v1/tables/{name}/choice", (*Cluster).resolveTable)
 	handle("PUT /v1/tables/{name}/job", (*Cluster).maintainTable)
+	handle("GET /v1/tables/{name}/job", (*Cluster).maintainTable)
 	handle("POST /v1/topic-jobs", (*Cluster).beginTopicJob)
 	handle("GET /v1/topic-jobs/{id}", (*Cluster).topicJob)
 	handle("GET /v1/promotion", func(c *Cluster, _ *http.Request) (any, error) { return c.Promotion.Status(), nil })
@@ -184,9 +185,13 @@ func (c *Cluster) resolveTable(r *http.Request) (any, error) {
 	return struct{}{}, c.ResolveTable(ctx, ident, want.Choice)
 }
 
-// maintainTable does a maintenance job, and returns its report.
+// maintainTable does a maintenance job, and returns its report. A GET returns the progress of an
+// optimization: it changes nothing, so it is not logged.
 func (c *Cluster) maintainTable(r *http.Request) (any, error) {
 	var job commit.Job
+	if r.Method != http.MethodPut {
+		job.Kind = commit.JobProgress
+	}
 	ident, err := c.tableRequest(r, &job)
 	if err != nil {
 		return nil, err
@@ -200,11 +205,12 @@ func (c *Cluster) maintainTable(r *http.Request) (any, error) {
 	return report, err
 }
 
-// tableRequest reads the body of a request about a table, and returns the table that its path
-// names.
+// tableRequest reads the body of a PUT about a table, and returns the table that its path names.
 func (c *Cluster) tableRequest(r *http.Request, into any) (catalog.Ident, error) {
-	if err := body(r, into); err != nil {
-		return catalog.Ident{}, err
+	if r.Method == http.MethodPut {
+		if err := body(r, into); err != nil {
+			return catalog.Ident{}, err
+		}
 	}
 	ident, err := catalog.ParseIdent(r.PathValue("name"))
 	if err != nil {

@@ -76,7 +76,10 @@ func runJob(c *cobra.Command, a *adminClient, name string, job commit.Job) (tabl
 			return table, r, fmt.Errorf("stopped waiting; the broker continues to optimize table %s: %w", table, c.Context().Err())
 		case <-time.After(progressEvery):
 		}
-		_, err = a.putTable(c.Context(), table, "job", commit.Job{Kind: commit.JobProgress}, &r)
+		err = a.get(c.Context(), "/v1/tables/"+url.PathEscape(table)+"/job", &r)
+		if said := (*errAdmin)(nil); errors.As(err, &said) && said.status == http.StatusMethodNotAllowed { // an older broker
+			_, err = a.putTable(c.Context(), table, "job", commit.Job{Kind: commit.JobProgress}, &r)
+		}
 	}
 	return table, r, err
 }
