@@ -9,10 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
 	"tidewater/broker/mirror"
 	"tidewater/broker/offline"
 	"tidewater/internal/objstore"
+	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
 )
@@ -20,6 +22,9 @@ import (
 const (
 	// spreadEvery is the pause between two checks whether a promoted cluster can get more replicas.
 	spreadEvery = 250 * time.Millisecond
+	// spreadFor is for how long after the promote that is checked. Later moves would surprise an
+	// operator, and undo the replication factors that were set since.
+	spreadFor = 24 * time.Hour
 	// joinEvery is how often a starting broker checks whether its read replica was promoted.
 	joinEvery = 2 * time.Second
 )
@@ -140,37 +145,69 @@ func checkLeftBehind(ctx context.Context, cfg *Config) error {
 }
 
 // gatherBrokers lets the other brokers of the promoted read replica join this one, and gives them
-// replicas. It does nothing unless p has other brokers. After a crash, the next start continues.
+// replicas. It does nothing unless p has other brokers, and ends after spreadFor at the latest.
+// After a crash, the next start continues.
 func gatherBrokers(b *Broker, p *offline.Promotion) {
 	if p == nil || p.Replica == "" || b.network == nil || b.bucket == nil {
 		return
+	}
+	g := &gathering{b: b, p: p}
+	b.run("promoted brokers", func(ctx context.Context) error {
+		ctx, done := context.WithCancel(ctx)
+		defer done()
+		_ = archive.NewLoop("promoted brokers", spreadEvery, b.log, func(ctx context.Context) error {
+			ended, err := g.step(ctx)
+			if ended {
+				done()
+			}
+			return err
+		}).Run(ctx) // its error is that of the context
+		return nil
+	})
+}
+
+// gathering is the state of gatherBrokers.
+type gathering struct {
+	b         *Broker
+	p         *offline.Promotion
+	published bool
+	idle      *cluster.View // the newest view in which no move could begin
+}
+
+// step begins the moves that are possible, and reports whether it need not be called again.
+func (g *gathering) step(ctx context.Context) (ended bool, _ error) {
+	b, p := g.b, g.p
+	if !g.published {
+		join := offline.Join{Replica: p.Replica, Addr: b.rpcAdvertised(), Report: p.Report}
+		if err := join.Publish(ctx, b.bucket.Store(), b.bucket.Layout()); err != nil {
+			return false, err
+		}
+		g.published = true
+	}
+	v, late := b.controller.View(), time.Since(p.Report.Promoted) > spreadFor
+	if p.Spread || v == g.idle && !late {
+		return p.Spread, nil
 	}
 	internal := min(p.Report.Brokers, replicationDefault)
 	want := internal
 	if b.cfg.DefaultReplicationFactor > 0 {
 		want = min(p.Report.Brokers, int(b.cfg.DefaultReplicationFactor))
 	}
-	published := false
-	b.loop("promoted brokers", spreadEvery, func(ctx context.Context) error {
-		if !published {
-			join := offline.Join{Replica: p.Replica, Addr: b.rpcAdvertised(), Report: p.Report}
-			if err := join.Publish(ctx, b.bucket.Store(), b.bucket.Layout()); err != nil {
-				return err
-			}
-			published = true
-		}
-		if p.Spread {
-			return nil
-		}
-		moves, done := mirror.PlanSpread(b.controller.View(), want, internal, p.Report.Promoted)
-		if p.Spread = done; done {
-			b.log.Info("the brokers of the promoted read replica have joined", "replicas", want)
-			return p.Save(b.cfg.DataDir)
-		}
-		if len(moves) == 0 {
-			return nil
-		}
+	switch moves, done := mirror.PlanSpread(v, want, internal, p.Report.Promoted); {
+	case done:
+		b.log.Info("the brokers of the promoted read replica have joined", "replicas", want)
+	case late:
+		b.log.Warn("some partitions still lack replicas after the promote; when all brokers have joined, run 'tidewater partition replicas N --all'",
+			"replicas", want, "brokers", len(v.Brokers()), "promoted", p.Report.Promoted)
+	case len(moves) == 0:
+		g.idle = v
+		return false, nil
+	default:
 		errs, err := b.controller.AlterReassignments(ctx, moves)
-		return errors.Join(append(errs, err)...)
-	})
+		return false, errors.Join(append(errs, err)...)
+	}
+	saved := *p
+	saved.Spread = true
+	err := saved.Save(b.cfg.DataDir)
+	return err == nil, err
 }

@@ -201,7 +201,7 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 		if err == nil {
 			err = c.checkRoom(cmd, p.by)
 		}
-		if err == nil && c.cfg.stoppedFor(cmd) {
+		if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
 			err = errStopped
 		}
 		if err != nil || validateOnly {
@@ -211,7 +211,7 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 		// This check comes after the view shows the change. So the view that a stopped broker names in its
 		// answer to the promote has every change that the broker confirms.
 		if err == nil && c.cfg.stoppedFor(cmd) {
-			return nil, errStoppedMeanwhile
+			return nil, unconfirmed(cmd)
 		}
 		if !errors.Is(err, ErrConflict) {
 			return result, err

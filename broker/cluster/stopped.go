@@ -1,6 +1,11 @@
 package cluster
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+
+	"tidewater/broker/auth"
+)
 
 // A promote continues the cluster from its metadata in the bucket. So a broker that has stopped for
 // a promote confirms no change: the promoted cluster might lack it.
@@ -8,6 +13,8 @@ var (
 	errStopped = fmt.Errorf("%w: a read replica is being promoted, or has been: make the change on the promoted cluster, "+
 		"or here after 'tidewater replica cancel-promote'", ErrPolicy)
 	errStoppedMeanwhile = fmt.Errorf("%w: a promote of a read replica began during the change: check whether the promoted cluster has it", ErrUnknownOutcome)
+	errRevokedHere      = fmt.Errorf("%w: the access is revoked on this cluster, but a read replica is being promoted, or has been: "+
+		"revoke it on the promoted cluster, too", ErrPolicy)
 )
 
 // stoppedFor reports whether a promote has stopped this broker, and cmd changes something that a
@@ -18,4 +25,26 @@ func (c *Config) stoppedFor(cmd Command) bool {
 		return false
 	}
 	return c.Stopped != nil && c.Stopped()
+}
+
+// revokes reports whether cmd only takes access away. A stopped cluster still serves reads, so it
+// carries out such a command. It does not confirm it.
+func revokes(cmd Command) bool {
+	switch c := cmd.(type) {
+	case *AlterCredentials:
+		return len(c.Set) == 0 && len(c.Remove) > 0
+	case *AlterACLs:
+		return len(c.Add) == 0 && len(c.Remove) > 0 && !slices.ContainsFunc(c.Remove, func(a auth.ACL) bool { return a.Permission != auth.Allow })
+	case *SetDelegation:
+		return c.Token.ExpiresMs < c.WasMs
+	}
+	return false
+}
+
+// unconfirmed returns the error for a command that a stopped broker has carried out.
+func unconfirmed(cmd Command) error {
+	if revokes(cmd) {
+		return errRevokedHere
+	}
+	return errStoppedMeanwhile
 }
