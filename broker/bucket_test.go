@@ -197,10 +197,15 @@ func TestBucketTroubleWhileRunning(t *testing.T) {
 		"unreachable":        {what: cut, dead: true},
 		"answers 503":        {what: busy, dead: true},
 		"slow":               {what: slow},
+		"credentials expire": {what: expired, dead: true},
+		"old lists":          {what: stale, pick: func(r *http.Request) bool { return r.URL.Query().Has("list-type") }},
 		"loses put replies":  {what: lost, pick: func(r *http.Request) bool { return r.Method == http.MethodPut }},
 		"conflicts on a put": {what: clash, pick: func(r *http.Request) bool { return r.Method == http.MethodPut }},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && (k.what == expired || k.what == stale) {
+				t.Skip("takes long; make test-all runs it")
+			}
 			w := newWorld(t)
 			n := openNode(t, w.config())
 			c := withTable()

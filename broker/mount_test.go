@@ -235,19 +235,24 @@ func TestUnmountAndMountSurviveACrashAtEveryStep(t *testing.T) {
 	// all runs a job for each topic at the same time, since each waits for the cluster's metadata.
 	all := func(n *node, action mount.Action, dies bool) {
 		var jobs sync.WaitGroup
+		var died atomic.Int64
 		for step := int64(1); step <= steps; step++ {
 			v, r := n.controller.View(), mount.Request{Action: action, Topic: name(step)}
 			if dies {
 				jobs.Go(func() {
 					if ended := n.dyingJob(t, r, step); step == 1 && ended || step == steps && !ended {
 						t.Errorf("%s: the test does not cover all steps", action)
+					} else if !ended {
+						died.Add(1)
 					}
 				})
 			} else if len(w.objects("unmounted/"+r.Topic+"~")) < 3 && (action == mount.Mount || v.TopicByName(r.Topic) != nil || released(v, r.Topic)) {
 				jobs.Go(func() { n.dyingJob(t, r, 0) })
 			}
 		}
-		jobs.Wait()
+		if jobs.Wait(); dies {
+			t.Logf("%s: crash points: %d", action, died.Load())
+		}
 	}
 	for step := int64(1); step <= steps; step++ {
 		source.topic(name(step), 2, map[string]string{"remote.storage.enable": "true"})

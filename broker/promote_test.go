@@ -36,6 +36,7 @@ func patient() offline.PromoteOptions { return offline.PromoteOptions{Wait: pati
 func (w *world) replicaConfig() Config {
 	c := w.config()
 	c.Replica, c.Bucket = true, fmt.Sprintf("s3://%s?endpoint=%s&region=%s", s3.Bucket, w.store.Endpoint(), s3.Region)
+	c.AdminAddr, c.CatalogAddr = ownAddr(), ownAddr() // a promote listens on the same ports again
 	return c
 }
 
@@ -451,7 +452,7 @@ func TestPromoteSurvivesACrashAtEveryWrite(t *testing.T) {
 		}
 		complete = l.Incarnation > 1
 	}
-	t.Logf("the restore has %d writes", writes)
+	t.Logf("crash points: 3 in the handover, %d in the restore, 1 before the switch", writes)
 
 	// The replica starts again, and dies once more when its directory is ready for the switch.
 	replica.close()

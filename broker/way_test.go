@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,6 +25,8 @@ const (
 	hung            // no answer for as long as the client waits
 	clash           // 409, as for two conditional writes at once
 	blind           // passes; a conditional write succeeds whatever the condition says
+	expired         // the store says that the credentials have expired
+	stale           // a list lacks its last key
 	slowness = 300 * time.Millisecond
 )
 
@@ -65,6 +68,21 @@ func newWay(t *testing.T, endpoint string) *way {
 		case clash:
 			rw.WriteHeader(http.StatusConflict)
 			_, _ = io.WriteString(rw, `<Error><Code>ConditionalRequestConflict</Code></Error>`)
+			return
+		case expired:
+			rw.WriteHeader(http.StatusBadRequest)
+			_, _ = io.WriteString(rw, `<Error><Code>ExpiredToken</Code></Error>`)
+			return
+		case stale:
+			answer := httptest.NewRecorder()
+			r.Header.Del("Accept-Encoding")
+			proxy.ServeHTTP(answer, r)
+			list := answer.Body.String()
+			if from, to := strings.LastIndex(list, "<Contents>"), strings.LastIndex(list, "</Contents>"); from >= 0 {
+				list = list[:from] + list[to+len("</Contents>"):]
+			}
+			rw.WriteHeader(answer.Code)
+			_, _ = io.WriteString(rw, list)
 			return
 		case hung:
 			_, _ = io.Copy(io.Discard, r.Body) // only then the server sees the client leave

@@ -34,6 +34,7 @@ func TestSwitchToJoinContinuesAfterACrash(t *testing.T) {
 			t.Fatalf("after %d steps: %+v, %v; the directory has %v", done, j, err, left)
 		}
 	}
+	t.Logf("crash points: %d", len(joinSteps(""))+1)
 	for _, id := range []string{promoted, other} {
 		dir := staged(id)
 		if j, err := SwitchToJoin(dir); err != nil || (j != nil) != (id == promoted) || !exists(filepath.Join(dir, datadir.JournalDir)) {

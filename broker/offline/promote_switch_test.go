@@ -47,6 +47,9 @@ func TestSwitchToPromotedContinuesAfterACrash(t *testing.T) {
 		if want := []string{datadir.IdentityFile, PromoteFile, RestoreFile}; !slices.Equal(left, want) {
 			t.Fatalf("after %d steps the directory has %v, want %v", done, left, want)
 		}
+		if done == all {
+			t.Logf("crash points: %d", all+1)
+		}
 	}
 }
 
@@ -80,6 +83,9 @@ func TestFailbackContinuesAfterACrash(t *testing.T) {
 					t.Fatalf("after %d steps %s has not moved", done, name)
 				}
 			}
+		}
+		if done == all-1 {
+			t.Logf("crash points: %d", all-2)
 		}
 	}
 }

@@ -1,4 +1,7 @@
-"""Check that PyIceberg and DuckDB find the values 0 to N-1 in a table, each once: rows.py CATALOG TABLE N."""
+"""Check that PyIceberg and DuckDB find the values 0 to N-1 in a table, each once: rows.py CATALOG TABLE N [OLD...].
+
+Each OLD is the number of rows that one of the table's snapshots must have.
+"""
 import glob
 import sys
 import sysconfig
@@ -9,7 +12,7 @@ from pyiceberg.catalog import load_catalog
 url, name, n = sys.argv[1:4]
 
 
-def check(engine, table):
+def check(engine, table, n=n):
     got = sorted(int(v) for v in table["kafka_value"].to_pylist())
     assert got == list(range(int(n))), f"{engine} reads {len(got)} rows, which are not 0 to {n}"
 
@@ -19,7 +22,7 @@ own = {"gcs.oauth2.token": "any", "gcs.oauth2.token-expires-at": "4102444800000"
 table = load_catalog("tidewater", type="rest", uri=url, **own).load_table(name)
 check("PyIceberg", table.scan().to_arrow())
 db = duckdb.connect(config={"allow_unsigned_extensions": "true"})
-for extension in ("avro", "azure", "httpfs", "iceberg"):
+for extension in ["avro", "httpfs", "iceberg"] + ["azure"] * table.location().startswith("abfs"):
     path = glob.glob(f"{sysconfig.get_path('purelib')}/duckdb_extension_{extension}/extensions/*/{extension}.duckdb_extension")[0]
     db.execute(f"LOAD '{path}'")
 # In the clouds, DuckDB gets a secret of its own: it does not take an emulator's address from the catalog.
@@ -33,3 +36,9 @@ else:
     options = ""
 db.execute(f"ATTACH '' AS tidewater (TYPE iceberg, ENDPOINT '{url}', AUTHORIZATION_TYPE 'none'{options})")
 check("DuckDB", db.execute(f"SELECT kafka_value FROM tidewater.{name}").to_arrow_table())
+snapshots = {s.summary["total-records"]: s.snapshot_id for s in table.snapshots()}
+for rows in sys.argv[4:]:
+    old = snapshots[rows]
+    check(f"PyIceberg, in snapshot {old},", table.scan(snapshot_id=old).to_arrow(), rows)
+    query = f"SELECT kafka_value FROM tidewater.{name} AT (VERSION => {old})"
+    check(f"DuckDB, in snapshot {old},", db.execute(query).to_arrow_table(), rows)

@@ -85,9 +85,12 @@ func (w *world) beginOutage() {
 	if w.shape.Flaky {
 		w.outage = flaky
 	}
+	if w.shape.DownFor > 0 {
+		w.outage = down
+	}
 	w.stats.Outages++
 	w.say("the bucket is %s", w.outage)
-	w.add(w.millis(200, 2500), event{front: true, run: func() {
+	w.add(max(w.millis(200, 2500), w.shape.DownFor), event{front: true, run: func() {
 		w.outage, w.healed = healthy, w.now
 		w.say("the bucket is %s", w.outage)
 	}})

@@ -54,6 +54,7 @@ type Shape struct {
 	PowerShare   int           // crashes out of ten that also cut the power
 	OutageEvery  time.Duration // the bucket is down, flaky or slow
 	CutOffEvery  time.Duration // one broker cannot reach the bucket
+	DownFor      time.Duration // if not 0, the bucket is down for so long in every outage
 	Flaky        bool          // every outage is of the flaky kind
 	FullEvery    time.Duration // a disk is full
 	SyncEvery    time.Duration // an fsync of a journal file or partition file fails

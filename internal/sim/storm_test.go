@@ -29,3 +29,20 @@ func TestStorm(t *testing.T) {
 		report(t, play(t, Config{Seed: seed, Shape: s}))
 	}
 }
+
+// No rule is violated when the bucket answers 503 for three minutes. Producers continue meanwhile,
+// and archive, table and read replica catch up.
+func TestBucketIsDownForMinutes(t *testing.T) {
+	if *seedFlag != 0 {
+		return
+	}
+	const downFor = 3 * time.Minute
+	r := play(t, Config{Seed: 1, Shape: shape(func(s *Shape) {
+		s.Replica, s.ProduceEvery, s.LocalBytes = true, time.Second, 0
+		s.OutageEvery, s.DownFor, s.Length = 5*time.Second, downFor, downFor+30*time.Second
+	})})
+	report(t, r)
+	if t.Logf("outages: %d, acked batches: %d", r.Stats.Outages, r.Stats.Acked); r.Stats.Outages == 0 || r.Stats.Acked < int(downFor/time.Second) {
+		t.Errorf("the history has %+v", r.Stats)
+	}
+}
