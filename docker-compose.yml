@@ -4,7 +4,7 @@
 #   bin/tidewater topic create orders -p 3 --tiered -b 127.0.0.1:9092
 #   docker compose down          (with -v the data goes, too)
 #
-# Kafka on 127.0.0.1:9092, 9093 and 9094, health and metrics on 9644, 9645 and 9646. Broker 1 serves the schema registry
+# Kafka on 127.0.0.1:9092, 9093 and 9094, console and metrics on 9644, 9645 and 9646. Broker 1 serves the schema registry
 # on 8081 and the catalog on 8181 (every broker could), which tells engines to read from 9000, the store. That one is for
 # development: one directory, fixed keys.
 # `make docker-test` brings all up beside nothing else, uses it, restarts it, and takes it away again.
@@ -28,6 +28,7 @@ x-settings: &settings
   TIDEWATER_CATALOG_SECRET_KEY: tidewater
   TIDEWATER_CATALOG_S3_ENDPOINT: http://127.0.0.1:9000
   TIDEWATER_ADMIN_ADDR: 0.0.0.0:9644 # health and metrics; 'tidewater cluster' also needs TIDEWATER_ADMIN_TOKEN_FILE
+  TIDEWATER_CONSOLE_ALLOW_REMOTE: "true" # the console has no login here: keep its ports on 127.0.0.1
 
 services:
   store:

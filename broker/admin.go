@@ -165,7 +165,11 @@ func (b *Broker) openPorts() (open []string) {
 	if listen, _ := c.rpc(); c.RPCCert == "" || c.RPCAllowPlaintext {
 		add("rpc-addr", listen)
 	}
-	// admin-addr needs no look: without a token, it serves other machines health and metrics only.
+	// Without a token, admin-addr serves other machines health and metrics only, unless the console is
+	// opened to them.
+	if c.ConsoleAllowRemote && c.AdminTokenFile == "" && c.loginOption() == "" {
+		add("admin-addr", c.AdminAddr)
+	}
 	return open
 }
 

@@ -23,6 +23,7 @@ import (
 	"tidewater/broker/bucket"
 	"tidewater/broker/bucketcheck"
 	"tidewater/broker/cluster"
+	"tidewater/broker/console"
 	"tidewater/broker/coordination"
 	"tidewater/broker/datadir"
 	"tidewater/broker/kafka"
@@ -104,6 +105,7 @@ type Broker struct {
 	source        *access.Source // nil but on a read replica
 	kafka         *kafka.Server
 	http          []*httpserver.Server
+	console       *console.Console // nil without admin-addr
 
 	made     bool                  // this start created the data directory
 	restored *offline.RestorePlan  // until every partition of a restore has started
@@ -182,6 +184,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	for _, open := range []func(context.Context) error{
 		b.openDisk, b.openAdmin, b.openNetwork, b.openMembership, b.openBucket, b.openRaft, b.openController, b.openTables, b.openPartitions,
 		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, openMounts(b), b.openLoops, restoreOffsets(b, promoted), b.openServers,
+		openConsole(b),
 	} {
 		if err := open(ctx); err != nil {
 			return nil, errors.Join(err, b.Close())
@@ -522,6 +525,10 @@ func (b *Broker) InStep(id record.PartitionID, node int32) bool {
 // serve starts an HTTP server, with a loop of its own.
 func (b *Broker) serve(name, key, addr string, secure *tls.Config, h httpHandler) error {
 	h = webguard.Sites(b.cfg.httpHosts(), "http-hosts", b.lines, webguard.Types(h))
+	if name == "admin" {
+		b.console = newConsole(b)
+		h = b.console.Before(h) // it serves browsers, so it has checks of its own
+	}
 	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: key, Addr: addr, TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes})
 	if err != nil {
 		return err

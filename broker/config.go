@@ -104,10 +104,13 @@ type Config struct {
 	AdminTokenFile string
 	AdminCert      string
 	AdminKey       string
+	// ConsoleAllowRemote serves the console without a login although AdminAddr is no loopback address.
+	// It is for containers whose port is published on loopback only.
+	ConsoleAllowRemote bool
 
 	// HTTPHosts are additional host names by which clients reach these HTTP addresses on a loopback
-	// address. Requests for any other name are refused, since a web page could have sent them
-	// (webguard).
+	// address, and the console on any address. Requests for any other name are refused, since a web
+	// page could have sent them (webguard).
 	HTTPHosts []string
 
 	// Bucket is the object store, as objstore.Parse reads it. If it is empty,

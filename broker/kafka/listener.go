@@ -82,6 +82,9 @@ func (s *Server) Addrs() []net.Addr {
 // clientListener returns a broker's listener for the client of a request: the one with the name of
 // the listener that the client uses here.
 func (s *Server) clientListener(r *request, b *cluster.Broker) cluster.Listener {
+	if r.via == relayed {
+		return relayedAddress(b)
+	}
 	name := s.cfg.Listeners[0].Name
 	if r.via != nil {
 		name = r.via.Name

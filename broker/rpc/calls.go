@@ -68,6 +68,12 @@ var (
 	// GroupOffsets asks a broker of a read replica for the committed offsets in a partition of
 	// __consumer_offsets that it leads. Both messages are JSON.
 	GroupOffsets = Call[[]byte, []byte]{0x69, raw, raw}
+	// Kafka has a broker answer a Kafka request of the console. The names are the principal, its IP
+	// address, and the request. Request and answer begin with their length.
+	Kafka = Call[[]string, []byte]{0x6c, names, raw}
+	// Report asks for what the console shows of a broker. Both messages are JSON (package
+	// broker/console/report).
+	Report = Call[[]byte, []byte]{0x6d, raw, raw}
 	// Closed asks whether a broker has closed a topic for its unmount, and where the logs that it leads
 	// end. Request and answer are JSON (package broker/mount).
 	Closed = Call[[]byte, []byte]{0x5d, raw, raw}

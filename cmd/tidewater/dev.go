@@ -166,10 +166,11 @@ func devBanner(w io.Writer, b *broker.Broker, cfg broker.Config, took time.Durat
 		scheme = "https"
 	}
 	catalogURL := scheme + "://" + b.CatalogAddr()
-	fmt.Fprintf(w, `tidewater is ready after %d ms, cluster %s
-  Kafka     %s
-  bucket    %s
-`, took.Milliseconds(), b.ClusterID(), b.KafkaAddr(), cfg.Bucket)
+	fmt.Fprintf(w, "tidewater is ready after %d ms, cluster %s\n", took.Milliseconds(), b.ClusterID())
+	if b.AdminAddr() != "" {
+		fmt.Fprintf(w, "  console   %s://%s\n", adminScheme(cfg), b.AdminAddr())
+	}
+	fmt.Fprintf(w, "  Kafka     %s\n  bucket    %s\n", b.KafkaAddr(), cfg.Bucket)
 	if b.RegistryAddr() != "" {
 		fmt.Fprintf(w, "  registry  %s://%s\n", scheme, b.RegistryAddr())
 	}

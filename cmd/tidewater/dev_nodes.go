@@ -326,8 +326,12 @@ func nodesBanner(w io.Writer, all []broker.Config, took time.Duration) {
 		}
 		addrs += all[i].KafkaAddr
 	}
-	fmt.Fprintf(w, "tidewater is ready after %d ms: %d brokers, each with its configuration in %s/node-N.yaml\n  Kafka     %s\n  bucket    %s\n",
-		took.Milliseconds(), len(all), filepath.Dir(first.DataDir), addrs, first.Bucket)
+	fmt.Fprintf(w, "tidewater is ready after %d ms: %d brokers, each with its configuration in %s/node-N.yaml\n",
+		took.Milliseconds(), len(all), filepath.Dir(first.DataDir))
+	if first.AdminAddr != "" {
+		fmt.Fprintf(w, "  console   %s://%s\n", adminScheme(*first), first.AdminAddr)
+	}
+	fmt.Fprintf(w, "  Kafka     %s\n  bucket    %s\n", addrs, first.Bucket)
 	if first.RegistryAddr != "" {
 		fmt.Fprintf(w, "  registry  http://%s (one schema registry, served by every broker)\n", first.RegistryAddr)
 	}

@@ -29,6 +29,7 @@ var mayImport = map[string][]string{
 	"broker/auth":         {"internal"},
 	"broker/access":       {"broker/auth", "broker/cluster", "internal"},
 	"broker/admin":        {"broker/rpc", "broker/kafka", "broker/quota", "broker/cluster", "broker/peer", "catalog", "iceberg/commit", "internal"},
+	"broker/console":      {"broker/admin", "broker/auth", "broker/cluster", "broker/kafka", "broker/rpc", "broker/schema", "iceberg", "catalog", "internal"},
 	"broker/catalogauth":  {"broker/auth", "catalog", "internal"},
 	"broker/registry":     {"broker/schema", "broker/auth", "broker/cluster", "broker/peer", "broker/rpc", "internal"},
 	"broker/mirror":       {"broker/access", "broker/bucket", "broker/cluster", "broker/group", "broker/offline", "broker/peer", "broker/rpc", "readreplica", "tiering/manifest", "tiering/restore", "internal"},

@@ -18,6 +18,9 @@ var rewriteNotice = flag.Bool("rewrite-notice", false, "rewrite NOTICE from the 
 const noticeHead = `Tidewater
 Licensed under the Apache License, Version 2.0 (see LICENSE).
 
+The console contains htmx 2.0.11 (0BSD) and uPlot 1.6.32 (MIT); their licences
+are in broker/console/static/third_party.
+
 bin/tidewater contains code of the modules below, each under its own licence;
 the texts are in the modules' sources. Written by
 go test ./internal/lint -run TestNotice -rewrite-notice

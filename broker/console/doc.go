@@ -1,0 +1,21 @@
+// Package console serves the web console on a broker's admin address: pages from Go templates, with
+// htmx for live parts and uPlot for charts. docs/decisions/0028-console.md has the reasons.
+//
+//	browser ▸ host, origin ▸ login ▸ limits ▸ form token ▸ page ▸ relay  ▸ the Kafka API of any broker
+//	                                                           ├▸ report ▸ tiers, disks and history
+//	                                                           └▸ status, catalog, schema registry
+//
+// To add a page, write a function that takes a *visit, add it in routes, and put its template into
+// templates/pages. The template defines "content", and gets a page. Parts that several pages use
+// are in templates/parts.html, and the functions of templates in format.go.
+//
+// Invariants:
+//   - A page changes the cluster and reads records only through visit.client, which acts as the
+//     person who is logged in. So the Kafka API checks the ACLs. Before a page shows anything from
+//     another source, it calls visit.may or visit.need.
+//   - GET changes nothing. Every POST carries the form token.
+//   - Pages have no inline script and no style attribute: the Content-Security-Policy forbids both.
+//   - Sessions, requests in progress, forms and lists are bounded.
+//
+// The package has no goroutines but those of net/http. Sessions end with the process.
+package console

@@ -1,0 +1,160 @@
+// Package relay connects the console's Kafka clients with the brokers of its cluster, without the
+// listeners for clients. So the console needs no password, certificate or advertised address.
+//
+//	kgo.Client ▸ pipe ▸ Relay ▸ kafka.Server.Answer                          this broker
+//	                         └▸ rpc.Kafka ▸ Relay.Answer ▸ kafka.Server.Answer   another one
+//
+// Each request carries the principal and the address of the person who is logged in, and the broker
+// that answers checks its ACLs. Brokers trust each other with that, as they do with Raft messages.
+//
+// Each connection has one goroutine, which ends when the client is closed. Nothing is stored.
+package relay
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/auth"
+	"tidewater/broker/kafka"
+	"tidewater/broker/rpc"
+	"tidewater/internal/fair"
+)
+
+const (
+	// callsMax limits the requests on their way to other brokers. They share peer.CallsMaxDefault with
+	// the cluster's own calls.
+	callsMax = 64
+	// fetchBytesMax is the default size of a Fetch response.
+	fetchBytesMax = 4 << 20
+	// retryFor is how long a client repeats a request. A page rather shows a gap than waits.
+	retryFor = 3 * time.Second
+)
+
+// Relay carries Kafka requests. It is safe for concurrent use.
+type Relay struct {
+	node    int32
+	server  *kafka.Server
+	network rpc.Network
+	calls   *fair.Limit
+}
+
+// New returns the relay of a broker. network is nil in a cluster of one.
+func New(node int32, server *kafka.Server, network rpc.Network) *Relay {
+	return &Relay{node: node, server: server, network: network, calls: fair.New(fair.Config{Max: callsMax})}
+}
+
+// Client returns a Kafka client that acts as a principal at an address, until ctx ends. The caller
+// must call closeClient. Producers must not use acks=0.
+func (r *Relay) Client(ctx context.Context, who auth.Principal, from netip.Addr, opts ...kgo.Opt) (client *kgo.Client, closeClient func(), err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	d := &dialer{relay: r, ctx: ctx, who: who, from: from}
+	client, err = kgo.NewClient(append([]kgo.Opt{
+		kgo.WithContext(ctx), kgo.SeedBrokers(strconv.Itoa(int(r.node)) + ":1"), kgo.Dialer(d.dial), kgo.ClientID("tidewater-console"),
+		kgo.DisableClientMetrics(), kgo.DisableFetchSessions(), kgo.FetchMaxBytes(fetchBytesMax), kgo.RetryTimeout(retryFor),
+		kgo.MetadataMinAge(100 * time.Millisecond),
+	}, opts...)...)
+	if err != nil {
+		cancel()
+		return nil, nil, err
+	}
+	return client, func() {
+		d.mu.Lock()
+		cancel()
+		d.mu.Unlock()
+		client.Close()
+		d.serving.Wait()
+	}, nil
+}
+
+// dialer makes the connections of one client.
+type dialer struct {
+	relay *Relay
+	ctx   context.Context
+	who   auth.Principal
+	from  netip.Addr
+
+	mu      sync.Mutex // orders the start of a goroutine against the end of ctx
+	serving sync.WaitGroup
+}
+
+// dial connects to the broker whose id is the host of addr.
+func (d *dialer) dial(_ context.Context, _, addr string) (net.Conn, error) {
+	host, _, _ := net.SplitHostPort(addr)
+	id, err := strconv.ParseInt(host, 10, 32)
+	if err != nil {
+		return nil, fmt.Errorf("%q is not the address of a broker", addr)
+	}
+	node := int32(id)
+	if !d.relay.up(node) {
+		return nil, fmt.Errorf("broker %d is down", node)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.ctx.Err(); err != nil {
+		return nil, err
+	}
+	near, far := net.Pipe()
+	d.serving.Go(func() { d.serve(node, far) })
+	return near, nil
+}
+
+// serve answers the requests of a connection, one at a time. An error ends the connection, and the
+// client decides whether it tries again.
+func (d *dialer) serve(node int32, conn net.Conn) {
+	defer conn.Close()
+	defer context.AfterFunc(d.ctx, func() { conn.Close() })()
+	for {
+		request, err := kafka.ReadRelayed(conn)
+		if err != nil {
+			return
+		}
+		response, err := d.ask(node, request)
+		if err != nil {
+			return
+		}
+		if _, err := conn.Write(response); err != nil {
+			return
+		}
+	}
+}
+
+func (d *dialer) ask(node int32, request []byte) ([]byte, error) {
+	r := d.relay
+	if node == r.node {
+		return r.server.Answer(d.ctx, d.who, d.from, request)
+	}
+	var share fair.Share
+	r.calls.Join(&share, fair.Client{Address: d.from, User: string(d.who)})
+	defer share.Leave()
+	if n, _ := share.Take(d.ctx, 1, 1); n == 0 {
+		return nil, d.ctx.Err()
+	}
+	return rpc.Kafka.Ask(d.ctx, r.network, node, []string{string(d.who), d.from.String(), string(request)})
+}
+
+func (r *Relay) up(node int32) bool {
+	if node == r.node || r.network == nil {
+		return node == r.node
+	}
+	_, up := r.network.Up(node)
+	return up
+}
+
+// Answer answers rpc.Kafka.
+func (r *Relay) Answer(ctx context.Context, _ int32, parts []string) ([]byte, error) {
+	if len(parts) != 3 {
+		return nil, fmt.Errorf("%w: %d parts", rpc.ErrMessage, len(parts))
+	}
+	from, err := netip.ParseAddr(parts[1])
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
+	}
+	return r.server.Answer(ctx, auth.Principal(parts[0]), from, []byte(parts[2]))
+}
