@@ -2,11 +2,16 @@ package broker
 
 import (
 	"context"
+	"sync"
 
 	"tidewater/broker/console"
 	"tidewater/broker/console/relay"
+	"tidewater/broker/console/report"
+	"tidewater/broker/partition"
 	"tidewater/broker/rpc"
 	"tidewater/internal/clientnet"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
 )
 
 // newConsole returns the web console. It requires a login as soon as Kafka clients or the admin API
@@ -34,17 +39,117 @@ func openConsole(b *Broker) func(context.Context) error {
 			network = b.network
 		}
 		kafka := relay.New(b.cfg.NodeID, b.kafka, network)
+		reports := report.New(report.Config{
+			Node: b.cfg.NodeID, Started: b.began, Network: network, Others: b.others, Dirs: b.parts.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests,
+			Partitions: reportedPartitions{b}.list, Time: reportedPartitions{b}.timestamp,
+		})
+		b.run("history", reports.Run)
 		if b.network != nil {
 			b.network.Handle(rpc.Kafka.Answer(kafka.Answer))
+			b.network.Handle(rpc.Report.Answer(reports.Answer))
 		}
 		if b.console == nil {
 			return nil
 		}
 		c := &console.Cluster{
 			View: b.controller.View, Settings: b.controller.Settings, Admin: b.adminCluster(), Kafka: kafka, Schemas: b.schemas.Get,
-			Authorizer: b.authorizer(), Logins: b.logins(), Stamp: b.users().Stamp,
+			Authorizer: b.authorizer(), Logins: b.logins(), Stamp: b.users().Stamp, Reports: reports, ReadReplica: b.cfg.Replica,
+		}
+		if b.bucket != nil {
+			c.Bucket = func() string {
+				pinned, _ := b.buckets.Pinned()
+				return pinned.Where.Root()
+			}
+		}
+		if b.tables != nil {
+			c.Table = b.tables.Inspect
 		}
 		b.console.Attach(c)
 		return nil
 	}
+}
+
+// reportedPartitions reads a broker's partitions for its reports.
+type reportedPartitions struct{ b *Broker }
+
+// list implements report.Config.Partitions.
+func (r reportedPartitions) list(topic string) (all []report.Partition) {
+	var tiered map[record.PartitionID]logio.TieredSize
+	if r.b.bucket != nil {
+		tiered = r.b.bucket.TieredSizes()
+	}
+	for _, t := range r.b.controller.View().Topics() {
+		if topic != "" && t.Name != topic {
+			continue
+		}
+		// Parsing the properties takes longer than the rest, so it is done only where it is needed.
+		hasTable := sync.OnceValue(func() bool { return r.b.tables != nil && r.b.controller.Settings(t).Iceberg.On() })
+		for n := range int32(len(t.Partitions)) {
+			id := record.PartitionID{Topic: t.ID, Partition: n}
+			p := report.Partition{Topic: t.Name, Number: n}
+			if t.Followed() && !r.followed(id, &p) || !t.Followed() && !r.hosted(id, tiered, &p) {
+				continue
+			}
+			if _, ledAndTiered := tiered[id]; ledAndTiered && hasTable() {
+				end, _ := r.b.tables.Pin(id)
+				p.HasTable, p.TableEnd = true, int64(end)
+			}
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// hosted describes a replica, and returns false if this broker has none.
+func (r reportedPartitions) hosted(id record.PartitionID, tiered map[record.PartitionID]logio.TieredSize, p *report.Partition) bool {
+	h, err := r.b.parts.Get(id)
+	if err != nil {
+		return false
+	}
+	memoryStart, memoryBytes := partition.InMemory(h.Partition)
+	p.DiskBytes, p.MemoryBytes = h.LocalBytes(), memoryBytes
+	o, leading := h.Marks()
+	if !leading {
+		return true
+	}
+	p.Leads, p.Bytes = true, p.DiskBytes
+	p.Start, p.LocalStart, p.MemoryStart, p.End = int64(o.LogStart), int64(o.LocalLogStart), int64(memoryStart), int64(o.HighWatermark)
+	if size, ok := tiered[id]; ok {
+		p.BucketBytes, p.BucketEnd = max(size.BucketBytes, 0), int64(r.b.bucket.End(id))
+		p.Bytes = p.BucketBytes + size.WaitingBytes
+	}
+	return true
+}
+
+// followed describes a partition that a read replica follows, and returns false unless this broker
+// serves it. All its records are in the bucket.
+func (r reportedPartitions) followed(id record.PartitionID, p *report.Partition) bool {
+	log, err := r.b.Partition(id)
+	if err != nil {
+		return false
+	}
+	o, err := log.Offsets()
+	end := int64(o.HighWatermark)
+	p.Leads, p.Start, p.LocalStart, p.MemoryStart, p.End, p.BucketEnd = true, int64(o.LogStart), end, end, end, end
+	return err == nil
+}
+
+// timestamp implements report.Config.Time. It returns the newest timestamp of the record's batch.
+func (r reportedPartitions) timestamp(ctx context.Context, at report.Position) int64 {
+	t := r.b.controller.View().TopicByName(at.Topic)
+	if t == nil || ctx.Err() != nil {
+		return 0
+	}
+	log, err := r.b.Partition(record.PartitionID{Topic: t.ID, Partition: at.Partition})
+	if err != nil {
+		return 0
+	}
+	read, err := log.Read(ctx, logio.ReadRequest{Offset: record.Offset(at.Offset), BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+	if read.Release != nil {
+		defer read.Release()
+	}
+	if err != nil || len(read.Batches) == 0 {
+		return 0
+	}
+	return record.Batch(read.Batches[0]).MaxTimestamp()
 }

@@ -13,7 +13,9 @@ import (
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/broker/console/relay"
+	"tidewater/broker/console/report"
 	"tidewater/broker/schema"
+	"tidewater/iceberg/scan"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/fair"
 	"tidewater/internal/loglimit"
@@ -71,8 +73,14 @@ type Cluster struct {
 	View     func() *cluster.View
 	Settings func(*cluster.Topic) topicconfig.Settings
 	// Admin has the status of the cluster and its partitions.
-	Admin *admin.Cluster
-	Kafka *relay.Relay
+	Admin   *admin.Cluster
+	Kafka   *relay.Relay
+	Reports *report.Service
+	// Bucket returns the URL of the bucket; it is nil without one.
+	Bucket      func() string
+	ReadReplica bool
+	// Table loads a topic's table and its dead letters; it is nil if the cluster writes no tables.
+	Table func(context.Context, *cluster.Topic) (rows, dead *scan.Table, err error)
 	// Schemas answers a GET request to the schema registry.
 	Schemas func(ctx context.Context, path string) (schema.Answer, error)
 
@@ -85,11 +93,12 @@ type Cluster struct {
 
 // Console is the web console of one broker. It is safe for concurrent use.
 type Console struct {
-	cfg      Config
-	mux      *http.ServeMux
-	cluster  atomic.Pointer[Cluster] // nil while the broker starts
-	sessions *sessions
-	visits   *fair.Limit
+	cfg        Config
+	mux        *http.ServeMux
+	cluster    atomic.Pointer[Cluster] // nil while the broker starts
+	sessions   *sessions
+	visits     *fair.Limit
+	tableReads *fair.Limit
 	// formToken is the form token of visitors without a session.
 	formToken string
 }
@@ -97,6 +106,7 @@ type Console struct {
 // New returns a console. Until Attach, its pages say that the broker is starting.
 func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, mux: http.NewServeMux(), sessions: newSessions(time.Now), visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
+	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
 	c.routes()
 	return c
 }
@@ -110,6 +120,32 @@ func (c *Console) routes() {
 	c.handlePublic("GET /login", loginPage)
 	c.handlePublic("POST /login", logIn)
 	c.handle("POST /logout", logOut)
+	c.handle("GET /{$}", overviewPage)
+	c.handle("GET /find", findPage)
+	c.handle("GET /topics", topicsPage)
+	c.handle("GET /create-topic", createTopicPage)
+	c.handle("POST /create-topic", createTopicPage)
+	c.handle("GET /topics/{name}", topicHome)
+	c.handle("GET /topics/{name}/partitions", partitionsPage)
+	c.handle("GET /topics/{name}/groups", topicGroupsPage)
+	c.handle("GET /topics/{name}/table", tablePage)
+	c.handle("GET /topics/{name}/settings", settingsPage)
+	c.handle("POST /topics/{name}/settings", changeTopic(setProperty))
+	c.handle("POST /topics/{name}/trim", changeTopic(trimTopic))
+	c.handle("POST /topics/{name}/delete", changeTopic(deleteTopic))
+	c.handle("GET /groups", groupsPage)
+	c.handle("GET /group", groupPage)
+	c.handle("GET /group/reset", resetPage)
+	c.handle("POST /group/reset", resetOffsets)
+	c.handle("GET /tables", tablesPage)
+	c.handle("GET /schemas", schemasPage)
+	c.handle("GET /schema", schemaPage)
+	c.handle("GET /brokers", brokersPage)
+	c.handle("GET /bucket", bucketPage)
+	c.handle("GET /transactions", transactionsPage)
+	c.handle("GET /access", usersPage)
+	c.handle("GET /access/acls", aclsPage)
+	c.handle("GET /access/quotas", quotasPage)
 	c.handle("/", func(*visit) error {
 		return refuse(http.StatusNotFound, "There is no page at this address. Choose one from the menu.")
 	})

@@ -19,7 +19,9 @@ import (
 // functions are those of the templates. The ones for numbers take any integer or float.
 var functions = template.FuncMap{
 	"static":   staticURL,
-	"segment":  url.PathEscape, // a name as one part of a path
+	"segment":  url.PathEscape,                                         // a name as one part of a path
+	"short":    func(text string) string { return shorten(text, 120) }, // for names that clients choose
+	"nodes":    listNodes,
 	"join":     strings.Join,
 	"bytes":    func(n any) string { return formatBytes(int64(number(n))) },
 	"count":    func(n any) string { return formatCount(integer(n)) },

@@ -52,7 +52,7 @@ func (v *visit) admit(public bool) error {
 	cfg := &v.console.cfg
 	if cfg.Login == NoLogin && !cfg.Private {
 		return refuse(http.StatusForbidden, "This cluster has no login, so its console answers only if admin-addr is a loopback address. "+
-			"Set admin-token-file, or let clients log in. In a container whose port is published on 127.0.0.1 only, set console-allow-remote.")
+			"To use it, set admin-token-file or let clients log in. In a container whose port is published on 127.0.0.1 only, set console-allow-remote.")
 	}
 	if v.cluster == nil {
 		return refuse(http.StatusServiceUnavailable, "This broker is starting. Its log says what it waits for. Reload the page in a moment.")

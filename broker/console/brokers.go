@@ -1,0 +1,132 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/auth"
+	"tidewater/broker/console/report"
+)
+
+// brokerRow is a broker with its disks. Report is nil if it has not answered.
+type brokerRow struct {
+	admin.BrokerStatus
+	Tag        tag
+	Controller bool
+	Report     *report.Report
+	Written    float64
+	Ack        string
+}
+
+type diskRow struct {
+	report.Disk
+	Broker int32
+	Used   bar
+	Tag    tag
+}
+
+func brokersPage(v *visit) error {
+	if err := v.need(auth.Describe, auth.Cluster, auth.ClusterName); err != nil {
+		return err
+	}
+	status, rs := v.cluster.Admin.Status(v.ctx), v.cluster.Reports.Ask(v.ctx, report.Request{})
+	var brokers []brokerRow
+	var disks []diskRow
+	for _, b := range status.Brokers {
+		row := brokerRow{BrokerStatus: b, Tag: tag{b.State, "warn"}, Controller: b.ID == status.Controller, Ack: "–"}
+		if !b.Up {
+			row.Tag.Tone = "bad"
+		} else if b.State == "active" {
+			row.Tag.Tone = "ok"
+		}
+		if i := slices.IndexFunc(rs.Brokers, func(r *report.Report) bool { return r.Node == b.ID }); i >= 0 {
+			row.Report = rs.Brokers[i]
+			row.Written = row.Report.Latest[report.Written]
+			if p99, ok := row.Report.Latest[report.AckP99]; ok {
+				row.Ack = seconds(p99)
+			}
+			for _, d := range row.Report.Disks {
+				disks = append(disks, newDiskRow(b.ID, d))
+			}
+		}
+		brokers = append(brokers, row)
+	}
+	found := findings(status)
+	for i := range found {
+		if found[i].URL == "/brokers" {
+			found[i].URL = ""
+		}
+	}
+	return v.render("brokers", page{Title: "Brokers", Section: "/brokers", Live: true, Data: map[string]any{
+		"Health": clusterVerdict(status, len(found)), "Findings": found, "Status": status, "Brokers": brokers, "Disks": disks,
+	}})
+}
+
+func newDiskRow(broker int32, d report.Disk) diskRow {
+	row := diskRow{Disk: d, Broker: broker, Tag: tag{Text: "unknown"}}
+	if d.Total > 0 && d.Free >= 0 {
+		row.Tag = tag{fmt.Sprintf("%.0f %% used", 100*float64(d.Total-d.Free)/float64(d.Total)), "ok"}
+		row.Used = newBar(row.Tag.Text, d.Total, share{"disk", d.Total - d.Free})
+		if d.Free < d.Total/10 {
+			row.Tag.Tone = "warn"
+		}
+	}
+	if d.Failure != "" {
+		row.Tag = tag{"failed", "bad"}
+	}
+	return row
+}
+
+// bucketRow is a tiered topic. Waiting counts the records that the bucket lacks.
+type bucketRow struct {
+	topicRow
+	Waiting lag
+}
+
+func bucketPage(v *visit) error {
+	if err := v.need(auth.Describe, auth.Cluster, auth.ClusterName); err != nil {
+		return err
+	}
+	if v.cluster.Bucket == nil {
+		return v.render("bucket", page{Title: "Bucket", Section: "/bucket"})
+	}
+	span, spans := v.span()
+	behind, series := "Behind in the bucket", report.BucketLag
+	if v.cluster.ReadReplica {
+		behind, series = "Behind the source", report.ReplicaLag
+	}
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Span: span, Series: []string{report.BucketBytes, report.DiskBytes, series}})
+	var rows []bucketRow
+	var local int64
+	for _, t := range v.topicRows(rs.Topics()) {
+		if !t.Tiered {
+			local++
+			continue
+		}
+		row := bucketRow{topicRow: t}
+		for _, p := range t.Led {
+			row.Waiting.add(p, p.BucketEnd)
+		}
+		rows = append(rows, row)
+	}
+	slices.SortStableFunc(rows, func(a, b bucketRow) int { return cmp.Compare(b.BucketBytes, a.BucketBytes) })
+	problems := v.problems(admin.ProblemBucket)
+	h := verdict{Tone: "ok", Headline: "The bucket keeps up.",
+		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.", seconds(rs.Latest(series)))}
+	if local > 0 {
+		h.Detail += fmt.Sprintf(" It would not bring back the records of %s without tiering.", plural(local, "topic"))
+	}
+	if v.cluster.ReadReplica {
+		h.Headline, h.Detail = "This cluster is a read replica.", fmt.Sprintf("It only reads the bucket, and is %s behind it.", seconds(rs.Latest(series)))
+	}
+	if len(problems) > 0 || rs.Latest(series) > lateAfter.Seconds() {
+		h.Tone, h.Headline = "warn", "The bucket needs you."
+	}
+	shown, pages := paginate(v, rows)
+	return v.render("bucket", page{Title: "Bucket", Section: "/bucket", Data: map[string]any{
+		"Health": h, "Findings": problems, "Location": v.cluster.Bucket(), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
+		"Charts": []chart{storedChart(rs), newChart(rs, behind, "", "seconds", lineOf("Behind", "bucket", series))},
+	}}.withCharts())
+}

@@ -1,0 +1,23 @@
+package console
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestDiffMarksOnlyWhatChanged(t *testing.T) {
+	for _, c := range [][3]string{
+		{"a b c", "a b c", "a b c"},
+		{"a b c d e", "a x c e f", "a -b +x c -d e +f"},
+		{"", "a", "+a"},
+		{"a a", "a", "a -a"},
+	} {
+		var got []string
+		for _, line := range diff(strings.Fields(c[0]), strings.Fields(c[1])) {
+			got = append(got, line.Change+line.Text)
+		}
+		if strings.Join(got, " ") != c[2] {
+			t.Errorf("from %q to %q: %q, want %q", c[0], c[1], got, c[2])
+		}
+	}
+}

@@ -1,0 +1,98 @@
+package report
+
+import "time"
+
+// Reports are the answers of the cluster's brokers to one request.
+type Reports struct {
+	Brokers []*Report
+	// Missing are the brokers that are down, did not answer in time, or run a build without reports.
+	Missing []int32
+
+	request Request
+}
+
+// combine adds the value of one more broker to that of a series.
+func combine(name string, sofar, value float64) float64 {
+	if sofar == Gap || value == Gap || peaks[name] {
+		return max(sofar, value)
+	}
+	return sofar + value
+}
+
+// Latest returns the newest value of a series for the whole cluster, 0 if there is none.
+func (rs *Reports) Latest(name string) (value float64) {
+	for _, r := range rs.Brokers {
+		value = combine(name, value, r.Latest[name])
+	}
+	return value
+}
+
+// Series returns the Points values of a series for the whole cluster, with Gap where there is none.
+func (rs *Reports) Series(name string) []float64 {
+	values := make([]float64, Points)
+	for i := range values {
+		values[i] = Gap
+		for _, r := range rs.Brokers {
+			if own := r.Series[name]; i < len(own) {
+				values[i] = combine(name, values[i], own[i])
+			}
+		}
+	}
+	return values
+}
+
+// Axis returns the time of a series' first value, and the time between two values, in seconds.
+func (rs *Reports) Axis() (first, step int64) {
+	step = rs.request.Span.step()
+	return (rs.request.End/step - Points + 1) * step, step
+}
+
+// Time returns the timestamp of the record at Request.Times[i], and false if no broker knows it.
+func (rs *Reports) Time(i int) (time.Time, bool) {
+	for _, r := range rs.Brokers {
+		if i < len(r.Times) && r.Times[i] > 0 {
+			return time.UnixMilli(r.Times[i]), true
+		}
+	}
+	return time.Time{}, false
+}
+
+// Topic is what the reports say about a topic. The bytes on disk and in memory are those of all
+// replicas.
+type Topic struct {
+	// Led has the partitions whose leader has answered.
+	Led                                        map[int32]*Partition
+	Bytes, BucketBytes, DiskBytes, MemoryBytes int64
+	// Offsets counts those from start to end. That is the number of records, unless compaction has
+	// removed some or transactions have added markers.
+	Offsets int64
+	Rate    float64
+	Files   int64 // of its table
+}
+
+// Topics returns the topics that have a replica on a broker that answered.
+func (rs *Reports) Topics() map[string]Topic {
+	topics := map[string]Topic{}
+	for _, r := range rs.Brokers {
+		for i := range r.Partitions {
+			p := &r.Partitions[i]
+			t := topics[p.Topic]
+			t.DiskBytes += p.DiskBytes
+			t.MemoryBytes += p.MemoryBytes
+			t.Files = max(t.Files, r.Files[p.Topic])
+			// While the lead moves, two brokers may report it.
+			if p.Leads && t.Led[p.Number] == nil {
+				if t.Led == nil {
+					t.Led = map[int32]*Partition{}
+				}
+				t.Led[p.Number] = p
+				t.Bytes += p.Bytes
+				t.BucketBytes += p.BucketBytes
+				t.Offsets += p.End - p.Start
+				t.Rate += p.Rate
+			}
+			topics[p.Topic] = t
+		}
+	}
+	return topics
+}
