@@ -30,7 +30,13 @@ func (b *Broker) openAdmin(context.Context) error {
 		return err
 	}
 	loopback := clientnet.IsLoopback(b.cfg.AdminAddr)
-	if b.cfg.AdminTokenFile == "" && !loopback {
+	switch {
+	case b.cfg.AdminTokenFile != "" || loopback:
+	case b.cfg.loginOption() != "":
+		b.log.Warn("admin-addr is open to other machines and has no token; it serves health, metrics and the console, and the admin API when admin-token-file is set", "address", b.cfg.AdminAddr)
+	case b.cfg.ConsoleAllowRemote:
+		b.log.Warn("the console has no login; everybody who reaches admin-addr can read and delete all data", "address", b.cfg.AdminAddr, "option", "console-allow-remote")
+	default:
 		b.log.Warn("admin-addr is open to other machines and has no token; it serves health and metrics only until admin-token-file is set", "address", b.cfg.AdminAddr)
 	}
 	return b.serve("admin", "admin-addr", b.cfg.AdminAddr, secure, admin.NewHandler(admin.Config{

@@ -15,9 +15,17 @@ func TestSessionsAreBounded(t *testing.T) {
 		return ss.begin(user, digest{})
 	}
 	alice, first := begin("alice"), begin("user 0")
-	for i := range sessionsMax + 50 {
-		begin(fmt.Sprint("user ", max(i-2*sessionsPerUserMax, 0)/10))
+	for range sessionsPerUserMax {
+		begin("user 0")
 	}
+	if len(ss.all) != sessionsPerUserMax+1 {
+		t.Errorf("two users have %d sessions", len(ss.all))
+	}
+	for i := len(ss.all); i < sessionsMax; i++ {
+		s := &session{id: digest{byte(i), byte(i >> 8)}, user: fmt.Sprint("user ", i), ends: now.Add(sessionLifetime)}
+		ss.all[s.id] = s
+	}
+	begin("one too many")
 	if len(ss.all) != sessionsMax || ss.find(alice) == nil || ss.find(first) != nil || ss.find("guessed") != nil {
 		t.Errorf("%d sessions; alice has %v, the first of a busy user is %v", len(ss.all), ss.find(alice), ss.find(first))
 	}

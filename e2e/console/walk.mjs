@@ -1,0 +1,156 @@
+// Walks through the console in Chromium. The script "run" in this directory says what it checks.
+import fs from "node:fs";
+import path from "node:path";
+import axe from "axe-core";
+import { chromium } from "playwright-core";
+import UPNG from "upng-js";
+import { Broker, password } from "./seed.mjs";
+
+// Name, path, and a text that shows that the page has its data.
+const pages = [
+  ["topics", "/topics", "sessions"],
+  ["create-topic", "/create-topic", "More properties"],
+  ["settings", "/topics/orders/settings", "retention.ms"],
+  ["schemas", "/schemas", "payments-value"],
+  ["schema", "/schema?subject=payments-value", "currency"],
+  ["users", "/access", "billing"],
+  ["acls", "/access/acls", "User:billing"],
+  ["quotas", "/access/quotas", "No client has a quota"],
+  ["transactions", "/transactions", "No producer uses transactions"],
+  ["find", "/find?q=s", "search-index"],
+  ["not-found", "/topics/nothing/partitions", "There is no topic"],
+  ["brokers", "/brokers", "controller"],
+  ["reset", "/group/reset?id=search-index&to=latest", "skips"],
+  ["groups", "/groups", "billing"],
+  ["topic-groups", "/topics/orders/groups", "billing"],
+  ["tables", "/tables", "topics.orders"],
+  ["table", "/topics/orders/table", "<b>free</b>"],
+  ["bucket", "/bucket", "clicks"],
+  ["group", "/group?id=search-index", "It has no members"],
+  ["partitions", "/topics/orders/partitions", "Copied to the bucket"],
+  ["overview", "/", "Busiest topics"],
+];
+const looks = {
+  light: { colorScheme: "light", viewport: { width: 1280, height: 640 } },
+  dark: { colorScheme: "dark", viewport: { width: 1280, height: 640 } },
+  phone: { colorScheme: "light", viewport: { width: 390, height: 800 } },
+};
+// The pictures of docs/console.md.
+const documented = ["overview", "overview-phone", "topics", "partitions-dark", "settings", "groups", "group", "reset", "tables", "table", "schema", "brokers", "bucket", "acls"];
+const patience = 120_000;
+const failures = [];
+
+// visit opens a page until it shows a text. Tables and groups take a moment to appear.
+async function visit(page, url, text) {
+  for (const end = Date.now() + patience; ; await page.waitForTimeout(500)) {
+    await page.goto(url);
+    const shown = await page.innerText("main");
+    if (shown.includes(text)) return;
+    if (Date.now() > end || shown.includes("failed to show")) throw new Error(`${url} does not show "${text}":\n${shown}`);
+  }
+}
+
+// check checks the current page in each look.
+async function check(page, name) {
+  await page.evaluate(() => document.querySelector("#pause")?.click());
+  await page.evaluate(axe.source);
+  for (const [look, { colorScheme, viewport }] of Object.entries(looks)) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize(viewport);
+    await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+    const fail = (what) => failures.push(`${name}, ${look}: ${what}`);
+    // Without preload, axe does not fetch the stylesheets again.
+    for (const v of (await page.evaluate(() => axe.run({ preload: false, resultTypes: ["violations"] }))).violations) {
+      fail(`${v.id}: ${v.help}: ${v.nodes.slice(0, 3).map((node) => node.html.slice(0, 140)).join(" ")}`);
+    }
+    if (await page.evaluate(() => document.documentElement.scrollWidth > innerWidth)) fail("the page is wider than the window");
+    if (await page.locator(".chart:not(:has(canvas))").count()) fail("a chart is not drawn");
+    await screenshot(page, look === "light" ? name : `${name}-${look}`);
+  }
+  await page.setViewportSize(looks.light.viewport);
+}
+
+async function screenshot(page, name) {
+  for (const dir of [process.env.ALL_SCREENSHOTS, documented.includes(name) && process.env.SCREENSHOTS].filter(Boolean)) {
+    // The window gets the height of the page, so that the menu has it, too.
+    const { width, height } = page.viewportSize();
+    const limit = name.startsWith("settings") ? 800 : 1600;
+    await page.setViewportSize({ width, height: Math.min(await page.evaluate(() => document.documentElement.scrollHeight), limit) });
+    await page.evaluate(() => Object.assign(document.querySelector("#pause") ?? {}, { textContent: "live", className: "tag ok" }));
+    let png = await page.screenshot();
+    if (dir === process.env.SCREENSHOTS) { // with a palette, it has a third of the size
+      const image = UPNG.decode(png);
+      png = Buffer.from(UPNG.encode(UPNG.toRGBA8(image), image.width, image.height, 128));
+    }
+    fs.mkdirSync(dir, { recursive: true });
+    fs.writeFileSync(path.join(dir, name + ".png"), png);
+    await page.setViewportSize({ width, height });
+  }
+}
+
+// use does what a person would: it finds by keyboard, waits for a live update, and fills in each form.
+async function use(page, url) {
+  const shows = (text) => page.getByText(text).first().waitFor();
+  const click = (name) => page.getByRole("button", { name, exact: true }).first().click();
+  await page.goto(url + "/topics");
+  await page.keyboard.press("/");
+  await page.keyboard.type("search-ind\n");
+  await shows("It has no members");
+  await page.evaluate(() => document.querySelector(".chart").classList.add("old"));
+  await page.locator(".chart:not(.old) canvas").waitFor();
+  await page.getByRole("link", { name: "Reset offsets" }).click();
+  await page.getByLabel("Continue at").selectOption("offset");
+  await page.getByLabel("Offset", { exact: true }).fill("7");
+  await click("Preview");
+  await click("Reset 3 partitions");
+  await shows("The offsets were reset");
+
+  await page.goto(url + "/create-topic");
+  await page.locator("[name=name]").fill("scratch");
+  await click("Create topic");
+  await shows("The topic was created");
+  await page.getByRole("link", { name: "Settings" }).click();
+  await page.getByText("retention.ms", { exact: true }).first().click();
+  await page.getByLabel("Value of retention.ms", { exact: true }).fill("3600000");
+  await page.keyboard.press("Enter");
+  await shows("The property was saved");
+  await page.getByLabel("to confirm").last().fill("scratch");
+  await click("Delete topic");
+  await shows("The topic was deleted");
+  await click("Log out admin");
+  await page.waitForURL("**/login");
+}
+
+const broker = new Broker();
+let browser;
+try {
+  await broker.start();
+  browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu"] });
+  const page = await browser.newPage(looks.light);
+  page.setDefaultTimeout(patience);
+  // Chromium reports violations of the Content-Security-Policy here.
+  page.on("console", (m) => m.type() === "error" && !page.url().includes("/nothing/") && !m.location().url.includes("/nothing/") && failures.push(`${page.url()}: ${m.text()}`));
+  page.on("pageerror", (error) => failures.push(`${page.url()}: ${error.stack}`));
+
+  await page.goto(broker.url);
+  await check(page, "login");
+  await page.getByLabel("User").fill("admin");
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+  await page.getByText("There are no topics yet").waitFor();
+  await check(page, "empty");
+
+  await broker.seed();
+  for (const [name, where, text] of pages.filter(([name]) => !process.env.ONLY || process.env.ONLY.split(",").includes(name))) {
+    await visit(page, broker.url + where, text);
+    await check(page, name);
+  }
+  await use(page, broker.url);
+} catch (error) {
+  failures.push(error.stack, "the broker's last lines:\n" + broker.log.split("\n").slice(-15).join("\n"));
+} finally {
+  await browser?.close();
+  await broker.stop();
+}
+console.log(failures.length ? failures.join("\n") : "console: all pages passed in all looks");
+process.exit(failures.length ? 1 : 0);
