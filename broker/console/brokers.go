@@ -114,7 +114,7 @@ func bucketPage(v *visit) error {
 	slices.SortStableFunc(rows, func(a, b bucketRow) int { return cmp.Compare(b.BucketBytes, a.BucketBytes) })
 	problems := v.problems(admin.ProblemBucket)
 	h := verdict{Tone: "ok", Headline: "The bucket keeps up.",
-		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.", seconds(rs.Latest(series)))}
+		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.", roughSeconds(rs.Latest(series)))}
 	if local > 0 {
 		h.Detail += fmt.Sprintf(" It would not bring back the records of %s without tiering.", plural(local, "topic"))
 	}

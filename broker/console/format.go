@@ -59,7 +59,12 @@ func shortNumber(x float64) string {
 func formatCount(n int64) string { return humanize.Comma(n) }
 
 // formatRate returns a number of records per second.
-func formatRate(perSecond float64) string { return shortNumber(perSecond) + " records/s" }
+func formatRate(perSecond float64) string {
+	if perSecond >= 10 {
+		perSecond = math.Round(perSecond)
+	}
+	return shortNumber(perSecond) + " records/s"
+}
 
 // plural returns a number with its noun: "1 topic", "2 topics".
 func plural(n int64, noun string) string {

@@ -113,6 +113,9 @@ func clusterVerdict(s *admin.ClusterStatus, findings int) *verdict {
 	}
 	h := &verdict{Tone: "ok", Headline: "Everything works.", Detail: fmt.Sprintf("%d of %s up, %s of %s with a leader.",
 		up, plural(int64(len(s.Brokers)), "broker"), formatCount(int64(s.Partitions-s.Leaderless)), plural(int64(s.Partitions), "partition"))}
+	if s.Partitions == 0 {
+		h.Detail = fmt.Sprintf("%d of %s up.", up, plural(int64(len(s.Brokers)), "broker"))
+	}
 	switch {
 	case s.Leaderless > 0:
 		h.Tone, h.Headline = "bad", "Some data is not available."
@@ -139,7 +142,7 @@ func overviewTiles(c *Cluster, rs *report.Reports) []tile {
 	case c.ReadReplica:
 		last = newTile("Behind the source", seconds(rs.Latest(report.ReplicaLag)), "this cluster is a read replica", rs.Series(report.ReplicaLag))
 	case c.Bucket != nil:
-		last = bucketLagTile(rs)
+		last = newTile("Behind in the bucket", roughSeconds(rs.Latest(report.BucketLag)), "for tiered topics", rs.Series(report.BucketLag))
 	}
 	return []tile{
 		newTile("Written", perSecond(report.Written), formatRate(rs.Latest(report.Records)), rs.Series(report.Written)),
@@ -148,8 +151,13 @@ func overviewTiles(c *Cluster, rs *report.Reports) []tile {
 	}
 }
 
-func bucketLagTile(rs *report.Reports) tile {
-	return newTile("Behind in the bucket", seconds(rs.Latest(report.BucketLag)), "for tiered topics", rs.Series(report.BucketLag))
+// roughSeconds is for the lag of the bucket. Tail objects go there about once a second, so less than
+// that depends only on the moment of the sample.
+func roughSeconds(s float64) string {
+	if s > 0 && s < 1 {
+		return "<1 s"
+	}
+	return seconds(s)
 }
 
 func overviewCharts(rs *report.Reports) []chart {

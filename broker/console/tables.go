@@ -49,6 +49,14 @@ func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic
 	return row
 }
 
+// freshness says in a sentence how far the table is behind.
+func (t *tableRow) freshness() string {
+	if t.Lag.Records == 0 && t.Lag.Partial {
+		return fmt.Sprintf("It is unknown how far %s is behind: a partition's leader does not answer.", t.Name)
+	}
+	return fmt.Sprintf("The table %s is %s.", t.Name, t.Lag.Behind.Text)
+}
+
 // tableRows returns the tables of the topics that the visitor may describe, by name.
 func (v *visit) tableRows(reported map[string]report.Topic) (rows []*tableRow) {
 	if v.cluster.Table == nil {
@@ -92,7 +100,7 @@ func tablesPage(v *visit) error {
 	problems := v.problems(admin.ProblemTable)
 	h := verdict{Tone: "ok", Headline: "The tables keep up with their topics.", Detail: plural(int64(pages.Total), "Iceberg table") + ". Query engines read them through the catalog."}
 	if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Lag.Behind.Tone != "ok" }); i >= 0 {
-		h.Tone, h.Headline = "warn", fmt.Sprintf("%s: %s.", rows[i].Name, rows[i].Lag.Behind.Text)
+		h.Tone, h.Headline = "warn", rows[i].freshness()
 	}
 	if len(problems) > 0 {
 		h.Tone, h.Headline = "warn", "A table needs you."
@@ -145,13 +153,13 @@ func tablePage(v *visit) error {
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
 		"Snapshots": snapshotsOf(table), "SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
-		"Health": verdict{Tone: cmp.Or(row.Lag.Behind.Tone, "warn"), Headline: fmt.Sprintf("%s: %s.", row.Name, row.Lag.Behind.Text),
-			Detail: fmt.Sprintf("It lacks %s of the topic. The broker aims to commit every %s.", plural(row.Lag.Records, "record"), formatDuration(settings.TargetLag))},
+		"Health": verdict{Tone: cmp.Or(row.Lag.Behind.Tone, "warn"), Headline: row.freshness(),
+			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.", formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
 			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),
 			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),
 			newTile("Data files", formatCount(files), formatBytes(size/max(files, 1))+" on average", nil),
-			newTile("Last commit", formatAgo(time.UnixMilli(table.Metadata.CurrentSnapshot().TimestampMs)), plural(int64(len(table.Metadata.Snapshots())), "snapshot"), nil),
+			newTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
 		},
 	}
 	if dead != nil && totalOfTable(dead, "total-records") > 0 {

@@ -67,7 +67,8 @@ func createTopic(v *visit, name string, form url.Values) error {
 		properties["tidewater.iceberg.mode"] = &mode
 	}
 	if form.Has("tiered") || form.Get("mode") != "" {
-		properties["remote.storage.enable"] = new("true")
+		// As with 'tidewater topic create --tiered', records are kept without a time limit.
+		properties["remote.storage.enable"], properties["retention.ms"] = new("true"), new("-1")
 	}
 	for line := range strings.Lines(form.Get("properties")) {
 		key, value, ok := strings.Cut(line, "=")

@@ -144,7 +144,6 @@ func partitionsPage(v *visit) error {
 	if settings.CleanupDelete && settings.Retention != topicconfig.Unlimited {
 		kept = "kept for " + formatDuration(settings.Retention)
 	}
-	p.Tags = append(p.Tags, healthOf(statuses...))
 	p.Data = map[string]any{
 		"Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
 		"Tiles": []tile{

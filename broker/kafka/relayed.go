@@ -15,8 +15,9 @@ import (
 )
 
 // The console is a Kafka client inside a broker. It has checked the login of a person itself, and
-// passes each request to Server.Answer. From there on the request is like any other: the same ACLs,
-// quotas and limits of memory apply.
+// passes each request to Server.Answer. From there on the request is like any other: the same ACLs
+// and limits of memory apply. It counts toward quotas, but has a connection of its own, so only the
+// client's pause enforces them.
 
 // RelayedBytesMax limits a request of Server.Answer, and its response.
 const RelayedBytesMax = 24 << 20

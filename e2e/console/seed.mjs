@@ -48,7 +48,7 @@ export class Broker {
 
   async start() {
     const free = ["kafka", "admin", "catalog", "s3", "registry"].flatMap((name) => [`--${name}-addr`, "127.0.0.1:0"]);
-    const child = this.spawn("dev", ...free, "--kafka-security", "SASL_PLAINTEXT", "--authorization", "--super-users", "User:admin",
+    const child = this.spawn("dev", ...free, "--memory", "64MiB", "--kafka-security", "SASL_PLAINTEXT", "--authorization", "--super-users", "User:admin",
       "--sasl-users-file", this.file("users", `admin:${password}\n`));
     const banner = await new Promise((resolve, reject) => {
       let text = "";
@@ -72,8 +72,8 @@ export class Broker {
     const properties = (...all) => all.flatMap((p) => ["-c", p]);
     await Promise.all([
       create("orders", "6", "--tiered", ...properties("tidewater.iceberg.mode=json", "tidewater.iceberg.json.schema=" + orderSchema,
-        "tidewater.iceberg.target.lag.ms=2000", "segment.ms=4000", "local.retention.bytes=150000")),
-      create("clicks", "3", "--tiered", ...properties("segment.ms=3000", "local.retention.bytes=200000")),
+        "tidewater.iceberg.target.lag.ms=2000", "segment.bytes=1048576", "local.retention.bytes=2000000")),
+      create("clicks", "3", "--tiered", ...properties("segment.bytes=1048576", "local.retention.bytes=2000000")),
       create("sensors", "2", "--tiered", ...properties("tidewater.iceberg.mode=key_value")),
       create("sessions", "1"),
       this.run(["user", "set", "billing", "--new-password-file", "password"]),
@@ -82,8 +82,9 @@ export class Broker {
     ]);
     await this.run(["schema", "add", "payments-value", this.file("2.avsc", avro({ name: "currency", type: "string", default: "EUR" }))]);
     const produce = (topic) => ["produce", topic, "--key-separator", "|"];
-    await this.run(produce("orders"), lines("orders", 6000) + 'x|{"order":"A-1","total":"<b>free</b>"}\n');
-    await this.run(produce("clicks"), lines("clicks", 6000));
+    // That is more than memory and local retention keep, so partitions have records in all tiers.
+    await this.run(produce("clicks"), lines("clicks", 120_000));
+    await this.run(produce("orders"), lines("orders", 300_000) + 'x|{"order":"A-1","total":"<b>free</b>"}\n');
     await this.run(["group", "seek", "search-index", "clicks", "--to", "earliest"]);
     this.spawn("consume", "orders", "--group", "billing", "--follow", "-b", this.kafka).stdout.resume();
     const producers = Object.keys(makers).map((topic) => [topic, this.spawn(...produce(topic), "-b", this.kafka)]);

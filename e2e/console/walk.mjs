@@ -8,7 +8,6 @@ import { Broker, password } from "./seed.mjs";
 
 // Name, path, and a text that shows that the page has its data.
 const pages = [
-  ["topics", "/topics", "sessions"],
   ["create-topic", "/create-topic", "More properties"],
   ["settings", "/topics/orders/settings", "retention.ms"],
   ["schemas", "/schemas", "payments-value"],
@@ -28,6 +27,7 @@ const pages = [
   ["bucket", "/bucket", "clicks"],
   ["group", "/group?id=search-index", "It has no members"],
   ["partitions", "/topics/orders/partitions", "Copied to the bucket"],
+  ["topics", "/topics", "sessions"],
   ["overview", "/", "Busiest topics"],
 ];
 const looks = {
@@ -88,6 +88,17 @@ async function screenshot(page, name) {
   }
 }
 
+// plant damages the current page in each way that the walk looks for, to show that it would notice.
+async function plant(page) {
+  const before = failures.length;
+  await page.evaluate(() => document.body.insertAdjacentHTML("beforeend", '<p style="color: red">x</p><img width="2000" height="9" src="/static/logo.svg">'));
+  await check(page, "planted");
+  const found = failures.splice(before).join("\n");
+  for (const want of ["Content Security Policy", "image-alt", "wider than the window"]) {
+    if (!found.includes(want)) failures.push(`the walk does not notice a planted error: ${want}`);
+  }
+}
+
 // use does what a person would: it finds by keyboard, waits for a live update, and fills in each form.
 async function use(page, url) {
   const shows = (text) => page.getByText(text).first().waitFor();
@@ -134,6 +145,8 @@ try {
 
   await page.goto(broker.url);
   await check(page, "login");
+  await plant(page);
+  await page.reload();
   await page.getByLabel("User").fill("admin");
   await page.getByLabel("Password").fill(password);
   await page.keyboard.press("Enter");

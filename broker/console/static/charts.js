@@ -39,7 +39,7 @@
       scales: { y: { range: (u, min, max) => [0, max > 0 ? max * 1.1 : 1] } },
       axes: [
         { ...axis, size: 26, space: 90, grid: { show: false }, values: (u, ticks, i, space, gap) => ticks.map((t) => clock(t, gap < 60 ? 8 : 5)) },
-        { ...axis, size: 70, space: 36, values: (u, ticks) => ticks.map(formats[unit]) },
+        { ...axis, size: 70, space: 24, values: (u, ticks) => ticks.map(formats[unit]) },
       ],
       series: [
         { label: "UTC", value: (u, t) => clock(t ?? newest(u, 0), 8) },
