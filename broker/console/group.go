@@ -102,8 +102,8 @@ func describeGroup(ctx context.Context, client *kgo.Client, id string) (*group, 
 	return nil, err
 }
 
-// offsetRow is a partition that a group reads. Committed is -1 if there is no offset, and Log is nil
-// if the leader has not answered.
+// offsetRow is a partition that a group reads. Committed is -1 if there is no offset, and Log is
+// nil if the leader has not answered.
 type offsetRow struct {
 	Topic     string
 	Partition int32

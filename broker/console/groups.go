@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// partTimeout limits the wait for one part of a page. The page is shown without a part that is late.
+	// partTimeout limits the wait for one part of a page. The page is shown without a part that is
+	// late.
 	partTimeout = 4 * time.Second
 	// topicGroupsMax limits the groups whose offsets are searched for a topic.
 	topicGroupsMax = 1000

@@ -67,7 +67,8 @@ func (v *visit) checkPassword(user, password string) error {
 	return err
 }
 
-// stamp returns the hash of a user's credentials or of the admin token, and false if there are none.
+// stamp returns the hash of a user's credentials or of the admin token, and false if there are
+// none.
 func (v *visit) stamp(user string) (digest, bool) {
 	if v.console.cfg.Login == TokenLogin {
 		token, err := admin.ReadToken(v.console.cfg.TokenFile)

@@ -151,8 +151,8 @@ func overviewTiles(c *Cluster, rs *report.Reports) []tile {
 	}
 }
 
-// roughSeconds is for the lag of the bucket. Tail objects go there about once a second, so less than
-// that depends only on the moment of the sample.
+// roughSeconds is for the lag of the bucket. Tail objects go there about once a second, so less
+// than that depends only on the moment of the sample.
 func roughSeconds(s float64) string {
 	if s > 0 && s < 1 {
 		return "<1 s"

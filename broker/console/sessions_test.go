@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Sessions are bounded and end in time. A user who logs in again and again ends no session of others.
+// Sessions are bounded and end in time. A user who logs in again and again ends no session of
+// others.
 func TestSessionsAreBounded(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	ss := newSessions(func() time.Time { return now })

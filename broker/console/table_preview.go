@@ -19,8 +19,8 @@ import (
 	"tidewater/internal/guard"
 )
 
-// A preview runs in the broker, so it reads little: the list of files, and the first rows of one row
-// group.
+// A preview runs in the broker, so it reads little: the list of files, and the first rows of one
+// row group.
 const (
 	previewRows       = 10
 	previewColumnsMax = 40

@@ -144,8 +144,8 @@ func showSettings(v *visit, failure error) error {
 	return v.render("settings", p.withError(failure))
 }
 
-// meaning says the value of a property for a time or a size in its usual unit. It is empty for other
-// properties.
+// meaning says the value of a property for a time or a size in its usual unit. It is empty for
+// other properties.
 func meaning(name, value string) string {
 	const centuryMs = 100 * 365 * 24 * 3600 * 1000
 	n, err := strconv.ParseInt(value, 10, 64)

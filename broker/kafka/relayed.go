@@ -15,11 +15,11 @@ import (
 )
 
 // The console is a Kafka client inside a broker. It has checked the login of a person itself, and
-// passes each request to Server.Answer. From there on the request is like any other: the same ACLs
+// passes each request to AnswerRelayed. From there on the request is like any other: the same ACLs
 // and limits of memory apply. It counts toward quotas, but has a connection of its own, so only the
 // client's pause enforces them.
 
-// RelayedBytesMax limits a request of Server.Answer, and its response.
+// RelayedBytesMax limits a request of AnswerRelayed, and its response.
 const RelayedBytesMax = 24 << 20
 
 // relayed is the listener of such requests. It has no socket.
@@ -32,10 +32,10 @@ func relayedAddress(b *cluster.Broker) cluster.Listener {
 
 var errRelayedClosed = errors.New("the broker is closing, or this client has too many connections")
 
-// Answer answers one request for a client that the caller has authenticated. Request and response
-// begin with their length, as on the wire. The request must have a response, unlike a Produce with
-// acks=0. In responses, the host of each broker is its id.
-func (s *Server) Answer(ctx context.Context, principal auth.Principal, from netip.Addr, request []byte) ([]byte, error) {
+// AnswerRelayed answers one request for a client that the caller has authenticated. Request and
+// response begin with their length, as on the wire. The request must have a response, unlike a
+// Produce with acks=0. In responses, the host of each broker is its id.
+func AnswerRelayed(ctx context.Context, s *Server, principal auth.Principal, from netip.Addr, request []byte) ([]byte, error) {
 	near, far := net.Pipe()
 	defer near.Close()
 	defer context.AfterFunc(ctx, func() { near.Close() })()
@@ -57,7 +57,7 @@ func (s *Server) Answer(ctx context.Context, principal auth.Principal, from neti
 	return ReadRelayed(near)
 }
 
-// ReadRelayed reads a request or a response of Server.Answer, with its length.
+// ReadRelayed reads a request or a response of AnswerRelayed, with its length.
 func ReadRelayed(r io.Reader) ([]byte, error) {
 	var length [4]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {

@@ -1,10 +1,13 @@
 // Walks through the console in Chromium. The script "run" in this directory says what it checks.
 import fs from "node:fs";
+import { createRequire } from "node:module";
 import path from "node:path";
-import axe from "axe-core";
-import { chromium } from "playwright-core";
-import UPNG from "upng-js";
 import { Broker, password } from "./seed.mjs";
+
+const require = createRequire(path.resolve(".console-test/package.json"));
+const axe = require("axe-core");
+const { chromium } = require("playwright-core");
+const UPNG = require("upng-js");
 
 // Name, path, and a text that shows that the page has its data.
 const pages = [

@@ -29,7 +29,7 @@ const module = "tidewater/"
 
 // Names are the loggers that there are.
 func Names() []string {
-	return []string{Root, "broker", "broker.access", "broker.admin", "broker.bucket", "broker.bucketcheck", "broker.cluster", "broker.coordination", "broker.coordinator", "broker.group", "broker.journal", "broker.kafka", "broker.mirror", "broker.mount", "broker.moving", "broker.multiraft", "broker.offline", "broker.partition",
+	return []string{Root, "broker", "broker.access", "broker.admin", "broker.bucket", "broker.bucketcheck", "broker.cluster", "broker.console", "broker.coordination", "broker.coordinator", "broker.group", "broker.journal", "broker.kafka", "broker.mirror", "broker.mount", "broker.moving", "broker.multiraft", "broker.offline", "broker.partition",
 		"broker.peer", "broker.registry", "broker.replicas", "broker.schema", "broker.share", "broker.tables", "broker.topics", "broker.txn", "catalog.server", "iceberg.commit", "iceberg.translate", "internal.certfile", "internal.disk", "internal.httpserver", "tiering.archive", "tiering.move"}
 }
 

@@ -1,8 +1,8 @@
 // Package relay connects the console's Kafka clients with the brokers of its cluster, without the
 // listeners for clients. So the console needs no password, certificate or advertised address.
 //
-//	kgo.Client ▸ pipe ▸ Relay ▸ kafka.Server.Answer                          this broker
-//	                         └▸ rpc.Kafka ▸ Relay.Answer ▸ kafka.Server.Answer   another one
+//	kgo.Client ▸ pipe ▸ Relay ▸ kafka.AnswerRelayed                          this broker
+//	                         └▸ rpc.Kafka ▸ Relay.Answer ▸ kafka.AnswerRelayed   another one
 //
 // Each request carries the principal and the address of the person who is logged in, and the broker
 // that answers checks its ACLs. Brokers trust each other with that, as they do with Raft messages.
@@ -128,7 +128,7 @@ func (d *dialer) serve(node int32, conn net.Conn) {
 func (d *dialer) ask(node int32, request []byte) ([]byte, error) {
 	r := d.relay
 	if node == r.node {
-		return r.server.Answer(d.ctx, d.who, d.from, request)
+		return kafka.AnswerRelayed(d.ctx, r.server, d.who, d.from, request)
 	}
 	var share fair.Share
 	r.calls.Join(&share, fair.Client{Address: d.from, User: string(d.who)})
@@ -156,5 +156,5 @@ func (r *Relay) Answer(ctx context.Context, _ int32, parts []string) ([]byte, er
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
 	}
-	return r.server.Answer(ctx, auth.Principal(parts[0]), from, []byte(parts[2]))
+	return kafka.AnswerRelayed(ctx, r.server, auth.Principal(parts[0]), from, []byte(parts[2]))
 }
