@@ -257,7 +257,11 @@ func TestConsoleChangesTopicsAndGroups(t *testing.T) {
 func TestConsoleOfThreeBrokers(t *testing.T) {
 	t.Parallel()
 	cfgs := threeOf(t, testConfig)
-	cfgs[0].AdminAddr = "127.0.0.1:0"
+	for i := range cfgs {
+		cfgs[i].Authorization, cfgs[i].AllowWithoutACL, cfgs[i].SuperUsers = true, true, []string{"User:ANONYMOUS"}
+	}
+	newSigner(t).between(cfgs)
+	cfgs[0].AdminAddr, cfgs[0].SASLUsersFile = "127.0.0.1:0", writeToken(t, "alice:pencil\n")
 	ns := openNodes(t, cfgs)
 	first := ns.all[0]
 	ns.topic(0, "t", 3, nil)
@@ -272,12 +276,27 @@ func TestConsoleOfThreeBrokers(t *testing.T) {
 		return cmp.Or(first.commitOffset("g", "t", 1, 2, 3), first.commitOffset("g", "lone", 0, 0, 0))
 	})
 	b := newBrowser(first)
+	b.logIn("alice", "pencil")
 	b.await("/group?id=g", "a lag of 24 records", "!does not answer")
 	until(t, "all leaders trim", func() error {
 		status, page := b.do("/topics/t/trim", "confirm=t")
 		return shows(status, page, http.StatusOK, "were deleted")
 	})
 	b.await("/topics/t/partitions", "Offsets 0", "!No leader")
+
+	// The other brokers apply alice's ACLs, not those of a client without a login.
+	if _, err := first.admin.CreateACLs(t.Context(), kadm.NewACLs().Allow("User:alice").Topics("lone").ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "all brokers have the ACL", func() error {
+		for _, n := range ns.all {
+			if len(n.controller.View().Rules().All()) == 0 {
+				return fmt.Errorf("broker %d lacks it", n.cfg.NodeID)
+			}
+		}
+		return nil
+	})
+	b.want("/topics/lone/trim", "confirm=lone", http.StatusForbidden, "deleted in 0 of 3 partitions")
 
 	ns.all[2].close()
 	b.await("/", "Some data is not available", "Broker 3 is down", "Broker 3 does not answer")
