@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // browser uses a broker's console. It keeps cookies, and the form token of the last page.
@@ -108,8 +109,7 @@ func (b *browser) logIn(user, password string) {
 	b.want("/login", url.Values{"user": {user}, "password": {password}}.Encode(), http.StatusOK, "Log out")
 }
 
-// Other sites can neither read the console nor post to it, but may link to it. That holds on every
-// address, since a container gets its requests on one that is not loopback.
+// Other sites can neither read the console nor post to it, but may link to it.
 func TestConsoleRefusesOtherSites(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())
@@ -227,6 +227,10 @@ func TestConsoleChangesTopicsAndGroups(t *testing.T) {
 	until(t, "commit", func() error { return n.commitOffset(id, "t", 4) })
 	b.await("/groups", id+" 6 ", "s behind")
 	b.want("/group?"+query, "", http.StatusOK, "a lag of 6 records", "no members")
+	member, _ := openClient(t, n.KafkaAddr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("reader"))
+	b.await("/group?id=busy", "1 member stable", "t 0, 1", "reader")
+	b.want("/group/reset", "id=busy&target=t+0+7", http.StatusBadRequest, "Stop its consumers")
+	member.Close()
 	b.want("/group?id=absent", "", http.StatusNotFound)
 	for to, change := range map[string]string{
 		"earliest": "reads 4 records again", "latest": "skips 6 records", "offset&offset=5&partition=0": "skips 1 record",

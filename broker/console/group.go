@@ -47,30 +47,32 @@ const (
 
 // describeClassic returns nil if there is no such group of the classic protocol.
 func describeClassic(ctx context.Context, client *kgo.Client, id string) (*group, error) {
-	for _, shard := range client.RequestSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: []string{id}}) {
-		response, ok := shard.Resp.(*kmsg.DescribeGroupsResponse)
-		if shard.Err != nil || !ok || len(response.Groups) != 1 {
-			return nil, shard.Err
-		}
-		d := response.Groups[0]
-		if d.ErrorCode != 0 || d.State == "Dead" {
-			break
-		}
-		g, decoded := &group{ID: id, Type: "classic", State: d.State, Coordinator: shard.Meta.NodeID}, 0
-		for _, m := range d.Members {
-			var a kmsg.ConsumerMemberAssignment
-			assigned := kadm.TopicsSet{}
-			decoded += len(m.MemberAssignment)
-			if d.ProtocolType == "consumer" && len(m.MemberAssignment) <= assignmentBytesMax && decoded <= assignmentsBytesMax && a.ReadFrom(m.MemberAssignment) == nil {
-				for _, t := range a.Topics {
-					assigned.Add(t.Topic, t.Partitions...)
-				}
-			}
-			g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, assigned})
-		}
-		return g, nil
+	// One group makes one shard. Unlike a plain response, it names the coordinator.
+	shards := client.RequestSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: []string{id}})
+	if len(shards) == 0 {
+		return nil, nil
 	}
-	return nil, nil
+	response, ok := shards[0].Resp.(*kmsg.DescribeGroupsResponse)
+	if shards[0].Err != nil || !ok || len(response.Groups) != 1 {
+		return nil, shards[0].Err
+	}
+	d := response.Groups[0]
+	if d.ErrorCode != 0 || d.State == "Dead" {
+		return nil, nil
+	}
+	g, decoded := &group{ID: id, Type: "classic", State: d.State, Coordinator: shards[0].Meta.NodeID}, 0
+	for _, m := range d.Members {
+		var a kmsg.ConsumerMemberAssignment
+		assigned := kadm.TopicsSet{}
+		decoded += len(m.MemberAssignment)
+		if d.ProtocolType == "consumer" && len(m.MemberAssignment) <= assignmentBytesMax && decoded <= assignmentsBytesMax && a.ReadFrom(m.MemberAssignment) == nil {
+			for _, t := range a.Topics {
+				assigned.Add(t.Topic, t.Partitions...)
+			}
+		}
+		g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, assigned})
+	}
+	return g, nil
 }
 
 // describeGroup asks with the API of each protocol in turn. It returns nil if there is no such
