@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"tidewater/broker/schema/language"
 )
 
 var errIndexes = errors.New("the value does not begin with the place of its message in the schema")
@@ -31,6 +33,12 @@ func (s *schema) JSON(value []byte) ([]byte, error) {
 	var out bytes.Buffer // the library puts white space where it likes
 	err = json.Compact(&out, text)
 	return out.Bytes(), err
+}
+
+// Message returns which message of a schema that Parse read a value is, and the value without the
+// indexes that name the message.
+func Message(s language.Schema, value []byte) (protoreflect.MessageDescriptor, []byte, error) {
+	return s.(*schema).message(value)
 }
 
 // message finds which message a value is, by the indexes that stand before it: how many
