@@ -11,11 +11,13 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tidewater/broker/console/filter"
 	"tidewater/internal/disk"
 )
 
 // These tests wait more than they work, so many of them run at a time.
 func TestMain(m *testing.M) {
+	filter.Main()
 	if config := os.Getenv(childEnv); config != "" {
 		os.Exit(runChild(config))
 	}

@@ -99,6 +99,7 @@ type Console struct {
 	sessions   *sessions
 	visits     *fair.Limit
 	tableReads *fair.Limit
+	messages   messageTurns
 	// formToken is the form token of visitors without a session.
 	formToken string
 }
@@ -107,6 +108,7 @@ type Console struct {
 func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, mux: http.NewServeMux(), sessions: newSessions(time.Now), visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
+	c.messages = newMessageTurns()
 	c.routes()
 	return c
 }
@@ -146,6 +148,7 @@ func (c *Console) routes() {
 	c.handle("GET /access", usersPage)
 	c.handle("GET /access/acls", aclsPage)
 	c.handle("GET /access/quotas", quotasPage)
+	c.messageRoutes()
 	c.handle("/", func(*visit) error {
 		return refuse(http.StatusNotFound, "There is no page at this address. Choose one from the menu.")
 	})

@@ -71,6 +71,8 @@ var notices = map[string]string{
 	"saved":   "The property was saved.",
 	"trimmed": "The records were deleted.",
 	"reset":   "The offsets were reset.",
+
+	"produced": "The message was produced.",
 }
 
 // templates has a set for each file of templates/pages, by its name without ".html". They are

@@ -1,0 +1,93 @@
+package console
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+)
+
+const (
+	// readsMax limits the requests that read records at once. Each can hold about 100 MB for huge
+	// batches, and usually holds a few.
+	readsMax, readsPerPersonMax = 4, 2
+	// searchesMax limits those of them that search. Each can keep a core busy, and have a filter's
+	// process. A search gives up its turn after every searchBudget, so any number of them advance.
+	searchesMax, searchesPerPersonMax = 2, 1
+	// messageTurnTimeout is how long a request waits for its turn.
+	messageTurnTimeout = 10 * time.Second
+)
+
+// turns limits how many requests do something at once, in total and for each person. Those that
+// wait are served in order, and a person has no more places in that queue than turns.
+type turns struct {
+	all       chan struct{}
+	perPerson int
+
+	mu     sync.Mutex
+	people map[string]*personTurns // those who have a turn or wait for one
+}
+
+type personTurns struct {
+	places   chan struct{}
+	requests int
+}
+
+func newTurns(total, perPerson int) *turns {
+	return &turns{all: make(chan struct{}, total), perPerson: perPerson, people: map[string]*personTurns{}}
+}
+
+// do runs fn when it is the person's turn. It returns false if ctx ends first.
+func (t *turns) do(ctx context.Context, person string, fn func()) bool {
+	t.mu.Lock()
+	p := t.people[person]
+	if p == nil {
+		p = &personTurns{places: make(chan struct{}, t.perPerson)}
+		t.people[person] = p
+	}
+	p.requests++
+	t.mu.Unlock()
+	defer func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if p.requests--; p.requests == 0 {
+			delete(t.people, person)
+		}
+	}()
+	for _, places := range []chan struct{}{p.places, t.all} {
+		select {
+		case places <- struct{}{}:
+			defer func() { <-places }()
+		case <-ctx.Done():
+			return false
+		}
+	}
+	fn()
+	return true
+}
+
+// messageTurns are the limits of the pages that read records.
+type messageTurns struct{ reads, searches *turns }
+
+func newMessageTurns() messageTurns {
+	return messageTurns{newTurns(readsMax, readsPerPersonMax), newTurns(searchesMax, searchesPerPersonMax)}
+}
+
+// withReadTurn runs fn, which reads records, within the limits.
+func (v *visit) withReadTurn(search bool, fn func() error) error {
+	person := string(v.who.Principal)
+	if v.session == nil || v.session.user == "" {
+		person += " at " + v.from.String() // people without names differ only by address
+	}
+	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
+	defer stop()
+	err := refuse(http.StatusTooManyRequests, "Too many searches and downloads are running on this broker. "+
+		"Stop those in your other tabs, or try again in a moment.")
+	read := func() { v.console.messages.reads.do(ctx, person, func() { err = fn() }) }
+	if search {
+		v.console.messages.searches.do(ctx, person, read)
+	} else {
+		read()
+	}
+	return err
+}
