@@ -2,6 +2,7 @@
 import fs from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
+import { useMessages } from "./messages.mjs";
 import { Broker, password } from "./seed.mjs";
 
 const require = createRequire(path.resolve(".console-test/package.json"));
@@ -39,7 +40,7 @@ const looks = {
   phone: { colorScheme: "light", viewport: { width: 390, height: 800 } },
 };
 // The pictures of docs/console.md.
-const documented = ["overview", "overview-phone", "topics", "partitions-dark", "settings", "groups", "group", "reset", "tables", "table", "schema", "brokers", "bucket", "acls"];
+const documented = ["overview", "overview-phone", "topics", "partitions-dark", "messages", "settings", "groups", "group", "reset", "tables", "table", "schema", "brokers", "bucket", "acls"];
 const patience = 120_000;
 const failures = [];
 
@@ -77,7 +78,7 @@ async function screenshot(page, name) {
   for (const dir of [process.env.ALL_SCREENSHOTS, documented.includes(name) && process.env.SCREENSHOTS].filter(Boolean)) {
     // The window gets the height of the page, so that the menu has it, too.
     const { width, height } = page.viewportSize();
-    const limit = name.startsWith("settings") ? 800 : 1600;
+    const limit = /^(settings|messages)/.test(name) ? 800 : 1600;
     await page.setViewportSize({ width, height: Math.min(await page.evaluate(() => document.documentElement.scrollHeight), limit) });
     await page.evaluate(() => Object.assign(document.querySelector("#pause") ?? {}, { textContent: "live", className: "tag ok" }));
     let png = await page.screenshot();
@@ -161,6 +162,7 @@ try {
     await visit(page, broker.url + where, text);
     await check(page, name);
   }
+  await useMessages(page, broker.url, check);
   await use(page, broker.url);
 } catch (error) {
   failures.push(error.stack, "the broker's last lines:\n" + broker.log.split("\n").slice(-15).join("\n"));
