@@ -23,7 +23,8 @@ const (
 	// searchBudget, so that the person sees its progress and others get their turn.
 	browseBudget = 5 * time.Second
 	searchBudget = 1500 * time.Millisecond
-	// filterBytesMax limits the decoded text that is sent to a filter at once, apart from one record.
+	// filterBytesMax limits the decoded text that is sent to a filter at once, apart from one
+	// record.
 	filterBytesMax = 256 << 10
 )
 
@@ -37,8 +38,8 @@ type messageReader struct {
 	filter *filter.Filter // nil until a record needs it
 	// broken is an error that no record has caused, so the search must not skip one for it.
 	broken error
-	// threw and undecoded describe the first record for which the filter threw, and the first that the
-	// search could not decode.
+	// threw and undecoded describe the first record for which the filter threw, and the first that
+	// the search could not decode.
 	threw, undecoded string
 }
 
@@ -46,8 +47,8 @@ func (v *visit) messageReader(topic string, q *messageQuery) (*messageReader, er
 	if err := v.need(auth.Read, auth.Topic, topic); err != nil {
 		return nil, err
 	}
-	// Another site can make a browser load this address. It cannot read the answer, but the time that a
-	// search takes would tell it about the records.
+	// Another site can make a browser load this address. It cannot read the answer, but the time
+	// that a search takes would tell it about the records.
 	if site := v.r.Header.Get("Sec-Fetch-Site"); q.Searches() && (site == "cross-site" || site == "same-site") {
 		return nil, refuse(http.StatusForbidden, "This search comes from a link on another site, so it has not started. Check it, then press Search.")
 	}

@@ -203,8 +203,8 @@ func all(t *testing.T, l Log, q Query) (got []place) {
 	}
 }
 
-// Pages have each record once and each partition in order, also if every Read runs out of time. With
-// time enough and timestamps that rise, they are sorted by time.
+// Pages have each record once and each partition in order, also if every Read runs out of time.
+// With time enough and timestamps that rise, they are sorted by time.
 func TestPagesHaveEveryRecordOnce(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -315,7 +315,8 @@ func TestFailedMatchNamesAndSkipsItsRecord(t *testing.T) {
 	}
 }
 
-// The span that crosses a gap of a billion offsets must not make the read fetch all that lies before.
+// The span that crosses a gap of a billion offsets must not make the read fetch all that lies
+// before.
 func TestBackwardOverAGapReadsLittle(t *testing.T) {
 	l := newLog(1)
 	for i := range int64(400) {

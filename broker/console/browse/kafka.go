@@ -14,8 +14,9 @@ import (
 // Log is a topic as Read needs it.
 type Log interface {
 	Partitions() int32
-	// Offsets answers like Kafka's ListOffsets for each of the partitions, in their order. timestamp
-	// is in milliseconds, or Earliest or Latest. If no record is that new, the offset is negative.
+	// Offsets answers like Kafka's ListOffsets for each of the partitions, in their order.
+	// timestamp is in milliseconds, or Earliest or Latest. If no record is that new, the offset is
+	// negative.
 	Offsets(ctx context.Context, partitions []int32, timestamp int64, committed bool) []Listed
 	// Fetch returns at least one whole batch, beginning with the one that has offset.
 	Fetch(ctx context.Context, partition int32, offset int64, bytesMax int32, committed bool) (Fetched, error)

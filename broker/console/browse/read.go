@@ -18,7 +18,8 @@ import (
 // State says what became of a record's transaction.
 type State string
 
-// The states. A transaction after an open one is Undecided, too, since Kafka does not report its end.
+// The states. A transaction after an open one is Undecided, too, since Kafka does not report its
+// end.
 const (
 	Plain     State = ""
 	Committed State = "committed"
@@ -65,24 +66,24 @@ type Query struct {
 	Partition int32
 	// Backward reads the newest records first.
 	Backward bool
-	// Cursor is where to continue. A partition that it lacks starts at Time or else at Offset, if one
-	// is set, or else at its end for a backward read and at its start for a forward one.
+	// Cursor is where to continue. A partition that it lacks starts at Time or else at Offset, if
+	// one is set, or else at its end for a backward read and at its start for a forward one.
 	Cursor Cursor
 	Time   time.Time
 	Offset *int64
-	// Floor leaves out the records below these offsets. With Page.Origin of an earlier backward read,
-	// it selects the records that have come since.
+	// Floor leaves out the records below these offsets. With Page.Origin of an earlier backward
+	// read, it selects the records that have come since.
 	Floor Cursor
 	// Uncommitted includes records of aborted transactions, and those from the first open one on.
 	Uncommitted bool
 	// Limit is the most records of a page, at least 1.
 	Limit int
-	// Budget is how long Read reads before it returns what it has. It counts from the first fetch, and
-	// a fetch that has begun is not interrupted.
+	// Budget is how long Read reads before it returns what it has. It counts from the first fetch,
+	// and a fetch that has begun is not interrupted.
 	Budget time.Duration
 	// Match, if set, reports which records to return. It may answer for only the first ones, and
-	// must for at least one. If it fails, the record after its answers is skipped and the Read ends.
-	// It should return soon after until, and must not keep the records.
+	// must for at least one. If it fails, the record after its answers is skipped and the Read
+	// ends. It should return soon after until, and must not keep the records.
 	Match func(records []Record, until time.Time) ([]bool, error)
 }
 
@@ -91,12 +92,13 @@ type Page struct {
 	Records []Record
 	// Origin is where the read began, and Next where the following one continues.
 	Origin, Next Cursor
-	// Passed is the number of offsets between Origin and Next, and Left the number beyond Next. Left
-	// does not count failed partitions.
+	// Passed is the number of offsets between Origin and Next, and Left the number beyond Next.
+	// Left does not count failed partitions.
 	Passed, Left int64
 	// Full reports that the page has no room for more.
 	Full bool
-	// Early reports that the time was up, or Match failed, while records could still enter the page.
+	// Early reports that the time was up, or Match failed, while records could still enter the
+	// page.
 	Early bool
 	// Held is the number of offsets that were left out because a transaction is open.
 	Held int64

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// A partition's first fetch is small, because a page needs few records of each. Each later one is
-	// four times larger, up to fetchBytesMax. A fetch returns its first batch whatever its size is.
+	// A partition's first fetch is small, because a page needs few records of each. Each later one
+	// is four times larger, up to fetchBytesMax. A fetch returns its first batch whatever its size
+	// is.
 	fetchBytesMin = 64 << 10
 	fetchBytesMax = 1 << 20
 	// windowBytesMax limits the batches that a backward read collects before it reverses them.
@@ -28,12 +29,12 @@ const (
 // partition is the state of one partition during a Read.
 type partition struct {
 	id int32
-	// lo and hi are the offsets that are left to read, hi exclusive. A forward read raises lo, and a
-	// backward read lowers hi.
+	// lo and hi are the offsets that are left to read, hi exclusive. A forward read raises lo, and
+	// a backward read lowers hi.
 	lo, hi int64
 	stable int64 // the last stable offset
-	// rank is that of the last record read. It never falls, so a record never comes before the one that
-	// was read before it.
+	// rank is that of the last record read. It never falls, so a record never comes before the one
+	// that was read before it.
 	rank int64
 	// closed: a record did not fit the page, so no later one can. Or the partition has failed.
 	closed     bool
@@ -90,8 +91,8 @@ func (p *partition) fetch(ctx context.Context, log Log, offset int64) ([]batch, 
 
 // windowBefore returns the batches that have all records of [from, p.hi), newest first.
 //
-// Kafka reads only forward, and offsets say nothing about bytes: a million of them can be a gap or a
-// terabyte. So the span grows while windows are small, and shrinks when one does not fit.
+// Kafka reads only forward, and offsets say nothing about bytes: a million of them can be a gap or
+// a terabyte. So the span grows while windows are small, and shrinks when one does not fit.
 func (p *partition) windowBefore(ctx context.Context, log Log) (window []batch, from int64, err error) {
 	for {
 		if from = max(p.lo, p.hi-p.span); p.dense > 0 && p.hi > p.dense {
@@ -125,8 +126,8 @@ func (p *partition) windowBefore(ctx context.Context, log Log) (window []batch, 
 	}
 }
 
-// chunk returns the next records of b that are left to read, in the order of the read, and whether b
-// has more. They point into reader's memory.
+// chunk returns the next records of b that are left to read, in the order of the read, and whether
+// b has more. They point into reader's memory.
 func (p *partition) chunk(reader *record.Reader, b batch, backward bool) (records []Record, more bool) {
 	about := Record{Partition: p.id, State: b.state, BatchBytes: len(b.Batch), Codec: b.Codec()}
 	bytes, last := 0, p.lo-1
@@ -152,7 +153,8 @@ func (p *partition) chunk(reader *record.Reader, b batch, backward bool) (record
 	if err == nil {
 		err = reader.Err()
 	}
-	// One record stands for the rest of a batch that cannot be read, so that it is not silently missing.
+	// One record stands for the rest of a batch that cannot be read, so that it is not silently
+	// missing.
 	first, end := max(int64(b.BaseOffset()), last+1), min(int64(b.NextOffset()), p.hi)
 	if err != nil && first < end {
 		why := "the console cannot read; try tidewater consume"

@@ -189,8 +189,8 @@ func nextCBOR(in []byte) (item, []byte, error) {
 		case n == untilBreak:
 			return item{}, nil, errCBORHead
 		}
-		// A tag is left out, and its content shown. That includes big numbers: the time to print one in
-		// decimal grows faster than its size.
+		// A tag is left out, and its content shown. That includes big numbers: the time to print
+		// one in decimal grows faster than its size.
 		in = rest
 	}
 	var v any

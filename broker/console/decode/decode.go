@@ -1,10 +1,10 @@
 // Package decode turns the keys and values of records into text for people and for filters. It
 // detects the format, or uses the one that a person chose.
 //
-// Every producer controls these bytes, and they are decoded in the broker's process. So the work for
-// one value is limited by InputBytesMax, TextBytesMax and a depth, and what cannot be decoded within
-// the limits is shown as text or hex, with the reason. Avro and Protocol Buffers use the walks that
-// tables use (iceberg/schema), which have such limits.
+// Every producer controls these bytes, and they are decoded in the broker's process. So the work
+// for one value is limited by InputBytesMax, TextBytesMax and a depth, and what cannot be decoded
+// within the limits is shown as text or hex, with the reason. Avro and Protocol Buffers use the
+// walks that tables use (iceberg/schema), which have such limits.
 //
 // A Decoder has one caller at a time, and starts no goroutine.
 package decode
@@ -53,8 +53,8 @@ var titles = map[Format]string{
 func (f Format) Title() string { return titles[f] }
 
 const (
-	// InputBytesMax is the size of the largest value that is decoded. Of a larger one, so many bytes
-	// are shown as text or hex.
+	// InputBytesMax is the size of the largest value that is decoded. Of a larger one, so many
+	// bytes are shown as text or hex.
 	InputBytesMax = 2 << 20
 	// TextBytesMax limits Value.Text. A byte of Avro can stand for a name of any length.
 	TextBytesMax = 2 * InputBytesMax
@@ -73,7 +73,8 @@ type Value struct {
 	SchemaID int32
 	// Cut reports that Text stands for only the first InputBytesMax bytes.
 	Cut bool
-	// Problem says why the value is not shown in the format that was chosen or that it seems to have.
+	// Problem says why the value is not shown in the format that was chosen or that it seems to
+	// have.
 	Problem string
 }
 

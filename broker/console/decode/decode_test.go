@@ -163,8 +163,8 @@ func TestSpansIndentAndStopAtTheLimit(t *testing.T) {
 	}
 }
 
-// FuzzDecode checks that any bytes become valid, bounded text without a panic, and that the spans of
-// JSON are that JSON.
+// FuzzDecode checks that any bytes become valid, bounded text without a panic, and that the spans
+// of JSON are that JSON.
 func FuzzDecode(f *testing.F) {
 	for _, e := range examples {
 		f.Add([]byte(e.in))

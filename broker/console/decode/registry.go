@@ -25,8 +25,8 @@ const (
 	heldBytesMax = 2 * schemaBytesMax
 	// textBytesPerPart is how much text takes as much memory as a part of a compiled Avro schema.
 	textBytesPerPart = 20
-	// missesMax limits the lookups of one Decoder that fail. Any bytes that begin with zero look like
-	// a schema ID, and must not cause a request to the registry each.
+	// missesMax limits the lookups of one Decoder that fail. Any bytes that begin with zero look
+	// like a schema ID, and must not cause a request to the registry each.
 	missesMax = 256
 )
 

@@ -4,8 +4,8 @@ import "strings"
 
 // Span is a piece of a value's text with one colour.
 type Span struct {
-	// Kind is "k" for the key of an object, "s" for a string, "n" for a number, true, false or null,
-	// and empty for anything else.
+	// Kind is "k" for the key of an object, "s" for a string, "n" for a number, true, false or
+	// null, and empty for anything else.
 	Kind string
 	Text string
 }

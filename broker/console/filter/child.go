@@ -61,7 +61,8 @@ func serve(in io.Reader, out io.Writer) error {
 		}
 		for i := range records {
 			steps.Add(1)
-			// Each answer is written at once, so that the parent knows which record ended the child.
+			// Each answer is written at once, so that the parent knows which record ended the
+			// child.
 			match, threw := s.run(&records[i])
 			if err := answer(out, match, threw); err != nil {
 				return err

@@ -24,8 +24,8 @@ func confine() error {
 			_ = syscall.Setpriority(syscall.PRIO_PROCESS, id, niceness)
 		}
 	}
-	// The limit is on address space. Go reserves over a gigabyte of that at its start, so the limit is
-	// relative. RLIMIT_DATA does not count an allocation that replaces such a reservation.
+	// The limit is on address space. Go reserves over a gigabyte of that at its start, so the limit
+	// is relative. RLIMIT_DATA does not count an allocation that replaces such a reservation.
 	statm, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		return err

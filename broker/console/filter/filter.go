@@ -29,7 +29,8 @@ const (
 	SourceBytesMax = 4096
 	// MemoryBytes is how much memory the child may reserve in addition to what it has at its start.
 	MemoryBytes = 160 << 20
-	// recordTimeDefault is the CPU time for one record. Parsing the largest value takes a part of it.
+	// recordTimeDefault is the CPU time for one record. Parsing the largest value takes a part of
+	// it.
 	recordTimeDefault = time.Second
 	// messageBytesMax limits the text of an exception.
 	messageBytesMax = 300
@@ -94,8 +95,8 @@ type Filter struct {
 	ended bool
 }
 
-// Start starts a child and compiles source: an expression, or statements with return. The end of ctx
-// kills the child. The caller must call Close.
+// Start starts a child and compiles source: an expression, or statements with return. The end of
+// ctx kills the child. The caller must call Close.
 func Start(ctx context.Context, source string) (*Filter, error) {
 	return start(ctx, program{source, recordTimeDefault})
 }
@@ -140,9 +141,9 @@ func spawn(ctx context.Context) (*Filter, error) {
 	return &Filter{ctx: ctx, child: child, in: gob.NewEncoder(in), out: bufio.NewReader(out)}, child.Start()
 }
 
-// Match returns the verdicts for records, in their order. If the time until passes, it returns those
-// that it has, at least one, and closes the filter. After an error, the record that follows the
-// verdicts is the one that the child was working on.
+// Match returns the verdicts for records, in their order. If the time until passes, it returns
+// those that it has, at least one, and closes the filter. After an error, the record that follows
+// the verdicts is the one that the child was working on.
 func (f *Filter) Match(records []Record, until time.Time) ([]Verdict, error) {
 	if f.ended {
 		return nil, errors.New("the filter is closed")
