@@ -24,6 +24,7 @@
 //     offset. Offsets of dead letters above the table's are read back and
 //     neither judged nor written again.
 //   - No commit passes what BucketEnd gave before the log was read.
+//   - A restore that aborts transactions moves the table back to before them (truncate.go).
 //   - Only the committer changes the table's schema, by a commit of its own
 //     before any file uses the new columns.
 //   - A merge replaces files by one with exactly their live rows, or is dropped.

@@ -1,0 +1,135 @@
+package translate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
+	ice "github.com/apache/iceberg-go"
+
+	"tidewater/iceberg/schema"
+)
+
+// ErrOtherLayout reports a data file whose rows cannot be copied, such as one that an engine wrote.
+var ErrOtherLayout = errors.New("the data file was not written by a translator")
+
+// FilterFile writes the rows of the request's only file for which keep is true into a new file. It
+// returns nil if there are none. No snapshot refers to the new file yet.
+func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) (ice.DataFile, error) {
+	cfg.withDefaults()
+	cfg.FileBytes = math.MaxInt // the source bounds it
+	shapes, source := newShapes(request.Schemas), request.Files[0]
+	id, err := shapes.of(ctx, &cfg, source.Path)
+	if err != nil {
+		return nil, err
+	}
+	if id == NoSchema {
+		return nil, fmt.Errorf("%s: %w", source.Path, ErrOtherLayout)
+	}
+	sc := shapes.schemas[id]
+	all, err1 := schema.NewBuilder(sc, &schema.Type{Kind: schema.Struct})
+	kept, err2 := schema.NewBuilder(sc, &schema.Type{Kind: schema.Struct})
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location}, rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
+	want := int64(0)
+	err = copyRows(ctx, &cfg, source, all, func() error {
+		defer all.Reset()
+		defer kept.Reset()
+		if err := filterRows(all, kept, keep); err != nil || kept.Rows() == 0 {
+			return err
+		}
+		want += int64(kept.Rows())
+		return w.group(ctx, 0, request.Partition, kept)
+	})
+	if err != nil || want == 0 {
+		return nil, err
+	}
+	out, err := w.close(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(out) != 1 || out[0].Count() != want {
+		return nil, fmt.Errorf("copy rows of %s: the new file does not have the %d that stay", source.Path, want)
+	}
+	return out[0], nil
+}
+
+// filterRows adds some rows of a builder to another one with the same columns.
+func filterRows(from, to *schema.Builder, keep func(partition int32, offset int64) bool) error {
+	var partitions []int32
+	var offsets []int64
+	for _, c := range from.Leaves() {
+		if slices.Equal(c.Path, []string{schema.ColumnPartition}) {
+			partitions = c.Ints
+		} else if slices.Equal(c.Path, []string{schema.ColumnOffset}) {
+			offsets = c.Longs
+		}
+	}
+	if len(partitions) != from.Rows() || len(offsets) != from.Rows() {
+		return ErrOtherLayout
+	}
+	stays, n := make([]bool, from.Rows()), 0
+	for row := range stays {
+		if stays[row] = keep(partitions[row], offsets[row]); stays[row] {
+			n++
+		}
+	}
+	for i, c := range from.Leaves() {
+		filterColumn(c, to.Leaves()[i], stays)
+	}
+	return to.Filled(n)
+}
+
+// filterColumn copies the entries of the rows that stay. A row begins with repetition level 0, and
+// an entry has a value only at the highest definition level.
+func filterColumn(from, to *schema.Column, stays []bool) {
+	row, value := -1, -1
+	for entry := range max(len(from.Def), len(stays)) {
+		if from.MaxRep == 0 || from.Rep[entry] == 0 {
+			row++
+		}
+		defined := from.MaxDef == 0 || from.Def[entry] == from.MaxDef
+		if defined {
+			value++
+		}
+		if !stays[row] {
+			continue
+		}
+		if from.MaxDef > 0 {
+			to.Def = append(to.Def, from.Def[entry])
+		}
+		if from.MaxRep > 0 {
+			to.Rep = append(to.Rep, from.Rep[entry])
+		}
+		if defined {
+			copyValue(from, to, value)
+		}
+	}
+}
+
+func copyValue(from, to *schema.Column, i int) {
+	switch from.Store {
+	case schema.Bools:
+		to.Bools = append(to.Bools, from.Bools[i])
+	case schema.Ints:
+		to.Ints = append(to.Ints, from.Ints[i])
+	case schema.Longs:
+		to.Longs = append(to.Longs, from.Longs[i])
+	case schema.Floats:
+		to.Floats = append(to.Floats, from.Floats[i])
+	case schema.Doubles:
+		to.Doubles = append(to.Doubles, from.Doubles[i])
+	default:
+		start := 0
+		if i > 0 {
+			start = from.Ends[i-1]
+		}
+		to.Data = append(to.Data, from.Data[start:from.Ends[i]]...)
+		to.Ends = append(to.Ends, len(to.Data))
+	}
+}
