@@ -515,10 +515,10 @@ func TestInventoryCountsObjectsOfPromotesAsMetadata(t *testing.T) {
 	c.restore()
 	c.restore()
 	before := c.inventory()
-	for _, key := range []string{"handover/0000000000000001", "handover-answers/0000000000000001/1", "fork", "losses"} {
+	for _, key := range []string{"handover/0000000000000001", "handover-answers/0000000000000001/1", "fork", "losses", "aborted"} {
 		c.stray(c.Layout.Prefix() + key)
 	}
-	if got := c.inventory(); got[" other"] != 0 || got[" metadata"] != before[" metadata"]+4 {
+	if got := c.inventory(); got[" other"] != 0 || got[" metadata"] != before[" metadata"]+5 {
 		t.Errorf("the rows are %v, and were %v", got, before)
 	}
 }

@@ -161,7 +161,7 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 		return name, kind, err
 	}
 	switch {
-	case slices.Contains([]string{"handover", "handover-answers", "fork", "losses"}, folder):
+	case slices.Contains([]string{"handover", "handover-answers", "fork", "losses", "aborted"}, folder):
 		// These describe the change from one incarnation to the next, so earlier ones count, too.
 		return "", Metadata, nil
 	case folder == "history":

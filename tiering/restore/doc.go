@@ -17,7 +17,8 @@
 //     batches behind it (highest epoch first, stop at a gap); what the manifest does
 //     not cover is stored as one segment of the new incarnation, with the bytes as they were;
 //     write the new incarnation's manifest 1
-//  5. append the markers that open transactions lack (Config.Markers)
+//  5. append the markers that open transactions lack, and replace those of transactions that
+//     must be aborted (Config.Markers, replace.go)
 //  6. store what was not found in the bucket (losses.go)
 //  7. write the new incarnation's metadata: now it is complete
 //

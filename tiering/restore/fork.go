@@ -31,7 +31,8 @@ type ForkPartition struct {
 	Start     record.Offset `json:"start,omitempty"`
 	End       record.Offset `json:"end"`
 	// Open has the first offsets of the transactions that were open at End and that the restore did
-	// not commit, by producer id. The source may have committed them later.
+	// not commit, by producer id. The source may have committed them later. If the restore aborted
+	// earlier transactions of the producer, too, the offset is that of the first one.
 	Open map[int64]record.Offset `json:"open,omitempty"`
 }
 

@@ -43,7 +43,7 @@ func (plan *Plan) inherit(ctx context.Context, cfg Config) error {
 		p := &plan.Partitions[i]
 		p.Behind = max(p.Behind, behind[p.Dir.ID])
 	}
-	return nil
+	return plan.inheritAborted(ctx, cfg)
 }
 
 // lose adds parts of transactions. If a part is there already, the older entry stays: its offsets
@@ -74,5 +74,5 @@ func (plan *Plan) storeLosses(ctx context.Context, cfg Config) error {
 	if err := manifest.PutNew(ctx, cfg.Store, plan.Layout.Losses(), l.AppendTo(nil)); err != nil {
 		return fmt.Errorf("store losses of the restore: %w", err)
 	}
-	return nil
+	return plan.storeAborted(ctx, cfg)
 }

@@ -56,7 +56,7 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	}
 	to := r.dir
 	to.Layout = r.plan.Layout
-	p := Partition{Dir: to, FloorTerm: floor(now, l.extents), Began: began(l.extents), whole: l.m, shortened: now.LogStart > want.Start}
+	p := Partition{Dir: to, FloorTerm: floor(now, l.extents), Began: began(l.extents), Compacted: compacted(now), whole: l.m, shortened: now.LogStart > want.Start}
 	w, err := r.writer(ctx, &p, l.m)
 	if err != nil {
 		return p, err

@@ -112,6 +112,10 @@ type Plan struct {
 	NewestTail int64
 	// Lost are parts of committed transactions that may lack records.
 	Lost []manifest.LostPart
+	// Aborted are committed transactions that the restore has aborted. Config.Markers adds them.
+	Aborted []Aborted
+	// Settled says that a restore made the source, and that no broker has written to it since.
+	Settled bool
 	// Late are brokers that had not reached the bucket for long: what they accepted since is lost, and
 	// nothing in the bucket names it.
 	Late []manifest.LateBroker
@@ -149,6 +153,10 @@ type Partition struct {
 	Behind record.Offset
 	// TailBytes of TailRecords offsets were in tail objects only.
 	TailBytes, TailRecords int64
+	// Until is up to when the bucket is known to have all records of the log, by a broker's clock, in
+	// ms since the Unix epoch; 0 if that is not known.
+	Until     int64
+	Compacted Compacted
 
 	// The rest is set by a restore to a past time only. Missing are the offsets that the log had then
 	// and that the bucket no longer has. Later is how many offsets the bucket has after that time.
@@ -223,6 +231,7 @@ func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 		return nil, err
 	}
 	plan.NewestTail, plan.Late = tails.newest, tails.late()
+	plan.Settled = !tails.ran && plan.Source.Incarnation > 1
 	if err := plan.partitions(ctx, cfg, topics, tails); err != nil {
 		return nil, err
 	}
@@ -432,6 +441,7 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 		plan.addLate(&plan.Partitions[i], extents[i])
 		plan.NextProducerID = max(plan.NextProducerID, r.maxProducer+1)
 	}
+	plan.date(tails, extents)
 	plan.Unlisted = tails.left()
 	return nil
 }

@@ -148,16 +148,9 @@ func writePaged(ctx context.Context, store objstore.Store, dir manifest.Dir, w *
 // copySegment checks a segment and stores its batches below end as a segment in dir. The copy's
 // index has the state of the producers at its base only. It holds the segment in memory.
 func copySegment(ctx context.Context, from objstore.Store, e *manifest.Entry, end record.Offset, to objstore.Store, dir manifest.Dir, writer string) (manifest.Entry, error) {
-	x := &manifest.Index{}
-	body, err := from.Get(ctx, e.Key, e.Position, e.Length)
-	if err == nil && e.Index != "" {
-		x, err = manifest.ReadIndex(ctx, from, e)
-	}
+	body, x, err := readSegment(ctx, from, e)
 	if err != nil {
 		return *e, err
-	}
-	if got := manifest.CRC(body); got != e.CRC {
-		return *e, fmt.Errorf("read %s: %w: CRC-32C is %08x, the manifest says %08x", e.Key, manifest.ErrCorrupt, got, e.CRC)
 	}
 	builder := manifest.SegmentBuilder{Dir: dir, Base: e.Base, Limit: end}
 	for b, err := range record.Batches(body) {
@@ -178,4 +171,20 @@ func copySegment(ctx context.Context, from objstore.Store, e *manifest.Entry, en
 		return entry, err
 	}
 	return entry, manifest.PutNew(ctx, to, entry.Index, index)
+}
+
+// readSegment returns the batches of a segment, checked, and its index.
+func readSegment(ctx context.Context, store objstore.Store, e *manifest.Entry) ([]byte, *manifest.Index, error) {
+	x := &manifest.Index{}
+	body, err := store.Get(ctx, e.Key, e.Position, e.Length)
+	if err == nil && e.Index != "" {
+		x, err = manifest.ReadIndex(ctx, store, e)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if got := manifest.CRC(body); got != e.CRC {
+		return nil, nil, fmt.Errorf("read %s: %w: CRC-32C is %08x, the manifest says %08x", e.Key, manifest.ErrCorrupt, got, e.CRC)
+	}
+	return body, x, nil
 }

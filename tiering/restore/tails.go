@@ -34,6 +34,7 @@ type extent struct {
 	batches [][]byte
 	damage  error // if not nil, there are no batches
 	node    int32 // the broker that wrote it
+	created int64 // when, by its clock, in ms since the Unix epoch
 }
 
 // holds reports whether the extent has the batch that contains offset o.
@@ -131,7 +132,7 @@ func (t *tails) add(tail *manifest.Tail) {
 				batches[n] = slices.Clone(batches[n])
 			}
 		}
-		t.byID[x.Partition] = append(t.byID[x.Partition], extent{*x, batches, damage, tail.Series.Node})
+		t.byID[x.Partition] = append(t.byID[x.Partition], extent{*x, batches, damage, tail.Series.Node, tail.Created})
 	}
 }
 
