@@ -145,6 +145,8 @@ type Config struct {
 	ReplicaTopics []string
 	// EndAtDamage is for Restore: end a log before damaged records in a tail object.
 	EndAtDamage bool
+	// KeepPartialTransactions is for Restore: do not abort transactions that may lack records.
+	KeepPartialTransactions bool
 	// Restore is for Restore: which time and topics, and whether it only plans.
 	Restore offline.Scope
 	// TakeOver is for Restore: the lost cluster has stopped for good, even if it wrote a moment ago.

@@ -46,6 +46,7 @@ func (c *Config) forDrill(store objstore.Store, dir string) Config {
 	d.store, d.storeFollows = func(objstore.Store) objstore.Store { return store }, true
 	d.Bucket, d.BucketAccessKey, d.BucketSecretKey, d.ReplicaOf = c.Bucket, c.BucketAccessKey, c.BucketSecretKey, c.ReplicaOf
 	d.MetadataKeyFile, d.WithoutPasswords, d.EndAtDamage = c.MetadataKeyFile, c.WithoutPasswords, c.EndAtDamage
+	d.KeepPartialTransactions = c.KeepPartialTransactions
 	d.KafkaProperties, d.Build = c.KafkaProperties, c.Build // they have the default retention
 	d.KafkaAddr, d.AdminAddr, d.CatalogAddr = "127.0.0.1:0", "", ""
 	// A drill reads each record once, so a cache on disk would not help.

@@ -52,7 +52,7 @@ func Restore(ctx context.Context, cfg Config, report func(*offline.RestoreReport
 		}
 	}
 	r := cfg.restoreConfig(store, id, slog.Default())
-	r.Report, r.Scope, r.RewindTables = report, cfg.Restore, cfg.rewindTables
+	r.Report, r.Scope, r.KeepPartial = report, cfg.Restore, cfg.KeepPartialTransactions
 	return offline.Restore(ctx, r)
 }
 
@@ -61,7 +61,7 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
-		CacheBytes: c.CacheBytes, Authorization: c.Authorization,
+		RewindTables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization,
 		EndAtDamage: c.EndAtDamage, TakeOver: c.TakeOver, WithoutPasswords: c.WithoutPasswords, Rehearse: c.Rehearse,
 	}
 }
@@ -81,7 +81,7 @@ func (c *Config) fenceTables(ctx context.Context, store objstore.Store, l manife
 }
 
 // rewindTables is offline.RestoreConfig.RewindTables.
-func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *restore.Plan) (setAside, renamed []string, _ error) {
+func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *restore.Plan, past bool) (setAside, renamed []string, _ error) {
 	v, err := cluster.DecodeView(plan.Blob)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
@@ -94,7 +94,13 @@ func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *r
 	for _, p := range plan.Partitions {
 		r.Ends[p.Dir.ID] = p.Fork
 	}
-	return r.SetAside(ctx, &bucket, store)
+	if past {
+		if setAside, renamed, err = r.SetAside(ctx, &bucket, store); err != nil {
+			return nil, nil, err
+		}
+	}
+	more, err := r.Truncate(ctx, &bucket, store, plan.FirstAborted())
+	return append(setAside, more...), renamed, err
 }
 
 // Failback frees the data directories of a stopped broker whose cluster was replaced; see

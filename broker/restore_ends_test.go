@@ -54,8 +54,9 @@ func committedIn(t *testing.T, n *node) (got []string) {
 	return got
 }
 
-// A restore commits a transaction everywhere if one log has its commit marker, however many
-// segments follow it. The bucket lacks the other marker and the state of transactions.
+// A restore finds the commit marker in one log, however many segments follow it. The bucket lacks
+// the other marker and the state of transactions. So the restore aborts the transaction everywhere,
+// or commits it everywhere if it keeps partial ones.
 func TestRestoreFindsMarkersInOlderSegments(t *testing.T) {
 	for _, later := range []int{0, 1, 3} {
 		t.Run(fmt.Sprint(later, " segments follow"), func(t *testing.T) {
@@ -75,7 +76,8 @@ func TestRestoreFindsMarkersInOlderSegments(t *testing.T) {
 			old.untilInBucket()
 			old.close()
 
-			cfg, _ := w.restore()
+			w.rehearseAborts(0, 1)
+			cfg := w.restorePartial()
 			if got := committedIn(t, openNode(t, cfg)); !slices.Contains(got, "0 committed") || !slices.Contains(got, "1 committed") {
 				t.Errorf("the transaction is torn: readers of committed data get %q", got)
 			}
@@ -102,7 +104,12 @@ func TestRestoreEndsTransactionsByTheirOwnMarkers(t *testing.T) {
 			old.untilInBucket()
 			old.close()
 
-			cfg, _ := w.restore()
+			if commit {
+				w.rehearseAborts(0, 1)
+			} else {
+				w.rehearseAborts()
+			}
+			cfg := w.restorePartial()
 			if got := committedIn(t, openNode(t, cfg)); slices.Contains(got, "0 first") != commit || slices.Contains(got, "1 first") != commit {
 				t.Errorf("readers of committed data get %q", got)
 			}
@@ -110,8 +117,8 @@ func TestRestoreEndsTransactionsByTheirOwnMarkers(t *testing.T) {
 	}
 }
 
-// A restore commits what was committed, however long the markers had to wait for the leaders
-// of its partitions. The bucket has the records and the decision.
+// A restore that keeps partial transactions commits what was committed, however long the markers
+// had to wait for the leaders of its partitions. The bucket has the records and the decision.
 func TestRestoreKeepsCommitsOfAnyAge(t *testing.T) {
 	for _, ago := range []time.Duration{0, 2 * time.Minute, 2 * time.Hour} {
 		t.Run(fmt.Sprint("decided ", ago, " ago"), func(t *testing.T) {
@@ -135,7 +142,10 @@ func TestRestoreKeepsCommitsOfAnyAge(t *testing.T) {
 			old.untilInBucket()
 			old.close()
 
-			cfg, _ := w.restore()
+			if ago == 0 { // else the bucket has the logs up to long after the commit
+				w.rehearseAborts(0, 1)
+			}
+			cfg := w.restorePartial()
 			if got := committedIn(t, openNode(t, cfg)); !slices.Contains(got, "0 committed") || !slices.Contains(got, "1 committed") {
 				t.Errorf("a committed transaction is lost: readers of committed data get %q", got)
 			}

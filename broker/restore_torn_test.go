@@ -16,6 +16,7 @@ import (
 // Shows that a committed transaction counts after a restore in all its partitions, also
 // where the bucket has its records and not its marker: whether the state of transactions
 // says so, or ends before it, and the marker elsewhere lies in a sealed segment.
+// That needs --keep-partial-transactions. Without it, the restore aborts it in all of them.
 func TestRestoreCompletesCommits(t *testing.T) {
 	for name, states := range map[string][]kmsg.TransactionState{
 		"complete": {kmsg.TransactionStatePrepareCommit, kmsg.TransactionStateCompleteCommit},
@@ -62,7 +63,8 @@ func restoreCompletes(t *testing.T, states []kmsg.TransactionState) {
 	old.untilInBucket()
 	old.close()
 
-	cfg, _ := w.restore()
+	w.rehearseAborts(0, 1)
+	cfg := w.restorePartial()
 	n := openNode(t, cfg)
 	if got := committedIn(t, n); !slices.Equal(got, []string{"0 committed", "0 end", "1 committed", "1 end"}) {
 		t.Errorf("readers of committed data get %q", got)

@@ -21,6 +21,7 @@ import (
 // producers are fenced. The next producer with the same transactional id starts with a new
 // producer id. A partition whose log goes further may have the marker already, and the
 // producer's next transaction in the same epoch: that one is aborted, too.
+// Without --keep-partial-transactions, the restore also aborts the decided one.
 func TestRestoreEndsTransactions(t *testing.T) {
 	w := newWorld(t)
 	old := openNode(t, w.config())
@@ -64,9 +65,10 @@ func TestRestoreEndsTransactions(t *testing.T) {
 	}
 	old.close()
 
-	cfg, _ := w.restore()
+	w.rehearseAborts(0, 2)
+	cfg := w.restorePartial()
 	openNode(t, cfg).close() // whatever it has come to
-	cfg, _ = w.restore()
+	cfg = w.restorePartial()
 	n := openNode(t, cfg)
 	until(t, "nothing of before is open", func() error {
 		for p := range int32(3) {

@@ -68,6 +68,7 @@ func (r *Report) lossSection() section {
 		{"Age of the newest restorable data", age},
 		{"Older records not uploaded yet", fmt.Sprint(l.NotUploaded)},
 		{"Partitions with a gap", fmt.Sprint(l.Gaps)},
+		{"Aborted transactions", list(l.AbortedTransactions, "; ")},
 		{"Torn transactions", list(l.TornTransactions, "; ")},
 		{"Brokers that are far behind", list(l.LateBrokers, "; ")},
 		{"Topics that come back empty", list(l.EmptyTopics, ", ")},

@@ -66,6 +66,8 @@ type Loss struct {
 	Gaps int `json:"gaps"`
 	// TornTransactions describe the parts of committed transactions that may lack records.
 	TornTransactions []string `json:"torn_transactions"`
+	// AbortedTransactions describe committed transactions that a restore aborts, so that none is torn.
+	AbortedTransactions []string `json:"aborted_transactions"`
 	// LateBrokers describe brokers whose newest upload is far older than that of the others.
 	LateBrokers []string `json:"late_brokers"`
 	// EmptyTopics are not tiered, and come back empty.
@@ -115,7 +117,7 @@ type Used struct {
 // null in their place.
 func newReport(cfg *Config, now time.Time) *Report {
 	r := &Report{Started: now.UTC(), Build: cfg.Build, Bucket: cfg.Bucket, Limits: cfg.Limits, Topics: []*Topic{}, Failures: []audit.Finding{},
-		Loss: Loss{TornTransactions: []string{}, LateBrokers: []string{}, EmptyTopics: []string{}, NewPasswords: []string{}, Notes: []string{}}}
+		Loss: Loss{TornTransactions: []string{}, AbortedTransactions: []string{}, LateBrokers: []string{}, EmptyTopics: []string{}, NewPasswords: []string{}, Notes: []string{}}}
 	if !cfg.All {
 		r.Verified.Samples = cfg.Samples
 	}
@@ -165,6 +167,9 @@ func (r *Report) addRestore(restored *offline.RestoreReport, age time.Duration) 
 	for _, x := range restored.LeftOut {
 		r.fail(audit.Finding{Problem: Gap, Partition: fmt.Sprintf("%s-%d", x.Topic, x.Partition),
 			Detail: fmt.Sprintf("the log ends at offset %d, because the bucket lacks the next records; later records, up to offset %d, are not restored", x.End, x.Behind)})
+	}
+	for _, x := range restored.Aborted {
+		l.AbortedTransactions = append(l.AbortedTransactions, fmt.Sprintf("%s-%d: %d of producer %d, from offset %d", x.Topic, x.Partition, x.Transactions, x.ProducerID, x.First))
 	}
 	for _, x := range restored.Cut {
 		l.TornTransactions = append(l.TornTransactions, fmt.Sprintf("%s-%d: producer %d, from offset %d", x.Topic, x.Partition, x.ProducerID, x.Missing))

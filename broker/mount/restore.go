@@ -98,12 +98,13 @@ func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v 
 	if err != nil {
 		return r, err
 	}
+	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
 	found, err := restored.Run(ctx, restored.Config{
 		Cache: cache,
 		Restore: restore.Config{Store: from.store, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: time.Now,
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {
-			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }}, nil
+			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }, Created: created}, nil
 		},
 	})
 	if err != nil {
@@ -118,6 +119,11 @@ func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v 
 			log.Missing = append(log.Missing, manifest.Span{Start: p.Fork, End: end})
 		}
 		log.Torn = slices.ContainsFunc(found.Plan.Lost, func(x manifest.LostPart) bool { return x.Topic == from.name && x.Partition == p.Dir.ID.Partition })
+		for _, x := range found.Plan.Aborted {
+			if x.Topic == from.name && x.Partition == p.Dir.ID.Partition {
+				log.Aborted += x.Transactions
+			}
+		}
 		r.Logs = append(r.Logs, log)
 	}
 	return r, nil

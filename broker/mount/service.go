@@ -93,6 +93,8 @@ type Log struct {
 	Missing []manifest.Span `json:"missing,omitempty"`
 	// Torn says that a committed transaction may lack records here.
 	Torn bool `json:"torn,omitempty"`
+	// Aborted counts the committed transactions that the restore has aborted here.
+	Aborted int `json:"aborted,omitempty"`
 }
 
 const (

@@ -107,6 +107,8 @@ func Promote(ctx context.Context, cfg RestoreConfig, o PromoteOptions, progress 
 	cfg.TakeOver, cfg.promoted = true, p.steps.Layout.Incarnation
 	// A transaction may have written to a topic that comes back empty, so it must not commit then.
 	cfg.keepOpen = report.Complete && !p.untiered
+	// The bucket has all records, so a transaction is whole even if it lacks a marker.
+	cfg.KeepPartial = report.Complete
 	report.TransactionsContinue = cfg.keepOpen
 	if report.Restore, err = Restore(ctx, cfg); errors.Is(err, restore.ErrOtherSource) {
 		return nil, fmt.Errorf("%w: promote one replica at a time, and if none of them is writable now, run the promote again", err)
@@ -203,7 +205,7 @@ func (p *promoter) markNotCopied(v *cluster.View, topics []restore.Topic) ([]res
 	var names []string
 	for i := range topics {
 		t := &topics[i]
-		if t.NotCopied, _ = strconv.ParseBool(v.Topic(t.ID).Configs["remote.log.copy.disable"]); t.NotCopied {
+		if t.NotCopied = notCopied(v.Topic(t.ID)); t.NotCopied {
 			names, p.untiered = append(names, t.Name), true
 		}
 	}
@@ -212,6 +214,12 @@ func (p *promoter) markNotCopied(v *cluster.View, topics []restore.Topic) ([]res
 			"set remote.log.copy.disable=false for them on the source, or add --without-untiered", topicNames(names))
 	}
 	return topics, nil
+}
+
+// notCopied reports whether the newer records of a topic stay on the brokers.
+func notCopied(t *cluster.Topic) bool {
+	disabled, _ := strconv.ParseBool(t.Configs["remote.log.copy.disable"])
+	return disabled
 }
 
 // handOver stops the source and decides that the promote goes on. If it fails, the source

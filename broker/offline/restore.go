@@ -46,7 +46,9 @@ type RestoreReport struct {
 	NewPasswords []string
 	// LeftOut are partitions that end at a gap in the bucket.
 	LeftOut []LeftOut
-	// Cut are parts of committed transactions of which the newest records may be lost.
+	// Aborted are committed transactions that the restore has aborted, so that none is there in part.
+	Aborted []restore.Aborted
+	// Cut are parts of transactions that stay committed, and of which the newest records may be lost.
 	Cut []CutTransaction
 	// Late are brokers that had not reached the bucket for long. What they accepted since is lost.
 	Late []LateBroker
@@ -110,9 +112,10 @@ type RestoreConfig struct {
 	Topics func(metadata []byte) ([]restore.Topic, error)
 	// FenceTables stops the old cluster from committing to its tables.
 	FenceTables func(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error
-	// RewindTables renames the tables that are ahead of logs which were restored to a past time,
-	// and those whose names a later topic has taken.
-	RewindTables func(ctx context.Context, store objstore.Store, plan *restore.Plan) (setAside, renamed []string, err error)
+	// RewindTables removes the rows of aborted transactions. It sets the tables aside for which that is
+	// not possible. If past is set, it also sets those aside that are ahead of their logs, and renames
+	// those whose names a later topic has taken.
+	RewindTables func(ctx context.Context, store objstore.Store, plan *restore.Plan, past bool) (setAside, renamed []string, err error)
 	Scope        Scope
 	// CacheBytes bounds the disk cache of chunks that the restore reads.
 	CacheBytes int64
@@ -123,6 +126,8 @@ type RestoreConfig struct {
 
 	// EndAtDamage ends a log before records that are damaged in the bucket, instead of failing.
 	EndAtDamage bool
+	// KeepPartial keeps the commits of transactions that may lack records.
+	KeepPartial bool
 	// TakeOver restores although the old cluster wrote to the bucket a moment ago.
 	TakeOver bool
 	// WithoutPasswords goes on if Keys cannot decrypt the users' passwords.
@@ -240,6 +245,12 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
 		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: atOnce,
+		Finish: func(ctx context.Context, plan *restore.Plan) (err error) {
+			if past := !r.at.IsZero(); past || len(plan.Aborted) > 0 {
+				r.setAside, r.renamed, err = r.cfg.RewindTables(ctx, r.store, plan, past)
+			}
+			return err
+		},
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote
@@ -254,7 +265,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			slog.Info("restoring partitions", "done", done, "all", all)
 		}
 	}
-	return restored.Run(ctx, restored.Config{Restore: c, Cache: cache, SaveFork: true, KeepOpen: r.cfg.keepOpen, Metadata: func(blob []byte) (restored.Metadata, error) {
+	return restored.Run(ctx, restored.Config{Restore: c, Cache: cache, SaveFork: true, KeepOpen: r.cfg.keepOpen, KeepPartial: r.cfg.KeepPartial, Metadata: func(blob []byte) (restored.Metadata, error) {
 		v, err := cluster.DecodeView(blob)
 		if err != nil {
 			return restored.Metadata{}, err
@@ -263,6 +274,14 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			t := v.TopicByName(topic)
 			// What a partial restore leaves out is not lost.
 			return t != nil && int(number) < len(t.Partitions) || r.cfg.Scope.Partial()
+		}, NotCopied: func(topic string) bool {
+			t := v.TopicByName(topic)
+			return t != nil && notCopied(t)
+		}, Created: func(topic string) int64 {
+			if t := v.TopicByName(topic); t != nil {
+				return t.CreatedMs
+			}
+			return 0
 		}}, nil
 	}})
 }
@@ -303,6 +322,7 @@ func (r *restorer) report(c *restored.Cluster) *RestoreReport {
 	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
 	out.Replaced, out.Renamed = r.replaced, r.renamed
+	out.Aborted = found.Aborted
 	for _, p := range found.Partitions {
 		out.addLog(&p)
 		if p.Behind > 0 {

@@ -85,10 +85,6 @@ func (r *restorer) scope(ctx context.Context, newest manifest.Layout, c *restore
 			return err
 		}
 		then, r.at = c.At.Metadata, time.UnixMilli(c.At.Point.Created)
-		c.Finish = func(ctx context.Context, plan *restore.Plan) (err error) {
-			r.setAside, r.renamed, err = r.cfg.RewindTables(ctx, r.store, plan)
-			return err
-		}
 	}
 	c.Edit = func(blob []byte) ([]byte, error) { return r.edit(ctx, newest, blob) }
 	blob, err := c.Edit(then.Blob)

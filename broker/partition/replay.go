@@ -14,7 +14,12 @@ type Replayed struct {
 	Snapshot  []byte
 	Producers []logio.ProducerState
 	Markers   []logio.Marker
+	Spans     []Span // of the Markers
 }
+
+// Span is where a transaction is in a log: from its first record to its marker, inclusive. Both are
+// the same if it has no records there.
+type Span struct{ First, Last record.Offset }
 
 // SnapshotProducers returns the producers of a snapshot, ordered by id. A nil snapshot has none.
 func SnapshotProducers(snapshot []byte) ([]logio.ProducerState, error) {
@@ -49,7 +54,11 @@ func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, n
 			if err != nil {
 				return err
 			}
-			known := s.byID[b.ProducerID()]
+			known, span := s.byID[b.ProducerID()], Span{b.BaseOffset(), b.BaseOffset()}
+			if i := s.txns.find(b.ProducerID()); i >= 0 {
+				span.First = s.txns.undecided[i].first
+			}
+			out.Spans = append(out.Spans, span)
 			out.Markers = append(out.Markers, logio.Marker{
 				ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), Commit: m.commit, CoordinatorEpoch: m.coordinatorEpoch,
 				Began: m.began, Places: m.places, PlaceBits: m.placeBits, Written: b.MaxTimestamp(),

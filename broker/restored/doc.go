@@ -12,11 +12,14 @@
 // next. Which marker, package txn decides. Only a promote that has everything of its source
 // leaves them open (Config.KeepOpen).
 //
-// A committed transaction lacks records in a partition if the log ends before the transaction's
-// marker there. Plan.Lost names each such part, if the bucket proves the commit: by a marker in any
-// log, or by the decision. Without proof, clients have deleted all that the transaction wrote
-// elsewhere, so no reader can see a part of it. Records that clients or retention deleted are not
-// lost.
+// A committed transaction may lack records in a partition if the log ends before the transaction's
+// marker there. The restore aborts it in all partitions, with those that build on it (whole.go,
+// offsets.go). Plan.Aborted names them.
+//
+// If that is not possible or not wanted (Config.KeepPartial), Plan.Lost names each such part, if
+// the bucket proves the commit: by a marker in any log, or by the decision. Without proof, clients
+// have deleted all that the transaction wrote elsewhere, so no reader can see a part of it. Records
+// that clients or retention deleted are not lost.
 //
 // A restore to a past time first moves the ends of logs up, so that committed transactions are
 // whole (extend.go).

@@ -35,7 +35,7 @@ func (r *restorer) extend(ctx context.Context, plan *restore.Plan) error {
 				return err
 			}
 		}
-		logs, of, err := r.logs(ctx, plan)
+		logs, of, err := r.logs(ctx, plan, metadata)
 		if err != nil {
 			return err
 		}

@@ -26,6 +26,10 @@ func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn
 	if err != nil {
 		return err
 	}
+	wanted := func() bool { return slices.ContainsFunc(sought, func(s txn.Sought) bool { return s.In(producers) }) }
+	if !wanted() {
+		return nil
+	}
 	entries := manifest.NewReader(r.Restore.Store, p.Dir)
 	if err := entries.Load(ctx); err != nil {
 		if errors.Is(err, objstore.ErrNotFound) {
@@ -37,7 +41,7 @@ func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(sought, func(s txn.Sought) bool { return s.In(producers) }) {
+		if !wanted() {
 			return nil
 		}
 		var before []byte
@@ -53,6 +57,7 @@ func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn
 			return err
 		}
 		see(found.Markers)
+		r.note(p, found, e.Next())
 		// Where a segment has no state of producers, the one before it is read, too.
 		if len(before) > 0 || e.Base == 0 {
 			if producers, err = partition.SnapshotProducers(before); err != nil {

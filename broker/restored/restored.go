@@ -24,6 +24,8 @@ type Config struct {
 	// KeepOpen writes no markers. It is for a source that has stopped with all its logs complete in the
 	// bucket: the coordinators then continue its transactions, as after a restart.
 	KeepOpen bool
+	// KeepPartial keeps all commits, even of transactions that may lack records. Plan.Lost names those.
+	KeepPartial bool
 	// SaveFork stores where the restored logs leave those of the source (restore.Fork).
 	SaveFork bool
 	// Fault plants errors that the simulation's checkers must catch.
@@ -36,6 +38,17 @@ type Metadata struct {
 	Dated bool
 	// Has reports whether a partition exists.
 	Has func(topic string, number int32) bool
+	// NotCopied reports whether the newer records of a topic stay on the brokers. Nil: none do.
+	NotCopied func(topic string) bool
+	// Created returns when a topic was created, in ms since the Unix epoch. Nil: not known.
+	Created func(topic string) int64
+}
+
+func (m Metadata) created(topic string) int64 {
+	if m.Created == nil {
+		return 0
+	}
+	return m.Created(topic)
 }
 
 // Fault switches off a rule. The zero value is the only one fit for data.
@@ -48,6 +61,12 @@ type Fault struct {
 	Forgotten bool
 	// Unextended ends the logs exactly at a restore point.
 	Unextended bool
+	// Torn keeps the commits of transactions that may lack records.
+	Torn bool
+	// NewestAborts replaces commit markers in the newest part of each log only.
+	NewestAborts bool
+	// Unchained keeps the commits of transactions that have read aborted or lost records.
+	Unchained bool
 }
 
 // Cluster is a restored cluster.
@@ -93,6 +112,8 @@ type restorer struct {
 	forgotten int64
 	// whole are the parts of committed transactions that extend has found complete.
 	whole map[part]bool
+	// endings are the markers that were read, by offset.
+	endings map[record.PartitionID]map[record.Offset]*ending
 }
 
 // part is what a producer wrote to a partition.
@@ -128,31 +149,58 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 	if err != nil {
 		return nil, nil, err
 	}
-	logs, of, err := r.logs(ctx, plan)
+	logs, of, err := r.logs(ctx, plan, metadata)
 	if err != nil {
 		return nil, nil, err
 	}
 	if r.KeepOpen {
-		return nil, nil, r.saveFork(ctx, plan, logs, nil)
+		return nil, nil, r.saveFork(ctx, plan, logs, nil, nil)
 	}
 	past, err := r.past(ctx, plan, logs, metadata)
 	if err != nil {
 		return nil, nil, err
 	}
+	var undo map[record.PartitionID][][]byte
+	if metadata.Dated && !r.KeepPartial && !plan.Settled && !r.Fault.Torn {
+		if undo, err = r.judge(ctx, plan, past, metadata, of); err != nil {
+			return nil, nil, err
+		}
+	}
 	ends, cut := past.Ends()
-	if err := r.saveFork(ctx, plan, logs, ends); err != nil {
+	if plan.Settled {
+		cut = nil // the plan has the report of the restore that made the source
+	}
+	aborted, err := r.abort(ctx, plan, past, logs, ends)
+	if err != nil {
 		return nil, nil, err
 	}
-	return r.lacking(ends, cut, metadata.Dated, of)
+	if !r.Fault.Unreported {
+		plan.Aborted = append(plan.Aborted, aborted...)
+	}
+	if err := r.saveFork(ctx, plan, logs, ends, aborted); err != nil {
+		return nil, nil, err
+	}
+	markers, lost, err := r.lacking(ends, cut, metadata.Dated, of)
+	if err != nil {
+		return nil, nil, err
+	}
+	for id, batches := range undo { // the order does not matter
+		if len(batches) > 0 {
+			markers[id] = append(markers[id], batches...)
+			delete(r.replayed, id)
+		}
+	}
+	return markers, lost, nil
 }
 
 // logs returns what each log says about transactions, and its partition. It replays only logs whose
 // state is not known yet.
-func (r *restorer) logs(ctx context.Context, plan *restore.Plan) (logs map[txn.Place]txn.Log, of map[txn.Place]*restore.Partition, err error) {
+func (r *restorer) logs(ctx context.Context, plan *restore.Plan, metadata Metadata) (logs map[txn.Place]txn.Log, of map[txn.Place]*restore.Partition, err error) {
 	if err := r.replayAll(ctx, plan); err != nil {
 		return nil, nil, err
 	}
 	logs, of = map[txn.Place]txn.Log{}, map[txn.Place]*restore.Partition{}
+	r.endings = map[record.PartitionID]map[record.Offset]*ending{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		found := r.replayed[p.Dir.ID]
@@ -162,7 +210,9 @@ func (r *restorer) logs(ctx context.Context, plan *restore.Plan) (logs map[txn.P
 		}
 		at := txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}
 		of[at] = p
-		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers}
+		logs[at] = txn.Log{End: p.End, Producers: found.Producers, Markers: found.Markers,
+			Until: p.Until, Gap: p.LacksProducers(), Created: metadata.created(at.Topic)}
+		r.note(p, found, p.End)
 	}
 	return logs, of, nil
 }
@@ -172,13 +222,28 @@ func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Pl
 	// A cluster that never ran has no tail.
 	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created), metadata.Dated)
 	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
+	// The controller saves changed metadata before each cut.
+	if plan.Cut != nil {
+		past.ListedUntil = max(past.ListedUntil, plan.Cut.Created)
+	}
+	for _, b := range plan.Late {
+		if len(b.Partitions) > 0 {
+			past.LookBack(b.Wrote)
+		}
+	}
 	if err := r.readDecisions(ctx, plan, past); err != nil {
 		return nil, fmt.Errorf("read the state of transactions: %w", err)
 	}
 	r.forgotten = past.Forgotten()
+	return past, r.search(ctx, plan, past, past.Sought(), r.Fault.NewestMarkers)
+}
+
+// search reads older parts of logs, as far as they may have the markers that are sought. skip is a
+// planted fault.
+func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.Past, all []txn.Sought, skip bool) error {
 	sought := map[txn.Place][]txn.Sought{}
-	for _, s := range past.Sought() {
-		if !r.Fault.NewestMarkers {
+	for _, s := range all {
+		if !skip {
 			sought[s.Place] = append(sought[s.Place], s)
 		}
 	}
@@ -186,21 +251,27 @@ func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Pl
 		p := &plan.Partitions[i]
 		if list := sought[txn.Place{Topic: p.Dir.Topic, Partition: p.Dir.ID.Partition}]; len(list) > 0 {
 			if err := r.unlessLost(r.older(ctx, p, list, past.See)); err != nil {
-				return nil, fmt.Errorf("look for the ends of transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
+				return fmt.Errorf("look for the ends of transactions in %s-%d: %w", p.Dir.Topic, p.Dir.ID.Partition, err)
 			}
 		}
 	}
-	return past, nil
+	return nil
 }
 
-// saveFork stores where the restored logs end, before they get the markers in ends.
-func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, ends []txn.End) error {
+// saveFork stores where the restored logs end, before they get the markers in ends, and which
+// records readers of committed data no longer get.
+func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, ends []txn.End, aborted []restore.Aborted) error {
 	if !r.SaveFork {
 		return nil
 	}
 	committed := map[part]bool{}
 	for _, x := range ends {
 		committed[part{x.Place, x.Marker.ProducerID}] = x.Marker.Commit
+	}
+	undone := map[txn.Place][]restore.Aborted{}
+	for _, x := range aborted {
+		at := txn.Place{Topic: x.Topic, Partition: x.Partition}
+		undone[at] = append(undone[at], x)
 	}
 	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen}
 	for i := range plan.Partitions {
@@ -211,6 +282,9 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 			if x.TxnStart >= 0 && !committed[part{at, x.ID}] {
 				p.Open[x.ID] = x.TxnStart
 			}
+		}
+		for _, x := range undone[at] {
+			p.Open[x.ProducerID] = x.First
 		}
 		f.Partitions = append(f.Partitions, p)
 	}

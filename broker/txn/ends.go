@@ -22,12 +22,18 @@ import (
 //	orders-0             ──────batches───────────────────────┴─ has its marker
 //	orders-1             ──────batches──┤ ends here: gets a commit marker, missing records are reported
 //
-// The caller feeds a Past in this order:
+// That is the outcome unless the caller aborts what may lack records (whole.go). It feeds a Past in
+// this order:
 //
 //	NewPast: all logs ▸ Take: the state of transactions ▸ Sought, See: older markers ▸ Ends
 type Past struct {
-	logs  map[Place]Log
-	dated bool // markers say when their transactions began
+	// ListedUntil is up to when the cluster's metadata are known to have all topics, in ms since the
+	// Unix epoch.
+	ListedUntil int64
+
+	logs   map[Place]Log
+	dated  bool  // markers say when their transactions began
+	newest int64 // time of the last write to the bucket
 	// since is the time of the oldest decision whose missing records are reported, in ms since the Unix
 	// epoch. If a log lacks an older transaction, it has most likely forgotten the producer.
 	since int64
@@ -37,6 +43,8 @@ type Past struct {
 	decisions map[int64][]deal
 	markers   map[int64][]logio.Marker
 	known     map[int64][]deal
+	positions map[Txn]int // in the lists of known
+	verdicts  verdicts
 	// ids has the newest record of each transactional id, and commits the lists of all ids by producer.
 	// commits is nil until it is needed.
 	ids     map[string]*facts
@@ -55,6 +63,13 @@ type Log struct {
 	Producers []logio.ProducerState // by id
 	// Markers are those of the log's newest part.
 	Markers []logio.Marker
+	// Until is up to when the bucket is known to have all records of the log, in ms since the Unix
+	// epoch; 0 if that is not known.
+	Until int64
+	// Gap says that Producers lacks what deleted records said.
+	Gap bool
+	// Created is when the topic was created, in ms since the Unix epoch; 0 if that is not known.
+	Created int64
 }
 
 // End is the marker that a log lacks.
@@ -80,12 +95,18 @@ type Sought struct {
 	ProducerID int64
 	epoch      int16
 	began      int64
+	// later: the markers of all later epochs are sought, too, unless they are older than since.
+	later bool
+	since int64
 }
 
 // In reports whether a log may have such a marker before an offset, given the state of all
 // producers there.
 func (s *Sought) In(producers []logio.ProducerState) bool {
 	x := producerIn(producers, s.ProducerID)
+	if s.later {
+		return x != nil && (x.Ended == 0 || x.Ended >= s.since) && (x.Epoch > s.epoch || x.Epoch == s.epoch && x.Ended >= s.began)
+	}
 	// Ended is kept for one epoch only. After a new epoch without a marker it is 0, and says nothing
 	// about transactions of the epochs before.
 	return x != nil && (x.Ended >= s.began || x.Ended == 0 && x.Epoch > s.epoch)
@@ -110,6 +131,7 @@ const forgottenMs = 24 * 3_600_000
 // in ms since the Unix epoch. dated: markers say when their transactions began.
 func NewPast(logs map[Place]Log, newest int64, dated bool) *Past {
 	p := &Past{logs: logs, dated: dated, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{}, decisions: map[int64][]deal{}, ids: map[string]*facts{}, lists: commitLists{max: listsBytesMax}}
+	p.newest, p.verdicts = newest, newVerdicts()
 	for _, at := range slices.SortedFunc(maps.Keys(logs), comparePlaces) {
 		l := logs[at]
 		p.See(l.Markers)
@@ -125,7 +147,7 @@ func NewPast(logs map[Place]Log, newest int64, dated bool) *Past {
 // Metadata says what the restored cluster's metadata know, and when they were saved, in ms since
 // the Unix epoch. A transaction that ended later may have written to a topic that they lack.
 func (p *Past) Metadata(savedAt int64, has func(Place) bool) {
-	p.metadataAt, p.unlisted = savedAt, func(at Place) bool { return !has(at) }
+	p.metadataAt, p.ListedUntil, p.unlisted = savedAt, savedAt, func(at Place) bool { return !has(at) }
 }
 
 // Sought lists the producers whose markers the caller must look for in older parts of logs. NewPast
@@ -147,7 +169,7 @@ func (p *Past) Sought() (list []Sought) {
 			// search would read the whole log, so it needs an open transaction, too.
 			earlier := x.Ended == 0 && x.CoordinatorEpoch >= 0 && x.Epoch > epoch && (known || p.dated && x.TxnStart >= 0)
 			if x.Ended > to && x.Ended >= p.since || earlier {
-				list = append(list, Sought{at, x.ID, epoch, max(to+1, p.since)})
+				list = append(list, Sought{Place: at, ProducerID: x.ID, epoch: epoch, began: max(to+1, p.since)})
 			}
 		}
 	}
@@ -190,7 +212,7 @@ func (p *Past) Ends() (lacking []End, cut []Cut) {
 			// The marker is an abort unless the transaction is known as committed.
 			m := logio.Marker{ProducerID: x.ID, ProducerEpoch: x.Epoch, CoordinatorEpoch: max(x.CoordinatorEpoch, 0)}
 			if d := p.openIn(at, x); d != nil {
-				m.Began, m.Commit = d.began, d.outcome == committed
+				m.Began, m.Commit = d.began, d.outcome == committed && !p.Aborts(Txn{x.ID, d.began})
 				if d.wrote.complete {
 					m.Places = encodePlaces(d.wrote.places, reachBytesMax)
 				}
@@ -249,10 +271,10 @@ func (p *Past) openIn(at Place, x *logio.ProducerState) (found *deal) {
 		// A log without any end in this epoch may have forgotten the producer, or its topic was deleted and
 		// created again. So prefer a later transaction to one that was decided long ago. If there is no
 		// later one, the marker of the old one was still on its way.
-		if x.Ended == 0 && d.outcome != undecided && d.updated < p.since+reportedMs-oldMs {
+		if x.Ended == 0 && d.outcome != undecided && d.updated < p.newest-oldMs {
 			// After a day without records, a log has certainly forgotten the producer. Then the open
 			// transaction is a new one, of which nobody knows the outcome.
-			if d.updated >= p.since+reportedMs-forgottenMs {
+			if d.updated >= p.newest-forgottenMs {
 				carriedOut = d
 			}
 			continue
@@ -284,21 +306,12 @@ func (p *Past) absent(cut []Cut) []Cut {
 	for _, c := range cut {
 		seen[part{c.Place, c.ProducerID}] = true
 	}
-	producers := map[int64]bool{}
-	for id := range p.decisions {
-		producers[id] = true
-	}
-	for id := range p.markers {
-		producers[id] = true
-	}
-	for _, f := range p.ids {
-		for _, c := range f.commits {
-			producers[c.producer] = true
+	for _, producer := range p.producers() {
+		if p.verdicts.ended[producer] {
+			continue // an earlier restore has reported or aborted them
 		}
-	}
-	for _, producer := range slices.Sorted(maps.Keys(producers)) {
 		for _, d := range p.history(producer) {
-			if d.updated < p.since || d.outcome != committed {
+			if d.updated < p.since || d.outcome != committed || p.Aborts(Txn{producer, d.began}) {
 				continue
 			}
 			for _, at := range d.wrote.places {
@@ -318,6 +331,23 @@ func (p *Past) absent(cut []Cut) []Cut {
 		}
 	}
 	return cut
+}
+
+// producers returns all producers of which a transaction is known, sorted.
+func (p *Past) producers() []int64 {
+	producers := map[int64]bool{}
+	for id := range p.decisions {
+		producers[id] = true
+	}
+	for id := range p.markers {
+		producers[id] = true
+	}
+	for _, f := range p.ids {
+		for _, c := range f.commits {
+			producers[c.producer] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(producers))
 }
 
 func producerIn(list []logio.ProducerState, id int64) *logio.ProducerState {

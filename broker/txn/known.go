@@ -31,6 +31,8 @@ type deal struct {
 	// mayRaise: only a marker is known, and it may have raised the epoch. Then the batches have the
 	// epoch before.
 	mayRaise bool
+	// marked: a marker names some or all of its partitions.
+	marked bool
 }
 
 type outcome int8
@@ -62,6 +64,7 @@ func (p *Past) Take(b record.Batch) error {
 		if err != nil {
 			return err
 		}
+		p.verdicts.note(f, p.ids[id])
 		if f == nil {
 			// The id was not used for a week, or it is from before an earlier restore.
 			p.lists.drop(p.ids[id])
@@ -164,26 +167,43 @@ func (p *Past) history(producer int64) []deal {
 			list[at].wrote.places, list[at].aborted = c.places, c.aborted
 		}
 	}
+	// A producer may have many thousand transactions here, so they are found by their start time.
+	index := map[int64]int{}
+	for i, d := range slices.Backward(list) {
+		index[max(d.began, 0)] = i
+	}
 	for i := range p.markers[producer] {
 		m := &p.markers[producer][i]
-		if at := slices.IndexFunc(list, func(d deal) bool { return ends(m, &d) }); at >= 0 {
+		at, ok := index[m.Began]
+		if _, undated := index[0]; m.Began == 0 || undated {
+			at = slices.IndexFunc(list, func(d deal) bool { return ends(m, &d) })
+			ok = at >= 0
+		}
+		if ok {
 			// The marker is newer than any record about the transaction in __transaction_state. That topic
 			// may be restored up to a moment before the decision, and even before the last partition was
 			// added.
 			d := &list[at]
 			d.outcome, d.updated, d.partly = outcomeOf(m.Commit), max(d.updated, m.Written), false
-			d.wrote.learn(reachOf(m))
+			if d.marked = d.marked || m.Places != ""; !d.wrote.complete {
+				d.wrote.learn(reachOf(m))
+			}
 			continue
 		}
-		d := deal{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written, wrote: reachOf(m), mayRaise: m.MayRaise}
+		d := deal{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written, wrote: reachOf(m), mayRaise: m.MayRaise, marked: m.Places != ""}
 		if m.Raised {
 			d.epoch-- // the batches have the epoch before the marker's
 		}
-		list = append(list, d)
+		index[m.Began], list = len(list), append(list, d)
 	}
 	slices.SortStableFunc(list, func(a, b deal) int { return cmp.Or(cmp.Compare(a.epoch, b.epoch), cmp.Compare(a.began, b.began)) })
 	if p.known == nil {
-		p.known = map[int64][]deal{}
+		p.known, p.positions = map[int64][]deal{}, map[Txn]int{}
+	}
+	for i, d := range slices.Backward(list) {
+		if d.began > 0 {
+			p.positions[Txn{producer, d.began}] = i
+		}
 	}
 	p.known[producer] = list
 	return list

@@ -93,6 +93,7 @@ func restoreCommand() *cobra.Command {
 	brokerFlags(c.Flags(), &cfg)
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	c.Flags().BoolVar(&cfg.EndAtDamage, "end-at-damage", false, "if a damaged tail object has the only copy of its records, end the log before them instead of failing; also go on without lost old segments")
+	c.Flags().BoolVar(&cfg.KeepPartialTransactions, "keep-partial-transactions", false, "keep committed transactions of which the bucket lacks records, instead of aborting them; consumers then see parts of transactions")
 	c.Flags().BoolVar(&cfg.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
 	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false, "restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
 	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
@@ -162,6 +163,12 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 	if !report.Forgotten.IsZero() {
 		fmt.Fprintf(c.ErrOrStderr(), "transactions that committed up to %s may lack records that are not named here: the cluster no longer knew to which partitions all of them wrote\n",
 			report.Forgotten.UTC().Format(time.RFC3339))
+	}
+	if len(report.Aborted) > 0 {
+		fmt.Fprintln(c.ErrOrStderr(), "these committed transactions are aborted, because the bucket lacks a part of them or of one that they build on; let their producers write them again:")
+	}
+	for _, x := range report.Aborted {
+		fmt.Fprintf(c.ErrOrStderr(), "  %s-%d: %s of producer %d, between offsets %d and %d\n", x.Topic, x.Partition, count(x.Transactions, "transaction"), x.ProducerID, x.First, x.End-1)
 	}
 	for _, x := range report.Cut {
 		part := fmt.Sprintf("the bucket has its records from offset %d to %d, but not the rest", x.First, x.Missing)

@@ -134,6 +134,9 @@ func createFromBucket(c *cobra.Command, a *adminClient, r mount.Request) error {
 		for _, span := range l.Missing {
 			report.Missing = append(report.Missing, offline.MissingRecords{Topic: job.Topic, Partition: int32(n), Span: span})
 		}
+		if l.Aborted > 0 {
+			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the restore has aborted the last %s, because the bucket lacks a part of them\n", job.Topic, n, count(l.Aborted, "committed transaction"))
+		}
 		if l.Torn {
 			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the last committed transactions may lack records that had not reached the bucket; --at a few seconds earlier avoids that\n", job.Topic, n)
 		}

@@ -28,6 +28,8 @@ type cluster struct {
 
 	zombie bool // a newer incarnation exists
 	lost   bool // all data directories are gone
+	// leftPast is set when leavePast has finished.
+	leftPast bool
 }
 
 func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*partition.Restored) *cluster {

@@ -75,6 +75,10 @@ func one() int32 { return 1 }
 // past returns a function that reports where the restored records end in a coordinator's log.
 func (proc *process) past(t *model) func(int32) record.Offset {
 	return func(int32) record.Offset {
+		// A broker deletes the restore's plan then. Groups that load later would wait for leavePast.
+		if proc.node.c.leftPast && t.topic.name == offsetsName {
+			return 0
+		}
 		if r := proc.node.c.restored[t.id]; r != nil {
 			return r.Next
 		}
@@ -318,6 +322,7 @@ func (c *cluster) leavePast() {
 	w.add(w.millis(100, 300), event{front: true, run: func() {
 		at := c.leader(w.decisions().slot)
 		if c.lost || c.zombie || at != nil && at.process.txns.Loaded(0) && !at.process.txns.Past() && c.groupsLowered() {
+			c.leftPast = true
 			return
 		}
 		c.leavePast()

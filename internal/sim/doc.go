@@ -108,7 +108,8 @@
 //     restored. Every read_committed response is compared with the reference log. The epilogue
 //     checks for lost and torn transactions, and for Jepsen's anomalies G0, G1a and G1c
 //     (transactions.go). In some of them the compacted topic is tiered, and is compacted in the
-//     bucket (compact_bucket.go).
+//     bucket (compact_bucket.go). After each restore, consumers must get every transaction whole or
+//     not at all (whole.go).
 //   - A quarter of the histories with transactions add a copier (copier.go). It copies the table
 //     topic to another topic, and commits its offsets in the same transactions. Each record must be
 //     copied exactly once and in order.

@@ -25,6 +25,8 @@ type model struct {
 	confirmed         record.Offset      // highest bucket end that a broker has reported
 	frozen            record.Offset      // value of confirmed when the next incarnation began
 	first             record.Offset      // the last restore had all records from this offset on
+	forked            record.Offset      // where the markers of the last restore begin
+	forgot            bool               // that restore lacked the producers of deleted records
 	floor             record.LeaderEpoch // of the last restore; later leaders have higher epochs
 	// lostPIDs holds the producers that may legitimately get a sequence error, because a restore or
 	// write caching lost their batches.
@@ -289,6 +291,7 @@ func (t *model) mayHave(b record.Batch, below record.Offset) bool {
 // restored producer state begins, or 0 if it is complete.
 func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]byte) {
 	end := last - record.Offset(len(markers))
+	t.forked = end
 	if t.referenceLog != nil {
 		t.referenceLog.cut(end)
 		for _, b := range markers {

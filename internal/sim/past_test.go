@@ -40,6 +40,6 @@ func TestPlantedEndsOfARestorePoint(t *testing.T) {
 		t.Skip("-seed selects a single history")
 	}
 	cfg := goingBack(0, func(*Shape) {})
-	cfg.Restore.Unextended = true
+	cfg.Restore.Unextended, cfg.Restore.Torn = true, true // else the restore aborts what it would tear
 	caught(t, 10, cfg, func(cfg *Config) { cfg.Restore = restored.Fault{} }, torn)
 }

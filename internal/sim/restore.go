@@ -99,7 +99,8 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	found, err := restored.Run(ctx, restored.Config{Cache: cache, SaveFork: w.shape.PromoteEvery > 0, Fault: w.cfg.Restore, Metadata: func([]byte) (restored.Metadata, error) {
+	keep := w.cfg.KeepPartial || w.active.handover.complete
+	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, SaveFork: w.shape.PromoteEvery > 0, Fault: w.cfg.Restore, Metadata: func([]byte) (restored.Metadata, error) {
 		return restored.Metadata{Dated: true, Has: func(string, int32) bool { return true }}, nil
 	}, Restore: restore.Config{
 		Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
@@ -110,6 +111,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 			}
 			return tables.TakeOver(ctx, tableIdent())
 		},
+		Finish: func(ctx context.Context, plan *restore.Plan) error { return truncateTable(ctx, w, store, plan) },
 		Topics: func(blob []byte) ([]restore.Topic, error) {
 			var tiered []restore.Topic
 			for _, t := range w.tiered() {
@@ -158,10 +160,16 @@ func (w *world) applyPlan(found *restored.Cluster) {
 		if len(p.Snapshot) == 0 {
 			known = first
 		}
-		t.cut(w, known, p.LogStart, p.End, t.ends(w, p))
-		t.first, t.floor = first, p.FloorTerm
+		markers := t.ends(w, p)
+		t.followAborts(w, plan, p, p.End-record.Offset(len(markers)))
+		t.cut(w, known, p.LogStart, p.End, markers)
+		t.first, t.floor, t.forgot = first, p.FloorTerm, p.LacksProducers()
 	}
-	w.transactions.restored(w)
+	if w.cfg.KeepPartial {
+		w.transactions.restored(w)
+	} else {
+		w.transactions.checkAtomic(w)
+	}
 }
 
 // ends returns the markers that restores have appended to a log since its last leader. They come

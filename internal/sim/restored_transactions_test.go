@@ -22,17 +22,17 @@ func losing(change func(*Shape)) *Shape {
 // ended.
 func deleting(s *Shape) { s.DeleteEvery = 700 * time.Millisecond }
 
-// A restore ends each transaction the same way in all its partitions. It reports each committed
-// transaction that is incomplete in the bucket.
+// A restore that keeps partial transactions ends each one the same way in all its partitions. It
+// reports each committed transaction that is incomplete in the bucket.
 func TestRestoreEndsTransactionsAlike(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("-seed selects a single history")
 	}
 	for seed := uint64(1); seed <= 10; seed++ {
-		report(t, play(t, Config{Seed: seed, Shape: losing(func(*Shape) {})}))
-		report(t, play(t, Config{Seed: seed, Shape: losing(deleting)}))
+		report(t, play(t, Config{Seed: seed, KeepPartial: true, Shape: losing(func(*Shape) {})}))
+		report(t, play(t, Config{Seed: seed, KeepPartial: true, Shape: losing(deleting)}))
 		if !testing.Short() {
-			report(t, play(t, Config{Seed: 100 + seed, Shape: losing(forgetful)}))
+			report(t, play(t, Config{Seed: 100 + seed, KeepPartial: true, Shape: losing(forgetful)}))
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestPlantedRestoreFaults(t *testing.T) {
 		{"losses of a restore that died are not reported", func(s *Shape) { deleting(s); s.UnreadShare = 5 }, restored.Fault{Forgotten: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			caught(t, seedsMax, Config{Shape: losing(c.shape), Restore: c.fault}, func(cfg *Config) { cfg.Restore = restored.Fault{} }, torn, abortedRead)
+			caught(t, seedsMax, Config{KeepPartial: true, Shape: losing(c.shape), Restore: c.fault}, func(cfg *Config) { cfg.Restore = restored.Fault{} }, torn, abortedRead)
 		})
 	}
 }
@@ -69,5 +69,5 @@ func TestForgottenCommitsAreCaught(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("-seed selects a single history")
 	}
-	caught(t, seedsMax, Config{Shape: losing(forgetful), Txns: txn.Fault{ForgetCommits: true}}, func(cfg *Config) { cfg.Txns = txn.Fault{} }, torn)
+	caught(t, seedsMax, Config{KeepPartial: true, Shape: losing(forgetful), Txns: txn.Fault{ForgetCommits: true}}, func(cfg *Config) { cfg.Txns = txn.Fault{} }, torn)
 }

@@ -134,8 +134,7 @@ func (s *Shape) share() {
 }
 
 // keep disables everything that removes records from the table topic while groups read it. That
-// includes restores before the epilogue: they may tear the last transactions
-// (docs/attacks/restore.md) and lose the last acked records.
+// includes restores before the epilogue: they lose the last acked records.
 func (s *Shape) keep() { s.RetentionBytes, s.DeleteEvery, s.RestoreEvery = -1, 0, 0 }
 
 // groups reports whether the history needs a group coordinator.

@@ -64,6 +64,9 @@ type transaction struct {
 	// partial is set if a restore recovered only some of the batches, or none although the bucket
 	// had the commit decision. unproven is set if the bucket had no proof of the commit then.
 	partial, unproven bool
+	// undone is set if consumers got none of its records after a restore. final is set if a restore
+	// reported that it lacks records, and could not abort it (whole.go).
+	undone, final bool
 }
 
 func (d *transactions) tick() int {
@@ -179,6 +182,9 @@ func (d *transactions) whole(w *world, x *transaction) {
 	switch {
 	case n > 0 && (x.asked == 0 || x.aborted > 0):
 		w.violate(abortedRead, "%d batches of transaction %d of %s are visible, but it was aborted or no commit was requested", n, x.number, x.producer.id)
+	case x.final, x.undone && (x.atRisk || w.shape.DeleteEvery > 0 || w.shape.RetentionBytes >= 0):
+		// checkAtomic has checked it. A log whose newest records were deleted cannot prove that it had
+		// them, so a restore may abort a transaction even after the cluster has settled.
 	case x.unproven:
 		// The restore could not have detected the loss; see restored.
 	case n > 0 && fates[dropped] > 0:

@@ -55,6 +55,9 @@ type Config struct {
 	Shares  share.Fault
 	Restore restored.Fault
 	Tiered  tiercompact.Fault
+	// KeepPartial sets restored.Config.KeepPartial. UntruncatedTable is a planted fault: restores leave
+	// the rows of aborted transactions in the table.
+	KeepPartial, UntruncatedTable bool
 	// FailbackCommitted sets partition.Stopped.CommittedOnly.
 	FailbackCommitted bool
 	Disk              []disk.Rule // applied to every disk

@@ -1,0 +1,282 @@
+package txn
+
+import (
+	"maps"
+	"slices"
+)
+
+// A restore keeps a commit only if the bucket proves that the transaction is whole. The proof is
+// its marker in each of its partitions, because a marker follows all records of its transaction.
+// The restore aborts the first transaction without that proof, and all later ones of its producer:
+//
+//	orders-0   ── a ── commit a ── b ── commit b ── c ── commit c ──┤
+//	orders-1   ── a ── commit a ── b ──┤ b may have more records
+//	                               ▲ b is aborted. c builds on b, so it is aborted, too
+//
+// The caller repeats these steps until nothing changes. Then it calls Ends.
+//
+//	AbortUnproven ▸ SoughtToAbort, See: older markers ▸ Keep, Abort: what only the caller knows
+
+// Txn names a transaction by its producer and by when it began (logio.Marker.Began).
+type Txn struct{ ProducerID, Began int64 }
+
+// SkewMs is how far the clocks of brokers may differ. Times decide only where a log cannot: if it
+// has no end of any transaction of a producer.
+const SkewMs = 120_000
+
+// MarginMs replaces SkewMs where a missing marker is normal: after clients have deleted records or
+// a topic. Kafka Streams deletes records all the time, and cannot read them again after an abort.
+const MarginMs = 2000
+
+// timeoutMs is the default of transaction.max.timeout.ms.
+const timeoutMs = 15 * 60_000
+
+// verdicts say which committed transactions a restore aborts. The keys are producer ids.
+type verdicts struct {
+	// first is when the oldest aborted transaction began, and kept the newest one that cannot be
+	// aborted. All after both are aborted.
+	first, kept map[int64]int64
+	// behind are the logs that lack transactions of which __transaction_state has no records left.
+	behind map[int64][]Place
+	// heirs are the next producer ids of the same transactional ids. ended are producers whose ids
+	// were removed: an earlier restore has decided their transactions, or they expired.
+	heirs map[int64]int64
+	ended map[int64]bool
+	// oldest has the first record of each producer with a list of commits. The list stands for the
+	// records that were removed before it.
+	oldest map[int64]*facts
+}
+
+func newVerdicts() verdicts {
+	return verdicts{first: map[int64]int64{}, kept: map[int64]int64{}, behind: map[int64][]Place{},
+		heirs: map[int64]int64{}, ended: map[int64]bool{}, oldest: map[int64]*facts{}}
+}
+
+// note takes a record of an id, as it was decoded. f is nil for a tombstone, before for the first
+// record.
+func (v *verdicts) note(f, before *facts) {
+	switch {
+	case before == nil:
+	case f == nil:
+		v.ended[before.producer] = true
+	case f.producer != before.producer:
+		v.heirs[before.producer] = f.producer
+	}
+	if f != nil && f.commits != nil && v.oldest[f.producer] == nil {
+		v.oldest[f.producer] = &facts{commits: f.commits, forgotten: f.forgotten}
+	}
+}
+
+// LookBack includes the transactions since a time, in ms since the Unix epoch, if that is more than
+// an hour before the loss. Call it before Take.
+func (p *Past) LookBack(to int64) {
+	p.since = min(p.since, max(to-SkewMs, p.newest-forgottenMs+reportedMs))
+}
+
+// AbortUnproven aborts the committed transactions that may lack records. complete reports whether a
+// log is known to have all committed records of a producer, even without their marker.
+// AbortUnproven reports whether that changed anything.
+func (p *Past) AbortUnproven(complete func(Place, int64) bool) (changed bool) {
+	if !p.dated {
+		return false // markers do not say which transaction they end
+	}
+	for _, producer := range p.producers() {
+		if p.verdicts.ended[producer] {
+			continue
+		}
+		known := func(at Place) bool { return complete(at, producer) }
+		changed = p.findBehind(producer, known) || changed
+		if began := p.firstUnproven(producer, known); began > 0 {
+			changed = p.Abort(Txn{producer, began}) || changed
+		}
+	}
+	for _, producer := range slices.Sorted(maps.Keys(p.verdicts.first)) {
+		if heir, ok := p.verdicts.heirs[producer]; ok && len(p.history(heir)) > 0 && len(p.aborted(producer)) > 0 {
+			changed = p.Abort(Txn{heir, p.history(heir)[0].began}) || changed
+		}
+	}
+	return changed
+}
+
+// firstUnproven returns when the oldest committed transaction of a producer began that may lack
+// records, 0 if there is none.
+func (p *Past) firstUnproven(producer int64, complete func(Place) bool) int64 {
+	open := map[int64]bool{} // by began
+	if p.open[producer] {
+		for at, l := range p.logs { // the order does not matter
+			if x := producerIn(l.Producers, producer); x != nil && x.TxnStart >= 0 && !complete(at) {
+				// Without its start time, it is a guess which transaction is open.
+				if d := p.openIn(at, x); d != nil && (x.Began > 0 || p.lacks(at, producer, d)) {
+					open[d.began] = true
+				}
+			}
+		}
+	}
+	_, decided := p.decidedTo(producer)
+	for _, d := range p.history(producer) {
+		if d.outcome != committed || d.began <= 0 {
+			continue
+		}
+		lacks := func(at Place) bool { return !complete(at) && d.wrote.may(at) && p.lacks(at, producer, &d) }
+		// A marker has room for a part of a very long list only. Without the decision, nothing names
+		// the other partitions.
+		unnamed := !d.wrote.complete && d.marked && d.began > decided && d.updated+SkewMs >= p.decisionsUntil()
+		if open[d.began] || unnamed || slices.ContainsFunc(d.wrote.places, lacks) || slices.ContainsFunc(p.verdicts.behind[producer], lacks) {
+			return d.began
+		}
+	}
+	return 0
+}
+
+// lacks reports whether a log may lack records of a committed transaction that wrote there.
+func (p *Past) lacks(at Place, producer int64, d *deal) bool {
+	if d.updated < p.since {
+		return false
+	}
+	l, ok := p.logs[at]
+	if !ok {
+		// The topic is not tiered, or it was deleted, or it is newer than the metadata.
+		return p.unlisted != nil && p.unlisted(at) && d.updated+MarginMs > p.ListedUntil
+	}
+	x := producerIn(l.Producers, producer)
+	switch {
+	case x != nil && endedIn(x, d):
+		return false
+	case x != nil && x.Ended > 0:
+		return true
+	}
+	// The log has no end of any transaction of the producer. Either this one never arrived, or the
+	// log has forgotten it: its records were deleted, or its topic was created again.
+	if l.Gap || l.Created > d.began {
+		return d.updated+MarginMs >= l.Until
+	}
+	return d.updated+SkewMs >= l.Until
+}
+
+// decisionsUntil returns up to when the bucket has all of __transaction_state.
+func (p *Past) decisionsUntil() int64 {
+	until := p.newest
+	for at, l := range p.logs { // a minimum, so the order does not matter
+		if at.Topic == "__transaction_state" {
+			until = min(until, l.Until)
+		}
+	}
+	return until
+}
+
+// findBehind finds the logs that end before the oldest decision that __transaction_state still has
+// of a producer. Only older markers can say which transaction such a log lacks first.
+func (p *Past) findBehind(producer int64, complete func(Place) bool) (changed bool) {
+	add := func(d *deal) {
+		for _, at := range d.wrote.places {
+			if !slices.Contains(p.verdicts.behind[producer], at) && !complete(at) && p.lacks(at, producer, d) {
+				p.verdicts.behind[producer], changed = append(p.verdicts.behind[producer], at), true
+			}
+		}
+	}
+	oldest := p.verdicts.oldest[producer]
+	if oldest == nil {
+		return false
+	}
+	for _, c := range oldest.commits {
+		if c.producer == producer {
+			add(&deal{epoch: c.epoch, began: c.began, updated: c.decided, wrote: reach{places: c.places}})
+		}
+	}
+	// The list is not complete, so any log that lacks a transaction may lack older ones.
+	if oldest.forgotten >= p.since {
+		for _, d := range p.history(producer) {
+			if d.outcome == committed {
+				add(&d)
+			}
+		}
+	}
+	return changed
+}
+
+// Abort aborts a transaction and all later ones of its producer. It reports whether that is new.
+func (p *Past) Abort(t Txn) bool {
+	at := p.position(t)
+	if first, ok := p.verdicts.first[t.ProducerID]; at < 0 || ok && p.position(Txn{t.ProducerID, first}) <= at {
+		return false
+	}
+	p.verdicts.first[t.ProducerID] = t.Began
+	return true
+}
+
+// Keep says that the commit of a transaction cannot be undone. The earlier transactions of its
+// producer then stay committed, too. Ends reports those that may lack records.
+func (p *Past) Keep(t Txn) {
+	if kept, ok := p.verdicts.kept[t.ProducerID]; !ok || p.position(Txn{t.ProducerID, kept}) < p.position(t) {
+		p.verdicts.kept[t.ProducerID] = t.Began
+	}
+}
+
+// Aborts reports whether the restore aborts a transaction that was committed.
+func (p *Past) Aborts(t Txn) bool {
+	first, ok := p.verdicts.first[t.ProducerID]
+	if !ok {
+		return false
+	}
+	at := p.position(t)
+	if kept, ok := p.verdicts.kept[t.ProducerID]; at < 0 || ok && at <= p.position(Txn{t.ProducerID, kept}) {
+		return false
+	}
+	return at >= p.position(Txn{t.ProducerID, first}) && p.history(t.ProducerID)[at].outcome == committed
+}
+
+// aborted returns the committed transactions of a producer that the restore aborts.
+func (p *Past) aborted(producer int64) []deal {
+	return slices.DeleteFunc(slices.Clone(p.history(producer)), func(d deal) bool { return !p.Aborts(Txn{producer, d.began}) })
+}
+
+// AbortedWithMarker returns the transactions that the restore aborts and that a log has a marker
+// of, or once had.
+func (p *Past) AbortedWithMarker(at Place) (list []Txn) {
+	for _, producer := range slices.Sorted(maps.Keys(p.verdicts.first)) {
+		x := producerIn(p.logs[at].Producers, producer)
+		if x == nil {
+			continue
+		}
+		for _, d := range p.aborted(producer) {
+			if d.wrote.has(at) && endedIn(x, &d) {
+				list = append(list, Txn{producer, d.began})
+			}
+		}
+	}
+	return list
+}
+
+// SoughtToAbort lists the producers of which the caller must find more markers: all that end
+// aborted transactions, and all since a log that is far behind ends.
+func (p *Past) SoughtToAbort() (list []Sought) {
+	var wanted []Sought
+	for _, producer := range slices.Sorted(maps.Keys(p.verdicts.first)) {
+		d := &p.history(producer)[p.position(Txn{producer, p.verdicts.first[producer]})]
+		wanted = append(wanted, Sought{ProducerID: producer, epoch: d.epoch, began: d.began, later: true})
+		for _, at := range p.verdicts.behind[producer] {
+			s := Sought{ProducerID: producer, epoch: -1, later: true, since: max(p.since, p.logs[at].Until-SkewMs) - timeoutMs}
+			if x := producerIn(p.logs[at].Producers, producer); x != nil {
+				s.epoch, s.began = x.Epoch, x.Ended+1
+			}
+			wanted = append(wanted, s)
+		}
+	}
+	for _, at := range slices.SortedFunc(maps.Keys(p.logs), comparePlaces) {
+		for _, s := range wanted {
+			if s.Place = at; s.In(p.logs[at].Producers) {
+				list = append(list, s)
+			}
+		}
+	}
+	return list
+}
+
+// position returns the index of a transaction in the history of its producer, -1 if it is unknown.
+func (p *Past) position(t Txn) int {
+	p.history(t.ProducerID)
+	if at, ok := p.positions[t]; ok {
+		return at
+	}
+	return -1
+}

@@ -1,0 +1,63 @@
+package txn
+
+import (
+	"slices"
+	"testing"
+
+	"tidewater/internal/logio"
+)
+
+// A restore aborts a producer's transactions from the first one on that a log may lack. Log a has
+// the commit markers of three, which began at 1, 2 and 3 s. The first two also wrote to log b.
+func TestUnprovenCommitsAreAborted(t *testing.T) {
+	a, b := Place{"t", 0}, Place{"t", 1}
+	state := func(ended int64) []logio.ProducerState {
+		return []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: ended}}
+	}
+	open := []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 4, Ended: 1000, Began: 2000}}
+	for _, c := range []struct {
+		name     string
+		b        Log
+		listMax  int  // room for partitions in a marker
+		complete bool // b is known to have all records
+		keep     int64
+		want     []int64
+		torn     bool
+	}{
+		{name: "b has all markers", b: Log{Producers: state(2000)}},
+		{name: "b lacks the second", b: Log{Producers: state(1000)}, want: []int64{2000, 3000}},
+		{name: "b lacks only its marker", b: Log{Producers: open}, want: []int64{2000, 3000}},
+		{name: "b has nothing", want: []int64{1000, 2000, 3000}},
+		{name: "a late clock proves nothing against the log", b: Log{Producers: state(1000), Until: 900_000}, want: []int64{2000, 3000}},
+		{name: "b has forgotten the producer", b: Log{Until: 900_000}, torn: true},
+		{name: "b was uploaded a minute later", b: Log{Until: 60_000}, want: []int64{1000, 2000, 3000}},
+		{name: "the records of b were deleted", b: Log{Until: 60_000, Gap: true}, torn: true},
+		{name: "b has a gap, and ends at about the second", b: Log{Until: 3500, Gap: true}, want: []int64{2000, 3000}, torn: true},
+		{name: "the topic of b was created again", b: Log{Until: 60_000, Created: 50_000}, torn: true},
+		{name: "b is complete", b: Log{Producers: open}, complete: true, torn: true},
+		{name: "the second cannot be undone", b: Log{Producers: state(1000)}, keep: 2000, want: []int64{3000}, torn: true},
+		{name: "no list is complete", b: Log{Producers: state(2000)}, listMax: 1, want: []int64{1000, 2000, 3000}},
+	} {
+		var markers []logio.Marker
+		for i, places := range [][]Place{{a, b}, {a, b}, {a}} {
+			began, room := int64(1000*(i+1)), reachBytesMax
+			if c.listMax > 0 {
+				room = c.listMax
+			}
+			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began, Written: began + 1, Places: encodePlaces(places, room)})
+		}
+		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000, true)
+		p.AbortUnproven(func(Place, int64) bool { return c.complete })
+		if c.keep > 0 {
+			p.Keep(Txn{7, c.keep})
+		}
+		var got []int64
+		for _, d := range p.aborted(7) {
+			got = append(got, d.began)
+		}
+		ends, cut := p.Ends()
+		if !slices.Equal(got, c.want) || len(cut) > 0 != c.torn || len(ends) > 0 && ends[0].Marker.Commit != c.complete {
+			t.Errorf("%s: aborts %v, want %v; names %+v, writes %+v", c.name, got, c.want, cut, ends)
+		}
+	}
+}
