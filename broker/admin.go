@@ -222,6 +222,7 @@ func (b *Broker) answerProblems(context.Context, int32, rpc.None) ([]rpc.Problem
 func (b *Broker) metrics() metrics.Collector {
 	c := slices.Concat(b.parts.Metrics(), b.coordinators.Metrics(), admin.KafkaMetrics(b.kafka.Stats), admin.ClusterMetrics(b.controller, b.observer()))
 	c = append(c, b.problems().Metrics(), b.certificates.Metrics())
+	c = append(c, b.traffic.Metrics(topicNames(b))...)
 	if b.network != nil {
 		c = append(c, admin.PeerMetrics(b.network.Stats)...)
 	}

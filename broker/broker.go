@@ -51,6 +51,7 @@ import (
 	"tidewater/internal/objstore"
 	"tidewater/internal/pace"
 	"tidewater/internal/record"
+	"tidewater/internal/traffic"
 	"tidewater/internal/webguard"
 )
 
@@ -83,6 +84,7 @@ type Broker struct {
 	handshakes *handshake.Turns
 	attempts   *auth.Attempts // limits failed logins at all ports
 	took       *admin.Durations
+	traffic    traffic.Topics
 	pacer      pace.Pacer
 	began      time.Time
 
@@ -425,6 +427,7 @@ func (b *Broker) openLoops(context.Context) error {
 	b.run("group lags", func(ctx context.Context) error {
 		return loop.Every(ctx, coordination.LagsEvery, func() { b.coordinators.UpdateLags(ctx) })
 	})
+	b.run("topic traffic", rankTopics(b))
 	b.run("shares", b.coordinators.Shares.Run)
 	b.run("transactions", b.coordinators.Transactions.Run)
 	b.runBucket()
@@ -474,7 +477,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 		Followed:         followedTopics(b),
 		AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics },
 		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic, LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
-		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request,
+		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request, Traffic: &b.traffic,
 		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay, DiskDelay: b.dataDirs.ProduceDelay, TieredSizes: tieredSizes,
 		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(), ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 	})

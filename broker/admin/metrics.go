@@ -22,6 +22,8 @@ func KafkaMetrics(k func() kafka.Stats) metrics.Collector {
 		metrics.Counter("kafka_received_bytes_total", "Bytes received in Kafka requests.", func() float64 { return float64(k().BytesIn) }),
 		metrics.Counter("kafka_sent_bytes_total", "Bytes sent in Kafka responses.", func() float64 { return float64(k().BytesOut) }),
 		metrics.Counter("produce_bytes_total", "Bytes of produced record batches.", func() float64 { return float64(k().ProduceBytes) }),
+		metrics.Counter("produce_records_total", "Records that all topics accepted.", func() float64 { return float64(k().ProduceRecords) }),
+		metrics.Counter("fetch_records_total", "Records of all topics that were sent to consumers and share groups.", func() float64 { return float64(k().FetchRecords) }),
 		metrics.Counters("fetch_bytes_total", "Bytes of record batches sent to consumers, by where they were read.", "source", func() []metrics.Sample {
 			var out []metrics.Sample
 			for i, n := range k().FetchSources {

@@ -12,6 +12,7 @@ import (
 	"tidewater/internal/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/traffic"
 )
 
 // Produce (key 0): v3-v13. ApiVersions also lists v0-v2, because librdkafka stops compressing
@@ -63,6 +64,7 @@ type produceCall struct {
 	topics          []producedTopic
 	parts           []producedPartition // of all topics, in order
 	delay           time.Duration       // the longest of Config.ProduceDelay and DiskDelay; the reader's
+	counted         *traffic.Flow       // of the last topic for which the request was counted; the reader's
 
 	mu        sync.Mutex // guards what follows and parts' results
 	pending   int        // appends without an answer
@@ -82,8 +84,9 @@ type producedPartition struct {
 	log        Partition // nil if the partition was refused, or its log has the records
 	topic      string    // its name
 	topicID    record.TopicID
-	guard      logio.Guard // of a transactional batch
-	repeated   bool        // the request had it before
+	flow       *traffic.Flow // the topic's counters; nil if it was not found
+	guard      logio.Guard   // of a transactional batch
+	repeated   bool          // the request had it before
 	answered   bool
 	err        error
 	base       record.Offset
@@ -135,10 +138,16 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 		return false
 	}
 	log, topic, err := s.producible(r, call.acks, t, p.partition)
+	if topic.id != (record.TopicID{}) {
+		p.flow = call.countRequest(s.cfg.Traffic, topic.id)
+	}
 	if err == nil {
 		err = checkRecords(r.version, p.records)
 	}
 	if err != nil {
+		if p.flow != nil {
+			p.flow.Errors.Add(1)
+		}
 		call.finish(i, logio.AppendResult{Err: err})
 		return false
 	}
@@ -161,12 +170,16 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 	if s.cfg.DiskDelay != nil {
 		call.delay = max(call.delay, s.cfg.DiskDelay(record.PartitionID{Topic: p.topicID, Partition: p.partition}, len(p.records)))
 	}
+	flow, bytes, records := p.flow, int32(len(p.records)), record.Batch(p.records).RecordCount()
 	log.Append(logio.AppendRequest{
 		Batch:  record.Batch(p.records),
 		Acks:   call.acks,
 		Client: client,
 		Guard:  p.guard,
-		Done:   func(res logio.AppendResult) { call.finish(i, res) },
+		Done: func(res logio.AppendResult) {
+			s.counters.countAppend(flow, bytes, records, res.Err)
+			call.finish(i, res)
+		},
 	})
 }
 

@@ -83,6 +83,7 @@ type fetch struct {
 	head        []byte        // the encoded answer without records
 	cuts        []int         // the offsets in head where the records of each shown partition belong
 	endpoints   []byte        // the tags of the answer; nil for none
+	answered    answeredTopics
 }
 
 // fetchedPartition is one partition of a Fetch, with its result.
@@ -142,12 +143,7 @@ func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 	if x.use.throttleMs() == 0 {
 		x.use.countFetch(len(f.head) + f.size)
 	}
-	c.s.counters.fetchBytes.Add(int64(f.size))
-	for i := range f.parts {
-		for source, n := range f.parts[i].sources {
-			c.s.counters.fetchSources[source].Add(n)
-		}
-	}
+	f.count(c.s)
 	return answer{parts: parts}
 }
 
@@ -241,10 +237,11 @@ func (s *Server) openFetch(r *request, f *fetch, p *fetchedPartition, version in
 	p.end.Epoch, p.leader.node, p.preferred = -1, -1, -1
 	t, err := s.resolveFor(r, auth.Read, []byte(p.want.name), p.want.id, version >= fetchIDsMin)
 	if err == nil {
+		p.topic = t.id
 		p.log, err = s.partition(t, p.want.partition)
 	}
 	if err == nil {
-		p.topic, p.meta = t.id, t.partitions[p.want.partition]
+		p.meta = t.partitions[p.want.partition]
 	}
 	if err != nil {
 		s.failFetch(r, f, p, err)

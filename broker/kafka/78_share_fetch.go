@@ -202,6 +202,7 @@ func (f *shareFetch) run(ctx context.Context) {
 	}
 	r.use.take(quota.ConsumerBytes, float64(f.size))
 	s.counters.fetchBytes.Add(int64(f.size))
+	r.from.fetch.answered.reset()
 }
 
 // round reads each partition once, and gives those that may have more later.
@@ -230,9 +231,11 @@ func (f *shareFetch) round(ctx context.Context) (open []*share.Partition) {
 		case len(given) > 0:
 			f.answer.give(id, given, batches)
 			f.size += len(batches)
+			before := f.records
 			for _, g := range given {
 				f.records += int(g.Last - g.First + 1)
 			}
+			f.answer.r.from.fetch.answered.add(f.answer.s, id.Topic, len(batches), f.records-before)
 		}
 		if err == nil {
 			open = append(open, p)

@@ -17,6 +17,7 @@ import (
 	"tidewater/internal/loglevel"
 	"tidewater/internal/loglimit"
 	"tidewater/internal/record"
+	"tidewater/internal/traffic"
 )
 
 // Defaults of Config.
@@ -91,6 +92,8 @@ type Config struct {
 	// Took gets the time that each request took, from when it was read until its answer was built,
 	// waits included. It may be nil.
 	Took func(api int16, d time.Duration)
+	// Traffic gets the bytes, records and requests of each topic. It may be nil.
+	Traffic *traffic.Topics
 	// ProduceDelay gets the number of records of each batch that is appended to a topic, and returns
 	// how long the producer has to wait, as for a quota. It must not block. nil delays no producer.
 	ProduceDelay func(topic string, records int) time.Duration
@@ -186,6 +189,9 @@ func (c *Config) Validate() error {
 }
 
 func (c Config) withDefaults() Config {
+	if c.Traffic == nil {
+		c.Traffic = &traffic.Topics{}
+	}
 	if len(c.Listeners) == 0 {
 		c.Listeners = []Listener{{Name: "kafka", Addr: "127.0.0.1:9092"}}
 	}

@@ -18,7 +18,8 @@ type counters struct {
 
 	bytesIn, bytesOut              atomic.Int64
 	produceBytes, fetchBytes       atomic.Int64
-	fetchSources                   [logio.SourceCount]atomic.Int64
+	produceRecords, fetchRecords   atomic.Int64
+	fetchSources, fetchReads       [logio.SourceCount]atomic.Int64
 	connections, accepted          atomic.Int64
 	refused, malformed, idleClosed atomic.Int64
 	denied                         atomic.Int64
@@ -42,16 +43,20 @@ type Stats struct {
 	// sent to clients. FetchSources divides the latter by where they were read.
 	ProduceBytes, FetchBytes int64
 	FetchSources             [logio.SourceCount]int64
-	Connections              int64 // now
-	Accepted                 int64
-	Refused                  int64 // over a connection limit, or without a login for too long
-	Malformed                int64 // closed because the bytes were no valid request
-	IdleClosed               int64
-	Denied                   int64 // failed logins, and requests that needed one
-	RequestBytes             int64 // now: bytes of requests in memory
-	MemoryWaits              int64 // reads that waited for request memory
-	AnswerBytes              int64 // now: bytes of answers in memory, and reserved for answers that are being built
-	StalledClosed            int64 // closed because the client had stalled while others waited for memory that it used
+	// FetchReads counts the partitions with records in answers, by the slowest source of the records.
+	FetchReads [logio.SourceCount]int64
+	// ProduceRecords counts the records that the logs accepted, FetchRecords those that were sent.
+	ProduceRecords, FetchRecords int64
+	Connections                  int64 // now
+	Accepted                     int64
+	Refused                      int64 // over a connection limit, or without a login for too long
+	Malformed                    int64 // closed because the bytes were no valid request
+	IdleClosed                   int64
+	Denied                       int64 // failed logins, and requests that needed one
+	RequestBytes                 int64 // now: bytes of requests in memory
+	MemoryWaits                  int64 // reads that waited for request memory
+	AnswerBytes                  int64 // now: bytes of answers in memory, and reserved for answers that are being built
+	StalledClosed                int64 // closed because the client had stalled while others waited for memory that it used
 	// Throttled counts the requests after which a client had to wait, and the connections before which
 	// it had to, by the quota that was used up. ThrottledMs is the total of these waits.
 	Throttled, ThrottledMs [quota.Kinds]int64
@@ -67,13 +72,14 @@ func (s *Server) Stats() Stats {
 		Requests: map[int16]int64{}, Errors: map[int16]int64{},
 		BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
 		ProduceBytes: c.produceBytes.Load(), FetchBytes: c.fetchBytes.Load(),
+		ProduceRecords: c.produceRecords.Load(), FetchRecords: c.fetchRecords.Load(),
 		Connections: c.connections.Load(), Accepted: c.accepted.Load(), Refused: c.refused.Load(),
 		Malformed: c.malformed.Load(), IdleClosed: c.idleClosed.Load(), Denied: c.denied.Load(),
 		RequestBytes: s.limits.large.Used() + s.limits.small.Used() + s.limits.logins.Used(), MemoryWaits: c.memoryWaits.Load(),
 		AnswerBytes: s.limits.fetched.Used() + s.limits.answers.Used(), StalledClosed: c.stalledClosed.Load(),
 	}
 	for i := range c.fetchSources {
-		out.FetchSources[i] = c.fetchSources[i].Load()
+		out.FetchSources[i], out.FetchReads[i] = c.fetchSources[i].Load(), c.fetchReads[i].Load()
 	}
 	for k := range out.Throttled {
 		out.Throttled[k], out.ThrottledMs[k] = c.throttled[k].Load(), c.throttledMs[k].Load()

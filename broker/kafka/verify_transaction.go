@@ -233,6 +233,7 @@ func (s *Server) verifyProduced(r *request, call *produceCall) {
 		call.parts[i].guard = e.Partitions[n].Guard
 		if err := e.Partitions[n].Err; err != nil {
 			call.parts[i].log = nil
+			call.parts[i].flow.Errors.Add(1)
 			call.finish(i, logio.AppendResult{Err: err})
 		}
 	}
