@@ -227,7 +227,7 @@ func (b *Broker) metrics() metrics.Collector {
 		c = append(c, admin.PeerMetrics(b.network.Stats)...)
 	}
 	if b.bucket != nil {
-		c = slices.Concat(c, b.bucket.Metrics(), b.pacer.Metrics(), b.buckets.Metrics(), b.checker.Metrics(), deleteMetrics(b))
+		c = slices.Concat(c, b.bucket.Metrics(), b.pacer.Metrics(), b.buckets.Metrics(), b.checker.Metrics(), deleteMetrics(b), storeMetrics(b))
 	}
 	if b.tables != nil {
 		c = append(c, b.tables.Metrics()...)

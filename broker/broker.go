@@ -51,6 +51,7 @@ import (
 	"tidewater/internal/objstore"
 	"tidewater/internal/pace"
 	"tidewater/internal/record"
+	"tidewater/internal/storemeter"
 	"tidewater/internal/traffic"
 	"tidewater/internal/webguard"
 )
@@ -95,6 +96,8 @@ type Broker struct {
 	bucket       *bucket.Bucket  // nil without a bucket
 	buckets      *moving.Buckets // the store of bucket
 	checker      bucketcheck.Checker
+	meter        *storemeter.Meter  // of the calls to bucket
+	prices       *storemeter.Prices // nil without a price file
 	deletes      *objstore.DeleteGate
 	tables       *tables.Tables // nil without a bucket or on a replica
 	replica      *mirror.Mirror // nil but on a read replica
@@ -164,6 +167,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	b := &Broker{cfg: cfg, certificates: watched, log: levels.Logger(), levels: levels, change: make(chan struct{}, 1),
 		report: replicas.NewLeaderships(), registry: prometheus.NewRegistry(), took: admin.NewDurations(), began: time.Now()}
 	b.lines = loglimit.New(b.log, time.Now)
+	b.meter = storemeter.New()
 	b.handshakes = handshake.NewTurns()
 	b.attempts = auth.NewAttempts(b.lines, time.Now)
 	b.keys = &access.Keys{File: cfg.MetadataKeyFile, Log: b.log}
@@ -490,7 +494,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 	if err := b.serveRegistry(listeners[0]); err != nil {
 		return err
 	}
-	b.registry.MustRegister(b.metrics(), b.took.Requests, b.took.Flushes, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	b.registry.MustRegister(b.metrics(), b.took.Requests, b.took.Flushes, b.meter.Seconds, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }
 

@@ -121,6 +121,8 @@ type Config struct {
 	BucketSecretKey string
 	// BucketKeysFile lists other buckets that a move may lead to, with their keys. It need not exist.
 	BucketKeysFile string
+	// BucketPricesFile has the store's prices, for the metrics that estimate cost; empty omits these.
+	BucketPricesFile string
 	// BucketCheckRequestsPerHour limits the background check of the bucket; 0 disables it.
 	BucketCheckRequestsPerHour int
 	// MetadataKeyFile has the keys that encrypt passwords and other secrets in the bucket's cluster
@@ -290,6 +292,8 @@ func (c *Config) Validate() error {
 	err = mirror.Choice(c.ReplicaTopics).Validate()
 	f.when(err != nil, "replica-topics: %w", err)
 	f.when(len(c.ReplicaTopics) > 0 && !c.Replica, "replica-topics: only a read replica follows topics: remove this setting, or run 'tidewater replica'")
+	_, err = c.prices()
+	f.when(err != nil, "bucket-prices-file: %w", err)
 	f.when(c.DefaultPartitions < 1, "default-partitions: %d: want 1 or more", c.DefaultPartitions)
 	f.when(c.Memory < memoryMin, "memory: %d bytes: want at least %d", c.Memory, memoryMin)
 	f.when(c.BucketCheckRequestsPerHour != 0 && (c.BucketCheckRequestsPerHour < bucketCheckRateMin || c.BucketCheckRequestsPerHour > 1e9),

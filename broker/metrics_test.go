@@ -2,6 +2,10 @@ package broker
 
 import (
 	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -35,5 +39,39 @@ func TestTopicTrafficIsMeasured(t *testing.T) {
 	}
 	if got := n.values("topic_produce_bytes_total"); len(got) != 1 {
 		t.Errorf("after a was deleted: %v, want only b", got)
+	}
+}
+
+// Shows that the calls of uploads and tables reach the metrics with their cost, and that an outage
+// shows as retries.
+func TestStoreCallsAreMeasured(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config()
+	cfg.BucketPricesFile = filepath.Join(t.TempDir(), "prices.yaml")
+	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "bucket-prices-file") {
+		t.Errorf("a missing price file: %v", err)
+	}
+	if err := os.WriteFile(cfg.BucketPricesFile, []byte("currency: USD\nper-gib-month: 1\nper-1000-puts: 5\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n := openNode(t, cfg)
+	n.topic("t", 1, tiered())
+	n.fill("t", 0, 0, 10)
+	until(t, "a segment is counted", n.positive("bucket_transferred_bytes_total", "put_stream"))
+	until(t, "requests have a cost", n.positive("bucket_request_cost_total", "USD put"))
+	until(t, "segments have a cost", n.positive("bucket_segments_monthly_cost", "USD"))
+	w.way.set(func(*http.Request) mishap { return busy })
+	n.fill("t", 0, 10, 11)
+	until(t, "retries are counted", n.positive("bucket_request_retries_total", "put"))
+	w.way.set(nil)
+}
+
+// positive waits for a metric with these label values to be above 0.
+func (n *node) positive(name, labels string) func() error {
+	return func() error {
+		if got := n.values(name); got[labels] <= 0 {
+			return fmt.Errorf("%s is %v", name, got)
+		}
+		return nil
 	}
 }

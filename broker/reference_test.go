@@ -17,13 +17,14 @@ import (
 	"tidewater/broker/replicas"
 	"tidewater/broker/tables"
 	"tidewater/internal/reference"
+	"tidewater/internal/storemeter"
 )
 
 // Shows that the reference page lists every metric.
 func TestReferenceOfMetrics(t *testing.T) {
 	// This broker has everything that has metrics. Nobody reads their values, so nothing has to run.
 	b := &Broker{network: &peer.Network{}, dataDirs: &replicas.Dirs{}, parts: &replicas.Set{}, coordinators: &coordination.Coordinators{}, bucket: &bucket.Bucket{},
-		tables: &tables.Tables{}, replica: &mirror.Mirror{}, took: admin.NewDurations()}
+		tables: &tables.Tables{}, replica: &mirror.Mirror{}, took: admin.NewDurations(), meter: storemeter.New()}
 	described := regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", (?:unit: "", )?constLabels: {}, variableLabels: {([^}]*)}`)
 	type row struct{ name, kind, labels, help string }
 	var rows []row
@@ -41,7 +42,7 @@ func TestReferenceOfMetrics(t *testing.T) {
 	for _, f := range b.metrics() {
 		add(map[prometheus.ValueType]string{prometheus.CounterValue: "counter", prometheus.GaugeValue: "gauge"}[f.Kind], f.Desc)
 	}
-	for _, h := range []*prometheus.HistogramVec{b.took.Requests, b.took.Flushes} {
+	for _, h := range []*prometheus.HistogramVec{b.took.Requests, b.took.Flushes, b.meter.Seconds} {
 		descs := make(chan *prometheus.Desc, 1)
 		h.Describe(descs)
 		add("histogram", <-descs)

@@ -44,7 +44,10 @@ func (b *Broker) beginRehearsal() {
 
 // bucketStore is the bucket as this broker may use it.
 func (b *Broker) bucketStore() (_ objstore.Store, err error) {
-	if b.buckets, err = OpenBuckets(b.cfg, b.log); err != nil {
+	if b.prices, err = b.cfg.prices(); err != nil {
+		return nil, err
+	}
+	if b.buckets, err = OpenBuckets(metered(b), b.log); err != nil {
 		return nil, err
 	}
 	store := b.cfg.storeOf(b.buckets)

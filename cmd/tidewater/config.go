@@ -71,6 +71,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringVar(&c.BucketAccessKey, "bucket-access-key", c.BucketAccessKey, "access key of the bucket; on Azure, the name of the storage account")
 	f.StringVar(&c.BucketSecretKey, "bucket-secret-key", c.BucketSecretKey, "secret key of the bucket; on Azure, an account key or a SAS token")
 	f.StringVar(&c.BucketKeysFile, "bucket-keys-file", c.BucketKeysFile, "YAML file that lists the buckets to which 'tidewater bucket move' may lead, with their keys; read when a move names one, and need not exist before")
+	f.StringVar(&c.BucketPricesFile, "bucket-prices-file", c.BucketPricesFile, "YAML file with the store's prices, as for 'tidewater bucket inventory --prices'; adds cost estimates to the metrics; read at the start")
 	f.IntVar(&c.BucketCheckRequestsPerHour, "bucket-check-requests-per-hour", c.BucketCheckRequestsPerHour, "maximum request rate of the background check for missing and damaged objects, which one broker runs; 0 disables the check")
 	f.StringVar(&c.MetadataKeyFile, "metadata-key-file", c.MetadataKeyFile, "file with the keys that encrypt users' passwords in the bucket, the same on all brokers, restores and read replicas; the first line encrypts, all lines decrypt; reread when it changes; without it the bucket has no passwords")
 	f.StringVar(&c.CatalogAccessKey, "catalog-access-key", c.CatalogAccessKey, "access key that the catalog passes to query engines; not on a cluster with logins or ACLs, see catalog-share-bucket-key")

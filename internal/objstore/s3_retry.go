@@ -37,6 +37,9 @@ func (s *retrier) retry(ctx context.Context, verb, key string, size int, once fu
 			err = fmt.Errorf("%w: %w", ErrUnavailable, context.Cause(ctx))
 			break
 		}
+		if n > 0 {
+			noteRetry(ctx)
+		}
 		err = func() error {
 			attempt, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()

@@ -502,7 +502,8 @@ func TestInventoryOfAMillionObjectsNeedsLittleMemory(t *testing.T) {
 
 // A file with a typing error must not make storage look free.
 func TestWrongPricesAreRefused(t *testing.T) {
-	for _, text := range []string{"", "currency: USD", "per-gb-month: 1", "per-gib-month: -1", "per-gib-month: .nan", "per-gib-month: 1\nobject-bytes-min: -1"} {
+	for _, text := range []string{"", "currency: USD", "per-gb-month: 1", "per-gib-month: -1", "per-gib-month: .nan", "per-gib-month: 1\nobject-bytes-min: -1",
+		"per-gib-month: 1\nper-1000-puts: -1", "per-gib-month: 1\ncurrency: !!binary /w=="} {
 		if p, err := audit.ReadPrices(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "per-gib-month: 0.023") {
 			t.Errorf("%q is read as %+v, %v", text, p, err)
 		}
