@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -9,6 +10,9 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/internal/record"
 )
 
 // Shows that each topic has its own counters, that a refused batch counts only as an error, and
@@ -74,4 +78,36 @@ func (n *node) positive(name, labels string) func() error {
 		}
 		return nil
 	}
+}
+
+// Shows that a read from the bucket is a miss and the same read again a hit, and that an open
+// transaction shows as unstable records.
+func TestCacheHitsAndUnstableRecordsAreMeasured(t *testing.T) {
+	w := newWorld(t)
+	n := openNode(t, w.config())
+	id := record.PartitionID{Topic: n.topic("t", 1, coldOnly())}
+	n.fill("t", 0, 0, 10)
+	read := func(counter string) func() error {
+		return func() error { return errors.Join(n.holds("t", 0, 10), n.positive(counter, "bucket")()) }
+	}
+	until(t, "the records leave the disk", func() error {
+		if h, err := n.parts.Get(id); err == nil {
+			if o, _ := h.Marks(); o.LocalLogStart == 10 {
+				return nil
+			}
+		}
+		return errors.New("not yet")
+	})
+	until(t, "a read misses", read("cache_misses_total"))
+	until(t, "a read hits", read("cache_hits_total"))
+
+	client, _ := openClient(t, n.KafkaAddr(), kgo.TransactionalID("open"))
+	if err := errors.Join(client.BeginTransaction(), client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr()); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the record is unstable", n.measures("tidewater_unstable_records 1"))
+	if err := client.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the record is stable", n.measures("tidewater_unstable_records 0"))
 }

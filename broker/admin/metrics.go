@@ -31,6 +31,14 @@ func KafkaMetrics(k func() kafka.Stats) metrics.Collector {
 			}
 			return out
 		}),
+		metrics.Counters("cache_hits_total", "Reads of a partition by consumers that a cache served. log: recent records in memory. bucket: chunks of the bucket in memory or on disk, also those that were read ahead.", "cache",
+			func() []metrics.Sample { return byCache(k(), logio.FromMemory, logio.FromCache) }),
+		metrics.Counters("cache_misses_total", "Reads of a partition by consumers that needed a segment on disk (log) or a request to the store (bucket).", "cache",
+			func() []metrics.Sample { return byCache(k(), logio.FromDisk, logio.FromBucket) }),
+		metrics.Gauge("kafka_pending_requests", "Requests that were read and not answered yet, including Fetch requests that wait for records.", func() float64 { return float64(k().PendingRequests) }),
+		metrics.Gauge("kafka_request_bytes", "Bytes of requests in memory.", func() float64 { return float64(k().RequestBytes) }),
+		metrics.Gauge("kafka_fetch_sessions", "Fetch sessions in the cache.", func() float64 { return float64(k().FetchSessions) }),
+		metrics.Counter("kafka_fetch_session_evictions_total", "Fetch sessions that were removed to make room for others.", func() float64 { return float64(k().FetchSessionEvictions) }),
 		metrics.Gauge("kafka_connections", "Open client connections.", func() float64 { return float64(k().Connections) }),
 		metrics.Counter("kafka_denied_total", "Failed logins, and connections closed because the client did not log in.", func() float64 { return float64(k().Denied) }),
 		metrics.Counter("kafka_stuck_total", "Connections closed because the client kept the broker waiting while others waited for the memory that it used.", func() float64 { return float64(k().StalledClosed) }),
@@ -41,6 +49,11 @@ func KafkaMetrics(k func() kafka.Stats) metrics.Collector {
 		metrics.Counters("kafka_throttled_total", "Requests after which a client had to wait, and connections that came too soon, by the quota that was used up.", "quota", func() []metrics.Sample { return byQuota(k().Throttled, 1) }),
 		metrics.Counters("kafka_throttled_seconds_total", "How long clients had to wait, by the quota that was used up.", "quota", func() []metrics.Sample { return byQuota(k().ThrottledMs, 1000) }),
 	}
+}
+
+// byCache labels the reads from two sources with the cache in front of them.
+func byCache(s kafka.Stats, log, bucket logio.Source) []metrics.Sample {
+	return []metrics.Sample{metrics.Of(float64(s.FetchReads[log]), "log"), metrics.Of(float64(s.FetchReads[bucket]), "bucket")}
 }
 
 func byQuota(counts [quota.Kinds]int64, unit float64) (out []metrics.Sample) {
@@ -119,6 +132,7 @@ func PeerMetrics(stats func() peer.Stats) metrics.Collector {
 		metrics.Counter("peer_rejected_connections_total", "Connections to rpc-addr that were refused, for example because they did not authenticate as a broker's.", func() float64 { return float64(stats().Refused) }),
 		metrics.Gauges("peer_up", "1 while the broker answers.", []string{"peer"}, peers(func(p *peer.PeerStats) float64 { return metrics.Flag(p.Up) })),
 		metrics.Gauges("peer_round_trip_seconds", "Smoothed round-trip time of heartbeats to the broker.", []string{"peer"}, peers(func(p *peer.PeerStats) float64 { return p.RoundTrip.Seconds() })),
+		metrics.Gauges("peer_queued_bytes", "Bytes of Raft messages and calls that wait to be sent to the broker.", []string{"peer"}, peers(func(p *peer.PeerStats) float64 { return float64(p.QueuedBytes) })),
 		metrics.Counters("peer_sent_bytes_total", "Bytes sent to the broker.", "peer", links(func(l *peer.LinkStats) int64 { return l.BytesSent })),
 		metrics.Counters("peer_received_bytes_total", "Bytes received from the broker.", "peer", links(func(l *peer.LinkStats) int64 { return l.BytesReceived })),
 		metrics.Counters("peer_dropped_total", "Raft messages dropped because the queue was full or the broker was not connected; Raft sends them again.", "peer", links(func(l *peer.LinkStats) int64 { return l.MessagesDropped })),

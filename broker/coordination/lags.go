@@ -51,8 +51,13 @@ type groupTopic struct{ group, topic string }
 // LagsEvery.
 func (c *Coordinators) UpdateLags(ctx context.Context) { c.lags.step(ctx, c) }
 
-// Metrics say how far the groups coordinated here are behind.
-func (c *Coordinators) Metrics() metrics.Collector { return c.lags.metrics() }
+// Metrics say how far the groups coordinated here are behind, and what the coordinators wait for.
+func (c *Coordinators) Metrics() metrics.Collector {
+	return append(c.lags.metrics(), metrics.Gauges("coordinator_pending_writes", "Writes of the group or the transaction coordinator that wait for their commit.", []string{"coordinator"},
+		func() []metrics.Sample {
+			return []metrics.Sample{metrics.Of(float64(c.Groups.PendingWrites()), "group"), metrics.Of(float64(c.Transactions.PendingWrites()), "transaction")}
+		}))
+}
 
 // step compares the committed offsets with the ends of the logs.
 func (l *lags) step(ctx context.Context, c *Coordinators) {

@@ -202,6 +202,7 @@ func (c *conn) readLoop(ctx context.Context) {
 		}
 		last := x.last
 		c.inFlight.Add(1)
+		c.s.counters.pending.Add(1)
 		select {
 		case c.queue <- x:
 		case <-ctx.Done():
@@ -229,6 +230,7 @@ func (c *conn) next(ctx context.Context) (*exchange, error) {
 	}
 	if err := c.identify(); err != nil {
 		c.inFlight.Add(1)
+		c.s.counters.pending.Add(1)
 		x.release(c)
 		return nil, err
 	}

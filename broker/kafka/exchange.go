@@ -207,6 +207,7 @@ func (x *exchange) release(c *conn) {
 		c.s.counters.errors[x.key].Add(1)
 	}
 	c.inFlight.Add(-1)
+	c.s.counters.pending.Add(-1)
 	x.held.release()
 	x.decoded.release()
 }

@@ -62,8 +62,8 @@ func openOver(t testing.TB, c *fakeCluster, change func(*Config)) *world {
 		if ctx.Err() != nil {
 			t.Error("connections did not end by themselves")
 		}
-		if st := s.Stats(); st.Connections != 0 || st.RequestBytes != 0 || st.AnswerBytes != 0 {
-			t.Errorf("left behind: %d connections, %d request bytes, %d answer bytes", st.Connections, st.RequestBytes, st.AnswerBytes)
+		if st := s.Stats(); st.Connections != 0 || st.RequestBytes != 0 || st.AnswerBytes != 0 || st.PendingRequests != 0 {
+			t.Errorf("left behind: %d connections, %d request bytes, %d answer bytes, %d requests", st.Connections, st.RequestBytes, st.AnswerBytes, st.PendingRequests)
 		}
 	})
 	return w

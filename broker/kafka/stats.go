@@ -22,7 +22,7 @@ type counters struct {
 	fetchSources, fetchReads       [logio.SourceCount]atomic.Int64
 	connections, accepted          atomic.Int64
 	refused, malformed, idleClosed atomic.Int64
-	denied                         atomic.Int64
+	denied, pending                atomic.Int64
 	memoryWaits, stalledClosed     atomic.Int64
 	throttled, throttledMs         [quota.Kinds]atomic.Int64
 }
@@ -54,6 +54,7 @@ type Stats struct {
 	IdleClosed                   int64
 	Denied                       int64 // failed logins, and requests that needed one
 	RequestBytes                 int64 // now: bytes of requests in memory
+	PendingRequests              int64 // now: read and not yet answered
 	MemoryWaits                  int64 // reads that waited for request memory
 	AnswerBytes                  int64 // now: bytes of answers in memory, and reserved for answers that are being built
 	StalledClosed                int64 // closed because the client had stalled while others waited for memory that it used
@@ -88,6 +89,7 @@ func (s *Server) Stats() Stats {
 		out.Requests[key] = c.requests[key].Load()
 		out.Errors[key] = c.errors[key].Load()
 	}
+	out.PendingRequests = c.pending.Load()
 	out.FetchSessions, out.FetchSessionPartitions, out.FetchSessionEvictions = s.sessions.stats()
 	return out
 }

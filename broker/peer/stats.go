@@ -68,6 +68,8 @@ type PeerStats struct {
 	Up        bool
 	RoundTrip time.Duration // smoothed, 0 before the first
 	Links     []LinkStats   // those that were used
+	// QueuedBytes wait now in the connections that this broker dialed, or are being written.
+	QueuedBytes int
 }
 
 // Stats are counters since Open, except those marked with "now".
@@ -113,11 +115,26 @@ func (n *Network) Stats() Stats {
 			ps.Known = true
 			_, ps.Up = p.isUp()
 			ps.RoundTrip = time.Duration(p.rtt.Load())
+			ps.QueuedBytes = p.queuedBytes()
 		}
 		s.Peers = append(s.Peers, *ps)
 	}
 	slices.SortFunc(s.Peers, func(a, b PeerStats) int { return cmp.Compare(a.Node, b.Node) })
 	return s
+}
+
+func (p *peer) queuedBytes() (n int) {
+	for _, l := range p.links {
+		if l == nil {
+			continue
+		}
+		if c := l.conn.Load(); c != nil {
+			c.out.mu.Lock()
+			n += c.out.bytes
+			c.out.mu.Unlock()
+		}
+	}
+	return n
 }
 
 // blame logs why a connection was refused, at a limited rate. Each reason has a limit of its own.

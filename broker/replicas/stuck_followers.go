@@ -41,6 +41,7 @@ type standing struct {
 	match   record.Index
 	since   time.Time
 	copying bool
+	lacking record.Index // committed entries, at the last look
 }
 
 // look compares the members of a group that is led here with what they had at the last look.
@@ -55,7 +56,10 @@ func (f *followers) look(id record.PartitionID, members []multiraft.Member, comm
 		case !m.Active || m.Match >= committed: // one whose broker is down is under-replicated, not stuck
 			delete(f.behind, key)
 		case !known || before.match != m.Match || before.copying != m.Copying:
-			f.behind[key] = standing{m.Match, now, m.Copying}
+			f.behind[key] = standing{m.Match, now, m.Copying, committed - m.Match}
+		default:
+			before.lacking = committed - m.Match
+			f.behind[key] = before
 		}
 	}
 }

@@ -180,7 +180,12 @@ func (b *backpressure) each(fn func(topic string, p *topicLimit)) {
 
 // Watch compares tables with their logs, and decides which producers to slow down. It has one
 // caller.
-func (t *Tables) Watch() { t.backpressure.observe(time.Now(), t.progress()) }
+func (t *Tables) Watch() {
+	t.backpressure.observe(time.Now(), t.progress())
+	t.ages.observe(time.Now(), func(fn func(string, []ledPartition)) {
+		t.eachLed(func(topic string, _ *topicconfig.Iceberg, led []ledPartition) { fn(topic, led) })
+	})
+}
 
 // ProduceDelay counts records that were produced to a topic. It returns how long the producer has
 // to wait before its next request, which is 0 unless the topic's table is too far behind.

@@ -17,6 +17,7 @@ import (
 func (t *Tables) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauges("table_lag_records", "Committed offsets, in the partitions that this broker leads, that are not in the topic's table yet.", []string{"topic"}, t.lag),
+		metrics.Gauges("table_lag_seconds", "Time for which a topic's table has lacked its oldest missing record, since this broker leads its partition. Checked every five seconds.", []string{"topic"}, t.ages.read),
 		metrics.Counters("table_producer_delay_seconds_total", "How long producers had to wait because the topic's table was further behind than tidewater.iceberg.max.lag.ms.", "topic", t.delays),
 		metrics.Counters("table_dead_letters_total", "Records of a topic that did not fit its table and became dead letters, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.DeadLetters }) }),

@@ -111,6 +111,7 @@ type Tables struct {
 	metadata *fair.Limit
 
 	backpressure backpressure
+	ages         ages
 	// purgeRefused is when the bucket refused to delete the files of a dropped table, in Unix seconds.
 	purgeRefused atomic.Int64
 
