@@ -67,6 +67,9 @@ e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg an
 console-test: build ## every page of the console in Chromium, light, dark and at phone width; needs Node.js (SCREENSHOTS=docs/console)
 	./e2e/console/run
 
+monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
+	./e2e/monitoring
+
 stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
 	./e2e/stores
 
@@ -122,4 +125,4 @@ helm-test: build ## the Helm chart: render, decode strictly, and restart its thr
 clean: ## what make made
 	rm -rf bin data dist
 
-.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e console-test stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean
+.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e console-test monitoring stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean

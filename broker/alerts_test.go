@@ -3,16 +3,14 @@ package broker
 import (
 	"fmt"
 	"maps"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 )
 
-// alert is a rule of docs/operations/monitoring.md, in the part of PromQL that it uses.
+// alert is a rule of deploy/prometheus/alerts.yml, in the part of PromQL that it uses.
 type alert struct {
 	metric  string
 	summed  bool // else it is the highest that counts
@@ -20,24 +18,21 @@ type alert struct {
 	bound   float64
 }
 
+// otherAlerts are the rules that this test cannot evaluate: they use more of PromQL, or metrics
+// that its cluster does not have. 'make monitoring' evaluates them.
+var otherAlerts = []string{"TidewaterBrokerDown", "TidewaterBucketRequestsFailing", "TidewaterBucketDamaged", "TidewaterBucketCheckOverdue", "TidewaterReplicaLag"}
+
 func documentedAlerts(t *testing.T) []alert {
 	t.Helper()
-	page, err := os.ReadFile("../docs/operations/monitoring.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, part, _ := strings.Cut(string(page), "\n## Alerts\n")
-	part, _, _ = strings.Cut(part, "\n## ")
-	form := regexp.MustCompile(`^(max|sum)(?: by \([a-z, ]+\) )?\(tidewater_([a-z_]+)\) (>|!=) ([0-9]+)$`)
+	form := regexp.MustCompile(`^(max|sum) by \([a-z, ]+\) \(tidewater_([a-z_]+)\) (>|!=) ([0-9]+)$`)
 	var out []alert
-	for line := range strings.Lines(part) {
-		if !strings.HasPrefix(line, "| `") {
+	for _, rule := range alertRules(t, "alerts.yml") {
+		if slices.Contains(otherAlerts, rule.Alert) {
 			continue
 		}
-		rule := strings.Split(line, "`")[1]
-		m := form.FindStringSubmatch(rule)
+		m := form.FindStringSubmatch(rule.Expr)
 		if m == nil {
-			t.Fatalf("rule %q is not understood", rule)
+			t.Fatalf("rule %q is not understood", rule.Expr)
 		}
 		bound, err := strconv.ParseFloat(m[4], 64)
 		if err != nil {
@@ -77,7 +72,7 @@ func firing(alerts []alert, brokers ...*node) (firing, lacking []string) {
 	return firing, lacking
 }
 
-// Shows that the alerts of docs/operations/monitoring.md are about metrics that there are, that
+// Shows that the alerts of deploy/prometheus/alerts.yml are about metrics that there are, that
 // none fires in a healthy cluster, and that those for full disks and lost brokers fire when they
 // should. Other tests show the metrics of the bucket, tables and groups in their states.
 func TestDocumentedAlertsFire(t *testing.T) {
