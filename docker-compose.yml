@@ -7,6 +7,7 @@
 # Kafka on 127.0.0.1:9092, 9093 and 9094, console and metrics on 9644, 9645 and 9646. Broker 1 serves the schema registry
 # on 8081 and the catalog on 8181 (every broker could), which tells engines to read from 9000, the store. That one is for
 # development: one directory, fixed keys.
+# Profiles add Prometheus, Grafana, Trino and Spark: see their services below.
 # `make docker-test` brings all up beside nothing else, uses it, restarts it, and takes it away again.
 
 x-broker: &broker
@@ -78,7 +79,56 @@ services:
     ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644"]
     volumes: [broker-3:/data]
 
+  # docker compose --profile prometheus up -d      http://127.0.0.1:9090/alerts
+  prometheus:
+    profiles: [prometheus, grafana]
+    image: prom/prometheus:v3.5.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./deploy/prometheus/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./deploy/prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
+      - prometheus:/prometheus
+
+  # docker compose --profile grafana up -d         http://127.0.0.1:3000, to view without a login
+  grafana:
+    profiles: [grafana]
+    image: grafana/grafana:12.1.0
+    restart: unless-stopped
+    depends_on: [prometheus]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_AUTH_BASIC_ENABLED: "false" # else admin:admin would work
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/tidewater.json
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - ./deploy/grafana/datasources.yml:/etc/grafana/provisioning/datasources/tidewater.yml:ro
+      - ./deploy/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/tidewater.yml:ro
+      - ./deploy/grafana/tidewater.json:/etc/grafana/dashboards/tidewater.json:ro
+
+  # docker compose --profile trino up -d && docker compose exec trino trino
+  trino:
+    profiles: [trino]
+    image: trinodb/trino:476
+    depends_on: [broker-1]
+    ports: ["127.0.0.1:8080:8080"]
+    volumes: ["./deploy/trino/tidewater.properties:/etc/trino/catalog/tidewater.properties:ro"]
+
+  # docker compose run --rm spark
+  spark:
+    profiles: [spark]
+    image: apache/spark:4.0.1
+    depends_on: [broker-1, broker-2, broker-3]
+    # The catalog sends engines to 127.0.0.1:9000. In the store's network, that is the store.
+    network_mode: service:store
+    entrypoint: [/opt/spark/bin/spark-sql]
+    stdin_open: true
+    tty: true
+    volumes: ["./deploy/spark/spark-defaults.conf:/opt/spark/conf/spark-defaults.conf:ro"]
+
 volumes:
+  prometheus:
   store:
   broker-1:
   broker-2:

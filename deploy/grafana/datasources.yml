@@ -1,0 +1,9 @@
+# The Prometheus of docker-compose.yml, as Grafana's data source.
+apiVersion: 1
+datasources:
+  - name: Prometheus
+    type: prometheus
+    access: proxy
+    url: http://prometheus:9090
+    isDefault: true
+    jsonData: {timeInterval: 15s} # Prometheus's scrape_interval
