@@ -8,8 +8,8 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 STATICCHECK_VERSION := v0.8.2
 # Packages whose goroutines and locks are worth the race detector's price; the
 # simulation has one goroutine.
-# The clients of the clouds would make it compile their libraries a second time.
-RACE = $(filter-out %/objstore/gcs %/objstore/azure,$(shell $(GO) list ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...))
+# The clients of the clouds and the exporter of traces would make it compile their libraries a second time.
+RACE = $(filter-out %/objstore/gcs %/objstore/azure %/tracing/otlp,$(shell $(GO) list ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...))
 
 help: ## this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18

@@ -481,7 +481,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 		Followed:         followedTopics(b),
 		AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics },
 		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic, LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
-		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request, Traffic: &b.traffic,
+		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request, Traffic: &b.traffic, Tracer: b.cfg.Tracer,
 		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay, DiskDelay: b.dataDirs.ProduceDelay, TieredSizes: tieredSizes,
 		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(), ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 	})

@@ -84,7 +84,7 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 	if b.network != nil {
 		cfg.Network = b.network
 	}
-	cfg.Pacer = &b.pacer
+	cfg.Pacer, cfg.Tracer = &b.pacer, b.cfg.Tracer
 	if cfg.Stop, cfg.SaveStop, err = promoteStop(b.cfg.DataDir, b.identity); err != nil {
 		return cfg, err
 	}

@@ -19,6 +19,7 @@ import (
 	"tidewater/internal/bundle"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tracing"
 )
 
 // Config has the settings of a broker. Each field is a key of tidewater.yaml, a flag and an
@@ -195,6 +196,9 @@ type Config struct {
 	Build string
 	// Bundle has the recent log and the settings for debug bundles; nil serves neither.
 	Bundle *bundle.Source
+	// Tracer records spans; nil records none. It has no key: the command makes it from the OTEL_
+	// variables.
+	Tracer *tracing.Tracer
 
 	// join is set if this broker belonged to a read replica of which another broker was promoted.
 	// watchesJoin is set by openOrJoin.

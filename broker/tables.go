@@ -27,7 +27,7 @@ func (b *Broker) openTables(context.Context) error {
 	}
 	door := doors[0] // kafka-addr, whose security the catalog has
 	cfg := tables.Config{
-		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace, Pacer: &b.pacer,
+		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace, Pacer: &b.pacer, Tracer: b.cfg.Tracer,
 		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await, Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
 		View: b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings, Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
 		Replica: func(id record.PartitionID) (tables.Replica, bool) {

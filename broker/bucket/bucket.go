@@ -18,6 +18,7 @@ import (
 	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/internal/tracing"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/remote"
@@ -32,6 +33,8 @@ type Config struct {
 	// Pinned returns Store without its following of a bucket move. Probes need that: a move does not
 	// copy their objects.
 	Pinned func() objstore.Store
+	// Tracer records the uploads; nil records none.
+	Tracer *tracing.Tracer
 	Layout manifest.Layout
 	Node   int32
 	// Boot counts the starts of the data directory. Each start has a tail series of its own.
@@ -252,7 +255,10 @@ func (b *Bucket) UploadTail(ctx context.Context, pause time.Duration) error {
 		return ctx.Err()
 	}
 	defer func() { <-b.turn }()
-	return tails.RunAfter(ctx, pause)
+	ctx, work := b.cfg.Tracer.Begin(ctx, "upload tail")
+	err := tails.RunAfter(ctx, pause)
+	work.End(err)
+	return err
 }
 
 // sinceWritten returns how long ago this broker's newest tail object was stored.

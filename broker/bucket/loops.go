@@ -132,7 +132,9 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			return b.UploadTail(ctx, b.cfg.TailEvery)
 		})),
 		b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
+			ctx, work := b.cfg.Tracer.Begin(ctx, "upload segments")
 			err := b.archives.RunWith(ctx, archiveWorkers)
+			work.End(err)
 			b.passFailed.Store(err != nil)
 			b.passes.Add(1)
 			return err

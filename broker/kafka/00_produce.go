@@ -79,19 +79,20 @@ type producedTopic struct {
 }
 
 type producedPartition struct {
-	partition  int32
-	records    []byte
-	log        Partition // nil if the partition was refused, or its log has the records
-	topic      string    // its name
-	topicID    record.TopicID
-	flow       *traffic.Flow // the topic's counters; nil if it was not found
-	guard      logio.Guard   // of a transactional batch
-	repeated   bool          // the request had it before
-	answered   bool
-	err        error
-	base       record.Offset
-	appendTime int64
-	logStart   record.Offset
+	partition    int32
+	records      []byte
+	log          Partition // nil if the partition was refused, or its log has the records
+	topic        string    // its name
+	topicID      record.TopicID
+	flow         *traffic.Flow // the topic's counters; nil if it was not found
+	bytes, count int32         // of the records that were passed to the log
+	guard        logio.Guard   // of a transactional batch
+	repeated     bool          // the request had it before
+	answered     bool
+	err          error
+	base         record.Offset
+	appendTime   int64
+	logStart     record.Offset
 }
 
 // beginProduce appends the batches of a request.
@@ -171,6 +172,7 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 		call.delay = max(call.delay, s.cfg.DiskDelay(record.PartitionID{Topic: p.topicID, Partition: p.partition}, len(p.records)))
 	}
 	flow, bytes, records := p.flow, int32(len(p.records)), record.Batch(p.records).RecordCount()
+	p.bytes, p.count = bytes, records
 	log.Append(logio.AppendRequest{
 		Batch:  record.Batch(p.records),
 		Acks:   call.acks,
@@ -280,6 +282,9 @@ func (p *produceCall) wait(ctx context.Context) {
 // finishProduce answers a Produce when it is its turn.
 func (c *conn) finishProduce(ctx context.Context, x *exchange) answer {
 	x.produce.wait(ctx)
+	if c.s.cfg.Tracer != nil {
+		traceProduce(c.s, x)
+	}
 	if x.produce.acks != logio.AcksNone {
 		c.out = c.s.appendProduceAnswer(ctx, c.out, &x.request, x.produce)
 		return answer{}

@@ -144,6 +144,9 @@ func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 		x.use.countFetch(len(f.head) + f.size)
 	}
 	f.count(c.s)
+	if c.s.cfg.Tracer != nil {
+		traceFetch(c.s, x, f, err)
+	}
 	return answer{parts: parts}
 }
 

@@ -17,6 +17,7 @@ import (
 	"tidewater/internal/loglevel"
 	"tidewater/internal/loglimit"
 	"tidewater/internal/record"
+	"tidewater/internal/tracing"
 	"tidewater/internal/traffic"
 )
 
@@ -94,6 +95,8 @@ type Config struct {
 	Took func(api int16, d time.Duration)
 	// Traffic gets the bytes, records and requests of each topic. It may be nil.
 	Traffic *traffic.Topics
+	// Tracer records a span for each Produce and Fetch. nil records none.
+	Tracer *tracing.Tracer
 	// ProduceDelay gets the number of records of each batch that is appended to a topic, and returns
 	// how long the producer has to wait, as for a quota. It must not block. nil delays no producer.
 	ProduceDelay func(topic string, records int) time.Duration

@@ -24,6 +24,7 @@ import (
 	"tidewater/internal/pace"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/internal/tracing"
 	"tidewater/tiering/manifest"
 )
 
@@ -53,6 +54,8 @@ type Config struct {
 	DeleteGrace time.Duration
 	// Pacer makes rounds and merges yield to requests.
 	Pacer *pace.Pacer
+	// Tracer records the rounds; nil records none.
+	Tracer *tracing.Tracer
 
 	// Place returns the bucket in use. AwaitMove waits while a move pauses it, and reports whether a
 	// move was under way.
@@ -219,7 +222,7 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 	}
 	run, cancel := context.WithCancel(t.cfg.Running)
 	started.cancel = cancel
-	started.loop = commit.NewLoop(c, commit.LoopConfig{TargetLag: s.Iceberg.TargetLag, Merging: t.merging, Log: t.cfg.Log,
+	started.loop = commit.NewLoop(c, commit.LoopConfig{TargetLag: s.Iceberg.TargetLag, Merging: t.merging, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
 		Upload: func(ctx context.Context) error { return t.upload(ctx, topic.ID) }})
 	started.done.Go(func() { started.loop.Run(run) })
 	started.done.Go(func() { started.loop.RunMerges(run) })

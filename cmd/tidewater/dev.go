@@ -110,6 +110,8 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 		log.Info("failed to set timer slack; the process may use more CPU time", "error", err)
 	}
 	notify(log, "STATUS=starting; the log says what the broker waits for")
+	stopTraces := startTraces(&cfg, log)
+	defer stopTraces()
 	b, err := broker.Open(c.Context(), cfg, log)
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
 	"tidewater/internal/logio"
+	"tidewater/internal/tracing"
 )
 
 // Bounds of a Loop.
@@ -55,6 +56,8 @@ type LoopConfig struct {
 	// and CPU. Nil: the table's files are not merged.
 	Merging *semaphore.Weighted
 	Log     *slog.Logger
+	// Tracer records the rounds that write or fail. Nil records none.
+	Tracer *tracing.Tracer
 }
 
 // Loop runs a Committer's rounds. Run and RunMerges are its two goroutines, started and waited
@@ -188,10 +191,12 @@ func (l *Loop) guarded(fn func() error) error {
 }
 
 func (l *Loop) round(ctx context.Context) (round Round, err error) {
+	ctx, work := l.cfg.Tracer.Begin(ctx, "table commit")
 	err = l.guarded(func() error {
 		round, err = l.c.RunOnce(ctx)
 		return err
 	})
+	endTrace(work, l.c.cfg.Ident, round, err)
 	l.mu.Lock()
 	again := err != nil && l.err != nil && (err.Error() == l.err.Error() ||
 		errors.Is(err, logio.ErrNotAvailable) && errors.Is(l.err, logio.ErrNotAvailable)) // the text has offsets

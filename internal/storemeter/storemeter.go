@@ -1,5 +1,5 @@
 // Package storemeter measures the calls to an object store: requests, bytes, errors, latency and an
-// estimate of their cost, by operation.
+// estimate of their cost, by operation. It also adds each call to the trace of its context.
 //
 // A broker wraps each client of a bucket with one Meter, below everything that paces or withholds
 // calls. The wrapper changes no call and no result. There are no goroutines, and nothing survives a
@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/tracing"
 )
 
 // operation is a kind of call, as stores bill them. A streamed upload is a kind of its own: its
@@ -74,27 +75,30 @@ func (m *Meter) Around(s objstore.Store) objstore.Store { return store{s, m} }
 type call struct {
 	meter *Meter
 	op    operation
+	key   string
 	began time.Time
 	// requests is how many requests the call takes if it succeeds at once.
 	requests int
 }
 
-func (m *Meter) begin(ctx context.Context, op operation) (context.Context, call) {
+func (m *Meter) begin(ctx context.Context, op operation, key string) (context.Context, call) {
 	m.of[op].requests.Add(1)
-	return objstore.CountRetries(ctx, &m.of[op].retries), call{meter: m, op: op, began: time.Now(), requests: 1}
+	return objstore.CountRetries(ctx, &m.of[op].retries), call{meter: m, op: op, key: key, began: time.Now(), requests: 1}
 }
 
 // end counts the result of a call that was to transfer this many bytes.
 func (c call) end(ctx context.Context, bytes int64, err error) {
 	counts := &c.meter.of[c.op]
 	took := time.Since(c.began)
+	if work := tracing.WorkOf(ctx); work != nil {
+		work.Add(c.step(bytes, err))
+	}
 	switch {
 	case err == nil:
 		counts.requests.Add(int64(c.requests - 1))
 		counts.bytes.Add(bytes)
 		took /= time.Duration(c.requests)
-	case errors.Is(err, objstore.ErrNotFound), errors.Is(err, objstore.ErrExists):
-		// These are answers that callers expect.
+	case expected(err):
 	case errors.Is(ctx.Err(), context.Canceled):
 		return // the caller has left, which says nothing about the store
 	case errors.Is(err, objstore.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
@@ -107,6 +111,22 @@ func (c call) end(ctx context.Context, bytes int64, err error) {
 	c.meter.Seconds.WithLabelValues(operationNames[c.op]).Observe(took.Seconds())
 }
 
+// expected reports whether an error is an answer that callers expect, and no failure.
+func expected(err error) bool {
+	return errors.Is(err, objstore.ErrNotFound) || errors.Is(err, objstore.ErrExists)
+}
+
+// step describes the call for a trace.
+func (c call) step(bytes int64, err error) tracing.Step {
+	if expected(err) {
+		err = nil
+	}
+	return tracing.Step{
+		Name: "bucket " + operationNames[c.op], Key: c.key, Began: c.began, Ended: time.Now(),
+		Bytes: bytes, Write: c.op == opPut || c.op == opPutStream, Err: err,
+	}
+}
+
 // store does not embed the Store, so that a new method of the interface cannot go uncounted.
 type store struct {
 	below objstore.Store
@@ -115,7 +135,7 @@ type store struct {
 
 // Put implements objstore.Store.
 func (s store) Put(ctx context.Context, key string, body []byte) error {
-	ctx, c := s.meter.begin(ctx, opPut)
+	ctx, c := s.meter.begin(ctx, opPut, key)
 	err := s.below.Put(ctx, key, body)
 	c.end(ctx, int64(len(body)), err)
 	return err
@@ -123,7 +143,7 @@ func (s store) Put(ctx context.Context, key string, body []byte) error {
 
 // PutIfAbsent implements objstore.Store.
 func (s store) PutIfAbsent(ctx context.Context, key string, body []byte) error {
-	ctx, c := s.meter.begin(ctx, opPut)
+	ctx, c := s.meter.begin(ctx, opPut, key)
 	err := s.below.PutIfAbsent(ctx, key, body)
 	c.end(ctx, int64(len(body)), err)
 	return err
@@ -131,7 +151,7 @@ func (s store) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 
 // PutStreamIfAbsent implements objstore.Store.
 func (s store) PutStreamIfAbsent(ctx context.Context, key string, body objstore.Stream) error {
-	ctx, c := s.meter.begin(ctx, opPutStream)
+	ctx, c := s.meter.begin(ctx, opPutStream, key)
 	err := s.below.PutStreamIfAbsent(ctx, key, body)
 	c.end(ctx, body.Size, err)
 	return err
@@ -139,7 +159,7 @@ func (s store) PutStreamIfAbsent(ctx context.Context, key string, body objstore.
 
 // Get implements objstore.Store.
 func (s store) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
-	ctx, c := s.meter.begin(ctx, opGet)
+	ctx, c := s.meter.begin(ctx, opGet, key)
 	body, err := s.below.Get(ctx, key, offset, length)
 	c.end(ctx, int64(len(body)), err)
 	return body, err
@@ -147,7 +167,7 @@ func (s store) Get(ctx context.Context, key string, offset, length int64) ([]byt
 
 // Head implements objstore.Store.
 func (s store) Head(ctx context.Context, key string) (objstore.Info, error) {
-	ctx, c := s.meter.begin(ctx, opHead)
+	ctx, c := s.meter.begin(ctx, opHead, key)
 	info, err := s.below.Head(ctx, key)
 	c.end(ctx, 0, err)
 	return info, err
@@ -155,7 +175,7 @@ func (s store) Head(ctx context.Context, key string) (objstore.Info, error) {
 
 // List implements objstore.Store.
 func (s store) List(ctx context.Context, prefix, after string, max int) (objstore.Page, error) {
-	ctx, c := s.meter.begin(ctx, opList)
+	ctx, c := s.meter.begin(ctx, opList, prefix)
 	page, err := s.below.List(ctx, prefix, after, max)
 	c.end(ctx, 0, err)
 	return page, err
@@ -167,7 +187,7 @@ func (s store) Delete(ctx context.Context, keys ...string) error {
 	if len(keys) == 0 {
 		return s.below.Delete(ctx)
 	}
-	ctx, c := s.meter.begin(ctx, opDelete)
+	ctx, c := s.meter.begin(ctx, opDelete, keys[0])
 	c.requests = len(keys)
 	err := s.below.Delete(ctx, keys...)
 	c.end(ctx, 0, err)
@@ -176,7 +196,7 @@ func (s store) Delete(ctx context.Context, keys ...string) error {
 
 // Now implements objstore.Store. Stores answer it with a HEAD request.
 func (s store) Now(ctx context.Context) (time.Time, error) {
-	ctx, c := s.meter.begin(ctx, opHead)
+	ctx, c := s.meter.begin(ctx, opHead, "")
 	now, err := s.below.Now(ctx)
 	c.end(ctx, 0, err)
 	return now, err
