@@ -19,6 +19,24 @@ func (b *Broker) handOver() bool {
 	return b.parts != nil && b.parts.HandOver(b.member.Replica)
 }
 
+// lastUploadTimeout bounds the upload of Shutdown, so that a bucket that is down delays no restart
+// for long.
+const lastUploadTimeout = 2 * time.Second
+
+// Shutdown uploads the newest records of tiered topics, and then closes b. An operator who stops
+// the clients and then the brokers expects a restore to have all records. The upload comes first,
+// because only the leader of a partition uploads it, and Close transfers leadership.
+func Shutdown(b *Broker) error {
+	if b.bucket != nil && b.bucket.Connected() && !b.bucket.Fenced() && b.Err() == nil {
+		ctx, stop := context.WithTimeout(context.Background(), lastUploadTimeout)
+		defer stop()
+		if err := b.bucket.UploadTail(ctx, 0); err != nil {
+			b.log.Warn("failed to upload the newest records before the stop; they stay on the disk", "error", err)
+		}
+	}
+	return b.Close()
+}
+
 // Close stops serving, ends the loops, and closes everything in reverse order. Acked records are on
 // disk already, so nothing is lost if the process is killed meanwhile.
 func (b *Broker) Close() error {

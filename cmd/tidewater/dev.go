@@ -139,7 +139,7 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 		err = b.Err()
 	}
 	notify(log, "STOPPING=1")
-	closed := ignoreCanceled(b.Close())
+	closed := ignoreCanceled(broker.Shutdown(b))
 	if errors.Is(closed, err) {
 		return closed // Close also returns why the broker stopped
 	}
