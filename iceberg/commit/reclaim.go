@@ -48,7 +48,8 @@ func Reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, topic 
 			if err != nil {
 				return nil, err
 			}
-			if owner != topic {
+			// Long names are shortened, so both tables of a topic may have either of these names.
+			if owner != topic || schema.OfDeadLetters(t.Metadata.Schemas()) != (i > 0) {
 				continue
 			}
 			if err := rename(t, aside, name); err != nil {
