@@ -63,6 +63,7 @@ type Cluster struct {
 	layout manifest.Layout // Incarnation 0: nothing found yet
 	meta   uint64
 	series []*series // sorted as listed
+	listed bool      // series are those of the incarnation
 	swept  time.Time
 	turn   int // index of the partition whose manifest is looked at first
 
@@ -187,7 +188,7 @@ func (c *Cluster) sweep(ctx context.Context) error {
 		c.mu.Lock()
 		c.layout = c.cfg.Layout.At(newest)
 		c.mu.Unlock()
-		c.meta, c.series = 0, nil
+		c.meta, c.series, c.listed = 0, nil, false
 	}
 	if c.layout.Incarnation == 0 {
 		return fmt.Errorf("follow cluster %s: no complete incarnation in the bucket: %w", manifest.ClusterName(c.cfg.Layout.ClusterID), objstore.ErrNotFound)

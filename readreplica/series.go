@@ -91,8 +91,20 @@ func (c *Cluster) listSeries(ctx context.Context) error {
 			})
 		}
 	}
-	c.series = all
+	c.series, c.listed = all, true
 	return nil
+}
+
+// CaughtUp reports whether the last RunOnce has read all tail objects, and a partition has all that
+// they say of it. After a start that takes several runs. RunOnce must not run.
+func (c *Cluster) CaughtUp(id record.PartitionID) bool {
+	f := c.follow(id)
+	if f == nil || !c.listed || slices.ContainsFunc(c.series, func(s *series) bool { return s.ended.IsZero() }) {
+		return false
+	}
+	// A source that was lost never uploads the rest.
+	since := f.lacksSince()
+	return since.IsZero() || c.cfg.Now().Sub(since) >= deadAfter
 }
 
 // readTails applies what is new in one series.

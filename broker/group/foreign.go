@@ -33,6 +33,9 @@ type ForeignRoom struct {
 // Foreign has the committed offsets in one partition of another cluster's __consumer_offsets. It is
 // safe for concurrent use.
 type Foreign struct {
+	// LostFrom is Config.LostFrom of the other cluster; nil if it has lost nothing. Set it before use.
+	LostFrom func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool)
+
 	room  *ForeignRoom
 	keeps func(topic string) bool
 
@@ -198,11 +201,20 @@ func (f *Foreign) Close() {
 	f.count(-f.bytes)
 }
 
-// Of returns the offsets of a group. complete is false if some may not have fit into the memory.
+// Of returns the offsets of a group, as its own coordinator would (Config.withinLog). complete is
+// false if some may not have fit into the memory.
 func (f *Foreign) Of(group string) (offsets []Commit, complete bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return commitsOf(f.groups[group]), !f.lacking[lackingSlot(group)]
+	offsets = commitsOf(f.groups[group])
+	for i := 0; f.LostFrom != nil && i < len(offsets); i++ {
+		o := &offsets[i]
+		epoch := f.groups[group][place{o.Topic, o.Partition}].epoch
+		if end, lost := f.LostFrom(o.Topic, o.Partition, record.LeaderEpoch(epoch)); lost {
+			o.Offset = min(o.Offset, int64(end))
+		}
+	}
+	return offsets, !f.lacking[lackingSlot(group)]
 }
 
 // commitsOf lists offsets by topic and partition.

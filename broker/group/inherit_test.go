@@ -112,3 +112,22 @@ func TestAdoptKeepsTheNewerCommit(t *testing.T) {
 		}
 	}
 }
+
+// A recovery from a lost majority leaves the commits in the log as they are. Shows that a Foreign
+// lowers those from before the loss, so that a group does not skip the records that replace them.
+func TestForeignLowersOffsetsFromBeforeALoss(t *testing.T) {
+	f := NewForeign(&ForeignRoom{BytesMax: 8 << 10}, func(string) bool { return true })
+	f.LostFrom = func(_ string, _ int32, epoch record.LeaderEpoch) (record.Offset, bool) { return 10, epoch == 1 }
+	var b record.Builder
+	for p, o := range []offset{{offset: 15, epoch: 1}, {offset: 7, epoch: 1}, {offset: 15, epoch: 2}} {
+		o.expires = -1
+		r := offsetRecord("g", place{"t", int32(p)}, o)
+		b.Add(0, r.key, r.value)
+	}
+	if batch, err := b.Build(0); err != nil || f.Take(new(record.Reader), batch) != nil {
+		t.Fatal("the batch is not taken:", err)
+	}
+	if got, _ := f.Of("g"); fmt.Sprint(got) != "[{t 0 10  0} {t 1 7  0} {t 2 15  0}]" {
+		t.Errorf("the offsets are %v", got)
+	}
+}

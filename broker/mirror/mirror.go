@@ -95,6 +95,7 @@ func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	source.Topics, source.Requests, source.Now = m.topics, requests, time.Now
 	m.source = readreplica.Open(source)
 	m.groups.source, m.groups.view, m.groups.keeps, m.groups.room.BytesMax = m.source, cfg.Controller.View, cfg.Topics.Has, cfg.GroupsBytesMax
+	m.groups.theirs = m.SourceView
 	m.Leaders = &Leaders{node: cfg.Node, view: cfg.Controller.View, session: cfg.Session, source: m.source, now: time.Now, logs: map[record.PartitionID]*Log{}}
 	m.Leaders.Update()
 	err := m.Step(ctx)

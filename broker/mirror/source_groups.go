@@ -37,6 +37,7 @@ type sight struct {
 	incarnation uint32
 	offsets     readreplica.Topic                    // zero if the source has no groups
 	logs        map[record.PartitionID]logio.Offsets // without those that could not be read yet
+	behind      map[int32]bool                       // partitions of offsets of which the bucket may have more
 }
 
 // offsetsLog is one partition of the source's __consumer_offsets.
@@ -51,6 +52,7 @@ type offsetsLog struct {
 type sourceGroups struct {
 	source followedSource
 	view   func() *cluster.View // of this cluster
+	theirs func() *cluster.View // of the source
 	keeps  func(topic string) bool
 	room   group.ForeignRoom
 
@@ -91,7 +93,9 @@ func (s *sourceGroups) step(ctx context.Context) error {
 		s.logs = nil
 		s.room.Refused.Store(0)
 		for range to.offsets.Partitions {
-			s.logs = append(s.logs, &offsetsLog{table: group.NewForeign(&s.room, s.keeps)})
+			table := group.NewForeign(&s.room, s.keeps)
+			table.LostFrom = s.lostFrom
+			s.logs = append(s.logs, &offsetsLog{table: table})
 		}
 	}
 	s.read = to
@@ -107,11 +111,16 @@ func (s *sourceGroups) step(ctx context.Context) error {
 			faults = append(faults, fmt.Errorf("read %s-%d of the source: its manifest is not read yet", cluster.ConsumerOffsetsTopic, n))
 			continue
 		}
+		if l.next < ends.LogStart { // the offsets that still count come after the log start
+			s.mu.Lock()
+			l.loaded = false
+			s.mu.Unlock()
+		}
 		// After these two errors, a later sight has the new log start or the new incarnation.
 		switch err := l.follow(ctx, p, ends); {
 		case err == nil:
 			s.mu.Lock()
-			l.loaded = true
+			l.loaded = l.loaded || !to.behind[int32(n)]
 			s.mu.Unlock()
 		case !errors.Is(err, logio.ErrOffsetOutOfRange) && !errors.Is(err, logio.ErrClosed):
 			faults = append(faults, fmt.Errorf("read %s-%d of the source: %w", cluster.ConsumerOffsetsTopic, n, err))
@@ -121,6 +130,17 @@ func (s *sourceGroups) step(ctx context.Context) error {
 	defer s.mu.Unlock()
 	s.err = errors.Join(faults...)
 	return s.err
+}
+
+// lostFrom is group.Config.LostFrom of the source.
+func (s *sourceGroups) lostFrom(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool) {
+	v := s.theirs()
+	if t := v.TopicByName(topic); t != nil {
+		if p := v.PartitionOf(record.PartitionID{Topic: t.ID, Partition: partition}); p != nil {
+			return p.LostFrom(epoch)
+		}
+	}
+	return 0, false
 }
 
 // logReader is what follow needs of a readreplica.Partition.
@@ -219,7 +239,7 @@ func sightOf(source *readreplica.Cluster, failed bool) *sight {
 	if failed && len(source.Topics()) == 0 {
 		return nil
 	}
-	next := &sight{at: time.Now(), incarnation: source.Incarnation(), logs: map[record.PartitionID]logio.Offsets{}}
+	next := &sight{at: time.Now(), incarnation: source.Incarnation(), logs: map[record.PartitionID]logio.Offsets{}, behind: map[int32]bool{}}
 	for _, t := range source.Topics() {
 		if t.Name == cluster.ConsumerOffsetsTopic {
 			next.offsets = t
@@ -229,6 +249,9 @@ func sightOf(source *readreplica.Cluster, failed bool) *sight {
 			p := source.Partition(id)
 			if o, err := p.Offsets(); err == nil && p.Opened() {
 				next.logs[id] = o
+			}
+			if t == next.offsets && !source.CaughtUp(id) {
+				next.behind[n] = true
 			}
 		}
 	}

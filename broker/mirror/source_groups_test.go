@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/group"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -102,6 +103,38 @@ func TestUnreadLogIsNotInASight(t *testing.T) {
 		}
 		if got := sightOf(source, source.RunOnce(t.Context()) != nil); len(got.logs) != want {
 			t.Errorf("read %d: the sight has %v", i, got.logs)
+		}
+	}
+}
+
+// A replica that starts needs several reads for the tail objects. Shows that groups wait until the
+// last one: before, "no offset" may be wrong.
+func TestGroupsWaitForTheTailObjects(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	c.Topic = cluster.ConsumerOffsetsTopic
+	c.Boot(c.Mem)
+	var log commitLog
+	for i := range 40 {
+		log.commit(t, fmt.Sprint("g", i), 1)
+		c.Logs[0].AppendBatch(log[i])
+		c.Step()
+	}
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := readreplica.Open(readreplica.Config{Store: c.Mem, Layout: c.Layout.At(0), Cache: cache, Now: c.Now,
+		Topics: func([]byte) ([]readreplica.Topic, error) {
+			return []readreplica.Topic{{Name: c.Topic, ID: c.ID, Partitions: 1}}, nil
+		}})
+	s := sourceGroups{source: source, keeps: Choice{}.Has, view: func() *cluster.View { return nil }, room: group.ForeignRoom{BytesMax: 1 << 20}}
+	for _, waits := range []bool{true, false} {
+		s.see(sightOf(source, source.RunOnce(t.Context()) != nil), 0)
+		if err := s.step(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if read := int(s.logs[0].next); read < len(log) != waits || s.of("new").Incomplete != waits {
+			t.Errorf("after %d of %d commits, a group gets %+v", read, len(log), s.of("new"))
 		}
 	}
 }
