@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/arrow-go/v18/parquet/pqarrow"
 
+	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/guard"
 )
@@ -39,7 +41,7 @@ type preview struct {
 
 func previewOf(ctx context.Context, t *scan.Table) *preview {
 	p := &preview{}
-	// Engines may have written the files, and the Parquet reader can panic on a damaged one.
+	// The Parquet reader can panic on a damaged file.
 	if err := guard.Call(func() error { return p.read(ctx, t) }); err != nil {
 		return &preview{Why: fmt.Sprintf("There is no preview: %v. Read the rows with 'tidewater table rows %s'.", err, t.Ident)}
 	}
@@ -59,7 +61,11 @@ func (p *preview) read(ctx context.Context, t *scan.Table) error {
 	case len(files) == 0:
 		return errors.New("the table has no rows")
 	}
-	parquet, err := t.Parquet(ctx, newestFile(t, files))
+	newest := newestFile(t, files)
+	if newest == nil {
+		return errors.New("an engine has written all of the table's files")
+	}
+	parquet, err := t.Parquet(ctx, newest)
 	if err != nil {
 		return err
 	}
@@ -87,16 +93,23 @@ func (p *preview) read(ctx context.Context, t *scan.Table) error {
 	return nil
 }
 
-// newestFile returns the file with the highest timestamp of a record.
+// newestFile returns the broker's file with the highest timestamp of a record, or nil.
+// An engine's file can need any amount of memory, and can be that of a table which the visitor may
+// not read.
 func newestFile(t *scan.Table, files []scan.File) *scan.File {
 	field, _ := t.Metadata.CurrentSchema().FindFieldByName("kafka_timestamp")
-	newest, highest := 0, int64(0)
+	var newest *scan.File
+	var highest int64
 	for i := range files {
-		if bound := files[i].UpperBoundValues()[field.ID]; len(bound) == 8 && int64(binary.LittleEndian.Uint64(bound)) > highest {
-			newest, highest = i, int64(binary.LittleEndian.Uint64(bound))
+		var at int64
+		if bound := files[i].UpperBoundValues()[field.ID]; len(bound) == 8 {
+			at = int64(binary.LittleEndian.Uint64(bound))
+		}
+		if commit.Wrote(t.Metadata.Location(), files[i].FilePath()) && (newest == nil || at > highest) {
+			newest, highest = &files[i], at
 		}
 	}
-	return &files[newest]
+	return newest
 }
 
 // fill takes the rows of a batch. The columns of the value come before those that every table has.
@@ -129,5 +142,36 @@ func cellOf(column arrow.Array, row int) *string {
 		}
 		return new(shorten(fmt.Sprintf("0x%x", value[:min(len(value), previewCellBytes)]), previewCellBytes))
 	}
+	if _, nested := column.DataType().(arrow.NestedType); nested {
+		return new(strings.Clone(shorten(string(appendJSON(nil, column, row)), previewCellBytes)))
+	}
 	return new(strings.Clone(shorten(column.ValueStr(row), previewCellBytes)))
+}
+
+// appendJSON appends a value, and stops soon after previewCellBytes. The whole text can be hundreds
+// of times larger than the record: each element of a list repeats the names of its fields.
+func appendJSON(text []byte, values arrow.Array, i int) []byte {
+	if values.IsNull(i) {
+		return append(text, "null"...)
+	}
+	comma := ""
+	switch a := values.(type) {
+	case *array.Struct:
+		text = append(text, '{')
+		for f := 0; f < a.NumField() && len(text) <= previewCellBytes; f, comma = f+1, "," {
+			text = appendJSON(fmt.Appendf(text, "%s%q:", comma, a.DataType().(*arrow.StructType).Field(f).Name), a.Field(f), i)
+		}
+		return append(text, '}')
+	case array.ListLike: // a map is a list of keys and values
+		text = append(text, '[')
+		for at, end := a.ValueOffsets(i); at < end && len(text) <= previewCellBytes; at, comma = at+1, "," {
+			text = appendJSON(append(text, comma...), a.ListValues(), int(at))
+		}
+		return append(text, ']')
+	}
+	scalar, err := json.Marshal(values.GetOneForMarshal(i))
+	if err != nil { // a number that JSON does not have
+		return append(text, values.ValueStr(i)...)
+	}
+	return append(text, scalar...)
 }

@@ -285,8 +285,12 @@ func (t *table) isSmall(bytes int64) bool { return bytes < t.cfg.MergeBytes/2 }
 // wrote reports whether a committer wrote the data file, going by its name (translate.Config.Name).
 // An engine's files are not merged: they may be encoded in any way, need any amount of memory, or
 // lie in another bucket.
-func (t *table) wrote(path string) bool {
-	id, inTable := strings.CutPrefix(path, t.meta.Location()+"/data/")
+func (t *table) wrote(path string) bool { return Wrote(t.meta.Location(), path) }
+
+// Wrote reports whether path has the place and name of a committer's data file, in the table at
+// location.
+func Wrote(location, path string) bool {
+	id, inTable := strings.CutPrefix(path, location+"/data/")
 	id, isParquet := strings.CutSuffix(id, ".parquet")
 	_, err := hex.DecodeString(id)
 	return inTable && isParquet && err == nil && len(id) == len(name(func() uint64 { return 0 }))
