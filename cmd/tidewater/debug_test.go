@@ -30,7 +30,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	keys["bucket-secret-key"], keys["catalog-secret-key"] = secrets[3], secrets[4]
 	bs.start(0)
 	admin := "http://" + bs.list("admin-addr", nil)
-	for _, p := range []string{"/debug/log", "/debug/settings", "/" + strings.Join(secrets, "/")} {
+	for _, p := range []string{"/debug/log", "/debug/settings", "/v1/" + strings.Join(secrets, "/")} {
 		res, err := http.Get(admin + p)
 		if err != nil {
 			t.Fatal(err)
