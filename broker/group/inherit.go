@@ -16,11 +16,6 @@ import (
 // on the source (Config.Inherited). A promote goes the other way: the promoted cluster has the
 // source's log, and adopts what the groups committed on the replica.
 
-// adoptLead is by how much a commit on the replica must be newer than the source's if the group
-// still has members on the source. Otherwise the group ran on both sides, and the members on the
-// source must not skip what only those on the replica have read.
-const adoptLead = time.Minute
-
 // Commit is a committed offset of a group.
 type Commit struct {
 	Topic     string
@@ -110,8 +105,8 @@ func (c *Coordinator) Commits(id string) (list []Commit, err error) {
 }
 
 // Adopt commits the offsets that a group had on a read replica, where they are newer than those
-// here. all is false if an offset here stays and differs. A second call changes nothing. The error
-// is a Kafka error or that of the context.
+// here and the group has no members. all is false if an offset here stays and differs. A second
+// call changes nothing. The error is a Kafka error or that of the context.
 func (c *Coordinator) Adopt(ctx context.Context, id string, offsets []Commit) (all bool, err error) {
 	type outcome struct {
 		all  bool
@@ -143,10 +138,9 @@ func adopt(c *core, now time.Time, id string, offsets []Commit, done func(all bo
 		return
 	}
 	g = c.groupOf(id, "", now)
-	all, lead := true, int64(0)
-	if g.state != empty {
-		lead = adoptLead.Milliseconds()
-	}
+	// A group that still had members on the source may have run on both sides. Its members there must
+	// not skip what only those on the replica have read, so it keeps the source's offsets.
+	all, active := true, g.state != empty
 	var adopted []commitOffset
 	for _, o := range offsets {
 		p := place{o.Topic, o.Partition}
@@ -154,7 +148,7 @@ func adopt(c *core, now time.Time, id string, offsets []Commit, done func(all bo
 		switch partitions, known := c.cfg.partitionCount(p.topic); {
 		case !known || p.partition >= partitions: // the source has deleted the topic
 		case has && here.offset == o.Offset:
-		case g.unstable[p] > 0 || has && o.TimeMs <= here.committed+lead:
+		case g.unstable[p] > 0 || has && (active || o.TimeMs <= here.committed):
 			all = false
 		default:
 			adopted = append(adopted, commitOffset{p, offset{offset: o.Offset, epoch: -1, metadata: o.Metadata, committed: now.UnixMilli(), expires: -1}})

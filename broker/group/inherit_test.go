@@ -98,7 +98,7 @@ func TestAdoptKeepsTheNewerCommit(t *testing.T) {
 		state state
 		newer time.Duration
 		want  int64
-	}{{empty, -time.Second, 1}, {empty, time.Second, 2}, {stable, time.Second, 1}, {stable, 2 * adoptLead, 2}} {
+	}{{empty, -time.Second, 1}, {empty, time.Second, 2}, {stable, time.Second, 1}, {stable, time.Hour, 1}} {
 		w := newWorld(t)
 		w.topic("t", 2)
 		_, _ = w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Offset: 1}})

@@ -36,7 +36,8 @@ fails and changes nothing. If you know that its brokers are gone, add --take-ove
 
 On a replica of several brokers, run it on one of them; the others join that one by themselves.
 
-Groups keep their offsets; where a group has committed on both sides, the newer commit counts.
+Groups keep their offsets; where a group has committed on both sides, the newer commit counts,
+unless the group still had members on the source.
 Open transactions continue, unless something may be missing. If the promote is interrupted,
 run it again. On a cluster that was promoted earlier it does nothing, and it fails if that
 cluster has been stopped or fenced since.`,
