@@ -156,6 +156,7 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 	if r.KeepOpen {
 		return nil, nil, r.saveFork(ctx, plan, logs, nil, nil)
 	}
+	plan.EndsProducers = true
 	past, err := r.past(ctx, plan, logs, metadata)
 	if err != nil {
 		return nil, nil, err
@@ -222,6 +223,7 @@ func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Pl
 	// A cluster that never ran has no tail.
 	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created), metadata.Dated)
 	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
+	past.JudgedEnd = plan.JudgedProducerEnd
 	// The controller saves changed metadata before each cut.
 	if plan.Cut != nil {
 		past.ListedUntil = max(past.ListedUntil, plan.Cut.Created)

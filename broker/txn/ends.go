@@ -30,6 +30,9 @@ type Past struct {
 	// ListedUntil is up to when the cluster's metadata are known to have all topics, in ms since the
 	// Unix epoch.
 	ListedUntil int64
+	// JudgedEnd is above the producer ids whose transactions an earlier restore has decided. None of
+	// these is aborted now: consumers may have read it since, and its proof may have been deleted.
+	JudgedEnd int64
 
 	logs   map[Place]Log
 	dated  bool  // markers say when their transactions began

@@ -81,7 +81,7 @@ func (p *Past) AbortUnproven(complete func(Place, int64) bool) (changed bool) {
 		return false // markers do not say which transaction they end
 	}
 	for _, producer := range p.producers() {
-		if p.verdicts.ended[producer] {
+		if p.verdicts.ended[producer] || producer < p.JudgedEnd {
 			continue
 		}
 		known := func(at Place) bool { return complete(at, producer) }
@@ -197,7 +197,7 @@ func (p *Past) findBehind(producer int64, complete func(Place) bool) (changed bo
 // Abort aborts a transaction and all later ones of its producer. It reports whether that is new.
 func (p *Past) Abort(t Txn) bool {
 	at := p.position(t)
-	if first, ok := p.verdicts.first[t.ProducerID]; at < 0 || ok && p.position(Txn{t.ProducerID, first}) <= at {
+	if first, ok := p.verdicts.first[t.ProducerID]; at < 0 || t.ProducerID < p.JudgedEnd || ok && p.position(Txn{t.ProducerID, first}) <= at {
 		return false
 	}
 	p.verdicts.first[t.ProducerID] = t.Began

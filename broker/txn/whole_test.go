@@ -21,6 +21,7 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 		listMax  int  // room for partitions in a marker
 		complete bool // b is known to have all records
 		keep     int64
+		judged   int64 // Past.JudgedEnd
 		want     []int64
 		torn     bool
 	}{
@@ -34,6 +35,8 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 		{name: "the records of b were deleted", b: Log{Until: 60_000, Gap: true}, torn: true},
 		{name: "b has a gap, and ends at about the second", b: Log{Until: 3500, Gap: true}, want: []int64{2000, 3000}, torn: true},
 		{name: "the topic of b was created again", b: Log{Until: 60_000, Created: 50_000}, torn: true},
+		{name: "an earlier restore has kept them", b: Log{Until: 60_000}, judged: 8, torn: true},
+		{name: "an earlier restore knew only older producers", judged: 7, want: []int64{1000, 2000, 3000}},
 		{name: "b is complete", b: Log{Producers: open}, complete: true, torn: true},
 		{name: "the second cannot be undone", b: Log{Producers: state(1000)}, keep: 2000, want: []int64{3000}, torn: true},
 		{name: "no list is complete", b: Log{Producers: state(2000)}, listMax: 1, want: []int64{1000, 2000, 3000}},
@@ -47,6 +50,7 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began, Written: began + 1, Places: encodePlaces(places, room)})
 		}
 		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000, true)
+		p.JudgedEnd = c.judged
 		p.AbortUnproven(func(Place, int64) bool { return c.complete })
 		if c.keep > 0 {
 			p.Keep(Txn{7, c.keep})

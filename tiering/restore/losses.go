@@ -43,7 +43,9 @@ func (plan *Plan) inherit(ctx context.Context, cfg Config) error {
 		p := &plan.Partitions[i]
 		p.Behind = max(p.Behind, behind[p.Dir.ID])
 	}
-	return plan.inheritAborted(ctx, cfg)
+	aborted, err := plan.readAborted(ctx, cfg)
+	plan.Aborted = aborted.Parts
+	return err
 }
 
 // lose adds parts of transactions. If a part is there already, the older entry stays: its offsets

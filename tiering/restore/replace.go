@@ -51,34 +51,40 @@ func (plan *Plan) FirstAborted() map[record.TopicID]map[int32]record.Offset {
 	return first
 }
 
-// abortedList is the object that keeps Plan.Aborted for the report of a later restore (losses.go).
+// abortedList is the object that tells a later restore what this one has decided: Plan.Aborted for
+// its report (losses.go), and its Plan.JudgedProducerEnd.
 type abortedList struct {
-	Parts []Aborted `json:"parts"`
+	Parts             []Aborted `json:"parts"`
+	JudgedProducerEnd int64     `json:"judged_producer_end,omitempty"`
 }
 
 func abortedKey(l manifest.Layout) string { return l.Prefix() + "aborted" }
 
 func (plan *Plan) storeAborted(ctx context.Context, cfg Config) error {
-	if len(plan.Aborted) == 0 {
+	list := abortedList{plan.Aborted, plan.JudgedProducerEnd}
+	if plan.EndsProducers {
+		list.JudgedProducerEnd = plan.NextProducerID
+	}
+	if len(list.Parts) == 0 && list.JudgedProducerEnd == 0 {
 		return nil
 	}
-	if err := manifest.PutNew(ctx, cfg.Store, abortedKey(plan.Layout), encodeJSON(abortedList{plan.Aborted})); err != nil {
+	if err := manifest.PutNew(ctx, cfg.Store, abortedKey(plan.Layout), encodeJSON(list)); err != nil {
 		return fmt.Errorf("store which transactions the restore has aborted: %w", err)
 	}
 	return nil
 }
 
-func (plan *Plan) inheritAborted(ctx context.Context, cfg Config) error {
-	var before abortedList
+// readAborted returns what the restore that made the source has decided, the zero value if there
+// was none.
+func (plan *Plan) readAborted(ctx context.Context, cfg Config) (before abortedList, _ error) {
 	err := getJSON(ctx, cfg.Store, abortedKey(plan.Source), &before)
-	if errors.Is(err, manifest.ErrCorrupt) {
-		return fmt.Errorf("%w; if it stays so, delete it: only the report about an earlier restore needs it", err)
+	switch {
+	case errors.Is(err, manifest.ErrCorrupt):
+		return before, fmt.Errorf("%w; if it stays so, delete it: it only says which transactions an earlier restore has decided", err)
+	case errors.Is(err, objstore.ErrNotFound):
+		return before, nil
 	}
-	if err != nil && !errors.Is(err, objstore.ErrNotFound) {
-		return err
-	}
-	plan.Aborted = before.Parts
-	return nil
+	return before, err
 }
 
 // smallCopyBytes is the size up to which several segments are copied at a time. A copy holds its

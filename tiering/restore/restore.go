@@ -114,6 +114,11 @@ type Plan struct {
 	Lost []manifest.LostPart
 	// Aborted are committed transactions that the restore has aborted. Config.Markers adds them.
 	Aborted []Aborted
+	// JudgedProducerEnd is above all producer ids whose transactions an earlier restore has decided.
+	// Config.Markers must abort none of these. It sets EndsProducers if no producer of the source can
+	// continue a transaction, so that its own decisions are final, too.
+	JudgedProducerEnd int64
+	EndsProducers     bool
 	// Settled says that a restore made the source, and that no broker has written to it since.
 	Settled bool
 	// Late are brokers that had not reached the bucket for long: what they accepted since is lost, and
@@ -272,6 +277,11 @@ func (cfg *Config) checkSource(ctx context.Context, l manifest.Layout) error {
 
 // end has open transactions end.
 func (plan *Plan) end(ctx context.Context, cfg Config) error {
+	before, err := plan.readAborted(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	plan.JudgedProducerEnd = before.JudgedProducerEnd
 	markers, lost, err := cfg.Markers(ctx, plan)
 	if err != nil {
 		return err

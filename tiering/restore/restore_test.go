@@ -376,3 +376,25 @@ func TestNothingAndTooMuchAreNamed(t *testing.T) {
 		t.Fatalf("two clusters: %v", err)
 	}
 }
+
+// A later restore learns which producers an earlier one has ended. A restore that lets producers
+// continue, as an orderly promote does, passes on only what it has learned itself.
+func TestLaterRestoresKnowTheJudgedProducers(t *testing.T) {
+	c := grown(t)
+	want := int64(0)
+	for i, ends := range []bool{false, true, false, true, true} {
+		cfg := config(c, "judge")
+		cfg.Markers = func(_ context.Context, plan *restore.Plan) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
+			if plan.JudgedProducerEnd != want {
+				t.Errorf("restore %d: producers below %d count as judged, want %d", i+1, plan.JudgedProducerEnd, want)
+			}
+			plan.EndsProducers = ends
+			return nil, nil, nil
+		}
+		plan, err := restore.Run(t.Context(), cfg)
+		must(t, err)
+		if ends {
+			want = plan.NextProducerID
+		}
+	}
+}
