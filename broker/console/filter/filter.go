@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 )
@@ -184,7 +185,7 @@ func (f *Filter) read() (Verdict, error) {
 		return Verdict{}, f.ctx.Err()
 	case code == exitTime:
 		return Verdict{}, ErrTime
-	case code == exitMemory, code == exitRuntime:
+	case slices.Contains([]int{exitMemory, exitRuntime, exitShadow}, code):
 		return Verdict{}, ErrMemory
 	}
 	return Verdict{}, fmt.Errorf("the filter's process ended (%v); try again, or simplify the filter", err)

@@ -4,3 +4,6 @@ package filter
 
 // addressFactor makes room for the shadow memory of the race detector.
 const addressFactor = 8
+
+// exitShadow is the race detector's exit code when the system refuses its shadow memory.
+const exitShadow = 66
