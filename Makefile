@@ -20,15 +20,16 @@ build: ## bin/tidewater, static
 demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it running)
 	$(GO) run ./demo -binary bin/tidewater $(if $(KEEP),-keep)
 
+# With -vet=off, `go test` does not analyse every dependency once more: `make lint` runs all of vet.
 test: ## unit and integration tests and the simulation's first seeds; needs Go only
-	$(GO) test -short -timeout 30m ./...
+	$(GO) test -short -vet=off -timeout 30m ./...
 
 test-all: ## the same tests with more seeds and crash points, and those that take long
 	$(GO) test -timeout 120m ./...
 
 race: ## the same tests under the race detector
-	@CGO_ENABLED=1 $(GO) build -race $(RACE) # on all cores; -p 1 below also holds for compiling
-	@CGO_ENABLED=1 $(GO) test -race -p 1 -timeout 15m $$($(GO) list $(RACE) | grep -v /internal/sim)
+	@CGO_ENABLED=1 $(GO) list -race -test -export $(RACE) >/dev/null # compiles on all cores; -p 1 below also holds for compiling
+	@CGO_ENABLED=1 $(GO) test -race -vet=off -p 1 -timeout 15m $$($(GO) list $(RACE) | grep -v /internal/sim)
 
 sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
 	$(GO) test -c -o bin/sim.test ./internal/sim
