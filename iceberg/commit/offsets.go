@@ -24,6 +24,10 @@ const (
 	SummaryDropped  = "tidewater.dropped-records"
 )
 
+// PropertyReused is set for good once a table has rows for offsets that the log lost. The log gives
+// these offsets to other records, so a row no longer says which record is at its offset.
+const PropertyReused = "tidewater.offsets-reused"
+
 const offsetsVersion = "v1"
 
 // Owner is the log a table is made from.

@@ -64,6 +64,9 @@ func TestAcceptedTableContinuesAtTheEndOfTheLog(t *testing.T) {
 	w.parts[0].AppendValues("new", "newer")
 	w.drain(c)
 	w.equal("table", w.rows(ident()), want(0, 0, 1, 2, 2, 3)) // offset 2 was c, and is new
+	if c.main.meta.Properties()[PropertyReused] != "true" {
+		t.Errorf("the table does not say that two records have had offset 2: %v", c.main.meta.Properties())
+	}
 }
 
 // Only the table of dead letters was changed, or none. The topic's table keeps its offsets when an

@@ -83,6 +83,7 @@ func (t *table) resolve(ctx context.Context, choice Choice, ends map[int32]recor
 		for p, m := range t.offsets.Marks {
 			if end, ok := ends[p]; ok {
 				c.to[p] = Mark{Start: min(m.Start, end), End: min(m.End, end), Epoch: m.Epoch}
+				c.reused = c.reused || end < m.End
 			}
 		}
 	case Retranslate:
