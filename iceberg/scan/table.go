@@ -42,6 +42,9 @@ func At(fs tablefs.FS, ident catalog.Ident, meta icetable.Metadata) *Table {
 	return &Table{Ident: ident, Metadata: meta, fs: fs}
 }
 
+// FS returns the bucket that has the table's files.
+func (t *Table) FS() tablefs.FS { return t.fs }
+
 // projection gives the columns to read for the wanted ones. iceberg-go 0.7.0
 // finds the filter's columns by their place in the whole schema, so that with a
 // filter everything up to the last column needed is read, in the schema's order.

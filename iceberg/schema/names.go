@@ -67,6 +67,11 @@ func sourceOf(c *ice.NestedField) string {
 	return name
 }
 
+// NamedLikeField reports whether column c holds the values' field of the same name.
+func NamedLikeField(c *ice.NestedField) bool {
+	return sourceOf(c) == c.Name && !looksSecond(c.Name) && !isOwn(c.Name)
+}
+
 // secondName returns the name for a field's column if the field's own name is not possible.
 func secondName(field string, t *Type) string { return field + "__" + t.Kind.String() }
 

@@ -144,6 +144,9 @@ func kindOf(t ice.Type) (Kind, bool) {
 	return 0, false
 }
 
+// KindOf returns the kind of a column's type, and false for a type that no committer writes.
+func KindOf(t ice.Type) (Kind, bool) { return kindOf(t) }
+
 // Writable reports whether we can write a column of type t, parts included. A
 // column that somebody else added with another type is left out of our files,
 // and so is null in our rows.

@@ -73,6 +73,7 @@ var mayImport = map[string][]string{
 	"iceberg/translate":   {"iceberg/mode", "iceberg/schema", "iceberg/tablefs", "catalog", "internal"},
 	"iceberg/scan":        {"iceberg/schema", "iceberg/tablefs", "catalog", "internal"},
 	"iceberg/commit":      {"iceberg/mode", "iceberg/schema", "iceberg/tablefs", "iceberg/translate", "iceberg/scan", "catalog", "internal"},
+	"iceberg/query":       {"iceberg/schema", "iceberg/tablefs", "iceberg/scan", "iceberg/commit", "internal"},
 	"iceberg/verify":      {"iceberg/mode", "iceberg/schema", "iceberg/tablefs", "iceberg/translate", "iceberg/scan", "iceberg/commit", "catalog", "internal"},
 	"catalog":             {"internal"},
 	"catalog/server":      {"catalog", "internal"},
