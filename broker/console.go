@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"strings"
 	"sync"
 
 	"tidewater/broker/console"
@@ -63,6 +64,14 @@ func openConsole(b *Broker) func(context.Context) error {
 		}
 		if b.tables != nil {
 			c.Table = b.tables.Inspect
+		}
+		if b.cfg.CatalogAddr != "" {
+			c.Catalog = func() string {
+				if strings.HasSuffix(strings.ToUpper(b.cfg.KafkaSecurity), "SSL") { // the catalog has the security of kafka-addr
+					return "https://" + b.CatalogAddr()
+				}
+				return "http://" + b.CatalogAddr()
+			}
 		}
 		b.console.Attach(c)
 		return nil

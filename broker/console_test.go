@@ -183,7 +183,8 @@ func TestConsoleFollowsACLs(t *testing.T) {
 		b.want(path, "", http.StatusOK, "! other ", "!secret", "!Everything works")
 	}
 	for _, path := range []string{
-		"/topics/other/partitions", "/topics/absent/partitions", "/topics/other/settings", "/topics/secret-rows/table", "/group?id=secret-group",
+		"/topics/other/partitions", "/topics/absent/partitions", "/topics/other/settings", "/topics/secret-rows/table",
+		"/topics/secret-rows/table/query?sql=SELECT+*+FROM+t", "/topics/secret-rows/table/files", "/group?id=secret-group",
 		"/group/reset?id=secret-group", "/brokers", "/bucket", "/schemas", "/schema?subject=s", "/access", "/access/acls", "/access/quotas",
 	} {
 		b.want(path, "", http.StatusForbidden, "ACL")

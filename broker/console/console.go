@@ -81,6 +81,8 @@ type Cluster struct {
 	ReadReplica bool
 	// Table loads a topic's table and its dead letters; it is nil if the cluster writes no tables.
 	Table func(context.Context, *cluster.Topic) (rows, dead *scan.Table, err error)
+	// Catalog returns the URL at which this broker's Iceberg catalog listens; nil if it has none.
+	Catalog func() string
 	// Schemas answers a GET request to the schema registry.
 	Schemas func(ctx context.Context, path string) (schema.Answer, error)
 
@@ -99,6 +101,7 @@ type Console struct {
 	sessions   *sessions
 	visits     *fair.Limit
 	tableReads *fair.Limit
+	queries    *turns
 	messages   messageTurns
 	// formToken is the form token of visitors without a session.
 	formToken string
@@ -108,6 +111,7 @@ type Console struct {
 func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, mux: http.NewServeMux(), sessions: newSessions(time.Now), visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
+	c.queries = newTurns(queriesMax, queriesPerPersonMax)
 	c.messages = newMessageTurns()
 	c.routes()
 	return c
@@ -131,6 +135,8 @@ func (c *Console) routes() {
 	c.handle("GET /topics/{name}/partitions", partitionsPage)
 	c.handle("GET /topics/{name}/groups", topicGroupsPage)
 	c.handle("GET /topics/{name}/table", tablePage)
+	c.handle("GET /topics/{name}/table/query", tableQueryPage)
+	c.handle("GET /topics/{name}/table/files", tableFilesPage)
 	c.handle("GET /topics/{name}/settings", settingsPage)
 	c.handle("POST /topics/{name}/settings", changeTopic(setProperty))
 	c.handle("POST /topics/{name}/trim", changeTopic(trimTopic))

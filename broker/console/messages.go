@@ -140,6 +140,9 @@ func (l *messageList) fill(v *visit) error {
 			l.Rows = append(l.Rows, row)
 		}
 		l.Read = true
+		if m.withoutTable {
+			l.Query.form.Set("table", "off") // for the rest of this search
+		}
 		l.link(page)
 		l.summarize(page)
 		l.note(page, m)
@@ -197,7 +200,7 @@ func (l *messageList) link(page *browse.Page) {
 	} else if !page.Full {
 		l.NextText = "Continue"
 		l.Continue = q.url(path, "at", page.Next.String(), "looked", strconv.FormatInt(q.looked+page.Passed, 10),
-			"found", strconv.FormatInt(q.found+int64(len(l.Rows)), 10))
+			"skipped", strconv.FormatInt(q.skipped+page.Skipped, 10), "found", strconv.FormatInt(q.found+int64(len(l.Rows)), 10))
 	}
 }
 
@@ -217,6 +220,9 @@ func (l *messageList) summarize(page *browse.Page) {
 		l.Summary = fmt.Sprintf("%s, %s. Up to %s more follow.", found, order, formatCount(page.Left))
 	default:
 		l.Summary = fmt.Sprintf("%s, %s.", found, order)
+	}
+	if skipped := q.skipped + page.Skipped; skipped > 0 {
+		l.Summary += fmt.Sprintf(" The table ruled out %s of these, so they were not read.", formatCount(skipped))
 	}
 }
 

@@ -25,10 +25,12 @@ type messageQuery struct {
 	Text, Filter            string
 	Uncommitted, Follow     bool
 
-	// looked and found are what earlier requests of this search have done.
-	looked, found int64
-	read          browse.Query
-	form          url.Values // the form's parameters that are set
+	// looked, skipped and found are what earlier requests of this search have done.
+	looked, skipped, found int64
+	// withoutTable makes a search read every record.
+	withoutTable bool
+	read         browse.Query
+	form         url.Values // the form's parameters that are set
 }
 
 // timeLayouts are the forms of the parameter "time". Those without a zone are UTC.
@@ -49,9 +51,11 @@ func parseMessageQuery(in url.Values) (*messageQuery, error) {
 	}
 	q.Partition, q.Text, q.Filter, q.Uncommitted = get("partition", ""), get("text", ""), get("filter", ""), get("uncommitted", "") != ""
 	q.Key, q.Value = decode.Format(get("key", string(decode.Auto))), decode.Format(get("value", string(decode.Auto)))
-	looked, _ := strconv.ParseUint(in.Get("looked"), 10, 60) // both are only shown
+	looked, _ := strconv.ParseUint(in.Get("looked"), 10, 60) // these are only shown
+	skipped, _ := strconv.ParseUint(in.Get("skipped"), 10, 60)
 	found, _ := strconv.ParseUint(in.Get("found"), 10, 60)
-	q.looked, q.found = int64(looked), min(int64(found), messagesPerPage-1)
+	q.withoutTable = get("table", "") == "off"
+	q.looked, q.skipped, q.found = int64(looked), int64(skipped), min(int64(found), messagesPerPage-1)
 	q.read = browse.Query{Partition: browse.AllPartitions, Uncommitted: q.Uncommitted, Limit: messagesPerPage - int(q.found)}
 	switch q.From {
 	case "offset":

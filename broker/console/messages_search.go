@@ -32,6 +32,7 @@ const (
 type messageReader struct {
 	v       *visit
 	q       *messageQuery
+	topic   string
 	log     *browse.Topic
 	decoder *decode.Decoder
 
@@ -41,15 +42,15 @@ type messageReader struct {
 	// threw and undecoded describe the first record for which the filter threw, and the first that
 	// the search could not decode.
 	threw, undecoded string
+	// withoutTable is set once the topic's table has cost time and has not helped.
+	withoutTable bool
 }
 
 func (v *visit) messageReader(topic string, q *messageQuery) (*messageReader, error) {
 	if err := v.need(auth.Read, auth.Topic, topic); err != nil {
 		return nil, err
 	}
-	// Another site can make a browser load this address. It cannot read the answer, but the time
-	// that a search takes would tell it about the records.
-	if site := v.r.Header.Get("Sec-Fetch-Site"); q.Searches() && (site == "cross-site" || site == "same-site") {
+	if q.Searches() && v.fromOtherSite() {
 		return nil, refuse(http.StatusForbidden, "This search comes from a link on another site, so it has not started. Check it, then press Search.")
 	}
 	client, err := v.client()
@@ -60,7 +61,14 @@ func (v *visit) messageReader(topic string, q *messageQuery) (*messageReader, er
 	if err != nil {
 		return nil, err
 	}
-	return &messageReader{v: v, q: q, log: log, decoder: decode.New(v.schemaSources)}, nil
+	return &messageReader{v: v, q: q, topic: topic, log: log, decoder: decode.New(v.schemaSources)}, nil
+}
+
+// fromOtherSite reports whether another site has made the browser load this address. That site
+// cannot read the answer, but the time that a search takes would tell it about the records.
+func (v *visit) fromOtherSite() bool {
+	site := v.r.Header.Get("Sec-Fetch-Site")
+	return site == "cross-site" || site == "same-site"
 }
 
 // schemaSources is a decode.Lookup.
@@ -94,7 +102,7 @@ func (m *messageReader) read(q browse.Query, use func(*browse.Page) error) error
 		if q.Floor == nil && m.startFilter() != nil {
 			return m.broken
 		}
-		page, err := browse.Read(m.v.ctx, m.log, q)
+		page, err := m.readWithTable(q)
 		switch {
 		case m.broken != nil:
 			return m.broken

@@ -73,12 +73,17 @@ func newMessageTurns() messageTurns {
 	return messageTurns{newTurns(readsMax, readsPerPersonMax), newTurns(searchesMax, searchesPerPersonMax)}
 }
 
+// person returns the name under which the visitor takes turns.
+func (v *visit) person() string {
+	if v.session == nil || v.session.user == "" {
+		return string(v.who.Principal) + " at " + v.from.String() // people without names differ only by address
+	}
+	return string(v.who.Principal)
+}
+
 // withReadTurn runs fn, which reads records, within the limits.
 func (v *visit) withReadTurn(search bool, fn func() error) error {
-	person := string(v.who.Principal)
-	if v.session == nil || v.session.user == "" {
-		person += " at " + v.from.String() // people without names differ only by address
-	}
+	person := v.person()
 	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
 	defer stop()
 	err := refuse(http.StatusTooManyRequests, "Too many searches and downloads are running on this broker. "+

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/console/report"
 	"tidewater/catalog"
+	"tidewater/iceberg/query"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/fair"
 	"tidewater/internal/topicconfig"
@@ -115,30 +116,48 @@ type column struct {
 }
 
 type snapshotRow struct {
+	ID                     int64
 	At                     time.Time
 	Operation, Rows, Files string
 }
 
-// tablePage needs the right to read the topic, as the catalog does to load its table.
-func tablePage(v *visit) error {
+// tableFrame returns the page that all views of a table share. They need the right to read the
+// topic, as the catalog does to load its table.
+func (v *visit) tableFrame() (page, *cluster.Topic, error) {
 	p, t, err := v.topicPage("table")
+	if err == nil {
+		err = v.need(auth.Read, auth.Topic, t.Name)
+	}
 	if err != nil {
-		return err
+		return p, nil, err
 	}
-	if err := v.need(auth.Read, auth.Topic, t.Name); err != nil {
-		return err
+	if settings := v.cluster.Settings(t).Iceberg; v.cluster.Table == nil || !settings.On() {
+		return p, nil, refuse(http.StatusNotFound, "This cluster writes no table for the topic %s. A topic gets one when its property tidewater.iceberg.mode is set.", t.Name)
 	}
-	settings := v.cluster.Settings(t).Iceberg
-	if v.cluster.Table == nil || !settings.On() {
-		return refuse(http.StatusNotFound, "This cluster writes no table for the topic %s. A topic gets one when its property tidewater.iceberg.mode is set.", t.Name)
-	}
-	var turn fair.Share
-	v.console.tableReads.Join(&turn, fair.Client{Address: v.from, User: string(v.who.Principal)})
-	defer turn.Leave()
+	p.Section, p.Styles, p.Scripts = "/tables", []string{"table.css"}, []string{"table.js"}
+	return p, t, nil
+}
+
+// awaitTableRead waits until the visitor may read a table's files. The turn ends with the request.
+func (v *visit) awaitTableRead() error {
+	turn := new(fair.Share)
+	v.console.tableReads.Join(turn, fair.Client{Address: v.from, User: string(v.who.Principal)})
+	v.cleanup = append(v.cleanup, turn.Leave)
 	if n, _ := turn.Take(v.ctx, 1, 1); n == 0 {
 		return v.ctx.Err()
 	}
-	p.Section = "/tables"
+	return nil
+}
+
+func tablePage(v *visit) error {
+	p, t, err := v.tableFrame()
+	if err == nil {
+		err = v.awaitTableRead()
+	}
+	if err != nil {
+		return err
+	}
+	settings := v.cluster.Settings(t).Iceberg
 	table, dead, err := v.cluster.Table(v.ctx, t)
 	if errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil {
 		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Findings": v.problems(admin.ProblemTable)}
@@ -152,7 +171,7 @@ func tablePage(v *visit) error {
 	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
-		"Snapshots": snapshotsOf(table), "SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
+		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown), "SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
 		"Health": verdict{Tone: cmp.Or(row.Lag.Behind.Tone, "warn"), Headline: row.freshness(),
 			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.", formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
@@ -164,6 +183,7 @@ func tablePage(v *visit) error {
 	}
 	if dead != nil && totalOfTable(dead, "total-records") > 0 {
 		data["DeadName"], data["DeadCount"], data["Dead"] = dead.Ident.String(), totalOfTable(dead, "total-records"), previewOf(v.ctx, dead)
+		data["DeadQuery"] = "SELECT reason, count(*) FROM " + query.Quote(dead.Ident.Name) + " GROUP BY reason ORDER BY 2 DESC LIMIT 100"
 	}
 	p.Data = data
 	return v.render("table", p)
@@ -202,10 +222,10 @@ func columnsOf(t *scan.Table) (columns []column) {
 	return columns
 }
 
-// snapshotsOf returns the current snapshot and its newest ancestors.
-func snapshotsOf(t *scan.Table) (rows []snapshotRow) {
-	for s := t.Metadata.CurrentSnapshot(); s != nil && len(rows) < snapshotsShown; s = t.Metadata.SnapshotByID(*s.ParentSnapshotID) {
-		row := snapshotRow{At: time.UnixMilli(s.TimestampMs), Operation: "unknown"}
+// snapshotsOf returns the current snapshot and its newest ancestors, at most limit in all.
+func snapshotsOf(t *scan.Table, limit int) (rows []snapshotRow) {
+	for s := t.Metadata.CurrentSnapshot(); s != nil && len(rows) < limit; s = t.Metadata.SnapshotByID(*s.ParentSnapshotID) {
+		row := snapshotRow{ID: s.SnapshotID, At: time.UnixMilli(s.TimestampMs), Operation: "unknown"}
 		if s.Summary != nil {
 			count := func(key string) int64 { n, _ := strconv.ParseInt(s.Summary.Properties[key], 10, 64); return n }
 			row.Operation, row.Rows, row.Files = string(s.Summary.Operation), "same rows", plural(count("added-data-files"), "file")

@@ -28,6 +28,8 @@ const pages = [
   ["topic-groups", "/topics/orders/groups", "billing"],
   ["tables", "/tables", "topics.orders"],
   ["table", "/topics/orders/table", "<b>free</b>"],
+  ["table-files", "/topics/orders/table/files", ".parquet"],
+  ["query-error", "/topics/orders/table/query?sql=SELECT+sku,+sum(totl)+FROM+orders+GROUP+BY+sku", "There is no column totl"],
   ["bucket", "/bucket", "clicks"],
   ["group", "/group?id=search-index", "It has no members"],
   ["partitions", "/topics/orders/partitions", "Copied to the bucket"],
@@ -40,7 +42,8 @@ const looks = {
   phone: { colorScheme: "light", viewport: { width: 390, height: 800 } },
 };
 // The pictures of docs/console.md.
-const documented = ["overview", "overview-phone", "topics", "partitions-dark", "messages", "settings", "groups", "group", "reset", "tables", "table", "schema", "brokers", "bucket", "acls"];
+const documented = ["overview", "overview-phone", "topics", "partitions-dark", "messages", "settings", "groups", "group", "reset", "tables", "table", "query", "schema", "brokers", "bucket", "acls"];
+const failsOnPurpose = /\/nothing\/|totl/;
 const patience = 120_000;
 const failures = [];
 
@@ -103,6 +106,17 @@ async function plant(page) {
   }
 }
 
+// useQueryBox types a query on a table's page, and follows the link to its snapshot.
+async function useQueryBox(page, url) {
+  await visit(page, url + "/topics/orders/table", "Data files");
+  await page.getByLabel("Query").fill("SELECT country, sku, count(*) AS orders, sum(total) AS revenue\nFROM orders WHERE qty > 1\nGROUP BY 1, 2 ORDER BY revenue DESC LIMIT 5");
+  await page.keyboard.press("Control+Enter");
+  await page.getByRole("link", { name: "Link to this snapshot" }).click();
+  await page.getByText("AT (VERSION =>").waitFor();
+  await page.getByText("5 rows in").waitFor();
+  await check(page, "query");
+}
+
 // use does what a person would: it finds by keyboard, waits for a live update, and fills in each form.
 async function use(page, url) {
   const shows = (text) => page.getByText(text).first().waitFor();
@@ -144,7 +158,7 @@ try {
   const page = await browser.newPage(looks.light);
   page.setDefaultTimeout(patience);
   // Chromium reports violations of the Content-Security-Policy here.
-  page.on("console", (m) => m.type() === "error" && !page.url().includes("/nothing/") && !m.location().url.includes("/nothing/") && failures.push(`${page.url()}: ${m.text()}`));
+  page.on("console", (m) => m.type() === "error" && !failsOnPurpose.test(page.url() + m.location().url) && failures.push(`${page.url()}: ${m.text()}`));
   page.on("pageerror", (error) => failures.push(`${page.url()}: ${error.stack}`));
 
   await page.goto(broker.url);
@@ -162,6 +176,7 @@ try {
     await visit(page, broker.url + where, text);
     await check(page, name);
   }
+  await useQueryBox(page, broker.url);
   await useMessages(page, broker.url, check);
   await use(page, broker.url);
 } catch (error) {

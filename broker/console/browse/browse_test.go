@@ -194,7 +194,7 @@ func all(t *testing.T, l Log, q Query) (got []place) {
 		for _, r := range page.Records {
 			got = append(got, place{r.Partition, int64(r.Offset), r.Timestamp, r.State})
 		}
-		if len(page.Failed) > 0 || len(page.Records) > q.Limit || page.Passed == 0 && page.Left > 0 {
+		if len(page.Failed) > 0 || len(page.Records) > q.Limit || page.Passed == 0 && page.Left > 0 || page.Skipped > page.Passed {
 			t.Fatalf("page with %d records, passed %d, left %d, failed %v", len(page.Records), page.Passed, page.Left, page.Failed)
 		}
 		if q.Cursor, _ = ParseCursor(page.Next.String()); page.Left == 0 {
@@ -220,6 +220,14 @@ func TestPagesHaveEveryRecordOnce(t *testing.T) {
 					matches = append(matches, int64(rec.Offset)%every == 0)
 				}
 				return matches, nil
+			}
+		}
+		if every > 1 && seed%2 == 0 {
+			q.Skip = func(_ int32, offset int64, backward bool) int64 { // up to the next offset that can match
+				if backward {
+					return (offset - 1) % every
+				}
+				return (every - offset%every) % every
 			}
 		}
 		var want []place

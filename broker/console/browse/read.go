@@ -85,6 +85,10 @@ type Query struct {
 	// must for at least one. If it fails, the record after its answers is skipped and the Read
 	// ends. It should return soon after until, and must not keep the records.
 	Match func(records []Record, until time.Time) ([]bool, error)
+	// Skip, if set, returns how many offsets in a row need not be read, because Match would refuse
+	// all their records. It counts from offset on, or downward from the one below it for a backward
+	// read. Its time does not count toward Budget, so it needs a limit of its own.
+	Skip func(partition int32, offset int64, backward bool) int64
 }
 
 // Page is the result of a Read.
@@ -95,6 +99,8 @@ type Page struct {
 	// Passed is the number of offsets between Origin and Next, and Left the number beyond Next.
 	// Left does not count failed partitions.
 	Passed, Left int64
+	// Skipped is how many of the passed offsets Query.Skip has ruled out.
+	Skipped int64
 	// Full reports that the page has no room for more.
 	Full bool
 	// Early reports that the time was up, or Match failed, while records could still enter the
@@ -139,6 +145,11 @@ func Read(ctx context.Context, log Log, q Query) (Page, error) {
 		moved := r.page.Next[p.id] - r.page.Origin[p.id]
 		if r.page.Passed += max(moved, -moved); r.page.Failed[p.id] == nil {
 			r.page.Left += max(p.hi-p.lo, 0)
+		}
+		// A partition can have gone back, if its records did not fit the page.
+		lo, hi := min(r.page.Origin[p.id], r.page.Next[p.id]), max(r.page.Origin[p.id], r.page.Next[p.id])
+		for _, s := range p.skipped {
+			r.page.Skipped += max(min(s.hi, hi)-max(s.lo, lo), 0)
 		}
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -249,8 +260,34 @@ func (r *reading) fail(ctx context.Context, p *partition, err error) {
 	p.closed, r.page.Failed[p.id] = true, err
 }
 
+// longSkip is the number of offsets from which a skip makes fetches small again: records that may
+// match are rare there.
+const longSkip = 256
+
+// skip moves the partition past the offsets that Query.Skip rules out.
+func (r *reading) skip(p *partition) {
+	if r.Skip == nil {
+		return
+	}
+	began, s := time.Now(), offsetRange{p.lo, p.hi}
+	if r.Backward {
+		s.lo = max(p.lo, p.hi-r.Skip(p.id, p.hi, true))
+		p.hi = s.lo
+	} else {
+		s.hi = min(p.hi, p.lo+r.Skip(p.id, p.lo, false))
+		p.lo = s.hi
+	}
+	r.until, p.skipped = r.until.Add(time.Since(began)), append(p.skipped, s)
+	if s.hi-s.lo >= longSkip {
+		p.span, p.fetchBytes = int64(r.Limit), fetchBytesMin
+	}
+}
+
 // step reads one window of a partition.
 func (r *reading) step(ctx context.Context, p *partition) (err error) {
+	if r.skip(p); p.lo >= p.hi {
+		return nil
+	}
 	var window []batch
 	var from int64
 	if r.Backward {

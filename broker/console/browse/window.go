@@ -41,7 +41,11 @@ type partition struct {
 	span       int64 // offsets of the next backward window
 	dense      int64 // the end of the last window that did not fit
 	fetchBytes int32
+	skipped    []offsetRange // by Query.Skip, one for each step
 }
+
+// offsetRange has the offsets from lo to hi, hi exclusive.
+type offsetRange struct{ lo, hi int64 }
 
 type batch struct {
 	record.Batch
