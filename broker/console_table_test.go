@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// ordersTable returns a broker with the topic t, whose table has orders with rising numbers n in two
-// partitions. Order 1500 is a dead letter.
+// ordersTable returns a broker with the topic t, whose table has orders with rising numbers n in
+// two partitions. Order 1500 is a dead letter.
 func ordersTable(t *testing.T, orders int) *node {
 	n := openNode(t, newWorld(t).config())
 	properties := withTable()
