@@ -68,6 +68,9 @@ e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg an
 console-test: build ## every page of the console in Chromium, light, dark and at phone width; needs Node.js (SCREENSHOTS=docs/console)
 	./e2e/console/run
 
+oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven
+	./e2e/console/oidc
+
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
 	./e2e/monitoring
 
@@ -126,4 +129,5 @@ helm-test: build ## the Helm chart: render, decode strictly, and restart its thr
 clean: ## what make made
 	rm -rf bin data dist
 
+.PHONY: oidc-test
 .PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e console-test monitoring stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean

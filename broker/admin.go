@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
+	"net/url"
 	"os"
 	"slices"
 	"time"
@@ -92,6 +93,9 @@ func (c *Config) httpHosts() []string {
 		if host, _, err := net.SplitHostPort(addr); err == nil && host != "" {
 			hosts = append(hosts, host)
 		}
+	}
+	if u, err := url.Parse(c.ConsoleURL); err == nil && u.Host != "" {
+		hosts = append(hosts, u.Hostname())
 	}
 	if name, err := os.Hostname(); err == nil {
 		hosts = append(hosts, name)

@@ -86,6 +86,8 @@ type Config struct {
 	SASLIssuer   string
 	SASLAudience string
 	SASLClaim    string
+	// SASLGroupsClaim is the claim with the user's groups, which lead to roles; empty ignores groups.
+	SASLGroupsClaim string
 	// Authorization checks ACLs: clients may do only what ACLs allow. SuperUsers may do everything.
 	// With AllowWithoutACL, every client may use resources without ACLs.
 	Authorization   bool
@@ -108,6 +110,10 @@ type Config struct {
 	// ConsoleAllowRemote serves the console without a login although AdminAddr is no loopback address.
 	// It is for containers whose port is published on loopback only.
 	ConsoleAllowRemote bool
+	// ConsoleURL is the address at which browsers reach the console, https://HOST:PORT. ConsoleOIDC
+	// requires it.
+	ConsoleURL  string
+	ConsoleOIDC ConsoleOIDC
 
 	// HTTPHosts are additional host names by which clients reach these HTTP addresses on a loopback
 	// address, and the console on any address. Requests for any other name are refused, since a web
@@ -235,6 +241,7 @@ func Default() Config {
 		KafkaSecurity:     string(access.Plaintext),
 		SASLMechanisms:    []string{string(auth.ScramSHA256), string(auth.ScramSHA512)},
 		SASLClaim:         "sub",
+		ConsoleOIDC:       ConsoleOIDC{Scopes: []string{"email", "profile"}, Claim: "email", GroupsClaim: "groups"},
 		// Kafka's.
 		DelegationTokenMaxLifetime: 7 * 24 * time.Hour,
 		DelegationTokenExpiryTime:  24 * time.Hour,
@@ -274,6 +281,7 @@ func (c *Config) Validate() error {
 	f.when(c.NodeID < 0, "node-id: %d: want 0 or more", c.NodeID)
 	c.validateRPC(&f)
 	c.validateAdmin(&f)
+	c.validateConsoleLogin(&f)
 	c.validateKafka(&f)
 	c.validateMetadataKeys(&f)
 	for _, a := range []struct{ key, addr string }{{"kafka-advertised", c.KafkaAdvertised}, {"admin-addr", c.AdminAddr}, {"catalog-addr", c.CatalogAddr}, {"registry-addr", c.RegistryAddr}} {

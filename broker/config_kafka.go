@@ -40,7 +40,7 @@ func (c *Config) validateKafka(f *faults) {
 		f.when(!slices.Contains(mechanisms, auth.Mechanism(m)), "sasl-mechanisms: %q: want some of %v", m, mechanisms)
 	}
 	if slices.Contains(c.SASLMechanisms, string(auth.OAuthBearer)) {
-		err := access.CheckIssuer(c.SASLIssuer)
+		err := access.CheckIssuer("sasl-issuer", c.SASLIssuer)
 		f.when(err != nil, "%w", err)
 	}
 	if c.SASLUsersFile != "" {

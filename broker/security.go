@@ -59,7 +59,7 @@ func (b *Broker) saltKey() []byte { return b.controller.DeriveKey("SCRAM: salts"
 func (b *Broker) logins() *auth.Logins {
 	known := b.users()
 	l := &auth.Logins{Credential: known.Credential, SessionMax: b.cfg.SASLSession, Attempts: b.attempts, Random: rand.Reader, SaltKey: known.SaltKey}
-	l.Token = access.NewProvider(auth.TokenRules{Issuer: b.cfg.SASLIssuer, Audience: b.cfg.SASLAudience, Claim: b.cfg.SASLClaim}, b.log).Check
+	l.Token = access.NewProvider("sasl-issuer", auth.TokenRules{Issuer: b.cfg.SASLIssuer, Audience: b.cfg.SASLAudience, Claim: b.cfg.SASLClaim, GroupsClaim: b.cfg.SASLGroupsClaim}, b.log).Check
 	if b.cfg.DelegationTokenMaxLifetime > 0 {
 		l.Delegation = func(id string) *auth.Delegation { return access.FindDelegation(id, b.controller.WaitView) }
 	}

@@ -3,7 +3,7 @@
 //
 //	Listener  the addresses for Kafka clients, and how each is secured
 //	Users     passwords: of sasl-users-file, of the cluster, and of a read replica's source
-//	Provider  the keys of an OpenID provider, which sign the tokens of OAUTHBEARER
+//	Provider  the keys and endpoints of an OpenID provider, for OAUTHBEARER and the console
 //	Source    the users and ACLs that a read replica takes over from its source
 //	Keys      metadata-key-file, which encrypts passwords in the bucket
 //	Exporter  the cluster metadata for the bucket, with these passwords

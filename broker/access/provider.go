@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,17 +24,33 @@ import (
 // provider, which it asks when it does not know a key, and now and then for those
 // that were withdrawn.
 type Provider struct {
-	rules auth.TokenRules
-	http  http.Client
-	log   *slog.Logger
+	option string // the setting with the issuer, for messages
+	rules  auth.TokenRules
+	http   http.Client
+	log    *slog.Logger
 
 	asking sync.Mutex // held while the provider is asked, on purpose: who waits needs the answer
 
-	mu    sync.Mutex
-	keys  *jose.JSONWebKeySet // nil before the first answer
-	asked time.Time
-	fault error // of the last question, while there are no keys
+	mu        sync.Mutex
+	keys      *jose.JSONWebKeySet // nil before the first answer
+	endpoints Endpoints           // from the same answer as keys
+	asked     time.Time
+	fault     error // of the last question, while there are no keys
 }
+
+// Endpoints is the part of a provider's discovery document that Tidewater uses.
+type Endpoints struct {
+	Issuer        string `json:"issuer"`
+	Keys          string `json:"jwks_uri"`
+	Authorization string `json:"authorization_endpoint"`
+	Token         string `json:"token_endpoint"`
+	// TokenAuth lists how a client may send its secret; empty means client_secret_basic.
+	TokenAuth []string `json:"token_endpoint_auth_methods_supported"`
+	Logout    string   `json:"end_session_endpoint"` // may be empty
+}
+
+// DiscoveryPath leads from a provider's URL to its discovery document.
+const DiscoveryPath = "/.well-known/openid-configuration"
 
 const (
 	// providerTimeout bounds one question to the provider; a login waits for it.
@@ -50,9 +67,10 @@ const (
 	providerBytesMax = 1 << 20
 )
 
-// NewProvider returns the provider that the rules name. It asks the provider nothing yet.
-func NewProvider(rules auth.TokenRules, log *slog.Logger) *Provider {
-	return &Provider{rules: rules, http: http.Client{Timeout: providerTimeout}, log: log}
+// NewProvider returns the provider that the rules name. It asks the provider nothing yet. option
+// is the setting that has the issuer.
+func NewProvider(option string, rules auth.TokenRules, log *slog.Logger) *Provider {
+	return &Provider{option: option, rules: rules, http: http.Client{Timeout: providerTimeout}, log: log}
 }
 
 // Check returns the login that a token stands for.
@@ -75,6 +93,25 @@ func (p *Provider) Check(token string) (*auth.Login, error) {
 	return login, err
 }
 
+// Endpoints returns the addresses for a login in a browser. It fails unless all of them use TLS or
+// are on this machine.
+func (p *Provider) Endpoints() (Endpoints, error) {
+	if keys, asked := p.known(); keys == nil || time.Since(asked) >= keysFor {
+		if _, err := p.ask(asked); err != nil {
+			return Endpoints{}, err
+		}
+	}
+	p.mu.Lock()
+	at := p.endpoints
+	p.mu.Unlock()
+	for _, address := range []string{at.Keys, at.Authorization, at.Token, cmp.Or(at.Logout, at.Token)} {
+		if !IsSecureURL(address) {
+			return Endpoints{}, fmt.Errorf("%s: the provider's discovery document has the endpoint %q: want https://…", p.option, address)
+		}
+	}
+	return at, nil
+}
+
 func (p *Provider) known() (*jose.JSONWebKeySet, time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,33 +130,33 @@ func (p *Provider) ask(since time.Time) (*jose.JSONWebKeySet, error) {
 	if p.fault != nil && time.Since(asked) < faultFor {
 		return nil, p.fault
 	}
-	keys, err := p.fetch()
+	keys, endpoints, err := p.fetch()
 	if err != nil {
-		p.log.Error("failed to fetch the OpenID provider's keys", "key", "sasl-issuer", "error", err)
+		p.log.Error("failed to fetch the OpenID provider's keys", "key", p.option, "error", err)
 		keys = old
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.keys, p.asked, p.fault = keys, time.Now(), nil
+	if err == nil {
+		p.endpoints = endpoints
+	}
 	if keys == nil {
 		p.fault = err
 	}
 	return keys, p.fault
 }
 
-func (p *Provider) fetch() (*jose.JSONWebKeySet, error) {
-	var about struct {
-		Issuer string `json:"issuer"`
-		Keys   string `json:"jwks_uri"`
+func (p *Provider) fetch() (*jose.JSONWebKeySet, Endpoints, error) {
+	var at Endpoints
+	if err := p.get(strings.TrimSuffix(p.rules.Issuer, "/")+DiscoveryPath, &at); err != nil {
+		return nil, at, err
 	}
-	if err := p.get(strings.TrimSuffix(p.rules.Issuer, "/")+"/.well-known/openid-configuration", &about); err != nil {
-		return nil, err
-	}
-	if about.Issuer != p.rules.Issuer {
-		return nil, fmt.Errorf("the provider's issuer is %q, not %q: set sasl-issuer to exactly this URL", about.Issuer, p.rules.Issuer)
+	if at.Issuer != p.rules.Issuer {
+		return nil, at, fmt.Errorf("the provider's issuer is %q, not %q: set %s to exactly this URL", at.Issuer, p.rules.Issuer, p.option)
 	}
 	keys := &jose.JSONWebKeySet{}
-	return keys, p.get(about.Keys, keys)
+	return keys, at, p.get(at.Keys, keys)
 }
 
 func (p *Provider) get(from string, into any) error {
@@ -137,12 +174,17 @@ func (p *Provider) get(from string, into any) error {
 	return nil
 }
 
-// CheckIssuer says what keeps an address from being a provider's: who can change
-// its answers can log in as anybody.
-func CheckIssuer(issuer string) error {
-	u, err := url.Parse(issuer)
-	if err != nil || u.Host == "" || u.Scheme != "https" && (u.Scheme != "http" || !clientnet.IsLoopback(net.JoinHostPort(u.Hostname(), "0"))) {
-		return fmt.Errorf("sasl-issuer: %q: want https://…, the address of an OpenID provider", issuer)
+// CheckIssuer returns why the value of an option is not the address of a provider. It requires TLS,
+// since an attacker who can change the provider's answers can log in as anybody.
+func CheckIssuer(option, issuer string) error {
+	if !IsSecureURL(issuer) {
+		return fmt.Errorf("%s: %q: want https://…, the address of an OpenID provider", option, issuer)
 	}
 	return nil
+}
+
+// IsSecureURL reports whether a URL uses HTTPS, or HTTP on a loopback address.
+func IsSecureURL(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && u.Host != "" && (u.Scheme == "https" || u.Scheme == "http" && clientnet.IsLoopback(net.JoinHostPort(u.Hostname(), "0")))
 }

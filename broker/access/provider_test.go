@@ -53,13 +53,13 @@ func TestProvidersKeysAreFound(t *testing.T) {
 		}
 		return text
 	}
-	if err := CheckIssuer(provider.URL); err != nil {
+	if err := CheckIssuer("sasl-issuer", provider.URL); err != nil {
 		t.Error(err)
 	}
-	if err := CheckIssuer("http://id.example"); err == nil {
+	if err := CheckIssuer("sasl-issuer", "http://id.example"); err == nil {
 		t.Error("a provider in plaintext is taken")
 	}
-	tokens := NewProvider(auth.TokenRules{Issuer: provider.URL}, slog.New(slog.DiscardHandler))
+	tokens := NewProvider("sasl-issuer", auth.TokenRules{Issuer: provider.URL}, slog.New(slog.DiscardHandler))
 	first := token("one")
 	for range 3 {
 		if login, err := tokens.Check(first); err != nil || login.Principal != "User:alice" {
@@ -88,7 +88,7 @@ func TestLoginsDoNotQueueForASilentProvider(t *testing.T) {
 		http.Error(w, "try later", http.StatusServiceUnavailable)
 	}))
 	defer provider.Close()
-	tokens := NewProvider(auth.TokenRules{Issuer: provider.URL}, slog.New(slog.DiscardHandler))
+	tokens := NewProvider("sasl-issuer", auth.TokenRules{Issuer: provider.URL}, slog.New(slog.DiscardHandler))
 	began := time.Now()
 	var logins errgroup.Group
 	for range 50 {

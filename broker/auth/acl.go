@@ -74,7 +74,7 @@ type ACL struct {
 	Resource   ResourceType
 	Pattern    Pattern
 	Name       string
-	Principal  Principal // or Everybody
+	Principal  Principal // a user, Everybody or a role; see also Membership
 	Host       string    // an address, or "*"
 	Operation  Operation
 	Permission Permission
@@ -107,7 +107,7 @@ func (a *ACL) Validate() error {
 	case len(a.Host) > nameBytesMax || a.Host != wildcard && !isAddress(a.Host):
 		return fault("host %q: want an IP address or *", a.Host)
 	}
-	if err := a.Principal.Validate(); err != nil {
+	if err := a.validatePrincipal(); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidACL, err)
 	}
 	return nil

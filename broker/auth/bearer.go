@@ -21,11 +21,13 @@ type TokenRules struct {
 	Audience string // empty: any
 	// Claim names the user; "sub" if empty.
 	Claim string
+	// GroupsClaim lists the user's groups; empty ignores groups.
+	GroupsClaim string
 }
 
-// tokenAlgorithms are the algorithms with a public key. With a shared secret, every broker could
+// TokenAlgorithms are the algorithms with a public key. With a shared secret, every broker could
 // sign tokens.
-var tokenAlgorithms = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA}
+var TokenAlgorithms = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA}
 
 // ErrUnknownKey: a token was signed with an unknown key. The provider may have new ones.
 var ErrUnknownKey = errors.New("token is signed with an unknown key")
@@ -35,7 +37,7 @@ const tokenLeeway = 30 * time.Second
 
 // Check returns the user of a token, and until when it is valid.
 func (r *TokenRules) Check(token string, keys *jose.JSONWebKeySet, now time.Time) (*Login, error) {
-	parsed, err := jwt.ParseSigned(token, tokenAlgorithms)
+	parsed, err := jwt.ParseSigned(token, TokenAlgorithms)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDenied, err)
 	}
@@ -63,7 +65,13 @@ func (r *TokenRules) Check(token string, keys *jose.JSONWebKeySet, now time.Time
 	if user == "" || claims.Expiry == nil {
 		return nil, fmt.Errorf("%w: the token has no %s or no expiry", ErrDenied, name)
 	}
-	return &Login{Principal: UserPrincipal(user), Until: claims.Expiry.Time()}, nil
+	login := &Login{Principal: UserPrincipal(user), Until: claims.Expiry.Time()}
+	if r.GroupsClaim != "" {
+		if login.Groups, err = groupsOf(all, r.GroupsClaim); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrDenied, err)
+		}
+	}
+	return login, nil
 }
 
 // bearer is the server's side of OAUTHBEARER. If a token is refused, the client gets the error in a

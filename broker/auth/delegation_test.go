@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"net/netip"
+	"reflect"
 	"testing"
 	"time"
 
@@ -37,7 +38,7 @@ func TestDelegationTokens(t *testing.T) {
 	} {
 		for _, by := range []sasl.Mechanism{c.as.AsSha256Mechanism(), c.as.AsSha512Mechanism()} {
 			got, err := converse(t, l, by)
-			if (c.want == nil) != errors.Is(err, ErrDenied) || c.want != nil && (got == nil || *got != *c.want) {
+			if (c.want == nil) != errors.Is(err, ErrDenied) || c.want != nil && (got == nil || !reflect.DeepEqual(got, c.want)) {
 				t.Errorf("%+v by %s: %+v, %v; want %+v", c.as, by.Name(), got, err, c.want)
 			}
 		}

@@ -3,6 +3,8 @@ package auth
 import (
 	"errors"
 	"net/http"
+	"slices"
+	"strings"
 
 	"tidewater/internal/clientnet"
 )
@@ -11,15 +13,29 @@ import (
 // send them only after the first response asked for them.
 var ErrNoCredentials = errors.New("the request has no credentials")
 
-// Basic checks the credentials of HTTP's Basic authentication, as SASL PLAIN does, and logs
-// failures. listener names the port in the log. HTTPStatus returns the response's status for its
-// errors.
-func (l *Logins) Basic(listener string, r *http.Request) (*Login, error) {
+// BearerOf returns the token in a request's Authorization header, and false if there is none.
+func BearerOf(r *http.Request) (string, bool) {
+	kind, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	return strings.TrimSpace(token), strings.EqualFold(kind, "Bearer") && token != ""
+}
+
+// HTTP checks the credentials of a request, and logs failures. It accepts Basic authentication, as
+// SASL PLAIN does, and the OpenID provider's tokens if OAUTHBEARER is one of the mechanisms.
+// listener names the port in the log. HTTPStatus returns the response's status for its errors.
+func (l *Logins) HTTP(listener string, r *http.Request) (*Login, error) {
+	from := clientnet.Addr(r.RemoteAddr)
+	if token, ok := BearerOf(r); ok && slices.Contains(l.Mechanisms, OAuthBearer) {
+		login, err := l.Token(token)
+		if err != nil {
+			l.Attempts.Failed(listener, "", from, err)
+			return nil, ErrDenied // the reason may describe the provider, so only the log has it
+		}
+		return login, nil
+	}
 	user, password, ok := r.BasicAuth()
 	if !ok {
 		return nil, ErrNoCredentials
 	}
-	from := clientnet.Addr(r.RemoteAddr)
 	login, err := l.Password(user, password, from)
 	if err != nil {
 		l.Attempts.Failed(listener, user, from, err)

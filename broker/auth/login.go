@@ -21,6 +21,13 @@ type Login struct {
 	// ByPassword: the client is a user of Logins.Credential. The login is valid as long as the user
 	// exists.
 	ByPassword bool
+	// Groups are the groups that a token of the OpenID provider lists, sorted. They lead to roles.
+	Groups []string
+}
+
+// Client returns the client that has logged in from a host.
+func (l *Login) Client(host string) Client {
+	return Client{Principal: l.Principal, Host: host, ByToken: l.ByToken, ByPassword: l.ByPassword, Groups: l.Groups}
 }
 
 // Exchange is a login in progress. Its caller passes each message of the client to Step. If Step

@@ -22,7 +22,7 @@ func UserPrincipal(name string) Principal { return Principal(userPrefix + name) 
 // User returns the name of a principal without its type.
 func (p Principal) User() string { return strings.TrimPrefix(string(p), userPrefix) }
 
-// Validate returns why a text is not a valid principal.
+// Validate returns why a text is not the principal of a user.
 func (p Principal) Validate() error {
 	if name, ok := strings.CutPrefix(string(p), userPrefix); !ok || name == "" || len(name) > nameBytesMax {
 		return fmt.Errorf("principal %q: want %sNAME", string(p), userPrefix)

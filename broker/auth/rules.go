@@ -12,6 +12,8 @@ type Rules struct {
 	// literal and prefixed are by name; lengths are those of the prefixes.
 	literal, prefixed map[resource][]ACL
 	lengths           map[ResourceType][]int
+	// roles has the principals of the roles of each user and group.
+	roles map[Principal][]Principal
 }
 
 type resource struct {
@@ -28,7 +30,12 @@ func NewRules(acls []ACL) *Rules {
 	slices.SortFunc(acls, compareACLs)
 	acls = slices.Compact(acls)
 	r := &Rules{all: acls, literal: map[resource][]ACL{}, prefixed: map[resource][]ACL{}, lengths: map[ResourceType][]int{}}
+	r.roles = map[Principal][]Principal{}
 	for _, a := range acls {
+		if role, ok := a.MemberOf(); ok {
+			r.roles[a.Principal] = append(r.roles[a.Principal], RolePrincipal(role))
+			continue
+		}
 		at := resource{a.Resource, a.Name}
 		if a.Pattern == Literal {
 			r.literal[at] = append(r.literal[at], a)
@@ -81,10 +88,8 @@ type Client struct {
 	Host      string // the address it comes from, as netip.Addr writes it, without a zone
 	// How it logged in, as in Login.
 	ByToken, ByPassword bool
-}
-
-func (a *ACL) holdsFor(c *Client) bool {
-	return (a.Principal == c.Principal || a.Principal == Everybody) && (a.Host == wildcard || a.Host == c.Host)
+	// Groups are those of Login. They must not be changed.
+	Groups []string
 }
 
 // speaksOf says whether an ACL is about an operation. What lets somebody read,
@@ -123,12 +128,13 @@ func (z *Authorizer) Allows(rules *Rules, c *Client, o Operation, kind ResourceT
 	if z.SuperUsers[c.Principal] {
 		return true
 	}
+	who := subject{client: c, rules: rules}
 	known, allowed, denied := false, false, false
 	rules.about(kind, name, func(acls []ACL) {
 		for i := range acls {
 			a := &acls[i]
 			known = true
-			if a.holdsFor(c) && a.speaksOf(o) {
+			if who.matches(a) && a.speaksOf(o) {
 				allowed = allowed || a.Permission == Allow
 				denied = denied || a.Permission == Deny
 			}
@@ -151,14 +157,15 @@ func (z *Authorizer) AllowsSome(rules *Rules, c *Client, o Operation, kind Resou
 	if z.Allows(rules, c, o, kind, "\x00") {
 		return true
 	}
+	who := subject{client: c, rules: rules}
 	var denied []*ACL
 	for i := range rules.all {
-		if a := &rules.all[i]; a.Resource == kind && a.Permission == Deny && a.holdsFor(c) && a.speaksOf(o) {
+		if a := &rules.all[i]; a.Resource == kind && a.Permission == Deny && who.matches(a) && a.speaksOf(o) {
 			denied = append(denied, a)
 		}
 	}
 	return slices.ContainsFunc(rules.all, func(a ACL) bool {
-		return a.Resource == kind && a.Permission == Allow && a.holdsFor(c) && a.speaksOf(o) &&
+		return a.Resource == kind && a.Permission == Allow && who.matches(&a) && a.speaksOf(o) &&
 			!slices.ContainsFunc(denied, func(d *ACL) bool { return d.hides(&a) })
 	})
 }

@@ -15,7 +15,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"tidewater/broker/auth"
@@ -71,7 +70,7 @@ func (a *Access) Login(r *http.Request) (server.Client, error) {
 		case err != nil:
 			return nil, err
 		}
-		who.Principal, who.ByPassword = login.Principal, login.ByPassword
+		who = login.Client(who.Host)
 	case a.cfg.CertificateName != nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0:
 		who.Principal = a.cfg.CertificateName(r.TLS.PeerCertificates[0])
 	}
@@ -84,7 +83,7 @@ func (a *Access) Login(r *http.Request) (server.Client, error) {
 
 // login checks the credentials of a request: a token, or a name and a password.
 func (a *Access) login(r *http.Request) (*auth.Login, error) {
-	if token, ok := bearerOf(r); ok {
+	if token, ok := auth.BearerOf(r); ok {
 		return a.checkToken(r, token)
 	}
 	if user, password, ok := r.BasicAuth(); ok {
@@ -104,11 +103,6 @@ func (a *Access) logged(r *http.Request, user string, err error) error {
 		a.cfg.Logins.Attempts.Failed("catalog", user, clientnet.Addr(r.RemoteAddr), err)
 	}
 	return err
-}
-
-func bearerOf(r *http.Request) (string, bool) {
-	kind, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	return strings.TrimSpace(token), strings.EqualFold(kind, "Bearer") && token != ""
 }
 
 func hostOf(r *http.Request) string { return clientnet.Addr(r.RemoteAddr).String() }

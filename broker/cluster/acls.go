@@ -20,11 +20,21 @@ const (
 var aclTable = table[string, auth.ACL]{
 	about: about{letter: 'a', title: "ACLs",
 		commands: map[uint64]func() Command{kindAlterACLs: func() Command { return &AlterACLs{} }}},
-	rows:     func(v *View) *map[string]auth.ACL { return &v.acls },
-	key:      textKeys,
-	version:  4,
-	codec:    withKey(appendACL, decodeACL, aclKey),
-	onChange: func(v *View) { v.rules = &rules{} },
+	rows:      func(v *View) *map[string]auth.ACL { return &v.acls },
+	key:       textKeys,
+	versionOf: aclVersion,
+	codec:     withKey(appendACL, decodeACL, aclKey),
+	onChange:  func(v *View) { v.rules = &rules{} },
+}
+
+// aclVersion returns the version of a stored ACL. Those of roles have the same fields as others,
+// but a version that older builds refuse. Otherwise an older read replica or restore would take the
+// ACLs from the bucket, and ignore what a role denies.
+func aclVersion(a auth.ACL) byte {
+	if a.NeedsRoles() {
+		return 10
+	}
+	return 4
 }
 
 // aclKey returns the key of an ACL in its table: the whole ACL.
@@ -43,22 +53,29 @@ func (v *View) Rules() *auth.Rules {
 }
 
 // AlterACLs adds ACLs and removes others. An ACL that exists is not added again, and a missing one
-// need not be removed.
+// need not be removed. All changes of roles and their members come through here.
 func (c *Controller) AlterACLs(ctx context.Context, add, remove []auth.ACL) error {
-	_, err := c.change(ctx, false, func(p planner) (Command, error) {
-		if err := p.secured(levelSecurity, len(p.v.acls)+len(add), aclsMax, "ACLs"); err != nil {
-			return nil, err
-		}
-		var canonical []auth.ACL
-		for i := range add {
-			if err := add[i].Validate(); err != nil {
-				return nil, fmt.Errorf("%w: %w", ErrInvalidRequest, err)
-			}
-			canonical = append(canonical, add[i].Canonical())
-		}
-		return &AlterACLs{Add: canonical, Remove: p.v.storedACLs(remove)}, nil
-	})
+	_, err := c.change(ctx, false, func(p planner) (Command, error) { return p.alterACLs(add, remove) })
 	return err
+}
+
+func (p planner) alterACLs(add, remove []auth.ACL) (Command, error) {
+	if err := p.secured(levelSecurity, len(p.v.acls)+len(add), aclsMax, "ACLs"); err != nil {
+		return nil, err
+	}
+	var canonical []auth.ACL
+	for _, a := range add {
+		if err := a.Validate(); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrInvalidRequest, err)
+		}
+		if _, membership := a.MemberOf(); membership || a.NeedsRoles() {
+			if err := p.secured(levelRoles, 0, aclsMax, "roles"); err != nil {
+				return nil, err
+			}
+		}
+		canonical = append(canonical, a.Canonical())
+	}
+	return &AlterACLs{Add: canonical, Remove: p.v.storedACLs(remove)}, nil
 }
 
 // storedACLs finds the ACLs in their stored form. Older builds stored an address as the client

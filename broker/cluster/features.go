@@ -67,6 +67,8 @@ const (
 	LevelBucketMove uint32 = 8
 	// levelMounts: topics may begin with records in the bucket, and may be closed for an unmount.
 	levelMounts uint32 = 8
+	// levelRoles: ACLs may name roles and groups. An older broker would ignore what a role denies.
+	levelRoles uint32 = 9
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

@@ -4,7 +4,7 @@ package cluster
 
 // The newest that this build reads: feature level, commands, stored values.
 const (
-	featureLevelMax = 8
+	featureLevelMax = 9
 	commandVersion  = 10
-	entityVersion   = 9
+	entityVersion   = 10
 )

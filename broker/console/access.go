@@ -8,12 +8,20 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/auth"
 )
 
-// accessPage returns the frame of one of the tabs Users, ACLs and Quotas.
+// accessPage returns the frame of one of the tabs of the section Access.
 func accessPage(tab string) page {
 	p := page{Title: "Access", Section: "/access"}
-	for _, l := range []link{{Text: "Users", URL: "/access"}, {Text: "ACLs", URL: "/access/acls"}, {Text: "Quotas", URL: "/access/quotas"}} {
+	for _, l := range []link{
+		{Text: "Users", URL: "/access"},
+		{Text: "Roles", URL: "/access/roles"},
+		{Text: "ACLs", URL: "/access/acls"},
+		{Text: "Quotas", URL: "/access/quotas"},
+		{Text: "Your account", URL: "/access/account"},
+	} {
 		l.Current = l.Text == tab
 		p.Tabs = append(p.Tabs, l)
 	}
@@ -48,6 +56,15 @@ type aclRow struct {
 	Prefixed                                   bool
 }
 
+func newACLRow(a kmsg.CreateACLsRequestCreation) aclRow {
+	row := aclRow{Principal: a.Principal, Operation: words(a.Operation), Resource: words(a.ResourceType), Name: a.ResourceName, Host: a.Host,
+		Permission: tag{"allow", "ok"}, Prefixed: a.ResourcePatternType == kmsg.ACLResourcePatternTypePrefixed}
+	if a.PermissionType == kmsg.ACLPermissionTypeDeny {
+		row.Permission = tag{"deny", "bad"}
+	}
+	return row
+}
+
 func aclsPage(v *visit) error {
 	client, err := v.client()
 	if err != nil {
@@ -66,12 +83,11 @@ func aclsPage(v *visit) error {
 	var rows []aclRow
 	for _, r := range response.Resources {
 		for _, a := range r.ACLs {
-			row := aclRow{Principal: a.Principal, Operation: words(a.Operation), Resource: words(r.ResourceType), Name: r.ResourceName, Host: a.Host,
-				Permission: tag{"allow", "ok"}, Prefixed: r.ResourcePatternType == kmsg.ACLResourcePatternTypePrefixed}
-			if a.PermissionType == kmsg.ACLPermissionTypeDeny {
-				row.Permission = tag{"deny", "bad"}
+			if r.ResourceType == kmsg.ACLResourceTypeUser && auth.Principal(r.ResourceName).IsRole() {
+				continue // the tab Roles shows the members
 			}
-			rows = append(rows, row)
+			rows = append(rows, newACLRow(kmsg.CreateACLsRequestCreation{ResourceType: r.ResourceType, ResourceName: r.ResourceName,
+				ResourcePatternType: r.ResourcePatternType, Principal: a.Principal, Host: a.Host, Operation: a.Operation, PermissionType: a.PermissionType}))
 		}
 	}
 	slices.SortStableFunc(rows, func(a, b aclRow) int { return cmp.Compare(a.Principal, b.Principal) })

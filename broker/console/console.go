@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/broker/console/oidc"
 	"tidewater/broker/console/relay"
 	"tidewater/broker/console/report"
 	"tidewater/broker/schema"
@@ -62,6 +63,10 @@ type Config struct {
 	Login Login
 	// TokenFile has the admin token, for TokenLogin.
 	TokenFile string
+	// Provider is a second way to log in for PasswordLogin, and requires Cluster.Authorizer; nil is
+	// none. URL is where it sends browsers back to, without a path.
+	Provider *oidc.Client
+	URL      string
 	// Private is set if only trusted machines reach the console. NoLogin requires it.
 	Private bool
 	Log     *slog.Logger
@@ -102,6 +107,7 @@ type Console struct {
 	visits     *fair.Limit
 	tableReads *fair.Limit
 	queries    *turns
+	exchanges  *fair.Limit
 	messages   messageTurns
 	// formToken is the form token of visitors without a session.
 	formToken string
@@ -112,6 +118,7 @@ func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, mux: http.NewServeMux(), sessions: newSessions(time.Now), visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
 	c.queries = newTurns(queriesMax, queriesPerPersonMax)
+	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
 	c.messages = newMessageTurns()
 	c.routes()
 	return c
@@ -125,6 +132,10 @@ func (c *Console) routes() {
 	c.mux.HandleFunc("GET /static/", serveStatic)
 	c.handlePublic("GET /login", loginPage)
 	c.handlePublic("POST /login", logIn)
+	if c.cfg.Provider != nil {
+		c.handlePublic("GET "+providerPath, beginProviderLogin)
+		c.handlePublic("GET "+CallbackPath, finishProviderLogin)
+	}
 	c.handle("POST /logout", logOut)
 	c.handle("GET /{$}", overviewPage)
 	c.handle("GET /find", findPage)
@@ -152,6 +163,8 @@ func (c *Console) routes() {
 	c.handle("GET /bucket", bucketPage)
 	c.handle("GET /transactions", transactionsPage)
 	c.handle("GET /access", usersPage)
+	c.handle("GET /access/roles", rolesPage)
+	c.handle("GET /access/account", accountPage)
 	c.handle("GET /access/acls", aclsPage)
 	c.handle("GET /access/quotas", quotasPage)
 	c.messageRoutes()

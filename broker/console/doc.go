@@ -13,7 +13,8 @@
 //   - A page changes the cluster and reads records only through visit.client, which acts as the
 //     person who is logged in. So the Kafka API checks the ACLs. Before a page shows anything from
 //     another source, it calls visit.may or visit.need.
-//   - GET changes nothing. Every POST carries the form token.
+//   - GET changes nothing, except in a login at the OpenID provider, which package oidc ties to one
+//     browser. Every POST carries the form token.
 //   - Pages have no inline script and no style attribute: the Content-Security-Policy forbids both.
 //   - Sessions, requests in progress, forms and lists are bounded.
 //

@@ -16,18 +16,30 @@ type loginForm struct {
 	ByToken bool
 	User    string
 	Next    string // the page to show after the login
+	// Provider begins a login at the OpenID provider; nil if there is none.
+	Provider *link
+	// ProviderLogout is the provider's page for a logout, for a person who has just logged out here.
+	ProviderLogout string
+}
+
+func (v *visit) loginForm(next string) loginForm {
+	next = localPath(next)
+	return loginForm{ByToken: v.console.cfg.Login == TokenLogin, Next: next, Provider: v.providerLink(next)}
 }
 
 func loginPage(v *visit) error {
-	form := loginForm{ByToken: v.console.cfg.Login == TokenLogin, Next: localPath(v.r.URL.Query().Get("next"))}
+	form := v.loginForm(v.r.URL.Query().Get("next"))
 	if v.admitted {
 		return v.redirect(form.Next)
+	}
+	if form.Provider != nil && v.r.URL.Query().Has("left") {
+		form.ProviderLogout = v.console.cfg.Provider.LogoutURL()
 	}
 	return v.render("login", page{Title: "Log in", Data: form})
 }
 
 func logIn(v *visit) error {
-	form := loginForm{ByToken: v.console.cfg.Login == TokenLogin, Next: localPath(v.r.PostForm.Get("next"))}
+	form := v.loginForm(v.r.PostForm.Get("next"))
 	if v.admitted {
 		return v.redirect(form.Next)
 	}
@@ -47,7 +59,7 @@ func logIn(v *visit) error {
 		}
 		return v.render("login", p)
 	}
-	v.setCookie(v.console.sessions.begin(form.User, stamp), int(sessionLifetime.Seconds()))
+	v.setCookie(v.cookieName(), v.console.sessions.begin(form.User, stamp, nil), int(sessionLifetime.Seconds()))
 	return v.redirect(form.Next)
 }
 
@@ -81,36 +93,49 @@ func (v *visit) stamp(user string) (digest, bool) {
 func logOut(v *visit) error {
 	if v.session != nil {
 		v.console.sessions.end(v.session)
-		v.setCookie("", -1)
+		v.setCookie(v.cookieName(), "", -1)
+		if v.session.grant != nil {
+			return v.redirect("/login?left")
+		}
 	}
 	return v.redirect("/login")
 }
 
-// findSession returns the visitor's session. It returns nil if there is none, or if the user was
-// deleted or got another password.
-func (v *visit) findSession() *session {
+// findSession returns the visitor's session and groups. It returns nil if there is no session, if
+// the user was deleted or got another password, or if the provider no longer confirms the login.
+func (v *visit) findSession() (s *session, groups []string) {
 	cookie, err := v.r.Cookie(v.cookieName())
 	if err != nil {
-		return nil
+		return nil, nil
 	}
-	s := v.console.sessions.find(cookie.Value)
-	if s == nil {
-		return nil
+	if s = v.console.sessions.find(cookie.Value); s == nil {
+		return nil, nil
 	}
-	if stamp, ok := v.stamp(s.user); !ok || stamp != s.stamp {
-		v.console.sessions.end(s)
-		return nil
+	if s.grant != nil {
+		login, err := s.grant.Login(v.ctx)
+		if err == nil {
+			// A person who has lost the last role must not keep the rights of User:*.
+			err = v.checkProviderUser(login)
+		}
+		if err == nil {
+			return s, login.Groups
+		}
+		v.console.cfg.Lines.Info(v.from, "console session ended", "user", s.user, "reason", err)
+	} else if stamp, ok := v.stamp(s.user); ok && stamp == s.stamp {
+		return s, nil
 	}
-	return s
+	v.console.sessions.end(s)
+	return nil, nil
 }
 
 // cookieName differs between brokers, because browsers send a host's cookies to all of its ports.
 func (v *visit) cookieName() string { return fmt.Sprintf("tidewater_session_%d", v.console.cfg.Node) }
 
-func (v *visit) setCookie(value string, seconds int) {
-	// The origin shows that a proxy in front of the broker uses TLS.
-	secure := v.r.TLS != nil || strings.HasPrefix(v.r.Header.Get("Origin"), "https://")
-	http.SetCookie(v.w, &http.Cookie{Name: v.cookieName(), Value: value, Path: "/", MaxAge: seconds, HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode})
+func (v *visit) setCookie(name, value string, seconds int) {
+	// The origin or console-url shows that a proxy in front of the broker uses TLS.
+	secure := v.r.TLS != nil || strings.HasPrefix(v.r.Header.Get("Origin"), "https://") ||
+		strings.HasPrefix(v.r.URL.Path, providerPath) && strings.HasPrefix(v.console.cfg.URL, "https://")
+	http.SetCookie(v.w, &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: seconds, HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode})
 }
 
 // localPath returns path if it leads to a page of this server, else the root. Browsers read a

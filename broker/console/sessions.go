@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/auth"
+	"tidewater/broker/console/oidc"
 )
 
 const (
@@ -23,9 +24,10 @@ type digest [sha256.Size]byte
 
 // session is a login. It never changes.
 type session struct {
-	id        digest // of the cookie
-	user      string // empty for the admin token
-	stamp     digest // of the password or token: the session ends when that changes
+	id        digest      // of the cookie
+	user      string      // empty for the admin token
+	stamp     digest      // of the password or token: the session ends when that changes
+	grant     *oidc.Grant // instead of stamp, for a login at the OpenID provider
 	formToken string
 	ends      time.Time
 }
@@ -49,9 +51,9 @@ func newSessions(now func() time.Time) *sessions {
 }
 
 // begin starts a session, and returns the value of its cookie.
-func (ss *sessions) begin(user string, stamp digest) string {
+func (ss *sessions) begin(user string, stamp digest, grant *oidc.Grant) string {
 	cookie := rand.Text()
-	s := &session{id: sha256.Sum256([]byte(cookie)), user: user, stamp: stamp, formToken: rand.Text(), ends: ss.now().Add(sessionLifetime)}
+	s := &session{id: sha256.Sum256([]byte(cookie)), user: user, stamp: stamp, grant: grant, formToken: rand.Text(), ends: ss.now().Add(sessionLifetime)}
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	count, oldest, busiest := map[string]int{}, map[string]*session{}, user

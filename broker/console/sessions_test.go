@@ -13,7 +13,7 @@ func TestSessionsAreBounded(t *testing.T) {
 	ss := newSessions(func() time.Time { return now })
 	begin := func(user string) string {
 		now = now.Add(time.Second)
-		return ss.begin(user, digest{})
+		return ss.begin(user, digest{}, nil)
 	}
 	alice, first := begin("alice"), begin("user 0")
 	for range sessionsPerUserMax {

@@ -59,7 +59,7 @@ func (v *visit) admit(public bool) error {
 	}
 	v.who = auth.Client{Principal: auth.Anonymous, Host: v.from.String()}
 	client := fair.Client{Address: v.from}
-	if v.session = v.findSession(); v.session != nil {
+	if v.session, v.who.Groups = v.findSession(); v.session != nil {
 		v.who.Principal = v.session.principal()
 		client.User = string(v.who.Principal)
 		httpserver.LoggedIn(v.r, client.User, v.cluster.Authorizer.Administers(&v.who))
@@ -121,7 +121,7 @@ func (v *visit) end() {
 // client returns a new Kafka client that acts as the visitor. It is closed when the handler
 // returns.
 func (v *visit) client(opts ...kgo.Opt) (*kgo.Client, error) {
-	client, closeClient, err := v.cluster.Kafka.Client(v.ctx, v.who.Principal, v.from, opts...)
+	client, closeClient, err := v.cluster.Kafka.Client(v.ctx, v.who.Principal, v.who.Groups, v.from, opts...)
 	if err != nil {
 		return nil, fmt.Errorf("create Kafka client: %w", err)
 	}

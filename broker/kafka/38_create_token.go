@@ -17,6 +17,8 @@ import (
 //   - Who asks must have said who it is, and not by a delegation token: a token makes
 //     no further ones, which would outlive it. Nor does a user who was removed since, and
 //     whose connection is still there.
+//   - A client whose login has groups creates none. The token would have no groups, and so it
+//     would escape what their roles deny.
 //   - A token for somebody else needs CreateTokens on that user.
 //   - The secret is the controller's, random and not made of a key that brokers share,
 //     so there is no delegation.token.secret.key to set or to lose.
@@ -37,6 +39,9 @@ func (s *Server) createToken(ctx context.Context, r *request, m *kmsg.CreateDele
 	}
 	if err == nil && r.who.ByPassword && !r.via.Logins.Knows(r.who.Principal.User()) {
 		err = refuse(kerr.DelegationTokenRequestNotAllowed, "the user was removed")
+	}
+	if err == nil && len(r.who.Groups) > 0 {
+		err = refuse(kerr.DelegationTokenRequestNotAllowed, "a delegation token cannot have the groups of this login: log in with a password or a certificate")
 	}
 	made := &wish
 	if err == nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -82,8 +83,8 @@ func (c *conn) step(said []byte) (answer []byte, err error) {
 			c.login.end = end
 		}
 	}
-	if !c.login.done || c.who.ByToken != login.ByToken || c.who.ByPassword != login.ByPassword {
-		c.login.done, c.who = true, &auth.Client{Principal: login.Principal, Host: c.who.Host, ByToken: login.ByToken, ByPassword: login.ByPassword}
+	if !c.login.done || c.who.ByToken != login.ByToken || c.who.ByPassword != login.ByPassword || !slices.Equal(c.who.Groups, login.Groups) {
+		c.login.done, c.who = true, new(login.Client(c.who.Host))
 	}
 	return answer, nil
 }

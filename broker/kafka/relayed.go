@@ -35,12 +35,12 @@ var errRelayedClosed = errors.New("the broker is closing, or this client has too
 // AnswerRelayed answers one request for a client that the caller has authenticated. Request and
 // response begin with their length, as on the wire. The request must have a response, unlike a
 // Produce with acks=0. In responses, the host of each broker is its id.
-func AnswerRelayed(ctx context.Context, s *Server, principal auth.Principal, from netip.Addr, request []byte) ([]byte, error) {
+func AnswerRelayed(ctx context.Context, s *Server, principal auth.Principal, groups []string, from netip.Addr, request []byte) ([]byte, error) {
 	near, far := net.Pipe()
 	defer near.Close()
 	defer context.AfterFunc(ctx, func() { near.Close() })()
 	c := newConn(s, far, from)
-	c.via, c.who = relayed, &auth.Client{Principal: principal, Host: from.String()}
+	c.via, c.who = relayed, &auth.Client{Principal: principal, Host: from.String(), Groups: groups}
 	s.mu.Lock()
 	entered := s.draining.Err() == nil && s.enter(c)
 	if entered {

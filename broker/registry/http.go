@@ -34,7 +34,7 @@ const (
 // Security is how clients of the HTTP API show who they are, and what they may do. The zero value
 // lets everybody do everything.
 type Security struct {
-	// Logins checks user and password; nil requires none.
+	// Logins checks user and password, or a token; nil requires none.
 	Logins *auth.Logins
 	// CertificateName returns who a client with a certificate is, which TLS has checked.
 	CertificateName func(*x509.Certificate) auth.Principal
@@ -128,11 +128,11 @@ func (s *server) admit(r *http.Request) error {
 	who := auth.Client{Principal: auth.Anonymous, Host: hostOf(r)}
 	switch {
 	case s.security.Logins != nil:
-		login, err := s.security.Logins.Basic("registry", r)
+		login, err := s.security.Logins.HTTP("registry", r)
 		if err != nil {
 			return &schema.Error{Code: auth.HTTPStatus(err), Text: fmt.Sprintf("Log in with user and password, as to Kafka: %v", err)}
 		}
-		who.Principal, who.ByPassword = login.Principal, true
+		who = login.Client(who.Host)
 	case s.security.CertificateName != nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0:
 		who.Principal = s.security.CertificateName(r.TLS.PeerCertificates[0])
 	}

@@ -69,7 +69,7 @@ var (
 	// __consumer_offsets that it leads. Both messages are JSON.
 	GroupOffsets = Call[[]byte, []byte]{0x69, raw, raw}
 	// Kafka has a broker answer a Kafka request of the console. The names are the principal, its IP
-	// address, and the request. Request and answer begin with their length.
+	// address, the request, and the principal's groups. Request and answer begin with their length.
 	Kafka = Call[[]string, []byte]{0x6c, names, raw}
 	// Report asks for what the console shows of a broker. Both messages are JSON (package
 	// broker/console/report).

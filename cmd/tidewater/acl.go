@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -112,6 +113,51 @@ func (w *aclWhat) builder(names aclNames, pattern kadm.ACLPattern, principal str
 	return b.Allow(principal).AllowHosts(hosts...).Operations(ops...), nil
 }
 
+// add creates the ACLs for a principal.
+func (w *aclWhat) add(ctx context.Context, adm *kadm.Client, principal string, deny bool) error {
+	builders, err := w.builders(principal, deny)
+	if err != nil {
+		return err
+	}
+	for _, b := range builders {
+		made, err := adm.CreateACLs(ctx, b)
+		if err != nil {
+			return fmt.Errorf("add ACLs: %w", err)
+		}
+		for _, one := range made {
+			if one.Err != nil {
+				return answerError(fmt.Sprintf("%s %s to %s %s", strings.ToLower(one.Permission.String()), one.Principal, one.Operation, one.Name), one.Err, one.ErrMessage)
+			}
+		}
+	}
+	return nil
+}
+
+// remove deletes the ACLs of a principal. It fails if there are none.
+func (w *aclWhat) remove(ctx context.Context, adm *kadm.Client, principal string, deny bool) error {
+	builders, err := w.builders(principal, deny)
+	if err != nil {
+		return err
+	}
+	n := 0
+	for _, b := range builders {
+		gone, err := adm.DeleteACLs(ctx, b)
+		if err != nil {
+			return fmt.Errorf("remove ACLs: %w", err)
+		}
+		for _, one := range gone {
+			if one.Err != nil {
+				return answerError("remove ACLs", one.Err, one.ErrMessage)
+			}
+			n += len(one.Deleted)
+		}
+	}
+	if n == 0 {
+		return errors.New("no such ACL; 'tidewater acl list' shows the existing ones")
+	}
+	return nil
+}
+
 func aclAdd(verb, short string) *cobra.Command {
 	var what aclWhat
 	c := &cobra.Command{
@@ -121,22 +167,7 @@ func aclAdd(verb, short string) *cobra.Command {
 			"  tidewater acl " + verb + " alice --operation read,write --topic-prefix team-a. --group billing",
 		Args: cobra.ExactArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, args []string) error {
-			builders, err := what.builders(args[0], verb == "deny")
-			if err != nil {
-				return err
-			}
-			for _, b := range builders {
-				made, err := adm.CreateACLs(c.Context(), b)
-				if err != nil {
-					return fmt.Errorf("add ACLs: %w", err)
-				}
-				for _, one := range made {
-					if one.Err != nil {
-						return answerError(fmt.Sprintf("%s %s to %s %s", verb, one.Principal, one.Operation, one.Name), one.Err, one.ErrMessage)
-					}
-				}
-			}
-			return nil
+			return what.add(c.Context(), adm, args[0], verb == "deny")
 		}),
 	}
 	what.flags(c)
@@ -152,27 +183,7 @@ func aclRemove() *cobra.Command {
 		Example: "  tidewater acl remove User:alice --operation read --topic flights",
 		Args:    cobra.ExactArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, args []string) error {
-			builders, err := what.builders(args[0], deny)
-			if err != nil {
-				return err
-			}
-			n := 0
-			for _, b := range builders {
-				gone, err := adm.DeleteACLs(c.Context(), b)
-				if err != nil {
-					return fmt.Errorf("remove ACLs: %w", err)
-				}
-				for _, one := range gone {
-					if one.Err != nil {
-						return answerError("remove ACLs", one.Err, one.ErrMessage)
-					}
-					n += len(one.Deleted)
-				}
-			}
-			if n == 0 {
-				return errors.New("no such ACL; 'tidewater acl list' shows the existing ones")
-			}
-			return nil
+			return what.remove(c.Context(), adm, args[0], deny)
 		}),
 	}
 	what.flags(c)

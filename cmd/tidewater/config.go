@@ -47,12 +47,6 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringVar(&c.KafkaKey, "kafka-key", c.KafkaKey, "PEM file: private key of kafka-cert")
 	f.StringVar(&c.KafkaCA, "kafka-ca", c.KafkaCA, "PEM file: CA certificates that sign client certificates; if set, SSL listeners require a client certificate")
 	f.StringVar(&c.KafkaPrincipalRules, "kafka-principal-rules", c.KafkaPrincipalRules, "rules that map a client certificate's name to a principal, as in Kafka's ssl.principal.mapping.rules; empty uses the whole name")
-	f.StringSliceVar(&c.SASLMechanisms, "sasl-mechanisms", c.SASLMechanisms, "enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER; a list")
-	f.StringVar(&c.SASLUsersFile, "sasl-users-file", c.SASLUsersFile, "file with additional users of this broker, such as the first administrator, one NAME:PASSWORD per line; reread at each login")
-	f.StringVar(&c.SASLIssuer, "sasl-issuer", c.SASLIssuer, "URL of the OpenID provider that issues OAUTHBEARER tokens, https://...")
-	f.StringVar(&c.SASLAudience, "sasl-audience", c.SASLAudience, "expected token audience; empty disables the check")
-	f.StringVar(&c.SASLClaim, "sasl-claim", c.SASLClaim, "token claim that contains the user name")
-	f.DurationVar(&c.SASLSession, "sasl-session", c.SASLSession, "how long a login is valid before the client must authenticate again; 0 means until the connection closes")
 	f.DurationVar(&c.DelegationTokenMaxLifetime, "delegation-token-max-lifetime", c.DelegationTokenMaxLifetime, "maximum lifetime of a delegation token, including renewals; 0 disables delegation tokens")
 	f.DurationVar(&c.DelegationTokenExpiryTime, "delegation-token-expiry-time", c.DelegationTokenExpiryTime, "maximum time until a delegation token expires if it is not renewed")
 	f.BoolVar(&c.Authorization, "authorization", c.Authorization, "check ACLs: clients may do only what ACLs allow")
@@ -63,6 +57,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringVar(&c.AdminCert, "admin-cert", c.AdminCert, "PEM file: TLS certificate of admin-addr")
 	f.StringVar(&c.AdminKey, "admin-key", c.AdminKey, "PEM file: private key of admin-cert")
 	f.BoolVar(&c.ConsoleAllowRemote, "console-allow-remote", c.ConsoleAllowRemote, "serve the console without a login although admin-addr is not a loopback address; for containers whose port is published on 127.0.0.1 only")
+	loginFlags(f, c)
 	f.StringVar(&c.RegistryAddr, "registry-addr", c.RegistryAddr, "listen address of the schema registry, host:port (usually port 8081), with the security of kafka-addr; empty disables it")
 	f.BoolVar(&c.RegistryIfFree, "registry-if-free", c.RegistryIfFree, "start without the schema registry if registry-addr is in use")
 	f.StringVar(&c.CatalogAddr, "catalog-addr", c.CatalogAddr, "listen address of the Iceberg REST catalog, host:port, with the security of kafka-addr; empty disables it")
@@ -95,6 +90,27 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.DurationVar(&c.TailEvery, "tail-every", c.TailEvery, "interval between uploads of the newest records to the bucket; a restore can lose this much")
 	f.DurationVar(&c.RestoreWindow, "restore-window", c.RestoreWindow, "how far back 'restore --at' can go; segments that retention removes stay in the bucket this long; 0 uses delete-grace")
 	f.DurationVar(&c.DeleteGrace, "delete-grace", c.DeleteGrace, "how long unreferenced objects stay in the bucket before they are deleted")
+}
+
+// loginFlags declares the keys of SASL, and of the console's login at an OpenID provider.
+func loginFlags(f *pflag.FlagSet, c *broker.Config) {
+	f.StringSliceVar(&c.SASLMechanisms, "sasl-mechanisms", c.SASLMechanisms, "enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER; a list")
+	f.StringVar(&c.SASLUsersFile, "sasl-users-file", c.SASLUsersFile, "file with additional users of this broker, such as the first administrator, one NAME:PASSWORD per line; reread at each login")
+	f.StringVar(&c.SASLIssuer, "sasl-issuer", c.SASLIssuer, "URL of the OpenID provider that issues OAUTHBEARER tokens, https://...")
+	f.StringVar(&c.SASLAudience, "sasl-audience", c.SASLAudience, "expected token audience; empty disables the check")
+	f.StringVar(&c.SASLClaim, "sasl-claim", c.SASLClaim, "token claim that contains the user name")
+	f.StringVar(&c.SASLGroupsClaim, "sasl-groups-claim", c.SASLGroupsClaim, "token claim that lists the user's groups, which can be members of roles, such as groups or realm_access.roles; empty ignores groups")
+	f.DurationVar(&c.SASLSession, "sasl-session", c.SASLSession, "how long a login is valid before the client must authenticate again; 0 means until the connection closes")
+
+	o := &c.ConsoleOIDC
+	f.StringVar(&c.ConsoleURL, "console-url", c.ConsoleURL, "URL at which browsers reach the console, https://HOST:PORT; the OpenID provider sends them back to its path /login/oidc/callback")
+	f.StringVar(&o.Issuer, "console-oidc-issuer", o.Issuer, "URL or discovery URL of the OpenID provider at which people log in to the console, https://...; empty disables this login")
+	f.StringVar(&o.ClientID, "console-oidc-client-id", o.ClientID, "client ID of the console at the OpenID provider")
+	f.StringVar(&o.ClientSecret, "console-oidc-client-secret", o.ClientSecret, "client secret of the console; set it in the environment, since other users of the machine can read a command line")
+	f.StringVar(&o.ClientSecretFile, "console-oidc-client-secret-file", o.ClientSecretFile, "file with the client secret of the console; reread at each login")
+	f.StringSliceVar(&o.Scopes, "console-oidc-scopes", o.Scopes, "scopes that the console requests in addition to openid; a list")
+	f.StringVar(&o.Claim, "console-oidc-claim", o.Claim, "ID token claim that contains the user name; people must not be able to choose its value; email requires email_verified")
+	f.StringVar(&o.GroupsClaim, "console-oidc-groups-claim", o.GroupsClaim, "ID token claim that lists the user's groups, which can be members of roles; empty ignores groups")
 }
 
 // fillConfig sets every flag that the command line does not have, from the environment or else from

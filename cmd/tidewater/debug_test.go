@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path"
@@ -20,14 +21,16 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	t.Parallel()
 	bs := newBrokers(t, 1, 1)
 	keys := bs.keys[0]
-	secrets := []string{"PLANTED-admin-token", "PLANTED-password", "PLANTED" + strings.Repeat("A", 36) + "=", "PLANTED-bucket", "PLANTED-catalog"}
-	for key, text := range map[string]string{"admin-token-file": secrets[0], "sasl-users-file": "alice:" + secrets[1], "metadata-key-file": secrets[2]} {
+	secrets := []string{"PLANTED-admin-token", "PLANTED-password", "PLANTED" + strings.Repeat("A", 36) + "=", "PLANTED-bucket", "PLANTED-catalog", "PLANTED-client"}
+	for key, text := range map[string]string{"admin-token-file": secrets[0], "sasl-users-file": "alice:" + secrets[1], "metadata-key-file": secrets[2], "console-oidc-client-secret-file": secrets[5]} {
 		keys[key] = filepath.Join(bs.dir, key)
 		if err := os.WriteFile(filepath.Join(bs.dir, key), []byte(text+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	keys["bucket-secret-key"], keys["catalog-secret-key"] = secrets[3], secrets[4]
+	maps.Copy(keys, map[string]any{"console-oidc-issuer": "https://id.example", "console-oidc-client-id": "console", "console-url": "https://console.example",
+		"authorization": true, "super-users": "User:ANONYMOUS", "rpc-addr": nil, "seeds": nil})
 	bs.start(0)
 	admin := "http://" + bs.list("admin-addr", nil)
 	for _, p := range []string{"/debug/log", "/debug/settings", "/v1/" + strings.Join(secrets, "/")} {
@@ -50,7 +53,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	}
 	defer archive.Close()
 	want := map[string]string{
-		"README.txt": "Debug bundle", "ready.txt": "", "log.txt": "/[removed]/[removed]/[removed]/[removed]/[removed]", "settings.json": `"node-id": "1"`,
+		"README.txt": "Debug bundle", "ready.txt": "", "log.txt": strings.Repeat("/[removed]", len(secrets)), "settings.json": `"node-id": "1"`,
 		"cluster.json": `"brokers"`, "partitions.json": "[", "promotion.json": "{", "metrics.txt": "tidewater_", "goroutines.txt": "tidewater.serve+",
 		"heap.pprof": "inuse_space", "cpu.pprof": "nanoseconds",
 	}

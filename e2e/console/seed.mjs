@@ -46,10 +46,11 @@ export class Broker {
     return child;
   }
 
-  async start() {
+  // start starts the broker. Its flags replace the usual ones.
+  async start(...flags) {
     const free = ["kafka", "admin", "catalog", "s3", "registry"].flatMap((name) => [`--${name}-addr`, "127.0.0.1:0"]);
     const child = this.spawn("dev", ...free, "--memory", "64MiB", "--kafka-security", "SASL_PLAINTEXT", "--authorization", "--super-users", "User:admin",
-      "--sasl-users-file", this.file("users", `admin:${password}\n`));
+      "--sasl-users-file", this.file("users", `admin:${password}\n`), ...flags);
     const banner = await new Promise((resolve, reject) => {
       let text = "";
       child.stdout.on("data", (more) => (text += more).includes("Ctrl-C") && resolve(text));
@@ -81,6 +82,9 @@ export class Broker {
       this.run(["schema", "add", "payments-value", this.file("1.avsc", avro())]),
     ]);
     await this.run(["schema", "add", "payments-value", this.file("2.avsc", avro({ name: "currency", type: "string", default: "EUR" }))]);
+    for (const line of ["create analysts", "grant analysts --operation read --topic orders,clicks --group-prefix analysts.", "add-member analysts billing Group:data-team"]) {
+      await this.run(["role", ...line.split(" ")]);
+    }
     const produce = (topic) => ["produce", topic, "--key-separator", "|"];
     // That is more than memory and local retention keep, so partitions have records in all tiers.
     await this.run(produce("clicks"), lines("clicks", 120_000));

@@ -17,6 +17,8 @@ const pages = [
   ["schemas", "/schemas", "payments-value"],
   ["schema", "/schema?subject=payments-value", "currency"],
   ["users", "/access", "billing"],
+  ["roles", "/access/roles", "Group:data-team"],
+  ["account", "/access/account", "super user"],
   ["acls", "/access/acls", "User:billing"],
   ["quotas", "/access/quotas", "No client has a quota"],
   ["transactions", "/transactions", "No producer uses transactions"],

@@ -4,8 +4,9 @@
 //	kgo.Client ▸ pipe ▸ Relay ▸ kafka.AnswerRelayed                          this broker
 //	                         └▸ rpc.Kafka ▸ Relay.Answer ▸ kafka.AnswerRelayed   another one
 //
-// Each request carries the principal and the address of the person who is logged in, and the broker
-// that answers checks its ACLs. Brokers trust each other with that, as they do with Raft messages.
+// Each request carries the principal, the groups and the address of the person who is logged in,
+// and the broker that answers checks the ACLs. Brokers trust each other with that, as they do with
+// Raft messages.
 //
 // Each connection has one goroutine, which ends when the client is closed. Nothing is stored.
 package relay
@@ -50,11 +51,11 @@ func New(node int32, server *kafka.Server, network rpc.Network) *Relay {
 	return &Relay{node: node, server: server, network: network, calls: fair.New(fair.Config{Max: callsMax})}
 }
 
-// Client returns a Kafka client that acts as a principal at an address, until ctx ends. The caller
-// must call closeClient. Producers must not use acks=0.
-func (r *Relay) Client(ctx context.Context, who auth.Principal, from netip.Addr, opts ...kgo.Opt) (client *kgo.Client, closeClient func(), err error) {
+// Client returns a Kafka client that acts as a principal with its groups at an address, until ctx
+// ends. The caller must call closeClient. Producers must not use acks=0.
+func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string, from netip.Addr, opts ...kgo.Opt) (client *kgo.Client, closeClient func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	d := &dialer{relay: r, ctx: ctx, who: who, from: from}
+	d := &dialer{relay: r, ctx: ctx, who: who, groups: groups, from: from}
 	client, err = kgo.NewClient(append([]kgo.Opt{
 		kgo.WithContext(ctx), kgo.SeedBrokers(strconv.Itoa(int(r.node)) + ":1"), kgo.Dialer(d.dial), kgo.ClientID("tidewater-console"),
 		kgo.DisableClientMetrics(), kgo.DisableFetchSessions(), kgo.FetchMaxBytes(fetchBytesMax), kgo.RetryTimeout(retryFor),
@@ -75,10 +76,11 @@ func (r *Relay) Client(ctx context.Context, who auth.Principal, from netip.Addr,
 
 // dialer makes the connections of one client.
 type dialer struct {
-	relay *Relay
-	ctx   context.Context
-	who   auth.Principal
-	from  netip.Addr
+	relay  *Relay
+	ctx    context.Context
+	who    auth.Principal
+	groups []string
+	from   netip.Addr
 
 	mu      sync.Mutex // orders the start of a goroutine against the end of ctx
 	serving sync.WaitGroup
@@ -128,7 +130,7 @@ func (d *dialer) serve(node int32, conn net.Conn) {
 func (d *dialer) ask(node int32, request []byte) ([]byte, error) {
 	r := d.relay
 	if node == r.node {
-		return kafka.AnswerRelayed(d.ctx, r.server, d.who, d.from, request)
+		return kafka.AnswerRelayed(d.ctx, r.server, d.who, d.groups, d.from, request)
 	}
 	var share fair.Share
 	r.calls.Join(&share, fair.Client{Address: d.from, User: string(d.who)})
@@ -136,7 +138,7 @@ func (d *dialer) ask(node int32, request []byte) ([]byte, error) {
 	if n, _ := share.Take(d.ctx, 1, 1); n == 0 {
 		return nil, d.ctx.Err()
 	}
-	return rpc.Kafka.Ask(d.ctx, r.network, node, []string{string(d.who), d.from.String(), string(request)})
+	return rpc.Kafka.Ask(d.ctx, r.network, node, append([]string{string(d.who), d.from.String(), string(request)}, d.groups...))
 }
 
 func (r *Relay) up(node int32) bool {
@@ -149,12 +151,12 @@ func (r *Relay) up(node int32) bool {
 
 // Answer answers rpc.Kafka.
 func (r *Relay) Answer(ctx context.Context, _ int32, parts []string) ([]byte, error) {
-	if len(parts) != 3 {
+	if len(parts) < 3 {
 		return nil, fmt.Errorf("%w: %d parts", rpc.ErrMessage, len(parts))
 	}
 	from, err := netip.ParseAddr(parts[1])
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
 	}
-	return kafka.AnswerRelayed(ctx, r.server, auth.Principal(parts[0]), from, []byte(parts[2]))
+	return kafka.AnswerRelayed(ctx, r.server, auth.Principal(parts[0]), parts[3:], from, []byte(parts[2]))
 }
