@@ -71,6 +71,14 @@ console-test: build ## every page of the console in Chromium, light, dark and at
 oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven
 	./e2e/console/oidc
 
+connect-test: build ## the console's pages for Kafka Connect in Chromium, with a real worker; needs Node.js and Java (SCREENSHOTS=docs/console)
+	CONNECT=1 ./e2e/console/run
+
+migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
+	./e2e/migrate
+
+.PHONY: connect-test migrate-test
+
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
 	./e2e/monitoring
 

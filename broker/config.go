@@ -120,6 +120,11 @@ type Config struct {
 	// page could have sent them (webguard).
 	HTTPHosts []string
 
+	// ConnectClusters are the Kafka Connect clusters of the console, as NAME=URL. ConnectKeysFile has
+	// their logins and certificates; it may be empty.
+	ConnectClusters []string
+	ConnectKeysFile string
+
 	// Bucket is the object store, as objstore.Parse reads it. If it is empty,
 	// everything stays on local disks, without tiering or tables.
 	Bucket string
@@ -283,6 +288,7 @@ func (c *Config) Validate() error {
 	c.validateAdmin(&f)
 	c.validateConsoleLogin(&f)
 	c.validateKafka(&f)
+	c.validateConnect(&f)
 	c.validateMetadataKeys(&f)
 	for _, a := range []struct{ key, addr string }{{"kafka-advertised", c.KafkaAdvertised}, {"admin-addr", c.AdminAddr}, {"catalog-addr", c.CatalogAddr}, {"registry-addr", c.RegistryAddr}} {
 		f.when(a.addr != "" && !isHostPort(a.addr), "%s: %q: want host:port", a.key, a.addr)

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"tidewater/broker/console"
+	"tidewater/broker/console/connect"
 	"tidewater/broker/console/relay"
 	"tidewater/broker/console/report"
 	"tidewater/broker/partition"
@@ -74,9 +75,19 @@ func openConsole(b *Broker) func(context.Context) error {
 				return "http://" + b.CatalogAddr()
 			}
 		}
+		var err error
+		if c.Connect, err = connect.Clients(b.cfg.ConnectClusters, b.cfg.ConnectKeysFile); err != nil {
+			return err
+		}
 		b.console.Attach(c)
 		return nil
 	}
+}
+
+// validateConnect checks the options for Kafka Connect, and the files that they name.
+func (c *Config) validateConnect(f *faults) {
+	_, err := connect.Clients(c.ConnectClusters, c.ConnectKeysFile)
+	f.when(err != nil, "%w", err)
 }
 
 // reportedPartitions reads a broker's partitions for its reports.

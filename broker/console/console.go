@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/broker/console/connect"
 	"tidewater/broker/console/oidc"
 	"tidewater/broker/console/relay"
 	"tidewater/broker/console/report"
@@ -90,6 +91,8 @@ type Cluster struct {
 	Catalog func() string
 	// Schemas answers a GET request to the schema registry.
 	Schemas func(ctx context.Context, path string) (schema.Answer, error)
+	// Connect has a client for each Kafka Connect cluster.
+	Connect []*connect.Client
 
 	// Authorizer has the ACLs; nil allows everything.
 	Authorizer *auth.Authorizer
@@ -159,6 +162,7 @@ func (c *Console) routes() {
 	c.handle("GET /tables", tablesPage)
 	c.handle("GET /schemas", schemasPage)
 	c.handle("GET /schema", schemaPage)
+	c.connectRoutes()
 	c.handle("GET /brokers", brokersPage)
 	c.handle("GET /bucket", bucketPage)
 	c.handle("GET /transactions", transactionsPage)

@@ -3,7 +3,7 @@
 //
 //	browser ▸ host, origin ▸ login ▸ limits ▸ form token ▸ page ▸ relay  ▸ the Kafka API of any broker
 //	                                                           ├▸ report ▸ tiers, disks and history
-//	                                                           └▸ status, catalog, schema registry
+//	                                                           └▸ status, catalog, schema registry, Kafka Connect
 //
 // To add a page, write a function that takes a *visit, add it in routes, and put its template into
 // templates/pages. The template defines "content", and gets a page. Parts that several pages use
@@ -13,10 +13,11 @@
 //   - A page changes the cluster and reads records only through visit.client, which acts as the
 //     person who is logged in. So the Kafka API checks the ACLs. Before a page shows anything from
 //     another source, it calls visit.may or visit.need.
+//   - Kafka Connect has no ACLs of its own. Its pages check those of the cluster in onConnect.
 //   - GET changes nothing, except in a login at the OpenID provider, which package oidc ties to one
 //     browser. Every POST carries the form token.
 //   - Pages have no inline script and no style attribute: the Content-Security-Policy forbids both.
 //   - Sessions, requests in progress, forms and lists are bounded.
 //
-// The package has no goroutines but those of net/http. Sessions end with the process.
+// No goroutine of the package outlives its request. Sessions end with the process.
 package console

@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"tidewater/broker/console/connect"
 )
 
 // refusal is an error for the visitor, in whole sentences.
@@ -38,10 +40,13 @@ func explain(err error) *refusal {
 		r      *refusal
 		denied *kadm.AuthError
 		code   *kerr.Error
+		worker *connect.Error
 	)
 	switch {
 	case errors.As(err, &r):
 		return r
+	case errors.As(err, &worker):
+		return connectRefusal(worker)
 	case errors.As(err, &denied), errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed),
 		errors.Is(err, kerr.ClusterAuthorizationFailed), errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		return &refusal{http.StatusForbidden, fmt.Sprintf("The ACLs do not allow you this. An administrator can add one with 'tidewater acl'. (%v)", err)}

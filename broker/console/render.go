@@ -73,6 +73,10 @@ var notices = map[string]string{
 	"reset":   "The offsets were reset.",
 
 	"produced": "The message was produced.",
+
+	"connector-saved":   "The connector was saved.",
+	"connector-deleted": "The connector was deleted.",
+	"connector-asked":   "Connect accepted the request. The state follows in a few seconds.",
 }
 
 // templates has a set for each file of templates/pages, by its name without ".html". They are
@@ -130,7 +134,7 @@ func write(w http.ResponseWriter, status int, body []byte) {
 func (v *visit) frame(section string) *frame {
 	item := func(text, url string) link { return link{text, url, url == section} }
 	f := &frame{
-		Data:    []link{item("Overview", "/"), item("Topics", "/topics"), item("Groups", "/groups"), item("Tables", "/tables"), item("Schemas", "/schemas")},
+		Data:    []link{item("Overview", "/"), item("Topics", "/topics"), item("Groups", "/groups"), item("Tables", "/tables"), item("Schemas", "/schemas"), item("Connect", "/connect")},
 		Operate: []link{item("Brokers", "/brokers"), item("Bucket", "/bucket"), item("Transactions", "/transactions"), item("Access", "/access")},
 		Cluster: cluster.FormatID(v.cluster.View().Identity().ClusterID), Build: v.console.cfg.Build, Node: v.console.cfg.Node,
 	}

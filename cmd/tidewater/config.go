@@ -61,7 +61,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringVar(&c.RegistryAddr, "registry-addr", c.RegistryAddr, "listen address of the schema registry, host:port (usually port 8081), with the security of kafka-addr; empty disables it")
 	f.BoolVar(&c.RegistryIfFree, "registry-if-free", c.RegistryIfFree, "start without the schema registry if registry-addr is in use")
 	f.StringVar(&c.CatalogAddr, "catalog-addr", c.CatalogAddr, "listen address of the Iceberg REST catalog, host:port, with the security of kafka-addr; empty disables it")
-	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, and its console on any address, such as the name that a proxy forwards; a list")
+	consoleFlags(f, c)
 	f.StringVar(&c.Bucket, "bucket", c.Bucket, "object store, "+objstore.Forms+"; empty stores everything on local disks only")
 	f.StringVar(&c.BucketAccessKey, "bucket-access-key", c.BucketAccessKey, "access key of the bucket; on Azure, the name of the storage account")
 	f.StringVar(&c.BucketSecretKey, "bucket-secret-key", c.BucketSecretKey, "secret key of the bucket; on Azure, an account key or a SAS token")
@@ -111,6 +111,13 @@ func loginFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringSliceVar(&o.Scopes, "console-oidc-scopes", o.Scopes, "scopes that the console requests in addition to openid; a list")
 	f.StringVar(&o.Claim, "console-oidc-claim", o.Claim, "ID token claim that contains the user name; people must not be able to choose its value; email requires email_verified")
 	f.StringVar(&o.GroupsClaim, "console-oidc-groups-claim", o.GroupsClaim, "ID token claim that lists the user's groups, which can be members of roles; empty ignores groups")
+}
+
+// consoleFlags declares the names by which browsers reach the console, and what it manages.
+func consoleFlags(f *pflag.FlagSet, c *broker.Config) {
+	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, and its console on any address, such as the name that a proxy forwards; a list")
+	f.StringSliceVar(&c.ConnectClusters, "connect-clusters", c.ConnectClusters, "Kafka Connect clusters that the console manages, NAME=URL of a worker's REST API; repeat a name for more workers; a list")
+	f.StringVar(&c.ConnectKeysFile, "connect-keys-file", c.ConnectKeysFile, "YAML file with the logins and certificates for connect-clusters; reread at each request")
 }
 
 // fillConfig sets every flag that the command line does not have, from the environment or else from

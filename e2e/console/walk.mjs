@@ -2,6 +2,7 @@
 import fs from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
+import { useConnect, Worker } from "./connect.mjs";
 import { useMessages } from "./messages.mjs";
 import { Broker, password } from "./seed.mjs";
 
@@ -16,6 +17,7 @@ const pages = [
   ["settings", "/topics/orders/settings", "retention.ms"],
   ["schemas", "/schemas", "payments-value"],
   ["schema", "/schema?subject=payments-value", "currency"],
+  ["connect-none", "/connect", "connect-clusters"],
   ["users", "/access", "billing"],
   ["roles", "/access/roles", "Group:data-team"],
   ["account", "/access/account", "super user"],
@@ -48,6 +50,7 @@ const documented = ["overview", "overview-phone", "topics", "partitions-dark", "
 const failsOnPurpose = /\/nothing\/|totl/;
 const patience = 120_000;
 const failures = [];
+documented.push("connect-clusters", "connectors", "connector", "connector-edit");
 
 // visit opens a page until it shows a text. Tables and groups take a moment to appear.
 async function visit(page, url, text) {
@@ -153,14 +156,16 @@ async function use(page, url) {
 }
 
 const broker = new Broker();
+const worker = process.env.CONNECT && new Worker(broker);
 let browser;
-try {
+walk: try {
   await broker.start();
   browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu"] });
   const page = await browser.newPage(looks.light);
   page.setDefaultTimeout(patience);
   // Chromium reports violations of the Content-Security-Policy here.
-  page.on("console", (m) => m.type() === "error" && !failsOnPurpose.test(page.url() + m.location().url) && failures.push(`${page.url()}: ${m.text()}`));
+  const refusedForm = (m) => worker && m.text().includes("status of 400");
+  page.on("console", (m) => m.type() === "error" && !refusedForm(m) && !failsOnPurpose.test(page.url() + m.location().url) && failures.push(`${page.url()}: ${m.text()}`));
   page.on("pageerror", (error) => failures.push(`${page.url()}: ${error.stack}`));
 
   await page.goto(broker.url);
@@ -172,6 +177,10 @@ try {
   await page.keyboard.press("Enter");
   await page.getByText("There are no topics yet").waitFor();
   await check(page, "empty");
+  if (worker) {
+    await useConnect(page, worker, check);
+    break walk;
+  }
 
   await broker.seed();
   for (const [name, where, text] of pages.filter(([name]) => !process.env.ONLY || process.env.ONLY.split(",").includes(name))) {

@@ -43,6 +43,7 @@ func TestPlantedSecretsAreRemoved(t *testing.T) {
 		"sasl-users-file":   file("alice:f-PLANTED\nbob:f-PLANTED-longer-PLANTED\n"),
 		"metadata-key-file": file("g-PLANTED=\nh-PLANTED=\n"),
 		"bucket-keys-file":  file("- bucket: s3://kept-bucket\n  bucket-secret-key: 'i-PLANTED'\n"),
+		"connect-keys-file": file("- cluster: main\n  user: console\n  password: j-PLANTED\n"),
 	}}
 	log := slog.New(slog.NewTextHandler(source.Log, nil))
 	for _, s := range []string{"a-PLANTED", "b-PLANTED", `c/"+PLANTED`, "d-PLANTED", "e-PLANTED", "f-PLANTED", "f-PLANTED-longer-PLANTED", "h-PLANTED=", "i-PLANTED", "j-PLANTED"} {
