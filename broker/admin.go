@@ -42,7 +42,7 @@ func (b *Broker) openAdmin(context.Context) error {
 	}
 	return b.serve("admin", "admin-addr", b.cfg.AdminAddr, secure, admin.NewHandler(admin.Config{
 		TokenFile: b.cfg.AdminTokenFile, Loopback: loopback, Log: b.log, Lines: b.lines, Ready: b.readiness, Metrics: b.registry, Cluster: b.adminCluster,
-		Bundle: b.cfg.Bundle,
+		Bundle: b.cfg.Bundle, Audit: b.audit,
 	}))
 }
 
@@ -210,6 +210,7 @@ func (b *Broker) problems() *admin.Problems {
 		{Kind: admin.ProblemReplica, Find: replica},
 		{Kind: admin.ProblemCertificate, Find: b.certificates.Problems},
 		{Kind: admin.ProblemSecurity, Find: security},
+		{Kind: admin.ProblemAuditLog, Find: b.audit.Problems},
 	}
 	return ps
 }
@@ -226,6 +227,7 @@ func (b *Broker) answerProblems(context.Context, int32, rpc.None) ([]rpc.Problem
 func (b *Broker) metrics() metrics.Collector {
 	c := slices.Concat(b.parts.Metrics(), b.coordinators.Metrics(), admin.KafkaMetrics(b.kafka.Stats), admin.ClusterMetrics(b.controller, b.observer()))
 	c = append(c, b.problems().Metrics(), b.certificates.Metrics())
+	c = append(c, b.audit.Metrics()...)
 	c = append(c, b.traffic.Metrics(topicNames(b))...)
 	if b.network != nil {
 		c = append(c, admin.PeerMetrics(b.network.Stats)...)

@@ -19,6 +19,7 @@ import (
 
 	"tidewater/broker/access"
 	"tidewater/broker/admin"
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/bucket"
 	"tidewater/broker/bucketcheck"
@@ -84,6 +85,7 @@ type Broker struct {
 	// handshakes limits the TLS handshakes at all ports for clients.
 	handshakes *handshake.Turns
 	attempts   *auth.Attempts // limits failed logins at all ports
+	audit      *auditlog.Log  // nil if the audit log is off
 	took       *admin.Durations
 	traffic    traffic.Topics
 	pacer      pace.Pacer
@@ -188,9 +190,9 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 		defer stop()
 	}
 	for _, open := range []func(context.Context) error{
-		b.openDisk, b.openAdmin, b.openNetwork, b.openMembership, b.openBucket, b.openRaft, b.openController, b.openTables, b.openPartitions,
+		b.openDisk, newAuditLog(b, log), b.openAdmin, b.openNetwork, b.openMembership, b.openBucket, b.openRaft, b.openController, b.openTables, b.openPartitions,
 		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, openMounts(b), b.openLoops, restoreOffsets(b, promoted), b.openServers,
-		openConsole(b),
+		openAuditTopic(b), openConsole(b),
 	} {
 		if err := open(ctx); err != nil {
 			return nil, errors.Join(err, b.Close())
@@ -465,7 +467,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 	}
 	var unregistered error
 	b.kafka, err = kafka.Open(kafka.Config{
-		Listeners: listeners, Authorizer: b.authorizer(), NodeID: b.cfg.NodeID, Log: b.log, Loggers: b.levels,
+		Listeners: listeners, Authorizer: b.authorizer(), NodeID: b.cfg.NodeID, Log: b.log, Loggers: b.levels, Audit: b.audit,
 		Listening: func(at []net.Addr) error {
 			if unregistered = b.register(ctx, at); unregistered == nil {
 				b.sweep()
@@ -532,9 +534,11 @@ func (b *Broker) InStep(id record.PartitionID, node int32) bool {
 // serve starts an HTTP server, with a loop of its own.
 func (b *Broker) serve(name, key, addr string, secure *tls.Config, h httpHandler) error {
 	h = webguard.Sites(b.cfg.httpHosts(), "http-hosts", b.lines, webguard.Types(h))
+	h = b.audit.Handler(interfaceOf(name), h)
 	if name == "admin" {
 		b.console = newConsole(b)
 		h = b.console.Before(h) // it serves browsers, so it has checks of its own
+		h = b.audit.Handler(auditlog.Console, h)
 	}
 	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: key, Addr: addr, TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes})
 	if err != nil {

@@ -56,6 +56,7 @@ func (b *Broker) Close() error {
 	for _, s := range b.http {
 		errs = append(errs, s.Close(ctx))
 	}
+	b.audit.Flush()
 	b.cancel(errClosing)
 	errs = append(errs, b.loops.Wait())
 	if b.tables != nil {

@@ -93,6 +93,9 @@ type Config struct {
 	Authorization   bool
 	SuperUsers      []string
 	AllowWithoutACL bool
+	// AuditLog is "on" to record changes in the topic __audit_log, "off" not to, or "auto" to record
+	// them if Kafka clients log in or need ACLs.
+	AuditLog string
 	// AdminAddr serves /health/live, /health/ready, /metrics, and cluster administration. CatalogAddr
 	// serves the Iceberg REST catalog; without it, there are no tables in this catalog.
 	AdminAddr   string
@@ -247,6 +250,7 @@ func Default() Config {
 		SASLMechanisms:    []string{string(auth.ScramSHA256), string(auth.ScramSHA512)},
 		SASLClaim:         "sub",
 		ConsoleOIDC:       ConsoleOIDC{Scopes: []string{"email", "profile"}, Claim: "email", GroupsClaim: "groups"},
+		AuditLog:          auditAuto,
 		// Kafka's.
 		DelegationTokenMaxLifetime: 7 * 24 * time.Hour,
 		DelegationTokenExpiryTime:  24 * time.Hour,
@@ -290,6 +294,7 @@ func (c *Config) Validate() error {
 	c.validateKafka(&f)
 	c.validateConnect(&f)
 	c.validateMetadataKeys(&f)
+	f.when(!slices.Contains([]string{auditAuto, auditOn, auditOff}, c.AuditLog), "audit-log: %q: want auto, on or off", c.AuditLog)
 	for _, a := range []struct{ key, addr string }{{"kafka-advertised", c.KafkaAdvertised}, {"admin-addr", c.AdminAddr}, {"catalog-addr", c.CatalogAddr}, {"registry-addr", c.RegistryAddr}} {
 		f.when(a.addr != "" && !isHostPort(a.addr), "%s: %q: want host:port", a.key, a.addr)
 	}

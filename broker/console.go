@@ -23,6 +23,7 @@ func newConsole(b *Broker) *console.Console {
 		Node: b.cfg.NodeID, Build: b.cfg.Build, Hosts: b.cfg.httpHosts(), TokenFile: b.cfg.AdminTokenFile,
 		Private: clientnet.IsLoopback(b.cfg.AdminAddr) || b.cfg.ConsoleAllowRemote, Log: b.log, Lines: b.lines,
 		URL: b.cfg.consoleURL(), Provider: consoleProvider(b),
+		Audited: b.audit != nil,
 	}
 	switch {
 	case b.cfg.loginOption() != "":

@@ -7,6 +7,7 @@ import (
 
 	"tidewater/broker/access"
 	"tidewater/broker/auth"
+	"tidewater/broker/cluster"
 	"tidewater/broker/kafka"
 	"tidewater/internal/certfile"
 	"tidewater/internal/keyring"
@@ -75,6 +76,7 @@ func (b *Broker) authorizer() *auth.Authorizer {
 		return nil
 	}
 	z := &auth.Authorizer{Rules: func() *auth.Rules { return b.source.Rules(b.controller.View().Rules()) }, SuperUsers: map[auth.Principal]bool{}, AllowWithoutACL: b.cfg.AllowWithoutACL}
+	z.ClosedTopic = cluster.AuditLogTopic
 	for _, p := range b.cfg.SuperUsers {
 		z.SuperUsers[auth.Principal(p)] = true
 	}

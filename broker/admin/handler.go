@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"tidewater/broker/auditlog"
 	"tidewater/internal/bundle"
 	"tidewater/internal/loglimit"
 )
@@ -22,6 +23,7 @@ type Config struct {
 	Log       *slog.Logger
 	Lines     *loglimit.Lines // of Log, for lines that clients can cause
 	Bundle    *bundle.Source  // nil serves no log and no settings
+	Audit     *auditlog.Log   // gets the requests with a wrong token; may be nil
 	// Ready returns why the broker cannot serve clients yet, nil when it can.
 	Ready   func() error
 	Metrics prometheus.Gatherer
@@ -53,7 +55,7 @@ func NewHandler(cfg Config) http.Handler {
 		cfg.Bundle.Handle(guarded)
 	}
 	cfg.handleCluster(guarded)
-	g := guard{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, log: cfg.Log, lines: cfg.Lines}
+	g := guard{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit}
 	open.Handle("/", g.before(guarded))
 	return open
 }

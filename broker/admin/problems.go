@@ -37,6 +37,8 @@ const (
 	ProblemCertificate ProblemKind = "certificate"
 	// ProblemSecurity is about an address that is open to everyone who reaches it.
 	ProblemSecurity ProblemKind = "security"
+	// ProblemAuditLog is about audit events that wait for their topic.
+	ProblemAuditLog ProblemKind = "audit-log"
 	// ProblemUnanswered is about a broker that is up and does not report its problems.
 	ProblemUnanswered ProblemKind = "unanswered"
 

@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 
+	"tidewater/broker/auditlog"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
 	"tidewater/internal/loglimit"
@@ -32,6 +33,7 @@ type guard struct {
 	loopback  bool
 	log       *slog.Logger
 	lines     *loglimit.Lines // of log
+	audit     *auditlog.Log
 }
 
 // ReadToken reads a file with a token: one line, of at least 16 characters.
@@ -101,7 +103,9 @@ func (g *guard) admit(r *http.Request) (int, error) {
 	case got == "":
 		return http.StatusUnauthorized, errors.New("this request requires the cluster's admin token: send 'Authorization: Bearer …', or use --token-file with the tidewater command")
 	case !strings.EqualFold(kind, "Bearer") || !sameToken(strings.TrimSpace(got), want):
-		return http.StatusUnauthorized, errors.New("the admin token does not match the broker's admin-token-file")
+		err := errors.New("the admin token does not match the broker's admin-token-file")
+		g.audit.LoginFailed(auditlog.Admin, "", clientnet.Addr(r.RemoteAddr), err)
+		return http.StatusUnauthorized, err
 	}
 	return http.StatusOK, nil
 }

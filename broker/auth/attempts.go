@@ -34,6 +34,9 @@ import (
 //
 // Nothing survives the process. Memory is bounded. Its methods are safe for concurrent use.
 type Attempts struct {
+	// OnFailure, if set before the first use, gets the arguments of Failed. It must not block.
+	OnFailure func(listener, user string, from netip.Addr, reason error)
+
 	lines  *loglimit.Lines
 	now    func() time.Time
 	secret [sha256.Size]byte
@@ -72,6 +75,9 @@ func NewAttempts(lines *loglimit.Lines, now func() time.Time) *Attempts {
 // if the client named none. Each port calls it for each login that fails, whatever the mechanism.
 func (a *Attempts) Failed(listener, user string, from netip.Addr, reason error) {
 	a.lines.Warn(from, "login failed", "listener", listener, "user", user, "error", reason)
+	if a.OnFailure != nil {
+		a.OnFailure(listener, user, from, reason)
+	}
 }
 
 // holdMin and holdMax are how long the answer to a failed login is held back: the first as long as

@@ -120,6 +120,8 @@ type Authorizer struct {
 	// (allow.everyone.if.no.acl.found), but for delegation tokens: nobody is to be
 	// somebody else because an ACL was forgotten.
 	AllowWithoutACL bool
+	// ClosedTopic is a topic that AllowWithoutACL does not open: the audit log.
+	ClosedTopic string
 }
 
 // Allows decides by rules, which are given so that a caller can keep the answer
@@ -140,7 +142,7 @@ func (z *Authorizer) Allows(rules *Rules, c *Client, o Operation, kind ResourceT
 			}
 		}
 	})
-	open := z.AllowWithoutACL && kind != DelegationToken && kind != User
+	open := z.AllowWithoutACL && kind != DelegationToken && kind != User && (kind != Topic || name == "" || name != z.ClosedTopic)
 	return !denied && (allowed || !known && open)
 }
 

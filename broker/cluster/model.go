@@ -7,16 +7,17 @@ import (
 // GroupID is the controller's Raft group: no topic, partition 0.
 func GroupID() record.PartitionID { return record.PartitionID{} }
 
-// Names of the internal topics. They are in Kafka's own formats.
+// Names of the internal topics. The first two are in Kafka's own formats.
 const (
 	ConsumerOffsetsTopic  = "__consumer_offsets"
 	TransactionStateTopic = "__transaction_state"
+	AuditLogTopic         = "__audit_log"
 )
 
 // InternalTopic reports whether a topic of this name belongs to the broker
 // itself: clients cannot create it or produce to it.
 func InternalTopic(name string) bool {
-	return name == ConsumerOffsetsTopic || name == TransactionStateTopic
+	return name == ConsumerOffsetsTopic || name == TransactionStateTopic || name == AuditLogTopic
 }
 
 // NoLeader is the leader of a partition without one.

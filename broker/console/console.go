@@ -70,6 +70,8 @@ type Config struct {
 	URL      string
 	// Private is set if only trusted machines reach the console. NoLogin requires it.
 	Private bool
+	// Audited is set if this broker records changes in the audit log.
+	Audited bool
 	Log     *slog.Logger
 	Lines   *loglimit.Lines // of Log, for lines that clients can cause
 }
@@ -166,6 +168,7 @@ func (c *Console) routes() {
 	c.handle("GET /brokers", brokersPage)
 	c.handle("GET /bucket", bucketPage)
 	c.handle("GET /transactions", transactionsPage)
+	c.handle("GET /audit", auditPage)
 	c.handle("GET /access", usersPage)
 	c.handle("GET /access/roles", rolesPage)
 	c.handle("GET /access/account", accountPage)

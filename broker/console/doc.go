@@ -16,6 +16,8 @@
 //   - Kafka Connect has no ACLs of its own. Its pages check those of the cluster in onConnect.
 //   - GET changes nothing, except in a login at the OpenID provider, which package oidc ties to one
 //     browser. Every POST carries the form token.
+//   - Every POST is in the audit log, once. Add a line for a new one to broker/auditlog/routes.go,
+//     and answer a failure with a status of 400 or more.
 //   - Pages have no inline script and no style attribute: the Content-Security-Policy forbids both.
 //   - Sessions, requests in progress, forms and lists are bounded.
 //

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/console/connect"
 )
 
@@ -71,6 +72,7 @@ var errorTitles = map[int]string{
 func (v *visit) fail(err error) {
 	partial := v.r.Header.Get("HX-Request") != ""
 	if errors.Is(err, errLoginNeeded) {
+		auditlog.Deny(v.r)
 		to := "/login"
 		if v.r.Method == http.MethodGet && !partial && v.r.URL.Path != "/" {
 			to += "?next=" + url.QueryEscape(v.r.URL.RequestURI())

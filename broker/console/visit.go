@@ -121,6 +121,7 @@ func (v *visit) end() {
 // client returns a new Kafka client that acts as the visitor. It is closed when the handler
 // returns.
 func (v *visit) client(opts ...kgo.Opt) (*kgo.Client, error) {
+	opts = append(slices.Clip(opts), kgo.WithHooks(auditOnce{v.r}))
 	client, closeClient, err := v.cluster.Kafka.Client(v.ctx, v.who.Principal, v.who.Groups, v.from, opts...)
 	if err != nil {
 		return nil, fmt.Errorf("create Kafka client: %w", err)

@@ -126,6 +126,7 @@ func (s *Server) makeTopic(ctx context.Context, r *request, strict bool, spec cl
 			return nil, ctx.Err()
 		}
 		defer done()
+		defer func() { auditAutoCreation(s, r, spec.Name, err) }()
 	}
 	wanted := max(int(spec.Partitions), len(spec.Assignment), 1)
 	err = r.use.mutate(strict, wanted, func() (int, error) {

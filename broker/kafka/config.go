@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/broker/group"
@@ -76,6 +77,8 @@ type Config struct {
 	// Authorizer checks ACLs; nil allows everything.
 	Authorizer *auth.Authorizer
 	Log        *slog.Logger
+	// Audit records the requests that change the cluster; nil records none.
+	Audit *auditlog.Log
 	// Lines limits the log lines that clients can cause; nil uses limits of the server.
 	Lines *loglimit.Lines
 	// Loggers are the log levels that clients can read and set; nil has none.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/internal/fair"
 	"tidewater/internal/handshake"
@@ -35,6 +36,8 @@ type conn struct {
 	// inFlight counts requests that were read and not yet answered. A connection that has one is not
 	// idle.
 	inFlight atomic.Int32
+	// commits finds the offset resets for the audit log. Only the writer uses it.
+	commits auditlog.Commits
 
 	// The times at which the connection began to wait for its client or for a handler, in nanoseconds
 	// of the wall clock; 0 while it does not wait.

@@ -193,6 +193,7 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 		}
 		resp := x.api.handle(ctx, &x.request)
 		x.use.stop()
+		audit(&x.request, resp)
 		if resp == nil {
 			return answer{cut: true}
 		}

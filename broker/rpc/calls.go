@@ -77,6 +77,9 @@ var (
 	// Closed asks whether a broker has closed a topic for its unmount, and where the logs that it leads
 	// end. Request and answer are JSON (package broker/mount).
 	Closed = Call[[]byte, []byte]{0x5d, raw, raw}
+	// Audit has the leader of __audit_log append events, each of them JSON. The answer follows their
+	// commit.
+	Audit = Call[[]string, None]{0x74, names, none}
 )
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/broker/group"
 	"tidewater/internal/record"
@@ -101,6 +102,11 @@ func (a *Admin) AlterTopicConfigs(ctx context.Context, id record.TopicID, ops []
 	if err := a.fixedTopic(id); err != nil {
 		return err
 	}
+	for _, op := range ops {
+		if err := auditlog.CheckChange(op); err != nil && a.isAuditLog(id) {
+			return err
+		}
+	}
 	return a.Controller.AlterTopicConfigs(ctx, id, ops, validateOnly)
 }
 
@@ -109,7 +115,15 @@ func (a *Admin) ReplaceTopicConfigs(ctx context.Context, id record.TopicID, prop
 	if err := a.fixedTopic(id); err != nil {
 		return err
 	}
+	if a.isAuditLog(id) { // the properties that the request omits would get their defaults
+		return auditlog.ErrProtected
+	}
 	return a.Controller.ReplaceTopicConfigs(ctx, id, props, validateOnly)
+}
+
+func (a *Admin) isAuditLog(id record.TopicID) bool {
+	t := a.View().Topic(id)
+	return t != nil && t.Internal && t.Name == cluster.AuditLogTopic
 }
 
 // fixed is why topics cannot be created or deleted here, nil if they can.

@@ -52,6 +52,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.BoolVar(&c.Authorization, "authorization", c.Authorization, "check ACLs: clients may do only what ACLs allow")
 	f.StringSliceVar(&c.SuperUsers, "super-users", c.SuperUsers, "principals that may do everything without ACLs, such as User:admin; a list")
 	f.BoolVar(&c.AllowWithoutACL, "allow-without-acl", c.AllowWithoutACL, "with authorization: allow access to resources without ACLs")
+	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog, "record who changes what in the topic __audit_log: on, off, or auto for on if Kafka clients log in or need ACLs")
 	f.StringVar(&c.AdminAddr, "admin-addr", c.AdminAddr, "listen address for the console, health, metrics and cluster administration, host:port; empty disables it")
 	f.StringVar(&c.AdminTokenFile, "admin-token-file", c.AdminTokenFile, "file with the bearer token that admin-addr requires, except for health and metrics; reread at each request")
 	f.StringVar(&c.AdminCert, "admin-cert", c.AdminCert, "PEM file: TLS certificate of admin-addr")
@@ -81,6 +82,11 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringToStringVar(&c.KafkaProperties, "kafka-properties", c.KafkaProperties, "Kafka broker properties for groups, offsets and topic defaults, by their Kafka names, such as group.max.size=200,log.retention.hours=24")
 	f.Int32Var(&c.DefaultPartitions, "default-partitions", c.DefaultPartitions, "number of partitions if a new topic does not specify it")
 	f.Int16Var(&c.DefaultReplicationFactor, "default-replication-factor", c.DefaultReplicationFactor, "replication factor if a new topic does not specify it; 0 means 3, or the number of seeds if that is smaller")
+	resourceFlags(f, c)
+}
+
+// resourceFlags declares the flags for memory, background work and its timing.
+func resourceFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.Var((*byteCount)(&c.Memory), "memory", "memory budget for requests, recent records and table writing, such as 512MiB")
 	f.Var((*byteCount)(&c.CacheBytes), "cache-bytes", "maximum size of the disk cache for data read from the bucket")
 	f.Var((*byteCount)(&c.ScrubBytesPerSecond), "scrub-bytes-per-second", "maximum read rate of the daily check that finds and repairs corrupt segments; 0 disables the check")

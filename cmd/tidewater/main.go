@@ -110,7 +110,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 	root.PersistentFlags().String("format", "table", "output: table, json (one object per line) or yaml (one document per object)")
 	root.AddCommand(devCommand(), brokerCommand(), clusterCommand(), partitionCommand(), topicCommand(), groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
 		schemaCommand(), tableCommand(), verifyCommand(), replicaCommand(), restoreCommand(), s3Command(), certCommand(), featuresCommand(), versionCommand())
-	root.AddCommand(bucketCommand(), roleCommand())
+	root.AddCommand(bucketCommand(), roleCommand(), auditCommand())
 	root.AddCommand(checkCommand(), debugCommand())
 	addProfiles(root)
 	shortOutput(root)

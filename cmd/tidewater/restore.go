@@ -98,7 +98,7 @@ func restoreCommand() *cobra.Command {
 	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false, "restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
 	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
 	drill, readScope = addDrillFlags(c), addScopeFlags(c, &cfg.Restore)
-	hideFlags(c, "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
+	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
 		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
 	hideFlags(c, "connect-clusters", "connect-keys-file")
 	return c

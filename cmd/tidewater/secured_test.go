@@ -112,6 +112,17 @@ func TestClusterSecuredByTheDocumentation(t *testing.T) {
 	as("user", "set", "billing", "--new-password-file", file("billing.password", "another horse"), "-b", hosts[0]+":9092")
 	as("topic", "create", "orders", "-b", hosts[1]+":9092")
 	as("acl", "allow", "User:billing", "--operation", "read", "--topic", "orders", "--group", "billing", "-b", hosts[2]+":9092")
+
+	// The audit log has all that.
+	until(t, "the audit log has the changes", func() error {
+		table := as("audit", "--principal", "admin", "--action", "acl", "-b", hosts[0]+":9092")
+		events := as("audit", "--since", "all", "--resource", "user billing", "--format", "json", "-b", hosts[1]+":9092")
+		if !strings.Contains(table, "User:billing on group billing") || strings.Contains(table, "topic.create") ||
+			!strings.Contains(events, `"action":"user.set-password"`) || strings.Contains(events, "horse") {
+			return errors.New(table + events)
+		}
+		return nil
+	})
 }
 
 // securedClient trusts the cluster's authority, and has neither login nor certificate.

@@ -23,6 +23,8 @@ const pages = [
   ["account", "/access/account", "super user"],
   ["acls", "/access/acls", "User:billing"],
   ["quotas", "/access/quotas", "No client has a quota"],
+  ["audit", "/audit", "acl.create"],
+  ["audit-no-match", "/audit?principal=nobody", "No event matches"],
   ["transactions", "/transactions", "No producer uses transactions"],
   ["find", "/find?q=s", "search-index"],
   ["not-found", "/topics/nothing/partitions", "There is no topic"],
@@ -46,7 +48,7 @@ const looks = {
   phone: { colorScheme: "light", viewport: { width: 390, height: 800 } },
 };
 // The pictures of docs/console.md.
-const documented = ["overview", "overview-phone", "topics", "partitions-dark", "messages", "settings", "groups", "group", "reset", "tables", "table", "query", "schema", "brokers", "bucket", "acls"];
+const documented = ["overview", "overview-phone", "topics", "partitions-dark", "messages", "settings", "groups", "group", "reset", "tables", "table", "query", "schema", "brokers", "bucket", "acls", "audit"];
 const failsOnPurpose = /\/nothing\/|totl/;
 const patience = 120_000;
 const failures = [];

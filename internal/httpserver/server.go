@@ -103,6 +103,9 @@ func (s *Server) Close(ctx context.Context) error {
 // LoggedIn counts the connection of a request toward a user's share. Some connections are reserved
 // for administrators.
 func LoggedIn(r *http.Request, user string, administrator bool) {
+	if notify, ok := r.Context().Value(loginKey{}).(func(string)); ok {
+		notify(user)
+	}
 	c, _ := r.Context().Value(connKey{}).(*conn)
 	if c == nil {
 		return // only tests have requests without a Server
@@ -113,6 +116,14 @@ func LoggedIn(r *http.Request, user string, administrator bool) {
 	}
 	c.place.Identify(user, class)
 }
+
+// OnLogin returns a context for a request whose LoggedIn passes the user to notify.
+func OnLogin(ctx context.Context, notify func(user string)) context.Context {
+	return context.WithValue(ctx, loginKey{}, notify)
+}
+
+// loginKey is the key of the function of OnLogin in a context.
+type loginKey struct{}
 
 // follow notes what a connection does. net/http calls it from the loop of the connection: for the
 // first time after the handshake when the header of a request has arrived, or at the end.

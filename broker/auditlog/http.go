@@ -1,0 +1,179 @@
+package auditlog
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+
+	"tidewater/internal/clientnet"
+	"tidewater/internal/httpserver"
+)
+
+// answerBytesMax is how much of an HTTP answer is searched for an error message or a field.
+const answerBytesMax = 8 << 10
+
+// Handler returns a handler that records each request to next, except GET, HEAD and OPTIONS. The
+// principal is the one that next passes to httpserver.LoggedIn. If Handlers are nested, only the
+// innermost that a request reaches records it.
+func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
+	if l == nil {
+		return next
+	}
+	table := newRouter(via)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		Skip(r)
+		if r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions {
+			next.ServeHTTP(w, r)
+			return
+		}
+		x := &exchange{ResponseWriter: w, log: l, via: via}
+		if x.route, x.request = table.find(r); x.route != nil && x.route.action == "" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		r = r.WithContext(httpserver.OnLogin(context.WithValue(r.Context(), exchangeKey{}, x), func(user string) { x.principal = user }))
+		if x.route != nil {
+			// The copy grows only as next reads, so the limits of next on size and memory bound it.
+			r.Body = struct {
+				io.Reader
+				io.Closer
+			}{io.TeeReader(r.Body, &x.body), r.Body}
+		}
+		// A handler that panics may have made its change.
+		status := http.StatusInternalServerError
+		defer func() { x.record(status, nil) }()
+		next.ServeHTTP(x, r)
+		status = http.StatusOK
+	})
+}
+
+// Skip keeps Handler from recording a request, because its change is recorded elsewhere. It may be
+// called from any goroutine, before the answer is written.
+func Skip(r *http.Request) {
+	if x, ok := r.Context().Value(exchangeKey{}).(*exchange); ok {
+		x.recorded.Store(true)
+	}
+}
+
+// Deny records a request as denied, for a handler whose answer does not show that by its status.
+func Deny(r *http.Request) {
+	if x, ok := r.Context().Value(exchangeKey{}).(*exchange); ok {
+		x.record(http.StatusUnauthorized, nil)
+	}
+}
+
+type exchangeKey struct{}
+
+// exchange is a request that may change something. It records the event before the first byte of
+// the answer is sent.
+type exchange struct {
+	http.ResponseWriter
+	log       *Log
+	via       Interface
+	route     *route        // nil if the route is not listed
+	request   *http.Request // with the wildcards of route
+	body      bytes.Buffer  // as far as the handler has read it
+	principal string
+	status    int // 0 until the handler sets it
+	recorded  atomic.Bool
+}
+
+// WriteHeader implements http.ResponseWriter. net/http sends the header with the body.
+func (x *exchange) WriteHeader(status int) {
+	x.status = cmp.Or(x.status, status)
+	x.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (x *exchange) Write(p []byte) (int, error) {
+	x.record(http.StatusOK, p[:min(len(p), answerBytesMax)])
+	return x.ResponseWriter.Write(p)
+}
+
+// Unwrap lets http.ResponseController set deadlines.
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+// record records the event, once. status applies if the handler has set none. answer is the start
+// of the answer's body.
+func (x *exchange) record(status int, answer []byte) {
+	status = cmp.Or(x.status, status)
+	// A router redirects a path that is not clean. The console answers a change with 303.
+	redirected := status/100 == 3 && status != http.StatusSeeOther
+	if x.recorded.Swap(true) || redirected {
+		return
+	}
+	r := x.request
+	e := Event{
+		Actor:  Actor{Principal: cmp.Or(x.principal, anonymous), Address: clientnet.Addr(r.RemoteAddr), Interface: x.via},
+		Action: "http." + strings.ToLower(r.Method), Resource: Resource{"path", r.URL.Path}, Outcome: outcomeOfStatus(status),
+	}
+	f := &fields{request: r, body: x.body.Bytes(), form: x.via == Console, answer: answer}
+	if x.route != nil {
+		noun, _, _ := strings.Cut(x.route.action, ".")
+		e.Action, e.Resource, e.Details = x.route.action, Resource{noun, f.expand(x.route.name)}, f.details(x.route.details)
+	}
+	if e.Outcome != Success {
+		e.Error = http.StatusText(status)
+		// The message of a route that is not listed may quote a secret of the request.
+		if message := cmp.Or(f.text("<error.message"), f.text("<message"), f.text("<error")); message != "" && x.route != nil {
+			e.Error += ": " + message
+		}
+	}
+	x.log.Record(e)
+}
+
+func outcomeOfStatus(status int) Outcome {
+	switch {
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		return Denied
+	case status >= http.StatusInternalServerError:
+		return Unknown
+	case status >= http.StatusBadRequest:
+		return Failed
+	}
+	return Success
+}
+
+// router finds the route of a request, by the rules of http.ServeMux.
+type router struct {
+	mux *http.ServeMux
+	// prefixed: paths may have the name of the warehouse after /v1/, as those of the catalog.
+	prefixed bool
+}
+
+// match is the http.ResponseWriter through which the mux of a router returns a route.
+type match struct{ route *route }
+
+// Header, Write and WriteHeader discard the mux's answer to a request without a route.
+func (*match) Header() http.Header         { return http.Header{} }
+func (*match) Write(p []byte) (int, error) { return len(p), nil }
+func (*match) WriteHeader(int)             {}
+
+func newRouter(via Interface) *router {
+	t := &router{mux: http.NewServeMux(), prefixed: via == Catalog}
+	for _, r := range routes(via) {
+		t.mux.HandleFunc(r.pattern, func(w http.ResponseWriter, _ *http.Request) { w.(*match).route = &r })
+	}
+	return t
+}
+
+// find returns the route of a request or nil, and a copy of the request with the route's wildcards.
+func (t *router) find(r *http.Request) (*route, *http.Request) {
+	var m match
+	own := r.Clone(r.Context())
+	t.mux.ServeHTTP(&m, own)
+	if parts := strings.SplitN(r.URL.EscapedPath(), "/", 4); m.route == nil && t.prefixed && len(parts) == 4 {
+		short := r.Clone(r.Context())
+		short.URL.RawPath = "/v1/" + parts[3]
+		short.URL.Path, _ = url.PathUnescape(short.URL.RawPath) // EscapedPath is valid
+		if t.mux.ServeHTTP(&m, short); m.route != nil {
+			own = short
+		}
+	}
+	return m.route, own
+}

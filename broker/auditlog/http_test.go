@@ -1,0 +1,105 @@
+package auditlog
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"tidewater/internal/httpserver"
+)
+
+// Each pattern with a method that may change something, in the code of an interface, has a line in
+// routes, and each line has such a pattern.
+func TestEveryRouteIsListed(t *testing.T) {
+	literal := regexp.MustCompile(`"((?:POST|PUT|PATCH|DELETE) /[^" ]*)"`)
+	for via, dir := range map[Interface]string{Admin: "../admin", Console: "../console", SchemaRegistry: "../schema", Catalog: "../../catalog/server"} {
+		var served, listed []string
+		files, _ := filepath.Glob(dir + "/*.go")
+		for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			code := strings.NewReplacer(`"POST "+tokenPath`, `"POST /v1/oauth/tokens"`, "/{prefix}", "").Replace(string(text))
+			for _, m := range literal.FindAllStringSubmatch(code, -1) {
+				served = append(served, m[1])
+			}
+		}
+		for _, r := range routes(via) {
+			if listed = append(listed, r.pattern); !slices.Contains(served, r.pattern) {
+				t.Errorf("routes.go lists %q, which %s does not serve", r.pattern, dir)
+			}
+		}
+		for _, pattern := range served {
+			if !slices.Contains(listed, pattern) {
+				t.Errorf("%s serves %q: add a line with its action and resource to routes.go", dir, pattern)
+			}
+		}
+	}
+}
+
+func TestHTTPRequestsBecomeEvents(t *testing.T) {
+	for _, c := range []struct {
+		via           Interface
+		request, body string
+		status        int
+		answer, want  string
+	}{
+		{Admin, "GET /v1/cluster", "", 200, "", ""},
+		{Admin, "PUT /v1/brokers/2/draining", `{"on":true,"password":"SECRET"}`, 200, "{}", `broker.set-draining broker 2 success {"on":true}`},
+		{Admin, "PUT /v1/topics/t/replicas", `{"replicas":1,"REPLICAS":3}`, 409, `{"error":"moving"}`, `topic.set-replicas topic t failed {"replicas":3} Conflict: moving`},
+		{Admin, "PUT /v1/topics/t/replicas", `{"replicas":{"a":"SECRET"}}`, 503, "", `topic.set-replicas topic t unknown Service Unavailable`},
+		{Admin, "POST /v1/new?key=SECRET", `{"key":"SECRET"}`, 400, `{"error":"bad SECRET"}`, `http.post path /v1/new failed Bad Request`},
+		{Admin, "POST //v1/new", "", 307, "", ""},
+		{Console, "POST /connect/c/pause", "password=SECRET", 303, "", `http.post path /connect/c/pause success`},
+		{Console, "POST /login", "password=SECRET", 303, "", ""},
+		{Console, "POST /topics/t/messages/new", "partition=1&value=SECRET", 403, "<html>", `topic.produce topic t denied {"partition":"1"} Forbidden`},
+		{Catalog, "POST /v1/house/namespaces/a%1Fb/tables", `{"name":"t","properties":{"key":"SECRET"}}`, 200, "", `table.create table a.b.t success`},
+		{Catalog, "POST /v1/namespaces/a/tables/t", `{"updates":[{"action":"set-properties","updates":{"key":"SECRET"}}]}`, 200, "",
+			`table.commit table a.t success {"updates.action":["set-properties"]}`},
+		{Catalog, "POST /v1/house/namespaces/a/tables/t/metrics", "{}", 204, "", ""},
+		{SchemaRegistry, "POST /subjects/s/versions", `{"schema":"x"}`, 200, `{"id":7}`, `subject.register-schema subject s success {"id":7}`},
+		{SchemaRegistry, "DELETE /subjects/a%0Ab?permanent=true", "", 200, "", `subject.delete subject a?b success {"permanent":"true"}`},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			// The console's Handler is around that of the admin API.
+			h := w.Handler(Console, w.Handler(c.via, http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+				httpserver.LoggedIn(r, "User:alice", false)
+				if body, _ := io.ReadAll(r.Body); string(body) != c.body {
+					t.Errorf("%s: the handler has read %q", c.request, body)
+				}
+				if out.WriteHeader(c.status); c.answer != "" {
+					io.WriteString(out, c.answer)
+				}
+			})))
+			method, target, _ := strings.Cut(c.request, " ")
+			h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, target, strings.NewReader(c.body)))
+			found, _ := w.events(Filter{})
+			if got := describeAll(found); got != c.want {
+				t.Errorf("%s: %q, want %q", c.request, got, c.want)
+			}
+			for _, e := range found {
+				if who := fmt.Sprint(e.Principal, " ", e.Address, " ", e.Interface); who != "User:alice 192.0.2.1 "+string(c.via) {
+					t.Errorf("%s: by %s", c.request, who)
+				}
+			}
+		})
+	}
+}
+
+func describeAll(events []Event) string {
+	var lines []string
+	for _, e := range events {
+		lines = append(lines, strings.TrimSpace(fmt.Sprint(e.Action, " ", e.Resource, " ", e.Outcome, " ", e.Summary())))
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,157 @@
+package auditlog
+
+import (
+	"cmp"
+	"iter"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// KafkaCall is a Kafka request with its response.
+type KafkaCall struct {
+	Actor   Actor
+	Request kmsg.Request
+	// Response is nil if the broker closes the connection instead.
+	Response kmsg.Response
+	// TopicName returns the name of a topic, or else its id as text.
+	TopicName func(id [16]byte) string
+}
+
+// kafkaAPIs has a function for each Kafka API that changes the cluster. A test in broker/kafka
+// fails for an API that is neither here nor in its list of exceptions.
+var kafkaAPIs = map[kmsg.Key]func(*describer){
+	kmsg.CreateTopics:              on(createTopics),
+	kmsg.DeleteTopics:              on(deleteTopics),
+	kmsg.DeleteRecords:             on(deleteRecords),
+	kmsg.CreatePartitions:          on(createPartitions),
+	kmsg.AlterConfigs:              on(replaceConfigs),
+	kmsg.IncrementalAlterConfigs:   on(alterConfigs),
+	kmsg.AlterPartitionAssignments: on(reassign),
+	kmsg.AlterReplicaLogDirs:       on(moveToDirs),
+	kmsg.ElectLeaders:              on(electLeaders),
+	kmsg.WriteTxnMarkers:           on(endTransactions),
+	kmsg.UpdateFeatures:            on(updateFeatures),
+	kmsg.UnregisterBroker:          on(unregisterBroker),
+	kmsg.AddRaftVoter:              on(addVoter),
+	kmsg.RemoveRaftVoter:           on(removeVoter),
+	kmsg.CreateACLs:                on(createACLs),
+	kmsg.DeleteACLs:                on(deleteACLs),
+	kmsg.AlterUserSCRAMCredentials: on(alterUsers),
+	kmsg.AlterClientQuotas:         on(alterQuotas),
+	kmsg.CreateDelegationToken:     on(createToken),
+	kmsg.RenewDelegationToken:      on(renewToken),
+	kmsg.ExpireDelegationToken:     on(expireToken),
+	kmsg.DeleteGroups:              on(deleteGroups),
+	kmsg.OffsetCommit:              on(setOffsets),
+	kmsg.OffsetDelete:              on(deleteOffsets),
+	kmsg.LeaveGroup:                on(removeMembers),
+	kmsg.AlterShareGroupOffsets:    on(setShareOffsets),
+	kmsg.DeleteShareGroupOffsets:   on(deleteShareOffsets),
+}
+
+// RecordsKafka reports whether requests of a Kafka API can have events.
+func RecordsKafka(key int16) bool { return kafkaAPIs[kmsg.Key(key)] != nil }
+
+// KafkaEvents returns an event for each resource that a request changes or tries to change. There
+// is none for a request that only validates, or that the client has to send to another broker.
+func KafkaEvents(call KafkaCall) iter.Seq[Event] {
+	return func(yield func(Event) bool) {
+		if describe := kafkaAPIs[kmsg.Key(call.Request.Key())]; describe != nil {
+			describe(&describer{KafkaCall: call, yield: yield, results: map[string]*result{}})
+		}
+	}
+}
+
+// on adapts a function that takes the concrete types of a request and its response.
+func on[Q kmsg.Request, R kmsg.Response](describe func(*describer, Q, R)) func(*describer) {
+	return func(d *describer) {
+		response := d.Response
+		if response == nil {
+			response = d.Request.ResponseKind()
+		}
+		describe(d, d.Request.(Q), response.(R))
+	}
+}
+
+// describer turns a call into events. A function of kafkaAPIs first notes the results that the
+// response has, and then emits an event for each resource of the request.
+type describer struct {
+	KafkaCall
+	yield   func(Event) bool
+	stopped bool
+	results map[string]*result
+}
+
+// result is what a response says about a resource, or about all of its partitions.
+type result struct {
+	done, failed int
+	code         int16 // of the most important failure
+	message      string
+}
+
+// resultOf returns the result for one error code.
+func resultOf(code int16, message *string) *result { return new(result).add(code, message) }
+
+func (r *result) add(code int16, message *string) *result {
+	if code == 0 {
+		r.done++
+		return r
+	}
+	// A part that may have changed must not hide behind one that has failed before it.
+	if r.failed++; r.failed == 1 || outcomeOfCode(code) == Unknown || outcomeOfCode(r.code) == "" {
+		r.code, r.message = code, *cmp.Or(message, new(string))
+	}
+	return r
+}
+
+// note adds an error code to the result of a resource.
+func (d *describer) note(key string, code int16, message *string) {
+	d.results[key] = cmp.Or(d.results[key], &result{}).add(code, message)
+}
+
+// resultFor returns the noted result of a resource, unless the whole request has an error code.
+func (d *describer) resultFor(key string, code int16, message *string) *result {
+	if code != 0 {
+		return resultOf(code, message)
+	}
+	return d.results[key]
+}
+
+// outcomeOfCode returns the outcome for an error code other than 0. It is empty if the code sends
+// the client to another broker, which then records the change.
+func outcomeOfCode(code int16) Outcome {
+	switch err := kerr.TypedErrorForCode(code); {
+	case strings.HasSuffix(err.Message, "AUTHORIZATION_FAILED"), err == kerr.DelegationTokenOwnerMismatch, err == kerr.DelegationTokenRequestNotAllowed:
+		return Denied
+	case err == kerr.RequestTimedOut, err == kerr.UnknownServerError, err == kerr.CoordinatorNotAvailable:
+		return Unknown
+	case err == kerr.NotController, err == kerr.NotCoordinator, err == kerr.NotLeaderForPartition, err == kerr.CoordinatorLoadInProgress:
+		return ""
+	}
+	return Failed
+}
+
+// emit yields an event. The noun of the action is the type of the resource. r is nil if the
+// response says nothing about the resource: then the request had nothing to change in it.
+func (d *describer) emit(action, name string, details Details, r *result) {
+	noun, _, _ := strings.Cut(action, ".")
+	e := Event{Actor: d.Actor, Action: action, Resource: Resource{noun, name}, Details: details, Outcome: Success}
+	switch {
+	case d.Response == nil:
+		e.Outcome, e.Error, e.unanswered = Unknown, "the connection ended before the response", true
+	case r == nil:
+		return
+	case r.failed > 0:
+		if e.Error = kerr.TypedErrorForCode(r.code).Message; r.message != "" {
+			e.Error += ": " + r.message
+		}
+		if r.done == 0 {
+			e.Outcome = outcomeOfCode(r.code)
+		} else if details != nil {
+			details["failed_parts"] = r.failed
+		}
+	}
+	d.stopped = d.stopped || e.Outcome != "" && !d.yield(e)
+}

@@ -1,0 +1,70 @@
+package auditlog
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestKafkaOutcomes(t *testing.T) {
+	trim := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+		{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: 0, Offset: 5}, {Partition: 1, Offset: -1}}},
+	}}
+	trimmed := func(first, second int16) kmsg.Response {
+		return &kmsg.DeleteRecordsResponse{Topics: []kmsg.DeleteRecordsResponseTopic{
+			{Topic: "t", Partitions: []kmsg.DeleteRecordsResponseTopicPartition{{ErrorCode: first}, {Partition: 1, ErrorCode: second}}},
+		}}
+	}
+	const event, before = "topic.delete-records topic t ", `{"before":{"0":5,"1":-1}`
+	elsewhere, invalid := kerr.NotLeaderForPartition.Code, kerr.OffsetOutOfRange.Code
+	leave := func(id string) kmsg.Request {
+		return &kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: id, InstanceID: new("i")}}}
+	}
+	left := &kmsg.LeaveGroupResponse{Members: []kmsg.LeaveGroupResponseMember{{}}}
+	for _, c := range []struct {
+		request  kmsg.Request
+		response kmsg.Response
+		want     string
+	}{
+		{trim, trimmed(0, 0), event + "success " + before + "}"},
+		{trim, trimmed(invalid, 0), event + "success " + before + `,"failed_parts":1} OFFSET_OUT_OF_RANGE`},
+		{trim, trimmed(invalid, kerr.RequestTimedOut.Code), event + "unknown " + before + "} REQUEST_TIMED_OUT"},
+		{trim, trimmed(elsewhere, invalid), event + "failed " + before + "} OFFSET_OUT_OF_RANGE"},
+		{trim, trimmed(elsewhere, elsewhere), ""},
+		{&kmsg.DeleteGroupsRequest{Groups: []string{"g"}}, nil, "group.delete group g unknown the connection ended before the response"},
+		{leave("its own id"), left, ""},
+		{leave(""), left, `group.remove-members group g success {"members":["i"]}`},
+	} {
+		if got := describeAll(slices.Collect(KafkaEvents(KafkaCall{Request: c.request, Response: c.response}))); got != c.want {
+			t.Errorf("%q, want %q", got, c.want)
+		}
+	}
+}
+
+// A consumer without a membership has a few events when it starts, and a member has none.
+func TestCommitsOfConsumersAreRoutine(t *testing.T) {
+	var c Commits
+	now := time.Unix(1e9, 0)
+	resp := &kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{{Partitions: make([]kmsg.OffsetCommitResponseTopicPartition, 1)}}}
+	recorded := func(group string, generation int32, commits int, every time.Duration) (n int) {
+		for range commits {
+			now = now.Add(every)
+			if !c.Routine(&kmsg.OffsetCommitRequest{Group: group, Generation: generation}, resp, func() time.Time { return now }) {
+				n++
+			}
+		}
+		return n
+	}
+	got := []int{recorded("member", 4, 100, time.Hour), recorded("assigned", -1, 1000, 5*time.Second), recorded("reset", -1, 5, time.Hour)}
+	if want := []int{0, seriesEventsMax, 5}; !slices.Equal(got, want) {
+		t.Errorf("%v events, want %v", got, want)
+	}
+	resp.Topics[0].Partitions[0].ErrorCode = kerr.CoordinatorLoadInProgress.Code
+	recorded("repeated", -1, 10, time.Second)
+	if resp.Topics[0].Partitions[0].ErrorCode = 0; recorded("repeated", -1, 1, time.Second) != 1 {
+		t.Error("the attempts before a reset have hidden it")
+	}
+}

@@ -1,0 +1,262 @@
+package auditlog
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/topicconfig"
+)
+
+// This file describes the Kafka requests that change topics, brokers and the cluster.
+
+// hidden replaces a value that may be secret.
+const hidden = "[hidden]"
+
+var secretProperty = regexp.MustCompile(`(?i)password|secret|jaas|credential|key$|token$`)
+
+// properties collects the properties of one resource in a request.
+type properties struct {
+	result  *result
+	details Details
+}
+
+func newProperties(r *result) *properties { return &properties{r, Details{}} }
+
+// add adds a property under an operation, such as "set". Tidewater has no secret property, but a
+// client may try to set one of Kafka's. So the value of a refused property that topics do not have
+// is hidden, and so is the error message, which may quote the value.
+func (p *properties) add(operation, name string, value *string) {
+	byName, _ := p.details[operation].(map[string]*string)
+	if byName == nil {
+		byName = map[string]*string{}
+		p.details[operation] = byName
+	}
+	_, known := topicconfig.Lookup(name)
+	refused := p.result != nil && p.result.failed > 0
+	switch {
+	case value == nil:
+	case !known && (refused || secretProperty.MatchString(name)):
+		value = new(hidden)
+		if refused {
+			p.result.message = ""
+		}
+	default:
+		value = new(cut(*value, textBytesMax))
+	}
+	byName[cut(name, textBytesMax)] = value
+}
+
+func createTopics(d *describer, req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+	if req.ValidateOnly {
+		return
+	}
+	for _, t := range resp.Topics {
+		d.note(t.Topic, t.ErrorCode, t.ErrorMessage)
+	}
+	for _, t := range req.Topics {
+		p := newProperties(d.results[t.Topic])
+		for _, c := range t.Configs {
+			p.add("configs", c.Name, c.Value)
+		}
+		p.details["partitions"], p.details["replicas"] = t.NumPartitions, t.ReplicationFactor
+		if len(t.ReplicaAssignment) > 0 {
+			assignment := map[int32][]int32{}
+			for _, a := range t.ReplicaAssignment {
+				assignment[a.Partition] = a.Replicas
+			}
+			p.details["assignment"] = assignment
+		}
+		d.emit("topic.create", t.Topic, p.details, p.result)
+	}
+}
+
+// TopicAutoCreated returns the event for a topic that the broker has tried to create at a client's
+// first use, with the Kafka error code of that attempt.
+func TopicAutoCreated(by Actor, topic string, code int16) iter.Seq[Event] {
+	return func(yield func(Event) bool) {
+		d := describer{KafkaCall: KafkaCall{Actor: by, Response: &kmsg.CreateTopicsResponse{}}, yield: yield}
+		d.emit("topic.create", topic, Details{"automatic": true}, resultOf(code, nil))
+	}
+}
+
+func deleteTopics(d *describer, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+	for _, t := range resp.Topics {
+		name := t.Topic
+		if name == nil {
+			name = new(d.TopicName(t.TopicID))
+		}
+		d.emit("topic.delete", *name, nil, resultOf(t.ErrorCode, t.ErrorMessage))
+	}
+}
+
+func deleteRecords(d *describer, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			d.note(t.Topic, p.ErrorCode, nil)
+		}
+	}
+	for _, t := range req.Topics {
+		before := map[int32]int64{}
+		for _, p := range t.Partitions {
+			before[p.Partition] = p.Offset
+		}
+		d.emit("topic.delete-records", t.Topic, Details{"before": before}, d.results[t.Topic])
+	}
+}
+
+func createPartitions(d *describer, req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
+	if req.ValidateOnly {
+		return
+	}
+	for _, t := range resp.Topics {
+		d.note(t.Topic, t.ErrorCode, t.ErrorMessage)
+	}
+	for _, t := range req.Topics {
+		d.emit("topic.add-partitions", t.Topic, Details{"partitions": t.Count}, d.results[t.Topic])
+	}
+}
+
+// configNoun returns the type of a resource with properties.
+func configNoun(kind kmsg.ConfigResourceType) string {
+	switch kind {
+	case kmsg.ConfigResourceTypeTopic:
+		return "topic"
+	case kmsg.ConfigResourceTypeBroker:
+		return "broker"
+	case kmsg.ConfigResourceTypeBrokerLogger:
+		return "broker-logger"
+	case kmsg.ConfigResourceTypeClientMetrics:
+		return "client-metrics"
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return "group"
+	}
+	return "unknown"
+}
+
+// Responses about properties have the order of their requests.
+
+func replaceConfigs(d *describer, req *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfigsResponse) {
+	if req.ValidateOnly {
+		return
+	}
+	for i, answer := range resp.Resources {
+		r, p := req.Resources[i], newProperties(resultOf(answer.ErrorCode, answer.ErrorMessage))
+		for _, c := range r.Configs {
+			p.add("set", c.Name, c.Value)
+		}
+		d.emit(configNoun(r.ResourceType)+".replace-configs", r.ResourceName, p.details, p.result)
+	}
+}
+
+func alterConfigs(d *describer, req *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse) {
+	if req.ValidateOnly {
+		return
+	}
+	for i, answer := range resp.Resources {
+		r, p := req.Resources[i], newProperties(resultOf(answer.ErrorCode, answer.ErrorMessage))
+		for _, c := range r.Configs {
+			p.add(lower(c.Op), c.Name, c.Value)
+		}
+		d.emit(configNoun(r.ResourceType)+".alter-configs", r.ResourceName, p.details, p.result)
+	}
+}
+
+// lower returns a constant of the Kafka protocol as events have it.
+func lower(constant fmt.Stringer) string {
+	return strings.ReplaceAll(strings.ToLower(constant.String()), "_", "-")
+}
+
+func reassign(d *describer, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			d.note(t.Topic, p.ErrorCode, p.ErrorMessage)
+		}
+	}
+	for _, t := range req.Topics {
+		replicas := map[int32][]int32{} // null cancels a move
+		for _, p := range t.Partitions {
+			replicas[p.Partition] = p.Replicas
+		}
+		d.emit("topic.reassign", t.Topic, Details{"replicas": replicas}, d.resultFor(t.Topic, resp.ErrorCode, resp.ErrorMessage))
+	}
+}
+
+func moveToDirs(d *describer, req *kmsg.AlterReplicaLogDirsRequest, resp *kmsg.AlterReplicaLogDirsResponse) {
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			d.note(t.Topic, p.ErrorCode, nil)
+		}
+	}
+	for _, dir := range req.Dirs {
+		for _, t := range dir.Topics {
+			d.emit("topic.move-to-dir", t.Topic, Details{"dir": cut(dir.Dir, textBytesMax), "partitions": t.Partitions}, d.results[t.Topic])
+		}
+	}
+}
+
+func electLeaders(d *describer, req *kmsg.ElectLeadersRequest, resp *kmsg.ElectLeadersResponse) {
+	unclean := req.ElectionType != 0
+	if resp.ErrorCode != 0 {
+		d.emit("cluster.elect-leaders", "", Details{"unclean": unclean}, resultOf(resp.ErrorCode, nil))
+	}
+	for _, t := range resp.Topics {
+		var partitions []int32
+		r := &result{}
+		for _, p := range t.Partitions {
+			partitions = append(partitions, p.Partition)
+			r.add(p.ErrorCode, p.ErrorMessage)
+		}
+		if len(partitions) > 0 {
+			d.emit("topic.elect-leaders", t.Topic, Details{"unclean": unclean, "partitions": partitions}, r)
+		}
+	}
+}
+
+// endTransactions describes an administrator's abort. Brokers send their markers by rpc.Mark.
+func endTransactions(d *describer, req *kmsg.WriteTxnMarkersRequest, resp *kmsg.WriteTxnMarkersResponse) {
+	for _, m := range resp.Markers {
+		for _, t := range m.Topics {
+			for _, p := range t.Partitions {
+				d.note(fmt.Sprint(m.ProducerID, " ", t.Topic), p.ErrorCode, nil)
+			}
+		}
+	}
+	for _, m := range req.Markers {
+		for _, t := range m.Topics {
+			details := Details{"producer_id": m.ProducerID, "commit": m.Committed, "partitions": t.Partitions}
+			d.emit("topic.end-transaction", t.Topic, details, d.results[fmt.Sprint(m.ProducerID, " ", t.Topic)])
+		}
+	}
+}
+
+func updateFeatures(d *describer, req *kmsg.UpdateFeaturesRequest, resp *kmsg.UpdateFeaturesResponse) {
+	if req.ValidateOnly {
+		return
+	}
+	for _, r := range resp.Results {
+		d.note(r.Feature, r.ErrorCode, r.ErrorMessage)
+	}
+	for _, f := range req.FeatureUpdates {
+		// From v2 on, the response has no result for each feature.
+		r := cmp.Or(d.resultFor(f.Feature, resp.ErrorCode, resp.ErrorMessage), resultOf(0, nil))
+		d.emit("feature.set-level", f.Feature, Details{"level": f.MaxVersionLevel}, r)
+	}
+}
+
+func unregisterBroker(d *describer, req *kmsg.UnregisterBrokerRequest, resp *kmsg.UnregisterBrokerResponse) {
+	d.emit("broker.unregister", strconv.Itoa(int(req.BrokerID)), nil, resultOf(resp.ErrorCode, resp.ErrorMessage))
+}
+
+func addVoter(d *describer, req *kmsg.AddRaftVoterRequest, resp *kmsg.AddRaftVoterResponse) {
+	d.emit("broker.add-voter", strconv.Itoa(int(req.VoterID)), nil, resultOf(resp.ErrorCode, resp.ErrorMessage))
+}
+
+func removeVoter(d *describer, req *kmsg.RemoveRaftVoterRequest, resp *kmsg.RemoveRaftVoterResponse) {
+	d.emit("broker.remove-voter", strconv.Itoa(int(req.VoterID)), nil, resultOf(resp.ErrorCode, resp.ErrorMessage))
+}

@@ -1,0 +1,311 @@
+package auditlog
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidewater/internal/loop"
+	"tidewater/internal/metrics"
+	"tidewater/internal/problem"
+)
+
+const (
+	// answerWait is how long the answer to a change waits for the commit of its event. That is enough
+	// to create the topic or to elect its leader.
+	answerWait = 2 * time.Second
+	// queueBytesMax limits the events that wait for the topic: about 25,000. Refusals may use half.
+	queueBytesMax = 8 << 20
+	// writeBytesMax limits one write, apart from its first event.
+	writeBytesMax = 256 << 10
+	// writeTimeout limits one write, and retryPause is the time until the next attempt.
+	writeTimeout = 10 * time.Second
+	retryPause   = 200 * time.Millisecond
+	// problemAfter is how old the oldest waiting event must be for a problem in the cluster's status.
+	problemAfter = 30 * time.Second
+)
+
+// Config configures a Log.
+type Config struct {
+	Node int32
+	// Write appends events to the topic, and returns when they are committed. After an error, they may
+	// still be committed. With nil, events go only to Fallback.
+	Write func(ctx context.Context, events []string) error
+	// Fallback gets the events that the topic does not take in time. It writes each to the
+	// broker's log, whole.
+	Fallback func(event string)
+	// Copy writes every event to Fallback, too. It is for a topic that may be discarded.
+	Copy bool
+	Now  func() time.Time
+}
+
+// Log is the audit log of one broker. It is safe for concurrent use. A nil Log records nothing.
+type Log struct {
+	cfg  Config
+	wait time.Duration // answerWait, except in tests
+	wake chan struct{} // size 1
+
+	written, logged, overflowed, suppressed atomic.Int64
+
+	logging sync.Mutex // held while logQueue writes; taken before mu
+
+	mu      sync.Mutex
+	limits  limits
+	queue   []*entry // oldest first
+	bytes   int      // of queue
+	failure error    // of the last write
+	// late is set from when an event has waited too long until the next commit. Meanwhile events go to
+	// Fallback at once, and no answer waits.
+	late   bool
+	closed bool
+}
+
+// entry is an event in the queue.
+type entry struct {
+	text   string
+	since  time.Time
+	logged bool          // Fallback has it; guarded by Log.mu
+	done   chan struct{} // closed when the topic has it
+}
+
+// New returns a log that queues events until Run writes them.
+func New(cfg Config) *Log { return &Log{cfg: cfg, wait: answerWait, wake: make(chan struct{}, 1)} }
+
+// Record records an event. See RecordAll.
+func (l *Log) Record(e Event) { l.RecordAll(slices.Values([]Event{e})) }
+
+// RecordAll records the events of one request. If they have a change, it returns when they are
+// committed, or after answerWait, when they are in the broker's log. It never waits for refusals.
+func (l *Log) RecordAll(events iter.Seq[Event]) {
+	if l == nil {
+		return
+	}
+	var last *entry
+	for e := range events {
+		e.cutTexts()
+		l.mu.Lock()
+		admitted := l.limits.admit(&e)
+		l.mu.Unlock()
+		if !admitted {
+			l.suppressed.Add(1)
+		} else if queued := l.enqueue(e); queued != nil && !e.refused() {
+			last = queued
+		}
+	}
+	l.await(last)
+}
+
+// LoginFailed records a failed login. user is the name that the client has claimed, if any.
+func (l *Log) LoginFailed(via Interface, user string, from netip.Addr, reason error) {
+	l.Record(Event{Actor: Actor{Principal: anonymous, Address: from, Interface: via}, Action: "user.login",
+		Resource: Resource{"user", user}, Outcome: Denied, Error: reason.Error()})
+}
+
+// enqueue completes an event and queues it. It returns nil if Fallback has the event, so that there
+// is nothing to wait for.
+func (l *Log) enqueue(e Event) *entry {
+	now := l.cfg.Now()
+	e.Version, e.ID, e.Time, e.Broker = version, rand.Text(), now.UTC().Truncate(time.Millisecond), l.cfg.Node
+	next := &entry{text: string(e.encode()), since: now, done: make(chan struct{})}
+	room := queueBytesMax
+	if e.refused() {
+		room /= 2
+	}
+	l.mu.Lock()
+	open := l.cfg.Write != nil && !l.closed
+	fits := l.bytes+len(next.text) <= room
+	if open && fits {
+		l.queue, l.bytes = append(l.queue, next), l.bytes+len(next.text)
+	}
+	logNow := !open || !fits || l.late || l.cfg.Copy
+	next.logged = logNow
+	l.mu.Unlock()
+	loop.Wake(l.wake)
+	if !fits {
+		l.overflowed.Add(1)
+	}
+	if logNow {
+		l.fallBack(next)
+		return nil
+	}
+	return next
+}
+
+// await waits until the topic or Fallback has an entry, and so all before it. e may be nil.
+func (l *Log) await(e *entry) {
+	if e == nil {
+		return
+	}
+	timer := time.NewTimer(l.wait)
+	defer timer.Stop()
+	select {
+	case <-e.done:
+	case <-timer.C:
+		l.logQueue()
+	}
+}
+
+// logQueue writes the waiting events to Fallback. They stay in the queue.
+func (l *Log) logQueue() {
+	// Another caller may have marked the event of this one, and not written it yet.
+	l.logging.Lock()
+	defer l.logging.Unlock()
+	var waiting []*entry
+	l.mu.Lock()
+	l.late = len(l.queue) > 0
+	for _, e := range l.queue {
+		if !e.logged {
+			e.logged, waiting = true, append(waiting, e)
+		}
+	}
+	l.mu.Unlock()
+	for _, e := range waiting {
+		l.fallBack(e)
+	}
+}
+
+func (l *Log) fallBack(e *entry) {
+	l.logged.Add(1)
+	l.cfg.Fallback(e.text)
+}
+
+// Run writes events until ctx ends. Then it writes those that still wait to Fallback.
+func (l *Log) Run(ctx context.Context) error {
+	windows := time.NewTicker(window)
+	defer windows.Stop()
+	for ctx.Err() == nil {
+		wake, retry := l.wake, (<-chan time.Time)(nil)
+		if err := l.write(ctx); err != nil {
+			wake, retry = nil, time.After(retryPause)
+		}
+		select {
+		case <-ctx.Done():
+		case <-wake:
+		case <-retry:
+		case <-windows.C:
+			l.endWindow()
+		}
+	}
+	l.mu.Lock()
+	l.closed = true
+	l.mu.Unlock()
+	l.endWindow()
+	l.logQueue()
+	return nil
+}
+
+// write writes the oldest events, if there are any.
+func (l *Log) write(ctx context.Context) error {
+	var texts []string
+	size := 0
+	l.mu.Lock()
+	for _, e := range l.queue {
+		if size > 0 && size+len(e.text) > writeBytesMax {
+			break
+		}
+		texts, size = append(texts, e.text), size+len(e.text)
+	}
+	l.mu.Unlock()
+	if len(texts) == 0 {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, writeTimeout)
+	defer stop()
+	err := l.cfg.Write(ctx, texts)
+
+	// Only this loop removes entries, so the written ones are still the first.
+	l.mu.Lock()
+	l.failure = err
+	overdue := err != nil && l.cfg.Now().Sub(l.queue[0].since) >= l.wait
+	if err == nil {
+		for _, e := range l.queue[:len(texts)] {
+			close(e.done)
+		}
+		l.queue, l.bytes, l.late = slices.Delete(l.queue, 0, len(texts)), l.bytes-size, false
+		l.written.Add(int64(len(texts)))
+		loop.Wake(l.wake) // more may wait
+	}
+	l.mu.Unlock()
+	if overdue { // no request waits for a refusal, so nothing else would log it
+		l.logQueue()
+	}
+	return err
+}
+
+// endWindow queues the counts of suppressed events, and begins a new window.
+func (l *Log) endWindow() {
+	l.mu.Lock()
+	ended := l.limits
+	l.limits = limits{}
+	l.mu.Unlock()
+	for _, e := range ended.counts() {
+		l.enqueue(e)
+	}
+}
+
+// Flush returns when the topic or Fallback has all events and counts so far. A broker calls it
+// before it stops.
+func (l *Log) Flush() {
+	if l == nil {
+		return
+	}
+	l.endWindow()
+	var last *entry
+	l.mu.Lock()
+	if len(l.queue) > 0 && !l.late {
+		last = l.queue[len(l.queue)-1]
+	}
+	l.mu.Unlock()
+	l.await(last)
+}
+
+// waiting returns the number of events in the queue, the age of the oldest, and the error of the
+// last write.
+func (l *Log) waiting(now time.Time) (int, time.Duration, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.queue) == 0 {
+		return 0, 0, nil
+	}
+	return len(l.queue), now.Sub(l.queue[0].since), l.failure
+}
+
+// Problems reports a topic that has not taken an event for problemAfter.
+func (l *Log) Problems(now time.Time) []problem.Problem {
+	if l == nil {
+		return nil
+	}
+	n, age, err := l.waiting(now)
+	if age < problemAfter {
+		return nil
+	}
+	return []problem.Problem{{
+		Cause: fmt.Sprintf("the audit log topic has taken no event for %s (waiting: %d): %v", age.Round(time.Second), n, err),
+		Remedy: "keep this broker's log, which has the events as lines 'audit event'; the broker writes them to the topic " +
+			"when its partition has a leader that accepts records",
+	}}
+}
+
+// Metrics returns the metrics of the log. Those of a nil Log are 0.
+func (l *Log) Metrics() metrics.Collector {
+	if l == nil {
+		l = New(Config{Now: time.Now})
+	}
+	read := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
+	return metrics.Collector{
+		metrics.Counter("audit_events_written_total", "Audit events of this broker that the audit log topic has committed.", read(&l.written)),
+		metrics.Counter("audit_events_logged_total", "Audit events that went to the broker's log, because the topic was late or this is a read replica.", read(&l.logged)),
+		metrics.Counter("audit_events_dropped_total", "Audit events that found the queue full. Only the broker's log has them.", read(&l.overflowed)),
+		metrics.Counter("audit_events_suppressed_total", "Refusals and repeated changes over the limits, which the audit log only counts.", read(&l.suppressed)),
+		metrics.Gauge("audit_events_queued", "Audit events that wait for the audit log topic.", func() float64 {
+			n, _, _ := l.waiting(l.cfg.Now())
+			return float64(n)
+		}),
+	}
+}

@@ -1,0 +1,97 @@
+package auditlog
+
+// route describes the requests of one pattern of http.ServeMux.
+type route struct {
+	pattern string
+	// action is NOUN.VERB, and the noun is the type of the resource. Requests without an action change
+	// nothing, and are not recorded.
+	action string
+	// name is the name of the resource. Each {field} in it is replaced by its value.
+	name string
+	// details are the fields for Event.Details, separated by spaces. List no field that can have a
+	// secret.
+	details string
+}
+
+// routes returns the HTTP routes of an interface, except those of GET and HEAD. A route that is
+// missing here is still recorded, with its method and path, but TestEveryRouteIsListed fails.
+//
+// A field is one of these:
+//
+//	name      a wildcard of the pattern, or else a field of the request's JSON body or form
+//	a.b       the field b in the object a, or in each object of the array a
+//	?name     a parameter of the query
+//	<name     a field of the answer's JSON body
+func routes(via Interface) []route {
+	switch via {
+	case Admin:
+		return adminRoutes
+	case Console:
+		return consoleRoutes
+	case Catalog:
+		return catalogRoutes
+	case SchemaRegistry:
+		return registryRoutes
+	}
+	return nil
+}
+
+var adminRoutes = []route{
+	{"PUT /v1/brokers/{id}/maintenance", "broker.set-maintenance", "{id}", "on force"},
+	{"PUT /v1/brokers/{id}/draining", "broker.set-draining", "{id}", "on force"},
+	{"DELETE /v1/brokers/{id}", "broker.unregister", "{id}", ""},
+	{"PUT /v1/topics/{name}/replicas", "topic.set-replicas", "{name}", "replicas"},
+	{"PUT /v1/tables/{name}/choice", "table.resolve", "{name}", "choice"},
+	{"PUT /v1/tables/{name}/job", "table.maintain", "{name}", "kind dry_run older_than_ns keep now"},
+	{"POST /v1/topic-jobs", "topic.begin-job", "{topic}", "action as replicas at dry_run <id"},
+	{"PUT /v1/promotion", "cluster.promote", "", "take_over without_untiered without_passwords"},
+	{"DELETE /v1/promotion", "cluster.cancel-promotion", "", "<canceled"},
+}
+
+// consoleRoutes apply only if the console has sent no change to the Kafka API for the request. If
+// it has, the broker that answered has recorded the change.
+var consoleRoutes = []route{
+	{pattern: "POST /login"}, // Log.LoginFailed records failures
+	{pattern: "POST /logout"},
+	{"POST /create-topic", "topic.create", "{name}", ""},
+	{"POST /topics/{name}/settings", "topic.alter-configs", "{name}", "property"},
+	{"POST /topics/{name}/trim", "topic.delete-records", "{name}", ""},
+	{"POST /topics/{name}/delete", "topic.delete", "{name}", ""},
+	{"POST /topics/{name}/messages/new", "topic.produce", "{name}", "partition"},
+	{"POST /group/reset", "group.set-offsets", "{id}", ""},
+	{"POST /connect/{cluster}/connector", "connector.control", "{?name}", "cluster action task"},
+	{"POST /connect/{cluster}/create", "connector.create", "", "cluster ?class"},
+	{"POST /connect/{cluster}/edit", "connector.edit", "{?name}", "cluster"},
+}
+
+// catalogRoutes have no properties of tables or namespaces, since these can have keys of a bucket.
+var catalogRoutes = []route{
+	{pattern: "POST /v1/oauth/tokens"}, // Log.LoginFailed records failures
+	{pattern: "POST /v1/namespaces/{namespace}/tables/{table}/metrics"},
+	{"POST /v1/namespaces", "namespace.create", "{namespace}", ""},
+	{"DELETE /v1/namespaces/{namespace}", "namespace.delete", "{namespace}", ""},
+	{"POST /v1/namespaces/{namespace}/properties", "namespace.alter-properties", "{namespace}", "<updated <removed"},
+	{"POST /v1/namespaces/{namespace}/tables", "table.create", "{namespace}.{name}", "stage-create"},
+	{"POST /v1/namespaces/{namespace}/register", "table.register", "{namespace}.{name}", "metadata-location"},
+	{"POST /v1/namespaces/{namespace}/tables/{table}", "table.commit", "{namespace}.{table}", "updates.action"},
+	{"DELETE /v1/namespaces/{namespace}/tables/{table}", "table.delete", "{namespace}.{table}", "?purgeRequested"},
+	{"POST /v1/tables/rename", "table.rename", "{source.namespace}.{source.name}", "destination.namespace destination.name"},
+	{"POST /v1/transactions/commit", "catalog.commit-tables", "", "table-changes.identifier.namespace table-changes.identifier.name"},
+}
+
+var registryRoutes = []route{
+	{pattern: "POST /subjects/{subject}"},
+	{pattern: "POST /compatibility/subjects/{subject}/versions"},
+	{pattern: "POST /compatibility/subjects/{subject}/versions/{version}"},
+	{"POST /subjects/{subject}/versions", "subject.register-schema", "{subject}", "schemaType <id"},
+	{"DELETE /subjects/{subject}", "subject.delete", "{subject}", "?permanent"},
+	{"DELETE /subjects/{subject}/versions/{version}", "subject.delete-version", "{subject}", "version ?permanent"},
+	{"PUT /config", "registry.set-config", "", "compatibility normalize"},
+	{"DELETE /config", "registry.delete-config", "", ""},
+	{"PUT /config/{subject}", "subject.set-config", "{subject}", "compatibility normalize alias"},
+	{"DELETE /config/{subject}", "subject.delete-config", "{subject}", ""},
+	{"PUT /mode", "registry.set-mode", "", "mode ?force"},
+	{"DELETE /mode", "registry.delete-mode", "", ""},
+	{"PUT /mode/{subject}", "subject.set-mode", "{subject}", "mode ?force"},
+	{"DELETE /mode/{subject}", "subject.delete-mode", "{subject}", ""},
+}
