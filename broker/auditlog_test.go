@@ -101,23 +101,23 @@ func TestAuditLogHasEveryInterface(t *testing.T) {
 	n.admin.DeleteTopic(ctx, "clicked")
 
 	want := []string{
-		`User:admin kafka topic.create topic t success {"configs":{`,
+		`User:admin kafka topic.create topic t success configs=(`,
 		"User:admin kafka topic.create topic other success",
-		`User:admin kafka user.set-password user billing success {"iterations":8192,"mechanism":"SCRAM-SHA-512"}`,
-		`User:admin kafka acl.create acl User:billing on topic t success {"host":"*","operation":"read",`,
+		`User:admin kafka user.set-password user billing success iterations=8192 mechanism=SCRAM-SHA-512`,
+		`User:admin kafka acl.create acl User:billing on topic t success host=* operation=read `,
 		"User:billing kafka topic.delete topic t denied TOPIC_AUTHORIZATION_FAILED",
-		`User:admin kafka broker.alter-configs broker failed {"set":{"ssl.truststore.certificates":"[hidden]"}}`,
-		`User:admin kafka group.set-offsets group g success {"offsets":{"t":{"0":1}}}`,
+		`User:admin kafka broker.alter-configs broker failed set=(ssl.truststore.certificates=[hidden])`,
+		`User:admin kafka group.set-offsets group g success offsets=(t=(0=1))`,
 		"User:ANONYMOUS console topic.delete-records topic other denied",
 		"User:ANONYMOUS console user.login user eve denied",
 		"User:billing console topic.delete-records topic t denied",
 		"User:billing console topic.delete topic other denied",
 		"User:admin console topic.create topic clicked success",
 		"User:admin console topic.produce topic clicked success",
-		`admin token admin topic.set-replicas topic t success {"replicas":1}`,
+		`admin token admin topic.set-replicas topic t success replicas=1`,
 		"User:ANONYMOUS admin user.login user denied",
 		"User:ANONYMOUS admin topic.set-replicas topic t denied",
-		`User:admin schema-registry subject.register-schema subject t-value success {"id":1`,
+		`User:admin schema-registry subject.register-schema subject t-value success id=1`,
 		"User:billing schema-registry subject.register-schema subject t-value denied",
 		"User:admin catalog namespace.create namespace sales success",
 		"User:billing catalog namespace.create namespace sales denied",
@@ -158,9 +158,9 @@ func TestAuditLogIsProtected(t *testing.T) {
 	const alter = "User:admin kafka topic.alter-configs topic __audit_log "
 	awaitEvents(t, n.client, "User:admin kafka topic.create topic t success",
 		"User:admin kafka topic.delete-records topic __audit_log failed", "User:admin kafka topic.delete topic __audit_log failed",
-		"User:admin kafka topic.replace-configs topic __audit_log failed", alter+`failed {"delete":{"retention.ms":null}} POLICY_VIOLATION`,
-		alter+`failed {"set":{"retention.ms":"1000"}}`, alter+`failed {"set":{"retention.bytes"`, alter+`failed {"set":{"cleanup.policy"`,
-		alter+`failed {"set":{"remote.storage.enable"`, alter+`success {"set":{"retention.ms":"604800000"}}`)
+		"User:admin kafka topic.replace-configs topic __audit_log failed", alter+`failed delete=(retention.ms=null) POLICY_VIOLATION`,
+		alter+`failed set=(retention.ms=1000)`, alter+`failed set=(retention.bytes=`, alter+`failed set=(cleanup.policy=`,
+		alter+`failed set=(remote.storage.enable=`, alter+`success set=(retention.ms=604800000)`)
 }
 
 // A read replica has an audit log of its own, also in its log. After a promote, the source's audit

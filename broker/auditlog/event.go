@@ -3,7 +3,10 @@ package auditlog
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -146,16 +149,35 @@ func Decode(value []byte) (Event, error) {
 	return e, err
 }
 
-// Summary returns the details and the error of an event on one line, without control characters.
+// Summary returns the count, the details and the error of a decoded event for people: on one line,
+// and without control characters.
 func (e *Event) Summary() string {
 	var parts []string
 	if e.Count > 0 {
-		parts = append(parts, string(marshal(e.Count))+" more in one minute")
+		parts = append(parts, fmt.Sprintf("%d more in one minute;", e.Count))
 	}
 	if len(e.Details) > 0 {
-		parts = append(parts, string(marshal(e.Details)))
+		parts = append(parts, pairs(e.Details))
 	}
 	return printable(strings.TrimSpace(strings.Join(append(parts, e.Error), " ")))
+}
+
+// pairs returns a JSON object as name=value, with inner objects in parentheses.
+func pairs(object map[string]any) string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(object)) {
+		text := string(marshal(object[name]))
+		switch v := object[name].(type) {
+		case map[string]any:
+			text = "(" + pairs(v) + ")"
+		case string:
+			if v != "" && !strings.ContainsAny(v, ` "()`) {
+				text = v
+			}
+		}
+		parts = append(parts, name+"="+text)
+	}
+	return strings.Join(parts, " ")
 }
 
 // cut returns a printable copy of a text that has at most bytesMax bytes, and a mark if it was

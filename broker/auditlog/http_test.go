@@ -99,7 +99,11 @@ func TestHTTPRequestsBecomeEvents(t *testing.T) {
 func describeAll(events []Event) string {
 	var lines []string
 	for _, e := range events {
-		lines = append(lines, strings.TrimSpace(fmt.Sprint(e.Action, " ", e.Resource, " ", e.Outcome, " ", e.Summary())))
+		line := fmt.Sprint(e.Action, " ", e.Resource, " ", e.Outcome)
+		if len(e.Details) > 0 {
+			line += " " + string(marshal(e.Details))
+		}
+		lines = append(lines, strings.TrimSpace(line+" "+e.Error))
 	}
 	return strings.Join(lines, "\n")
 }

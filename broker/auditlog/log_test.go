@@ -87,6 +87,9 @@ func TestEventKeepsItsBytes(t *testing.T) {
 	if got := string(e.encode()); err != nil || got != golden {
 		t.Errorf("%s, %v", got, err)
 	}
+	if got := e.Summary(); got != "3 more in one minute; set=(retention.ms=3600000) TOPIC_AUTHORIZATION_FAILED" {
+		t.Errorf("summary: %s", got)
+	}
 }
 
 // While the topic fails, every change is in the broker's log before its answer, and only the first
