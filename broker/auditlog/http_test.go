@@ -17,7 +17,7 @@ import (
 )
 
 // Each pattern with a method that may change something, in the code of an interface, has a line in
-// routes, and each line has such a pattern.
+// routes, and each line has such a pattern. A pattern whose method is a variable counts as a POST.
 func TestEveryRouteIsListed(t *testing.T) {
 	literal := regexp.MustCompile(`"((?:POST|PUT|PATCH|DELETE) /[^" ]*)"`)
 	for via, dir := range map[Interface]string{Admin: "../admin", Console: "../console", SchemaRegistry: "../schema", Catalog: "../../catalog/server"} {
@@ -28,7 +28,7 @@ func TestEveryRouteIsListed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			code := strings.NewReplacer(`"POST "+tokenPath`, `"POST /v1/oauth/tokens"`, "/{prefix}", "").Replace(string(text))
+			code := strings.NewReplacer(`"POST "+tokenPath`, `"POST /v1/oauth/tokens"`, "/{prefix}", "", `method+" /`, `"POST /`).Replace(string(text))
 			for _, m := range literal.FindAllStringSubmatch(code, -1) {
 				served = append(served, m[1])
 			}
