@@ -11,6 +11,7 @@ import (
 
 	"tidewater/broker/offline"
 	"tidewater/internal/objstore"
+	"tidewater/internal/progress"
 	"tidewater/tiering/audit"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -131,6 +132,7 @@ func (d *drill) restoreAndRead(ctx context.Context, age time.Duration) (err erro
 	if err != nil {
 		return err
 	}
+	progress.Report(ctx, progress.Step{What: "starting the restored broker"})
 	b, err := d.Start(ctx, d.store, d.dir)
 	if err != nil {
 		return fmt.Errorf("start the restored broker: %w", err)
@@ -149,7 +151,8 @@ func (d *drill) restoreAndRead(ctx context.Context, age time.Duration) (err erro
 		return err
 	}
 	d.report.Recovery = &Recovery{Seconds: seconds(time.Since(began)), RestoreSeconds: seconds(restoreTook)}
-	for _, l := range logs {
+	for i, l := range logs {
+		progress.Report(ctx, progress.Step{What: "reading partitions", Done: int64(i), Total: int64(len(logs))})
 		if err := v.verify(ctx, l); err != nil {
 			return fmt.Errorf("verify %s: %w", audit.PartitionName(l.dir), err)
 		}

@@ -18,6 +18,7 @@ import (
 	"tidewater/internal/disk"
 	"tidewater/internal/keyring"
 	"tidewater/internal/objstore"
+	"tidewater/internal/progress"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/remote"
@@ -260,7 +261,8 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 	}
 	last := time.Now()
 	c.Progress = func(done, all int) {
-		if time.Since(last) >= progressEvery {
+		bar := progress.Report(ctx, progress.Step{What: "restoring partitions", Done: int64(done), Total: int64(all)})
+		if !bar && time.Since(last) >= progressEvery {
 			last = time.Now()
 			slog.Info("restoring partitions", "done", done, "all", all)
 		}

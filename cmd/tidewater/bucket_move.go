@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 
 	"tidewater/broker"
 	"tidewater/broker/moving"
+	"tidewater/internal/progress"
 	"tidewater/tiering/audit"
 	"tidewater/tiering/move"
 )
@@ -58,7 +60,7 @@ first. See docs/operations/bucket-move.md.`,
 		if *cancel {
 			return cancelMove(c, buckets)
 		}
-		o.Progress = moveProgress(c.ErrOrStderr())
+		o.Progress = moveProgress(c.Context(), c.ErrOrStderr())
 		report, err := buckets.Move(c.Context(), o)
 		if err != nil {
 			return err
@@ -69,15 +71,20 @@ first. See docs/operations/bucket-move.md.`,
 	return c
 }
 
-// moveProgress returns a function that prints each new stage, and the counts now and then.
-func moveProgress(w io.Writer) func(move.Progress) {
+// moveProgress returns a function that prints each new stage, and the counts now and then
+// unless a terminal shows them as a bar.
+func moveProgress(ctx context.Context, w io.Writer) func(move.Progress) {
 	var stage move.Stage
 	var printed time.Time
 	return func(p move.Progress) {
-		switch {
+		step := progress.Step{What: string(p.Stage)}
+		if p.Stage == move.StageCopy || p.Stage == move.StagePause {
+			step = progress.Step{What: fmt.Sprintf("pass %d, objects", p.Pass), Done: p.Objects, Total: p.ObjectsTotal}
+		}
+		switch bar := progress.Report(ctx, step); {
 		case p.Stage != stage:
 			fmt.Fprintln(w, p.Stage)
-		case time.Since(printed) < moveProgressEvery:
+		case bar || time.Since(printed) < moveProgressEvery:
 			return
 		default:
 			fmt.Fprintf(w, "  pass %d: %d of about %s, %s of %s\n", p.Pass, p.Objects, count(p.ObjectsTotal, "object"),

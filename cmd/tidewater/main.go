@@ -40,7 +40,9 @@ func main() {
 	filter.Main()
 	registerClouds()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := rootCommand().ExecuteContext(ctx)
+	root := rootCommand()
+	showProgress(root)
+	err := root.ExecuteContext(ctx)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "tidewater:", explain(ctx, err))
 	}

@@ -133,7 +133,7 @@ func givenSchema(c *cobra.Command) func(path string) (sr.Schema, error) {
 	return func(path string) (s sr.Schema, err error) {
 		text, err := os.ReadFile(path)
 		if path == "-" {
-			text, err = io.ReadAll(os.Stdin)
+			text, err = io.ReadAll(c.InOrStdin())
 		}
 		if err != nil {
 			return s, usageError{err}

@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/schema"
 	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/progress"
 	"tidewater/internal/record"
 )
 
@@ -39,8 +40,6 @@ type Config struct {
 	// Mode makes the rows that the table must have.
 	Mode    mode.Mode
 	Invalid translate.Action
-	// Progress is told how many records and rows were looked at; may be nil.
-	Progress func(records, rows int64)
 }
 
 // Open loads the tables of a topic for a comparison. A topic that makes no more dead
@@ -138,6 +137,7 @@ func (v *verifier) run(ctx context.Context) (err error) {
 		if err := v.fileRows(file, b); err != nil {
 			return err
 		}
+		v.progress(ctx, tableSide)
 		return v.sumRows(b)
 	})
 	if err != nil {
@@ -190,7 +190,9 @@ func (v *verifier) ranges() error {
 func (v *verifier) log(ctx context.Context, p *part) error {
 	_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
 		p.Records++
-		v.progress(0)
+		if v.read[logSide]++; v.read[logSide]%WindowOffsets == 1 {
+			v.progress(ctx, logSide)
+		}
 		where, _, err := v.rows.judge(ctx, p.Partition.Partition, rec)
 		if err != nil {
 			return err
@@ -207,11 +209,16 @@ func (v *verifier) log(ctx context.Context, p *part) error {
 	return err
 }
 
-func (v *verifier) progress(side int) {
-	const every = 4096
-	if v.read[side]++; v.cfg.Progress != nil && v.read[side]%every == 0 {
-		v.cfg.Progress(v.read[0], v.read[1])
+// The sides of the comparison, as indexes of verifier.read.
+const logSide, tableSide = 0, 1
+
+// progress reports how far one side is read. Each side has about one record or row for each offset.
+func (v *verifier) progress(ctx context.Context, side int) {
+	step := progress.Step{What: [...]string{logSide: "reading the log", tableSide: "reading the table"}[side], Done: v.read[side]}
+	for _, p := range v.order {
+		step.Total += p.To - p.From
 	}
+	progress.Report(ctx, step)
 }
 
 // tables gives the rows of both tables that pass filter.

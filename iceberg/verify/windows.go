@@ -25,7 +25,7 @@ func (v *verifier) sumRows(b *batch) error {
 }
 
 func (v *verifier) sumRow(b *batch, i int) error {
-	v.progress(1)
+	v.read[tableSide]++
 	partition, offset := b.partitions.Value(i), b.offsets.Value(i)
 	p, ok := v.parts[partition]
 	if !ok || offset < p.start || offset >= p.To {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/progress"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
@@ -129,11 +130,18 @@ func (c *checker) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	progress.Report(ctx, progress.Step{What: "checking tail objects"})
 	if err := c.checkTails(ctx); err != nil {
 		return err
 	}
+	step := progress.Step{What: "checking partitions"}
+	for _, t := range topics.Tiered {
+		step.Total += int64(t.Partitions)
+	}
 	for _, t := range topics.Tiered {
 		for n := range t.Partitions {
+			progress.Report(ctx, step)
+			step.Done++
 			dir := manifest.Dir{Layout: c.layout, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}
 			if err := c.checkPartition(ctx, dir, promised[dir.ID]); err != nil {
 				return fmt.Errorf("check %s: %w", PartitionName(dir), err)
@@ -143,6 +151,7 @@ func (c *checker) run(ctx context.Context) (err error) {
 	if c.OrphanGrace == 0 {
 		return nil
 	}
+	progress.Report(ctx, progress.Step{What: "looking for orphans"})
 	return c.checkFolders(ctx, topics)
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/progress"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -78,7 +79,11 @@ func Inventory(ctx context.Context, cfg Config, prices Prices) ([]Row, error) {
 		return nil, err
 	}
 	rows := map[Row]Row{} // by topic and kind
+	// A store does not say how many objects it has, so there is no total.
+	step := progress.Step{What: "counting objects"}
 	err := each(ctx, v.Store, v.root, func(o objstore.Info) error {
+		step.Done++
+		progress.Report(ctx, step)
 		topic, kind, err := v.classify(ctx, o.Key)
 		key := Row{Topic: topic, Kind: kind}
 		r := rows[key]
