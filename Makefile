@@ -65,7 +65,7 @@ e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg an
 	./e2e/run
 	./e2e/operator
 
-console-test: build ## every page of the console in Chromium, light, dark and at phone width; needs Node.js (SCREENSHOTS=docs/console)
+console-test: build ## every page of the console in Chromium, light, dark and at phone width, and faults on three brokers (QUICK=1, SCREENSHOTS=docs/console)
 	./e2e/console/run
 
 oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven

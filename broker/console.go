@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -15,6 +16,10 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
+
+// consoleCallsMax limits the calls for reports and problems that the console has in progress to
+// each other broker.
+const consoleCallsMax = 8
 
 // newConsole returns the web console. It requires a login as soon as Kafka clients or the admin API
 // do.
@@ -38,14 +43,16 @@ func newConsole(b *Broker) *console.Console {
 // answers the consoles of the others.
 func openConsole(b *Broker) func(context.Context) error {
 	return func(context.Context) error {
-		var network rpc.Network
+		var network, limited rpc.Network
 		if b.network != nil {
-			network = b.network
+			network, limited = b.network, relay.Limited(b.network, consoleCallsMax)
 		}
 		kafka := relay.New(b.cfg.NodeID, b.kafka, network)
 		reports := report.New(report.Config{
-			Node: b.cfg.NodeID, Started: b.began, Network: network, Others: b.others, Dirs: b.parts.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests,
-			Partitions: reportedPartitions{b}.list, Time: reportedPartitions{b}.timestamp,
+			Node: b.cfg.NodeID, Started: b.began, Network: limited, Others: b.others, Dirs: b.parts.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests,
+			Partitions: reportedPartitions{b}.list, Time: reportedPartitions{b}.timestamp, Awaited: reportedPartitions{b}.awaited,
+			Readings: func() []report.Reading { return reportedReadings(b) }, Throttled: func() []report.Consumer { return reportedThrottles(b) },
+			Jobs: func() []report.Job { return reportedJobs(b) },
 		})
 		b.run("history", reports.Run)
 		if b.network != nil {
@@ -59,7 +66,9 @@ func openConsole(b *Broker) func(context.Context) error {
 			View: b.controller.View, Settings: b.controller.Settings, Admin: b.adminCluster(), Kafka: kafka, Schemas: b.schemas.Get,
 			Authorizer: b.authorizer(), Logins: b.logins(), Stamp: b.users().Stamp, Reports: reports, ReadReplica: b.cfg.Replica,
 		}
+		c.Admin.Problems.Network, c.CheckSchema = limited, b.schemas.Check
 		if b.bucket != nil {
+			c.RestoreWindow = restoreWindow(b)
 			c.Bucket = func() string {
 				pinned, _ := b.buckets.Pinned()
 				return pinned.Where.Root()
@@ -131,9 +140,10 @@ func (r reportedPartitions) hosted(id record.PartitionID, tiered map[record.Part
 	memoryStart, memoryBytes := partition.InMemory(h.Partition)
 	p.DiskBytes, p.MemoryBytes = h.LocalBytes(), memoryBytes
 	o, leading := h.Marks()
-	if !leading {
+	if p.LogEnd = cmp.Or(int64(o.LogEnd), -1); !leading {
 		return true
 	}
+	p.Undecided, p.Waiting = int64(o.HighWatermark-o.LastStable), partition.Uncommitted(h.Partition)
 	p.Leads, p.Bytes = true, p.DiskBytes
 	p.Start, p.LocalStart, p.MemoryStart, p.End = int64(o.LogStart), int64(o.LocalLogStart), int64(memoryStart), int64(o.HighWatermark)
 	if size, ok := tiered[id]; ok {

@@ -186,11 +186,12 @@ func TestConsoleFollowsACLs(t *testing.T) {
 		"/topics/other/partitions", "/topics/absent/partitions", "/topics/other/settings", "/topics/secret-rows/table",
 		"/topics/secret-rows/table/query?sql=SELECT+*+FROM+t", "/topics/secret-rows/table/files", "/group?id=secret-group",
 		"/group/reset?id=secret-group", "/brokers", "/bucket", "/schemas", "/schema?subject=s", "/access", "/access/acls", "/access/quotas",
+		"/schema/check?subject=s", "/transactions/producers?topic=other",
 	} {
 		b.want(path, "", http.StatusForbidden, "ACL")
 	}
 	for path, form := range map[string]string{
-		"/create-topic": "name=mine", "/topics/t/delete": "confirm=t", "/topics/t/trim": "confirm=t", "/topics/t/settings": "property=retention.ms&value=1",
+		"/schema/check?subject=s": "schema=1", "/create-topic": "name=mine", "/topics/t/delete": "confirm=t", "/topics/t/trim": "confirm=t", "/topics/t/settings": "property=retention.ms&value=1",
 		"/group/reset": "id=secret-group&target=t+0+0",
 	} {
 		b.want(path, form, http.StatusForbidden)
@@ -227,7 +228,7 @@ func TestConsoleChangesTopicsAndGroups(t *testing.T) {
 	query := "id=" + url.QueryEscape(id)
 	until(t, "commit", func() error { return n.commitOffset(id, "t", 4) })
 	b.await("/groups", id+" 6 ", "s behind")
-	b.want("/group?"+query, "", http.StatusOK, "a lag of 6 records", "no members")
+	b.want("/group?"+query, "", http.StatusOK, "a lag of 6 records", "Partition 0 of t lags because the group has no members")
 	member, _ := openClient(t, n.KafkaAddr(), kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.ClientID("reader"))
 	b.await("/group?id=busy", "1 member stable", "t 0, 1", "reader")
 	b.want("/group/reset", "id=busy&target=t+0+7", http.StatusBadRequest, "Stop its consumers")
@@ -253,6 +254,9 @@ func TestConsoleChangesTopicsAndGroups(t *testing.T) {
 	b.want("/access/quotas", "", http.StatusOK, "client-id greedy producer_byte_rate 2 MB/s")
 	n.beginWith("payer", "t", "v")
 	b.want("/transactions", "", http.StatusOK, "payer open")
+	b.want("/transactions/producers?topic=t&partition=0", "", http.StatusOK, "The producer payer has a transaction open at offset 10")
+	b.want("/transactions/producers?topic=t&partition=1", "", http.StatusOK, "remembers no producer")
+	b.want("/transactions/producers?topic=t&partition=2", "", http.StatusNotFound, "There is no partition 2")
 
 	b.want("/topics/t/delete", "confirm=", http.StatusBadRequest, "Nothing was deleted")
 	b.want("/topics/t/delete", "confirm=t", http.StatusOK, "was deleted", "There are no topics yet")
@@ -305,7 +309,8 @@ func TestConsoleOfThreeBrokers(t *testing.T) {
 
 	ns.all[2].close()
 	b.await("/", "Some data is not available", "Broker 3 is down", "Broker 3 does not answer")
-	b.await("/group?id=g", "no leader", "up to date")
+	b.await("/group?id=g", "of lone cannot be read because it has no leader", "up to date")
+	b.await("/topics/lone/partitions", "of lone cannot be written or read because it lacks broker 3")
 	b.await("/groups", " g ≥ 0 unknown")
 	b.await("/topics", "no leader", "replica missing")
 	b.await("/brokers", "offline")

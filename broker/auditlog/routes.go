@@ -53,6 +53,7 @@ var adminRoutes = []route{
 var consoleRoutes = []route{
 	{pattern: "POST /login"}, // Log.LoginFailed records failures
 	{pattern: "POST /logout"},
+	{pattern: "POST /schema/check"},
 	{"POST /create-topic", "topic.create", "{name}", ""},
 	{"POST /topics/{name}/settings", "topic.alter-configs", "{name}", "property"},
 	{"POST /topics/{name}/trim", "topic.delete-records", "{name}", ""},

@@ -97,7 +97,7 @@ func bucketPage(v *visit) error {
 	if v.cluster.ReadReplica {
 		behind, series = "Behind the source", report.ReplicaLag
 	}
-	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Span: span, Series: []string{report.BucketBytes, report.DiskBytes, series}})
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span, Series: []string{report.BucketBytes, report.DiskBytes, series}})
 	var rows []bucketRow
 	var local int64
 	for _, t := range v.topicRows(rs.Topics()) {
@@ -127,6 +127,7 @@ func bucketPage(v *visit) error {
 	shown, pages := paginate(v, rows)
 	return v.render("bucket", page{Title: "Bucket", Section: "/bucket", Data: map[string]any{
 		"Health": h, "Findings": problems, "Location": v.cluster.Bucket(), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
+		"Tiles": slices.Concat(costTiles(rs), recoveryTiles(v, rs)), "Jobs": jobRows(v, rs), "ReadReplica": v.cluster.ReadReplica, "Incarnation": v.cluster.View().Identity().Incarnation,
 		"Charts": []chart{storedChart(rs), newChart(rs, behind, "", "seconds", lineOf("Behind", "bucket", series))},
 	}}.withCharts())
 }

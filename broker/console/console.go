@@ -87,12 +87,16 @@ type Cluster struct {
 	// Bucket returns the URL of the bucket; it is nil without one.
 	Bucket      func() string
 	ReadReplica bool
+	// RestoreWindow is set if Bucket is. It may ask the bucket.
+	RestoreWindow func(context.Context) RestoreWindow
 	// Table loads a topic's table and its dead letters; it is nil if the cluster writes no tables.
 	Table func(context.Context, *cluster.Topic) (rows, dead *scan.Table, err error)
 	// Catalog returns the URL at which this broker's Iceberg catalog listens; nil if it has none.
 	Catalog func() string
 	// Schemas answers a GET request to the schema registry.
 	Schemas func(ctx context.Context, path string) (schema.Answer, error)
+	// CheckSchema asks the registry whether a subject would accept the schema in body.
+	CheckSchema func(ctx context.Context, subject string, body []byte) (schema.Answer, error)
 	// Connect has a client for each Kafka Connect cluster.
 	Connect []*connect.Client
 
@@ -116,6 +120,8 @@ type Console struct {
 	messages   messageTurns
 	// formToken is the form token of visitors without a session.
 	formToken string
+
+	schemaCalls *turns
 }
 
 // New returns a console. Until Attach, its pages say that the broker is starting.
@@ -125,6 +131,7 @@ func New(cfg Config) *Console {
 	c.queries = newTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})
 	c.messages = newMessageTurns()
+	c.schemaCalls = newTurns(schemaCallsMax, schemaCallsPerPersonMax)
 	c.routes()
 	return c
 }
@@ -164,10 +171,13 @@ func (c *Console) routes() {
 	c.handle("GET /tables", tablesPage)
 	c.handle("GET /schemas", schemasPage)
 	c.handle("GET /schema", schemaPage)
+	c.handle("GET /schema/check", schemaCheckPage)
+	c.handle("POST /schema/check", schemaCheckPage)
 	c.connectRoutes()
 	c.handle("GET /brokers", brokersPage)
 	c.handle("GET /bucket", bucketPage)
 	c.handle("GET /transactions", transactionsPage)
+	c.handle("GET /transactions/producers", producersPage)
 	c.handle("GET /audit", auditPage)
 	c.handle("GET /access", usersPage)
 	c.handle("GET /access/roles", rolesPage)

@@ -22,6 +22,7 @@ type group struct {
 	ID, Type, State string
 	Coordinator     int32
 	Members         []member
+	opaque          bool // some assignment was not decoded
 }
 
 type member struct {
@@ -69,6 +70,8 @@ func describeClassic(ctx context.Context, client *kgo.Client, id string) (*group
 			for _, t := range a.Topics {
 				assigned.Add(t.Topic, t.Partitions...)
 			}
+		} else {
+			g.opaque = true
 		}
 		g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, assigned})
 	}
@@ -112,7 +115,9 @@ type offsetRow struct {
 	Committed int64
 	Log       *report.Partition
 	Lag       lag
-	Reader    string // the client id of the member
+	Reader    string  // the client id of the member
+	member    *member // nil if none reads the partition
+	Why       reason
 	// Target is the offset after a reset.
 	Target int64
 }
@@ -140,10 +145,12 @@ func (v *visit) groupOffsets(g *group, committed kadm.OffsetResponses, topics ma
 		}
 	})
 	if g != nil {
-		for _, m := range g.Members {
+		for i := range g.Members {
+			m := &g.Members[i]
 			m.Assigned.Each(func(topic string, n int32) {
 				if topics[topic].Led[n] != nil || committed[topic][n].Topic != "" {
-					rowOf(topic, n).Reader = cmp.Or(m.Client, m.ID)
+					row := rowOf(topic, n)
+					row.Reader, row.member = cmp.Or(m.Client, m.ID), m
 				}
 			})
 		}
@@ -164,7 +171,7 @@ func groupPage(v *visit) error {
 		return err
 	}
 	span, spans := v.span()
-	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Series: []string{report.LagOf(id)}, Span: span})
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Group: id})
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
 	g, describeErr := describeGroup(ctx, client, id)
@@ -175,7 +182,8 @@ func groupPage(v *visit) error {
 	if err = cmp.Or(describeErr, err); err == nil && g == nil && len(committed) == 0 {
 		return refuse(http.StatusNotFound, "There is no group %q. The page Groups lists all of them.", shorten(id, 100))
 	}
-	rows := v.groupOffsets(g, committed, rs.Topics())
+	topics := rs.Topics()
+	rows := v.groupOffsets(g, committed, topics)
 	slices.SortStableFunc(rows, func(a, b *offsetRow) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
 	shown, pages := paginate(v, rows)
 	total := new(lag)
@@ -185,14 +193,19 @@ func groupPage(v *visit) error {
 			total.add(row.Log, row.Committed)
 		}
 	}
-	for _, row := range shown {
+	// The verdict and the chart are about the highest lags, on every page of the list.
+	highest := rows[:min(len(rows), len(partitionColours))]
+	for _, row := range slices.Concat(highest, shown) {
 		lags = append(lags, &row.Lag)
 	}
 	v.timeLags(lags)
+	for _, row := range rows {
+		row.Why = lagFactsOf(g, row, len(rows), rs, topics[row.Topic]).reason()
+	}
 	p := page{Title: shorten(id, 200), Section: "/groups", Parent: &link{Text: "Groups", URL: "/groups"}}
 	data := map[string]any{
-		"Health": groupVerdict(g, total, rs.Latest(report.LagOf(id)), err), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
-		"Chart": newChart(rs, "Lag", "records that wait", "records", lineOf("Lag", "accent", report.LagOf(id))),
+		"Health": groupVerdict(g, rows, total, rs.Latest(report.LagOf(id)), err), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
+		"Charts": lagCharts(v, id, highest, span),
 	}
 	if g != nil {
 		p.Tags = []tag{{g.Type + " protocol", "accent"}}
@@ -205,31 +218,21 @@ func groupPage(v *visit) error {
 	return v.render("group", p.withCharts())
 }
 
-// groupVerdict says whether a group keeps up, and if not, why. measured is the lag that its
-// coordinator has measured, and err why the coordinator has not answered.
-func groupVerdict(g *group, total *lag, measured float64, err error) verdict {
-	switch {
-	case err != nil:
-		return verdict{Tone: "bad", Headline: "The group's coordinator does not answer.", Detail: explain(err).text, Next: &link{Text: "See the brokers", URL: "/brokers"}}
-	case g != nil && g.Type == "share":
-		return verdict{Tone: "ok", Headline: "This share group has " + plural(int64(measured), "unfinished record") + ".", Detail: "Its members acknowledge each record, and commit no offsets."}
-	case total.Records == 0 && total.Partial:
-		return verdict{Tone: "warn", Headline: "The lag is unknown for some partitions.", Detail: "Their leaders do not answer.", Next: &link{Text: "See the brokers", URL: "/brokers"}}
-	case total.Records == 0:
-		return verdict{Tone: "ok", Headline: "The group is up to date.", Detail: "No record waits after its committed offsets."}
+// partitionColours are those of the lines in the chart of a group's partitions.
+var partitionColours = []string{"accent", "memory", "table", "bucket", "faint"}
+
+// lagCharts returns the history of a group's lag: in total, and in some partitions.
+func lagCharts(v *visit, id string, rows []*offsetRow, span report.Span) []chart {
+	request := report.Request{Series: []string{report.LagOf(id)}, Span: span}
+	var lines []line
+	for i, row := range rows {
+		series := report.PartitionLagOf(id, row.Topic, row.Partition)
+		request.Series, lines = append(request.Series, series), append(lines, lineOf(fmt.Sprintf("%s %d", shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
 	}
-	h := verdict{
-		Tone: cmp.Or(total.Behind.Tone, "warn"), Headline: fmt.Sprintf("The group is %s, with a lag of %s.", total.Behind.Text, plural(total.Records, "record")),
-		Detail: fmt.Sprintf("Partition %d of %s has the highest lag.", total.next.Partition, total.next.Topic),
+	rs := v.cluster.Reports.Ask(v.ctx, request)
+	charts := []chart{newChart(rs, "Lag", "records that wait", "records", lineOf("Lag", "accent", report.LagOf(id)))}
+	if len(lines) > 0 {
+		charts = append(charts, newChart(rs, "Lag by partition", "those with the highest lag now", "records", lines...))
 	}
-	switch {
-	case g == nil:
-	case len(g.Members) == 0:
-		h.Tone, h.Detail = "warn", "It has no members. Start its consumers, or reset its offsets to skip the records."
-	case groupState(g.State).Tone == "warn":
-		h.Detail += " The group is rebalancing, and members may pause until that ends."
-	case h.Tone == "warn":
-		h.Detail += " Check the member that reads it, or add members."
-	}
-	return h
+	return charts
 }

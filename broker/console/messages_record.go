@@ -114,22 +114,29 @@ func downloadMessagePart(v *visit) error {
 	if err != nil {
 		return err
 	}
-	return v.withMessage(t.Name, v.r.PathValue("partition"), v.r.PathValue("offset"), func(m *messageReader, r *browse.Record) error {
-		name, body := fmt.Sprintf("%s-%d-%d", t.Name, r.Partition, r.Offset), r.Value
-		switch part := v.r.PathValue("part"); part {
-		case "key":
-			body = r.Key
-			fallthrough
-		case "value":
-			name += "-" + part + ".bin"
-		case "json":
-			name, body = name+".json", m.line(t.Name, r)
-		default:
-			return refuse(http.StatusNotFound, "A message has the downloads key, value and json.")
+	return withDownloadTurn(v, func() error {
+		var name string
+		var body []byte
+		err := v.withMessage(t.Name, v.r.PathValue("partition"), v.r.PathValue("offset"), func(m *messageReader, r *browse.Record) error {
+			name, body = fmt.Sprintf("%s-%d-%d", t.Name, r.Partition, r.Offset), r.Value
+			switch part := v.r.PathValue("part"); part {
+			case "key":
+				body = r.Key
+				fallthrough
+			case "value":
+				name += "-" + part + ".bin"
+			case "json":
+				name, body = name+".json", m.line(t.Name, r)
+			default:
+				return refuse(http.StatusNotFound, "A message has the downloads key, value and json.")
+			}
+			return nil
+		})
+		if err == nil {
+			v.attach(name)
+			write(v.w, http.StatusOK, body)
 		}
-		v.attach(name)
-		write(v.w, http.StatusOK, body)
-		return nil
+		return err
 	})
 }
 
@@ -213,7 +220,7 @@ func downloadMessages(v *visit) error {
 	}
 	d := &messageDownload{m: m, topic: t.Name, query: q.read}
 	for d.query.Limit = downloadPageSize; !d.done && err == nil; {
-		err = m.read(d.query, d.send)
+		err = withDownloadTurn(v, d.next)
 	}
 	if err != nil && d.began {
 		_ = d.write(jsonLine(map[string]string{"error": "This download is incomplete. " + explain(err).text})) // the last resort
@@ -230,13 +237,22 @@ type messageDownload struct {
 	began, done     bool
 }
 
+// next reads a page, and sends it after the read turn has ended.
+func (d *messageDownload) next() error {
+	var page *browse.Page
+	if err := d.m.read(d.query, func(read *browse.Page) error { page = read; return nil }); err != nil {
+		return err
+	}
+	return d.send(page)
+}
+
 func (d *messageDownload) send(page *browse.Page) error {
 	v := d.m.v
 	if !d.began {
 		v.attach(d.topic + ".jsonl")
 		d.began = true
 	}
-	// One deadline for the page, so that a slow browser cannot keep the turn.
+	// One deadline for the page, so that a slow browser cannot keep its download turn.
 	control := http.NewResponseController(v.w)
 	_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // every connection here has one
 	for i := range page.Records {

@@ -14,6 +14,9 @@ const (
 	// searchesMax limits those of them that search. Each can keep a core busy, and have a filter's
 	// process. A search gives up its turn after every searchBudget, so any number of them advance.
 	searchesMax, searchesPerPersonMax = 2, 1
+	// downloadsMax limits the requests that send records as a file. While it waits for the browser,
+	// each holds a page of at most 16 MiB, or one larger record. It needs a read turn only to read.
+	downloadsMax, downloadsPerPersonMax = 8, 1
 	// messageTurnTimeout is how long a request waits for its turn.
 	messageTurnTimeout = 10 * time.Second
 )
@@ -67,10 +70,10 @@ func (t *turns) do(ctx context.Context, person string, fn func()) bool {
 }
 
 // messageTurns are the limits of the pages that read records.
-type messageTurns struct{ reads, searches *turns }
+type messageTurns struct{ reads, searches, downloads *turns }
 
 func newMessageTurns() messageTurns {
-	return messageTurns{newTurns(readsMax, readsPerPersonMax), newTurns(searchesMax, searchesPerPersonMax)}
+	return messageTurns{newTurns(readsMax, readsPerPersonMax), newTurns(searchesMax, searchesPerPersonMax), newTurns(downloadsMax, downloadsPerPersonMax)}
 }
 
 // person returns the name under which the visitor takes turns.
@@ -81,13 +84,24 @@ func (v *visit) person() string {
 	return string(v.who.Principal)
 }
 
-// withReadTurn runs fn, which reads records, within the limits.
-func (v *visit) withReadTurn(search bool, fn func() error) error {
-	person := v.person()
+var errNoTurn = refuse(http.StatusTooManyRequests, "Too many searches and downloads are running on this broker. "+
+	"Stop those in your other tabs, or try again in a moment.")
+
+// withDownloadTurn runs fn, which reads some records and then sends them, within the limit for
+// downloads. A browser that does not read delays only other downloads.
+func withDownloadTurn(v *visit, fn func() error) error {
 	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
 	defer stop()
-	err := refuse(http.StatusTooManyRequests, "Too many searches and downloads are running on this broker. "+
-		"Stop those in your other tabs, or try again in a moment.")
+	err := errNoTurn
+	v.console.messages.downloads.do(ctx, v.person(), func() { err = fn() })
+	return err
+}
+
+// withReadTurn runs fn, which reads records, within the limits. fn must not wait for the browser.
+func (v *visit) withReadTurn(search bool, fn func() error) error {
+	ctx, stop := context.WithTimeout(v.ctx, messageTurnTimeout)
+	defer stop()
+	person, err := v.person(), errNoTurn
 	read := func() { v.console.messages.reads.do(ctx, person, func() { err = fn() }) }
 	if search {
 		v.console.messages.searches.do(ctx, person, read)

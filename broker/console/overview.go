@@ -15,6 +15,9 @@ import (
 // overviewRows is how many topics, groups and tables the overview shows.
 const overviewRows = 5
 
+// overviewGroups is how many groups the overview searches for late ones, the highest lags first.
+const overviewGroups = 30
+
 type overview struct {
 	// Health, Findings, Tiles and Charts need the right to describe the cluster.
 	Health   *verdict
@@ -49,9 +52,10 @@ func overviewPage(v *visit) error {
 	request.Span, o.Spans = v.span()
 	rs := v.cluster.Reports.Ask(v.ctx, request)
 	reported := rs.Topics()
+	o.Groups = v.listGroups(rs, "", func(all []*groupRow) []*groupRow { return all[:min(len(all), overviewGroups)] })
 	if v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
 		status := v.cluster.Admin.Status(v.ctx)
-		o.Findings = findings(status)
+		o.Findings = slices.Concat(findings(status), slowPartitions(v, reported), lateGroups(o.Groups.Rows))
 		o.Health = clusterVerdict(status, len(o.Findings))
 		o.Tiles, o.Charts = overviewTiles(v.cluster, rs), overviewCharts(rs)
 	}
@@ -63,7 +67,7 @@ func overviewPage(v *visit) error {
 	slices.SortStableFunc(tables, func(a, b *tableRow) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
 	o.Missing, o.Where, o.TopicCount, o.TableCount = missingNote(rs), bytesBar(o.Total), len(topics), len(tables)
 	o.Topics, o.Tables = topics[:min(len(topics), overviewRows)], tables[:min(len(tables), overviewRows)]
-	o.Groups = v.listGroups(rs, "", func(all []*groupRow) []*groupRow { return all[:min(len(all), overviewRows)] })
+	o.Groups.Rows = o.Groups.Rows[:min(len(o.Groups.Rows), overviewRows)]
 	v.timeTables(o.Tables)
 	return v.render("overview", page{Title: "Overview", Section: "/", Data: o}.withCharts())
 }

@@ -242,7 +242,7 @@ const lateAfter = time.Minute
 func (v *visit) timeLags(lags []*lag) {
 	var positions []report.Position
 	for _, l := range lags {
-		if l.Records > 0 {
+		if l.Records > 0 && !slices.Contains(positions, l.next) {
 			positions = append(positions, l.next)
 		}
 	}

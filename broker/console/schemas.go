@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"tidewater/broker/schema"
 )
 
 // schemaVersion is one version of a subject, as the registry returns it.
@@ -68,6 +70,10 @@ func (v *visit) readSchemas(path string, into any) error {
 	if err != nil {
 		return err
 	}
+	return decodeRegistryAnswer(answer, into)
+}
+
+func decodeRegistryAnswer(answer schema.Answer, into any) error {
 	if answer.Status != http.StatusOK {
 		var failure struct{ Message string }
 		_ = json.Unmarshal(answer.Body, &failure) // without a message, the status says enough
@@ -124,6 +130,7 @@ func schemaPage(v *visit) error {
 	}
 	p := page{Title: shorten(subject, 200), Section: "/schemas", Parent: &link{Text: "Schemas", URL: "/schemas"},
 		Tags: []tag{{shown.Language(), "accent"}, {Text: "compatibility: " + strings.ToLower(config.CompatibilityLevel)}}}
+	p.Actions = []link{{Text: "Check a schema", URL: schemaCheckURL(subject)}}
 	const neighbours = 4 // versions on each side that get a tab
 	for i := min(at+neighbours, len(versions)-1); i >= max(at-neighbours, 0); i-- {
 		p.Tabs = append(p.Tabs, link{fmt.Sprintf("Version %d", versions[i]), fmt.Sprintf("%s&version=%d", subjectURL(subject), versions[i]), i == at})

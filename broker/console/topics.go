@@ -114,6 +114,7 @@ func topicsPage(v *visit) error {
 type partitionRow struct {
 	admin.PartitionStatus
 	Health tag
+	Why    reason
 	Log    *report.Partition
 	Bars   []bar
 }
@@ -133,9 +134,10 @@ func partitionsPage(v *visit) error {
 	topic, settings := rs.Topics()[t.Name], v.cluster.Settings(t)
 	var rows []partitionRow
 	for _, s := range statuses {
-		rows = append(rows, partitionRow{PartitionStatus: s, Health: healthOf(s), Log: topic.Led[s.Partition]})
+		why := partitionReason(s, topic)
+		rows = append(rows, partitionRow{PartitionStatus: s, Health: cmp.Or(why.Tag, healthOf(s)), Why: why, Log: topic.Led[s.Partition]})
 	}
-	slices.SortStableFunc(rows, func(a, b partitionRow) int { return urgency(a.Health) - urgency(b.Health) })
+	slices.SortStableFunc(rows, func(a, b partitionRow) int { return reasonRank(a.Why) - reasonRank(b.Why) })
 	shown, pages := paginate(v, rows)
 	for i := range shown {
 		shown[i].Bars = partitionBars(shown[i].Log, &settings)
@@ -145,7 +147,7 @@ func partitionsPage(v *visit) error {
 		kept = "kept for " + formatDuration(settings.Retention)
 	}
 	p.Data = map[string]any{
-		"Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
+		"Health": partitionsVerdict(rows), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
 		"Tiles": []tile{
 			newTile("Written", formatRate(topic.Rate), "to "+plural(int64(len(statuses)), "partition"), nil),
 			newTile("Offsets", formatCount(topic.Offsets), kept, nil),

@@ -71,5 +71,5 @@ func transactionsPage(v *visit) error {
 	if err = cmp.Or(listErr, err); err != nil {
 		data["Missing"] = "Some transactions may be missing. " + explain(err).text
 	}
-	return v.render("transactions", page{Title: "Transactions", Section: "/transactions", Live: true, Data: data})
+	return v.render("transactions", page{Title: "Transactions", Section: "/transactions", Tabs: transactionTabs(false), Live: true, Data: data})
 }

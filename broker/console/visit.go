@@ -163,10 +163,7 @@ func (v *visit) need(o auth.Operation, kind auth.ResourceType, name string) erro
 
 // schemas answers a GET request to the schema registry, if the visitor may read schemas.
 func (v *visit) schemas(path string) (schema.Answer, error) {
-	if err := v.need(auth.Read, auth.Topic, schema.Topic); err != nil {
-		return schema.Answer{}, err
-	}
-	return v.cluster.Schemas(v.ctx, path)
+	return askRegistry(v, func() (schema.Answer, error) { return v.cluster.Schemas(v.ctx, path) })
 }
 
 // changed logs a change that the visitor has made.

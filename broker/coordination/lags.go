@@ -35,6 +35,9 @@ type lags struct {
 	shown   []groupLag // the largest, at most lagsMax
 	leftOut int        // there were more
 	ahead   int        // committed offsets above the end of their log
+	// trails follow the partitions with the highest lags. Each step replaces the map, so step may read
+	// it without mu.
+	trails map[groupPartition]trail
 }
 
 // groupLag is how far a group is behind in a topic, in records.
@@ -94,13 +97,20 @@ func (l *lags) step(ctx context.Context, c *Coordinators) {
 	}
 	l.ends = ends
 	found := map[groupTopic]groupLag{}
+	var marks highest
+	now := time.Now()
 	c.eachOffset(func(at groupTopic, id record.PartitionID, committed record.Offset) {
 		if end, known := ends[id]; known {
 			lag, behind := found[at], max(0, end-committed)
 			found[at] = groupLag{at, lag.sum + behind, max(lag.most, behind)}
+			marks.add(mark{groupPartition{at, id.Partition}, now, committed, end})
 		}
 	})
 	l.show(found, ahead)
+	trails := extend(l.trails, marks)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.trails = trails
 }
 
 // eachOffset calls fn with all committed offsets of topics that exist.

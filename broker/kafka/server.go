@@ -28,6 +28,7 @@ type Server struct {
 	sessions       *fetchSessions
 	producerIDs    *producerIDs
 	ledger         quota.Ledger
+	throttled      throttledConsumers
 	counters       counters
 	lines          *loglimit.Lines
 

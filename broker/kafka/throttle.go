@@ -118,8 +118,12 @@ func (c *conn) throttleProduce(x *exchange) {
 func (c *conn) throttleFetch(u *use) bool {
 	u.throttle(quota.ConsumerBytes, u.take(quota.ConsumerBytes, 0))
 	u.throttle(quota.RequestTime, u.take(quota.RequestTime, 0))
+	if u.throttleMs() == 0 {
+		return false
+	}
 	c.mute(u)
-	return u.throttleMs() > 0
+	c.s.throttled.add(Consumer{u.client.ClientID, c.host}, time.Now().Add(u.wait))
+	return true
 }
 
 func (u *use) countFetch(bytes int) {

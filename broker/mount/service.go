@@ -119,6 +119,7 @@ type job struct {
 	*Service
 	Request
 	id    string
+	began time.Time
 	state Job
 }
 
@@ -146,7 +147,7 @@ func (s *Service) Begin(r Request) (Job, error) {
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
 	id := fmt.Sprintf("%016x", rand.Uint64())
-	j := &job{Service: s, Request: r, id: id, state: Job{ID: id, Step: "starting"}}
+	j := &job{Service: s, Request: r, id: id, began: time.Now(), state: Job{ID: id, Step: "starting"}}
 	s.jobs = append(s.jobs, j)
 	s.begun <- j
 	return j.state, nil
@@ -162,6 +163,23 @@ func (s *Service) Job(id string) (Job, error) {
 		}
 	}
 	return Job{}, fmt.Errorf("%w: this broker has no job %s; it may have restarted: run the command again", cluster.ErrInvalidRequest, id)
+}
+
+// Remembered is a job with its request.
+type Remembered struct {
+	Request Request
+	Began   time.Time
+	State   Job
+}
+
+// Jobs returns the last 64 jobs since the broker started, the oldest first.
+func (s *Service) Jobs() (all []Remembered) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, j := range s.jobs {
+		all = append(all, Remembered{j.Request, j.began, j.state})
+	}
+	return all
 }
 
 // Run carries out jobs until ctx ends.

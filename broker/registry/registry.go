@@ -80,6 +80,14 @@ func (r *Registry) Get(ctx context.Context, path string) (schema.Answer, error) 
 	return r.ask(ctx, []string{http.MethodGet, path, "", ""})
 }
 
+// Check asks whether a subject would accept a schema, and if not, why. body is the schema as the
+// registry's API takes it. Nothing changes.
+func (r *Registry) Check(ctx context.Context, subject string, body []byte) (schema.Answer, error) {
+	ctx, stop := context.WithTimeout(ctx, timeout)
+	defer stop()
+	return r.ask(ctx, []string{http.MethodPost, "/compatibility/subjects/" + url.PathEscape(subject) + "/versions?verbose=true", string(body), ""})
+}
+
 // ask sends a request to the leader of the topic. A request is its method, URI, body and header
 // schema.Newer.
 func (r *Registry) ask(ctx context.Context, request []string) (schema.Answer, error) {

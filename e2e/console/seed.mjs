@@ -1,5 +1,6 @@
 // Starts a development broker with logins and ACLs, and gives it topics, tables, groups, schemas and traffic.
 import { execFile, spawn } from "node:child_process";
+import crypto from "node:crypto";
 import { once } from "node:events";
 import fs from "node:fs";
 import os from "node:os";
@@ -102,6 +103,6 @@ export class Broker {
     clearInterval(this.traffic);
     const running = this.children.filter((child) => child.exitCode === null && child.signalCode === null);
     await Promise.all(running.map((child) => child.kill("SIGKILL") && once(child, "exit")));
-    fs.rmSync(this.dir, { recursive: true });
+    fs.rmSync(this.dir, { recursive: true, force: true });
   }
 }

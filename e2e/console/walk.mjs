@@ -4,6 +4,8 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import { useConnect, Worker } from "./connect.mjs";
 import { useMessages } from "./messages.mjs";
+import { findReasons } from "./operator.mjs";
+import { checkSchema } from "./schemas.mjs";
 import { Broker, password } from "./seed.mjs";
 
 const require = createRequire(path.resolve(".console-test/package.json"));
@@ -26,6 +28,7 @@ const pages = [
   ["audit", "/audit", "acl.create"],
   ["audit-no-match", "/audit?principal=nobody", "No event matches"],
   ["transactions", "/transactions", "No producer uses transactions"],
+  ["no-producers", "/transactions/producers", "Choose a partition"],
   ["find", "/find?q=s", "search-index"],
   ["not-found", "/topics/nothing/partitions", "There is no topic"],
   ["brokers", "/brokers", "controller"],
@@ -37,7 +40,7 @@ const pages = [
   ["table-files", "/topics/orders/table/files", ".parquet"],
   ["query-error", "/topics/orders/table/query?sql=SELECT+sku,+sum(totl)+FROM+orders+GROUP+BY+sku", "There is no column totl"],
   ["bucket", "/bucket", "clicks"],
-  ["group", "/group?id=search-index", "It has no members"],
+  ["group", "/group?id=search-index", "the group has no members"],
   ["partitions", "/topics/orders/partitions", "Copied to the bucket"],
   ["topics", "/topics", "sessions"],
   ["overview", "/", "Busiest topics"],
@@ -47,12 +50,17 @@ const looks = {
   dark: { colorScheme: "dark", viewport: { width: 1280, height: 640 } },
   phone: { colorScheme: "light", viewport: { width: 390, height: 800 } },
 };
+const quick = Boolean(process.env.QUICK);
+if (quick) delete looks.phone;
 // The pictures of docs/console.md.
-const documented = ["overview", "overview-phone", "topics", "partitions-dark", "messages", "settings", "groups", "group", "reset", "tables", "table", "query", "schema", "brokers", "bucket", "acls", "audit"];
+const documented = [
+  "overview", "overview-phone", "overview-trouble", "topics", "partitions-dark", "partitions-slow", "messages", "settings",
+  "groups", "group", "group-stuck", "reset", "tables", "table", "query", "schema", "schema-check", "brokers", "bucket", "acls",
+  "audit", "connect-clusters", "connectors", "connector", "connector-edit",
+];
 const failsOnPurpose = /\/nothing\/|totl/;
 const patience = 120_000;
 const failures = [];
-documented.push("connect-clusters", "connectors", "connector", "connector-edit");
 
 // visit opens a page until it shows a text. Tables and groups take a moment to appear.
 async function visit(page, url, text) {
@@ -131,7 +139,7 @@ async function use(page, url) {
   await page.goto(url + "/topics");
   await page.keyboard.press("/");
   await page.keyboard.type("search-ind\n");
-  await shows("It has no members");
+  await shows("the group has no members");
   await page.evaluate(() => document.querySelector(".chart").classList.add("old"));
   await page.locator(".chart:not(.old) canvas").waitFor();
   await page.getByRole("link", { name: "Reset offsets" }).click();
@@ -190,8 +198,14 @@ walk: try {
     await check(page, name);
   }
   await useQueryBox(page, broker.url);
+  await checkSchema(page, broker.url, check);
   await useMessages(page, broker.url, check);
   await use(page, broker.url);
+  if (!quick) {
+    await page.goto("about:blank");
+    await broker.stop();
+    await findReasons(page, check);
+  }
 } catch (error) {
   failures.push(error.stack, "the broker's last lines:\n" + broker.log.split("\n").slice(-15).join("\n"));
 } finally {

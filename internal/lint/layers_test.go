@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"broker/auditlog":     {"broker/cluster", "broker/rpc", "internal"},
 	"broker/admin":        {"broker/auditlog", "broker/rpc", "broker/kafka", "broker/quota", "broker/cluster", "broker/peer", "catalog", "iceberg/commit", "internal"},
 	"broker/roles":        {"broker/auth"},
-	"broker/console":      {"broker/access", "broker/auditlog", "broker/roles", "broker/admin", "broker/auth", "broker/cluster", "broker/kafka", "broker/rpc", "broker/schema", "iceberg", "catalog", "internal"},
+	"broker/console":      {"broker/access", "broker/auditlog", "broker/roles", "broker/admin", "broker/auth", "broker/cluster", "broker/kafka", "broker/peer", "broker/rpc", "broker/schema", "iceberg", "catalog", "internal"},
 	"broker/catalogauth":  {"broker/auth", "catalog", "internal"},
 	"broker/registry":     {"broker/schema", "broker/auth", "broker/cluster", "broker/peer", "broker/rpc", "internal"},
 	"broker/mirror":       {"broker/access", "broker/bucket", "broker/cluster", "broker/group", "broker/offline", "broker/peer", "broker/rpc", "readreplica", "tiering/manifest", "tiering/restore", "internal"},

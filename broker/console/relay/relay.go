@@ -9,6 +9,7 @@
 // Raft messages.
 //
 // Each connection has one goroutine, which ends when the client is closed. Nothing is stored.
+// limits.go bounds the requests in progress, and the memory for their answers.
 package relay
 
 import (
@@ -29,9 +30,6 @@ import (
 )
 
 const (
-	// callsMax limits the requests on their way to other brokers. They share peer.CallsMaxDefault with
-	// the cluster's own calls.
-	callsMax = 64
 	// fetchBytesMax is the default size of a Fetch response.
 	fetchBytesMax = 4 << 20
 	// retryFor is how long a client repeats a request. A page rather shows a gap than waits.
@@ -43,19 +41,19 @@ type Relay struct {
 	node    int32
 	server  *kafka.Server
 	network rpc.Network
-	calls   *fair.Limit
+	limits  *limits
 }
 
 // New returns the relay of a broker. network is nil in a cluster of one.
 func New(node int32, server *kafka.Server, network rpc.Network) *Relay {
-	return &Relay{node: node, server: server, network: network, calls: fair.New(fair.Config{Max: callsMax})}
+	return &Relay{node: node, server: server, network: network, limits: newLimits()}
 }
 
 // Client returns a Kafka client that acts as a principal with its groups at an address, until ctx
 // ends. The caller must call closeClient. Producers must not use acks=0.
 func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string, from netip.Addr, opts ...kgo.Opt) (client *kgo.Client, closeClient func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	d := &dialer{relay: r, ctx: ctx, who: who, groups: groups, from: from}
+	d := r.newDialer(ctx, who, groups, from)
 	client, err = kgo.NewClient(append([]kgo.Opt{
 		kgo.WithContext(ctx), kgo.SeedBrokers(strconv.Itoa(int(r.node)) + ":1"), kgo.Dialer(d.dial), kgo.ClientID("tidewater-console"),
 		kgo.DisableClientMetrics(), kgo.DisableFetchSessions(), kgo.FetchMaxBytes(fetchBytesMax), kgo.RetryTimeout(retryFor),
@@ -63,6 +61,7 @@ func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string,
 	}, opts...)...)
 	if err != nil {
 		cancel()
+		d.listed.Leave()
 		return nil, nil, err
 	}
 	return client, func() {
@@ -71,6 +70,7 @@ func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string,
 		d.mu.Unlock()
 		client.Close()
 		d.serving.Wait()
+		d.listed.Leave()
 	}, nil
 }
 
@@ -81,10 +81,20 @@ type dialer struct {
 	who    auth.Principal
 	groups []string
 	from   netip.Addr
+	// listed is the memory for the answers that the client has got to listings.
+	listed fair.Share
 
 	mu      sync.Mutex // orders the start of a goroutine against the end of ctx
 	serving sync.WaitGroup
 }
+
+func (r *Relay) newDialer(ctx context.Context, who auth.Principal, groups []string, from netip.Addr) *dialer {
+	d := &dialer{relay: r, ctx: ctx, who: who, groups: groups, from: from}
+	r.limits.listed.Join(&d.listed, d.client())
+	return d
+}
+
+func (d *dialer) client() fair.Client { return fair.Client{Address: d.from, User: string(d.who)} }
 
 // dial connects to the broker whose id is the host of addr.
 func (d *dialer) dial(_ context.Context, _, addr string) (net.Conn, error) {
@@ -128,15 +138,13 @@ func (d *dialer) serve(node int32, conn net.Conn) {
 }
 
 func (d *dialer) ask(node int32, request []byte) ([]byte, error) {
+	return d.relay.limits.within(d.ctx, d.client(), &d.listed, node, request, func() ([]byte, error) { return d.send(node, request) })
+}
+
+func (d *dialer) send(node int32, request []byte) ([]byte, error) {
 	r := d.relay
 	if node == r.node {
 		return kafka.AnswerRelayed(d.ctx, r.server, d.who, d.groups, d.from, request)
-	}
-	var share fair.Share
-	r.calls.Join(&share, fair.Client{Address: d.from, User: string(d.who)})
-	defer share.Leave()
-	if n, _ := share.Take(d.ctx, 1, 1); n == 0 {
-		return nil, d.ctx.Err()
 	}
 	return rpc.Kafka.Ask(d.ctx, r.network, node, append([]string{string(d.who), d.from.String(), string(request)}, d.groups...))
 }

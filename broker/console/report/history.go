@@ -40,7 +40,8 @@ const (
 	Points = 180
 	// Gap stands for a time without a value. Values are never negative.
 	Gap = -1
-	// namedMax limits the series of topics, and those of groups. A series takes about 2 KB.
+	// namedMax limits the series of each kind: topics, groups, and groups in partitions. A series takes
+	// about 2 KB.
 	namedMax = 1000
 	// nameBytesMax limits the name of a series. Clients choose the names of groups.
 	nameBytesMax = 300
@@ -125,7 +126,8 @@ func (h history) add(now int64, values map[string]float64) {
 }
 
 // admit creates the series that a sample begins, the highest values first. If topics or groups have
-// reached their limit, it drops those that were idle for an hour.
+// reached their limit, it drops those that were idle for an hour. The partitions that lag change
+// often, so there it drops all that the sample lacks.
 func (h history) admit(now int64, values map[string]float64) {
 	var wanted []string
 	for name, value := range values {
@@ -141,7 +143,9 @@ func (h history) admit(now int64, values map[string]float64) {
 	for name := range h {
 		count[kindOf(name)]++
 	}
-	maps.DeleteFunc(h, func(name string, s *series) bool { return count[kindOf(name)] >= namedMax && now-s.active > 3600 })
+	maps.DeleteFunc(h, func(name string, s *series) bool {
+		return count[kindOf(name)] >= namedMax && (now-s.active > 3600 || kindOf(name) == partitionLags && values[name] == 0)
+	})
 	clear(count)
 	for name := range h {
 		count[kindOf(name)]++

@@ -58,7 +58,8 @@ func TestSamplesMeasureTheirInterval(t *testing.T) {
 	took := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "took", Buckets: []float64{1, 2, 4}}, []string{"api"})
 	s := New(Config{
 		Requests: took, Dirs: func() []logio.LogDir { return nil }, Partitions: func(string) []Partition { return []Partition{partition} },
-		Metrics: metrics.Collector{metrics.Counter("produce_bytes_total", "", func() float64 { return written })},
+		Readings: func() []Reading { return nil },
+		Metrics:  metrics.Collector{metrics.Counter("produce_bytes_total", "", func() float64 { return written })},
 	})
 	took.WithLabelValues("Produce").Observe(3)
 	s.Sample(time.Unix(start, 0))

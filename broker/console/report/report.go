@@ -31,6 +31,10 @@ const (
 	timesTimeout = time.Second
 	// TimesMax limits Request.Times. Each may be a read from the bucket.
 	TimesMax = 64
+	// SlowAfter is the Partition.Waiting from which a partition counts as slow.
+	SlowAfter = 500 * time.Millisecond
+	// awaitedTimeout limits the search for the brokers that all slow partitions wait for.
+	awaitedTimeout = 500 * time.Millisecond
 )
 
 // Request says what a report should have. Disks and the newest values are always there.
@@ -44,6 +48,10 @@ type Request struct {
 	End    int64    `json:"end,omitempty"`
 	// Times asks for the timestamps of records.
 	Times []Position `json:"times,omitempty"`
+	// Group asks for the readings of a group, and for the consumers that are throttled.
+	Group string `json:"group,omitempty"`
+	// Bucket asks for Report.Bucket.
+	Bucket bool `json:"bucket,omitempty"`
 }
 
 // Position is the place of a record.
@@ -66,7 +74,10 @@ type Report struct {
 	// Files counts the data files of the tables that the broker writes, by topic.
 	Files map[string]int64 `json:"files,omitempty"`
 	// Times are in the order of the request, in Unix milliseconds; 0 where the broker does not know.
-	Times []int64 `json:"times,omitempty"`
+	Times     []int64    `json:"times,omitempty"`
+	Readings  []Reading  `json:"readings,omitempty"`
+	Throttled []Consumer `json:"throttled,omitempty"`
+	Bucket    *Bucket    `json:"bucket,omitempty"`
 }
 
 // Disk is a data directory. Total and Free are -1 if they are unknown.
@@ -78,7 +89,7 @@ type Disk struct {
 	Failure  string `json:"failure,omitempty"`
 }
 
-// Partition is a replica. Only its leader reports more than the bytes on disk and in memory.
+// Partition is a replica. Only its leader reports the fields from Leads on.
 //
 //	Start ──── bucket ──── LocalStart ──── disk ──── MemoryStart ──── memory ──── End
 type Partition struct {
@@ -86,6 +97,11 @@ type Partition struct {
 	Number      int32  `json:"number"`
 	DiskBytes   int64  `json:"disk_bytes,omitempty"`
 	MemoryBytes int64  `json:"memory_bytes,omitempty"`
+	// LogEnd is the exclusive end of the replica's own log, -1 if that is empty. It is 0 in the reports
+	// of older builds.
+	LogEnd int64 `json:"log_end,omitempty"`
+	// Node is the broker that has the replica. Reports.Topics sets it.
+	Node int32 `json:"-"`
 
 	Leads       bool  `json:"leads,omitempty"`
 	Start       int64 `json:"start,omitempty"`
@@ -100,8 +116,21 @@ type Partition struct {
 	BucketBytes int64 `json:"bucket_bytes,omitempty"`
 	Bytes       int64 `json:"bytes,omitempty"`
 	// Rate is how many records were written per second, between the last two samples.
-	Rate float64 `json:"rate,omitempty"`
+	// MeanRate is the same over about half a minute.
+	Rate     float64 `json:"rate,omitempty"`
+	MeanRate float64 `json:"mean_rate,omitempty"`
+	// EarlierEnd is the high watermark of five to ten seconds ago.
+	EarlierEnd int64 `json:"earlier_end,omitempty"`
+	// Undecided counts the offsets from the first open transaction to End.
+	Undecided int64 `json:"undecided,omitempty"`
+	// Waiting is the age of the oldest write that is not committed. From SlowAfter on, Awaited has the
+	// brokers that have not synced it.
+	Waiting time.Duration `json:"waiting_ns,omitempty"`
+	Awaited []int32       `json:"awaited,omitempty"`
 }
+
+// Stable returns the last stable offset, at which read_committed consumers stop.
+func (p *Partition) Stable() int64 { return p.End - p.Undecided }
 
 // Config is what a Service needs of its broker. The functions must be safe for concurrent use.
 type Config struct {
@@ -110,8 +139,16 @@ type Config struct {
 	// Network is nil in a cluster of one. Others returns the ids of the other brokers.
 	Network rpc.Network
 	Others  func() []int32
-	// Partitions returns this broker's replicas of a topic, or all for "". It leaves Rate out.
+	// Partitions returns this broker's replicas of a topic, or all for "". It leaves out the
+	// rates, EarlierEnd and Awaited.
 	Partitions func(topic string) []Partition
+	// Awaited returns Partition.Awaited of a partition that this broker leads.
+	Awaited func(ctx context.Context, topic string, number int32) []int32
+	// Readings returns those of the groups that this broker coordinates, Throttled the consumers that
+	// it has delayed recently, and Jobs the jobs that it remembers.
+	Readings  func() []Reading
+	Throttled func() []Consumer
+	Jobs      func() []Job
 	// Time returns the timestamp of a record in Unix milliseconds, 0 unless this broker leads its
 	// partition and can read it.
 	Time    func(context.Context, Position) int64
@@ -125,6 +162,7 @@ type Config struct {
 type Service struct {
 	cfg      Config
 	requests *prometheus.Registry // has only Config.Requests
+	times    *times
 
 	mu      sync.Mutex
 	history history
@@ -133,7 +171,7 @@ type Service struct {
 
 // New returns a service without history. Run collects it.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, requests: prometheus.NewRegistry(), history: history{}}
+	s := &Service{cfg: cfg, requests: prometheus.NewRegistry(), history: history{}, times: newTimes(cfg.Time)}
 	s.requests.MustRegister(cfg.Requests)
 	return s
 }
@@ -185,11 +223,18 @@ func (s *Service) own(ctx context.Context, r Request) *Report {
 	}
 	if r.Partitions {
 		out.Partitions = s.cfg.Partitions(r.Topic)
+		s.findAwaited(ctx, out.Partitions)
+	}
+	if r.Group != "" {
+		out.Readings, out.Throttled = slices.DeleteFunc(s.cfg.Readings(), func(x Reading) bool { return x.Group != r.Group }), s.cfg.Throttled()
+	}
+	if r.Bucket {
+		out.Bucket = s.bucket()
 	}
 	ctx, stop := context.WithTimeout(ctx, timesTimeout)
 	defer stop()
 	for _, at := range r.Times[:min(len(r.Times), TimesMax)] {
-		out.Times = append(out.Times, s.cfg.Time(ctx, at))
+		out.Times = append(out.Times, s.times.of(ctx, at))
 	}
 	s.mu.Lock()
 	last := s.last
@@ -199,8 +244,20 @@ func (s *Service) own(ctx context.Context, r Request) *Report {
 		out.Latest = last.values
 		for i := range out.Partitions {
 			p := &out.Partitions[i]
-			p.Rate = last.partitions[partitionKey{p.Topic, p.Number}].rate
+			sampled := last.partitions[partitionKey{p.Topic, p.Number}]
+			p.Rate, p.MeanRate, p.EarlierEnd = sampled.rate, sampled.meanRate, sampled.earlierEnd
 		}
 	}
 	return out
+}
+
+// findAwaited sets Awaited in the slow partitions, as far as the time allows.
+func (s *Service) findAwaited(ctx context.Context, all []Partition) {
+	ctx, stop := context.WithTimeout(ctx, awaitedTimeout)
+	defer stop()
+	for i := range all {
+		if p := &all[i]; p.Waiting >= SlowAfter && ctx.Err() == nil {
+			p.Awaited = s.cfg.Awaited(ctx, p.Topic, p.Number)
+		}
+	}
 }

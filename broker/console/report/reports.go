@@ -1,6 +1,9 @@
 package report
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Reports are the answers of the cluster's brokers to one request.
 type Reports struct {
@@ -66,8 +69,23 @@ type Topic struct {
 	// Offsets counts those from start to end. That is the number of records, unless compaction has
 	// removed some or transactions have added markers.
 	Offsets int64
-	Rate    float64
-	Files   int64 // of its table
+	// Rate and MeanRate are the sums of those of its partitions.
+	Rate, MeanRate float64
+	Files          int64 // of its table
+
+	followers map[int32][]*Partition
+}
+
+// Behind returns the brokers whose replica of a partition lacks records that were committed more
+// than five seconds ago, in order.
+func (t Topic) Behind(number int32) (nodes []int32) {
+	for _, p := range t.followers[number] {
+		if leader := t.Led[number]; leader != nil && p.LogEnd != 0 && max(p.LogEnd, 0) < leader.EarlierEnd {
+			nodes = append(nodes, p.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
 }
 
 // Topics returns the topics that have a replica on a broker that answered.
@@ -76,20 +94,25 @@ func (rs *Reports) Topics() map[string]Topic {
 	for _, r := range rs.Brokers {
 		for i := range r.Partitions {
 			p := &r.Partitions[i]
+			p.Node = r.Node
 			t := topics[p.Topic]
+			if t.Led == nil {
+				t.Led, t.followers = map[int32]*Partition{}, map[int32][]*Partition{}
+			}
+			if !p.Leads {
+				t.followers[p.Number] = append(t.followers[p.Number], p)
+			}
 			t.DiskBytes += p.DiskBytes
 			t.MemoryBytes += p.MemoryBytes
 			t.Files = max(t.Files, r.Files[p.Topic])
 			// While the lead moves, two brokers may report it.
 			if p.Leads && t.Led[p.Number] == nil {
-				if t.Led == nil {
-					t.Led = map[int32]*Partition{}
-				}
 				t.Led[p.Number] = p
 				t.Bytes += p.Bytes
 				t.BucketBytes += p.BucketBytes
 				t.Offsets += p.End - p.Start
 				t.Rate += p.Rate
+				t.MeanRate += p.MeanRate
 			}
 			topics[p.Topic] = t
 		}

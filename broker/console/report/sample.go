@@ -10,6 +10,9 @@ import (
 // sampleEvery is the pause between two samples.
 const sampleEvery = 5 * time.Second
 
+// meanSamples is about how many samples count in a mean rate.
+const meanSamples = 6
+
 // sample is the state of the broker at one time. Rates are the differences between two samples.
 type sample struct {
 	at            time.Time
@@ -25,8 +28,8 @@ type partitionKey struct {
 }
 
 type progress struct {
-	end  int64
-	rate float64
+	end, earlierEnd int64 // at this sample, and at the one before
+	rate, meanRate  float64
 }
 
 // Run collects the history until ctx ends.
@@ -61,6 +64,9 @@ func (s *Service) Sample(now time.Time) {
 		values[GroupLag] += lag.Value
 		values[LagOf(lag.Labels[0])] += lag.Value
 	}
+	for _, r := range s.cfg.Readings() {
+		values[PartitionLagOf(r.Group, r.Topic, r.Partition)] = float64(r.Records)
+	}
 	for _, p := range s.cfg.Partitions("") {
 		values[DiskBytes] += float64(p.DiskBytes)
 		if !p.Leads {
@@ -72,12 +78,13 @@ func (s *Service) Sample(now time.Time) {
 		}
 		key, rate := partitionKey{p.Topic, p.Number}, 0.0
 		// A broker that has just begun to lead has no earlier end to compare with.
-		if before, ok := last.partitions[key]; ok && p.End > before.end {
+		before, ok := last.partitions[key]
+		if ok && p.End > before.end {
 			rate = float64(p.End-before.end) / seconds
 			values[Records] += rate
 			values[TopicRecords(p.Topic)] += rate
 		}
-		next.partitions[key] = progress{p.End, rate}
+		next.partitions[key] = progress{p.End, before.end, rate, before.meanRate + (rate-before.meanRate)/meanSamples}
 	}
 	next.values = values
 	s.mu.Lock()
