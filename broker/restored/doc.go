@@ -10,7 +10,8 @@
 // nobody would end them. Each gets its marker here, before the new incarnation is
 // complete: the restored logs have no open transaction, whoever reads or restores them
 // next. Which marker, package txn decides. Only a promote that has everything of its source
-// leaves them open (Config.KeepOpen).
+// leaves them open (Config.KeepOpen). It stores which transactions are committed so far, and a
+// later restore aborts none of those.
 //
 // A committed transaction may lack records in a partition if the log ends before the transaction's
 // marker there. The restore aborts it in all partitions, with those that build on it (whole.go,

@@ -154,6 +154,13 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 		return nil, nil, err
 	}
 	if r.KeepOpen {
+		// The producers continue, so a later restore has to judge their transactions. Those committed so
+		// far are whole, although logs that were purged or deleted can no longer prove it.
+		past, err := r.decisions(ctx, plan, logs, metadata)
+		if err != nil {
+			return nil, nil, err
+		}
+		plan.Whole = past.NewestCommits()
 		return nil, nil, r.saveFork(ctx, plan, logs, nil, nil)
 	}
 	plan.EndsProducers = true
@@ -220,10 +227,21 @@ func (r *restorer) logs(ctx context.Context, plan *restore.Plan, metadata Metada
 
 // past collects all that the logs say about the outcomes of transactions.
 func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, metadata Metadata) (*txn.Past, error) {
+	past, err := r.decisions(ctx, plan, logs, metadata)
+	if err != nil {
+		return nil, err
+	}
+	r.forgotten = past.Forgotten()
+	return past, r.search(ctx, plan, past, past.Sought(), r.Fault.NewestMarkers)
+}
+
+// decisions is past without the markers in older parts of the logs.
+func (r *restorer) decisions(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, metadata Metadata) (*txn.Past, error) {
 	// A cluster that never ran has no tail.
 	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created), metadata.Dated)
 	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
 	past.JudgedEnd = plan.JudgedProducerEnd
+	past.Whole = plan.WholeBefore
 	// The controller saves changed metadata before each cut.
 	if plan.Cut != nil {
 		past.ListedUntil = max(past.ListedUntil, plan.Cut.Created)
@@ -236,8 +254,7 @@ func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Pl
 	if err := r.readDecisions(ctx, plan, past); err != nil {
 		return nil, fmt.Errorf("read the state of transactions: %w", err)
 	}
-	r.forgotten = past.Forgotten()
-	return past, r.search(ctx, plan, past, past.Sought(), r.Fault.NewestMarkers)
+	return past, nil
 }
 
 // search reads older parts of logs, as far as they may have the markers that are sought. skip is a

@@ -33,6 +33,9 @@ type Past struct {
 	// JudgedEnd is above the producer ids whose transactions an earlier restore has decided. None of
 	// these is aborted now: consumers may have read it since, and its proof may have been deleted.
 	JudgedEnd int64
+	// Whole has the result of NewestCommits at the promote that made the lost cluster. That promote had
+	// all records, so these transactions and the earlier ones of their producers need no proof.
+	Whole map[int64]logio.TxnPosition
 
 	logs   map[Place]Log
 	dated  bool  // markers say when their transactions began
@@ -214,13 +217,14 @@ func (p *Past) Ends() (lacking []End, cut []Cut) {
 			}
 			// The marker is an abort unless the transaction is known as committed.
 			m := logio.Marker{ProducerID: x.ID, ProducerEpoch: x.Epoch, CoordinatorEpoch: max(x.CoordinatorEpoch, 0)}
-			if d := p.openIn(at, x); d != nil {
+			d := p.openIn(at, x)
+			if d != nil {
 				m.Began, m.Commit = d.began, d.outcome == committed && !p.Aborts(Txn{x.ID, d.began})
 				if d.wrote.complete {
 					m.Places = encodePlaces(d.wrote.places, reachBytesMax)
 				}
 			}
-			if lacking = append(lacking, End{at, m}); m.Commit {
+			if lacking = append(lacking, End{at, m}); m.Commit && !p.whole(x.ID, d) {
 				cut = append(cut, Cut{at, x.ID, x.TxnStart, l.End})
 			}
 		}
@@ -314,7 +318,7 @@ func (p *Past) absent(cut []Cut) []Cut {
 			continue // an earlier restore has reported or aborted them
 		}
 		for _, d := range p.history(producer) {
-			if d.updated < p.since || d.outcome != committed || p.Aborts(Txn{producer, d.began}) {
+			if d.updated < p.since || d.outcome != committed || p.whole(producer, &d) || p.Aborts(Txn{producer, d.began}) {
 				continue
 			}
 			for _, at := range d.wrote.places {

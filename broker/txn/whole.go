@@ -1,8 +1,11 @@
 package txn
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+
+	"tidewater/internal/logio"
 )
 
 // A restore keeps a commit only if the bucket proves that the transaction is whole. The proof is
@@ -114,7 +117,7 @@ func (p *Past) firstUnproven(producer int64, complete func(Place) bool) int64 {
 	}
 	_, decided := p.decidedTo(producer)
 	for _, d := range p.history(producer) {
-		if d.outcome != committed || d.began <= 0 {
+		if d.outcome != committed || d.began <= 0 || p.whole(producer, &d) {
 			continue
 		}
 		lacks := func(at Place) bool { return !complete(at) && d.wrote.may(at) && p.lacks(at, producer, &d) }
@@ -130,7 +133,7 @@ func (p *Past) firstUnproven(producer int64, complete func(Place) bool) int64 {
 
 // lacks reports whether a log may lack records of a committed transaction that wrote there.
 func (p *Past) lacks(at Place, producer int64, d *deal) bool {
-	if d.updated < p.since {
+	if d.updated < p.since || p.whole(producer, d) {
 		return false
 	}
 	l, ok := p.logs[at]
@@ -151,6 +154,28 @@ func (p *Past) lacks(at Place, producer int64, d *deal) bool {
 		return d.updated+MarginMs >= l.Until
 	}
 	return d.updated+SkewMs >= l.Until
+}
+
+// NewestCommits returns the newest committed transaction of each producer. It leaves out producers
+// whose commits are too old for a restore to abort them.
+func (p *Past) NewestCommits() map[int64]logio.TxnPosition {
+	newest := map[int64]logio.TxnPosition{}
+	for _, producer := range p.producers() {
+		for _, d := range p.history(producer) {
+			if d.outcome == committed && d.began > 0 && (d.updated >= p.since || p.open[producer]) {
+				newest[producer] = logio.TxnPosition{Epoch: d.epoch, Began: d.began}
+			}
+		}
+	}
+	return newest
+}
+
+// whole reports whether a transaction was decided before a promote that had all records.
+func (p *Past) whole(producer int64, d *deal) bool {
+	last, ok := p.Whole[producer]
+	// A marker alone may give an epoch that is one too high (deal.mayRaise), so the start time
+	// identifies the last transaction itself.
+	return ok && (d.began == last.Began || cmp.Or(cmp.Compare(d.epoch, last.Epoch), cmp.Compare(d.began, last.Began)) < 0)
 }
 
 // decisionsUntil returns up to when the bucket has all of __transaction_state.
@@ -197,7 +222,10 @@ func (p *Past) findBehind(producer int64, complete func(Place) bool) (changed bo
 // Abort aborts a transaction and all later ones of its producer. It reports whether that is new.
 func (p *Past) Abort(t Txn) bool {
 	at := p.position(t)
-	if first, ok := p.verdicts.first[t.ProducerID]; at < 0 || t.ProducerID < p.JudgedEnd || ok && p.position(Txn{t.ProducerID, first}) <= at {
+	if at < 0 || t.ProducerID < p.JudgedEnd || p.whole(t.ProducerID, &p.history(t.ProducerID)[at]) {
+		return false
+	}
+	if first, ok := p.verdicts.first[t.ProducerID]; ok && p.position(Txn{t.ProducerID, first}) <= at {
 		return false
 	}
 	p.verdicts.first[t.ProducerID] = t.Began

@@ -22,6 +22,7 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 		complete bool // b is known to have all records
 		keep     int64
 		judged   int64 // Past.JudgedEnd
+		whole    logio.TxnPosition
 		want     []int64
 		torn     bool
 	}{
@@ -37,6 +38,10 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 		{name: "the topic of b was created again", b: Log{Until: 60_000, Created: 50_000}, torn: true},
 		{name: "an earlier restore has kept them", b: Log{Until: 60_000}, judged: 8, torn: true},
 		{name: "an earlier restore knew only older producers", judged: 7, want: []int64{1000, 2000, 3000}},
+		{name: "a promote had all of them", whole: logio.TxnPosition{Epoch: 2, Began: 3000}},
+		{name: "a promote had the first", whole: logio.TxnPosition{Epoch: 2, Began: 1000}, want: []int64{2000, 3000}},
+		{name: "a promote had the second without its marker", b: Log{Producers: open}, whole: logio.TxnPosition{Epoch: 2, Began: 2000}},
+		{name: "a promote had an older epoch, by a clock that was ahead", whole: logio.TxnPosition{Epoch: 1, Began: 9000}, want: []int64{1000, 2000, 3000}},
 		{name: "b is complete", b: Log{Producers: open}, complete: true, torn: true},
 		{name: "the second cannot be undone", b: Log{Producers: state(1000)}, keep: 2000, want: []int64{3000}, torn: true},
 		{name: "no list is complete", b: Log{Producers: state(2000)}, listMax: 1, want: []int64{1000, 2000, 3000}},
@@ -50,7 +55,7 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began, Written: began + 1, Places: encodePlaces(places, room)})
 		}
 		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000, true)
-		p.JudgedEnd = c.judged
+		p.JudgedEnd, p.Whole = c.judged, map[int64]logio.TxnPosition{7: c.whole}
 		p.AbortUnproven(func(Place, int64) bool { return c.complete })
 		if c.keep > 0 {
 			p.Keep(Txn{7, c.keep})
@@ -60,7 +65,7 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 			got = append(got, d.began)
 		}
 		ends, cut := p.Ends()
-		if !slices.Equal(got, c.want) || len(cut) > 0 != c.torn || len(ends) > 0 && ends[0].Marker.Commit != c.complete {
+		if !slices.Equal(got, c.want) || len(cut) > 0 != c.torn || len(ends) > 0 && ends[0].Marker.Commit != (c.want == nil) {
 			t.Errorf("%s: aborts %v, want %v; names %+v, writes %+v", c.name, got, c.want, cut, ends)
 		}
 	}

@@ -150,6 +150,13 @@ type OpenTransaction struct {
 	Began       int64
 }
 
+// TxnPosition orders the transactions of one producer: by the epoch of their batches, and then by
+// when they began, in ms since the Unix epoch.
+type TxnPosition struct {
+	Epoch int16 `json:"epoch"`
+	Began int64 `json:"began"`
+}
+
 // ProducerState is what a partition knows of an idempotent producer.
 type ProducerState struct {
 	ID               int64

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -42,7 +43,7 @@ func TestMissingNamesWhatIsNotProved(t *testing.T) {
 	}
 }
 
-// Shows that steps, answers and forks keep the keys of docs/formats/bucket.md.
+// Shows that steps, answers, forks and decisions keep the keys of docs/formats/bucket.md.
 func TestHandoverObjectsKeepTheirBytes(t *testing.T) {
 	for want, v := range map[string]any{
 		`{"version":1,"action":"stop","writer":"w","expires_ms":5}`:     Step{Number: 3, Action: Stop, Writer: "w", ExpiresMs: 5},
@@ -51,6 +52,8 @@ func TestHandoverObjectsKeepTheirBytes(t *testing.T) {
 			Node: 1, Up: []int32{2}, Metadata: true, Partitions: []AnswerPartition{{"t", "i", 3, 4, -1}}},
 		`{"version":1,"source":1,"kept_open":true,"partitions":[{"topic_id":"i","partition":3,"end":9,"open":{"7":8}}]}`: Fork{
 			Source: 1, KeptOpen: true, Partitions: []ForkPartition{{TopicID: "i", Partition: 3, End: 9, Open: map[int64]record.Offset{7: 8}}}},
+		`{"version":1,"parts":null,"judged_producer_end":5,"whole":{"7":{"epoch":2,"began":9}}}`: abortedList{
+			JudgedProducerEnd: 5, Whole: map[int64]logio.TxnPosition{7: {Epoch: 2, Began: 9}}},
 	} {
 		if got := string(encodeJSON(v)); got != want {
 			t.Errorf("got %s, want %s", got, want)

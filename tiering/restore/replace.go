@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -52,20 +53,21 @@ func (plan *Plan) FirstAborted() map[record.TopicID]map[int32]record.Offset {
 }
 
 // abortedList is the object that tells a later restore what this one has decided: Plan.Aborted for
-// its report (losses.go), and its Plan.JudgedProducerEnd.
+// its report (losses.go), and its Plan.JudgedProducerEnd and Plan.WholeBefore.
 type abortedList struct {
-	Parts             []Aborted `json:"parts"`
-	JudgedProducerEnd int64     `json:"judged_producer_end,omitempty"`
+	Parts             []Aborted                   `json:"parts"`
+	JudgedProducerEnd int64                       `json:"judged_producer_end,omitempty"`
+	Whole             map[int64]logio.TxnPosition `json:"whole,omitempty"`
 }
 
 func abortedKey(l manifest.Layout) string { return l.Prefix() + "aborted" }
 
 func (plan *Plan) storeAborted(ctx context.Context, cfg Config) error {
-	list := abortedList{plan.Aborted, plan.JudgedProducerEnd}
+	list := abortedList{plan.Aborted, plan.JudgedProducerEnd, plan.Whole}
 	if plan.EndsProducers {
 		list.JudgedProducerEnd = plan.NextProducerID
 	}
-	if len(list.Parts) == 0 && list.JudgedProducerEnd == 0 {
+	if len(list.Parts)+len(list.Whole) == 0 && list.JudgedProducerEnd == 0 {
 		return nil
 	}
 	if err := manifest.PutNew(ctx, cfg.Store, abortedKey(plan.Layout), encodeJSON(list)); err != nil {

@@ -119,6 +119,10 @@ type Plan struct {
 	// continue a transaction, so that its own decisions are final, too.
 	JudgedProducerEnd int64
 	EndsProducers     bool
+	// WholeBefore has, by producer id, the newest transaction that was committed when a promote made
+	// the source with all records. Config.Markers must abort neither it nor earlier ones. It sets Whole
+	// if this is such a promote.
+	WholeBefore, Whole map[int64]logio.TxnPosition
 	// Settled says that a restore made the source, and that no broker has written to it since.
 	Settled bool
 	// Late are brokers that had not reached the bucket for long: what they accepted since is lost, and
@@ -281,7 +285,7 @@ func (plan *Plan) end(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	plan.JudgedProducerEnd = before.JudgedProducerEnd
+	plan.JudgedProducerEnd, plan.WholeBefore = before.JudgedProducerEnd, before.Whole
 	markers, lost, err := cfg.Markers(ctx, plan)
 	if err != nil {
 		return err
