@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/schema"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -84,4 +87,80 @@ func TestSharedTableIsNotTruncated(t *testing.T) {
 		t.Errorf("the truncation returns %v, want ErrChanged", err)
 	}
 	w.equal("the table", w.rows(ident()), want(0, 0, 0, 1, 1))
+}
+
+// clone returns a world with the same logs and a copy of the bucket, which has our own catalog.
+func (w *world) clone() *world {
+	c, ctx := *w, w.t.Context()
+	c.mem = objstore.NewMem(func() time.Time { return c.clock })
+	c.store = &objstore.Fault{Store: c.mem}
+	page, err := w.mem.List(ctx, "", "", 0)
+	for _, o := range page.Objects {
+		body, errGet := w.mem.Get(ctx, o.Key, 0, -1)
+		err = errors.Join(err, errGet, c.mem.Put(ctx, o.Key, body))
+	}
+	if err != nil || page.More {
+		w.t.Fatalf("copy %d objects: %v", len(page.Objects), err)
+	}
+	return &c
+}
+
+// A restore crashes before or after one of the writes with which it truncates a table and its dead
+// letters, through our own catalog. Shows that each table has all of its old rows or exactly the
+// new ones, and that the next restore ends with tables that match the log. That holds if it
+// truncates them again, and if it keeps the transactions.
+func TestTruncationSurvivesACrashAtEveryWrite(t *testing.T) {
+	ends := map[int32]record.Offset{0: 4, 1: 2}
+	before := [][]string{slices.Concat(want(0, 0, 1, 3, 4, 6, 7), want(1, 0, 1, 3, 4, 6, 7)), slices.Concat(want(0, 2, 5, 8), want(1, 2, 5, 8))}
+	after := [][]string{slices.Concat(want(0, 0, 1, 3), want(1, 0, 1)), want(0, 2)}
+	full := newWorld(t, 2, true)
+	full.real = true
+	c := full.committer()
+	for range 3 {
+		for _, p := range full.parts {
+			p.AppendValues(`{"carrier": "UA"}`, `{"carrier": "AA"}`, "bad")
+		}
+		full.drain(c)
+	}
+	// Each point is tried twice. A short run takes every fifth of these tries.
+	step := 1
+	if testing.Short() {
+		step = 5
+	}
+	for n := 0; ; n += step {
+		point, again, passed := 1+n/2, n%2 == 0, 0
+		w := full.clone()
+		w.store.Before = func(call objstore.Call) {
+			if !call.Write() {
+				return
+			}
+			if passed++; passed == point {
+				panic(crash{})
+			}
+		}
+		w.store.After = w.store.Before
+		w.owner.Incarnation++
+		var err error
+		crashed := until(func() { err = w.truncate(ends) })
+		w.store.Before, w.store.After = nil, nil
+		check := func(when string, wants ...[][]string) {
+			for i, id := range []catalog.Ident{ident(), w.deadIdent()} {
+				got := w.rows(id)
+				if err != nil || !slices.ContainsFunc(wants, func(rows [][]string) bool { return slices.Equal(got, rows[i]) }) {
+					t.Fatalf("crash point %d, %s: %s has %v, error %v", point, when, id, got, err)
+				}
+			}
+		}
+		check("after the crash", before, after)
+		if w.owner.Incarnation++; again {
+			err = w.truncate(ends)
+			check("after the second truncation", after)
+		}
+		w.drain(w.committer())
+		check("after the next commits", before)
+		if !crashed {
+			t.Logf("crash points: %d", min(passed, n/step))
+			return
+		}
+	}
 }

@@ -36,6 +36,8 @@ type Log struct {
 	CopyDisabled, Delayed bool
 	// Compacted is that of the Marks.
 	Compacted bool
+	// Producers, if not nil, returns the producer state before an offset. The default is Snapshot.
+	Producers func(record.Offset) []byte
 	// FailSet, if not nil, is asked before SetArchived takes effect.
 	FailSet func() error
 }
@@ -217,17 +219,22 @@ func (l *Log) Borrow(ctx context.Context, from, limit record.Offset, bytesMax in
 	return batches, func() {}, err
 }
 
-// History implements archive.Source; a snapshot is the offset it is of.
+// History implements archive.Source.
 func (l *Log) History(_ context.Context, base, end record.Offset) (archive.History, error) {
+	state := l.Producers
+	if state == nil {
+		state = Snapshot
+	}
+	atBase, atEnd := state(base), state(end)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return archive.History{
-		ProducersAtBase: Snapshot(base), ProducersAtEnd: Snapshot(end),
+		ProducersAtBase: atBase, ProducersAtEnd: atEnd,
 		Epochs: slices.DeleteFunc(slices.Clone(l.epochs), func(e logio.EpochStart) bool { return e.Start >= end }),
 	}, nil
 }
 
-// Snapshot is what History gives for an offset.
+// Snapshot stands for the producer state before an offset. It has only that offset.
 func Snapshot(o record.Offset) []byte {
 	return binary.BigEndian.AppendUint64([]byte("state"), uint64(o))
 }
