@@ -2,7 +2,6 @@ package offline
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -29,7 +28,7 @@ import (
 //	  old/          3. the broker's files; the first directory's identity.json moves last
 //
 // Until that identity has moved, the directory belongs to the fenced cluster, and the failback can
-// run again.
+// run again. It then removes the report first, so a report never names an incomplete file.
 const (
 	failbackReportFile = "report.json"
 	failbackVersion    = 1
@@ -131,7 +130,11 @@ func saveOwnRecords(ctx context.Context, cfg FailbackConfig, report *FailbackRep
 		return fmt.Errorf("find the cluster that replaced %s: %w", id.Cluster, err)
 	}
 	report.Whole = fork == nil
-	s := newSaver(id, fork, report)
+	first, err := disk.NewOS(cfg.Dirs.First, cfg.Log)
+	if err != nil {
+		return fmt.Errorf("open data directory %s: %w", cfg.Dirs.First, err)
+	}
+	s := newSaver(first, id, fork, report)
 	// A broker that never started after its restore has no journal, and no records of its own.
 	v := &cluster.View{}
 	for _, d := range locked.Dirs {
@@ -148,14 +151,10 @@ func saveOwnRecords(ctx context.Context, cfg FailbackConfig, report *FailbackRep
 			return err
 		}
 	}
-	if err := s.saveAll(ctx, v); err != nil {
+	if err := s.saveAll(ctx, v.Topics()); err != nil {
 		return fmt.Errorf("save records: %w; the broker's files are still in place", err)
 	}
-	text, err := json.MarshalIndent(report, "", "  ")
-	if err != nil {
-		return err
-	}
-	return errors.Join(datadir.WriteFile(filepath.Join(report.Folder, failbackReportFile), text), datadir.SyncDir(cfg.Dirs.First))
+	return nil
 }
 
 // moveAside moves the broker's files into folder/old of each data directory.

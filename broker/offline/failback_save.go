@@ -1,14 +1,13 @@
 package offline
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
+	"path"
 	"path/filepath"
 	"slices"
 
@@ -25,8 +24,18 @@ import (
 // schemasTopic is the topic of the schema registry.
 const schemasTopic = "_schemas"
 
+// Names in the folder of a failback.
+const (
+	recordsDir    = "records"
+	undecidedDir  = recordsDir + "/undecided"
+	schemasFile   = "schemas.jsonl"
+	newReportFile = failbackReportFile + ".new"
+)
+
 // saver writes the records that only a stopped broker has to files.
 type saver struct {
+	fs       disk.FS // the first data directory
+	folder   string  // FailbackReport.Folder in it
 	id       *datadir.Identity
 	forks    map[record.PartitionID]restore.ForkPartition // without logs of which the new cluster has nothing
 	keptOpen bool                                         // see restore.Fork
@@ -40,8 +49,9 @@ type stoppedReplica struct {
 	group *journal.Group
 }
 
-func newSaver(id *datadir.Identity, fork *restore.Fork, report *FailbackReport) *saver {
-	s := &saver{id: id, report: report, forks: map[record.PartitionID]restore.ForkPartition{}, replicas: map[record.TopicID][]stoppedReplica{}}
+func newSaver(fs disk.FS, id *datadir.Identity, fork *restore.Fork, report *FailbackReport) *saver {
+	s := &saver{fs: fs, folder: filepath.Base(report.Folder), id: id, report: report,
+		forks: map[record.PartitionID]restore.ForkPartition{}, replicas: map[record.TopicID][]stoppedReplica{}}
 	if fork == nil {
 		return s
 	}
@@ -67,42 +77,95 @@ func (s *saver) add(dir string, groups []journal.Group, log *slog.Logger) error 
 	return nil
 }
 
-// saveAll saves the topics of v. Those of the coordinators have no records that clients produce.
-func (s *saver) saveAll(ctx context.Context, v *cluster.View) error {
-	dir := filepath.Join(s.report.Folder, "records")
-	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, "undecided"), 0o700)); err != nil {
+// saveAll writes the files with the records of topics, and then the report. All are durable when it
+// returns nil.
+func (s *saver) saveAll(ctx context.Context, topics []*cluster.Topic) error {
+	if err := s.reset(); err != nil {
 		return err
 	}
-	for _, t := range v.Topics() {
-		if cluster.InternalTopic(t.Name) {
-			continue
-		}
-		// A topic's name has up to 249 characters, so that the suffix fits into a file's name.
-		decided := &recordFile{SavedFile: SavedFile{Topic: t.Name, Path: filepath.Join(dir, t.Name+".jsonl")}}
-		undecided := &recordFile{SavedFile: SavedFile{Topic: t.Name, Path: filepath.Join(dir, "undecided", t.Name+".jsonl"), Undecided: true}}
-		if t.Name == schemasTopic {
-			decided.Path, decided.Schemas = filepath.Join(s.report.Folder, "schemas.jsonl"), true
-		}
-		replicas := s.replicas[t.ID]
-		slices.SortFunc(replicas, func(a, b stoppedReplica) int { return a.group.ID.Compare(b.group.ID) })
-		var err error
-		for _, r := range replicas {
-			if err = s.save(ctx, t.Name, r, decided, undecided); err != nil {
-				err = fmt.Errorf("%s-%d: %w", t.Name, r.group.ID.Partition, err)
-				break
+	for _, t := range topics {
+		// The topics of the coordinators have no records that clients produce.
+		if !cluster.InternalTopic(t.Name) {
+			if err := s.saveTopic(ctx, t); err != nil {
+				return err
 			}
 		}
-		for _, f := range []*recordFile{decided, undecided} {
-			if f.file != nil {
-				err = errors.Join(err, f.close())
-				s.report.Files = append(s.report.Files, f.SavedFile)
-			}
-		}
-		if err != nil {
+	}
+	// The names of the files must be durable before the report that lists them.
+	for _, dir := range []string{undecidedDir, recordsDir, "."} {
+		if err := s.fs.SyncDir(path.Join(s.folder, dir)); err != nil {
 			return err
 		}
 	}
-	return errors.Join(datadir.SyncDir(filepath.Join(dir, "undecided")), datadir.SyncDir(dir))
+	return s.saveReport()
+}
+
+// reset removes what an interrupted failback has saved, and creates the folders.
+func (s *saver) reset() error {
+	// The report goes first, and for good. An operator could otherwise replay a file that it names
+	// and that is written only in part.
+	err := errors.Join(s.fs.MkdirAll(s.folder), s.fs.RemoveAll(path.Join(s.folder, failbackReportFile)), s.fs.SyncDir(s.folder))
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{recordsDir, schemasFile, newReportFile} {
+		if err := s.fs.RemoveAll(path.Join(s.folder, name)); err != nil {
+			return err
+		}
+	}
+	return s.fs.MkdirAll(path.Join(s.folder, undecidedDir))
+}
+
+// saveTopic writes the files of one topic, and adds those that have records to the report.
+func (s *saver) saveTopic(ctx context.Context, t *cluster.Topic) (err error) {
+	// A topic's name has up to 249 characters, so that the suffix fits into a file's name.
+	decided, undecided := s.file(t.Name, path.Join(recordsDir, t.Name+".jsonl")), s.file(t.Name, path.Join(undecidedDir, t.Name+".jsonl"))
+	undecided.Undecided = true
+	if t.Name == schemasTopic {
+		decided = s.file(t.Name, schemasFile)
+		decided.Schemas = true
+	}
+	replicas := s.replicas[t.ID]
+	slices.SortFunc(replicas, func(a, b stoppedReplica) int { return a.group.ID.Compare(b.group.ID) })
+	for _, r := range replicas {
+		if err = s.save(ctx, t.Name, r, decided, undecided); err != nil {
+			err = fmt.Errorf("%s-%d: %w", t.Name, r.group.ID.Partition, err)
+			break
+		}
+	}
+	for _, f := range []*recordFile{decided, undecided} {
+		if f.out != nil {
+			err = errors.Join(err, f.out.Close())
+			s.report.Files = append(s.report.Files, f.SavedFile)
+		}
+	}
+	return err
+}
+
+// file returns a file for records of a topic. name is relative to the folder.
+func (s *saver) file(topic, name string) *recordFile {
+	return &recordFile{SavedFile: SavedFile{Topic: topic, Path: filepath.Join(s.report.Folder, name)}, fs: s.fs, name: path.Join(s.folder, name)}
+}
+
+// saveReport writes the report under another name, and renames it when it is durable.
+func (s *saver) saveReport() error {
+	text, err := json.MarshalIndent(s.report, "", "  ")
+	if err != nil {
+		return err
+	}
+	name := path.Join(s.folder, newReportFile)
+	f, err := createText(s.fs, name)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if err := s.fs.Rename(name, path.Join(s.folder, failbackReportFile)); err != nil {
+		return err
+	}
+	return s.fs.SyncDir(s.folder)
 }
 
 // save writes the records of one replica that readers of the new cluster do not get: those behind
@@ -176,8 +239,9 @@ func transactionEnds(log *partition.Stopped, from record.Offset) (map[int64][]tr
 // recordFile writes a SavedFile. The first record creates it.
 type recordFile struct {
 	SavedFile
-	file   *os.File
-	out    *bufio.Writer
+	fs     disk.FS
+	name   string    // in fs
+	out    *textFile // nil until the first record
 	reader record.Reader
 }
 
@@ -191,12 +255,12 @@ func (f *recordFile) write(partition int32, b record.Batch, logStart record.Offs
 		if r.Offset < logStart {
 			continue
 		}
-		if f.file == nil {
-			file, err := os.OpenFile(f.Path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if f.out == nil {
+			out, err := createText(f.fs, f.name)
 			if err != nil {
 				return err
 			}
-			f.file, f.out = file, bufio.NewWriter(file)
+			f.out = out
 		}
 		if err := json.NewEncoder(f.out).Encode(savedRecord(f.Topic, partition, b.Epoch(), r)); err != nil {
 			return err
@@ -209,5 +273,3 @@ func (f *recordFile) write(partition int32, b record.Batch, logStart record.Offs
 	}
 	return f.reader.Err()
 }
-
-func (f *recordFile) close() error { return errors.Join(f.out.Flush(), f.file.Sync(), f.file.Close()) }
