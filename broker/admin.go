@@ -195,7 +195,7 @@ func (b *Broker) problems() *admin.Problems {
 		bucket = func(now time.Time) []problem.Problem { return bucketProblems(b, now) }
 	}
 	if b.tables != nil {
-		table = func(time.Time) []problem.Problem { return b.tables.Problems() }
+		table = func(time.Time) []problem.Problem { return tableProblems(b) }
 	}
 	if b.network != nil {
 		ps.Network = b.network

@@ -150,7 +150,19 @@ func bucketProblems(b *Broker, now time.Time) []problem.Problem {
 	if b.readsOnly() {
 		return b.buckets.Problems()
 	}
+	if b.bucket.Fenced() {
+		return b.bucket.Problems(now)
+	}
 	return slices.Concat(b.bucket.Problems(now), b.buckets.Problems(), b.checker.Problems())
+}
+
+// tableProblems returns none for a fenced cluster. Its tables stop because the new cluster has
+// taken them over, and the bucket's problem says what to do about that.
+func tableProblems(b *Broker) []problem.Problem {
+	if b.bucket != nil && b.bucket.Fenced() {
+		return nil
+	}
+	return b.tables.Problems()
 }
 
 // runBucket runs the loops of the bucket.

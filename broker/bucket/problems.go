@@ -12,8 +12,12 @@ import (
 // single requests fail now and then, and are tried again.
 const awayAfter = 20 * time.Second
 
-// Problems reports that a newer incarnation owns the bucket, or that data do not reach it.
+// Problems reports that a newer incarnation owns the bucket, or that data do not reach it. A
+// fenced cluster reports nothing else, because no other remedy would help.
 func (b *Bucket) Problems(now time.Time) []problem.Problem {
+	if b.Fenced() {
+		return b.failures(now)
+	}
 	return append(b.failures(now), b.pausedProblems()...)
 }
 
@@ -21,12 +25,12 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 func (b *Bucket) failures(now time.Time) []problem.Problem {
 	step := b.handover.newest.Load()
 	if b.Fenced() && step.Action == restore.Promote {
-		return []problem.Problem{{Cause: "a read replica was promoted, and it owns the bucket: tiered topics here reject all writes",
+		return []problem.Problem{{Cause: "this cluster is fenced: a read replica was promoted, and it owns the bucket and the tables; tiered topics here reject all writes",
 			Remedy: "point clients to the promoted cluster and stop this one; then run 'tidewater replica failback' on each of its brokers"}}
 	}
 	if b.Fenced() {
-		return []problem.Problem{{Cause: "this cluster was restored elsewhere, and the restored cluster owns the bucket: tiered topics here reject all writes",
-			Remedy: "point clients to the restored cluster and stop this one; do not start its data directories again"}}
+		return []problem.Problem{{Cause: "this cluster was restored elsewhere and is fenced: the restored cluster owns the bucket and the tables; tiered topics here reject all writes",
+			Remedy: "point clients to the restored cluster and stop this one; 'tidewater replica failback' then saves the records that only this cluster has"}}
 	}
 	if step.Action == restore.Promote {
 		return []problem.Problem{{Cause: "a read replica is being promoted: tiered topics here reject all writes", Remedy: ErrPromoting.Error()}}
