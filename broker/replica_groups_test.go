@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -55,6 +56,26 @@ func TestGroupsContinueOnAReplica(t *testing.T) {
 	}
 	n.wantCommitted("moves", "t", 6)
 	n.wantCommitted("stays", "t", 8)
+}
+
+// Shows that a share group begins on a replica at the start offset that an operator sets there, and
+// not at the end of the log.
+func TestShareGroupBeginsOnAReplicaWhereItIsSet(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	source.topic("jobs", 1, tiered())
+	source.fill("jobs", 0, 0, 10)
+	source.untilInBucket()
+	replica := openNode(t, w.replicaConfig())
+	until(t, "the replica has the records", func() error { return replica.holds("jobs", 0, 10) })
+	until(t, "the start offset is set", func() error { return beginShares(t.Context(), replica.client, 1) })
+	l := &ledger{given: map[string]int{}, through: map[string]bool{}, unsure: map[string]bool{}}
+	ctx, stop := context.WithCancel(t.Context())
+	var working sync.WaitGroup
+	defer working.Wait()
+	defer stop()
+	working.Go(func() { l.work(ctx, t, []string{replica.KafkaAddr()}, "worker") })
+	until(t, "the records are accepted", func() error { return l.lacks(10) })
 }
 
 // Shows that the coordinators on all brokers of a replica have the source's offsets from their
