@@ -115,6 +115,12 @@ failover: build ## real brokers of two sites promote and fail back under load an
 	$(GO) build -o bin/failover ./harness/failover
 	bin/failover -binary bin/tidewater -rounds $(or $(ROUNDS),10) -seed $(or $(SEED),1)
 
+moves: build ## real brokers move their bucket, and unmount and mount a topic, under load and kills (ROUNDS=4 SEED=1)
+	$(GO) build -o bin/failover ./harness/failover
+	bin/failover -binary bin/tidewater -moves -rounds $(or $(ROUNDS),4) -seed $(or $(SEED),1)
+
+.PHONY: moves
+
 hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
 	$(GO) build -o bin/hostile ./harness/hostile
 	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)

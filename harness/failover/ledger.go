@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -118,8 +120,12 @@ func readTo(ctx context.Context, k *kgo.Client, ends [partitions]int64, fn func(
 	return err
 }
 
-// check reads the whole topic. It must have each acked record, and no record twice.
+// check reads the whole topic. It must have each record that was acked before the call, and no
+// record twice.
 func (l *ledger) check(ctx context.Context, seeds []string) error {
+	l.mu.Lock()
+	acked := slices.Collect(maps.Keys(l.acked))
+	l.mu.Unlock()
 	k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.ConsumeTopics(topic), kgo.MetadataMinAge(100*time.Millisecond))
 	if err != nil {
 		return err
@@ -140,10 +146,8 @@ func (l *ledger) check(ctx context.Context, seeds []string) error {
 	if err := errors.Join(err, readTo(ctx, k, ends, func(r *kgo.Record) { seen[string(r.Value)]++ })); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	lost, doubled := 0, 0
-	for value := range l.acked { // counts: the order does not matter
+	for _, value := range acked { // counts: the order does not matter
 		lost += 1 - min(seen[value], 1)
 	}
 	for _, n := range seen {

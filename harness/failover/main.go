@@ -7,6 +7,9 @@
 // A producer writes to the writable site all the time, and a consumer group reads from the read
 // replica. Each round has one fault; see faults. The processes use loopback addresses, so the
 // command needs no root.
+//
+// With -moves, both sites are writable clusters in one bucket. Each round moves that bucket, and
+// then moves the topic to the other site; see moves.go.
 package main
 
 import (
@@ -28,20 +31,26 @@ const limit = time.Minute
 
 func main() {
 	binary := flag.String("binary", "bin/tidewater", "path of the tidewater binary")
-	rounds := flag.Int("rounds", 2*len(faults), "number of promotes")
+	rounds := flag.Int("rounds", 2*len(faults), "number of rounds")
+	moves := flag.Bool("moves", false, "move the bucket and mount the topic, instead of promotes and failbacks")
 	first := flag.Int("first", 0, "number of the first round's fault; the others follow in turn")
 	seed := flag.Uint64("seed", 1, "seed of the choice of brokers and of the moments of kills")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := play(ctx, *binary, *first, *rounds, *seed)
+	err := play(*binary, *seed, func(d *drill) error {
+		if *moves {
+			return d.moves(ctx, *first, *rounds)
+		}
+		return d.promotes(ctx, *first, *rounds)
+	})
 	if stop(); err != nil {
 		fmt.Fprintln(os.Stderr, "failover:", err)
 		os.Exit(1)
 	}
 }
 
-// play runs the rounds. It keeps the directory with logs and data if one fails.
-func play(ctx context.Context, binary string, first, rounds int, seed uint64) (err error) {
+// play runs a scenario. It keeps the directory with logs and data if that fails.
+func play(binary string, seed uint64, scenario func(*drill) error) (err error) {
 	dir, err := os.MkdirTemp("", "tidewater-failover-")
 	if err != nil {
 		return err
@@ -58,17 +67,5 @@ func play(ctx context.Context, binary string, first, rounds int, seed uint64) (e
 	if d.binary, err = filepath.Abs(binary); err != nil {
 		return err
 	}
-	if err := d.open(ctx); err != nil {
-		return err
-	}
-	for n := range rounds {
-		f := faults[(first+n)%len(faults)]
-		summary, err := d.round(ctx, f)
-		if err != nil {
-			return fmt.Errorf("round %d (%s): %w", n+1, f.name, err)
-		}
-		fmt.Printf("round %d: %-24s %s\n", n+1, f.name, summary)
-	}
-	fmt.Printf("%d promotes and failbacks, %d records acked, none lost or doubled\n", rounds, d.ledger.count())
-	return nil
+	return scenario(d)
 }

@@ -42,6 +42,7 @@ const duringMax = 1500 * time.Millisecond
 // drill is the two sites and the store.
 type drill struct {
 	binary, store     string
+	prefix            string // of the bucket that brokers start with; see bucketURL
 	programs          *run.Group
 	rng               *rand.Rand
 	ledger            *ledger
@@ -49,8 +50,8 @@ type drill struct {
 	incarnation       int // counts the promotes; it names the round's consumer group
 }
 
-// open starts the store and the first site, and creates the topic.
-func (d *drill) open(ctx context.Context) error {
+// open starts the store and the first site, and creates the topic with further flags.
+func (d *drill) open(ctx context.Context, topicFlags ...string) error {
 	if err := run.FreeAddrs(&d.store); err != nil {
 		return err
 	}
@@ -65,7 +66,7 @@ func (d *drill) open(ctx context.Context) error {
 		err = d.start(ctx, d.writable, "broker")
 	}
 	if err == nil {
-		_, err = d.command(ctx, "topic", "create", topic, "--tiered", "-p", fmt.Sprint(partitions), "-b", d.writable[0].kafka)
+		_, err = d.command(ctx, append([]string{"topic", "create", topic, "--tiered", "-p", fmt.Sprint(partitions), "-b", d.writable[0].kafka}, topicFlags...)...)
 	}
 	if err == nil {
 		d.standby, err = newSite(d.programs.Dir, "b")
@@ -78,6 +79,23 @@ func (d *drill) open(ctx context.Context) error {
 		_, err := d.command(ctx, append([]string{"restore", "--rehearse", "--data-dir", filepath.Join(d.programs.Dir, "rehearsal")}, d.bucket()...)...)
 		return err == nil, nil
 	})
+}
+
+// promotes plays rounds of promote and failback. first is the index of the first fault.
+func (d *drill) promotes(ctx context.Context, first, rounds int) error {
+	if err := d.open(ctx); err != nil {
+		return err
+	}
+	for n := range rounds {
+		f := faults[(first+n)%len(faults)]
+		summary, err := d.round(ctx, f)
+		if err != nil {
+			return fmt.Errorf("round %d (%s): %w", n+1, f.name, err)
+		}
+		fmt.Printf("round %d: %-24s %s\n", n+1, f.name, summary)
+	}
+	fmt.Printf("%d promotes and failbacks, %d records acked, none lost or doubled\n", rounds, d.ledger.count())
+	return nil
 }
 
 // round makes the standby site the writable one, and leaves the other ready to be a read replica.

@@ -3,32 +3,39 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"tidewater/internal/devenv/run"
 )
 
-const brokersPerSite = 3
+const (
+	brokersPerSite = 3
+	// storeKey is both the access key and the secret key of the development store.
+	storeKey = "tidewater"
+)
 
 // broker is one machine of a site. Its data directory and addresses stay through all its roles.
 type broker struct {
-	name, dir         string
-	id                int
-	kafka, admin, rpc string
-	process           *run.Process // nil while it is down
+	name, dir                  string
+	id                         int
+	kafka, admin, rpc, catalog string
+	process                    *run.Process // nil while it is down
 }
 
 // site is the brokers that form one cluster.
 type site []*broker
 
 func newSite(dir, name string) (s site, err error) {
-	port, err := run.FreePorts(3 * brokersPerSite)
-	for id := 1; id <= brokersPerSite; id, port = id+1, port+3 {
+	port, err := run.FreePorts(4 * brokersPerSite)
+	for id := 1; id <= brokersPerSite; id, port = id+1, port+4 {
 		name := fmt.Sprint(name, id)
-		s = append(s, &broker{name: name, dir: filepath.Join(dir, name), id: id, kafka: run.Loopback(port), admin: run.Loopback(port + 1), rpc: run.Loopback(port + 2)})
+		s = append(s, &broker{name: name, dir: filepath.Join(dir, name), id: id,
+			kafka: run.Loopback(port), admin: run.Loopback(port + 1), rpc: run.Loopback(port + 2), catalog: run.Loopback(port + 3)})
 	}
 	return s, err
 }
@@ -59,12 +66,17 @@ func (d *drill) flags(s site, b *broker) []string {
 	for _, o := range s {
 		seeds = append(seeds, o.rpc)
 	}
-	return append(d.bucket(), "--node-id", strconv.Itoa(b.id), "--data-dir", b.dir, "--kafka-addr", b.kafka, "--admin-addr", b.admin, "--catalog-addr", "",
+	return append(d.bucket(), "--node-id", strconv.Itoa(b.id), "--data-dir", b.dir, "--kafka-addr", b.kafka, "--admin-addr", b.admin, "--catalog-addr", b.catalog,
 		"--rpc-addr", b.rpc, "--seeds", strings.Join(seeds, ","), "--group-initial-delay", "200ms", "--memory", "128MiB")
 }
 
 func (d *drill) bucket() []string {
-	return []string{"--bucket", "s3://tidewater?region=us-east-1&endpoint=http://" + d.store, "--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater"}
+	return []string{"--bucket", d.bucketURL(d.prefix), "--bucket-access-key", storeKey, "--bucket-secret-key", storeKey}
+}
+
+// bucketURL returns the address of a prefix in the store. prefix is empty or begins with a slash.
+func (d *drill) bucketURL(prefix string) string {
+	return "s3://tidewater" + prefix + "?endpoint=http://" + d.store + "&region=us-east-1"
 }
 
 // start starts the brokers of a site that are down, and waits until all are ready.
@@ -87,11 +99,23 @@ func (d *drill) start(ctx context.Context, s site, command string) (err error) {
 
 // command runs the binary to its end, and returns its output.
 func (d *drill) command(ctx context.Context, args ...string) (string, error) {
-	ctx, stop := context.WithTimeout(ctx, limit)
+	return d.commandWithin(ctx, limit, args...)
+}
+
+// commandWithin is command with another time limit.
+func (d *drill) commandWithin(ctx context.Context, within time.Duration, args ...string) (string, error) {
+	ctx, stop := context.WithTimeout(ctx, within)
 	defer stop()
-	out, err := exec.CommandContext(ctx, d.binary, args...).CombinedOutput()
+	out, err := d.newCommand(ctx, args...).CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("tidewater %s: %w: %s", strings.Join(args[:2], " "), err, out)
 	}
 	return string(out), err
+}
+
+// newCommand prepares a run of the binary, which is killed when ctx ends.
+func (d *drill) newCommand(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, d.binary, args...)
+	cmd.Env = append(os.Environ(), "AWS_ACCESS_KEY_ID="+storeKey, "AWS_SECRET_ACCESS_KEY="+storeKey) // verify reads the table's files
+	return cmd
 }

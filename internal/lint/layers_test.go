@@ -21,7 +21,8 @@ var mayImport = map[string][]string{
 	"bench/history":       {"broker/cluster", "broker/partition", "broker/segment", "tiering/manifest", "internal"}, // it writes like an archive
 	"compat":              {"bench/peer", "internal/devenv"},
 	"harness":             {"internal/devenv"},
-	"harness/hostile":     {"internal/devenv", "broker/peer"}, // it calls like a broker
+	"harness/failover":    {"internal/devenv", "internal/objstore"}, // it empties a bucket after a move
+	"harness/hostile":     {"internal/devenv", "broker/peer"},       // it calls like a broker
 	"broker":              {"broker", "tiering", "iceberg", "catalog", "readreplica", "internal"},
 	"broker/kafka":        {"broker/auditlog", "broker/group", "broker/share", "broker/cluster", "broker/auth", "broker/quota", "internal"},
 	"broker/group":        {"broker/auth", "broker/coordinator", "broker/share", "internal"},
