@@ -50,7 +50,7 @@ func (f moveFault) String() string {
 }
 
 // The latest moments of a kill: after the start of a stage of the move, of an unmount, and of a
-// mount. Each of these takes a little longer on an idle machine.
+// mount. A command that ends before its kill is reported as such.
 const (
 	stageKillMax   = 100 * time.Millisecond
 	unmountKillMax = time.Second
