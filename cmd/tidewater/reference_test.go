@@ -41,9 +41,9 @@ func TestReferenceOfTopicProperties(t *testing.T) {
 
 This page is made from the code by ` + "`make reference`" + `. Set properties when you create a topic, or later:
 
-` + "```" + `
+` + "```sh" + `
 tidewater topic create orders --tiered --config retention.ms=604800000
-tidewater topic alter orders --config retention.ms=-1
+tidewater topic alter orders --set retention.ms=-1
 ` + "```" + `
 
 The defaults can be changed for all topics of a cluster by the broker properties in the last column, under ` + "`kafka-properties`" + ` in the
