@@ -77,7 +77,10 @@ connect-test: build ## the console's pages for Kafka Connect in Chromium, with a
 migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
 	./e2e/migrate
 
-.PHONY: connect-test migrate-test
+docs-test: build ## the commands in the documentation, as they are written; most pages need root (QUICK=1, ONLY=README,restore, LIST=1)
+	$(GO) run ./e2e/docs $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY)) $(if $(LIST),-list)
+
+.PHONY: oidc-test connect-test migrate-test docs-test
 
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
 	./e2e/monitoring

@@ -20,6 +20,7 @@ var mayImport = map[string][]string{
 	"bench":               {"internal", "demo"},
 	"bench/history":       {"broker/cluster", "broker/partition", "broker/segment", "tiering/manifest", "internal"}, // it writes like an archive
 	"compat":              {"bench/peer", "internal/devenv"},
+	"e2e/docs":            {"internal"},
 	"harness":             {"internal/devenv"},
 	"harness/failover":    {"internal/devenv", "internal/objstore"}, // it empties a bucket after a move
 	"harness/hostile":     {"internal/devenv", "broker/peer"},       // it calls like a broker

@@ -1,0 +1,61 @@
+// Command docs runs the commands of the documentation as they are written, against the real binary
+// and real clients, and compares their output with the pages. `make docs-test` starts it.
+// TestEveryBlockIsRunOrMarked checks the rules below without running anything.
+//
+// # Pages
+//
+// Every fenced block names its language:
+//
+//	sh                     commands; each must exit with 0
+//	console                commands after "$ ", each followed by its output
+//	python, sql, js, java  programs; the page's scenario must use them, with the function block
+//	text, yaml, json, …    output, pictures and files; a scenario may use them
+//
+// A command must print each line that the page shows, in any order, and may print more. In a shown
+// line, "..." stands for any text, and IDs, dates and the name of the build may differ. If a shown
+// line begins with "tidewater: ", the command must fail. A command that starts a server stays in
+// the background once the server is ready.
+//
+// Code that cannot run here has a mark that the reader sees: a comment after one command, or a
+// paragraph after the block.
+//
+//	gcloud storage …   # not run by the tests: needs an account at Google
+//	helm template …    # run by make helm-test
+//
+//	*Not run by the tests: needs a Kubernetes cluster.*
+//	*Run by `make engines`.*
+//
+// "make TARGET" without arguments needs no mark if the gate, .ci/run, runs that target.
+//
+// # Scenarios
+//
+// A page's commands run in page order, in one shell and in an empty directory. Its scenario is a
+// shell script that does what the page says in words, with the functions of fixtures.sh. The
+// scenario of docs/operations/drill.md is pages/operations/drill.sh, and that of bench/README.md is
+// pages/bench/README.sh. A page without a scenario gets a running `tidewater dev`.
+//
+// The script runs before the first command, up to its first line "#: before" or "#: after".
+// Lines that begin with "#:" are directives:
+//
+//	#: before COMMAND     the lines that follow run before this command
+//	#: after COMMAND      or after it
+//	#: varies [COMMAND]   the numbers in its output are examples; without COMMAND, in all output
+//	#: retry COMMAND      it only reads, and is repeated until its output is that of the page
+//	#: ignore TEXT        shown lines with this text depend on the machine, and may be missing
+//	#: replace TEXT WORD  a placeholder in commands, such as a date, becomes a shell word
+//	#: needs TOOL...      programs that the script "install" provides
+//	#: quick              the page is part of QUICK=1
+//	#: portable           the page needs no namespaces
+//	#: run-by TARGET      another make target runs the whole page
+//
+// COMMAND is a command of the page, or a part of exactly one. "COMMAND (2)" is the second that
+// fits.
+//
+// # Isolation
+//
+// Each page has its own namespaces for network, mounts and processes. So pages run side by side on
+// the default ports, write to /etc and /var/lib, and reach nothing outside. Further brokers run on
+// machines of their own, which are network namespaces, too. The development store answers at the
+// address of AWS S3. All this needs root. Without it, the portable pages run one after the other,
+// on this machine's ports, and the others are reported as skipped.
+package main

@@ -1,0 +1,4 @@
+#: quick
+#: portable
+#: varies verify flights
+clone

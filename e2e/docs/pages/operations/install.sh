@@ -1,0 +1,3 @@
+# The release reads the commit from Git.
+clone
+ln -s "$REPO/.git" .

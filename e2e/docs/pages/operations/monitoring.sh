@@ -1,0 +1,17 @@
+#: varies cluster status
+#: retry cluster status
+aws
+openssl rand -hex 32 >/etc/tidewater/admin-token
+export TIDEWATER_ADMIN_TOKEN_FILE=/etc/tidewater/admin-token
+host 1 collector.example
+printf 'data-dir: /var/lib/tidewater\nbucket: %s\nadmin-addr: 0.0.0.0:9644\n' "$bucket" >/etc/tidewater/tidewater.yaml
+start 1
+joined 1
+tidewater topic create orders --tiered
+
+#: before cluster status
+crash "$store"
+fill orders 10
+
+#: before tidewater broker
+stop

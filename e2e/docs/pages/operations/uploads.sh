@@ -1,0 +1,5 @@
+#: needs kafka
+#: portable
+#: retry cluster status
+dev
+tidewater topic create orders --tiered
