@@ -2,6 +2,7 @@ package auditlog
 
 import (
 	"net/netip"
+	"strings"
 	"time"
 
 	"tidewater/internal/clientnet"
@@ -12,7 +13,9 @@ import (
 //
 //	refusal ▸ over refusalsPerClientMax? ──yes──▸ counted for its client
 //	          a client beyond clientsMax? ─yes──▸ counted for all such clients
-//	change  ▸ over repeatsMax for this client, action and resource? ─yes─▸ counted for these three
+//	change  ▸ of an ACL or a role? ─yes─▸ always written
+//	          over repeatsMax for this client, action and resource? ─yes─▸ counted for these three
+//	          an everyday action, over everydayBytesMax for this client? ─yes─▸ counted for these two
 //
 // At the end of the window, each count becomes one event.
 const (
@@ -25,6 +28,9 @@ const (
 	clientsMax = 20
 	// repeatsMax is how often the same change gets an event in a window.
 	repeatsMax = 60
+	// everydayBytesMax is how many bytes of events one client gets for one everyday action in a window.
+	// The resets of about 700 small groups fit.
+	everydayBytesMax = 256 << 10
 	// changesMax limits the memory for counting repetitions. Further changes all get an event.
 	changesMax = 10_000
 	// actionsMax is how many actions the count of a client's refusals names.
@@ -34,10 +40,17 @@ const (
 // actionSuppressed is the action of the event that counts refusals.
 const actionSuppressed = "audit.suppressed"
 
+// everyday reports whether each consumer or each user may take an action, as often as it likes. A
+// limit for each resource does not bound these, since a consumer can commit to ever new groups.
+func everyday(action string) bool {
+	return action == "group.set-offsets" || strings.HasPrefix(action, "delegation-token.")
+}
+
 // limits decides which events of one window are written. The zero value is an empty window.
 type limits struct {
 	strangers, users refusals
 	changes          map[change]*tally
+	budgets          map[change]*tally // of everyday actions; the keys have no name of a resource
 }
 
 // client is a principal or, for strangers, a network.
@@ -61,26 +74,41 @@ type refusals struct {
 
 // tally counts the events of one kind.
 type tally struct {
-	written, suppressed int
+	written, suppressed int            // events; but for a budget, written is in bytes
 	actor               Actor          // of the last suppressed event
 	denied              bool           // some suppressed event was Denied
 	actions             map[string]int // of suppressed events, at most actionsMax
 }
 
-// admit reports whether an event is written. If not, it counts the event.
-func (l *limits) admit(e *Event) bool {
+// admit reports whether an event is written. If not, it counts the event. everydayBytes is the
+// size of an event with an everyday action, and 0 for others.
+func (l *limits) admit(e *Event, everydayBytes int) bool {
 	who, pool := client{principal: e.Principal}, &l.users
 	if e.Principal == anonymous {
 		who, pool = client{network: clientnet.Of(e.Address)}, &l.strangers
 	}
 	if e.refused() {
 		if t := tallyOf(&pool.clients, who, clientsMax); t != nil {
-			return t.admit(e, refusalsPerClientMax)
+			return t.admit(e, 1, refusalsPerClientMax)
 		}
-		return pool.others.admit(e, 0)
+		return pool.others.admit(e, 1, 0)
 	}
-	t := tallyOf(&l.changes, change{who, e.Action, e.Resource, e.Outcome}, changesMax)
-	return t == nil || t.admit(e, repeatsMax)
+	// Only the details say which right was granted, and a count has none. Only administrators can
+	// make these changes.
+	if strings.HasPrefix(e.Action, "acl.") || strings.HasPrefix(e.Action, "role.") {
+		return true
+	}
+	// A client that has spent its budget adds no tally, so its counts are bounded, too.
+	var budget *tally
+	if everydayBytes > 0 {
+		budget = tallyOf(&l.budgets, change{who, e.Action, Resource{Type: e.Resource.Type}, e.Outcome}, changesMax)
+	}
+	if budget == nil || budget.written < everydayBytesMax {
+		if t := tallyOf(&l.changes, change{who, e.Action, e.Resource, e.Outcome}, changesMax); t != nil && !t.admit(e, 1, repeatsMax) {
+			return false
+		}
+	}
+	return budget == nil || budget.admit(e, everydayBytes, everydayBytesMax)
 }
 
 // tallyOf finds or adds the tally of a key. It returns nil if there is no room.
@@ -94,9 +122,10 @@ func tallyOf[K comparable](m *map[K]*tally, key K, most int) *tally {
 	return (*m)[key]
 }
 
-func (t *tally) admit(e *Event, most int) bool {
+// admit adds the cost of an event, or counts the event if the tally has reached its limit.
+func (t *tally) admit(e *Event, cost, most int) bool {
 	if t.written < most {
-		t.written++
+		t.written += cost
 		return true
 	}
 	if t.actions == nil {
@@ -112,9 +141,11 @@ func (t *tally) admit(e *Event, most int) bool {
 
 // counts returns an event for each count of the window.
 func (l *limits) counts() (events []Event) {
-	for c, t := range l.changes {
-		if t.suppressed > 0 {
-			events = append(events, Event{Actor: t.actor, Action: c.action, Resource: c.resource, Outcome: c.outcome, Count: t.suppressed})
+	for _, tallies := range []map[change]*tally{l.changes, l.budgets} {
+		for c, t := range tallies {
+			if t.suppressed > 0 {
+				events = append(events, Event{Actor: t.actor, Action: c.action, Resource: c.resource, Outcome: c.outcome, Count: t.suppressed})
+			}
 		}
 	}
 	add := func(t *tally, details Details) {

@@ -89,8 +89,12 @@ func (l *Log) RecordAll(events iter.Seq[Event]) {
 	var last *entry
 	for e := range events {
 		e.cutTexts()
+		everydayBytes := 0
+		if everyday(e.Action) && !e.refused() {
+			everydayBytes = len(e.encode())
+		}
 		l.mu.Lock()
-		admitted := l.limits.admit(&e)
+		admitted := l.limits.admit(&e, everydayBytes)
 		l.mu.Unlock()
 		if !admitted {
 			l.suppressed.Add(1)

@@ -192,3 +192,53 @@ func TestFloodsAreCountedAndHideNothing(t *testing.T) {
 		}
 	})
 }
+
+// A consumer that commits to ever new groups adds a bounded number of bytes, and does not wait for
+// the events that are only counted. It hides neither its other changes nor the resets of others.
+func TestCommitsToManyGroupsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		commit := func(principal, group string, detailBytes int) {
+			w.Record(Event{Actor: Actor{Principal: principal}, Action: "group.set-offsets", Resource: Resource{"group", group},
+				Details: Details{"offsets": strings.Repeat("x", detailBytes)}, Outcome: Success})
+		}
+		const commits = 100
+		for i := range commits {
+			commit("User:eve", fmt.Sprint(i), 30<<10)
+		}
+		commit("User:admin", "billing", 30<<10)
+		w.Record(deletion("User:eve", "hers", Success))
+		w.breakTopic(errors.New("no leader"))
+		began := time.Now()
+		if commit("User:eve", "last", 1); time.Since(began) != 0 {
+			t.Error("a commit without an event has waited for the topic")
+		}
+		w.breakTopic(nil)
+		time.Sleep(window)
+		found, requests := w.events(Filter{Principal: "eve", Action: "group.set-offsets", Outcome: Success})
+		if size := len(marshal(found)); size > 300<<10 || requests != commits+1 {
+			t.Errorf("%d bytes stand for %d requests", size, requests)
+		}
+		commit("User:eve", "next minute", 1)
+		for _, resource := range []string{"billing", "hers", "next minute"} {
+			if found, _ := w.events(Filter{Resource: resource}); len(found) != 1 {
+				t.Errorf("%d events for %s", len(found), resource)
+			}
+		}
+	})
+}
+
+// Harmless changes to the rights on a resource cannot turn a later grant into a mere count.
+func TestEachChangeOfRightsHasAnEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		for _, action := range []string{"acl.create", "role.add-member"} {
+			for i := range repeatsMax + 1 {
+				w.Record(Event{Actor: Actor{Principal: "User:eve"}, Action: action, Details: Details{"n": i}, Outcome: Success})
+			}
+			if found, _ := w.events(Filter{Action: action}); len(found) != repeatsMax+1 {
+				t.Errorf("%d events of %s", len(found), action)
+			}
+		}
+	})
+}
