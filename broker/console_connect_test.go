@@ -127,3 +127,53 @@ func TestConsoleConnect(t *testing.T) {
 		t.Errorf("the log: %v", err)
 	}
 }
+
+// The audit log says what the console has asked of a worker, and what became of it.
+func TestAuditLogHasConnectActions(t *testing.T) {
+	t.Parallel()
+	// This worker accepts each configuration of the plugin Sink. It fails after it has deleted a
+	// connector, so the console then finds none.
+	worker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch path := r.URL.Path; {
+		case r.Method == http.MethodDelete, strings.Contains(path, "Broken"):
+			http.Error(w, `{"error_code":500,"message":"SECRET"}`, http.StatusInternalServerError)
+		case path == "/connector-plugins":
+			io.WriteString(w, "[]")
+		case r.Method == http.MethodGet, strings.HasSuffix(path, "/pause"):
+			http.Error(w, `{"error_code":404,"message":"not found"}`, http.StatusNotFound)
+		default:
+			io.WriteString(w, "{}")
+		}
+	}))
+	t.Cleanup(worker.Close)
+	cfg := testConfig(t.TempDir())
+	cfg.AuditLog, cfg.ConnectClusters = auditOn, []string{"main=" + worker.URL}
+	n := openNode(t, cfg)
+	b := newBrowser(n)
+	b.want("/create-topic", "", http.StatusOK) // for the form token
+	config := func(name, class string) string {
+		return "config=" + url.QueryEscape(`{"name":"`+name+`","connector.class":"`+class+`","pin":"SECRET"}`)
+	}
+	const create, control = "/connect/main/create?class=Other", "/connect/main/connector?name="
+	b.want("/connect/main/create", config("ignored", "Sink"), http.StatusOK) // only lists the plugins
+	b.want(create, config("checked", "Sink")+"&check=1", http.StatusOK)
+	b.want(create, config("unsaved", "Broken"), http.StatusBadGateway)
+	// These requests lead to the page of a connector that the worker does not have.
+	b.want(create, config("saved", "Sink"), http.StatusNotFound)
+	b.want(control+"gone", "action=delete&confirm=gone", http.StatusNotFound)
+	b.want(control+"absent", "action=pause", http.StatusNotFound)
+	b.want(control+"tasked", "action=pause&task=2", http.StatusNotFound)
+
+	const by = "User:ANONYMOUS console connector."
+	want := []string{
+		by + `validate connector checked success class=Sink cluster=main problems=0 properties=`,
+		by + "validate connector unsaved unknown class=Broken",
+		by + "create connector saved success class=Sink cluster=main properties=",
+		by + "control connector gone unknown action=delete",
+		by + "control connector absent failed action=pause",
+		by + "control connector tasked success action=restart cluster=main task=2",
+	}
+	if lines := awaitEvents(t, n.client, want...); len(lines) != len(want) {
+		t.Errorf("events:\n%s", strings.Join(lines, "\n"))
+	}
+}

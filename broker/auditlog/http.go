@@ -67,6 +67,20 @@ func Deny(r *http.Request) {
 	}
 }
 
+// Report records a request in the handler's words, in place of its route and its answer. It is for
+// a handler that knows more than these show. status is the HTTP status of the change itself. Only
+// the handler's goroutine may call it, before the answer is written.
+func Report(r *http.Request, action, name string, details Details, status int) {
+	x, ok := r.Context().Value(exchangeKey{}).(*exchange)
+	if !ok || x.recorded.Swap(true) {
+		return
+	}
+	noun, _, _ := strings.Cut(action, ".")
+	e := x.event(action, Resource{noun, name}, status)
+	e.Details = details
+	x.log.Record(e)
+}
+
 type exchangeKey struct{}
 
 // exchange is a request that may change something. It records the event before the first byte of
@@ -108,23 +122,31 @@ func (x *exchange) record(status int, answer []byte) {
 		return
 	}
 	r := x.request
-	e := Event{
-		Actor:  Actor{Principal: cmp.Or(x.principal, anonymous), Address: clientnet.Addr(r.RemoteAddr), Interface: x.via},
-		Action: "http." + strings.ToLower(r.Method), Resource: Resource{"path", r.URL.Path}, Outcome: outcomeOfStatus(status),
-	}
+	e := x.event("http."+strings.ToLower(r.Method), Resource{"path", r.URL.Path}, status)
 	f := &fields{request: r, body: x.body.Bytes(), form: x.via == Console, answer: answer}
 	if x.route != nil {
 		noun, _, _ := strings.Cut(x.route.action, ".")
 		e.Action, e.Resource, e.Details = x.route.action, Resource{noun, f.expand(x.route.name)}, f.details(x.route.details)
 	}
 	if e.Outcome != Success {
-		e.Error = http.StatusText(status)
 		// The message of a route that is not listed may quote a secret of the request.
 		if message := cmp.Or(f.text("<error.message"), f.text("<message"), f.text("<error")); message != "" && x.route != nil {
 			e.Error += ": " + message
 		}
 	}
 	x.log.Record(e)
+}
+
+// event returns the request's event, without details.
+func (x *exchange) event(action string, resource Resource, status int) Event {
+	e := Event{
+		Actor:  Actor{Principal: cmp.Or(x.principal, anonymous), Address: clientnet.Addr(x.request.RemoteAddr), Interface: x.via},
+		Action: action, Resource: resource, Outcome: outcomeOfStatus(status),
+	}
+	if e.Outcome != Success {
+		e.Error = http.StatusText(status)
+	}
+	return e
 }
 
 func outcomeOfStatus(status int) Outcome {

@@ -49,7 +49,8 @@ var adminRoutes = []route{
 }
 
 // consoleRoutes apply only if the console has sent no change to the Kafka API for the request. If
-// it has, the broker that answered has recorded the change.
+// it has, the broker that answered has recorded the change. If it has asked a Connect worker, it
+// calls Report.
 var consoleRoutes = []route{
 	{pattern: "POST /login"}, // Log.LoginFailed records failures
 	{pattern: "POST /logout"},

@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/broker/console/browse"
+	"tidewater/broker/console/connect"
 )
 
 // auditOnce is a hook of a visit's Kafka clients. The broker that answers a change records it, so
@@ -24,6 +25,18 @@ func (h auditOnce) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ ti
 	if err == nil && auditlog.RecordsKafka(key) {
 		auditlog.Skip(h.r)
 	}
+}
+
+// auditConnector records a request to a Connect worker with its result. The page that follows does
+// not show the result by its status, since it asks the worker again. The event does not have the
+// worker's message, which may quote a secret.
+func auditConnector(v *visit, c *connect.Client, verb, name string, details auditlog.Details, err error) {
+	status := http.StatusOK
+	if err != nil {
+		status = explain(err).status
+	}
+	details["cluster"] = c.Name()
+	auditlog.Report(v.r, "connector."+verb, name, details, status)
 }
 
 const (

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/console/connect"
 )
@@ -209,15 +210,19 @@ func controlConnector(v *visit, c *connect.Client) error {
 	verb := form.Get("action")
 	action, known := connectorActions[verb]
 	attributes := []any{"connect", c.Name(), "connector", shorten(name, 200)}
+	details := auditlog.Details{"action": verb}
 	switch task, err := formNumber(form, "task", 32); {
 	case err == nil && task >= 0:
 		verb, action, attributes = "restart", connect.RestartTask(int(task)), append(attributes, "task", task)
+		details = auditlog.Details{"action": verb, "task": task}
 	case !known:
 		return refuse(http.StatusBadRequest, "The form names no action. Go back, reload the page, and try again.")
 	case verb == "delete" && strings.TrimSpace(form.Get("confirm")) != strings.TrimSpace(name):
 		return showConnector(v, c, refuse(http.StatusBadRequest, "Nothing was deleted. To confirm, type the name of the connector."))
 	}
-	if err := c.Apply(v.ctx, name, action); err != nil {
+	err := c.Apply(v.ctx, name, action)
+	auditConnector(v, c, "control", name, details, err)
+	if err != nil {
 		return showConnector(v, c, err)
 	}
 	v.changed(verb+" connector", attributes...)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/console/connect"
 )
 
@@ -45,6 +46,7 @@ func createConnectorPage(v *visit, c *connect.Client) error {
 	p := page{Title: "Create a connector", Section: "/connect", Parent: &link{Text: c.Name(), URL: connectURL(c)}}
 	class := v.r.URL.Query().Get("class")
 	if class == "" {
+		auditlog.Skip(v.r) // a POST changes nothing here
 		return showPlugins(v, c, p)
 	}
 	form := &connectorForm{}
@@ -139,23 +141,37 @@ func (form *connectorForm) submit(v *visit, c *connect.Client, stored *connect.C
 	// first. It has the names of properties, and no values.
 	attributes := []any{"connect", c.Name(), "connector", shorten(name, 200), "properties", listProperties(edit.Changed), "kept", listProperties(edit.Kept)}
 	v.changed("validate connector", attributes...)
+	details := auditlog.Details{"class": shorten(typed[connect.ClassProperty], 200), "properties": listProperties(edit.Changed)}
+	if len(edit.Kept) > 0 {
+		details["kept"] = listProperties(edit.Kept)
+	}
 	if form.Problems, err = c.Validate(v.ctx, edit); err != nil {
+		auditConnector(v, c, "validate", name, details, err)
 		return "", err
+	}
+	onlyCheck := v.r.PostForm.Has("check")
+	if onlyCheck || len(form.Problems) > 0 {
+		// The validation has taken place, so it is a success even if it has found problems. A series of
+		// these events can be somebody who guesses a password.
+		details["problems"] = len(form.Problems)
+		auditConnector(v, c, "validate", name, details, nil)
 	}
 	if len(form.Problems) > 0 {
 		return "", refuse(http.StatusBadRequest, "Nothing was saved. The plugin found %s in the configuration.", plural(int64(len(form.Problems)), "problem"))
 	}
-	if form.Valid = v.r.PostForm.Has("check"); form.Valid {
+	if form.Valid = onlyCheck; form.Valid {
 		return "", nil
 	}
-	what, save := "edit connector", c.Update
+	verb, save := "edit", c.Update
 	if form.Name == "" {
-		what, save = "create connector", c.Create
+		verb, save = "create", c.Create
 	}
-	if err := save(v.ctx, edit); err != nil {
+	err = save(v.ctx, edit)
+	auditConnector(v, c, verb, name, details, err)
+	if err != nil {
 		return "", err
 	}
-	v.changed(what, attributes...)
+	v.changed(verb+" connector", attributes...)
 	return name, nil
 }
 
