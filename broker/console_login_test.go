@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/console/oidc/oidctest"
 	"tidewater/broker/roles"
 )
@@ -111,6 +112,32 @@ func TestConsoleLoginAtAProviderResistsAttacks(t *testing.T) {
 	if strings.Contains(n.logged.String(), oidctest.ClientSecret) {
 		t.Error("the log has the client secret")
 	}
+}
+
+// The audit log has failed logins at the provider, and the changes of roles. A group's role opens
+// the audit log for reading, but never for writing.
+func TestAuditLogHasRolesAndProviderLogins(t *testing.T) {
+	t.Parallel()
+	p, cfg := oidctest.New(t), testConfig(t.TempDir())
+	withProvider(t, &cfg, p)
+	n, ctx := openNode(t, cfg), t.Context()
+	if err := roles.Create(ctx, n.client, "auditors"); err != nil {
+		t.Fatal(err)
+	}
+	n.role("auditors", kadm.NewACLs().Allow("Role:auditors").Topics(cluster.AuditLogTopic).Operations(kadm.OpAll), "Group:sre")
+	b := newBrowser(n)
+	b.want(b.callback(p, "/", oidctest.Person("eve", "guests")), "", http.StatusForbidden, "no role or ACL")
+	b.want(b.callback(p, "/topics", oidctest.Person("alice", "sre")), "", http.StatusOK, "Log out alice")
+	b.await("/audit?action=role", "role.add-member", "member=Group:sre")
+	b.want("/topics/__audit_log/messages/new", "value=forged", http.StatusBadRequest, "Only Tidewater itself")
+	if err := roles.Delete(ctx, n.client, "auditors"); err != nil {
+		t.Fatal(err)
+	}
+	const by = "User:ANONYMOUS kafka "
+	awaitEvents(t, n.client, "User:ANONYMOUS console user.login user eve denied", "User:alice console topic.produce topic __audit_log failed",
+		by+"role.create role auditors success", by+"role.add-member role auditors success member=Group:sre",
+		by+"acl.create acl Role:auditors on topic __audit_log success", by+"acl.delete acl Role:auditors on topic __audit_log success",
+		by+"role.remove-member role auditors success member=Group:sre", by+"role.delete role auditors success")
 }
 
 // Every broker applies the roles of a person's groups: their rights and their denials.

@@ -9,16 +9,49 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/auth"
 )
 
-// This file describes the Kafka requests that change ACLs, users, quotas and delegation tokens.
+// This file describes the Kafka requests that change ACLs, roles, users, quotas and delegation
+// tokens.
 
 // emitACL emits an event about an ACL. Its name has the parts by which people look for it.
 func (d *describer) emitACL(action string, a kmsg.CreateACLsRequestCreation, r *result) {
+	if d.emitMembership(action == "acl.create", a, r) {
+		return
+	}
 	d.emit(action, fmt.Sprintf("%s on %s %s", a.Principal, lower(a.ResourceType), a.ResourceName), Details{
 		"principal": cut(a.Principal, textBytesMax), "host": cut(a.Host, textBytesMax), "operation": lower(a.Operation), "permission": lower(a.PermissionType),
 		"resource_type": lower(a.ResourceType), "resource_name": cut(a.ResourceName, textBytesMax), "pattern": lower(a.ResourcePatternType),
 	}, r)
+}
+
+// emitMembership emits an event about a role, and reports false if the ACL is no membership.
+func (d *describer) emitMembership(added bool, a kmsg.CreateACLsRequestCreation, r *result) bool {
+	acl := aclOf(a)
+	role, ok := acl.MemberOf()
+	if !ok {
+		return false
+	}
+	// A role exists as its own member.
+	itself, member := acl.Principal == auth.RolePrincipal(role), Details{"member": cut(a.Principal, textBytesMax)}
+	switch {
+	case itself && added:
+		d.emit("role.create", role, nil, r)
+	case itself:
+		d.emit("role.delete", role, nil, r)
+	case added:
+		d.emit("role.add-member", role, member, r)
+	default:
+		d.emit("role.remove-member", role, member, r)
+	}
+	return true
+}
+
+func aclOf(a kmsg.CreateACLsRequestCreation) auth.ACL {
+	return auth.ACL{Resource: auth.ResourceType(a.ResourceType), Pattern: auth.Pattern(a.ResourcePatternType), Name: a.ResourceName,
+		Principal: auth.Principal(a.Principal), Host: a.Host, Operation: auth.Operation(a.Operation), Permission: auth.Permission(a.PermissionType)}
 }
 
 func createACLs(d *describer, req *kmsg.CreateACLsRequest, resp *kmsg.CreateACLsResponse) {
@@ -27,9 +60,11 @@ func createACLs(d *describer, req *kmsg.CreateACLsRequest, resp *kmsg.CreateACLs
 	}
 }
 
-// deleteACLs emits each deleted ACL, or else the filter that was refused.
+// deleteACLs emits each deleted ACL once, or else the filter that was refused.
 func deleteACLs(d *describer, req *kmsg.DeleteACLsRequest, resp *kmsg.DeleteACLsResponse) {
 	orAny := func(text *string) string { return *cmp.Or(text, new("any")) }
+	// The response repeats an ACL for each filter that matches it, as when a role is deleted.
+	seen := map[auth.ACL]bool{}
 	for i, r := range resp.Results {
 		if f := req.Filters[i]; r.ErrorCode != 0 {
 			d.emitACL("acl.delete", kmsg.CreateACLsRequestCreation{
@@ -38,10 +73,14 @@ func deleteACLs(d *describer, req *kmsg.DeleteACLsRequest, resp *kmsg.DeleteACLs
 			}, resultOf(r.ErrorCode, r.ErrorMessage))
 		}
 		for _, a := range r.MatchingACLs {
-			d.emitACL("acl.delete", kmsg.CreateACLsRequestCreation{
+			deleted := kmsg.CreateACLsRequestCreation{
 				ResourceType: a.ResourceType, ResourceName: a.ResourceName, ResourcePatternType: a.ResourcePatternType,
 				Principal: a.Principal, Host: a.Host, Operation: a.Operation, PermissionType: a.PermissionType,
-			}, resultOf(a.ErrorCode, a.ErrorMessage))
+			}
+			if acl := aclOf(deleted); !seen[acl] {
+				seen[acl] = true
+				d.emitACL("acl.delete", deleted, resultOf(a.ErrorCode, a.ErrorMessage))
+			}
 		}
 	}
 }

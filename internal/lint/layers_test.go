@@ -30,7 +30,7 @@ var mayImport = map[string][]string{
 	"broker/share":        {"internal"},
 	"broker/auth":         {"internal"},
 	"broker/access":       {"broker/auth", "broker/cluster", "internal"},
-	"broker/auditlog":     {"broker/cluster", "broker/rpc", "internal"},
+	"broker/auditlog":     {"broker/auth", "broker/cluster", "broker/rpc", "internal"},
 	"broker/admin":        {"broker/auditlog", "broker/rpc", "broker/kafka", "broker/quota", "broker/cluster", "broker/peer", "catalog", "iceberg/commit", "internal"},
 	"broker/roles":        {"broker/auth"},
 	"broker/console":      {"broker/access", "broker/auditlog", "broker/roles", "broker/admin", "broker/auth", "broker/cluster", "broker/kafka", "broker/peer", "broker/rpc", "broker/schema", "iceberg", "catalog", "internal"},
