@@ -86,7 +86,7 @@ uploaded() { eventually prints "bring back $1 records" tidewater restore --dry-r
 # flights: creates the topic flights, with a table and a month of records.
 flights() {
   tidewater topic create flights -p 3 --tiered --json-schema "$REPO/demo/flights/flight.schema.json"
-  (cd "$REPO" && go run ./demo -print) | tidewater produce flights
+  gzip -dc "$REPO/demo/flights/flights-2013-01.jsonl.gz" | tidewater produce flights
 }
 
 ## Namespaces

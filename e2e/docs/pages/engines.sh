@@ -5,7 +5,7 @@ dev
 tidewater topic create orders
 
 #: before pip install
-(cd "$REPO" && go run ./demo -print) | tidewater produce flights -p 0
+gzip -dc "$REPO/demo/flights/flights-2013-01.jsonl.gz" | tidewater produce flights -p 0
 
 #: after pip install
 prints '^27004$' python -c "$(block 'import load_catalog')"
