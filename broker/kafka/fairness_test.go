@@ -194,7 +194,7 @@ func TestChangesOfOneUserKeepNobodyOut(t *testing.T) {
 		s.mu.Lock()
 		s.enter(c)
 		s.mu.Unlock()
-		x := &exchange{api: &api{changes: true, handle: handle}}
+		x := &exchange{api: &api{changes: true, handle: handle}, request: request{from: c}}
 		x.finish(c, t.Context(), t.Context())
 	}
 	slow, ended := make(chan struct{}), sync.WaitGroup{}
