@@ -23,15 +23,15 @@ func (b *Broker) handOver() bool {
 // for long.
 const lastUploadTimeout = 2 * time.Second
 
-// Shutdown uploads the newest records of tiered topics, and then closes b. An operator who stops
-// the clients and then the brokers expects a restore to have all records. The upload comes first,
-// because only the leader of a partition uploads it, and Close transfers leadership.
+// Shutdown uploads the newest records of tiered topics and the newest metadata, and then closes b.
+// An operator who stops the clients and then the brokers expects a restore to have everything. The
+// upload comes first, because only leaders upload, and Close transfers leadership.
 func Shutdown(b *Broker) error {
 	if b.bucket != nil && b.bucket.Connected() && !b.bucket.Fenced() && b.Err() == nil {
 		ctx, stop := context.WithTimeout(context.Background(), lastUploadTimeout)
 		defer stop()
-		if err := b.bucket.UploadTail(ctx, 0); err != nil {
-			b.log.Warn("failed to upload the newest records before the stop; they stay on the disk", "error", err)
+		if err := b.bucket.Flush(ctx); err != nil {
+			b.log.Warn("failed to upload the newest records or metadata before the stop; they stay on the disk", "error", err)
 		}
 	}
 	return b.Close()

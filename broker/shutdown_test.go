@@ -3,12 +3,10 @@ package broker
 import (
 	"testing"
 	"time"
-
-	"tidewater/broker/cluster"
-	"tidewater/tiering/manifest"
 )
 
-// A restore after an orderly stop has the records that were acked since the last tail object.
+// A restore after an orderly stop has the records that were acked since the last tail object, and
+// the topics that were created since the metadata was saved.
 func TestShutdownUploadsTheNewestRecords(t *testing.T) {
 	w := newWorld(t)
 	cfg := w.config()
@@ -16,21 +14,10 @@ func TestShutdownUploadsTheNewestRecords(t *testing.T) {
 	old := openNode(t, cfg)
 	old.topic("t", 1, tieredOnly)
 	old.fill("t", 0, 0, 5)
-	until(t, "the bucket has the topic", func() error {
-		if err := old.bucket.UploadTail(t.Context(), 0); err != nil {
-			return err
-		}
-		m, err := manifest.NewestMetadata(t.Context(), old.bucket.Store(), old.bucket.Layout())
-		if err != nil {
-			return err
-		}
-		saved, err := cluster.DecodeView(m.Blob)
-		if err != nil {
-			return err
-		}
-		return unless(saved.TopicByName("t") != nil, "the metadata lacks it")
-	})
+	until(t, "the broker has reached the bucket", func() error { return unless(old.bucket.Connected(), "not yet") })
 	old.fill("t", 0, 5, 10)
+	old.topic("new", 1, tieredOnly)
+	old.fill("new", 0, 0, 1)
 	old.client.Close()
 	old.closed = true
 	if err := Shutdown(old.Broker); err != nil {
@@ -40,4 +27,6 @@ func TestShutdownUploadsTheNewestRecords(t *testing.T) {
 	n := openNode(t, cfg)
 	n.epochOf("t", 0)
 	n.mustHold("t", 0, 10)
+	n.epochOf("new", 0)
+	n.mustHold("new", 0, 1)
 }

@@ -114,6 +114,9 @@ type Bucket struct {
 	steps []*step
 	// turn holds a token while a tail object is written.
 	turn chan struct{}
+	// keeping holds a token while housekeeper runs.
+	keeping     chan struct{}
+	housekeeper *archive.Housekeeper
 
 	mu    sync.Mutex // guards what follows; it is locked before Ends.mu
 	parts map[record.PartitionID]archived
@@ -138,6 +141,7 @@ func Open(cfg Config) (*Bucket, error) {
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
 	b.compaction.lane = cfg.Pacer.Lane(compactPacing)
 	b.handover = newHandover(b)
+	b.housekeeper, b.keeping = archive.NewHousekeeper(b.housekeeperConfig()), make(chan struct{}, 1)
 	b.limiter.Limits, b.limiter.Now = b.limits, cfg.Now
 	return b, b.openCache()
 }

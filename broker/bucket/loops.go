@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -106,18 +107,6 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			b.cfg.Log.Error("fenced: a newer incarnation of this cluster owns the bucket; tiered topics reject new records", "error", err)
 		}
 	}}
-	housekeeper := archive.NewHousekeeper(b.housekeeperConfig())
-	// Two loops run the housekeeper. keeping holds a token while one of them does.
-	keeping := make(chan struct{}, 1)
-	keepHouse := func(ctx context.Context) error {
-		keeping <- struct{}{}
-		defer func() { <-keeping }()
-		return b.keepHouse(ctx, housekeeper)
-	}
-	saveMetadata := func(ctx context.Context) bool {
-		before := b.cfg.Controller().Leadership()
-		return before.Leading && before.Ready && keepHouse(ctx) == nil && b.cfg.Controller().Leadership() == before
-	}
 	loops := []func(context.Context) error{
 		b.loop("root", rootEvery, b.watch("the bucket has been unreachable", func(ctx context.Context) error {
 			if err := root.RunOnce(ctx); !errors.Is(err, manifest.ErrFenced) {
@@ -140,8 +129,8 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			return err
 		})),
 		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), b.mergeSegments),
-		b.loop("housekeeper", keepEvery, keepHouse),
-		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, saveMetadata) }),
+		b.loop("housekeeper", keepEvery, b.keepHouse),
+		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }),
 		b.loop("deleted topics", keepEvery, b.saveDeleted),
 		b.scrub,
 		func(ctx context.Context) error {
@@ -168,17 +157,49 @@ func (b *Bucket) loop(name string, every time.Duration, step func(context.Contex
 
 // keepHouse saves the cluster's metadata once, and a cut when it is due, if this broker leads the
 // controller.
-func (b *Bucket) keepHouse(ctx context.Context, k *archive.Housekeeper) error {
+func (b *Bucket) keepHouse(ctx context.Context) error {
+	select {
+	case b.keeping <- struct{}{}:
+		defer func() { <-b.keeping }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	leading := b.cfg.Controller().Leadership().Leading
 	return b.metadata.step(leading, func() error {
 		if b.Connected() {
-			return k.RunOnce(ctx)
+			return b.housekeeper.RunOnce(ctx)
 		}
 		if leading {
 			return errNotConnected
 		}
 		return nil
 	})
+}
+
+// savedAsLeader saves the cluster's metadata, and reports whether this broker led the controller
+// all the while.
+func (b *Bucket) savedAsLeader(ctx context.Context) bool {
+	before := b.cfg.Controller().Leadership()
+	return before.Leading && before.Ready && b.keepHouse(ctx) == nil && b.cfg.Controller().Leadership() == before
+}
+
+// Flush uploads at once what would reach the bucket within the next second: the newest records of
+// the partitions that this broker leads and, if it leads the controller, the cluster's metadata.
+// ctx must have a deadline.
+func (b *Bucket) Flush(ctx context.Context) error {
+	err := errors.Join(b.UploadTail(ctx, 0), b.keepHouse(ctx))
+	// A tail object leaves out a partition until the archive loop has read its manifest. That happens
+	// soon after the partition was created, or this broker became its leader.
+	unread := func(p archive.Hosted) bool {
+		_, _, known := p.Archive.Manifest()
+		return p.Source.Marks().Leading && !known
+	}
+	for slices.ContainsFunc(b.archives.List(), unread) {
+		if late := loop.Sleep(ctx, archiveEvery/10); late != nil {
+			return errors.Join(err, fmt.Errorf("wait for the manifests of new partitions: %w", late))
+		}
+	}
+	return errors.Join(err, b.UploadTail(ctx, 0))
 }
 
 func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
