@@ -47,8 +47,11 @@ type copier struct {
 func (m *mover) report(change func(*Progress)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	change(&m.progress)
-	m.Progress(m.progress)
+	p := &m.progress
+	change(p)
+	// The totals are from before the pass, and the cluster keeps writing.
+	p.ObjectsTotal, p.BytesTotal = max(p.ObjectsTotal, p.Objects), max(p.BytesTotal, p.Bytes)
+	m.Progress(*p)
 }
 
 // count lists the old bucket, for the progress and to divide its keys into ranges.

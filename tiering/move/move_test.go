@@ -409,3 +409,21 @@ func TestNoMoveCostsOneRequestPerLease(t *testing.T) {
 		t.Errorf("%d requests in two leases", gets)
 	}
 }
+
+// The cluster writes during a move, so a pass can find more objects than were counted before it.
+func TestProgressNeverPassesItsTotal(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config("a", nil)
+	o, grown := w.options(cfg, "b"), false
+	o.Progress = func(p Progress) {
+		if p.Stage == StageCopy && !grown {
+			grown = true
+			w.put("a", "2.segment", "new")
+		}
+		if p.Objects > p.ObjectsTotal || p.Bytes > p.BytesTotal {
+			t.Errorf("more than all is done: %+v", p)
+		}
+	}
+	_, err := Run(t.Context(), cfg, o)
+	w.must(err)
+}
