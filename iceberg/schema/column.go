@@ -23,7 +23,7 @@ const (
 
 // StoreOf returns the store for the type of a leaf, by Iceberg's rules for Parquet.
 func StoreOf(t ice.Type) Store {
-	switch k, _ := kindOf(t); k {
+	switch k, _ := KindOf(t); k {
 	case Bool:
 		return Bools
 	case Int, Date:

@@ -61,7 +61,7 @@ func newTree(sc *ice.Schema) (*tree, error) {
 
 // node builds the node of a field. def and rep are the levels of its parent.
 func (t *tree) node(name string, id int, typ ice.Type, required bool, def, rep int16, path []string) *node {
-	k, _ := kindOf(typ)
+	k, _ := KindOf(typ)
 	n := &node{name: name, kind: k, id: id, optional: !required, lo: len(t.leaves), rep: rep, absent: true}
 	if n.optional {
 		def++

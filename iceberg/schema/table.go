@@ -112,7 +112,7 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 		// Rows without them would say nothing of how far the table is.
 		kind := []Kind{Int, Long}[i]
 		f, ok := current.FindFieldByName(name)
-		if k, _ := kindOf(f.Type); !ok || k != kind {
+		if k, _ := KindOf(f.Type); !ok || k != kind {
 			return current, false, fmt.Errorf("somebody dropped, renamed or changed its column %s %s, which it cannot do without: "+
 				"rename the column back, or drop the table to rebuild it from the log", name, kind)
 		}

@@ -103,8 +103,8 @@ type Field struct {
 	Type     *Type
 }
 
-// kindOf gives the kind of an Iceberg type; false when we do not write it.
-func kindOf(t ice.Type) (Kind, bool) {
+// KindOf returns the kind of a column's type, and false for a type that no committer writes.
+func KindOf(t ice.Type) (Kind, bool) {
 	switch t.(type) {
 	case ice.BooleanType:
 		return Bool, true
@@ -144,14 +144,11 @@ func kindOf(t ice.Type) (Kind, bool) {
 	return 0, false
 }
 
-// KindOf returns the kind of a column's type, and false for a type that no committer writes.
-func KindOf(t ice.Type) (Kind, bool) { return kindOf(t) }
-
 // Writable reports whether we can write a column of type t, parts included. A
 // column that somebody else added with another type is left out of our files,
 // and so is null in our rows.
 func Writable(t ice.Type) bool {
-	k, ok := kindOf(t)
+	k, ok := KindOf(t)
 	if !ok {
 		return false
 	}
@@ -209,7 +206,7 @@ func primitive(t *Type) ice.Type {
 // widened gives the type of a column that holds what one of type have does, and values of
 // type want; false when there is none that Iceberg lets a column change to.
 func widened(have ice.Type, want *Type) (ice.Type, bool) {
-	k, _ := kindOf(have)
+	k, _ := KindOf(have)
 	switch {
 	case k == Long && want.Kind == Int, k == Double && want.Kind == Float:
 		return have, true
