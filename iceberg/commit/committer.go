@@ -167,7 +167,7 @@ func (c *Committer) prepare(ctx context.Context) error {
 	if err := c.prepareDead(ctx); err != nil {
 		return err
 	}
-	return c.checkLog()
+	return c.checkLog(ctx)
 }
 
 // prepareDead loads or creates the table of dead letters. It loads an existing one even if the
@@ -253,7 +253,7 @@ func (c *Committer) create(ctx context.Context, t *table, sc *ice.Schema, spec s
 // checkLog stops the table if a restored log ends before the table does. The table then has rows of
 // records that this log does not have, and the offsets of its next records would be taken for
 // translated ones.
-func (c *Committer) checkLog() error {
+func (c *Committer) checkLog(ctx context.Context) error {
 	old := c.main.offsets.Owner()
 	// The offsets are from this log, not from the cluster before a restore.
 	if old.Incarnation == c.cfg.Owner.Incarnation {
@@ -266,6 +266,11 @@ func (c *Committer) checkLog() error {
 		}
 		p := s.ID().Partition
 		if m, ok := c.main.offsets.Marks[p]; ok && m.End > o.HighWatermark {
+			// Mark the table now. Once producers have filled the log up to the table's end, nothing shows
+			// that it was shorter.
+			if err := c.main.markReused(ctx); err != nil {
+				return err
+			}
 			return c.main.stopped(fmt.Sprintf("partition %d is in the table up to offset %d (%s), but this log ends at %d",
 				p, m.End, old, o.HighWatermark), Accept)
 		}

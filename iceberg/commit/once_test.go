@@ -69,6 +69,26 @@ func TestAcceptedTableContinuesAtTheEndOfTheLog(t *testing.T) {
 	}
 }
 
+// Producers fill the restored log beyond the end of its table before an operator comes. The table
+// then continues by itself, and must still say that some rows are of other records.
+func TestTableThatTheLogOvertakesIsMarked(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.parts[0].AppendValues("a", "b")
+	w.parts[0].AppendValues("c")
+	w.drain(w.committer())
+	w.parts[0].Cut(2)
+	w.owner.Incarnation = 2
+	var stopped *StoppedError
+	if _, err := w.committer().RunOnce(t.Context()); !errors.As(err, &stopped) {
+		t.Fatalf("a log shorter than its table: got %v", err)
+	}
+	w.parts[0].AppendValues("new", "newer")
+	c := w.committer()
+	if w.drain(c); c.main.meta.Properties()[PropertyReused] != "true" {
+		t.Errorf("the table does not say that two records have had offset 2: %v", c.main.meta.Properties())
+	}
+}
+
 // Only the table of dead letters was changed, or none. The topic's table keeps its offsets when an
 // operator chooses to translate again: its last records may be dead letters, which no row proves.
 func TestTableThatDidNotStopKeepsItsOffsets(t *testing.T) {

@@ -153,6 +153,14 @@ func (t *table) send(ctx context.Context, requirements []icetable.Requirement, u
 	return t.set(meta)
 }
 
+// markReused sets PropertyReused, unless the table has it.
+func (t *table) markReused(ctx context.Context) error {
+	if t.meta.Properties()[PropertyReused] != "" {
+		return nil
+	}
+	return t.send(ctx, t.requirements(), []icetable.Update{icetable.NewSetPropertiesUpdate(ice.Properties{PropertyReused: "true"})})
+}
+
 // undecided reports whether the table must be loaded again to know what became
 // of a commit.
 func undecided(err error) bool {
