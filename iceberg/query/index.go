@@ -38,6 +38,7 @@ const (
 type Index struct {
 	source *source
 	limits Limits
+	marks  map[int32]commit.Mark
 	// columns begins with partition and offset.
 	plan
 	unread []*part
@@ -79,7 +80,7 @@ func NewIndex(t *scan.Table, owner commit.Owner, test Test, limits Limits) *Inde
 		return nil
 	}
 	s, _ := newSource(t, nil, limits.ReadBytes) // the current snapshot cannot be missing
-	x := &Index{source: s, limits: limits, plan: plan{schema: s.schema}}
+	x := &Index{source: s, limits: limits, marks: offsets.Marks, plan: plan{schema: s.schema}}
 	for _, name := range []string{schema.ColumnPartition, schema.ColumnOffset} {
 		if _, ok := x.find([]string{name}); !ok {
 			return nil
@@ -146,8 +147,15 @@ func (x *Index) list(ctx context.Context) error {
 	if err := x.source.open(ctx); err != nil {
 		return err
 	}
+	var withoutRow int64 // offsets
+	for _, m := range x.marks {
+		withoutRow += int64(m.End - m.Start)
+	}
 	return x.source.each(ctx, 0, func(e ice.ManifestEntry) (bool, error) {
 		if f := e.DataFile(); x.source.wrote(f) {
+			if withoutRow -= f.Count(); withoutRow < 0 {
+				return false, errReused
+			}
 			p := newPart(fileStatistics(f, x.columns[:2]))
 			p.path, p.size, p.rows = f.FilePath(), f.FileSizeBytes(), f.Count()
 			for i, c := range x.columns {
@@ -197,7 +205,11 @@ func (x *Index) open(ctx context.Context, p *part) error {
 	return nil
 }
 
-var errIndexFull = errors.New("the index has reached its limit of memory")
+var (
+	errIndexFull = errors.New("the index has reached its limit of memory")
+	// errReused is for tables that lack commit.PropertyReused only because an older build wrote them.
+	errReused = errors.New("the table has more rows than offsets, so some are of records that the log has lost")
+)
 
 // read notes the rows of a row group. If its statistics rule out all rows, it reads only their
 // partitions and offsets.
@@ -209,6 +221,7 @@ func (x *Index) read(ctx context.Context, p *part) error {
 	defer context.AfterFunc(ctx, func() { r.cancelled.Store(true) })()
 	var key blockKey
 	var b *block
+	var end int64 // of the table, in the partition of b
 	return p.file.scan(ctx, p.group, r, x.limits.MemoryBytes, func() error {
 		partition, offset := int32(r.values[0].exact.LowBits()), int64(r.values[1].exact.LowBits())
 		if !r.values[0].set || !r.values[1].set || offset < 0 {
@@ -219,7 +232,10 @@ func (x *Index) read(ctx context.Context, p *part) error {
 				return errIndexFull
 			}
 			b = cmp.Or(b, new(block))
-			x.blocks[key] = b
+			x.blocks[key], end = b, int64(x.marks[partition].End)
+		}
+		if offset >= end { // the log has lost this record, and may have another one there
+			return nil
 		}
 		word, bit := offset%blockOffsets/64, uint64(1)<<(offset%64)
 		if p.possible && x.where.holds(r) {

@@ -119,6 +119,30 @@ func TestIndexIsOnlyForTheLogOfItsTable(t *testing.T) {
 	w.wantSkipped(test, 0, "r")
 }
 
+// An older build has accepted a log that ends before its table, and has left no property.
+func TestIndexNoticesReusedOffsetsWithoutTheProperty(t *testing.T) {
+	for name, c := range map[string]struct {
+		old   []string
+		later func(w *world)
+	}{
+		"before the new record has a row": {[]string{`{"n": 1}`, `{"s": 5}`, `{"s": 5}`}, func(w *world) { w.parts[0].AppendValues(`{"n": 7}`) }},
+		"the new record is a dead letter": {[]string{`{"n": 1}`, `{"n": 1}`, `{"n": 1}`}, func(w *world) { w.commit(`{"n": 7, "s": 5}`) }},
+	} {
+		w := newWorld(t)
+		w.parts[0].AppendValues(c.old...)
+		w.commit(`{"n": 1}`, `{"n": 1}`)
+		w.parts[0].Cut(3)
+		w.must(w.committer().Resolve(t.Context(), commit.Accept))
+		w.engine(func(tx *icetable.Transaction) error {
+			return tx.SetProperties(ice.Properties{commit.PropertyReused: ""})
+		})
+		c.later(w)
+		if n := NewIndex(w.table(), owner, is("value.n", "=", 7.0), roomy).Skip(t.Context(), 0, 3, false); n != 0 {
+			t.Errorf("%s: the row of a lost record rules out the new one", name)
+		}
+	}
+}
+
 func TestIndexUsesStatisticsAndStopsAtItsLimits(t *testing.T) {
 	w := newWorld(t)
 	w.fill()

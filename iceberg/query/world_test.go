@@ -60,6 +60,12 @@ func (w *world) commit(values ...string) {
 	for _, v := range values {
 		w.parts[0].AppendValues(v)
 	}
+	_, err := w.committer().RunOnce(w.t.Context())
+	w.must(err)
+}
+
+func (w *world) committer() *commit.Committer {
+	w.t.Helper()
 	value, err := schema.Compile(`{"type": "object", "properties": {` + w.fields + `}}`)
 	w.must(err)
 	c, err := commit.New(commit.Config{Catalog: w.catalog, FS: w.fs, Ident: ident, Owner: owner,
@@ -68,8 +74,7 @@ func (w *world) commit(values ...string) {
 		BucketEnd: func(id record.PartitionID) record.Offset { return w.parts[id.Partition].End() },
 		Now:       time.Now, Random: func() uint64 { w.random += 0x9e3779b97f4a7c15; return w.random }})
 	w.must(err)
-	_, err = c.RunOnce(w.t.Context())
-	w.must(err)
+	return c
 }
 
 func (w *world) table() *scan.Table {
