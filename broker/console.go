@@ -167,6 +167,7 @@ func (r reportedPartitions) followed(id record.PartitionID, p *report.Partition)
 }
 
 // timestamp implements report.Config.Time. It returns the newest timestamp of the record's batch.
+// It passes over the markers of transactions, which no consumer waits for.
 func (r reportedPartitions) timestamp(ctx context.Context, at report.Position) int64 {
 	t := r.b.controller.View().TopicByName(at.Topic)
 	if t == nil || ctx.Err() != nil {
@@ -176,12 +177,23 @@ func (r reportedPartitions) timestamp(ctx context.Context, at report.Position) i
 	if err != nil {
 		return 0
 	}
-	read, err := log.Read(ctx, logio.ReadRequest{Offset: record.Offset(at.Offset), BytesMax: 1, MinOne: true, CurrentEpoch: -1})
-	if read.Release != nil {
-		defer read.Release()
+	const markersMax = 10 // in a row; after more, the time is unknown
+	offset := record.Offset(at.Offset)
+	for range markersMax + 1 {
+		read, err := log.Read(ctx, logio.ReadRequest{Offset: offset, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+		if read.Release != nil {
+			defer read.Release()
+		}
+		if err != nil || len(read.Batches) == 0 {
+			return 0
+		}
+		batch := record.Batch(read.Batches[0])
+		if !batch.Control() {
+			return max(batch.MaxTimestamp(), 0)
+		}
+		if offset = batch.NextOffset(); offset >= read.Offsets.HighWatermark {
+			return report.OnlyMarkers
+		}
 	}
-	if err != nil || len(read.Batches) == 0 {
-		return 0
-	}
-	return record.Batch(read.Batches[0]).MaxTimestamp()
+	return 0
 }

@@ -42,6 +42,25 @@ func TestConsoleChecksASchema(t *testing.T) {
 	b.want("/schema?subject=a%2Fb", "", http.StatusOK, "Version 1", "!Version 2")
 }
 
+// A consumer that has read all of a transaction commits the offset of its marker.
+func TestConsoleDoesNotBlameAGroupForMarkers(t *testing.T) {
+	t.Parallel()
+	n := openNode(t, testConfig(t.TempDir()))
+	n.topic("t", 1, nil)
+	client, _ := openClient(t, n.KafkaAddr(), kgo.TransactionalID("x"), kgo.TransactionTimeout(patience))
+	write := func() {
+		if err := transact(t.Context(), client, "t", 1, "v", kgo.TryCommit); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write()
+	until(t, "the offset is committed", func() error { return n.commitOffset("g", "t", 1) })
+	b := newBrowser(n)
+	b.await("/group?id=g", "behind by markers", "!lags because")
+	write()
+	b.await("/group?id=g", "lags because the group has no members", "!behind by markers")
+}
+
 func TestConsoleShowsCostAndRecovery(t *testing.T) {
 	cfg := newWorld(t).config()
 	cfg.BucketPricesFile, cfg.RestoreWindow = writeToken(t, "currency: EUR\nper-gib-month: 1\nper-1000-puts: 5\n"), 72*time.Hour

@@ -75,7 +75,7 @@ func (f lagFacts) reason() reason {
 	switch {
 	case log == nil:
 		return reason{tag{"no leader", "bad"}, where + " cannot be read because it has no leader that answers.", "Start the brokers that are down.", &link{Text: "See the brokers", URL: "/brokers"}}
-	case row.Lag.Records == 0:
+	case row.Lag.Records == 0 || row.Lag.Behind == behindByMarkers:
 		return reason{}
 	case f.group != nil && len(f.group.Members) == 0 && !advances:
 		return because("no members", "the group has no members",

@@ -192,7 +192,8 @@ func paginate[T any](v *visit, all []T) ([]T, pager) {
 }
 
 // ages returns how old the records at some positions are, by their timestamps. The result lacks
-// those that no broker could read in time, and all after the first report.TimesMax.
+// those that no broker could read in time, and all after the first report.TimesMax. An age can be
+// noRecord.
 func (v *visit) ages(positions []report.Position) map[report.Position]time.Duration {
 	ages := map[report.Position]time.Duration{}
 	if len(positions) == 0 {
@@ -203,10 +204,18 @@ func (v *visit) ages(positions []report.Position) map[report.Position]time.Durat
 	for i, at := range positions {
 		if t, ok := rs.Time(i); ok {
 			ages[at] = max(time.Since(t), 0)
+		} else if rs.OnlyMarkers(i) {
+			ages[at] = noRecord
 		}
 	}
 	return ages
 }
+
+// noRecord is the age of a position after which the log has only markers of transactions.
+const noRecord time.Duration = -1
+
+// behindByMarkers is lag.Behind at such a position.
+var behindByMarkers = tag{"behind by markers", "ok"}
 
 // lag is how far a group or a table is behind the logs that it reads.
 type lag struct {
@@ -255,6 +264,8 @@ func (v *visit) timeLags(lags []*lag) {
 			l.Behind = tag{"up to date", "ok"}
 		case !known:
 			l.Behind = tag{Text: "behind"}
+		case age == noRecord:
+			l.Behind = behindByMarkers
 		case age < l.allowed+lateAfter:
 			l.Behind = tag{formatDuration(age) + " behind", "ok"}
 		default:

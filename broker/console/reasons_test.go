@@ -37,6 +37,11 @@ func TestReasonsOfALag(t *testing.T) {
 	}
 }
 
+func TestMarkersAreNoReasonOfALag(t *testing.T) {
+	row := &offsetRow{Committed: 40, Log: &report.Partition{End: 41}, Lag: lag{Records: 1, Behind: behindByMarkers}}
+	wantReason(t, lagFacts{row: row, reading: report.Reading{Still: time.Hour}}.reason(), "")
+}
+
 func wantReason(t *testing.T, r reason, want string) {
 	t.Helper()
 	if want == "" && r != (reason{}) || want != "" && (!strings.HasPrefix(r.Cause, "Partition 2 of t ") || r.Remedy == "" || !strings.Contains(r.Cause+" "+r.Remedy, want)) {

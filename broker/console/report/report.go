@@ -150,7 +150,7 @@ type Config struct {
 	Throttled func() []Consumer
 	Jobs      func() []Job
 	// Time returns the timestamp of a record in Unix milliseconds, 0 unless this broker leads its
-	// partition and can read it.
+	// partition and can read it. It can also return OnlyMarkers.
 	Time    func(context.Context, Position) int64
 	Dirs    func() []logio.LogDir
 	Metrics metrics.Collector

@@ -60,6 +60,11 @@ func (rs *Reports) Time(i int) (time.Time, bool) {
 	return time.Time{}, false
 }
 
+// OnlyMarkers reports whether the log has nothing but markers from Request.Times[i] on.
+func (rs *Reports) OnlyMarkers(i int) bool {
+	return slices.ContainsFunc(rs.Brokers, func(r *Report) bool { return i < len(r.Times) && r.Times[i] == OnlyMarkers })
+}
+
 // Topic is what the reports say about a topic. The bytes on disk and in memory are those of all
 // replicas.
 type Topic struct {

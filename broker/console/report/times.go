@@ -16,6 +16,10 @@ const (
 	timesKeptFor = time.Minute
 )
 
+// OnlyMarkers is the time of a position after which the log has only markers of transactions. Many
+// consumers commit the offset after their last record, so such a lag never ends.
+const OnlyMarkers = -2 // older builds send -1 for a record without a timestamp
+
 // times reads the timestamps of records within these limits. A group that does not advance costs
 // one read a minute, however many people look at it.
 type times struct {
@@ -49,7 +53,7 @@ func (t *times) of(ctx context.Context, at Position) int64 {
 	case <-ctx.Done():
 		return 0
 	}
-	if ms = t.read(ctx, at); ms != 0 {
+	if ms = t.read(ctx, at); ms > 0 {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.known[at] = ms
