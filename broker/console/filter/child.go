@@ -75,7 +75,7 @@ func answer(out io.Writer, match bool, threw error) error {
 	line := []byte{lineNo}
 	switch {
 	case threw != nil:
-		text := message(threw)
+		text := withFieldAdvice(message(threw))
 		line = append([]byte{lineThrew}, strings.ReplaceAll(text[:min(len(text), messageBytesMax)], "\n", " ")...)
 	case match:
 		line[0] = lineYes
@@ -135,6 +135,8 @@ type script struct {
 // parameters are the names that a filter can use. partitionId is Redpanda Console's name.
 const parameters = "key, value, headers, offset, partition, timestamp, partitionId"
 
+const notJavaScript = "the filter is not valid JavaScript: "
+
 func compile(source string) (*script, error) {
 	s := &script{vm: goja.New()}
 	s.vm.SetMaxCallStackSize(callDepthMax)
@@ -143,28 +145,33 @@ func compile(source string) (*script, error) {
 	s.parse, _ = goja.AssertFunction(s.vm.Get("JSON").ToObject(s.vm).Get("parse"))
 	// The source is an expression, perhaps with a semicolon, or else the body of a function.
 	const head = "(function(" + parameters + ") {"
-	made, err := s.vm.RunScript("filter", head+"return ("+strings.TrimRight(source, "; \t\r\n")+"\n)})")
+	code := head + "return (" + strings.TrimRight(source, "; \t\r\n") + "\n)})"
+	made, err := s.vm.RunScript("filter", code)
 	if err != nil && strings.Contains(source, "return") {
-		made, err = s.vm.RunScript("filter", head+source+"\n})")
+		code = head + source + "\n})"
+		made, err = s.vm.RunScript("filter", code)
 	}
 	if err != nil {
-		return nil, plainSyntaxError(err)
+		return nil, plainSyntaxError(source, err)
+	}
+	if returnsAssignment(code) {
+		return nil, errAssignment
 	}
 	var ok bool
 	if s.test, ok = goja.AssertFunction(made); !ok {
-		return nil, errors.New("its brackets do not match")
+		return nil, errors.New(notJavaScript + "its brackets do not match")
 	}
 	return s, nil
 }
 
 // plainSyntaxError removes the position, which counts the code around the source.
-func plainSyntaxError(err error) error {
+func plainSyntaxError(source string, err error) error {
 	text := message(err)
 	if _, after, ok := strings.Cut(text, "filter: Line "); ok {
 		_, text, _ = strings.Cut(after, " ")
 		text, _, _ = strings.Cut(text, " (and ")
 	}
-	return fmt.Errorf("%s. Write an expression such as value.total > 60, or statements with return", text)
+	return errors.New(notJavaScript + text + ". " + syntaxAdvice(source, text))
 }
 
 func (s *script) run(r *Record) (match bool, err error) {

@@ -113,7 +113,7 @@ func start(ctx context.Context, p program) (*Filter, error) {
 	_ = f.in.Encode(p) // if the child has ended, read reports why
 	v, err := f.read()
 	if err == nil && v.Threw != "" {
-		err = fmt.Errorf("the filter is not valid JavaScript: %s", v.Threw)
+		err = errors.New(v.Threw)
 	}
 	if err != nil {
 		f.Close()

@@ -121,3 +121,27 @@ func TestCancelKillsTheChild(t *testing.T) {
 		t.Errorf("%v, child %v", err, f.child.ProcessState)
 	}
 }
+
+func TestCommonMistakesGetAdvice(t *testing.T) {
+	for source, want := range map[string]string{
+		"value.total = 42":                      "write ===",
+		"offset > 1 && (key || (value.n = 42))": "write ===",
+		"offset > 1 && value.total = 42":        "write ===",
+		"const n = 1; return value.total = n":   "write ===",
+		"offset > 1 AND offset < 9":             "&& for AND",
+		"(offset > 1) or (offset < 9)":          "|| for OR",
+	} {
+		f, err := Start(t.Context(), source)
+		if err == nil {
+			f.Close()
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", source, err, want)
+		}
+	}
+	// An assignment in another place is allowed.
+	verdicts, err := started(t, "let n; n = 10; return total > n", testwait.Max).Match(orders[:1], never())
+	if err != nil || !strings.HasSuffix(verdicts[0].Threw, "write value.total") {
+		t.Errorf("got %+v, %v", verdicts, err)
+	}
+}
