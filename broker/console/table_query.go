@@ -141,7 +141,11 @@ func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
 	if sql != "" && v.fromOtherSite() { // nor does the page offer that site's text as a command
 		return refuse(http.StatusForbidden, "This query comes from a link on another site, so it has not started. Check it, then press Run.")
 	}
-	q, err := query.Parse(a.Form.SQL)
+	var names []string
+	for _, table := range tables {
+		names = append(names, table.Ident.Name)
+	}
+	q, err := query.Parse(a.Form.SQL, names...)
 	switch {
 	case snapshot == nil:
 		a.DuckDB = v.duckDB(tables[0], a.Form.SQL)

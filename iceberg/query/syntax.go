@@ -132,8 +132,9 @@ type Query struct {
 	*statement
 }
 
-// Parse checks the syntax of a query. Its error is an *Error.
-func Parse(text string) (*Query, error) {
+// Parse checks the syntax of a query. Its error is an *Error, which suggests the names in tables if
+// FROM has no valid name.
+func Parse(text string, tables ...string) (*Query, error) {
 	if len(text) > TextBytesMax || !utf8.ValidString(text) {
 		return nil, refuse("A query must be UTF-8, and have at most %d bytes.", TextBytesMax)
 	}
@@ -145,11 +146,11 @@ func Parse(text string) (*Query, error) {
 	if placed := participle.Error(nil); errors.As(err, &placed) {
 		at = placed.Position().Offset
 	}
-	return nil, syntaxError(text, at)
+	return nil, syntaxError(text, at, tables)
 }
 
 // syntaxError describes the first token from byte at on.
-func syntaxError(text string, at int) error {
+func syntaxError(text string, at int, tables []string) error {
 	tokens, _ := sqlParser().Lex("", strings.NewReader(text)) // every character is a token
 	symbols, before := sqlLexer().Symbols(), lexer.Token{}
 	for _, t := range tokens {
@@ -164,6 +165,12 @@ func syntaxError(text string, at int) error {
 		switch word := strings.ToUpper(t.Value); {
 		case word == "'" || word == `"`:
 			hint = "Close this quote."
+		case strings.EqualFold(before.Value, "FROM") && len(tables) > 0:
+			var choices []string
+			for _, name := range tables {
+				choices = append(choices, "FROM "+Quote(name))
+			}
+			hint = "Name the table: write " + strings.Join(choices, " or ") + "."
 		case word == "NULL":
 			hint = "Write IS NULL or IS NOT NULL: a comparison with NULL is never true."
 		case word == "DISTINCT":
