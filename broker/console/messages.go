@@ -49,6 +49,8 @@ type messageList struct {
 	Start, Download      string
 	// Untouched is set if nothing limits the list, so an empty one means an empty topic.
 	Untouched bool
+	// Advice says which values fit the table of an empty topic. It is empty if any value does.
+	Advice string
 }
 
 // messageNote is shown once for each Kind, however many requests a search takes.
@@ -113,6 +115,9 @@ func messagesPage(v *visit) error {
 	list := &messageList{Topic: t.Name, Query: q, Formats: decode.Choices()}
 	if err == nil {
 		err = list.fill(v)
+	}
+	if list.Untouched && len(list.Rows) == 0 {
+		list.Advice = valueAdvice(v.cluster.Settings(t).Iceberg)
 	}
 	switch {
 	case v.partial() && err != nil:

@@ -1,8 +1,10 @@
 package console
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
@@ -150,10 +152,20 @@ func produceMessage(v *visit) error {
 		return v.render("produce", p)
 	}
 	v.changed("produce", "topic", topic, "partition", r.Partition, "offset", r.Offset)
-	if !v.may(auth.Read, auth.Topic, topic) {
-		return v.redirect(topicURL(topic, "messages/new?done=produced"))
+	done := "?done=produced"
+	if brokenJSON(r.Value) && form.ValueAs != "hex" {
+		done = "?done=produced-text"
 	}
-	return v.redirect(messageURL(topic, r.Partition, r.Offset) + "?done=produced")
+	if !v.may(auth.Read, auth.Topic, topic) {
+		return v.redirect(topicURL(topic, "messages/new") + done)
+	}
+	return v.redirect(messageURL(topic, r.Partition, r.Offset) + done)
+}
+
+// brokenJSON reports whether a value begins like a JSON object or array, but is not valid JSON.
+func brokenJSON(value []byte) bool {
+	value = bytes.TrimSpace(value)
+	return len(value) > 0 && (value[0] == '{' || value[0] == '[') && !json.Valid(value)
 }
 
 func (v *visit) produce(topic string, form *produceForm) (*kgo.Record, error) {

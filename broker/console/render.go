@@ -73,6 +73,8 @@ var notices = map[string]string{
 	"reset":   "The offsets were reset.",
 
 	"produced": "The message was produced.",
+	"produced-text": "The message was produced as plain text, because its value is not valid JSON. " +
+		"If you meant JSON, check its quotes, commas and brackets, and produce it again.",
 
 	"connector-saved":   "The connector was saved.",
 	"connector-deleted": "The connector was deleted.",

@@ -36,10 +36,14 @@ type tableRow struct {
 	Mode        topicconfig.Mode
 	Files       int64
 	Lag         lag
+	// Dead counts dead letters. A list has only those since the broker began to write the table,
+	// because it does not load each table.
+	Dead int64
 }
 
 func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic) *tableRow {
-	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name, Mode: s.Mode, Files: reported.Files, Lag: lag{allowed: s.TargetLag}}
+	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name, Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters,
+		Lag: lag{allowed: s.TargetLag}}
 	for n := range int32(len(t.Partitions)) {
 		if p := reported.Led[n]; p != nil {
 			row.Lag.add(p, p.TableEnd)
@@ -56,6 +60,14 @@ func (t *tableRow) freshness() string {
 		return fmt.Sprintf("It is unknown how far %s is behind: a partition's leader does not answer.", t.Name)
 	}
 	return fmt.Sprintf("The table %s is %s.", t.Name, t.Lag.Behind.Text)
+}
+
+// health returns the tone and the headline for the table: its freshness and its dead letters.
+func (t *tableRow) health() (tone, headline string) {
+	if t.Dead > 0 {
+		return "warn", t.freshness() + " It has dead letters: records that did not fit."
+	}
+	return cmp.Or(t.Lag.Behind.Tone, "warn"), t.freshness()
 }
 
 // tableRows returns the tables of the topics that the visitor may describe, by name.
@@ -101,7 +113,9 @@ func tablesPage(v *visit) error {
 	problems := v.problems(admin.ProblemTable)
 	h := verdict{Tone: "ok", Headline: "The tables keep up with their topics.", Detail: plural(int64(pages.Total), "Iceberg table") + ". Query engines read them through the catalog."}
 	if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Lag.Behind.Tone != "ok" }); i >= 0 {
-		h.Tone, h.Headline = "warn", rows[i].freshness()
+		h.Tone, h.Headline = rows[i].health()
+	} else if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Dead > 0 }); i >= 0 {
+		h.Tone, h.Headline = rows[i].health()
 	}
 	if len(problems) > 0 {
 		h.Tone, h.Headline = "warn", "A table needs you."
@@ -160,7 +174,7 @@ func tablePage(v *visit) error {
 	settings := v.cluster.Settings(t).Iceberg
 	table, dead, err := v.cluster.Table(v.ctx, t)
 	if errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil {
-		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Findings": v.problems(admin.ProblemTable)}
+		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": valueAdvice(settings), "Findings": v.problems(admin.ProblemTable)}
 		return v.render("table", p)
 	}
 	if err != nil {
@@ -168,11 +182,15 @@ func tablePage(v *visit) error {
 	}
 	row := newTableRow(t, &settings, v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: t.Name}).Topics()[t.Name])
 	v.timeTables([]*tableRow{row})
+	if row.Dead = 0; dead != nil {
+		row.Dead = totalOfTable(dead, "total-records")
+	}
+	tone, headline := row.health()
 	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown), "SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
-		"Health": verdict{Tone: cmp.Or(row.Lag.Behind.Tone, "warn"), Headline: row.freshness(),
+		"Health": verdict{Tone: tone, Headline: headline,
 			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.", formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
 			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),
@@ -181,8 +199,8 @@ func tablePage(v *visit) error {
 			newTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
 		},
 	}
-	if dead != nil && totalOfTable(dead, "total-records") > 0 {
-		data["DeadName"], data["DeadCount"], data["Dead"] = dead.Ident.String(), totalOfTable(dead, "total-records"), previewOf(v.ctx, dead)
+	if row.Dead > 0 {
+		data["DeadName"], data["DeadCount"], data["Dead"] = dead.Ident.String(), row.Dead, previewOf(v.ctx, dead)
 		data["DeadQuery"] = "SELECT reason, count(*) FROM " + query.Quote(dead.Ident.Name) + " GROUP BY reason ORDER BY 2 DESC LIMIT 100"
 	}
 	p.Data = data

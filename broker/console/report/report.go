@@ -73,6 +73,8 @@ type Report struct {
 	Series map[string][]float64 `json:"series,omitempty"`
 	// Files counts the data files of the tables that the broker writes, by topic.
 	Files map[string]int64 `json:"files,omitempty"`
+	// DeadLetters counts their dead letters since the broker began to write them, by topic.
+	DeadLetters map[string]int64 `json:"dead_letters,omitempty"`
 	// Times are in the order of the request, in Unix milliseconds; 0 where the broker does not know.
 	Times     []int64    `json:"times,omitempty"`
 	Readings  []Reading  `json:"readings,omitempty"`
@@ -210,7 +212,7 @@ func (s *Service) Answer(ctx context.Context, _ int32, request []byte) ([]byte, 
 }
 
 func (s *Service) own(ctx context.Context, r Request) *Report {
-	out := &Report{Node: s.cfg.Node, Started: s.cfg.Started, Files: map[string]int64{}}
+	out := &Report{Node: s.cfg.Node, Started: s.cfg.Started, Files: map[string]int64{}, DeadLetters: map[string]int64{}}
 	for _, d := range s.cfg.Dirs() {
 		disk := Disk{Path: d.Path, Total: d.TotalBytes, Free: d.UsableBytes, Replicas: len(d.Sizes)}
 		if d.Err != nil {
@@ -220,6 +222,11 @@ func (s *Service) own(ctx context.Context, r Request) *Report {
 	}
 	for _, files := range s.cfg.Metrics.Samples("table_files") {
 		out.Files[files.Labels[0]] = int64(files.Value)
+	}
+	for _, dead := range s.cfg.Metrics.Samples("table_dead_letters_total") {
+		if dead.Value > 0 {
+			out.DeadLetters[dead.Labels[0]] = int64(dead.Value)
+		}
 	}
 	if r.Partitions {
 		out.Partitions = s.cfg.Partitions(r.Topic)

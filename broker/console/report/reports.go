@@ -77,6 +77,7 @@ type Topic struct {
 	// Rate and MeanRate are the sums of those of its partitions.
 	Rate, MeanRate float64
 	Files          int64 // of its table
+	DeadLetters    int64 // as in Report
 
 	followers map[int32][]*Partition
 }
@@ -110,6 +111,7 @@ func (rs *Reports) Topics() map[string]Topic {
 			t.DiskBytes += p.DiskBytes
 			t.MemoryBytes += p.MemoryBytes
 			t.Files = max(t.Files, r.Files[p.Topic])
+			t.DeadLetters = max(t.DeadLetters, r.DeadLetters[p.Topic])
 			// While the lead moves, two brokers may report it.
 			if p.Leads && t.Led[p.Number] == nil {
 				t.Led[p.Number] = p
