@@ -57,5 +57,5 @@
 // the default ports, write to /etc and /var/lib, and reach nothing outside. Further brokers run on
 // machines of their own, which are network namespaces, too. The development store answers at the
 // address of AWS S3. All this needs root. Without it, the portable pages run one after the other,
-// on this machine's ports, and the others are reported as skipped.
+// on this machine's ports, and the others are reported as skipped, with the reason.
 package main

@@ -58,7 +58,11 @@ func test(ctx context.Context, o options) error {
 		listLeftOut(plans)
 		return nil
 	}
-	isolated := exec.Command("e2e/docs/can-isolate").Run() == nil
+	whyNot, err := exec.CommandContext(ctx, "e2e/docs/can-isolate").Output()
+	isolated := err == nil
+	if !isolated && len(whyNot) == 0 {
+		return fmt.Errorf("run e2e/docs/can-isolate: %w", err)
+	}
 	var runnable []*plan
 	var needs []string
 	var total counts
@@ -70,7 +74,7 @@ func test(ctx context.Context, o options) error {
 			runnable, needs = append(runnable, p), append(needs, p.needs...)
 		default:
 			total.skipped++
-			fmt.Printf("skip %s: needs root, and the right to create namespaces, bridges and overlays\n", p.page.Path)
+			fmt.Printf("skip %s: %s\n", p.page.Path, strings.Join(strings.Fields(string(whyNot)), " "))
 		}
 	}
 	work, err := os.MkdirTemp("", "docs-test-")
@@ -91,7 +95,7 @@ func test(ctx context.Context, o options) error {
 		}
 		return os.RemoveAll(dir)
 	})
-	fmt.Printf("\ncommands and programs: %d run, %d run by other make targets, %d marked as not run\n", total.run, total.elsewhere, total.notRun)
+	total.printCode()
 	fmt.Printf("pages: %d passed, %d failed, %d skipped\n", total.passed, total.failed, total.skipped)
 	if total.failed > 0 {
 		return errors.New("pages have failed")
@@ -161,6 +165,10 @@ func (c *counts) addLeftOut(p *plan) {
 	}
 }
 
+func (c *counts) printCode() {
+	fmt.Printf("\ncommands and programs: %d run, %d run by other make targets, %d marked as not run\n", c.run, c.elsewhere, c.notRun)
+}
+
 // runPages calls run for each plan, for parallel plans at a time. It prints and counts the results.
 func runPages(ctx context.Context, plans []*plan, parallel int, total *counts, run func(*plan) error) {
 	var mu sync.Mutex // guards total and the output
@@ -189,8 +197,13 @@ func runPages(ctx context.Context, plans []*plan, parallel int, total *counts, r
 	running.Wait()
 }
 
+// listLeftOut prints the code that this test does not run, and the counts of a run in which every
+// page passes.
 func listLeftOut(plans []*plan) {
+	var total counts
 	for _, p := range plans {
+		total.run += len(p.steps) + p.programs
+		total.addLeftOut(p)
 		for _, left := range p.left {
 			why := "not run: " + left.mark.Reason
 			if left.mark.Target != "" {
@@ -201,4 +214,5 @@ func listLeftOut(plans []*plan) {
 			fmt.Printf("%s:%d: %s\n    %s\n", p.page.Path, left.line, strings.TrimSpace(first), why)
 		}
 	}
+	total.printCode()
 }

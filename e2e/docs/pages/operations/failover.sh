@@ -17,6 +17,9 @@ sites() {
 }
 sites
 
+#: after tidewater replica promote --admin standby:9744
+eventually prints fenced bash -c 'tidewater cluster status || true'
+
 #: before --take-over
 # A new source, which is lost with 20 records that the bucket lacks.
 stop
