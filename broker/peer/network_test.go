@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -249,21 +251,26 @@ func TestStream(t *testing.T) {
 	}
 }
 
-// Shows that a broker can listen on the port that another's connection got by
-// chance, while it stands. A port may be shared with a connection of some other
-// program, which does not yield it: one of several will do.
+// A broker can listen on the port that another broker's open connection got by chance.
+//
+// The kernel may give the same port to connections of other programs, which do not yield it. While
+// other tests run, that is true for many ports. So one success among many connections is enough.
 func TestPortOfADialedConnectionCanBeListenedOn(t *testing.T) {
-	_, b := pair(t)
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	const pairsMax = 30
 	var faults []error
-	for nc := range b.accepted {
-		l, err := net.Listen("tcp", nc.RemoteAddr().String())
-		if err == nil {
-			_ = l.Close()
-			return
+	for range pairsMax {
+		_, b := pair(t)
+		b.mu.Lock()
+		accepted := slices.Collect(maps.Keys(b.accepted))
+		b.mu.Unlock()
+		for _, nc := range accepted {
+			l, err := net.Listen("tcp", nc.RemoteAddr().String())
+			if err == nil {
+				_ = l.Close()
+				return
+			}
+			faults = append(faults, err)
 		}
-		faults = append(faults, err)
 	}
 	t.Fatalf("none of %d ports: %v", len(faults), errors.Join(faults...))
 }
