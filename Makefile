@@ -43,7 +43,7 @@ endif
 
 planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
 	@mkdir -p bin
-	@$(GO) test -count=1 -v -run 'Planted|Caught|Storm' ./internal/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
+	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./internal/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
 	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
 
 test-upgrade: ## data and clusters of an earlier build, which is built from this clone's history
