@@ -309,6 +309,7 @@ func TestReaderOfANewTopicGetsItsFirstRecord(t *testing.T) {
 // freshen does what the catalog does for a query. It repeats that if a busy machine runs into the
 // time limit of the upload.
 func (n *node) freshen(topic string) {
+	until(n.t, "the broker has reached the bucket", func() error { return unless(n.bucket == nil || n.bucket.Connected(), "not yet") })
 	until(n.t, "the upload ends within its time limit", func() error {
 		_, err := n.tables.AnswerFreshen(n.t.Context(), 0, []string{"topics", topic})
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, objstore.ErrUnavailable) {
