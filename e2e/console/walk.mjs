@@ -52,12 +52,9 @@ const looks = {
 };
 const quick = Boolean(process.env.QUICK);
 if (quick) delete looks.phone;
-// The pictures of docs/console.md.
-const documented = [
-  "overview", "overview-phone", "overview-trouble", "topics", "partitions-dark", "partitions-slow", "messages", "settings",
-  "groups", "group", "group-stuck", "reset", "tables", "table", "query", "schema", "schema-check", "brokers", "bucket", "acls",
-  "audit", "connect-clusters", "connectors", "connector", "connector-edit",
-];
+// The names of the pictures that the documentation shows.
+const documentation = ["docs/console.md", "docs/connect.md"].map((file) => fs.readFileSync(file, "utf8")).join("\n");
+const documented = [...documentation.matchAll(/\(console\/([a-z-]+)\.png\)/g)].map((match) => match[1]);
 const failsOnPurpose = /\/nothing\/|totl/;
 const patience = 120_000;
 const failures = [];
