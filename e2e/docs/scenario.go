@@ -92,7 +92,7 @@ func readPlans(repository fs.FS) ([]*plan, error) {
 	return plans, errors.Join(problems...)
 }
 
-// newPlan decides for each block of a page who runs it. gate is the text of .ci/run.
+// newPlan decides which test runs each block of a page. gate is the text of .ci/run.
 func newPlan(page docpage.Page, scenario, gate string) (*plan, error) {
 	p := &plan{page: page}
 	if m := runBy.FindStringSubmatch(scenario); m != nil {
