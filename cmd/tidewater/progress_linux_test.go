@@ -37,7 +37,7 @@ func onTerminal(t *testing.T, c *exec.Cmd) *terminal {
 	t.Helper()
 	near, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		t.Skipf("this machine has no pseudo-terminals: %v", err)
+		t.Fatalf("open a pseudo-terminal: %v", err)
 	}
 	t.Cleanup(func() { near.Close() })
 	n, err := unix.IoctlGetInt(int(near.Fd()), unix.TIOCGPTN)
