@@ -101,7 +101,7 @@ func TestClientsOfAStretchedClusterAreServed(t *testing.T) {
 	cfgs := threeOf(t, testConfig)
 	var seeds []string
 	for i := range cfgs {
-		cfgs[i].RPCAdvertised = strings.Replace(cfgs[i].RPCAddr, ":33145", ":33146", 1)
+		cfgs[i].RPCAdvertised = strings.Replace(cfgs[i].RPCAddr, ":9145", ":9146", 1)
 		newFarAway(t, cfgs[i].RPCAdvertised, cfgs[i].RPCAddr, trip/2)
 		seeds = append(seeds, cfgs[i].RPCAdvertised)
 	}

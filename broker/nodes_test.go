@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/replicas"
+	"tidewater/internal/devenv/run"
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -26,14 +27,17 @@ import (
 // else's ports are met.
 func threeOf(t *testing.T, config func(dir string) Config) []Config {
 	t.Helper()
-	net := fmt.Sprintf("127.%d.%d", 1+rand.IntN(250), rand.IntN(250))
+	net, err := run.FreeNetwork()
+	if err != nil {
+		t.Fatal(err)
+	}
 	cfgs := make([]Config, 3)
 	for i := range cfgs {
 		cfgs[i] = config(t.TempDir())
 		cfgs[i].NodeID = int32(i + 1)
 		cfgs[i].Rack = string(rune('a' + i))
 		cfgs[i].KafkaAddr = fmt.Sprintf("%s.%d:0", net, i+1) // free for the broker's next start, too
-		cfgs[i].RPCAddr = fmt.Sprintf("%s.%d:33145", net, i+1)
+		cfgs[i].RPCAddr = fmt.Sprintf("%s.%d:9145", net, i+1)
 		cfgs[i].AdminAddr = ""
 	}
 	for i := range cfgs {

@@ -130,7 +130,7 @@ func TestDevRunsFiveNodes(t *testing.T) {
 	bs := newBrokers(t, 5, 5)
 	host := bs.host + ".1"
 	dev := start(t, bs.dir, "dev", "--nodes", "5", "--data-dir", filepath.Join(bs.dir, "dev"), "--kafka-addr", host+":9092", "--admin-addr", host+":9644",
-		"--s3-addr", host+":9000", "--catalog-addr", "", "--rpc-addr", host+":33145", "--memory", fmt.Sprint(64<<20))
+		"--s3-addr", host+":9000", "--catalog-addr", "", "--rpc-addr", bs.rpc(0), "--memory", fmt.Sprint(64<<20))
 	for i := range bs.keys {
 		bs.keys[i]["kafka-addr"], bs.keys[i]["admin-addr"] = fmt.Sprintf("%s:%d", host, 9092+i), fmt.Sprintf("%s:%d", host, 9644+i)
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -169,7 +168,7 @@ type brokers struct {
 // seeds. The addresses are loopback ones that nobody else meets.
 func newBrokers(t *testing.T, n, founders int) *brokers {
 	t.Helper()
-	bs := &brokers{t: t, dir: t.TempDir(), host: fmt.Sprintf("127.%d.%d", 1+rand.IntN(250), rand.IntN(250)), all: make([]*process, n)}
+	bs := &brokers{t: t, dir: t.TempDir(), host: freeNetwork(t), all: make([]*process, n)}
 	var seeds []string
 	for i := range founders {
 		seeds = append(seeds, bs.rpc(i))
@@ -185,7 +184,18 @@ func newBrokers(t *testing.T, n, founders int) *brokers {
 	return bs
 }
 
-func (bs *brokers) rpc(i int) string { return fmt.Sprintf("%s.%d:33145", bs.host, i+1) }
+// freeNetwork returns the first three bytes of loopback addresses that no other test has.
+func freeNetwork(t *testing.T) string {
+	t.Helper()
+	network, err := run.FreeNetwork()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return network
+}
+
+// rpc is broker i's rpc-addr. It avoids the default port, which the system may assign to others.
+func (bs *brokers) rpc(i int) string { return fmt.Sprintf("%s.%d:9145", bs.host, i+1) }
 
 // dataDir is broker i's.
 func (bs *brokers) dataDir(i int) string { return bs.keys[i]["data-dir"].(string) }

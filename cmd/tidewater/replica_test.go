@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -39,7 +38,7 @@ func newSites(t *testing.T) (a, b *site) {
 	bucket := []string{"--bucket", fmt.Sprintf("s3://%s?endpoint=%s&region=%s", s3.Bucket, store.Endpoint(), s3.Region),
 		"--bucket-access-key", store.AccessKey(), "--bucket-secret-key", store.SecretKey()}
 	newSite := func() *site {
-		host := fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(250), rand.IntN(250), 1+rand.IntN(250))
+		host := freeNetwork(t) + ".1"
 		return &site{t: t, dir: t.TempDir(), kafka: host + ":19092", admin: host + ":19644", bucket: bucket}
 	}
 	return newSite(), newSite()

@@ -144,3 +144,20 @@ func TestFreePorts(t *testing.T) {
 		t.Errorf("port %d has a listener and counts as free", port)
 	}
 }
+
+// Chance alone would give some of these calls the same network, or the same port.
+func TestNothingIsHandedOutTwice(t *testing.T) {
+	seen := map[any]bool{}
+	once := func(got any, err error) {
+		if err != nil || seen[got] {
+			t.Fatalf("%v was handed out before, or failed: %v", got, err)
+		}
+		seen[got] = true
+	}
+	for range 300 {
+		once(FreePorts(1))
+	}
+	for range 600 {
+		once(FreeNetwork())
+	}
+}
