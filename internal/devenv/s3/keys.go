@@ -39,7 +39,7 @@ func escapeLevel(level string) string {
 	case "..":
 		return "%2E%2E"
 	}
-	return strings.NewReplacer("%", "%25", "\x00", "%00").Replace(level)
+	return escape.Replace(level)
 }
 
 // levelOf undoes escapeLevel.
@@ -47,8 +47,14 @@ func levelOf(name string) string {
 	if name == "%" {
 		return ""
 	}
-	return strings.NewReplacer("%2E", ".", "%00", "\x00", "%25", "%").Replace(name)
+	return unescape.Replace(name)
 }
+
+// A replacer takes far longer to build than to use, and a list uses one for each file.
+var (
+	escape   = strings.NewReplacer("%", "%25", "\x00", "%00")
+	unescape = strings.NewReplacer("%2E", ".", "%00", "\x00", "%25", "%")
+)
 
 func keyTooLong() error {
 	return invalid("KeyTooLongError", "The key, or a part of it between slashes, is too long.")

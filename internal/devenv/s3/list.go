@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -70,27 +70,38 @@ func (l *listing) walk(dir, base string) error {
 	if l.full() {
 		return l.probe(dir, base)
 	}
-	entries, err := os.ReadDir(dir)
+	entries, err := readUnsorted(dir)
 	if errors.Is(err, fs.ErrNotExist) || isNotDirectory(err) {
 		return nil // a delete emptied it meanwhile, or there are no such keys
 	}
 	if err != nil {
 		return err
 	}
-	keys := make(map[string]fs.DirEntry, len(entries))
-	sorted := make([]string, 0, len(entries))
-	for _, e := range entries {
-		key := keyOf(base, e)
-		keys[key] = e
-		sorted = append(sorted, key)
+	type keyed struct {
+		key   string
+		entry fs.DirEntry
 	}
-	sort.Strings(sorted)
-	for _, key := range sorted {
-		if err := l.visit(key, keys[key], dir); err != nil {
+	sorted := make([]keyed, len(entries))
+	for i, e := range entries {
+		sorted[i] = keyed{keyOf(base, e), e}
+	}
+	slices.SortFunc(sorted, func(a, b keyed) int { return strings.Compare(a.key, b.key) })
+	for _, k := range sorted {
+		if err := l.visit(k.key, k.entry, dir); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// readUnsorted is os.ReadDir without its sort. Keys have another order than the names of files.
+func readUnsorted(dir string) ([]fs.DirEntry, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.ReadDir(-1)
 }
 
 // probe is walk for a page that is full. It only looks for one further key, so the order does not
