@@ -34,7 +34,7 @@ func newAuditLog(b *Broker, log *slog.Logger) func(context.Context) error {
 			return nil
 		}
 		// A promote replaces the topics of a read replica by those of its source.
-		cfg := auditlog.Config{Node: b.cfg.NodeID, Copy: b.readsOnly(), Now: time.Now}
+		cfg := auditlog.Config{Node: b.cfg.NodeID, Copy: b.readsOnly(), BytesPerDay: b.cfg.AuditLogBytesPerDay, Now: time.Now}
 		cfg.Fallback = func(event string) {
 			line := slog.NewRecord(time.Now(), slog.LevelInfo, "audit event", 0)
 			line.AddAttrs(slog.String("event", event))

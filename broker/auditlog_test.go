@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -130,6 +131,63 @@ func TestAuditLogHasEveryInterface(t *testing.T) {
 		t.Errorf("%d events, want %d:\n%s", len(lines), len(want), strings.Join(lines, "\n"))
 	}
 	root.await("/audit?principal=billing&outcome=denied&action=topic", "topic.delete other", "console · 127.0.0.1", "!clicked", "!namespace.create")
+}
+
+// Each HTTP interface refuses the changes of a client that has spent its budget, with or without
+// logins. The client can still read, and operators can still make changes.
+func TestSpentAuditBudgetRefusesHTTPChanges(t *testing.T) {
+	t.Run("without logins", func(t *testing.T) { checkSpentAuditBudget(t, "User:ANONYMOUS", "") })
+	t.Run("with logins", func(t *testing.T) { checkSpentAuditBudget(t, "User:billing", "billing:letmein") })
+}
+
+func checkSpentAuditBudget(t *testing.T, principal, login string) {
+	var n *node
+	change := func(cfg Config) Config {
+		cfg.CatalogAddr, cfg.RegistryAddr, cfg.AuditLog, cfg.AuditLogBytesPerDay = "127.0.0.1:0", "127.0.0.1:0", auditOn, auditlog.BytesPerDayMin
+		return cfg
+	}
+	if login == "" {
+		n = openNode(t, change(newWorld(t).config()))
+		n.topic("t", 1, tiered())
+	} else {
+		w := newSecretWorld(t)
+		n = w.source(change(w.config("")))
+	}
+	b := newBrowser(n)
+	if login != "" {
+		b.logIn("billing", "letmein")
+	}
+	n.audit.Record(auditlog.Event{Actor: auditlog.Actor{Principal: principal, Address: netip.MustParseAddr("127.0.0.1")},
+		Outcome: auditlog.Success, Details: auditlog.Details{"padding": strings.Repeat("x", auditlog.BytesPerDayMin/2)}})
+
+	for _, c := range []struct {
+		method, url, body string
+		status            int
+	}{
+		{"POST", n.RegistryAddr() + "/subjects/s/versions", `{"schema":"\"string\""}`, http.StatusTooManyRequests},
+		{"POST", n.CatalogAddr() + "/v1/namespaces", `{"namespace":["sales"]}`, http.StatusTooManyRequests},
+		{"POST", n.AdminAddr() + "/topics/t/trim", "", http.StatusTooManyRequests},
+		{"GET", n.CatalogAddr() + "/v1/config", "", http.StatusOK},
+		{"PUT", n.AdminAddr() + "/v1/topics/t/replicas", `{"replicas":1}`, http.StatusOK},
+	} {
+		r, _ := http.NewRequestWithContext(t.Context(), c.method, "http://"+c.url, strings.NewReader(c.body))
+		r.Header.Set("Content-Type", "application/json")
+		if user, password, ok := strings.Cut(login, ":"); ok {
+			r.SetBasicAuth(user, password)
+		}
+		response, err := b.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		retry, _ := strconv.Atoi(response.Header.Get("Retry-After"))
+		if response.StatusCode != c.status || (retry > 3600) != (c.status == http.StatusTooManyRequests) {
+			t.Errorf("%s: %s %s: %s, retry after %d s", principal, c.method, c.url, response.Status, retry)
+		}
+	}
+	if login != "" {
+		n.topic("of-another-user", 1, tiered())
+	}
 }
 
 // Not even a super user can write to the audit log or remove its events, and each attempt is an

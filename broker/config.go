@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidewater/broker/access"
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
@@ -96,6 +97,9 @@ type Config struct {
 	// AuditLog is "on" to record changes in the topic __audit_log, "off" not to, or "auto" to record
 	// them if Kafka clients log in or need ACLs.
 	AuditLog string
+	// AuditLogBytesPerDay is how many bytes of audit events one principal may cause on this broker in a
+	// day before its changes are slowed down.
+	AuditLogBytesPerDay int64
 	// AdminAddr serves /health/live, /health/ready, /metrics, and cluster administration. CatalogAddr
 	// serves the Iceberg REST catalog; without it, there are no tables in this catalog.
 	AdminAddr   string
@@ -260,6 +264,8 @@ func Default() Config {
 		// At the prices of S3, that is between half a cent and five cents for each hour of checking.
 		BucketCheckRequestsPerHour: 10_000,
 		// 20 MB/s are 1.7 TB a day, and two percent of a slow SSD's rate.
+		AuditLogBytesPerDay: auditlog.BytesPerDayDefault,
+
 		ScrubBytesPerSecond: 20 << 20,
 		// A core could do several times as much, but clients come first.
 		CompactionBytesPerSecond: 32 << 20,
@@ -295,6 +301,7 @@ func (c *Config) Validate() error {
 	c.validateConnect(&f)
 	c.validateMetadataKeys(&f)
 	f.when(!slices.Contains([]string{auditAuto, auditOn, auditOff}, c.AuditLog), "audit-log: %q: want auto, on or off", c.AuditLog)
+	f.when(c.AuditLogBytesPerDay < auditlog.BytesPerDayMin, "audit-log-bytes-per-day: %d: want at least %d", c.AuditLogBytesPerDay, auditlog.BytesPerDayMin)
 	for _, a := range []struct{ key, addr string }{{"kafka-advertised", c.KafkaAdvertised}, {"admin-addr", c.AdminAddr}, {"catalog-addr", c.CatalogAddr}, {"registry-addr", c.RegistryAddr}} {
 		f.when(a.addr != "" && !isHostPort(a.addr), "%s: %q: want host:port", a.key, a.addr)
 	}

@@ -60,6 +60,12 @@ var errNoToken = errors.New("this broker's admin-addr is open to other machines 
 func (g *guard) before(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		code, err := g.admit(r)
+		if err == nil {
+			if g.tokenFile != "" {
+				httpserver.LoggedIn(r, "admin token", true)
+			}
+			code, err = http.StatusTooManyRequests, auditlog.AdmitHTTP(r)
+		}
 		if err != nil {
 			g.lines.Warn(clientnet.Addr(r.RemoteAddr), "admin request rejected", "method", r.Method, "path", r.URL.Path, "error", err)
 			if code == http.StatusUnauthorized {
@@ -69,9 +75,6 @@ func (g *guard) before(h http.Handler) http.Handler {
 			w.WriteHeader(code)
 			_ = json.NewEncoder(w).Encode(failure{err.Error()}) // a client that went away is no loss
 			return
-		}
-		if g.tokenFile != "" {
-			httpserver.LoggedIn(r, "admin token", true)
 		}
 		// Each change by an administrator is in the log. Without a token, a client can be anybody
 		// on this machine, so lines are limited.

@@ -2,24 +2,26 @@
 // docs/formats/audit-log.md describes the events, and docs/decisions/0032-audit-log.md has the
 // reasons.
 //
-//	Kafka request ▸ KafkaEvents ┐                  ┌▸ Topic.Write ▸ the leader, here or by rpc.Audit
-//	HTTP request  ▸ Handler     ├▸ limits ▸ queue ─┤
-//	failed login  ▸ LoginFailed ┘                  └▸ the broker's log, if the topic is late
+//	Log.Admit ▸ the change ▸ KafkaEvents ┐         ┌▸ Topic.Write ▸ the leader, here or by rpc.Audit
+//	AdmitHTTP ▸ the change ▸ Handler     ├▸ queue ─┤
+//	refusal, failed login  ▸ limits      ┘         └▸ the broker's log, if the topic is late
 //
 // To record a new Kafka API, add a line to kafkaAPIs. A new HTTP route that is not a GET is
 // recorded without any work; a line in routes names its action and its resource.
 //
 // Invariants:
-//   - Before a client gets the answer to a change, the event is committed in the topic, written to
-//     the broker's log, or counted as a repetition (limits.go).
-//   - The audit log never refuses a change, and delays an answer by at most answerWait.
+//   - Before a client gets the answer to a change, the change's own event is committed in the topic
+//     or written to the broker's log. Only refusals are counted instead (limits.go).
+//   - A client that makes too many changes waits or is refused before its change (budget.go). That
+//     depends only on its own events. An operator is never refused.
 //   - An event has only fields that this package picks by name. No request is copied as a whole, so
 //     a new secret in a request stays out.
 //   - Events of one broker reach the topic in order, at least once.
-//   - The queue, the counters and each event are bounded.
+//   - The queue, the counters, the budgets and each event are bounded.
 //
-// Log.Run is the only loop. Log.mu guards the queue and the limits, and is not held during I/O.
+// Log.Run is the only loop. Log.mu guards the queue, the limits and the budgets, and is not held
+// during I/O.
 //
-// The queue and the counters do not survive a crash. So a crash can lose the event of a change that
-// was not answered yet, the newest refusals, and the counts of the last minute.
+// The queue, the counters and the budgets do not survive a crash. docs/operations/audit-log.md
+// lists what a crash can lose.
 package auditlog

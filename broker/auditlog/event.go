@@ -2,14 +2,17 @@ package auditlog
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 )
 
 // version is that of the events that this build writes.
@@ -88,27 +91,27 @@ type Event struct {
 	Details  Details  `json:"details,omitempty"`
 	Outcome  Outcome  `json:"outcome"`
 	Error    string   `json:"error,omitempty"`
-	// Count is the number of requests that this event stands for, if they got no events of their own.
+	// Count is the number of refusals that this event stands for, if they got no events of their own.
 	Count int `json:"count,omitempty"`
 
-	// unanswered is set if the request has no response.
-	unanswered bool
+	// unadmitted is set if the request has ended before it could change anything.
+	unadmitted bool
 }
 
 // The limits of an event, in bytes.
 const (
 	// textBytesMax limits a name, an error or a property's value. A topic's name fits.
 	textBytesMax = 256
-	// detailsBytesMax limits the details of a change. The offsets of 2,000 partitions fit.
+	// detailsBytesMax limits the details in one event of a change. The offsets of 2,000 partitions fit.
 	detailsBytesMax = 32 << 10
 	// refusedDetailsBytesMax is lower, because everybody can cause a refusal.
 	refusedDetailsBytesMax = 512
 )
 
-// refused reports whether an event has the limits of refusals. An unknown outcome has them if the
-// request may have ended before any check of rights.
+// refused reports whether the request has certainly changed nothing. Only such events may be
+// counted or shortened.
 func (e *Event) refused() bool {
-	return e.Outcome == Denied || e.Outcome == Failed || e.Outcome == Unknown && (e.unanswered || e.Principal == anonymous)
+	return e.Outcome == Denied || e.Outcome == Failed || e.Outcome == Unknown && e.unadmitted
 }
 
 // cutTexts shortens the fields that a client can choose.
@@ -118,19 +121,37 @@ func (e *Event) cutTexts() {
 	}
 }
 
-// encode returns the event as one line of JSON. It replaces details that are too long by the start
-// of their text.
-func (e Event) encode() []byte {
-	most := detailsBytesMax
-	if e.refused() {
-		most = refusedDetailsBytesMax
+// cutDetails replaces the details of a refusal by the start of their text, if they are too long.
+func (e *Event) cutDetails() {
+	if details := marshal(e.Details); len(details) > refusedDetailsBytesMax {
+		e.Details = Details{"truncated": cut(string(details), refusedDetailsBytesMax)}
 	}
-	if details := marshal(e.Details); len(details) > most {
-		e.Details = Details{"truncated": cut(string(details), most)}
-	}
-	return marshal(e)
 }
 
+// split yields the event of a change. If its details are too long, it yields several events, each
+// with a part of their text. So a client cannot hide a detail behind many others.
+func (e Event) split() iter.Seq[Event] {
+	return func(yield func(Event) bool) {
+		text := marshal(e.Details)
+		if len(text) <= detailsBytesMax {
+			yield(e)
+			return
+		}
+		whole := rand.Text()
+		for part := 1; len(text) > 0; part++ {
+			n := min(len(text), detailsBytesMax)
+			for n < len(text) && !utf8.RuneStart(text[n]) {
+				n--
+			}
+			e.Details = Details{"part_of": whole, "part": part, "last": n == len(text), "text": printable(string(text[:n]))}
+			if text = text[n:]; !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// marshal returns a value as one line of JSON.
 func marshal(v any) []byte {
 	var b bytes.Buffer
 	encoder := json.NewEncoder(&b)

@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// elementsMax is how many elements of a JSON array an event has.
-const elementsMax = 50
+// refusedElementsMax is how many elements of a JSON array the event of a refusal has. The event of
+// a change has all.
+const refusedElementsMax = 50
 
 // fields reads the fields that a route names from a request and its answer. routes has their
 // syntax.
@@ -19,6 +20,7 @@ type fields struct {
 	request      *http.Request
 	body, answer []byte
 	form         bool // body is a form, not JSON
+	refused      bool // the request has changed nothing
 }
 
 // value returns a text, a number, a boolean or a list of these, and nil if there is no such field.
@@ -27,7 +29,7 @@ func (f *fields) value(field string) any {
 	case field[0] == '?':
 		return textOrNil(f.request.URL.Query().Get(field[1:]))
 	case field[0] == '<':
-		return pick(f.answer, strings.Split(field[1:], "."))
+		return f.pick(f.answer, strings.Split(field[1:], "."))
 	case f.request.PathValue(field) != "":
 		// The catalog separates the levels of a namespace by 0x1f.
 		return textOrNil(strings.ReplaceAll(f.request.PathValue(field), "\x1f", "."))
@@ -35,7 +37,7 @@ func (f *fields) value(field string) any {
 		form, _ := url.ParseQuery(string(f.body)) // the handler reports the error
 		return textOrNil(form.Get(field))
 	}
-	return pick(f.body, strings.Split(field, "."))
+	return f.pick(f.body, strings.Split(field, "."))
 }
 
 func textOrNil(text string) any {
@@ -84,10 +86,10 @@ func (f *fields) details(list string) Details {
 // pick returns the value at a path in a JSON text. It returns nil for an object, so that only named
 // fields get into an event. Like a handler that decodes the text into a struct, it ignores the case
 // of names, and takes the last of two fields with one name.
-func pick(text []byte, path []string) any { return pickWithin(text, path, len(path)+2) }
+func (f *fields) pick(text []byte, path []string) any { return f.pickWithin(text, path, len(path)+2) }
 
 // pickWithin is pick with a limit on the depth, since each level reads its text again.
-func pickWithin(text []byte, path []string, depth int) (value any) {
+func (f *fields) pickWithin(text []byte, path []string, depth int) (value any) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	first, err := d.Token()
@@ -96,8 +98,8 @@ func pickWithin(text []byte, path []string, depth int) (value any) {
 	case err != nil || depth < 0:
 	case first == json.Delim('['):
 		var list []any
-		for n := 0; n < elementsMax && d.More() && d.Decode(&part) == nil; n++ {
-			if v := pickWithin(part, path, depth-1); v != nil {
+		for n := 0; (!f.refused || n < refusedElementsMax) && d.More() && d.Decode(&part) == nil; n++ {
+			if v := f.pickWithin(part, path, depth-1); v != nil {
 				list = append(list, v)
 			}
 		}
@@ -111,7 +113,7 @@ func pickWithin(text []byte, path []string, depth int) (value any) {
 				break
 			}
 			if name, _ := key.(string); strings.EqualFold(name, path[0]) {
-				if v := pickWithin(part, path[1:], depth-1); v != nil {
+				if v := f.pickWithin(part, path[1:], depth-1); v != nil {
 					value = v
 				}
 			}

@@ -7,8 +7,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
@@ -17,9 +19,13 @@ import (
 // answerBytesMax is how much of an HTTP answer is searched for an error message or a field.
 const answerBytesMax = 8 << 10
 
+// httpPatience is how long an HTTP request waits for its client's budget. It is short, because the
+// request may hold a turn or memory that its server shares among clients.
+const httpPatience = time.Second
+
 // Handler returns a handler that records each request to next, except GET, HEAD and OPTIONS. The
 // principal is the one that next passes to httpserver.LoggedIn. If Handlers are nested, only the
-// innermost that a request reaches records it.
+// innermost that a request reaches records it. next must call AdmitHTTP before it makes a change.
 func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
 	if l == nil {
 		return next
@@ -36,7 +42,9 @@ func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		r = r.WithContext(httpserver.OnLogin(context.WithValue(r.Context(), exchangeKey{}, x), func(user string) { x.principal = user }))
+		r = r.WithContext(httpserver.OnLogin(context.WithValue(r.Context(), exchangeKey{}, x), func(user string, administrator bool) {
+			x.principal, x.administrator = user, administrator
+		}))
 		if x.route != nil {
 			// The copy grows only as next reads, so the limits of next on size and memory bound it.
 			r.Body = struct {
@@ -46,10 +54,30 @@ func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
 		}
 		// A handler that panics may have made its change.
 		status := http.StatusInternalServerError
-		defer func() { x.record(status, nil) }()
+		defer func() {
+			x.record(status, nil)
+			if x.done != nil {
+				x.done()
+			}
+		}()
 		next.ServeHTTP(x, r)
 		status = http.StatusOK
 	})
+}
+
+// AdmitHTTP is Log.Admit for a request below Handler. A handler calls it once, after the login and
+// before the change. After an error, the handler must answer with status 429, to which Handler adds
+// Retry-After. A request that Handler does not record always passes.
+func AdmitHTTP(r *http.Request) error {
+	x, ok := r.Context().Value(exchangeKey{}).(*exchange)
+	if !ok || x.recorded.Load() {
+		return nil
+	}
+	x.done, x.refusal = x.log.Admit(r.Context(), Change{Actor: x.actor(), Operator: x.administrator || x.via == Admin, Patience: httpPatience})
+	if x.refusal != nil {
+		return x.refusal
+	}
+	return nil
 }
 
 // Skip keeps Handler from recording a request, because its change is recorded elsewhere. It may be
@@ -95,11 +123,19 @@ type exchange struct {
 	principal string
 	status    int // 0 until the handler sets it
 	recorded  atomic.Bool
+
+	administrator bool // of principal
+	// done and refusal are the results of AdmitHTTP. Both are nil before it.
+	done    func()
+	refusal *ThrottledError
 }
 
 // WriteHeader implements http.ResponseWriter. net/http sends the header with the body.
 func (x *exchange) WriteHeader(status int) {
 	x.status = cmp.Or(x.status, status)
+	if x.refusal != nil {
+		x.Header().Set("Retry-After", strconv.Itoa(int(x.refusal.RetryAfter.Seconds())))
+	}
 	x.ResponseWriter.WriteHeader(status)
 }
 
@@ -123,7 +159,7 @@ func (x *exchange) record(status int, answer []byte) {
 	}
 	r := x.request
 	e := x.event("http."+strings.ToLower(r.Method), Resource{"path", r.URL.Path}, status)
-	f := &fields{request: r, body: x.body.Bytes(), form: x.via == Console, answer: answer}
+	f := &fields{request: r, body: x.body.Bytes(), form: x.via == Console, answer: answer, refused: e.refused()}
 	if x.route != nil {
 		noun, _, _ := strings.Cut(x.route.action, ".")
 		e.Action, e.Resource, e.Details = x.route.action, Resource{noun, f.expand(x.route.name)}, f.details(x.route.details)
@@ -139,14 +175,15 @@ func (x *exchange) record(status int, answer []byte) {
 
 // event returns the request's event, without details.
 func (x *exchange) event(action string, resource Resource, status int) Event {
-	e := Event{
-		Actor:  Actor{Principal: cmp.Or(x.principal, anonymous), Address: clientnet.Addr(x.request.RemoteAddr), Interface: x.via},
-		Action: action, Resource: resource, Outcome: outcomeOfStatus(status),
-	}
+	e := Event{Actor: x.actor(), Action: action, Resource: resource, Outcome: outcomeOfStatus(status), unadmitted: x.done == nil}
 	if e.Outcome != Success {
 		e.Error = http.StatusText(status)
 	}
 	return e
+}
+
+func (x *exchange) actor() Actor {
+	return Actor{Principal: cmp.Or(x.principal, anonymous), Address: clientnet.Addr(x.request.RemoteAddr), Interface: x.via}
 }
 
 func outcomeOfStatus(status int) Outcome {

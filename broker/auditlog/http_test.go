@@ -96,6 +96,32 @@ func TestHTTPRequestsBecomeEvents(t *testing.T) {
 	}
 }
 
+// Neither a long list nor earlier refusals hide a change. A request that has ended before its login
+// is a refusal, whatever its status.
+func TestHTTPChangesCannotHide(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		const requests = 3 * refusalsPerClientMax
+		body := `{"updates":[` + strings.Repeat(`{"action":"harmless"},`, 2*refusedElementsMax) + `{"action":"remove-snapshots"}]}`
+		for _, admitted := range []bool{false, true} {
+			h := w.Handler(Catalog, http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+				if admitted && AdmitHTTP(r) != nil {
+					t.Error("refused")
+				}
+				io.Copy(io.Discard, r.Body)
+				out.WriteHeader(http.StatusServiceUnavailable)
+			}))
+			for range requests {
+				h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/v1/namespaces/a/tables/t", strings.NewReader(body)))
+			}
+		}
+		found, _ := w.events(Filter{Outcome: Unknown})
+		if whole := strings.Count(describeAll(found), "remove-snapshots"); len(found) != refusalsPerClientMax+requests || whole != requests {
+			t.Errorf("%d events, %d with all details", len(found), whole)
+		}
+	})
+}
+
 func describeAll(events []Event) string {
 	var lines []string
 	for _, e := range events {

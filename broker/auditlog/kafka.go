@@ -140,7 +140,7 @@ func (d *describer) emit(action, name string, details Details, r *result) {
 	e := Event{Actor: d.Actor, Action: action, Resource: Resource{noun, name}, Details: details, Outcome: Success}
 	switch {
 	case d.Response == nil:
-		e.Outcome, e.Error, e.unanswered = Unknown, "the connection ended before the response", true
+		e.Outcome, e.Error = Unknown, "the connection ended before the response"
 	case r == nil:
 		return
 	case r.failed > 0:

@@ -119,9 +119,6 @@ func alterQuotas(d *describer, req *kmsg.AlterClientQuotasRequest, resp *kmsg.Al
 	}
 }
 
-// Every user may create and expire delegation tokens. So their events name no token as the
-// resource: the limit on repetitions must apply to a user who creates one after the other.
-
 func createToken(d *describer, req *kmsg.CreateDelegationTokenRequest, resp *kmsg.CreateDelegationTokenResponse) {
 	owner := d.Actor.Principal
 	if req.OwnerPrincipalName != nil {

@@ -2,6 +2,7 @@ package auditlog
 
 import (
 	"cmp"
+	"hash/maphash"
 	"slices"
 	"strings"
 	"time"
@@ -17,8 +18,9 @@ const (
 	// a series.
 	seriesEventsMax = 3
 	seriesGap       = 10 * time.Minute
-	// seriesMax limits the groups that one connection remembers.
-	seriesMax = 64
+	// seriesMax limits the groups that one connection remembers, to about 100 KiB. MirrorMaker commits
+	// for all groups of a coordinator over one connection.
+	seriesMax = 2048
 )
 
 // Commits tells the offset resets of one connection from the commits of consumers. The zero value
@@ -27,34 +29,54 @@ const (
 // A member of a group sends its generation, and an administrator does not. But a consumer that
 // assigns its partitions itself sends none either, and the requests are the same. Such a consumer
 // commits again and again over one connection. So only the start of each series is recorded.
-type Commits struct{ groups map[string]series }
+type Commits struct {
+	groups map[uint64]series // by the hash of the name
+}
+
+var groupSeed = maphash.MakeSeed()
 
 type series struct {
 	commits int
 	last    time.Time
 }
 
-// Routine reports whether a request is a consumer's commit, which is not recorded. Only
-// commits that were accepted count toward a series: a tool repeats its reset until the coordinator
-// is ready.
-func (c *Commits) Routine(req kmsg.Request, resp kmsg.Response, now func() time.Time) bool {
+// Routine reports whether a request is the traffic of a consumer: its commit, or its LeaveGroup.
+// Such a request is neither recorded nor slowed down.
+func (c *Commits) Routine(req kmsg.Request, now time.Time) bool {
+	switch req := req.(type) {
+	case *kmsg.LeaveGroupRequest:
+		return !byAdministrator(req)
+	case *kmsg.OffsetCommitRequest:
+		if req.Generation >= 0 {
+			return true
+		}
+		group := maphash.String(groupSeed, req.Group)
+		s := c.groups[group]
+		if s.commits < seriesEventsMax || now.Sub(s.last) >= seriesGap {
+			return false
+		}
+		c.groups[group] = series{s.commits, now}
+		return true
+	}
+	return false
+}
+
+// Note counts a request that was not routine toward its series. Only commits that were accepted
+// count: a tool repeats its reset until the coordinator is ready.
+func (c *Commits) Note(req kmsg.Request, resp kmsg.Response, now time.Time) {
 	commit, ok := req.(*kmsg.OffsetCommitRequest)
-	if !ok || commit.Generation >= 0 {
-		return ok
+	if !ok || !accepted(resp) {
+		return
 	}
-	if !accepted(resp) {
-		return false
-	}
-	group := cut(commit.Group, textBytesMax)
+	group := maphash.String(groupSeed, commit.Group)
 	s, known := c.groups[group]
 	if c.groups == nil || !known && len(c.groups) >= seriesMax {
-		c.groups = map[string]series{}
+		c.groups = map[uint64]series{}
 	}
-	if now().Sub(s.last) >= seriesGap {
+	if now.Sub(s.last) >= seriesGap {
 		s.commits = 0
 	}
-	c.groups[group] = series{s.commits + 1, now()}
-	return s.commits >= seriesEventsMax
+	c.groups[group] = series{s.commits + 1, now}
 }
 
 // accepted reports whether the response to an OffsetCommit has a partition without an error.
@@ -118,18 +140,19 @@ func deleteOffsets(d *describer, req *kmsg.OffsetDeleteRequest, resp *kmsg.Offse
 	d.emit("group.delete-offsets", req.Group, Details{"partitions": partitions}, d.resultFor("", resp.ErrorCode, nil))
 }
 
-// removeMembers describes a LeaveGroup of an administrator. A member that leaves by itself sends
-// its own id and no other. Kafka's admin client names members by their instance id, or sends a
-// reason with the word "admin".
+// byAdministrator reports whether a LeaveGroup removes other members. A member that leaves by
+// itself sends its own id and no other. Kafka's admin client names members by their instance id, or
+// sends a reason with the word "admin".
+func byAdministrator(req *kmsg.LeaveGroupRequest) bool {
+	return len(req.Members) > 1 || slices.ContainsFunc(req.Members, func(m kmsg.LeaveGroupRequestMember) bool {
+		return m.MemberID == "" || m.Reason != nil && strings.Contains(*m.Reason, "admin")
+	})
+}
+
 func removeMembers(d *describer, req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
-	byAdmin := len(req.Members) > 1
 	var members []string
 	for _, m := range req.Members {
-		byAdmin = byAdmin || m.MemberID == "" || m.Reason != nil && strings.Contains(*m.Reason, "admin")
 		members = append(members, *cmp.Or(m.InstanceID, &m.MemberID))
-	}
-	if !byAdmin {
-		return
 	}
 	for _, m := range resp.Members {
 		d.note("", m.ErrorCode, nil)

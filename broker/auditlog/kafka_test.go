@@ -1,6 +1,7 @@
 package auditlog
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -8,6 +9,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
+
+func leave(memberID string) kmsg.Request {
+	return &kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: memberID, InstanceID: new("i")}}}
+}
 
 func TestKafkaOutcomes(t *testing.T) {
 	trim := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
@@ -20,9 +25,6 @@ func TestKafkaOutcomes(t *testing.T) {
 	}
 	const event, before = "topic.delete-records topic t ", `{"before":{"0":5,"1":-1}`
 	elsewhere, invalid := kerr.NotLeaderForPartition.Code, kerr.OffsetOutOfRange.Code
-	leave := func(id string) kmsg.Request {
-		return &kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: id, InstanceID: new("i")}}}
-	}
 	left := &kmsg.LeaveGroupResponse{Members: []kmsg.LeaveGroupResponseMember{{}}}
 	for _, c := range []struct {
 		request  kmsg.Request
@@ -35,7 +37,6 @@ func TestKafkaOutcomes(t *testing.T) {
 		{trim, trimmed(elsewhere, invalid), event + "failed " + before + "} OFFSET_OUT_OF_RANGE"},
 		{trim, trimmed(elsewhere, elsewhere), ""},
 		{&kmsg.DeleteGroupsRequest{Groups: []string{"g"}}, nil, "group.delete group g unknown the connection ended before the response"},
-		{leave("its own id"), left, ""},
 		{leave(""), left, `group.remove-members group g success {"members":["i"]}`},
 	} {
 		if got := describeAll(slices.Collect(KafkaEvents(KafkaCall{Request: c.request, Response: c.response}))); got != c.want {
@@ -52,7 +53,8 @@ func TestCommitsOfConsumersAreRoutine(t *testing.T) {
 	recorded := func(group string, generation int32, commits int, every time.Duration) (n int) {
 		for range commits {
 			now = now.Add(every)
-			if !c.Routine(&kmsg.OffsetCommitRequest{Group: group, Generation: generation}, resp, func() time.Time { return now }) {
+			if req := (&kmsg.OffsetCommitRequest{Group: group, Generation: generation}); !c.Routine(req, now) {
+				c.Note(req, resp, now)
 				n++
 			}
 		}
@@ -61,6 +63,18 @@ func TestCommitsOfConsumersAreRoutine(t *testing.T) {
 	got := []int{recorded("member", 4, 100, time.Hour), recorded("assigned", -1, 1000, 5*time.Second), recorded("reset", -1, 5, time.Hour)}
 	if want := []int{0, seriesEventsMax, 5}; !slices.Equal(got, want) {
 		t.Errorf("%v events, want %v", got, want)
+	}
+	if !c.Routine(leave("its own id"), now) || c.Routine(leave(""), now) {
+		t.Error("only a member that leaves by itself is routine")
+	}
+	// MirrorMaker commits for each of many groups, round after round.
+	const groups = 1000
+	events := 0
+	for n := range 10 * groups {
+		events += recorded(fmt.Sprint("mirrored-", n%groups), -1, 1, time.Minute/groups)
+	}
+	if events != seriesEventsMax*groups {
+		t.Errorf("%d events for %d mirrored groups", events, groups)
 	}
 	resp.Topics[0].Partitions[0].ErrorCode = kerr.CoordinatorLoadInProgress.Code
 	recorded("repeated", -1, 10, time.Second)

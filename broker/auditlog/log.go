@@ -1,6 +1,7 @@
 package auditlog
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -20,8 +21,10 @@ const (
 	// answerWait is how long the answer to a change waits for the commit of its event. That is enough
 	// to create the topic or to elect its leader.
 	answerWait = 2 * time.Second
-	// queueBytesMax limits the events that wait for the topic: about 25,000. Refusals may use half.
+	// queueBytesMax limits the events that wait for the topic: about 25,000.
 	queueBytesMax = 8 << 20
+	// partBytes is the part of the queue beyond which a client has to wait.
+	partBytes = 1 << 20
 	// writeBytesMax limits one write, apart from its first event.
 	writeBytesMax = 256 << 10
 	// writeTimeout limits one write, and retryPause is the time until the next attempt.
@@ -42,7 +45,10 @@ type Config struct {
 	Fallback func(event string)
 	// Copy writes every event to Fallback, too. It is for a topic that may be discarded.
 	Copy bool
-	Now  func() time.Time
+	// BytesPerDay is the rate at which each client's budget for events refills. 0 means
+	// BytesPerDayDefault.
+	BytesPerDay int64
+	Now         func() time.Time
 }
 
 // Log is the audit log of one broker. It is safe for concurrent use. A nil Log records nothing.
@@ -51,15 +57,17 @@ type Log struct {
 	wait time.Duration // answerWait, except in tests
 	wake chan struct{} // size 1
 
-	written, logged, overflowed, suppressed atomic.Int64
+	written, logged, overflowed, suppressed, delayed, refused atomic.Int64
 
 	logging sync.Mutex // held while logQueue writes; taken before mu
 
 	mu      sync.Mutex
 	limits  limits
-	queue   []*entry // oldest first
-	bytes   int      // of queue
-	failure error    // of the last write
+	budgets budgets
+	queue   []*entry       // oldest first
+	bytes   int            // of queue
+	parts   map[client]int // bytes of queue, by entry.owner
+	failure error          // of the last write
 	// late is set from when an event has waited too long until the next commit. Meanwhile events go to
 	// Fallback at once, and no answer waits.
 	late   bool
@@ -69,40 +77,56 @@ type Log struct {
 // entry is an event in the queue.
 type entry struct {
 	text   string
+	owner  client // the zero client owns all refusals
 	since  time.Time
 	logged bool          // Fallback has it; guarded by Log.mu
 	done   chan struct{} // closed when the topic has it
 }
 
 // New returns a log that queues events until Run writes them.
-func New(cfg Config) *Log { return &Log{cfg: cfg, wait: answerWait, wake: make(chan struct{}, 1)} }
+func New(cfg Config) *Log {
+	return &Log{cfg: cfg, wait: answerWait, wake: make(chan struct{}, 1), parts: map[client]int{},
+		budgets: budgets{cmp.Or(cfg.BytesPerDay, BytesPerDayDefault), map[client]time.Time{}}}
+}
 
 // Record records an event. See RecordAll.
 func (l *Log) Record(e Event) { l.RecordAll(slices.Values([]Event{e})) }
 
 // RecordAll records the events of one request. If they have a change, it returns when they are
-// committed, or after answerWait, when they are in the broker's log. It never waits for refusals.
+// committed, or in the broker's log because the topic is late. It never waits for refusals.
 func (l *Log) RecordAll(events iter.Seq[Event]) {
 	if l == nil {
 		return
 	}
 	var last *entry
 	for e := range events {
+		who := clientOf(e.Actor) // as in Admit, with the whole name
 		e.cutTexts()
-		everydayBytes := 0
-		if everyday(e.Action) && !e.refused() {
-			everydayBytes = len(e.encode())
+		if e.refused() {
+			l.recordRefusal(e)
+			continue
 		}
-		l.mu.Lock()
-		admitted := l.limits.admit(&e, everydayBytes)
-		l.mu.Unlock()
-		if !admitted {
-			l.suppressed.Add(1)
-		} else if queued := l.enqueue(e); queued != nil && !e.refused() {
-			last = queued
+		for part := range e.split() {
+			next := l.newEntry(part, who)
+			if l.enqueue(next) {
+				last = next
+			}
 		}
 	}
 	l.await(last)
+}
+
+// recordRefusal queues a refusal, or counts it if it is over the limits.
+func (l *Log) recordRefusal(e Event) {
+	l.mu.Lock()
+	admitted := l.limits.admit(&e)
+	l.mu.Unlock()
+	if !admitted {
+		l.suppressed.Add(1)
+		return
+	}
+	e.cutDetails()
+	l.enqueue(l.newEntry(e, client{}))
 }
 
 // LoginFailed records a failed login. user is the name that the client has claimed, if any.
@@ -111,21 +135,44 @@ func (l *Log) LoginFailed(via Interface, user string, from netip.Addr, reason er
 		Resource: Resource{"user", user}, Outcome: Denied, Error: reason.Error()})
 }
 
-// enqueue completes an event and queues it. It returns nil if Fallback has the event, so that there
-// is nothing to wait for.
-func (l *Log) enqueue(e Event) *entry {
+// newEntry completes and encodes an event.
+func (l *Log) newEntry(e Event, owner client) *entry {
 	now := l.cfg.Now()
 	e.Version, e.ID, e.Time, e.Broker = version, rand.Text(), now.UTC().Truncate(time.Millisecond), l.cfg.Node
-	next := &entry{text: string(e.encode()), since: now, done: make(chan struct{})}
-	room := queueBytesMax
-	if e.refused() {
-		room /= 2
-	}
+	return &entry{text: string(marshal(e)), owner: owner, since: now, done: make(chan struct{})}
+}
+
+// fits reports whether the queue has room for an entry. An owner gets at most as much as stays
+// free: the first gets half of the queue, the next a quarter, and so on. The caller holds l.mu.
+func (l *Log) fits(e *entry) bool {
+	return l.parts[e.owner]+len(e.text) <= queueBytesMax-l.bytes-len(e.text)
+}
+
+// crowds reports whether a client should add no more events to the queue. That is so well before
+// its events cease to fit. The caller holds l.mu.
+func (l *Log) crowds(who client) bool {
+	return l.parts[who] > min(partBytes, (queueBytesMax-l.bytes)/2)
+}
+
+// enqueue charges an entry to its owner, and queues it. It returns false if Fallback has the event,
+// so that there is nothing to wait for.
+func (l *Log) enqueue(next *entry) bool {
 	l.mu.Lock()
-	open := l.cfg.Write != nil && !l.closed
-	fits := l.bytes+len(next.text) <= room
+	if next.owner != (client{}) {
+		l.budgets.charge(next.owner, len(next.text), l.cfg.Now())
+		// One request can have more events than the queue holds. While the topic works, the request waits
+		// for room. Each round ends with a commit, or makes the log late.
+		for len(l.queue) > 0 && !l.late && !l.closed && (l.crowds(next.owner) || !l.fits(next)) {
+			oldest := l.queue[0]
+			l.mu.Unlock()
+			l.await(oldest)
+			l.mu.Lock()
+		}
+	}
+	open, fits := l.cfg.Write != nil && !l.closed, l.fits(next)
 	if open && fits {
 		l.queue, l.bytes = append(l.queue, next), l.bytes+len(next.text)
+		l.parts[next.owner] += len(next.text)
 	}
 	logNow := !open || !fits || l.late || l.cfg.Copy
 	next.logged = logNow
@@ -136,9 +183,8 @@ func (l *Log) enqueue(e Event) *entry {
 	}
 	if logNow {
 		l.fallBack(next)
-		return nil
 	}
-	return next
+	return !logNow
 }
 
 // await waits until the topic or Fallback has an entry, and so all before it. e may be nil.
@@ -230,6 +276,9 @@ func (l *Log) write(ctx context.Context) error {
 	if err == nil {
 		for _, e := range l.queue[:len(texts)] {
 			close(e.done)
+			if l.parts[e.owner] -= len(e.text); l.parts[e.owner] == 0 {
+				delete(l.parts, e.owner)
+			}
 		}
 		l.queue, l.bytes, l.late = slices.Delete(l.queue, 0, len(texts)), l.bytes-size, false
 		l.written.Add(int64(len(texts)))
@@ -242,14 +291,14 @@ func (l *Log) write(ctx context.Context) error {
 	return err
 }
 
-// endWindow queues the counts of suppressed events, and begins a new window.
+// endWindow queues the counts of suppressed refusals, and begins a new window.
 func (l *Log) endWindow() {
 	l.mu.Lock()
 	ended := l.limits
 	l.limits = limits{}
 	l.mu.Unlock()
 	for _, e := range ended.counts() {
-		l.enqueue(e)
+		l.enqueue(l.newEntry(e, client{}))
 	}
 }
 
@@ -305,8 +354,10 @@ func (l *Log) Metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Counter("audit_events_written_total", "Audit events of this broker that the audit log topic has committed.", read(&l.written)),
 		metrics.Counter("audit_events_logged_total", "Audit events that went to the broker's log, because the topic was late or this is a read replica.", read(&l.logged)),
-		metrics.Counter("audit_events_dropped_total", "Audit events that found the queue full. Only the broker's log has them.", read(&l.overflowed)),
-		metrics.Counter("audit_events_suppressed_total", "Refusals and repeated changes over the limits, which the audit log only counts.", read(&l.suppressed)),
+		metrics.Counter("audit_events_dropped_total", "Audit events that found no room in the queue while the topic was late. Only the broker's log has them.", read(&l.overflowed)),
+		metrics.Counter("audit_events_suppressed_total", "Refusals over the limits, which the audit log only counts.", read(&l.suppressed)),
+		metrics.Counter("audit_changes_delayed_total", "Requests that waited because their client had spent its budget for audit events.", read(&l.delayed)),
+		metrics.Counter("audit_changes_refused_total", "Requests that were refused because their client had spent its budget for audit events, or filled its part of the queue.", read(&l.refused)),
 		metrics.Gauge("audit_events_queued", "Audit events that wait for the audit log topic.", func() float64 {
 			n, _, _ := l.waiting(l.cfg.Now())
 			return float64(n)

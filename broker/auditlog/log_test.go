@@ -18,8 +18,9 @@ import (
 // world is a running Log with a topic that can fail. Its tests run in a synctest bubble.
 type world struct {
 	*Log
-	fallback testwait.Buffer
-	stop     func()
+	fallback   testwait.Buffer
+	stop       func()
+	writeTakes time.Duration // set it before the first event
 
 	mu     sync.Mutex
 	broken error
@@ -30,6 +31,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{}
 	fallback := func(event string) { fmt.Fprintln(&w.fallback, "audit event", event) }
 	w.Log = New(Config{Node: 1, Now: time.Now, Fallback: fallback, Write: func(_ context.Context, texts []string) error {
+		time.Sleep(w.writeTakes)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		for _, text := range texts {
@@ -84,7 +86,7 @@ func TestEventKeepsItsBytes(t *testing.T) {
 		`"resource":{"type":"topic","name":"orders"},"details":{"set":{"retention.ms":"3600000"}},"outcome":"denied",` +
 		`"error":"TOPIC_AUTHORIZATION_FAILED","count":3}`
 	e, err := Decode([]byte(golden))
-	if got := string(e.encode()); err != nil || got != golden {
+	if got := string(marshal(e)); err != nil || got != golden {
 		t.Errorf("%s, %v", got, err)
 	}
 	if got := e.Summary(); got != "3 more in one minute; set=(retention.ms=3600000) TOPIC_AUTHORIZATION_FAILED" {
@@ -174,7 +176,7 @@ func TestFloodsAreCountedAndHideNothing(t *testing.T) {
 		}{
 			{Filter{Principal: "eve", Outcome: Denied}, refusalsPerClientMax + 1, 1000},
 			{Filter{Principal: anonymous}, clientsMax + 1, 1000},
-			{Filter{Principal: "loop", Action: "topic", Resource: "same"}, repeatsMax + 1, 1000},
+			{Filter{Principal: "loop", Action: "topic", Resource: "same"}, 1000, 1000},
 			{Filter{Principal: "bob", Resource: "orders"}, 1, 1},
 			{Filter{Principal: "eve", Resource: "hers"}, 1, 1},
 		} {
@@ -193,52 +195,71 @@ func TestFloodsAreCountedAndHideNothing(t *testing.T) {
 	})
 }
 
-// A consumer that commits to ever new groups adds a bounded number of bytes, and does not wait for
-// the events that are only counted. It hides neither its other changes nor the resets of others.
-func TestCommitsToManyGroupsAreLimited(t *testing.T) {
+// No number of harmless changes turns a later one into a count. That is also so for a change that
+// only may have been made.
+func TestEachChangeHasItsOwnEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		commit := func(principal, group string, detailBytes int) {
-			w.Record(Event{Actor: Actor{Principal: principal}, Action: "group.set-offsets", Resource: Resource{"group", group},
-				Details: Details{"offsets": strings.Repeat("x", detailBytes)}, Outcome: Success})
-		}
-		const commits = 100
-		for i := range commits {
-			commit("User:eve", fmt.Sprint(i), 30<<10)
-		}
-		commit("User:admin", "billing", 30<<10)
-		w.Record(deletion("User:eve", "hers", Success))
-		w.breakTopic(errors.New("no leader"))
-		began := time.Now()
-		if commit("User:eve", "last", 1); time.Since(began) != 0 {
-			t.Error("a commit without an event has waited for the topic")
-		}
-		w.breakTopic(nil)
-		time.Sleep(window)
-		found, requests := w.events(Filter{Principal: "eve", Action: "group.set-offsets", Outcome: Success})
-		if size := len(marshal(found)); size > 300<<10 || requests != commits+1 {
-			t.Errorf("%d bytes stand for %d requests", size, requests)
-		}
-		commit("User:eve", "next minute", 1)
-		for _, resource := range []string{"billing", "hers", "next minute"} {
-			if found, _ := w.events(Filter{Resource: resource}); len(found) != 1 {
-				t.Errorf("%d events for %s", len(found), resource)
+		const changes = 200
+		for _, kind := range []Event{
+			{Actor: Actor{Principal: "User:eve"}, Action: "topic.alter-configs", Outcome: Success},
+			{Actor: Actor{Principal: "User:eve"}, Action: "acl.create", Outcome: Success},
+			{Actor: Actor{Principal: "User:eve"}, Action: "group.set-offsets", Outcome: Success},
+			{Actor: Actor{Principal: "User:eve"}, Action: "delegation-token.create", Outcome: Success},
+			{Actor: Actor{Principal: anonymous}, Action: "topic.delete", Outcome: Unknown},
+		} {
+			for i := range changes {
+				kind.Details = Details{"n": i, "padding": strings.Repeat("x", 2<<10)}
+				w.Record(kind)
+			}
+			found, _ := w.events(Filter{Action: kind.Action})
+			if len(found) != changes || fmt.Sprint(found[changes-1].Details["n"]) != fmt.Sprint(changes-1) {
+				t.Errorf("%d events of %s, or the last lacks its details", len(found), kind.Action)
 			}
 		}
 	})
 }
 
-// Harmless changes to the rights on a resource cannot turn a later grant into a mere count.
-func TestEachChangeOfRightsHasAnEvent(t *testing.T) {
+// Padding does not push a detail out of the audit log.
+func TestLongDetailsAreSplit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		for _, action := range []string{"acl.create", "role.add-member"} {
-			for i := range repeatsMax + 1 {
-				w.Record(Event{Actor: Actor{Principal: "User:eve"}, Action: action, Details: Details{"n": i}, Outcome: Success})
+		e := deletion("User:eve", "t", Success)
+		e.Details = Details{"a": strings.Repeat("€", detailsBytesMax), "z": "the real change"}
+		w.Record(e)
+		found, _ := w.events(Filter{})
+		var joined strings.Builder
+		for i, part := range found {
+			d := part.Details
+			if d["part_of"] != found[0].Details["part_of"] || fmt.Sprint(d["part"]) != fmt.Sprint(i+1) || d["last"] != (i == len(found)-1) {
+				t.Errorf("event %d is part %v of %v, last: %v", i, d["part"], d["part_of"], d["last"])
 			}
-			if found, _ := w.events(Filter{Action: action}); len(found) != repeatsMax+1 {
-				t.Errorf("%d events of %s", len(found), action)
-			}
+			fmt.Fprint(&joined, d["text"])
+		}
+		if len(found) != 4 || joined.String() != string(marshal(e.Details)) {
+			t.Errorf("%d parts with %d bytes are not the details", len(found), joined.Len())
+		}
+	})
+}
+
+// The topic gets all events of a request that has more than the queue holds.
+func TestLargeRequestWaitsForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.writeTakes = 10 * time.Millisecond
+		e := deletion("User:a", "t", Success)
+		e.Details = Details{"text": strings.Repeat("x", 16<<10)}
+		events := slices.Repeat([]Event{e}, queueBytesMax/(16<<10)+10)
+		var large sync.WaitGroup
+		large.Go(func() { w.RecordAll(slices.Values(events)) })
+		synctest.Wait()
+		began := time.Now()
+		if w.Record(deletion("User:b", "t", Success)); time.Since(began) > 10*w.writeTakes {
+			t.Errorf("another user has waited %s", time.Since(began))
+		}
+		large.Wait()
+		if found, _ := w.events(Filter{Principal: "a"}); len(found) != len(events) || w.loggedEvents() != 0 {
+			t.Errorf("of %d events, the topic has %d and the log %d", len(events), len(found), w.loggedEvents())
 		}
 	})
 }

@@ -52,9 +52,9 @@ var adminRoutes = []route{
 // it has, the broker that answered has recorded the change. If it has asked a Connect worker, it
 // calls Report.
 var consoleRoutes = []route{
-	{pattern: "POST /login"}, // Log.LoginFailed records failures
-	{pattern: "POST /logout"},
-	{pattern: "POST /schema/check"},
+	{pattern: "POST /login"},        // changes only a session; Log.LoginFailed records failures
+	{pattern: "POST /logout"},       // changes only a session
+	{pattern: "POST /schema/check"}, // only validates
 	{"POST /create-topic", "topic.create", "{name}", ""},
 	{"POST /topics/{name}/settings", "topic.alter-configs", "{name}", "property"},
 	{"POST /topics/{name}/trim", "topic.delete-records", "{name}", ""},
@@ -68,8 +68,8 @@ var consoleRoutes = []route{
 
 // catalogRoutes have no properties of tables or namespaces, since these can have keys of a bucket.
 var catalogRoutes = []route{
-	{pattern: "POST /v1/oauth/tokens"}, // Log.LoginFailed records failures
-	{pattern: "POST /v1/namespaces/{namespace}/tables/{table}/metrics"},
+	{pattern: "POST /v1/oauth/tokens"},                                  // a login; Log.LoginFailed records failures
+	{pattern: "POST /v1/namespaces/{namespace}/tables/{table}/metrics"}, // an engine's report, which is not stored
 	{"POST /v1/namespaces", "namespace.create", "{namespace}", ""},
 	{"DELETE /v1/namespaces/{namespace}", "namespace.delete", "{namespace}", ""},
 	{"POST /v1/namespaces/{namespace}/properties", "namespace.alter-properties", "{namespace}", "<updated <removed"},
@@ -82,9 +82,9 @@ var catalogRoutes = []route{
 }
 
 var registryRoutes = []route{
-	{pattern: "POST /subjects/{subject}"},
-	{pattern: "POST /compatibility/subjects/{subject}/versions"},
-	{pattern: "POST /compatibility/subjects/{subject}/versions/{version}"},
+	{pattern: "POST /subjects/{subject}"},                                  // looks up a schema
+	{pattern: "POST /compatibility/subjects/{subject}/versions"},           // only validates
+	{pattern: "POST /compatibility/subjects/{subject}/versions/{version}"}, // only validates
 	{"POST /subjects/{subject}/versions", "subject.register-schema", "{subject}", "schemaType <id"},
 	{"DELETE /subjects/{subject}", "subject.delete", "{subject}", "?permanent"},
 	{"DELETE /subjects/{subject}/versions/{version}", "subject.delete-version", "{subject}", "version ?permanent"},

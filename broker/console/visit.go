@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/schema"
 	"tidewater/internal/fair"
@@ -70,6 +71,9 @@ func (v *visit) admit(public bool) error {
 		return errLoginNeeded
 	case !v.admitted:
 		return v.readForm(loginBytesMax) // strangers take no turn from people who have logged in
+	}
+	if err := auditlog.AdmitHTTP(v.r); err != nil {
+		return refuse(http.StatusTooManyRequests, "The audit log limits changes, and %v.", err)
 	}
 	share := new(fair.Share)
 	v.console.visits.Join(share, client)

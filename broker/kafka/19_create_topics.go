@@ -101,7 +101,7 @@ func (s *Server) createTopic(ctx context.Context, r *request, t kmsg.CreateTopic
 	if validateOnly {
 		made, err = s.cfg.Cluster.CreateTopic(r.planned(ctx), spec, true)
 	} else {
-		made, err = s.makeTopic(ctx, r, r.version >= createStrictMin, spec)
+		made, err = s.makeTopic(ctx, r, spec)
 	}
 	if err != nil {
 		return err
@@ -119,17 +119,9 @@ func (s *Server) createTopic(ctx context.Context, r *request, t kmsg.CreateTopic
 }
 
 // makeTopic creates a topic within the client's quota; see mutate.
-func (s *Server) makeTopic(ctx context.Context, r *request, strict bool, spec cluster.TopicSpec) (made *cluster.Topic, err error) {
-	if !s.apis[r.key].changes { // else the request has its turn already
-		done, ok := r.from.change(ctx)
-		if !ok {
-			return nil, ctx.Err()
-		}
-		defer done()
-		defer func() { auditAutoCreation(s, r, spec.Name, err) }()
-	}
+func (s *Server) makeTopic(ctx context.Context, r *request, spec cluster.TopicSpec) (made *cluster.Topic, err error) {
 	wanted := max(int(spec.Partitions), len(spec.Assignment), 1)
-	err = r.use.mutate(strict, wanted, func() (int, error) {
+	err = r.mutate(wanted, func() (int, error) {
 		if made, err = s.cfg.Cluster.CreateTopic(r.planned(ctx), spec, false); err != nil {
 			return 0, err
 		}

@@ -35,7 +35,7 @@ func (s *Server) deleteTopics(ctx context.Context, r *request, m *kmsg.DeleteTop
 		if err == nil {
 			rt.Topic, rt.TopicID = &found.Name, found.ID
 			n := len(found.Partitions)
-			err = r.use.mutate(r.version >= deleteStrictMin, n, func() (int, error) { return n, s.cfg.Cluster.DeleteTopic(ctx, found.ID) })
+			err = r.mutate(n, func() (int, error) { return n, s.cfg.Cluster.DeleteTopic(ctx, found.ID) })
 		}
 		rt.ErrorCode, rt.ErrorMessage = s.message(r, err)
 		resp.Topics = append(resp.Topics, rt)

@@ -67,5 +67,5 @@ func (s *Server) growTopic(ctx context.Context, r *request, t kmsg.CreatePartiti
 		_, err := grow()
 		return err
 	}
-	return r.use.mutate(r.version >= growStrictMin, max(int(t.Count)-len(topic.Partitions), 0), grow)
+	return r.mutate(max(int(t.Count)-len(topic.Partitions), 0), grow)
 }

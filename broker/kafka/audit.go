@@ -1,9 +1,11 @@
 package kafka
 
 import (
+	"context"
 	"errors"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/auditlog"
@@ -11,28 +13,110 @@ import (
 	"tidewater/internal/record"
 )
 
-// audit records the changes of a request that was handled, before its response is written. resp is
-// nil if there is none. Only the writer of the connection calls it.
-func audit(r *request, resp kmsg.Response) {
-	cfg := &r.from.s.cfg
-	if cfg.Audit == nil || !auditlog.RecordsKafka(r.key) || r.from.commits.Routine(r.msg, resp, time.Now) {
-		return
+// Every change has an event in the audit log, so a client that makes too many changes is slowed
+// down (auditlog.Log.Admit). The steps grow with its debt:
+//
+//  1. The response to a change has a throttle time (KIP-219).
+//  2. The next change waits on its connection, for at most changePatience.
+//  3. A change that would wait longer is not made. It gets THROTTLING_QUOTA_EXCEEDED if its API has
+//     that error (KIP-599). Otherwise its connection is closed, and the client tries again.
+const (
+	// changePatience is below the 30 seconds after which most clients give up a request.
+	changePatience = 10 * time.Second
+	// autoCreatePatience is shorter, because the client waits for the metadata of other topics, too.
+	autoCreatePatience = time.Second
+)
+
+// handleAudited answers a request whose API can change the cluster, and records its changes before
+// the response is written. It returns nil if the connection must end. Only the writer calls it.
+func handleAudited(c *conn, x *exchange, live, patience context.Context) kmsg.Response {
+	log, r := c.s.cfg.Audit, &x.request
+	change := changeOf(r, changePatience)
+	change.Named = x.decoded.bytes / namedBytes
+
+	// The request holds its memory while it waits, but no turn at the controller.
+	c.handling.Store(time.Now().UnixNano())
+	done, refusal := log.Admit(patience, change)
+	if refusal != nil {
+		c.s.lines.Warn(c.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", x.api.name, "error", refusal)
+		if !hasThrottlingError(r) {
+			pause(patience, min(refusal.RetryAfter, changePatience)) // or the client would be back at once
+			return nil
+		}
+		r.throttled, done = refuse(kerr.ThrottlingQuotaExceeded, refusal.Error()), func() {}
 	}
-	cfg.Audit.RecordAll(auditlog.KafkaEvents(auditlog.KafkaCall{Actor: actorOf(r), Request: r.msg, Response: resp, TopicName: func(id [16]byte) string {
-		if t := cfg.View().Topic(id); t != nil {
+	c.handling.Store(0)
+
+	topicName := func(id [16]byte) string {
+		if t := c.s.cfg.View().Topic(id); t != nil {
 			return t.Name
 		}
 		return record.TopicID(id).String()
-	}}))
+	}
+	resp := handle(c, x, live, patience)
+	c.commits.Note(r.msg, resp, time.Now())
+	log.RecordAll(auditlog.KafkaEvents(auditlog.KafkaCall{Actor: change.Actor, Request: r.msg, Response: resp, TopicName: topicName}))
+	done()
+
+	wait := log.Debt(change.Actor)
+	if refusal != nil {
+		wait = refusal.RetryAfter
+	}
+	if wait > 0 && !change.Operator {
+		x.slow(c.s, min(wait, changePatience))
+	}
+	return resp
 }
 
-// auditAutoCreation records the attempt to create a topic at its first use. Of several clients that
-// use a new topic at once, only one has created it.
-func auditAutoCreation(s *Server, r *request, topic string, err error) {
+// hasThrottlingError reports whether a request's version has THROTTLING_QUOTA_EXCEEDED. The
+// handlers of these requests make each change through request.mutate.
+func hasThrottlingError(r *request) bool {
+	switch kmsg.Key(r.key) {
+	case kmsg.CreateTopics:
+		return r.version >= createStrictMin
+	case kmsg.DeleteTopics:
+		return r.version >= deleteStrictMin
+	case kmsg.CreatePartitions:
+		return r.version >= growStrictMin
+	}
+	return false
+}
+
+// repairs reports whether an API can bring back the leader of a partition or of the controller. In
+// a cluster without ACLs, nothing else shows that the client is an operator.
+func repairs(key int16) bool {
+	switch kmsg.Key(key) {
+	case kmsg.ElectLeaders, kmsg.AlterPartitionAssignments, kmsg.AlterReplicaLogDirs, kmsg.UnregisterBroker, kmsg.AddRaftVoter, kmsg.RemoveRaftVoter:
+		return true
+	}
+	return false
+}
+
+func changeOf(r *request, patience time.Duration) auditlog.Change {
+	operator := repairs(r.key) || r.from.s.cfg.Authorizer.Administers(r.who)
+	return auditlog.Change{Actor: actorOf(r), Operator: operator, Patience: patience}
+}
+
+// autoCreate creates a topic at its first use, within the client's budget, and records the attempt.
+func autoCreate(ctx context.Context, s *Server, r *request, spec cluster.TopicSpec) (*cluster.Topic, error) {
+	recorded, refusal := s.cfg.Audit.Admit(ctx, changeOf(r, autoCreatePatience))
+	if refusal != nil {
+		s.lines.Warn(r.from.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", apiName(r.key), "error", refusal)
+		return nil, refuse(kerr.LeaderNotAvailable, refusal.Error()) // all clients retry after this error
+	}
+	defer recorded()
+	done, ok := r.from.change(ctx)
+	if !ok {
+		return nil, ctx.Err()
+	}
+	made, err := s.makeTopic(ctx, r, spec)
+	done()
+	// Of several clients that use a new topic at once, only one has created it.
 	if s.cfg.Audit != nil && !errors.Is(err, cluster.ErrTopicExists) {
 		code, _ := s.code(r, err)
-		s.cfg.Audit.RecordAll(auditlog.TopicAutoCreated(actorOf(r), topic, code))
+		s.cfg.Audit.RecordAll(auditlog.TopicAutoCreated(actorOf(r), spec.Name, code))
 	}
+	return made, err
 }
 
 func actorOf(r *request) auditlog.Actor {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 )
 
@@ -50,6 +51,7 @@ type request struct {
 	msg        kmsg.Request // decoded; nil for Produce
 	failed     bool         // an error code was answered
 	use        *use
+	throttled  error // if not nil, mutate refuses each change with this error
 }
 
 // answer is the result of an exchange. The zero value: the answer was appended to the writer's
@@ -172,34 +174,43 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.key == int16(kmsg.Fetch):
 		return c.finishFetch(patience, x)
 	default:
-		if !c.awaitAnswerMemory(live, c.s.answerEstimate(x)) {
-			return answer{cut: true}
+		respond := handle
+		if c.s.cfg.Audit != nil && auditlog.RecordsKafka(x.key) && !c.commits.Routine(x.msg, time.Now()) {
+			respond = handleAudited
 		}
-		ctx := live
-		if x.api.waits {
-			ctx = patience
-			c.handling.Store(time.Now().UnixNano())
-			defer c.handling.Store(0)
-		}
-		if x.api.changes {
-			done, ok := c.change(live)
-			if !ok {
-				return answer{cut: true}
-			}
-			defer done()
-		}
-		if x.api.here {
-			x.use.start()
-		}
-		resp := x.api.handle(ctx, &x.request)
-		x.use.stop()
-		audit(&x.request, resp)
+		resp := respond(c, x, live, patience)
 		if resp == nil {
 			return answer{cut: true}
 		}
 		c.answerHandled(x, resp)
 	}
 	return answer{}
+}
+
+// handle waits for the memory and the turn that a request needs, and calls its handler. It returns
+// nil if the connection must end.
+func handle(c *conn, x *exchange, live, patience context.Context) kmsg.Response {
+	if !c.awaitAnswerMemory(live, c.s.answerEstimate(x)) {
+		return nil
+	}
+	ctx := live
+	if x.api.waits {
+		ctx = patience
+		c.handling.Store(time.Now().UnixNano())
+		defer c.handling.Store(0)
+	}
+	if x.api.changes {
+		done, ok := c.change(live)
+		if !ok {
+			return nil
+		}
+		defer done()
+	}
+	if x.api.here {
+		x.use.start()
+	}
+	defer x.use.stop()
+	return x.api.handle(ctx, &x.request)
 }
 
 // release releases the memory of the exchange. The last owner calls it once.

@@ -19,7 +19,7 @@ import (
 // clients that have not logged in yet. The methods of a nil use do nothing.
 type use struct {
 	s      *Server
-	quotas *quota.Table // when the request came; nil if only a topic slows the client
+	quotas *quota.Table // when the request came; nil if only request.slow slows the client
 	client quota.Client
 	wait   time.Duration // how long the client has to wait, as the answer says
 
@@ -105,12 +105,17 @@ func (c *conn) throttleProduce(x *exchange) {
 	x.use.throttle(quota.RequestTime, x.use.takeTime())
 	// A table or a disk can slow producers, too. Clients see no difference to a quota.
 	if x.produce.delay > 0 {
-		if x.use == nil {
-			x.use = &use{s: c.s}
-		}
-		x.use.wait = max(x.use.wait, x.produce.delay)
+		x.slow(c.s, x.produce.delay)
 	}
 	c.mute(x.use)
+}
+
+// slow makes the client wait after this request, whether it has a quota or not.
+func (r *request) slow(s *Server, wait time.Duration) {
+	if r.use == nil {
+		r.use = &use{s: s}
+	}
+	r.use.wait = max(r.use.wait, wait)
 }
 
 // throttleFetch reports whether a Fetch returns no records because its client is over its quota.
@@ -144,12 +149,16 @@ func (c *conn) answerHandled(x *exchange, resp kmsg.Response) {
 // mutate makes a change that creates or deletes n partitions, or as many as it returns. If the
 // client is over its quota and its version of the request has the error for it, the change is
 // refused (KIP-599). Otherwise it is made, and the client waits.
-func (u *use) mutate(strict bool, n int, change func() (int, error)) error {
+func (r *request) mutate(n int, change func() (int, error)) error {
+	if r.throttled != nil {
+		return r.throttled
+	}
+	u := r.use
 	if u == nil || !u.quotas.Has(quota.Mutations) {
 		_, err := change()
 		return err
 	}
-	if !strict {
+	if !hasThrottlingError(r) {
 		u.throttle(quota.Mutations, u.take(quota.Mutations, float64(n)))
 	} else if wait := u.s.ledger.TryTake(u.quotas, quota.Mutations, u.client, float64(n), time.Now()); wait > 0 {
 		u.throttle(quota.Mutations, wait)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/peer"
 	"tidewater/broker/schema"
@@ -138,6 +139,9 @@ func (s *server) admit(r *http.Request) error {
 	}
 	if who.Principal != auth.Anonymous {
 		httpserver.LoggedIn(r, string(who.Principal), s.security.Authorizer.Administers(&who))
+	}
+	if err := auditlog.AdmitHTTP(r); err != nil {
+		return &schema.Error{Code: http.StatusTooManyRequests, Text: err.Error()}
 	}
 	if s.security.Authorizer == nil {
 		return nil

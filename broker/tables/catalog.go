@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/catalogauth"
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
@@ -37,7 +38,7 @@ func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
 		security.TopicOf = t.topicNameOf
 		cfg.Access = catalogauth.New(security)
 	}
-	cfg.Freshen, cfg.Log = t.freshen, t.cfg.Log
+	cfg.Admit, cfg.Freshen, cfg.Log = auditlog.AdmitHTTP, t.freshen, t.cfg.Log
 	return server.New(cfg)
 }
 

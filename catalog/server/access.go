@@ -74,8 +74,8 @@ type Token struct {
 var (
 	// ErrNoLogin: the request has no valid credentials.
 	ErrNoLogin = errors.New("not logged in")
-	// ErrTooManyRequests: the credentials were not checked, and may be right. The client tries again
-	// later.
+	// ErrTooManyRequests: the request was not carried out, and its credentials may be right. The
+	// client tries again later.
 	ErrTooManyRequests = errors.New("too many requests")
 )
 

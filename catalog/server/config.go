@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -56,6 +57,9 @@ type Config struct {
 	Moved bool
 	// Access checks the rights of HTTP clients. nil allows everything.
 	Access Access
+	// Admit is called after the login of each HTTP request. Its error refuses the request with status
+	// 429. nil admits all.
+	Admit func(*http.Request) error
 
 	// Freshen brings a table up to date. It is called when a client loads the table over HTTP, with a
 	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. It may

@@ -86,6 +86,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, r, http.StatusNotFound, "NotFoundException", fmt.Sprintf("this catalog has no %s %s", r.Method, r.URL.Path))
 		return
 	}
+	if s.cfg.Admit != nil {
+		if err := s.cfg.Admit(r); err != nil {
+			s.fail(w, r, fmt.Errorf("%w: %w", ErrTooManyRequests, err))
+			return
+		}
+	}
 	r, leave := s.room.enter(w, r, client)
 	defer leave()
 	s.routes.ServeHTTP(w, r)

@@ -53,6 +53,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringSliceVar(&c.SuperUsers, "super-users", c.SuperUsers, "principals that may do everything without ACLs, such as User:admin; a list")
 	f.BoolVar(&c.AllowWithoutACL, "allow-without-acl", c.AllowWithoutACL, "with authorization: allow access to resources without ACLs")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog, "record who changes what in the topic __audit_log: on, off, or auto for on if Kafka clients log in or need ACLs")
+	f.Var((*byteCount)(&c.AuditLogBytesPerDay), "audit-log-bytes-per-day", "bytes of audit events that one principal may cause on this broker in a day, a quarter of them at once; further changes are slowed down")
 	f.StringVar(&c.AdminAddr, "admin-addr", c.AdminAddr, "listen address for the console, health, metrics and cluster administration, host:port; empty disables it")
 	f.StringVar(&c.AdminTokenFile, "admin-token-file", c.AdminTokenFile, "file with the bearer token that admin-addr requires, except for health and metrics; reread at each request")
 	f.StringVar(&c.AdminCert, "admin-cert", c.AdminCert, "PEM file: TLS certificate of admin-addr")

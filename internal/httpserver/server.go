@@ -103,8 +103,8 @@ func (s *Server) Close(ctx context.Context) error {
 // LoggedIn counts the connection of a request toward a user's share. Some connections are reserved
 // for administrators.
 func LoggedIn(r *http.Request, user string, administrator bool) {
-	if notify, ok := r.Context().Value(loginKey{}).(func(string)); ok {
-		notify(user)
+	if notify, ok := r.Context().Value(loginKey{}).(func(string, bool)); ok {
+		notify(user, administrator)
 	}
 	c, _ := r.Context().Value(connKey{}).(*conn)
 	if c == nil {
@@ -117,8 +117,8 @@ func LoggedIn(r *http.Request, user string, administrator bool) {
 	c.place.Identify(user, class)
 }
 
-// OnLogin returns a context for a request whose LoggedIn passes the user to notify.
-func OnLogin(ctx context.Context, notify func(user string)) context.Context {
+// OnLogin returns a context for a request whose LoggedIn passes its arguments to notify.
+func OnLogin(ctx context.Context, notify func(user string, administrator bool)) context.Context {
 	return context.WithValue(ctx, loginKey{}, notify)
 }
 
