@@ -263,9 +263,8 @@ func Default() Config {
 		CacheBytes:                 1 << 30,
 		// At the prices of S3, that is between half a cent and five cents for each hour of checking.
 		BucketCheckRequestsPerHour: 10_000,
+		AuditLogBytesPerDay:        auditlog.BytesPerDayDefault,
 		// 20 MB/s are 1.7 TB a day, and two percent of a slow SSD's rate.
-		AuditLogBytesPerDay: auditlog.BytesPerDayDefault,
-
 		ScrubBytesPerSecond: 20 << 20,
 		// A core could do several times as much, but clients come first.
 		CompactionBytesPerSecond: 32 << 20,
