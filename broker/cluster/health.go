@@ -23,7 +23,7 @@ type Observer struct {
 type PartitionHealth struct {
 	Topic     string
 	Partition int32
-	Leader    int32 // NoLeader if there is none, or its broker does not answer
+	Leader    int32 // NoLeader if there is none, its broker does not answer, or it has no majority
 	Epoch     record.LeaderEpoch
 	Replicas  []int32 // the most preferred first; during a move also those that leave
 	// Missing are the brokers among Replicas whose replicas cannot vote: the broker does not answer, is
@@ -60,7 +60,8 @@ func (v *View) healthOf(t *Topic, number int32, o Observer) PartitionHealth {
 	p := &t.Partitions[number]
 	h := PartitionHealth{Topic: t.Name, Partition: number, Leader: p.Leader, Epoch: p.LeaderEpoch,
 		Replicas: p.Nodes(), Adding: p.Adding(), Removing: p.Removing()}
-	if node, epoch, ok := o.Leader(record.PartitionID{Topic: t.ID, Partition: number}); ok {
+	node, epoch, local := o.Leader(record.PartitionID{Topic: t.ID, Partition: number})
+	if local {
 		h.Leader, h.Epoch = node, epoch
 	}
 	if h.Leader != NoLeader && !o.Up(h.Leader) {
@@ -83,6 +84,11 @@ func (v *View) healthOf(t *Topic, number int32, o Observer) PartitionHealth {
 				alive++
 			}
 		}
+	}
+	// The view keeps the last leader until another one reports, which none can without a majority.
+	// During a move, the view does not show which replicas vote.
+	if !local && p.Move == nil && alive <= voters/2 {
+		h.Leader = NoLeader
 	}
 	h.Lost = h.Leader == NoLeader && alive <= voters/2
 	return h
