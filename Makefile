@@ -88,7 +88,7 @@ monitoring: build ## the alert rules with promtool, and every query of the dashb
 stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
 	./e2e/stores
 
-engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino SCANS=1)
+engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino PARTS=values SCANS=1)
 	./e2e/engines
 
 compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)

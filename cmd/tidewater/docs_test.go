@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // Shows that every command and flag of tidewater that a page names exists: in blocks, also in those
-// that e2e/docs does not run, and in code spans.
+// that e2e/docs does not run, and in code spans. A flag on its own must belong to some command.
 func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 	pages, err := docpage.ReadAll(os.DirFS("../.."))
 	if err != nil {
@@ -26,6 +27,11 @@ func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 			checked++
 			if err := checkCall(root, call.Arguments); err != nil {
 				t.Errorf("%s:%d: %v", page.Path, call.Line, err)
+			}
+		}
+		for _, span := range page.Spans {
+			if m := flagName.FindStringSubmatch(span.Text); m != nil && m[1] != "" && !hasFlag(root, m[1]) && !slices.Contains(foreignFlags, m[0]) {
+				t.Errorf("%s:%d: no command of tidewater has the flag %s; if it belongs to another program, add it to foreignFlags", page.Path, span.Line, m[0])
 			}
 		}
 	}
@@ -43,6 +49,14 @@ var (
 	commandName = regexp.MustCompile(`^[a-z][a-z0-9-]*$`) // no placeholder, such as COMMAND or …
 	flagName    = regexp.MustCompile(`^(?:--([a-z][a-z0-9-]*)|-([a-zA-Z]))`)
 )
+
+// foreignFlags are the flags of other programs that pages name on their own.
+var foreignFlags = strings.Fields("--cap-add --delete-config --delete-offsets --describe --entity-default --entity-name --execute --expire --list --no-block")
+
+// hasFlag reports whether a command, or one below it, has the flag.
+func hasFlag(c *cobra.Command, name string) bool {
+	return c.Flag(name) != nil || slices.ContainsFunc(c.Commands(), func(sub *cobra.Command) bool { return hasFlag(sub, name) })
+}
 
 // checkCall reports a subcommand or flag that does not exist. It ignores values and missing
 // arguments, because pages shorten commands in their text.

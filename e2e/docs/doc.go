@@ -1,6 +1,6 @@
 // Command docs runs the commands of the documentation as they are written, against the real binary
 // and real clients, and compares their output with the pages. `make docs-test` starts it.
-// TestEveryBlockIsRunOrMarked checks the rules below without running anything.
+// TestEveryCommandIsRunOrMarked checks the rules below without running anything.
 //
 // # Pages
 //
@@ -27,6 +27,37 @@
 //
 // "make TARGET" without arguments needs no mark if the gate, .ci/run, runs that target.
 //
+// # Inline commands
+//
+// A code span in a sentence or a table that begins with a program is a name or a command. A name
+// only refers to a command. A command is what a reader types, after filling in its placeholders.
+//
+//	program    name                                   command
+//	tidewater  only subcommands: tidewater restore    with a value: tidewater verify TOPIC
+//	           with flags, and incomplete:            with flags, and complete:
+//	           tidewater restore --at                 tidewater partition list --moving
+//	make       never                                  make stores
+//	a script   alone: kafka-acls.sh                   kafka-log-dirs.sh --describe
+//	others     with one word at most: helm upgrade    systemctl restart tidewater
+//
+// The variable programs lists the others. A lone flag, such as --at, and a usage line in
+// docs/reference/commands.md are names, too. TestDocumentedCommandsAndFlagsExist in cmd/tidewater
+// checks the names of tidewater. Nothing checks those of other programs.
+//
+// Each command needs one of these, best first:
+//
+//  1. A block of the page runs the same text.
+//  2. The page's scenario runs it with the program "inline", which fills in placeholders and adds
+//     the arguments that the sentence leaves out: inline 'tidewater verify TOPIC' TOPIC=orders.
+//  3. A suite runs it: the gate runs the make target, or the scenario has "#: suite".
+//  4. A sentence of the page marks all commands that begin with its code spans. The marks of make
+//     targets are in docs/operations/tests.md, and hold for all pages.
+//
+// These are marks:
+//
+//	*The tests do not run `systemctl` and `journalctl`: they need a running systemd.*
+//	*The gate does not run `make docker-test`: it needs a Docker engine.*
+//
 // # Scenarios
 //
 // A page's commands run in page order, in one shell and in an empty directory. Its scenario is a
@@ -34,11 +65,12 @@
 // scenario of docs/operations/drill.md is pages/operations/drill.sh, and that of bench/README.md is
 // pages/bench/README.sh. A page without a scenario gets a running `tidewater dev`.
 //
-// The script runs before the first command, up to its first line "#: before" or "#: after".
+// The script runs before the first command, up to its first "#: before", "#: after" or "#: end".
 // Lines that begin with "#:" are directives:
 //
 //	#: before COMMAND     the lines that follow run before this command
 //	#: after COMMAND      or after it
+//	#: end                or after the last command; QUICK=1 leaves these lines out
 //	#: varies [COMMAND]   the numbers in its output are examples; without COMMAND, in all output
 //	#: retry COMMAND      it only reads, and is repeated until its output is that of the page
 //	#: ignore TEXT        shown lines with this text depend on the machine, and may be missing
@@ -46,7 +78,8 @@
 //	#: needs TOOL...      programs that the script "install" provides
 //	#: quick              the page is part of QUICK=1
 //	#: portable           the page needs no namespaces
-//	#: run-by TARGET      another make target runs the whole page
+//	#: run-by TARGET      another make target runs the page's blocks
+//	#: suite TARGET TEXT  a script of this make target has a line that runs this inline command
 //
 // COMMAND is a command of the page, or a part of exactly one. "COMMAND (2)" is the second that
 // fits.

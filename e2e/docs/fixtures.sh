@@ -7,6 +7,7 @@
 bucket='s3://logs?region=eu-west-1'
 servers=() # processes that run in the background; the page's newest is also in $server
 brokers=() # the process of the broker on each machine
+kafka=(--bootstrap-server 127.0.0.1:9092) # for Kafka's tools
 
 ## Waiting and checking
 
@@ -111,6 +112,13 @@ sandbox() {
 
 # private DIRECTORY: replaces a directory with an empty one.
 private() { mount --bind "$(mktemp -d -p "$WORK")" "$1"; }
+
+# checkout: enters a view of the repository whose changes stay in the page's namespace.
+checkout() {
+  mkdir /run/checkout /run/checkout-upper /run/checkout-work
+  mount -t overlay overlay -o "lowerdir=$REPO,upperdir=/run/checkout-upper,workdir=/run/checkout-work" /run/checkout
+  cd /run/checkout
+}
 
 # host N NAME...: gives machine N further names.
 host() { echo "10.0.0.$1 ${*:2}" >>/etc/hosts; }
@@ -230,6 +238,20 @@ cluster() {
   start 1 2 3
   joined 1 2 3
 }
+
+# grow N...: starts brokers with empty directories on these machines, which join the broker with the rpc-addr broker-1.example.
+grow() {
+  local n
+  for n in "$@"; do
+    machine "$n"
+    background "broker-$n" become "$n" tidewater broker --data-dir /var/lib/tidewater --bucket "$bucket" --node-id "$n" \
+      --kafka-addr "broker-$n.example:9092" --rpc-addr "broker-$n.example" --seeds broker-1.example
+  done
+  joined "$@"
+}
+
+# replicated TOPIC: waits until partition 0 of the topic has three replicas.
+replicated() { eventually prints "^$1 +0 +ok .*\[[0-9] [0-9] [0-9]\]" tidewater partition list "$1"; }
 
 # healthy: waits until every partition has all its replicas.
 healthy() { eventually prints ' 0 under-replicated, 0 leaderless' tidewater cluster status; }

@@ -69,7 +69,7 @@ func test(ctx context.Context, o options) error {
 	for _, p := range plans {
 		total.addLeftOut(p)
 		switch {
-		case len(p.steps)+p.programs == 0:
+		case p.runs() == 0:
 		case isolated || p.portable:
 			runnable, needs = append(runnable, p), append(needs, p.needs...)
 		default:
@@ -105,7 +105,13 @@ func test(ctx context.Context, o options) error {
 
 func selectPlans(plans []*plan, o options) ([]*plan, error) {
 	if o.only == "" {
-		return slices.DeleteFunc(plans, func(p *plan) bool { return o.quick && !p.quick }), nil
+		if o.quick {
+			plans = slices.DeleteFunc(plans, func(p *plan) bool { return !p.quick })
+			for _, p := range plans {
+				p.dropEnd()
+			}
+		}
+		return plans, nil
 	}
 	var selected []*plan
 	for name := range strings.SplitSeq(o.only, ",") {
@@ -190,8 +196,8 @@ func runPages(ctx context.Context, plans []*plan, parallel int, total *counts, r
 				return
 			}
 			total.passed++
-			total.run += len(p.steps) + p.programs
-			fmt.Printf("ok   %-38s %2d run in %.0f s\n", p.page.Path, len(p.steps)+p.programs, time.Since(begin).Seconds())
+			total.run += p.runs()
+			fmt.Printf("ok   %-38s %2d run in %.0f s\n", p.page.Path, p.runs(), time.Since(begin).Seconds())
 		})
 	}
 	running.Wait()
@@ -202,7 +208,7 @@ func runPages(ctx context.Context, plans []*plan, parallel int, total *counts, r
 func listLeftOut(plans []*plan) {
 	var total counts
 	for _, p := range plans {
-		total.run += len(p.steps) + p.programs
+		total.run += p.runs()
 		total.addLeftOut(p)
 		for _, left := range p.left {
 			why := "not run: " + left.mark.Reason

@@ -9,7 +9,7 @@ import (
 	"tidewater/internal/docpage"
 )
 
-func TestEveryBlockIsRunOrMarked(t *testing.T) {
+func TestEveryCommandIsRunOrMarked(t *testing.T) {
 	if _, err := readPlans(os.DirFS("../..")); err != nil {
 		t.Error(err)
 	}
@@ -17,7 +17,7 @@ func TestEveryBlockIsRunOrMarked(t *testing.T) {
 
 // Shows that pages and marks name only targets that the Makefile has.
 func TestDocumentedMakeTargetsExist(t *testing.T) {
-	plans, _ := readPlans(os.DirFS("../..")) // TestEveryBlockIsRunOrMarked reports the error
+	plans, _ := readPlans(os.DirFS("../..")) // TestEveryCommandIsRunOrMarked reports the error
 	makefile, err := os.ReadFile("../../Makefile")
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func TestBreaksOfTheRulesAreFound(t *testing.T) {
 	} {
 		page, err := docpage.Parse("p.md", strings.ReplaceAll(c.page, "~", "```"))
 		if err == nil {
-			_, err = newPlan(page, c.scenario, "")
+			_, err = newPlan(page, c.scenario, &sources{})
 		}
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("page %q with scenario %q: got %v, want %q", c.page, c.scenario, err, c.want)

@@ -19,6 +19,11 @@ type plan struct {
 	page  docpage.Page
 	setup string // shell code that runs first
 	steps []*step
+	end   string // shell code that runs last
+	// inline lists the code spans that the scenario runs.
+	inline []string
+	// suites has the make target for each code span that "#: suite" names.
+	suites map[string]string
 	// programs counts the blocks of other languages that the scenario runs.
 	programs int
 	// left lists the commands and programs that this test does not run.
@@ -28,6 +33,9 @@ type plan struct {
 	ignored         []string // shown lines with one of these texts may be missing
 	quick, portable bool
 }
+
+// runs returns the number of commands and programs that this test runs.
+func (p *plan) runs() int { return len(p.steps) + p.programs + len(p.inline) }
 
 // step is a command of the page, with what the scenario adds to it.
 type step struct {
@@ -61,7 +69,7 @@ func readPlans(repository fs.FS) ([]*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	gate, err := fs.ReadFile(repository, ".ci/run")
+	src, err := readSources(repository, pages)
 	if err != nil {
 		return nil, err
 	}
@@ -77,13 +85,13 @@ func readPlans(repository fs.FS) ([]*plan, error) {
 	problems := []error{err}
 	var plans []*plan
 	for _, page := range pages {
-		path := scenarioDir + "/" + strings.TrimSuffix(strings.TrimPrefix(page.Path, "docs/"), ".md") + ".sh"
+		path := scenarioPath(page)
 		scenario, ok := scenarios[path]
 		if !ok {
 			scenario = "dev\n"
 		}
 		delete(scenarios, path)
-		p, err := newPlan(page, scenario, string(gate))
+		p, err := newPlan(page, scenario, src)
 		plans, problems = append(plans, p), append(problems, err)
 	}
 	for path := range scenarios {
@@ -92,20 +100,24 @@ func readPlans(repository fs.FS) ([]*plan, error) {
 	return plans, errors.Join(problems...)
 }
 
-// newPlan decides which test runs each block of a page. gate is the text of .ci/run.
-func newPlan(page docpage.Page, scenario, gate string) (*plan, error) {
-	p := &plan{page: page}
+func scenarioPath(page docpage.Page) string {
+	return scenarioDir + "/" + strings.TrimSuffix(strings.TrimPrefix(page.Path, "docs/"), ".md") + ".sh"
+}
+
+// newPlan decides which test runs each block and each inline command of a page.
+func newPlan(page docpage.Page, scenario string, src *sources) (*plan, error) {
+	p := &plan{page: page, suites: map[string]string{}}
+	blocks := page.Blocks
 	if m := runBy.FindStringSubmatch(scenario); m != nil {
-		p.left = []leftOut{{1, "the whole page", docpage.Mark{Target: m[1]}}}
-		return p, nil
+		p.left, blocks = []leftOut{{1, "all blocks", docpage.Mark{Target: m[1]}}}, nil
 	}
 	used, err := usedBlocks(page, scenario)
 	problems := []error{err}
-	for _, b := range page.Blocks {
+	for _, b := range blocks {
 		problem := ""
 		switch isProgram := slices.Contains(programLanguages, b.Language); {
 		case len(b.Commands) > 0:
-			p.addCommands(b.Commands, gate)
+			p.addCommands(b.Commands, src.gate)
 		case isProgram && used[b.Line]:
 			p.programs++
 		case isProgram && b.Mark != docpage.Mark{}:
@@ -125,6 +137,7 @@ func newPlan(page docpage.Page, scenario, gate string) (*plan, error) {
 	if err := p.applyScenario(scenario); err != nil {
 		problems = append(problems, fmt.Errorf("scenario of %s: %w", page.Path, err))
 	}
+	problems = append(problems, p.addInline(scenario, src))
 	return p, errors.Join(problems...)
 }
 
@@ -190,6 +203,12 @@ func (p *plan) applyScenario(scenario string) error {
 			code = &s.before
 		case "after":
 			code = &s.after
+		case "end":
+			code = &p.end
+		case "suite":
+			target, command, _ := strings.Cut(argument, " ")
+			p.suites[command] = target
+		case "run-by": // newPlan has applied it
 		case "retry":
 			s.retry = true
 		case "varies":

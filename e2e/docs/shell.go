@@ -83,6 +83,15 @@ func runPage(ctx context.Context, p *plan, dir string, env []string, isolated bo
 			return fmt.Errorf("%s:%d: %s\n%w", p.page.Path, s.Line, s.Text, err)
 		}
 	}
+	if err := sh.script("end", p.end); err != nil {
+		return fmt.Errorf("%s: the scenario's end: %w", p.page.Path, err)
+	}
+	started, _ := os.ReadFile(filepath.Join(dir, "logs", "inline")) // missing if it has started none
+	for _, command := range p.inline {
+		if !slices.Contains(strings.Split(string(started), "\n"), command) {
+			return fmt.Errorf("%s: the scenario never came to inline '%s'", p.page.Path, command)
+		}
+	}
 	return nil
 }
 

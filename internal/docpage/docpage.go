@@ -39,6 +39,9 @@ type Command struct {
 type Span struct {
 	Line int
 	Text string
+	// Reason is set if the span is part of a mark, which says that no test runs the commands that
+	// begin with Text.
+	Reason string
 }
 
 // Mark tells the reader why the test of the documentation leaves code out. At most one field is
@@ -55,6 +58,8 @@ var (
 	// Both have the reason in the first group, and the target in the second.
 	blockMark   = regexp.MustCompile("^\\*(?:Not run by the tests: ([^*]+)|Run by `make ([a-z0-9-]+)[^*]+)\\*")
 	commentMark = regexp.MustCompile(`\s# (?:not run by the tests: (.+)|run by make ([a-z0-9-]+))`)
+	// spanMark has the code spans in the first group, and the reason in the second.
+	spanMark = regexp.MustCompile("\\*The (?:tests do|gate does) not run((?:[^`*:]*`[^`]+`)+)[^`*:]*:\\s([^*]+)\\*")
 )
 
 // ReadAll parses all pages of a repository, in the order of their paths. It leaves out hidden
@@ -153,8 +158,16 @@ func findMark(form *regexp.Regexp, text string) Mark {
 
 func spans(prose string) []Span {
 	var all []Span
+	marks := spanMark.FindAllStringSubmatchIndex(prose, -1)
+	oneLine := func(begin, end int) string { return strings.Join(strings.Fields(prose[begin:end]), " ") }
 	for _, at := range span.FindAllStringSubmatchIndex(prose, -1) {
-		all = append(all, Span{Line: 1 + strings.Count(prose[:at[0]], "\n"), Text: strings.Join(strings.Fields(prose[at[2]:at[3]]), " ")})
+		s := Span{Line: 1 + strings.Count(prose[:at[0]], "\n"), Text: oneLine(at[2], at[3])}
+		for _, mark := range marks {
+			if mark[2] <= at[0] && at[1] <= mark[3] {
+				s.Reason = oneLine(mark[4], mark[5])
+			}
+		}
+		all = append(all, s)
 	}
 	return all
 }

@@ -29,3 +29,8 @@ tidewater role create analysts
 
 #: after role add-member
 prints '^User:alice@shop.example' tidewater role describe analysts
+
+#: end
+echo secret >password
+inline 'tidewater user set NAME' NAME=alice <password
+prints '^alice' tidewater user list

@@ -15,6 +15,12 @@ prints '27003' python -c "$(block 'import load_catalog' && block 'from datafusio
 prints '^0,27003$' python -c 'import chdb.session, sys; print(chdb.session.Session().query(sys.argv[1]))' "$(block 'DataLakeCatalog')"
 
 #: before user set spark
+prints carrier inline 'tidewater table describe topics.flights'
+stop
+dev --data-dir modes
+inline 'tidewater topic create flights --tiered --json-schema flight.schema.json'
+inline 'tidewater topic create orders --tiered -c tidewater.iceberg.mode=key_value'
+inline 'tidewater topic create trips --tiered -c tidewater.iceberg.mode=value_schema_id_prefix'
 stop
 aws
 host 1 b1.example

@@ -11,7 +11,7 @@ for n in 1 2 3; do
   block 'node-id: 1' | settings $n >"$WORK/machine-$n/etc/tidewater.yaml"
 done
 cp certificates/ca.pem .
-start 1 2 3
+for n in 1 2 3; do background "broker-$n" become $n inline 'tidewater broker --config /etc/tidewater/tidewater.yaml'; done
 for n in 1 2 3; do eventually curl -sf --cacert ca.pem "https://broker-$n.example:9644/health/ready"; done
 
 #: before user set billing
@@ -30,3 +30,8 @@ ssl.truststore.location=ca.pem
 sasl.mechanism=SCRAM-SHA-512
 sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="billing" password="$(<billing.password)";
 END
+
+#: end
+sed "s|username=.*|username=\"admin\" password=\"$(sed -n 's/^admin://p' users)\";|" client.properties >admin.properties
+prints 'SCRAM.*billing' inline 'kafka-configs.sh --entity-type users' --describe --entity-name billing \
+  --bootstrap-server broker-1.example:9092 --command-config admin.properties

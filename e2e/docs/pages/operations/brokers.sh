@@ -11,7 +11,8 @@ tidewater topic create refunds -p 8
 fill refunds 1000
 
 #: before decommission 4
-tidewater cluster maintenance off 2
+inline 'tidewater cluster maintenance off 2'
+for mode in on off; do inline 'tidewater cluster maintenance on\|off BROKER' "on\|off=$mode" BROKER=3; done
 healthy
 
 #: before replicas 3 --all
@@ -19,7 +20,7 @@ stop "${brokers[4]}"
 tidewater topic create orders -p 6 -r 1
 bulk orders 30 -p 0
 tidewater group seek billing orders --to earliest
-tidewater partition replicas 1 __consumer_offsets
+inline 'tidewater partition replicas COUNT TOPIC' COUNT=1 TOPIC=__consumer_offsets
 settled() { ! tidewater partition list --moving | grep ' moving '; }
 eventually settled
 slow 2
@@ -28,3 +29,13 @@ slow 3
 #: after --moving
 fast 2
 fast 3
+
+#: end
+prints '^orders ' inline 'tidewater partition list [TOPIC]' '[TOPIC]=orders'
+eventually settled
+inline 'tidewater partition list --moving'
+host 5 broker-5.example
+configure 5
+start 5
+joined 5
+inline 'tidewater cluster decommission BROKER' BROKER=5

@@ -12,5 +12,6 @@ bulk orders 5
 segments() { find "$WORK/store" -path '*/orders~*' -name '*.segment' | sort; }
 
 #: before bucket check
+inline 'tidewater bucket check --repair --bucket URL' "URL=$bucket"
 eventually prints '^0 .* [1-9][0-9]{6} +[0-9]+$' tidewater topic describe orders
 rm "$(segments | sed -n 1p)"

@@ -18,3 +18,4 @@ echo '{"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[2,3
 #: after --verify
 eventually prints 'replica orders-0-2 completed successfully' \
   kafka-reassign-partitions.sh --bootstrap-server localhost:9092 --reassignment-json-file plan.json --verify
+prints '/mnt/b/tidewater' inline 'kafka-log-dirs.sh --describe' "${kafka[@]}"

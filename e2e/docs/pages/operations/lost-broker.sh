@@ -16,3 +16,12 @@ eventually prints ' moving ' tidewater partition list --moving
 fast 3
 joined 3
 healthy
+
+#: end
+# The machine is gone, and another with a new node id replaces it.
+crash "${brokers[3]}"
+configure 4
+start 4
+joined 4
+inline 'tidewater cluster decommission 3'
+healthy

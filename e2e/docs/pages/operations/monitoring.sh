@@ -1,3 +1,5 @@
+#: needs kafka
+#: suite monitoring promtool test rules
 #: varies cluster status
 #: retry cluster status
 aws
@@ -8,10 +10,14 @@ printf 'data-dir: /var/lib/tidewater\nbucket: %s\nadmin-addr: 0.0.0.0:9644\n' "$
 start 1
 joined 1
 tidewater topic create orders --tiered
+inline 'kafka-configs.sh --entity-type broker-loggers' "${kafka[@]}" --entity-name 1 --alter --add-config broker.kafka=DEBUG
 
 #: before cluster status
 crash "$store"
 fill orders 10
+
+#: after cluster status
+prints '"problems".*"remedy"' inline 'tidewater cluster status -o json'
 
 #: before tidewater broker
 stop

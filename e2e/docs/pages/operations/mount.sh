@@ -14,3 +14,11 @@ fill orders 1500 -p 0
 
 #: after topic mount
 prints '^0:1499' on 2 tidewater consume orders-eu --from earliest
+
+#: end
+# An unmount fails, because uploads are paused, and is given up.
+tidewater topic create orders -p 1 --tiered -c remote.log.copy.disable=true
+fill orders 10
+tidewater topic unmount orders --wait 2s && false
+inline 'tidewater topic unmount orders --cancel'
+fill orders 10

@@ -1,4 +1,5 @@
 #: replace 2026-12-26T02:20:00Z $before
+#: retry --dry-run
 aws
 broker
 tidewater topic create orders --tiered -c tidewater.iceberg.mode=key_value
@@ -11,3 +12,7 @@ tidewater verify orders
 
 #: after topic restore
 tidewater topic delete orders-before
+
+#: end
+tidewater topic delete orders
+prints '^orders +0 +0 +1500 ' inline 'tidewater topic restore orders'

@@ -1,3 +1,4 @@
+#: needs kafka
 aws
 broker
 tidewater topic create orders --tiered
@@ -6,6 +7,10 @@ uploaded 10
 
 #: after tidewater replica (1)
 eventually prints '^0:9' tidewater consume orders --from earliest -b 127.0.0.1:9192
+kafka-share-groups.sh "${kafka[@]}" --reset-offsets --group workers --topic orders --to-earliest --execute
+prints '^workers +orders +0 +0' inline 'kafka-share-groups.sh --bootstrap-server SOURCE --describe --group G' SOURCE=127.0.0.1:9092 G=workers
+prints '^workers +orders +0 +0' inline 'kafka-share-groups.sh --reset-offsets' \
+  --bootstrap-server 127.0.0.1:9192 --group workers --topic orders --to-earliest --execute
 
 #: before --seeds
 stop "$server"
@@ -19,3 +24,7 @@ done
 
 #: after --seeds
 eventually prints '^0:9' tidewater consume orders --from earliest -b r1:9192
+
+#: end
+tidewater group seek billing orders --to earliest -b r1:9192
+inline 'tidewater partition replicas 3 __consumer_offsets' --admin 127.0.0.1:9744

@@ -26,9 +26,14 @@ shown 'may still be running' tidewater restore --data-dir /var/lib/tidewater --b
 age "$WORK/store" '1 minute'
 
 #: before group describe
-broker
+broker --rpc-addr broker-1.example
 eventually prints '^orders +3 +1119 +1119 ' tidewater group describe billing # the restore has lowered the offset
 "$RUNNER" commit billing orders 3 1129
 
 #: after --to 1119
 prints '^orders +3 +1119 +1119 ' tidewater group describe billing
+
+#: end
+grow 2 3
+inline 'tidewater partition replicas 3 --all --admin BROKER:9644' BROKER=127.0.0.1
+replicated orders

@@ -1,5 +1,6 @@
 #: quick
 #: needs ssh
+#: suite monitoring docker compose config
 #: varies cluster status
 #: retry cluster status
 aws
@@ -18,3 +19,12 @@ start 2 3
 
 #: after tidewater broker
 joined 1 2 3
+
+#: end
+tidewater topic create single -p 1 -r 1
+inline 'tidewater partition replicas 3 --all'
+replicated single
+machine 4
+rm tidewater.yaml # dev would read it
+background dev become 4 inline 'tidewater dev --nodes 3'
+joined 4

@@ -1,2 +1,6 @@
+#: needs kafka
 #: varies
 cluster
+
+#: end
+inline 'kafka-features.sh --bootstrap-server BROKER upgrade --feature tidewater.version=9' BROKER=127.0.0.1:9092

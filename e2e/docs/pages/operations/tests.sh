@@ -1,0 +1,2 @@
+checkout
+prints '^--- PASS' inline 'go test ./broker -run NAME' NAME=TestLockedDirectoryIsRefusedByName -v
