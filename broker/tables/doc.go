@@ -23,7 +23,7 @@
 // Each table that is written here has four goroutines: the committer's rounds, its merges, the
 // search for orphan files, and the exchange with the leaders of its partitions. Close waits for
 // them. Follow and Watch have one caller each; all other methods are safe for concurrent use. No
-// lock is held during I/O.
+// lock is held during I/O, except that committers take turns in reading forks (forks.go).
 //
 // Nothing here survives a crash, and nothing has to: the table's own metadata say how far it is.
 package tables

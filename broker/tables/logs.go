@@ -70,6 +70,14 @@ func (l *Logs) Sources(topic record.TopicID, partitions int32) []translate.Sourc
 	return out
 }
 
+// LeaderOffsets returns the offsets of a partition at its leader.
+func (l *Logs) LeaderOffsets(id record.PartitionID) (logio.Offsets, error) {
+	if r, ok := l.Replica(id); ok && r.Leadership().Leading {
+		return r.Offsets()
+	}
+	return l.Remote(id).Offsets()
+}
+
 // followed is a log that another broker leads, read from the replica here.
 type followed struct {
 	Replica

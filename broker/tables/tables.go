@@ -63,6 +63,8 @@ type Config struct {
 	AwaitMove func(context.Context) bool
 	// Layout has the cluster's id and incarnation.
 	Layout manifest.Layout
+	// Forks reads from the bucket how much of each log is the same as in an earlier incarnation.
+	Forks func(ctx context.Context, incarnation uint64) (Forks, error)
 
 	// Security says how clients of the catalog log in and what they may do. Open sets its TopicOf.
 	// Nil lets everybody do everything.
@@ -110,6 +112,7 @@ type Tables struct {
 	merging *semaphore.Weighted // commit.LoopConfig.Merging of all tables
 	lane    *pace.Lane          // of the rounds and merges of all tables
 	names   tableNames
+	forks   forkCache
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
 
@@ -140,6 +143,7 @@ type table struct {
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
+	t.forks = forkCache{read: cfg.Forks, turn: semaphore.NewWeighted(1), known: map[uint64]Forks{}}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	p, err := t.openPlace()
 	if err != nil {
@@ -214,7 +218,11 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 		MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
 			return t.mayHave(ctx, topic.ID, name, other)
 		},
-		BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
+		Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
+			return t.forks.of(ctx, topic.ID, incarnation)
+		},
+		LeaderOffsets: t.logs.LeaderOffsets,
+		BucketEnd:     t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
 	})
 	if err != nil {
 		limited.release()

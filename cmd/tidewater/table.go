@@ -424,12 +424,16 @@ func (r *rows) value(text *string, t ice.Type) any {
 func tableResolve() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "resolve TABLE re-translate|accept",
-		Short: "Resume a table that stopped because another writer changed its rows",
+		Short: "Resume a table that stopped because its rows do not match the topic",
 		Long: `If a table is rolled back, or loses snapshots in another way, its rows do not match the topic's
 offsets. Tidewater then stops writing the table until you choose:
 
   re-translate   write the missing rows again, from the topic's log
   accept         keep the table as it is: removed rows stay removed
+
+A table also stops if the topic's log has lost records that the table has, for example in a restore
+from a damaged bucket. Then accept is the only choice. It removes the rows from the first lost
+record on, and writes them again from the log. First copy the rows that you need.
 
 The broker's log names the stopped tables, and the metric tidewater_tables_failing counts them.`,
 		Args:      cobra.ExactArgs(2),

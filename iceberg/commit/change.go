@@ -59,8 +59,6 @@ type change struct {
 	from     map[int32]record.Offset // where the partitions' marks must end
 	to       map[int32]Mark
 	summary  ice.Properties // more properties of the snapshot
-	// reused is set if the table keeps rows above the marks in to.
-	reused bool
 
 	manifest ice.ManifestFile // of files; written once, used by every attempt
 	attempt  int
@@ -130,9 +128,6 @@ func (t *table) attempt(ctx context.Context, c *change) error {
 	snapshot.Summary.Properties[SummarySeq] = strconv.FormatUint(next.Seq, 10)
 	snapshot.Summary.Properties[SummaryHash] = next.Hash()
 	properties := ice.Properties{PropertyOffsets: next.String()}
-	if c.reused {
-		properties[PropertyReused] = "true"
-	}
 	for key, value := range liveTable {
 		// The table may have been created by an older build, or an engine may have removed a property.
 		if _, set := t.meta.Properties()[key]; !set {

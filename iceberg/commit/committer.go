@@ -41,6 +41,8 @@ type Committer struct {
 	wanted  []*schema.Type // types of values for which the table has no columns yet
 	next    *Topic         // from Configure; applied when nothing is pending
 	turn    int            // which partition is the first in a round
+	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
+	compared map[int32]record.LeaderEpoch
 
 	letters, dropped int64 // records that got no row in the table since New
 	merged           Merges
@@ -79,7 +81,7 @@ func New(cfg Config) (*Committer, error) {
 	if _, err := parseSpec(cfg.Topic.PartitionSpec); err != nil {
 		return nil, err
 	}
-	c := &Committer{cfg: cfg}
+	c := &Committer{cfg: cfg, compared: map[int32]record.LeaderEpoch{}}
 	c.main = table{cfg: &c.cfg, ident: cfg.Ident, fs: cfg.FS}
 	tc := cfg.Translate
 	tc.FS, tc.Log = cfg.FS, cfg.Log
@@ -167,7 +169,11 @@ func (c *Committer) prepare(ctx context.Context) error {
 	if err := c.prepareDead(ctx); err != nil {
 		return err
 	}
-	return c.checkLog(ctx)
+	found, err := c.compareRestored(ctx)
+	if err != nil {
+		return err
+	}
+	return c.checkDiverged(ctx, found)
 }
 
 // prepareDead loads or creates the table of dead letters. It loads an existing one even if the
@@ -248,34 +254,6 @@ func (c *Committer) create(ctx context.Context, t *table, sc *ice.Schema, spec s
 		err = t.load(ctx)
 	}
 	return err
-}
-
-// checkLog stops the table if a restored log ends before the table does. The table then has rows of
-// records that this log does not have, and the offsets of its next records would be taken for
-// translated ones.
-func (c *Committer) checkLog(ctx context.Context) error {
-	old := c.main.offsets.Owner()
-	// The offsets are from this log, not from the cluster before a restore.
-	if old.Incarnation == c.cfg.Owner.Incarnation {
-		return nil
-	}
-	for _, s := range c.cfg.Sources() {
-		o, err := s.Offsets()
-		if err != nil {
-			return fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
-		}
-		p := s.ID().Partition
-		if m, ok := c.main.offsets.Marks[p]; ok && m.End > o.HighWatermark {
-			// Mark the table now. Once producers have filled the log up to the table's end, nothing shows
-			// that it was shorter.
-			if err := c.main.markReused(ctx); err != nil {
-				return err
-			}
-			return c.main.stopped(fmt.Sprintf("partition %d is in the table up to offset %d (%s), but this log ends at %d",
-				p, m.End, old, o.HighWatermark), Accept)
-		}
-	}
-	return nil
 }
 
 // translate plans a round and writes its files. pending stays nil if there is nothing to commit.
@@ -360,6 +338,7 @@ func (t *table) target() translate.Target {
 // plan returns, for each partition, what the table lacks and may get. asked has the ends of the
 // ranges.
 func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked []record.Offset, err error) {
+	found := divergence{}
 	for _, s := range c.cfg.Sources() {
 		id := s.ID()
 		// The table may have only records that a restore brings back, so it must not pass the bucket. The
@@ -368,6 +347,9 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		o, err := s.Offsets()
 		if err != nil {
 			return nil, nil, fmt.Errorf("read offsets of partition %s: %w", id, err)
+		}
+		if err := c.compareElected(ctx, s, o, found); err != nil {
+			return nil, nil, err
 		}
 		// Below the last stable offset the outcome of every transaction is known.
 		to := min(o.LastStable, end)
@@ -392,7 +374,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		ranges = append(ranges, r)
 		asked = append(asked, to)
 	}
-	return ranges, asked, nil
+	return ranges, asked, c.checkDiverged(ctx, found)
 }
 
 // changes returns the commits of a round.
@@ -435,9 +417,9 @@ func (c *Committer) change(t *table, files []ice.DataFile, done []translate.Done
 		}
 		// The commit is valid only while the partitions stand here: otherwise another committer was faster.
 		out.from[p] = m.End
-		m.End = max(m.End, d.To)
-		if d.Epoch >= 0 {
-			m.Epoch = d.Epoch
+		// The epoch belongs to the end. It is unknown if the round has only passed deleted records.
+		if d.To > m.End {
+			m.End, m.Epoch = d.To, d.Epoch
 		}
 		out.to[p] = m
 	}
@@ -483,7 +465,9 @@ func (c *Committer) apply(ctx context.Context, t *table, change *change) error {
 
 // Status describes a table for operators.
 type Status struct {
-	Table   catalog.Ident
+	Table catalog.Ident
+	// Offsets end where the table diverges from the log, so that retention keeps the records from
+	// there.
 	Offsets Offsets
 	Pending bool
 	// DeadLetters and Dropped count the records that got no row in the table since the committer was
@@ -501,6 +485,12 @@ type Status struct {
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
 		Expired: c.expired, Deleted: c.deleted}
+	diverged, _ := c.main.storedDivergence() // a round reports the error
+	for p, at := range diverged {
+		if m := s.Offsets.Marks[p]; m.End > at {
+			s.Offsets.Marks[p] = m.backTo(at)
+		}
+	}
 	if c.main.meta != nil && c.main.meta.CurrentSnapshot() != nil {
 		s.Snapshots = int64(len(c.main.meta.Snapshots()))
 		text, _ := property(c.main.meta.CurrentSnapshot(), "total-data-files")

@@ -11,6 +11,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -61,6 +62,13 @@ type Config struct {
 	// not pass deleted records that a restore would bring back. Nil: they stay
 	// deleted.
 	BucketStart func(record.PartitionID) record.Offset
+	// Forks returns, by partition, how much of the log is the same as in an earlier incarnation. known
+	// is false, or Forks is nil, if the bucket does not say.
+	Forks func(ctx context.Context, incarnation uint64) (forks map[int32]Fork, known bool, err error)
+	// LeaderOffsets returns the offsets of a partition at its leader. It is called only if a source
+	// ends before the table. Nil: a log that lost records without a restore is noticed at its next
+	// record.
+	LeaderOffsets func(record.PartitionID) (logio.Offsets, error)
 
 	// MayHave returns nil if, by the cluster's newest state, the committer's topic exists, and
 	// topic owner, whose table has that name, does not need it (zero: there is none). It is

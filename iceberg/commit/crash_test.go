@@ -328,6 +328,7 @@ func TestIncarnations(t *testing.T) {
 	}
 	w.parts[0].AppendValues("d", "e")
 	c := w.committer()
+	w.accept(c)
 	w.drain(c)
 	w.equal("table", w.rows(ident()), want(0, upTo(4)...))
 	if _, err := old.RunOnce(context.Background()); err == nil {

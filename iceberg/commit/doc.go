@@ -25,6 +25,8 @@
 //     neither judged nor written again.
 //   - No commit passes what BucketEnd gave before the log was read.
 //   - A restore that aborts transactions moves the table back to before them (truncate.go).
+//   - A table that has rows of records which the log has lost stops, until an operator
+//     lets it go back to before them (diverged.go).
 //   - Only the committer changes the table's schema, by a commit of its own
 //     before any file uses the new columns.
 //   - A merge replaces files by one with exactly their live rows, or is dropped.

@@ -24,7 +24,8 @@ const (
 	// what the rows reach, and the log is translated from there.
 	Retranslate Choice = "re-translate"
 	// Accept takes the offsets as the truth: rows that somebody took out of
-	// the table stay out.
+	// the table stay out. If the log has lost records, it takes the log as the
+	// truth: the rows from there on are removed.
 	Accept Choice = "accept"
 )
 

@@ -323,6 +323,7 @@ func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 		if err := l.c.Resolve(ctx, choice); err != nil {
 			return err
 		}
+		l.due = true // ends the long pause of a stopped table
 		_, err := l.round(ctx)
 		return err
 	})

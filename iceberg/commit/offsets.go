@@ -24,8 +24,11 @@ const (
 	SummaryDropped  = "tidewater.dropped-records"
 )
 
-// PropertyReused is set for good once a table has rows for offsets that the log lost. The log gives
-// these offsets to other records, so a row no longer says which record is at its offset.
+// PropertyDiverged is set while a table has rows of records that the log has lost (diverged.go).
+const PropertyDiverged = "tidewater.diverged"
+
+// PropertyReused is on tables in which earlier builds kept such rows for good. The log has given
+// their offsets to other records, so a row does not say which record is at its offset.
 const PropertyReused = "tidewater.offsets-reused"
 
 const offsetsVersion = "v1"
@@ -44,6 +47,11 @@ type Mark struct {
 	Start, End record.Offset
 	// Epoch is the leader epoch of the batch before End, -1 for unknown.
 	Epoch record.LeaderEpoch
+}
+
+// backTo returns the mark with an earlier end.
+func (m Mark) backTo(end record.Offset) Mark {
+	return Mark{Start: min(m.Start, end), End: end, Epoch: -1}
 }
 
 // Offsets is what a table says of itself: how far it is, in which log. Seq

@@ -38,54 +38,9 @@ func TestOffsetsOfDeadLettersNeverGoBack(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues("a", "b", "c")
 	w.drain(c)
-	done := []translate.Done{{Partition: w.parts[0].ID(), From: 0, To: 2, Epoch: -1}}
-	if got := c.change(&c.main, nil, done).to[0].End; got != 3 {
-		t.Errorf("a round up to 2 moves a table from 3 to %d", got)
-	}
-}
-
-// An operator accepts that a restored log ends before its table. The table continues at the end of
-// the log, so that the next records get their rows.
-func TestAcceptedTableContinuesAtTheEndOfTheLog(t *testing.T) {
-	w := newWorld(t, 1, false)
-	w.parts[0].AppendValues("a", "b")
-	w.parts[0].AppendValues("c")
-	w.drain(w.committer())
-	w.parts[0].Cut(2)
-	w.owner.Incarnation = 2
-	c := w.committer()
-	var stopped *StoppedError
-	if _, err := c.RunOnce(t.Context()); !errors.As(err, &stopped) {
-		t.Fatalf("a log shorter than its table: got %v", err)
-	}
-	if err := c.Resolve(t.Context(), Accept); err != nil {
-		t.Fatal(err)
-	}
-	w.parts[0].AppendValues("new", "newer")
-	w.drain(c)
-	w.equal("table", w.rows(ident()), want(0, 0, 1, 2, 2, 3)) // offset 2 was c, and is new
-	if c.main.meta.Properties()[PropertyReused] != "true" {
-		t.Errorf("the table does not say that two records have had offset 2: %v", c.main.meta.Properties())
-	}
-}
-
-// Producers fill the restored log beyond the end of its table before an operator comes. The table
-// then continues by itself, and must still say that some rows are of other records.
-func TestTableThatTheLogOvertakesIsMarked(t *testing.T) {
-	w := newWorld(t, 1, false)
-	w.parts[0].AppendValues("a", "b")
-	w.parts[0].AppendValues("c")
-	w.drain(w.committer())
-	w.parts[0].Cut(2)
-	w.owner.Incarnation = 2
-	var stopped *StoppedError
-	if _, err := w.committer().RunOnce(t.Context()); !errors.As(err, &stopped) {
-		t.Fatalf("a log shorter than its table: got %v", err)
-	}
-	w.parts[0].AppendValues("new", "newer")
-	c := w.committer()
-	if w.drain(c); c.main.meta.Properties()[PropertyReused] != "true" {
-		t.Errorf("the table does not say that two records have had offset 2: %v", c.main.meta.Properties())
+	done := []translate.Done{{Partition: w.parts[0].ID(), From: 0, To: 2, Epoch: 0}}
+	if got := c.change(&c.main, nil, done).to[0]; got != (Mark{End: 3, Epoch: 1}) {
+		t.Errorf("a round up to 2 moves a table from 3 to %+v", got)
 	}
 }
 

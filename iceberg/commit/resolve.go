@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"tidewater/catalog"
 	"tidewater/iceberg/scan"
@@ -36,40 +37,65 @@ func (c *Committer) decided(ctx context.Context, p int32, from record.Offset) (m
 }
 
 // Resolve applies an operator's choice for a stopped table: it commits offsets that match the main
-// branch, so that the committer can continue. The choice applies to the table and to its dead
-// letters.
+// branch, or removes the rows of lost records, so that the committer can continue. The choice
+// applies to the table and to its dead letters.
 func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
-	ends := map[int32]record.Offset{}
-	// Neither table may continue above the end of the log.
-	for _, s := range c.cfg.Sources() {
-		o, err := s.Offsets()
-		if err != nil {
-			return fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
-		}
-		ends[s.ID().Partition] = o.HighWatermark
-	}
-	if err := c.main.resolve(ctx, choice, ends, c.cfg.Random()>>1); err != nil {
-		return err
-	}
-	dead := &table{cfg: &c.cfg, fs: c.cfg.FS}
-	err := c.findDead(ctx, dead)
-	if err == nil {
-		err = dead.resolve(ctx, choice, ends, c.cfg.Random()>>1)
-	}
-	if err != nil && !errors.Is(err, catalog.ErrNoTable) { // else it is made with the next round
-		return err
-	}
 	// A pending round was made from the old offsets. The next round loads and checks everything again.
 	c.pending, c.ready = nil, false
+	if err := c.main.load(ctx); err != nil {
+		return err
+	}
+	c.dead = nil
+	dead := &table{cfg: &c.cfg, fs: c.cfg.FS}
+	var stopped *StoppedError
+	switch err := c.findDead(ctx, dead); {
+	case err == nil:
+		c.dead = dead
+	case errors.Is(err, catalog.ErrNoTable): // it is made with the next round
+	case errors.As(err, &stopped) && !c.cfg.Topic.deadLetters(): // as in prepareDead
+	default:
+		return err
+	}
+	// The commits below replace the owner and the epochs, by which a divergence is found. Store it
+	// first.
+	diverged, err := c.findDivergence(ctx)
+	if err != nil {
+		return err
+	}
+	// A rollback is resolved first. The table then stops again, so that no rows are removed before the
+	// operator has read why.
+	rolledBack := slices.ContainsFunc(c.tables(), func(t *table) bool { return t.checkAncestry() != nil })
+	if len(diverged) > 0 && choice == Accept && !rolledBack {
+		return c.removeDiverged(ctx, diverged)
+	}
+	for _, t := range c.tables() {
+		if err := t.resolve(ctx, choice, c.cfg.Random()>>1); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-// resolve commits the offsets that choice means for one table, in a snapshot without files. ends
-// has the end of each partition's log.
-func (t *table) resolve(ctx context.Context, choice Choice, ends map[int32]record.Offset, snapshot uint64) error {
-	if err := t.load(ctx); err != nil {
-		return err
+// findDivergence compares the tables with all logs, and stores and returns where they diverge.
+func (c *Committer) findDivergence(ctx context.Context) (divergence, error) {
+	found, err := c.compareRestored(ctx)
+	if err != nil {
+		return nil, err
 	}
+	for _, s := range c.cfg.Sources() {
+		o, err := s.Offsets()
+		if err != nil {
+			return nil, fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
+		}
+		if err := c.compareElected(ctx, s, o, found); err != nil {
+			return nil, err
+		}
+	}
+	return c.storeDivergence(ctx, found)
+}
+
+// resolve commits the offsets that choice means for one table, in a snapshot without files.
+func (t *table) resolve(ctx context.Context, choice Choice, snapshot uint64) error {
 	// Only the other one of the two tables was changed. The rows of this one are complete: do not write
 	// them again.
 	if t.checkAncestry() == nil && choice == Retranslate {
@@ -78,14 +104,7 @@ func (t *table) resolve(ctx context.Context, choice Choice, ends map[int32]recor
 	c := &change{snapshot: int64(snapshot), to: map[int32]Mark{}}
 	switch choice {
 	case Accept:
-		// The offsets are right, whatever rows the table has. If the log ends before them, as after a
-		// restore, the rows stay, and the table continues at the log's end.
-		for p, m := range t.offsets.Marks {
-			if end, ok := ends[p]; ok {
-				c.to[p] = Mark{Start: min(m.Start, end), End: min(m.End, end), Epoch: m.Epoch}
-				c.reused = c.reused || end < m.End
-			}
-		}
+		// The offsets are right, whatever rows the table has.
 	case Retranslate:
 		if len(t.offsets.Owners) > 1 {
 			return fmt.Errorf("resolve table %s: it has rows of older topics of that name, so that rows do not say how far it is: "+

@@ -25,6 +25,7 @@ type table struct {
 	// unwritten is the last of the table's own specs that could not be written, which was logged.
 	unwritten int
 	offsets   Offsets
+	forked    bool                               // the offsets were compared with the forks of a restore
 	lists     map[string][]unique.Handle[string] // the manifests of lists that were read
 
 	// What merge.go remembers: the small files of manifests that were read, and the schema ids of files
@@ -151,14 +152,6 @@ func (t *table) send(ctx context.Context, requirements []icetable.Requirement, u
 		return fmt.Errorf("commit table %s: %w", t.ident, err)
 	}
 	return t.set(meta)
-}
-
-// markReused sets PropertyReused, unless the table has it.
-func (t *table) markReused(ctx context.Context) error {
-	if t.meta.Properties()[PropertyReused] != "" {
-		return nil
-	}
-	return t.send(ctx, t.requirements(), []icetable.Update{icetable.NewSetPropertiesUpdate(ice.Properties{PropertyReused: "true"})})
 }
 
 // undecided reports whether the table must be loaded again to know what became

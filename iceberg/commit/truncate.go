@@ -76,7 +76,7 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 	var filter ice.BooleanExpression = ice.AlwaysFalse{}
 	for _, p := range slices.Sorted(maps.Keys(ends)) {
 		if m := next.Marks[p]; m.End > ends[p] {
-			next.Marks[p] = Mark{Start: min(m.Start, ends[p]), End: ends[p], Epoch: -1}
+			next.Marks[p] = m.backTo(ends[p])
 			filter = ice.NewOr(filter, scan.Between(p, int64(ends[p]), math.MaxInt64))
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"tidewater/iceberg/schema"
 	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -42,6 +43,7 @@ type world struct {
 	owner  Owner
 	topic  Topic
 	live   map[record.TopicID]bool // topics that exist; nil: whoever asks does, and no other
+	forks  map[int32]Fork          // of the last restore; nil: the bucket does not have them
 	merges int                     // drain merges groups of so many files; 0: none
 }
 
@@ -104,6 +106,8 @@ func (w *world) config() Config {
 			}
 			return w.bucket[id.Partition]
 		},
+		Forks:         func(context.Context, uint64) (map[int32]Fork, bool, error) { return w.forks, w.forks != nil, nil },
+		LeaderOffsets: func(id record.PartitionID) (logio.Offsets, error) { return w.parts[id.Partition].Offsets() },
 		MayHave: func(_ context.Context, _ catalog.Ident, other record.TopicID) error {
 			if w.live[other] || w.live != nil && !w.live[owner] {
 				return errors.New("by the newest state")

@@ -31,7 +31,15 @@ type Partition struct {
 
 // NewPartition makes an empty log.
 func NewPartition(topic record.TopicID, partition int32) *Partition {
-	return &Partition{Codec: record.Snappy, id: record.PartitionID{Topic: topic, Partition: partition}, open: map[int64]record.Offset{}}
+	return &Partition{Codec: record.Snappy, id: record.PartitionID{Topic: topic, Partition: partition}, open: map[int64]record.Offset{},
+		offsets: logio.Offsets{Epoch: 1}}
+}
+
+// Elect sets the leader epoch, which the next batches get. The first one is 1.
+func (p *Partition) Elect(epoch record.LeaderEpoch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.offsets.Epoch = epoch
 }
 
 // ID implements translate.Source.
@@ -105,7 +113,7 @@ func (p *Partition) EndTxn(producer int64, commit bool) {
 func (p *Partition) Skip(next record.Offset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.put(record.NewHole(p.offsets.LogEnd, next, 1))
+	p.put(record.NewHole(p.offsets.LogEnd, next, p.offsets.Epoch))
 }
 
 // add appends a batch. The caller has locked p.mu.
@@ -118,7 +126,7 @@ func (p *Partition) add(b record.Builder, recs []Rec) record.Offset {
 	if err != nil {
 		panic(err)
 	}
-	batch.SetEpoch(1)
+	batch.SetEpoch(p.offsets.Epoch)
 	p.put(batch)
 	return base
 }

@@ -76,7 +76,8 @@ type block struct{ read, possible [blockOffsets / 64]uint64 }
 func NewIndex(t *scan.Table, owner commit.Owner, test Test, limits Limits) *Index {
 	properties := t.Metadata.Properties()
 	offsets, err := commit.ParseOffsets(properties[commit.PropertyOffsets])
-	if err != nil || len(offsets.Owners) != 1 || offsets.Owner() != owner || properties[commit.PropertyReused] != "" {
+	if err != nil || len(offsets.Owners) != 1 || offsets.Owner() != owner ||
+		properties[commit.PropertyReused] != "" || properties[commit.PropertyDiverged] != "" {
 		return nil
 	}
 	s, _ := newSource(t, nil, limits.ReadBytes) // the current snapshot cannot be missing

@@ -19,6 +19,7 @@ import (
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/remote"
+	"tidewater/tiering/restore"
 )
 
 // tier holds the parts of a process that use the bucket.
@@ -182,8 +183,20 @@ func (proc *process) newCommitter(sources func() []translate.Source) (*commit.Co
 		Owner:   commit.Owner{Topic: w.ids.topic, Incarnation: uint64(proc.node.c.layout.Incarnation)},
 		Topic:   tableSettings(),
 		Sources: sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
-		SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
+		Forks: readForks(proc), SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
 	})
+}
+
+// readForks returns the process's commit.Config.Forks. Only histories with promotes store forks.
+func readForks(proc *process) func(context.Context, uint64) (map[int32]commit.Fork, bool, error) {
+	return func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
+		shared, err := restore.SharedLogs(ctx, proc.w.backingStore.Mem, proc.node.c.layout, uint32(incarnation))
+		forks := map[int32]commit.Fork{}
+		for n := range int32(proc.w.shape.Partitions) {
+			forks[n] = commit.Fork(shared[record.PartitionID{Topic: proc.w.ids.topic, Partition: n}])
+		}
+		return forks, shared != nil, err
+	}
 }
 
 // logs returns the broker's own logic for choosing which broker writes the table, and from which

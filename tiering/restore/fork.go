@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -11,7 +12,7 @@ import (
 )
 
 // Fork says where the logs of an incarnation leave those of its source. A failback finds with it
-// the records that only the old cluster has.
+// the records that only the old cluster has, and a table the rows that only it has.
 //
 //	source    ├──── in both ────┼── only in the old data directories ──┤
 //	restored  ├──── in both ────┼ markers ┼── new records ──▶
@@ -74,4 +75,76 @@ func FindFork(ctx context.Context, store objstore.Store, old manifest.Layout) (*
 		}
 		l = l.At(f.Source)
 	}
+}
+
+// Shared is the part of a log that two incarnations have in common.
+type Shared struct {
+	// End is the first offset at which they may have different records.
+	End record.Offset
+	// Uncommitted has the first offsets of transactions that the restores in between did not commit,
+	// sorted. The older incarnation may have committed them.
+	Uncommitted []record.Offset
+}
+
+// SharedLogs returns what the logs of incarnation l have in common with those of an older one. A
+// log that is not in the result has nothing in common. The result is nil if a fork is missing or
+// damaged.
+//
+// After a restore to a past time, l may not descend from older. So both go back to their common
+// source:
+//
+//	1 ──┬── 2 (older)
+//	    └────── 3 ── 4 (l)      the forks of 4, 3 and 2 count
+func SharedLogs(ctx context.Context, store objstore.Store, l manifest.Layout, older uint32) (map[record.PartitionID]Shared, error) {
+	var shared map[record.PartitionID]Shared
+	for ours, theirs := l.Incarnation, older; ours != theirs; {
+		var f Fork
+		at := max(ours, theirs)
+		err := getJSON(ctx, store, forkKey(l.At(at)), &f)
+		if errors.Is(err, objstore.ErrNotFound) || errors.Is(err, manifest.ErrCorrupt) || err == nil && f.Source >= at {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		if shared = f.narrow(shared, at == ours); shared == nil {
+			return nil, nil
+		}
+		if at == ours {
+			ours = f.Source
+		} else {
+			theirs = f.Source
+		}
+	}
+	return shared, nil
+}
+
+// narrow returns what remains of shared after the fork; nil stands for all logs. ours says that the
+// fork leads to the newer of the two incarnations. The result is nil if the fork is damaged.
+func (f *Fork) narrow(shared map[record.PartitionID]Shared, ours bool) map[record.PartitionID]Shared {
+	rest := map[record.PartitionID]Shared{}
+	for _, p := range f.Partitions {
+		topic, err := record.ParseTopicID(p.TopicID)
+		if err != nil {
+			return nil
+		}
+		id := record.PartitionID{Topic: topic, Partition: p.Partition}
+		s, ok := shared[id]
+		if shared == nil {
+			s.End = p.End
+		} else if !ok {
+			continue
+		}
+		s.End = min(s.End, p.End)
+		for _, first := range p.Open {
+			if !ours {
+				s.End = min(s.End, first) // the older incarnation may lack what the newer one has committed
+			} else if first >= p.Start {
+				s.Uncommitted = append(s.Uncommitted, first)
+			}
+		}
+		slices.Sort(s.Uncommitted)
+		rest[id] = s
+	}
+	return rest
 }

@@ -1,0 +1,38 @@
+package tables
+
+import (
+	"context"
+
+	"golang.org/x/sync/semaphore"
+
+	"tidewater/iceberg/commit"
+	"tidewater/internal/record"
+)
+
+// Forks says how much of each log is the same as in an earlier incarnation. It is nil if the bucket
+// does not say.
+type Forks map[record.TopicID]map[int32]commit.Fork
+
+// forkCache reads the Forks of an incarnation once for all tables. They never change.
+type forkCache struct {
+	read func(ctx context.Context, incarnation uint64) (Forks, error)
+	// turn guards known. Unlike a mutex, it lets a committer that is stopped leave the queue.
+	turn  *semaphore.Weighted
+	known map[uint64]Forks // at most one for each restore that the cluster has had
+}
+
+// of is commit.Config.Forks for a topic.
+func (c *forkCache) of(ctx context.Context, topic record.TopicID, incarnation uint64) (_ map[int32]commit.Fork, known bool, err error) {
+	if err := c.turn.Acquire(ctx, 1); err != nil {
+		return nil, false, err
+	}
+	defer c.turn.Release(1)
+	forks, ok := c.known[incarnation]
+	if !ok {
+		if forks, err = c.read(ctx, incarnation); err != nil {
+			return nil, false, err
+		}
+		c.known[incarnation] = forks
+	}
+	return forks[topic], forks != nil, nil
+}

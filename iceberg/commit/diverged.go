@@ -1,0 +1,352 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// A log can lose records that its table has. It then gives their offsets to other records:
+//
+//	table  ├──── the same ────┼── lost records ──┤ Mark.End
+//	log    ├──── the same ────┼── other records ───────────▶
+//	                          ▲ they diverge here
+//
+// The committer finds that offset in two ways:
+//
+//   - After a restore or a promote it reads the fork, which says where the restored log left the
+//     old one. Leader epochs cannot prove this: a restore begins above the epochs that it finds,
+//     and the lost records may have had higher ones.
+//   - After each election it compares Mark.Epoch with the epoch of the record before Mark.End. That
+//     finds what a recovery from a lost majority has lost, and it stands in for a missing fork.
+//
+// The committer stores the offset in the table (PropertyDiverged), because the records that prove
+// it may be deleted. The rows may be the last copy of the lost records, so only an operator's
+// Accept removes them.
+
+// divergedNamedMax bounds the partitions that an error names.
+const divergedNamedMax = 8
+
+// Fork says how much of a partition's log is the same as in an earlier incarnation.
+type Fork struct {
+	// End is the first offset at which the two logs may have different records.
+	End record.Offset
+	// Uncommitted has the first offsets of transactions below End that a restore did not commit. The
+	// earlier incarnation may have committed them.
+	Uncommitted []record.Offset
+}
+
+// divergence has, by partition, the first offset from which a table may differ from the log.
+type divergence map[int32]record.Offset
+
+func (d divergence) add(p int32, at record.Offset) {
+	if old, ok := d[p]; !ok || at < old {
+		d[p] = at
+	}
+}
+
+// String returns the text of PropertyDiverged.
+func (d divergence) String() string {
+	var words []string
+	for _, p := range slices.Sorted(maps.Keys(d)) {
+		words = append(words, fmt.Sprintf("%d:%d", p, d[p]))
+	}
+	return strings.Join(words, " ")
+}
+
+// storedDivergence parses the table's PropertyDiverged.
+func (t *table) storedDivergence() (divergence, error) {
+	d := divergence{}
+	if t.meta == nil {
+		return d, nil
+	}
+	for _, word := range strings.Fields(t.meta.Properties()[PropertyDiverged]) {
+		var p int32
+		var at record.Offset
+		if _, err := fmt.Sscanf(word, "%d:%d", &p, &at); err != nil || at < 0 {
+			return nil, t.stopped(fmt.Sprintf("its property %s has %q, which is not partition:offset; correct or remove the property", PropertyDiverged, word))
+		}
+		d.add(p, at)
+	}
+	return d, nil
+}
+
+// checkDiverged stores found in the table, and stops the table if it has diverged, now or earlier.
+func (c *Committer) checkDiverged(ctx context.Context, found divergence) error {
+	all, err := c.storeDivergence(ctx, found)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	return c.main.stopped(fmt.Sprintf("the log has lost records that the table has, in %s. The choice %s removes the rows from there on "+
+		"and continues from the log, so first copy the rows that you need", all.describe(), Accept), Accept)
+}
+
+// describe names the partitions and their offsets for an operator.
+func (d divergence) describe() string {
+	var parts []string
+	for _, p := range slices.Sorted(maps.Keys(d)) {
+		if len(parts) == divergedNamedMax {
+			parts = append(parts, fmt.Sprintf("and %d more (see the table property %s)", len(d)-len(parts), PropertyDiverged))
+			break
+		}
+		parts = append(parts, fmt.Sprintf("partition %d from offset %d", p, d[p]))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// storeDivergence adds found to the table's PropertyDiverged, and returns the result. It removes
+// the partitions in which both tables have gone back far enough.
+func (c *Committer) storeDivergence(ctx context.Context, found divergence) (divergence, error) {
+	all, err := c.main.storedDivergence()
+	if err != nil {
+		return nil, err
+	}
+	for p, at := range found {
+		all.add(p, at)
+	}
+	maps.DeleteFunc(all, func(p int32, at record.Offset) bool {
+		return !slices.ContainsFunc(c.tables(), func(t *table) bool { return t.offsets.Marks[p].End > at })
+	})
+	if all.String() == c.main.meta.Properties()[PropertyDiverged] {
+		return all, nil
+	}
+	var update icetable.Update = icetable.NewSetPropertiesUpdate(ice.Properties{PropertyDiverged: all.String()})
+	if len(all) == 0 {
+		update = icetable.NewRemovePropertiesUpdate([]string{PropertyDiverged})
+	}
+	return all, c.main.send(ctx, c.main.requirements(), []icetable.Update{update})
+}
+
+// compareRestored compares the tables whose offsets are from before a restore with the restored
+// logs. The next commit makes this incarnation the owner of the offsets, so it must not come first.
+func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
+	found := divergence{}
+	for _, t := range c.tables() {
+		t.forked = false
+		if !t.restored() || len(t.offsets.Marks) == 0 {
+			continue
+		}
+		var forks map[int32]Fork
+		var err error
+		if c.cfg.Forks != nil {
+			if forks, t.forked, err = c.cfg.Forks(ctx, t.offsets.Owner().Incarnation); err != nil {
+				return nil, fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
+			}
+		}
+		if t.forked {
+			err = t.compareForks(ctx, forks, found)
+		} else {
+			err = c.compareWithoutForks(ctx, t, found)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+// restored reports whether the table's offsets are from an earlier incarnation.
+func (t *table) restored() bool { return t.offsets.Owner().Incarnation < t.cfg.Owner.Incarnation }
+
+// compareForks adds the partitions in which the table has passed its fork to found.
+func (t *table) compareForks(ctx context.Context, forks map[int32]Fork, found divergence) error {
+	for _, p := range slices.Sorted(maps.Keys(t.offsets.Marks)) {
+		// A partition that the restore did not bring back has the zero Fork: all its records are lost.
+		end, fork := t.offsets.Marks[p].End, forks[p]
+		if end > fork.End {
+			found.add(p, fork.End)
+		}
+		if len(t.offsets.Owners) > 1 {
+			continue // a row may be of an older topic, so it proves nothing
+		}
+		// The table also passes transactions that were aborted. Only a row shows that it has taken one
+		// for committed.
+		for _, first := range fork.Uncommitted {
+			if first >= end {
+				continue
+			}
+			err := scan.At(t.fs, t.ident, t.meta).Offsets(ctx, scan.Between(p, int64(first), int64(first)+1), func(string, int32, int64) error {
+				found.add(p, first)
+				return nil
+			})
+			if err != nil {
+				return fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
+			}
+		}
+	}
+	return nil
+}
+
+// compareWithoutForks compares a table with a restored log by the log's end and its epochs.
+func (c *Committer) compareWithoutForks(ctx context.Context, t *table, found divergence) error {
+	for _, s := range c.cfg.Sources() {
+		o, err := s.Offsets()
+		if err != nil {
+			return fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
+		}
+		// No committer of this incarnation has moved the table, so a log that ends before it has lost
+		// records.
+		if m, ok := t.offsets.Marks[s.ID().Partition]; ok {
+			if err := t.compareMark(ctx, s, o, m.End > o.HighWatermark, found); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// compareElected compares the tables with a partition's log, once in each leader epoch: a log
+// loses records only together with its leader. o are the offsets of s.
+func (c *Committer) compareElected(ctx context.Context, s translate.Source, o logio.Offsets, found divergence) error {
+	p := s.ID().Partition
+	if epoch, ok := c.compared[p]; ok && epoch == o.Epoch {
+		return nil
+	}
+	complete := true
+	for _, t := range c.tables() {
+		m, ok := t.offsets.Marks[p]
+		switch {
+		case !ok || m.Epoch < 0 || m.Epoch == o.Epoch: // nothing to compare, or no election since
+			continue
+		case t.forked && t.restored(): // the fork has answered
+			continue
+		case t == c.dead && m.End <= c.main.offsets.Marks[p].End: // the topic's table answers for both
+			continue
+		case m.End == o.HighWatermark:
+			// The record may be in the bucket only. An idle partition does not read it until it has news.
+			complete = false
+			continue
+		}
+		short, err := c.endsBefore(s.ID(), o, m)
+		if err == nil {
+			err = t.compareMark(ctx, s, o, short, found)
+		}
+		if err != nil {
+			return err
+		}
+		// A late replica or an open transaction may hide the record before the mark.
+		complete = complete && o.LastStable >= m.End
+	}
+	if _, diverged := found[p]; complete && !diverged {
+		c.compared[p] = o.Epoch
+	}
+	return nil
+}
+
+// endsBefore reports whether a log ends before a mark for certain. Its offsets o may be those of a
+// late replica or of a former leader, while another committer has moved the table. But a leader has
+// all committed records of the epochs before its own.
+func (c *Committer) endsBefore(id record.PartitionID, o logio.Offsets, m Mark) (bool, error) {
+	if o.HighWatermark >= m.End || c.cfg.LeaderOffsets == nil {
+		return false, nil
+	}
+	leader, err := c.cfg.LeaderOffsets(id)
+	if err != nil {
+		return false, fmt.Errorf("read offsets of partition %s at its leader: %w", id, err)
+	}
+	return leader.Epoch > m.Epoch && leader.HighWatermark < m.End, nil
+}
+
+// compareMark adds the partition of s to found if its log is short, or if its epochs do not fit the
+// table's mark.
+func (t *table) compareMark(ctx context.Context, s translate.Source, o logio.Offsets, short bool, found divergence) error {
+	m := t.offsets.Marks[s.ID().Partition]
+	end := min(m.End, o.LastStable) // of what both have, and can be read
+	if !short {
+		if m.Epoch < 0 || end <= o.LogStart {
+			return nil
+		}
+		epoch, err := epochAt(ctx, s, end-1)
+		if err != nil {
+			return err
+		}
+		// Epochs never decrease along a log, so a higher one is wrong anywhere below the mark. A lower
+		// one is wrong right before the mark, unless an earlier build has moved the mark back.
+		lower := epoch >= 0 && epoch < m.Epoch && end == m.End && t.meta.Properties()[PropertyReused] == ""
+		if epoch <= m.Epoch && !lower {
+			return nil
+		}
+	}
+	at, err := sharedEnd(ctx, s, o.LogStart, end, m.Epoch)
+	if err == nil {
+		found.add(s.ID().Partition, at)
+	}
+	return err
+}
+
+// sharedEnd returns up to where a log is known to equal a lost one whose last record had the given
+// epoch. It reads within [start, end).
+//
+// Two logs that have a record of one epoch at the same offset are equal up to there. So the result
+// is the end of that epoch. If the log has no record of it, nothing is known, and the result is
+// start.
+func sharedEnd(ctx context.Context, s translate.Source, start, end record.Offset, epoch record.LeaderEpoch) (record.Offset, error) {
+	shared := start
+	for low, high := start, end; low < high && epoch >= 0; {
+		middle := low + (high-low)/2
+		got, err := epochAt(ctx, s, middle)
+		if err != nil {
+			return 0, err
+		}
+		if got == epoch {
+			shared = middle + 1
+		}
+		if got > epoch {
+			high = middle
+		} else {
+			low = middle + 1
+		}
+	}
+	return shared, nil
+}
+
+// epochAt returns the leader epoch of the record at an offset, and -1 if the log no longer has it.
+func epochAt(ctx context.Context, s translate.Source, at record.Offset) (record.LeaderEpoch, error) {
+	got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+	if errors.Is(err, logio.ErrOffsetOutOfRange) {
+		return -1, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("compare partition %s with its table: read offset %d (if that record is damaged for good, delete the records before offset %d): %w",
+			s.ID(), at, at+1, err)
+	}
+	if got.Release != nil {
+		defer got.Release()
+	}
+	for b, err := range record.Batches(got.Batches...) {
+		if err != nil {
+			return 0, fmt.Errorf("compare partition %s with its table: batch at offset %d: %w", s.ID(), at, err)
+		}
+		if b.BaseOffset() <= at && at < b.NextOffset() {
+			return b.Epoch(), nil
+		}
+	}
+	return -1, nil
+}
+
+// removeDiverged moves both tables back to where they diverge. After an error it can run again:
+// PropertyDiverged stays until the next round finds that both have gone back.
+func (c *Committer) removeDiverged(ctx context.Context, d divergence) error {
+	for _, t := range c.tables() {
+		err := t.truncate(ctx, d)
+		if errors.Is(err, ErrChanged) || errors.Is(err, translate.ErrOtherLayout) {
+			return fmt.Errorf("%w: cannot remove the rows of table %s in %s: %w; rename or drop that table, and the topic gets a new one from its log",
+				ErrNoChoice, t.ident, d.describe(), err)
+		}
+		if err != nil {
+			return fmt.Errorf("remove the rows of lost records from table %s: %w", t.ident, err)
+		}
+	}
+	return nil
+}
