@@ -30,3 +30,22 @@ func TestBucketLagIsTold(t *testing.T) {
 	w.way.set(nil)
 	until(t, "the bucket has all again", lag(0, 0))
 }
+
+// Shows that the lag counts waiting records as soon as a restarted broker leads their partition.
+func TestBucketLagIsKnownRightAfterARestart(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config()
+	n := openNode(t, cfg)
+	n.topic("t", 1, tiered())
+	n.untilInBucket()
+	w.way.all(cut)
+	n.fill("t", 0, 0, 7)
+	n.close()
+	n = openNode(t, cfg)
+	n.epochOf("t", 0) // waits until this broker leads it
+	until(t, "the partition is known as tiered", func() error { return unless(len(n.values("topic_local_bytes")) > 0, "not yet") })
+	if got := n.values("bucket_lag_records")[""]; got != 7 {
+		t.Errorf("the lag is %v records, want 7", got)
+	}
+	w.way.set(nil)
+}

@@ -19,9 +19,8 @@ type lag struct {
 	// waits are the partitions that the bucket lacks something of. Owned by step's caller.
 	waits map[record.PartitionID]lagWait
 
-	mu      sync.Mutex // guards what follows
-	records record.Offset
-	since   time.Time // the oldest of waits, zero while there is none
+	mu    sync.Mutex // guards since
+	since time.Time  // the oldest of waits, zero while there is none
 }
 
 // lagWait: what is below end was committed at since, and the bucket lacks some of it.
@@ -50,8 +49,8 @@ func (b *Bucket) ledHere() (logs []ledLog) {
 // step compares the logs with the bucket once.
 func (l *lag) step(now time.Time, logs []ledLog) {
 	waits := map[record.PartitionID]lagWait{}
-	records, since := record.Offset(0), time.Time{}
-	for _, log := range logs { // sums and a minimum: the order does not matter
+	var since time.Time
+	for _, log := range logs { // a minimum: the order does not matter
 		if log.there >= log.committed {
 			continue
 		}
@@ -61,7 +60,6 @@ func (l *lag) step(now time.Time, logs []ledLog) {
 			w = lagWait{log.committed, now}
 		}
 		waits[log.id] = w
-		records += log.committed - log.there
 		if since.IsZero() || w.since.Before(since) {
 			since = w.since
 		}
@@ -69,15 +67,23 @@ func (l *lag) step(now time.Time, logs []ledLog) {
 	l.waits = waits
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.records, l.since = records, since
+	l.since = since
 }
 
-func (l *lag) metrics() metrics.Collector {
+// missing returns how many records of the logs the bucket lacks.
+func missing(logs []ledLog) (records record.Offset) {
+	for _, log := range logs {
+		records += max(log.committed-log.there, 0)
+	}
+	return records
+}
+
+// metrics counts the records at each scrape. The last step may be from before this broker led
+// their partitions.
+func (l *lag) metrics(led func() []ledLog) metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauge("bucket_lag_records", "Committed records of tiered topics led by this broker that are not confirmed in the bucket yet.", func() float64 {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			return float64(l.records)
+			return float64(missing(led()))
 		}),
 		metrics.Gauge("bucket_lag_seconds", "Time for which the oldest of these records has been missing from the bucket; 0 if there is none.", func() float64 {
 			l.mu.Lock()

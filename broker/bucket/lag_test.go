@@ -15,13 +15,15 @@ func TestLagIsAsOldAsTheOldestMissingRecord(t *testing.T) {
 	for i := range 3 {
 		stored, first := record.Offset(10*i), at.Add(time.Duration(3*i)*time.Second)
 		l.step(first, []ledLog{{id, stored + 5, stored}})
-		l.step(first.Add(time.Second), []ledLog{{id, stored + 10, stored}})
-		if l.records != 10 || !l.since.Equal(first) {
-			t.Fatalf("round %d: %d records since %v, want 10 since %v", i, l.records, l.since, first)
+		logs := []ledLog{{id, stored + 10, stored}}
+		l.step(first.Add(time.Second), logs)
+		if missing(logs) != 10 || !l.since.Equal(first) {
+			t.Fatalf("round %d: %d records since %v, want 10 since %v", i, missing(logs), l.since, first)
 		}
-		l.step(first.Add(2*time.Second), []ledLog{{id, stored + 10, stored + 10}})
-		if l.records != 0 || !l.since.IsZero() {
-			t.Fatalf("round %d: %d records are missing since %v after an upload", i, l.records, l.since)
+		logs[0].there = stored + 10
+		l.step(first.Add(2*time.Second), logs)
+		if missing(logs) != 0 || !l.since.IsZero() {
+			t.Fatalf("round %d: %d records are missing since %v after an upload", i, missing(logs), l.since)
 		}
 	}
 	// An upload that ends within what was missing makes the rest no younger; one that has all of it

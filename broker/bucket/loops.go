@@ -96,7 +96,7 @@ func (b *Bucket) Metrics() metrics.Collector {
 			return 0
 		}),
 	}
-	return slices.Concat(c, b.lag.metrics(), b.metadata.metrics(), b.sizeMetrics(), b.limitMetrics(), b.compaction.metrics())
+	return slices.Concat(c, b.lag.metrics(b.ledHere), b.metadata.metrics(), b.sizeMetrics(), b.limitMetrics(), b.compaction.metrics())
 }
 
 // Loops returns what has to run while the broker uploads to the bucket. Each loop ends with its
