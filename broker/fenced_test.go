@@ -30,4 +30,7 @@ func TestFencedClusterReportsOnlyTheFence(t *testing.T) {
 	if len(all) != 1 || !strings.Contains(all[0].Cause, "is fenced") || !strings.Contains(all[0].Remedy, "replica failback") {
 		t.Errorf("the status lists %+v", all)
 	}
+	if failing := old.values("tables_failing")[""]; failing != 0 {
+		t.Errorf("tables_failing is %v, which raises an alert that needs no remedy", failing)
+	}
 }

@@ -31,6 +31,7 @@ func (b *Broker) openTables(context.Context) error {
 	cfg := tables.Config{
 		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace, Pacer: &b.pacer, Tracer: b.cfg.Tracer,
 		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await, Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
+		Fenced: b.bucket.Fenced,
 		Forks: func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 			return readForks(ctx, b, incarnation)
 		},

@@ -37,8 +37,13 @@ func (t *Tables) Metrics() metrics.Collector {
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Expired }) }),
 		metrics.Counters("table_deleted_files_total", "Files that were deleted because no snapshot refers to them, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Deleted }) }),
-		metrics.Gauge("tables_failing", "Tables written by this broker whose last commit round failed; see the broker's log.",
-			func() float64 { return float64(len(t.failing())) }),
+		metrics.Gauge("tables_failing", "Tables written by this broker whose last commit round failed; see the broker's log. 0 on a fenced cluster.",
+			func() float64 {
+				if t.cfg.Fenced() {
+					return 0 // the new cluster has taken the tables over
+				}
+				return float64(len(t.failing()))
+			}),
 	}
 }
 

@@ -63,6 +63,8 @@ type Config struct {
 	AwaitMove func(context.Context) bool
 	// Layout has the cluster's id and incarnation.
 	Layout manifest.Layout
+	// Fenced reports whether a newer incarnation owns the bucket.
+	Fenced func() bool
 	// Forks reads from the bucket how much of each log is the same as in an earlier incarnation.
 	Forks func(ctx context.Context, incarnation uint64) (Forks, error)
 
