@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
+	"tidewater/broker/mirror"
 	"tidewater/broker/rpc"
 	"tidewater/internal/certfile"
 	"tidewater/internal/clientnet"
@@ -42,7 +43,7 @@ func (b *Broker) openAdmin(context.Context) error {
 	}
 	return b.serve("admin", "admin-addr", b.cfg.AdminAddr, secure, admin.NewHandler(admin.Config{
 		TokenFile: b.cfg.AdminTokenFile, Loopback: loopback, Log: b.log, Lines: b.lines, Ready: b.readiness, Metrics: b.registry, Cluster: b.adminCluster,
-		Bundle: b.cfg.Bundle, Audit: b.audit,
+		Bundle: b.cfg.Bundle, Audit: b.audit, Role: func() *admin.Role { return adminRole(b) },
 	}))
 }
 
@@ -61,6 +62,23 @@ func (b *Broker) adminCluster() *admin.Cluster {
 		c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain
 	}
 	return c
+}
+
+// adminRole implements admin.Config.Role.
+func adminRole(b *Broker) *admin.Role {
+	if !b.ready.Load() {
+		return nil
+	}
+	role, v := &admin.Role{Kind: admin.RoleWritable}, b.controller.View()
+	switch {
+	case b.replica != nil:
+		role.Kind, v = admin.RoleReadReplica, b.replica.SourceView()
+		role.LagSeconds, role.Promoting = b.replica.Lag().Seconds(), b.Promotion.Status().State == mirror.PromotionRunning
+	case b.identity.Rehearsal:
+		role.Kind = admin.RoleRehearsal
+	}
+	role.Cluster, role.Incarnation = cluster.FormatID(v.Identity().ClusterID), v.Identity().Incarnation
+	return role
 }
 
 // observer is what this broker sees itself.

@@ -27,6 +27,8 @@ type Config struct {
 	// Ready returns why the broker cannot serve clients yet, nil when it can.
 	Ready   func() error
 	Metrics prometheus.Gatherer
+	// Role returns nil while the broker starts or stops.
+	Role func() *Role
 	// Cluster returns nil until the broker has found its cluster.
 	Cluster func() *Cluster
 }
@@ -42,10 +44,11 @@ func NewHandler(cfg Config) http.Handler {
 		}
 		fmt.Fprintln(w, "ready")
 	})
+	open.HandleFunc("GET "+RolePath, cfg.serveRole)
 	open.Handle("GET /metrics", promhttp.HandlerFor(cfg.Metrics, promhttp.HandlerOpts{}))
 	guarded := http.NewServeMux()
 	guarded.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintln(w, "/health/live\n/health/ready\n/metrics\n/v1/cluster\n/v1/partitions\n/debug/pprof/")
+		fmt.Fprintln(w, "/health/live\n/health/ready\n/health/role\n/metrics\n/v1/cluster\n/v1/partitions\n/debug/pprof/")
 	})
 	// Profiles tell an operator where time and memory go.
 	guarded.HandleFunc("GET /debug/pprof/", pprof.Index)

@@ -33,6 +33,12 @@ func (m *Mirror) lag() []metrics.Sample {
 	return out
 }
 
+// Lag returns the highest lag of the followed partitions.
+func (m *Mirror) Lag() (highest time.Duration) {
+	m.eachLag(func(_ string, _ int32, lag time.Duration) { highest = max(highest, lag) })
+	return highest
+}
+
 func (m *Mirror) eachLag(fn func(topic string, partition int32, lag time.Duration)) {
 	for _, t := range m.followed() {
 		for n := range t.Partitions {
