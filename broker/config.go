@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/broker/console/watch"
 	"tidewater/broker/datadir"
 	"tidewater/broker/mirror"
 	"tidewater/broker/offline"
@@ -131,6 +132,8 @@ type Config struct {
 	// their logins and certificates; it may be empty.
 	ConnectClusters []string
 	ConnectKeysFile string
+	// ConsoleWatch names the read replicas and the drill that the console shows.
+	ConsoleWatch watch.Config
 
 	// Bucket is the object store, as objstore.Parse reads it. If it is empty,
 	// everything stays on local disks, without tiering or tables.
@@ -298,6 +301,7 @@ func (c *Config) Validate() error {
 	c.validateConsoleLogin(&f)
 	c.validateKafka(&f)
 	c.validateConnect(&f)
+	c.validateWatch(&f)
 	c.validateMetadataKeys(&f)
 	f.when(!slices.Contains([]string{auditAuto, auditOn, auditOff}, c.AuditLog), "audit-log: %q: want auto, on or off", c.AuditLog)
 	f.when(c.AuditLogBytesPerDay < auditlog.BytesPerDayMin, "audit-log-bytes-per-day: %d: want at least %d", c.AuditLogBytesPerDay, auditlog.BytesPerDayMin)

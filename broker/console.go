@@ -6,10 +6,12 @@ import (
 	"strings"
 	"sync"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/console"
 	"tidewater/broker/console/connect"
 	"tidewater/broker/console/relay"
 	"tidewater/broker/console/report"
+	"tidewater/broker/console/watch"
 	"tidewater/broker/partition"
 	"tidewater/broker/rpc"
 	"tidewater/internal/clientnet"
@@ -48,11 +50,15 @@ func openConsole(b *Broker) func(context.Context) error {
 			network, limited = b.network, relay.Limited(b.network, consoleCallsMax)
 		}
 		kafka := relay.New(b.cfg.NodeID, b.kafka, network)
+		watcher, err := watch.New(b.cfg.ConsoleWatch)
+		if err != nil {
+			return err
+		}
 		reports := report.New(report.Config{
 			Node: b.cfg.NodeID, Started: b.began, Network: limited, Others: b.others, Dirs: b.parts.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests,
 			Partitions: reportedPartitions{b}.list, Time: reportedPartitions{b}.timestamp, Awaited: reportedPartitions{b}.awaited,
 			Readings: func() []report.Reading { return reportedReadings(b) }, Throttled: func() []report.Consumer { return reportedThrottles(b) },
-			Jobs: func() []report.Job { return reportedJobs(b) },
+			Jobs: func() []report.Job { return reportedJobs(b) }, WatchedLag: func() (float64, bool) { return watcher.Lag(b.ClusterID()) },
 		})
 		b.run("history", reports.Run)
 		if b.network != nil {
@@ -85,7 +91,14 @@ func openConsole(b *Broker) func(context.Context) error {
 				return "http://" + b.CatalogAddr()
 			}
 		}
-		var err error
+		if b.replica != nil {
+			c.Source = cluster.FormatID(b.replica.SourceID())
+		}
+		// A read replica or a rehearsal may have the settings of its source, but it has no replicas.
+		if b.bucket != nil && !b.readsOnly() {
+			c.Watcher = watcher
+			b.run("watch", func(ctx context.Context) error { return watcher.Run(ctx, b.ClusterID()) })
+		}
 		if c.Connect, err = connect.Clients(b.cfg.ConnectClusters, b.cfg.ConnectKeysFile); err != nil {
 			return err
 		}
@@ -97,6 +110,12 @@ func openConsole(b *Broker) func(context.Context) error {
 // validateConnect checks the options for Kafka Connect, and the files that they name.
 func (c *Config) validateConnect(f *faults) {
 	_, err := connect.Clients(c.ConnectClusters, c.ConnectKeysFile)
+	f.when(err != nil, "%w", err)
+}
+
+// validateWatch checks the options for the read replicas and the drill that the console shows.
+func (c *Config) validateWatch(f *faults) {
+	_, err := watch.New(c.ConsoleWatch)
 	f.when(err != nil, "%w", err)
 }
 

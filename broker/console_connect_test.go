@@ -51,7 +51,12 @@ func hostileWorker(t *testing.T, changes *atomic.Int32) string {
 // source returns the HTML of a page.
 func (b *browser) source(path string) string {
 	b.t.Helper()
-	response, err := b.client.Get(b.base + path)
+	r, err := http.NewRequestWithContext(b.t.Context(), http.MethodGet, b.base+path, nil)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	r.Header.Set("Accept", "text/html")
+	response, err := b.client.Do(r)
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -92,12 +92,11 @@ func bucketPage(v *visit) error {
 	if v.cluster.Bucket == nil {
 		return v.render("bucket", page{Title: "Bucket", Section: "/bucket"})
 	}
-	span, spans := v.span()
-	behind, series := "Behind in the bucket", report.BucketLag
 	if v.cluster.ReadReplica {
-		behind, series = "Behind the source", report.ReplicaLag
+		return replicaBucketPage(v)
 	}
-	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span, Series: []string{report.BucketBytes, report.DiskBytes, series}})
+	span, spans := v.span()
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span, Series: []string{report.BucketBytes, report.DiskBytes, report.WatchedLag, report.BucketLag}})
 	var rows []bucketRow
 	var local int64
 	for _, t := range v.topicRows(rs.Topics()) {
@@ -114,20 +113,49 @@ func bucketPage(v *visit) error {
 	slices.SortStableFunc(rows, func(a, b bucketRow) int { return cmp.Compare(b.BucketBytes, a.BucketBytes) })
 	problems := v.problems(admin.ProblemBucket)
 	h := verdict{Tone: "ok", Headline: "The bucket keeps up.",
-		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.", roughSeconds(rs.Latest(series)))}
+		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.", roughSeconds(rs.Latest(report.BucketLag)))}
 	if local > 0 {
 		h.Detail += fmt.Sprintf(" It would not bring back the records of %s without tiering.", plural(local, "topic"))
 	}
-	if v.cluster.ReadReplica {
-		h.Headline, h.Detail = "This cluster is a read replica.", fmt.Sprintf("It only reads the bucket, and is %s behind it.", seconds(rs.Latest(series)))
+	watched := watchedOf(v.cluster)
+	if len(watched.Findings) > 0 {
+		h.Tone, h.Headline = "warn", watched.headline()
 	}
-	if len(problems) > 0 || rs.Latest(series) > lateAfter.Seconds() {
+	if len(problems) > 0 || rs.Latest(report.BucketLag) > lateAfter.Seconds() {
 		h.Tone, h.Headline = "warn", "The bucket needs you."
+	}
+	for _, f := range watched.Findings {
+		f.URL = "" // it leads to this page
+		problems = append(problems, f)
 	}
 	shown, pages := paginate(v, rows)
 	return v.render("bucket", page{Title: "Bucket", Section: "/bucket", Data: map[string]any{
 		"Health": h, "Findings": problems, "Location": v.cluster.Bucket(), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
-		"Tiles": slices.Concat(costTiles(rs), recoveryTiles(v, rs)), "Jobs": jobRows(v, rs), "ReadReplica": v.cluster.ReadReplica, "Incarnation": v.cluster.View().Identity().Incarnation,
-		"Charts": []chart{storedChart(rs), newChart(rs, behind, "", "seconds", lineOf("Behind", "bucket", series))},
+		"Tiles": slices.Concat(costTiles(rs), recoveryTiles(v, rs)), "Jobs": jobRows(v, rs), "Incarnation": v.cluster.View().Identity().Incarnation,
+		"Charts": append([]chart{storedChart(rs), newChart(rs, "Behind in the bucket", "", "seconds", lineOf("Behind", "bucket", report.BucketLag))}, watched.charts(rs)...), "Watched": watched,
+	}}.withCharts())
+}
+
+// replicaBucketPage is the page Bucket of a read replica, which stores nothing there.
+func replicaBucketPage(v *visit) error {
+	span, spans := v.span()
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span, Series: []string{report.ReplicaLag}})
+	rows := slices.DeleteFunc(v.topicRows(rs.Topics()), func(t topicRow) bool { return !t.Followed })
+	behind, problems := rs.Latest(report.ReplicaLag), v.problems(admin.ProblemBucket, admin.ProblemReplica)
+	h := verdict{Tone: "ok", Headline: "This cluster is a read replica.",
+		Detail: fmt.Sprintf("It follows the cluster %s. It only reads the bucket, and is %s behind it.", v.cluster.Source, seconds(behind))}
+	if len(problems) > 0 || behind > lateAfter.Seconds() {
+		h.Tone, h.Headline = "warn", "This read replica needs you."
+	}
+	tiles := []tile{
+		newTile("Behind the source", seconds(behind), "by what the source has in the bucket", nil),
+		newTile("Followed topics", formatCount(int64(len(rows))), "are read-only here", nil),
+		newTile("Brokers", fmt.Sprint(len(rs.Brokers)), "serve this read replica", nil),
+		costTiles(rs)[1], // only the requests cost money
+	}
+	shown, pages := paginate(v, rows)
+	return v.render("bucket_replica", page{Title: "Bucket", Section: "/bucket", Data: map[string]any{
+		"Health": h, "Findings": problems, "Location": v.cluster.Bucket(), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
+		"Tiles": tiles, "Chart": sourceLagChart(rs),
 	}}.withCharts())
 }

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -68,12 +67,6 @@ func costTiles(rs *report.Reports) []tile {
 
 // recoveryTiles say how much a restore would lose, and how far back it can go.
 func recoveryTiles(v *visit, rs *report.Reports) []tile {
-	if v.cluster.ReadReplica {
-		return []tile{
-			newTile("Behind the source", seconds(rs.Latest(report.ReplicaLag)), "by what the source has in the bucket", nil),
-			newTile("Brokers", fmt.Sprint(len(rs.Brokers)), "serve this read replica", nil),
-		}
-	}
 	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
 	defer stop()
 	window := v.cluster.RestoreWindow(ctx)

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/console/oidc"
 	"tidewater/broker/console/relay"
 	"tidewater/broker/console/report"
+	"tidewater/broker/console/watch"
 	"tidewater/broker/schema"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/clientnet"
@@ -87,6 +88,10 @@ type Cluster struct {
 	// Bucket returns the URL of the bucket; it is nil without one.
 	Bucket      func() string
 	ReadReplica bool
+	// Source is the ID of the cluster that a read replica follows.
+	Source string
+	// Watcher has the read replicas and the last drill; nil unless the cluster writes to a bucket.
+	Watcher *watch.Watcher
 	// RestoreWindow is set if Bucket is. It may ask the bucket.
 	RestoreWindow func(context.Context) RestoreWindow
 	// Table loads a topic's table and its dead letters; it is nil if the cluster writes no tables.

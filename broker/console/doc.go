@@ -3,6 +3,7 @@
 //
 //	browser ▸ host, origin ▸ login ▸ limits ▸ form token ▸ page ▸ relay  ▸ the Kafka API of any broker
 //	                                                           ├▸ report ▸ tiers, disks and history
+//	                                                           ├▸ watch  ▸ read replicas, the last drill
 //	                                                           └▸ status, catalog, schema registry, Kafka Connect
 //
 // To add a page, write a function that takes a *visit, add it in routes, and put its template into

@@ -47,17 +47,17 @@ func overviewPage(v *visit) error {
 	var o overview
 	request := report.Request{Partitions: true, Series: []string{
 		report.Written, report.Read, report.AckMedian, report.AckP99, report.DiskBytes, report.BucketBytes,
-		report.BucketLag, report.ReplicaLag, report.GroupLag, report.TableLag,
+		report.BucketLag, report.ReplicaLag, report.WatchedLag, report.GroupLag, report.TableLag,
 	}}
 	request.Span, o.Spans = v.span()
 	rs := v.cluster.Reports.Ask(v.ctx, request)
 	reported := rs.Topics()
 	o.Groups = v.listGroups(rs, "", func(all []*groupRow) []*groupRow { return all[:min(len(all), overviewGroups)] })
 	if v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
-		status := v.cluster.Admin.Status(v.ctx)
-		o.Findings = slices.Concat(findings(status), slowPartitions(v, reported), lateGroups(o.Groups.Rows))
+		status, watched := v.cluster.Admin.Status(v.ctx), watchedOf(v.cluster)
+		o.Findings = slices.Concat(findings(status), slowPartitions(v, reported), lateGroups(o.Groups.Rows), watched.Findings)
 		o.Health = clusterVerdict(status, len(o.Findings))
-		o.Tiles, o.Charts = overviewTiles(v.cluster, rs), overviewCharts(rs)
+		o.Tiles, o.Charts = overviewTiles(v.cluster, rs), slices.Concat(overviewCharts(v.cluster, rs), watched.charts(rs))
 	}
 	topics := v.topicRows(reported)
 	o.Total = totalOf(topics)
@@ -164,13 +164,22 @@ func roughSeconds(s float64) string {
 	return seconds(s)
 }
 
-func overviewCharts(rs *report.Reports) []chart {
-	return []chart{
+func overviewCharts(c *Cluster, rs *report.Reports) []chart {
+	charts := []chart{
 		newChart(rs, "Throughput", "", "bytes/s", lineOf("Written", "accent", report.Written), lineOf("Read", "faint", report.Read)),
 		newChart(rs, "Time to ack", "on the slowest broker", "seconds", lineOf("p99", "accent", report.AckP99), lineOf("p50", "faint", report.AckMedian)),
 		storedChart(rs),
 		newChart(rs, "Lag", "records that wait", "records", lineOf("Groups", "accent", report.GroupLag), lineOf("Tables", "table", report.TableLag)),
 	}
+	if c.ReadReplica {
+		charts = append(charts, sourceLagChart(rs))
+	}
+	return charts
+}
+
+// sourceLagChart is for a read replica.
+func sourceLagChart(rs *report.Reports) chart {
+	return newChart(rs, "Behind the source", "in the slowest partition", "seconds", lineOf("Behind", "bucket", report.ReplicaLag))
 }
 
 func storedChart(rs *report.Reports) chart {

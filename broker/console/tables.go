@@ -93,13 +93,13 @@ func (v *visit) timeTables(rows []*tableRow) {
 	v.timeLags(lags)
 }
 
-// problems returns the cluster's problems of one kind, if the visitor may see them.
-func (v *visit) problems(kind admin.ProblemKind) []finding {
+// problems returns the cluster's problems of some kinds, if the visitor may see them.
+func (v *visit) problems(kinds ...admin.ProblemKind) []finding {
 	if !v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
 		return nil
 	}
 	all := findings(v.cluster.Admin.Status(v.ctx))
-	all = slices.DeleteFunc(all, func(f finding) bool { return f.Kind.Text != string(kind) })
+	all = slices.DeleteFunc(all, func(f finding) bool { return !slices.Contains(kinds, admin.ProblemKind(f.Kind.Text)) })
 	for i := range all {
 		all[i].URL = "" // it would lead to this page
 	}

@@ -17,6 +17,7 @@ type topicRow struct {
 	report.Topic
 	Name                 string
 	Internal, Tiered     bool
+	Followed             bool // by this read replica
 	Kinds                string
 	Partitions, Replicas int
 	Health               tag
@@ -35,7 +36,7 @@ func (v *visit) topicRows(reported map[string]report.Topic) (rows []topicRow) {
 			kinds = append(kinds, kind.Text)
 		}
 		rows = append(rows, topicRow{
-			Topic: reported[t.Name], Name: t.Name, Internal: t.Internal || strings.HasPrefix(t.Name, "_"), Tiered: settings.Tiered,
+			Topic: reported[t.Name], Name: t.Name, Internal: t.Internal || strings.HasPrefix(t.Name, "_"), Tiered: settings.Tiered, Followed: t.Followed(),
 			Kinds: cmp.Or(strings.Join(kinds, " · "), "local"), Partitions: len(t.Partitions), Replicas: t.ReplicationFactor(), Where: bytesBar(reported[t.Name]),
 		})
 	}

@@ -18,7 +18,7 @@ import (
 func lossyReport() *Report {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	r := newReport(&Config{Bucket: "s3://logs"}, now)
-	r.Recovery = &Recovery{Seconds: 1.5}
+	r.Cluster, r.Recovery = "yTvQvU9UQjawQpEr7MIlKQ", &Recovery{Seconds: 1.5}
 	r.addRestore(&offline.RestoreReport{
 		NewestTail: now.Add(-7 * time.Second), Empty: []string{"audit"}, NewPasswords: []string{"<script>"},
 		LeftOut: []offline.LeftOut{{Topic: "orders", Partition: 1, End: 10, Behind: 20}},

@@ -168,6 +168,11 @@ func (r *Report) WriteMetrics(path string) error {
 	gauge("failures", "Failures of the last restore drill; 0 if it passed.", float64(r.FailureCount))
 	gauge("finished_timestamp_seconds", "When the last restore drill ended, in seconds since the Unix epoch.", float64(r.Finished.Unix()))
 	gauge("read_bytes", "Bytes that the drill read from the bucket.", float64(r.Used.ReadBytes))
+	// The console reads these metrics (broker/console/watch), and checks that they are of its cluster.
+	if r.Cluster != "" {
+		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidewater_drill_info", Help: "Always 1. A label names the cluster that the drill restored.",
+			ConstLabels: prometheus.Labels{"bucket": r.Bucket, "cluster_id": r.Cluster}}, func() float64 { return 1 }))
+	}
 	if r.Loss.AgeSeconds != nil {
 		gauge("data_age_seconds", "Age of the newest restorable data when the drill started.", *r.Loss.AgeSeconds)
 	}

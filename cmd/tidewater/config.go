@@ -125,6 +125,10 @@ func consoleFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, and its console on any address, such as the name that a proxy forwards; a list")
 	f.StringSliceVar(&c.ConnectClusters, "connect-clusters", c.ConnectClusters, "Kafka Connect clusters that the console manages, NAME=URL of a worker's REST API; repeat a name for more workers; a list")
 	f.StringVar(&c.ConnectKeysFile, "connect-keys-file", c.ConnectKeysFile, "YAML file with the logins and certificates for connect-clusters; reread at each request")
+	w := &c.ConsoleWatch
+	f.StringSliceVar(&w.Replicas, "console-replicas", w.Replicas, "read replicas that the console shows, NAME=URL of a broker's admin address; a list")
+	f.StringVar(&w.DrillMetrics, "console-drill-metrics", w.DrillMetrics, "path or URL of the --metrics-file of a restore drill, whose result the console shows")
+	f.StringVar(&w.CA, "console-watch-ca", w.CA, "PEM file with the certificate authorities for https in console-replicas and console-drill-metrics; empty uses those of the system")
 }
 
 // fillConfig sets every flag that the command line does not have, from the environment or else from

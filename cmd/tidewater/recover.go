@@ -75,7 +75,7 @@ the topics with 'tidewater partition replicas'.`,
 	f.BoolVar(&cancel, "cancel", false, "cancel a recovery that was prepared and not yet applied")
 	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "auto-create-topics",
 		"default-partitions", "default-replication-factor", "group-initial-delay", "memory", "cache-bytes", "tail-every", "delete-grace", "restore-window", "replica", "replica-of", "rack")
-	hideFlags(c, "connect-clusters", "connect-keys-file")
+	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
 

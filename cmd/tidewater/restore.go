@@ -100,7 +100,7 @@ func restoreCommand() *cobra.Command {
 	drill, readScope = addDrillFlags(c), addScopeFlags(c, &cfg.Restore)
 	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
 		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
-	hideFlags(c, "connect-clusters", "connect-keys-file")
+	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
 

@@ -18,12 +18,13 @@ const (
 	BucketBytes = "bucket-bytes" // in segments
 	BucketLag   = "bucket-lag"   // seconds
 	ReplicaLag  = "replica-lag"  // seconds, on a read replica
+	WatchedLag  = "watched-lag"  // seconds, of the slowest read replica that the console watches
 	GroupLag    = "group-lag"    // records
 	TableLag    = "table-lag"    // records
 )
 
 // peaks are the series whose values do not add up. Over brokers and over time, the highest counts.
-var peaks = map[string]bool{AckMedian: true, AckP99: true, BucketLag: true, ReplicaLag: true}
+var peaks = map[string]bool{AckMedian: true, AckP99: true, BucketLag: true, ReplicaLag: true, WatchedLag: true}
 
 // TopicRecords is the series of the records per second that are written to a topic.
 func TopicRecords(topic string) string { return "topic/" + topic }

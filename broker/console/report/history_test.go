@@ -58,8 +58,8 @@ func TestSamplesMeasureTheirInterval(t *testing.T) {
 	took := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "took", Buckets: []float64{1, 2, 4}}, []string{"api"})
 	s := New(Config{
 		Requests: took, Dirs: func() []logio.LogDir { return nil }, Partitions: func(string) []Partition { return []Partition{partition} },
-		Readings: func() []Reading { return nil },
-		Metrics:  metrics.Collector{metrics.Counter("produce_bytes_total", "", func() float64 { return written })},
+		Readings: func() []Reading { return nil }, WatchedLag: func() (float64, bool) { return 3, true },
+		Metrics: metrics.Collector{metrics.Counter("produce_bytes_total", "", func() float64 { return written })},
 	})
 	took.WithLabelValues("Produce").Observe(3)
 	s.Sample(time.Unix(start, 0))
@@ -69,7 +69,7 @@ func TestSamplesMeasureTheirInterval(t *testing.T) {
 	s.Sample(time.Unix(start+5, 0))
 	rs := s.Ask(t.Context(), Request{Partitions: true})
 	rs.Brokers = append(rs.Brokers, rs.Brokers[0]) // rates add up over brokers, and latencies do not
-	for series, want := range map[string]float64{Written: 200, TopicRecords("t"): 20, AckMedian: 1.5, AckP99: 1.99} {
+	for series, want := range map[string]float64{Written: 200, TopicRecords("t"): 20, AckMedian: 1.5, AckP99: 1.99, WatchedLag: 3} {
 		if got := rs.Latest(series); math.Abs(got-want) > 1e-9 {
 			t.Errorf("%s is %v, want %v", series, got, want)
 		}

@@ -151,6 +151,8 @@ type Config struct {
 	Readings  func() []Reading
 	Throttled func() []Consumer
 	Jobs      func() []Job
+	// WatchedLag returns the value of that series, and false if there is none.
+	WatchedLag func() (float64, bool)
 	// Time returns the timestamp of a record in Unix milliseconds, 0 unless this broker leads its
 	// partition and can read it. It can also return OnlyMarkers.
 	Time    func(context.Context, Position) int64

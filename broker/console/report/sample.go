@@ -60,6 +60,9 @@ func (s *Service) Sample(now time.Time) {
 	for _, lag := range s.cfg.Metrics.Samples("replica_lag_seconds") {
 		values[ReplicaLag] = max(values[ReplicaLag], lag.Value)
 	}
+	if lag, ok := s.cfg.WatchedLag(); ok {
+		values[WatchedLag] = lag
+	}
 	for _, lag := range s.cfg.Metrics.Samples("group_lag_records") {
 		values[GroupLag] += lag.Value
 		values[LagOf(lag.Labels[0])] += lag.Value
