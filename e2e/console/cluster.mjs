@@ -12,7 +12,7 @@ const binary = path.resolve("bin/tidewater");
 const listen = async (server) => (await once(server.listen(0, "127.0.0.1"), "listening"), `127.0.0.1:${server.address().port}`);
 const connect = (address) => net.connect({ host: "127.0.0.1", port: Number(address.split(":")[1]), noDelay: true });
 
-async function freeAddresses(n) {
+export async function freeAddresses(n) {
   const servers = Array.from({ length: n }, () => net.createServer());
   const addresses = await Promise.all(servers.map(listen));
   await Promise.all(servers.map((server) => once(server.close(), "close")));

@@ -5,6 +5,7 @@ import path from "node:path";
 import { useConnect, Worker } from "./connect.mjs";
 import { useMessages } from "./messages.mjs";
 import { findReasons } from "./operator.mjs";
+import { watchReplicas } from "./replicas.mjs";
 import { checkSchema } from "./schemas.mjs";
 import { Broker, password } from "./seed.mjs";
 
@@ -189,6 +190,11 @@ walk: try {
     break walk;
   }
 
+  if (process.env.REPLICAS) {
+    await watchReplicas(page, visit, check);
+    break walk;
+  }
+
   await broker.seed();
   for (const [name, where, text] of pages.filter(([name]) => !process.env.ONLY || process.env.ONLY.split(",").includes(name))) {
     await visit(page, broker.url + where, text);
@@ -201,6 +207,7 @@ walk: try {
   if (!quick) {
     await page.goto("about:blank");
     await broker.stop();
+    await watchReplicas(page, visit, check);
     await findReasons(page, check);
   }
 } catch (error) {
