@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/wire"
 )
@@ -57,6 +58,20 @@ func (v *View) Mount(id record.TopicID) Mount {
 		return *m
 	}
 	return Mount{Topic: id}
+}
+
+// RefusesRecords returns the error that an append to a topic gets, or nil if the topic accepts
+// records.
+func RefusesRecords(v *View, id record.TopicID) error {
+	// A replica runs on for a moment after the view has lost its topic, and a release also ends the
+	// close. The mounted topic would lack what the replica acks in that moment.
+	if v.Topic(id) == nil {
+		return fmt.Errorf("%w: the topic was deleted or unmounted", logio.ErrNotLeader)
+	}
+	if v.Mount(id).ClosedAt > 0 {
+		return fmt.Errorf("%w: the topic is being unmounted", logio.ErrReadOnly)
+	}
+	return nil
 }
 
 // Released returns the topics that the cluster has given up and not offered to others yet, by name.

@@ -144,8 +144,10 @@ func (p *Partition) checkAppend(g Group, r *logio.AppendRequest) (dup *recentBat
 		// Clients retry this error, and read the metadata again before they do.
 		return nil, fmt.Errorf("%w: %s: writes are stopped, because a read replica is being promoted", logio.ErrNotLeader, p.Name())
 	}
-	if p.cfg.Closed != nil && p.cfg.Closed() && !record.Batch(r.Batch).Control() {
-		return nil, fmt.Errorf("%w: %s: the topic is being unmounted", logio.ErrReadOnly, p.Name())
+	if p.cfg.Closed != nil && !record.Batch(r.Batch).Control() {
+		if err := p.cfg.Closed(); err != nil {
+			return nil, fmt.Errorf("%s: %w", p.Name(), err)
+		}
 	}
 	if err := p.checkLeader(g); err != nil {
 		return nil, err

@@ -67,9 +67,9 @@ type Config struct {
 	// Stopped reports whether a promote has stopped the cluster's writes. Then nothing is appended,
 	// but batches that are in the log are still acknowledged. nil: never.
 	Stopped func() bool
-	// Closed reports whether the topic is being unmounted. Then only the markers of transactions are
-	// appended. nil: never.
-	Closed func() bool
+	// Closed returns an error if the topic accepts no records, because it is being unmounted or is
+	// gone. Then only the markers of transactions are appended. nil: never.
+	Closed func() error
 	// InSync returns how many replicas there are and how many of them are up, this one included, as far
 	// as this broker knows. acks=all is refused if fewer than min.insync.replicas are up. nil: all are
 	// up.

@@ -278,7 +278,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		// h.Partition is set below. Nothing calls Pending before the group has started.
 		Pending:  func() { d.pending.add(h) },
-		Restored: first, Closed: func() bool { return ps.view().Mount(id.Topic).ClosedAt > 0 },
+		Restored: first, Closed: func() error { return cluster.RefusesRecords(ps.view(), id.Topic) },
 	}
 	if g, ok := d.Host.Recovered(id); ok {
 		// The journal has the group. Its mark says how far the segments go; the start replays the
