@@ -26,6 +26,11 @@ func OpenStored(ctx context.Context, store objstore.Store, dir manifest.Dir) (*S
 	if err := reader.Load(ctx); err != nil {
 		return nil, err
 	}
+	// Load relies on a list. If that is old, the new partition would lack records for good, so look for
+	// later manifests by their numbers, too.
+	if _, err := reader.Poll(ctx); err != nil {
+		return nil, err
+	}
 	m := reader.Current()
 	s := &Stored{store: store, m: m, Partition: Partition{Dir: dir, LogStart: m.LogStart, End: m.End, Manifest: m.Number, Epochs: m.Epochs, FloorTerm: floor(m, nil)}}
 	r := &recovery{cfg: Config{Store: store}}
