@@ -250,6 +250,11 @@ func TestOneStoreDecidesUnderFaults(t *testing.T) {
 			})
 		}
 		for _, to := range []string{"b", "c", "a", "b"} {
+			// On a busy machine a move can end before any writer runs. These turns overfill the channel,
+			// so the writers must take some.
+			for range 2 * cap(turns) {
+				turns <- struct{}{}
+			}
 			cfg := w.config("a", moverHook)
 			for done := false; !done; {
 				o := w.options(cfg, to)
