@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/objstore"
@@ -83,22 +82,20 @@ func (m *mover) pass(ctx context.Context, stage Stage) error {
 		p.Stage, p.Pass, p.Objects, p.Bytes = stage, p.Pass+1, 0, 0
 	})
 	// A failed copy ends the listing, but not the other way round: the started copies complete.
-	copies, ctx := errgroup.WithContext(ctx)
-	copies.SetLimit(m.Workers)
-	ranges, listing := errgroup.WithContext(ctx)
-	ranges.SetLimit(m.Workers)
+	copies, ctx := newWorkers(ctx, m.Workers)
+	ranges, listing := newWorkers(ctx, m.Workers)
 	after := ""
 	for _, last := range append(slices.Clone(m.splits), "") {
 		from, to := &lister{m: m, store: m.from.Store, after: after, last: last}, &lister{m: m, store: m.To.Store, after: after, last: last}
-		ranges.Go(func() error {
+		ranges.start(func() error {
 			return m.compare(listing, from, to, func(work func(context.Context) error) {
-				copies.Go(func() error { return m.retry(ctx, func() error { return work(ctx) }) })
+				copies.start(func() error { return m.retry(ctx, func() error { return work(ctx) }) })
 			})
 		})
 		after = last
 	}
-	errList := ranges.Wait()
-	if err := copies.Wait(); err != nil {
+	errList := ranges.wait()
+	if err := copies.wait(); err != nil {
 		return err
 	}
 	m.compared = began.Add(-clockSlack)

@@ -41,6 +41,18 @@ type Config struct {
 	// Lease replaces the protocol's lease in tests. All users of a bucket must have the same.
 	Lease time.Duration
 	Log   *slog.Logger
+	Fault Fault
+}
+
+// Fault plants bugs, so that the simulation can show that it catches them. The zero value plants
+// none.
+type Fault struct {
+	// SkipLastPass switches without the pass during the pause.
+	SkipLastPass bool
+	// PauseEarly pauses without waiting until all leases have ended.
+	PauseEarly bool
+	// TrustLateResult returns the result of a request without looking for a pause after it.
+	TrustLateResult bool
 }
 
 // view is what one look found. It does not change.

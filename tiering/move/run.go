@@ -36,6 +36,8 @@ type Options struct {
 	AnswerWait, PauseMax time.Duration
 	// Workers is how many objects are copied, and how many key ranges are listed, at a time.
 	Workers int
+	// Probe checks that the new bucket is fit. nil means objstore.Probe.
+	Probe func(ctx context.Context, store objstore.Store, nonce string) error
 	// Progress is called at each new stage and for each object, by one goroutine at a time.
 	Progress func(Progress)
 }
@@ -101,6 +103,9 @@ type mover struct {
 // Run moves the clusters of cfg.Home, wherever they are now, to o.To. After an error they are where
 // they were, unless the error says otherwise. Another Run keeps the objects that were copied.
 func Run(ctx context.Context, cfg Config, o Options) (Report, error) {
+	if o.Probe == nil {
+		o.Probe = objstore.Probe
+	}
 	m := &mover{follower: newFollower(cfg), Options: o}
 	v, err := m.locate(ctx)
 	if err != nil {
@@ -172,7 +177,7 @@ func (m *mover) checkTarget(ctx context.Context) error {
 	tries := 0
 	return m.retry(ctx, func() error {
 		tries++
-		if err := objstore.Probe(ctx, to, fmt.Sprintf("%s-%d", m.ID, tries)); err != nil {
+		if err := m.Probe(ctx, to, fmt.Sprintf("%s-%d", m.ID, tries)); err != nil {
 			return err
 		}
 		if err := to.Delete(ctx, "probe/"+m.ID); errors.Is(err, objstore.ErrDeleteRefused) {
@@ -221,7 +226,7 @@ func (m *mover) run(ctx context.Context) (time.Duration, error) {
 		}
 		// The last pass takes about as long as the one before it.
 		quick := n > 1 && m.cfg.Now().Sub(began) < m.PauseMax/8
-		if left := m.cfg.Lease*3/2 - m.cfg.Now().Sub(announced); left > 0 {
+		if left := m.cfg.Lease*3/2 - m.cfg.Now().Sub(announced); left > 0 && !m.cfg.Fault.PauseEarly {
 			m.report(func(p *Progress) { p.Stage = StageLease })
 			if err := m.cfg.Sleep(ctx, left); err != nil {
 				return 0, err
@@ -240,7 +245,10 @@ func (m *mover) switchOver(ctx context.Context) (time.Duration, error) {
 	if err := m.advance(ctx, Pause); err != nil {
 		return 0, err
 	}
-	err := m.pass(ctx, StagePause)
+	var err error
+	if !m.cfg.Fault.SkipLastPass {
+		err = m.pass(ctx, StagePause)
+	}
 	if err == nil {
 		err = m.advance(ctx, Moved)
 	}

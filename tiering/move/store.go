@@ -98,7 +98,7 @@ func (s *Store) do(ctx context.Context, writes bool, request func(objstore.Store
 			}
 		}
 		result := request(v.Store)
-		if errors.Is(result, objstore.ErrUnavailable) {
+		if errors.Is(result, objstore.ErrUnavailable) || s.cfg.Fault.TrustLateResult {
 			return result // it promises nothing
 		}
 		now, err := s.after(ctx)
