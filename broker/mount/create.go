@@ -78,7 +78,7 @@ func (j *job) prepare(ctx context.Context, from *source, spec cluster.TopicSpec,
 			j.step("preparing partition %d of %d", n+1, from.partitions)
 		}
 		to := restore.Adoption{Store: j.cfg.Store, Dir: dirOf(j.cfg.Layout, spec.Name, spec.ID, n), Writer: "mount" + j.id, Copied: copied}
-		first, err := restored.Adopt(ctx, from.store, dirOf(from.layout, from.name, from.id, n), to, time.Now)
+		first, err := restored.Adopt(ctx, from.store, dirOf(from.layout, from.name, from.id, n), to, j.cfg.Now)
 		if err != nil {
 			return nil, fmt.Errorf("partition %d: %w", n, err)
 		}

@@ -19,5 +19,6 @@
 // the same request continues, on any broker of the cluster. A restore begins again.
 //
 // Goroutines: Run starts one for each job, up to jobsMax, and waits for them. Service.mu guards the
-// jobs' states and is never held during a call to another package.
+// jobs' states and is never held during a call to another package. Service.Do runs a job
+// without a goroutine, for internal/sim.
 package mount

@@ -215,7 +215,7 @@ func (j *job) claim(ctx context.Context, from *source, folder string) (c claim, 
 	if err != nil {
 		return c, id, err
 	}
-	if c.Cluster != own {
+	if c.Cluster != own && !j.cfg.Fault.IgnoreClaim {
 		return c, id, fmt.Errorf("cluster %s is mounting it: run the command there to finish that", c.Cluster)
 	}
 	if c.Topic != cmp.Or(j.As, from.name) {

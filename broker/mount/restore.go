@@ -101,7 +101,7 @@ func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v 
 	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
 	found, err := restored.Run(ctx, restored.Config{
 		Cache: cache,
-		Restore: restore.Config{Store: from.store, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: time.Now,
+		Restore: restore.Config{Store: from.store, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {
 			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }, Created: created}, nil

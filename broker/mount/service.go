@@ -15,8 +15,10 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/partition"
 	"tidewater/broker/rpc"
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 	"tidewater/tiering/manifest"
 )
 
@@ -25,14 +27,45 @@ type Config struct {
 	Node       int32
 	Store      objstore.Store
 	Layout     manifest.Layout
-	Controller cluster.Mounts
+	Controller Controller
 	// Replica returns this broker's replica of a partition, nil if it has none.
 	Replica func(record.PartitionID) *partition.Partition
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
 	// Dir is a directory for the files of restores. Run deletes it.
 	Dir string
-	Log *slog.Logger
+	// Now and Sleep are the clock of the jobs; nil means the real one. Sleep fails when its context
+	// ends.
+	Now   func() time.Time
+	Sleep func(context.Context, time.Duration) error
+	Log   *slog.Logger
+	Fault Fault
+}
+
+// Controller is the cluster's controller: cluster.Mounts, or a simulated connection to it.
+type Controller interface {
+	View() *cluster.View
+	Fresh(context.Context) (*cluster.View, error)
+	WaitView(context.Context, func(*cluster.View) bool) (*cluster.View, error)
+	Settings(*cluster.Topic) topicconfig.Settings
+	NewTopicID() (record.TopicID, error)
+	Mount(ctx context.Context, s cluster.TopicSpec, validateOnly bool) error
+	SetClosed(ctx context.Context, id record.TopicID, closed bool) error
+	Release(ctx context.Context, seen *cluster.View, id record.TopicID) error
+	Forget(context.Context, record.TopicID) error
+}
+
+// Fault plants bugs, so that the simulation can show that it catches them. The zero value plants
+// none.
+type Fault struct {
+	// ReleaseUnstored releases a topic without waiting until its manifests have all records.
+	ReleaseUnstored bool
+	// AnswerUnclosed lets a broker confirm a close that its view lacks.
+	AnswerUnclosed bool
+	// OfferUnsaved offers a topic before the metadata in the bucket show its release.
+	OfferUnsaved bool
+	// IgnoreClaim mounts an offer that another cluster has claimed.
+	IgnoreClaim bool
 }
 
 // Action is what a job does.
@@ -124,7 +157,21 @@ type job struct {
 }
 
 // New returns a Service that does not run yet.
-func New(cfg Config) *Service { return &Service{cfg: cfg, begun: make(chan *job, jobsMax)} }
+func New(cfg Config) *Service {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	if cfg.Sleep == nil {
+		cfg.Sleep = loop.Sleep
+	}
+	return &Service{cfg: cfg, begun: make(chan *job, jobsMax)}
+}
+
+// Do carries out a request on the caller's goroutine, without Run and without the limit of Begin.
+// id must be unique to the call. The simulation runs jobs this way.
+func (s *Service) Do(ctx context.Context, id string, r Request) (Result, error) {
+	return (&job{Service: s, Request: r, id: id}).do(ctx)
+}
 
 // Begin starts a job. If the same request is running, it returns that job.
 func (s *Service) Begin(r Request) (Job, error) {
@@ -147,7 +194,7 @@ func (s *Service) Begin(r Request) (Job, error) {
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
 	id := fmt.Sprintf("%016x", rand.Uint64())
-	j := &job{Service: s, Request: r, id: id, began: time.Now(), state: Job{ID: id, Step: "starting"}}
+	j := &job{Service: s, Request: r, id: id, began: s.cfg.Now(), state: Job{ID: id, Step: "starting"}}
 	s.jobs = append(s.jobs, j)
 	s.begun <- j
 	return j.state, nil

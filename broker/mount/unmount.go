@@ -103,19 +103,17 @@ func (j *job) cancel(ctx context.Context) error {
 // await repeats a step until it succeeds. After Request.Wait it returns the step's error.
 func (j *job) await(ctx context.Context, step func() error) error {
 	wait := cmp.Or(j.Wait, waitDefault)
-	for end := time.Now().Add(wait); ; {
+	for end := j.cfg.Now().Add(wait); ; {
 		err := step()
 		if err == nil || errors.Is(err, errCanceled) {
 			return err
 		}
-		if time.Now().After(end) {
+		if j.cfg.Now().After(end) {
 			return fmt.Errorf("not done within %s: %w", wait, err)
 		}
 		j.step("waiting: %v", err)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(lookEvery):
+		if err := j.cfg.Sleep(ctx, lookEvery); err != nil {
+			return err
 		}
 	}
 }
@@ -176,7 +174,7 @@ func (j *job) stored(ctx context.Context, dir manifest.Dir, log closedLog) error
 	} else if !errors.Is(err, objstore.ErrNotFound) {
 		return err
 	}
-	if end := max(m.End, m.LogStart); end < log.End || m.LogStart < log.Start {
+	if end := max(m.End, m.LogStart); (end < log.End || m.LogStart < log.Start) && !j.cfg.Fault.ReleaseUnstored {
 		return fmt.Errorf("the bucket has partition %d from offset %d to %d, its log is from %d to %d", dir.ID.Partition, m.LogStart, end, log.Start, log.End)
 	}
 	return nil
@@ -234,7 +232,7 @@ func (s *Service) AnswerClosed(ctx context.Context, _ int32, request []byte) ([]
 	}
 	v := s.cfg.Controller.View()
 	t := v.Topic(q.Topic)
-	if t == nil || q.ClosedAt == 0 || v.Mount(t.ID).ClosedAt != q.ClosedAt {
+	if t == nil || q.ClosedAt == 0 || v.Mount(t.ID).ClosedAt != q.ClosedAt && !s.cfg.Fault.AnswerUnclosed {
 		return nil, errors.New("its metadata are not up to date")
 	}
 	logs := map[int32]closedLog{}
@@ -283,7 +281,7 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (Offer, error) {
 	o := Offer{Version: formatVersion, Cluster: manifest.ClusterName(l.ClusterID), Incarnation: l.Incarnation, Topic: t.Name, TopicID: t.ID.String(),
 		Partitions: int32(len(t.Partitions)), Replicas: t.ReplicationFactor(), Configs: j.withRetention(t)}
 	// Until the metadata in the bucket lack the topic, a restore of this cluster would bring it back.
-	err := j.awaitSaved(ctx, func(v *cluster.View) bool { return v.Mount(t.ID).Released != nil })
+	err := j.awaitSaved(ctx, func(v *cluster.View) bool { return v.Mount(t.ID).Released != nil || j.cfg.Fault.OfferUnsaved })
 	for n := int32(0); err == nil && n < o.Partitions; n++ {
 		err = restore.CloseLog(ctx, store, dirOf(l, t.Name, t.ID, n), "unmount"+j.id)
 	}
