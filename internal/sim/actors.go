@@ -102,7 +102,8 @@ func (proc *process) judge(name string, err error) {
 	case errors.Is(err, manifest.ErrFenced):
 		// With several brokers this error is legitimate: a replaced leader may first learn of its
 		// successor from the bucket.
-		if !proc.node.c.zombie && proc.node.c.alone() {
+		// So is an unmount, which fences the leaders of its topic.
+		if c := proc.node.c; !c.zombie && c.alone() && (proc.view == nil || c.controller.View().Topic(c.topic().id) != nil) {
 			proc.w.violateUnlessBlind(fencing, "the newest incarnation was fenced: %s: %v", name, err)
 		}
 	case errors.Is(err, manifest.ErrCorrupt), errors.Is(err, record.ErrCorrupt), errors.Is(err, partition.ErrCorrupt), errors.Is(err, journal.ErrCorrupt):
@@ -155,6 +156,9 @@ func (proc *process) mend(ctx context.Context) error {
 }
 
 func (proc *process) retain(ctx context.Context) error {
+	if proc.released {
+		return nil
+	}
 	var errs []error
 	for _, p := range proc.parts {
 		errs = append(errs, p.Retain(ctx))
@@ -168,6 +172,11 @@ func (proc *process) retain(ctx context.Context) error {
 func (proc *process) commitTable(ctx context.Context) error {
 	if proc.tier.committer == nil {
 		return errUnreached
+	}
+	if proc.tier.tableIn.left() {
+		if err := openTable(proc); err != nil {
+			return err
+		}
 	}
 	if !proc.commits() {
 		return nil

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -11,7 +12,6 @@ import (
 
 	"tidewater/broker/partition"
 	"tidewater/catalog"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/verify"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -69,10 +69,14 @@ func (w *world) settle() {
 // pendingWork describes the first unfinished work that it finds, or returns "" if the cluster has
 // settled.
 func (w *world) pendingWork() string {
+	// A move comes first: a restore waits for the operator to end a pause whose mover has died.
+	if why := w.bucketMoves.pending(); why != "" {
+		return why
+	}
 	if w.restoring {
 		return "the restore has not finished"
 	}
-	if why := promotePending(w); why != "" {
+	if why := cmp.Or(promotePending(w), w.mounts.pending()); why != "" {
 		return why
 	}
 	for _, n := range w.active.nodes {
@@ -359,7 +363,7 @@ func (w *world) auditBucket(ctx context.Context, proc *process, p *hosted) {
 
 // auditTable compares the whole table with the log.
 func (w *world) auditTable(ctx context.Context, proc *process) {
-	fs := tablefs.FS{Store: w.backingStore.Mem, Root: bucketURI}
+	fs := w.backingStore.direct().files()
 	cfg, err := verify.Open(ctx, w.tables, fs, tableIdent(), tableSettings(), proc.sources())
 	if errors.Is(err, catalog.ErrNoTable) && proc.tier.committer.Offsets().Seq == 0 {
 		return // no record was ever committed, so the table was never created

@@ -259,7 +259,7 @@ func (p *producer) answer(s *sent, t *try, r logio.AppendResult) {
 		p.acknowledged(s, t, r.BaseOffset)
 	case errors.Is(r.Err, logio.ErrOutOfOrderSequence):
 		p.outOfOrder(s, t, r.Err)
-	case retriable(r.Err):
+	case retriable(r.Err), errors.Is(r.Err, logio.ErrReadOnly) && t.process.view != nil: // during an unmount
 		if errors.Is(r.Err, logio.ErrNotLeader) || p.w.rng.IntN(4) == 0 {
 			p.at = nil
 		}

@@ -15,6 +15,7 @@ type cluster struct {
 	w        *world
 	layout   manifest.Layout
 	restored map[record.PartitionID]*partition.Restored // nil unless made by a restore
+	parts    []*model                                   // world.parts when the cluster began
 	nodes    []*node                                    // index is the broker id minus 1
 	net      network
 	ledgers  map[record.PartitionID]*ledger
@@ -25,15 +26,21 @@ type cluster struct {
 	joinAt time.Time
 
 	handover handover
+	// controller is nil until the cluster unmounts or mounts. mounted says that its topic is mounted.
+	controller *realController
+	mounted    bool
+	unmounted  bool // another cluster has mounted its topic
 
-	zombie bool // a newer incarnation exists
+	zombie bool // a newer incarnation exists, or unmounted is set
 	lost   bool // all data directories are gone
+	// keptOpen says that the promote which made this cluster has kept transactions open.
+	keptOpen bool
 	// leftPast is set when leavePast has finished.
 	leftPast bool
 }
 
 func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*partition.Restored) *cluster {
-	c := &cluster{w: w, layout: l, restored: restored, ledgers: map[record.PartitionID]*ledger{}}
+	c := &cluster{w: w, layout: l, parts: w.parts, restored: restored, ledgers: map[record.PartitionID]*ledger{}}
 	c.net.c = c
 	for i := range w.shape.Brokers {
 		c.nodes = append(c.nodes, newNode(c, int32(i+1)))
@@ -46,6 +53,9 @@ func (w *world) newCluster(l manifest.Layout, restored map[record.PartitionID]*p
 	return c
 }
 
+// topic returns the table topic.
+func (c *cluster) topic() *topic { return c.parts[0].topic }
+
 // alone reports whether the cluster has a single broker.
 func (c *cluster) alone() bool { return len(c.nodes) == 1 }
 
@@ -57,7 +67,7 @@ func (c *cluster) controllerID() record.PartitionID {
 // groupIDs returns all Raft groups of the cluster, in a fixed order.
 func (c *cluster) groupIDs() []record.PartitionID {
 	out := []record.PartitionID{c.controllerID()}
-	for _, t := range c.w.parts {
+	for _, t := range c.parts {
 		out = append(out, t.id)
 	}
 	for i := range c.w.shape.Idle {

@@ -79,7 +79,7 @@ func (proc *process) past(t *model) func(int32) record.Offset {
 		if proc.node.c.leftPast && t.topic.name == offsetsName {
 			return 0
 		}
-		if r := proc.node.c.restored[t.id]; r != nil {
+		if r := proc.node.c.restored[t.id]; r != nil && !proc.node.c.keptOpen {
 			return r.Next
 		}
 		return 0

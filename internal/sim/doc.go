@@ -12,6 +12,7 @@
 //	copier, share group ▸ group.Coordinator ▸ __consumer_offsets
 //	share group ▸ share.Shares ▸ partition
 //	actors, restore, read replica, catalog ▸ objstore.Fault ▸ backingStore ▸ objstore.Mem
+//	                  with bucket moves:   ▸ move.Store ▸ one objstore.Fault for each bucket
 //
 // # Terms
 //
@@ -21,6 +22,8 @@
 //   - A node is a broker with its data directories. A process is one run of that broker, from its
 //     start to its crash.
 //   - An actor stands for one background loop of a broker, and a turn is one iteration of it.
+//   - A task (task.go) is a long command that runs as a coroutine: a bucket move, an unmount, a
+//     mount or a drill.
 //   - The table topic is the tiered topic that is also written to an Iceberg table.
 //   - A slot is the index of a partition among the partitions of all topics. Most violation
 //     messages start with it.
@@ -37,7 +40,8 @@
 // broker. The controller is an idle Raft group whose leader writes the metadata and the cuts to the
 // bucket. The leader of partition 0 commits the table. The world itself assigns replica ids, and
 // remembers which ones a broker has run. Clients ask a random broker for the leader, and ask again
-// when a request is rejected.
+// when a request is rejected. An unmount or a mount adds the real controller's state machine, with
+// one replica that never fails (controller.go).
 //
 // A blocking operation, such as a bucket call or a wait for other brokers, runs other events on top
 // of its own stack (world.during). Clients, the network, other brokers and the process's own Raft
@@ -66,6 +70,11 @@
 //     which may crash too, creates the next incarnation.
 //   - A read replica is promoted while the cluster runs. The promote may die, give up or take
 //     over, and the replaced brokers fail back (promote.go).
+//   - An operator moves the bucket to another one and back (bucket_move.go). Movers die, stall, get
+//     old lists before the pause, are canceled, and compete.
+//   - An operator unmounts the table topic and mounts it in a new cluster (mount.go). Jobs die, get
+//     old lists, are canceled, and compete. Brokers learn of the close late, and answers of the
+//     controller get lost.
 //   - Client connections break and lose responses, so that clients retry.
 //
 // # Checks
@@ -86,7 +95,10 @@
 //   - A zombie acks no write to a tiered topic once it knows that it is fenced. Nothing that it
 //     accepts after the restore reaches the new log or the table.
 //   - A complete promote has every acked batch. A failback finds every acked batch that the new
-//     cluster lacks on the old disks.
+//     cluster lacks on the old disks. If all topics are tiered, open transactions continue.
+//   - Exactly one bucket decides. At a switch, the new one has all that brokers have confirmed.
+//   - A mounted topic has every batch that the old cluster ever acks, and is in one cluster only.
+//   - A drill (drill.go, in tests of its own) writes nothing, and restores all that was confirmed.
 //   - The journal stays bounded, and no replica fails unless its disk does.
 //   - When the faults end, the cluster settles: the members match their assignment, the replicas
 //     are equal (partition.Agreed), and the bucket and the table have every record. The same must
@@ -123,14 +135,17 @@
 //   - In one of seven, the broker and outside writers merge the table's files (merges.go).
 //     Moves are canceled, interrupted by crashes, and reversed. In the end each replica must be in
 //     one journal, and no move may have left files behind.
+//   - About one in 13 moves its bucket, and one in 13 unmounts and mounts the table topic. The
+//     latter have no transactions.
 //   - After the first 200 seeds, one seed in 20 runs a mix (mix.go): a long history with many kinds
 //     of fault at once.
 //
 // # Determinism
 //
 // A seed always produces the same history. All decisions come from one PCG generator, the clock is
-// virtual, and events are ordered by time and sequence number. No goroutine is started, and no
-// result depends on map order. etcd/raft and UUIDs draw from crypto/rand, which the tests seed
+// virtual, and events are ordered by time and sequence number. A task runs only while an event
+// waits for it. The only other goroutines are those of a controller's Pebble store, and no result
+// depends on them or on map order. etcd/raft and UUIDs draw from crypto/rand, which the tests seed
 // through testing/cryptotest. The trace hashes disk calls, bucket calls, responses and its own
 // lines. The tests run some seeds twice and compare the hashes.
 package sim

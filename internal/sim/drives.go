@@ -137,7 +137,7 @@ func (d *dir) openJournal() (found []journal.Group, err error) {
 	proc := d.process
 	w, size := proc.w, proc.w.shape.JournalFileBytes
 	d.journal, found, err = journal.Open(journal.Config{
-		FS: d.disk, Dir: "journal", ClusterID: w.ids.cluster, Incarnation: uint64(proc.node.c.layout.Incarnation),
+		FS: d.disk, Dir: "journal", ClusterID: proc.node.c.layout.ClusterID, Incarnation: uint64(proc.node.c.layout.Incarnation),
 		FileBytes: size, FirstBytes: size, LiveBytesMax: liveFilesMax * size, Salt: w.rng.Uint64, Log: w.log, Fault: w.cfg.Journal,
 	})
 	return found, err

@@ -31,6 +31,8 @@ func (w *world) newFaults() {
 	}
 	w.again(s.RestoreEvery, func() { w.lose(w.rng.IntN(10) < s.ZombieShare) })
 	w.again(s.PromoteEvery, func() { beginPromote(w) })
+	w.again(s.BucketMoveEvery, w.bucketMoves.operate)
+	w.again(s.MountEvery, w.mounts.begin)
 	w.again(s.PartitionEvery, w.partition)
 	w.again(s.PauseEvery, w.pause)
 	w.again(s.ClockEvery, w.jumpClock)

@@ -61,7 +61,7 @@ func startMerges(ctx context.Context, proc *process) {
 			return nil
 		}
 		if outside.committer == nil {
-			if outside.committer, err = proc.newCommitter(func() []translate.Source { return nil }); err != nil {
+			if outside.committer, err = proc.newCommitter(proc.tier.tableIn, func() []translate.Source { return nil }); err != nil {
 				return err
 			}
 		}

@@ -37,6 +37,10 @@ type model struct {
 	// gone holds the batches that were acked from memory and then lost. losses counts them.
 	gone   map[lostBatch]bool
 	losses int
+	// sentAckEnd is the end of the highest batch that a broker has acked, even if the ack got lost.
+	// mountedEnd is where the log of the next cluster begins to grow, nil until a mount.
+	sentAckEnd record.Offset
+	mountedEnd *record.Offset
 }
 
 // knownBatch is a batch that was acked or read.
@@ -202,22 +206,30 @@ func (t *model) checkArchived(proc *process, end record.Offset) {
 	if end == t.archived {
 		return
 	}
+	if t.checkManifest(w, proc.dir(t.id), end, archived) {
+		t.archived = max(t.archived, end)
+	}
+}
+
+// checkManifest checks that the newest manifest reaches end, and that all its objects exist. It
+// reports whether there is a manifest.
+func (t *model) checkManifest(w *world, dir manifest.Dir, end record.Offset, rule Rule) bool {
 	ctx := context.Background()
-	r := manifest.NewReader(w.backingStore.Mem, proc.dir(t.id))
+	r := manifest.NewReader(w.backingStore.Mem, dir)
 	if err := r.Load(ctx); err != nil {
-		w.violateUnlessBlind(archived, "%d: %d is committed as archived, and there is no manifest: %v", t.slot, end, err)
-		return
+		w.violateUnlessBlind(rule, "%d: %d is committed as archived, and there is no manifest: %v", t.slot, end, err)
+		return false
 	}
 	m := r.Current()
 	if m.End < end {
-		w.violateUnlessBlind(archived, "%d: %d is committed as archived, manifest %d ends at %d", t.slot, end, m.Number, m.End)
+		w.violateUnlessBlind(rule, "%d: %d is committed as archived, manifest %d ends at %d", t.slot, end, m.Number, m.End)
 	}
 	for i := range m.Entries {
 		if _, err := w.backingStore.Head(ctx, m.Entries[i].Key); err != nil {
-			w.violateUnlessBlind(archived, "%d: manifest %d lists a missing object: %v", t.slot, m.Number, err)
+			w.violateUnlessBlind(rule, "%d: manifest %d lists a missing object: %v", t.slot, m.Number, err)
 		}
 	}
-	t.archived = max(t.archived, end)
+	return true
 }
 
 // held returns how far the bucket really holds a partition of an incarnation. That is the end of
@@ -332,6 +344,6 @@ func (t *model) cut(w *world, gapEnd, logStart, last record.Offset, markers [][]
 	if t.referenceLog != nil {
 		t.lso = max(logStart, t.referenceLog.stable())
 	}
-	t.epoch, t.ackedEnd = 0, min(t.ackedEnd, end)
+	t.epoch, t.ackedEnd, t.sentAckEnd = 0, min(t.ackedEnd, end), min(t.sentAckEnd, end)
 	t.archived, t.confirmed, t.frozen = last, last, last
 }

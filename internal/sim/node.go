@@ -75,7 +75,7 @@ func (n *node) boot() {
 				n.mends = false
 				n.w.add(n.w.millis(200, 2000), event{front: true, run: n.replaceRotten})
 			}
-		case !errors.Is(err, disk.ErrFull):
+		case !errors.Is(err, disk.ErrFull) && !errors.Is(err, errNoStart):
 			n.w.violate(sane, "boot %d: %v", n.boots, err)
 		}
 		proc.dead = true

@@ -43,19 +43,13 @@ func restorePast(ctx context.Context, w *world) {
 	if err != nil {
 		return // the cluster had no point yet
 	}
-	var topics []restore.Topic
-	for _, t := range w.tiered() {
-		topics = append(topics, restore.Topic{Name: t.name, ID: t.id, Partitions: t.partitions})
-	}
 	var found *restored.Cluster
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err == nil {
 		found, err = restored.Run(ctx, restored.Config{Cache: cache, Fault: w.cfg.Restore,
-			Metadata: func([]byte) (restored.Metadata, error) {
-				return restored.Metadata{Dated: true, Has: func(string, int32) bool { return true }}, nil
-			},
+			Metadata: datedMetadata,
 			Restore: restore.Config{Store: store, ClusterID: w.ids.cluster, Writer: "past", Now: w.clock, At: at,
-				Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }}})
+				Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil }}})
 	}
 	if err == nil {
 		w.say("restored a copy to a past time")
@@ -68,22 +62,7 @@ func restorePast(ctx context.Context, w *world) {
 
 func copyBucket(ctx context.Context, w *world) (objstore.Store, error) {
 	to := objstore.NewMem(w.clock)
-	for after := ""; ; {
-		page, err := w.backingStore.Mem.List(ctx, "", after, 0)
-		if err != nil || len(page.Objects) == 0 {
-			return to, err
-		}
-		for _, o := range page.Objects {
-			body, err := w.backingStore.Mem.Get(ctx, o.Key, 0, -1)
-			if err == nil {
-				err = to.Put(ctx, o.Key, bytes.Clone(body))
-			}
-			if err != nil {
-				return nil, err
-			}
-			after = o.Key
-		}
-	}
+	return to, eachObject(ctx, w.backingStore.Mem, func(key string, body []byte) error { return to.Put(ctx, key, bytes.Clone(body)) })
 }
 
 // checkPast checks that each transaction with a visible batch was committed by its writer, and that

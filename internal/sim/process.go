@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/broker/bucket"
+	controller "tidewater/broker/cluster"
 	"tidewater/broker/group"
 	"tidewater/broker/multiraft"
 	"tidewater/broker/partition"
@@ -35,7 +36,7 @@ type process struct {
 
 	dirs   dirs
 	mover  mover
-	bucket *objstore.Fault
+	bucket userBucket
 	budget *partition.Budget
 	files  *segment.Cache
 	parts  []*hosted // the partitions that have a model, by slot
@@ -46,6 +47,11 @@ type process struct {
 	heard      [nodesMax]time.Time // last heartbeat response, by broker id
 	tier       tier
 	compaction *partition.Compaction
+
+	// view is what the process has of cluster.controller, or nil. released says that the process has
+	// removed its replicas of the table topic. Their groups still run, but nothing else uses them.
+	view     *controller.View
+	released bool
 
 	txns         *txn.Coordinator   // nil without transactions
 	groups       *group.Coordinator // nil without a copier or share group
@@ -92,15 +98,7 @@ func (proc *process) start() error {
 	w := proc.w
 	proc.dirs.process, proc.mover.process = proc, proc
 	proc.dirs.openDisks()
-	proc.bucket = w.bucketFor(func(c objstore.Call, after bool) { proc.burn(c.Write() || !after) }, proc.pass)
-	others := proc.bucket.Rule
-	proc.bucket.Rule = func(c objstore.Call) objstore.Effect {
-		if proc.node.cutOff.After(w.now) {
-			proc.pass(w.millis(1, 100))
-			return objstore.Effect{Err: objstore.ErrUnavailable}
-		}
-		return others(c)
-	}
+	proc.bucket = w.bucketFor(bucketUser{node: proc.node, pass: proc.pass, touch: func(c objstore.Call, after bool) { proc.burn(c.Write() || !after) }})
 	if err := proc.dirs.openRaft(); err != nil {
 		return err
 	}
@@ -115,6 +113,8 @@ func (proc *process) start() error {
 	}
 	proc.openActors()
 	openHandover(proc)
+	attendMoves(proc)
+	followController(proc)
 	proc.openShares()
 	return nil
 }
@@ -179,6 +179,12 @@ func (proc *process) openPartitions() error {
 func (proc *process) openPartition(id record.PartitionID, use func(*partition.Partition)) (*partition.Partition, error) {
 	cfg := proc.partitionConfig(id)
 	cfg.Budget, cfg.Cache = proc.budget, proc.files
+	if t := proc.w.model(id); t != nil && proc.node.c.mounted && cfg.Mark == nil && proc.node.origin(id) != multiraft.Joining {
+		var err error
+		if cfg.Restored, err = mountedStart(proc, t); err != nil {
+			return nil, err
+		}
+	}
 	p, err := partition.Open(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open partition %s: %w", cfg.Topic, err)
@@ -247,7 +253,7 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 	w := proc.w
 	cfg := partition.Config{
 		ID: id, Topic: idleName, Settings: w.shape.idleSettings(), Host: partition.OnNode(proc.dirs.of(id).raft), FS: proc.dirs.of(id).disk,
-		Identity: segment.Identity{ClusterID: w.ids.cluster, Incarnation: uint64(proc.node.c.layout.Incarnation)},
+		Identity: segment.Identity{ClusterID: proc.node.c.layout.ClusterID, Incarnation: uint64(proc.node.c.layout.Incarnation)},
 		Now:      proc.node.clock, Wait: proc.wait, Log: w.log,
 		Source: copies{proc}, Background: proc.background, After: proc.after, Replicas: proc.others, Corruption: &w.rot, Fault: w.cfg.Parts,
 	}
@@ -260,10 +266,16 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 			Compacted: cfg.Settings.CleanupCompact, ManifestAgeMax: manifestAgeMax, Now: w.clock,
 		})
 		cfg.Fenced = func() bool { return proc.tier.passed }
-		cfg.Stopped = func() bool { return proc.tier.handover != nil && proc.tier.handover.Stopped() }
+		cfg.Stopped = func() bool { return proc.released || proc.tier.handover != nil && proc.tier.handover.Stopped() }
+		cfg.Closed = func() error {
+			if proc.view == nil {
+				return nil
+			}
+			return controller.RefusesRecords(proc.view, id.Topic)
+		}
 	}
 	switch id.Topic {
-	case w.ids.topic:
+	case proc.node.c.topic().id:
 		cfg.Pin = func() (record.Offset, bool) { return proc.translated(id), true }
 	case w.ids.controller:
 		cfg.Topic = controllerName

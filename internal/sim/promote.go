@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tidewater/broker/bucket"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -99,7 +98,7 @@ func beginPromote(w *world) {
 		return
 	}
 	w.promoting = true
-	store := w.bucketFor(func(objstore.Call, bool) {}, func(d time.Duration) { w.during(nil, w.now.Add(d), nil) })
+	store := w.bucketFor(bucketUser{pass: func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }})
 	p := &promoter{w: w, source: w.active, steps: restore.Handover{Store: store, Layout: w.active.layout},
 		name: fmt.Sprintf("promote %016x", w.rng.Uint64()), before: len(w.active.handover.acks)}
 	p.next(p.stopSource)
@@ -146,13 +145,9 @@ func (p *promoter) await(ctx context.Context) {
 		p.end("it dies, and the source has to resume by itself")
 		return
 	}
-	var topics []restore.Topic
-	for _, t := range w.tiered() {
-		topics = append(topics, restore.Topic{Name: t.name, ID: t.id, Partitions: t.partitions})
-	}
 	answers, err := p.steps.Answers(ctx, p.stop)
 	switch {
-	case err == nil && restore.Missing(answers, topics) == nil:
+	case err == nil && restore.Missing(answers, restoreTopics(w)) == nil:
 		p.decide(ctx, restore.Step{Action: restore.Promote, Writer: p.name, Complete: true}, answers)
 	case w.now.Before(p.deadline):
 		p.next(p.await)
@@ -205,6 +200,10 @@ func promotePending(w *world) string {
 
 // noteAck records an ack that a broker sends, whether or not it arrives.
 func noteAck(proc *process, t *model, b record.Batch, base record.Offset) {
+	if c, next := proc.node.c, base+record.Offset(b.RecordCount()); !c.zombie || c.unmounted {
+		t.sentAckEnd = max(t.sentAckEnd, next)
+		checkMounted(proc.w, t, next)
+	}
 	if proc.w.shape.PromoteEvery == 0 || !t.topic.tiered {
 		return
 	}

@@ -7,7 +7,6 @@ import (
 
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
 	"tidewater/tiering/manifest"
@@ -45,16 +44,16 @@ const (
 )
 
 func (w *world) newReplica() {
-	r := &replica{w: w}
+	r, table := &replica{w: w}, w.active.topic()
 	cache, err := remote.OpenCache(remote.CacheConfig{FS: disk.NewMem(0), Dir: "cache", BytesMax: 32 << 10, FreeBytesMin: 1})
 	if err != nil {
 		w.violate(sane, "open the replica's cache: %v", err)
 		return
 	}
 	r.source = readreplica.Open(readreplica.Config{
-		Store: w.bucketFor(func(objstore.Call, bool) {}, func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }), Cache: cache, Layout: manifest.Layout{ClusterID: w.ids.cluster},
-		Topics: func(blob []byte) ([]readreplica.Topic, error) { // without internal topics
-			topics := []readreplica.Topic{{Name: string(blob), ID: w.ids.topic, Partitions: int32(w.shape.Partitions)}}
+		Store: w.bucketFor(bucketUser{pass: func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }}), Cache: cache, Layout: manifest.Layout{ClusterID: w.ids.cluster},
+		Topics: func([]byte) ([]readreplica.Topic, error) { // without internal topics
+			topics := []readreplica.Topic{{Name: table.name, ID: table.id, Partitions: int32(w.shape.Partitions)}}
 			if w.shape.TieredRegister && w.shape.Transactions > 0 {
 				topics = append(topics, readreplica.Topic{Name: registerName, ID: w.ids.register, Partitions: 1})
 			}
@@ -68,8 +67,10 @@ func (w *world) newReplica() {
 
 func (r *replica) next() {
 	r.w.after(r.w.jitter(followEvery), func() {
-		r.turn(context.Background())
-		r.next()
+		if r.w.replica == r { // a mount replaces the read replica
+			r.turn(context.Background())
+			r.next()
+		}
 	})
 }
 

@@ -36,6 +36,9 @@ func (w *world) lose(stays bool) {
 	if w.restoring || err != nil || len(numbers) == 0 {
 		return // a restore is running, or the bucket has no metadata to restore from yet
 	}
+	if w.mounts.from != nil && (stays || !w.mounts.abandon()) {
+		return
+	}
 	w.restoring = true
 	w.say("the directory of incarnation %d is lost, its broker stays: %t", w.active.layout.Incarnation, stays)
 	if stays {
@@ -83,11 +86,11 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	if !w.closing && w.rng.IntN(3) == 0 {
 		fuse = 1 + w.rng.IntN(60)
 	}
-	store := w.bucketFor(func(objstore.Call, bool) {
+	bucket := w.bucketFor(bucketUser{touch: func(objstore.Call, bool) {
 		if fuse--; fuse == 0 {
 			panic(errDied)
 		}
-	}, func(d time.Duration) { w.runUntil(w.now.Add(d)) })
+	}, pass: func(d time.Duration) { w.runUntil(w.now.Add(d)) }})
 	defer func() {
 		if r := recover(); r == errDied {
 			err = errDied
@@ -99,10 +102,15 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
+	// A restore copies the catalog's pointers, so it must fail rather than follow a bucket move.
+	store, err := bucket.locate(ctx)
+	if err != nil {
+		return nil, err
+	}
 	keep := w.cfg.KeepPartial || w.active.handover.complete
-	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, SaveFork: w.shape.PromoteEvery > 0, Fault: w.cfg.Restore, Metadata: func([]byte) (restored.Metadata, error) {
-		return restored.Metadata{Dated: true, Has: func(string, int32) bool { return true }}, nil
-	}, Restore: restore.Config{
+	// As in offline.Promote, transactions continue only if no log is lost.
+	keepOpen := w.active.handover.complete && len(w.tiered()) == len(w.topics)
+	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, KeepOpen: keepOpen, SaveFork: w.shape.PromoteEvery > 0, Fault: w.cfg.Restore, Metadata: datedMetadata, Restore: restore.Config{
 		Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
 		Fence: func(ctx context.Context, l manifest.Layout, _ []byte) error {
 			tables, err := w.newCatalog(store, l)
@@ -112,13 +120,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 			return tables.TakeOver(ctx, tableIdent())
 		},
 		Finish: func(ctx context.Context, plan *restore.Plan) error { return truncateTable(ctx, w, store, plan) },
-		Topics: func(blob []byte) ([]restore.Topic, error) {
-			var tiered []restore.Topic
-			for _, t := range w.tiered() {
-				tiered = append(tiered, restore.Topic{Name: t.name, ID: t.id, Partitions: t.partitions})
-			}
-			return tiered, nil
-		},
+		Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil },
 	}})
 	if err != nil {
 		if errors.Is(err, restore.ErrNothing) || errors.Is(err, manifest.ErrCorrupt) {
@@ -131,18 +133,35 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	if n := w.shape.UnreadShare; n > 0 && !w.closing && w.rng.IntN(10) < n {
 		return nil, errDied
 	}
-	w.applyPlan(found)
-	return w.newCluster(found.Plan.Layout, found.Partitions), nil
+	w.applyPlan(found, keepOpen)
+	c = w.newCluster(found.Plan.Layout, found.Partitions)
+	c.keptOpen = keepOpen
+	return c, nil
+}
+
+// restoreTopics returns the topics that a restore brings back.
+func restoreTopics(w *world) (topics []restore.Topic) {
+	for _, t := range w.tiered() {
+		topics = append(topics, restore.Topic{Name: t.name, ID: t.id, Partitions: t.partitions})
+	}
+	return topics
+}
+
+// datedMetadata implements restored.Config.Metadata.
+func datedMetadata([]byte) (restored.Metadata, error) {
+	return restored.Metadata{Dated: true, Has: func(string, int32) bool { return true }}, nil
 }
 
 // applyPlan checks the result of a restore against the models, and then cuts them back to it.
-func (w *world) applyPlan(found *restored.Cluster) {
+func (w *world) applyPlan(found *restored.Cluster, keptOpen bool) {
 	plan := found.Plan
 	if plan.NextProducerID < w.nextPID {
 		w.violate(once, "restored producer ids begin at %d, %d were handed out", plan.NextProducerID, w.nextPID)
 	}
 	w.nextPID = plan.NextProducerID
-	w.transactions.markAtRisk(w)
+	if !keptOpen { // otherwise the transactions must end as if nothing had happened
+		w.transactions.markAtRisk(w)
+	}
 	w.transactions.report(w, plan.Lost)
 	if found.Forgotten > 0 {
 		w.violate(torn, "__transaction_state lacks the partitions of some transactions up to %d", found.Forgotten)
@@ -165,9 +184,14 @@ func (w *world) applyPlan(found *restored.Cluster) {
 		t.cut(w, known, p.LogStart, p.End, markers)
 		t.first, t.floor, t.forgot = first, p.FloorTerm, p.LacksProducers()
 	}
-	if w.cfg.KeepPartial {
+	switch {
+	case keptOpen:
+		if slices.ContainsFunc(w.parts, func(t *model) bool { return t.lso < t.hw }) {
+			w.keptOpen++
+		}
+	case w.cfg.KeepPartial:
 		w.transactions.restored(w)
-	} else {
+	default:
 		w.transactions.checkAtomic(w)
 	}
 }

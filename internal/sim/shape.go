@@ -63,6 +63,10 @@ type Shape struct {
 	ZombieShare  int           // restores out of ten that leave the old brokers running
 	UnreadShare  int           // restores out of ten that crash just before their report
 
+	// Commands of an operator, with their mean intervals; 0 means never.
+	BucketMoveEvery time.Duration // the clusters move to the other bucket (bucket_move.go)
+	MountEvery      time.Duration // the table topic goes to a new cluster (mount.go); not with Transactions
+
 	// Faults that are mainly for clusters of several brokers.
 	PartitionEvery time.Duration // the network is partitioned
 	PauseEvery     time.Duration // a process is paused

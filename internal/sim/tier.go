@@ -12,9 +12,7 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
@@ -31,6 +29,7 @@ type tier struct {
 	handover  *bucket.Handover // nil without Shape.PromoteEvery
 	keeper    *archive.Housekeeper
 	committer *commit.Committer
+	tableIn   pinned           // the bucket of committer
 	errs      map[string]error // result of each actor's last turn
 }
 
@@ -64,13 +63,13 @@ func (proc *process) connect(ctx context.Context) error {
 	}
 	proc.node.series = series
 	for _, p := range proc.parts {
-		if !p.model.topic.tiered {
+		if !p.model.topic.tiered || proc.released {
 			continue
 		}
 		proc.archive(p)
 	}
 	t.keeper = archive.NewHousekeeper(proc.keeperConfig())
-	if t.committer, err = proc.newCommitter(proc.sources); err != nil {
+	if err := openTable(proc); err != nil {
 		return err
 	}
 	t.ends.Connect(series, archive.NewTails(archive.TailsConfig{
@@ -111,13 +110,17 @@ func (proc *process) keeperConfig() archive.HousekeeperConfig {
 		Store: proc.bucket, Layout: proc.node.c.layout, Now: proc.node.clock, TailGrace: 3 * time.Second, CleanupEvery: 5 * time.Second,
 		Leading: proc.leads, Window: w.cfg.window(), Start: proc.tier.ends.Start,
 		State: func() (archive.ClusterState, error) {
-			return archive.ClusterState{Blob: []byte(topicName), NextProducerID: w.nextPID}, nil
+			blob := []byte(topicName)
+			if c := proc.node.c.controller; c != nil {
+				blob = c.View().EncodeWithSecrets()
+			}
+			return archive.ClusterState{Blob: blob, NextProducerID: w.nextPID}, nil
 		},
 		Ends: func(_ context.Context, class manifest.Class) ([]manifest.CutEnd, error) {
 			proc.exchange()
 			var parts []manifest.CutEnd
 			for _, p := range proc.parts {
-				if t := p.model; t.topic.tiered && manifest.ClassOf(t.topic.name) == class {
+				if t := p.model; t.topic.tiered && !proc.released && manifest.ClassOf(t.topic.name) == class {
 					parts = append(parts, manifest.CutEnd{Topic: t.topic.name, Partition: t.id})
 				}
 			}
@@ -162,9 +165,9 @@ func tableIdent() catalog.Ident {
 }
 
 // newCatalog opens Tidewater's built-in catalog on a store.
-func (w *world) newCatalog(store objstore.Store, l manifest.Layout) (*server.Server, error) {
+func (w *world) newCatalog(store pinned, l manifest.Layout) (*server.Server, error) {
 	return server.New(server.Config{
-		Store: store, Root: bucketURI, Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID),
+		Store: store, Root: store.uri, Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID),
 		Incarnation: uint64(l.Incarnation), Now: w.clock, UUID: w.uuid, Log: w.log,
 	})
 }
@@ -172,15 +175,23 @@ func (w *world) newCatalog(store objstore.Store, l manifest.Layout) (*server.Ser
 // tableSettings returns the table configuration of the table topic.
 func tableSettings() commit.Topic { return commit.Topic{Mode: mode.KeyValue{}} }
 
-func (proc *process) newCommitter(sources func() []translate.Source) (*commit.Committer, error) {
+// openTable creates the table committer, for the bucket in use.
+func openTable(proc *process) (err error) {
+	t := &proc.tier
+	t.tableIn = proc.bucket.pin()
+	t.committer, err = proc.newCommitter(t.tableIn, proc.sources)
+	return err
+}
+
+func (proc *process) newCommitter(store pinned, sources func() []translate.Source) (*commit.Committer, error) {
 	w := proc.w
-	catalog, err := w.newCatalog(proc.bucket, proc.node.c.layout)
+	catalog, err := w.newCatalog(store, proc.node.c.layout)
 	if err != nil {
 		return nil, err
 	}
 	return commit.New(commit.Config{
-		Catalog: catalog, FS: tablefs.FS{Store: proc.bucket, Root: bucketURI}, Ident: tableIdent(),
-		Owner:   commit.Owner{Topic: w.ids.topic, Incarnation: uint64(proc.node.c.layout.Incarnation)},
+		Catalog: catalog, FS: store.files(), Ident: tableIdent(),
+		Owner:   commit.Owner{Topic: proc.node.c.topic().id, Incarnation: uint64(proc.node.c.layout.Incarnation)},
 		Topic:   tableSettings(),
 		Sources: sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
 		Forks: readForks(proc), SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
@@ -214,11 +225,13 @@ func (proc *process) logs() *tables.Logs {
 
 // sources returns the partitions that the table committer reads.
 func (proc *process) sources() []translate.Source {
-	return proc.logs().Sources(proc.w.ids.topic, int32(proc.w.shape.Partitions))
+	return proc.logs().Sources(proc.node.c.topic().id, int32(proc.w.shape.Partitions))
 }
 
 // commits reports whether this broker writes the table.
-func (proc *process) commits() bool { return proc.logs().Writes(proc.w.ids.topic) }
+func (proc *process) commits() bool {
+	return !proc.released && proc.logs().Writes(proc.node.c.topic().id)
+}
 
 // translated returns the table's end offset for a partition, according to the broker that writes
 // the table. Retention must not delete records at or above it.

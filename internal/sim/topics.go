@@ -73,9 +73,11 @@ func (w *world) tiered() (out []*topic) {
 
 // model returns the model of a partition, or nil for a Raft group that no client uses.
 func (w *world) model(id record.PartitionID) *model {
-	for _, t := range w.parts {
-		if t.id == id {
-			return t
+	for _, parts := range [...][]*model{w.parts, w.unmounted} {
+		for _, t := range parts {
+			if t.id == id {
+				return t
+			}
 		}
 	}
 	return nil

@@ -6,15 +6,13 @@ import (
 
 	"tidewater/broker/partition"
 	"tidewater/iceberg/commit"
-	"tidewater/iceberg/tablefs"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/remote"
 	"tidewater/tiering/restore"
 )
 
 // truncateTable removes the rows of the transactions that a restore has aborted.
-func truncateTable(ctx context.Context, w *world, store objstore.Store, plan *restore.Plan) error {
+func truncateTable(ctx context.Context, w *world, store pinned, plan *restore.Plan) error {
 	ends := plan.FirstAborted()[w.ids.topic]
 	if len(ends) == 0 || w.cfg.UntruncatedTable {
 		return nil
@@ -23,7 +21,7 @@ func truncateTable(ctx context.Context, w *world, store objstore.Store, plan *re
 	if err != nil {
 		return err
 	}
-	x := commit.Truncation{Catalog: tables, FS: tablefs.FS{Store: store, Root: bucketURI}, Ident: tableIdent(), Ends: ends,
+	x := commit.Truncation{Catalog: tables, FS: store.files(), Ident: tableIdent(), Ends: ends,
 		Owner: commit.Owner{Topic: w.ids.topic, Incarnation: uint64(plan.Layout.Incarnation)}, Now: w.clock, Random: w.rng.Uint64}
 	return x.Run(ctx)
 }

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/coordination"
 	"tidewater/broker/group"
 	"tidewater/broker/journal"
+	"tidewater/broker/mount"
 	"tidewater/broker/multiraft"
 	"tidewater/broker/partition"
 	"tidewater/broker/replicas/dirmove"
@@ -27,10 +28,10 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/disk"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
+	"tidewater/tiering/move"
 )
 
 // Config describes one history.
@@ -40,27 +41,33 @@ type Config struct {
 	Shape *Shape
 	// PastEvery, if not 0, is the pause between two restores of a copy of the bucket to a past time.
 	PastEvery time.Duration
+	// DrillDir, if not empty, enables drills (drill.go). They keep their files in this real directory.
+	DrillDir string
 	// Planted faults: deliberate bugs that the checks must catch. The zero values plant none.
-	Journal journal.Fault
-	Raft    multiraft.Fault
-	Parts   partition.Fault
-	Archive archive.Faults
-	Bucket  bucket.Fault
-	Commit  commit.Faults
-	Txns    txn.Fault
-	Markers coordination.Fault
-	Tables  tables.Fault
-	Moves   dirmove.Fault
-	Groups  group.Fault
-	Shares  share.Fault
-	Restore restored.Fault
-	Tiered  tiercompact.Fault
+	Journal    journal.Fault
+	Raft       multiraft.Fault
+	Parts      partition.Fault
+	Archive    archive.Faults
+	Bucket     bucket.Fault
+	Commit     commit.Faults
+	Txns       txn.Fault
+	Markers    coordination.Fault
+	Tables     tables.Fault
+	Moves      dirmove.Fault
+	Groups     group.Fault
+	Shares     share.Fault
+	Restore    restored.Fault
+	Tiered     tiercompact.Fault
+	BucketMove move.Fault
+	Mount      mount.Fault
 	// KeepPartial sets restored.Config.KeepPartial. UntruncatedTable is a planted fault: restores leave
 	// the rows of aborted transactions in the table.
 	KeepPartial, UntruncatedTable bool
 	// FailbackCommitted sets partition.Stopped.CommittedOnly.
 	FailbackCommitted bool
-	Disk              []disk.Rule // applied to every disk
+	// DrillWithoutOverlay is a planted fault: a drill restores into the bucket.
+	DrillWithoutOverlay bool
+	Disk                []disk.Rule // applied to every disk
 	// Blind disables the checks of these rules that inspect broker memory or the bucket. Tests use
 	// it to show that the effects of a fault on clients are caught too.
 	Blind []Rule
@@ -93,6 +100,11 @@ type Stats struct {
 	// Promotes that were complete, and those that died, gave up or took over; failbacks, and the
 	// batches that they saved.
 	Promotes, Unconfirmed, Failbacks, Saved int
+	// Bucket moves that switched, those of them that led back to the first bucket, and moves that
+	// ended without a switch; lists that lacked new objects.
+	BucketMoves, BucketMovesBack, BucketMovesEnded, OldLists int
+	// Topics that were unmounted and mounted, and unmounts that were canceled.
+	Mounts, UnmountsCanceled int
 }
 
 // Report is the outcome of one history.
@@ -103,7 +115,9 @@ type Report struct {
 	Violations []Violation
 	Last       []string // last lines of the trace
 	RotMended  int64    // number of repaired segments
-	Stats      Stats
+	// Drills counts the drills that succeeded, and KeptOpen the promotes that kept a transaction open.
+	Drills, KeptOpen int
+	Stats            Stats
 }
 
 // Rule names an invariant that the simulation checks.
@@ -111,29 +125,34 @@ type Rule string
 
 // The general rules.
 const (
-	acked     Rule = "acked stays readable"
-	same      Rule = "same bytes at the same offset"
-	offsets   Rule = "offsets without gap, never back"
-	once      Rule = "idempotent records once"
-	cold      Rule = "cold bytes equal hot bytes"
-	rows      Rule = "table equals log"
-	past      Rule = "table within the bucket"
-	votes     Rule = "no vote lost"
-	bounded   Rule = "journal bounded"
-	archived  Rule = "trimmed only what the bucket holds"
-	agreed    Rule = "replicas agree on what is committed"
-	oneLeader Rule = "one leader per epoch"
-	ordered   Rule = "an append follows all that was acked before it began"
-	equal     Rule = "replicas at rest are equal"
-	held      Rule = "restore reaches what the bucket confirmed"
-	reused    Rule = "objects are immutable"
-	follows   Rule = "a read replica reaches what the bucket confirmed"
-	fencing   Rule = "a stale writer does nothing that lasts"
-	handed    Rule = "a complete promote has every acked record"
-	saved     Rule = "a failback saves what the new cluster lacks"
-	rest      Rule = "the cluster settles when faults end"
-	working   Rule = "healthy parts answer"
-	sane      Rule = "no panic, no corruption"
+	acked      Rule = "acked stays readable"
+	same       Rule = "same bytes at the same offset"
+	offsets    Rule = "offsets without gap, never back"
+	once       Rule = "idempotent records once"
+	cold       Rule = "cold bytes equal hot bytes"
+	rows       Rule = "table equals log"
+	past       Rule = "table within the bucket"
+	votes      Rule = "no vote lost"
+	bounded    Rule = "journal bounded"
+	archived   Rule = "trimmed only what the bucket holds"
+	agreed     Rule = "replicas agree on what is committed"
+	oneLeader  Rule = "one leader per epoch"
+	ordered    Rule = "an append follows all that was acked before it began"
+	equal      Rule = "replicas at rest are equal"
+	held       Rule = "restore reaches what the bucket confirmed"
+	reused     Rule = "objects are immutable"
+	follows    Rule = "a read replica reaches what the bucket confirmed"
+	fencing    Rule = "a stale writer does nothing that lasts"
+	handed     Rule = "a complete promote has every acked record"
+	saved      Rule = "a failback saves what the new cluster lacks"
+	oneBucket  Rule = "exactly one bucket decides"
+	moved      Rule = "a move takes along what the bucket confirmed"
+	mounted    Rule = "a mounted topic has every acked record"
+	oneCluster Rule = "a topic is in one cluster"
+	readOnly   Rule = "a drill writes nothing to the bucket"
+	rest       Rule = "the cluster settles when faults end"
+	working    Rule = "healthy parts answer"
+	sane       Rule = "no panic, no corruption"
 )
 
 // The rules for transactions, compacted topics and share groups. They use Jepsen's names where one
@@ -175,7 +194,9 @@ type world struct {
 
 	violations []Violation
 
-	backingStore *backingStore
+	buckets      []*backingStore // the second one is empty until a move
+	backingStore *backingStore   // the bucket that decides
+	bucketMoves  bucketMoves
 	tables       *server.Server // the catalog without fault injection, for checks
 	outage       outage
 	healed       time.Time // when the last outage ended
@@ -186,6 +207,8 @@ type world struct {
 	clusters       []*cluster
 	topics         []*topic
 	parts          []*model // partitions of all topics, by slot
+	unmounted      []*model // partitions of the topics that old clusters have given up
+	mounts         mounts
 	producers      []*producer
 	writers        []*writer
 	transactions   transactions
@@ -193,21 +216,25 @@ type world struct {
 	shareConsumers int               // number ever created
 	replica        *replica          // the read replica, or nil
 
-	depth     int  // calls of during on the stack
-	turns     int  // actor turns on the stack
-	closing   bool // the epilogue has begun: no new records or faults
-	rested    bool // the cluster has settled, and passed the first audit
-	still     bool // an audit is reading, so no events run
-	restoring bool
-	promoting bool // a promote has not reached its restore yet
-	restores  int
-	nextPID   int64
-	promises  int // number of promises that all journals have made
-	payload   uint64
-	alien     map[uint64]bool // true for payloads that were sent to a zombie cluster
+	tasks []*task // all that were started
+
+	depth            int  // calls of during on the stack
+	turns            int  // actor turns on the stack
+	closing          bool // the epilogue has begun: no new records or faults
+	rested           bool // the cluster has settled, and passed the first audit
+	still            bool // an audit is reading, so no events run
+	restoring        bool
+	promoting        bool // a promote has not reached its restore yet
+	restores         int
+	drills, keptOpen int // see Report
+	nextPID          int64
+	promises         int // number of promises that all journals have made
+	payload          uint64
+	alien            map[uint64]bool // true for payloads that were sent to a zombie cluster
 }
 
-// ids holds the cluster id and the topic ids, which all incarnations share.
+// ids holds the cluster id and the topic ids, which all incarnations share. A mount replaces
+// cluster and topic.
 type ids struct {
 	cluster                 [16]byte
 	topic, idle, controller record.TopicID
@@ -219,6 +246,7 @@ const (
 	idleName       = "quiet"
 	controllerName = "controller"
 	bucketURI      = "s3://lake"
+	otherBucketURI = "gs://reservoir/streams"
 )
 
 // startMs is the virtual start time. It must be earlier than the real clock: iceberg-go writes the
@@ -233,12 +261,14 @@ func Run(ctx context.Context, cfg Config) *Report {
 	w.trace.line(w.elapsed(), "end: %d events, %+v", w.events, w.stats)
 	return &Report{
 		Seed: cfg.Seed, Hash: w.trace.hash.Sum64(), Events: w.events, Violations: w.violations,
-		Last: w.trace.last(), Stats: w.stats, RotMended: w.rot.Repaired.Load(),
+		Last: w.trace.last(), Stats: w.stats, RotMended: w.rot.Repaired.Load(), Drills: w.drills, KeptOpen: w.keptOpen,
 	}
 }
 
 // play runs the history to its end, or to the first violation or panic.
 func (w *world) play(ctx context.Context) {
+	defer w.mounts.close()
+	defer stopTasks(w)
 	defer func() {
 		if r := recover(); r != nil {
 			if _, ok := r.(over); !ok {
@@ -249,6 +279,9 @@ func (w *world) play(ctx context.Context) {
 	w.begin(ctx)
 	if w.cfg.PastEvery > 0 {
 		w.after(w.cfg.PastEvery, func() { restorePast(ctx, w) })
+	}
+	if w.cfg.DrillDir != "" {
+		w.again(2*time.Second, func() { startTask(w, nil, func(t *task) { drill(ctx, t) }) })
 	}
 	w.runUntil(w.start.Add(w.shape.Length))
 	if !w.failed() {
@@ -279,10 +312,17 @@ func newWorld(cfg Config) *world {
 	if cfg.Seed%5 == 3 && !w.shape.WriteCaching && !w.shape.groups() {
 		w.shape.PromoteEvery = 4 * time.Second
 	}
+	if cfg.Seed%11 == 5 && !w.shape.Merges {
+		w.shape.BucketMoveEvery = 2500 * time.Millisecond
+	}
+	if cfg.Seed%9 == 2 && w.shape.Transactions == 0 && w.shape.PromoteEvery == 0 && !w.shape.Merges {
+		w.shape.MountEvery = 4 * time.Second
+	}
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
 	}
-	w.backingStore = &backingStore{Mem: objstore.NewMem(w.clock), w: w, sums: map[string]uint32{}, epochs: map[string]manifestSeen{}}
+	w.buckets = []*backingStore{newBackingStore(w, bucketURI), newBackingStore(w, otherBucketURI)}
+	w.backingStore, w.bucketMoves.w, w.mounts.w = w.buckets[0], w, w
 	w.random(w.ids.cluster[:])
 	w.random(w.ids.idle[:])
 	w.random(w.ids.controller[:])
@@ -298,18 +338,13 @@ func (w *world) begin(ctx context.Context) {
 		w.violate(sane, "take the first incarnation: %v", err)
 		return
 	}
-	if w.tables, err = w.newCatalog(w.backingStore.Mem, l); err != nil {
+	if w.tables, err = w.newCatalog(w.backingStore.direct(), l); err != nil {
 		w.violate(sane, "open catalog: %v", err)
 		return
 	}
 	w.active = w.newCluster(l, nil)
 	w.active.boot()
-	for _, t := range w.parts {
-		for n := 1 + w.rng.IntN(2); n > 0 && !t.topic.internal && !t.topic.copy; n-- {
-			w.newProducer(int(t.slot), true)
-		}
-	}
-	w.newProducer(w.rng.IntN(w.shape.Partitions), false)
+	startProducers(w)
 	for n := range w.shape.Transactions {
 		w.newWriter(fmt.Sprintf("writer-%d", n+1))
 	}
@@ -326,6 +361,16 @@ func (w *world) begin(ctx context.Context) {
 		w.newReplica()
 	}
 	w.newFaults()
+}
+
+// startProducers starts the plain producers of the active cluster.
+func startProducers(w *world) {
+	for _, t := range w.parts {
+		for n := 1 + w.rng.IntN(2); n > 0 && !t.topic.internal && !t.topic.copy; n-- {
+			w.newProducer(int(t.slot), true)
+		}
+	}
+	w.newProducer(w.rng.IntN(w.shape.Partitions), false)
 }
 
 func (w *world) clock() time.Time       { return w.now }
