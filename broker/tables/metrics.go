@@ -99,7 +99,7 @@ func (t *Tables) failing() (out []problem.Problem) {
 		p := problem.Problem{Cause: fmt.Sprintf("writing table %s has failed: %v", one.ident, err),
 			Remedy: "fix the cause; the broker retries automatically. Until then, retention keeps the records that the table lacks"}
 		if stopped := (*commit.StoppedError)(nil); errors.As(err, &stopped) && len(stopped.Choices) > 0 {
-			p.Remedy = fmt.Sprintf("choose with 'tidewater table resolve %s CHOICE'", stopped.Resolve)
+			p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()
 		}
 		out = append(out, p)
 	}

@@ -41,13 +41,25 @@ type StoppedError struct {
 }
 
 func (e *StoppedError) Error() string {
-	s := fmt.Sprintf("table %s is stopped: %s", e.Table, e.Reason)
 	if len(e.Choices) == 0 {
-		return s
+		return e.Cause()
+	}
+	return e.Cause() + ": " + e.Remedy()
+}
+
+// Cause says which table is stopped, and why.
+func (e *StoppedError) Cause() string {
+	return fmt.Sprintf("table %s is stopped: %s", e.Table, e.Reason)
+}
+
+// Remedy names the command for an error that has choices.
+func (e *StoppedError) Remedy() string {
+	if len(e.Choices) == 1 {
+		return fmt.Sprintf("run 'tidewater table resolve %s %s'", e.Resolve, e.Choices[0])
 	}
 	words := make([]string, len(e.Choices))
 	for i, c := range e.Choices {
 		words[i] = string(c)
 	}
-	return fmt.Sprintf("%s: choose %s, with 'tidewater table resolve %s CHOICE'", s, strings.Join(words, " or "), e.Resolve)
+	return fmt.Sprintf("choose %s, with 'tidewater table resolve %s CHOICE'", strings.Join(words, " or "), e.Resolve)
 }
