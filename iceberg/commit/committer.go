@@ -173,7 +173,7 @@ func (c *Committer) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.checkDiverged(ctx, found)
+	return c.checkStopped(ctx, found)
 }
 
 // prepareDead loads or creates the table of dead letters. It loads an existing one even if the

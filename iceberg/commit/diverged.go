@@ -56,6 +56,16 @@ func (d divergence) add(p int32, at record.Offset) {
 	}
 }
 
+// exceeds reports whether d covers rows that old does not.
+func (d divergence) exceeds(old divergence) bool {
+	for p, at := range d {
+		if before, ok := old[p]; !ok || at < before {
+			return true
+		}
+	}
+	return false
+}
+
 // String returns the text of PropertyDiverged.
 func (d divergence) String() string {
 	var words []string
@@ -88,6 +98,30 @@ func (c *Committer) checkDiverged(ctx context.Context, found divergence) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
+	return c.stopDiverged(all)
+}
+
+// checkStopped is checkDiverged before the first plan. A stopped table never plans, so it compares
+// its other partitions here: retention would otherwise delete the records that prove their losses.
+func (c *Committer) checkStopped(ctx context.Context, found divergence) error {
+	all, err := c.storeDivergence(ctx, found)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	if err := c.compareAllElected(ctx, all, found); err != nil {
+		return err
+	}
+	return c.checkDiverged(ctx, found)
+}
+
+// unreported is the answer to an Accept that would remove rows which the operator could not know
+// about.
+func unreported(stop error) error {
+	return fmt.Errorf("no rows were removed, because more of them are affected than the table had reported: %w", stop)
+}
+
+// stopDiverged returns the error of a table that has diverged.
+func (c *Committer) stopDiverged(all divergence) error {
 	return c.main.stopped(fmt.Sprintf("the log has lost records that the table has, in %s. The choice %s removes the rows from there on "+
 		"and continues from the log, so first copy the rows that you need", all.describe(), Accept), Accept)
 }
@@ -134,13 +168,14 @@ func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
 	found := divergence{}
 	for _, t := range c.tables() {
 		t.forked = false
-		if !t.restored() || len(t.offsets.Marks) == 0 {
+		since := c.fitsIncarnation(t)
+		if since == c.cfg.Owner.Incarnation || len(t.offsets.Marks) == 0 {
 			continue
 		}
 		var forks map[int32]Fork
 		var err error
 		if c.cfg.Forks != nil {
-			if forks, t.forked, err = c.cfg.Forks(ctx, t.offsets.Owner().Incarnation); err != nil {
+			if forks, t.forked, err = c.cfg.Forks(ctx, since); err != nil {
 				return nil, fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
 			}
 		}
@@ -154,6 +189,21 @@ func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
 		}
 	}
 	return found, nil
+}
+
+// fitsIncarnation returns the newest incarnation whose logs a table is taken to fit.
+//
+// The offsets of dead letters move only with a new letter, so their owner may be many restores old.
+// Once the topic's table has passed them in a later incarnation, those restores are settled. A stop
+// for them would make Accept remove all rows since.
+func (c *Committer) fitsIncarnation(t *table) uint64 {
+	own := t.offsets.Owner().Incarnation
+	for p, m := range t.offsets.Marks {
+		if m.End > c.main.offsets.Marks[p].End {
+			return own
+		}
+	}
+	return max(own, c.main.offsets.Owner().Incarnation)
 }
 
 // restored reports whether the table's offsets are from an earlier incarnation.
@@ -201,6 +251,23 @@ func (c *Committer) compareWithoutForks(ctx context.Context, t *table, found div
 			if err := t.compareMark(ctx, s, o, m.End > o.HighWatermark, found); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// compareAllElected calls compareElected for the partitions that are not in skip.
+func (c *Committer) compareAllElected(ctx context.Context, skip, found divergence) error {
+	for _, s := range c.cfg.Sources() {
+		if _, ok := skip[s.ID().Partition]; ok {
+			continue
+		}
+		o, err := s.Offsets()
+		if err != nil {
+			return fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
+		}
+		if err := c.compareElected(ctx, s, o, found); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -131,6 +131,93 @@ func TestDivergenceOutlivesItsEvidence(t *testing.T) {
 	w.equal("the table", w.rows(ident()), want(0, 0, 3))
 }
 
+// stoppedWorld returns a stopped table that has reported partition 0. Partition 1 has lost records
+// since the last round.
+func stoppedWorld(t *testing.T) (*world, *Committer) {
+	w := newWorld(t, 2, false)
+	c := w.committer()
+	for _, p := range w.parts {
+		appendEach(p, 1, "a", "b", "c")
+	}
+	w.drain(c)
+	w.parts[0].Cut(1)
+	appendEach(w.parts[0], 65537, "x", "y", "z")
+	w.wantStop(c, "in partition 0 from offset 1.")
+	w.parts[1].Cut(2)
+	appendEach(w.parts[1], 65537, "x", "y", "z")
+	return w, c
+}
+
+// Shows that a stopped table reports further losses, and holds retention back there, too.
+func TestStoppedTableFindsFurtherLosses(t *testing.T) {
+	w, c := stoppedWorld(t)
+	w.wantStop(c, "partition 1 from offset 2.")
+	if end := c.Status().Offsets.Marks[1].End; end != 2 {
+		t.Errorf("retention may delete up to offset %d, want 2", end)
+	}
+}
+
+// The operator has copied the rows that the table reported. Shows that Accept removes no others,
+// and that it works once the table has reported them.
+func TestAcceptRemovesOnlyReportedRows(t *testing.T) {
+	for name, resolver := range map[string]func(*Committer) func(context.Context, Choice) error{
+		"committer": func(c *Committer) func(context.Context, Choice) error { return c.Resolve },
+		"loop": func(c *Committer) func(context.Context, Choice) error {
+			// Only the task runs, so that no round reports the loss before it.
+			l := NewLoop(c, LoopConfig{})
+			return func(ctx context.Context, choice Choice) error {
+				go func() { (<-l.wake)(ctx) }()
+				return l.Resolve(ctx, choice)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, c := stoppedWorld(t)
+			rows, resolve := w.texts(), resolver(c)
+			if err := resolve(t.Context(), Accept); err == nil || !strings.Contains(err.Error(), "partition 1 from offset 2.") {
+				t.Errorf("Accept returns %v, want the further loss", err)
+			}
+			w.equal("the table", w.texts(), rows)
+			if err := resolve(t.Context(), Accept); err != nil {
+				t.Fatal(err)
+			}
+			w.drain(c)
+			w.wantMatch()
+		})
+	}
+}
+
+// Dead letters keep the incarnation of their last commit, which may be many restores ago. Shows
+// that these restores do not stop a table that has continued since.
+func TestOldDeadLettersDoNotStopATable(t *testing.T) {
+	// An earlier build has missed the loss. Accept would remove all rows since, also those whose
+	// records retention has deleted.
+	t.Run("missed loss", func(t *testing.T) {
+		w := divergedWorld(t)
+		missed := w.committer()
+		missed.cfg.Forks = func(context.Context, uint64) (map[int32]Fork, bool, error) {
+			return map[int32]Fork{0: {End: 4}}, true, nil
+		}
+		w.parts[0].Cut(4)
+		appendEach(w.parts[0], 66, `{"carrier": "B6"}`, `{"carrier": "WN"}`)
+		w.drain(missed)
+		w.parts[0].Trim(6)
+		w.drain(w.committer())
+	})
+	t.Run("no fork, and an unreadable old record", func(t *testing.T) {
+		w := newWorld(t, 1, true)
+		appendEach(w.parts[0], 1, "bad")
+		w.drain(w.committer())
+		w.restore(1)
+		w.forks = nil
+		appendEach(w.parts[0], 66, `{"carrier": "UA"}`)
+		w.drain(w.committer())
+		c := w.committer()
+		c.cfg.Sources = func() []translate.Source { return []translate.Source{unreadable{w.parts[0]}} }
+		w.drain(c)
+	})
+}
+
 // The restored metadata are older than a partition that the table has.
 func TestRowsOfALostPartitionAreRemoved(t *testing.T) {
 	w := newWorld(t, 2, false)
@@ -287,7 +374,11 @@ func TestAcceptSurvivesACrashAtEveryWrite(t *testing.T) {
 			}
 		}
 		w.store.After = w.store.Before
-		crashed = until(func() { w.accept(w.committer()) })
+		crashed = until(func() {
+			c := w.committer()
+			w.wantStop(c, "from offset 2.")
+			w.accept(c)
+		})
 		w.store.Before, w.store.After = nil, nil
 		c := w.committer()
 		if _, err := c.RunOnce(t.Context()); err != nil {
@@ -330,6 +421,7 @@ func TestDivergedTableThatCannotGoBackIsReplaced(t *testing.T) {
 	w.drain(w.committer())
 	w.restore(1)
 	c = w.committer()
+	w.wantStop(c, "from offset 1.")
 	if err := c.Resolve(t.Context(), Accept); !errors.Is(err, ErrNoChoice) || !strings.Contains(err.Error(), "rename or drop") {
 		t.Fatalf("Accept returns %v", err)
 	}

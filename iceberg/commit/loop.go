@@ -309,6 +309,7 @@ func (l *Loop) catchUp(ctx context.Context) (moved bool, err error) {
 func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 	return l.do(ctx, func(ctx context.Context) error {
 		l.c.ready = false
+		reported, _ := l.c.main.storedDivergence() // the round reports the error
 		_, why := l.round(ctx)
 		var stopped *StoppedError
 		if why != nil && !errors.As(why, &stopped) {
@@ -320,10 +321,13 @@ func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 		if !slices.Contains(stopped.Choices, choice) {
 			return fmt.Errorf("%w: %q; %w", ErrNoChoice, choice, why)
 		}
+		if now, _ := l.c.main.storedDivergence(); now.exceeds(reported) {
+			return unreported(why)
+		}
+		l.due = true // ends the long pause of a stopped table
 		if err := l.c.Resolve(ctx, choice); err != nil {
 			return err
 		}
-		l.due = true // ends the long pause of a stopped table
 		_, err := l.round(ctx)
 		return err
 	})

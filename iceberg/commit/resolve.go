@@ -56,6 +56,10 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 	default:
 		return err
 	}
+	reported, err := c.main.storedDivergence()
+	if err != nil {
+		return err
+	}
 	// The commits below replace the owner and the epochs, by which a divergence is found. Store it
 	// first.
 	diverged, err := c.findDivergence(ctx)
@@ -66,6 +70,9 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 	// operator has read why.
 	rolledBack := slices.ContainsFunc(c.tables(), func(t *table) bool { return t.checkAncestry() != nil })
 	if len(diverged) > 0 && choice == Accept && !rolledBack {
+		if diverged.exceeds(reported) {
+			return unreported(c.stopDiverged(diverged))
+		}
 		return c.removeDiverged(ctx, diverged)
 	}
 	for _, t := range c.tables() {
@@ -82,14 +89,8 @@ func (c *Committer) findDivergence(ctx context.Context) (divergence, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range c.cfg.Sources() {
-		o, err := s.Offsets()
-		if err != nil {
-			return nil, fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
-		}
-		if err := c.compareElected(ctx, s, o, found); err != nil {
-			return nil, err
-		}
+	if err := c.compareAllElected(ctx, nil, found); err != nil {
+		return nil, err
 	}
 	return c.storeDivergence(ctx, found)
 }
