@@ -10,6 +10,9 @@ STATICCHECK_VERSION := v0.8.2
 # simulation has one goroutine.
 # The clients of the clouds and the exporter of traces would make it compile their libraries a second time.
 RACE = $(filter-out %/objstore/gcs %/objstore/azure %/tracing/otlp,$(shell $(GO) list ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...))
+# The tests of these packages take long on one core, and start no broker whose timeouts could expire. So they run side by side.
+RACE_TOGETHER = $(addprefix tidewater/,broker/partition iceberg/commit broker/journal broker/segment broker/tiercompact \
+	tiering/archive tiering/manifest iceberg/schema iceberg/translate iceberg/verify)
 
 help: ## this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -29,7 +32,8 @@ test-all: ## the same tests with more seeds and crash points, and those that tak
 
 race: ## the same tests under the race detector
 	@CGO_ENABLED=1 $(GO) list -race -test -export $(RACE) >/dev/null # compiles on all cores; -p 1 below also holds for compiling
-	@CGO_ENABLED=1 $(GO) test -race -vet=off -p 1 -timeout 15m $$($(GO) list $(RACE) | grep -v /internal/sim)
+	@CGO_ENABLED=1 $(GO) test -race -vet=off -p 1 -timeout 15m $(filter-out %/internal/sim $(RACE_TOGETHER),$(RACE))
+	@CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 15m $(RACE_TOGETHER)
 
 sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
 	$(GO) test -c -o bin/sim.test ./internal/sim
