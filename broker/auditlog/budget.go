@@ -154,7 +154,8 @@ func (b *budgets) charge(who client, bytes int, now time.Time) {
 func (b *budgets) evict() {
 	var fullest client
 	seen := 0
-	for who, full := range b.full { // in random order
+	// Go ranges over a map in random order, so the first budgets are a sample.
+	for who, full := range b.full {
 		if seen == 0 || full.Before(b.full[fullest]) {
 			fullest = who
 		}
