@@ -69,6 +69,9 @@ const (
 	levelMounts uint32 = 8
 	// levelRoles: ACLs may name roles and groups. An older broker would ignore what a role denies.
 	levelRoles uint32 = 9
+	// LevelSuccession: the metadata has what a restored or promoted cluster needs to keep the promises of
+	// this one. docs/formats/README.md lists all that this level brings.
+	LevelSuccession uint32 = 10
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

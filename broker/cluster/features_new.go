@@ -4,7 +4,7 @@ package cluster
 
 // The newest that this build reads: feature level, commands, stored values.
 const (
-	featureLevelMax = 9
+	featureLevelMax = 10
 	commandVersion  = 10
 	entityVersion   = 10
 )
