@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
+	"tidewater/internal/tablefile"
 )
 
 // pagesMax bounds a listing of tables.
@@ -39,7 +40,7 @@ type loadedJSON struct {
 }
 
 func (c *Client) table(ident catalog.Ident, answer loadedJSON) (*catalog.Table, error) {
-	m, err := table.ParseMetadataBytes(answer.Metadata)
+	m, _, err := tablefile.Metadata(answer.Metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read metadata of table %s: %w", ident, err)
 	}

@@ -166,7 +166,7 @@ func TestTablesDoNotGetFoldersOfOthers(t *testing.T) {
 		{"action":"add-schema","schema":{"type":"struct","schema-id":0,"fields":[{"id":1,"name":"a","type":"int","required":false}]}},{"action":"set-current-schema","schema-id":-1},
 		{"action":"add-spec","spec":{"spec-id":0,"fields":[]}},{"action":"set-default-spec","spec-id":-1},
 		{"action":"add-sort-order","sort-order":{"order-id":0,"fields":[]}},{"action":"set-default-sort-order","sort-order-id":-1},{"action":"set-location","location":"%s"}]}`
-	for i, location := range []string{other, other + "/", other + "/data", "s3://tidewater/warehouse/n", "s3://tidewater/warehouse", "s3://tidewater/warehouse/m/x", "s3://tidewater/warehouse/n/../m", "s3://tidewater/log/x"} {
+	for i, location := range []string{other, other + "/", other + "/data", "s3://tidewater/warehouse/n", "s3://tidewater/warehouse", "s3://tidewater/warehouse/m/x", "s3://tidewater/warehouse/n/./m", "s3://tidewater/log/x"} {
 		for _, tt := range []struct{ path, body string }{
 			{"", fmt.Sprintf(`{"name":"a%d","location":"%s",`+columns+`}`, i, location)},
 			{"/own", fmt.Sprintf(move, location)},

@@ -14,6 +14,7 @@ import (
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/internal/tablefile"
 )
 
 // tableChange is a commit to one table.
@@ -155,7 +156,7 @@ func updatedAt(m table.Metadata, ms int64) (table.Metadata, error) {
 	if raw, err = json.Marshal(fields); err != nil {
 		return nil, fmt.Errorf("encode table metadata: %w", err)
 	}
-	if m, err = table.ParseMetadataBytes(raw); err != nil {
+	if m, _, err = tablefile.Metadata(raw); err != nil {
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 	}
 	return m, nil

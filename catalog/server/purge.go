@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,8 @@ import (
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/tablefs"
+	"tidewater/internal/loglimit"
 	"tidewater/internal/objstore"
 )
 
@@ -211,6 +212,7 @@ func (s *Server) living(ctx context.Context) (*living, error) {
 // purge deletes the files of one table.
 type purge struct {
 	s      *Server
+	fs     tablefs.FS
 	folder string   // the table's own
 	others []string // folders of other tables inside it
 	keys   []string // to be deleted
@@ -229,7 +231,7 @@ func (s *Server) purge(ctx context.Context, r record, all *living) error {
 	if err != nil {
 		return err
 	}
-	p := &purge{s: s}
+	p := &purge{s: s, fs: tablefs.FS{Store: s.cfg.Store, Root: s.cfg.Root}}
 	if location, err := s.cfg.key(m.Location()); err == nil {
 		p.folder = strings.TrimSuffix(location, "/") + "/"
 	}
@@ -269,14 +271,10 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 			continue
 		}
 		lists = append(lists, snapshot.ManifestList)
-		body, err := p.read(ctx, snapshot.ManifestList)
-		if err != nil {
-			return err
+		files, err := snapshot.Manifests(p.fs.IO(ctx))
+		if p.passes(snapshot.ManifestList, err) {
+			continue
 		}
-		if body == nil {
-			continue // its data files went before it
-		}
-		files, err := iceberg.ReadManifestList(bytes.NewReader(body))
 		if err != nil {
 			return fmt.Errorf("read manifest list %s: %w", snapshot.ManifestList, err)
 		}
@@ -311,15 +309,13 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 }
 
 func (p *purge) dataFiles(ctx context.Context, f iceberg.ManifestFile) error {
-	body, err := p.read(ctx, f.FilePath())
-	if err != nil || body == nil {
-		return err
-	}
-	entries, err := iceberg.ReadManifest(f, bytes.NewReader(body), false)
-	if err != nil {
-		return fmt.Errorf("read manifest %s: %w", f.FilePath(), err)
-	}
-	for _, e := range entries {
+	for e, err := range f.Entries(p.fs.IO(ctx), false) {
+		if p.passes(f.FilePath(), err) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("read manifest %s: %w", f.FilePath(), err)
+		}
 		if err := p.add(ctx, e.DataFile().FilePath()); err != nil {
 			return err
 		}
@@ -327,20 +323,17 @@ func (p *purge) dataFiles(ctx context.Context, f iceberg.ManifestFile) error {
 	return nil
 }
 
-// read returns a file, or nil if it does not exist or is in another bucket.
-func (p *purge) read(ctx context.Context, location string) ([]byte, error) {
-	key, err := p.s.cfg.key(location)
-	if err != nil {
-		return nil, nil //nolint:nilerr // another bucket's: not ours to read or delete
+// passes reports whether the purge continues without a manifest or list that it failed to read. A
+// missing one was deleted after the files that it names. One that is malformed, or in another
+// bucket, will never be readable, so the files that only it names stay.
+func (p *purge) passes(location string, err error) bool {
+	if err == nil || tablefs.Passing(err) {
+		return false
 	}
-	body, err := p.s.cfg.Store.Get(ctx, key, 0, -1)
-	if errors.Is(err, objstore.ErrNotFound) {
-		return nil, nil
+	if !errors.Is(err, objstore.ErrNotFound) {
+		p.s.cfg.Log.Warn("a dropped table has a file that cannot be read; the files that it names stay", "file", loglimit.Cut(location), "error", err)
 	}
-	if err != nil {
-		return nil, storeError("read", key, err)
-	}
-	return body, nil
+	return true
 }
 
 // add adds a file to the next batch, if it belongs to the table.

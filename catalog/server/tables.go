@@ -14,6 +14,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // Table properties by which engines bound the metadata files of the past.
@@ -94,7 +95,7 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (table.Meta
 	if err != nil {
 		return nil, nil, storeError("read metadata", key, err)
 	}
-	m, err := table.ParseMetadataBytes(raw)
+	m, _, err := tablefile.Metadata(raw)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: metadata file %s: %w", catalog.ErrInvalid, uri, err)
 	}
@@ -143,7 +144,7 @@ func (s *Server) stage(ctx context.Context, old record, m table.Metadata) (*entr
 	r := s.newRecord(tableFormat, old.Number+1)
 	r.Metadata, r.Table = uri, m.TableUUID().String()
 	// What the file says is what clients get; parsing it again also proves it.
-	parsed, err := table.ParseMetadataBytes(raw)
+	parsed, _, err := tablefile.Metadata(raw)
 	if err != nil {
 		return nil, fmt.Errorf("%w: metadata would not be readable: %w", catalog.ErrInvalid, err)
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	ice "github.com/apache/iceberg-go"
+
+	"tidewater/internal/tablefile"
 )
 
 // Engines delete single rows with delete files, which readers apply to data files. A merged file
@@ -96,6 +98,9 @@ func (t *table) readDeleteFiles(ctx context.Context, m ice.ManifestFile, room in
 			one.first, one.last = string(f.LowerBoundValues()[fieldFilePath]), string(f.UpperBoundValues()[fieldFilePath])
 			if path := f.ReferencedDataFile(); path != nil && *path != "" {
 				one.first, one.last = *path, *path
+			}
+			if max(len(one.first), len(one.last)) > tablefile.PathBytesMax {
+				one.first, one.last = "", "" // too large to keep: it may apply to any file
 			}
 		}
 		files = append(files, one)

@@ -13,6 +13,10 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 )
 
+// mergedFilesMax is the number of files from which on a manifest is not merged with others. Without
+// it, manifests would grow beyond what tablefile lets a reader decode.
+const mergedFilesMax = 2048
+
 // name gives a unique name for an object.
 func name(random func() uint64) string { return fmt.Sprintf("%016x%016x", random(), random()) }
 
@@ -59,6 +63,9 @@ func (t *table) tier(m ice.ManifestFile) int {
 		return -1
 	}
 	n := uint(max(m.AddedDataFiles(), 0)) + uint(max(m.ExistingDataFiles(), 0))
+	if n >= mergedFilesMax {
+		return -1
+	}
 	return bits.Len(n) / bits.Len(manifestTier-1)
 }
 
@@ -78,12 +85,13 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 	}
 	var entries []ice.ManifestEntry
 	var rest []ice.ManifestFile
+	io := t.fs.IO(ctx) // one limit for all entries that are kept
 	for _, m := range have {
 		if t.tier(m) != full {
 			rest = append(rest, m)
 			continue
 		}
-		for e, err := range m.Entries(t.fs.IO(ctx), true) {
+		for e, err := range m.Entries(io, true) {
 			if err != nil {
 				return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 			}

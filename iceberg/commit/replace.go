@@ -109,7 +109,7 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &m.snapshot, nil, nil, f))
 	}
 	var manifests []ice.ManifestFile
-	found := 0
+	found, io := 0, t.fs.IO(ctx) // one limit for all entries that are kept
 	for _, mf := range have {
 		if empty(mf) {
 			continue
@@ -124,7 +124,7 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		}
 		// The manifest is written again: without its deleted entries, which belong to older snapshots,
 		// and with the sources as deleted ones.
-		for e, err := range mf.Entries(t.fs.IO(ctx), true) {
+		for e, err := range mf.Entries(io, true) {
 			if err != nil {
 				return nil, fmt.Errorf("read manifest %s: %w", mf.FilePath(), err)
 			}

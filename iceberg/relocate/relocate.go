@@ -20,6 +20,7 @@ import (
 
 	"tidewater/catalog/server"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // lengthsMax bounds the cache of manifest lengths. Snapshots share most of their manifests.
@@ -109,8 +110,8 @@ const positionDeletes = 1
 func (r *Rewriter) avro(ctx context.Context, body []byte, lists bool) ([]byte, error) {
 	// The specification puts a manifest's path before its length.
 	var manifest string
-	return editAvro(body, edits{
-		text: func(field, value string) string {
+	edited, err := tablefile.Edit(body, tablefile.Edits{
+		Text: func(field, value string) string {
 			key, to, _ := r.moved(value)
 			switch field {
 			case "manifest_path":
@@ -121,7 +122,7 @@ func (r *Rewriter) avro(ctx context.Context, body []byte, lists bool) ([]byte, e
 			}
 			return value
 		},
-		number: func(field string, value int64) (int64, error) {
+		Number: func(field string, value int64) (int64, error) {
 			switch {
 			case field == "data_file.content" && value == positionDeletes:
 				return 0, errors.New("this manifest names position delete files, whose rows have the old paths: " +
@@ -132,6 +133,10 @@ func (r *Rewriter) avro(ctx context.Context, body []byte, lists bool) ([]byte, e
 			return value, nil
 		},
 	})
+	if errors.Is(err, tablefile.ErrRefused) {
+		err = fmt.Errorf("%w; if no table needs it, delete it", err)
+	}
+	return edited, err
 }
 
 // length returns the length that a manifest has in the new bucket. Engines read only that many
@@ -143,7 +148,7 @@ func (r *Rewriter) length(ctx context.Context, key string, old int64) (int64, er
 	if known {
 		return n, nil
 	}
-	body, err := r.Store.Get(ctx, key, 0, -1)
+	body, err := r.Store.Get(ctx, key, 0, tablefile.BytesMax)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return old, nil // the list belongs to an expired snapshot
 	}

@@ -2,6 +2,7 @@ package relocate
 
 import (
 	"bytes"
+	"encoding/binary"
 	"strings"
 	"testing"
 	"time"
@@ -80,9 +81,9 @@ func TestListAndManifestGetNewPaths(t *testing.T) {
 
 // Shows that position deletes stop a move that changes paths: deleted rows would come back.
 func TestPositionDeletesAreRefused(t *testing.T) {
-	header := appendBytes(appendBytes([]byte(avroMagic+"\x02"), []byte("avro.schema")),
-		[]byte(`{"type":"record","name":"e","fields":[{"name":"data_file","type":{"type":"record","name":"f","fields":[{"name":"content","type":"int"}]}}]}`))
-	sync := strings.Repeat("s", syncBytes)
+	schema := `{"type":"record","name":"e","fields":[{"name":"data_file","type":{"type":"record","name":"f","fields":[{"name":"content","type":"int"}]}}]}`
+	header := append(binary.AppendVarint([]byte("Obj\x01\x02\x16avro.schema"), int64(len(schema))), schema...)
+	sync := strings.Repeat("s", 16)
 	for content, refused := range map[string]bool{"\x00": false, "\x02": true, "\x04": false} {
 		file := string(header) + "\x00" + sync + "\x02\x02" + content + sync
 		got, err := rewriter().Rewrite(t.Context(), folder+"metadata/m.avro", []byte(file))
@@ -130,30 +131,4 @@ func TestCatalogLoadsRewrittenTable(t *testing.T) {
 	if !strings.HasPrefix(table.Metadata.Location(), to+"/default/") {
 		t.Errorf("the table is at %s", table.Metadata.Location())
 	}
-}
-
-// Shows that blocks survive each codec that engines use.
-func TestCodecs(t *testing.T) {
-	want := bytes.Repeat([]byte("block"), 100)
-	for _, codec := range []string{"null", "deflate", "zstandard", "snappy"} {
-		packed, err := compress(codec, want)
-		must(t, err)
-		if got, err := decompress(codec, packed); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s: %v", codec, err)
-		}
-	}
-}
-
-// Shows that no file makes the editor panic, and that it reads what it writes.
-func FuzzEditAvro(f *testing.F) {
-	_, body := manifestOf(f, ice.EntryContentData, from+"/"+folder+"data/1.parquet")
-	f.Add(body)
-	f.Add(body[:len(body)-20])
-	same := edits{text: func(_, v string) string { return v }, number: func(_ string, v int64) (int64, error) { return v, nil }}
-	f.Fuzz(func(t *testing.T, file []byte) {
-		if once, err := editAvro(file, same); err == nil {
-			_, err = editAvro(once, same)
-			must(t, err)
-		}
-	})
 }

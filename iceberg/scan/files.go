@@ -27,7 +27,8 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 	if s == nil {
 		return nil, false, nil
 	}
-	manifests, err := s.Manifests(t.fs.IO(ctx))
+	io := t.fs.IO(ctx) // one limit for all entries that are kept
+	manifests, err := s.Manifests(io)
 	if err != nil {
 		return nil, false, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 	}
@@ -36,7 +37,7 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 		if spec == nil {
 			return nil, false, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
 		}
-		for e, err := range m.Entries(t.fs.IO(ctx), true) {
+		for e, err := range m.Entries(io, true) {
 			if err != nil {
 				return nil, false, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 			}

@@ -18,6 +18,7 @@ import (
 	iceio "github.com/apache/iceberg-go/io"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // wholeBytesMax bounds the objects that Open reads at once: metadata and small
@@ -92,69 +93,101 @@ func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stre
 	return err
 }
 
-// IO gives the bucket to iceberg-go for the time of ctx.
-func (f FS) IO(ctx context.Context) iceio.IO { return bucketIO{ctx: ctx, fs: f} }
+// IO returns the bucket for iceberg-go, for the time of ctx. The library gets manifests and
+// manifest lists only after tablefile has checked them. All that are opened with one IO share
+// tablefile.DecodedMax. So a caller that keeps the entries of many manifests uses one IO for them
+// all, and a caller that keeps none uses one for each.
+func (f FS) IO(ctx context.Context) iceio.IO {
+	return bucketIO{ctx: ctx, fs: f, budget: tablefile.NewBudget(tablefile.DecodedMax)}
+}
+
+// storeError is an error of the store, as opposed to one in a file's contents.
+type storeError struct{ error }
+
+func (e storeError) Unwrap() error { return e.error }
+
+// Passing reports whether a read through IO failed for a reason that may pass: the store or the
+// context. Other errors are those of a table whose files are missing or malformed.
+func Passing(err error) bool {
+	return errors.As(err, &storeError{}) && !errors.Is(err, objstore.ErrNotFound) ||
+		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}
 
 // bucketIO carries the context because iceberg-go's IO has none.
 type bucketIO struct {
-	ctx context.Context
-	fs  FS
+	ctx    context.Context
+	fs     FS
+	budget *tablefile.Budget
 }
 
 func (b bucketIO) Open(name string) (iceio.File, error) {
-	key, err := b.fs.Key(name)
-	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
-	}
-	info, err := b.fs.Store.Head(b.ctx, key)
+	f, err := b.open(name)
 	if errors.Is(err, objstore.ErrNotFound) {
 		err = fmt.Errorf("%w: %w", fs.ErrNotExist, err)
 	}
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
 	}
-	f := &file{io: b, key: key, info: info}
-	if info.Size <= wholeBytesMax {
-		body, err := b.fs.Store.Get(b.ctx, key, 0, -1)
-		if err != nil {
-			return nil, &fs.PathError{Op: "open", Path: name, Err: err}
-		}
-		f.whole = body
-		f.info.Size = int64(len(body))
-	}
-	f.SectionReader = io.NewSectionReader(rangeReader{f}, 0, f.info.Size)
 	return f, nil
 }
 
-func (b bucketIO) Remove(name string) error {
+func (b bucketIO) open(name string) (iceio.File, error) {
 	key, err := b.fs.Key(name)
-	if err == nil {
-		err = b.fs.Store.Delete(b.ctx, key)
-	}
 	if err != nil {
-		return &fs.PathError{Op: "remove", Path: name, Err: err}
+		return nil, err
 	}
-	return nil
+	info, err := b.fs.Store.Head(b.ctx, key)
+	if err != nil {
+		return nil, storeError{err}
+	}
+	if info.Size > wholeBytesMax && path.Ext(key) != ".avro" {
+		return &file{SectionReader: io.NewSectionReader(rangeReader{b, key}, 0, info.Size), info: info}, nil
+	}
+	if info.Size > tablefile.BytesMax {
+		return nil, fmt.Errorf("%w: it has %d bytes, and %d are the limit", tablefile.ErrRefused, info.Size, tablefile.BytesMax)
+	}
+	// The limit holds also if the object has been replaced since Head.
+	body, err := b.fs.Store.Get(b.ctx, key, 0, max(info.Size, 1))
+	if err != nil {
+		return nil, storeError{err}
+	}
+	// Users choose the names of files, so the contents decide what a file is.
+	if !tablefile.IsAvro(body) {
+		info.Size = int64(len(body))
+		return &file{SectionReader: io.NewSectionReader(bytes.NewReader(body), 0, info.Size), info: info}, nil
+	}
+	m, err := b.budget.Open(b.ctx, body)
+	if err != nil {
+		return nil, err
+	}
+	return &file{SectionReader: io.NewSectionReader(m, 0, m.Size()), info: info, manifest: m}, nil
+}
+
+// Remove refuses: the library does not know which files belong to a table.
+func (b bucketIO) Remove(name string) error {
+	return &fs.PathError{Op: "remove", Path: name, Err: errors.ErrUnsupported}
 }
 
 // file is an open object.
 type file struct {
 	*io.SectionReader
-	io    bucketIO
-	key   string
-	info  objstore.Info
-	whole []byte // nil when read by range
+	info     objstore.Info       // of the object as it is stored
+	manifest *tablefile.Manifest // nil for other files
 }
 
-type rangeReader struct{ f *file }
+// rangeReader reads a large data file.
+type rangeReader struct {
+	io  bucketIO
+	key string
+}
 
 func (r rangeReader) ReadAt(p []byte, off int64) (int, error) {
-	if r.f.whole != nil {
-		return bytes.NewReader(r.f.whole).ReadAt(p, off)
-	}
-	got, err := r.f.io.fs.Store.Get(r.f.io.ctx, r.f.key, off, int64(len(p)))
+	got, err := r.io.fs.Store.Get(r.io.ctx, r.key, off, int64(len(p)))
 	if err != nil {
-		return 0, fmt.Errorf("read %s at %d: %w", r.f.key, off, err)
+		return 0, fmt.Errorf("read %s at %d: %w", r.key, off, storeError{err})
+	}
+	if off == 0 && tablefile.IsAvro(got) {
+		return 0, fmt.Errorf("%w: %s is a large Avro file whose name does not end in .avro", tablefile.ErrRefused, r.key)
 	}
 	n := copy(p, got)
 	if n < len(p) {
@@ -163,7 +196,13 @@ func (r rangeReader) ReadAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-func (f *file) Close() error               { f.whole = nil; return nil }
+func (f *file) Close() error {
+	if f.manifest == nil {
+		return nil
+	}
+	return f.manifest.Close()
+}
+
 func (f *file) Stat() (fs.FileInfo, error) { return stat{f.info}, nil }
 
 type stat struct{ objstore.Info }

@@ -10,7 +10,10 @@ import (
 	"testing"
 	"time"
 
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 func bucket() (FS, *objstore.Mem) {
@@ -21,7 +24,8 @@ func bucket() (FS, *objstore.Mem) {
 // Locations in our bucket become keys; others are refused.
 func TestKey(t *testing.T) {
 	f, _ := bucket()
-	for location, want := range map[string]string{"s3://lake/a/b": "a/b", "s3a://lake/a": "a", "s3://lake": "", "s3://lakes/a": "", "s3://lake/": "", "/a": ""} {
+	for location, want := range map[string]string{"s3://lake/a/b": "a/b", "s3a://lake/a": "a", "s3://lake": "", "s3://lakes/a": "", "s3://lake/": "", "/a": "",
+		"s3://lake/a/../b": "", "s3://lake/..": "", "s3://lake/a..b": "a..b"} {
 		got, err := f.Key(location)
 		if got != want || (err == nil) != (want != "") {
 			t.Errorf("%s is %q, %v", location, got, err)
@@ -92,6 +96,20 @@ func TestWriteStreamIsIdempotent(t *testing.T) {
 	for _, other := range []string{"ROWS", "row", "rows and more"} {
 		if err := write(other); !errors.Is(err, objstore.ErrExists) {
 			t.Errorf("write %q: got %v, want %v", other, err, objstore.ErrExists)
+		}
+	}
+}
+
+// The library gets no Avro file that was not checked, whatever its name and size.
+func TestAvroFilesAreChecked(t *testing.T) {
+	f, m := bucket()
+	for _, name := range []string{"a.avro", "a.parquet"} {
+		for _, size := range []int{10, wholeBytesMax + 10} {
+			_ = m.Put(t.Context(), name, append([]byte("Obj\x01"), make([]byte, size)...))
+			_, err := icetable.Snapshot{ManifestList: "s3://lake/" + name}.Manifests(f.IO(t.Context()))
+			if !errors.Is(err, tablefile.ErrRefused) || Passing(err) {
+				t.Errorf("%s of %d bytes: %v", name, size, err)
+			}
 		}
 	}
 }

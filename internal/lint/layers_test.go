@@ -80,7 +80,7 @@ var mayImport = map[string][]string{
 	"iceberg/query":       {"iceberg/schema", "iceberg/tablefs", "iceberg/scan", "iceberg/commit", "internal"},
 	"iceberg/verify":      {"iceberg/mode", "iceberg/schema", "iceberg/tablefs", "iceberg/translate", "iceberg/scan", "iceberg/commit", "catalog", "internal"},
 	"catalog":             {"internal"},
-	"catalog/server":      {"catalog", "internal"},
+	"catalog/server":      {"catalog", "iceberg/tablefs", "internal"},
 	"catalog/rest":        {"catalog", "internal"},
 	"internal":            {"internal"},
 	// Worlds and tools that stand above everything: the simulation runs the

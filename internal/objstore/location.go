@@ -57,7 +57,8 @@ func KeyOf(root, location string) (key string, ok bool) {
 	}
 	for _, s := range spellings {
 		if key, ok := strings.CutPrefix(location, s+"/"); ok {
-			return key, key != ""
+			// A proxy or a file system may resolve "..", and so reach an object outside root.
+			return key, key != "" && !strings.Contains("/"+key+"/", "/../")
 		}
 	}
 	return "", false

@@ -1,0 +1,49 @@
+package lint
+
+import (
+	"go/ast"
+	"go/token"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// unlimitedDecoders are the names in Iceberg's library that decode a table's files without limits,
+// or that open files without iceberg/tablefs.
+var unlimitedDecoders = []string{
+	"ReadManifest", "ReadManifestList", "NewManifestReader", "NewManifestReaderWithProjection",
+	"ParseMetadata", "ParseMetadataBytes", "ParseMetadataString", "NewFromLocation",
+	"LoadFS", "LoadFSFunc", "LocalFS",
+}
+
+// TestTableFilesAreReadWithinLimits shows that the files of tables reach Iceberg's library only
+// through internal/tablefile. Methods such as Snapshot.Manifests need an iceio.IO, and only
+// iceberg/tablefs can implement one, because no other package names iceio.File.
+func TestTableFilesAreReadWithinLimits(t *testing.T) {
+	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
+		// The harness plays an engine, and reads only tables that it has made.
+		if strings.HasPrefix(path, "internal/tablefile/") || strings.HasPrefix(path, "harness/") {
+			return
+		}
+		iceio := ""
+		for _, imp := range f.Imports {
+			switch name := strings.Trim(imp.Path.Value, `"`); {
+			case strings.HasSuffix(name, "/ocf"):
+				t.Errorf("%s imports %s: read Avro files through internal/tablefile", path, name)
+			case name == "github.com/apache/iceberg-go/io" && !strings.HasPrefix(path, "iceberg/tablefs/"):
+				if iceio = "io"; imp.Name != nil {
+					iceio = imp.Name.Name
+				}
+			}
+		}
+		ast.Inspect(f, func(n ast.Node) bool {
+			if s, ok := n.(*ast.SelectorExpr); ok {
+				pkg, _ := s.X.(*ast.Ident)
+				if slices.Contains(unlimitedDecoders, s.Sel.Name) || pkg != nil && pkg.Name == iceio && s.Sel.Name != "IO" {
+					t.Errorf("%s uses %s: read manifests through tablefs.FS.IO, and metadata with tablefile.Metadata", fset.Position(s.Pos()), s.Sel.Name)
+				}
+			}
+			return true
+		})
+	})
+}

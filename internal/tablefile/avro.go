@@ -1,0 +1,251 @@
+package tablefile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// An Avro file is checked and edited in its binary form. Decoding it into values and encoding those
+// again could change logical types, and the fields of newer Iceberg versions.
+
+const (
+	avroMagic = "Obj\x01"
+	syncBytes = 16
+	// headerKeysMax limits the properties of a file's header. Iceberg writes eight.
+	headerKeysMax = 100
+
+	// What the library needs to hold an entry of a manifest or list, a record, a string and any other
+	// value, in bytes and roughly.
+	entryCost, recordCost, stringCost, valueCost = 512, 16, 16, 8
+	// entryCostMax limits one decoded entry. Statistics of 10,000 columns take a quarter of it.
+	entryCostMax = 16 << 20
+	// PathBytesMax limits the location of a file. Stores accept keys of 1024 bytes.
+	PathBytesMax = 2048
+)
+
+// pathFields have the locations of files, which readers keep longer than the rest of an entry.
+var pathFields = []string{"manifest_path", "data_file.file_path", "data_file.referenced_data_file"}
+
+var (
+	errNoAvro  = errors.New("it is no valid Avro file")
+	errExpands = errors.New("it is too large when it is decompressed")
+)
+
+// IsAvro reports whether a file with these first bytes is an Avro file.
+func IsAvro(start []byte) bool { return bytes.HasPrefix(start, []byte(avroMagic)) }
+
+// Edits return the new values of strings and of ints and longs. field is the path from the top
+// record, with dots; it is empty for values below the second level. A nil function changes nothing.
+type Edits struct {
+	Text   func(field, value string) string
+	Number func(field string, value int64) (int64, error)
+}
+
+// Edit returns a manifest or manifest list with edited values. Header, codec and blocks stay as
+// they are. The error is that of an edit, or wraps ErrRefused.
+func Edit(file []byte, e Edits) ([]byte, error) {
+	c, err := openContainer(file)
+	if err != nil {
+		return nil, err
+	}
+	out := bytes.Clone(file[:len(file)-len(c.blocks)])
+	_, err = c.walk(e, BytesMax, DecodedMax, func(records int64, block []byte) error {
+		packed, err := compress(c.header["avro.codec"], block)
+		out = c.appendBlock(out, records, packed)
+		return err
+	})
+	return out, err
+}
+
+// container is an Avro file whose header was read.
+type container struct {
+	header map[string]string
+	schema *schema
+	sync   []byte // follows the header and each block
+	blocks []byte
+}
+
+func openContainer(file []byte) (*container, error) {
+	if !IsAvro(file) {
+		return nil, refused(errNoAvro)
+	}
+	in := &cursor{rest: file[len(avroMagic):]}
+	c := &container{header: map[string]string{}}
+	for n := in.count(); n > 0 && in.err == nil; n = in.count() {
+		for ; n > 0 && in.err == nil; n-- {
+			key := string(in.bytes())
+			if c.header[key] = string(in.bytes()); len(c.header) > headerKeysMax {
+				in.fail(fmt.Errorf("its header has more than %d properties", headerKeysMax))
+			}
+		}
+	}
+	if c.sync = in.take(syncBytes); in.err != nil {
+		return nil, refused(in.err)
+	}
+	var err error
+	if c.schema, err = parseSchema(c.header["avro.schema"]); err != nil {
+		return nil, refused(err)
+	}
+	c.blocks = in.rest
+	return c, nil
+}
+
+func (c *container) appendBlock(out []byte, records int64, block []byte) []byte {
+	out = slices.Grow(out, len(block)+2*binary.MaxVarintLen64+syncBytes)
+	return append(appendBytes(binary.AppendVarint(out, records), block), c.sync...)
+}
+
+// walk passes each block to emit, decompressed and edited. The blocks may have bytesMax bytes
+// together, and cost costMax when decoded. walk returns that cost.
+func (c *container) walk(e Edits, bytesMax int, costMax int64, emit func(records int64, block []byte) error) (cost int64, _ error) {
+	w := &walker{Edits: e}
+	for in := (&cursor{rest: c.blocks}); len(in.rest) > 0; {
+		records, packed, sync := in.long(), in.bytes(), in.take(syncBytes)
+		if in.err != nil || records < 0 || !bytes.Equal(sync, c.sync) {
+			return 0, refused(errNoAvro)
+		}
+		block, err := decompress(c.header["avro.codec"], packed, bytesMax)
+		if err != nil {
+			return 0, refused(err)
+		}
+		bytesMax -= len(block)
+		w.cursor, w.out = cursor{rest: block}, slices.Grow(w.out[:0], len(block))
+		// An entry may take no bytes at all, so its cost is what ends this loop.
+		for i := int64(0); i < records && w.err == nil; i++ {
+			w.cost = entryCost
+			w.value(c.schema.root)
+			if cost += w.cost; cost > costMax {
+				w.fail(fmt.Errorf("its entries take more than the %d bytes of memory that are left for them", costMax))
+			}
+		}
+		if len(w.rest) > 0 {
+			w.fail(errNoAvro)
+		}
+		if w.editErr != nil {
+			return 0, w.editErr
+		}
+		if w.err != nil {
+			return 0, refused(w.err)
+		}
+		if err := emit(records, w.out); err != nil {
+			return 0, err
+		}
+	}
+	return cost, nil
+}
+
+func appendBytes(out, b []byte) []byte { return append(binary.AppendVarint(out, int64(len(b))), b...) }
+
+// cursor reads Avro's primitives. After an error it returns zero values.
+type cursor struct {
+	rest []byte
+	err  error
+}
+
+func (c *cursor) fail(err error) {
+	if c.err == nil {
+		c.err, c.rest = err, nil
+	}
+}
+
+func (c *cursor) long() int64 {
+	v, n := binary.Varint(c.rest)
+	if n <= 0 {
+		c.fail(errNoAvro)
+		return 0
+	}
+	c.rest = c.rest[n:]
+	return v
+}
+
+func (c *cursor) take(n int64) (b []byte) {
+	if n < 0 || n > int64(len(c.rest)) {
+		c.fail(errNoAvro)
+		return nil
+	}
+	b, c.rest = c.rest[:n], c.rest[n:]
+	return b
+}
+
+func (c *cursor) bytes() []byte { return c.take(c.long()) }
+
+// count reads the number of items in a block of an array or map, and skips its optional size.
+func (c *cursor) count() int64 {
+	n := c.long()
+	if n < 0 {
+		c.long()
+		return -n
+	}
+	return n
+}
+
+// walker copies values from its cursor to out.
+type walker struct {
+	cursor
+	Edits
+	out     []byte
+	cost    int64 // of the present entry
+	editErr error
+}
+
+// value copies one value. The schema bounds the depth, and the cost bounds the loops.
+func (w *walker) value(n *node) {
+	if w.cost += valueCost; w.cost > entryCostMax {
+		w.fail(fmt.Errorf("one of its entries takes more than %d bytes of memory", entryCostMax))
+	}
+	if w.err != nil {
+		return
+	}
+	switch n.kind {
+	case kindFixed:
+		w.cost += n.size
+		w.out = append(w.out, w.take(n.size)...)
+	case kindNumber:
+		w.number(n)
+	case kindBytes, kindString:
+		b := w.bytes()
+		if len(b) > PathBytesMax && slices.Contains(pathFields, n.path) {
+			w.fail(fmt.Errorf("its field %s has more than %d bytes", n.path, PathBytesMax))
+		}
+		if n.kind == kindString && w.Text != nil {
+			b = []byte(w.Text(n.path, string(b)))
+		}
+		w.cost += stringCost + int64(len(b))
+		w.out = appendBytes(w.out, b)
+	case kindUnion:
+		branch := w.long()
+		if branch < 0 || branch >= int64(len(n.parts)) {
+			w.fail(errNoAvro)
+			return
+		}
+		w.out = binary.AppendVarint(w.out, branch)
+		w.value(n.parts[branch])
+	case kindRecord:
+		w.cost += recordCost
+		for _, field := range n.parts {
+			w.value(field)
+		}
+	case kindArray:
+		for count := w.count(); count > 0 && w.err == nil; count = w.count() {
+			for w.out = binary.AppendVarint(w.out, count); count > 0 && w.err == nil; count-- {
+				for _, part := range n.parts {
+					w.value(part)
+				}
+			}
+		}
+		w.out = append(w.out, 0)
+	}
+}
+
+func (w *walker) number(n *node) {
+	v := w.long()
+	if w.Number != nil && w.err == nil {
+		if v, w.editErr = w.Number(n.path, v); w.editErr != nil {
+			w.fail(w.editErr)
+		}
+	}
+	w.out = binary.AppendVarint(w.out, v)
+}

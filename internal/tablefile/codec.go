@@ -1,0 +1,78 @@
+package tablefile
+
+import (
+	"bytes"
+	"compress/flate"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+
+	"github.com/klauspost/compress/snappy"
+	"github.com/klauspost/compress/zstd"
+)
+
+// zstdWindowMax limits the memory that a block can request for its decoder.
+const zstdWindowMax = 32 << 20
+
+// decompress returns a block of at most limit bytes, or errExpands.
+func decompress(codec string, b []byte, limit int) ([]byte, error) {
+	var r io.Reader
+	switch codec {
+	case "", "null":
+		if len(b) > limit {
+			return nil, errExpands
+		}
+		return b, nil
+	case "deflate":
+		r = flate.NewReader(bytes.NewReader(b))
+	case "zstandard":
+		z, err := zstd.NewReader(bytes.NewReader(b), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(BytesMax), zstd.WithDecoderMaxWindow(zstdWindowMax))
+		if err != nil {
+			return nil, err
+		}
+		defer z.Close()
+		r = z
+	case "snappy": // a checksum of the decompressed bytes follows the block
+		if n, err := snappy.DecodedLen(b); err != nil || len(b) < 4 {
+			return nil, errors.New("bad snappy block")
+		} else if n > limit {
+			return nil, errExpands
+		}
+		block, err := snappy.Decode(nil, b[:len(b)-4])
+		if err == nil && crc32.ChecksumIEEE(block) != binary.BigEndian.Uint32(b[len(b)-4:]) {
+			err = errors.New("bad snappy checksum")
+		}
+		return block, err
+	default:
+		return nil, fmt.Errorf("unknown codec %.40q", codec)
+	}
+	block, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	if len(block) > limit {
+		err = errExpands
+	}
+	return block, err
+}
+
+func compress(codec string, b []byte) ([]byte, error) {
+	var out bytes.Buffer
+	var w io.WriteCloser
+	var err error
+	switch codec {
+	case "deflate":
+		w, err = flate.NewWriter(&out, flate.DefaultCompression)
+	case "zstandard":
+		w, err = zstd.NewWriter(&out, zstd.WithEncoderConcurrency(1))
+	case "snappy":
+		return binary.BigEndian.AppendUint32(snappy.Encode(nil, b), crc32.ChecksumIEEE(b)), nil
+	default:
+		return b, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	_, err = w.Write(b)
+	err = errors.Join(err, w.Close())
+	return out.Bytes(), err
+}

@@ -1,0 +1,131 @@
+package tablefile
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+)
+
+const (
+	// BytesMax limits a manifest or manifest list, both as it is stored and when it is decompressed.
+	// Engines aim at 8 MiB.
+	BytesMax = 128 << 20
+	// DecodedMax is the default of a Budget, and enough for 100,000 data files with their statistics.
+	DecodedMax = 512 << 20
+	// listDecodedMax limits a decoded manifest list, which every reader holds as a whole. It is enough
+	// for 70,000 manifests.
+	listDecodedMax = 64 << 20
+	// smallBytes is the decompressed size up to which a file does not wait for its turn. largeOpenMax
+	// larger ones are open at a time.
+	smallBytes   = 4 << 20
+	largeOpenMax = 2
+)
+
+// large counts the large files that are open. It is shared by the process, as its memory is.
+var large = semaphore.NewWeighted(largeOpenMax)
+
+// Budget limits the decoded size of all files that are opened with it. A caller that keeps the
+// entries of many manifests uses one Budget for them all. It is safe for concurrent use.
+type Budget struct{ left atomic.Int64 }
+
+// NewBudget returns a Budget of so many bytes of memory.
+func NewBudget(bytes int64) *Budget {
+	b := &Budget{}
+	b.left.Store(bytes)
+	return b
+}
+
+// Manifest is a manifest or manifest list that Iceberg's library can decode within the limits.
+type Manifest struct {
+	*bytes.Reader
+	release func()
+}
+
+// Close lets the next large file be opened.
+func (m *Manifest) Close() error {
+	m.release()
+	return nil
+}
+
+// Open checks a manifest or manifest list, and returns a plain copy: not compressed, with only the
+// parts of the header that readers need, and with the name of each file's format in upper case.
+// DuckDB writes "parquet", and the library knows only "PARQUET".
+//
+// The caller closes the result before it opens another one. The error wraps ErrRefused, or is that
+// of ctx.
+func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
+	if len(file) > BytesMax {
+		return nil, refused(fmt.Errorf("it has more than %d bytes", BytesMax))
+	}
+	c, err := openContainer(file)
+	if err != nil {
+		return nil, err
+	}
+	m := &Manifest{release: func() {}}
+	plain, err := b.plain(c, smallBytes)
+	if errors.Is(err, errExpands) {
+		if err := large.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		m.release = sync.OnceFunc(func() { large.Release(1) })
+		plain, err = b.plain(c, BytesMax)
+	}
+	if err != nil {
+		m.release()
+		return nil, err
+	}
+	m.Reader = bytes.NewReader(plain)
+	return m, nil
+}
+
+func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
+	costMax := b.left.Load()
+	header := [][2]string{{"avro.codec", "null"}}
+	keys := []string{"format-version", "content", "partition-spec", "partition-spec-id", "schema-id"}
+	if !c.schema.hasRecord("data_file", "partition") {
+		// This is a list at best, but a list may name it as a manifest. The library then panics over the
+		// missing fields, in goroutines of its own, unless the content makes it return an error first.
+		header, keys = append(header, [2]string{"content", "manifest list"}), keys[:1]
+		costMax = min(costMax, listDecodedMax)
+	}
+	for _, key := range keys {
+		if value, ok := c.header[key]; len(value) > schemaBytesMax {
+			return nil, refused(fmt.Errorf("the property %s of its header has more than %d bytes", key, schemaBytesMax))
+		} else if ok {
+			header = append(header, [2]string{key, value})
+		}
+	}
+	text, err := json.Marshal(c.schema.tree)
+	if err != nil {
+		return nil, refused(err)
+	}
+	header = append(header, [2]string{"avro.schema", string(text)})
+	out := binary.AppendVarint([]byte(avroMagic), int64(len(header)))
+	for _, property := range header {
+		out = appendBytes(appendBytes(out, []byte(property[0])), []byte(property[1]))
+	}
+	out = append(append(out, 0), c.sync...)
+	cost, err := c.walk(Edits{Text: upperCaseFormat}, bytesMax, costMax, func(records int64, block []byte) error {
+		if records > 0 {
+			out = c.appendBlock(out, records, block)
+		}
+		return nil
+	})
+	b.left.Add(-cost)
+	return out, err
+}
+
+func upperCaseFormat(field, value string) string {
+	if field == "data_file.file_format" {
+		return strings.ToUpper(value)
+	}
+	return value
+}

@@ -1,0 +1,206 @@
+package tablefile
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	ice "github.com/apache/iceberg-go"
+)
+
+// avroFile returns a file with one block of so many records.
+func avroFile(t testing.TB, schema, codec string, records int64, block []byte) []byte {
+	t.Helper()
+	out := binary.AppendVarint([]byte(avroMagic), 2)
+	for _, text := range []string{"avro.schema", schema, "avro.codec", codec} {
+		out = appendBytes(out, []byte(text))
+	}
+	c := container{sync: make([]byte, syncBytes)}
+	packed, err := compress(codec, block)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c.appendBlock(append(append(out, 0), c.sync...), records, packed)
+}
+
+func record(fields ...string) string {
+	for i, one := range fields {
+		fields[i] = fmt.Sprintf(`{"name":"f%d","type":%s}`, i, one)
+	}
+	return `{"type":"record","name":"r","fields":[` + strings.Join(fields, ",") + `]}`
+}
+
+// doubling returns a schema whose records each use the previous one twice, with defaults.
+func doubling(levels int) string {
+	schema := `{"type":"record","name":"r0","fields":[{"name":"a","type":"string","default":"` + strings.Repeat("x", 1000) + `"}]}`
+	for i := 1; i <= levels; i++ {
+		schema = fmt.Sprintf(`{"type":"record","name":"r%d","fields":[{"name":"a","type":%s,"default":{}},{"name":"b","type":"r%d","default":{}}]}`, i, schema, i-1)
+	}
+	return schema
+}
+
+func manifest(t testing.TB, files int) (ice.ManifestFile, []byte) {
+	t.Helper()
+	id := int64(1)
+	var entries []ice.ManifestEntry
+	for i := range files {
+		f, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, fmt.Sprintf("s3://lake/t/data/%d", i), ice.ParquetFile, nil, nil, nil, 1, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &id, nil, nil, f.Build()))
+	}
+	var body bytes.Buffer
+	columns := ice.NewSchema(0, ice.NestedField{ID: 1, Name: "a", Type: ice.PrimitiveTypes.Int64})
+	m, err := ice.WriteManifest("s3://lake/t/metadata/m.avro", &body, 2, *ice.UnpartitionedSpec, columns, id, entries)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m, body.Bytes()
+}
+
+// Each of these files is small, and would take gigabytes or hours to decode.
+func TestFilesThatExpandAreRefused(t *testing.T) {
+	many := binary.AppendVarint(nil, 1<<40)
+	// A snappy block begins with its decompressed length.
+	long := avroFile(t, `"int"`, "null", 1, append(binary.AppendUvarint(nil, BytesMax+1), 0, 0, 0, 0))
+	for name, file := range map[string][]byte{
+		"types that double":   avroFile(t, doubling(16), "null", 0, nil),
+		"a recursive type":    avroFile(t, record(`"r"`), "null", 0, nil),
+		"a long schema":       avroFile(t, record(`"int"`)+strings.Repeat(" ", schemaBytesMax), "null", 0, nil),
+		"entries of no bytes": avroFile(t, record(), "null", 1<<40, nil),
+		"items of no bytes":   avroFile(t, record(`{"type":"array","items":"null"}`), "null", 1, append(many, 0)),
+		"a huge decimal":      avroFile(t, record(`{"type":"bytes","logicalType":"decimal","precision":2000000000,"scale":2000000000}`), "null", 0, nil),
+		"one name twice":      avroFile(t, record(`{"type":"fixed","name":"a.x","size":0}`, `{"type":"fixed","name":"b.x","size":1}`), "null", 0, nil),
+		"a large block":       bytes.Replace(long, []byte("\x08null"), []byte("\x0csnappy"), 1),
+		"a long path":         avroFile(t, strings.Replace(record(`"string"`), "f0", "manifest_path", 1), "null", 1, appendBytes(nil, make([]byte, PathBytesMax+1))),
+	} {
+		if _, err := NewBudget(DecodedMax).Open(t.Context(), file); !errors.Is(err, ErrRefused) {
+			t.Errorf("open a file with %s: %v", name, err)
+		}
+		if _, err := Edit(file, Edits{}); !errors.Is(err, ErrRefused) {
+			t.Errorf("edit a file with %s: %v", name, err)
+		}
+	}
+}
+
+// The library expands defaults, so it never sees them, however they are spelled.
+func TestDefaultsAreRemoved(t *testing.T) {
+	schema := strings.Replace(doubling(3), `"default":{}`, `"Def\u0061ult":{}`, 1)
+	m, err := NewBudget(DecodedMax).Open(t.Context(), avroFile(t, schema, "null", 0, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if plain, _ := io.ReadAll(m); bytes.Contains(plain, []byte("ult")) || !bytes.Contains(plain, []byte(`"r0"`)) {
+		t.Errorf("the library gets %q", plain)
+	}
+}
+
+// DuckDB writes the name of a file's format in lower case.
+func TestFormatInLowerCaseIsParquet(t *testing.T) {
+	listed, body := manifest(t, 2)
+	body, err := Edit(body, Edits{Text: func(_, value string) string { return strings.ToLower(value) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := NewBudget(DecodedMax).Open(t.Context(), body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries, err := ice.ReadManifest(listed, m, true)
+	if err != nil || len(entries) != 2 || entries[1].DataFile().FileFormat() != ice.ParquetFile || entries[1].DataFile().FilePath() != "s3://lake/t/data/1" {
+		t.Errorf("read %v, %v", entries, err)
+	}
+}
+
+// A list can name any Avro file as a manifest. The library must return an error, and not panic.
+func TestOtherFileAsManifestIsAnError(t *testing.T) {
+	listed, _ := manifest(t, 1)
+	m, err := NewBudget(DecodedMax).Open(t.Context(), avroFile(t, record(`"int"`), "null", 1, []byte{0}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ice.ReadManifest(listed, m, true); err == nil {
+		t.Error("the file was read as a manifest")
+	}
+}
+
+func TestFilesShareTheirBudget(t *testing.T) {
+	_, body := manifest(t, 100)
+	budget, opened := NewBudget(1<<20), 0
+	for ; opened < 100; opened++ {
+		if _, err := budget.Open(t.Context(), body); errors.Is(err, ErrRefused) {
+			break
+		}
+	}
+	if opened < 5 || opened > 20 {
+		t.Errorf("%d manifests of 100 entries fit into a megabyte", opened)
+	}
+}
+
+// Many tables may have files that expand. Only a few of them are in memory at a time, and small
+// files do not wait for them.
+func TestLargeFilesTakeTurns(t *testing.T) {
+	big := avroFile(t, record(`"bytes"`), "snappy", 1, appendBytes(nil, make([]byte, smallBytes)))
+	budget := NewBudget(DecodedMax)
+	var last *Manifest
+	for range largeOpenMax {
+		m, err := budget.Open(t.Context(), big)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		last = m
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, small := manifest(t, 1)
+	if _, err := budget.Open(ended, small); err != nil {
+		t.Errorf("a small file: %v", err)
+	}
+	if large.TryAcquire(1) {
+		t.Fatal("one more large file may be opened")
+	}
+	_ = last.Close()
+	m, err := budget.Open(t.Context(), big)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = m.Close()
+}
+
+// Shows that blocks survive each codec that engines use, and that each keeps to its limit.
+func TestCodecs(t *testing.T) {
+	want := bytes.Repeat([]byte("block"), 100)
+	for _, codec := range []string{"null", "deflate", "zstandard", "snappy"} {
+		packed, err := compress(codec, want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := decompress(codec, packed, len(want)); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s: %v", codec, err)
+		}
+		if _, err := decompress(codec, packed, len(want)-1); !errors.Is(err, errExpands) {
+			t.Errorf("%s above its limit: %v", codec, err)
+		}
+	}
+}
+
+// Shows that no file makes the editor panic, and that it reads what it writes.
+func FuzzEdit(f *testing.F) {
+	_, body := manifest(f, 1)
+	f.Add(body)
+	f.Add(body[:len(body)-20])
+	f.Fuzz(func(t *testing.T, file []byte) {
+		if once, err := Edit(file, Edits{}); err == nil {
+			if _, err := Edit(once, Edits{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}

@@ -1,0 +1,108 @@
+package tablefile
+
+import (
+	"fmt"
+
+	"github.com/apache/iceberg-go/table"
+
+	"tidewater/internal/guard"
+)
+
+// Size says what Iceberg's library needs to decode a JSON text.
+type Size struct {
+	// Depth is how many arrays and objects are open at once.
+	Depth int
+	// Weight stands for the memory of the values and of the full names of all fields. For ordinary
+	// metadata it is about the length of the text, and the decoded form takes several times as much.
+	Weight int64
+	// Work adds up the lengths of all arrays and objects. The library reads the inside of a nested
+	// column again at each level, and gets through about 64 MiB a second.
+	Work int64
+}
+
+// Limits of a metadata file that is read. A writer keeps to half of them (CheckWritten), so that
+// what it wrote can always be read, and made smaller.
+const (
+	weightMax = 96 << 20
+	workMax   = 1 << 30
+	// jsonDepthMax is the limit of encoding/json.
+	jsonDepthMax = 10_000
+
+	// The weights of an array or object, of another value, and of what a level adds to a full name.
+	containerWeight, valueWeight, levelWeight = 32, 8, 2
+)
+
+// Measure returns the size of a JSON text, without decoding it. For other texts the result has no
+// meaning: the decoder refuses them before it looks inside.
+//
+// The library builds the full name of each field, such as a.b.c. So the name of a struct counts
+// once for each field inside it. Keys can be spelled in many ways, so Measure takes the longest
+// string of an object for its name, and each object inside it for a field.
+func Measure(text []byte) (size Size) {
+	type open struct {
+		at               int
+		longest, objects int64
+	}
+	stack := []open{{}} // the first one stands for the whole text
+	for i := 0; i < len(text) && len(stack) <= jsonDepthMax; i++ {
+		top := &stack[len(stack)-1]
+		switch c := text[i]; {
+		case c == '"':
+			start := i
+			for i++; i < len(text) && text[i] != '"'; i++ {
+				if text[i] == '\\' {
+					i++ // whatever follows does not end the string
+				}
+			}
+			top.longest = max(top.longest, int64(i-start))
+		case c == ',':
+			size.Weight += valueWeight
+		case c == '{' || c == '[':
+			size.Weight += containerWeight
+			size.Depth = max(size.Depth, len(stack))
+			stack = append(stack, open{at: i})
+		case (c == '}' || c == ']') && len(stack) > 1:
+			size.Work += int64(i - top.at)
+			if c == '}' {
+				// The strings of the outermost object, such as a location, are no names of fields.
+				if len(stack) > 2 {
+					size.Weight += (top.longest + levelWeight) * top.objects
+				}
+				top.objects++
+			}
+			stack[len(stack)-2].objects += top.objects
+			stack = stack[:len(stack)-1]
+		}
+	}
+	return size
+}
+
+// CheckWritten returns an error if a metadata file of this size must not be written.
+func (s Size) CheckWritten() error { return s.check(weightMax/2, workMax/2) }
+
+func (s Size) check(weight, work int64) error {
+	const remedy = "use fewer or shorter names, fewer levels of nested columns, and remove old schemas and snapshots"
+	switch {
+	case s.Weight > weight:
+		return refused(fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: %s", s.Weight, weight, remedy))
+	case s.Work > work:
+		return refused(fmt.Errorf("it is too large for its %d levels of nesting: %s", s.Depth, remedy))
+	}
+	return nil
+}
+
+// Metadata decodes a table's metadata file. The error wraps ErrRefused.
+func Metadata(text []byte) (m table.Metadata, size Size, err error) {
+	size = Measure(text)
+	if err := size.check(weightMax, workMax); err != nil {
+		return nil, size, err
+	}
+	err = guard.Call(func() error {
+		m, err = table.ParseMetadataBytes(text)
+		return err
+	})
+	if err != nil {
+		return nil, size, refused(err)
+	}
+	return m, size, nil
+}

@@ -1,0 +1,32 @@
+package tablefile
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+// The name of a struct counts for each field inside it, wherever it stands in the struct.
+func TestFullNamesOfFieldsAreMeasured(t *testing.T) {
+	name := `"NAM\u0045":"` + strings.Repeat("n", 100_000) + `"`
+	inside := `"type":{"type":"struct","fields":[{}` + strings.Repeat(`,{"name":"f\"}"}`, 2000) + `]}`
+	for _, field := range []string{name + "," + inside, inside + "," + name} {
+		text := []byte(`{"schemas":[{"fields":[{` + field + `}]}]}`)
+		if size := Measure(text); size.Weight < 200e6 || size.Depth != 8 || size.CheckWritten() == nil {
+			t.Errorf("measured %+v", size)
+		}
+		if _, _, err := Metadata(text); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "full names") {
+			t.Errorf("decode: %v", err)
+		}
+	}
+	if size := Measure([]byte(`{"schemas":[{"fields":[{` + name + `},{` + inside + `}]}]}`)); size.Weight > 200_000 {
+		t.Errorf("a long name next to a struct weighs %d", size.Weight)
+	}
+}
+
+func TestLargeAndDeepMetadataAreRefused(t *testing.T) {
+	text := strings.Repeat("[", 2000) + `"` + strings.Repeat("x", 1<<20) + `"` + strings.Repeat("]", 2000)
+	if _, _, err := Metadata([]byte(text)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "2000 levels") {
+		t.Errorf("decode: %v", err)
+	}
+}
