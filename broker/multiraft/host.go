@@ -258,7 +258,15 @@ func (h *Host) Stats() Stats { return h.stats.stats(h.state.full.Load()) }
 func (h *Host) Pinning() []record.PartitionID {
 	ids := h.state.takePinning()
 	if h.state.relocatable(len(ids), h.stats.uncommitted.Load()) {
-		h.everywhere(func(s *shard) { s.relocate(ids) })
+		h.mu.RLock()
+		unstarted := unstartedEntries(ids, h.known, h.halted)
+		h.mu.RUnlock()
+		h.everywhere(func(s *shard) {
+			s.relocate(ids)
+			if s == h.loops[0].shard {
+				s.relocateUnstarted(unstarted)
+			}
+		})
 	}
 	return ids
 }

@@ -249,6 +249,7 @@ func (n *Node) Pinning() []record.PartitionID {
 		for _, s := range n.shards {
 			s.relocate(ids)
 		}
+		n.shards[0].relocateUnstarted(unstartedEntries(ids, n.known, n.halted))
 	}
 	return ids
 }

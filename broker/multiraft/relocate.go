@@ -2,9 +2,11 @@ package multiraft
 
 import (
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"tidewater/broker/journal"
 	"tidewater/internal/record"
 )
 
@@ -90,6 +92,27 @@ func (s *shard) relocate(ids []record.PartitionID) {
 		// The mark equals the commit index, so these are all entries that the journal holds of the group.
 		b := s.current()
 		b.relocations = append(b.relocations, relocated{id, g.log.entries[g.applied-g.log.markIndex:]})
+	}
+}
+
+// unstartedEntries returns the entries of the named groups that the journal had when it was opened,
+// and that have not started since. The files of such a replica cannot be opened, so even its
+// committed entries cannot go to segments. A halted group is left out: it runs again in a moment.
+func unstartedEntries(ids []record.PartitionID, known map[record.PartitionID]*journal.Group, halted map[record.PartitionID]*Halted) (all []relocated) {
+	for _, id := range ids {
+		if g := known[id]; g != nil && halted[id] == nil && len(g.Entries) > 0 {
+			all = append(all, relocated{id, slices.Clone(g.Entries)})
+		}
+	}
+	return all
+}
+
+// relocateUnstarted queues the result of unstartedEntries. Any shard can do that. If a group starts
+// or is removed in the meantime, the journal refuses entries that it no longer holds.
+func (s *shard) relocateUnstarted(all []relocated) {
+	if len(all) > 0 {
+		b := s.current()
+		b.relocations = append(b.relocations, all...)
 	}
 }
 

@@ -150,3 +150,43 @@ func TestCarriedEntriesAreDecided(t *testing.T) {
 		}
 	}
 }
+
+// A group that is in the journal and does not start, because its files cannot be opened, keeps its
+// committed entries and leaves the journal to the others.
+func TestUnstartedGroupDoesNotFillTheJournal(t *testing.T) {
+	fs := disk.NewMem(0)
+	n, j := pinnedNode(t, fs)
+	startOne(t, n, 2)
+	rest(n)
+	if _, err := propose(t, n, 2, "kept"); err != nil {
+		t.Fatal(err)
+	}
+	rest(n)
+	n.Close()
+	if err := j.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	n, j = pinnedNode(t, fs)
+	m := startOne(t, n, 1)
+	rest(n)
+	for i := range 200 {
+		if _, err := propose(t, n, 1, strings.Repeat("x", 32<<10)); err != nil {
+			t.Fatalf("proposal %d: %v (%d live bytes)", i, err, j.LiveBytes())
+		}
+		rest(n)
+		_ = n.Pinning()
+		_ = n.Do(groupID(1), func(g *Group) {
+			g.Release(journal.Mark{Index: g.Committed(), Term: m.at(g.Committed()).Term})
+		})
+		rest(n)
+		for n.writer.prepare() {
+		}
+	}
+	n, _ = pinnedNode(t, fs.CrashClone(rand.New(rand.NewPCG(1, 2))))
+	kept := startOne(t, n, 2)
+	rest(n)
+	if got := string(kept.at(2).Data); got != "kept" {
+		t.Errorf("the entry is %q", got)
+	}
+}
