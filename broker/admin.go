@@ -204,10 +204,11 @@ func (b *Broker) openPorts() (open []string) {
 // problems collects what is wrong here, and on the other brokers.
 func (b *Broker) problems() *admin.Problems {
 	ps := &admin.Problems{Node: b.cfg.NodeID, OpenPorts: b.openPorts, Others: b.others}
-	replica := b.parts.Problems // the followers of what is led here
+	behind := b.parts.Problems // the followers of what is led here
 	if b.replica != nil {
-		replica = b.replica.Problems
+		behind = b.replica.Problems
 	}
+	replica := func(now time.Time) []problem.Problem { return append(b.parts.Aside.Problems(), behind(now)...) }
 	var bucket, table, security func(time.Time) []problem.Problem
 	if b.bucket != nil {
 		bucket = func(now time.Time) []problem.Problem { return bucketProblems(b, now) }

@@ -347,12 +347,12 @@ func (b *Broker) openPartitions(context.Context) error {
 	b.parts = replicas.New(cfg)
 	// Without a leader of the controller, this view may be old. A replica that was removed since stops
 	// when its group tells it. One that was added is opened with the newer view.
-	err := b.parts.Sync(b.controller.View())
-	if errors.Is(err, replicas.ErrNotFresh) || errors.Is(err, replicas.ErrNoStart) {
-		b.log.Info("some partitions will open later", "reason", err)
-		return nil // the controller's loop tries them again
+	if err := b.parts.Sync(b.controller.View()); err != nil {
+		b.log.Info("some partitions will open later", "reason", err) // the controller's loop tries them again
 	}
-	return err
+	// Any other partition is set aside. Without these, groups, transactions or schemas would be
+	// missing.
+	return b.parts.Aside.CheckOpened(func(topic string) bool { return cluster.InternalTopic(topic) || topic == schema.Topic })
 }
 
 // sweep deletes the files and journal entries of replicas that this broker no longer has. The
@@ -509,11 +509,8 @@ func (b *Broker) Partition(id record.PartitionID) (kafka.Partition, error) {
 		}
 	}
 	h, err := b.parts.Get(id)
-	if err != nil && b.controller.View().PartitionOf(id) != nil {
-		return nil, fmt.Errorf("%w: %s has no replica here", logio.ErrNotLeader, id)
-	}
 	if err != nil {
-		return nil, err
+		return nil, b.parts.Aside.WhyNotOpen(id)
 	}
 	if b.identity.Rehearsal {
 		return rehearsed{h.Partition}, nil

@@ -65,7 +65,7 @@ func (b *Broker) Close() error {
 		b.tables.Close()
 	}
 	if b.parts != nil {
-		errs = append(errs, b.parts.WriteAll(ctx))
+		b.parts.WriteAll(ctx)
 	}
 	if b.controller != nil && b.dataDirs != nil {
 		errs = append(errs, b.checkpoint())
@@ -80,7 +80,7 @@ func (b *Broker) Close() error {
 		b.coordinators.Close()
 	}
 	if b.parts != nil {
-		errs = append(errs, b.parts.Close())
+		b.parts.Close()
 	}
 	if b.controller != nil {
 		errs = append(errs, b.controller.Close())

@@ -119,7 +119,7 @@ func TestPartitionThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "the partition is not opened", func() error {
-		if n.logged.count("failed to open or remove partitions") == 0 {
+		if n.logged.count("failed to open partition") == 0 {
 			return errors.New("nothing in the log")
 		}
 		return nil

@@ -89,24 +89,42 @@ func (j *job) list(ctx context.Context) ([]Offer, error) {
 	return offers, nil
 }
 
+// named returns the folders whose topic has the name or the id of the request. It reads the offer
+// of the last one into o.
+func (j *job) named(ctx context.Context, folders []string, o *Offer) (found []string, _ error) {
+	for _, f := range folders {
+		byID := strings.HasSuffix(f, "~"+j.Topic+"/")
+		if !byID && !strings.Contains(f, "/"+manifest.FolderTopic(j.Topic)+"~") {
+			continue
+		}
+		var offer Offer
+		if err := getJSON(ctx, j.cfg.Store, f+offerName, &offer); err != nil {
+			return nil, err
+		}
+		// Long names can differ in a part that the folder does not have.
+		if byID || offer.Topic == j.Topic {
+			found, *o = append(found, f), offer
+		}
+	}
+	return found, nil
+}
+
 // find returns the offer that the request names, and its folder.
 func (j *job) find(ctx context.Context) (from *source, folder string, err error) {
 	folders, err := j.folders(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	folders = slices.DeleteFunc(folders, func(f string) bool {
-		return !strings.Contains(f, "/"+j.Topic+"~") && !strings.HasSuffix(f, "~"+j.Topic+"/")
-	})
+	var o Offer
+	folders, err = j.named(ctx, folders, &o)
+	if err != nil {
+		return nil, "", err
+	}
 	if len(folders) == 0 {
 		return nil, "", errors.New("the bucket has no such unmounted topic, or it was mounted already; 'tidewater topic mount' without a name lists those that can be mounted")
 	}
 	if len(folders) > 1 {
 		return nil, "", fmt.Errorf("%d unmounted topics have this name: name one by its id, which 'tidewater topic mount' without a name lists", len(folders))
-	}
-	var o Offer
-	if err := getJSON(ctx, j.cfg.Store, folders[0]+offerName, &o); err != nil {
-		return nil, "", err
 	}
 	owner, errOwner := manifest.ParseClusterName(o.Cluster)
 	id, errID := record.ParseTopicID(o.TopicID)

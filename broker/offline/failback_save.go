@@ -173,7 +173,7 @@ func (s *saver) saveReport() error {
 // were aborted here, too.
 func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, decided, undecided *recordFile) error {
 	id := r.group.ID
-	folder := fmt.Sprintf("%s/%s-%d~%s", datadir.PartitionsDir, topic, id.Partition, id.Topic)
+	folder := datadir.PartitionFolder(topic, id)
 	log, err := partition.OpenStopped(r.fs, folder, segment.Identity{ClusterID: s.id.ClusterID, Incarnation: s.id.Incarnation, Partition: id}, r.group)
 	if err != nil {
 		return err

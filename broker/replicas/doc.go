@@ -12,6 +12,7 @@
 //	dirs.go            which data directory has which replica, and where a new one is placed
 //	set.go             the open replicas
 //	sync.go, sweep.go  open, configure and remove replicas until they match the view
+//	set_aside.go       replicas that cannot be opened
 //	move.go            the queue of moves between data directories; package dirmove has the protocol
 //	jobs.go            the loops that write segments, apply retention, repair, compact and free space
 //	disk_space.go      what happens as a disk fills, and the files that do it
@@ -25,6 +26,7 @@
 //   - A replica that was removed never starts again with its old votes or log. The journal forgets
 //     it before its files are deleted, and a new replica of the partition has a new id.
 //   - A new replica founds its Raft group only if the controller's newest view says so.
+//   - A replica that cannot be opened stops only itself, and nothing of it is deleted.
 //
 // What survives a crash is in the journals, the partitions' folders and the arrival files
 // (docs/formats/data-directory.md). Everything else here is derived from them and from the view.

@@ -121,6 +121,7 @@ type Set struct {
 	Moves      *Moves
 	followers  followers
 	catchUp    catchUp
+	Aside      *SetAside
 
 	// Leads has the changes of leadership that the broker has not handled yet.
 	Leads Leaderships
@@ -167,6 +168,7 @@ func New(cfg Config) *Set {
 	}
 	ps.followers.behind = map[follower]standing{}
 	ps.Moves = newMoves(ps)
+	ps.Aside = &SetAside{ps: ps, all: map[record.PartitionID]unopened{}}
 	// In a cluster of one there is no leader to catch up with, so the broker is ready at once.
 	ps.catchUp.done.Store(cfg.Network == nil)
 	return ps

@@ -30,7 +30,8 @@ import (
 // removed ones whose files are still in use.
 
 // Sync opens, configures and removes replicas until they match the view. If one partition fails,
-// the others are still handled.
+// the others are still handled. A replica that cannot be opened is set aside (set_aside.go), and is
+// no error of Sync.
 func (ps *Set) Sync(v *cluster.View) error {
 	ps.syncing.Lock()
 	defer ps.syncing.Unlock()
@@ -38,7 +39,7 @@ func (ps *Set) Sync(v *cluster.View) error {
 	maps.DeleteFunc(ps.leaving, func(_ record.PartitionID, h *Replica) bool { return h.Gone() })
 	var missing []absent
 	// Moves that have ended come first: they decide where a replica is opened below.
-	errs := []error{ps.settleMoves(v)}
+	errs := []error{ps.settleMoves(v), ps.Aside.removeLeft(v)}
 	// Compare each partition with the view. Replicas that have to be opened are collected, and
 	// opened at the same time.
 	for _, t := range v.Topics() {
@@ -48,14 +49,16 @@ func (ps *Set) Sync(v *cluster.View) error {
 		s := ps.cfg.Controller.Settings(t)
 		for n := range t.Partitions {
 			r, ok, err := ps.compare(v, t, int32(n), s)
-			if errs = append(errs, err); ok {
+			if errs = append(errs, err); ok && ps.Aside.due(r.partition(), time.Now()) {
 				missing = append(missing, r)
 			}
 		}
 	}
 	missing, err := ps.startable(missing)
 	errs = append(errs, err)
-	errs = append(errs, ps.startAll(missing)...)
+	for i, err := range ps.startAll(missing) {
+		ps.Aside.noteOpen(&missing[i], err)
+	}
 	// The loop above has removed the replicas that were reassigned. What is left are those of
 	// deleted topics.
 	errs = append(errs, ps.remove(slices.DeleteFunc(slices.Clone(ps.All()), func(h *Replica) bool {
@@ -82,6 +85,10 @@ type absent struct {
 	settings topicconfig.Settings // of the topic
 	version  uint64               // of the properties that they come from
 	mounted  bool                 // the partition begins with records in the bucket
+}
+
+func (r *absent) partition() record.PartitionID {
+	return record.PartitionID{Topic: r.topic.ID, Partition: r.number}
 }
 
 // compare compares one partition with the view. It removes a replica that was reassigned, and
@@ -119,7 +126,7 @@ func (ps *Set) compare(v *cluster.View, t *cluster.Topic, number int32, s topicc
 		}
 		return r, false, nil
 	}
-	if !holds || copied || ps.leaving[id] != nil {
+	if !holds || copied || ps.leaving[id] != nil || ps.Aside.hasOther(id, held.ID) {
 		// Not ours, or the folder that it would get is still in use.
 		return r, false, nil
 	}
@@ -142,7 +149,7 @@ const freshTimeout = 2 * time.Second
 // Several such replicas could elect a leader that lacks committed records.
 func (ps *Set) startable(missing []absent) ([]absent, error) {
 	founding := func(r absent) bool {
-		return !ps.dirs.known(record.PartitionID{Topic: r.topic.ID, Partition: r.number}) && !r.topic.Partitions[r.number].Joining()
+		return !ps.dirs.known(r.partition()) && !r.topic.Partitions[r.number].Joining()
 	}
 	if ps.cfg.Network == nil || !slices.ContainsFunc(missing, founding) {
 		// A cluster of one has no older view, and a replica in the journal goes on where it was.
@@ -157,7 +164,7 @@ func (ps *Set) startable(missing []absent) ([]absent, error) {
 		return slices.DeleteFunc(missing, founding), fmt.Errorf("%w: %w", ErrNotFresh, err)
 	}
 	return slices.DeleteFunc(missing, func(r absent) bool {
-		p := v.PartitionOf(record.PartitionID{Topic: r.topic.ID, Partition: r.number})
+		p := v.PartitionOf(r.partition())
 		return founding(r) && (p == nil || p.Joining()) // the next Sync sees the newer view
 	}), nil
 }
@@ -258,8 +265,8 @@ func (ps *Set) place(id record.PartitionID, folder string) (*Dir, error) {
 
 // openFiles opens the files of a replica and prepares the start of its group.
 func (ps *Set) openFiles(r *absent) (*opening, error) {
-	t, id := r.topic, record.PartitionID{Topic: r.topic.ID, Partition: r.number}
-	folder := fmt.Sprintf("%s/%s-%d~%s", datadir.PartitionsDir, t.Name, id.Partition, id.Topic)
+	t, id := r.topic, r.partition()
+	folder := datadir.PartitionFolder(t.Name, id)
 	first, err := ps.first(r, id)
 	if err != nil {
 		return nil, err
@@ -303,7 +310,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 	p, err := partition.Open(cfg)
 	if err != nil {
 		ps.dirs.undoPlace(id)
-		return nil, fmt.Errorf("open partition %s-%d: %w", t.Name, id.Partition, err)
+		return nil, fmt.Errorf("data directory %s: %w", d.Path, err)
 	}
 	h.Partition = p
 	return &opening{h, groupOf(ps, r, p, first)}, nil
@@ -431,12 +438,13 @@ func (ps *Set) remove(gone ...*Replica) error {
 }
 
 // Close waits for copies from other replicas, which must have been canceled, and closes all
-// partitions. Their groups must have stopped.
-func (ps *Set) Close() error {
+// partitions. Their groups must have stopped. A partition that fails to close loses nothing: the
+// journal has what its segments lack.
+func (ps *Set) Close() {
 	ps.copying.Wait()
-	var errs []error
 	for _, h := range ps.All() {
-		errs = append(errs, h.Close())
+		if err := h.Close(); err != nil {
+			ps.cfg.Log.Warn("failed to close partition", "partition", h.Name(), "error", err)
+		}
 	}
-	return errors.Join(errs...)
 }

@@ -235,7 +235,7 @@ const writeAllTimeout = 5 * time.Second
 // when a broker shuts down and clients are gone. What it does not get to is replayed.
 //
 // It has its own time limit, and ignores that of ctx: clients may have used it up.
-func (ps *Set) WriteAll(ctx context.Context) error {
+func (ps *Set) WriteAll(ctx context.Context) {
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), writeAllTimeout)
 	defer stop()
 	var workers errgroup.Group
@@ -245,11 +245,11 @@ func (ps *Set) WriteAll(ctx context.Context) error {
 			continue
 		}
 		workers.Go(func() error {
-			if err := h.WriteSegments(ctx, false); !errors.Is(err, context.DeadlineExceeded) {
-				return err
+			if err := h.WriteSegments(ctx, false); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+				ps.cfg.Log.Warn("failed to write segments before the stop; the records stay in the journal", "partition", h.Name(), "error", err)
 			}
 			return nil
 		})
 	}
-	return workers.Wait()
+	_ = workers.Wait() // the workers return no errors
 }

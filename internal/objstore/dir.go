@@ -94,7 +94,7 @@ func classifyFile(err error) error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("%w: %w", ErrDenied, err)
 	case errors.Is(err, syscall.ENAMETOOLONG):
-		return fmt.Errorf("%w; in a directory, the name of a tiered topic may have 232 characters at most", err)
+		return fmt.Errorf("%w; in a directory, a key may have 255 bytes between two slashes at most", err)
 	}
 	return fmt.Errorf("%w: %w", ErrUnavailable, err)
 }

@@ -15,7 +15,7 @@ import (
 func deletedPrefix(l manifest.Layout) string { return l.Prefix() + "deleted/" }
 
 func deletedKey(l manifest.Layout, topic string, id record.TopicID) string {
-	return fmt.Sprintf("%s%s~%s", deletedPrefix(l), topic, id)
+	return deletedPrefix(l) + manifest.TopicFolder(topic, id)
 }
 
 // MarkDeleted notes in the bucket that a topic was deleted. Its objects go a

@@ -163,7 +163,7 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 	}
 	if name, id, ok := parseTopicFolder(folder); ok {
 		kind, err := v.classifyLog(ctx, key, uint32(incarnation), manifest.Dir{Layout: v.layout, Topic: name, ID: record.PartitionID{Topic: id}}, rest)
-		return name, kind, err
+		return cmp.Or(v.tiered[id], name), kind, err // the folder has only the start of a long name
 	}
 	switch {
 	case slices.Contains([]string{"handover", "handover-answers", "fork", "losses", "aborted"}, folder):

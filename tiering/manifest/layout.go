@@ -121,6 +121,19 @@ func (l Layout) TailManifest(s Series, n uint64) string {
 	return l.TailManifestPrefix(s) + number(n)
 }
 
+// folderTopicBytesMax is how much of a topic's name fits into the name of its folder. Stores on a
+// file system, such as a directory or MinIO, accept 255 bytes between two slashes of a key.
+const folderTopicBytesMax = 255 - len("~") - 22
+
+// FolderTopic returns a topic's name as its folder has it: cut to 232 characters. A name that was
+// read from a key leads to the same keys again, but only the id identifies the topic.
+func FolderTopic(topic string) string { return topic[:min(len(topic), folderTopicBytesMax)] }
+
+// TopicFolder returns the part of a key that names a topic: <topic>~<topic id>.
+func TopicFolder(topic string, id record.TopicID) string {
+	return FolderTopic(topic) + "~" + id.String()
+}
+
 // Dir builds the keys of one partition.
 type Dir struct {
 	Layout Layout
@@ -130,7 +143,7 @@ type Dir struct {
 
 // Prefix returns the common prefix of the partition's keys.
 func (d Dir) Prefix() string {
-	return fmt.Sprintf("%s%s~%s/%d/", d.Layout.Prefix(), d.Topic, d.ID.Topic, d.ID.Partition)
+	return fmt.Sprintf("%s%s/%d/", d.Layout.Prefix(), TopicFolder(d.Topic, d.ID.Topic), d.ID.Partition)
 }
 
 // ManifestPrefix returns the prefix of the manifests and boundaries. Boundaries sort last.

@@ -13,11 +13,11 @@ func (l Layout) UnmountedPrefix() string { return l.cluster() + "unmounted/" }
 // Offer returns the key of the object which says that the cluster has unmounted a topic. From then
 // on the topic's objects belong to the cluster that mounts it.
 func (l Layout) Offer(topic string, id record.TopicID) string {
-	return fmt.Sprintf("%s%s~%s/offer", l.UnmountedPrefix(), topic, id)
+	return l.UnmountedPrefix() + TopicFolder(topic, id) + "/offer"
 }
 
 // Start returns the key of the state with which the replicas of a mounted partition begin. It is in
 // the topic's folder, but not in the partition's, where it would be an orphan.
 func (d Dir) Start() string {
-	return fmt.Sprintf("%s%s~%s/start/%d", d.Layout.Prefix(), d.Topic, d.ID.Topic, d.ID.Partition)
+	return fmt.Sprintf("%s%s/start/%d", d.Layout.Prefix(), TopicFolder(d.Topic, d.ID.Topic), d.ID.Partition)
 }
