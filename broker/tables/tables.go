@@ -261,7 +261,7 @@ func (t *table) step(ctx context.Context, bytes int) error {
 	return t.lane.Step(ctx, bytes)
 }
 
-// collect deletes orphan files now and then.
+// collect removes old snapshots and deletes orphan files now and then.
 func (t *table) collect(ctx context.Context, log *slog.Logger) {
 	next := time.NewTimer(orphanFirst + rand.N(orphanFirst))
 	defer next.Stop()
@@ -271,7 +271,10 @@ func (t *table) collect(ctx context.Context, log *slog.Logger) {
 			return
 		case <-next.C:
 			// A table that is not ready has no files yet, or its rounds have logged why they fail.
-			_, err := t.loop.Maintain(ctx, commit.Job{Kind: commit.JobClean})
+			_, err := t.loop.Maintain(ctx, commit.Job{Kind: commit.JobExpire}) // an idle table has no commits that do it
+			if err == nil {
+				_, err = t.loop.Maintain(ctx, commit.Job{Kind: commit.JobClean})
+			}
 			if err != nil && !errors.Is(err, commit.ErrNotReady) && ctx.Err() == nil {
 				log.Warn("failed to delete orphan files of a table", "table", t.ident.String(), "error", err)
 			}

@@ -96,6 +96,14 @@ func did(job *commit.Job, verb string) string {
 	return verb + "d"
 }
 
+// gcNote returns the line that says why a job has left a table alone, if it has.
+func gcNote(r commit.Report) string {
+	if !r.Disabled {
+		return ""
+	}
+	return "\nthe table or its dead letters keep all snapshots and files: remove the table property gc.enabled to change that"
+}
+
 func tableOptimize() *cobra.Command {
 	job := &commit.Job{Kind: commit.JobOptimize}
 	return jobCommand(&cobra.Command{
@@ -128,7 +136,11 @@ or a branch needs stay. 'tidewater table clean' deletes the data files that only
 snapshots had.`,
 		Example: "  tidewater table expire topics.flights --older-than 10m --keep 5",
 	}, job, func(table string, r commit.Report) string {
-		return fmt.Sprintf("%s %s of table %s", did(job, "remove"), count(r.Snapshots, "snapshot"), table)
+		line := fmt.Sprintf("%s %s of table %s", did(job, "remove"), count(r.Snapshots, "snapshot"), table)
+		if r.Refs > 0 {
+			line += fmt.Sprintf("\ntags and branches that are older than their max-ref-age-ms: %s %d", did(job, "remove"), r.Refs)
+		}
+		return line + gcNote(r)
 	})
 	c.Flags().Duration("older-than", 0, "remove only snapshots that are older than this, such as 10m; the table's retention if not set")
 	c.Flags().IntVar(&job.Keep, "keep", 0, "number of the newest snapshots that stay whatever their age; the table's retention if not set")
@@ -154,7 +166,7 @@ found it unused at least 30 minutes ago, unless you pass --now.`,
 		if r.Waiting > 0 {
 			line += fmt.Sprintf("\nkept %s that running queries may still read; clean again in 30 minutes, or pass --now", count(r.Waiting, "unused file"))
 		}
-		return line
+		return line + gcNote(r)
 	})
 	c.Flags().Duration("older-than", commit.OrphanAge, "delete only files that were written longer ago than this; at least 1h, and longer than any engine's write takes")
 	c.Flags().BoolVar(&job.Now, "now", false, "do not wait 30 minutes for running queries; they may fail")

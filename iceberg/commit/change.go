@@ -119,7 +119,7 @@ func (t *table) attempt(ctx context.Context, c *change) error {
 	next.claim(t.cfg.Owner)
 	next.Seq++
 	maps.Copy(next.Marks, c.to)
-	snapshot, err := t.snapshot(ctx, c)
+	snapshot, err := t.snapshot(ctx, c, next)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (t *table) attempt(ctx context.Context, c *change) error {
 	}
 	err = t.send(ctx, t.requirements(), []icetable.Update{
 		icetable.NewAddSnapshotUpdate(snapshot),
-		icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, snapshot.SnapshotID, icetable.BranchRef, 0, 0, 0),
+		moveMain(t.meta, snapshot.SnapshotID),
 		icetable.NewSetPropertiesUpdate(properties),
 	})
 	t.added += len(c.files) // also if the commit is undecided: it only makes the next plan come earlier
@@ -160,7 +160,7 @@ var liveTable = ice.Properties{
 
 // snapshot writes the change's manifest, if that does not exist yet, and a manifest list, and
 // returns the snapshot.
-func (t *table) snapshot(ctx context.Context, c *change) (*icetable.Snapshot, error) {
+func (t *table) snapshot(ctx context.Context, c *change, next Offsets) (*icetable.Snapshot, error) {
 	// The list also names the manifests of the parent, which may differ in each attempt. So each
 	// attempt has its own.
 	c.attempt++
@@ -169,11 +169,11 @@ func (t *table) snapshot(ctx context.Context, c *change) (*icetable.Snapshot, er
 		return nil, err
 	}
 	summary := &icetable.Summary{Operation: icetable.OpAppend, Properties: summarize(c, t.meta.CurrentSnapshot())}
-	return t.child(ctx, c.snapshot, c.attempt, summary, manifests)
+	return t.child(ctx, c.snapshot, c.attempt, summary, next, manifests)
 }
 
 // child writes a manifest list, and returns the snapshot that follows main's newest one with it.
-func (t *table) child(ctx context.Context, id int64, attempt int, summary *icetable.Summary, manifests []ice.ManifestFile) (*icetable.Snapshot, error) {
+func (t *table) child(ctx context.Context, id int64, attempt int, summary *icetable.Summary, offsets Offsets, manifests []ice.ManifestFile) (*icetable.Snapshot, error) {
 	s := &icetable.Snapshot{
 		SnapshotID:     id,
 		SequenceNumber: t.meta.LastSequenceNumber() + 1,
@@ -186,7 +186,7 @@ func (t *table) child(ctx context.Context, id int64, attempt int, summary *iceta
 	}
 	schemaID := t.meta.CurrentSchema().ID
 	s.SchemaID = &schemaID
-	if err := t.writeList(ctx, s, manifests); err != nil {
+	if err := t.writeList(ctx, s, offsets, manifests); err != nil {
 		return nil, fmt.Errorf("write manifest list %s: %w", s.ManifestList, err)
 	}
 	return s, nil

@@ -20,6 +20,9 @@ import (
 // 30,000 files a day.
 const unusedMax = 100_000
 
+// snapshotFileTypes are the endings of the files in metadata/ that belong to snapshots.
+var snapshotFileTypes = []string{".avro", ".stats", ".puffin", ".parquet", ".orc"}
+
 // clean does JobClean.
 func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
 	age := OrphanAge
@@ -31,6 +34,11 @@ func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
 		orphans, err := t.orphans(ctx, age)
 		if err != nil {
 			return r, err
+		}
+		// orphans has loaded the table again.
+		if !gcEnabled(t.meta) {
+			r.Disabled = true
+			continue
 		}
 		now := c.cfg.Now()
 		var keys []string
@@ -68,8 +76,8 @@ func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
 }
 
 // orphans returns the objects below data/ and metadata/ that no snapshot refers to and that are
-// older than age by the store's clock. Of metadata/ only Avro files count; the rest belongs to the
-// catalog.
+// older than age by the store's clock. Of metadata/ only manifests, their lists and statistics
+// count; the rest belongs to the catalog.
 func (t *table) orphans(ctx context.Context, age time.Duration) ([]objstore.Info, error) {
 	now, err := t.fs.Store.Now(ctx)
 	if err != nil {
@@ -112,7 +120,7 @@ func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) 
 		for _, o := range page.Objects {
 			after = o.Key
 			dir := strings.TrimPrefix(o.Key, prefix)
-			mine := strings.HasPrefix(dir, "data/") || strings.HasPrefix(dir, "metadata/") && path.Ext(o.Key) == ".avro"
+			mine := strings.HasPrefix(dir, "data/") || strings.HasPrefix(dir, "metadata/") && slices.Contains(snapshotFileTypes, path.Ext(o.Key))
 			if mine && o.LastModified.Before(before) {
 				old = append(old, o)
 			}

@@ -21,7 +21,7 @@ type Choice string
 // The choices of a stopped table.
 const (
 	// Retranslate takes the table's rows as the truth: the offsets go back to
-	// what the rows reach, and the log is translated from there.
+	// those of main's snapshot, and the log is translated from there.
 	Retranslate Choice = "re-translate"
 	// Accept takes the offsets as the truth: rows that somebody took out of
 	// the table stay out. If the log has lost records, it takes the log as the

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"path"
 	"slices"
 	"strings"
-	"time"
 	"unique"
 
 	icetable "github.com/apache/iceberg-go/table"
@@ -23,71 +21,6 @@ import (
 
 // expireBatch is how many snapshots must be due before they are removed, since that takes a commit.
 const expireBatch = 10
-
-// snapshotsMax bounds what a table's properties may ask for. So many snapshots are a megabyte of
-// metadata, which every commit rewrites.
-const snapshotsMax = 1000
-
-// retention says which snapshots of main are kept: least of them whatever their age, most at most,
-// and those in between for age.
-type retention struct {
-	least, most int
-	age         time.Duration
-}
-
-// retention returns the table's retention. The table's properties override the Config.
-func (t *table) retention() retention {
-	said := t.meta.Properties()
-	r := retention{least: said.GetInt(icetable.MinSnapshotsToKeepKey, t.cfg.SnapshotsMin), most: t.cfg.SnapshotsMax, age: t.cfg.SnapshotAge}
-	// An age in the table's properties replaces both limits of the Config. Only snapshotsMax remains.
-	if ms := said.GetInt64(icetable.MaxSnapshotAgeMsKey, 0); ms > 0 {
-		r.most, r.age = snapshotsMax, time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond)))*time.Millisecond
-	}
-	r.least = min(max(r.least, 1), snapshotsMax)
-	r.most = max(r.most, r.least)
-	return r
-}
-
-// due returns the snapshots to remove from the table:
-//
-//	main    newest ├── least ──┼── until they are too old ──┤ most ── always removed ──► oldest
-//
-// Snapshots that another branch or a tag needs stay. Otherwise only the oldest go: behind a gap in
-// the history, engines do not find a table's state by time.
-func (t *table) due(now time.Time, r retention) []int64 {
-	keep := map[int64]bool{}
-	// A ref can point to any snapshot, and engines read the table as it was there.
-	for name, ref := range t.meta.Refs() {
-		if name != icetable.MainBranch {
-			for _, s := range t.ancestry(ref.SnapshotID) {
-				keep[s.SnapshotID] = true
-			}
-		}
-	}
-	var due []int64
-	ours := false
-	main := map[int64]bool{}
-	// The newest snapshot of ours stays: with it checkAncestry checks the table's offsets.
-	for i, s := range t.ancestry(head(t.meta)) {
-		main[s.SnapshotID] = true
-		_, isOurs := property(&s, SummarySeq)
-		newest := isOurs && !ours
-		ours = ours || isOurs
-		// i counts from the newest snapshot.
-		old := now.Sub(time.UnixMilli(s.TimestampMs)) > r.age
-		if !newest && !keep[s.SnapshotID] && (i >= r.most || i >= r.least && old) {
-			due = append(due, s.SnapshotID)
-		}
-	}
-	for _, s := range t.meta.Snapshots() {
-		// Neither main nor a ref leads to the snapshot: another writer rolled it back.
-		if !main[s.SnapshotID] && !keep[s.SnapshotID] && now.Sub(time.UnixMilli(s.TimestampMs)) > r.age {
-			due = append(due, s.SnapshotID)
-		}
-	}
-	slices.Sort(due)
-	return due
-}
 
 // head returns the id of main's newest snapshot, 0 if there is none.
 func head(meta icetable.Metadata) int64 {
@@ -106,11 +39,11 @@ func (t *table) ancestry(id int64) []icetable.Snapshot {
 func (c *Committer) expire(ctx context.Context) error {
 	var errs []error
 	for _, t := range c.tables() {
-		ids := t.due(c.cfg.Now(), t.retention())
-		if len(ids) < expireBatch {
+		x := t.due(c.cfg.Now(), Job{})
+		if len(x.snapshots) < expireBatch && len(x.refs) == 0 {
 			continue
 		}
-		err := c.remove(ctx, t, ids)
+		err := c.remove(ctx, t, x)
 		if undecided(err) {
 			err = t.load(ctx) // the next round tries again
 		}
@@ -119,18 +52,38 @@ func (c *Committer) expire(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// remove removes snapshots of a table in a commit of its own, and then the manifest lists and
-// manifests that no snapshot refers to any more. Their data files become orphans (clean.go).
-func (c *Committer) remove(ctx context.Context, t *table, ids []int64) error {
+// send commits the removal of tags, branches and snapshots.
+func (x expiry) send(ctx context.Context, t *table) error {
+	requirements, refs := t.requirements(), maps.Collect(t.meta.Refs())
+	var updates []icetable.Update
+	for _, name := range x.refs {
+		// A user may have moved the tag to a newer snapshot since the table was loaded.
+		requirements = append(requirements, icetable.AssertRefSnapshotID(name, new(refs[name].SnapshotID)))
+		updates = append(updates, icetable.NewRemoveSnapshotRefUpdate(name))
+	}
+	if len(x.snapshots) > 0 {
+		updates = append(updates, icetable.NewRemoveSnapshotsUpdate(x.snapshots, false))
+	}
+	return t.send(ctx, requirements, updates)
+}
+
+// remove removes snapshots and refs of a table in a commit of its own, and then the manifest lists,
+// manifests and statistics that no snapshot refers to any more. Their data files become orphans
+// (clean.go).
+func (c *Committer) remove(ctx context.Context, t *table, x expiry) error {
+	ids := append([]int64{}, x.snapshots...) // not nil, which stands for all
 	// After the commit the table no longer says which files these snapshots had, so list them before.
 	gone, err := t.metadataFiles(ctx, ids)
 	if err != nil {
 		return err
 	}
-	if err := t.send(ctx, t.requirements(), []icetable.Update{icetable.NewRemoveSnapshotsUpdate(ids, false)}); err != nil {
+	if err := x.send(ctx, t); err != nil {
 		return err
 	}
 	c.expired += int64(len(ids))
+	if !gcEnabled(t.meta) {
+		return nil // a user has just set it
+	}
 	// Other snapshots share most of these manifests, also some that were committed in the meantime. So
 	// only the metadata after the commit shows what can be deleted. A crash before the deletion leaves
 	// orphans.
@@ -159,12 +112,31 @@ func (c *Committer) remove(ctx context.Context, t *table, ids []int64) error {
 	return nil
 }
 
-// metadataFiles returns the manifest lists and manifests of the snapshots ids; nil means all
-// snapshots.
+// metadataFiles returns the manifest lists, manifests and statistics files of the snapshots ids,
+// which are sorted. nil means all snapshots, and the table's earlier metadata files, too.
 func (t *table) metadataFiles(ctx context.Context, ids []int64) (map[string]bool, error) {
 	out := map[string]bool{}
+	wanted := func(id int64) bool {
+		_, found := slices.BinarySearch(ids, id)
+		return found || ids == nil
+	}
+	for f := range t.meta.Statistics() {
+		if wanted(f.SnapshotID) {
+			out[f.StatisticsPath] = true
+		}
+	}
+	for f := range t.meta.PartitionStatistics() {
+		if wanted(f.SnapshotID) {
+			out[f.StatisticsPath] = true
+		}
+	}
+	if ids == nil {
+		for f := range t.meta.PreviousFiles() {
+			out[f.MetadataFile] = true
+		}
+	}
 	for _, s := range t.meta.Snapshots() {
-		if ids != nil && !slices.Contains(ids, s.SnapshotID) || s.ManifestList == "" {
+		if !wanted(s.SnapshotID) || s.ManifestList == "" {
 			continue
 		}
 		out[s.ManifestList] = true

@@ -355,7 +355,7 @@ func TestSnapshotsAreKeptAsTheTableSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		// The library gives tables the true time.
-		if kept := all - len(c.main.due(time.Now().Add(time.Minute), c.main.retention())); kept != said.kept {
+		if kept := all - len(c.main.due(time.Now().Add(time.Minute), Job{}).snapshots); kept != said.kept {
 			t.Errorf("%+v: %d snapshots are kept", said, kept)
 		}
 	}
@@ -372,7 +372,7 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 		w.drain(c)
 	}
 	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-	old := c.main.due(w.clock, c.main.retention())[0]
+	old := c.main.due(w.clock, Job{}).snapshots[0]
 	tag := icetable.NewSetSnapshotRefUpdate("audit", old, icetable.TagRef, 0, 0, 0)
 	if _, _, err := w.tables().CommitTable(context.Background(), ident(), nil, []icetable.Update{tag}); err != nil {
 		t.Fatal(err)

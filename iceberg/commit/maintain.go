@@ -45,8 +45,8 @@ type Job struct {
 	// OlderThan is the least age of the snapshots that JobExpire removes, or of the files that JobClean
 	// deletes. Nil: the table's own retention, or OrphanAge.
 	OlderThan *time.Duration `json:"older_than_ns,omitempty"`
-	// Keep is how many of main's newest snapshots JobExpire keeps whatever their age. 0: the table's
-	// own retention.
+	// Keep is how many of a branch's newest snapshots JobExpire keeps whatever their age. 0: the
+	// table's own retention. Limits that a branch sets itself override Keep and OlderThan.
 	Keep int `json:"keep,omitempty"`
 	// Now has JobClean delete files without waiting for UnusedFor. Running queries may fail.
 	Now bool `json:"now,omitempty"`
@@ -70,8 +70,11 @@ type Report struct {
 	// Files were merged or deleted, and had Bytes.
 	Files int64 `json:"files"`
 	Bytes int64 `json:"bytes"`
-	// Snapshots were removed.
+	// Snapshots were removed, and so were Refs: tags and branches.
 	Snapshots int64 `json:"snapshots"`
+	Refs      int64 `json:"refs,omitempty"`
+	// Disabled means that the job left a table alone, because it has gc.enabled=false.
+	Disabled bool `json:"disabled,omitempty"`
 	// Waiting files are unused, but not yet for UnusedFor.
 	Waiting int64 `json:"waiting"`
 	// Refused means that JobClean found unused files, but the bucket does not allow deletes.
@@ -128,21 +131,14 @@ func (c *Committer) Maintain(ctx context.Context, job Job) (Report, error) {
 // expireNow does JobExpire.
 func (c *Committer) expireNow(ctx context.Context, job Job) (r Report, err error) {
 	for _, t := range c.tables() {
-		keep := t.retention()
-		// A job's age replaces the limit on the number, so that no younger snapshot is removed.
-		if job.OlderThan != nil {
-			keep.age, keep.most = *job.OlderThan, snapshotsMax
-		}
-		if job.Keep > 0 {
-			keep.least, keep.most = job.Keep, max(keep.most, job.Keep)
-		}
-		ids := t.due(c.cfg.Now(), keep)
-		if !job.DryRun && len(ids) > 0 {
-			if err := c.remove(ctx, t, ids); err != nil {
+		x := t.due(c.cfg.Now(), job)
+		if !job.DryRun && len(x.snapshots)+len(x.refs) > 0 {
+			if err := c.remove(ctx, t, x); err != nil {
 				return r, err
 			}
 		}
-		r.Snapshots += int64(len(ids))
+		r.Snapshots, r.Refs = r.Snapshots+int64(len(x.snapshots)), r.Refs+int64(len(x.refs))
+		r.Disabled = r.Disabled || !gcEnabled(t.meta)
 	}
 	return r, nil
 }

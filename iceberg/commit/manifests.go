@@ -141,9 +141,9 @@ func avroNames(spec ice.PartitionSpec) ice.PartitionSpec {
 	return ice.NewPartitionSpecID(spec.ID(), fields...)
 }
 
-// writeList writes the snapshot's manifest list. From format version 3 on it gives the
-// rows their ids.
-func (t *table) writeList(ctx context.Context, s *icetable.Snapshot, manifests []ice.ManifestFile) error {
+// writeList writes the snapshot's manifest list, with the offsets that the table has in it. From
+// format version 3 on it gives the rows their ids.
+func (t *table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Offsets, manifests []ice.ManifestFile) error {
 	for i, m := range manifests {
 		manifests[i] = t.withEmptyText(m)
 	}
@@ -152,7 +152,7 @@ func (t *table) writeList(ctx context.Context, s *icetable.Snapshot, manifests [
 		if err := ice.WriteManifestList(t.meta.Version(), &body, s.SnapshotID, s.ParentSnapshotID, &s.SequenceNumber, 0, manifests); err != nil {
 			return err
 		}
-		return t.fs.Write(ctx, s.ManifestList, body.Bytes())
+		return t.fs.Write(ctx, s.ManifestList, withOffsets(body.Bytes(), offsets))
 	}
 	first := t.meta.NextRowID()
 	w, err := ice.NewManifestListWriterV3(&body, s.SnapshotID, s.SequenceNumber, first, s.ParentSnapshotID)
@@ -164,7 +164,7 @@ func (t *table) writeList(ctx context.Context, s *icetable.Snapshot, manifests [
 	}
 	added := *w.NextRowID() - first
 	s.FirstRowID, s.AddedRows = &first, &added
-	return t.fs.Write(ctx, s.ManifestList, body.Bytes())
+	return t.fs.Write(ctx, s.ManifestList, withOffsets(body.Bytes(), offsets))
 }
 
 // withEmptyText gives m with the ranges of its partition values as they must be listed:

@@ -74,7 +74,7 @@ func (t *table) replace(ctx context.Context, m *Merge) error {
 		}
 		last = t.send(ctx, t.requirements(), []icetable.Update{
 			icetable.NewAddSnapshotUpdate(s),
-			icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, s.SnapshotID, icetable.BranchRef, 0, 0, 0),
+			moveMain(t.meta, s.SnapshotID),
 		})
 		if last == nil || !undecided(last) {
 			return last
@@ -151,7 +151,7 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		}
 		manifests = append([]ice.ManifestFile{one}, manifests...)
 	}
-	return t.child(ctx, m.snapshot, attempt, m.summary(t, parent), manifests)
+	return t.child(ctx, m.snapshot, attempt, m.summary(t, parent), t.offsets, manifests)
 }
 
 // listsAny reports whether a manifest lists any of the files.

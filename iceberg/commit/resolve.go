@@ -111,19 +111,15 @@ func (t *table) resolve(ctx context.Context, choice Choice, snapshot uint64) err
 			return fmt.Errorf("resolve table %s: it has rows of older topics of that name, so that rows do not say how far it is: "+
 				"use %s, or drop the table to have all of the log translated again", t.ident, Accept)
 		}
-		// The rows are right. Find the highest offset in each partition, and continue after it.
-		last, err := scan.At(t.fs, t.ident, t.meta).MaxOffsets(ctx)
+		// The rows are right. Continue where the table was when it had them.
+		reached, err := reached(ctx, t)
 		if err != nil {
 			return err
 		}
 		for p, m := range t.offsets.Marks {
-			// A partition without rows is translated from its start.
-			end := m.Start
-			if offset, ok := last[p]; ok {
-				end = record.Offset(offset) + 1
-			}
-			// Rows cannot prove more than was committed: offsets only go back.
-			c.to[p] = Mark{Start: m.Start, End: min(end, m.End), Epoch: -1}
+			// A partition that the table had not reached is translated from its start. Offsets only go
+			// back: the log may have other records above them.
+			c.to[p] = Mark{Start: m.Start, End: min(max(reached[p], m.Start), m.End), Epoch: -1}
 		}
 	default:
 		return fmt.Errorf("resolve table %s: %q is no choice: use %s or %s", t.ident, choice, Retranslate, Accept)

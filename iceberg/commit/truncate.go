@@ -104,13 +104,13 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 		return err
 	}
 	next.Seq++
-	s, err := t.child(ctx, r.snapshot, 0, r.summary(next), manifests)
+	s, err := t.child(ctx, r.snapshot, 0, r.summary(next), next, manifests)
 	if err != nil {
 		return err
 	}
 	return t.send(ctx, t.requirements(), []icetable.Update{
 		icetable.NewAddSnapshotUpdate(s),
-		icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, s.SnapshotID, icetable.BranchRef, 0, 0, 0),
+		moveMain(t.meta, s.SnapshotID),
 		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()}),
 	})
 }
