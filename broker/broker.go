@@ -369,7 +369,7 @@ func (b *Broker) sweep() {
 func (b *Broker) openCoordinators(context.Context) error {
 	cfg := coordination.Config{
 		Node: b.cfg.NodeID, Running: b.done, Log: b.log, Properties: b.cfg.KafkaProperties, Memory: b.cfg.Memory, GroupDelay: b.cfg.groupDelay(),
-		View: b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Inherited: inheritedOffsets(b),
+		View: b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: sourceOfGroups(b),
 		Past:    func(topic string) func(int32) record.Offset { return b.restored.PastEnds(topic, b.controller.View) },
 		Replica: func(id record.PartitionID) (coordination.Replica, error) { return b.parts.Get(id) },
 		Offsets: func(id record.PartitionID) (logio.Offsets, error) {

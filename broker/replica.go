@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/coordination"
 	"tidewater/broker/datadir"
 	"tidewater/broker/group"
 	"tidewater/broker/kafka"
@@ -120,12 +121,20 @@ func anyPartition(b *Broker, id record.PartitionID) (kafka.Partition, error) {
 	return b.Partition(id)
 }
 
-// inheritedOffsets returns group.Config.Inherited. Clients come after openReplica.
-func inheritedOffsets(b *Broker) func(string) group.Inheritance {
+// sourceOfGroups returns coordination.Config.Source. Clients come after openReplica.
+func sourceOfGroups(b *Broker) *coordination.Source {
 	if !b.cfg.Replica {
 		return nil
 	}
-	return func(name string) group.Inheritance { return b.replica.Inherited(name) }
+	return &coordination.Source{
+		Inherited: func(name string) group.Inheritance { return b.replica.Inherited(name) },
+		Followed: func(topic string, partition int32) (group.FollowedLog, bool) {
+			return b.replica.FollowedLog(topic, partition)
+		},
+		LostFrom: func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool) {
+			return b.replica.LostFrom(topic, partition, epoch)
+		},
+	}
 }
 
 // replicaGroups returns the groups of a read replica.

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/offline"
 )
 
 // firstOfGroup returns the offset of the first record that a group gets of a topic.
@@ -111,4 +113,44 @@ func TestGroupsContinueOnAReplicaClusterOfChosenTopics(t *testing.T) {
 			return err
 		})
 	}
+}
+
+// While a replica is down, its source goes back to a past time and replaces a topic. The replica's
+// groups continue where the logs differ, also after a promote.
+func TestGroupsOnAReplicaSkipNothingAfterTheSourceWentBack(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	for _, topic := range []string{"t", "replaced"} {
+		source.topic(topic, 1, tiered())
+		source.fill(topic, 0, 0, 5)
+	}
+	_, past := source.point()
+	source.fill("t", 0, 5, 10)
+	source.untilInBucket()
+	replicaConfig := w.replicaConfig()
+	replica := openNode(t, replicaConfig)
+	replica.commitAt("g", "t", 10)
+	replica.commitAt("h", "replaced", 5)
+	replica.close()
+	source.close()
+
+	cfg := w.config()
+	cfg.TakeOver, cfg.Restore = true, offline.Scope{At: past, Confirmed: true}
+	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+		t.Fatal(err)
+	}
+	source = openNode(t, cfg)
+	source.fill("t", 0, 5, 12)
+	source.delete("replaced")
+	source.topic("replaced", 1, tiered())
+	source.fill("replaced", 0, 0, 8)
+	source.untilInBucket()
+
+	replica = openNode(t, replicaConfig)
+	replica.wantCommitted("g", "t", 5)
+	if got := firstOfGroup(t, replica.KafkaAddr(), "h", "replaced"); got != 0 {
+		t.Errorf("the group begins at offset %d of the new topic", got)
+	}
+	promoted, _ := replica.promote(patient())
+	promoted.wantCommitted("g", "t", 5)
 }

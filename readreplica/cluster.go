@@ -32,6 +32,9 @@ type Config struct {
 	// Changed, if not nil, is called from RunOnce after the topics changed or
 	// the partitions were reopened.
 	Changed func([]Topic)
+	// Switching, if not nil, is called from RunOnce before the first partition of an incarnation is
+	// opened. After an error the old one is still followed, and the next sweep tries again.
+	Switching func(context.Context, manifest.Layout) error
 	// MemoryMax bounds tail bytes in memory, 0 is 256 MiB. Spool has room for more of them. Nil:
 	// at the bound nothing is read until the source has archived.
 	MemoryMax int64
@@ -184,6 +187,11 @@ func (c *Cluster) sweep(ctx context.Context) error {
 		return err
 	}
 	if newest != c.layout.Incarnation {
+		if c.cfg.Switching != nil {
+			if err := c.cfg.Switching(ctx, c.cfg.Layout.At(newest)); err != nil {
+				return err
+			}
+		}
 		c.reset(nil)
 		c.mu.Lock()
 		c.layout = c.cfg.Layout.At(newest)

@@ -155,3 +155,10 @@ func (p *Partition) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
 	}
 	return logio.EpochEnd{Epoch: p.epochs[len(p.epochs)-1].Epoch, End: o.HighWatermark}, nil
 }
+
+// Wrote reports whether the log has, or has had, records of a leader epoch.
+func (p *Partition) Wrote(epoch record.LeaderEpoch) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.epochs, func(h logio.EpochStart) bool { return h.Epoch == epoch })
+}

@@ -45,8 +45,8 @@ type Config struct {
 	ProducerID func(context.Context) (int64, error)
 	// Past returns where the records from before a restore end in a coordinator's log.
 	Past func(topic string) func(partition int32) record.Offset
-	// Inherited is group.Config.Inherited.
-	Inherited func(name string) group.Inheritance
+	// Source is nil except on a read replica.
+	Source *Source
 
 	// Replica returns this broker's replica of a partition, and an error if it has none.
 	Replica func(record.PartitionID) (Replica, error)
@@ -54,6 +54,14 @@ type Config struct {
 	Offsets func(record.PartitionID) (logio.Offsets, error)
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
+}
+
+// Source is what the groups of a read replica need to know of its source. group.Config describes
+// the functions.
+type Source struct {
+	Inherited func(name string) group.Inheritance
+	Followed  func(topic string, partition int32) (group.FollowedLog, bool)
+	LostFrom  func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool)
 }
 
 // Replica is a partition's log as this broker has it: a broker/partition.

@@ -26,13 +26,17 @@ func (c *Coordinators) groupConfig() group.Config {
 		Modern:     func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelGroups },
 		Sharing:    func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelShares },
 		Streams:    func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelStreams },
-		Properties: c.groupProperties, LostFrom: c.lostFrom, Past: c.cfg.Past(cluster.ConsumerOffsetsTopic), Inherited: c.cfg.Inherited,
+		Properties: c.groupProperties, LostFrom: c.lostFrom, Past: c.cfg.Past(cluster.ConsumerOffsetsTopic),
 
 		SessionMin: own.Millis("group.min.session.timeout.ms"), SessionMax: own.Millis("group.max.session.timeout.ms"),
 		InitialDelay: c.cfg.GroupDelay, MembersMax: int(own.Int("group.max.size")), ConsumersMax: int(own.Int("group.consumer.max.size")),
 		ShareMembersMax: int(own.Int("group.share.max.size")), StreamsMembersMax: int(own.Int("group.streams.max.size")),
 		OffsetsRetention: time.Duration(own.Int("offsets.retention.minutes")) * time.Minute, ExpireEvery: own.Millis("offsets.retention.check.interval.ms"),
 		MetadataBytesMax: int(own.Int("offset.metadata.max.bytes")), MembersBytesMax: c.cfg.Memory / 4, OffsetsBytesMax: c.cfg.Memory / 2,
+	}
+	if s := c.cfg.Source; s != nil {
+		// The groups read the source's logs, so the losses of the source count.
+		cfg.Inherited, cfg.Followed, cfg.LostFrom = s.Inherited, s.Followed, s.LostFrom
 	}
 	if cfg.InitialDelay == 0 {
 		cfg.InitialDelay = -1 // 0 is the default there

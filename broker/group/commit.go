@@ -157,7 +157,7 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 				c.warnFull(now)
 			default:
 				at := place{name, p.Partition}
-				good = append(good, commitOffset{at, c.cfg.withinLog(at, o)})
+				good = append(good, commitOffset{at, c.cfg.accept(at, o)})
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: pcode})
 		}

@@ -42,6 +42,8 @@ type Config struct {
 	Past func(partition int32) record.Offset
 	// Inherited returns a group's offsets on the source of a read replica; nil elsewhere.
 	Inherited func(group string) Inheritance
+	// Followed returns a partition that a read replica follows; nil elsewhere.
+	Followed func(topic string, partition int32) (FollowedLog, bool)
 
 	SessionMin          time.Duration // group.min.session.timeout.ms, 6 s
 	SessionMax          time.Duration // group.max.session.timeout.ms, 30 min

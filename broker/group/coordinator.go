@@ -202,7 +202,9 @@ func (c *Coordinator) EachOffset(fn func(group, topic string, partition int32, c
 		c.WithPartition(n, func(k *core) {
 			for id, g := range k.groups { // order does not matter
 				for p, o := range g.offsets {
-					fn(id, p.topic, p.partition, record.Offset(k.cfg.withinLog(p, o).offset))
+					if o, ok := k.cfg.current(p, o); ok {
+						fn(id, p.topic, p.partition, record.Offset(o.offset))
+					}
 				}
 				if s := g.shares(); s != nil {
 					s.eachOffset(func(topic string, partition int32, done record.Offset) { fn(id, topic, partition, done) })

@@ -60,10 +60,12 @@ func (c *core) fetchOne(g *group, p place, code int16) kmsg.OffsetFetchResponseG
 		return noOffset(p.partition, code)
 	}
 	o, ok := g.offsets[p]
+	if ok {
+		o, ok = c.cfg.current(p, o) // the log may have changed since the commit
+	}
 	if !ok {
 		return noOffset(p.partition, 0)
 	}
-	o = c.cfg.withinLog(p, o) // it may have been committed before the loss
 	return kmsg.OffsetFetchResponseGroupTopicPartition{Partition: p.partition, Offset: o.offset, LeaderEpoch: o.epoch, Metadata: &o.metadata}
 }
 

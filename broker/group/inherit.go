@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/coordinator"
+	"tidewater/internal/record"
 )
 
 // On a read replica, a group that has committed no offset for a partition gets the one that it has
@@ -23,6 +25,10 @@ type Commit struct {
 	Offset    int64
 	Metadata  string
 	TimeMs    int64 // of the commit, since the Unix epoch
+	// Epoch is the leader epoch of the last record read, 0 or less if it is unknown. TopicID is zero
+	// unless a read replica has stored it. Only Coordinator.Commits sets these two.
+	Epoch   int32
+	TopicID record.TopicID
 }
 
 // Inheritance are the offsets that a group has on the source of a read replica.
@@ -93,12 +99,19 @@ func (c *Config) withInherited(version int16, own []kmsg.OffsetFetchResponseGrou
 	return out, names
 }
 
-// Commits returns the offsets that a group has committed in this cluster. The error is a Kafka
-// error.
+// Commits returns the offsets that a group has committed in this cluster, as OffsetFetch would.
+// The error is a Kafka error.
 func (c *Coordinator) Commits(id string) (list []Commit, err error) {
 	c.With(id, func(k *core) {
-		if err = kerr.ErrorForCode(k.blocked(id)); err == nil && k.groups[id] != nil {
-			list = commitsOf(k.groups[id].offsets)
+		g := k.groups[id]
+		if err = kerr.ErrorForCode(k.blocked(id)); err != nil || g == nil {
+			return
+		}
+		for _, p := range slices.SortedFunc(maps.Keys(g.offsets), place.compare) {
+			if o, ok := k.cfg.current(p, g.offsets[p]); ok {
+				list = append(list, Commit{Topic: p.topic, Partition: p.partition, Offset: o.offset, Metadata: o.metadata, TimeMs: o.committed,
+					Epoch: o.epoch, TopicID: o.origin.Topic})
+			}
 		}
 	})
 	return list, err
@@ -145,13 +158,17 @@ func adopt(c *core, now time.Time, id string, offsets []Commit, done func(all bo
 	for _, o := range offsets {
 		p := place{o.Topic, o.Partition}
 		here, has := g.offsets[p]
+		// The promote may have lost records that the replica served, like any restore.
+		theirs := c.cfg.withinLog(p, offset{offset: o.Offset, epoch: cmp.Or(o.Epoch, -1), metadata: o.Metadata, committed: now.UnixMilli(), expires: -1})
+		topic, _ := c.cfg.topicID(p.topic)
 		switch partitions, known := c.cfg.partitionCount(p.topic); {
 		case !known || p.partition >= partitions: // the source has deleted the topic
-		case has && here.offset == o.Offset:
+		case !o.TopicID.IsZero() && o.TopicID != topic: // and created it again
+		case has && here.offset == theirs.offset:
 		case g.unstable[p] > 0 || has && (active || o.TimeMs <= here.committed):
 			all = false
 		default:
-			adopted = append(adopted, commitOffset{p, offset{offset: o.Offset, epoch: -1, metadata: o.Metadata, committed: now.UnixMilli(), expires: -1}})
+			adopted = append(adopted, commitOffset{p, theirs})
 		}
 	}
 	if len(adopted) == 0 {

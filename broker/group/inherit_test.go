@@ -43,7 +43,7 @@ func TestForeignOffsets(t *testing.T) {
 		commit(-1, fmt.Sprint("late", i), place{"t", 0}, 1)
 	}
 	commit(-1, "g", place{"t", 1}, 4) // needs no more memory
-	if got, complete := f.Of("g"); fmt.Sprint(got) != "[{t 1 4  0} {t 2 1  0} {t 3 1  0} {t 4 3  0}]" || !complete {
+	if got, complete := f.Of("g"); listed(got) != "t-1@4 t-2@1 t-3@1 t-4@3 " || !complete {
 		t.Errorf("the offsets are %v, complete: %v", got, complete)
 	}
 	if got, complete := f.Of("late99"); len(got) > 0 || complete || room.used.Load() > room.BytesMax {
@@ -127,7 +127,7 @@ func TestForeignLowersOffsetsFromBeforeALoss(t *testing.T) {
 	if batch, err := b.Build(0); err != nil || f.Take(new(record.Reader), batch) != nil {
 		t.Fatal("the batch is not taken:", err)
 	}
-	if got, _ := f.Of("g"); fmt.Sprint(got) != "[{t 0 10  0} {t 1 7  0} {t 2 15  0}]" {
+	if got, _ := f.Of("g"); listed(got) != "t-0@10 t-1@7 t-2@15 " {
 		t.Errorf("the offsets are %v", got)
 	}
 }

@@ -51,6 +51,8 @@ type offset struct {
 	at record.Offset
 	// past: it was committed before a restore, and may lie above the log's end.
 	past bool
+	// origin is set on a read replica (followed.go).
+	origin Origin
 }
 
 // isOffset tells keys of offset commits from others.
@@ -64,7 +66,9 @@ func offsetKey(group string, p place) []byte {
 func offsetRecord(group string, p place, o offset) kv {
 	v := kmsg.OffsetCommitValue{Version: offsetValueVersion, Offset: o.offset, LeaderEpoch: o.epoch,
 		Metadata: o.metadata, CommitTimestamp: o.committed}
-	if o.expires >= 0 { // only version 1 has a place for it, as in Kafka
+	if o.origin != (Origin{}) {
+		putOrigin(&v, o)
+	} else if o.expires >= 0 { // only version 1 has a place for it, as in Kafka
 		v.Version, v.ExpireTimestamp = 1, o.expires
 	}
 	return kv{offsetKey(group, p), v.AppendTo(nil)}
@@ -159,6 +163,7 @@ func decodeOffset(key, value []byte) (d decoded, err error) {
 	if v.Version == 1 {
 		d.offset.expires = v.ExpireTimestamp
 	}
+	readOrigin(&v, d.offset)
 	return d, nil
 }
 

@@ -48,11 +48,17 @@ func (c *core) takeShare(now time.Time, k share.Key, epoch record.LeaderEpoch, d
 		c.tell(func() { done(nil, kerr.FencedLeaderEpoch.Code) })
 		return
 	}
-	if s.past[r] { // the state may be above the end of the log; the caller tries again
+	// The state may be above the end of the log, or this broker of a read replica has yet to learn
+	// what the leader knows of the source. The caller tries again.
+	name, _ := c.cfg.topicName(k.Topic)
+	if log, followed := c.cfg.followed(place{name, k.Partition}); s.past[r] || followed && log.Epoch < epoch {
 		c.tell(func() { done(nil, kerr.CoordinatorLoadInProgress.Code) })
 		return
 	}
 	next := *kept
+	if end, lost := c.cfg.LostFrom(name, k.Partition, kept.LeaderEpoch); lost {
+		next.Lower(end) // other records have the offsets of those that the group has finished
+	}
 	next.Epoch, next.LeaderEpoch, next.Snapshot, next.Written = next.Epoch+1, epoch, 0, now.UnixMilli()
 	s.keep(now, r, &next, func(code int16) {
 		if code != 0 {

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -40,11 +41,23 @@ type Leaders struct {
 	session func(node int32) (uint64, bool)
 	source  followedSource
 	now     func() time.Time
+	epochs  epochs
 
 	mu      sync.Mutex // guards what follows
 	brokers brokerSet
 	seen    *cluster.View               // of the last Update
 	logs    map[record.PartitionID]*Log // led here, and used since this broker leads them
+}
+
+func newLeaders(node int32, view func() *cluster.View, source followedSource, now func() time.Time) *Leaders {
+	stored := func(id record.PartitionID) record.LeaderEpoch {
+		if p := view().PartitionOf(id); p != nil {
+			return p.LeaderEpoch
+		}
+		return 0
+	}
+	return &Leaders{node: node, view: view, source: source, now: now, logs: map[record.PartitionID]*Log{},
+		epochs: epochs{source: source, stored: stored, now: now, all: map[record.PartitionID]*epochState{}}}
 }
 
 // followedSource is what Leaders needs of a readreplica.Cluster.
@@ -94,12 +107,13 @@ func (l *Leaders) Update() {
 		return
 	}
 	l.brokers, l.seen = next, v
+	l.epochs.keep(func(id record.PartitionID) bool { return v.PartitionOf(id) != nil })
 	maps.DeleteFunc(l.logs, func(id record.PartitionID, _ *Log) bool {
 		return v.PartitionOf(id) == nil || next.leaderOf(id) != l.node
 	})
 }
 
-// Of returns the leader of a partition and the source's leader epoch. ok is false unless the
+// Of returns the leader of a partition and its leader epoch (epochs.go). ok is false unless the
 // partition is followed.
 func (l *Leaders) Of(id record.PartitionID) (node int32, epoch record.LeaderEpoch, ok bool) {
 	v := l.view()
@@ -111,7 +125,7 @@ func (l *Leaders) Of(id record.PartitionID) (node int32, epoch record.LeaderEpoc
 		return cluster.NoLeader, p.LeaderEpoch, true
 	}
 	// Without a majority of the brokers, the controller learns no new epochs.
-	epoch = max(p.LeaderEpoch, epochOf(l.source.Partition(id)))
+	epoch = max(p.LeaderEpoch, l.epochs.of(id, l.source.Partition(id)).shown)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.brokers.leaderOf(id), epoch, true
@@ -154,9 +168,36 @@ func (g *Log) current(margin time.Duration) error {
 	return fmt.Errorf("%w: this broker has just begun to serve %s, and reads its newest records from the bucket", logio.ErrNotAvailable, g.id)
 }
 
+// epoch returns the epochs of the log, and an error while clients must wait for them.
+func (g *Log) epoch() (epoch, error) {
+	e := g.leaders.epochs.of(g.id, g.Partition)
+	if e.undecided {
+		return e, fmt.Errorf("%w: the source was restored, and this broker reads the new log of %s from the bucket", logio.ErrNotAvailable, g.id)
+	}
+	return e, nil
+}
+
+// Offsets implements kafka.Partition.
+func (g *Log) Offsets() (logio.Offsets, error) {
+	e, undecided := g.epoch()
+	o, err := g.Partition.Offsets()
+	o.Epoch = max(o.Epoch, e.shown)
+	return o, cmp.Or(err, undecided)
+}
+
 // Read implements kafka.Partition.
 func (g *Log) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	o, err := g.Offsets()
+	switch {
+	case err != nil:
+		return logio.ReadResult{Offsets: o}, err
+	case r.CurrentEpoch >= 0 && r.CurrentEpoch < o.Epoch:
+		return logio.ReadResult{Offsets: o}, fmt.Errorf("%w: client says %d, partition is at %d", logio.ErrFencedEpoch, r.CurrentEpoch, o.Epoch)
+	case r.CurrentEpoch == o.Epoch:
+		r.CurrentEpoch = -1 // the source's epoch may be lower
+	}
 	res, err := g.Partition.Read(ctx, r)
+	res.Offsets.Epoch = max(res.Offsets.Epoch, o.Epoch)
 	if errors.Is(err, logio.ErrOffsetOutOfRange) && r.Offset > res.Offsets.HighWatermark {
 		if behind := g.current(rangeMargin); behind != nil {
 			return res, behind
@@ -171,10 +212,28 @@ func (g *Log) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, 
 
 // EpochEnd implements kafka.Partition.
 func (g *Log) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
-	if err := g.current(epochMargin); err != nil && epoch >= epochOf(g.Partition) {
+	e, err := g.epoch()
+	if err == nil && epoch >= e.source {
+		err = g.current(epochMargin)
+	}
+	if err != nil {
 		return logio.EpochEnd{}, err
 	}
-	return g.Partition.EpochEnd(epoch)
+	if epoch > e.shown {
+		return g.Partition.EpochEnd(epoch)
+	}
+	end, err := g.Partition.EpochEnd(min(epoch, e.source))
+	if epoch == e.shown {
+		end.Epoch = epoch
+		return end, err
+	}
+	// A consumer whose epoch has no records here has read them in the previous incarnation. If that was
+	// a restore which is undone now, the logs differ earlier than this log's epochs show.
+	l := g.leaders.epochs.lineage.Load()
+	if shared, known := l.sharedEnd(g.id, l.previous); known && (e.ambiguous || epoch != e.source && !g.Wrote(epoch)) {
+		end.End = min(end.End, shared)
+	}
+	return end, err
 }
 
 // epochOf is the source's leader epoch of a partition, 0 before it is known. p may be nil.

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
@@ -51,7 +50,7 @@ func TestNewLeaderDoesNotResetAConsumerThatIsAhead(t *testing.T) {
 	}
 	follow()
 	id := c.Dir(0).ID
-	l := &Leaders{node: 1, source: source, now: c.Now, seen: &cluster.View{}, brokers: brokerSet{[]int32{1}, []int32{1}}, logs: map[record.PartitionID]*Log{}}
+	l := leadersOf(source, c.Now)
 	log, err := l.Log(id, source.Partition(id))
 	if err != nil {
 		t.Fatal(err)

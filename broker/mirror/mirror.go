@@ -29,7 +29,7 @@ type Config struct {
 	// Bucket is the URL of the source's bucket. The followed topics have it as a property.
 	Bucket string
 	// Source says where the source's records are, and which memory and disk may have them. Open sets
-	// Topics, Requests and Now.
+	// Topics, Switching, Requests and Now.
 	Source readreplica.Config
 	Topics Choice
 	// GroupsBytesMax limits the memory for the offsets of the source's groups.
@@ -92,11 +92,12 @@ func Find(ctx context.Context, store objstore.Store, bucketURL, id string) (mani
 func Open(ctx context.Context, cfg Config) (*Mirror, error) {
 	m := &Mirror{cfg: cfg}
 	source := cfg.Source
-	source.Topics, source.Requests, source.Now = m.topics, requests, time.Now
+	source.Topics, source.Switching, source.Requests, source.Now = m.topics, m.readLineage, requests, time.Now
 	m.source = readreplica.Open(source)
 	m.groups.source, m.groups.view, m.groups.keeps, m.groups.room.BytesMax = m.source, cfg.Controller.View, cfg.Topics.Has, cfg.GroupsBytesMax
 	m.groups.theirs = m.SourceView
-	m.Leaders = &Leaders{node: cfg.Node, view: cfg.Controller.View, session: cfg.Session, source: m.source, now: time.Now, logs: map[record.PartitionID]*Log{}}
+	m.Leaders = newLeaders(cfg.Node, cfg.Controller.View, m.source, time.Now)
+	m.Leaders.session = cfg.Session
 	m.Leaders.Update()
 	err := m.Step(ctx)
 	if err != nil && (m.SourceView() == nil || len(m.followed()) == 0) {

@@ -125,7 +125,7 @@ func (m *Mirror) tellEpochs(ctx context.Context) error {
 	for _, t := range m.read.Load().topics {
 		for n := range t.Partitions {
 			id := record.PartitionID{Topic: t.ID, Partition: n}
-			reports = append(reports, cluster.LeaderReport{Partition: id, Leader: m.cfg.Node, Epoch: epochOf(m.source.Partition(id))})
+			reports = append(reports, cluster.LeaderReport{Partition: id, Leader: m.cfg.Node, Epoch: m.Leaders.epochs.of(id, m.source.Partition(id)).shown})
 		}
 	}
 	return m.cfg.Controller.ReportLeaders(ctx, reports) // writes only what is new

@@ -10,6 +10,7 @@ import (
 
 	"tidewater/broker/datadir"
 	"tidewater/internal/disk"
+	"tidewater/internal/record"
 )
 
 // How the data directory of a read replica becomes that of the promoted cluster:
@@ -51,6 +52,9 @@ type GroupOffset struct {
 	Offset    int64  `json:"offset"`
 	Metadata  string `json:"metadata,omitempty"`
 	TimeMs    int64  `json:"time_ms,omitempty"` // of the commit; 0 from older builds
+	// Epoch and TopicID say which records the offset refers to. Older builds leave them out.
+	Epoch   int32          `json:"leader_epoch,omitempty"`
+	TopicID record.TopicID `json:"topic_id,omitzero"`
 }
 
 // Stage decides that the next start on the data directory dir is that of the promoted cluster.
