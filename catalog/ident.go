@@ -1,17 +1,15 @@
 package catalog
 
 import (
-	"errors"
 	"fmt"
 	"strings"
+
+	"tidewater/internal/tablename"
 )
 
-// LevelBytesMax bounds one level of a name, so that the longest object key
-// made of it stays below what stores take (1024 bytes).
-const LevelBytesMax = 200
-
-// namespaceLevelsMax bounds the depth of a namespace, for the same reason.
-const namespaceLevelsMax = 4
+// LevelBytesMax bounds one level of a namespace. Names that the broker derives from a table's name
+// are cut to it, too.
+const LevelBytesMax = tablename.LevelBytesMax
 
 // Namespace is the path of a namespace, outermost level first. Empty is the root.
 type Namespace []string
@@ -45,16 +43,8 @@ func ParseIdent(s string) (Ident, error) {
 
 // Validate checks a namespace other than the root.
 func (n Namespace) Validate() error {
-	if len(n) == 0 {
-		return fmt.Errorf("%w: a namespace needs at least one level", ErrInvalid)
-	}
-	if len(n) > namespaceLevelsMax {
-		return fmt.Errorf("%w: namespace %s has more than %d levels", ErrInvalid, n, namespaceLevelsMax)
-	}
-	for _, level := range n {
-		if err := validateLevel(level); err != nil {
-			return fmt.Errorf("%w: namespace %q: %w", ErrInvalid, n.String(), err)
-		}
+	if err := tablename.CheckNamespace(n); err != nil {
+		return fmt.Errorf("%w: namespace %.1000q: %w", ErrInvalid, n.String(), err)
 	}
 	return nil
 }
@@ -64,23 +54,8 @@ func (i Ident) Validate() error {
 	if err := i.Namespace.Validate(); err != nil {
 		return err
 	}
-	if err := validateLevel(i.Name); err != nil {
-		return fmt.Errorf("%w: table %q: %w", ErrInvalid, i.String(), err)
-	}
-	return nil
-}
-
-func validateLevel(level string) error {
-	if level == "" {
-		return errors.New("a name must not be empty")
-	}
-	if len(level) > LevelBytesMax {
-		return fmt.Errorf("a name must not be longer than %d bytes", LevelBytesMax)
-	}
-	for _, r := range level {
-		if r < ' ' || r == 0x7f || r == 0xfffd {
-			return fmt.Errorf("a name must not contain the character %U", r)
-		}
+	if err := tablename.CheckTable(i.Name); err != nil {
+		return fmt.Errorf("%w: table %.1000q: %w", ErrInvalid, i.String(), err)
 	}
 	return nil
 }

@@ -72,10 +72,14 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 		return nil, err
 	}
 	if s.ID.IsZero() { // a copy has the id of the topic that it follows
-		faults := append(topicconfig.CheckOwn(settings), topicconfig.CheckJSONSchema(topicconfig.Settings{}, settings)...)
+		faults := append(topicconfig.CheckOwn(settings), topicconfig.CheckTable(topicconfig.Settings{}, settings)...)
 		faults = append(faults, p.checkTieredCompaction(s.Name, &settings)...)
 		if len(faults) > 0 {
 			return nil, &ConfigError{Faults: faults}
+		}
+		inherited, _ := topicconfig.Parse(p.props(nil))
+		if err := p.by.mayConfigure(&inherited, &settings); err != nil {
+			return nil, err
 		}
 	}
 	cmd := &CreateTopic{ID: s.ID, Name: s.Name, Internal: InternalTopic(s.Name),
@@ -206,6 +210,9 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 	old, _ := topicconfig.Parse(p.props(t.Configs))
 	if faults := append(topicconfig.CheckChange(old, now), p.checkTieredCompaction(t.Name, &now)...); len(faults) > 0 {
 		return nil, &ConfigError{Faults: faults}
+	}
+	if err := p.by.mayConfigure(&old, &now); err != nil {
+		return nil, err
 	}
 	return &SetTopicConfigs{Topic: id, Expected: t.ConfigVersion, Props: canonical}, nil
 }

@@ -1,6 +1,10 @@
 package cluster
 
-import "context"
+import (
+	"context"
+
+	"tidewater/internal/topicconfig"
+)
 
 // Users share the limits of the cluster: for partitions, delegation tokens, properties, and the
 // size of the state. A part of each limit is reserved for administrators. So they can still repair
@@ -15,6 +19,7 @@ type userKey struct{}
 type asker struct {
 	user     bool // not an administrator
 	reserved bool // administrators exist, so the reserve is not the user's
+	rights   SettingsRights
 }
 
 // ForUser marks the changes of a client that is not an administrator. reserved says that the
@@ -22,6 +27,25 @@ type asker struct {
 // limits.
 func ForUser(ctx context.Context, reserved bool) context.Context {
 	return context.WithValue(ctx, userKey{}, asker{user: true, reserved: reserved})
+}
+
+// SettingsRights returns an error if a client must not change a topic's settings from old to now.
+// For a new topic, old has the cluster's defaults.
+type SettingsRights func(old, now *topicconfig.Settings) error
+
+// WithSettingsRights has the changes of topics under ctx checked by rights. Its error is returned
+// as it is.
+func WithSettingsRights(ctx context.Context, rights SettingsRights) context.Context {
+	a := askerOf(ctx)
+	a.rights = rights
+	return context.WithValue(ctx, userKey{}, a)
+}
+
+func (a asker) mayConfigure(old, now *topicconfig.Settings) error {
+	if a.rights == nil {
+		return nil
+	}
+	return a.rights(old, now)
 }
 
 func askerOf(ctx context.Context) asker {

@@ -65,7 +65,7 @@ func (r *request) planned(ctx context.Context) context.Context {
 	if z == nil && r.who.Principal == auth.Anonymous || z.Administers(r.who) {
 		return ctx
 	}
-	return cluster.ForUser(ctx, z != nil)
+	return cluster.WithSettingsRights(cluster.ForUser(ctx, z != nil), r.needTableRights)
 }
 
 // need is like may, but returns the error for the client.

@@ -2,7 +2,10 @@ package topicconfig
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
+
+	"tidewater/internal/tablename"
 )
 
 // check finds what is wrong between properties that are right one by one.
@@ -74,17 +77,37 @@ func CheckChange(old, now Settings) []Fault {
 	if old.ReadReplica != now.ReadReplica {
 		faults = append(faults, notFollowed(now.ReadReplica, quoteOrEmpty(old.ReadReplica)))
 	}
-	if old.Iceberg.On() && now.Iceberg.On() && old.Iceberg.Namespace != now.Iceberg.Namespace {
+	// A topic whose namespace an earlier build should have refused needs another one.
+	if old.Iceberg.On() && now.Iceberg.On() && old.Iceberg.Namespace != now.Iceberg.Namespace && old.Iceberg.checkNamespace() == nil {
 		faults = append(faults, Fault{Name: "tidewater.iceberg.namespace", Value: now.Iceberg.Namespace,
 			Reason: "is fixed while the topic has a table", Allowed: old.Iceberg.Namespace})
 	}
-	return append(faults, CheckJSONSchema(old, now)...)
+	return append(faults, CheckTable(old, now)...)
 }
 
-// CheckJSONSchema finds what is wrong with the values' JSON Schema when a topic gets another one:
+// CheckTable finds why no table can be made with the settings that a topic gets. old is the zero
+// value for a new topic. What a topic has from an earlier build does not block other changes, so
+// Parse does not check these rules.
+func CheckTable(old, now Settings) []Fault {
+	faults := checkJSONSchema(old, now)
+	chosen := old.Iceberg.Namespace != now.Iceberg.Namespace || now.Iceberg.On() && !old.Iceberg.On()
+	if err := now.Iceberg.checkNamespace(); chosen && err != nil {
+		faults = append(faults, Fault{Name: "tidewater.iceberg.namespace", Value: now.Iceberg.Namespace, Reason: err.Error(), Allowed: namespaceAllowed})
+	}
+	return faults
+}
+
+var namespaceAllowed = fmt.Sprintf("up to %d names of letters, digits, _ and -, with dots between them; %d bytes each and %d in all",
+	tablename.LevelsMax, tablename.LevelBytesMax, tablename.NewBytesMax)
+
+func (i Iceberg) checkNamespace() error {
+	return tablename.CheckNewNamespace(strings.Split(i.Namespace, "."))
+}
+
+// checkJSONSchema finds what is wrong with the values' JSON Schema when a topic gets another one:
 // no table can be made of it. A topic that has such a schema from before can still be changed
 // otherwise.
-func CheckJSONSchema(old, now Settings) []Fault {
+func checkJSONSchema(old, now Settings) []Fault {
 	same := old.Iceberg.Mode.needsJSONSchema() && old.Iceberg.JSONSchema == now.Iceberg.JSONSchema
 	if !now.Iceberg.Mode.needsJSONSchema() || same {
 		return nil

@@ -34,7 +34,7 @@ func icebergProperties() []Definition {
 		text("a JSON Schema (an object), or no value", func(v string) bool { return v == "" || jsonObject(v) },
 			func(s *Settings, v string) { s.Iceberg.JSONSchema = v }).
 			named("tidewater.iceberg.json.schema", "", Medium, "The JSON Schema of the topic's values, for mode json."),
-		text("names of letters, digits, _ and -, with dots between levels", func(v string) bool { return checkColumn(v) == nil },
+		text(namespaceAllowed, func(v string) bool { return checkColumn(v) == nil },
 			func(s *Settings, v string) { s.Iceberg.Namespace = v }).
 			named("tidewater.iceberg.namespace", "topics", Medium,
 				"The catalog's namespace for the table. The table has the topic's name, with underscores instead of dots."),

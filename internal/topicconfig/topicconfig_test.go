@@ -180,7 +180,7 @@ func TestJSONSchemaWithoutColumns(t *testing.T) {
 		return s
 	}
 	for schema, faults := range map[string]int{`{"type": "string"}`: 1, `{}`: 1, `{"type": "object"}`: 1, `{"properties": {"a": {}}}`: 0, `{"$ref": "#/definitions/a"}`: 0, `{"oneOf": [{"type": "null"}, {}]}`: 0} {
-		if got := CheckJSONSchema(Settings{}, with(schema)); len(got) != faults {
+		if got := CheckTable(Settings{}, with(schema)); len(got) != faults {
 			t.Errorf("%s: %v", schema, got)
 		}
 		if got := CheckChange(Defaults(), with(schema)); len(got) != faults {
@@ -188,6 +188,31 @@ func TestJSONSchemaWithoutColumns(t *testing.T) {
 		}
 		if got := CheckChange(with(schema), with(schema)); len(got) != 0 {
 			t.Errorf("%s, from before: %v", schema, got)
+		}
+	}
+}
+
+// No topic gets a namespace that the catalog refuses. One that has such a namespace from an earlier
+// build can still be changed, also to another namespace.
+func TestNamespaceIsOneThatTheCatalogAccepts(t *testing.T) {
+	with := func(namespace string, mode Mode) Settings {
+		s, faults := Parse(map[string]string{"remote.storage.enable": "true", "tidewater.iceberg.mode": string(mode), "tidewater.iceberg.namespace": namespace})
+		if len(faults) > 0 {
+			t.Fatal(faults)
+		}
+		return s
+	}
+	level := strings.Repeat("n", 200)
+	good, off := with("a.b.c.d", ModeKeyValue), with("topics", ModeDisabled)
+	for _, namespace := range []string{"a.b.c.d.e", level + "n", level + "." + level} {
+		bad, badOff := with(namespace, ModeKeyValue), with(namespace, ModeDisabled)
+		if len(CheckTable(Settings{}, bad)) != 1 || len(CheckChange(off, badOff)) != 1 || len(CheckChange(badOff, bad)) != 1 {
+			t.Errorf("%.20s is accepted", namespace)
+		}
+		for _, now := range []Settings{bad, badOff, good} {
+			if faults := CheckChange(bad, now); len(faults) > 0 {
+				t.Errorf("from %.20s: %v", namespace, faults)
+			}
 		}
 	}
 }

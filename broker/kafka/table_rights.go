@@ -1,0 +1,31 @@
+package kafka
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"tidewater/broker/auth"
+	"tidewater/internal/topicconfig"
+)
+
+// schemasTopic is the topic whose ACLs are those of the schema registry.
+const schemasTopic = "_schemas"
+
+// needTableRights implements cluster.SettingsRights. The broker makes a topic's table with its own
+// rights. So the client that chooses a namespace or a mode needs the rights for what the broker
+// then does.
+func (r *request) needTableRights(old, now *topicconfig.Settings) error {
+	denied := func(name, value, operation, resource string) error {
+		return refuse(kerr.TopicAuthorizationFailed, fmt.Sprintf("%s=%s: %s needs an ACL for the operation %s on %s", name, value, r.who.Principal, operation, resource))
+	}
+	// In the catalog, the topic name "NAMESPACE." stands for a namespace.
+	if n := now.Iceberg.Namespace; n != old.Iceberg.Namespace && n != topicconfig.Defaults().Iceberg.Namespace && r.needCreate(n+".") != nil {
+		return denied("tidewater.iceberg.namespace", n, "Create", fmt.Sprintf("the topic prefix %q, which stands for the namespace", n+"."))
+	}
+	// A record can name any schema, and the table then shows its fields.
+	if m := now.Iceberg.Mode; m != old.Iceberg.Mode && m == topicconfig.ModeSchemaID && !r.may(auth.Read, auth.Topic, schemasTopic) {
+		return denied("tidewater.iceberg.mode", string(m), "Read", "the topic "+schemasTopic+", because the table shows the fields of registered schemas")
+	}
+	return nil
+}
