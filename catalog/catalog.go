@@ -44,7 +44,8 @@ type Table struct {
 	Ident            Ident
 	Metadata         table.Metadata
 	MetadataLocation string
-	// MetadataBytes is the size of the metadata file, 0 if the catalog does not say it.
+	// MetadataBytes is the size of the metadata file, or its weight (tablefile.Size) if that is more.
+	// It is 0 if the catalog does not say it.
 	MetadataBytes int64
 	// Config is what the catalog tells its clients to reach the table's
 	// files: endpoint, credentials, region. It may be empty.

@@ -25,4 +25,13 @@ var (
 	ErrDenied = errors.New("access to the catalog was denied")
 	// ErrInvalid: the catalog refuses the request as it stands. Retrying does not help.
 	ErrInvalid = errors.New("invalid catalog request")
+	// ErrUnreadable: the table exists, but its pointer or metadata file is missing, malformed or too
+	// large. Retrying does not help: drop the table, or register other metadata for it.
+	ErrUnreadable = errors.New("table cannot be read")
 )
+
+// Unusable reports whether an error of LoadTable means that the name has no table to work with: it
+// has none, it can have none, or its table cannot be read. Work on all tables skips such a name.
+func Unusable(err error) bool {
+	return errors.Is(err, ErrNoTable) || errors.Is(err, ErrNoNamespace) || errors.Is(err, ErrInvalid) || errors.Is(err, ErrUnreadable)
+}

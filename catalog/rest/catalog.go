@@ -40,7 +40,7 @@ type loadedJSON struct {
 }
 
 func (c *Client) table(ident catalog.Ident, answer loadedJSON) (*catalog.Table, error) {
-	m, _, err := tablefile.Metadata(answer.Metadata)
+	m, err := tablefile.Metadata(answer.Metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read metadata of table %s: %w", ident, err)
 	}

@@ -24,12 +24,12 @@ type Access interface {
 
 // Client is who sent a request.
 type Client interface {
-	// User returns the client's name, "" without a login, and whether it is an administrator. Memory is
-	// shared by this name.
+	// User returns the client's name, "" without a login, and whether it is an administrator. Memory
+	// is shared by this name.
 	User() (name string, administrator bool)
-	// May returns nil if the client has a right. The error wraps catalog.ErrDenied and says which right
-	// is missing. It must not depend on whether the target exists, so that clients cannot find names
-	// that they may not use.
+	// May returns nil if the client has a right. The error wraps catalog.ErrDenied and says which
+	// right is missing. It must not depend on whether the target exists, so that clients cannot find
+	// names that they may not use.
 	May(right Right, on Target) error
 }
 
@@ -37,7 +37,7 @@ type Client interface {
 type Right int
 
 const (
-	// Describe allows to learn that a table exists.
+	// Describe allows to learn that a table exists, and to read the properties of a namespace.
 	Describe Right = iota
 	// Read allows to load a table. Its metadata names all files of the table.
 	Read
@@ -50,7 +50,8 @@ const (
 	// Drop allows to drop a table or namespace.
 	Drop
 	// AnyFile allows to make the catalog use any file of the bucket, also those of other tables: to
-	// register a metadata file, or to choose any location for a table.
+	// register a metadata file, or to choose any location for a table. It also allows to change to
+	// which topic a table belongs.
 	AnyFile
 )
 
@@ -58,6 +59,9 @@ const (
 type Target struct {
 	Namespace catalog.Namespace
 	Table     string
+	// Topic is the topic that an existing table belongs to, or did until the topic was deleted. It is
+	// empty for other tables, and may be for those of earlier builds.
+	Topic string
 	// Metadata are those of an existing table, if they are known.
 	Metadata table.Metadata
 }
@@ -121,10 +125,11 @@ func withClient(r *http.Request, c Client) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), clientKey{}, c))
 }
 
-// allowed loads a table if the client of a request has all rights to it.
+// allowed loads a table if the client of a request has all rights to it. With
+// catalog.ErrUnreadable it returns the table's pointer, too.
 func (s *Server) allowed(r *http.Request, ident catalog.Ident, rights ...Right) (*entry, error) {
-	e, err := s.existing(r.Context(), ident)
-	if err != nil && !errors.Is(err, catalog.ErrNoTable) {
+	e, err := s.current(r.Context(), ident)
+	if err != nil {
 		return nil, err
 	}
 	// Check rights before existence. Without rights, a client gets the same error for every name.
@@ -133,15 +138,18 @@ func (s *Server) allowed(r *http.Request, ident catalog.Ident, rights ...Right) 
 			return nil, denied
 		}
 	}
-	return e, err
+	if e.metadata == nil && e.fault == nil {
+		return nil, fmt.Errorf("%w: %s", catalog.ErrNoTable, ident)
+	}
+	return e, e.fault
 }
 
 // mayOnTable is may for a table whose newest metadata are in e; e is nil, or has none, if there is
 // no such table.
 func mayOnTable(r *http.Request, right Right, ident catalog.Ident, e *entry) error {
 	on := Target{Namespace: ident.Namespace, Table: ident.Name}
-	if e != nil {
-		on.Metadata = e.metadata
+	if e != nil && !e.record.Dropped {
+		on.Topic, on.Metadata = e.record.Topic, e.metadata
 	}
 	return may(r, right, on)
 }

@@ -25,14 +25,26 @@ type tableChange struct {
 	// Allowed returns an error if the change must not be made to the table as it is now, with
 	// old.metadata nil if there is none. Nil allows everything.
 	Allowed func(old *entry) error
-	// Placed returns an error if the change must not give the table this new location. Nil allows all.
-	Placed func(location string) error
+	// Accepted returns an error if the change must not make after of the table before, which is nil
+	// for a new one. It is nil for callers in this process.
+	Accepted func(before, after table.Metadata) error
 }
 
 // creates reports whether the change is the first commit of a table that was prepared with
 // stage-create.
 func (c *tableChange) creates() bool {
 	return slices.ContainsFunc(c.Requirements, func(r table.Requirement) bool { return r.GetType() == table.AssertCreate().GetType() })
+}
+
+// check returns an error if the change must not make after of the table before.
+func (c *tableChange) check(before, after table.Metadata) error {
+	if c.Accepted == nil {
+		return nil
+	}
+	if err := checkHistory(before, after); err != nil {
+		return err
+	}
+	return c.Accepted(before, after)
 }
 
 // CommitTable applies the updates if all requirements are met.
@@ -58,7 +70,7 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 		if next == nil {
 			return old, nil, nil // nothing changed
 		}
-		e, err := s.publish(ctx, c.Ident, old.record, next)
+		e, err := s.publish(ctx, c.Ident, old, next)
 		if err == nil {
 			return e, old.metadata, nil
 		}
@@ -73,7 +85,10 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 // prepare checks the requirements against the newest metadata, and applies the updates to it. next
 // is nil if they change nothing.
 func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next table.Metadata, err error) {
-	if old, err = s.latest(ctx, c.Ident); err != nil {
+	if len(c.Updates) > updatesMax {
+		return nil, nil, fmt.Errorf("%w: the commit has %d updates, and %d are the limit: split it", catalog.ErrInvalid, len(c.Updates), updatesMax)
+	}
+	if old, err = s.current(ctx, c.Ident); err != nil {
 		return nil, nil, err
 	}
 	// Check rights first. Without them, a client gets the same error for every name.
@@ -81,6 +96,9 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		if err := c.Allowed(old); err != nil {
 			return nil, nil, err
 		}
+	}
+	if old.fault != nil {
+		return nil, nil, old.fault
 	}
 	if old.metadata == nil {
 		if !c.creates() {
@@ -93,9 +111,9 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		if err != nil {
 			return nil, nil, err
 		}
-		next, err := s.applyToNothing(c)
-		if err == nil && c.Placed != nil {
-			err = c.Placed(next.Location())
+		next, err := s.applyToNothing(ctx, c)
+		if err == nil {
+			err = c.check(nil, next)
 		}
 		return &entry{record: free}, next, err
 	}
@@ -105,10 +123,10 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		}
 	}
 	next, err = s.apply(old, c)
-	if err == nil && next != nil && c.Placed != nil && next.Location() != old.metadata.Location() {
-		err = c.Placed(next.Location())
+	if err == nil && next != nil {
+		err = c.check(old.metadata, next)
 	}
-	if err == nil && next != nil && c.Placed != nil && s.cfg.Moved {
+	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
 	return old, next, err
@@ -156,7 +174,7 @@ func updatedAt(m table.Metadata, ms int64) (table.Metadata, error) {
 	if raw, err = json.Marshal(fields); err != nil {
 		return nil, fmt.Errorf("encode table metadata: %w", err)
 	}
-	if m, _, err = tablefile.Metadata(raw); err != nil {
+	if m, err = tablefile.Metadata(raw); err != nil {
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 	}
 	return m, nil
@@ -167,9 +185,11 @@ func updatedAt(m table.Metadata, ms int64) (table.Metadata, error) {
 func keepsRefs(before, after table.Metadata, updates []table.Update) error {
 	left := maps.Collect(after.Refs())
 	for name := range before.Refs() {
+		if _, ok := left[name]; ok {
+			continue
+		}
 		removal := table.Update(table.NewRemoveSnapshotRefUpdate(name))
-		named := slices.ContainsFunc(updates, func(u table.Update) bool { return reflect.DeepEqual(u, removal) })
-		if _, ok := left[name]; !ok && !named {
+		if !slices.ContainsFunc(updates, func(u table.Update) bool { return reflect.DeepEqual(u, removal) }) {
 			return fmt.Errorf("%w: a snapshot to be removed is what %s refers to", catalog.ErrConflict, name)
 		}
 	}
@@ -178,7 +198,7 @@ func keepsRefs(before, after table.Metadata, updates []table.Update) error {
 
 // applyToNothing creates the metadata of a table with its first commit. Engines do that after they
 // have prepared the table with stage-create.
-func (s *Server) applyToNothing(c tableChange) (table.Metadata, error) {
+func (s *Server) applyToNothing(ctx context.Context, c tableChange) (table.Metadata, error) {
 	builder, err := table.NewMetadataBuilder(1)
 	if err != nil {
 		return nil, err
@@ -200,7 +220,11 @@ func (s *Server) applyToNothing(c tableChange) (table.Metadata, error) {
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 	}
 	if m.Location() == "" {
-		if err := builder.SetLoc(s.defaultLocation(c.Ident, m.TableUUID().String())); err != nil {
+		location, err := s.places.defaultLocation(ctx, c.Ident, m.TableUUID().String())
+		if err != nil {
+			return nil, err
+		}
+		if err := builder.SetLoc(location); err != nil {
 			return nil, err
 		}
 		if m, err = builder.Build(); err != nil {
@@ -258,7 +282,7 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 		if next == nil {
 			continue
 		}
-		e, err := s.stage(ctx, old.record, next)
+		e, err := s.stage(ctx, old, next)
 		if err != nil {
 			return fmt.Errorf("commit table %s: %w", c.Ident, err)
 		}

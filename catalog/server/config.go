@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/apache/iceberg-go/table"
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
@@ -17,8 +18,8 @@ import (
 )
 
 const (
-	// tablesCachedMax limits the tables whose metadata are kept in memory, and cachedBytesMax the size
-	// of their metadata files. The decoded metadata take several times as much.
+	// tablesCachedMax limits the tables whose metadata are kept in memory, and cachedBytesMax the sum
+	// of their entry.bytes. The decoded metadata take several times as much.
 	tablesCachedMax = 500
 	cachedBytesMax  = 64 << 20
 	// attemptsMax limits how often a commit is tried again after another one came first.
@@ -40,13 +41,14 @@ type Config struct {
 	Store objstore.Store
 	// Root is the URI of the store's root: s3://bucket, s3://bucket/prefix or file:///path.
 	Root string
-	// Prefix is the warehouse: the folder below Root with pointers and tables. Empty means "warehouse".
+	// Prefix is the warehouse: the folder below Root with pointers and tables. Empty means
+	// "warehouse".
 	Prefix string
 	// Warehouse is the name of this catalog for clients. They may also omit it, or use its URI. Empty
 	// means "tidewater".
 	Warehouse string
-	// ClusterID and Incarnation are in every object that the server writes. It never replaces a pointer
-	// of a higher incarnation.
+	// ClusterID and Incarnation are in every object that the server writes. It never replaces a
+	// pointer of a higher incarnation.
 	ClusterID   string
 	Incarnation uint64
 	// ClientConfig is sent to clients with /v1/config and every table: s3.endpoint, s3.access-key-id,
@@ -57,13 +59,16 @@ type Config struct {
 	Moved bool
 	// Access checks the rights of HTTP clients. nil allows everything.
 	Access Access
+	// TopicOf returns the name of the topic that a table's metadata name as their owner, and "" if
+	// they name none that exists. It may be nil.
+	TopicOf func(table.Metadata) string
 	// Admit is called after the login of each HTTP request. Its error refuses the request with status
 	// 429. nil admits all.
 	Admit func(*http.Request) error
 
 	// Freshen brings a table up to date. It is called when a client loads the table over HTTP, with a
-	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. It may
-	// be nil.
+	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. It
+	// may be nil.
 	Freshen     func(ctx context.Context, ident catalog.Ident) error
 	FreshenWait time.Duration
 
@@ -98,6 +103,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Access == nil {
 		c.Access = openAccess{}
+	}
+	if c.TopicOf == nil {
+		c.TopicOf = func(table.Metadata) string { return "" }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

@@ -28,7 +28,11 @@
 // The newest metadata of a bounded number of tables is kept in memory, and used
 // only after the store said that no newer pointer exists.
 //
+// Users write tables, so the server limits what it decodes (body.go, internal/tablefile), where a
+// table may be (location.go) and who may say whose it is (owner.go). A table that cannot be read
+// fails only its own requests, and can be dropped.
+//
 // Loops and locks: none of its own; requests run on the HTTP server's
-// goroutines. The mutex guards the cache and is never held over a call
+// goroutines. Mutexes guard the caches and are never held over a call
 // of the store.
 package server

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
+	"tidewater/internal/tablename"
 )
 
 // tokenBytesMax bounds a request for a token. The longest have the token of a provider.
@@ -103,6 +104,9 @@ func (s *Server) postNamespace(r *http.Request) (int, any, error) {
 	if err := may(r, Create, Target{Namespace: request.Namespace}); err != nil {
 		return 0, nil, err
 	}
+	if err := tablename.CheckNewNamespace(request.Namespace); err != nil {
+		return 0, nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+	}
 	err := s.createNamespace(r.Context(), request.Namespace, request.Properties)
 	return http.StatusOK, request, err
 }
@@ -118,8 +122,16 @@ func (s *Server) getNamespace(r *http.Request) (int, any, error) {
 	}
 	// Trino puts a new table into its namespace's location. Without one it has the catalog
 	// create the table first, and then refuses the folder, which has a metadata file by now.
-	properties := map[string]string{"location": s.namespaceLocation(n)}
-	maps.Copy(properties, found.Properties)
+	home, err := s.places.home(r.Context(), n)
+	if err != nil {
+		return 0, nil, err
+	}
+	properties := map[string]string{"location": s.cfg.uri(home)}
+	// Engines load a namespace before they use a table in it, so that needs no right. But its
+	// properties may have keys.
+	if may(r, Describe, Target{Namespace: n}) == nil {
+		maps.Copy(properties, found.Properties)
+	}
 	return http.StatusOK, namespaceJSON{n, properties}, nil
 }
 
@@ -148,15 +160,13 @@ func (s *Server) postProperties(r *http.Request) (int, any, error) {
 }
 
 func (s *Server) getTables(r *http.Request) (int, any, error) {
-	found, err := s.ListTables(r.Context(), namespaceOf(r))
+	found, err := s.listTables(r.Context(), namespaceOf(r), func(on Target) bool { return may(r, Describe, on) == nil })
 	if err != nil {
 		return 0, nil, err
 	}
 	idents := []identJSON{}
 	for _, f := range found {
-		if mayOnTable(r, Describe, f, nil) == nil {
-			idents = append(idents, identJSON{f.Namespace, f.Name})
-		}
+		idents = append(idents, identJSON{f.Namespace, f.Name})
 	}
 	return http.StatusOK, map[string]any{"identifiers": idents}, nil
 }
@@ -176,6 +186,9 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 	}
 	ident := catalog.Ident{Namespace: namespaceOf(r), Name: request.Name}
 	if err := mayOnTable(r, Create, ident, nil); err != nil {
+		return 0, nil, err
+	}
+	if err := mayOwn(r, ident, nil, request.Properties); err != nil {
 		return 0, nil, err
 	}
 	if request.Location != "" {
@@ -230,9 +243,10 @@ type commitJSON struct {
 func (s *Server) change(r *http.Request, ident catalog.Ident, c *commitJSON) tableChange {
 	change := tableChange{Ident: ident, Requirements: c.Requirements, Updates: c.Updates}
 	placed := "" // a commit that lost a race has its metadata file there when it is tried again
-	change.Placed = func(location string) error {
-		if location == placed {
-			return nil
+	change.Accepted = func(before, after table.Metadata) error {
+		location := after.Location()
+		if err := mayChange(r, ident, before, after); err != nil || location == placed || before != nil && location == before.Location() {
+			return err
 		}
 		err := s.mayPlace(r, ident, location)
 		if err == nil {
@@ -241,7 +255,7 @@ func (s *Server) change(r *http.Request, ident catalog.Ident, c *commitJSON) tab
 		return err
 	}
 	change.Allowed = func(old *entry) error {
-		if old.metadata == nil && change.creates() {
+		if old.metadata == nil && old.fault == nil && change.creates() {
 			return mayOnTable(r, Create, ident, nil)
 		}
 		// The answer has the table's metadata, so a writer must also be allowed to read.
@@ -301,11 +315,12 @@ func (s *Server) deleteTable(r *http.Request) (int, any, error) {
 		}
 	}
 	e, err := s.allowed(r, identOf(r), Drop)
-	if err != nil {
+	if err != nil && !errors.Is(err, catalog.ErrUnreadable) {
 		return 0, nil, fmt.Errorf("drop table %s: %w", identOf(r), err)
 	}
-	// By its uuid: another table may have the name by now.
-	return http.StatusNoContent, nil, s.dropTable(r.Context(), identOf(r), e.metadata.TableUUID(), purge, false)
+	// By its uuid: another table may have the name by now. A corrupt pointer has none.
+	id, _ := uuid.Parse(e.record.Table)
+	return http.StatusNoContent, nil, s.dropTable(r.Context(), identOf(r), id, purge, false)
 }
 
 func (s *Server) postRename(r *http.Request) (int, any, error) {

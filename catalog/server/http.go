@@ -149,6 +149,7 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 	}{
 		// Unknown first: it may wrap what made it unknown.
 		{catalog.ErrUnknown, http.StatusInternalServerError, "CommitStateUnknownException"},
+		{catalog.ErrUnreadable, http.StatusBadRequest, "BadRequestException"}, // engines retry a 500
 		{catalog.ErrNoTable, http.StatusNotFound, "NoSuchTableException"},
 		{catalog.ErrNoNamespace, http.StatusNotFound, "NoSuchNamespaceException"},
 		{errNoView, http.StatusNotFound, "NoSuchViewException"},

@@ -6,52 +6,165 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync"
+	"time"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/tablefs"
 )
 
 // Where the tables of clients may be.
 //
 // The broker deletes files below the location of a table: all that the table names when it is
-// dropped with purge, and orphans of topics' tables. A client that could give its table the folder
-// of another one could have the other table's files deleted, without any right to it. So a client
-// may only choose a new folder for a table, next to those that the catalog chooses itself. With the
-// right AnyFile it may choose any.
+// dropped with purge, and orphans of topics' tables. So no table gets a folder that is another
+// table's, or inside or around one. A client may only choose a new folder next to those that the
+// catalog chooses itself. With the right AnyFile it may choose any, and so could all clients of
+// earlier builds. That is why each deletion checks again (tablefs.Folder).
+
+// places chooses and checks the folders of tables.
+type places struct{ cfg *Config }
+
+// namespaceFolder is the key of a namespace's folder in the warehouse (see home).
+func (p places) namespaceFolder(n catalog.Namespace) string {
+	dir := p.cfg.Prefix
+	for _, level := range n {
+		if dir += "/" + folderName(level); dir+"/" == p.cfg.Prefix+"/"+catalogDir {
+			dir += "_" // the catalog's own objects are there
+		}
+	}
+	return dir
+}
+
+func (p places) files() tablefs.FS {
+	return tablefs.FS{Store: p.cfg.Store, Root: p.cfg.Root, Warehouse: p.cfg.Prefix}
+}
 
 // mayPlace returns an error unless the client of a request may give a table this location.
 func (s *Server) mayPlace(r *http.Request, ident catalog.Ident, location string) error {
 	if may(r, AnyFile, Target{Namespace: ident.Namespace, Table: ident.Name}) == nil {
 		return nil
 	}
-	free, err := s.freeFolder(r.Context(), ident.Namespace, location)
+	free, err := s.places.freeFolder(r.Context(), ident.Namespace, location)
 	if err != nil || free {
 		return err
 	}
-	return fmt.Errorf("%w: location %s is not a new folder in %s: leave the location out, or log in as a user that may alter the cluster",
-		catalog.ErrDenied, location, s.namespaceLocation(ident.Namespace))
+	return fmt.Errorf("%w: location %s is not a new folder in %s, apart from those of other tables: leave the location out, or log in as a user that may alter the cluster",
+		catalog.ErrDenied, location, s.cfg.uri(s.places.namespaceFolder(ident.Namespace)))
 }
 
-// freeFolder reports whether a location is a folder directly in that of a namespace, and no table
-// has it. Files of a client may be there, since engines write a table's first files before they
-// create it.
-func (s *Server) freeFolder(ctx context.Context, n catalog.Namespace, location string) (bool, error) {
-	key, err := s.cfg.key(strings.TrimSuffix(location, "/"))
+// freeFolder reports whether a location is a folder directly in that of a namespace, with no table
+// in it or around it. Files of a client may be there, since engines write a table's first files
+// before they create it.
+func (p places) freeFolder(ctx context.Context, n catalog.Namespace, location string) (bool, error) {
+	key, err := p.cfg.key(strings.TrimSuffix(location, "/"))
 	if err != nil {
 		return false, err
 	}
-	if s.cfg.uri(path.Dir(key)) != s.namespaceLocation(n) || path.Clean(key) != key {
-		return false, nil
+	home, err := p.home(ctx, n)
+	if err != nil || path.Dir(key) != home || path.Clean(key) != key {
+		return false, err
 	}
-	// The newest metadata file of a table is always in this folder (writeMetadata).
-	metadata := key + "/metadata/"
-	page, err := s.cfg.Store.List(ctx, metadata, "", 1000)
-	if err != nil {
-		return false, storeError("list", metadata, err)
+	// The folder may be that of a nested namespace, whose tables are further down. An engine may have
+	// written any number of files so far, so the list skips all but the first page of data/.
+	for after := ""; ; {
+		page, err := p.cfg.Store.List(ctx, key+"/", after, 1000)
+		if err != nil {
+			return false, storeError("list", key, err)
+		}
+		for _, o := range page.Objects {
+			if after = o.Key; strings.HasSuffix(o.Key, ".metadata.json") {
+				return false, nil
+			}
+		}
+		if !page.More {
+			return true, nil
+		}
+		if !strings.HasPrefix(after, key+"/data/") {
+			return false, nil // no table begins with that many other files
+		}
+		after = key + "/data0" // '0' follows '/'
 	}
-	for _, o := range page.Objects {
-		if strings.HasSuffix(o.Key, ".metadata.json") {
-			return false, nil
+}
+
+// home returns the folder in which the tables of a namespace get their own. Namespaces and tables
+// share one tree of folders, so the namespace topics.orders-689b155a would be inside the table
+// topics.orders. Such a namespace gets a folder at the top, where no table can be.
+func (p places) home(ctx context.Context, n catalog.Namespace) (string, error) {
+	for depth := 2; depth <= len(n); depth++ {
+		folder := p.namespaceFolder(n[:depth]) + "/"
+		taken, err := p.files().HasTable(ctx, folder)
+		if err != nil {
+			return "", storeError("look into", folder, err)
+		}
+		if taken {
+			return p.namespaceFolder(catalog.Namespace{n.String()}), nil
 		}
 	}
-	return !page.More, nil // no table begins with that many files
+	return p.namespaceFolder(n), nil
+}
+
+// defaultLocation returns the location of a table for which none was chosen.
+func (p places) defaultLocation(ctx context.Context, i catalog.Ident, id string) (string, error) {
+	home, err := p.home(ctx, i.Namespace)
+	return p.cfg.uri(fmt.Sprintf("%s/%s-%.8s", home, folderName(i.Name), id)), err
+}
+
+// folderOf returns the folder of the table that a pointer names, with a slash at the end. It is
+// empty if there is none in this bucket.
+func (p places) folderOf(r record) string {
+	key, err := p.cfg.key(r.Metadata)
+	if err != nil {
+		return ""
+	}
+	folder := path.Dir(key)
+	if path.Base(folder) == "metadata" {
+		folder = path.Dir(folder)
+	}
+	return folder + "/"
+}
+
+// knownFoldersFor is how long OtherFolders uses one reading of the catalog. A reading takes three
+// requests for each table, and the tables of a broker are all cleaned at about the same time.
+const knownFoldersFor = time.Minute
+
+// knownFolders is the last such reading.
+type knownFolders struct {
+	mu      sync.Mutex
+	read    time.Time
+	folders map[string]string // by the folder of the table's pointers
+}
+
+// update applies a pointer that this server has written.
+func (k *knownFolders) update(dir, folder string, dropped bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if dropped {
+		delete(k.folders, dir)
+	} else if k.folders != nil {
+		k.folders[dir] = folder
+	}
+}
+
+// OtherFolders returns the folders of all tables but one, for tablefs.Folder. It may lack what
+// other servers have changed in the last minute.
+func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) (folders []string, _ error) {
+	k, now := &s.known, s.cfg.Now()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.folders == nil || now.Sub(k.read) > knownFoldersFor {
+		k.mu.Unlock()
+		all, err := s.living(ctx)
+		k.mu.Lock()
+		if err != nil {
+			return nil, err
+		}
+		k.read, k.folders = now, all.folders
+	}
+	own := s.tableSeries(except).dir
+	for dir, folder := range k.folders {
+		if dir != own {
+			folders = append(folders, folder)
+		}
+	}
+	return folders, nil
 }

@@ -55,7 +55,7 @@ func unescape(s string) (string, bool) {
 // folderName is a level as it stands in a table's location: readable, without
 // anything an engine might decode. The uuid behind it makes it unique.
 func folderName(level string) string {
-	b := []byte(level)
+	b := []byte(level[:min(len(level), catalog.LevelBytesMax)]) // leaves room for the uuid
 	for i := range b {
 		if !plain(b[i]) {
 			b[i] = '_'
@@ -81,17 +81,4 @@ func (s *Server) namespaceSeries(n catalog.Namespace) series {
 
 func (s *Server) tableSeries(i catalog.Ident) series {
 	return series{store: s.cfg.Store, dir: s.namespaceDir(i.Namespace) + escape(i.Name) + tableSuffix, format: tableFormat}
-}
-
-func (s *Server) defaultLocation(i catalog.Ident, id string) string {
-	return fmt.Sprintf("%s/%s-%.8s", s.namespaceLocation(i.Namespace), folderName(i.Name), id)
-}
-
-// namespaceLocation is the folder of a namespace's tables, unless they are given another.
-func (s *Server) namespaceLocation(n catalog.Namespace) string {
-	dir := s.cfg.Prefix
-	for _, level := range n {
-		dir += "/" + folderName(level)
-	}
-	return s.cfg.uri(dir)
 }

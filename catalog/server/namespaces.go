@@ -32,7 +32,8 @@ func (s *Server) fenced(r record) error {
 	return nil
 }
 
-// namespace returns the newest record of an existing namespace.
+// namespace returns the newest record of an existing namespace. One whose object is corrupt, or was
+// written too large by an earlier build, exists without properties.
 func (s *Server) namespace(ctx context.Context, n catalog.Namespace) (record, error) {
 	if err := n.Validate(); err != nil {
 		return record{}, err
@@ -162,15 +163,16 @@ func (s *Server) dropNamespace(ctx context.Context, n catalog.Namespace) error {
 	return nil
 }
 
-// names returns the tables and namespaces directly in a namespace, sorted.
-func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables, namespaces []string, err error) {
+// names returns the tables directly in a namespace with their pointers, and the namespaces, sorted.
+func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables map[string]record, namespaces []string, err error) {
+	tables = map[string]record{}
 	dir := s.namespaceDir(n)
 	folders, err := s.folders(ctx, dir)
 	if err != nil {
 		return nil, nil, err
 	}
-	// Each name takes three requests to the store. One after the other, hundreds would take longer than
-	// engines wait.
+	// Each name takes three requests to the store. One after the other, hundreds would take longer
+	// than engines wait.
 	var mu sync.Mutex // guards tables and namespaces
 	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(namesAskedMax)
@@ -193,7 +195,7 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables, namesp
 			mu.Lock()
 			defer mu.Unlock()
 			if isTable {
-				tables = append(tables, level)
+				tables[level] = r
 			} else {
 				namespaces = append(namespaces, level)
 			}
@@ -203,7 +205,6 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables, namesp
 	if err := asking.Wait(); err != nil {
 		return nil, nil, err
 	}
-	sort.Strings(tables)
 	sort.Strings(namespaces)
 	return tables, namespaces, nil
 }
@@ -232,16 +233,23 @@ func (s *Server) folders(ctx context.Context, dir string) (map[string]bool, erro
 
 // ListTables returns the tables directly in the namespace, sorted by name.
 func (s *Server) ListTables(ctx context.Context, n catalog.Namespace) ([]catalog.Ident, error) {
+	return s.listTables(ctx, n, func(Target) bool { return true })
+}
+
+// listTables is ListTables for the tables that are shown.
+func (s *Server) listTables(ctx context.Context, n catalog.Namespace, shown func(Target) bool) ([]catalog.Ident, error) {
 	if _, err := s.namespace(ctx, n); err != nil {
 		return nil, err
 	}
-	names, _, err := s.names(ctx, n)
+	tables, _, err := s.names(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	idents := make([]catalog.Ident, len(names))
-	for i, name := range names {
-		idents[i] = catalog.Ident{Namespace: n, Name: name}
+	idents := []catalog.Ident{}
+	for _, name := range slices.Sorted(maps.Keys(tables)) {
+		if on := (Target{Namespace: n, Table: name, Topic: tables[name].Topic}); shown(on) {
+			idents = append(idents, on.Ident())
+		}
 	}
 	return idents, nil
 }

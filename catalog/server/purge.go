@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,6 +31,9 @@ const (
 	purgeFormat = "tidewater.catalog.purge"
 	// purgeBatch is how many objects are deleted with one request, the maximum of S3.
 	purgeBatch = 1000
+	// purgePathBytesMax limits the locations of the manifests that a purge keeps in memory. It is
+	// enough for 400,000.
+	purgePathBytesMax = 64 << 20
 )
 
 func (s *Server) purgeKey(commit string) string { return s.cfg.Prefix + "/" + purgeDir + commit }
@@ -173,7 +177,7 @@ func (s *Server) purgeRecord(ctx context.Context, key string) (record, error) {
 // living has the ids of the tables in the catalog, and the folders of their files.
 type living struct {
 	tables  map[string]bool
-	folders []string
+	folders map[string]string // by the folder of the table's pointers
 }
 
 func (s *Server) living(ctx context.Context) (*living, error) {
@@ -181,13 +185,13 @@ func (s *Server) living(ctx context.Context) (*living, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := &living{tables: map[string]bool{}}
+	all := &living{tables: map[string]bool{}, folders: map[string]string{}}
 	for _, dir := range dirs {
 		r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
 		if err != nil {
 			return nil, err
 		}
-		if r.Number == 0 {
+		if r.Number == 0 || r.corrupt != nil {
 			continue
 		}
 		if r.Dropped {
@@ -198,13 +202,7 @@ func (s *Server) living(ctx context.Context) (*living, error) {
 			}
 		}
 		all.tables[r.Table] = true
-		if key, err := s.cfg.key(r.Metadata); err == nil {
-			folder := path.Dir(key)
-			if path.Base(folder) == "metadata" {
-				folder = path.Dir(folder)
-			}
-			all.folders = append(all.folders, folder+"/")
-		}
+		all.folders[dir] = s.places.folderOf(r)
 	}
 	return all, nil
 }
@@ -212,9 +210,7 @@ func (s *Server) living(ctx context.Context) (*living, error) {
 // purge deletes the files of one table.
 type purge struct {
 	s      *Server
-	fs     tablefs.FS
-	folder string   // the table's own
-	others []string // folders of other tables inside it
+	folder *tablefs.Folder
 	keys   []string // to be deleted
 	left   int      // files that the table names and that are not its own
 }
@@ -222,24 +218,27 @@ type purge struct {
 func (s *Server) purge(ctx context.Context, r record, all *living) error {
 	key, err := s.cfg.key(r.Metadata)
 	if err != nil {
-		return err
+		return nil //nolint:nilerr // it is in another bucket, and so are the table's files
 	}
 	if _, err := s.cfg.Store.Head(ctx, key); errors.Is(err, objstore.ErrNotFound) {
 		return nil // it goes last: all is done
 	}
-	m, _, err := s.readMetadata(ctx, r.Metadata, r.Metadata)
+	e, err := s.readMetadata(ctx, r.Metadata, r.Metadata)
+	if errors.Is(err, errBadMetadata) {
+		s.cfg.Log.Warn("the metadata of a dropped table cannot be read; its files stay", "error", err)
+		return nil
+	}
 	if err != nil {
 		return err
 	}
-	p := &purge{s: s, fs: tablefs.FS{Store: s.cfg.Store, Root: s.cfg.Root}}
-	if location, err := s.cfg.key(m.Location()); err == nil {
-		p.folder = strings.TrimSuffix(location, "/") + "/"
+	m := e.metadata
+	if value, set := m.Properties()[table.GCEnabledKey]; set && !strings.EqualFold(value, "true") {
+		// Other tables may use the files. As in Iceberg's Java library, any other value means false.
+		s.cfg.Log.Info("kept the files of a dropped table, because it has gc.enabled=false", "location", m.Location(), "uuid", r.Table)
+		return nil
 	}
-	for _, other := range all.folders {
-		if len(other) > len(p.folder) && strings.HasPrefix(other, p.folder) {
-			p.others = append(p.others, other)
-		}
-	}
+	p := &purge{s: s, folder: s.places.files().Folder(m.Location())}
+	p.folder.Others = slices.Collect(maps.Values(all.folders))
 	if err := p.snapshots(ctx, m); err != nil {
 		return err
 	}
@@ -265,13 +264,13 @@ func (s *Server) purge(ctx context.Context, r record, all *living) error {
 // lists and statistics.
 func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 	var lists, manifests []string
-	seen := map[string]bool{}
+	seen, pathBytes := map[string]bool{}, 0
 	for _, snapshot := range m.Snapshots() {
 		if snapshot.ManifestList == "" {
 			continue
 		}
 		lists = append(lists, snapshot.ManifestList)
-		files, err := snapshot.Manifests(p.fs.IO(ctx))
+		files, err := snapshot.Manifests(p.s.places.files().IO(ctx))
 		if p.passes(snapshot.ManifestList, err) {
 			continue
 		}
@@ -279,9 +278,11 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 			return fmt.Errorf("read manifest list %s: %w", snapshot.ManifestList, err)
 		}
 		for _, f := range files {
-			if seen[f.FilePath()] {
+			// A table can name any number of manifests. Those beyond the limit stay, with their files.
+			if seen[f.FilePath()] || pathBytes > purgePathBytesMax {
 				continue
 			}
+			pathBytes += len(f.FilePath())
 			seen[f.FilePath()] = true
 			manifests = append(manifests, f.FilePath())
 			if err := p.dataFiles(ctx, f); err != nil {
@@ -309,7 +310,7 @@ func (p *purge) snapshots(ctx context.Context, m table.Metadata) error {
 }
 
 func (p *purge) dataFiles(ctx context.Context, f iceberg.ManifestFile) error {
-	for e, err := range f.Entries(p.fs.IO(ctx), false) {
+	for e, err := range f.Entries(p.s.places.files().IO(ctx), false) {
 		if p.passes(f.FilePath(), err) {
 			return nil
 		}
@@ -339,9 +340,9 @@ func (p *purge) passes(location string, err error) bool {
 // add adds a file to the next batch, if it belongs to the table.
 func (p *purge) add(ctx context.Context, location string) error {
 	key, err := p.s.cfg.key(location)
-	if err != nil || !p.owns(key) {
+	if err != nil {
 		p.left++
-		return nil
+		return nil //nolint:nilerr // it is in another bucket
 	}
 	if p.keys = append(p.keys, key); len(p.keys) < purgeBatch {
 		return nil
@@ -350,33 +351,10 @@ func (p *purge) add(ctx context.Context, location string) error {
 }
 
 func (p *purge) flush(ctx context.Context) error {
-	if len(p.keys) == 0 {
-		return nil
+	deleted, err := p.folder.Delete(ctx, p.keys...)
+	if err != nil {
+		return storeError("purge", "files", err)
 	}
-	if err := p.s.cfg.Store.Delete(ctx, p.keys...); err != nil {
-		return storeError("delete files below", p.folder, err)
-	}
-	p.keys = p.keys[:0]
+	p.left, p.keys = p.left+len(p.keys)-deleted, p.keys[:0]
 	return nil
-}
-
-// owns reports whether an object is in the table's own folder. A client that may commit can make a
-// table name any object, and set any folder as its location. So the folder must be inside the
-// warehouse, and the catalog's objects and the folders of other tables never count as the table's
-// own.
-func (p *purge) owns(key string) bool {
-	warehouse := p.s.cfg.Prefix + "/"
-	if !strings.HasPrefix(p.folder, warehouse) || p.folder == warehouse || !strings.HasPrefix(key, p.folder) || path.Clean(key) != key {
-		return false
-	}
-	if strings.HasPrefix(key, warehouse+purgeDir) ||
-		strings.HasPrefix(key, p.s.root()) && (strings.Contains(key, tableSuffix) || strings.Contains(key, namespaceSuffix)) {
-		return false
-	}
-	for _, other := range p.others {
-		if strings.HasPrefix(key, other) {
-			return false
-		}
-	}
-	return true
 }

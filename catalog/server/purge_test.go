@@ -175,7 +175,7 @@ func TestPurgeDeletesTheFilesOfATable(t *testing.T) {
 // catalog's pointers and other tables' files stay.
 func TestPurgeDeletesNothingElse(t *testing.T) {
 	for location, own := range map[string]bool{
-		"": true, "s3://tidewater/c": false, "s3://tidewater/" + warehouse: false, "s3://tidewater/" + warehouse + "/n": true,
+		"": true, "s3://tidewater/c": false, "s3://tidewater/" + warehouse: false, "s3://tidewater/" + warehouse + "/n": false,
 		"s3://tidewater/" + warehouse + "/catalog": false, "s3://tidewater/c/orders~id": false,
 	} {
 		t.Run(location, func(t *testing.T) {

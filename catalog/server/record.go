@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"strconv"
+
+	"tidewater/catalog"
 )
 
 // Formats: docs/formats/catalog.md.
@@ -40,6 +42,8 @@ type record struct {
 	// Of a table: where its metadata is, and its uuid.
 	Metadata string `json:"metadata,omitempty"`
 	Table    string `json:"table-uuid,omitempty"`
+	// Topic is the name of the topic whose ACLs apply to the table (owner.go).
+	Topic string `json:"topic,omitempty"`
 	// RenamedTo is set together with Dropped if the table has a new name: the levels of the namespace,
 	// and the name.
 	RenamedTo []string `json:"renamed-to,omitempty"`
@@ -51,6 +55,9 @@ type record struct {
 
 	// Of a namespace.
 	Properties map[string]string `json:"properties,omitempty"`
+
+	// corrupt says why the object could not be decoded. Then only Number is known.
+	corrupt error
 }
 
 func (r record) encode() ([]byte, error) {
@@ -58,13 +65,17 @@ func (r record) encode() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode catalog object: %w", err)
 	}
-	return append(b, fmt.Sprintf("%s%08x\n", crcMark, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))...), nil
+	b = append(b, fmt.Sprintf("%s%08x\n", crcMark, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))...)
+	if len(b) > recordBytesMax {
+		return nil, fmt.Errorf("%w: its object would have %d bytes, and %d are the limit: use fewer or shorter properties", catalog.ErrInvalid, len(b), recordBytesMax)
+	}
+	return b, nil
 }
 
 // decodeRecord decodes an object of the given format. The error for another format names it.
 func decodeRecord(b []byte, format string) (record, error) {
 	if len(b) > recordBytesMax {
-		return record{}, fmt.Errorf("%w: %d bytes", errCorrupt, len(b))
+		return record{}, fmt.Errorf("%w: it has more than %d bytes", errCorrupt, recordBytesMax)
 	}
 	i := bytes.LastIndex(b, []byte(crcMark))
 	if i < 0 {

@@ -55,7 +55,7 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, id uuid.UUI
 	}
 	gone := s.newRecord(tableFormat, old.record.Number+1)
 	gone.Dropped, gone.RenamedTo, gone.Metadata, gone.Table = true, target, old.record.Metadata, old.record.Table
-	gone.Rename = s.cfg.UUID().String()
+	gone.Rename, gone.Topic = s.cfg.UUID().String(), s.topicAfter(old, old.metadata)
 	if err := s.point(ctx, from, &entry{record: gone}); err != nil {
 		return err
 	}
@@ -94,13 +94,13 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 		if err := errors.Join(s.fenced(gone), s.fenced(free.record)); err != nil {
 			return err
 		}
-		metadata, raw, err := s.readMetadata(ctx, gone.Metadata, gone.Metadata)
+		e, err := s.readMetadata(ctx, gone.Metadata, gone.Metadata)
 		if err != nil {
 			return err
 		}
 		r := s.newRecord(tableFormat, free.record.Number+1)
-		r.Metadata, r.Table, r.Rename = gone.Metadata, gone.Table, gone.Rename
-		if err := s.point(ctx, to, &entry{record: r, metadata: metadata, raw: raw}); err != nil {
+		r.Metadata, r.Table, r.Rename, r.Topic = gone.Metadata, gone.Table, gone.Rename, gone.Topic
+		if err := s.point(ctx, to, e.under(r)); err != nil {
 			return err
 		}
 	}
@@ -115,16 +115,16 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 // arrived reports whether the rename of gone was completed: the table has its new name, or
 // had it by this rename and left it since.
 func (s *Server) arrived(ctx context.Context, to catalog.Ident, gone record) (bool, error) {
-	now, err := s.latest(ctx, to)
+	now, err := s.current(ctx, to)
 	if err != nil {
 		return false, err
 	}
-	if now.metadata != nil && now.record.Table == gone.Table {
+	if !now.record.Dropped && now.record.Table == gone.Table {
 		return true, nil
 	}
 	// A table without a name gets no commits, so its metadata file stays. If the file is gone,
-	// the table arrived and left again, and its record there was cleaned, or written by a build without
-	// such ids.
+	// the table arrived and left again, and its record there was cleaned, or written by a build
+	// without such ids.
 	key, err := s.cfg.key(gone.Metadata)
 	if err != nil {
 		return false, err

@@ -22,8 +22,8 @@ const (
 	recordsGrace = time.Hour
 	// recordsDeletedMax limits how many objects one cleanup deletes.
 	recordsDeletedMax = 100
-	// putTries limits how often a write without a reply is repeated. The bytes are the same, so this is
-	// safe.
+	// putTries limits how often a write without a reply is repeated. The bytes are the same, so this
+	// is safe.
 	putTries = 3
 )
 
@@ -52,9 +52,10 @@ func numberOf(key, dir string) (uint64, bool) {
 	return n, err == nil && n > 0
 }
 
-// get reads one object; missing is (zero, false, nil).
+// get reads one object; missing is (zero, false, nil). A corrupt one is no error, so that a later
+// object can replace it: see record.corrupt.
 func (s series) get(ctx context.Context, number uint64) (record, bool, error) {
-	b, err := s.store.Get(ctx, s.key(number), 0, -1)
+	b, err := s.store.Get(ctx, s.key(number), 0, recordBytesMax+1)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return record{}, false, nil
 	}
@@ -64,6 +65,9 @@ func (s series) get(ctx context.Context, number uint64) (record, bool, error) {
 	r, err := decodeRecord(b, s.format)
 	if err == nil && r.Number != number {
 		err = fmt.Errorf("%w: number is %d", errCorrupt, r.Number)
+	}
+	if errors.Is(err, errCorrupt) {
+		return record{Number: number, corrupt: fmt.Errorf("read %s: %w", s.key(number), err)}, true, nil
 	}
 	if err != nil {
 		return record{}, false, fmt.Errorf("read %s: %w", s.key(number), err)

@@ -21,12 +21,14 @@ type Server struct {
 	cfg    Config
 	routes *http.ServeMux
 	room   *room
+	places places
 	// loading limits how many metadata files callers in this process read at a time.
 	loading *semaphore.Weighted
+	known   knownFolders
 
 	mu     sync.Mutex
 	cached map[string]*entry // by String of the ident's series; guarded by mu
-	bytes  int               // of the metadata files in cached; guarded by mu
+	bytes  int64             // of the entries in cached; guarded by mu
 	used   uint64            // counts uses; guarded by mu
 }
 
@@ -41,7 +43,16 @@ type entry struct {
 	record   record
 	metadata table.Metadata
 	raw      []byte // the metadata file
-	used     uint64 // guarded by Server.mu
+	// bytes is the size of raw, or its weight (tablefile.Size) if that is more.
+	bytes int64
+	// fault wraps catalog.ErrUnreadable if the table exists, and metadata is nil nevertheless.
+	fault error
+	used  uint64 // guarded by Server.mu
+}
+
+// under returns the same metadata under another pointer.
+func (e *entry) under(r record) *entry {
+	return &entry{record: r, metadata: e.metadata, raw: e.raw, bytes: e.bytes}
 }
 
 // New makes a server; it does not touch the store.
@@ -51,7 +62,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	cfg = cfg.withDefaults()
 	s := &Server{cfg: cfg, room: newRoom(cfg.Log), loading: semaphore.NewWeighted(loadsMax), cached: map[string]*entry{}}
-	s.routes = s.newRoutes()
+	s.routes, s.places = s.newRoutes(), places{&s.cfg}
 	return s, nil
 }
 
@@ -76,7 +87,7 @@ func (s *Server) keep(dir string, e *entry) {
 	e.used = s.used
 	s.forget(dir)
 	s.cached[dir] = e
-	s.bytes += len(e.raw)
+	s.bytes += e.bytes
 	for len(s.cached) > tablesCachedMax || s.bytes > cachedBytesMax {
 		oldest := ""
 		for d, c := range s.cached {
@@ -91,7 +102,7 @@ func (s *Server) keep(dir string, e *entry) {
 // forget removes a table from the cache. The caller holds mu.
 func (s *Server) forget(dir string) {
 	if e := s.cached[dir]; e != nil {
-		s.bytes -= len(e.raw)
+		s.bytes -= e.bytes
 		delete(s.cached, dir)
 	}
 }

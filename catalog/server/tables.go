@@ -23,6 +23,16 @@ const deleteAfterCommit = "write.metadata.delete-after-commit.enabled"
 // latest returns the newest pointer of a name and, unless it is dropped, the
 // metadata it names.
 func (s *Server) latest(ctx context.Context, ident catalog.Ident) (*entry, error) {
+	e, err := s.current(ctx, ident)
+	if err == nil && e.fault != nil {
+		return nil, e.fault
+	}
+	return e, err
+}
+
+// current is latest, but returns a table that cannot be read as an entry with a fault. Such a table
+// still has an owner, and can be dropped or replaced.
+func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, error) {
 	if err := ident.Validate(); err != nil {
 		return nil, err
 	}
@@ -38,15 +48,20 @@ func (s *Server) latest(ctx context.Context, ident catalog.Ident) (*entry, error
 	}
 	if cached != nil && cached.record.Commit == r.Commit {
 		// Its client may read the answer long after the cache has dropped the table.
-		return cached, partOf(ctx).load(series.dir, int64(len(cached.raw)))
+		return cached, partOf(ctx).load(series.dir, cached.bytes)
 	}
-	e := &entry{record: r}
-	if r.Number != 0 && !r.Dropped {
-		if e.metadata, e.raw, err = s.readMetadata(ctx, series.dir, r.Metadata); err != nil {
+	e, fault := &entry{}, r.corrupt
+	if r.Number != 0 && !r.Dropped && fault == nil {
+		if e, err = s.readMetadata(ctx, series.dir, r.Metadata); errors.Is(err, errBadMetadata) {
+			fault = err
+		} else if err != nil {
 			return nil, err
 		}
 	}
-	if r.Number != 0 {
+	if fault != nil {
+		return &entry{record: r, fault: fmt.Errorf("%w: %s; drop the table, or register other metadata for it", catalog.ErrUnreadable, fault.Error())}, nil
+	}
+	if e.record = r; r.Number != 0 {
 		s.keep(series.dir, e)
 	}
 	return e, nil
@@ -64,25 +79,29 @@ func (s *Server) existing(ctx context.Context, ident catalog.Ident) (*entry, err
 	return e, nil
 }
 
-// readMetadata reads a metadata file. It counts as memory of the request for the table with this
-// name.
-func (s *Server) readMetadata(ctx context.Context, name, uri string) (table.Metadata, []byte, error) {
+// errBadMetadata: a metadata file is missing, malformed, too large, or in another bucket.
+var errBadMetadata = errors.New("metadata file")
+
+// readMetadata reads a metadata file into an entry without a pointer. It counts as memory of the
+// request for the table with this name.
+func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, error) {
 	key, err := s.cfg.key(uri)
 	if err != nil {
-		return nil, nil, err
+		return nil, fmt.Errorf("%w %s is not below %s/", errBadMetadata, uri, s.cfg.Root)
 	}
 	var raw []byte
-	if p := partOf(ctx); p != nil {
+	p := partOf(ctx)
+	if p != nil {
 		var info objstore.Info
 		if info, err = s.cfg.Store.Head(ctx, key); err == nil {
 			if err := p.load(name, min(info.Size, metadataBytesMax)); err != nil {
-				return nil, nil, err
+				return nil, err
 			}
 		}
 	} else {
 		// The committers of all tables may start at once, so they take turns.
 		if err := s.loading.Acquire(ctx, 1); err != nil {
-			return nil, nil, fmt.Errorf("read metadata file %s: %w", uri, err)
+			return nil, fmt.Errorf("read metadata file %s: %w", uri, err)
 		}
 		defer s.loading.Release(1)
 	}
@@ -90,26 +109,43 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (table.Meta
 		raw, err = s.cfg.Store.Get(ctx, key, 0, metadataBytesMax)
 	}
 	if errors.Is(err, objstore.ErrNotFound) {
-		return nil, nil, fmt.Errorf("%w: metadata file %s does not exist", catalog.ErrInvalid, uri)
+		return nil, fmt.Errorf("%w %s does not exist", errBadMetadata, uri)
 	}
 	if err != nil {
-		return nil, nil, storeError("read metadata", key, err)
+		return nil, storeError("read metadata", key, err)
 	}
-	m, _, err := tablefile.Metadata(raw)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w: metadata file %s: %w", catalog.ErrInvalid, uri, err)
+	size := tablefile.Measure(raw)
+	if err := size.CheckRead(); err != nil {
+		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
 	}
-	return m, raw, nil
+	e := &entry{raw: raw, bytes: max(int64(len(raw)), size.Weight)}
+	if err := p.load(name, e.bytes); err != nil {
+		return nil, err
+	}
+	if e.metadata, err = tablefile.Metadata(raw); err != nil {
+		return nil, fmt.Errorf("%w %s: %w", errBadMetadata, uri, err)
+	}
+	return e, nil
 }
 
-// writeMetadata writes a metadata file under a name of its own.
-func (s *Server) writeMetadata(ctx context.Context, m table.Metadata, number uint64) (string, []byte, error) {
+// writeMetadata writes a metadata file under a name of its own. It returns the file's URI, and an
+// entry without a pointer.
+func (s *Server) writeMetadata(ctx context.Context, m table.Metadata, number uint64) (string, *entry, error) {
 	raw, err := json.Marshal(m)
 	if err != nil {
 		return "", nil, fmt.Errorf("encode table metadata: %w", err)
 	}
 	if len(raw) > metadataWriteMax {
 		return "", nil, fmt.Errorf("%w: the table's metadata would have %d bytes, and %d are the limit: remove properties, columns or snapshots", catalog.ErrInvalid, len(raw), metadataWriteMax)
+	}
+	size := tablefile.Measure(raw)
+	e := &entry{raw: raw, bytes: max(int64(len(raw)), size.Weight)}
+	// What the file says is what clients get; parsing it again also proves it.
+	if err = size.CheckWritten(); err == nil {
+		e.metadata, err = tablefile.Metadata(raw)
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("%w: the table's metadata would not be readable: %w", catalog.ErrInvalid, err)
 	}
 	uri := fmt.Sprintf("%s/metadata/%05d-%s.metadata.json", strings.TrimSuffix(m.Location(), "/"), number-1, s.cfg.UUID())
 	key, err := s.cfg.key(uri)
@@ -120,11 +156,11 @@ func (s *Server) writeMetadata(ctx context.Context, m table.Metadata, number uin
 	if err := s.cfg.Store.PutIfAbsent(ctx, key, raw); err != nil && !errors.Is(err, objstore.ErrExists) {
 		return "", nil, storeError("write metadata", key, err)
 	}
-	return uri, raw, nil
+	return uri, e, nil
 }
 
 // publish makes m the table's metadata: the file, then the pointer after old.
-func (s *Server) publish(ctx context.Context, ident catalog.Ident, old record, m table.Metadata) (*entry, error) {
+func (s *Server) publish(ctx context.Context, ident catalog.Ident, old *entry, m table.Metadata) (*entry, error) {
 	e, err := s.stage(ctx, old, m)
 	if err != nil {
 		return nil, err
@@ -133,22 +169,17 @@ func (s *Server) publish(ctx context.Context, ident catalog.Ident, old record, m
 }
 
 // stage writes the metadata file and prepares the pointer after old.
-func (s *Server) stage(ctx context.Context, old record, m table.Metadata) (*entry, error) {
-	if err := s.fenced(old); err != nil {
+func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata) (*entry, error) {
+	if err := s.fenced(old.record); err != nil {
 		return nil, err
 	}
-	uri, raw, err := s.writeMetadata(ctx, m, old.Number+1)
+	uri, e, err := s.writeMetadata(ctx, m, old.record.Number+1)
 	if err != nil {
 		return nil, err
 	}
-	r := s.newRecord(tableFormat, old.Number+1)
-	r.Metadata, r.Table = uri, m.TableUUID().String()
-	// What the file says is what clients get; parsing it again also proves it.
-	parsed, _, err := tablefile.Metadata(raw)
-	if err != nil {
-		return nil, fmt.Errorf("%w: metadata would not be readable: %w", catalog.ErrInvalid, err)
-	}
-	return &entry{record: r, metadata: parsed, raw: raw}, nil
+	r := s.newRecord(tableFormat, old.record.Number+1)
+	r.Metadata, r.Table, r.Topic = uri, m.TableUUID().String(), s.topicAfter(old, m)
+	return e.under(r), nil
 }
 
 func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error {
@@ -157,12 +188,13 @@ func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error
 		return err
 	}
 	s.keep(series.dir, e)
+	s.known.update(series.dir, s.places.folderOf(e.record), e.record.Dropped)
 	s.clean(ctx, series, e.record.Number)
 	return nil
 }
 
 func (s *Server) tableOf(ident catalog.Ident, e *entry) *catalog.Table {
-	return &catalog.Table{Ident: ident, Metadata: e.metadata, MetadataLocation: e.record.Metadata, MetadataBytes: int64(len(e.raw)), Config: s.cfg.ClientConfig}
+	return &catalog.Table{Ident: ident, Metadata: e.metadata, MetadataLocation: e.record.Metadata, MetadataBytes: e.bytes, Config: s.cfg.ClientConfig}
 }
 
 // LoadTable returns the table as the store has it. It does not freshen.
@@ -174,11 +206,11 @@ func (s *Server) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.T
 	return s.tableOf(ident, e), nil
 }
 
-// MetadataBytes returns the size of a table's metadata file if the table is in the cache, as it is
-// after a commit, else 0. It reads nothing.
+// MetadataBytes returns catalog.Table.MetadataBytes if the table is in the cache, as it is after a
+// commit, else 0. It reads nothing.
 func MetadataBytes(s *Server, ident catalog.Ident) int64 {
 	if e := s.cachedEntry(s.tableSeries(ident).dir); e != nil {
-		return int64(len(e.raw))
+		return e.bytes
 	}
 	return 0
 }
@@ -199,14 +231,14 @@ func (s *Server) create(ctx context.Context, request catalog.CreateRequest, stag
 	if err != nil {
 		return nil, err
 	}
-	m, err := s.newMetadata(request)
+	m, err := s.newMetadata(ctx, request)
 	if err != nil {
 		return nil, err
 	}
 	if staged {
 		return &entry{metadata: m}, nil
 	}
-	e, err := s.publish(ctx, ident, old, m)
+	e, err := s.publish(ctx, ident, &entry{record: old}, m)
 	if errors.Is(err, catalog.ErrConflict) {
 		return nil, fmt.Errorf("%w: table %s", catalog.ErrExists, ident)
 	}
@@ -238,7 +270,7 @@ func (s *Server) vacant(ctx context.Context, ident catalog.Ident) (record, error
 	return e.record, nil
 }
 
-func (s *Server) newMetadata(request catalog.CreateRequest) (table.Metadata, error) {
+func (s *Server) newMetadata(ctx context.Context, request catalog.CreateRequest) (table.Metadata, error) {
 	if request.Schema == nil || request.Schema.NumFields() == 0 {
 		return nil, fmt.Errorf("%w: a table needs a schema with at least one field", catalog.ErrInvalid)
 	}
@@ -252,7 +284,10 @@ func (s *Server) newMetadata(request catalog.CreateRequest) (table.Metadata, err
 	id := s.cfg.UUID()
 	location := strings.TrimSuffix(request.Location, "/")
 	if location == "" {
-		location = s.defaultLocation(request.Ident, id.String())
+		var err error
+		if location, err = s.places.defaultLocation(ctx, request.Ident, id.String()); err != nil {
+			return nil, err
+		}
 	}
 	if _, err := s.cfg.key(location); err != nil {
 		return nil, err
@@ -278,7 +313,10 @@ func (s *Server) RemoveTable(ctx context.Context, ident catalog.Ident, id uuid.U
 // dropTable drops the table with this uuid, or with uuid.Nil whichever has the name.
 func (s *Server) dropTable(ctx context.Context, ident catalog.Ident, id uuid.UUID, purge, atOnce bool) error {
 	for range attemptsMax {
-		e, err := s.existing(ctx, ident)
+		e, err := s.current(ctx, ident)
+		if err == nil && e.metadata == nil && e.fault == nil {
+			err = fmt.Errorf("%w: %s", catalog.ErrNoTable, ident)
+		}
 		if err != nil {
 			return fmt.Errorf("drop table %s: %w", ident, err)
 		}
@@ -289,8 +327,8 @@ func (s *Server) dropTable(ctx context.Context, ident catalog.Ident, id uuid.UUI
 			return fmt.Errorf("drop table %s: %w", ident, err)
 		}
 		r := s.newRecord(tableFormat, e.record.Number+1)
-		r.Dropped, r.Metadata, r.Table = true, e.record.Metadata, e.record.Table
-		if purge {
+		r.Dropped, r.Metadata, r.Table, r.Topic = true, e.record.Metadata, e.record.Table, e.record.Topic
+		if purge && e.fault == nil { // else nothing says which files the table has
 			// Before the pointer, so that a crash in between leaves no table without a purge. If
 			// the pointer is not written, the purge finds the table alive and does nothing.
 			if err := s.markPurge(ctx, r, atOnce); err != nil {
@@ -311,16 +349,22 @@ func (s *Server) dropTable(ctx context.Context, ident catalog.Ident, id uuid.UUI
 
 // registerTable puts a metadata file that exists under a name.
 func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri string, overwrite bool) (*entry, error) {
-	m, raw, err := s.readMetadata(ctx, uri, uri)
+	e, err := s.readMetadata(ctx, uri, uri)
+	if errors.Is(err, errBadMetadata) {
+		err = fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+	}
+	if err == nil {
+		err = checkHistory(nil, e.metadata)
+	}
 	if err != nil {
 		return nil, err
 	}
-	old, err := s.latest(ctx, ident)
+	old, err := s.current(ctx, ident)
 	if err != nil {
 		return nil, err
 	}
 	before := old.record
-	if old.metadata == nil || !overwrite {
+	if old.metadata == nil && old.fault == nil || !overwrite {
 		if before, err = s.vacant(ctx, ident); err != nil {
 			return nil, err
 		}
@@ -329,8 +373,11 @@ func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri str
 		return nil, err
 	}
 	r := s.newRecord(tableFormat, before.Number+1)
-	r.Metadata, r.Table = uri, m.TableUUID().String()
-	e := &entry{record: r, metadata: m, raw: raw}
+	r.Metadata, r.Table, r.Topic = uri, e.metadata.TableUUID().String(), s.topicAfter(old, e.metadata)
+	if r.Topic == "" && r.Table == old.record.Table && ownerOf(e.metadata) != "" {
+		r.Topic = old.record.Topic // the table was dropped or unreadable, and its topic is gone
+	}
+	e.record = r
 	if err := s.point(ctx, ident, e); err != nil {
 		return nil, err
 	}
@@ -357,14 +404,7 @@ func (s *Server) dropOldMetadata(ctx context.Context, before, after table.Metada
 			old = append(old, key)
 		}
 	}
-	s.deleteFiles(ctx, old)
-}
-
-func (s *Server) deleteFiles(ctx context.Context, keys []string) {
-	if len(keys) == 0 {
-		return
-	}
-	if err := objstore.DeleteIfAllowed(ctx, s.cfg.Store, keys...); err != nil {
-		s.cfg.Log.Warn("failed to delete old metadata files", "files", len(keys), "error", err)
+	if _, err := s.places.files().Folder(after.Location()).Delete(ctx, old...); err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
+		s.cfg.Log.Warn("failed to delete old metadata files", "files", len(old), "error", err)
 	}
 }

@@ -8,20 +8,23 @@ import (
 	"strings"
 
 	"tidewater/catalog"
+	"tidewater/internal/tablename"
 )
 
 // TakeOver transfers every table, and each of names (tables that do not exist yet), to this
 // server's incarnation. Afterwards a server of an earlier incarnation cannot commit, create or drop
 // anything under those names. Its earlier commits remain. A restore calls TakeOver after it has
 // claimed its incarnation and before it reads the ends of the logs in the bucket. It repeats the
-// call after an error.
+// call after an error. No single name or table fails it: the errors are those of the store, and of
+// a later incarnation.
 func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	var dirs []string
 	for _, n := range names {
-		if err := n.Validate(); err != nil {
-			return err
+		// An earlier build may have accepted a topic whose table cannot be created. If a table with an
+		// overlong namespace exists after all, the list below has it.
+		if n.Validate() == nil && tablename.CheckNewNamespace(n.Namespace) == nil {
+			dirs = append(dirs, s.tableSeries(n).dir)
 		}
-		dirs = append(dirs, s.tableSeries(n).dir)
 	}
 	made, err := s.tableDirs(ctx)
 	if err != nil {
@@ -65,12 +68,17 @@ func (s *Server) takeOver(ctx context.Context, of series) error {
 		if err != nil {
 			return err
 		}
+		if old.corrupt != nil {
+			// The earlier incarnation cannot read the table either. A copy would hide what is left of it.
+			s.cfg.Log.Warn("skipped a table whose pointer is corrupt", "error", old.corrupt)
+			return nil
+		}
 		if err := s.fenced(old); err != nil || old.Incarnation == s.cfg.Incarnation {
 			return err
 		}
 		next := s.newRecord(tableFormat, old.Number+1)
 		next.Dropped, next.Metadata, next.Table = old.Dropped || old.Number == 0, old.Metadata, old.Table
-		next.RenamedTo, next.Rename = old.RenamedTo, old.Rename
+		next.RenamedTo, next.Rename, next.Topic = old.RenamedTo, old.Rename, old.Topic
 		if last = of.put(ctx, next); !errors.Is(last, catalog.ErrConflict) {
 			return last
 		}

@@ -1,6 +1,6 @@
 // Package tablefs is the bucket as iceberg-go sees it: files by location
 // ("s3://bucket/path"), read by range. It stands between objstore and every
-// package under iceberg; writing goes to objstore itself, by key.
+// package under iceberg; writing goes to objstore itself, by key. Folder deletes files.
 //
 // It has no loops, no locks and no state; a file belongs to its opener.
 package tablefs
@@ -31,6 +31,9 @@ type FS struct {
 	// Root is the bucket's location without a slash at the end, such as
 	// "s3://bucket" or "file:///path".
 	Root string
+	// Warehouse is the folder of all tables, as a key without a slash at the end. Nothing outside it
+	// is deleted. Empty is the whole bucket.
+	Warehouse string
 }
 
 // Key turns a location into an object key. A location in another bucket is an

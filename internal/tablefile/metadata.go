@@ -80,6 +80,9 @@ func Measure(text []byte) (size Size) {
 // CheckWritten returns an error if a metadata file of this size must not be written.
 func (s Size) CheckWritten() error { return s.check(weightMax/2, workMax/2) }
 
+// CheckRead returns an error if Metadata refuses a file of this size.
+func (s Size) CheckRead() error { return s.check(weightMax, workMax) }
+
 func (s Size) check(weight, work int64) error {
 	const remedy = "use fewer or shorter names, fewer levels of nested columns, and remove old schemas and snapshots"
 	switch {
@@ -92,17 +95,16 @@ func (s Size) check(weight, work int64) error {
 }
 
 // Metadata decodes a table's metadata file. The error wraps ErrRefused.
-func Metadata(text []byte) (m table.Metadata, size Size, err error) {
-	size = Measure(text)
-	if err := size.check(weightMax, workMax); err != nil {
-		return nil, size, err
+func Metadata(text []byte) (m table.Metadata, err error) {
+	if err := Measure(text).CheckRead(); err != nil {
+		return nil, err
 	}
 	err = guard.Call(func() error {
 		m, err = table.ParseMetadataBytes(text)
 		return err
 	})
 	if err != nil {
-		return nil, size, refused(err)
+		return nil, refused(err)
 	}
-	return m, size, nil
+	return m, nil
 }

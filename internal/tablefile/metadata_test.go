@@ -15,7 +15,7 @@ func TestFullNamesOfFieldsAreMeasured(t *testing.T) {
 		if size := Measure(text); size.Weight < 200e6 || size.Depth != 8 || size.CheckWritten() == nil {
 			t.Errorf("measured %+v", size)
 		}
-		if _, _, err := Metadata(text); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "full names") {
+		if _, err := Metadata(text); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "full names") {
 			t.Errorf("decode: %v", err)
 		}
 	}
@@ -26,7 +26,7 @@ func TestFullNamesOfFieldsAreMeasured(t *testing.T) {
 
 func TestLargeAndDeepMetadataAreRefused(t *testing.T) {
 	text := strings.Repeat("[", 2000) + `"` + strings.Repeat("x", 1<<20) + `"` + strings.Repeat("]", 2000)
-	if _, _, err := Metadata([]byte(text)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "2000 levels") {
+	if _, err := Metadata([]byte(text)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "2000 levels") {
 		t.Errorf("decode: %v", err)
 	}
 }

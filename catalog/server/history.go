@@ -1,0 +1,46 @@
+package server
+
+import (
+	"fmt"
+
+	"github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+)
+
+// checkHistory refuses metadata in which a snapshot is its own ancestor. Engines follow parents
+// without a limit. A table that has such a snapshot from an earlier build, in before, can still be
+// changed and repaired. before is nil for a new table.
+func checkHistory(before, after table.Metadata) error {
+	id, found := cycleOf(after)
+	if found && before != nil {
+		_, earlier := cycleOf(before)
+		found = !earlier
+	}
+	if found {
+		return fmt.Errorf("%w: snapshot %d would be its own ancestor: correct its parent-snapshot-id", catalog.ErrInvalid, id)
+	}
+	return nil
+}
+
+// cycleOf returns a snapshot that is its own ancestor. It visits each snapshot once.
+func cycleOf(m table.Metadata) (id int64, found bool) {
+	parents := map[int64]int64{}
+	for _, s := range m.Snapshots() {
+		if s.ParentSnapshotID != nil {
+			parents[s.SnapshotID] = *s.ParentSnapshotID
+		}
+	}
+	reachedFrom := map[int64]int64{}
+	for start := range parents {
+		for id, more := start, true; more; id, more = parents[id] {
+			if from, seen := reachedFrom[id]; seen && from == start {
+				return id, true
+			} else if seen {
+				break // an earlier walk went on from here, and found its end
+			}
+			reachedFrom[id] = start
+		}
+	}
+	return 0, false
+}

@@ -1,0 +1,286 @@
+package server_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/catalog/catalogtest"
+	"tidewater/catalog/server"
+	"tidewater/internal/objstore"
+)
+
+const oneColumn = `"schema":{"type":"struct","fields":[{"id":1,"name":"a","type":"int","required":false}]}`
+
+// user is a client with all rights but AnyFile.
+func user(c *server.Config) {
+	c.Access = guard{secret: "x", allowed: func(right server.Right, _ server.Target) bool { return right != server.AnyFile }}
+}
+
+// expect sends a request such as "GET /v1/config" with a login, checks its status, and returns the
+// body.
+func expect(t *testing.T, s http.Handler, want int, request, body string) string {
+	t.Helper()
+	method, path, _ := strings.Cut(request, " ")
+	status, text, _ := ask(t, s, method, path, body, "Authorization", "Bearer x")
+	if status != want {
+		t.Errorf("%s with %.100s: %d %.300s, want %d", request, body, status, text, want)
+	}
+	return text
+}
+
+func updates(list ...string) string {
+	return `{"requirements":[],"updates":[` + strings.Join(list, ",") + `]}`
+}
+
+func put(t *testing.T, store objstore.Store, location, body string) {
+	t.Helper()
+	if err := store.Put(t.Context(), strings.TrimPrefix(location, "s3://tidewater/"), []byte(body)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// longNames is a schema of 150 kB in which the full names of the fields have 200 MB.
+func longNames() string {
+	var fields []string
+	for i := range 2000 {
+		fields = append(fields, fmt.Sprintf(`{"id":%d,"name":"f%[1]d","required":false,"type":"int"}`, i+10))
+	}
+	return `{"type":"struct","schema-id":1,"fields":[{"id":9,"name":"` + strings.Repeat("n", 100_000) + `","required":false,"type":{"type":"struct","fields":[` + strings.Join(fields, ",") + `]}}]}`
+}
+
+func TestRequestsThatExpandAreRefused(t *testing.T) {
+	s, _ := setup(t, mem())
+	for request, body := range map[string]string{
+		"POST /v1/namespaces/n/tables":   `{"name":"x","schema":` + longNames() + `}`,
+		"POST /v1/namespaces/n/tables/t": updates(`{"action":"add-schema","schema":` + longNames() + `}`),
+		"POST /v1/transactions/commit":   `{"table-changes":[{}` + strings.Repeat(",{}", 500_000) + `]}`,
+	} {
+		if text := expect(t, s, 400, request, body); !strings.Contains(text, "are the limit") {
+			t.Errorf("%s: %.200s", request, text)
+		}
+	}
+}
+
+// A table whose metadata or pointer cannot be read fails only its own requests. It stops no list,
+// restore or purge, and it can be dropped or replaced.
+func TestUnreadableTableStopsNothingElse(t *testing.T) {
+	for _, fault := range []string{"metadata that expand", "missing metadata", "a corrupt pointer"} {
+		t.Run(fault, func(t *testing.T) {
+			l := newLake(t)
+			first := l.open()
+			good, folder := l.table(first, "good")
+			for _, name := range []string{"bad", "replaced"} {
+				made := catalogtest.Create(t, first, catalog.Ident{Namespace: ident.Namespace, Name: name})
+				key := strings.TrimPrefix(made.MetadataLocation, "s3://tidewater/")
+				raw, _ := l.store.Get(t.Context(), key, 0, -1)
+				put(t, l.store, warehouse+"/copy.metadata.json", string(raw))
+				switch fault {
+				case "metadata that expand":
+					put(t, l.store, key, strings.Replace(string(raw), `"schemas":[`, `"schemas":[`+longNames()+",", 1))
+				case "missing metadata":
+					_ = l.store.Delete(t.Context(), key)
+				default:
+					put(t, l.store, fmt.Sprintf("%s/catalog/n/%s.table/%020d", warehouse, name, 1), "damaged")
+				}
+			}
+			s := open(t, l.store, func(c *server.Config) { c.Prefix, c.Incarnation = warehouse, 2 })
+			if err := s.TakeOver(t.Context(), catalog.Ident{Namespace: strings.Split("a.b.c.d.e", "."), Name: "t"}); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := s.LoadTable(t.Context(), catalog.Ident{Namespace: ident.Namespace, Name: "bad"}); !errors.Is(err, catalog.ErrUnreadable) {
+				t.Errorf("load: %v", err)
+			}
+			if text := expect(t, s, 200, "GET /v1/namespaces/n/tables", ""); strings.Count(text, `"name"`) != 3 {
+				t.Errorf("the list is %s", text)
+			}
+			if err := s.DropTable(t.Context(), good, true); err != nil {
+				t.Fatal(err)
+			}
+			l.clock = l.clock.Add(hour)
+			if l.purge(s, 1); slices.Contains(l.keys(), folder+"/data/1.parquet") {
+				t.Error("another table was not purged")
+			}
+			expect(t, s, 204, "DELETE /v1/namespaces/n/tables/bad?purgeRequested=true", "")
+			expect(t, s, 200, "POST /v1/namespaces/n/tables", `{"name":"bad",`+oneColumn+`}`)
+			expect(t, s, 200, "POST /v1/namespaces/n/register", `{"name":"replaced","overwrite":true,"metadata-location":"s3://tidewater/`+warehouse+`/copy.metadata.json"}`)
+			expect(t, s, 200, "GET /v1/namespaces/n/tables/replaced", "")
+		})
+	}
+}
+
+// The catalog writes no namespace that it cannot read. One that an earlier build wrote exists
+// without properties.
+func TestLargeNamespaceBlocksNothing(t *testing.T) {
+	store := mem()
+	s, _ := setup(t, store)
+	half := `"` + strings.Repeat("x", 600<<10) + `"`
+	expect(t, s, 400, "POST /v1/namespaces", `{"namespace":["m"],"properties":{"a":`+half+`,"b":`+half+`}}`)
+	expect(t, s, 200, "POST /v1/namespaces/n/properties", `{"updates":{"a":`+half+`}}`)
+	expect(t, s, 400, "POST /v1/namespaces/n/properties", `{"updates":{"b":`+half+`}}`)
+	for _, name := range []string{"changed", "dropped"} {
+		put(t, store, fmt.Sprintf("warehouse/catalog/%s.namespace/%020d", name, 1), half+half)
+	}
+	if text := expect(t, s, 200, "GET /v1/namespaces", ""); text != `{"namespaces":[["changed"],["dropped"],["n"]]}` {
+		t.Errorf("the list is %s", text)
+	}
+	expect(t, s, 200, "POST /v1/namespaces/changed/tables", `{"name":"t",`+oneColumn+`}`)
+	expect(t, s, 200, "POST /v1/namespaces/changed/properties", `{"updates":{"a":"b"}}`)
+	expect(t, s, 204, "DELETE /v1/namespaces/dropped", "")
+}
+
+func TestPropertiesOfANamespaceNeedDescribe(t *testing.T) {
+	describe := false
+	s := open(t, mem(), func(c *server.Config) {
+		c.Access = guard{secret: "x", allowed: func(right server.Right, _ server.Target) bool { return describe && right == server.Describe }}
+	})
+	if err := s.EnsureNamespace(t.Context(), ident.Namespace, map[string]string{"key": "secret"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, describe = range []bool{false, true} {
+		if text := expect(t, s, 200, "GET /v1/namespaces/n", ""); strings.Contains(text, "secret") != describe {
+			t.Errorf("with Describe %v: %s", describe, text)
+		}
+	}
+}
+
+func TestSnapshotIsNotItsOwnAncestor(t *testing.T) {
+	s, made := setup(t, mem())
+	add := func(id, parent int) string {
+		return fmt.Sprintf(`{"action":"add-snapshot","snapshot":{"snapshot-id":%d,"parent-snapshot-id":%d,"sequence-number":%[1]d,"timestamp-ms":%[3]d,"manifest-list":"s3://tidewater/l","summary":{"operation":"append"}}}`,
+			id, parent, made.Metadata.LastUpdatedMillis())
+	}
+	const commit = "POST /v1/namespaces/n/tables/t"
+	expect(t, s, 400, commit, updates(add(1, 1)))
+	expect(t, s, 200, commit, updates(add(1, 3), add(2, 1)))
+	expect(t, s, 400, commit, updates(add(3, 2)))
+	expect(t, s, 200, commit, updates(add(4, 2)))
+}
+
+// A writer cannot choose whose ACLs apply to a table. They are those of its topic, also after
+// commits, a rename and a restore that follow the topic's deletion.
+func TestTableKeepsItsTopic(t *testing.T) {
+	store, topic := mem(), "hr.salaries"
+	var asked string
+	config := func(c *server.Config) {
+		c.TopicOf = func(table.Metadata) string { return topic }
+		c.Access = guard{secret: "x", allowed: func(right server.Right, on server.Target) bool {
+			asked = on.Topic
+			return right != server.AnyFile
+		}}
+	}
+	s := open(t, store, config)
+	if err := s.EnsureNamespace(t.Context(), ident.Namespace, nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Schema: catalogtest.Schema(), Properties: map[string]string{catalog.PropertyOffsets: "v1 0 theirs@1"}}); err != nil {
+		t.Fatal(err)
+	}
+	const commit = "POST /v1/namespaces/n/tables/t"
+	expect(t, s, 403, commit, updates(`{"action":"set-properties","updates":{"tidewater.offsets":"v1 0 mine@1"}}`))
+	expect(t, s, 403, commit, updates(`{"action":"remove-properties","removals":["tidewater.offsets"]}`))
+	expect(t, s, 403, commit, updates(`{"action":"set-location","location":"s3://tidewater/warehouse/n/new"}`))
+	expect(t, s, 400, commit, updates(`{"action":"assign-uuid","uuid":"00000000-0000-4000-8000-000000000000"}`))
+	expect(t, s, 403, "POST /v1/namespaces/n/tables", `{"name":"x","properties":{"tidewater.offsets":"v1 0 theirs@1"},`+oneColumn+`}`)
+
+	topic = "" // it is deleted
+	expect(t, s, 200, commit, updates(`{"action":"set-properties","updates":{"tidewater.offsets":"v1 0 theirs@1","a":"b"}}`))
+	expect(t, s, 204, "POST /v1/tables/rename", `{"source":{"namespace":["n"],"name":"t"},"destination":{"namespace":["n"],"name":"u"}}`)
+	s = open(t, store, func(c *server.Config) { config(c); c.Incarnation = 2 })
+	if err := s.TakeOver(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, request := range []string{"GET /v1/namespaces/n/tables/u", "GET /v1/namespaces/n/tables"} {
+		asked = ""
+		if expect(t, s, 200, request, ""); asked != "hr.salaries" {
+			t.Errorf("%s needs the rights to %q", request, asked)
+		}
+	}
+}
+
+// The pointers of earlier builds have no topic. They get it without a commit.
+func TestPointerOfAnEarlierBuildGetsItsTopic(t *testing.T) {
+	store := mem()
+	setup(t, store)
+	s := open(t, store, func(c *server.Config) { c.TopicOf = func(table.Metadata) string { return "orders" } })
+	if _, err := s.LoadTable(t.Context(), ident); err != nil {
+		t.Fatal(err)
+	}
+	if err := server.StoreTopic(t.Context(), s, ident); err != nil {
+		t.Fatal(err)
+	}
+	s = open(t, store, func(c *server.Config) {
+		c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool { return on.Topic != "orders" }}
+	})
+	expect(t, s, 403, "GET /v1/namespaces/n/tables/t", "")
+}
+
+// Namespaces and tables share one tree of folders. No choice of names puts a table into or around
+// another one, or among the catalog's objects.
+func TestFoldersOfTablesDoNotNest(t *testing.T) {
+	s := open(t, mem(), user)
+	create := func(levels ...string) string {
+		if err := s.EnsureNamespace(t.Context(), levels, nil); err != nil {
+			t.Fatal(err)
+		}
+		return catalogtest.Create(t, s, catalog.Ident{Namespace: levels, Name: "t"}).Metadata.Location()
+	}
+	theirs := create("n")
+	folder := theirs[strings.LastIndexByte(theirs, '/')+1:]
+	for _, location := range []string{create("n", folder), create("n", folder, "data"), create("catalog", "n")} {
+		if strings.HasPrefix(location, theirs+"/") || strings.Contains(location, "/catalog/") {
+			t.Errorf("a table is at %s", location)
+		}
+	}
+	create("n", "b", "data")
+	for namespace, location := range map[string]string{"n%1F" + folder: theirs + "/data", "n": "s3://tidewater/warehouse/n/b", "catalog%1Fn": "s3://tidewater/warehouse/catalog/n/x"} {
+		expect(t, s, 403, "POST /v1/namespaces/"+namespace+"/tables", `{"name":"x","location":"`+location+`",`+oneColumn+`}`)
+	}
+}
+
+// An earlier build or an administrator has put a table into the folder of another one. Its purge
+// leaves the other table's files, and those of a table with gc.enabled=false.
+func TestPurgeSparesFilesThatOthersUse(t *testing.T) {
+	for _, place := range []string{"/data", "", "gc.enabled"} {
+		l := newLake(t)
+		s := l.open()
+		_, theirs := l.table(s, "theirs")
+		mine, own := l.table(s, "mine")
+		update, kept := table.Update(table.NewSetLocationUpdate("s3://tidewater/"+theirs+place)), theirs
+		if place == "gc.enabled" {
+			update, kept = table.NewSetPropertiesUpdate(map[string]string{place: "false"}), own
+		}
+		if _, _, err := s.CommitTable(t.Context(), mine, nil, []table.Update{update}); err != nil {
+			t.Fatal(err)
+		}
+		l.commit(s, mine, theirs+"/data/1.parquet")
+		if err := s.DropTable(t.Context(), mine, true); err != nil {
+			t.Fatal(err)
+		}
+		l.clock = l.clock.Add(hour)
+		if l.purge(s, 1); !slices.Contains(l.keys(), kept+"/data/1.parquet") {
+			t.Errorf("with %q the file is gone", place)
+		}
+	}
+}
+
+// A manifest list that can never be read does not keep a purge from ending.
+func TestPurgeEndsWithAMalformedList(t *testing.T) {
+	l := newLake(t)
+	s := l.open()
+	id, folder := l.table(s, "t")
+	put(t, l.store, folder+"/metadata/1-l.avro", "Obj\x01")
+	if err := s.DropTable(t.Context(), id, true); err != nil {
+		t.Fatal(err)
+	}
+	l.clock = l.clock.Add(hour)
+	if l.purge(s, 1); slices.Contains(l.keys(), folder+"/data/2.parquet") {
+		t.Error("the files of the other snapshot are there")
+	}
+}

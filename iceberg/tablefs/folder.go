@@ -1,0 +1,115 @@
+package tablefs
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"tidewater/internal/objstore"
+)
+
+// deleteBatch is how many objects are deleted with one request, the maximum of S3.
+const deleteBatch = 1000
+
+// Folder is the one way to delete files of a table. The broker's key opens the whole bucket, and a
+// user who may commit to a table can make it name any object. So a table owns only a file that is
+//
+//   - in its own folder, which is inside the warehouse,
+//   - no object of the catalog,
+//   - not in the data/ or metadata/ of another table, whose folder is inside or around its own,
+//   - and not in the folder of one of Others.
+//
+// A Folder serves one deletion, and one goroutine.
+type Folder struct {
+	// Others are the folders of the catalog's other tables, as key prefixes that end in a slash. The
+	// bucket alone does not show that two tables have the same folder.
+	Others []string
+
+	fs     FS
+	prefix string          // ends in a slash; empty if the table owns nothing
+	tables map[string]bool // what HasTable returned
+}
+
+// Folder returns the folder of the table at a location.
+func (f FS) Folder(location string) *Folder {
+	d := &Folder{fs: f, tables: map[string]bool{}}
+	key, err := f.Key(strings.TrimSuffix(location, "/"))
+	if err == nil && (f.Warehouse == "" || strings.HasPrefix(key, f.Warehouse+"/")) {
+		d.prefix = key + "/"
+	}
+	return d
+}
+
+// catalogObject matches the keys of pointers, namespaces and purge objects
+// (docs/formats/catalog.md).
+var catalogObject = regexp.MustCompile(`\.(table|namespace)/\d{20}$|/\.purge/`)
+
+// Owns reports whether the table may delete an object. For ordinary files it makes no request.
+func (d *Folder) Owns(ctx context.Context, key string) (bool, error) {
+	if d.prefix == "" || !strings.HasPrefix(key, d.prefix) || path.Clean(key) != key || catalogObject.MatchString(key) {
+		return false, nil
+	}
+	if slices.ContainsFunc(d.Others, func(other string) bool { return len(other) >= len(d.prefix) && strings.HasPrefix(key, other) }) {
+		return false, nil
+	}
+	// Each data/ or metadata/ in the key may be that of a table:
+	//
+	//	topics/orders-689b155a/data/mine-0c1f2e3d/data/1.parquet
+	//	└──── another table ───┘
+	//	└───────────── this table ───────────────┘
+	for dir := path.Dir(key); strings.Contains(dir, "/"); dir = path.Dir(dir) {
+		folder := path.Dir(dir) + "/"
+		if name := path.Base(dir); name != "data" && name != "metadata" || folder == d.prefix {
+			continue
+		}
+		taken, known := d.tables[folder]
+		if !known {
+			var err error
+			if taken, err = d.fs.HasTable(ctx, folder); err != nil {
+				return false, err
+			}
+			d.tables[folder] = taken
+		}
+		if taken {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// Delete deletes those of the objects that the table owns, and returns how many these are. The
+// error may be objstore.ErrDeleteRefused.
+func (d *Folder) Delete(ctx context.Context, keys ...string) (deleted int, _ error) {
+	var own []string
+	for _, key := range keys {
+		if ok, err := d.Owns(ctx, key); err != nil {
+			return 0, err
+		} else if ok {
+			own = append(own, key)
+		}
+	}
+	for batch := range slices.Chunk(own, deleteBatch) {
+		if err := d.fs.Store.Delete(ctx, batch...); err != nil {
+			return deleted, fmt.Errorf("delete files below %s: %w", d.prefix, err)
+		}
+		deleted += len(batch)
+	}
+	return deleted, nil
+}
+
+// HasTable reports whether a folder, a key prefix that ends in a slash, has the metadata of a
+// table. That table may have been dropped: it can be registered again.
+func (f FS) HasTable(ctx context.Context, folder string) (bool, error) {
+	page, err := f.Store.List(ctx, folder+"metadata/", "", 1000)
+	if err != nil {
+		return false, fmt.Errorf("list %smetadata/: %w", folder, err)
+	}
+	isMetadata := func(o objstore.Info) bool {
+		return strings.HasSuffix(o.Key, ".metadata.json") && path.Dir(o.Key) == folder+"metadata"
+	}
+	// Engines write a table's first files before they create it, but never a whole page of them.
+	return page.More || slices.ContainsFunc(page.Objects, isMetadata), nil
+}
