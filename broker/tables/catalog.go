@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	icetable "github.com/apache/iceberg-go/table"
 	"github.com/google/uuid"
 
 	"tidewater/broker/auditlog"
@@ -16,6 +17,7 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/objstore"
+	"tidewater/internal/topicconfig"
 	"tidewater/tiering/manifest"
 )
 
@@ -38,6 +40,7 @@ func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
 		security.TopicOf = t.topicNameOf
 		cfg.Access = catalogauth.New(security)
 	}
+	cfg.TopicOf = t.ownerNameOf
 	cfg.Admit, cfg.Freshen, cfg.Log = auditlog.AdmitHTTP, t.freshen, t.cfg.Log
 	return server.New(cfg)
 }
@@ -102,17 +105,28 @@ type tableNames struct {
 	topics map[string]string // name of the topic by name of the table
 }
 
-// topicNameOf returns the name of the topic that a table belongs to, "" if there is none.
-func (t *Tables) topicNameOf(on server.Target) string {
-	v := t.cfg.View()
-	if on.Metadata != nil {
-		// The table's own metadata come first: the table may have been renamed, and two topics may
-		// stand for one name (a.b and a_b).
-		if owner, ok := commit.OwnerOf(on.Metadata); ok && v.Topic(owner) != nil {
-			return v.Topic(owner).Name
+// ownerNameOf returns the name of the topic that a table's metadata name. It is "" if the topic was
+// deleted, or an engine has made the table.
+func (t *Tables) ownerNameOf(m icetable.Metadata) string {
+	if id, ok := commit.OwnerOf(m); ok {
+		if topic := t.cfg.View().Topic(id); topic != nil {
+			return topic.Name
 		}
-		return "" // of a deleted topic, or made by an engine
 	}
+	return ""
+}
+
+// topicNameOf returns the name of the topic whose ACLs apply to a table, "" if there is none.
+func (t *Tables) topicNameOf(on server.Target) string {
+	// The table itself comes before its name: it may have been renamed, and two topics may stand for
+	// one name (a.b and a_b).
+	if on.Topic != "" {
+		return on.Topic
+	}
+	if on.Metadata != nil {
+		return t.ownerNameOf(on.Metadata) // an earlier build has written the pointer
+	}
+	v := t.cfg.View()
 	t.names.mu.Lock()
 	defer t.names.mu.Unlock()
 	if t.names.view != v {
@@ -140,8 +154,9 @@ func (t *Tables) topicNameOf(on server.Target) string {
 func TakeOver(ctx context.Context, bucket *objstore.Config, store objstore.Store, l manifest.Layout, topics []*cluster.Topic) error {
 	var names []catalog.Ident
 	for _, t := range topics {
-		if ident, _, err := Of(t.Name, t.Configs, nil); err == nil { // others have no table
-			names = append(names, commit.Names(ident, t.ID)...)
+		// A topic with faults may still have a table.
+		if s, _ := topicconfig.Parse(t.Configs); s.Iceberg.On() {
+			names = append(names, commit.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID)...)
 		}
 	}
 	tables, err := server.New(catalogConfig(bucket, store, l))

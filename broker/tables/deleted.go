@@ -52,10 +52,14 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 	if d.Namespace == "" || d.KeepTable {
 		return nil
 	}
-	t.stop(d.Topic)
+	// A committer that ends later cannot make the table again: mayHave refuses.
+	select {
+	case <-t.stop(d.Topic):
+	case <-time.After(endWait):
+	}
 	for _, name := range commit.Names(Ident(d.Name, d.Namespace), d.Topic) {
 		table, err := t.Catalog().LoadTable(ctx, name)
-		if errors.Is(err, catalog.ErrNoTable) {
+		if catalog.Unusable(err) {
 			continue
 		}
 		if err != nil {

@@ -17,13 +17,16 @@
 //     the table is.
 //   - A leader slows the producers of a topic whose table works but is too far behind
 //     (backpressure.go). It never slows them for a table that has stopped.
+//   - A table that cannot start, fails or hangs is a problem (problems.go). Its topic takes
+//     records, and other tables go on.
 //   - A table belongs to a topic's id, not to its name. A topic that is created again under the
 //     same name gets a table of its own.
 //
 // Each table that is written here has four goroutines: the committer's rounds, its merges, the
-// search for orphan files, and the exchange with the leaders of its partitions. Close waits for
-// them. Follow and Watch have one caller each; all other methods are safe for concurrent use. No
-// lock is held during I/O, except that committers take turns in reading forks (forks.go).
+// search for orphan files, and the exchange with the leaders of its partitions. Follow never waits
+// for them, and Close only for a limited time. Follow and Watch have one caller each; all other
+// methods are safe for concurrent use. No lock is held during I/O, except that committers take
+// turns in reading forks (forks.go).
 //
 // Nothing here survives a crash, and nothing has to: the table's own metadata say how far it is.
 package tables

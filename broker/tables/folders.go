@@ -2,7 +2,6 @@ package tables
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -31,7 +30,7 @@ func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store,
 		}
 		for _, name := range commit.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID) {
 			table, err := tables.LoadTable(ctx, name)
-			if errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace) || errors.Is(err, catalog.ErrInvalid) {
+			if catalog.Unusable(err) {
 				continue
 			}
 			if err != nil {

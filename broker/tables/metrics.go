@@ -1,14 +1,10 @@
 package tables
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
-	"slices"
+	"time"
 
 	"tidewater/iceberg/commit"
 	"tidewater/internal/metrics"
-	"tidewater/internal/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -37,12 +33,12 @@ func (t *Tables) Metrics() metrics.Collector {
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Expired }) }),
 		metrics.Counters("table_deleted_files_total", "Files that were deleted because no snapshot refers to them, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Deleted }) }),
-		metrics.Gauge("tables_failing", "Tables written by this broker whose last commit round failed; see the broker's log. 0 on a fenced cluster.",
+		metrics.Gauge("tables_failing", "Tables written by this broker that cannot start, hang, or whose last commit round failed; see the broker's log. 0 on a fenced cluster.",
 			func() float64 {
 				if t.cfg.Fenced() {
 					return 0 // the new cluster has taken the tables over
 				}
-				return float64(len(t.failing()))
+				return float64(len(t.failing(time.Now())))
 			}),
 	}
 }
@@ -70,38 +66,6 @@ func (t *Tables) each(of func(commit.Status) int64) (out []metrics.Sample) {
 	for _, one := range t.topics {
 		status, _ := one.loop.Status()
 		out = append(out, metrics.Of(float64(of(status)), one.name))
-	}
-	return out
-}
-
-// Problems returns the tables written here whose last round failed, and those for which this broker
-// slows producers, by name.
-func (t *Tables) Problems() []problem.Problem {
-	out := t.failing()
-	t.backpressure.each(func(topic string, p *topicLimit) {
-		if p.logged {
-			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
-				Remedy: "give the broker that leads the topic's partition 0 more CPU, or raise tidewater.iceberg.max.lag.ms (-1 never slows producers)"})
-		}
-	})
-	slices.SortFunc(out, func(x, y problem.Problem) int { return cmp.Compare(x.Cause, y.Cause) })
-	return out
-}
-
-func (t *Tables) failing() (out []problem.Problem) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, one := range t.topics {
-		_, err := one.loop.Status()
-		if err == nil {
-			continue
-		}
-		p := problem.Problem{Cause: fmt.Sprintf("writing table %s has failed: %v", one.ident, err),
-			Remedy: "fix the cause; the broker retries automatically. Until then, retention keeps the records that the table lacks"}
-		if stopped := (*commit.StoppedError)(nil); errors.As(err, &stopped) && len(stopped.Choices) > 0 {
-			p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()
-		}
-		out = append(out, p)
 	}
 	return out
 }

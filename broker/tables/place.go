@@ -3,6 +3,7 @@ package tables
 import (
 	"fmt"
 	"net/http"
+	"strings"
 
 	"tidewater/catalog/server"
 	"tidewater/iceberg/tablefs"
@@ -32,7 +33,7 @@ type place struct {
 
 func (t *Tables) openPlace() (*place, error) {
 	p := &place{Place: t.cfg.Place()}
-	p.files = tablefs.FS{Store: p.Store, Root: p.Bucket.Root()}
+	p.files = tablefs.FS{Store: p.Store, Root: p.Bucket.Root(), Warehouse: strings.Trim(t.cfg.Layout.Warehouse(), "/")}
 	var err error
 	if p.catalog, err = t.openCatalog(&p.Place); err != nil {
 		return nil, fmt.Errorf("open catalog: %w", err)

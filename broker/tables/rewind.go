@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/google/uuid"
+
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/catalog/server"
@@ -60,7 +62,7 @@ func (r *Rewind) setAside(ctx context.Context, tables *server.Server, names []ca
 	ahead := false
 	for _, name := range names {
 		table, err := tables.LoadTable(ctx, name)
-		if errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace) || errors.Is(err, catalog.ErrInvalid) {
+		if catalog.Unusable(err) {
 			continue
 		}
 		if err != nil {
@@ -78,9 +80,16 @@ func (r *Rewind) setAside(ctx context.Context, tables *server.Server, names []ca
 		}
 	}
 	for i := 0; ahead && i < len(own); i++ {
-		suffix := fmt.Sprintf("__before_restore_%d", r.Layout.Incarnation)
-		to := catalog.Ident{Namespace: own[i].Namespace, Name: own[i].Name[:min(len(own[i].Name), catalog.LevelBytesMax-len(suffix))] + suffix}
-		if err := tables.RenameTable(ctx, own[i], to, loaded[i].Metadata.TableUUID()); err != nil {
+		id, suffix := loaded[i].Metadata.TableUUID(), fmt.Sprintf("__before_restore_%d", r.Layout.Incarnation)
+		var to catalog.Ident
+		// Long names are cut, so two tables may want the same one. A user may have taken it, too.
+		for _, suffix := range []string{suffix, suffix + "_" + uuid.NewString()[:8]} {
+			to = catalog.Ident{Namespace: own[i].Namespace, Name: own[i].Name[:min(len(own[i].Name), catalog.LevelBytesMax-len(suffix))] + suffix}
+			if err = tables.RenameTable(ctx, own[i], to, id); !errors.Is(err, catalog.ErrExists) && !errors.Is(err, catalog.ErrUnreadable) {
+				break
+			}
+		}
+		if err != nil {
 			return nil, err
 		}
 		renamed = append(renamed, to.String())

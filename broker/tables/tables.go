@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/fair"
 	"tidewater/internal/pace"
+	"tidewater/internal/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/internal/tracing"
@@ -36,6 +38,9 @@ const (
 	orphanEvery  = 6 * time.Hour
 	orphanFirst  = 10 * time.Minute
 	orphanSecond = commit.UnusedFor + time.Minute
+	// endWait is how long Close and Drop wait for committers to end. One ends at its next request to
+	// the bucket.
+	endWait = 10 * time.Second
 )
 
 // pacing spreads a round over two thirds of the time until the next one. All tables share it.
@@ -125,6 +130,10 @@ type Tables struct {
 
 	mu     sync.Mutex
 	topics map[record.TopicID]*table
+	// unstarted has the tables that this broker should write and cannot start.
+	unstarted map[record.TopicID]problem.Problem
+	// ending has a channel for each committer that was stopped, which is closed when it has ended.
+	ending map[chan struct{}]catalog.Ident
 }
 
 // table is one topic's committer and its goroutines.
@@ -143,7 +152,8 @@ type table struct {
 
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
-	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit()}
+	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
+		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.forks = forkCache{read: cfg.Forks, turn: semaphore.NewWeighted(1), known: map[uint64]Forks{}}
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
@@ -158,18 +168,26 @@ func Open(cfg Config) (*Tables, error) {
 // Catalog returns the catalog in the bucket that is in use.
 func (t *Tables) Catalog() *server.Server { return t.place().catalog }
 
-// Follow starts, configures and stops committers until they match the view. It has one caller.
-func (t *Tables) Follow(ctx context.Context, v *cluster.View) {
+// Follow starts, configures and stops committers until they match the view. It has one caller. It
+// waits for no committer, so a table that hangs holds up no other.
+func (t *Tables) Follow(_ context.Context, v *cluster.View) {
+	unstarted := map[record.TopicID]problem.Problem{}
 	for _, topic := range v.Topics() {
 		s := t.cfg.Settings(topic)
 		if !s.Iceberg.On() || s.ReadReplica != "" || !t.logs.Writes(topic.ID) {
 			t.stop(topic.ID)
 			continue
 		}
-		if err := t.start(ctx, topic, &s); err != nil {
-			t.cfg.Log.Error("cannot write the topic's table", "topic", topic.Name, "error", err)
+		if err := t.start(topic, &s); err != nil {
+			unstarted[topic.ID] = unstartable(topic.Name, err)
+			if unstarted[topic.ID] != t.unstarted[topic.ID] { // only this goroutine writes it
+				t.cfg.Log.Error("cannot write the topic's table", "topic", topic.Name, "error", err)
+			}
 		}
 	}
+	t.mu.Lock()
+	t.unstarted = unstarted
+	t.mu.Unlock()
 	for _, id := range t.ids() {
 		if v.Topic(id) == nil {
 			t.stop(id)
@@ -194,22 +212,23 @@ func (t *Tables) get(id record.TopicID) *table {
 }
 
 // start runs a topic's committer, or gives a running one the topic's new properties.
-func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig.Settings) error {
+func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	want, err := rowsOf(s, t.cfg.Schemas)
 	if err != nil {
 		return err
 	}
 	p := t.place()
-	if running := t.get(topic.ID); running != nil && running.place != p {
-		t.stop(topic.ID) // the bucket has moved
+	ident := Ident(topic.Name, s.Iceberg.Namespace)
+	if running := t.get(topic.ID); running != nil && (running.place != p || running.ident.String() != ident.String()) {
+		t.stop(topic.ID) // the bucket has moved, or the topic has another namespace
 	} else if running != nil {
 		if running.topic.ConfigVersion == topic.ConfigVersion {
 			return nil
 		}
 		running.topic = topic
-		return running.loop.Configure(ctx, want, s.Iceberg.TargetLag)
+		running.loop.Configure(want, s.Iceberg.TargetLag)
+		return nil
 	}
-	ident := Ident(topic.Name, s.Iceberg.Namespace)
 	limited := limitCatalog(p.catalog, t.metadata, topic.ID.String())
 	started := &table{place: p, topic: topic, name: topic.Name, ident: ident, lane: t.lane, release: limited.release}
 	c, err := commit.New(commit.Config{
@@ -223,8 +242,8 @@ func (t *Tables) start(ctx context.Context, topic *cluster.Topic, s *topicconfig
 		Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
 			return t.forks.of(ctx, topic.ID, incarnation)
 		},
-		LeaderOffsets: t.logs.LeaderOffsets,
-		BucketEnd:     t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
+		LeaderOffsets: t.logs.LeaderOffsets, OtherFolders: p.catalog.OtherFolders,
+		BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
 	})
 	if err != nil {
 		limited.release()
@@ -283,23 +302,48 @@ func (t *table) collect(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// stop ends a topic's committer and waits for it. The table stays.
-func (t *Tables) stop(id record.TopicID) {
+// stop tells a topic's committer to end, and returns a channel that is closed when it has. The
+// table stays. The next committer may start before: to the table, they are like those of two
+// brokers.
+func (t *Tables) stop(id record.TopicID) <-chan struct{} {
 	t.mu.Lock()
-	running := t.topics[id]
+	defer t.mu.Unlock()
+	running, ended := t.topics[id], make(chan struct{})
+	if running == nil {
+		close(ended)
+		return ended
+	}
 	delete(t.topics, id)
-	t.mu.Unlock()
-	if running != nil {
-		running.cancel()
+	t.ending[ended] = running.ident
+	running.cancel()
+	go func() {
 		running.done.Wait()
 		running.release()
-	}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.ending, ended)
+		close(ended)
+	}()
+	return ended
 }
 
-// Close stops all committers and waits for them.
+// Close stops all committers and waits for them, endWait at most. A committer that is cut
+// off leaves what a crash leaves.
 func (t *Tables) Close() {
 	for _, id := range t.ids() {
 		t.stop(id)
+	}
+	t.mu.Lock()
+	ending := maps.Clone(t.ending)
+	t.mu.Unlock()
+	over, cancel := context.WithTimeout(context.Background(), endWait)
+	defer cancel()
+	for ended, ident := range ending {
+		select {
+		case <-ended:
+		case <-over.Done():
+			t.cfg.Log.Warn("stopped waiting for the committer of a table", "table", ident.String(), "waited", endWait)
+		}
 	}
 }
 

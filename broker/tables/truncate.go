@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"tidewater/internal/guard"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/tablefs"
@@ -29,7 +30,9 @@ func (r *Rewind) Truncate(ctx context.Context, bucket *objstore.Config, store ob
 		}
 		x := commit.Truncation{Catalog: tables, FS: tablefs.FS{Store: store, Root: bucket.Root()}, Ident: ident, Ends: first[t.ID],
 			Owner: commit.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64}
-		if err = x.Run(ctx); errors.Is(err, commit.ErrChanged) {
+		// The files of users can make Iceberg's library panic.
+		err = guard.Call(func() error { return x.Run(ctx) })
+		if fault := (*guard.PanicError)(nil); errors.Is(err, commit.ErrChanged) || errors.As(err, &fault) {
 			for p, end := range first[t.ID] {
 				r.Ends[record.PartitionID{Topic: t.ID, Partition: p}] = end
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/iceberg/tablefs"
 	"tidewater/internal/objstore"
 )
 
@@ -40,6 +41,10 @@ func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
 			r.Disabled = true
 			continue
 		}
+		folder := t.fs.Folder(t.meta.Location())
+		if orphans, err = t.owned(ctx, folder, orphans); err != nil {
+			return r, fmt.Errorf("collect orphans of %s: %w", t.ident, err)
+		}
 		now := c.cfg.Now()
 		var keys []string
 		for _, o := range orphans {
@@ -60,19 +65,36 @@ func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
 		if job.DryRun {
 			continue
 		}
-		for batch := range slices.Chunk(keys, 1000) {
-			if err := t.fs.Store.Delete(ctx, batch...); errors.Is(err, objstore.ErrDeleteRefused) {
-				return Report{Refused: true}, nil
-			} else if err != nil {
-				return r, fmt.Errorf("delete orphans of %s: %w", t.ident, err)
-			}
-			c.deleted += int64(len(batch))
+		deleted, err := folder.Delete(ctx, keys...)
+		c.deleted += int64(deleted)
+		if errors.Is(err, objstore.ErrDeleteRefused) {
+			return Report{Refused: true}, nil
+		} else if err != nil {
+			return r, fmt.Errorf("delete orphans of %s: %w", t.ident, err)
 		}
 	}
 	if !job.DryRun {
 		c.unused = unused
 	}
 	return r, nil
+}
+
+// owned returns those of the objects that are the table's own. Another table may be inside its
+// folder, or have the same one.
+func (t *table) owned(ctx context.Context, folder *tablefs.Folder, objects []objstore.Info) (own []objstore.Info, err error) {
+	if len(objects) > 0 && t.cfg.OtherFolders != nil {
+		if folder.Others, err = t.cfg.OtherFolders(ctx, t.ident); err != nil {
+			return nil, err
+		}
+	}
+	for _, o := range objects {
+		if ok, err := folder.Owns(ctx, o.Key); err != nil {
+			return nil, err
+		} else if ok {
+			own = append(own, o)
+		}
+	}
+	return own, nil
 }
 
 // orphans returns the objects below data/ and metadata/ that no snapshot refers to and that are
@@ -96,18 +118,21 @@ func (t *table) orphans(ctx context.Context, age time.Duration) ([]objstore.Info
 	if err := t.load(ctx); err != nil {
 		return nil, err
 	}
-	used, err := t.files(ctx)
+	// Manifests can name any number of files, so only the listed objects are kept in memory. Compare
+	// keys, not locations: s3a://lake/a names the same object as s3://lake/a.
+	unused := make(map[string]bool, len(old))
+	for _, o := range old {
+		unused[o.Key] = true
+	}
+	err = t.eachFile(ctx, func(location string) {
+		if key, err := t.fs.Key(location); err == nil { // others are not in this bucket
+			delete(unused, key)
+		}
+	})
 	if err != nil {
 		return nil, err
 	}
-	// Compare keys, not locations: s3a://lake/a names the same object as s3://lake/a.
-	inUse := make(map[string]bool, len(used))
-	for location := range used {
-		if key, err := t.fs.Key(location); err == nil { // others are not in this bucket
-			inUse[key] = true
-		}
-	}
-	return slices.DeleteFunc(old, func(o objstore.Info) bool { return inUse[o.Key] }), nil
+	return slices.DeleteFunc(old, func(o objstore.Info) bool { return !unused[o.Key] }), nil
 }
 
 // olderThan returns the committer's files that were last changed before a time.
@@ -131,17 +156,20 @@ func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) 
 	}
 }
 
-// files returns every file that a snapshot refers to.
-func (t *table) files(ctx context.Context) (map[string]bool, error) {
+// eachFile calls fn, once or more, for every file that a snapshot refers to.
+func (t *table) eachFile(ctx context.Context, fn func(location string)) error {
 	used, err := t.metadataFiles(ctx, nil)
 	if err != nil {
-		return nil, err
+		return err
+	}
+	for location := range used {
+		fn(location)
 	}
 	seen := map[string]bool{}
 	for _, s := range t.meta.Snapshots() {
 		manifests, err := s.Manifests(t.fs.IO(ctx))
 		if err != nil {
-			return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+			return fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
 		}
 		for _, m := range manifests {
 			// Snapshots share most manifests: read each one once.
@@ -153,11 +181,11 @@ func (t *table) files(ctx context.Context) (map[string]bool, error) {
 			// them list them, too.
 			for e, err := range m.Entries(t.fs.IO(ctx), true) {
 				if err != nil {
-					return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+					return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 				}
-				used[e.DataFile().FilePath()] = true
+				fn(e.DataFile().FilePath())
 			}
 		}
 	}
-	return used, nil
+	return nil
 }

@@ -75,6 +75,10 @@ type Config struct {
 	// called before a table is made, or another topic's is renamed. Nil: no table is renamed.
 	MayHave func(ctx context.Context, table catalog.Ident, owner record.TopicID) error
 
+	// OtherFolders returns the folders of the catalog's other tables (tablefs.Folder). It is called
+	// before orphans are deleted. Nil: no other table has the same folder.
+	OtherFolders func(ctx context.Context, except catalog.Ident) ([]string, error)
+
 	Now func() time.Time
 	// Random gives 64 random bits; for snapshot ids and names.
 	Random func() uint64
@@ -89,8 +93,8 @@ type Config struct {
 	// between (default 1 h), for tables whose properties do not say it.
 	SnapshotsMin, SnapshotsMax int
 	SnapshotAge                time.Duration
-	// MergeFiles small files of about the same size are merged into one (default 32). MergeBytes is how
-	// large a merged file gets (default 128 MiB); files of half that size are never merged again.
+	// MergeFiles small files of about the same size are merged into one (default 32). MergeBytes is
+	// how large a merged file gets (default 128 MiB); files of half that size are never merged again.
 	MergeFiles int
 	MergeBytes int64
 

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
-	"strings"
 	"unique"
 
 	icetable "github.com/apache/iceberg-go/table"
@@ -21,6 +19,11 @@ import (
 
 // expireBatch is how many snapshots must be due before they are removed, since that takes a commit.
 const expireBatch = 10
+
+// manifestPathsBytesMax limits the memory for the locations of a table's manifests, each of which
+// takes handleBytes more for each snapshot that lists it. It is enough for 1,000 snapshots of
+// 7,000.
+const manifestPathsBytesMax, handleBytes = 64 << 20, 8
 
 // head returns the id of main's newest snapshot, 0 if there is none.
 func head(meta icetable.Metadata) int64 {
@@ -91,22 +94,21 @@ func (c *Committer) remove(ctx context.Context, t *table, x expiry) error {
 	if err != nil {
 		return err
 	}
-	// The cache keeps only the lists of snapshots that still exist.
-	maps.DeleteFunc(t.lists, func(list string, _ []unique.Handle[string]) bool { return !used[list] })
-	folder, err := t.fs.Key(strings.TrimSuffix(t.meta.Location(), "/") + "/")
-	if err != nil {
-		return err
-	}
-	var keys []string
+	// Compare keys, not locations: s3a://lake/a names the same object as s3://lake/a.
+	unused := map[string]bool{}
 	for location := range gone {
-		// Another writer can commit a snapshot that names any file, also one of another table. Only files
-		// in the table's own folder are deleted.
-		if key, err := t.fs.Key(location); err == nil && !used[location] && strings.HasPrefix(key, folder) && path.Clean(key) == key {
-			keys = append(keys, key)
+		if key, err := t.fs.Key(location); err == nil { // others are not in this bucket
+			unused[key] = true
 		}
 	}
-	slices.Sort(keys)
-	if err := objstore.DeleteIfAllowed(ctx, t.fs.Store, keys...); err != nil {
+	for location := range used {
+		if key, err := t.fs.Key(location); err == nil {
+			delete(unused, key)
+		}
+	}
+	// Another writer can commit a snapshot that names any file. Folder deletes only the table's own.
+	_, err = t.fs.Folder(t.meta.Location()).Delete(ctx, slices.Sorted(maps.Keys(unused))...)
+	if err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
 		return fmt.Errorf("delete metadata of expired snapshots of %s: %w", t.ident, err)
 	}
 	return nil
@@ -135,8 +137,9 @@ func (t *table) metadataFiles(ctx context.Context, ids []int64) (map[string]bool
 			out[f.MetadataFile] = true
 		}
 	}
+	lists, bytes := map[string]bool{}, 0
 	for _, s := range t.meta.Snapshots() {
-		if !wanted(s.SnapshotID) || s.ManifestList == "" {
+		if lists[s.ManifestList] = true; !wanted(s.SnapshotID) || s.ManifestList == "" {
 			continue
 		}
 		out[s.ManifestList] = true
@@ -145,9 +148,17 @@ func (t *table) metadataFiles(ctx context.Context, ids []int64) (map[string]bool
 			return nil, err
 		}
 		for _, m := range manifests {
-			out[m.Value()] = true
+			if bytes += handleBytes; !out[m.Value()] {
+				out[m.Value()], bytes = true, bytes+len(m.Value())
+			}
+		}
+		if bytes > manifestPathsBytesMax {
+			t.lists = nil
+			return nil, fmt.Errorf("the snapshots of table %s list more manifests than fit into %d bytes: expire snapshots and rewrite manifests with an engine", t.ident, manifestPathsBytesMax)
 		}
 	}
+	// The cache keeps only the lists of snapshots that still exist.
+	maps.DeleteFunc(t.lists, func(list string, _ []unique.Handle[string]) bool { return !lists[list] })
 	return out, nil
 }
 

@@ -317,9 +317,7 @@ func TestTargetLagIsChanged(t *testing.T) {
 		w := newWorld(t, 1, false)
 		l := start(t, w, LoopConfig{TargetLag: time.Hour})
 		synctest.Wait()
-		if err := l.Configure(t.Context(), w.topic, 4*time.Second); err != nil {
-			t.Fatal(err)
-		}
+		l.Configure(w.topic, 4*time.Second)
 		synctest.Wait()
 		for n := range record.Offset(3) {
 			offset(w)
@@ -389,7 +387,7 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 	if n := len(c.main.meta.Snapshots()); tagged["audit"] != old || c.main.meta.SnapshotByID(old) == nil || n == 15 {
 		t.Fatalf("%v and %d snapshots are left, want %d among them", tagged, n, old)
 	}
-	if _, err := c.main.files(context.Background()); err != nil {
+	if err := c.main.eachFile(context.Background(), func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -65,8 +65,12 @@ type LoopConfig struct {
 type Loop struct {
 	cfg  LoopConfig
 	c    *Committer
-	wake chan func(ctx context.Context) // work for Run: resolve, configure, maintain
+	wake chan func(ctx context.Context) // work for Run: resolve, maintain
 	due  bool                           // a round is to follow the task at hand; Run's, as cfg.TargetLag is
+
+	configured atomic.Pointer[configuration] // from Configure, until Run applies it
+	changed    chan struct{}                 // configured has a new one
+	busy       atomic.Pointer[time.Time]     // see BusySince
 
 	asked chan struct{} // readers has a new one
 	next  time.Time     // no commit on demand before; Run's
@@ -90,6 +94,12 @@ type Loop struct {
 	readers []chan error // calls of Freshen that wait, at most waitersMax; each has room for its answer
 }
 
+// configuration is a call of Configure.
+type configuration struct {
+	topic     Topic
+	targetLag time.Duration
+}
+
 // NewLoop makes the shell of c, which it owns from now on.
 func NewLoop(c *Committer, cfg LoopConfig) *Loop {
 	if cfg.TargetLag <= 0 {
@@ -102,7 +112,7 @@ func NewLoop(c *Committer, cfg LoopConfig) *Loop {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	return &Loop{cfg: cfg, c: c, wake: make(chan func(context.Context), waitersMax), asked: make(chan struct{}, 1), status: c.Status(),
-		planned: make(chan *Merge, 1), written: make(chan written, 1)}
+		planned: make(chan *Merge, 1), written: make(chan written, 1), changed: make(chan struct{}, 1)}
 }
 
 // Run does rounds until ctx ends. Errors are logged, kept for Status and
@@ -142,6 +152,7 @@ func (l *Loop) Run(ctx context.Context) {
 				l.planMerge(ctx)
 			}
 			continue
+		case <-l.changed:
 		case <-timer.C:
 		}
 		began := l.c.cfg.Now()
@@ -183,6 +194,9 @@ func needsHands(err error) bool {
 // guarded returns a panic of fn as an error: what clients store in a topic must not end the broker.
 // The next round loads the table again. Files that were written before a panic are orphans.
 func (l *Loop) guarded(fn func() error) error {
+	if l.busy.CompareAndSwap(nil, new(l.c.cfg.Now())) { // else fn is part of a larger task
+		defer l.busy.Store(nil)
+	}
 	err := guard.Call(fn)
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
 		l.c.ready = false
@@ -191,6 +205,7 @@ func (l *Loop) guarded(fn func() error) error {
 }
 
 func (l *Loop) round(ctx context.Context) (round Round, err error) {
+	l.configure()
 	ctx, work := l.cfg.Tracer.Begin(ctx, "table commit")
 	err = l.guarded(func() error {
 		round, err = l.c.RunOnce(ctx)
@@ -333,17 +348,33 @@ func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 	})
 }
 
-// Configure changes the topic's properties and how old a record may get. A round
+// Configure changes the topic's properties and how old a record may get. It does not wait. A round
 // follows at once: the last may have failed for the old ones, or the next be hours away.
-func (l *Loop) Configure(ctx context.Context, topic Topic, targetLag time.Duration) error {
-	return l.do(ctx, func(context.Context) error {
-		l.c.Configure(topic)
-		if targetLag > 0 {
-			l.cfg.TargetLag = targetLag
+func (l *Loop) Configure(topic Topic, targetLag time.Duration) {
+	l.configured.Store(&configuration{topic, targetLag})
+	select {
+	case l.changed <- struct{}{}:
+	default: // Run has yet to look
+	}
+}
+
+// configure applies the last call of Configure, if it is new.
+func (l *Loop) configure() {
+	if next := l.configured.Swap(nil); next != nil {
+		l.c.Configure(next.topic)
+		if next.targetLag > 0 {
+			l.cfg.TargetLag = next.targetLag
 		}
-		l.due = true
-		return nil
-	})
+	}
+}
+
+// BusySince returns when the round, job or step of a merge began that Run is in, and false if Run
+// waits.
+func (l *Loop) BusySince() (time.Time, bool) {
+	if since := l.busy.Load(); since != nil {
+		return *since, true
+	}
+	return time.Time{}, false
 }
 
 // Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, a job that has
@@ -351,6 +382,7 @@ func (l *Loop) Configure(ctx context.Context, topic Topic, targetLag time.Durati
 func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
 	result := make(chan Report, 1) // the task may end after the caller has left
 	err := l.do(ctx, func(ctx context.Context) error {
+		l.configure()
 		// The last round may have failed for a passing reason, and the next one may be far away.
 		if !l.c.ready {
 			if _, err := l.round(ctx); err != nil {

@@ -408,9 +408,7 @@ func TestLoopMergesFiles(t *testing.T) {
 	until("compaction is on", func(o []icetable.Operation) bool { return slices.Contains(o, icetable.OpReplace) })
 	topic := w.topic
 	topic.KeepFiles = true
-	if err := l.Configure(ctx, topic, 0); err != nil {
-		t.Fatal(err)
-	}
+	l.Configure(topic, 0)
 	until("compaction is off", func(o []icetable.Operation) bool { return len(o) > 10 && !slices.Contains(o[:10], icetable.OpReplace) })
 }
 

@@ -64,7 +64,7 @@ func Reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, topic 
 // loadOwned returns a table, nil if there is none, and its topic, zero if it has none.
 func loadOwned(ctx context.Context, c catalog.Catalog, name catalog.Ident) (t *catalog.Table, owner record.TopicID, err error) {
 	t, err = c.LoadTable(ctx, name)
-	if errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace) {
+	if catalog.Unusable(err) {
 		return nil, owner, nil
 	}
 	if err != nil {

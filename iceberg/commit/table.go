@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"unique"
 
 	ice "github.com/apache/iceberg-go"
@@ -28,9 +29,9 @@ type table struct {
 	forked    bool                               // the offsets were compared with the forks of a restore
 	lists     map[string][]unique.Handle[string] // the manifests of lists that were read
 
-	// What merge.go remembers: the small files of manifests that were read, and the schema ids of files
-	// that were opened, as of schema shapesFor. settled: the last plan found nothing to merge, and
-	// since then added files were committed.
+	// What merge.go remembers: the small files of manifests that were read, and the schema ids of
+	// files that were opened, as of schema shapesFor. settled: the last plan found nothing to merge,
+	// and since then added files were committed.
 	small     map[string][]smallFile
 	shapes    map[string]int
 	shapesFor int
@@ -87,25 +88,19 @@ func (t *table) checkAncestry() error {
 	if t.offsets.Seq == 0 {
 		return nil
 	}
-	s := t.meta.CurrentSnapshot()
-	for s != nil {
-		if seq, ok := property(s, SummarySeq); ok {
-			if hash, _ := property(s, SummaryHash); hash != t.offsets.Hash() {
+	var last *icetable.Snapshot
+	for last = range t.history() {
+		if seq, ok := property(last, SummarySeq); ok {
+			if hash, _ := property(last, SummaryHash); hash != t.offsets.Hash() {
 				return t.stopped(fmt.Sprintf("its newest snapshot of ours (%d) is number %s, but its offsets are of number %d: "+
-					"somebody rolled the table back or changed the property", s.SnapshotID, seq, t.offsets.Seq), Retranslate, Accept)
+					"somebody rolled the table back or changed the property", last.SnapshotID, seq, t.offsets.Seq), Retranslate, Accept)
 			}
 			return nil
 		}
-		if s.ParentSnapshotID == nil {
-			s = nil
-			break
-		}
-		parent := t.meta.SnapshotByID(*s.ParentSnapshotID)
-		if parent == nil {
-			// Somebody expired it. The property outlives snapshots.
-			return nil
-		}
-		s = parent
+	}
+	if last != nil && last.ParentSnapshotID != nil && t.meta.SnapshotByID(*last.ParentSnapshotID) == nil {
+		// Somebody expired it. The property outlives snapshots.
+		return nil
 	}
 	return t.stopped(fmt.Sprintf("no snapshot of ours is left on main, but its offsets are of number %d: "+
 		"somebody replaced the branch", t.offsets.Seq), Retranslate, Accept)
@@ -119,14 +114,24 @@ func property(s *icetable.Snapshot, key string) (string, bool) {
 	return v, ok
 }
 
+// history yields main's snapshots, the newest first. Users write the parents, so the walk ends
+// before a snapshot that it has seen.
+func (t *table) history() iter.Seq[*icetable.Snapshot] {
+	return func(yield func(*icetable.Snapshot) bool) {
+		seen := map[int64]bool{}
+		for s := t.meta.CurrentSnapshot(); s != nil && !seen[s.SnapshotID]; s = t.meta.SnapshotByID(*s.ParentSnapshotID) {
+			if seen[s.SnapshotID] = true; !yield(s) || s.ParentSnapshotID == nil {
+				return
+			}
+		}
+	}
+}
+
 // has reports whether snapshot id is in main's ancestry.
 func (t *table) has(id int64) bool {
-	for s := t.meta.CurrentSnapshot(); s != nil; s = t.meta.SnapshotByID(*s.ParentSnapshotID) {
+	for s := range t.history() {
 		if s.SnapshotID == id {
 			return true
-		}
-		if s.ParentSnapshotID == nil {
-			return false
 		}
 	}
 	return false

@@ -17,6 +17,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -52,15 +53,15 @@ func (x *Truncation) Run(ctx context.Context) error {
 	for _, ident := range Names(x.Ident, x.Owner.Topic) {
 		t := &table{cfg: cfg, ident: ident, fs: x.FS}
 		var taken *takenError
-		var stopped *StoppedError
 		err := t.load(ctx)
-		if errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace) || errors.Is(err, catalog.ErrInvalid) || errors.As(err, &taken) {
+		if catalog.Unusable(err) || errors.As(err, &taken) {
 			continue
 		}
 		if err == nil {
 			err = t.truncate(ctx, x.Ends)
 		}
-		if errors.As(err, &stopped) || errors.Is(err, translate.ErrOtherLayout) {
+		// A user can make a table fail in any way, and no table may keep a cluster from being restored.
+		if err != nil && !errors.Is(err, ErrChanged) && !mayPass(err) {
 			err = fmt.Errorf("%w: %w", ErrChanged, err)
 		}
 		if err != nil {
@@ -68,6 +69,12 @@ func (x *Truncation) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// mayPass reports whether an error is one of the bucket or the catalog, and not of the table.
+func mayPass(err error) bool {
+	return tablefs.Passing(err) || undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
+		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit)
 }
 
 // truncate removes the rows from ends on, and moves the offsets back to there.

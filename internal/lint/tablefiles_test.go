@@ -3,6 +3,7 @@ package lint
 import (
 	"go/ast"
 	"go/token"
+	"go/types"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +15,31 @@ var unlimitedDecoders = []string{
 	"ReadManifest", "ReadManifestList", "NewManifestReader", "NewManifestReaderWithProjection",
 	"ParseMetadata", "ParseMetadataBytes", "ParseMetadataString", "NewFromLocation",
 	"LoadFS", "LoadFSFunc", "LocalFS",
+}
+
+// TestTableFilesAreDeletedByTheirOwner shows that the packages for tables delete objects only
+// through tablefs.Folder, which checks whose they are. The catalog deletes its own objects itself.
+func TestTableFilesAreDeletedByTheirOwner(t *testing.T) {
+	allowed := []string{"iceberg/tablefs/folder.go:Folder.Delete",
+		"catalog/server/series.go:series.counts", "catalog/server/series.go:series.clean",
+		"catalog/server/purge.go:Server.Purge", "catalog/server/purge.go:Server.unmarkPurge"}
+	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
+		if !strings.HasPrefix(path, "iceberg/") && !strings.HasPrefix(path, "catalog/") && !strings.HasPrefix(path, "broker/tables/") {
+			return
+		}
+		for _, d := range f.Decls {
+			if fn, ok := d.(*ast.FuncDecl); ok && slices.Contains(allowed, path+":"+funcName(fn)) {
+				continue
+			}
+			ast.Inspect(d, func(n ast.Node) bool {
+				s, ok := n.(*ast.SelectorExpr)
+				if ok && (s.Sel.Name == "DeleteIfAllowed" || s.Sel.Name == "Delete" && strings.HasSuffix(strings.ToLower(types.ExprString(s.X)), "store")) {
+					t.Errorf("%s deletes objects: use tablefs.Folder", fset.Position(s.Pos()))
+				}
+				return true
+			})
+		}
+	})
 }
 
 // TestTableFilesAreReadWithinLimits shows that the files of tables reach Iceberg's library only

@@ -1,0 +1,79 @@
+package tables
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"tidewater/catalog"
+	"tidewater/iceberg/commit"
+	"tidewater/internal/problem"
+	"tidewater/internal/tablefile"
+)
+
+// busyMax is how long one round or job of a committer may take before that is a problem. A round
+// takes seconds.
+const busyMax = 10 * time.Minute
+
+// keepsRecords ends the remedy for a table that is not written.
+const keepsRecords = "Until then, the topic takes records, and retention keeps those that the table lacks"
+
+// Problems returns the tables of this broker that do not start, fail or hang, and those for which
+// it slows producers, by name.
+func (t *Tables) Problems() []problem.Problem {
+	out := t.failing(time.Now())
+	t.backpressure.each(func(topic string, p *topicLimit) {
+		if p.logged {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
+				Remedy: "give the broker that leads the topic's partition 0 more CPU, or raise tidewater.iceberg.max.lag.ms (-1 never slows producers)"})
+		}
+	})
+	slices.SortFunc(out, func(x, y problem.Problem) int { return cmp.Compare(x.Cause, y.Cause) })
+	return out
+}
+
+func (t *Tables) failing(now time.Time) (out []problem.Problem) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.unstarted {
+		out = append(out, p)
+	}
+	for _, one := range t.topics {
+		if since, busy := one.loop.BusySince(); busy && now.Sub(since) > busyMax {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
+				Remedy: "check that the bucket answers, and what engines have committed to the table; to end the work, set tidewater.iceberg.mode=disabled and set it back. " + keepsRecords})
+		} else if _, err := one.loop.Status(); err != nil {
+			out = append(out, failure(one.ident, err))
+		}
+	}
+	return out
+}
+
+// failure is the problem of a table whose last round failed.
+func failure(ident catalog.Ident, err error) problem.Problem {
+	p := problem.Problem{Cause: fmt.Sprintf("writing table %s has failed: %v", ident, err),
+		Remedy: "fix the cause; the broker retries automatically. Until then, retention keeps the records that the table lacks"}
+	var stopped *commit.StoppedError
+	switch {
+	case errors.As(err, &stopped) && len(stopped.Choices) > 0:
+		p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()
+	case errors.Is(err, catalog.ErrUnreadable):
+		p.Remedy = "register an earlier metadata file for the table, or drop the table, which the broker then makes again from the log. " + keepsRecords
+	case errors.Is(err, tablefile.ErrRefused) && !errors.Is(err, catalog.ErrInvalid):
+		p.Remedy = "with an engine, roll the table back to a snapshot without that file, and expire the later ones. " + keepsRecords
+	}
+	return p
+}
+
+// unstartable is the problem of a topic whose committer cannot start, or cannot use the topic's
+// properties.
+func unstartable(topic string, err error) problem.Problem {
+	change := "correct the topic's tidewater.iceberg properties with 'tidewater topic alter " + topic + "'"
+	if errors.Is(err, catalog.ErrInvalid) {
+		change = "run 'tidewater topic alter " + topic + " --set tidewater.iceberg.namespace=NAME'"
+	}
+	return problem.Problem{Cause: fmt.Sprintf("the table of topic %s cannot start: %v", topic, err),
+		Remedy: change + ", or set tidewater.iceberg.mode=disabled. " + keepsRecords}
+}

@@ -1,0 +1,60 @@
+package tables
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidewater/catalog"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/tablefs"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+)
+
+// hangingCatalog ignores the context, as an endless loop does.
+type hangingCatalog struct {
+	catalog.Catalog
+	until chan struct{}
+}
+
+func (h hangingCatalog) EnsureNamespace(context.Context, catalog.Namespace, map[string]string) error {
+	<-h.until
+	return catalog.ErrUnavailable
+}
+
+// A round that does not end is a problem, and holds up neither a stop nor the broker's shutdown.
+func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id, hang := record.TopicID{1}, make(chan struct{})
+		c, err := commit.New(commit.Config{Catalog: hangingCatalog{until: hang}, FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
+			Ident: Ident("orders", "topics"), Owner: commit.Owner{Topic: id}, Topic: commit.Topic{Mode: mode.KeyValue{}}, Now: time.Now, Random: func() uint64 { return 1 },
+			Sources: func() []translate.Source { return nil }, BucketEnd: func(record.PartitionID) record.Offset { return 0 }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		one := &table{ident: Ident("orders", "topics"), loop: commit.NewLoop(c, commit.LoopConfig{}), cancel: cancel, release: func() {}}
+		one.done.Go(func() { one.loop.Run(ctx) })
+		tables := &Tables{cfg: Config{Log: slog.New(slog.DiscardHandler)}, topics: map[record.TopicID]*table{id: one}, ending: map[chan struct{}]catalog.Ident{}}
+		synctest.Wait()
+		if got := tables.failing(time.Now()); len(got) != 0 {
+			t.Errorf("at once: %v", got)
+		}
+		if got := tables.failing(time.Now().Add(2 * busyMax)); len(got) != 1 || !strings.Contains(got[0].Cause, "topics.orders has not ended") {
+			t.Errorf("later: %v", got)
+		}
+		began := time.Now()
+		ended := tables.stop(id)
+		if tables.Close(); time.Since(began) != endWait {
+			t.Errorf("stop and Close took %v", time.Since(began))
+		}
+		close(hang)
+		<-ended
+	})
+}

@@ -1,0 +1,127 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/catalog/server"
+	"tidewater/internal/record"
+	"tidewater/internal/tablefile"
+)
+
+// hostileHead makes a snapshot with this parent and manifest list the head of main, as a user can.
+func (w *world) hostileHead(c *Committer, parent int64, list string) {
+	w.t.Helper()
+	m := c.main.meta
+	if _, _, err := w.tables().CommitTable(w.t.Context(), ident(), nil, []icetable.Update{
+		icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, ParentSnapshotID: &parent, SequenceNumber: m.LastSequenceNumber() + 1,
+			TimestampMs: m.LastUpdatedMillis() + 1, ManifestList: list, Summary: &icetable.Summary{Operation: icetable.OpAppend}}),
+		icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, 7, icetable.BranchRef, 0, 0, 0),
+	}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// An earlier build has accepted a snapshot that is its own parent. The table stops, and an operator
+// can resume it.
+func TestSnapshotThatIsItsOwnParentStopsTheTable(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	w.parts[0].AppendValues("x")
+	w.drain(c)
+	w.hostileHead(c, 7, c.main.meta.CurrentSnapshot().ManifestList)
+	w.parts[0].AppendValues("y")
+	c = w.committer()
+	var stopped *StoppedError
+	if _, err := c.RunOnce(t.Context()); !errors.As(err, &stopped) || c.main.has(8) {
+		t.Fatalf("the round: %v", err)
+	}
+	if err := c.Resolve(t.Context(), Accept); err != nil {
+		t.Fatal(err)
+	}
+	w.drain(c)
+	w.maintain(c, Job{Kind: JobExpire, Keep: 1, OlderThan: new(time.Duration)})
+	w.equal("the table", w.rows(ident()), want(0, 0, 1))
+}
+
+// A malformed manifest list fails the table's rounds. A restore that must remove rows sets the
+// table aside, and does not fail.
+func TestMalformedListFailsOnlyItsTable(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	w.parts[0].AppendValues("x")
+	w.drain(c)
+	list := c.main.meta.Location() + "/metadata/hostile.avro"
+	if err := w.fs().Write(t.Context(), list, []byte("Obj\x01")); err != nil {
+		t.Fatal(err)
+	}
+	w.hostileHead(c, head(c.main.meta), list)
+	w.parts[0].AppendValues("y")
+	if _, err := w.committer().RunOnce(t.Context()); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("the round: %v", err)
+	}
+	x := Truncation{Catalog: w.tables(), FS: w.fs(), Ident: ident(), Owner: w.owner, Ends: map[int32]record.Offset{0: 0}, Now: c.cfg.Now, Random: c.cfg.Random}
+	if err := x.Run(t.Context()); !errors.Is(err, ErrChanged) {
+		t.Errorf("the truncation: %v", err)
+	}
+}
+
+// Other tables are inside the table's data/, or have the same folder. Their files are no orphans.
+func TestCleanSparesOtherTables(t *testing.T) {
+	for place, orphanGoes := range map[string]bool{"/data/inner": true, "/data": true, "": false} {
+		w := newWorld(t, 1, false)
+		w.real = true
+		c := w.committer()
+		if place == "" { // the bucket shows the others
+			c.cfg.OtherFolders = w.tables().(*server.Server).OtherFolders
+		}
+		w.parts[0].AppendValues("x")
+		w.drain(c)
+		location := c.main.meta.Location()
+		other := catalog.CreateRequest{Ident: catalog.Ident{Namespace: ident().Namespace, Name: "other"}, Schema: c.main.meta.CurrentSchema(), Location: location + place}
+		_, err := w.tables().CreateTable(t.Context(), other)
+		theirs, orphan := other.Location+"/data/theirs.parquet", location+"/data/orphan.parquet"
+		if err := errors.Join(err, w.fs().Write(t.Context(), theirs, []byte("x")), w.fs().Write(t.Context(), orphan, []byte("x"))); err != nil {
+			t.Fatal(err)
+		}
+		w.clock = w.clock.Add(2 * OrphanAge)
+		w.maintain(c, Job{Kind: JobClean, Now: true})
+		if _, err := w.fs().Read(t.Context(), theirs); err != nil {
+			t.Errorf("a file of the table at %q: %v", place, err)
+		}
+		if _, err := w.fs().Read(t.Context(), orphan); (err != nil) != orphanGoes {
+			t.Errorf("the orphan, with a table at %q: %v", place, err)
+		}
+	}
+}
+
+// While a round hangs, Configure returns, and the loop says since when it is busy.
+func TestConfigureDoesNotWaitForARound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, false)
+		l := start(t, w, LoopConfig{})
+		synctest.Wait()
+		hang, began := make(chan struct{}), time.Now()
+		go func() { _ = l.do(t.Context(), func(context.Context) error { <-hang; return nil }) }()
+		synctest.Wait()
+		topic := w.topic
+		topic.PartitionSpec = "("
+		l.Configure(topic, 0)
+		if since, busy := l.BusySince(); !busy || !since.Equal(began) {
+			t.Errorf("busy: %v, since %v", busy, since)
+		}
+		close(hang)
+		synctest.Wait()
+		_, err := l.Status()
+		if _, busy := l.BusySince(); busy || err == nil || !strings.Contains(err.Error(), "stopped") {
+			t.Errorf("busy: %v; the round with the new properties: %v", busy, err)
+		}
+	})
+}
