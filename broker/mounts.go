@@ -9,6 +9,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
+	"tidewater/broker/coordination"
 	"tidewater/broker/datadir"
 	"tidewater/broker/mount"
 	"tidewater/broker/partition"
@@ -22,8 +23,11 @@ func openMounts(b *Broker) func(context.Context) error {
 		if b.bucket == nil || b.readsOnly() {
 			return nil
 		}
+		offsets := coordination.TopicOffsets{Coordinators: b.coordinators}
 		cfg := mount.Config{
-			Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: cluster.Mounts{Controller: b.controller},
+			Groups:  &mount.Groups{Read: offsets.Read, Add: offsets.Add, CreateTopic: func(ctx context.Context) error { return createOffsetsTopic(ctx, b) }},
+			Schemas: &mount.Schemas{Export: b.schemas.Export, Carry: b.schemas.Carry},
+			Node:    b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: cluster.Mounts{Controller: b.controller},
 			Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log,
 			Replica: func(id record.PartitionID) *partition.Partition {
 				if h, err := b.parts.Get(id); err == nil {
@@ -37,10 +41,23 @@ func openMounts(b *Broker) func(context.Context) error {
 		}
 		if b.mounts = mount.New(cfg); b.network != nil {
 			b.network.Handle(rpc.Closed.Answer(b.mounts.AnswerClosed))
+			b.network.Handle(rpc.TopicOffsets.Answer(offsets.Answer))
 		}
 		b.run("topic jobs", b.mounts.Run)
 		return nil
 	}
+}
+
+// createOffsetsTopic creates __consumer_offsets unless it exists, as the first group would.
+func createOffsetsTopic(ctx context.Context, b *Broker) error {
+	spec := b.coordinatorTopic()
+	if spec.Name = cluster.ConsumerOffsetsTopic; b.controller.View().TopicByName(spec.Name) != nil {
+		return nil
+	}
+	if _, err := b.topics.CreateTopic(ctx, spec, false); err != nil && !errors.Is(err, cluster.ErrTopicExists) {
+		return fmt.Errorf("create %s: %w", spec.Name, err)
+	}
+	return nil
 }
 
 // mountedStarts implements replicas.Config.Mounted.

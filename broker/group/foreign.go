@@ -35,6 +35,8 @@ type ForeignRoom struct {
 type Foreign struct {
 	// LostFrom is Config.LostFrom of the other cluster; nil if it has lost nothing. Set it before use.
 	LostFrom func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool)
+	// KeepDeleted makes Take ignore the records that delete offsets.
+	KeepDeleted bool
 
 	room  *ForeignRoom
 	keeps func(topic string) bool
@@ -74,7 +76,7 @@ func (f *Foreign) Take(r *record.Reader, b record.Batch) error {
 		}
 		at := groupPlace{d.group, d.place}
 		switch {
-		case !f.keeps(d.place.topic):
+		case !f.keeps(d.place.topic), d.offset == nil && f.KeepDeleted:
 		case d.offset == nil:
 			f.remove(at)
 			for producer := range f.open { // order does not matter

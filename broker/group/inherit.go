@@ -118,8 +118,9 @@ func (c *Coordinator) Commits(id string) (list []Commit, err error) {
 }
 
 // Adopt commits the offsets that a group had on a read replica, where they are newer than those
-// here and the group has no members. all is false if an offset here stays and differs. A second
-// call changes nothing. The error is a Kafka error or that of the context.
+// here and the group has no members. all is false if an offset here stays and differs. An
+// offset without a time replaces none. A second call changes nothing. The error is a Kafka error or
+// that of the context.
 func (c *Coordinator) Adopt(ctx context.Context, id string, offsets []Commit) (all bool, err error) {
 	type outcome struct {
 		all  bool
@@ -165,7 +166,7 @@ func adopt(c *core, now time.Time, id string, offsets []Commit, done func(all bo
 		case !known || p.partition >= partitions: // the source has deleted the topic
 		case !o.TopicID.IsZero() && o.TopicID != topic: // and created it again
 		case has && here.offset == theirs.offset:
-		case g.unstable[p] > 0 || has && (active || o.TimeMs <= here.committed):
+		case g.unstable[p] > 0 || g.committing[p] > 0 && o.TimeMs == 0 || has && (active || o.TimeMs <= here.committed):
 			all = false
 		default:
 			adopted = append(adopted, commitOffset{p, theirs})

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/group"
 	"tidewater/broker/partition"
 	"tidewater/broker/restored"
+	"tidewater/broker/schema"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -28,6 +30,9 @@ type source struct {
 	partitions int32
 	replicas   int
 	configs    map[string]string
+	// groups are the offsets of its groups. schemas is nil unless an offer lists them.
+	groups  group.TopicOffsets
+	schemas *[]schema.Carried
 }
 
 func dirOf(l manifest.Layout, topic string, id record.TopicID, number int32) manifest.Dir {
@@ -48,14 +53,14 @@ func (j *job) plan(ctx context.Context, from *source, id record.TopicID) (cluste
 		return spec, errReserved
 	case v.TopicByName(spec.Name) != nil:
 		return spec, fmt.Errorf("topic %s exists and is never overwritten: choose another name with --as", spec.Name)
-	case spec.Configs["remote.storage.enable"] != "true" || !s.Tiered || s.ReadReplica != "":
+	case !s.Tiered || s.ReadReplica != "":
 		return spec, fmt.Errorf("the new topic must be tiered, because its records are in the bucket: do not set remote.storage.enable or tidewater.readreplica")
 	}
 	return spec, j.cfg.Controller.Mount(ctx, spec, true)
 }
 
 // reserved reports whether a topic holds the state of brokers.
-func reserved(name string) bool { return cluster.InternalTopic(name) || name == "_schemas" }
+func reserved(name string) bool { return cluster.InternalTopic(name) || name == schema.Topic }
 
 var errReserved = fmt.Errorf("the topics of groups, transactions and schemas belong to their cluster: 'tidewater restore' brings them back with it")
 
@@ -98,10 +103,19 @@ func (j *job) prepare(ctx context.Context, from *source, spec cluster.TopicSpec,
 // leaderWait bounds how long a job waits for the leaders of its new topic.
 const leaderWait = 10 * time.Second
 
-// create creates the topic, and waits for a bounded time until clients can use it.
-func (j *job) create(ctx context.Context, spec cluster.TopicSpec) error {
+// create creates the topic with the offsets of its groups, and waits for a bounded time until
+// clients can use it.
+func (j *job) create(ctx context.Context, spec cluster.TopicSpec, offsets group.TopicOffsets) error {
+	// Consumers may be waiting for the topic. So the coordinators get ready first, and have the offsets
+	// right after the topic exists.
+	if err := j.awaitGroups(ctx, spec.Name, offsets); err != nil {
+		return err
+	}
 	j.step("creating topic %s", spec.Name)
 	if err := j.cfg.Controller.Mount(ctx, spec, false); err != nil {
+		return err
+	}
+	if err := j.addOffsets(ctx, spec.Name, offsets); err != nil {
 		return err
 	}
 	ctx, stop := context.WithTimeout(ctx, leaderWait)

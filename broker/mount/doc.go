@@ -7,6 +7,8 @@
 //	          in the bucket ▸ receipt
 //	restore   rehearse a restore of the topic ▸ copy its segments   ▸ create the topic
 //
+// The offsets of the topic's groups move with it (offsets.go), and so do its schemas (schemas.go).
+//
 // Invariants:
 //   - An object has one owner, which alone deletes it. A mount takes the objects over; a restore
 //     copies them, because the old topic may still delete its own.

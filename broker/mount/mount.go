@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/group"
+	"tidewater/broker/schema"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
@@ -26,6 +28,16 @@ type Offer struct {
 	Partitions  int32             `json:"partitions"`
 	Replicas    int               `json:"replicas"`
 	Configs     map[string]string `json:"configs"`
+	// Groups are the offsets that the topic's groups had at the unmount.
+	Groups group.TopicOffsets `json:"groups,omitempty"`
+	// Schemas are those of the topic. It is nil if the cluster was below feature level 10.
+	Schemas *[]schema.Carried `json:"schemas,omitempty"`
+}
+
+// summary returns the offer without its large parts.
+func (o Offer) summary() Offer {
+	o.Configs, o.Groups, o.Schemas = nil, nil, nil
+	return o
 }
 
 // claim says which cluster mounts an offer, and the id that the topic gets there. A receipt has the
@@ -84,7 +96,7 @@ func (j *job) list(ctx context.Context) ([]Offer, error) {
 		if err := getJSON(ctx, j.cfg.Store, folder+offerName, &offers[i]); err != nil {
 			return nil, err
 		}
-		offers[i].Configs = nil // they may be large
+		offers[i] = offers[i].summary()
 	}
 	return offers, nil
 }
@@ -132,7 +144,8 @@ func (j *job) find(ctx context.Context) (from *source, folder string, err error)
 	if errOwner != nil || errID != nil || l.Offer(o.Topic, id) != folders[0]+offerName {
 		return nil, "", fmt.Errorf("read %s: %w: it describes another topic", folders[0]+offerName, manifest.ErrCorrupt)
 	}
-	return &source{j.cfg.Store, l, o.Topic, id, o.Partitions, o.Replicas, o.Configs}, folders[0], nil
+	return &source{store: j.cfg.Store, layout: l, name: o.Topic, id: id, partitions: o.Partitions, replicas: o.Replicas, configs: o.Configs,
+		groups: o.Groups, schemas: o.Schemas}, folders[0], nil
 }
 
 // valid returns an error if a restore of the old cluster has brought the topic back, or still may.
@@ -176,10 +189,10 @@ func (j *job) mount(ctx context.Context) (Result, error) {
 	result := Result{Topic: c.Topic}
 	// Without a receipt, an earlier attempt may still have created the topic.
 	gone := false
-	if v.Topic(id) == nil {
-		if gone, err = j.wasCreated(ctx, v, c.Topic, id); err == nil && !gone {
-			result.Logs, err = j.adopt(ctx, from, id)
-		}
+	if v.Topic(id) != nil {
+		err = j.addOffsets(ctx, c.Topic, from.groups)
+	} else if gone, err = j.wasCreated(ctx, v, c.Topic, id); err == nil && !gone {
+		result.Logs, err = j.adopt(ctx, from, id)
 	}
 	// If this cluster is lost before its metadata in the bucket have the topic, the restored one must
 	// be able to mount it again.
@@ -203,11 +216,15 @@ func (j *job) adopt(ctx context.Context, from *source, id record.TopicID) ([]Log
 	if err != nil {
 		return nil, err
 	}
+	// The schemas come before the topic, whose table begins to read its records at once.
+	if err := j.carrySchemas(ctx, from, spec, false); err != nil {
+		return nil, err
+	}
 	logs, err := j.prepare(ctx, from, spec, nil)
 	if err != nil {
 		return nil, err
 	}
-	return logs, j.create(ctx, spec)
+	return logs, j.create(ctx, spec, from.groups)
 }
 
 // claim reserves an offer for this cluster, and returns the id of the new topic. The claim fixes
@@ -222,6 +239,9 @@ func (j *job) claim(ctx context.Context, from *source, folder string) (c claim, 
 		}
 		if err == nil {
 			err = valid(ctx, from)
+		}
+		if err == nil {
+			err = j.carrySchemas(ctx, from, spec, true)
 		}
 		if err == nil {
 			_, err = createJSON(ctx, j.cfg.Store, folder+claimName, claim{formatVersion, own, spec.Name, id.String()})

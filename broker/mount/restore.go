@@ -51,9 +51,21 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 	if from.store, err = objstore.NewOverlay(j.cfg.Store, dir); err != nil {
 		return Result{}, err
 	}
-	result, err := j.rehearse(ctx, from, at, v, last)
-	if result.Topic = spec.Name; err != nil || j.DryRun {
+	var ends map[record.PartitionID]manifest.Span
+	if last != nil {
+		ends = last.Spans()
+	}
+	result, err := j.rehearse(ctx, from, at, v, ends)
+	if result.Topic = spec.Name; err != nil {
 		return result, err
+	}
+	if err := checkRecords(result.Logs); err != nil || j.DryRun {
+		return result, err
+	}
+	offsets, err := j.pastOffsets(ctx, at, v, last, result.Logs)
+	if err != nil {
+		// The records matter more, and may leave the bucket soon.
+		j.note("the groups have no offsets in the new topic, set them with 'tidewater group seek': %v", err)
 	}
 	var bytes int64
 	_, err = j.prepare(ctx, from, spec, func(n int64) {
@@ -64,12 +76,30 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 		// No topic has this id, so the copies go the way of a deleted topic's objects.
 		return result, errors.Join(fmt.Errorf("copy its records: %w", err), archive.MarkDeleted(ctx, j.cfg.Store, j.cfg.Layout, spec.Name, id))
 	}
-	return result, j.create(ctx, spec)
+	return result, j.create(ctx, spec, offsets)
 }
 
-// moment returns the state of the cluster from which the topic is restored. last are the offsets
-// that a deleted topic is known to have had in the end.
-func (j *job) moment(ctx context.Context) (at *restore.Moment, last map[record.PartitionID]manifest.Span, err error) {
+// checkRecords returns an error if the bucket has lost all records of a topic. An empty topic would
+// look like a success, and take the name.
+func checkRecords(logs []Log) error {
+	var missing record.Offset
+	for _, l := range logs {
+		if l.End > l.Start {
+			return nil
+		}
+		for _, span := range l.Missing {
+			missing += span.End - span.Start
+		}
+	}
+	if missing == 0 {
+		return nil
+	}
+	return fmt.Errorf("the bucket has none of its %d records any more, so no topic was created: deleted records stay only for --delete-grace of the brokers", missing)
+}
+
+// moment returns the state of the cluster from which the topic is restored. last is the last
+// restore point of a deleted topic, if there is one.
+func (j *job) moment(ctx context.Context) (at *restore.Moment, last *manifest.Point, err error) {
 	if !j.At.IsZero() {
 		at, err = restore.FindMoment(ctx, j.cfg.Store, j.cfg.Layout, j.At)
 		return at, nil, err
@@ -82,7 +112,7 @@ func (j *job) moment(ctx context.Context) (at *restore.Moment, last map[record.P
 		err = errors.New("the bucket knows no such topic within the restore window; if the cluster was restored since it had the topic, add --at with a time before that")
 	}
 	if err == nil && at.Point != nil {
-		last, at.Point = at.Point.Spans(), nil
+		last, at.Point = at.Point, nil
 	}
 	return at, last, err
 }
@@ -90,23 +120,7 @@ func (j *job) moment(ctx context.Context) (at *restore.Moment, last map[record.P
 // rehearse restores the topic, with the state of transactions, into the overlay from.store. The
 // logs there end at the wanted time, and have no open transaction.
 func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v *cluster.View, last map[record.PartitionID]manifest.Span) (r Result, err error) {
-	topics := []restore.Topic{{Name: from.name, ID: from.id, Partitions: from.partitions}}
-	if t := v.TopicByName(cluster.TransactionStateTopic); t != nil {
-		topics = append(topics, restore.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})
-	}
-	cache, err := remote.OpenCache(remote.CacheConfig{})
-	if err != nil {
-		return r, err
-	}
-	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
-	found, err := restored.Run(ctx, restored.Config{
-		Cache: cache,
-		Restore: restore.Config{Store: from.store, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
-			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
-		Metadata: func([]byte) (restored.Metadata, error) {
-			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }, Created: created}, nil
-		},
-	})
+	found, err := j.rehearseLogs(ctx, from.store, at, v, restore.Topic{Name: from.name, ID: from.id, Partitions: from.partitions})
 	if err != nil {
 		return r, err
 	}
@@ -127,4 +141,25 @@ func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v 
 		r.Logs = append(r.Logs, log)
 	}
 	return r, nil
+}
+
+// rehearseLogs restores one topic, and the state of transactions, into an overlay of the bucket.
+func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *restore.Moment, v *cluster.View, topic restore.Topic) (*restored.Cluster, error) {
+	topics := []restore.Topic{topic}
+	if t := v.TopicByName(cluster.TransactionStateTopic); t != nil {
+		topics = append(topics, restore.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})
+	}
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	if err != nil {
+		return nil, err
+	}
+	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
+	return restored.Run(ctx, restored.Config{
+		Cache: cache,
+		Restore: restore.Config{Store: overlay, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
+			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
+		Metadata: func([]byte) (restored.Metadata, error) {
+			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }, Created: created}, nil
+		},
+	})
 }

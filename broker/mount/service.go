@@ -32,6 +32,9 @@ type Config struct {
 	Replica func(record.PartitionID) *partition.Partition
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
+	// Groups and Schemas move with a topic. Without them, only its records do.
+	Groups  *Groups
+	Schemas *Schemas
 	// Dir is a directory for the files of restores. Run deletes it.
 	Dir string
 	// Now and Sleep are the clock of the jobs; nil means the real one. Sleep fails when its context
@@ -92,6 +95,9 @@ type Request struct {
 	As       string            `json:"as,omitempty"`
 	Replicas int16             `json:"replicas,omitempty"`
 	Configs  map[string]string `json:"configs,omitempty"`
+	// IgnoreSchemaConflicts lets Mount continue although ids of the topic's schemas stand for other
+	// schemas in this cluster, or cannot be compared.
+	IgnoreSchemaConflicts bool `json:"ignore_schema_conflicts,omitempty"`
 	// At is the time that Restore goes back to, zero for the newest state. DryRun only plans it.
 	At     time.Time `json:"at,omitzero"`
 	DryRun bool      `json:"dry_run,omitempty"`
@@ -114,6 +120,8 @@ type Result struct {
 	// At is the time of the restore point.
 	At     time.Time `json:"at,omitzero"`
 	Offers []Offer   `json:"offers,omitempty"`
+	// Notes say which offsets and schemas have moved with the topic, and which have not.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // Log is one partition of a new topic.
@@ -154,6 +162,7 @@ type job struct {
 	id    string
 	began time.Time
 	state Job
+	notes []string // for Result.Notes
 }
 
 // New returns a Service that does not run yet.
@@ -259,6 +268,7 @@ func (j *job) run(ctx context.Context) {
 }
 
 func (j *job) do(ctx context.Context) (r Result, err error) {
+	defer func() { r.Notes = j.notes }()
 	if err := manifest.CheckRoot(ctx, j.cfg.Store, j.cfg.Layout); err != nil && j.Action != Cancel {
 		return r, err
 	}
@@ -283,6 +293,11 @@ func (j *job) step(format string, args ...any) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.state.Step = fmt.Sprintf(format, args...)
+}
+
+// note adds a line to the job's result.
+func (j *job) note(format string, args ...any) {
+	j.notes = append(j.notes, fmt.Sprintf(format, args...))
 }
 
 // tieredConfigs returns a topic's own properties, with the tiering that it may have by default.

@@ -44,7 +44,7 @@ func (j *job) unmount(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("the topic has left this cluster and its records are safe, but it cannot be mounted yet; run the command again: %w", err)
 	}
-	return Result{Topic: t.Name, Offers: []Offer{offer}}, nil
+	return Result{Topic: t.Name, Offers: []Offer{offer.summary()}}, nil
 }
 
 var errNoTopic = fmt.Errorf("%w (see 'tidewater topic list', and 'tidewater topic mount' for unmounted topics)", cluster.ErrUnknownTopic)
@@ -72,6 +72,9 @@ func (j *job) release(ctx context.Context, t *cluster.Topic) error {
 		err = j.drain(ctx, v, t)
 	}
 	if err == nil {
+		err = j.saveOffsets(ctx, t) // the release deletes them
+	}
+	if err == nil {
 		err = j.cfg.Controller.Release(ctx, v, t.ID)
 	}
 	if err != nil {
@@ -97,7 +100,11 @@ func (j *job) cancel(ctx context.Context) error {
 	if t == nil {
 		return errors.New("the cluster has no such topic; if its unmount has removed it, run that again without --cancel, and mount the topic here")
 	}
-	return j.cfg.Controller.SetClosed(ctx, t.ID, false)
+	if err := j.cfg.Controller.SetClosed(ctx, t.ID, false); err != nil {
+		return err
+	}
+	j.dropSavedOffsets(ctx, t)
+	return nil
 }
 
 // await repeats a step until it succeeds. After Request.Wait it returns the step's error.
@@ -286,6 +293,12 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (Offer, error) {
 		err = restore.CloseLog(ctx, store, dirOf(l, t.Name, t.ID, n), "unmount"+j.id)
 	}
 	if err == nil {
+		o.Groups, err = j.savedOffsets(ctx, t)
+	}
+	if err == nil {
+		o.Schemas, err = j.schemasOf(ctx, t)
+	}
+	if err == nil {
 		err = manifest.CheckRoot(ctx, store, l)
 	}
 	if err != nil {
@@ -299,5 +312,9 @@ func (j *job) offer(ctx context.Context, t *cluster.Topic) (Offer, error) {
 	if err := store.Put(ctx, l.Offer(t.Name, t.ID), body); err != nil {
 		return o, err
 	}
-	return o, j.cfg.Controller.Forget(ctx, t.ID)
+	if err := j.cfg.Controller.Forget(ctx, t.ID); err != nil {
+		return o, err
+	}
+	j.dropSavedOffsets(ctx, t) // only now: until then the offer may be written again
+	return o, nil
 }

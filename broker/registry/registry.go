@@ -110,6 +110,12 @@ func (r *Registry) ask(ctx context.Context, request []string) (schema.Answer, er
 
 // answer answers a request on this broker.
 func (r *Registry) answer(ctx context.Context, request []string) (schema.Answer, error) {
+	switch request[0] {
+	case exportMethod:
+		return answerCall(ctx, request[2], r.here.Export), nil
+	case carryMethod:
+		return answerCall(ctx, request[2], r.here.Carry), nil
+	}
 	q, err := http.NewRequestWithContext(ctx, request[0], "/", strings.NewReader(request[2]))
 	if err == nil {
 		q.Header.Set(schema.Newer, request[3])

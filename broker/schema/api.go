@@ -91,7 +91,7 @@ func (r *Registry) routes() *http.ServeMux {
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) {
 			value, err := do(req)
-			a := tell(value, err)
+			a := Tell(value, err)
 			a.Again = a.Again && !(errors.Is(err, errUnsure) && !Repeatable(req.Method))
 			w.(*answering).Answer = a
 		})
@@ -99,7 +99,8 @@ func (r *Registry) routes() *http.ServeMux {
 	return mux
 }
 
-func tell(value any, err error) Answer {
+// Tell returns the answer for the result of a request.
+func Tell(value any, err error) Answer {
 	if err != nil {
 		return Refuse(err)
 	}

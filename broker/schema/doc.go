@@ -15,6 +15,7 @@
 //   - Before an answer, State has caught up with everything that was committed when the request
 //     came. A change is answered after its record is committed.
 //   - An id belongs to one schema text for ever. A new id is higher than any in the log so far.
+//     Only an import, or a mounted topic (carry.go), brings ids of its own.
 //
 // The package starts no goroutine or timer: it reads the log when a request comes. There are three
 // locks. The holder of Registry.turn owns the state. The holder of Registry.writing may append, and

@@ -22,8 +22,8 @@ func topicUnmount() *cobra.Command {
 with the same --bucket can then mount it.
 
 The topic first rejects new records. It is removed once its open transactions have ended and the
-bucket has everything. All brokers with a replica must be up. The offsets of its groups are
-deleted; its table stays. If the command is interrupted, run it again.`,
+bucket has everything. All brokers with a replica must be up. The offsets of its groups and its
+schemas move with it; its table stays. If the command is interrupted, run it again.`,
 		Example: "  tidewater topic unmount orders",
 		Args:    cobra.ExactArgs(1),
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
@@ -51,11 +51,15 @@ func topicMount() *cobra.Command {
 argument, list these topics.
 
 No record is copied, and all keep their offsets. A topic can be mounted once. If the command is
-interrupted, run it again on the same cluster.`,
+interrupted, run it again on the same cluster.
+
+Its groups continue at their offsets, unless they have some here. Its schemas are added to the
+registry under their ids. The command refuses if one of these ids stands for another schema here.`,
 		Example: "  tidewater topic mount\n  tidewater topic mount orders --as orders-eu",
 		Args:    cobra.MaximumNArgs(1),
 	}
 	request := addNewTopicFlags(c, mount.Mount)
+	ignore := c.Flags().Bool("ignore-schema-conflicts", false, "mount the topic although ids of its schemas stand for other schemas here; such records are then decoded wrongly")
 	c.RunE = onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
 		if len(args) == 0 {
 			job, err := runTopicJob(c, a, mount.Request{Action: mount.List})
@@ -68,6 +72,7 @@ interrupted, run it again on the same cluster.`,
 		if err != nil {
 			return err
 		}
+		r.IgnoreSchemaConflicts = *ignore
 		return createFromBucket(c, a, r)
 	})
 	return c
@@ -78,7 +83,7 @@ func topicRestore() *cobra.Command {
 		Use:   "restore NAME",
 		Short: "Restore a deleted topic, or a topic as it was at a past time, as a new topic",
 		Long: `Create a new topic with the records that a tiered topic has or had, at the same offsets. The
-cluster keeps running, and no existing topic changes.
+cluster keeps running, and no existing topic changes. Groups get the offsets that they had in it.
 
 A deleted topic can be restored within --delete-grace of the brokers. With --at, the new topic has
 the records of that time. A broker copies them within the bucket, and goes on if you interrupt the
@@ -172,6 +177,9 @@ func runTopicJob(c *cobra.Command, a *adminClient, r mount.Request) (job mount.J
 			told = time.Now()
 			fmt.Fprintln(c.ErrOrStderr(), job.Step)
 		}
+	}
+	for _, note := range job.Notes {
+		fmt.Fprintln(c.ErrOrStderr(), note)
 	}
 	if job.Error != "" {
 		return job, errors.New(job.Error)

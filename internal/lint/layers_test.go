@@ -52,7 +52,7 @@ var mayImport = map[string][]string{
 	"broker/datadir":      {"broker/cluster", "internal"},
 	"broker/offline":      {"broker/datadir", "broker/restored", "broker/cluster", "broker/partition", "broker/multiraft", "broker/journal", "broker/segment", "tiering", "internal"},
 	"broker/restored":     {"broker/partition", "broker/segment", "broker/txn", "tiering/restore", "tiering/remote", "tiering/manifest", "internal"},
-	"broker/mount":        {"broker/cluster", "broker/partition", "broker/restored", "broker/rpc", "tiering", "internal"},
+	"broker/mount":        {"broker/cluster", "broker/group", "broker/schema", "broker/partition", "broker/restored", "broker/rpc", "tiering", "internal"},
 	"broker/drill":        {"broker/offline", "tiering/audit", "tiering/archive", "tiering/restore", "tiering/manifest", "internal"},
 	"broker/compact":      {"internal"},
 	"broker/peer":         {"broker/multiraft", "internal"},

@@ -171,7 +171,7 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 		return "", Metadata, nil
 	case folder == "history":
 		return "", History, nil
-	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted"}, folder):
+	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted", "unmounting"}, folder):
 		return "", Other, nil
 	case uint32(incarnation) != v.layout.Incarnation:
 		return "", Unused, nil

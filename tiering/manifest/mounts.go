@@ -16,6 +16,12 @@ func (l Layout) Offer(topic string, id record.TopicID) string {
 	return l.UnmountedPrefix() + TopicFolder(topic, id) + "/offer"
 }
 
+// Unmounting returns the key of the offsets that a topic's groups have, while it is being
+// unmounted.
+func (l Layout) Unmounting(topic string, id record.TopicID) string {
+	return l.Prefix() + "unmounting/" + TopicFolder(topic, id)
+}
+
 // Start returns the key of the state with which the replicas of a mounted partition begin. It is in
 // the topic's folder, but not in the partition's, where it would be an orphan.
 func (d Dir) Start() string {

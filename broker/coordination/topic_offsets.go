@@ -1,0 +1,144 @@
+package coordination
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/group"
+	"tidewater/broker/rpc"
+	"tidewater/internal/record"
+)
+
+const (
+	// topicOffsetsTimeout bounds the wait for one coordinator.
+	topicOffsetsTimeout = 30 * time.Second
+	// addAtOnce is how many offsets go into one batch. With the largest metadata that is 400 KiB.
+	addAtOnce = 100
+)
+
+// TopicOffsets reads and adds the offsets of all groups in a topic, on whichever brokers coordinate
+// them. After an error the caller can try again.
+type TopicOffsets struct{ *Coordinators }
+
+// offsetsRequest and offsetsAnswer are the messages of rpc.TopicOffsets.
+type offsetsRequest struct {
+	Partition int32              `json:"partition"`
+	Topic     string             `json:"topic"`
+	Add       group.TopicOffsets `json:"add,omitempty"`
+}
+
+type offsetsAnswer struct {
+	Offsets group.TopicOffsets `json:"offsets,omitempty"`
+	Kept    []string           `json:"kept,omitempty"`
+}
+
+// Read returns the offsets of all groups in a topic, without those of share groups.
+func (c TopicOffsets) Read(ctx context.Context, topic string) (group.TopicOffsets, error) {
+	found := group.TopicOffsets{}
+	for n := range c.partitionsOf(cluster.ConsumerOffsetsTopic) {
+		a, err := c.ask(ctx, offsetsRequest{Partition: n, Topic: topic})
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(found, a.Offsets)
+	}
+	return found, nil
+}
+
+// Add commits offsets in a topic where their groups have none. It returns the groups that have kept
+// other offsets, sorted. __consumer_offsets must exist.
+func (c TopicOffsets) Add(ctx context.Context, topic string, offsets group.TopicOffsets) (kept []string, err error) {
+	partitions := c.partitionsOf(cluster.ConsumerOffsetsTopic)
+	if partitions == 0 {
+		return nil, fmt.Errorf("%s does not exist yet", cluster.ConsumerOffsetsTopic)
+	}
+	byPartition := map[int32]group.TopicOffsets{}
+	for id, list := range offsets {
+		n := record.KeyedPartition(id, partitions)
+		if byPartition[n] == nil {
+			byPartition[n] = group.TopicOffsets{}
+		}
+		byPartition[n][id] = list
+	}
+	for n, add := range byPartition {
+		a, err := c.ask(ctx, offsetsRequest{Partition: n, Topic: topic, Add: add})
+		if err != nil {
+			return nil, err
+		}
+		kept = append(kept, a.Kept...)
+	}
+	slices.Sort(kept)
+	return slices.Compact(kept), nil
+}
+
+// ask sends a request to the leader of its partition.
+func (c TopicOffsets) ask(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
+	ctx, stop := context.WithTimeout(ctx, topicOffsetsTimeout)
+	defer stop()
+	switch leader := c.LeaderOf(c.cfg.View().TopicByName(cluster.ConsumerOffsetsTopic), r.Partition); {
+	case leader == c.cfg.Node:
+		a, err = c.answer(ctx, r)
+	case leader == cluster.NoLeader || c.cfg.Network == nil:
+		err = errors.New("it has no leader")
+	default:
+		var body []byte
+		if body, err = json.Marshal(r); err == nil {
+			body, err = rpc.TopicOffsets.Ask(ctx, c.cfg.Network, leader, body)
+		}
+		if err == nil {
+			err = json.Unmarshal(body, &a)
+		}
+	}
+	if err != nil {
+		return a, fmt.Errorf("ask the coordinator of %s-%d: %w", cluster.ConsumerOffsetsTopic, r.Partition, err)
+	}
+	return a, nil
+}
+
+// Answer answers rpc.TopicOffsets.
+func (c TopicOffsets) Answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
+	var r offsetsRequest
+	if err := json.Unmarshal(request, &r); err != nil {
+		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
+	}
+	a, err := c.answer(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(a)
+}
+
+func (c TopicOffsets) answer(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
+	if r.Add == nil {
+		a.Offsets, err = c.Groups.OffsetsIn(r.Partition, r.Topic)
+		return a, err
+	}
+	// The topic is new. Adopt skips a topic that this broker's view lacks.
+	if _, err := c.cfg.Fresh(ctx); err != nil {
+		return a, err
+	}
+	for id, offsets := range r.Add {
+		for some := range slices.Chunk(offsets, addAtOnce) {
+			commits := make([]group.Commit, len(some))
+			for i, o := range some {
+				commits[i] = group.Commit{Topic: r.Topic, Partition: o.Partition, Offset: o.Offset, Metadata: o.Metadata}
+			}
+			all, err := c.Groups.Adopt(ctx, id, commits)
+			if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // that is a share group of the same name
+				return a, fmt.Errorf("commit for group %s: %w", id, err)
+			}
+			if !all {
+				a.Kept = append(a.Kept, id)
+			}
+		}
+	}
+	return a, nil
+}
