@@ -31,7 +31,7 @@ func TestLongestTopicNamesWorkOnDiskAndInTheBucket(t *testing.T) {
 	id := n.controller.View().TopicByName(b).ID
 	n.delete(b)
 	until(t, "the deleted topic has left the bucket", func() error {
-		_, err := archive.ReapTopics(t.Context(), n.bucket.Store(), n.bucket.Layout(), -time.Hour)
+		_, err := (&archive.Reaper{Store: n.bucket.Store(), Layout: n.bucket.Layout()}).Run(t.Context(), -time.Hour)
 		return unless(err == nil && len(w.objects("~"+id.String())) == 0, "it has objects")
 	})
 	n.untilInBucket()

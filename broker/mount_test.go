@@ -85,7 +85,7 @@ func TestTopicIsRestoredIntoARunningCluster(t *testing.T) {
 		return unless(m.Load(t.Context()) == nil && m.Current().End == 25, "not yet")
 	})
 	n.mustJob(mount.Request{Action: mount.Restore, Topic: "t"})
-	if gone, err := archive.ReapTopics(t.Context(), store, l, -time.Hour); err != nil || len(gone) != 1 {
+	if gone, err := (&archive.Reaper{Store: store, Layout: l}).Run(t.Context(), -time.Hour); err != nil || len(gone) != 1 {
 		t.Fatalf("deleted the objects of %v: %v", gone, err)
 	}
 	n.client.PurgeTopicsFromClient("t")

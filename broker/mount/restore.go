@@ -129,7 +129,7 @@ func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v 
 	}
 	for _, p := range found.Plan.Partitions[:from.partitions] {
 		log := Log{Start: p.LogStart, End: p.End, Later: p.Later, Missing: p.Missing}
-		if end := max(p.Behind, last[p.Dir.ID].End); end > p.Fork {
+		if end := max(p.Behind, p.Acked, last[p.Dir.ID].End); end > p.Fork {
 			log.Missing = append(log.Missing, manifest.Span{Start: p.Fork, End: end})
 		}
 		log.Torn = slices.ContainsFunc(found.Plan.Lost, func(x manifest.LostPart) bool { return x.Topic == from.name && x.Partition == p.Dir.ID.Partition })

@@ -292,11 +292,12 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 		at := txn.Place{Topic: x.Topic, Partition: x.Partition}
 		undone[at] = append(undone[at], x)
 	}
-	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen}
+	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen, Whole: !plan.Partial}
 	for i := range plan.Partitions {
 		d := plan.Partitions[i].Dir
 		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}
 		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, Start: plan.Partitions[i].LogStart, End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
+		p.Acked, p.Copies = plan.Partitions[i].Acked, plan.Partitions[i].Copies
 		for _, x := range logs[at].Producers {
 			if x.TxnStart >= 0 && !committed[part{at, x.ID}] {
 				p.Open[x.ID] = x.TxnStart

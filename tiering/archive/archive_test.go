@@ -425,13 +425,13 @@ func TestDeletedTopicGoesAfterGrace(t *testing.T) {
 	w.log.Roll()
 	w.run(w.partition(w.log))
 	w.must(archive.MarkDeleted(t.Context(), w.mem, w.dir.Layout, w.dir.Topic, w.dir.ID.Topic))
-	gone, err := archive.ReapTopics(t.Context(), w.mem, w.dir.Layout, time.Hour)
+	gone, err := (&archive.Reaper{Store: w.mem, Layout: w.dir.Layout}).Run(t.Context(), time.Hour)
 	w.must(err)
 	if len(gone) != 0 || count(t, w, ".segment") == 0 {
 		t.Fatal("objects went before the grace period was over")
 	}
 	w.clock = w.clock.Add(2 * time.Hour)
-	gone, err = archive.ReapTopics(t.Context(), w.mem, w.dir.Layout, time.Hour)
+	gone, err = (&archive.Reaper{Store: w.mem, Layout: w.dir.Layout}).Run(t.Context(), time.Hour)
 	w.must(err)
 	if len(gone) != 1 || count(t, w, "flights") != 0 {
 		t.Fatalf("gone: %v, %d objects left", gone, count(t, w, "flights"))

@@ -143,9 +143,9 @@ func CheckOffset(ctx context.Context, store objstore.Store, dir manifest.Dir, o 
 	return m.LogStart, nil, nil
 }
 
-// MarkedDeleted reports whether a topic was deleted and its objects wait for ReapTopics.
+// MarkedDeleted reports whether a topic was deleted and its objects wait for a Reaper.
 func MarkedDeleted(ctx context.Context, store objstore.Store, l manifest.Layout, topic string, id record.TopicID) (bool, error) {
-	_, err := store.Head(ctx, deletedKey(l, topic, id))
+	_, err := store.Head(ctx, l.DeletedPrefix()+manifest.TopicFolder(topic, id))
 	if errors.Is(err, objstore.ErrNotFound) {
 		return false, nil
 	}

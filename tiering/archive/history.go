@@ -82,9 +82,10 @@ func (k *Housekeeper) expireHistory(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = k.expire(ctx, k.cfg.Layout.PointPrefix(), now.Add(-k.cfg.Window))
+	start := now.Add(-k.cfg.periods().Window)
+	err = k.expire(ctx, k.cfg.Layout.PointPrefix(), start)
 	if err == nil {
-		err = k.expire(ctx, k.cfg.Layout.PastMetadataPrefix(), now.Add(-k.cfg.Window-metadataMargin))
+		err = k.expire(ctx, k.cfg.Layout.PastMetadataPrefix(), start.Add(-metadataMargin))
 	}
 	if errors.Is(err, objstore.ErrDeleteRefused) {
 		k.history.refused = k.cfg.Now()
@@ -116,14 +117,15 @@ func (k *Housekeeper) expire(ctx context.Context, prefix string, before time.Tim
 // Those of records that clients deleted stay for the grace period only. known is how many objects
 // were retired before.
 func (p *Partition) keepExpired(next *manifest.Manifest, known int) {
-	if p.cfg.Window <= p.cfg.Grace {
+	periods := p.cfg.periods()
+	if periods.Window <= periods.Grace {
 		return
 	}
 	expired := p.cfg.Expired()
 	for i := known; i < len(next.Retired); i++ {
 		if r, kind := manifest.ParseObjectKey(next.Retired[i].Key); kind != "" && r.Last < expired {
 			// The grace period begins later. Builds without a window respect that, too.
-			next.Retired[i].Since += (p.cfg.Window - p.cfg.Grace).Milliseconds()
+			next.Retired[i].Since += (periods.Window - periods.Grace).Milliseconds()
 		}
 	}
 }

@@ -58,6 +58,8 @@ type HousekeeperConfig struct {
 	// that the bucket has stored for a partition.
 	Window time.Duration
 	Start  func(record.PartitionID) record.Offset
+	// Least, if not nil, returns lower bounds of TopicGrace and Window, which may change.
+	Least func() Periods
 	// TailGrace: see TailsConfig.Grace. 0 is one minute.
 	TailGrace time.Duration
 	// CleanupEvery is the pause between two cleanups. 0 is 30 s.
@@ -94,6 +96,7 @@ type Housekeeper struct {
 	readableAt time.Time
 	// reapRefused is when the bucket refused to delete the objects of a deleted topic.
 	reapRefused time.Time
+	reaper      Reaper
 	history     history
 }
 
@@ -108,7 +111,7 @@ func NewHousekeeper(cfg HousekeeperConfig) *Housekeeper {
 	if cfg.CleanupEvery == 0 {
 		cfg.CleanupEvery = defaultCleanupEvery
 	}
-	return &Housekeeper{cfg: cfg, dead: map[manifest.Series]*seriesTrim{}}
+	return &Housekeeper{cfg: cfg, dead: map[manifest.Series]*seriesTrim{}, reaper: Reaper{Store: cfg.Store, Layout: cfg.Layout}}
 }
 
 // RunOnce writes metadata and a cut if they changed, and cleans up every CleanupEvery. Call it once
@@ -304,7 +307,7 @@ func (k *Housekeeper) cleanUp(ctx context.Context) error {
 		}
 	}
 	if now := k.cfg.Now(); now.Sub(k.reapRefused) >= objstore.RefusedPause {
-		if _, err := ReapTopics(ctx, k.cfg.Store, k.cfg.Layout, k.cfg.TopicGrace); errors.Is(err, objstore.ErrDeleteRefused) {
+		if _, err := k.reaper.Run(ctx, k.cfg.periods().Grace); errors.Is(err, objstore.ErrDeleteRefused) {
 			k.reapRefused = now
 		} else if err != nil {
 			faults = append(faults, err)

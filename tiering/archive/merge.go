@@ -51,6 +51,9 @@ type MergeLimits struct {
 	// Segments is how many small segments make a merge worthwhile; 0 is 16. A quarter of that, and at
 	// least 2, are enough if no further one can join them.
 	Segments int
+	// SpareInherited leaves the segments of earlier incarnations alone, and those that a restore has
+	// made. The restore points of these incarnations need them.
+	SpareInherited bool
 }
 
 // merge is a stored segment that can replace its sources.
@@ -75,7 +78,13 @@ func (p *Partition) PrepareMerge(ctx context.Context, limits MergeLimits) (bool,
 		return false, nil
 	}
 	// Deleted records are not copied. Segments above Archived may still need a repair (announce).
-	sources := smallRun(m.Entries, max(m.LogStart, marks.LogStart, p.mergeFrom), marks.Archived, limits)
+	from := max(m.LogStart, marks.LogStart, p.mergeFrom)
+	for i := range m.Entries {
+		if e := &m.Entries[i]; limits.SpareInherited && p.cfg.Dir.Inherited(e.Key) {
+			from = max(from, e.Next())
+		}
+	}
+	sources := smallRun(m.Entries, from, marks.Archived, limits)
 	if sources == nil || !p.cfg.Limiter.admit() {
 		return false, nil
 	}

@@ -329,3 +329,28 @@ func TestMergeSurvivesAFaultAtEveryCall(t *testing.T) {
 		}
 	}
 }
+
+// The restore points of an earlier incarnation name its segments. They are merged only when the
+// restore window has passed.
+func TestInheritedSegmentsAreSpared(t *testing.T) {
+	w := newWorld(t)
+	w.trickle(w.partition(w.log), 20)
+	old := manifest.NewReader(w.mem, w.dir)
+	w.must(old.Load(t.Context()))
+	w.dir.Layout = w.dir.Layout.At(w.dir.Layout.Incarnation + 1)
+	next, err := manifest.OpenWriter(t.Context(), manifest.WriterConfig{Store: w.mem, Dir: w.dir, Epoch: old.Current().Epoch, Name: "restore2"})
+	w.must(err)
+	w.must(next.Write(t.Context(), old.Current().Clone(), w.clock.UnixMilli()))
+
+	p, spare := w.partition(w.log), wide
+	spare.SpareInherited = true
+	w.trickle(p, 16)
+	w.merge(p, spare)
+	if got := w.entries(); len(got) != 21 || !slices.Equal(got[:20], old.Current().Entries) {
+		t.Fatalf("20 inherited segments and 16 new ones became %d", len(got))
+	}
+	w.merge(p, wide)
+	if got := w.entries(); len(got) > 3 {
+		t.Errorf("%d segments are left after the window", len(got))
+	}
+}

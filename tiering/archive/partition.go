@@ -61,6 +61,8 @@ type Config struct {
 	// that long. Expired then returns the offset below which retention has given up the records.
 	Window  time.Duration
 	Expired func() record.Offset
+	// Least, if not nil, returns lower bounds of Grace and Window, which may change.
+	Least func() Periods
 	// KeepManifests: see manifest.WriterConfig.
 	KeepManifests uint64
 	// Limiter is shared by all partitions of the broker; nil limits nothing.
@@ -293,8 +295,8 @@ func (p *Partition) lead(ctx context.Context, marks Marks) error {
 	return nil
 }
 
-// beginAnew retires all that the manifest names. The log was compacted while its topic was not
-// tiered, so the old segments do not fit it, and the archive starts again at the log start.
+// beginAnew retires all that the manifest names. The log gave these segments up when tiering was
+// switched off, and may have been compacted since. The archive starts again at the log start.
 //
 // Marks.Forgotten stays true until the log records a new archived end. If this leader fails before
 // that, the next one does the same.

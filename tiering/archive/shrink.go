@@ -97,7 +97,7 @@ func (p *Partition) deleteRipe(ctx context.Context, m *manifest.Manifest) error 
 	if err != nil {
 		return err
 	}
-	ripe := m.Ripe(clock.UnixMilli(), p.cfg.Grace.Milliseconds(), len(p.deleted)+ripeKeysMax)
+	ripe := m.Ripe(clock.UnixMilli(), p.cfg.periods().Grace.Milliseconds(), len(p.deleted)+ripeKeysMax)
 	ripe = slices.DeleteFunc(ripe, func(k string) bool { return slices.Contains(p.deleted, k) })
 	if len(ripe) == 0 {
 		return nil

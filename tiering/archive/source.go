@@ -23,8 +23,7 @@ type Marks struct {
 	// committed, and so Offsets.HighWatermark is true. Offsets.Epoch is then
 	// the term it leads.
 	Leading bool
-	// Forgotten: something was archived, and counts no more, since the log was compacted
-	// while it was not tiered.
+	// Forgotten: something was archived, and counts no more, since tiering was switched off.
 	Forgotten bool
 	// CopyDisabled: the topic wants no new record in the bucket.
 	CopyDisabled bool

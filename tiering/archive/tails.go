@@ -187,13 +187,19 @@ func (t *Tails) RunAfter(ctx context.Context, pause time.Duration) error {
 	return t.RunOnce(ctx)
 }
 
+// RunLast is RunOnce before the broker stops. It also stores how far the logs are whose uploads are
+// held back, which otherwise waits for the next heartbeat.
+func (t *Tails) RunLast(ctx context.Context) error { return t.run(ctx, true) }
+
 // RunOnce uploads one object if anything is new or a heartbeat is due. If the reply to the last
 // upload was lost, it first sends that object again. Every TrimEvery it also retires the objects
 // that segments cover: it lists them in the bucket, and deletes them after the grace period. Call
 // it once a second, or sooner if a client waits for the upload.
 //
 // Partitions that cannot be read are left out and named in the error; the others are uploaded.
-func (t *Tails) RunOnce(ctx context.Context) error {
+func (t *Tails) RunOnce(ctx context.Context) error { return t.run(ctx, false) }
+
+func (t *Tails) run(ctx context.Context, last bool) error {
 	// The reply to the last upload was lost, so the object may exist, and a reader may have read it.
 	// Send the same bytes under the same number until the outcome is known. Newer records go into the
 	// next number.
@@ -202,8 +208,9 @@ func (t *Tails) RunOnce(ctx context.Context) error {
 			return err
 		}
 	}
-	tail, faults := t.collect(ctx)
-	if len(tail.Extents) > 0 || t.heartbeatDue() {
+	heartbeat := t.heartbeatDue()
+	tail, faults := t.collect(ctx, heartbeat || last)
+	if len(tail.Extents) > 0 || heartbeat {
 		t.number++
 		tail.Number = t.number
 		// Keep the object until the store confirms it. Until then nothing in it counts as sent (see put).
@@ -262,8 +269,9 @@ func (t *Tails) turn() []Hosted {
 }
 
 // collect builds the next object: an extent for each partition with new batches or new marks,
-// within the bounds.
-func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
+// within the bounds. With repeat, it has the extents that only repeat something even if nothing is
+// new.
+func (t *Tails) collect(ctx context.Context, repeat bool) (*manifest.Tail, []error) {
 	tail := &manifest.Tail{Header: t.cfg.Layout.Header(), Series: t.cfg.Series, Created: t.cfg.Now().UnixMilli(), Data: t.data}
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
@@ -317,14 +325,14 @@ func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
 		x.Open = p.Source.OpenedBefore(x.Next)
 		if !ok || now.newsSince(t.sent[id], held) {
 			tail.Extents = append(tail.Extents, x)
-		} else if len(x.Open) > 0 || now != t.sent[id] {
+		} else if len(x.Open) > 0 || now != t.sent[id] || x.Next < x.HighWatermark {
 			open = append(open, x)
 		}
 	}
-	// A restore has to know when open transactions began. Trimming always keeps the newest object, and
-	// maybe only that one, so each object names all open transactions. They are no reason to write an
-	// object, though.
-	if len(tail.Extents) > 0 || t.heartbeatDue() {
+	// A restore has to know when open transactions began, and which acked records the bucket lacks.
+	// Trimming always keeps the newest object, and maybe only that one, so each object repeats both.
+	// They are no reason to write an object, though, except for the last one.
+	if len(tail.Extents) > 0 || repeat {
 		tail.Extents = append(tail.Extents, open...)
 	}
 	return tail, faults
@@ -332,7 +340,9 @@ func (t *Tails) collect(ctx context.Context) (*manifest.Tail, []error) {
 
 // heartbeatDue reports whether an object is due although nothing is new. Its age shows that the
 // broker is alive.
-func (t *Tails) heartbeatDue() bool { return t.cfg.Now().Sub(t.lastPut) >= t.cfg.HeartbeatEvery }
+func (t *Tails) heartbeatDue() bool {
+	return t.cfg.Now().Sub(t.lastPut) >= t.cfg.HeartbeatEvery
+}
 
 // addBatches appends the partition's committed batches from x.Base on to the object, and completes
 // x. On an error the object has none of them.

@@ -161,7 +161,7 @@ func (t *seriesTrim) archivedEnd(ctx context.Context, archived func(record.Parti
 	r := manifest.NewReader(t.store, dir)
 	err := r.Load(ctx)
 	if errors.Is(err, objstore.ErrNotFound) {
-		if _, derr := t.store.Head(ctx, deletedKey(t.layout, dir.Topic, dir.ID.Topic)); derr == nil {
+		if _, derr := t.store.Head(ctx, t.layout.DeletedPrefix()+manifest.TopicFolder(dir.Topic, dir.ID.Topic)); derr == nil {
 			return forGood, nil
 		}
 		return 0, nil

@@ -256,7 +256,7 @@ func TestCheckReportsNothingOfADeletedTopic(t *testing.T) {
 				c.must(archive.MarkDeleted(t.Context(), c.Mem, c.Layout, c.Topic, c.ID))
 				c.remove(c.paged().Key)
 				if all {
-					_, err := archive.ReapTopics(t.Context(), c.Mem, c.Layout, 0)
+					_, err := (&archive.Reaper{Store: c.Mem, Layout: c.Layout}).Run(t.Context(), 0)
 					c.must(err)
 				}
 			})

@@ -130,7 +130,7 @@ func (v *inventory) load(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	marks := v.layout.Prefix() + "deleted/"
+	marks := v.layout.DeletedPrefix()
 	return each(ctx, v.Store, marks, func(o objstore.Info) error {
 		if _, id, ok := parseTopicFolder(o.Key[len(marks):]); ok {
 			v.deleted[id] = true
@@ -171,7 +171,7 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 		return "", Metadata, nil
 	case folder == "history":
 		return "", History, nil
-	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted", "unmounting"}, folder):
+	case !slices.Contains([]string{"tail", "meta", "cut", "series", "deleted", "deleting", "unmounting"}, folder):
 		return "", Other, nil
 	case uint32(incarnation) != v.layout.Incarnation:
 		return "", Unused, nil
@@ -189,7 +189,7 @@ func (v *inventory) classifyLog(ctx context.Context, key string, incarnation uin
 	switch {
 	case v.unmounted[dir.ID.Topic]:
 		return Unmounted, nil
-	case number == "start":
+	case number == "start", number == "left-out":
 		return Metadata, nil
 	case err != nil:
 		return Other, nil

@@ -1,8 +1,10 @@
 package manifest
 
 import (
+	"context"
 	"fmt"
 
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -35,6 +37,29 @@ func (r *Root) AppendTo(b []byte) []byte {
 	e.str(r.Writer)
 	e.i64(r.Created)
 	return sealFrom(e.b, start)
+}
+
+// DecodeRoot decodes a root that AppendTo has encoded.
+func DecodeRoot(p []byte) (*Root, error) {
+	d, err := unseal(p)
+	if err != nil {
+		return nil, fmt.Errorf("decode root: %w", err)
+	}
+	r := &Root{}
+	if r.Header, err = readHeader(d, magicRoot); err != nil {
+		return nil, fmt.Errorf("decode root: %w", err)
+	}
+	r.Parent, r.Reason, r.Writer, r.Created = d.Uint32(), Reason(d.Uint8()), d.str(), d.Int64()
+	return r, d.end("root")
+}
+
+// ReadRoot reads the root of an incarnation.
+func ReadRoot(ctx context.Context, store objstore.Store, l Layout) (*Root, error) {
+	body, err := store.Get(ctx, l.Root(l.Incarnation), 0, -1)
+	if err != nil {
+		return nil, fmt.Errorf("read the root of incarnation %d: %w", l.Incarnation, err)
+	}
+	return DecodeRoot(body)
 }
 
 // Metadata is a snapshot of the cluster's metadata, for restores and read replicas.

@@ -7,22 +7,8 @@ import (
 	"tidewater/internal/wire"
 )
 
-// The broker writes roots and the headers of segment objects, and never reads them. These decoders
-// check the written bytes.
-
-// DecodeRoot decodes a root that AppendTo has encoded.
-func DecodeRoot(p []byte) (*Root, error) {
-	d, err := unseal(p)
-	if err != nil {
-		return nil, fmt.Errorf("decode root: %w", err)
-	}
-	r := &Root{}
-	if r.Header, err = readHeader(d, magicRoot); err != nil {
-		return nil, fmt.Errorf("decode root: %w", err)
-	}
-	r.Parent, r.Reason, r.Writer, r.Created = d.Uint32(), Reason(d.Uint8()), d.str(), d.Int64()
-	return r, d.end("root")
-}
+// The broker writes the headers of segment objects, and never reads them. This decoder checks the
+// written bytes.
 
 // DecodeSegmentHeader decodes the header at the beginning of a segment object. It also
 // returns the header's length.

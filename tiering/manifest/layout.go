@@ -181,6 +181,15 @@ func (d Dir) Segment(r Range) string { return d.object(r, "segment") }
 func (d Dir) Index(r Range) string   { return d.object(r, "index") }
 func (d Dir) Page(r Range) string    { return d.object(r, "page") }
 
+// RestoreWriter begins the Range.Writer of the objects that a restore makes.
+const RestoreWriter = "restore"
+
+// Inherited reports whether an object has records from before this incarnation.
+func (d Dir) Inherited(key string) bool {
+	r, _ := ParseObjectKey(key)
+	return !strings.HasPrefix(key, d.Prefix()) || strings.HasPrefix(r.Writer, RestoreWriter)
+}
+
 // Warehouse returns the folder of the cluster's tables. It is outside all incarnations, because a
 // table's pointers and files survive restores.
 func (l Layout) Warehouse() string { return l.cluster() + "warehouse" }

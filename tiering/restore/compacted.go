@@ -59,7 +59,7 @@ func checkCompaction(now *manifest.Manifest, segments []manifest.Entry, point *m
 
 // checkPast makes checkCompaction for all logs of a restore to a past time. It only reads, so a
 // refused restore fences nothing.
-func (cfg *Config) checkPast(ctx context.Context) error {
+func (cfg *Config) checkPast(ctx context.Context, newest manifest.Layout) error {
 	if cfg.point() == nil {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (cfg *Config) checkPast(ctx context.Context) error {
 			dirs = append(dirs, manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}})
 		}
 	}
-	return cfg.Each(ctx, len(dirs), func(ctx context.Context, i int) error {
+	return cfg.EachLog(ctx, len(dirs), func(i int) string { return dirs[i].Topic }, func(ctx context.Context, i int) error {
 		reader := manifest.NewReader(cfg.Store, dirs[i])
 		if err := reader.Load(ctx); errors.Is(err, objstore.ErrNotFound) {
 			return nil
@@ -93,8 +93,37 @@ func (cfg *Config) checkPast(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return checkCompaction(now, append(named, retiredSegments(now.Retired)...), cfg.point(), wanted[dirs[i].ID])
+		if err := checkCompaction(now, append(named, retiredSegments(now.Retired)...), cfg.point(), wanted[dirs[i].ID]); err != nil {
+			return err
+		}
+		return cfg.checkLaterCompaction(ctx, dirs[i], newest, named, wanted[dirs[i].ID])
 	})
+}
+
+// checkLaterCompaction fails if a later incarnation has compacted a log, and wanted segments of the
+// source are gone. The source's manifest, which names them, says nothing about that compaction.
+func (cfg *Config) checkLaterCompaction(ctx context.Context, dir manifest.Dir, newest manifest.Layout, named []manifest.Entry, want manifest.Span) error {
+	later, rewritten := dir, false
+	for later.Layout = newest; later.Layout.Incarnation > dir.Layout.Incarnation && !rewritten; later.Layout.Incarnation-- {
+		reader := manifest.NewReader(cfg.Store, later)
+		if err := reader.Load(ctx); err == nil {
+			rewritten = compacted(reader.Current()).End > 0
+		} else if !errors.Is(err, objstore.ErrNotFound) && !errors.Is(err, manifest.ErrCorrupt) {
+			return err
+		}
+	}
+	l := &pastLog{recovery: &recovery{cfg: *cfg}, sizes: map[string]int64{}, listed: map[string]bool{}}
+	for _, e := range named {
+		if !rewritten || e.Next() <= want.Start || e.Base >= want.End {
+			continue
+		}
+		if ok, err := l.exist(ctx, e.Key, e.Index); err != nil {
+			return err
+		} else if !ok {
+			return fmt.Errorf("topic %s cannot go back to that time: %w; choose a later time, leave out --at, or use 'tidewater restore --topics' without this topic", dir.Topic, ErrCompacted)
+		}
+	}
+	return nil
 }
 
 // withoutReplaced removes the segments that compaction has replaced from retired, which is in the

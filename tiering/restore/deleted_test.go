@@ -1,12 +1,16 @@
 package restore_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
+	"tidewater/internal/objstore"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/archive/archivetest"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // A topic that is deleted after a restore leaves no records in the bucket, also where
@@ -25,7 +29,7 @@ func TestDeletedTopicOfARestoredCluster(t *testing.T) {
 	}
 	must(t, archive.MarkDeleted(t.Context(), c.Mem, plan.Layout, p.Dir.Topic, p.Dir.ID.Topic))
 	c.Clock = c.Clock.Add(time.Hour)
-	_, err := archive.ReapTopics(t.Context(), c.Mem, plan.Layout, time.Minute)
+	_, err := (&archive.Reaper{Store: c.Mem, Layout: plan.Layout}).Run(t.Context(), time.Minute)
 	must(t, err)
 	page, err := c.Mem.List(t.Context(), "", "", 0)
 	must(t, err)
@@ -52,5 +56,53 @@ func TestDeletedRecordsStayDeletedBesideRot(t *testing.T) {
 	}
 	if p := run(t, c, "on").Partitions[0]; p.LogStart != 300 || p.End != 600 {
 		t.Fatalf("restored from %d to %d, want 300 to 600", p.LogStart, p.End)
+	}
+}
+
+// noDeletes is a store whose deletes do not arrive.
+type noDeletes struct{ objstore.Store }
+
+func (noDeletes) Delete(context.Context, ...string) error { return objstore.ErrUnavailable }
+
+// A cluster that has begun to delete a topic may continue after a restore has fenced it. So a
+// restore to a past time names the topic's segments as missing, although they still exist.
+func TestRestoreDoesNotRelyOnATopicThatIsBeingDeleted(t *testing.T) {
+	c := withWindow(t, time.Hour)
+	c.Fill(0, 9)
+	c.Logs[0].Roll()
+	c.Step()
+	at := c.Clock
+	must(t, archive.MarkDeleted(t.Context(), c.Mem, c.Layout, c.Topic, c.ID))
+	reaper := &archive.Reaper{Store: noDeletes{c.Mem}, Layout: c.Layout}
+	if _, err := reaper.Run(t.Context(), 0); err == nil {
+		t.Fatal("the deletion has ended")
+	}
+	p, err := restoreAt(t, c, c.Mem, at)
+	must(t, err)
+	m := manifest.NewReader(c.Mem, p.Dir)
+	must(t, m.Load(t.Context()))
+	for _, e := range m.Current().Entries {
+		if strings.HasPrefix(e.Key, c.Layout.Prefix()) {
+			t.Errorf("the restored log needs %s", e.Key)
+		}
+	}
+}
+
+// A bucket move gives all objects a new time. A time in an incarnation whose points have expired is
+// refused all the same, and does not get the last state of the incarnation before.
+func TestExpiredTimeIsRefusedAfterABucketMove(t *testing.T) {
+	c := withWindow(t, time.Hour)
+	c.Fill(0, 9)
+	c.Step()
+	l := run(t, c, "second").Layout
+	at := c.Clock.Add(10 * time.Second)
+	c.Clock = c.Clock.Add(2 * time.Hour)
+	point := manifest.Point{Header: l.Header(), Created: c.Clock.UnixMilli(), Metadata: 1}
+	must(t, manifest.PutNew(t.Context(), c.Mem, l.Point(uint64(point.Created)), point.AppendTo(nil)))
+	root, err := c.Mem.Get(t.Context(), l.Root(l.Incarnation), 0, -1)
+	must(t, err)
+	must(t, c.Mem.Put(t.Context(), l.Root(l.Incarnation), root))
+	if m, err := restore.FindMoment(t.Context(), c.Mem, l, at); err == nil {
+		t.Errorf("the time belongs to incarnation %d", m.Source.Incarnation)
 	}
 }

@@ -24,11 +24,14 @@
 //
 // Invariants: a restore that dies before step 7 leaves an incomplete incarnation, which the
 // next one passes over. After step 7, the next one continues from the new incarnation, and reports
-// the same losses. Nothing of the old incarnation is changed or deleted.
+// the same losses. A restore changes and deletes no object of the old incarnation.
 // Every group starts above FloorTerm, the counters above all that was seen.
 //
 // A restore to a past time goes by a restore point instead (moment.go, past.go, rewind.go). A new
 // topic can begin with a stored log (adopt.go).
+//
+// A topic with missing or damaged objects does not hide the faults of others (damage.go). The
+// restored cluster later deletes what its predecessors have left (earlier.go, lineage.go).
 //
 // A promote is a restore after a handover, which stops the writes of a running source
 // (handover.go). A failback reads where the restored logs left the old ones (fork.go).

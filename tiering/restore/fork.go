@@ -23,6 +23,8 @@ type Fork struct {
 	// aborted those in ForkPartition.Open.
 	KeptOpen   bool            `json:"kept_open,omitempty"`
 	Partitions []ForkPartition `json:"partitions"`
+	// Whole says that the restore left out neither a topic nor later records. Older builds omit it.
+	Whole bool `json:"whole,omitempty"`
 }
 
 // ForkPartition is one log of a Fork.
@@ -35,6 +37,9 @@ type ForkPartition struct {
 	// not commit, by producer id. The source may have committed them later. If the restore aborted
 	// earlier transactions of the producer, too, the offset is that of the first one.
 	Open map[int64]record.Offset `json:"open,omitempty"`
+	// Acked and Copies are as in Partition.
+	Acked  record.Offset `json:"acked,omitempty"`
+	Copies []string      `json:"copies,omitempty"`
 }
 
 func forkKey(l manifest.Layout) string { return l.Prefix() + "fork" }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -39,9 +40,19 @@ func (plan *Plan) inherit(ctx context.Context, cfg Config) error {
 	for _, g := range before.Gaps {
 		behind[g.Partition] = g.Behind
 	}
+	fork, err := readFork(ctx, cfg.Store, plan.Source)
+	if err != nil {
+		return err
+	}
+	acked := map[record.PartitionID]record.Offset{}
+	for _, p := range fork.Partitions {
+		if topic, err := record.ParseTopicID(p.TopicID); err == nil {
+			acked[record.PartitionID{Topic: topic, Partition: p.Partition}] = p.Acked
+		}
+	}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
-		p.Behind = max(p.Behind, behind[p.Dir.ID])
+		p.Behind, p.Acked = max(p.Behind, behind[p.Dir.ID]), max(p.Acked, acked[p.Dir.ID])
 	}
 	aborted, err := plan.readAborted(ctx, cfg)
 	plan.Aborted = aborted.Parts
@@ -77,4 +88,38 @@ func (plan *Plan) storeLosses(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("store losses of the restore: %w", err)
 	}
 	return plan.storeAborted(ctx, cfg)
+}
+
+// findUnlisted sets Plan.Unlisted from the extents that no partition has taken. Tail objects keep
+// the records of a topic for a minute after it was given up on purpose. Those are no loss.
+func (plan *Plan) findUnlisted(ctx context.Context, cfg Config, t *tails) error {
+	givenUp := map[record.TopicID]bool{}
+	left := t.left()
+	if len(left) > 0 && cfg.Discarded != nil {
+		discarded, err := cfg.Discarded(plan.Blob)
+		if err != nil {
+			return err
+		}
+		for _, topic := range discarded {
+			givenUp[topic.ID] = true
+		}
+	}
+	plan.UnlistedNames = map[record.TopicID]string{}
+	for _, id := range left {
+		name := t.byID[id][0].Topic
+		// Ask the bucket once for each topic whether it was deleted or unmounted.
+		if _, asked := plan.UnlistedNames[id.Topic]; !asked {
+			for _, key := range []string{plan.Source.DeletedPrefix() + manifest.TopicFolder(name, id.Topic), plan.Source.Offer(name, id.Topic)} {
+				if _, err := cfg.Store.Head(ctx, key); err == nil {
+					givenUp[id.Topic] = true
+				} else if !errors.Is(err, objstore.ErrNotFound) {
+					return err
+				}
+			}
+		}
+		if plan.UnlistedNames[id.Topic] = name; !givenUp[id.Topic] {
+			plan.Unlisted = append(plan.Unlisted, id)
+		}
+	}
+	return nil
 }

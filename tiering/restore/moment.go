@@ -47,11 +47,12 @@ func FindMoment(ctx context.Context, store objstore.Store, newest manifest.Layou
 		oldest = first
 		// If this incarnation ran at that time, its points have expired. Those of the one before it
 		// describe another time.
-		root, err := store.Head(ctx, l.Root(n))
+		// The root has the time inside: a bucket move changes that of the object.
+		root, err := manifest.ReadRoot(ctx, store, l)
 		if err != nil {
 			return nil, err
 		}
-		if root.LastModified.Add(startingFor).Before(at) {
+		if time.UnixMilli(root.Created).Add(startingFor).Before(at) {
 			break
 		}
 	}
@@ -63,8 +64,8 @@ func FindMoment(ctx context.Context, store objstore.Store, newest manifest.Layou
 }
 
 // startingFor is how long after a restore began a time still means the state before that restore,
-// if the restored cluster has no earlier point.
-const startingFor = time.Minute
+// if the restored cluster has no earlier point. The store's clock counts whole seconds.
+const startingFor = 2 * time.Second
 
 // FindLastWith returns the newest state of an incarnation whose metadata has something, such as a
 // topic that was deleted since. It returns nil if no state in the restore window has it. The Point

@@ -48,6 +48,10 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	} else if !errors.Is(err, objstore.ErrNotFound) {
 		return Partition{}, err
 	}
+	// The old cluster may still run, and delete any object of this topic at any moment.
+	if r.later.deleting[manifest.TopicFolder(r.dir.Topic, r.dir.ID.Topic)] {
+		now = &manifest.Manifest{Epoch: now.Epoch, MaxProducerID: now.MaxProducerID}
+	}
 	l := &pastLog{recovery: r, extents: withoutLost(extents, now), sizes: map[string]int64{}, listed: map[string]bool{}}
 	l.m = &manifest.Manifest{Topic: r.dir.Topic, Partition: r.dir.ID, LogStart: want.Start, End: want.Start,
 		MaxProducerID: now.MaxProducerID, Epochs: slices.Clone(now.Epochs), Retired: slices.Clone(now.Retired)}
@@ -88,6 +92,10 @@ func (l *pastLog) find(ctx context.Context, now *manifest.Manifest, want manifes
 		return err
 	}
 	retired = withoutReplaced(retired, named)
+	// The source's tail objects are deleted after a grace period. Its successor has their records.
+	if !l.later.deleting[manifest.TopicFolder(l.dir.Topic, l.dir.ID.Topic)] {
+		retired = append(retired, l.later.copies[l.dir.ID]...)
+	}
 	// A merged segment comes before the small ones that it has replaced.
 	slices.SortStableFunc(retired, func(a, b manifest.Entry) int { return cmp.Or(cmp.Compare(a.Base, b.Base), cmp.Compare(b.Last, a.Last)) })
 	for _, e := range slices.Concat(retired, named) {

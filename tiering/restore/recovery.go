@@ -27,6 +27,8 @@ type recovery struct {
 	plan        *Plan
 	dir         manifest.Dir // in the source
 	maxProducer int64
+	// later is set in a restore to a past time only.
+	later *successors
 }
 
 // run makes the partition's part of the plan from its newest manifest and its tail extents, which
@@ -58,12 +60,20 @@ func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error)
 	// decide.
 	for _, x := range extents {
 		if x.damage != nil && x.Base <= end && end < x.Next && !r.cfg.EndAtDamage {
-			return p, fmt.Errorf("%w; if it stays so, restore with --end-at-damage: this log then ends at offset %d, others have all", x.damage, end)
+			return p, fmt.Errorf("%w; %w: this log then ends at offset %d, others have all", x.damage, errTailDamage, end)
 		}
 		p.Behind = max(p.Behind, x.Next)
+		// An older leader may have had records that a recovery from a lost majority gave up.
+		if x.Epoch == extents[0].Epoch {
+			p.Acked = max(p.Acked, x.HighWatermark)
+		}
 	}
+	archived := len(m.Entries)
 	if err := r.write(ctx, &p, m, batches); err != nil {
 		return p, err
+	}
+	for _, e := range m.Entries[archived:] {
+		p.Copies = append(p.Copies, e.Key, e.Index)
 	}
 	for _, b := range batches {
 		p.TailBytes += int64(len(b))
@@ -75,6 +85,9 @@ func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error)
 	// Nothing is missing: the log has all that the tail objects have.
 	if p.Behind <= p.End {
 		p.Behind = 0
+	}
+	if p.Acked <= p.End {
+		p.Acked = 0
 	}
 	return p, r.snapshot(ctx, &p, m)
 }
@@ -151,7 +164,7 @@ func (r *recovery) end(ctx context.Context, p *Partition, markers [][]byte) erro
 // write stores batches as segments of the new incarnation, and then the partition's next manifest
 // there. m is the manifest so far, in either incarnation.
 func (r *recovery) write(ctx context.Context, p *Partition, m *manifest.Manifest, batches [][]byte) error {
-	name := fmt.Sprintf("restore%d-%d", r.plan.Layout.Incarnation, m.End)
+	name := fmt.Sprintf("%s%d-%d", manifest.RestoreWriter, r.plan.Layout.Incarnation, m.End)
 	w, err := manifest.OpenWriter(ctx, manifest.WriterConfig{Store: r.cfg.Store, Dir: p.Dir, Epoch: p.FloorTerm, Name: name})
 	if err != nil {
 		return err

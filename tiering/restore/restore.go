@@ -38,6 +38,9 @@ type Config struct {
 	// Topics reads the tiered topics out of the metadata blob, whose format
 	// belongs to broker/cluster.
 	Topics func(blob []byte) ([]Topic, error)
+	// Discarded, if not nil, is Topics for those that are not tiered, and whose objects are to be
+	// deleted (remote.log.delete.on.disable).
+	Discarded func(blob []byte) ([]Topic, error)
 	// Writer is unique to this restore.
 	Writer string
 	// Source, if not 0, is the incarnation to continue. Run fails with ErrOtherSource if the
@@ -105,8 +108,12 @@ type Plan struct {
 	// Partitions are sorted as the topics came, then by number.
 	Partitions []Partition
 	// Unlisted are partitions with tail data whose topic the metadata does not
-	// know: made in the last second, or deleted.
+	// know: made in the last second, or deleted without its objects.
 	Unlisted []record.PartitionID
+	// UnlistedNames has the names of their topics, unless an earlier restore has reported them.
+	UnlistedNames map[record.TopicID]string
+	// Partial says that the restore leaves out a part of the bucket on purpose.
+	Partial bool
 	// NewestTail is when the newest tail object was made, by its writer's
 	// clock, milliseconds since the Unix epoch: what was acked later is lost.
 	NewestTail int64
@@ -160,6 +167,11 @@ type Partition struct {
 	// Behind is the end of what tail objects have behind End and a gap, and what is therefore
 	// left out; 0: there is none.
 	Behind record.Offset
+	// Acked is the end of the records that the source is known to have acked, if that is above Fork;
+	// otherwise 0. The bucket lacks the records in between.
+	Acked record.Offset
+	// Copies are the keys of the segments and indexes that were made from tail objects.
+	Copies []string
 	// TailBytes of TailRecords offsets were in tail objects only.
 	TailBytes, TailRecords int64
 	// Until is up to when the bucket is known to have all records of the log, by a broker's clock, in
@@ -191,7 +203,7 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err := cfg.checkSource(ctx, source); err != nil {
 		return nil, err
 	}
-	if err := cfg.checkPast(ctx); err != nil {
+	if err := cfg.checkPast(ctx, source); err != nil {
 		return nil, err
 	}
 	parent := source
@@ -207,7 +219,7 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if err := cfg.checkSource(ctx, source); err != nil {
 		return nil, err
 	}
-	plan := &Plan{Layout: layout, Source: source}
+	plan := &Plan{Layout: layout, Source: source, Partial: cfg.partial()}
 	if plan.Metadata, err = manifest.NewestMetadata(ctx, cfg.Store, source); err != nil {
 		return nil, err
 	}
@@ -258,6 +270,9 @@ func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 		if err := plan.end(ctx, cfg); err != nil {
 			return nil, fmt.Errorf("end open transactions: %w", err)
 		}
+	}
+	if err := plan.markTopics(ctx, cfg, topics); err != nil {
+		return nil, err
 	}
 	if cfg.Finish != nil {
 		if err := cfg.Finish(ctx, plan); err != nil {
@@ -419,9 +434,13 @@ func Clusters(ctx context.Context, store objstore.Store, tenant string) ([][16]b
 // partitions recovers every partition of every topic.
 func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, tails *tails) error {
 	var past map[record.PartitionID]manifest.Span
+	var later *successors
 	var err error
 	if cfg.point() != nil {
 		if past, err = plan.wanted(ctx, &cfg); err != nil {
+			return err
+		}
+		if later, err = readSuccessors(ctx, cfg.Store, plan.Source, plan.Layout); err != nil {
 			return err
 		}
 	}
@@ -429,14 +448,14 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 	var extents [][]extent
 	for _, t := range topics {
 		for n := range t.Partitions {
-			r := &recovery{cfg: cfg, plan: plan, dir: manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}}
+			r := &recovery{cfg: cfg, plan: plan, later: later, dir: manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}}
 			all, extents = append(all, r), append(extents, tails.take(r.dir.ID))
 		}
 	}
 	// Each call writes only the objects of its partition, and only its own element of the plan.
 	plan.Partitions = make([]Partition, len(all))
 	count := cfg.counter(len(all))
-	if err := cfg.Each(ctx, len(all), func(ctx context.Context, i int) (err error) {
+	if err := cfg.EachLog(ctx, len(all), func(i int) string { return all[i].dir.Topic }, func(ctx context.Context, i int) (err error) {
 		r := all[i]
 		if past != nil {
 			plan.Partitions[i], err = r.past(ctx, extents[i], past[r.dir.ID])
@@ -456,8 +475,7 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 		plan.NextProducerID = max(plan.NextProducerID, r.maxProducer+1)
 	}
 	plan.date(tails, extents)
-	plan.Unlisted = tails.left()
-	return nil
+	return plan.findUnlisted(ctx, cfg, tails)
 }
 
 // complete fixes the counters and makes the incarnation one that a later

@@ -120,7 +120,7 @@ func (r *recovery) truncate(ctx context.Context, p *Partition) error {
 // writer opens the manifests of a partition in the new incarnation. m is the manifest so far.
 func (r *recovery) writer(ctx context.Context, p *Partition, m *manifest.Manifest) (*manifest.Writer, error) {
 	p.writers++
-	name := fmt.Sprintf("restore%d-%d-%d", r.plan.Layout.Incarnation, m.End, p.writers)
+	name := fmt.Sprintf("%s%d-%d-%d", manifest.RestoreWriter, r.plan.Layout.Incarnation, m.End, p.writers)
 	return manifest.OpenWriter(ctx, manifest.WriterConfig{Store: r.cfg.Store, Dir: p.Dir, Epoch: p.FloorTerm, Name: name})
 }
 

@@ -1,0 +1,208 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"tidewater/internal/objstore"
+	"tidewater/tiering/manifest"
+)
+
+// Earlier deletes the tail objects and restore points of the incarnations before a running one.
+// Their brokers would have done that. Tail objects have the records of all topics, so without this
+// a deleted topic would stay in the bucket for ever.
+//
+//	what                            when                                          unless
+//	tail objects                    a grace period after this incarnation began   they are damaged
+//	restore points, their metadata  a restore window after it was replaced        a restore left out a part
+//
+// A whole restore has copied all records of the tail objects. After any other one, Earlier first
+// stores them as segments of the old incarnation, so that a left-out topic or a later time can
+// still be restored.
+//
+// Only the controller's leader runs it. It has one caller at a time.
+type Earlier struct {
+	Store  objstore.Store
+	Layout manifest.Layout // of the running incarnation
+	// Topics is Config.Topics.
+	Topics func(blob []byte) ([]Topic, error)
+	Now    func() time.Time
+
+	// lineage is nil until it was read. It does not change while this incarnation runs.
+	lineage *lineage
+	// tailsGone and pointsGone are the incarnations that need no further look.
+	tailsGone, pointsGone map[uint32]bool
+	// damaged is when the tail objects of an incarnation could not be read.
+	damaged map[uint32]time.Time
+}
+
+const (
+	// damagedEvery is how often damaged tail objects are read again.
+	damagedEvery = time.Hour
+	// deletePagesMax bounds the deletes below one prefix in one run.
+	deletePagesMax = 10
+)
+
+// RunOnce deletes what is due. grace and window are the cluster's grace period and restore window.
+func (e *Earlier) RunOnce(ctx context.Context, grace, window time.Duration) (err error) {
+	earlier := int(e.Layout.Incarnation) - 1
+	if len(e.tailsGone) == earlier && len(e.pointsGone) == earlier {
+		return nil
+	}
+	if e.lineage == nil {
+		if e.lineage, err = readLineage(ctx, e.Store, e.Layout); err != nil {
+			return err
+		}
+		e.tailsGone, e.pointsGone, e.damaged = map[uint32]bool{}, map[uint32]bool{}, map[uint32]time.Time{}
+	}
+	now, err := e.Store.Now(ctx)
+	if err != nil {
+		return err
+	}
+	var faults []error
+	for n := uint32(1); n < e.Layout.Incarnation; n++ {
+		if !e.tailsGone[n] && now.Sub(e.lineage.began[e.Layout.Incarnation]) >= grace && now.Sub(e.damaged[n]) >= damagedEvery {
+			done, err := e.deleteTails(ctx, e.Layout.At(n))
+			if errors.Is(err, manifest.ErrCorrupt) {
+				e.damaged[n] = now
+			}
+			faults = append(faults, note(e.tailsGone, n, done, err))
+		}
+		if !e.pointsGone[n] {
+			done, err := e.deletePoints(ctx, e.Layout.At(n), now.Add(-window))
+			faults = append(faults, note(e.pointsGone, n, done, err))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// note records the result of a step for an incarnation. An immutable bucket keeps the objects.
+func note(gone map[uint32]bool, n uint32, done bool, err error) error {
+	if done || errors.Is(err, objstore.ErrDeleteRefused) {
+		gone[n] = true
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("clean up incarnation %d: %w", n, err)
+	}
+	return nil
+}
+
+// deleteTails deletes the tail objects of an incarnation, and reports whether none is left.
+func (e *Earlier) deleteTails(ctx context.Context, old manifest.Layout) (done bool, _ error) {
+	page, err := e.Store.List(ctx, old.TailsPrefix(), "", 1)
+	if err != nil || len(page.Objects) == 0 {
+		return err == nil, err
+	}
+	if !slices.ContainsFunc(e.lineage.children(old.Incarnation), func(n uint32) bool { return e.lineage.forks[n].Whole }) {
+		if err := e.saveTails(ctx, old); err != nil {
+			return false, err
+		}
+	}
+	return e.deleteBelow(ctx, old.TailsPrefix())
+}
+
+// saveTails stores the records in an incarnation's tail objects as segments, except those of topics
+// that were deleted since.
+func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout) error {
+	m, err := manifest.NewestMetadata(ctx, e.Store, old)
+	if errors.Is(err, objstore.ErrNotFound) {
+		return nil // its brokers were fenced before they saved any topic
+	}
+	if err != nil {
+		return err
+	}
+	topics, err := e.Topics(m.Blob)
+	if err != nil {
+		return err
+	}
+	tails, err := readTailsOf(ctx, e.Store, old, e.Now, append([]Topic{}, topics...))
+	if err != nil {
+		return err
+	}
+	if err := manifest.CheckRoot(ctx, e.Store, e.Layout); err != nil {
+		return err
+	}
+	for _, id := range tails.left() {
+		extents := tails.take(id)
+		t := Topic{Name: extents[0].Topic, ID: id.Topic}
+		// The objects of a topic are deleted a grace period after its mark. So this check comes right
+		// before the write, which then does not leave segments behind.
+		gone, err := e.gone(ctx, old, t)
+		if err == nil && !gone {
+			r := &recovery{cfg: Config{Store: e.Store}, plan: &Plan{Layout: old}, dir: manifest.Dir{Layout: old, Topic: t.Name, ID: id}}
+			_, err = r.run(ctx, extents)
+		}
+		if err != nil {
+			return fmt.Errorf("save the newest records of %s-%d: %w", t.Name, id.Partition, err)
+		}
+	}
+	return nil
+}
+
+// gone reports whether a topic of the incarnation old was unmounted, or was deleted by the last
+// incarnation that had it.
+func (e *Earlier) gone(ctx context.Context, old manifest.Layout, t Topic) (bool, error) {
+	if _, err := e.Store.Head(ctx, old.Offer(t.Name, t.ID)); !errors.Is(err, objstore.ErrNotFound) {
+		return err == nil, err
+	}
+	folder := manifest.TopicFolder(t.Name, t.ID)
+	for n := e.Layout.Incarnation; n > old.Incarnation; n-- {
+		if f := e.lineage.forks[n]; f == nil || !f.has(t.ID) {
+			continue
+		}
+		// A restore gives each of its topics a folder, and only the deletion of the topic removes that.
+		if has, err := manifest.HasTopic(ctx, e.Store, old.At(n), folder); err != nil || !has {
+			return true, err
+		}
+		_, err := e.Store.Head(ctx, old.At(n).DeletedPrefix()+folder)
+		if errors.Is(err, objstore.ErrNotFound) {
+			return false, nil
+		}
+		return true, err
+	}
+	return false, nil
+}
+
+// deletePoints deletes the history of an incarnation that was replaced before a time. It reports
+// whether nothing is left to do.
+func (e *Earlier) deletePoints(ctx context.Context, old manifest.Layout, before time.Time) (done bool, _ error) {
+	children := e.lineage.children(old.Incarnation)
+	// What a restore has left out can be restored only by these points.
+	if len(children) == 0 || slices.ContainsFunc(children, func(n uint32) bool { return !e.lineage.forks[n].Whole }) {
+		return true, nil
+	}
+	if e.lineage.began[slices.Max(children)].After(before) {
+		return false, nil
+	}
+	// Points name the metadata, so they go first.
+	if done, err := e.deleteBelow(ctx, old.PointPrefix()); !done {
+		return false, err
+	}
+	return e.deleteBelow(ctx, old.PastMetadataPrefix())
+}
+
+// deleteBelow deletes objects under a prefix, and reports whether that were all.
+func (e *Earlier) deleteBelow(ctx context.Context, prefix string) (done bool, _ error) {
+	for range deletePagesMax {
+		page, err := e.Store.List(ctx, prefix, "", 0)
+		if err != nil || len(page.Objects) == 0 {
+			return err == nil, err
+		}
+		keys := make([]string, len(page.Objects))
+		for i, o := range page.Objects {
+			keys[i] = o.Key
+		}
+		// A newer restore may need these objects.
+		if err := manifest.CheckRoot(ctx, e.Store, e.Layout); err != nil {
+			return false, err
+		}
+		if err := e.Store.Delete(ctx, keys...); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
