@@ -94,6 +94,6 @@ func TestPromoteContinuesSchemasAndShareGroups(t *testing.T) {
 	}
 	at := "http://" + n.RegistryAddr()
 	a.want(at+"/schemas/ids/1", "", `200 {"schema":"\"int\""}`)
-	a.want(at+"/subjects/s/versions", longSchema, `200 {"id":1002}`)
+	a.want(at+"/subjects/s/versions", longSchema, `200 {"id":100002}`)
 	a.want(at+"/subjects/s/versions", "", `200 [1,2]`)
 }

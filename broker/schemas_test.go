@@ -181,7 +181,7 @@ func TestSchemasComeFromTheBucket(t *testing.T) {
 	cfg.RegistryAddr = "127.0.0.1:0"
 	at = "http://" + openNode(t, cfg).RegistryAddr() + "/subjects/s/versions"
 	a.want(at, intSchema, `200 {"id":1}`)
-	a.want(at, longSchema, `200 {"id":1002}`)
+	a.want(at, longSchema, `200 {"id":100002}`)
 }
 
 // A broker that nobody asked for a registry starts beside one that has its address.

@@ -243,9 +243,9 @@ func TestNoIDIsGivenTwiceAfterARestore(t *testing.T) {
 	w.open()
 	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
 	w.ask(`PUT /config/s {"compatibility":"FULL"}`, `200 {…`)
-	w.ask("POST /subjects/s/versions "+given(two, ""), `200 {"id":1002}`)
+	w.ask("POST /subjects/s/versions "+given(two, ""), `200 {"id":100002}`)
 	w.open()
-	w.ask("POST /subjects/t/versions "+given(`"int"`, ""), `200 {"id":1003}`)
+	w.ask("POST /subjects/t/versions "+given(`"int"`, ""), `200 {"id":100003}`)
 }
 
 // The topic may be copied from another registry while this one serves, and anybody may

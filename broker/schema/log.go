@@ -182,16 +182,17 @@ func (r *Registry) batch(of *reading, b record.Batch) error {
 // incarnation of the cluster.
 const incarnationHeader = "tidewater.incarnation"
 
-// lost is how many ids at most may have been assigned in the last moment before a cluster was lost.
-// A restore may lack the schemas although it has records with their ids.
-const lost = 1000
+// lost is how many ids at most may have been assigned that a restored log lacks. A restore may lack
+// the newest schemas although it has records with their ids. One to a past time lacks all later
+// schemas.
+const lost = 100_000
 
 // newID returns an id that was never used. The caller holds turn.
 func (r *Registry) newID() int {
-	if r.cfg.Incarnation > r.incarnation {
-		return r.state.newestID + 1 + lost
-	}
-	return r.state.newestID + 1
+	// Each incarnation since the newest id may have assigned some, even if this one does not descend
+	// from it. Near the end of the ids, the gap would leave none for new schemas.
+	gap := (r.cfg.Incarnation - min(r.incarnation, r.cfg.Incarnation)) * lost
+	return r.state.newestID + 1 + int(min(gap, uint64(idMax-r.state.newestID)/2))
 }
 
 // toWrite takes the lock writing, and creates the topic if there is none. It waits until an earlier
