@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -220,7 +221,7 @@ func (s *Server) metadataTopic(h *hints, r *request, t *cluster.Topic) kmsg.Meta
 		l := s.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: int32(i)}, p)
 		rp.Partition, rp.LeaderEpoch = int32(i), int32(l.epoch)
 		rp.Replicas = replicasOf(t, p, l)
-		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas)
+		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas, p.Adding())
 		rp.Leader = l.node
 		if l.node == cluster.NoLeader {
 			rp.ErrorCode, _ = s.code(r, refuse(kerr.LeaderNotAvailable, "no leader yet"))
@@ -230,13 +231,14 @@ func (s *Server) metadataTopic(h *hints, r *request, t *cluster.Topic) kmsg.Meta
 	return rt
 }
 
-// upAndDown separates the brokers that are up from the others.
-func (s *Server) upAndDown(nodes []int32) (up, down []int32) {
+// upAndDown separates the brokers that are up from the others. Those to which a move is adding a
+// replica do not count as up: they may lack most of the log.
+func (s *Server) upAndDown(nodes, adding []int32) (up, down []int32) {
 	for _, n := range nodes {
-		if s.alive(n) {
-			up = append(up, n)
-		} else {
+		if !s.alive(n) {
 			down = append(down, n)
+		} else if !slices.Contains(adding, n) {
+			up = append(up, n)
 		}
 	}
 	return up, down

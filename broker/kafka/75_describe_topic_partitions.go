@@ -134,7 +134,7 @@ func (s *Server) describeTopic(h *hints, r *request, t *cluster.Topic, start, en
 		l := s.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: i}, p)
 		rp.Partition, rp.LeaderID, rp.LeaderEpoch = i, l.node, int32(l.epoch)
 		rp.Replicas = replicasOf(t, p, l)
-		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas)
+		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas, p.Adding())
 		rp.EligibleLeaderReplicas, rp.LastKnownELR = []int32{}, []int32{}
 		rt.Partitions = append(rt.Partitions, rp)
 	}
