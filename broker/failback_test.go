@@ -28,6 +28,9 @@ func savedValues(t *testing.T, report *offline.FailbackReport) map[string][]stri
 			t.Fatal(err)
 		}
 		name := f.Topic
+		if f.Transactional {
+			name += ", committed"
+		}
 		if f.Undecided {
 			name += ", undecided"
 		}
@@ -97,7 +100,7 @@ func TestFailbackSavesWhatOnlyTheOldClusterHas(t *testing.T) {
 	}
 	want := map[string][]string{
 		"t": {value(0, 3), value(0, 4)}, "local": {value(0, 0)}, "new": {value(0, 0)},
-		"txn": {"aborted by the promote"}, "txn, undecided": {"open"},
+		"txn, committed": {"aborted by the promote"}, "txn, undecided": {"open"},
 	}
 	if got := savedValues(t, report); !maps.EqualFunc(got, want, slices.Equal) || report.Whole || len(report.Gaps) > 0 {
 		t.Errorf("saved %q, want %q; report %+v", got, want, report)

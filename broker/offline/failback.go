@@ -59,6 +59,9 @@ type FailbackReport struct {
 type SavedFile struct {
 	Topic string `json:"topic"`
 	Path  string `json:"path"`
+	// Transactional says that the records belong to committed transactions. Their producer may write
+	// them again by itself, so a replay can double them.
+	Transactional bool `json:"transactional,omitempty"`
 	// Undecided says that the records belong to transactions whose outcome this broker's log does
 	// not show.
 	Undecided bool `json:"undecided,omitempty"`

@@ -26,10 +26,11 @@ const schemasTopic = "_schemas"
 
 // Names in the folder of a failback.
 const (
-	recordsDir    = "records"
-	undecidedDir  = recordsDir + "/undecided"
-	schemasFile   = "schemas.jsonl"
-	newReportFile = failbackReportFile + ".new"
+	recordsDir      = "records"
+	undecidedDir    = recordsDir + "/undecided"
+	transactionsDir = recordsDir + "/transactions"
+	schemasFile     = "schemas.jsonl"
+	newReportFile   = failbackReportFile + ".new"
 )
 
 // saver writes the records that only a stopped broker has to files.
@@ -92,7 +93,7 @@ func (s *saver) saveAll(ctx context.Context, topics []*cluster.Topic) error {
 		}
 	}
 	// The names of the files must be durable before the report that lists them.
-	for _, dir := range []string{undecidedDir, recordsDir, "."} {
+	for _, dir := range []string{undecidedDir, transactionsDir, recordsDir, "."} {
 		if err := s.fs.SyncDir(path.Join(s.folder, dir)); err != nil {
 			return err
 		}
@@ -113,27 +114,32 @@ func (s *saver) reset() error {
 			return err
 		}
 	}
-	return s.fs.MkdirAll(path.Join(s.folder, undecidedDir))
+	return errors.Join(s.fs.MkdirAll(path.Join(s.folder, undecidedDir)), s.fs.MkdirAll(path.Join(s.folder, transactionsDir)))
 }
+
+// topicFiles are the files of one topic: for records outside transactions, for those of committed
+// transactions, and for those whose outcome is not known.
+type topicFiles struct{ plain, committed, undecided *recordFile }
 
 // saveTopic writes the files of one topic, and adds those that have records to the report.
 func (s *saver) saveTopic(ctx context.Context, t *cluster.Topic) (err error) {
 	// A topic's name has up to 249 characters, so that the suffix fits into a file's name.
-	decided, undecided := s.file(t.Name, path.Join(recordsDir, t.Name+".jsonl")), s.file(t.Name, path.Join(undecidedDir, t.Name+".jsonl"))
-	undecided.Undecided = true
+	in := func(dir string) *recordFile { return s.file(t.Name, path.Join(dir, t.Name+".jsonl")) }
+	files := topicFiles{plain: in(recordsDir), committed: in(transactionsDir), undecided: in(undecidedDir)}
+	files.committed.Transactional, files.undecided.Undecided = true, true
 	if t.Name == schemasTopic {
-		decided = s.file(t.Name, schemasFile)
-		decided.Schemas = true
+		files.plain = s.file(t.Name, schemasFile)
+		files.plain.Schemas = true
 	}
 	replicas := s.replicas[t.ID]
 	slices.SortFunc(replicas, func(a, b stoppedReplica) int { return a.group.ID.Compare(b.group.ID) })
 	for _, r := range replicas {
-		if err = s.save(ctx, t.Name, r, decided, undecided); err != nil {
+		if err = s.save(ctx, t.Name, r, files); err != nil {
 			err = fmt.Errorf("%s-%d: %w", t.Name, r.group.ID.Partition, err)
 			break
 		}
 	}
-	for _, f := range []*recordFile{decided, undecided} {
+	for _, f := range []*recordFile{files.plain, files.committed, files.undecided} {
 		if f.out != nil {
 			err = errors.Join(err, f.out.Close())
 			s.report.Files = append(s.report.Files, f.SavedFile)
@@ -171,7 +177,7 @@ func (s *saver) saveReport() error {
 // save writes the records of one replica that readers of the new cluster do not get: those behind
 // the fork, and those of transactions that the restore aborted. It leaves out transactions that
 // were aborted here, too.
-func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, decided, undecided *recordFile) error {
+func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, files topicFiles) error {
 	id := r.group.ID
 	folder := datadir.PartitionFolder(topic, id)
 	log, err := partition.OpenStopped(r.fs, folder, segment.Identity{ClusterID: s.id.ClusterID, Incarnation: s.id.Incarnation, Partition: id}, r.group)
@@ -196,7 +202,7 @@ func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, decide
 		if inBoth := b.NextOffset() <= fork.End && (!b.Transactional() || !open || b.BaseOffset() < first); inBoth || b.Control() {
 			return ctx.Err()
 		}
-		to := decided
+		to := files.plain
 		if b.Transactional() {
 			markers := ends[b.ProducerID()]
 			next, _ := slices.BinarySearchFunc(markers, b.BaseOffset(), func(e transactionEnd, at record.Offset) int { return cmp.Compare(e.offset, at) })
@@ -206,7 +212,9 @@ func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, decide
 			case ended && !markers[next].commit, !ended && kept:
 				return nil
 			case !ended, kept:
-				to = undecided
+				to = files.undecided
+			default:
+				to = files.committed
 			}
 		}
 		return errors.Join(to.write(id.Partition, b, log.LogStart), ctx.Err())

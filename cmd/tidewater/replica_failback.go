@@ -55,14 +55,15 @@ cluster on these directories: it only joins a running one through its seeds.`,
 
 func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 	w := c.ErrOrStderr()
-	var decided, undecided bool
+	var plain, committed, undecided bool
 	if len(report.Files) > 0 {
 		r, err := newRows(c, "Topic", "Partition", "Records", "First offset", "Last offset", "File")
 		if err != nil {
 			return err
 		}
 		for _, f := range report.Files {
-			decided, undecided = decided || !f.Undecided && !f.Schemas, undecided || f.Undecided
+			plain = plain || !f.Transactional && !f.Undecided && !f.Schemas
+			committed, undecided = committed || f.Transactional, undecided || f.Undecided
 			if f.Schemas {
 				fmt.Fprintf(w, "%s has schemas that the new cluster lacks: do not replay it, but register them again; they get new ids\n", f.Path)
 			}
@@ -83,9 +84,13 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 		fmt.Fprintf(w, "%s are not on this broker, and readers of the new cluster may lack them: look for them in the files of the other brokers\n", gap)
 	}
 	records := filepath.Join(report.Folder, "records")
-	if decided {
+	if plain {
 		fmt.Fprintf(w, "the new cluster lacks these records. To produce them again, with the files of all old brokers in one command:\n"+
 			"  tidewater replica replay %s/*.jsonl --brokers NEW-CLUSTER\n", records)
+	}
+	if committed {
+		fmt.Fprintf(w, "%s/transactions has committed transactions that the new cluster lacks or has aborted: an exactly-once application writes them again by itself, "+
+			"so replay them only if their producer does not\n", records)
 	}
 	if undecided {
 		fmt.Fprintf(w, "%s/undecided has records of transactions whose outcome is not known here: replay them only if their producer saw the commit succeed, and the new cluster lacks them\n", records)
