@@ -229,6 +229,12 @@ func (b *Broker) problems() *admin.Problems {
 		{Kind: admin.ProblemReplica, Find: replica},
 		{Kind: admin.ProblemCertificate, Find: b.certificates.Problems},
 		{Kind: admin.ProblemSecurity, Find: security},
+		{Kind: admin.ProblemRestore, Find: func(time.Time) []problem.Problem {
+			if !b.controller.Leadership().Leading {
+				return nil // all brokers would report the same
+			}
+			return cluster.SuccessionProblems(b.controller.View())
+		}},
 		{Kind: admin.ProblemAuditLog, Find: b.audit.Problems},
 	}
 	return ps

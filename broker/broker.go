@@ -251,7 +251,7 @@ func (b *Broker) openController(ctx context.Context) error {
 	cfg := cluster.Config{
 		Node: b.cfg.NodeID, Raft: cluster.HostedBy(b.dataDirs), Dir: b.cfg.DataDir + "/" + datadir.ControllerDir,
 		Membership: b.member, Session: b.identity.Session, Seeds: b.cfg.seeds(),
-		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.replicationFactor(), Log: b.log,
+		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter,
 	}
@@ -394,7 +394,8 @@ func (b *Broker) openTopics(context.Context) error {
 	if b.identity.Rehearsal {
 		b.topics.ReadOnly = errRehearsalTopics
 	}
-	cfg := topics.Config{Controller: b.controller, Groups: b.coordinators, ReadOnly: b.readsOnly(), Log: b.log}
+	cfg := topics.Config{Controller: b.controller, Groups: b.coordinators, ReadOnly: b.readsOnly(), Log: b.log,
+		Coordinators: []string{cluster.ConsumerOffsetsTopic, cluster.TransactionStateTopic, cluster.AuditLogTopic, schema.Topic}}
 	if b.bucket != nil {
 		cfg.Bucket = b.bucket
 	}

@@ -20,6 +20,7 @@ import (
 	"tidewater/broker/offline"
 	"tidewater/internal/bundle"
 	"tidewater/internal/disk"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tracing"
 )
@@ -273,7 +274,7 @@ func Default() Config {
 		CompactionBytesPerSecond: 32 << 20,
 		BalanceAfter:             time.Minute,
 		TailEvery:                time.Second,
-		DeleteGrace:              time.Hour,
+		DeleteGrace:              kafkaconfig.DeleteGraceDefault,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"tidewater/broker/cluster"
 	"tidewater/broker/kafka"
 	"tidewater/internal/kafkaconfig"
 )
@@ -21,6 +22,11 @@ func (c *Config) groupDelay() time.Duration {
 		return kafkaconfig.Broker(c.KafkaProperties).Millis(initialDelayProperty)
 	}
 	return c.GroupInitialDelay
+}
+
+// fileDefaults returns the settings that a successor of this cluster needs.
+func (c *Config) fileDefaults() map[string]string {
+	return kafkaconfig.FileDefaults{Properties: c.KafkaProperties, DeleteGrace: c.DeleteGrace, RestoreWindow: c.RestoreWindow, ReplicationFactor: c.DefaultReplicationFactor}.Encode()
 }
 
 // connectionsMax leaves a quarter of the files that the process may open to segments,
@@ -40,7 +46,7 @@ func (b *Broker) settings() []kafka.BrokerConfig {
 	s := kafka.BrokerSettings{
 		Node: c.NodeID, Rack: c.Rack, DataDirs: append([]string{c.DataDir}, c.MoreDataDirs...), AutoCreateTopics: c.AutoCreateTopics,
 		Partitions: c.DefaultPartitions, PartitionsSet: c.DefaultPartitions != Default().DefaultPartitions,
-		ReplicationFactor: c.replicationFactor(), ReplicationFactorSet: c.DefaultReplicationFactor != 0,
+		ReplicationFactor: cluster.DefaultReplicas(b.controller.View(), c.DefaultReplicationFactor, len(c.seeds())), ReplicationFactorSet: c.DefaultReplicationFactor != 0,
 		Properties: map[string]string{},
 	}
 	if registered := b.controller.View().Broker(c.NodeID); registered != nil {

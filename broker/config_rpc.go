@@ -47,14 +47,6 @@ func (c *Config) seeds() []string {
 	return out
 }
 
-// replicationFactor is a topic's that was created without.
-func (c *Config) replicationFactor() int16 {
-	if c.DefaultReplicationFactor > 0 {
-		return c.DefaultReplicationFactor
-	}
-	return int16(min(max(len(c.seeds()), 1), replicationDefault))
-}
-
 // validateRPC adds the faults of what is between brokers.
 func (c *Config) validateRPC(f *faults) {
 	for _, a := range []struct{ key, addr string }{{"rpc-addr", c.RPCAddr}, {"rpc-advertised", c.RPCAdvertised}} {

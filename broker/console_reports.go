@@ -66,7 +66,7 @@ const oldestPointFor = time.Minute
 func restoreWindow(b *Broker) func(context.Context) console.RestoreWindow {
 	var (
 		mu    sync.Mutex
-		known = console.RestoreWindow{Length: max(b.cfg.RestoreWindow, b.cfg.DeleteGrace)}
+		known = console.RestoreWindow{Length: max(b.cfg.RestoreWindow, b.cfg.DeleteGrace, b.controller.View().Settings().RestoreWindow)}
 		asked time.Time
 	)
 	return func(ctx context.Context) console.RestoreWindow {

@@ -154,7 +154,7 @@ func (b *Broker) saveMembership(m cluster.Membership) error {
 // registration returns the broker's registration, without its addresses for clients.
 func (b *Broker) registration() cluster.Registration {
 	return cluster.Registration{ID: b.cfg.NodeID, Rack: b.cfg.Rack, Disk: b.identity.Disk, RPCAddr: b.rpcAdvertised(),
-		Session: b.identity.Session, FeatureMin: cluster.FeatureLevelMin, FeatureMax: cluster.FeatureLevelMax, Build: b.cfg.Build}
+		Session: b.identity.Session, FeatureMin: cluster.FeatureLevelMin, FeatureMax: cluster.FeatureLevelMax, Build: b.cfg.Build, Defaults: b.cfg.fileDefaults()}
 }
 
 // register registers this broker, with its addresses for clients: the configured ones, or else

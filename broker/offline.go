@@ -61,7 +61,7 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
-		RewindTables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization,
+		RewindTables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded, Defaults: c.fileDefaults(),
 		EndAtDamage: c.EndAtDamage, TakeOver: c.TakeOver, WithoutPasswords: c.WithoutPasswords, Rehearse: c.Rehearse,
 	}
 }
@@ -179,7 +179,11 @@ func (b *Broker) finishRestore(ctx context.Context) error {
 	if err := b.register(ctx, nil); err != nil { // the import places replicas on registered brokers
 		return err
 	}
-	return b.controller.Import(ctx, from, b.restored.ImportOptions())
+	o := b.restored.ImportOptions()
+	if o.Inherited = cluster.Inherited(from, b.cfg.fileDefaults()); len(o.Inherited) > 0 {
+		b.log.Info("cluster-wide properties keep the defaults of the old cluster; they override kafka-properties ('tidewater cluster properties')", "properties", o.Inherited)
+	}
+	return b.controller.Import(ctx, from, o)
 }
 
 // restoreAgain is the pause between checks whether the groups are loaded.

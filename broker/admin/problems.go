@@ -39,6 +39,8 @@ const (
 	ProblemSecurity ProblemKind = "security"
 	// ProblemAuditLog is about audit events that wait for their topic.
 	ProblemAuditLog ProblemKind = "audit-log"
+	// ProblemRestore is about what a restore or a promote has left to do.
+	ProblemRestore ProblemKind = "restore"
 	// ProblemUnanswered is about a broker that is up and does not report its problems.
 	ProblemUnanswered ProblemKind = "unanswered"
 

@@ -95,7 +95,7 @@ func (c *Cluster) Status(ctx context.Context) *ClusterStatus {
 	}
 	s.Problems, s.OpenPorts = c.Problems.Cluster(ctx)
 	l := v.Balance()
-	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Balances(), Moves: l.Moves, Waiting: l.Waiting, ReplicasMin: l.ReplicasMin, ReplicasMax: l.ReplicasMax, LedMin: l.LedMin, LedMax: l.LedMax}
+	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Settings().Balance, Moves: l.Moves, Waiting: l.Waiting, ReplicasMin: l.ReplicasMin, ReplicasMax: l.ReplicasMax, LedMin: l.LedMin, LedMax: l.LedMax}
 	return s
 }
 

@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"slices"
@@ -110,6 +111,9 @@ type Bucket struct {
 	lag        lag
 	deleted    deleted
 	metadata   metadata
+	earlier    *earlier
+	// discardedAt is when the archive loop last called discard.
+	discardedAt time.Time
 	// steps is set before any of them runs. One cause fails several steps; the first names it best.
 	steps []*step
 	// turn holds a token while a tail object is written.
@@ -118,8 +122,11 @@ type Bucket struct {
 	keeping     chan struct{}
 	housekeeper *archive.Housekeeper
 
-	mu    sync.Mutex // guards what follows; it is locked before Ends.mu
-	parts map[record.PartitionID]archived
+	mu        sync.Mutex // guards what follows; it is locked before Ends.mu
+	parts     map[record.PartitionID]archived
+	notTiered map[record.PartitionID]*untieredPartition
+	// archivesMade counts the archives of this process.
+	archivesMade int
 }
 
 // archived is a partition that belongs in the bucket.
@@ -138,6 +145,7 @@ var pacing = pace.LaneConfig{Speedup: 2, Allowed: 32 << 20, Budget: 300 * time.M
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {
 	b := &Bucket{cfg: cfg, claim: cfg.claim(), turn: make(chan struct{}, 1), parts: map[record.PartitionID]archived{}, Ends: NewEnds(Fault{})}
+	b.notTiered, b.earlier = map[record.PartitionID]*untieredPartition{}, newEarlier(&b.cfg)
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
 	b.compaction.lane = cfg.Pacer.Lane(compactPacing)
 	b.handover = newHandover(b)
@@ -162,6 +170,7 @@ func (b *Bucket) Archive(topic string, p *partition.Partition) {
 	defer b.mu.Unlock()
 	a := archived{topic, p}
 	b.parts[p.ID()] = a
+	delete(b.notTiered, p.ID())
 	if b.Connected() {
 		b.upload(a)
 	}
@@ -169,17 +178,25 @@ func (b *Bucket) Archive(topic string, p *partition.Partition) {
 
 // upload starts the uploads of a partition. The caller holds mu, and the bucket is connected.
 func (b *Bucket) upload(a archived) {
-	source := Source{a.p}
-	b.archives.Add(archive.Hosted{Source: source, Archive: archive.NewPartition(archive.Config{
-		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: source, Name: b.Live()[0].String(), Grace: b.cfg.DeleteGrace, Limiter: &b.limiter,
-		Window: b.cfg.window(), Expired: func() record.Offset { return partition.Expired(a.p) },
-	})})
+	b.archives.Add(archive.Hosted{Source: Source{a.p}, Archive: b.newArchive(a)})
+}
+
+// newArchive returns an archive for a partition. The caller holds mu, and the bucket is connected.
+func (b *Bucket) newArchive(a archived) *archive.Partition {
+	// Tiering may be switched off and on within one leader epoch. The second archive uploads the same
+	// offsets again, and must not use the keys that wait for their deletion.
+	b.archivesMade++
+	return archive.NewPartition(archive.Config{
+		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
+		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return partition.Expired(a.p) },
+	})
 }
 
 // Drop ends the upload of a partition.
 func (b *Bucket) Drop(id record.PartitionID) {
 	b.mu.Lock()
 	delete(b.parts, id)
+	delete(b.notTiered, id)
 	b.mu.Unlock()
 	b.archives.Remove(id)
 }
@@ -249,6 +266,11 @@ func (b *Bucket) awaitManifests(ctx context.Context, partitions []*archive.Parti
 // UploadTail uploads one tail object with the newest records, unless the last one is younger than
 // pause.
 func (b *Bucket) UploadTail(ctx context.Context, pause time.Duration) error {
+	return b.withTails(ctx, func(tails *archive.Tails, ctx context.Context) error { return tails.RunAfter(ctx, pause) })
+}
+
+// withTails runs an upload of a tail object when no other one runs.
+func (b *Bucket) withTails(ctx context.Context, upload func(*archive.Tails, context.Context) error) error {
 	tails := b.Tails()
 	if tails == nil {
 		return errNotConnected
@@ -260,7 +282,7 @@ func (b *Bucket) UploadTail(ctx context.Context, pause time.Duration) error {
 	}
 	defer func() { <-b.turn }()
 	ctx, work := b.cfg.Tracer.Begin(ctx, "upload tail")
-	err := tails.RunAfter(ctx, pause)
+	err := upload(tails, ctx)
 	work.End(err)
 	return err
 }
@@ -276,10 +298,18 @@ func (b *Bucket) sinceWritten() time.Duration {
 // errNotConnected reports that the bucket has not answered since the start.
 var errNotConnected = errors.New("the bucket has not been reached yet")
 
-// MarkDeleted notes in the bucket that a topic was deleted. Its objects stay for DeleteGrace.
-func (b *Bucket) MarkDeleted(ctx context.Context, topic string, id record.TopicID) error {
-	err := archive.MarkDeleted(ctx, b.cfg.Store, b.cfg.Layout, topic, id)
-	if err == nil && b.cfg.DeleteGrace >= saveGraceMin {
+// MarkDeleted notes in the bucket that a topic was deleted. Its objects stay for DeleteGrace. A
+// topic that was not tiered in the end may have objects from an earlier time.
+func (b *Bucket) MarkDeleted(ctx context.Context, topic string, id record.TopicID, tiered bool) (err error) {
+	stored := tiered
+	for l := b.cfg.Layout; l.Incarnation > 0 && !stored && err == nil; l.Incarnation-- {
+		stored, err = manifest.HasTopic(ctx, b.cfg.Store, l, manifest.TopicFolder(topic, id))
+	}
+	if !stored {
+		return err
+	}
+	err = archive.MarkDeleted(ctx, b.cfg.Store, b.cfg.Layout, topic, id)
+	if err == nil && tiered && b.cfg.periods().Grace >= saveGraceMin {
 		b.deleted.add(restore.Topic{Name: topic, ID: id}, b.cfg.Now())
 	}
 	return err

@@ -96,6 +96,9 @@ func (b *Bucket) Connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if !b.cfg.InUse {
+		b.earlier.warnOfOthers(ctx)
+	}
 	// A broker that restarts during a promote must not ack again.
 	if err := b.handover.Read(ctx); err != nil {
 		return err

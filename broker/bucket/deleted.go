@@ -52,7 +52,7 @@ func (d *deleted) drop(n int) {
 
 // saveDeleted saves the newest records of all topics that wait, in one pass over the tail objects.
 func (b *Bucket) saveDeleted(ctx context.Context) error {
-	now, grace := b.cfg.Now(), b.cfg.DeleteGrace
+	now, grace := b.cfg.Now(), b.cfg.periods().Grace
 	// Nothing may be written to a topic's folder when its deletion begins: that would stay for good.
 	b.deleted.drop(len(b.deleted.before(now.Add(-grace / 2))))
 	topics := b.deleted.before(now.Add(-saveAfter))

@@ -122,7 +122,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		})),
 		b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
 			ctx, work := b.cfg.Tracer.Begin(ctx, "upload segments")
-			err := b.archives.RunWith(ctx, archiveWorkers)
+			err := errors.Join(b.archives.RunWith(ctx, archiveWorkers), b.discard(ctx))
 			work.End(err)
 			b.passFailed.Store(err != nil)
 			b.passes.Add(1)
@@ -132,6 +132,12 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		b.loop("housekeeper", keepEvery, b.keepHouse),
 		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }),
 		b.loop("deleted topics", keepEvery, b.saveDeleted),
+		b.loop("earlier incarnations", CleanupEvery(b.cfg.DeleteGrace), func(ctx context.Context) error {
+			if !b.Connected() || b.Fenced() {
+				return nil
+			}
+			return b.earlier.step(ctx)
+		}),
 		b.scrub,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })
@@ -199,7 +205,7 @@ func (b *Bucket) Flush(ctx context.Context) error {
 			return errors.Join(err, fmt.Errorf("wait for the manifests of new partitions: %w", late))
 		}
 	}
-	return errors.Join(err, b.UploadTail(ctx, 0))
+	return errors.Join(err, b.withTails(ctx, (*archive.Tails).RunLast))
 }
 
 func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
@@ -209,7 +215,7 @@ func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
 			l := b.cfg.Controller().Leadership()
 			return record.LeaderEpoch(l.Term), l.Leading && l.Ready
 		},
-		Window: b.cfg.window(), Start: b.Start,
+		Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Start: b.Start,
 		State: b.cfg.State, Ends: b.cutEnds, Live: b.Live,
 		Gone:     func(node int32) bool { return b.cfg.Controller().View().Broker(node) == nil },
 		Untiered: b.untiered, Readable: cluster.ReadableSecrets, MetadataGrace: b.cfg.DeleteGrace,

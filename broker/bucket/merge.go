@@ -23,7 +23,9 @@ func (b *Bucket) mergeSegments(ctx context.Context) error {
 			continue
 		}
 		settings := c.Settings(topic)
-		prepared, err := led.Archive.PrepareMerge(ctx, mergeLimits(&settings))
+		limits := mergeLimits(&settings)
+		limits.SpareInherited = b.earlier.inWindow()
+		prepared, err := led.Archive.PrepareMerge(ctx, limits)
 		if prepared {
 			b.merges.Add(1)
 		}

@@ -18,7 +18,11 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 	if b.Fenced() {
 		return b.failures(now)
 	}
-	return append(b.failures(now), b.pausedProblems()...)
+	found := append(b.failures(now), b.pausedProblems()...)
+	if lost := b.earlier.lost.Load(); lost != nil {
+		found = append(found, *lost)
+	}
+	return found
 }
 
 // failures returns the gravest problem that no operator has chosen, if there is one.

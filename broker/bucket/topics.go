@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/topicconfig"
 	"tidewater/tiering/restore"
 )
 
@@ -19,9 +20,22 @@ func ReadTopics(metadata []byte) ([]restore.Topic, error) {
 // Topics returns the topics whose records are in the bucket. v comes from the metadata there: the
 // settings of this broker's own cluster do not matter.
 func Topics(v *cluster.View) []restore.Topic {
-	var out []restore.Topic
+	return topicsWith(v, func(s topicconfig.Settings) bool { return s.Tiered })
+}
+
+// ReadDiscarded is restore.Config.Discarded.
+func ReadDiscarded(metadata []byte) ([]restore.Topic, error) {
+	v, err := cluster.DecodeView(metadata)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	return topicsWith(v, func(s topicconfig.Settings) bool { return !s.Tiered && s.RemoteDeleteOnDisable }), nil
+}
+
+// topicsWith returns the topics whose own properties match.
+func topicsWith(v *cluster.View, match func(topicconfig.Settings) bool) (out []restore.Topic) {
 	for _, t := range v.Topics() {
-		if t.Configs["remote.storage.enable"] == "true" {
+		if match(t.OwnSettings()) {
 			out = append(out, restore.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 //
 //	takeBack      give up moves to replicas that are lost
 //	repair        replace replicas that are lost, or on brokers that drain
+//	grow          add the replicas that topics lack since a restore (goals.go)
 //	spreadRacks   separate replicas that share a rack
 //	even…         even out the replicas, bytes and preferred leaders of brokers; this can wait
 //
@@ -47,8 +48,10 @@ func (b *balancer) plan() (ops []MoveOp, canWait bool) {
 	if b.takeBack(); len(b.ops) > 0 {
 		return b.ops, false
 	}
-	b.repair()
-	if len(b.ops) > 0 || b.room <= 0 || !b.v.Balances() {
+	if b.repair(); len(b.ops) == 0 {
+		b.grow()
+	}
+	if len(b.ops) > 0 || b.room <= 0 || !b.v.Settings().Balance {
 		return b.ops, false
 	}
 	b.room = min(b.room, b.balanceMax-b.v.moves)

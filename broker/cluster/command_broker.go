@@ -19,7 +19,10 @@ type RegisterBroker struct {
 func (r *RegisterBroker) kind() uint64 { return kindRegisterBroker }
 
 func (r *RegisterBroker) version() byte {
-	if r.Registration.Build != "" {
+	switch {
+	case len(r.Registration.Defaults) > 0:
+		return successionVersion
+	case r.Registration.Build != "":
 		return 3
 	}
 	return commandVersionLeast
@@ -39,6 +42,9 @@ func (r *RegisterBroker) appendTo(p []byte) []byte {
 	if p = wire.AppendBool(p, r.ReplaceDisk); r.version() >= 3 {
 		p = wire.AppendBytes(p, g.Build)
 	}
+	if r.version() >= successionVersion {
+		p = appendProps(p, g.Defaults)
+	}
 	return p
 }
 
@@ -53,6 +59,9 @@ func (r *RegisterBroker) decode(c *cursor) {
 	g.FeatureMin, g.FeatureMax = c.featureLevel(), c.featureLevel()
 	if r.ReplaceDisk = c.bool(); c.version >= 3 {
 		g.Build = c.string()
+	}
+	if c.version >= successionVersion {
+		g.Defaults = c.props()
 	}
 }
 
@@ -77,7 +86,7 @@ func (r *RegisterBroker) apply(s *state) (any, error) {
 	}
 	b.ID, b.Boot, b.Rack, b.Listeners = g.ID, g.Boot, g.Rack, g.Listeners
 	b.Disk, b.RPCAddr, b.Session = g.Disk, g.RPCAddr, g.Session
-	b.FeatureMin, b.FeatureMax, b.Build = g.FeatureMin, g.FeatureMax, g.Build
+	b.FeatureMin, b.FeatureMax, b.Build, b.Defaults = g.FeatureMin, g.FeatureMax, g.Build, g.Defaults
 	// Without a listener it has been let in and does not serve yet.
 	b.Offline, b.OfflineSinceMs = len(g.Listeners) == 0, 0
 	brokerTable.put(s, g.ID, b)

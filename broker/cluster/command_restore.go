@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tidewater/broker/auth"
+	"tidewater/internal/record"
 	"tidewater/internal/wire"
 )
 
@@ -28,6 +29,9 @@ type Restore struct {
 	Resources   []ResourceConfig
 	// Secret is that of the lost cluster; empty if the snapshot had none that could be decrypted.
 	Secret []byte
+	// EpochFloor is above the leader epochs of all earlier incarnations. Goals are those of Topics.
+	EpochFloor record.LeaderEpoch
+	Goals      []Goal
 	// Final: the restore is complete.
 	Final bool
 }
@@ -36,6 +40,8 @@ func (r *Restore) kind() uint64 { return kindRestore }
 
 func (r *Restore) version() byte {
 	switch {
+	case r.EpochFloor > 0 || len(r.Goals) > 0:
+		return successionVersion
 	case len(r.Secret) > 0:
 		return 9
 	case len(r.Resources) > 0:
@@ -67,6 +73,9 @@ func (r *Restore) appendTo(p []byte) []byte {
 	if r.version() >= 9 {
 		p = wire.AppendBytes(p, string(r.Secret))
 	}
+	if r.version() >= successionVersion {
+		p = appendList(appendEpoch(p, r.EpochFloor), r.Goals, appendGoal)
+	}
 	return p
 }
 
@@ -88,7 +97,12 @@ func (r *Restore) decode(c *cursor) {
 	if c.version >= 9 {
 		r.Secret = []byte(c.string())
 	}
+	if c.version >= successionVersion {
+		r.EpochFloor, r.Goals = record.LeaderEpoch(c.int32()), list(c, decodeGoal)
+	}
 }
+
+func appendEpoch(p []byte, e record.LeaderEpoch) []byte { return binary.AppendVarint(p, int64(e)) }
 
 func versioned[T any](decode func(*cursor) T) func(*cursor) T {
 	return func(c *cursor) T {
@@ -138,10 +152,14 @@ func (r *Restore) apply(s *state) (any, error) {
 	if len(r.Secret) > 0 && s.v.secret == nil {
 		s.putSecret(r.Secret)
 	}
+	if r.EpochFloor > s.v.epochFloor {
+		s.v.epochFloor = r.EpochFloor
+		epochFloorValue.changed(s)
+	}
 	if r.Final {
 		s.v.restoring = false
 	}
-	return nil, nil
+	return (&SetGoals{r.Goals}).apply(s)
 }
 
 // adopted gives a topic of the lost cluster new replicas. The leader epochs stay, so that clients

@@ -88,13 +88,14 @@ const firstEpochMax = 1 << 30
 // firstEpoch returns the value above which the leader epochs of a new partition begin. They must
 // also increase when a topic is deleted and created again with the same name, because clients
 // ignore lower epochs as outdated. The controller's log has an entry for each leader of a
-// partition, so its length is above all epochs so far, except those of failed elections. A topic
-// that follows another cluster's bucket has that cluster's epochs, which this log does not know.
+// partition, so its length is above all epochs so far, except those of failed elections. A restore
+// begins a new log, so its length counts from the epoch floor. A topic that follows another
+// cluster's bucket has that cluster's epochs, which this log does not know.
 func (s *state) firstEpoch(configs map[string]string) record.LeaderEpoch {
 	if s.v.featureLevel < levelEpochs || configs["tidewater.readreplica"] != "" {
 		return -1
 	}
-	return record.LeaderEpoch(min(s.v.applied, firstEpochMax))
+	return record.LeaderEpoch(min(record.Index(s.v.epochFloor)+s.v.applied, firstEpochMax))
 }
 
 // assign gives each replica its Raft id.

@@ -73,8 +73,9 @@ type Config struct {
 	FS  vfs.FS
 	Dir string
 
-	// DefaultPartitions (1) and DefaultReplicationFactor (1) are for topics that are created with -1.
-	// Internal topics get at least three replicas if there are three brokers.
+	// DefaultPartitions (1) and DefaultReplicationFactor (the number of brokers, at most 3) are for
+	// topics that are created with -1. Internal topics get at least three replicas if there are three
+	// brokers.
 	DefaultPartitions        int32
 	DefaultReplicationFactor int16
 	// PartitionsMax (100,000) limits the partitions of the cluster.
@@ -144,9 +145,6 @@ func (c *Config) fill() {
 	}
 	if c.DefaultPartitions == 0 {
 		c.DefaultPartitions = 1
-	}
-	if c.DefaultReplicationFactor == 0 {
-		c.DefaultReplicationFactor = 1
 	}
 	if c.PartitionsMax == 0 {
 		c.PartitionsMax = 100_000

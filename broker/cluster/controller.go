@@ -60,12 +60,13 @@ type Registration struct {
 	Boot      [16]byte
 	Rack      string
 	Listeners []Listener
-	// Disk, RPCAddr, Session, FeatureMin, FeatureMax and Build are as in Broker.
+	// Disk, RPCAddr, Session, FeatureMin, FeatureMax, Build and Defaults are as in Broker.
 	Disk                   [16]byte
 	RPCAddr                string
 	Session                uint64
 	FeatureMin, FeatureMax uint32
 	Build                  string
+	Defaults               map[string]string
 }
 
 // Controller is this broker's replica of the controller, with the methods that change the cluster.
@@ -162,6 +163,11 @@ func (c *Controller) wait(ctx context.Context, ok func() bool) error {
 // Settings returns the properties of a topic: its own, those of the cluster, and Kafka's defaults.
 func (c *Controller) Settings(t *Topic) topicconfig.Settings {
 	s, _ := topicconfig.Parse(c.TopicProperties(t.Configs)) // invalid ones fall back to defaults
+	// The defaults may be shorter than those of the cluster that this one continues. Internal topics do
+	// not use them.
+	if !t.Internal && !c.View().Settings().DefaultsConfirmed {
+		s.CleanupDelete, s.CompactionPaused = false, true
+	}
 	return s
 }
 

@@ -62,16 +62,21 @@ func (v *View) decodeMeta(c *cursor) {
 }
 
 var brokerTable = table[int32, *Broker]{
-	about: about{letter: 'b', title: "brokers"},
-	rows:  func(v *View) *map[int32]*Broker { return &v.brokers },
-	key:   nodeKeys,
-	versionOf: func(b *Broker) byte {
-		if b.Build != "" {
-			return 3
-		}
-		return entityVersionLeast
-	},
-	codec: withKey(appendBroker, decodeBroker, func(b *Broker) int32 { return b.ID }),
+	about:     about{letter: 'b', title: "brokers"},
+	rows:      func(v *View) *map[int32]*Broker { return &v.brokers },
+	key:       nodeKeys,
+	versionOf: brokerVersion,
+	codec:     withKey(appendBroker, decodeBroker, func(b *Broker) int32 { return b.ID }),
+}
+
+func brokerVersion(b *Broker) byte {
+	switch {
+	case len(b.Defaults) > 0:
+		return successionVersion
+	case b.Build != "":
+		return 3
+	}
+	return entityVersionLeast
 }
 
 func appendBroker(b []byte, r *Broker) []byte {
@@ -86,8 +91,11 @@ func appendBroker(b []byte, r *Broker) []byte {
 		b = binary.AppendUvarint(b, n)
 	}
 	b = binary.AppendVarint(b, r.OfflineSinceMs)
-	if b = wire.AppendBool(wire.AppendBool(wire.AppendBool(b, r.Offline), r.Maintenance), r.Draining); r.Build != "" {
+	if b = wire.AppendBool(wire.AppendBool(wire.AppendBool(b, r.Offline), r.Maintenance), r.Draining); brokerVersion(r) >= 3 {
 		b = wire.AppendBytes(b, r.Build)
+	}
+	if brokerVersion(r) >= successionVersion {
+		b = appendProps(b, r.Defaults)
 	}
 	return b
 }
@@ -106,6 +114,9 @@ func decodeBroker(c *cursor) *Broker {
 	b.Offline, b.Maintenance, b.Draining = c.bool(), c.bool(), c.bool()
 	if c.version >= 3 {
 		b.Build = c.string()
+	}
+	if c.version >= successionVersion {
+		b.Defaults = c.props()
 	}
 	return b
 }

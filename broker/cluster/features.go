@@ -1,6 +1,9 @@
 package cluster
 
-import "fmt"
+import (
+	"fmt"
+	"maps"
+)
 
 // A feature level is a set of features on which all brokers of a cluster can rely. A build supports
 // a range of levels. It reads the data of every level in this range. It writes the data of a level
@@ -69,8 +72,8 @@ const (
 	levelMounts uint32 = 8
 	// levelRoles: ACLs may name roles and groups. An older broker would ignore what a role denies.
 	levelRoles uint32 = 9
-	// LevelSuccession: the metadata has what a restored or promoted cluster needs to keep the promises of
-	// this one. docs/formats/README.md lists all that this level brings.
+	// LevelSuccession: the metadata has what a restored or promoted cluster needs to keep the promises
+	// of this one. docs/formats/README.md lists all that this level brings.
 	LevelSuccession uint32 = 10
 )
 
@@ -108,5 +111,5 @@ func (v *View) canRaise(level uint32) error {
 // was not stored before. Then the broker has to register again.
 func (v *View) Lacks(r *Registration) bool {
 	b := v.brokers[r.ID]
-	return b != nil && v.featureLevel >= levelBuilds && b.Build != r.Build
+	return b != nil && (v.featureLevel >= levelBuilds && b.Build != r.Build || v.featureLevel >= LevelSuccession && !maps.Equal(b.Defaults, r.Defaults))
 }

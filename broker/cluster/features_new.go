@@ -5,6 +5,6 @@ package cluster
 // The newest that this build reads: feature level, commands, stored values.
 const (
 	featureLevelMax = 10
-	commandVersion  = 10
-	entityVersion   = 10
+	commandVersion  = 11
+	entityVersion   = 11
 )

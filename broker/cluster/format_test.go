@@ -63,15 +63,18 @@ func samples() map[string]Command {
 		"set-resource-configs": &SetResourceConfigs{sampleResource()},
 		"restore-topic-7": &Restore{Topics: []*Topic{{ID: id, Name: "t", Partitions: []Partition{{Leader: NoLeader, LeaderEpoch: 1004}, {Leader: NoLeader, LeaderEpoch: 1005,
 			Cuts: []LogCut{{Epoch: 1001, End: 50}, {Epoch: 1005, End: 100}}}}}}},
-		"create-secret": &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
-		"restore-9":     &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
-		"mount-topic":   &MountTopic{CreateTopic: CreateTopic{ID: id, Name: "t", CreatedMs: 4, Assignment: [][]int32{{1, 2}}, Configs: map[string]string{"a": "b"}}},
-		"close-topic":   &CloseTopic{Topic: id, Open: true},
-		"release-topic": &ReleaseTopic{Deletion: Deletion{Topic: id, Partitions: 3, KeepObjects: true}, ClosedAt: 9, ConfigVersion: 2},
-		"forget-mount":  &ForgetMount{Topic: id},
-		"restore-6":     &Restore{Resources: []ResourceConfig{sampleResource()}},
-		"restore-5":     &Restore{Quotas: []QuotaChange{sampleQuota()}},
-		"restore-4":     &Restore{Credentials: []*UserCredential{sampleCredential()}, ACLs: []auth.ACL{sampleACL()}},
+		"create-secret":      &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"restore-9":          &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"mount-topic":        &MountTopic{CreateTopic: CreateTopic{ID: id, Name: "t", CreatedMs: 4, Assignment: [][]int32{{1, 2}}, Configs: map[string]string{"a": "b"}}},
+		"close-topic":        &CloseTopic{Topic: id, Open: true},
+		"release-topic":      &ReleaseTopic{Deletion: Deletion{Topic: id, Partitions: 3, KeepObjects: true}, ClosedAt: 9, ConfigVersion: 2},
+		"register-broker-11": &RegisterBroker{Registration: Registration{ID: 1, Defaults: map[string]string{"k": "v"}}},
+		"restore-11":         &Restore{EpochFloor: 2030, Goals: []Goal{{id, 3}}},
+		"set-goals":          &SetGoals{[]Goal{{id, 3}, {}}},
+		"forget-mount":       &ForgetMount{Topic: id},
+		"restore-6":          &Restore{Resources: []ResourceConfig{sampleResource()}},
+		"restore-5":          &Restore{Quotas: []QuotaChange{sampleQuota()}},
+		"restore-4":          &Restore{Credentials: []*UserCredential{sampleCredential()}, ACLs: []auth.ACL{sampleACL()}},
 	}
 }
 
@@ -121,6 +124,8 @@ func sampleView() *View {
 	v.quotas[sampleQuota().Entity] = quota.Limits{quota.ProducerBytes: 1 << 20, quota.RequestTime: 12.5}
 	v.resources[sampleResource().Resource] = sampleResource()
 	v.mounts[t.ID] = &Mount{Topic: t.ID, FromBucket: 2, ClosedAt: 9, Released: t}
+	v.goals[t.ID], v.epochFloor = 3, 2030
+	v.brokers[3] = &Broker{ID: 3, Defaults: map[string]string{"k": "v"}}
 	v.delegations["id"] = sampleDelegation()
 	v.secret = bytes.Repeat([]byte{0xab}, clusterSecretBytes)
 	return &v

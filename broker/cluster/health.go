@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/record"
 )
 
@@ -182,9 +181,6 @@ type Balance struct {
 	// unknown.
 	Waiting int
 }
-
-// Balances reports whether the cluster balances the load of its brokers automatically.
-func (v *View) Balances() bool { return kafkaconfig.Balances(v.BrokerConfigs(ClusterDefault)) }
 
 // Even reports whether the balancer has nothing to do, except perhaps to balance bytes.
 func (b *Balance) Even() bool {

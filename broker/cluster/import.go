@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // ImportOptions control how the metadata of a lost cluster becomes that of this one.
@@ -20,6 +21,9 @@ type ImportOptions struct {
 	// ReplicationFactor limits that of the topics, which also cannot exceed the number of brokers; 0 is
 	// no limit.
 	ReplicationFactor int
+	Floors            Floors
+	// Inherited are cluster-wide properties in addition to those of the snapshot; see Inherited.
+	Inherited map[string]string
 }
 
 // producerIDGap is a gap between the producer ids of the lost cluster and those of this one. The
@@ -52,9 +56,12 @@ func (c *Controller) Import(ctx context.Context, from *View, o ImportOptions) er
 
 func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
 	first := &Restore{Deletions: from.Deletions(), KeptTables: from.KeptTables(),
-		ClusterConfigs:  from.BrokerConfigs(ClusterDefault),
+		ClusterConfigs:  topicconfig.Merge(from.BrokerConfigs(ClusterDefault), o.Inherited),
 		ProducerIDFloor: max(from.nextProducerID, o.ProducerIDFloor) + producerIDGap,
-		ReplicaIDFloor:  from.nextReplicaID}
+		ReplicaIDFloor:  max(from.nextReplicaID, o.Floors.ReplicaID)}
+	if now.featureLevel >= LevelSuccession {
+		first.EpochFloor = o.Floors.Epoch
+	}
 	cmds := []*Restore{first}
 	partitions, size := 0, 0
 	for _, t := range from.Topics() {
@@ -70,6 +77,10 @@ func planImport(now, from *View, o ImportOptions) ([]*Restore, error) {
 		partitions, size = partitions+len(n.Partitions), size+bytes
 		last := cmds[len(cmds)-1]
 		last.Topics = append(last.Topics, n)
+		// The lost cluster may itself have been restored, and not have grown yet.
+		if want := max(t.ReplicationFactor(), from.goals[t.ID]); want > n.ReplicationFactor() && now.featureLevel >= LevelSuccession {
+			last.Goals = append(last.Goals, Goal{t.ID, want})
+		}
 	}
 	cmds = append(cmds, planRest(from)...)
 	if now.featureLevel >= levelSecret {
@@ -143,6 +154,6 @@ func (o ImportOptions) cut(p *Partition, id record.PartitionID) {
 		end, epoch = o.Log(id)
 		p.LeaderEpoch = max(p.LeaderEpoch, epoch)
 	}
-	p.LeaderEpoch = max(p.LeaderEpoch, 0) + restoredEpochGap
+	p.LeaderEpoch = max(max(p.LeaderEpoch, 0)+restoredEpochGap, o.Floors.Epoch)
 	p.Cuts = addCut(p.Cuts, LogCut{Epoch: p.LeaderEpoch, End: end})
 }

@@ -24,6 +24,7 @@ import (
 //	moves       continues the moves of partitions (drive.go)
 //	balance     begins moves that replace lost replicas or balance the brokers (balance.go)
 //	leaders     moves leadership to preferred replicas (leaders.go)
+//	succession  ends what a restore has left open (goals.go)
 //
 // A new leader needs nothing from the old one except the view. The fields below are measurements
 // that it makes again.
@@ -86,7 +87,7 @@ func (d *duties) step(ctx context.Context) error {
 	var errs []error
 	// Space comes first because leaders needs it. A duty that is outdated by another change
 	// (ErrConflict), or by the loss of leadership (ErrNotController), plans again in the next step.
-	for _, duty := range []func(context.Context, time.Time) error{d.bootstrap, d.secret, d.space, d.liveness, d.voters, d.moves, d.balance, d.leaders} {
+	for _, duty := range []func(context.Context, time.Time) error{d.bootstrap, d.secret, d.space, d.liveness, d.voters, d.moves, d.balance, d.leaders, d.succession} {
 		if err := duty(ctx, now); err != nil && !errors.Is(err, ErrNotController) && !errors.Is(err, ErrConflict) {
 			errs = append(errs, err)
 		}

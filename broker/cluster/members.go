@@ -54,6 +54,9 @@ func (c *Controller) register(ctx context.Context, r Registration) (*Broker, err
 	if c.View().featureLevel < levelBuilds {
 		r.Build = ""
 	}
+	if c.View().featureLevel < LevelSuccession {
+		r.Defaults = nil
+	}
 	result, err := c.do(ctx, &RegisterBroker{Registration: r})
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // GroupID is the controller's Raft group: no topic, partition 0.
@@ -50,6 +51,9 @@ type Broker struct {
 	FeatureMin, FeatureMax uint32
 	// Build is its version, empty below feature level 2.
 	Build string
+	// Defaults are the settings of its file that a successor of the cluster needs
+	// (kafkaconfig.FileDefaults); nil below LevelSuccession.
+	Defaults map[string]string
 
 	// Offline: it has not answered the controller's leader since OfflineSinceMs (Unix milliseconds). It
 	// gets no new replicas.
@@ -96,6 +100,13 @@ type Topic struct {
 	Configs map[string]string
 	// ConfigVersion rises by one with each change of Configs.
 	ConfigVersion uint64
+}
+
+// OwnSettings returns the settings that follow from the topic's own properties, without the
+// defaults of any broker. That is enough for tiering and tables, which have no such defaults.
+func (t *Topic) OwnSettings() topicconfig.Settings {
+	s, _ := topicconfig.Parse(t.Configs) // invalid ones fall back to defaults
+	return s
 }
 
 // ReplicationFactor returns the number of replicas of the topic's first partition, after a current

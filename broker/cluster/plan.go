@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -121,17 +122,35 @@ func (p planner) assignment(s TopicSpec, id record.TopicID) ([][]int32, error) {
 	return Place(p.v, id, 0, int(partitions), int(replicas))
 }
 
-// defaultReplicas returns the number of replicas of a topic that does not specify it. Topics on
-// which groups and transactions depend should survive the loss of a broker, where that is possible.
-func (p planner) defaultReplicas(name string) int16 {
-	if n := p.cfg.DefaultReplicationFactor; !InternalTopic(name) || len(p.v.brokers) < internalReplicas {
-		return n
-	} else {
-		return max(n, internalReplicas)
+// DefaultReplicas returns the replication factor of a topic that is created without one. setting is
+// Config.DefaultReplicationFactor, and seeds the length of Config.Seeds.
+func DefaultReplicas(v *View, setting int16, seeds int) int16 {
+	if want := v.Settings().ReplicationFactor; want > 0 {
+		// The topic gets the others when brokers join (goals.go).
+		return min(want, max(int16(len(newPlacer(v).brokers)), 1))
 	}
+	return cmp.Or(setting, automaticReplicas(v, seeds))
 }
 
-const internalReplicas = 3
+// defaultReplicas is DefaultReplicas for one topic. Topics on which groups and transactions depend
+// should survive the loss of a broker, where that is possible.
+func (p planner) defaultReplicas(name string) int16 {
+	n := DefaultReplicas(p.v, p.cfg.DefaultReplicationFactor, len(p.cfg.Seeds))
+	if InternalTopic(name) && len(p.v.brokers) >= usualReplicas {
+		return max(n, usualReplicas)
+	}
+	return n
+}
+
+// usualReplicas is the replication factor of a topic, unless a setting or too few brokers prevent
+// it.
+const usualReplicas = 3
+
+// automaticReplicas returns the replication factor that fits the size of the cluster. A cluster
+// that has grown has more brokers than seeds.
+func automaticReplicas(v *View, seeds int) int16 {
+	return int16(min(max(len(newPlacer(v).brokers), seeds, 1), usualReplicas))
+}
 
 // roomFor checks the limit on the cluster's partitions.
 func (p planner) roomFor(more int) error {

@@ -27,6 +27,11 @@ func (c *Controller) AlterReassignments(ctx context.Context, rs []Reassignment) 
 	if err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
+	for ended := range slices.Chunk(endedGoals(c.View(), rs), goalsMax) {
+		if _, err := c.do(ctx, &SetGoals{ended}); err != nil {
+			return nil, err
+		}
+	}
 	errs := make([]error, len(rs))
 	open := make([]int, len(rs))
 	for i := range rs {

@@ -30,7 +30,7 @@ type registerCall struct {
 func (r *registerCall) encode() []byte {
 	b := wire.AppendBool([]byte{helloVersion}, r.PassedOn)
 	cmd := RegisterBroker{Registration: r.Registration}
-	cmd.Registration.Build = "" // the cluster's level is known only from the answer
+	cmd.Registration.Build, cmd.Registration.Defaults = "", nil // the cluster's level is known only from the answer
 	return cmd.appendTo(binary.AppendUvarint(b, r.Replica))
 }
 
@@ -125,7 +125,7 @@ func (c *Controller) newAddress(ctx context.Context, r *Registration) error {
 		return nil
 	}
 	_, err := c.do(ctx, &RegisterBroker{Registration: Registration{ID: old.ID, Boot: old.Boot, Rack: old.Rack, Listeners: old.Listeners, Disk: old.Disk,
-		RPCAddr: r.RPCAddr, Session: r.Session, FeatureMin: r.FeatureMin, FeatureMax: r.FeatureMax, Build: old.Build}})
+		RPCAddr: r.RPCAddr, Session: r.Session, FeatureMin: r.FeatureMin, FeatureMax: r.FeatureMax, Build: old.Build, Defaults: old.Defaults}})
 	return err
 }
 

@@ -17,6 +17,10 @@ func (c *Controller) SetReplicas(ctx context.Context, topic record.TopicID, repl
 		return 0, err
 	}
 	rs, err := planReplicas(c.View(), topic, replicas)
+	if err == nil && c.View().goals[topic] > 0 {
+		// The operator's number replaces that of the lost cluster.
+		_, err = c.do(ctx, &SetGoals{[]Goal{{topic, replicas}}})
+	}
 	if err != nil || len(rs) == 0 {
 		return 0, err
 	}

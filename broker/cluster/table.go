@@ -29,6 +29,7 @@ type entities struct {
 	resources     map[Resource]ResourceConfig
 	delegations   map[string]*auth.Delegation // by id
 	mounts        map[record.TopicID]*Mount
+	goals         map[record.TopicID]int
 }
 
 var tables = []anyTable{
@@ -45,6 +46,8 @@ var tables = []anyTable{
 	&resourceTable,
 	&delegationTable,
 	&mountTable,
+	&goalTable,
+	&epochFloorValue,
 	&secretValue,
 	&loginValue,
 }

@@ -11,9 +11,16 @@ import (
 // topic that it would create; the replica ids are still 0.
 func (c *Controller) CreateTopic(ctx context.Context, s TopicSpec, validateOnly bool) (*Topic, error) {
 	var planned *CreateTopic
+	var goal int16
 	result, err := c.change(ctx, validateOnly, func(p planner) (cmd Command, err error) {
 		if err = p.ready(); err != nil {
 			return nil, err
+		}
+		if err = checkNotSetAside(p.v, s.Name); err != nil {
+			return nil, err
+		}
+		if s.ReplicationFactor == -1 && s.Assignment == nil && p.v.featureLevel >= LevelSuccession {
+			goal = p.v.Settings().ReplicationFactor
 		}
 		planned, err = p.createTopic(s)
 		return planned, err
@@ -25,7 +32,11 @@ func (c *Controller) CreateTopic(ctx context.Context, s TopicSpec, validateOnly 
 		return &Topic{ID: planned.ID, Name: planned.Name, Internal: planned.Internal, CreatedMs: planned.CreatedMs,
 			Configs: planned.Configs, Partitions: unassigned(planned.Assignment)}, nil
 	}
-	return result.(*Topic), nil
+	t := result.(*Topic)
+	if int(goal) > t.ReplicationFactor() {
+		_, err = c.do(ctx, &SetGoals{[]Goal{{t.ID, int(goal)}}})
+	}
+	return t, err
 }
 
 // ready returns an error if the cluster has no identity yet, or is being restored.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -37,6 +38,13 @@ func (c *Coordinators) groupConfig() group.Config {
 	if s := c.cfg.Source; s != nil {
 		// The groups read the source's logs, so the losses of the source count.
 		cfg.Inherited, cfg.Followed, cfg.LostFrom = s.Inherited, s.Followed, s.LostFrom
+	}
+	cfg.OffsetsRetentionMin = func() time.Duration {
+		s := c.cfg.View().Settings()
+		if !s.DefaultsConfirmed {
+			return math.MaxInt64
+		}
+		return s.OffsetsRetention
 	}
 	if cfg.InitialDelay == 0 {
 		cfg.InitialDelay = -1 // 0 is the default there

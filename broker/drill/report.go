@@ -168,6 +168,9 @@ func (r *Report) addRestore(restored *offline.RestoreReport, age time.Duration) 
 		r.fail(audit.Finding{Problem: Gap, Partition: fmt.Sprintf("%s-%d", x.Topic, x.Partition),
 			Detail: fmt.Sprintf("the log ends at offset %d, because the bucket lacks the next records; later records, up to offset %d, are not restored", x.End, x.Behind)})
 	}
+	for _, x := range restored.Damaged {
+		r.fail(audit.Finding{Problem: Incomplete, Detail: fmt.Sprintf("a restore sets topic %s aside: %s", x.Topic, x.Reason)})
+	}
 	for _, x := range restored.Aborted {
 		l.AbortedTransactions = append(l.AbortedTransactions, fmt.Sprintf("%s-%d: %d of producer %d, from offset %d", x.Topic, x.Partition, x.Transactions, x.ProducerID, x.First))
 	}
@@ -178,7 +181,7 @@ func (r *Report) addRestore(restored *offline.RestoreReport, age time.Duration) 
 		l.LateBrokers = append(l.LateBrokers, fmt.Sprintf("broker %d last uploaded at %s", b.Node, b.Wrote.UTC().Format(time.RFC3339)))
 	}
 	if n := len(restored.Unlisted); n > 0 {
-		l.Notes = append(l.Notes, fmt.Sprintf("%d partitions have records in the bucket, but their topics were just created, or deleted", n))
+		l.Notes = append(l.Notes, fmt.Sprintf("%d partitions have records in the bucket, but their topics were just created", n))
 	}
 	if !restored.Forgotten.IsZero() {
 		l.Notes = append(l.Notes, fmt.Sprintf("transactions that committed up to %s may be torn without being listed", restored.Forgotten.UTC().Format(time.RFC3339)))

@@ -216,6 +216,10 @@ func (c *core) expired(g *group, now time.Time) []place {
 			return nil
 		}
 	}
+	retention := c.cfg.OffsetsRetention
+	if c.cfg.OffsetsRetentionMin != nil {
+		retention = max(retention, c.cfg.OffsetsRetentionMin())
+	}
 	return slices.DeleteFunc(g.places(), func(p place) bool {
 		o, committed := g.offsets[p]
 		if !committed || reads[p.topic] {
@@ -228,6 +232,6 @@ func (c *core) expired(g *group, now time.Time) []place {
 		if g.state == empty && g.protocolType != "" {
 			from = max(from, g.since.UnixMilli())
 		}
-		return now.UnixMilli()-from < c.cfg.OffsetsRetention.Milliseconds()
+		return now.UnixMilli()-from < retention.Milliseconds()
 	})
 }

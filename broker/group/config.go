@@ -45,12 +45,14 @@ type Config struct {
 	// Followed returns a partition that a read replica follows; nil elsewhere.
 	Followed func(topic string, partition int32) (FollowedLog, bool)
 
-	SessionMin          time.Duration // group.min.session.timeout.ms, 6 s
-	SessionMax          time.Duration // group.max.session.timeout.ms, 30 min
-	InitialDelay        time.Duration // group.initial.rebalance.delay.ms, 3 s; negative is none
-	MembersMax          int           // group.max.size, 10,000
-	ConsumersMax        int           // group.consumer.max.size, 10,000
-	OffsetsRetention    time.Duration // offsets.retention.minutes, 7 days
+	SessionMin       time.Duration // group.min.session.timeout.ms, 6 s
+	SessionMax       time.Duration // group.max.session.timeout.ms, 30 min
+	InitialDelay     time.Duration // group.initial.rebalance.delay.ms, 3 s; negative is none
+	MembersMax       int           // group.max.size, 10,000
+	ConsumersMax     int           // group.consumer.max.size, 10,000
+	OffsetsRetention time.Duration // offsets.retention.minutes, 7 days
+	// OffsetsRetentionMin, if not nil, returns a lower bound of OffsetsRetention, which may change.
+	OffsetsRetentionMin func() time.Duration
 	ExpireEvery         time.Duration // offsets.retention.check.interval.ms, 10 min
 	ShareMembersMax     int           // group.share.max.size, 200
 	StreamsMembersMax   int           // group.streams.max.size, 10,000

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,6 +45,8 @@ type PromoteOptions struct {
 	WithoutUntiered bool `json:"without_untiered"`
 	// WithoutPasswords goes on although users lose their passwords.
 	WithoutPasswords bool `json:"without_passwords"`
+	// WithoutTopics are damaged topics that may be set aside.
+	WithoutTopics []string `json:"without_topics,omitempty"`
 }
 
 // PromoteReport says what a promote brought over.
@@ -109,13 +111,13 @@ func Promote(ctx context.Context, cfg RestoreConfig, o PromoteOptions, progress 
 	cfg.keepOpen = report.Complete && !p.untiered
 	// The bucket has all records, so a transaction is whole even if it lacks a marker.
 	cfg.KeepPartial = report.Complete
-	report.TransactionsContinue = cfg.keepOpen
 	if report.Restore, err = Restore(ctx, cfg); errors.Is(err, restore.ErrOtherSource) {
 		return nil, fmt.Errorf("%w: promote one replica at a time, and if none of them is writable now, run the promote again", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w; the source accepts no more records: remove the cause and run the promote again", err)
 	}
+	report.TransactionsContinue = cfg.keepOpen && len(report.Restore.Damaged) == 0
 	if report.Complete {
 		// The restore suspects losses where a log ends before a transaction's marker, or a broker wrote
 		// nothing for long. The source has confirmed that there are none.
@@ -157,7 +159,28 @@ func (p *promoter) prepare(ctx context.Context) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	return os.Mkdir(dir, 0o700)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return p.rehearse(ctx, filepath.Join(dir, "rehearsal"))
+}
+
+// rehearse restores the source into dir without a write to the bucket. A restore that fails after
+// the source has stopped would leave no writable cluster.
+func (p *promoter) rehearse(ctx context.Context, dir string) error {
+	cfg := p.cfg
+	// A running source has transactions in flight. The rehearsal need not abort them.
+	cfg.Dirs, cfg.Rehearse, cfg.KeepPartial = datadir.Config{First: dir, Node: cfg.Dirs.Node}, true, true
+	report, err := Restore(ctx, cfg)
+	if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
+		return fmt.Errorf("%w. Nothing has changed: remove the cause and run the promote again", err)
+	}
+	damaged := slices.DeleteFunc(report.Damaged, func(d DamagedTopic) bool { return slices.Contains(p.options.WithoutTopics, d.Topic) })
+	if len(damaged) > 0 {
+		return fmt.Errorf("these topics are damaged in the bucket: %s (%s). Nothing has changed: repair them ('tidewater bucket check'), "+
+			"or name them in --without-topics to set them aside", topicNames(damagedNames(damaged)), damaged[0].Reason)
+	}
+	return nil
 }
 
 // topics returns the tiered topics of the newest metadata. It fails if the promote would lose
@@ -175,8 +198,7 @@ func (p *promoter) topics(ctx context.Context) ([]restore.Topic, error) {
 		return nil, fmt.Errorf("the bucket does not have the passwords of these users: %s; set metadata-key-file on the source and on this replica, "+
 			"or add --without-passwords and give them new passwords afterwards", topicNames(r.locked))
 	}
-	// The coordinators' topics count, too: they are not tiered if they are older than the bucket.
-	untiered, err := r.untieredTopics(m.Blob, func(string) bool { return false })
+	untiered, err := r.untieredTopics(m.Blob)
 	if err != nil {
 		return nil, err
 	}
@@ -205,7 +227,7 @@ func (p *promoter) markNotCopied(v *cluster.View, topics []restore.Topic) ([]res
 	var names []string
 	for i := range topics {
 		t := &topics[i]
-		if t.NotCopied = notCopied(v.Topic(t.ID)); t.NotCopied {
+		if t.NotCopied = v.Topic(t.ID).OwnSettings().CopyDisabled; t.NotCopied {
 			names, p.untiered = append(names, t.Name), true
 		}
 	}
@@ -214,12 +236,6 @@ func (p *promoter) markNotCopied(v *cluster.View, topics []restore.Topic) ([]res
 			"set remote.log.copy.disable=false for them on the source, or add --without-untiered", topicNames(names))
 	}
 	return topics, nil
-}
-
-// notCopied reports whether the newer records of a topic stay on the brokers.
-func notCopied(t *cluster.Topic) bool {
-	disabled, _ := strconv.ParseBool(t.Configs["remote.log.copy.disable"])
-	return disabled
 }
 
 // handOver stops the source and decides that the promote goes on. If it fails, the source

@@ -12,7 +12,6 @@ import (
 	"tidewater/broker/partition"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
-	"tidewater/internal/topicconfig"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
 )
@@ -31,7 +30,7 @@ type BucketCheck struct {
 // topic has a table, which may have their rows and would miss the new ones. The lost leader's tail
 // objects do no harm: once the recovered log continues in a later epoch, nothing reads them.
 func (c *BucketCheck) End(ctx context.Context, t *cluster.Topic, g *journal.Group, committed record.Offset) (record.Offset, error) {
-	s, _ := topicconfig.Parse(t.Configs)
+	s := t.OwnSettings()
 	id, store := c.Identity, c.Store
 	if !s.Tiered || !id.InBucket {
 		return 0, nil

@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,12 @@ type RestoreReport struct {
 	NewPasswords []string
 	// LeftOut are partitions that end at a gap in the bucket.
 	LeftOut []LeftOut
+	// NotUploaded are records that the old cluster had acked, and that the bucket lacks.
+	NotUploaded []MissingRecords `json:",omitempty"`
+	// Damaged are topics that are set aside.
+	Damaged []DamagedTopic `json:",omitempty"`
+	// Inherited are the cluster-wide properties that keep the defaults of the old cluster's brokers.
+	Inherited map[string]string `json:",omitempty"`
 	// Aborted are committed transactions that the restore has aborted, so that none is there in part.
 	Aborted []restore.Aborted
 	// Cut are parts of transactions that stay committed, and of which the newest records may be lost.
@@ -111,6 +118,10 @@ type RestoreConfig struct {
 	Keys func() *keyring.Ring
 	// Topics reads from cluster metadata which topics have their records in the bucket.
 	Topics func(metadata []byte) ([]restore.Topic, error)
+	// Discarded is restore.Config.Discarded.
+	Discarded func(metadata []byte) ([]restore.Topic, error)
+	// Defaults are those of the broker that will start on the directory (cluster.Broker.Defaults).
+	Defaults map[string]string
 	// FenceTables stops the old cluster from committing to its tables.
 	FenceTables func(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error
 	// RewindTables removes the rows of aborted transactions. It sets the tables aside for which that is
@@ -191,7 +202,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("restore from %s: %w", cfg.Bucket, err)
 	}
-	return r.save(found)
+	return r.save(ctx, found)
 }
 
 // onlyRestored fails if the directory has files that an interrupted restore cannot have left. It is
@@ -228,6 +239,7 @@ type restorer struct {
 	at                           time.Time
 	setAside, omitted, unmounted []string
 	replaced, renamed            []string
+	damaged                      []DamagedTopic
 }
 
 // find reads the bucket and takes the new incarnation.
@@ -241,7 +253,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		return nil, fmt.Errorf("open chunk cache: %w", err)
 	}
 	c := restore.Config{
-		Store: r.store, ClusterID: source.ClusterID, Topics: r.cfg.Topics, Writer: fmt.Sprintf("%016x", rand.Uint64()),
+		Store: r.store, ClusterID: source.ClusterID, Topics: r.cfg.Topics, Discarded: r.cfg.Discarded, Writer: fmt.Sprintf("%016x", rand.Uint64()),
 		Fence: func(ctx context.Context, l manifest.Layout, metadata []byte) error {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
@@ -267,35 +279,55 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			slog.Info("restoring partitions", "done", done, "all", all)
 		}
 	}
-	return restored.Run(ctx, restored.Config{Restore: c, Cache: cache, SaveFork: true, KeepOpen: r.cfg.keepOpen, KeepPartial: r.cfg.KeepPartial, Metadata: func(blob []byte) (restored.Metadata, error) {
-		v, err := cluster.DecodeView(blob)
-		if err != nil {
-			return restored.Metadata{}, err
+	// Each attempt takes an incarnation, and finds all topics that are damaged for one of its steps.
+	for attempt := 1; ; attempt++ {
+		found, err := restored.Run(ctx, restored.Config{Restore: r.withoutDamaged(c), Cache: cache, SaveFork: true, KeepOpen: r.cfg.keepOpen && len(r.damaged) == 0,
+			KeepPartial: r.cfg.KeepPartial, Metadata: r.metadata})
+		if attempt == attemptsMax || !r.setAsideDamaged(err) {
+			return found, err
 		}
-		return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(topic string, number int32) bool {
-			t := v.TopicByName(topic)
-			// What a partial restore leaves out is not lost.
-			return t != nil && int(number) < len(t.Partitions) || r.cfg.Scope.Partial()
-		}, NotCopied: func(topic string) bool {
-			t := v.TopicByName(topic)
-			return t != nil && notCopied(t)
-		}, Created: func(topic string) int64 {
-			if t := v.TopicByName(topic); t != nil {
-				return t.CreatedMs
-			}
-			return 0
-		}}, nil
-	}})
+	}
+}
+
+// attemptsMax is one more than the steps of a restore that read the objects of each topic.
+const attemptsMax = 4
+
+// metadata is restored.Config.Metadata.
+func (r *restorer) metadata(blob []byte) (restored.Metadata, error) {
+	v, err := cluster.DecodeView(blob)
+	if err != nil {
+		return restored.Metadata{}, err
+	}
+	return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(topic string, number int32) bool {
+		t := v.TopicByName(topic)
+		// What a restore leaves in the bucket is not lost.
+		return t != nil && int(number) < len(t.Partitions) || r.cfg.Scope.Partial() || slices.Contains(damagedNames(r.damaged), topic)
+	}, NotCopied: func(topic string) bool {
+		t := v.TopicByName(topic)
+		return t != nil && t.OwnSettings().CopyDisabled
+	}, Created: func(topic string) int64 {
+		if t := v.TopicByName(topic); t != nil {
+			return t.CreatedMs
+		}
+		return 0
+	}}, nil
 }
 
 // save writes the plan, reports, and writes the identity. Without an identity the next start
 // ignores the plan.
-func (r *restorer) save(found *restored.Cluster) (*RestoreReport, error) {
+func (r *restorer) save(ctx context.Context, found *restored.Cluster) (*RestoreReport, error) {
 	metadata, err := r.openSecrets(found.Plan.Blob)
 	if err != nil {
 		return nil, err
 	}
-	plan := RestorePlan{Metadata: metadata, NextProducerID: found.Plan.NextProducerID, KeptOpen: r.cfg.keepOpen}
+	plan := RestorePlan{Metadata: metadata, NextProducerID: found.Plan.NextProducerID, KeptOpen: r.cfg.keepOpen && len(r.damaged) == 0}
+	if err := floors(ctx, r.store, found.Plan.Layout, &plan); err != nil {
+		return nil, err
+	}
+	report, err := r.report(found)
+	if err != nil {
+		return nil, err
+	}
 	for _, p := range found.Plan.Partitions {
 		plan.Partitions = append(plan.Partitions, RestoredPartition{p.Dir.ID, *found.Partitions[p.Dir.ID]})
 	}
@@ -310,7 +342,6 @@ func (r *restorer) save(found *restored.Cluster) (*RestoreReport, error) {
 			return nil, err
 		}
 	}
-	report := r.report(found)
 	if r.cfg.Report != nil {
 		if err := r.cfg.Report(report); err != nil {
 			return nil, err
@@ -319,23 +350,30 @@ func (r *restorer) save(found *restored.Cluster) (*RestoreReport, error) {
 	return report, id.Save(r.cfg.Dirs.First)
 }
 
-func (r *restorer) report(c *restored.Cluster) *RestoreReport {
+func (r *restorer) report(c *restored.Cluster) (*RestoreReport, error) {
 	found := c.Plan
+	v, err := cluster.DecodeView(found.Blob)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
 	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
 	out.Replaced, out.Renamed = r.replaced, r.renamed
-	out.Aborted = found.Aborted
+	out.Aborted, out.Damaged, out.Inherited = found.Aborted, r.damaged, cluster.Inherited(v, r.cfg.Defaults)
 	for _, p := range found.Partitions {
 		out.addLog(&p)
 		if p.Behind > 0 {
 			out.LeftOut = append(out.LeftOut, LeftOut{p.Dir.Topic, p.Dir.ID.Partition, p.End, p.Behind})
+		}
+		if from := max(p.Fork, p.Behind); p.Acked > from {
+			out.NotUploaded = append(out.NotUploaded, MissingRecords{p.Dir.Topic, p.Dir.ID.Partition, manifest.Span{Start: from, End: p.Acked}})
 		}
 	}
 	if found.NewestTail > 0 {
 		out.NewestTail = time.UnixMilli(found.NewestTail)
 	}
 	for _, id := range found.Unlisted {
-		out.Unlisted = append(out.Unlisted, id.String())
+		out.Unlisted = append(out.Unlisted, fmt.Sprintf("%s-%d", cmp.Or(found.UnlistedNames[id.Topic], id.Topic.String()), id.Partition))
 	}
 	if c.Forgotten > 0 {
 		out.Forgotten = time.UnixMilli(c.Forgotten)
@@ -350,5 +388,5 @@ func (r *restorer) report(c *restored.Cluster) *RestoreReport {
 	for _, x := range found.Lost {
 		out.Cut = append(out.Cut, CutTransaction{Topic: x.Topic, Partition: x.Partition, ProducerID: x.ProducerID, First: x.First, Missing: x.Missing})
 	}
-	return out
+	return out, nil
 }

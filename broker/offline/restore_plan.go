@@ -28,6 +28,8 @@ type RestorePlan struct {
 	Metadata       []byte              `json:"metadata"` // cluster.View as exported
 	NextProducerID int64               `json:"next_producer_id"`
 	Partitions     []RestoredPartition `json:"partitions"`
+	// Floors are missing in the plans of older builds.
+	Floors cluster.Floors `json:"floors,omitzero"`
 	// KeptOpen says that the logs are those of a cluster that stopped with everything in the bucket.
 	// The coordinators continue from them as after a restart.
 	KeptOpen bool `json:"kept_open,omitempty"`
@@ -109,7 +111,7 @@ func (p *RestorePlan) View(keys *keyring.Ring) (v *cluster.View, locked []string
 
 // ImportOptions say from where on the restored cluster assigns producer ids, offsets and epochs.
 func (p *RestorePlan) ImportOptions() cluster.ImportOptions {
-	return cluster.ImportOptions{ProducerIDFloor: p.NextProducerID, Log: func(id record.PartitionID) (record.Offset, record.LeaderEpoch) {
+	return cluster.ImportOptions{ProducerIDFloor: p.NextProducerID, Floors: p.Floors, Log: func(id record.PartitionID) (record.Offset, record.LeaderEpoch) {
 		if begun := p.Partition(id); begun != nil {
 			return begun.Next, record.LeaderEpoch(begun.FloorTerm)
 		}

@@ -94,7 +94,7 @@ func (r *restorer) scope(ctx context.Context, newest manifest.Layout, c *restore
 	if _, err := r.openSecrets(blob); err != nil {
 		return err
 	}
-	if r.empty, err = r.untieredTopics(blob, cluster.InternalTopic); err != nil {
+	if r.empty, err = r.untieredTopics(blob); err != nil {
 		return err
 	}
 	r.omitted, r.replaced, err = omittedTopics(now.Blob, blob)

@@ -35,7 +35,7 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 	if err != nil {
 		return l, err
 	}
-	if r.empty, err = r.untieredTopics(m.Blob, cluster.InternalTopic); err != nil {
+	if r.empty, err = r.untieredTopics(m.Blob); err != nil {
 		return l, err
 	}
 	// Before anything is fenced: a missing key is a mistake that the operator can correct.
@@ -98,9 +98,9 @@ func topicNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// untieredTopics reads the topics out of a metadata blob whose records are not in the bucket,
-// except those to skip.
-func (r *restorer) untieredTopics(blob []byte, skip func(topic string) bool) ([]string, error) {
+// untieredTopics reads the topics out of a metadata blob whose records are not in the bucket.
+// Internal topics count, too.
+func (r *restorer) untieredTopics(blob []byte) ([]string, error) {
 	v, err := cluster.DecodeView(blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
@@ -115,7 +115,7 @@ func (r *restorer) untieredTopics(blob []byte, skip func(topic string) bool) ([]
 	}
 	var out []string
 	for _, t := range v.Topics() {
-		if !skip(t.Name) && !inBucket[t.ID] {
+		if !inBucket[t.ID] {
 			out = append(out, t.Name)
 		}
 	}

@@ -118,13 +118,14 @@ func (p *Partition) SetArchived(ctx context.Context, end record.Offset, manifest
 	return p.commit(ctx, command{kind: setArchived, archived: end, manifest: manifest})
 }
 
-// ForgetArchive is for a compacted topic that was tiered before. It commits that the bucket has
-// nothing of the log: what is there is not compacted, and is archived again if the topic is tiered
-// again. Compaction waits for this commit, so call ForgetArchive before each pass. Brokers below
-// feature level 5 do not know the command.
+// ForgetArchive is for a topic that was tiered before. It commits that the bucket has nothing of
+// the log, if the topic is compacted or wants its objects deleted. The log is archived again if the
+// topic is tiered again. Compaction waits for this commit, so call ForgetArchive before each pass.
+// Brokers below feature level 5 do not know the command.
 func (p *Partition) ForgetArchive() {
 	p.mu.Lock()
-	due := p.lead.Ready && p.stopped == nil && p.settings.CleanupCompact && !p.settings.Tiered && p.marks.archived > 0
+	s := &p.settings
+	due := p.lead.Ready && p.stopped == nil && !s.Tiered && (s.CleanupCompact || s.RemoteDeleteOnDisable) && p.marks.archived > 0
 	logStart, local, manifest := p.marks.logStart, p.localStart, p.marks.manifest
 	p.mu.Unlock()
 	switch {

@@ -94,6 +94,8 @@ type Bucket interface {
 	Compact(ctx context.Context, p *partition.Partition, limits *partition.Compaction) error
 	// Archive uploads the partition's segments from now on, until Drop.
 	Archive(topic string, p *partition.Partition)
+	// Discard deletes the objects of a partition that is no longer tiered from now on, until Drop.
+	Discard(topic string, p *partition.Partition)
 	Drop(record.PartitionID)
 	// Fenced reports whether a newer incarnation of the cluster owns the bucket.
 	Fenced() bool

@@ -388,14 +388,14 @@ func (ps *Set) archive(h *Replica, s topicconfig.Settings) {
 		h.compacted = s.CleanupCompact
 		h.SetRemote(ps.cfg.Bucket.Remote(h.Topic, h.ID(), h.compacted)) // the old one may list replaced objects
 	}
-	if s.Tiered == h.archived {
+	if s.Tiered && h.archived {
 		return
 	}
 	h.archived = s.Tiered
 	if s.Tiered {
 		ps.cfg.Bucket.Archive(h.Topic, h.Partition)
 	} else {
-		ps.cfg.Bucket.Drop(h.ID())
+		ps.cfg.Bucket.Discard(h.Topic, h.Partition)
 	}
 }
 
@@ -413,7 +413,7 @@ func (ps *Set) remove(gone ...*Replica) error {
 	forgets.SetLimit(endWorkers)
 	for i, h := range gone {
 		ps.put(h.ID(), nil)
-		if h.archived {
+		if ps.cfg.Bucket != nil {
 			ps.cfg.Bucket.Drop(h.ID())
 		}
 		forgets.Go(func() error {

@@ -12,6 +12,8 @@ import (
 	"tidewater/internal/record"
 )
 
+const tieredProperty = "remote.storage.enable"
+
 // leaderTimeout limits how long CreateTopic waits for the leaders of a new topic.
 const leaderTimeout = 5 * time.Second
 
@@ -44,7 +46,7 @@ func ForCoordinators(tiered bool) cluster.TopicSpec {
 		"cleanup.policy": "delete", "retention.ms": "-1", "compression.type": "producer",
 	}}
 	if tiered {
-		s.Configs["remote.storage.enable"] = "true"
+		s.Configs[tieredProperty] = "true"
 	}
 	return s
 }

@@ -2,6 +2,7 @@ package topics
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -21,7 +22,9 @@ type Config struct {
 	Tables     Tables // nil without tables
 	// ReadOnly is set on a broker that writes nothing to the bucket.
 	ReadOnly bool
-	Log      *slog.Logger
+	// Coordinators are the topics that are created with ForCoordinators.
+	Coordinators []string
+	Log          *slog.Logger
 }
 
 // Bucket is this broker's side of the bucket.
@@ -29,8 +32,8 @@ type Bucket interface {
 	Connected() bool
 	// Forget deletes what this broker knows of a deleted topic.
 	Forget(topic record.TopicID)
-	// MarkDeleted notes in the bucket that a topic was deleted.
-	MarkDeleted(ctx context.Context, topic string, id record.TopicID) error
+	// MarkDeleted notes in the bucket that a topic was deleted, if it is tiered or has objects.
+	MarkDeleted(ctx context.Context, topic string, id record.TopicID, tiered bool) error
 }
 
 // Tables are the Iceberg tables of topics.
@@ -53,11 +56,14 @@ type Follower struct {
 	// waiting are deleted topics of which only the tables are left, for a grace period. done are those
 	// that have nothing left. Only Run uses both.
 	waiting, done map[record.TopicID]bool
+	// refused are the internal topics that cannot be tiered.
+	refused map[record.TopicID]bool
 }
 
 // NewFollower returns a Follower that does not run yet.
 func NewFollower(cfg Config) *Follower {
-	return &Follower{cfg: cfg, wake: make(chan struct{}, 1), waiting: map[record.TopicID]bool{}, done: map[record.TopicID]bool{}}
+	return &Follower{cfg: cfg, wake: make(chan struct{}, 1), waiting: map[record.TopicID]bool{}, done: map[record.TopicID]bool{},
+		refused: map[record.TopicID]bool{}}
 }
 
 // Wake makes Run look at the newest view. It does not block.
@@ -92,6 +98,9 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 	if f.cfg.Tables != nil {
 		f.cfg.Tables.Follow(ctx, v)
 	}
+	if l := f.cfg.Controller.Leadership(); l.Leading && l.Ready && f.cfg.Bucket != nil && !f.cfg.ReadOnly {
+		f.tierCoordinators(ctx, v)
+	}
 	for _, d := range v.Deletions() {
 		if f.cfg.Bucket != nil {
 			f.cfg.Bucket.Forget(d.Topic)
@@ -114,6 +123,29 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 	}
 }
 
+// tierCoordinators tiers the topics of groups, transactions and schemas if they are older than the
+// cluster's bucket. Otherwise a restore would bring back records without offsets and schemas. A
+// topic on which an operator has set the property stays as it is.
+func (f *Follower) tierCoordinators(ctx context.Context, v *cluster.View) {
+	for _, name := range f.cfg.Coordinators {
+		t := v.TopicByName(name)
+		if t == nil || t.Configs[tieredProperty] != "" || f.refused[t.ID] {
+			continue
+		}
+		err := f.cfg.Controller.AlterTopicConfigs(ctx, t.ID, []cluster.ConfigOp{{Name: tieredProperty, Value: "true"}}, false)
+		var invalid *cluster.ConfigError
+		switch {
+		case err == nil:
+			f.cfg.Log.Info("internal topic is tiered from now on, so that a restore brings it back", "topic", name)
+		case errors.As(err, &invalid) || errors.Is(err, cluster.ErrPolicy):
+			f.refused[t.ID] = true
+			f.cfg.Log.Warn("cannot tier an internal topic; a restore would bring it back empty", "topic", name, "error", err)
+		default:
+			time.AfterFunc(retryAfter, f.Wake)
+		}
+	}
+}
+
 // cleanUp removes what is left of a deleted topic; its tables only when they do not wait,
 // and until then the controller remembers it.
 func (f *Follower) cleanUp(ctx context.Context, d *cluster.Deletion, tablesWait bool) error {
@@ -124,8 +156,8 @@ func (f *Follower) cleanUp(ctx context.Context, d *cluster.Deletion, tablesWait 
 			return err
 		}
 	}
-	if f.cfg.Bucket != nil && !f.cfg.ReadOnly && d.Tiered && !d.KeepObjects {
-		if err := f.cfg.Bucket.MarkDeleted(ctx, d.Name, d.Topic); err != nil {
+	if f.cfg.Bucket != nil && !f.cfg.ReadOnly && !d.KeepObjects {
+		if err := f.cfg.Bucket.MarkDeleted(ctx, d.Name, d.Topic, d.Tiered); err != nil {
 			return err
 		}
 	}

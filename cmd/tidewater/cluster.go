@@ -17,10 +17,10 @@ import (
 func clusterCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "cluster",
-		Short: "Show cluster health, put brokers into maintenance, decommission brokers",
+		Short: "Show cluster health, change its properties, put brokers into maintenance, decommission brokers",
 	}
 	addAdmin(c)
-	c.AddCommand(clusterStatus(), clusterBrokers(), clusterMaintenance(), clusterDecommission())
+	c.AddCommand(clusterStatus(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties())
 	return c
 }
 

@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 
 	"tidewater/broker"
 	"tidewater/broker/offline"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
 )
 
@@ -141,6 +144,7 @@ func printRestore(c *cobra.Command, report *offline.RestoreReport, took time.Dur
 // printRestoreNotes prints what a restore does not bring back.
 func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 	printScopeNotes(c, report)
+	printInherited(c, report.Inherited)
 	if len(report.Empty) > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "topics that are not tiered come back empty: %s\n", strings.Join(report.Empty, ", "))
 	}
@@ -148,10 +152,17 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(c.ErrOrStderr(), "users who need a new password ('tidewater user set NAME'), because the bucket does not have theirs: %s\n", strings.Join(report.NewPasswords, ", "))
 	}
 	for _, id := range report.Unlisted {
-		fmt.Fprintf(c.ErrOrStderr(), "partition %s has records in the bucket, but its topic is not in the newest metadata: it was created within the last second, or deleted\n", id)
+		fmt.Fprintf(c.ErrOrStderr(), "partition %s has records in the bucket, but its topic is not in the newest metadata: it was created within the last second, or deleted without its objects\n", id)
 	}
 	for _, x := range report.LeftOut {
 		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the log ends at offset %d, because the bucket lacks the next records; later records, up to offset %d, are not restored\n", x.Topic, x.Partition, x.End, x.Behind)
+	}
+	for _, x := range report.NotUploaded {
+		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: %s acked but not uploaded, from offset %d to %d; if the old disks still exist, 'tidewater replica failback' saves them\n",
+			x.Topic, x.Partition, count(int64(x.End-x.Start), "record"), x.Start, x.End-1)
+	}
+	for _, x := range report.Damaged {
+		fmt.Fprintf(c.ErrOrStderr(), "topic %s is damaged and is set aside; its objects stay, and 'tidewater cluster status' says how to bring it back: %s\n", x.Topic, x.Reason)
 	}
 	for _, b := range report.Late {
 		led := "the bucket does not show which"
@@ -166,7 +177,7 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 			report.Forgotten.UTC().Format(time.RFC3339))
 	}
 	if len(report.Aborted) > 0 {
-		fmt.Fprintln(c.ErrOrStderr(), "these committed transactions are aborted, because the bucket lacks a part of them or of one that they build on; let their producers write them again:")
+		fmt.Fprintln(c.ErrOrStderr(), "these committed transactions are aborted, because the bucket lacks a part of them or of one that they build on; let their producers write them again, or replay them after a failback, but not both:")
 	}
 	for _, x := range report.Aborted {
 		fmt.Fprintf(c.ErrOrStderr(), "  %s-%d: %s of producer %d, between offsets %d and %d\n", x.Topic, x.Partition, count(x.Transactions, "transaction"), x.ProducerID, x.First, x.End-1)
@@ -177,5 +188,20 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 			part = fmt.Sprintf("the bucket has this partition only up to offset %d, where its records start", x.Missing)
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: a committed transaction of producer %d may lack records: %s\n", x.Topic, x.Partition, x.ProducerID, part)
+	}
+}
+
+// printInherited says which defaults of the old cluster's brokers stay in force.
+func printInherited(c *cobra.Command, props map[string]string) {
+	var list []string
+	for _, name := range slices.Sorted(maps.Keys(props)) {
+		if name == kafkaconfig.DefaultsConfirmed {
+			fmt.Fprintln(c.ErrOrStderr(), "the bucket does not have the topic defaults of the old brokers: retention and compaction wait until you confirm the new ones, as 'tidewater cluster status' says")
+		} else {
+			list = append(list, name+"="+props[name])
+		}
+	}
+	if len(list) > 0 {
+		fmt.Fprintf(c.ErrOrStderr(), "these defaults of the old brokers override the settings files from now on ('tidewater cluster properties'): %s\n", strings.Join(list, " "))
 	}
 }

@@ -291,16 +291,9 @@ func topicAlter() *cobra.Command {
                                                               makes it a table, with the records that it has`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			props, err := properties(set)
+			changes, err := configChanges(set, unset)
 			if err != nil {
 				return err
-			}
-			var changes []kadm.AlterConfig
-			for _, name := range slices.Sorted(maps.Keys(props)) {
-				changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: props[name]})
-			}
-			for _, name := range unset {
-				changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
 			}
 			if len(changes) == 0 {
 				return usageError{fmt.Errorf("nothing to change: use --set name=value or --unset name")}
@@ -325,6 +318,21 @@ func topicAlter() *cobra.Command {
 	c.Flags().StringArrayVar(&set, "set", nil, "property to set, name=value; repeatable")
 	c.Flags().StringArrayVar(&unset, "unset", nil, "property to reset to its default; repeatable")
 	return c
+}
+
+// configChanges reads the values of --set and --unset.
+func configChanges(set, unset []string) (changes []kadm.AlterConfig, _ error) {
+	props, err := properties(set)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(props)) {
+		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: props[name]})
+	}
+	for _, name := range unset {
+		changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
+	}
+	return changes, nil
 }
 
 func topicAddPartitions() *cobra.Command {

@@ -1,29 +1,68 @@
 package kafkaconfig
 
 import (
+	"math"
 	"sync"
+	"time"
 
 	"tidewater/internal/topicconfig"
 )
 
-// BalanceEnable is the property that switches the balancer off and on (Cluster).
-const BalanceEnable = "tidewater.balance.enable"
+// The properties of Cluster.
+const (
+	BalanceEnable     = "tidewater.balance.enable"
+	DefaultsConfirmed = "tidewater.defaults.confirmed"
+	DeleteGrace       = "tidewater.delete.grace.ms"
+	RestoreWindow     = "tidewater.restore.window.ms"
+	TopicsSetAside    = "tidewater.topics.set.aside"
+	OffsetsRetention  = "offsets.retention.minutes"
+	ReplicationFactor = "default.replication.factor"
+)
 
 // Cluster are the properties that hold for the cluster as a whole. They are set as the default of
-// all brokers: kafka-configs.sh --entity-type brokers --entity-default.
+// all brokers: 'tidewater cluster properties', or kafka-configs.sh --entity-type brokers
+// --entity-default.
 func Cluster() Table { return clusterTable() }
 
 var clusterTable = sync.OnceValue(func() Table {
+	const inherited = " A restore or promote sets it to the value of the old cluster."
+	millis := number(topicconfig.Long, 0, math.MaxInt64)
 	return table(
 		boolean().named(BalanceEnable, "true", "Whether replicas and preferred leaders are moved to even out the load of the brokers. "+
 			"Replicas of brokers that are lost or leave the cluster are replaced in either case."),
+		boolean().named(DefaultsConfirmed, "true", "While this is false, retention and compaction remove nothing, and group offsets do not expire. "+
+			"A restore or promote sets it to false if the bucket lacks the defaults of the old cluster's brokers."),
+		millis.named(DeleteGrace, "0", "The least delete-grace of all brokers, in milliseconds."+inherited),
+		millis.named(RestoreWindow, "0", "The least restore-window of all brokers, in milliseconds."+inherited),
+		integer(0).named(OffsetsRetention, "0", "The least time for which all brokers keep the offsets of a group without members, in minutes."+inherited),
+		number(topicconfig.Int, 0, math.MaxInt16).named(ReplicationFactor, "0", "How many replicas a topic gets that is created without a replication factor; "+
+			"0 leaves that to default-replication-factor. If there are too few brokers, the topic gets the other replicas when brokers join."+inherited),
+		Definition{Type: topicconfig.List, Allowed: "a comma-separated list of topics", check: func(string) bool { return true }}.named(TopicsSetAside, "",
+			"Topics that a restore or promote has left in the bucket because they are damaged. Clients cannot create topics with these names."),
 	)
 })
 
-// Balances reports whether the balancer may even out the load, by the default properties of all
-// brokers.
-func Balances(props map[string]string) bool {
-	return topicconfig.BoolText(clusterTable().must(BalanceEnable).text(props)) == "true"
+// ClusterSettings are the typed values of Cluster. Numbers that are not set are 0.
+type ClusterSettings struct {
+	Balance, DefaultsConfirmed                   bool
+	DeleteGrace, RestoreWindow, OffsetsRetention time.Duration
+	ReplicationFactor                            int16
+	SetAside                                     []string
+}
+
+// ParseCluster returns the settings in the default properties of all brokers. An invalid value
+// counts as not set.
+func ParseCluster(props map[string]string) ClusterSettings {
+	text := func(name string) string { return clusterTable().must(name).text(props) }
+	return ClusterSettings{
+		Balance:           topicconfig.BoolText(text(BalanceEnable)) == "true",
+		DefaultsConfirmed: topicconfig.BoolText(text(DefaultsConfirmed)) == "true",
+		DeleteGrace:       millis(parse(text(DeleteGrace))),
+		RestoreWindow:     millis(parse(text(RestoreWindow))),
+		OffsetsRetention:  millis(parse(text(OffsetsRetention)) * time.Minute.Milliseconds()),
+		ReplicationFactor: int16(parse(text(ReplicationFactor))),
+		SetAside:          topicconfig.SplitList(text(TopicsSetAside)),
+	}
 }
 
 // ClusterFaults says what is wrong with the values of Cluster.

@@ -25,8 +25,10 @@ rm -r /var/lib/tidewater
 shown 'may still be running' tidewater restore --data-dir /var/lib/tidewater --bucket "$bucket"
 age "$WORK/store" '1 minute'
 
-#: before group describe
+#: after restore --data-dir
 broker --rpc-addr broker-1.example
+
+#: before group describe
 eventually prints '^orders +3 +1119 +1119 ' tidewater group describe billing # the restore has lowered the offset
 "$RUNNER" commit billing orders 3 1129
 

@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/problem"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+)
+
+// What a restored or promoted cluster takes over from its source, in addition to topics and users:
+//
+//	the defaults of the old brokers   become cluster-wide properties (Inherited)
+//	the leader epochs                 continue above those of all earlier incarnations (Floors)
+//	the replication factors           come back when brokers join (goals.go)
+
+// successionVersion is the version of commands and values that need LevelSuccession.
+const successionVersion = 11
+
+// Settings returns the properties that hold for the cluster as a whole.
+func (v *View) Settings() kafkaconfig.ClusterSettings {
+	return kafkaconfig.ParseCluster(v.BrokerConfigs(ClusterDefault))
+}
+
+// Inherited returns the cluster-wide properties that a successor gets in addition to those of the
+// snapshot from. own is Broker.Defaults of the successor's first broker.
+func Inherited(from *View, own map[string]string) map[string]string {
+	source := kafkaconfig.Source{Cluster: from.BrokerConfigs(ClusterDefault), ReplicationFactor: automaticReplicas(from, 0)}
+	for _, b := range from.Brokers() {
+		// A broker that has never served clients has never applied its defaults.
+		if len(b.Listeners) > 0 {
+			source.Brokers = append(source.Brokers, kafkaconfig.BrokerLayers{File: b.Defaults, Dynamic: from.BrokerConfigs(b.ID)})
+		}
+	}
+	return kafkaconfig.Inherit(source, own)
+}
+
+// epochFloorValue is above the leader epochs of all earlier incarnations of the cluster.
+var epochFloorValue = single{
+	about: about{letter: 'e', title: "the lowest leader epoch"},
+	clear: func(v *View) { v.epochFloor = 0 },
+	isSet: func(v *View) bool { return v.epochFloor > 0 },
+	encode: func(v *View) []byte {
+		return appendEpoch([]byte{successionVersion}, v.epochFloor)
+	},
+	decode: func(v *View, c *cursor) { v.epochFloor = record.LeaderEpoch(c.int32()) },
+}
+
+// Floors are above the leader epochs and the Raft replica ids of all earlier incarnations, also of
+// those from which a restore does not descend.
+type Floors struct {
+	Epoch     record.LeaderEpoch `json:"epoch"`
+	ReplicaID uint64             `json:"replica_id"`
+}
+
+// Raise lifts the floors above the newest snapshot of an incarnation that is some restores ago.
+func (f *Floors) Raise(v *View, restores uint32) {
+	// No partition has passed the length of the controller's log, not even a deleted one (firstEpoch).
+	top := int64(v.epochFloor) + int64(v.applied)
+	for _, t := range v.topics { // a maximum, so order does not matter
+		for i := range t.Partitions {
+			top = max(top, int64(t.Partitions[i].LeaderEpoch))
+		}
+	}
+	// Each incarnation since may have used epochs of which its metadata in the bucket says nothing.
+	top += 2 * restoredEpochGap * int64(restores)
+	f.Epoch, f.ReplicaID = max(f.Epoch, record.LeaderEpoch(min(top, firstEpochMax))), max(f.ReplicaID, v.nextReplicaID)
+}
+
+// WithSetAside returns the view of a snapshot without some damaged topics. Their names stay
+// reserved until they are restored, or until an operator gives them up.
+func WithSetAside(v *View, names []string) *View {
+	s := stateOf(*Without(v, func(t *Topic) bool { return slices.Contains(names, t.Name) }))
+	s.shared = allLetters
+	brokerConfigTable.put(s, ClusterDefault, &brokerConfig{props: withSetAside(v, slices.Concat(SetAside(v), names)), version: 1})
+	return s.View()
+}
+
+// SetAside returns the names of the topics that are set aside.
+func SetAside(v *View) []string {
+	return slices.DeleteFunc(v.Settings().SetAside, func(name string) bool { return v.TopicByName(name) != nil })
+}
+
+// withSetAside returns the cluster-wide properties with another list of topics that are set aside.
+func withSetAside(v *View, names []string) map[string]string {
+	props := topicconfig.Merge(v.BrokerConfigs(ClusterDefault), map[string]string{kafkaconfig.TopicsSetAside: strings.Join(names, ",")})
+	if len(names) == 0 {
+		delete(props, kafkaconfig.TopicsSetAside)
+	}
+	return props
+}
+
+// checkNotSetAside refuses a new, empty topic in the place of one that is set aside. Producers
+// would write to it, and consumers would skip the records that are still in the bucket.
+func checkNotSetAside(v *View, name string) error {
+	if !slices.Contains(SetAside(v), name) {
+		return nil
+	}
+	return fmt.Errorf("%w: topic %s is set aside because it is damaged in the bucket; 'tidewater cluster status' says what to do", ErrPolicy, name)
+}
+
+// namedMax is how many topics a problem names.
+const namedMax = 5
+
+// SuccessionProblems returns what a restore or promote has left for the operator to do.
+func SuccessionProblems(v *View) (found []problem.Problem) {
+	if !v.Settings().DefaultsConfirmed {
+		found = append(found, problem.Problem{
+			Cause: "retention and compaction are paused, and disks may fill up: the bucket does not have the topic defaults of the cluster that was restored or promoted",
+			Remedy: "give all brokers the kafka-properties and the restore-window of the old cluster, then run 'tidewater cluster properties --set " +
+				kafkaconfig.DefaultsConfirmed + "=true'"})
+	}
+	for _, name := range SetAside(v) {
+		found = append(found, problem.Problem{
+			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: a restore or promote found it damaged in the bucket, and has deleted nothing of it", name),
+			Remedy: fmt.Sprintf("put back the objects that the restore named, and run 'tidewater topic restore %s --at TIME' with a time just before that restore; "+
+				"to give the topic up, remove it from %s with 'tidewater cluster properties'", name, kafkaconfig.TopicsSetAside)})
+	}
+	var short []string
+	for _, id := range slices.SortedFunc(maps.Keys(v.goals), compareTopicIDs) {
+		if t := v.topics[id]; t != nil && !hasReplicas(t, v.goals[id]) {
+			short = append(short, fmt.Sprintf("%s (%d of %d)", t.Name, fewestReplicas(t), v.goals[id]))
+		}
+	}
+	if n := len(short); n > 0 {
+		if slices.Sort(short); n > namedMax {
+			short = append(short[:namedMax], fmt.Sprintf("and %d more", n-namedMax))
+		}
+		found = append(found, problem.Problem{
+			Cause: "these topics lack replicas since a restore or promote, so the loss of one broker can stop them: " + strings.Join(short, ", "),
+			Remedy: "start more brokers and wait: the cluster copies the partitions by itself; to stay with fewer, run 'tidewater partition replicas COUNT --all' and " +
+				"'tidewater cluster properties --unset " + kafkaconfig.ReplicationFactor + "'"})
+	}
+	return found
+}
