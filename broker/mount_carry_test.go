@@ -75,7 +75,7 @@ func TestRestoredTopicBringsItsOffsets(t *testing.T) {
 	n.wantCommitted("g", "undeleted", 8)
 
 	until(t, "the topic has left the bucket", func() error {
-		gone, err := archive.ReapTopics(t.Context(), n.bucket.Store(), n.bucket.Layout(), -time.Hour)
+		gone, err := (&archive.Reaper{Store: n.bucket.Store(), Layout: n.bucket.Layout()}).Run(t.Context(), -time.Hour)
 		return unless(err == nil && len(gone) == 1, "it is not marked")
 	})
 	for _, file := range w.objects("/tail/") { // by then they are retired, too
