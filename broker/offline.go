@@ -61,7 +61,7 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
-		RewindTables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded, Defaults: c.fileDefaults(),
+		Tables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded, Defaults: c.fileDefaults(),
 		EndAtDamage: c.EndAtDamage, TakeOver: c.TakeOver, WithoutPasswords: c.WithoutPasswords, Rehearse: c.Rehearse,
 	}
 }
@@ -80,27 +80,17 @@ func (c *Config) fenceTables(ctx context.Context, store objstore.Store, l manife
 	return tables.TakeOver(ctx, &bucket, store, l, v.Topics())
 }
 
-// rewindTables is offline.RestoreConfig.RewindTables.
-func (c *Config) rewindTables(ctx context.Context, store objstore.Store, plan *restore.Plan, past bool) (setAside, renamed []string, _ error) {
+// rewindTables is offline.RestoreConfig.Tables.
+func (c *Config) rewindTables(store objstore.Store, plan *restore.Plan) (offline.Tables, error) {
 	v, err := cluster.DecodeView(plan.Blob)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
 	bucket, err := objstore.Parse(c.Bucket)
 	if err != nil {
-		return nil, nil, fmt.Errorf("bucket: %w", err)
+		return nil, fmt.Errorf("bucket: %w", err)
 	}
-	r := tables.Rewind{Layout: plan.Layout, Source: plan.Source.Incarnation, Topics: v.Topics(), Ends: map[record.PartitionID]record.Offset{}}
-	for _, p := range plan.Partitions {
-		r.Ends[p.Dir.ID] = p.Fork
-	}
-	if past {
-		if setAside, renamed, err = r.SetAside(ctx, &bucket, store); err != nil {
-			return nil, nil, err
-		}
-	}
-	more, err := r.Truncate(ctx, &bucket, store, plan.FirstAborted())
-	return append(setAside, more...), renamed, err
+	return &tables.Rewind{Bucket: &bucket, Store: store, Layout: plan.Layout, Topics: v.Topics()}, nil
 }
 
 // Failback frees the data directories of a stopped broker whose cluster was replaced; see

@@ -9,10 +9,8 @@ import (
 	"tidewater/broker/rpc"
 	"tidewater/broker/schema"
 	"tidewater/broker/tables"
-	"tidewater/iceberg/commit"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
-	"tidewater/tiering/restore"
 )
 
 // catalogTokens is the purpose of the key that signs the catalog's tokens.
@@ -33,7 +31,7 @@ func (b *Broker) openTables(context.Context) error {
 		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await, Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
 		Fenced: b.bucket.Fenced,
 		Forks: func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
-			return readForks(ctx, b, incarnation)
+			return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 		},
 		View: b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings, Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
 		Replica: func(id record.PartitionID) (tables.Replica, bool) {
@@ -55,22 +53,6 @@ func (b *Broker) openTables(context.Context) error {
 		return nil
 	}
 	return b.serve("catalog", "catalog-addr", b.cfg.CatalogAddr, door.TLS, b.tables)
-}
-
-// readForks is tables.Config.Forks.
-func readForks(ctx context.Context, b *Broker, incarnation uint64) (tables.Forks, error) {
-	shared, err := restore.SharedLogs(ctx, b.bucket.Store(), b.bucket.Layout(), uint32(incarnation))
-	if shared == nil {
-		return nil, err
-	}
-	forks := tables.Forks{}
-	for id, s := range shared {
-		if forks[id.Topic] == nil {
-			forks[id.Topic] = map[int32]commit.Fork{}
-		}
-		forks[id.Topic][id.Partition] = commit.Fork(s)
-	}
-	return forks, nil
 }
 
 // catalogSecurity returns the logins of kafka-addr and the cluster's ACLs, for the catalog. It is

@@ -224,6 +224,13 @@ func (j *job) adopt(ctx context.Context, from *source, id record.TopicID) ([]Log
 	if err != nil {
 		return nil, err
 	}
+	origin := j.origin(from, from.layout)
+	for n, log := range logs {
+		origin.Logs[int32(n)] = manifest.OriginLog{End: log.End}
+	}
+	if err := j.saveOrigin(ctx, origin, from, spec); err != nil {
+		return nil, err
+	}
 	return logs, j.create(ctx, spec, from.groups)
 }
 

@@ -72,6 +72,9 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 		bytes += n
 		j.step("copied %d MiB", bytes>>20)
 	})
+	if err == nil {
+		err = j.saveRestoredOrigin(ctx, from, at, spec)
+	}
 	if err != nil {
 		// No topic has this id, so the copies go the way of a deleted topic's objects.
 		return result, errors.Join(fmt.Errorf("copy its records: %w", err), archive.MarkDeleted(ctx, j.cfg.Store, j.cfg.Layout, spec.Name, id))
@@ -155,7 +158,7 @@ func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *rest
 	}
 	created := func(topic string) int64 { return v.TopicByName(topic).CreatedMs } // v has all of topics
 	return restored.Run(ctx, restored.Config{
-		Cache: cache,
+		Cache: cache, SaveFork: true,
 		Restore: restore.Config{Store: overlay, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {

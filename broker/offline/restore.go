@@ -124,11 +124,9 @@ type RestoreConfig struct {
 	Defaults map[string]string
 	// FenceTables stops the old cluster from committing to its tables.
 	FenceTables func(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error
-	// RewindTables removes the rows of aborted transactions. It sets the tables aside for which that is
-	// not possible. If past is set, it also sets those aside that are ahead of their logs, and renames
-	// those whose names a later topic has taken.
-	RewindTables func(ctx context.Context, store objstore.Store, plan *restore.Plan, past bool) (setAside, renamed []string, err error)
-	Scope        Scope
+	// Tables returns the tables of the restored topics.
+	Tables func(store objstore.Store, plan *restore.Plan) (Tables, error)
+	Scope  Scope
 	// CacheBytes bounds the disk cache of chunks that the restore reads.
 	CacheBytes int64
 	// Report gets the report before the data directory is complete; nil is allowed. A restore that is
@@ -202,6 +200,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("restore from %s: %w", cfg.Bucket, err)
 	}
+	r.setTablesAside(ctx, found.Plan)
 	return r.save(ctx, found)
 }
 
@@ -258,12 +257,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
 		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: atOnce,
-		Finish: func(ctx context.Context, plan *restore.Plan) (err error) {
-			if past := !r.at.IsZero(); past || len(plan.Aborted) > 0 {
-				r.setAside, r.renamed, err = r.cfg.RewindTables(ctx, r.store, plan, past)
-			}
-			return err
-		},
+		Finish: r.truncateTables,
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote

@@ -293,6 +293,9 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 		undone[at] = append(undone[at], x)
 	}
 	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen, Whole: !plan.Partial}
+	if at := r.Restore.At; at != nil && !at.Asked.IsZero() {
+		f.AtMs, f.RestoredMs = at.Asked.UnixMilli(), r.Restore.Now().UnixMilli()
+	}
 	for i := range plan.Partitions {
 		d := plan.Partitions[i].Dir
 		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}

@@ -47,7 +47,8 @@ func (t *Tables) Waits(d *cluster.Deletion) bool {
 }
 
 // Drop removes a deleted topic's table and its dead letters, whatever they are called by now,
-// unless the topic keeps them. Tables of a later topic of that name stay.
+// unless the topic keeps them. Tables of a later topic of that name stay. The error is
+// cluster.ErrNotReady while a restored topic needs the tables for its history.
 func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 	if d.Namespace == "" || d.KeepTable {
 		return nil
@@ -57,7 +58,18 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 	case <-t.stop(d.Topic):
 	case <-time.After(endWait):
 	}
-	for _, name := range commit.Names(Ident(d.Name, d.Namespace), d.Topic) {
+	heir, err := origins{t.place(), t.cfg.Layout}.heirOf(ctx, d.Topic, func(id record.TopicID) bool {
+		topic := t.cfg.View().Topic(id)
+		return topic != nil && t.cfg.Settings(topic).Iceberg.On()
+	})
+	if err != nil {
+		return err
+	}
+	if !heir.IsZero() {
+		return fmt.Errorf("%w: the restored topic %s is still copying the table", cluster.ErrNotReady, heir)
+	}
+	ident := Ident(d.Name, d.Namespace)
+	for _, name := range append(commit.Names(ident, d.Topic), commit.CopyNames(ident, d.Topic)...) {
 		table, err := t.Catalog().LoadTable(ctx, name)
 		if catalog.Unusable(err) {
 			continue

@@ -2,16 +2,44 @@ package tables
 
 import (
 	"context"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/iceberg/commit"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // Forks says how much of each log is the same as in an earlier incarnation. It is nil if the bucket
 // does not say.
 type Forks map[record.TopicID]map[int32]commit.Fork
+
+// ReadForks reads how much of the logs of incarnation l is the same as in another one.
+func ReadForks(ctx context.Context, store objstore.Store, l manifest.Layout, incarnation uint64) (Forks, error) {
+	shared, err := restore.SharedLogs(ctx, store, l, uint32(incarnation))
+	if shared == nil {
+		return nil, err
+	}
+	forks := Forks{}
+	for id, s := range shared {
+		if forks[id.Topic] == nil {
+			forks[id.Topic] = map[int32]commit.Fork{}
+		}
+		f := commit.Fork{End: s.End, Uncommitted: s.Uncommitted}
+		if s.AtMs != 0 {
+			f.Past = commit.Past{Source: uint64(s.PastSource), At: time.UnixMilli(s.AtMs), Restored: time.UnixMilli(s.RestoredMs)}
+		}
+		forks[id.Topic][id.Partition] = f
+	}
+	return forks, nil
+}
+
+func newForkCache(read func(ctx context.Context, incarnation uint64) (Forks, error)) forkCache {
+	return forkCache{read: read, turn: semaphore.NewWeighted(1), known: map[uint64]Forks{}}
+}
 
 // forkCache reads the Forks of an incarnation once for all tables. They never change.
 type forkCache struct {

@@ -2,97 +2,86 @@ package tables
 
 import (
 	"context"
-	"errors"
 	"fmt"
-
-	"github.com/google/uuid"
+	"log/slog"
+	"math/rand/v2"
+	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/tablefs"
+	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
 
-// Rewind says which logs a restore to a past time has made.
+// Rewind is the part of a restore that concerns tables. A fault of one table fails no restore: its
+// committer reports it.
 type Rewind struct {
-	// Layout is the new incarnation, and Source the one whose logs it continues.
+	Bucket *objstore.Config
+	Store  objstore.Store
+	// Layout is the new incarnation.
 	Layout manifest.Layout
-	Source uint32
 	Topics []*cluster.Topic
-	Ends   map[record.PartitionID]record.Offset
 }
 
-// SetAside renames the tables that have rows which the restored logs lack, and returns their new
-// names. Their topics then get new tables, made from the logs. The other tables get the names
-// back that a later topic has taken; moved describes these renames. No row or file is deleted.
-func (r *Rewind) SetAside(ctx context.Context, bucket *objstore.Config, store objstore.Store) (renamed, moved []string, err error) {
-	tables, err := server.New(catalogConfig(bucket, store, r.Layout))
+// each calls fn for the topics that have a table. It returns only errors of the store.
+func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) error {
+	tables, err := server.New(catalogConfig(r.Bucket, r.Store, r.Layout))
 	if err != nil {
-		return nil, nil, fmt.Errorf("open catalog: %w", err)
+		return fmt.Errorf("open catalog: %w", err)
 	}
-	restored := map[record.TopicID]bool{}
-	for _, t := range r.Topics {
-		restored[t.ID] = true
-	}
+	forks := newForkCache(func(ctx context.Context, incarnation uint64) (Forks, error) {
+		return ReadForks(ctx, r.Store, r.Layout, incarnation)
+	})
 	for _, t := range r.Topics {
 		ident, _, err := Of(t.Name, t.Configs, nil)
 		if err != nil {
 			continue // it has no table
 		}
-		names, err := r.setAside(ctx, tables, commit.Names(ident, t.ID), t.ID)
-		if err != nil {
-			return nil, nil, fmt.Errorf("set aside the table of topic %s: %w", t.Name, err)
+		cfg := commit.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root()}, Ident: ident,
+			Owner: commit.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64, Log: slog.New(slog.DiscardHandler),
+			Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
+				return forks.of(ctx, t.ID, incarnation)
+			}}
+		// The files of users can make Iceberg's library panic.
+		if err := guard.Call(func() error { return fn(cfg) }); err != nil && commit.Passing(ctx, err) {
+			return fmt.Errorf("tables of topic %s: %w", t.Name, err)
 		}
-		renames, err := commit.Reclaim(ctx, tables, ident, t.ID, restored)
-		if err != nil {
-			return nil, nil, fmt.Errorf("give the tables of topic %s their names back: %w", t.Name, err)
-		}
-		renamed, moved = append(renamed, names...), append(moved, renames...)
 	}
-	return renamed, moved, nil
+	return nil
 }
 
-// setAside renames a topic's table and its dead letters, if one of them is ahead of the log.
-func (r *Rewind) setAside(ctx context.Context, tables *server.Server, names []catalog.Ident, topic record.TopicID) (renamed []string, err error) {
-	var own []catalog.Ident
-	var loaded []*catalog.Table
-	ahead := false
-	for _, name := range names {
-		table, err := tables.LoadTable(ctx, name)
-		if catalog.Unusable(err) {
-			continue
+// Truncate removes the rows of transactions that the restore has aborted. first has the first
+// aborted offset of each partition, by topic. The tables match the logs afterwards, also if the
+// restore fails and the next one aborts other transactions.
+func (r *Rewind) Truncate(ctx context.Context, first map[record.TopicID]map[int32]record.Offset) error {
+	return r.each(ctx, func(cfg commit.Config) error {
+		if len(first[cfg.Owner.Topic]) == 0 {
+			return nil
 		}
-		if err != nil {
-			return nil, err
-		}
-		offsets, err := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
-		if err != nil || offsets.Owner().Topic != topic {
-			continue
-		}
-		own, loaded = append(own, name), append(loaded, table)
-		// After an earlier restore, the table may have other records at the same offsets.
-		ahead = ahead || offsets.Owner().Incarnation > uint64(r.Source)
-		for p, m := range offsets.Marks {
-			ahead = ahead || m.End > r.Ends[record.PartitionID{Topic: topic, Partition: p}]
-		}
+		x := commit.Truncation{Catalog: cfg.Catalog, FS: cfg.FS, Ident: cfg.Ident, Owner: cfg.Owner, Ends: first[cfg.Owner.Topic], Now: cfg.Now, Random: cfg.Random}
+		return x.Run(ctx)
+	})
+}
+
+// SetAside renames the tables that the restored cluster replaces by copies, and returns their new
+// names. The other tables get the names back that a later topic has taken; moved describes these
+// renames. No row or file is deleted.
+//
+// The incarnation must be complete. Before that the restore may fail, and the next one may choose a
+// state that needs the tables as they are.
+func (r *Rewind) SetAside(ctx context.Context) (renamed, moved []string, err error) {
+	restored := map[record.TopicID]bool{}
+	for _, t := range r.Topics {
+		restored[t.ID] = true
 	}
-	for i := 0; ahead && i < len(own); i++ {
-		id, suffix := loaded[i].Metadata.TableUUID(), fmt.Sprintf("__before_restore_%d", r.Layout.Incarnation)
-		var to catalog.Ident
-		// Long names are cut, so two tables may want the same one. A user may have taken it, too.
-		for _, suffix := range []string{suffix, suffix + "_" + uuid.NewString()[:8]} {
-			to = catalog.Ident{Namespace: own[i].Namespace, Name: own[i].Name[:min(len(own[i].Name), catalog.LevelBytesMax-len(suffix))] + suffix}
-			if err = tables.RenameTable(ctx, own[i], to, id); !errors.Is(err, catalog.ErrExists) && !errors.Is(err, catalog.ErrUnreadable) {
-				break
-			}
-		}
-		if err != nil {
-			return nil, err
-		}
-		renamed = append(renamed, to.String())
-	}
-	return renamed, nil
+	err = r.each(ctx, func(cfg commit.Config) error {
+		names, renames, err := commit.SetAside(ctx, cfg, restored)
+		renamed, moved = append(renamed, names...), append(moved, renames...)
+		return err
+	})
+	return renamed, moved, err
 }

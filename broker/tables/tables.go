@@ -155,7 +155,7 @@ func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
-	t.forks = forkCache{read: cfg.Forks, turn: semaphore.NewWeighted(1), known: map[uint64]Forks{}}
+	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	p, err := t.openPlace()
 	if err != nil {
@@ -242,6 +242,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 		Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
 			return t.forks.of(ctx, topic.ID, incarnation)
 		},
+		Origin:        func(ctx context.Context) (*commit.Origin, error) { return origins{p, t.cfg.Layout}.of(ctx, topic.ID) },
 		LeaderOffsets: t.logs.LeaderOffsets, OtherFolders: p.catalog.OtherFolders,
 		BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
 	})

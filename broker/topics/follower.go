@@ -110,7 +110,7 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 			continue // the controller's leader does it
 		}
 		if err := f.cleanUp(ctx, d, waits); err != nil {
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && !errors.Is(err, cluster.ErrNotReady) {
 				f.cfg.Log.Warn("failed to clean up a deleted topic; retrying", "topic", d.Name, "error", err)
 			}
 			time.AfterFunc(retryAfter, f.Wake)

@@ -117,6 +117,6 @@ func printScopeNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(w, "%s-%d: offsets %d to %d are missing: the bucket no longer has all of them, usually because they were deleted%s\n", x.Topic, x.Partition, x.Start, x.End-1, effect)
 	}
 	if len(report.SetAside) > 0 {
-		fmt.Fprintf(w, "tables with later or aborted rows get new names, and their topics get new tables from the restored logs: %s\n", strings.Join(report.SetAside, ", "))
+		fmt.Fprintf(w, "tables with later or aborted rows get new names, and their topics get copies without these rows: %s\n", strings.Join(report.SetAside, ", "))
 	}
 }

@@ -35,6 +35,8 @@ type Committer struct {
 	main       table
 	dead       *table // nil while the topic has made no dead letters
 	translator *translate.Translator
+	// inheritance gives the tables of a restored topic their history.
+	inheritance inheritance
 
 	ready   bool // the tables were loaded and checked, and have the wanted schema
 	pending *pending
@@ -83,6 +85,7 @@ func New(cfg Config) (*Committer, error) {
 	}
 	c := &Committer{cfg: cfg, compared: map[int32]record.LeaderEpoch{}}
 	c.main = table{cfg: &c.cfg, ident: cfg.Ident, fs: cfg.FS}
+	c.inheritance.c = c
 	tc := cfg.Translate
 	tc.FS, tc.Log = cfg.FS, cfg.Log
 	tc.Name = func() string { return name(cfg.Random) }
@@ -129,6 +132,8 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		// the next round tries again.
 		if err := c.prepare(ctx); errors.Is(err, errNoValues) {
 			return Round{}, nil
+		} else if errors.Is(err, errCopying) {
+			return Round{Behind: true}, nil
 		} else if err != nil {
 			return Round{}, err
 		}
@@ -162,6 +167,10 @@ func (c *Committer) prepare(ctx context.Context) error {
 	spec, err := parseSpec(c.cfg.Topic.PartitionSpec)
 	if err != nil {
 		return c.main.stopped(err.Error())
+	}
+	// The tables stay unloaded meanwhile, so that retention keeps all records.
+	if err := c.inheritance.run(ctx); err != nil {
+		return err
 	}
 	if err := c.prepareMain(ctx, spec); err != nil {
 		return err

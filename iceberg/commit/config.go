@@ -65,6 +65,9 @@ type Config struct {
 	// Forks returns, by partition, how much of the log is the same as in an earlier incarnation. known
 	// is false, or Forks is nil, if the bucket does not say.
 	Forks func(ctx context.Context, incarnation uint64) (forks map[int32]Fork, known bool, err error)
+	// Origin returns the topic whose history the tables of a mounted or restored topic have yet to get,
+	// or nil. It may be nil.
+	Origin func(context.Context) (*Origin, error)
 	// LeaderOffsets returns the offsets of a partition at its leader. It is called only if a source
 	// ends before the table. Nil: a log that lost records without a restore is noticed at its next
 	// record.

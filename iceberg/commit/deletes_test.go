@@ -15,28 +15,7 @@ import (
 
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 )
-
-// writer is the file system of an engine.
-type writer struct {
-	iceio.IO
-	ctx context.Context
-	fs  tablefs.FS
-}
-
-type created struct {
-	bytes.Buffer
-	close func(body []byte) error
-}
-
-func (c *created) Close() error { return c.close(c.Bytes()) }
-
-func (w writer) Create(name string) (iceio.FileWriter, error) {
-	return &created{close: func(body []byte) error { return w.WriteFile(name, body) }}, nil
-}
-
-func (w writer) WriteFile(name string, body []byte) error { return w.fs.Write(w.ctx, name, body) }
 
 // delete has an engine delete rows, merge-on-read as the table's properties say.
 func (w *world) delete(filter ice.BooleanExpression) {
@@ -51,7 +30,7 @@ func (w *world) engine(change func(*icetable.Transaction) error) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	files := func(ctx context.Context) (iceio.IO, error) { return writer{w.fs().IO(ctx), ctx, w.fs()}, nil }
+	files := func(ctx context.Context) (iceio.IO, error) { return w.fs().WriterIO(ctx, ""), nil }
 	catalog := engineCatalog{w}
 	tx := icetable.New(icetable.Identifier{"topics", "flights"}, loaded.Metadata, loaded.MetadataLocation, files, catalog).NewTransaction()
 	if err := change(tx); err != nil {

@@ -45,6 +45,8 @@ type Fork struct {
 	// Uncommitted has the first offsets of transactions below End that a restore did not commit. The
 	// earlier incarnation may have committed them.
 	Uncommitted []record.Offset
+	// Past is set if a restore in between went back to a past time.
+	Past Past
 }
 
 // divergence has, by partition, the first offset from which a table may differ from the log.
@@ -407,7 +409,7 @@ func epochAt(ctx context.Context, s translate.Source, at record.Offset) (record.
 func (c *Committer) removeDiverged(ctx context.Context, d divergence) error {
 	for _, t := range c.tables() {
 		err := t.truncate(ctx, d)
-		if errors.Is(err, ErrChanged) || errors.Is(err, translate.ErrOtherLayout) {
+		if err != nil && !Passing(ctx, err) {
 			return fmt.Errorf("%w: cannot remove the rows of table %s in %s: %w; rename or drop that table, and the topic gets a new one from its log",
 				ErrNoChoice, t.ident, d.describe(), err)
 		}

@@ -25,6 +25,8 @@
 //     neither judged nor written again.
 //   - No commit passes what BucketEnd gave before the log was read.
 //   - A restore that aborts transactions moves the table back to before them (truncate.go).
+//   - After a restore to a past time, a topic restore or a mount, the topic gets new tables with
+//     copies of the old ones' files. The old tables lose nothing (inherit.go).
 //   - A table that has rows of records which the log has lost stops, until an operator
 //     lets it go back to before them (diverged.go).
 //   - Only the committer changes the table's schema, by a commit of its own

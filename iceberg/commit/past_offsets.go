@@ -83,18 +83,29 @@ func readListedOffsets(ctx context.Context, fs tablefs.FS, s *icetable.Snapshot)
 	return offsets, found, nil
 }
 
+// endsAt returns the ends of the offsets that the table had in main's snapshot, or nil if they are
+// not known.
+func endsAt(ctx context.Context, t *table) (map[int32]record.Offset, error) {
+	offsets, known, err := offsetsAt(ctx, t, head(t.meta))
+	if !known {
+		return nil, err
+	}
+	ends := map[int32]record.Offset{}
+	for p, m := range offsets.Marks {
+		ends[p] = m.End
+	}
+	return ends, nil
+}
+
 // reached returns, by partition, the first offset that main's snapshot has not passed. It does not
 // use the table's property, which a rollback leaves as it is.
 func reached(ctx context.Context, t *table) (map[int32]record.Offset, error) {
-	ends := map[int32]record.Offset{}
-	offsets, known, err := offsetsAt(ctx, t, head(t.meta))
+	ends, err := endsAt(ctx, t)
 	if err != nil {
 		return nil, err
 	}
-	if known {
-		for p, m := range offsets.Marks {
-			ends[p] = m.End
-		}
+	if ends == nil {
+		ends = map[int32]record.Offset{}
 	}
 	// An engine may have added rows since, for example from a snapshot that was rolled back.
 	last, err := scan.At(t.fs, t.ident, t.meta).MaxOffsets(ctx)

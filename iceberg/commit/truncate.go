@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -16,7 +14,6 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/tablefs"
-	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -31,7 +28,8 @@ import (
 // All rows from there on go, and not only the aborted ones. So the table matches the log whatever
 // follows, also if this restore dies and the next one aborts fewer transactions.
 
-// ErrChanged reports that rows cannot be removed, because another writer has changed the table.
+// ErrChanged reports that rows cannot be removed, because of what another writer has done to the
+// table.
 var ErrChanged = errors.New("another writer has changed the table")
 
 // Truncation moves the tables of a topic back. No committer may write to them meanwhile.
@@ -50,6 +48,7 @@ type Truncation struct {
 // error it can run again.
 func (x *Truncation) Run(ctx context.Context) error {
 	cfg := &Config{Catalog: x.Catalog, FS: x.FS, Ident: x.Ident, Owner: x.Owner, Now: x.Now, Random: x.Random}
+	var errs []error
 	for _, ident := range Names(x.Ident, x.Owner.Topic) {
 		t := &table{cfg: cfg, ident: ident, fs: x.FS}
 		var taken *takenError
@@ -61,49 +60,52 @@ func (x *Truncation) Run(ctx context.Context) error {
 			err = t.truncate(ctx, x.Ends)
 		}
 		// A user can make a table fail in any way, and no table may keep a cluster from being restored.
-		if err != nil && !errors.Is(err, ErrChanged) && !mayPass(err) {
+		if err != nil && !errors.Is(err, ErrChanged) && !Passing(ctx, err) {
 			err = fmt.Errorf("%w: %w", ErrChanged, err)
 		}
 		if err != nil {
-			return fmt.Errorf("remove rows of aborted transactions from table %s: %w", ident, err)
+			errs = append(errs, fmt.Errorf("remove rows of aborted transactions from table %s: %w", ident, err))
+		}
+		// An error of the store comes first: a caller continues after ErrChanged.
+		if err != nil && !errors.Is(err, ErrChanged) {
+			return errs[len(errs)-1]
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
-// mayPass reports whether an error is one of the bucket or the catalog, and not of the table.
-func mayPass(err error) bool {
-	return tablefs.Passing(err) || undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
+// truncatable reports whether rows can be removed from a table by their offsets.
+func truncatable(t *table) bool {
+	// Rows of older topics have the same offsets. From format version 3 on rows have ids, which a
+	// copy would have to keep.
+	return len(t.offsets.Owners) == 1 && t.meta.Version() == 2 && t.checkAncestry() == nil
+}
+
+// Passing reports whether an error is one of the bucket, the catalog or ctx, and not of the table.
+func Passing(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || tablefs.Passing(err) || undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
 		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit)
 }
 
 // truncate removes the rows from ends on, and moves the offsets back to there.
 func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) error {
-	next := t.offsets.clone()
-	var filter ice.BooleanExpression = ice.AlwaysFalse{}
-	for _, p := range slices.Sorted(maps.Keys(ends)) {
-		if m := next.Marks[p]; m.End > ends[p] {
-			next.Marks[p] = m.backTo(ends[p])
-			filter = ice.NewOr(filter, scan.Between(p, int64(ends[p]), math.MaxInt64))
+	next, cut := t.offsets.clone(), map[int32]record.Offset{}
+	for p, end := range ends {
+		if m := next.Marks[p]; m.End > end {
+			next.Marks[p], cut[p] = m.backTo(end), end
 		}
 	}
-	if maps.Equal(next.Marks, t.offsets.Marks) {
+	if len(cut) == 0 {
 		return nil
-	}
-	// Rows of older topics have the same offsets. From format version 3 on rows have ids, which a
-	// copy would have to keep.
-	if len(next.Owners) > 1 || t.meta.Version() != 2 {
-		return ErrChanged
 	}
 	if err := t.checkAncestry(); err != nil {
 		return err
 	}
-	r := removal{table: t, snapshot: int64(t.cfg.Random() >> 1), ends: ends, files: map[string]bool{}}
-	err := scan.At(t.fs, t.ident, t.meta).Offsets(ctx, filter, func(file string, _ int32, _ int64) error {
-		r.files[file] = true
-		return nil
-	})
-	if err != nil {
+	if !truncatable(t) {
+		return ErrChanged
+	}
+	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
+	if err := r.copyRows(ctx, &rewriter{from: scan.At(t.fs, t.ident, t.meta), into: t, ends: cut}); err != nil {
 		return err
 	}
 	manifests, err := r.manifests(ctx)
@@ -124,30 +126,62 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 
 // removal replaces the files that have rows from ends on by copies without these rows.
 type removal struct {
-	*table
+	t              *table
 	snapshot       int64
-	ends           map[int32]record.Offset
 	files          map[string]bool
 	added, removed []ice.DataFile
 }
 
-// manifests writes the copies, and returns the manifests of the new snapshot.
-func (r *removal) manifests(ctx context.Context) (out []ice.ManifestFile, _ error) {
-	parent := r.meta.CurrentSnapshot()
+// copyRows finds the files that have rows to remove, and writes their other rows into new files.
+func (r *removal) copyRows(ctx context.Context, w *rewriter) error {
+	beyond, err := w.beyond(ctx)
+	if err != nil {
+		return err
+	}
+	parts, err := w.from.Parts(ctx)
+	if err != nil {
+		return err
+	}
+	for _, part := range parts {
+		if !beyond[part.FilePath()] {
+			continue
+		}
+		stay, err := w.staying(ctx, part)
+		if err != nil {
+			return err
+		}
+		if stay.cut == 0 {
+			continue
+		}
+		if _, err := ownKey(ctx, w.from, part.FilePath()); err != nil {
+			return err
+		}
+		rest, err := w.write(ctx, part, stay, r.t.meta.PartitionSpecByID(int(part.SpecID())))
+		if err != nil {
+			return err
+		}
+		r.files[part.FilePath()], r.added = true, append(r.added, rest...)
+	}
+	return nil
+}
+
+// manifests returns the manifests of the new snapshot.
+func (r *removal) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
+	parent := r.t.meta.CurrentSnapshot()
 	if parent == nil {
 		return nil, nil
 	}
-	have, err := parent.Manifests(r.fs.IO(ctx))
+	have, err := parent.Manifests(r.t.fs.IO(ctx))
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
 	}
-	deletes, err := r.deleteFiles(ctx, have)
+	out, err := listAdded(ctx, r.t, r.snapshot, r.added)
 	if err != nil {
 		return nil, err
 	}
 	for _, m := range slices.DeleteFunc(have, empty) {
-		if m.ManifestContent() == ice.ManifestContentData && len(r.removed) < len(r.files) {
-			if m, err = r.rewrite(ctx, m, deletes); err != nil {
+		if m.ManifestContent() == ice.ManifestContentData && len(r.files) > 0 {
+			if m, err = r.rewrite(ctx, m); err != nil {
 				return nil, err
 			}
 		}
@@ -159,29 +193,17 @@ func (r *removal) manifests(ctx context.Context) (out []ice.ManifestFile, _ erro
 	return out, nil
 }
 
-// rewrite returns a manifest like m in which copies replace the files. That is m itself if it lists
+// rewrite returns a manifest like m that lists the files as deleted. That is m itself if it lists
 // none of them.
-func (r *removal) rewrite(ctx context.Context, m ice.ManifestFile, deletes *deleteFiles) (ice.ManifestFile, error) {
-	spec, before := r.meta.PartitionSpecByID(int(m.PartitionSpecID())), len(r.removed)
+func (r *removal) rewrite(ctx context.Context, m ice.ManifestFile) (ice.ManifestFile, error) {
+	spec, before := r.t.meta.PartitionSpecByID(int(m.PartitionSpecID())), len(r.removed)
 	var entries []ice.ManifestEntry
-	for e, err := range m.Entries(r.fs.IO(ctx), true) {
+	for e, err := range m.Entries(r.t.fs.IO(ctx), true) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
 		f, status, id, seq := e.DataFile(), ice.EntryStatusEXISTING, e.SnapshotID(), e.SequenceNum()
 		if r.files[f.FilePath()] {
-			// No delete file would apply to the copy, so rows that an engine has deleted would come back.
-			if spec == nil || !r.wrote(f.FilePath()) || deletes.apply(f.FilePath(), seq) {
-				return nil, ErrChanged
-			}
-			rest, err := r.filter(ctx, f, spec)
-			if err != nil {
-				return nil, err
-			}
-			if rest != nil {
-				r.added = append(r.added, rest)
-				entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &r.snapshot, nil, nil, rest))
-			}
 			r.removed, status, id = append(r.removed, f), ice.EntryStatusDELETED, r.snapshot
 		}
 		entries = append(entries, ice.NewManifestEntry(status, &id, &seq, e.FileSequenceNum(), f))
@@ -189,24 +211,16 @@ func (r *removal) rewrite(ctx context.Context, m ice.ManifestFile, deletes *dele
 	if len(r.removed) == before {
 		return m, nil
 	}
-	return r.writeManifest(ctx, r.snapshot, *spec, entries)
-}
-
-// filter copies the rows of a file that stay.
-func (r *removal) filter(ctx context.Context, f ice.DataFile, spec *ice.PartitionSpec) (ice.DataFile, error) {
-	cfg := translate.Config{FS: r.fs, Name: func() string { return name(r.cfg.Random) }}
-	request := translate.MergeRequest{Schemas: r.meta.Schemas(), Spec: *spec, Partition: f.Partition(), Location: r.meta.Location(),
-		Files: []translate.MergeFile{{Path: f.FilePath(), Bytes: f.FileSizeBytes(), Rows: f.Count()}}}
-	return translate.FilterFile(ctx, cfg, request, func(partition int32, offset int64) bool {
-		end, ok := r.ends[partition]
-		return !ok || record.Offset(offset) < end
-	})
+	if spec == nil {
+		return nil, ErrChanged
+	}
+	return r.t.writeManifest(ctx, r.snapshot, *spec, entries)
 }
 
 // summary returns the summary of the snapshot, with which the table has the offsets next.
 func (r *removal) summary(next Offsets) *icetable.Summary {
 	p := ice.Properties{SummarySeq: strconv.FormatUint(next.Seq, 10), SummaryHash: next.Hash()}
-	parent := r.meta.CurrentSnapshot()
+	parent := r.t.meta.CurrentSnapshot()
 	if parent == nil {
 		return &icetable.Summary{Operation: icetable.OpOverwrite, Properties: p}
 	}

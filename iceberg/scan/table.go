@@ -217,20 +217,26 @@ func (t *Table) MaxOffsets(ctx context.Context) (map[int32]int64, error) {
 // Offsets gives partition and offset of each row that passes filter, in the
 // order of the files' rows.
 func (t *Table) Offsets(ctx context.Context, filter ice.BooleanExpression, fn func(file string, partition int32, offset int64) error) error {
-	columns := []string{schema.ColumnPartition, schema.ColumnOffset}
-	return t.Batches(ctx, filter, columns, func(file string, b arrow.RecordBatch) error {
-		partitions, ok1 := column(b, columns[0]).(*array.Int32)
-		offsets, ok2 := column(b, columns[1]).(*array.Int64)
-		if !ok1 || !ok2 {
-			return fmt.Errorf("columns %v have other types than a topic's table", columns)
-		}
-		for i := range int(b.NumRows()) {
-			if err := fn(file, partitions.Value(i), offsets.Value(i)); err != nil {
-				return err
-			}
-		}
-		return nil
+	return t.Batches(ctx, filter, offsetColumns, func(file string, b arrow.RecordBatch) error {
+		return EachOffset(b, func(partition int32, offset int64) error { return fn(file, partition, offset) })
 	})
+}
+
+var offsetColumns = []string{schema.ColumnPartition, schema.ColumnOffset}
+
+// EachOffset calls fn with partition and offset of each row of a batch.
+func EachOffset(b arrow.RecordBatch, fn func(partition int32, offset int64) error) error {
+	partitions, ok1 := column(b, schema.ColumnPartition).(*array.Int32)
+	offsets, ok2 := column(b, schema.ColumnOffset).(*array.Int64)
+	if !ok1 || !ok2 {
+		return fmt.Errorf("columns %v have other types than a topic's table", offsetColumns)
+	}
+	for i := range int(b.NumRows()) {
+		if err := fn(partitions.Value(i), offsets.Value(i)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Between filters one partition's offsets in [from, to).

@@ -40,7 +40,7 @@ var mayImport = map[string][]string{
 	"broker/bucketcheck":  {"tiering/audit", "tiering/archive", "internal"},
 	"broker/moving":       {"broker/cluster", "iceberg/relocate", "tiering/move", "tiering/restore", "tiering/manifest", "internal"},
 	"broker/topics":       {"broker/auditlog", "broker/cluster", "broker/group", "internal"},
-	"broker/tables":       {"broker/auditlog", "broker/catalogauth", "broker/cluster", "broker/multiraft", "broker/rpc", "broker/schema", "iceberg", "catalog", "tiering/manifest", "internal"},
+	"broker/tables":       {"broker/auditlog", "broker/catalogauth", "broker/cluster", "broker/multiraft", "broker/rpc", "broker/schema", "iceberg", "catalog", "tiering/manifest", "tiering/restore", "internal"},
 	"broker/coordination": {"broker/kafka", "broker/group", "broker/txn", "broker/share", "broker/coordinator", "broker/cluster", "broker/multiraft", "broker/rpc", "internal"},
 	"broker/coordinator":  {"internal"},
 	"broker/preflight":    {"internal"},

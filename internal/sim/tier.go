@@ -204,7 +204,8 @@ func readForks(proc *process) func(context.Context, uint64) (map[int32]commit.Fo
 		shared, err := restore.SharedLogs(ctx, proc.w.backingStore.Mem, proc.node.c.layout, uint32(incarnation))
 		forks := map[int32]commit.Fork{}
 		for n := range int32(proc.w.shape.Partitions) {
-			forks[n] = commit.Fork(shared[record.PartitionID{Topic: proc.w.ids.topic, Partition: n}])
+			s := shared[record.PartitionID{Topic: proc.w.ids.topic, Partition: n}]
+			forks[n] = commit.Fork{End: s.End, Uncommitted: s.Uncommitted}
 		}
 		return forks, shared != nil, err
 	}

@@ -144,7 +144,7 @@ func (v *inventory) classify(ctx context.Context, key string) (topic string, _ K
 	top, rest, _ := strings.Cut(key[len(v.root):], "/")
 	folder, rest, _ := strings.Cut(rest, "/")
 	switch {
-	case top == "root", top == "unmounted", top == "warehouse" && (folder == "catalog" || folder == ".purge"):
+	case top == "root", top == "unmounted", top == "origins", top == "warehouse" && (folder == "catalog" || folder == ".purge"):
 		return "", Metadata, nil
 	case top == "warehouse":
 		for i := range len(key) {

@@ -21,7 +21,11 @@ type Fork struct {
 	Source uint32 `json:"source"`
 	// KeptOpen says that open transactions continued in the new incarnation. Otherwise the restore
 	// aborted those in ForkPartition.Open.
-	KeptOpen   bool            `json:"kept_open,omitempty"`
+	KeptOpen bool `json:"kept_open,omitempty"`
+	// AtMs is the past time that the operator chose, and RestoredMs when the restore ran, in ms since
+	// the Unix epoch. Both are 0 for a restore of the newest state.
+	AtMs       int64           `json:"at_ms,omitempty"`
+	RestoredMs int64           `json:"restored_ms,omitempty"`
 	Partitions []ForkPartition `json:"partitions"`
 	// Whole says that the restore left out neither a topic nor later records. Older builds omit it.
 	Whole bool `json:"whole,omitempty"`
@@ -89,6 +93,10 @@ type Shared struct {
 	// Uncommitted has the first offsets of transactions that the restores in between did not commit,
 	// sorted. The older incarnation may have committed them.
 	Uncommitted []record.Offset
+	// PastSource, AtMs and RestoredMs are from the Fork of the first restore to a past time that leads
+	// to the newer incarnation. They are 0 if there is none.
+	PastSource       uint32
+	AtMs, RestoredMs int64
 }
 
 // SharedLogs returns what the logs of incarnation l have in common with those of an older one. A
@@ -141,6 +149,9 @@ func (f *Fork) narrow(shared map[record.PartitionID]Shared, ours bool) map[recor
 			continue
 		}
 		s.End = min(s.End, p.End)
+		if ours && f.AtMs != 0 {
+			s.PastSource, s.AtMs, s.RestoredMs = f.Source, f.AtMs, f.RestoredMs
+		}
 		for _, first := range p.Open {
 			if !ours {
 				s.End = min(s.End, first) // the older incarnation may lack what the newer one has committed

@@ -19,6 +19,8 @@ type Moment struct {
 	// Point has the offsets of the logs. If it is nil, they are restored as far as the bucket has
 	// them.
 	Point *manifest.Point
+	// Asked is the time that the operator chose. The point is earlier if no log has changed since.
+	Asked time.Time
 }
 
 // FindMoment returns the state of a cluster at a time: that of its newest restore point which is
@@ -32,7 +34,7 @@ func FindMoment(ctx context.Context, store objstore.Store, newest manifest.Layou
 		point, err := manifest.PointAt(ctx, store, l, at.UnixMilli())
 		if err == nil {
 			m, err := manifest.ReadPastMetadata(ctx, store, l, point.Metadata)
-			return &Moment{Source: l, Metadata: m, Point: point}, err
+			return &Moment{Source: l, Metadata: m, Point: point, Asked: at}, err
 		}
 		if !errors.Is(err, objstore.ErrNotFound) {
 			return nil, err

@@ -1,0 +1,339 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"tidewater/catalog"
+	"tidewater/internal/record"
+)
+
+// A restored or mounted topic gets new tables with the history of the old ones, before its first
+// round (docs/decisions/0036). Each table takes these steps, the dead letters first:
+//
+//	create NAME__restoring_ID, empty            its existence says that the steps below are due
+//	rename NAME to NAME__before_restore_N       only if the old table is the topic's own
+//	copy the files (history_copy.go)            orphans, which a second attempt finds again
+//	commit files and offsets in one snapshot
+//	rename NAME__restoring_ID to NAME
+//
+// The catalog shows which step is next, so a committer continues after a crash at any of them. No
+// step changes the rows or the refs of the old table, and the new one names only its own files.
+// Until the last step no table has the name, so no query gets a partial answer.
+
+// errCopying: the tables are still getting their history. This is no fault; run the next round.
+var errCopying = errors.New("the table is getting the history of a restored topic")
+
+// inheritance takes the steps for one committer.
+type inheritance struct {
+	c *Committer
+	// done: no step is left. Tables that a user drops later begin at the log's start.
+	done bool
+	// copy is the copy that is under way, or nil.
+	copy *historyCopy
+	// skipFaults is an operator's Accept: files that cannot be copied are left out.
+	skipFaults bool
+}
+
+// run takes the next steps. It returns errCopying if more follow.
+func (h *inheritance) run(ctx context.Context) (err error) {
+	if h.done {
+		return nil
+	}
+	var origin *Origin
+	if h.c.cfg.Origin != nil {
+		if origin, err = h.c.cfg.Origin(ctx); err != nil {
+			return fmt.Errorf("find the origin of table %s: %w", h.c.cfg.Ident, err)
+		}
+	}
+	if err := h.reclaim(ctx); err != nil {
+		return err
+	}
+	// Only a mount or a restore leaves a history.
+	if origin != nil || h.c.cfg.Owner.Incarnation > 1 {
+		for _, k := range []tableKind{deadTable, rowsTable} {
+			if err := h.inherit(ctx, k, origin); err != nil {
+				return err
+			}
+		}
+	}
+	if origin != nil {
+		if err := origin.Done(ctx); err != nil {
+			return fmt.Errorf("record that table %s has its history: %w", h.c.cfg.Ident, err)
+		}
+	}
+	h.done = true
+	return nil
+}
+
+// own returns the topic as the origin of its own tables.
+func (h *inheritance) own() *Origin {
+	cfg := &h.c.cfg
+	return &Origin{Catalog: cfg.Catalog, Ident: cfg.Ident, Topic: cfg.Owner.Topic, Newest: cfg.Owner.Incarnation,
+		Forks: func(ctx context.Context, incarnation uint64) (map[int32]Fork, error) {
+			forks, known, err := cfg.Forks(ctx, incarnation)
+			if err == nil && !known {
+				err = fmt.Errorf("the bucket does not say where the log has left that of incarnation %d", incarnation)
+			}
+			return forks, err
+		}}
+}
+
+// findOwn returns the topic's table of a kind, or nil.
+func (h *inheritance) findOwn(ctx context.Context, k tableKind) (*table, error) {
+	cfg, own := &h.c.cfg, h.own()
+	names := k.names(cfg.Ident, own.Topic)
+	if t, err := own.find(ctx, cfg, k, names); t != nil || err != nil {
+		return t, err
+	}
+	// The table may be on its way to one of these names: after its copy, or back from another name.
+	copied, errCopy := h.completeRename(ctx, []catalog.Ident{k.copyName(cfg.Ident, own.Topic)}, names)
+	back, errBack := h.completeRename(ctx, names[1:], names[:1])
+	if err := errors.Join(errCopy, errBack); err != nil || !copied && !back {
+		return nil, err
+	}
+	return own.find(ctx, cfg, k, names)
+}
+
+// completeRename completes a rename between any two of the names, if a crash has cut one off. The
+// table has no name in that state, so a search would miss it.
+func (h *inheritance) completeRename(ctx context.Context, from, to []catalog.Ident) (completed bool, _ error) {
+	for _, a := range from {
+		for _, b := range to {
+			// No table has this UUID, so the call starts no rename.
+			if err := h.c.cfg.Catalog.RenameTable(ctx, a, b, uuid.Max); !catalog.Unusable(err) {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// mayWrite returns nil if the topic still exists by the cluster's newest state. This broker may be
+// cut off from the others.
+func (h *inheritance) mayWrite(ctx context.Context, name catalog.Ident) error {
+	if h.c.cfg.MayHave == nil {
+		return nil
+	}
+	return h.c.cfg.MayHave(ctx, name, record.TopicID{})
+}
+
+// freeName renames the table of another topic that has this topic's name.
+func (h *inheritance) freeName(ctx context.Context) error {
+	t := table{cfg: &h.c.cfg, ident: h.c.cfg.Ident, fs: h.c.cfg.FS}
+	var taken *takenError
+	if err := t.load(ctx); errors.As(err, &taken) {
+		return h.c.makeRoom(ctx, taken)
+	} else if err != nil && !noTable(err) {
+		return err
+	}
+	return h.mayWrite(ctx, t.ident)
+}
+
+// reclaim gives the topic's tables their names back. A later topic had them, and a restore to a
+// past time has brought this one back.
+func (h *inheritance) reclaim(ctx context.Context) error {
+	cfg := &h.c.cfg
+	if cfg.Owner.Incarnation <= 1 {
+		return nil
+	}
+	t, err := h.findOwn(ctx, rowsTable)
+	if t == nil || err != nil || t.ident.Name == cfg.Ident.Name {
+		return err
+	}
+	if err := h.freeName(ctx); err != nil {
+		return err
+	}
+	// The table goes last, so that after a crash this function finds it again.
+	for _, k := range []tableKind{deadTable, rowsTable} {
+		renames, err := reclaim(ctx, cfg.Catalog, cfg.Ident, k, cfg.Owner.Topic, func(record.TopicID) bool { return true })
+		if err != nil {
+			return err
+		}
+		for _, rename := range renames {
+			cfg.Log.Info("a restored topic's table has its name back", "rename", rename)
+		}
+	}
+	return nil
+}
+
+// SetAside takes the first two steps for a topic's tables, and gives them the names back that a
+// later topic has taken. A restore calls it once its incarnation is complete, so that no engine
+// finds an outdated table under the topic's name. The committer takes the steps that it misses.
+//
+// Of cfg it uses Catalog, FS, Ident, Owner, Forks, Random and Log. restored has the ids of all
+// topics; their tables stay. It returns the new names of the outdated tables, and "A to B" for the
+// other renames.
+func SetAside(ctx context.Context, cfg Config, restored map[record.TopicID]bool) (replaced, renames []string, _ error) {
+	h := inheritance{c: &Committer{cfg: cfg}}
+	for _, k := range []tableKind{rowsTable, deadTable} {
+		more, err := reclaim(ctx, cfg.Catalog, cfg.Ident, k, cfg.Owner.Topic, func(owner record.TopicID) bool { return restored[owner] })
+		if renames = append(renames, more...); err != nil {
+			return replaced, renames, err
+		}
+		_, old, err := h.setAside(ctx, k, nil)
+		if err != nil {
+			return replaced, renames, err
+		}
+		if old != nil {
+			replaced = append(replaced, old.ident.String())
+		}
+	}
+	return replaced, renames, nil
+}
+
+// setAside takes the first two steps for one table. into is the table that gets the history, nil if
+// none is due. old is the topic's own table if this call has renamed it.
+func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin) (into, old *table, err error) {
+	cfg := &h.c.cfg
+	if old, err = h.findOwn(ctx, k); err != nil {
+		return nil, nil, err
+	}
+	if old != nil {
+		if replace, err := outdated(ctx, old); err != nil || !replace {
+			return nil, nil, err
+		}
+		origin = nil
+	}
+	into = &table{cfg: cfg, ident: k.copyName(cfg.Ident, cfg.Owner.Topic), fs: cfg.FS}
+	if err = into.load(ctx); noTable(err) {
+		err = h.begin(ctx, k, into, old, origin)
+	}
+	if taken := (*takenError)(nil); errors.As(err, &taken) {
+		err = into.stopped("the history of a restored topic needs this name: rename or drop the table")
+	}
+	if err != nil || into.meta == nil {
+		return nil, nil, err
+	}
+	if old != nil {
+		err = h.rename(ctx, old, k.beforeNames(cfg.Ident, cfg.Owner.Topic, cfg.Owner.Incarnation))
+	}
+	return into, old, err
+}
+
+// inherit takes all steps for one table. origin is nil if the topic was not mounted or restored
+// alone.
+func (h *inheritance) inherit(ctx context.Context, k tableKind, origin *Origin) error {
+	into, _, err := h.setAside(ctx, k, origin)
+	if into == nil || err != nil {
+		return err
+	}
+	if into.offsets.Seq == 0 {
+		if err := h.fill(ctx, k, into, origin); err != nil {
+			return err
+		}
+	}
+	if err := h.publish(ctx, k, into); err != nil {
+		return err
+	}
+	if into.restored() {
+		return errCopying // the cluster was restored again since the commit: compare the table once more
+	}
+	return nil
+}
+
+// begin creates the empty table into, like the topic's old table or like that of its origin. If
+// there is neither, into stays unloaded.
+func (h *inheritance) begin(ctx context.Context, k tableKind, into, like *table, origin *Origin) (err error) {
+	if origin != nil {
+		if like, err = origin.table(ctx, into.cfg, k); like == nil && err == nil && k == rowsTable {
+			into.cfg.Log.Warn("the topic's origin has no table; the new table gets only the records of the log", "table", into.cfg.Ident.String())
+		}
+	}
+	if like == nil || err != nil {
+		return err
+	}
+	if err := h.mayWrite(ctx, into.ident); err != nil {
+		return fmt.Errorf("create table %s: %w", into.ident, err)
+	}
+	return createLike(ctx, into, like.meta)
+}
+
+// fill copies the next files into the table, and commits all of them after the last one.
+func (h *inheritance) fill(ctx context.Context, k tableKind, into *table, origin *Origin) (err error) {
+	if h.copy == nil || h.copy.table != into.meta.TableUUID() {
+		h.copy = newHistoryCopy(into)
+	}
+	if !h.copy.planned {
+		if origin == nil {
+			origin, err = h.ownPast(ctx, k)
+		}
+		if err == nil {
+			err = h.copy.plan(ctx, k, into, origin)
+		}
+		if h.skipFaults && err != nil && !Passing(ctx, err) {
+			into.cfg.Log.Warn("cannot read the old table; the new table gets only the records of the log", "table", into.cfg.Ident.String(), "err", err)
+			err = h.copy.plan(ctx, k, into, nil)
+		}
+	}
+	if err == nil {
+		err = h.copy.step(ctx, into, h.skipFaults)
+	}
+	if err != nil && !errors.Is(err, errCopying) && !Passing(ctx, err) {
+		// The old table may be in use, and may have merged and deleted the file since the plan.
+		h.copy.planned = false
+		return into.stopped(fmt.Sprintf("cannot copy the history of the restored topic: %v. The broker tries again. "+
+			"The choice %s continues without the rows that cannot be copied; the old table keeps them", err, Accept), Accept)
+	}
+	if err != nil {
+		return err
+	}
+	if err := h.copy.commit(ctx, into); err != nil {
+		return err
+	}
+	h.copy = nil
+	return nil
+}
+
+// ownPast returns the origin of a table that replaces the topic's own, or nil if that is gone. It
+// trusts nothing that a user can write into the new table.
+func (h *inheritance) ownPast(ctx context.Context, k tableKind) (*Origin, error) {
+	own := h.own()
+	for n := own.Newest; n > 1; n-- {
+		if _, err := h.completeRename(ctx, k.names(own.Ident, own.Topic), k.beforeNames(own.Ident, own.Topic, n)); err != nil {
+			return nil, err
+		}
+	}
+	old, err := own.lastReplaced(ctx, &h.c.cfg, k, own.Newest)
+	if old == nil || err != nil {
+		return nil, err
+	}
+	forks, err := own.Forks(ctx, old.offsets.Owner().Incarnation)
+	if own.Past = pastOf(forks); own.Past.At.IsZero() {
+		own.Past.Source = old.offsets.Owner().Incarnation
+	}
+	return own, err
+}
+
+// publish gives the filled table its name.
+func (h *inheritance) publish(ctx context.Context, k tableKind, t *table) error {
+	names := []catalog.Ident{t.cfg.Ident}
+	var err error
+	if k == rowsTable {
+		err = h.freeName(ctx)
+	} else {
+		_, err = h.c.makeRoomForDead(ctx)
+		names = deadNames(t.cfg.Ident, t.cfg.Owner.Topic)
+	}
+	if err != nil {
+		return err
+	}
+	return h.rename(ctx, t, names)
+}
+
+// rename gives a table the first of the names that is free.
+func (h *inheritance) rename(ctx context.Context, t *table, names []catalog.Ident) (err error) {
+	for _, to := range names {
+		if err = t.cfg.Catalog.RenameTable(ctx, t.ident, to, t.meta.TableUUID()); err == nil {
+			t.cfg.Log.Info("renamed a table of a restored topic", "table", t.ident.String(), "to", to.String())
+			t.ident = to
+		}
+		if !errors.Is(err, catalog.ErrExists) && !errors.Is(err, catalog.ErrUnreadable) {
+			break
+		}
+	}
+	return err
+}

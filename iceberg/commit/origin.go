@@ -1,0 +1,256 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/schema"
+	"tidewater/internal/record"
+)
+
+// Which table has the history of a restored log, and how much of it. inherit.go has the steps.
+
+// Past describes a restore to a past time. The zero value stands for none.
+type Past struct {
+	// Source is the incarnation that ran at the time At, which the operator chose.
+	Source uint64
+	At     time.Time
+	// Restored is when the restore ran; zero if the old table does not belong to the restored topic.
+	Restored time.Time
+}
+
+// Origin is a topic whose log another one continues, after a mount or a restore.
+type Origin struct {
+	// Catalog has its tables, and Ident is their first name. They are only read.
+	Catalog catalog.Catalog
+	Ident   catalog.Ident
+	Topic   record.TopicID
+	// Past.At is zero if the log was taken at its end.
+	Past Past
+	// Newest is the newest incarnation of its cluster.
+	Newest uint64
+	// Forks returns how much of the new topic's logs is the same as the origin's in an incarnation.
+	Forks func(ctx context.Context, incarnation uint64) (map[int32]Fork, error)
+	// Done records that the new topic has its tables. Config.Origin then no longer returns the origin.
+	Done func(context.Context) error
+}
+
+// tableKind is one of the two tables of a topic: its suffix.
+type tableKind string
+
+const rowsTable, deadTable tableKind = "", DeadSuffix
+
+// with returns the name of a table of this kind with a further suffix. Catalogs limit the length of
+// names, so it shortens the topic's part.
+func (k tableKind) with(ident catalog.Ident, format string, args ...any) catalog.Ident {
+	suffix := string(k) + fmt.Sprintf(format, args...)
+	return catalog.Ident{Namespace: ident.Namespace, Name: ident.Name[:min(len(ident.Name), catalog.LevelBytesMax-len(suffix))] + suffix}
+}
+
+// copyName is the name of a table while it gets its history.
+func (k tableKind) copyName(ident catalog.Ident, topic record.TopicID) catalog.Ident {
+	return k.with(ident, "__restoring_%x", topic[:idDigits/2])
+}
+
+// CopyNames returns the names that the tables of a topic have while they get their history.
+func CopyNames(ident catalog.Ident, topic record.TopicID) []catalog.Ident {
+	return []catalog.Ident{rowsTable.copyName(ident, topic), deadTable.copyName(ident, topic)}
+}
+
+// beforeNames returns the names for a table that an incarnation replaces, the first choice first.
+func (k tableKind) beforeNames(ident catalog.Ident, topic record.TopicID, incarnation uint64) []catalog.Ident {
+	return []catalog.Ident{k.with(ident, "__before_restore_%d", incarnation), k.with(ident, "__before_restore_%d_%x", incarnation, topic[:])}
+}
+
+// names returns the names that a topic's table of this kind may have while it is in use.
+func (k tableKind) names(ident catalog.Ident, topic record.TopicID) []catalog.Ident {
+	if k == deadTable {
+		return deadNames(ident, topic)
+	}
+	return append([]catalog.Ident{ident}, asideNames(ident, topic)...)
+}
+
+// find returns the first table among names that is the origin's and of this kind, or nil.
+func (o *Origin) find(ctx context.Context, cfg *Config, k tableKind, names []catalog.Ident) (*table, error) {
+	for _, name := range names {
+		if name.Validate() != nil {
+			continue
+		}
+		got, owner, err := loadOwned(ctx, o.Catalog, name)
+		if err != nil {
+			return nil, err
+		}
+		if got != nil && owner == o.Topic && schema.OfDeadLetters(got.Metadata.Schemas()) == (k == deadTable) {
+			offsets, err := ParseOffsets(got.Metadata.Properties()[PropertyOffsets])
+			return &table{cfg: cfg, ident: name, fs: cfg.FS, meta: got.Metadata, offsets: offsets}, err
+		}
+	}
+	return nil, nil
+}
+
+// table returns the table that the origin had in the incarnation Past.Source, or nil.
+func (o *Origin) table(ctx context.Context, cfg *Config, k tableKind) (*table, error) {
+	var names []catalog.Ident
+	// The first restore after that incarnation which replaced the table has renamed it.
+	for n := o.Past.Source + 1; n <= o.Newest; n++ {
+		names = append(names, k.beforeNames(o.Ident, o.Topic, n)...)
+	}
+	names = append(names, k.names(o.Ident, o.Topic)...)
+	// The origin's own table may still be getting its history.
+	if t, err := o.find(ctx, cfg, k, names); t != nil || err != nil {
+		return t, err
+	}
+	if t, err := o.find(ctx, cfg, k, []catalog.Ident{k.copyName(o.Ident, o.Topic)}); t == nil {
+		return nil, err
+	}
+	return o.lastReplaced(ctx, cfg, k, o.Past.Source)
+}
+
+// lastReplaced returns the table that the newest restore up to an incarnation has renamed, or nil.
+func (o *Origin) lastReplaced(ctx context.Context, cfg *Config, k tableKind, incarnation uint64) (*table, error) {
+	var names []catalog.Ident
+	for n := incarnation; n > 1; n-- {
+		names = append(names, k.beforeNames(o.Ident, o.Topic, n)...)
+	}
+	return o.find(ctx, cfg, k, names)
+}
+
+// pastOf returns the restore to a past time that the forks of a topic have.
+func pastOf(forks map[int32]Fork) Past {
+	for _, p := range slices.Sorted(maps.Keys(forks)) {
+		if !forks[p].Past.At.IsZero() {
+			return forks[p].Past
+		}
+	}
+	return Past{}
+}
+
+// snapshotAt returns the snapshot of a table whose rows a restored topic gets. That is the newest
+// one, unless an engine has changed rows after the time of the restore and the table still has the
+// snapshot from before. The result is nil for an empty table.
+//
+// The times of our own snapshots do not matter: their later rows are left out by offset.
+func snapshotAt(ctx context.Context, t *table, past Past) (*icetable.Snapshot, error) {
+	newest := t.meta.CurrentSnapshot()
+	// Dead letters must reach as far as the topic's table, or the letters in between would be lost.
+	if past.At.IsZero() || schema.OfDeadLetters(t.meta.Schemas()) {
+		return newest, nil
+	}
+	before, ancestry := newest, t.ancestry(head(t.meta))
+	for i, s := range ancestry {
+		_, ours := property(&s, SummarySeq)
+		if ours && s.Summary.Operation == icetable.OpOverwrite {
+			break // a truncation: earlier snapshots have rows that the log does not have
+		}
+		if ours || s.Summary != nil && s.Summary.Operation == icetable.OpReplace {
+			continue
+		}
+		// A change since the restore was meant for the restored topic's table.
+		if !past.Restored.IsZero() && s.TimestampMs > past.Restored.UnixMilli() {
+			return newest, nil
+		}
+		if s.TimestampMs <= past.At.UnixMilli() || i+1 == len(ancestry) {
+			break
+		}
+		before = &ancestry[i+1]
+	}
+	if before == newest {
+		return newest, nil
+	}
+	if _, known, err := offsetsAt(ctx, t, before.SnapshotID); !known {
+		return newest, err
+	}
+	return before, nil
+}
+
+// history is the part of a table that a restored topic gets.
+type history struct {
+	rows *scan.Table
+	// marks say how far the rows reach. cut has the partitions in which the table has further rows,
+	// with the first offset of those.
+	marks map[int32]Mark
+	cut   map[int32]record.Offset
+}
+
+// history returns the part of the origin's table t that matches the new log.
+func (o *Origin) history(ctx context.Context, t *table) (*history, error) {
+	s, err := snapshotAt(ctx, t, o.Past)
+	if err != nil {
+		return nil, err
+	}
+	h := &history{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: maps.Clone(t.offsets.Marks), cut: map[int32]record.Offset{}}
+	// The table's property does not describe an earlier snapshot, or a main that was rolled back.
+	then := &table{cfg: t.cfg, ident: t.ident, fs: t.fs, meta: h.rows.Metadata, offsets: t.offsets}
+	if then.checkAncestry() != nil {
+		ends, err := endsAt(ctx, then)
+		if err == nil && ends == nil {
+			ends, err = reached(ctx, then)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for p, m := range h.marks {
+			h.marks[p] = m.backTo(min(max(ends[p], m.Start), m.End))
+			h.cut[p] = h.marks[p].End
+		}
+	}
+	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
+	if err != nil {
+		return nil, err
+	}
+	found, err := t.storedDivergence()
+	if err != nil {
+		return nil, err
+	}
+	if err := then.compareForks(ctx, forks, found); err != nil {
+		return nil, err
+	}
+	for p, m := range h.marks {
+		if at, ok := found[p]; ok && at < m.End {
+			h.cut[p], m = at, m.backTo(at)
+		}
+		// The epochs of a mounted log say nothing about those of its origin.
+		h.marks[p] = Mark{Start: m.Start, End: m.End, Epoch: -1}
+	}
+	return h, nil
+}
+
+// outdated reports whether a restore requires a new table in place of the topic's table t.
+func outdated(ctx context.Context, t *table) (bool, error) {
+	if !t.restored() || t.cfg.Forks == nil {
+		return false, nil
+	}
+	forks, known, err := t.cfg.Forks(ctx, t.offsets.Owner().Incarnation)
+	if err != nil || !known {
+		return false, err
+	}
+	past, lost, aborted := pastOf(forks), false, false
+	for p, m := range t.offsets.Marks {
+		lost = lost || m.End > forks[p].End
+		aborted = aborted || slices.ContainsFunc(forks[p].Uncommitted, func(first record.Offset) bool { return first < m.End })
+	}
+	if past.At.IsZero() {
+		// Lost records stop the table (diverged.go). The rows of aborted transactions are still there
+		// if the restore could not remove them.
+		return !lost && aborted && !truncatable(t), nil
+	}
+	// After an earlier restore, the table may have other records at the same offsets.
+	if lost || aborted || t.offsets.Owner().Incarnation > past.Source {
+		return true, nil
+	}
+	s, err := snapshotAt(ctx, t, past)
+	return s != nil && s.SnapshotID != head(t.meta), err
+}
+
+// noTable reports whether a table does not exist, or cannot.
+func noTable(err error) bool {
+	return errors.Is(err, catalog.ErrNoTable) || errors.Is(err, catalog.ErrNoNamespace)
+}

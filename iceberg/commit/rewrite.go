@@ -1,0 +1,205 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	"github.com/apache/arrow-go/v18/arrow/compute"
+	"github.com/apache/arrow-go/v18/arrow/memory"
+	ice "github.com/apache/iceberg-go"
+	iceio "github.com/apache/iceberg-go/io"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/tablefs"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/record"
+)
+
+// rewriteFileBytes bounds a file that is written from the rows of an engine's file. It is in memory
+// until it is complete.
+const rewriteFileBytes = 32 << 20
+
+// ownKey returns the key of a table's file, or an error unless the table owns it. A writer can name
+// any file, and the broker's key opens the whole bucket. A copy would let that writer read it.
+func ownKey(ctx context.Context, t *scan.Table, location string) (string, error) {
+	fs := tablefs.FS{Store: t.FS().Store, Root: t.FS().Root} // the table may be another cluster's
+	key, err := fs.Key(location)
+	if err != nil {
+		return "", err
+	}
+	owns, err := fs.Folder(t.Metadata.Location()).Owns(ctx, key)
+	if err == nil && !owns {
+		err = fmt.Errorf("file %s is outside the folder of table %s", location, t.Ident)
+	}
+	return key, err
+}
+
+// rewriter writes the rows of data files that are below ends, and that no engine has deleted, into
+// new files. No delete file applies to a new file, so it must not have the deleted rows.
+type rewriter struct {
+	from *scan.Table
+	// into has the same columns and field ids as from. It may be the same table.
+	into *table
+	// ends are the first offsets to leave out. Other partitions keep all rows.
+	ends map[int32]record.Offset
+}
+
+func (r *rewriter) below(partition int32, offset int64) bool {
+	end, ok := r.ends[partition]
+	return !ok || record.Offset(offset) < end
+}
+
+// beyond returns the files that may have rows from ends on.
+func (r *rewriter) beyond(ctx context.Context) (map[string]bool, error) {
+	var filter ice.BooleanExpression = ice.AlwaysFalse{}
+	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
+		filter = ice.NewOr(filter, scan.Between(p, int64(r.ends[p]), math.MaxInt64))
+	}
+	return r.from.Paths(ctx, filter)
+}
+
+// rowSet is the rows of one file that stay.
+type rowSet struct {
+	// bits has a bit for each row, by its partition and its offset divided by 64.
+	bits map[[2]int64]uint64
+	// count is the number of these rows, and cut that of the rows from ends on that are not deleted.
+	count, cut int64
+}
+
+func (s *rowSet) has(partition int32, offset int64) bool {
+	return s.bits[[2]int64{int64(partition), offset >> 6}]&(1<<(offset&63)) != 0
+}
+
+// staying reads which rows of a file stay.
+func (r *rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error) {
+	// Only the rows of our own files are copied by the bits. Their offsets are dense, so the set is
+	// small.
+	s, ours := &rowSet{bits: map[[2]int64]uint64{}}, Wrote(r.from.Metadata.Location(), part.FilePath())
+	return s, r.from.PartOffsets(ctx, part, func(partition int32, offset int64) error {
+		if !r.below(partition, offset) {
+			s.cut++
+		} else if s.count++; ours {
+			s.bits[[2]int64{int64(partition), offset >> 6}] |= 1 << (offset & 63)
+		}
+		return nil
+	})
+}
+
+// write writes the rows of a file that stay. spec is the file's partition spec in the table into,
+// or nil if that has none like it.
+func (r *rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spec *ice.PartitionSpec) ([]ice.DataFile, error) {
+	if stay.count == 0 {
+		return nil, nil
+	}
+	// A file of ours stays one of ours, so that merges and the console can still read it.
+	if spec != nil && len(stay.bits) > 0 {
+		cfg := translate.Config{FS: r.into.fs, Name: func() string { return name(r.into.cfg.Random) }}
+		request := translate.MergeRequest{Schemas: r.from.Metadata.Schemas(), Spec: *spec, Partition: part.Partition(), Location: r.into.meta.Location(),
+			Files: []translate.MergeFile{{Path: part.FilePath(), Bytes: part.FileSizeBytes(), Rows: part.Count()}}}
+		f, err := translate.FilterFile(ctx, cfg, request, stay.has)
+		if err != nil && !errors.Is(err, translate.ErrOtherLayout) {
+			return nil, err
+		}
+		if f != nil && f.Count() == stay.count {
+			return []ice.DataFile{f}, nil
+		}
+	}
+	files, err := r.writeAny(ctx, part)
+	if err != nil {
+		return nil, fmt.Errorf("copy the rows of %s: %w", part.FilePath(), err)
+	}
+	rows := int64(0)
+	for _, f := range files {
+		rows += f.Count()
+	}
+	if rows != stay.count {
+		return nil, fmt.Errorf("copy the rows of %s: the new files have %d rows instead of %d", part.FilePath(), rows, stay.count)
+	}
+	return files, nil
+}
+
+// errUnwanted ends a read whose batches are no longer wanted.
+var errUnwanted = errors.New("the writer has ended")
+
+// writeAny is write for a file of any layout. The Iceberg library reads and writes it.
+func (r *rewriter) writeAny(ctx context.Context, part *scan.Part) (files []ice.DataFile, _ error) {
+	// The properties write.* could send the files to any folder, or make them take any amount of
+	// memory.
+	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(r.into.meta.Properties())), func(key string) bool { return !strings.HasPrefix(key, "write.") })
+	meta, err := icetable.UpdateTableMetadata(r.into.meta, []icetable.Update{icetable.NewRemovePropertiesUpdate(settings)}, "")
+	if err != nil {
+		return nil, err
+	}
+	columns, err := icetable.SchemaToArrowSchema(r.from.Metadata.CurrentSchema(), nil, true, false)
+	if err != nil {
+		return nil, err
+	}
+	batches := func(yield func(arrow.RecordBatch, error) bool) {
+		err := r.from.ReadPart(ctx, part, nil, func(b arrow.RecordBatch) error {
+			kept, err := r.filter(ctx, b)
+			if err == nil && !yield(kept, nil) { // the library releases it
+				return errUnwanted
+			}
+			return err
+		})
+		if err != nil && !errors.Is(err, errUnwanted) {
+			yield(nil, err)
+		}
+	}
+	folder := strings.TrimSuffix(meta.Location(), "/") + "/data/"
+	open := func(ctx context.Context) (iceio.IO, error) { return r.into.fs.WriterIO(ctx, folder), nil }
+	target := icetable.New([]string{r.into.ident.Name}, meta, "", open, nil)
+	for f, err := range icetable.WriteRecords(ctx, target, columns, batches, icetable.WithTargetFileSize(rewriteFileBytes), icetable.WithMaxWriteWorkers(1)) {
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, f)
+	}
+	return files, nil
+}
+
+// filter returns the rows of a batch that are below ends.
+func (r *rewriter) filter(ctx context.Context, b arrow.RecordBatch) (arrow.RecordBatch, error) {
+	stays := array.NewBooleanBuilder(memory.DefaultAllocator)
+	defer stays.Release()
+	err := scan.EachOffset(b, func(partition int32, offset int64) error {
+		stays.Append(r.below(partition, offset))
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	mask := stays.NewArray()
+	defer mask.Release()
+	return compute.FilterRecordBatch(ctx, b, mask, compute.DefaultFilterOptions())
+}
+
+// listAdded writes the manifests of the files that a snapshot adds.
+func listAdded(ctx context.Context, t *table, snapshot int64, files []ice.DataFile) (manifests []ice.ManifestFile, _ error) {
+	bySpec := map[int][]ice.ManifestEntry{}
+	for _, f := range files {
+		bySpec[int(f.SpecID())] = append(bySpec[int(f.SpecID())], ice.NewManifestEntry(ice.EntryStatusADDED, &snapshot, nil, nil, f))
+	}
+	for _, id := range slices.Sorted(maps.Keys(bySpec)) {
+		spec := t.meta.PartitionSpecByID(id)
+		if spec == nil {
+			return nil, fmt.Errorf("table %s has no partition spec %d, by which files were written", t.ident, id)
+		}
+		for entries := range slices.Chunk(bySpec[id], manifestFilesMax) {
+			m, err := t.writeManifest(ctx, snapshot, *spec, entries)
+			if err != nil {
+				return nil, err
+			}
+			manifests = append(manifests, m)
+		}
+	}
+	return manifests, nil
+}
