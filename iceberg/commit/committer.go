@@ -37,6 +37,7 @@ type Committer struct {
 	translator *translate.Translator
 	// inheritance gives the tables of a restored topic their history.
 	inheritance inheritance
+	refusal     refusal
 
 	ready   bool // the tables were loaded and checked, and have the wanted schema
 	pending *pending
@@ -112,8 +113,11 @@ func (c *Committer) Offsets() Offsets { return c.main.offsets.clone() }
 // RunOnce does one round. Retry after ErrMoved and after errors of the catalog or the store. A
 // *StoppedError and a *translate.InvalidRecordError need an operator.
 func (c *Committer) RunOnce(ctx context.Context) (Round, error) {
+	if err := c.refusal.check(ctx, c); err != nil {
+		return Round{}, err
+	}
 	round, err := c.round(ctx)
-	if err != nil {
+	if err = c.refusal.note(ctx, c, err); err != nil {
 		// Another writer may have dropped a table or changed its columns. Only prepare repairs that.
 		c.ready = false
 	}

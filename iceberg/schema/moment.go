@@ -29,53 +29,49 @@ func parseDate(b []byte) (int32, bool) {
 	return int32(t.Unix() / 86400), t.Unix()%86400 == 0
 }
 
-// parseTime reads hh:mm:ss[.fraction] with Z, an offset or nothing (then UTC)
-// as microseconds of the day in UTC. Digits beyond microseconds are cut off;
-// second 60 does not fit.
+// parseTime reads a clock and a zone as microseconds of the day in UTC.
 func parseTime(b []byte) (int64, bool) {
-	micros, rest, ok := clock(b)
-	if !ok {
-		return 0, false
-	}
-	if len(rest) > 0 {
-		offset, ok := zone(rest)
-		if !ok {
-			return 0, false
-		}
-		micros = ((micros-offset)%microsPerDay + microsPerDay) % microsPerDay
-	}
-	return micros, true
+	micros, ok := clockInUTC(b)
+	return (micros%microsPerDay + microsPerDay) % microsPerDay, ok
 }
 
-// parseDateTime reads an RFC 3339 date-time as microseconds since the Unix
-// epoch. The offset is required.
+// parseDateTime reads a date, a clock and a zone as microseconds since the Unix epoch. It accepts
+// RFC 3339, and the shorter forms of ISO 8601 that Python, Java and PostgreSQL write.
 func parseDateTime(b []byte) (int64, bool) {
-	if len(b) < 20 || b[10] != 'T' && b[10] != 't' && b[10] != ' ' {
+	if len(b) < 11 || b[10] != 'T' && b[10] != 't' && b[10] != ' ' {
 		return 0, false
 	}
-	days, ok := parseDate(b[:10])
-	if !ok {
-		return 0, false
-	}
-	micros, rest, ok := clock(b[11:])
-	if !ok {
-		return 0, false
-	}
-	offset, ok := zone(rest)
-	return int64(days)*microsPerDay + micros - offset, ok
+	days, okDate := parseDate(b[:10])
+	micros, ok := clockInUTC(b[11:])
+	return int64(days)*microsPerDay + micros, ok && okDate
 }
 
-// clock reads hh:mm:ss[.fraction].
+// clockInUTC reads a clock and a zone. The result may be of the day before or after.
+func clockInUTC(b []byte) (int64, bool) {
+	micros, rest, okClock := clock(b)
+	offset, ok := zone(rest)
+	return micros - offset, ok && okClock
+}
+
+// clock reads hh:mm[:ss[.fraction]]. Digits beyond microseconds are cut off; second 60 does not
+// fit.
 func clock(b []byte) (micros int64, rest []byte, ok bool) {
-	if len(b) < 8 || b[2] != ':' || b[5] != ':' {
+	if len(b) < 5 || b[2] != ':' {
 		return 0, nil, false
 	}
-	h, m, s := two(b), two(b[3:]), two(b[6:])
-	if h < 0 || h > 23 || m < 0 || m > 59 || s < 0 || s > 59 {
+	h, m := two(b), two(b[3:])
+	if h < 0 || h > 23 || m < 0 || m > 59 {
 		return 0, nil, false
 	}
-	micros = int64(h*3600+m*60+s) * 1_000_000
-	b = b[8:]
+	micros, b = int64(h*3600+m*60)*1_000_000, b[5:]
+	if len(b) < 3 || b[0] != ':' {
+		return micros, b, true
+	}
+	s := two(b[1:])
+	if s < 0 || s > 59 {
+		return 0, nil, false
+	}
+	micros, b = micros+int64(s)*1_000_000, b[3:]
 	if len(b) == 0 || b[0] != '.' {
 		return micros, b, true
 	}
@@ -87,15 +83,18 @@ func clock(b []byte) (micros int64, rest []byte, ok bool) {
 	return micros, b[n:], n > 1
 }
 
-// zone reads Z or ±hh:mm as microseconds east of UTC.
+// zone reads Z, ±hh:mm, ±hhmm or ±hh as microseconds east of UTC. No zone is UTC.
 func zone(b []byte) (int64, bool) {
-	if len(b) == 1 {
-		return 0, b[0] == 'Z' || b[0] == 'z'
+	if len(b) <= 1 {
+		return 0, len(b) == 0 || b[0] == 'Z' || b[0] == 'z'
 	}
-	if len(b) != 6 || b[3] != ':' || b[0] != '+' && b[0] != '-' {
+	if len(b) != 3 && len(b) != 5 && (len(b) != 6 || b[3] != ':') || b[0] != '+' && b[0] != '-' {
 		return 0, false
 	}
-	h, m := two(b[1:]), two(b[4:])
+	h, m := two(b[1:]), 0
+	if len(b) > 3 {
+		m = two(b[len(b)-2:])
+	}
 	if h < 0 || h > 23 || m < 0 || m > 59 {
 		return 0, false
 	}

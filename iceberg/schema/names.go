@@ -160,7 +160,7 @@ func (p place) part(name string, isStruct bool) place {
 // ignore case.
 type names struct {
 	full, short map[string]string
-	reserved    []string // not possible at the top level
+	reserved    []string // not possible as a full or a short name
 }
 
 // namesOf returns the names of all columns. It includes partition fields, whose names must differ
@@ -201,13 +201,33 @@ func (n *names) addParts(t ice.Type, at place) {
 	}
 }
 
-// free reports whether a new column can have this name.
-func (n *names) free(name string, at place) bool {
-	top := at.full == ""
-	if name == "" || top && slices.ContainsFunc(n.reserved, func(r string) bool { return strings.EqualFold(r, name) }) {
+// fits reports whether a new column of type t can have this name. The parts of lists and maps
+// cannot choose their names, so theirs must be free, too. The fields of a struct choose their own.
+func (n *names) fits(name string, t *Type, at place) bool {
+	at = at.field(name)
+	if name == "" || !n.free(at) {
 		return false
 	}
-	at = at.field(name)
+	for ; t.Kind == List || t.Kind == Map; t = t.Elem {
+		part := "element"
+		if t.Kind == Map {
+			if part = "value"; !n.free(at.below().field("key")) {
+				return false
+			}
+		}
+		if !n.free(at.below().field(part)) {
+			return false
+		}
+		at = at.part(part, t.Elem.Kind == Struct)
+	}
+	return true
+}
+
+// free reports whether a new column, or a part of one, can have the names of a place.
+func (n *names) free(at place) bool {
+	if slices.ContainsFunc(n.reserved, func(r string) bool { return strings.EqualFold(r, at.full) || strings.EqualFold(r, at.short) }) {
+		return false
+	}
 	if _, taken := n.full[strings.ToLower(at.full)]; taken {
 		return false
 	}
@@ -224,7 +244,7 @@ func (n *names) free(name string, at place) bool {
 func (n *names) choose(f *Field, at place) (name, comment string) {
 	second := secondName(f.Name, f.Type)
 	name = f.Name
-	for i := 1; !n.free(name, at); i++ {
+	for i := 1; !n.fits(name, f.Type, at); i++ {
 		if name = second; i > 1 {
 			name = second + "_" + strconv.Itoa(i)
 		}

@@ -222,7 +222,7 @@ func (o *oracle) moment(k Kind, v string) ([]byte, bool) {
 		if len(v) > 10 && (v[10] == 't' || v[10] == ' ') {
 			v = v[:10] + "T" + v[11:]
 		}
-		t, err := time.Parse(time.RFC3339Nano, strings.Replace(v, "z", "Z", 1))
+		t, err := parseAnyForm(strings.Replace(v, "z", "Z", 1))
 		if err == nil && (len(v) < 20 || v[13] != ':') {
 			o.unsure = true // time.Parse takes one digit for an hour
 		}
@@ -231,6 +231,18 @@ func (o *oracle) moment(k Kind, v string) ([]byte, bool) {
 		o.unsure = true // no such format in package time; a table test covers it
 	}
 	return nil, false
+}
+
+// parseAnyForm reads a date-time with or without seconds, and with any form of a zone or none.
+func parseAnyForm(text string) (t time.Time, err error) {
+	for _, clock := range []string{"15:04:05", "15:04"} {
+		for _, zone := range []string{"Z07:00", "Z0700", "Z07", ""} {
+			if t, err = time.Parse("2006-01-02T"+clock+zone, text); err == nil {
+				return t, nil
+			}
+		}
+	}
+	return t, err
 }
 
 func floorMicros(t time.Time) int64 { return t.Unix()*1_000_000 + int64(t.Nanosecond()/1000) }

@@ -91,7 +91,7 @@ func TestReasons(t *testing.T) {
 		`{"i": 1, "i": 2}`:                       "field i: is given twice",
 		`{"i": 01}`:                              "not JSON",
 		`{"i": 1, "ts": "2013-02-29T00:00:00Z"}`: "is not a date-time (RFC 3339)",
-		`{"i": 1, "ts": "2013-02-28T00:00:00"}`:  "is not a date-time",
+		`{"i": 1, "ts": "2013-02-28T00"}`:        "is not a date-time",
 		`{"i": 1, "d": "2013-2-1"}`:              "field d:",
 		`{"i": 1, "t": "24:00:00"}`:              "is not a time",
 		`{"i": 1, "list": [1, "x"]}`:             `field list[1]: expected long, found "x"`,
