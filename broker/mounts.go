@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -80,9 +79,9 @@ func adminTopicJobs(b *Broker) *admin.TopicJobs {
 	}
 	return &admin.TopicJobs{
 		Status: func(id string) (any, error) { return b.mounts.Job(id) },
-		Begin: func(text json.RawMessage) (any, error) {
+		Begin: func(decode admin.Decode) (any, error) {
 			var r mount.Request
-			if err := json.Unmarshal(text, &r); err != nil {
+			if err := decode(&r); err != nil {
 				return nil, fmt.Errorf("%w: %w", cluster.ErrInvalidRequest, err)
 			}
 			return b.mounts.Begin(r)

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -89,9 +88,9 @@ func promoteFunc(b *Broker) mirror.PromoteFunc {
 // adminPromotion is what the admin address does about promotes.
 func adminPromotion(b *Broker) admin.Promotion {
 	return admin.Promotion{
-		Begin: func(options json.RawMessage) error {
+		Begin: func(decode admin.Decode) error {
 			o := offline.PromoteOptions{Wait: offline.PromoteWaitDefault}
-			if err := json.Unmarshal(options, &o); err != nil {
+			if err := decode(&o); err != nil {
 				return fmt.Errorf("%w: %w", cluster.ErrInvalidRequest, err)
 			}
 			if err := checkWritable(b); err != nil {

@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
+	"tidewater/internal/httpserver"
 )
 
 // Cluster shows and changes the cluster. Any broker answers; the controller carries out changes.
@@ -128,7 +129,20 @@ func body(r *http.Request, into any) error {
 	if err := d.Decode(into); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w: %w", errInput, err)
 	}
+	httpserver.Decoded(r, into)
 	return nil
+}
+
+// Decode decodes the JSON of a request whose type this package does not know.
+type Decode func(into any) error
+
+// decodeLater reads the body of a request, and returns the function that decodes it.
+func decodeLater(r *http.Request) (Decode, error) {
+	text := json.RawMessage("{}")
+	return func(into any) error {
+		httpserver.Decoded(r, into)
+		return json.Unmarshal(text, into)
+	}, body(r, &text)
 }
 
 // setMode puts a broker into a mode, or takes it out of the mode.

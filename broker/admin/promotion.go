@@ -2,14 +2,13 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 )
 
 // Promotion is a broker's part in the promote of a read replica.
 type Promotion struct {
 	// Begin starts to promote this broker, and Status says how far that is.
-	Begin  func(options json.RawMessage) error
+	Begin  func(options Decode) error
 	Status func() any
 	// Cancel lets this cluster accept records again after a promote has stopped it. It reports whether
 	// one had.
@@ -22,8 +21,8 @@ type Canceled struct {
 }
 
 func (c *Cluster) beginPromotion(r *http.Request) (any, error) {
-	options := json.RawMessage("{}")
-	if err := body(r, &options); err != nil {
+	options, err := decodeLater(r)
+	if err != nil {
 		return nil, err
 	}
 	// The status before the request tells a caller whether an earlier promote has done the work.

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 
@@ -11,15 +10,15 @@ import (
 // TopicJobs unmount, mount and restore topics (package broker/mount). They may take longer than a
 // request, so Begin only starts one.
 type TopicJobs struct {
-	Begin  func(request json.RawMessage) (any, error)
+	Begin  func(request Decode) (any, error)
 	Status func(id string) (any, error)
 }
 
 var errNoJobs = fmt.Errorf("%w: this broker has no bucket or only serves reads, so it cannot unmount, mount or restore topics", cluster.ErrInvalidRequest)
 
 func (c *Cluster) beginTopicJob(r *http.Request) (any, error) {
-	request := json.RawMessage("{}")
-	if err := body(r, &request); err != nil {
+	request, err := decodeLater(r)
+	if err != nil {
 		return nil, err
 	}
 	if c.TopicJobs == nil {

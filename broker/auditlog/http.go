@@ -1,12 +1,11 @@
 package auditlog
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"io"
 	"net/http"
 	"net/url"
+	"reflect"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -25,7 +24,8 @@ const httpPatience = time.Second
 
 // Handler returns a handler that records each request to next, except GET, HEAD and OPTIONS. The
 // principal is the one that next passes to httpserver.LoggedIn. If Handlers are nested, only the
-// innermost that a request reaches records it. next must call AdmitHTTP before it makes a change.
+// innermost that a request reaches records it. next must call AdmitHTTP before it makes a change,
+// and httpserver.Decoded with what it has read from the request.
 func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
 	if l == nil {
 		return next
@@ -45,13 +45,7 @@ func (l *Log) Handler(via Interface, next http.Handler) http.Handler {
 		r = r.WithContext(httpserver.OnLogin(context.WithValue(r.Context(), exchangeKey{}, x), func(user string, administrator bool) {
 			x.principal, x.administrator = user, administrator
 		}))
-		if x.route != nil {
-			// The copy grows only as next reads, so the limits of next on size and memory bound it.
-			r.Body = struct {
-				io.Reader
-				io.Closer
-			}{io.TeeReader(r.Body, &x.body), r.Body}
-		}
+		r = r.WithContext(httpserver.OnDecoded(r.Context(), x.noteDecoded))
 		// A handler that panics may have made its change.
 		status := http.StatusInternalServerError
 		defer func() {
@@ -119,7 +113,7 @@ type exchange struct {
 	via       Interface
 	route     *route        // nil if the route is not listed
 	request   *http.Request // with the wildcards of route
-	body      bytes.Buffer  // as far as the handler has read it
+	decoded   any           // by the handler (httpserver.Decoded); nil before
 	principal string
 	status    int // 0 until the handler sets it
 	recorded  atomic.Bool
@@ -128,6 +122,17 @@ type exchange struct {
 	// done and refusal are the results of AdmitHTTP. Both are nil before it.
 	done    func()
 	refusal *ThrottledError
+}
+
+// noteDecoded receives the calls of httpserver.Decoded.
+func (x *exchange) noteDecoded(r *http.Request, value any) {
+	// The handler's router may unescape a path in its own way.
+	if x.route != nil && r.Pattern == x.route.pattern {
+		x.request = r
+	}
+	if value != nil {
+		x.decoded = value
+	}
 }
 
 // WriteHeader implements http.ResponseWriter. net/http sends the header with the body.
@@ -159,18 +164,15 @@ func (x *exchange) record(status int, answer []byte) {
 	}
 	r := x.request
 	e := x.event("http."+strings.ToLower(r.Method), Resource{"path", r.URL.Path}, status)
-	f := &fields{request: r, body: x.body.Bytes(), form: x.via == Console, answer: answer, refused: e.refused()}
-	if x.route != nil {
-		noun, _, _ := strings.Cut(x.route.action, ".")
-		e.Action, e.Resource, e.Details = x.route.action, Resource{noun, f.expand(x.route.name)}, f.details(x.route.details)
+	if x.route == nil {
+		x.log.Record(e) // without the answer's message, which may quote a secret of the request
+		return
 	}
-	if e.Outcome != Success {
-		// The message of a route that is not listed may quote a secret of the request.
-		if message := cmp.Or(f.text("<error.message"), f.text("<message"), f.text("<error")); message != "" && x.route != nil {
-			e.Error += ": " + message
-		}
+	f := fields{request: r, decoded: reflect.ValueOf(x.decoded), answer: decodeAnswer(answer), refused: e.refused()}
+	if message := cmp.Or(f.text("<error.message"), f.text("<message"), f.text("<error")); message != "" && e.Outcome != Success {
+		e.Error += ": " + message
 	}
-	x.log.Record(e)
+	x.log.RecordAll(f.events(x.route, e))
 }
 
 // event returns the request's event, without details.

@@ -1,10 +1,12 @@
 package auditlog
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -46,6 +48,26 @@ func TestEveryRouteIsListed(t *testing.T) {
 	}
 }
 
+// decodeAll stands for the handlers of all routes.
+func decodeAll(r *http.Request) {
+	if body, _ := io.ReadAll(r.Body); !json.Valid(body) {
+		form, _ := url.ParseQuery(string(body))
+		httpserver.Decoded(r, form)
+	} else {
+		var request struct {
+			On       *bool  `json:"on"`
+			Replicas int    `json:"replicas"`
+			Name     string `json:"name"`
+			Password string `json:"password"`
+			Updates  []struct {
+				Action string `json:"action"`
+			} `json:"updates"`
+		}
+		_ = json.Unmarshal(body, &request)
+		httpserver.Decoded(r, &request)
+	}
+}
+
 func TestHTTPRequestsBecomeEvents(t *testing.T) {
 	for _, c := range []struct {
 		via           Interface
@@ -67,16 +89,15 @@ func TestHTTPRequestsBecomeEvents(t *testing.T) {
 			`table.commit table a.t success {"updates.action":["set-properties"]}`},
 		{Catalog, "POST /v1/house/namespaces/a/tables/t/metrics", "{}", 204, "", ""},
 		{SchemaRegistry, "POST /subjects/s/versions", `{"schema":"x"}`, 200, `{"id":7}`, `subject.register-schema subject s success {"id":7}`},
-		{SchemaRegistry, "DELETE /subjects/a%0Ab?permanent=true", "", 200, "", `subject.delete subject a?b success {"permanent":"true"}`},
+		{SchemaRegistry, "DELETE /subjects/a%0Ab", "", 200, "[1,2]", `subject.delete subject a?b success {"versions":[1,2]}`},
+		{SchemaRegistry, "DELETE /subjects/s/versions/latest", "", 200, "4", `subject.delete-version subject s success {"version":4}`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			// The console's Handler is around that of the admin API.
 			h := w.Handler(Console, w.Handler(c.via, http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 				httpserver.LoggedIn(r, "User:alice", false)
-				if body, _ := io.ReadAll(r.Body); string(body) != c.body {
-					t.Errorf("%s: the handler has read %q", c.request, body)
-				}
+				decodeAll(r)
 				if out.WriteHeader(c.status); c.answer != "" {
 					io.WriteString(out, c.answer)
 				}
@@ -108,7 +129,7 @@ func TestHTTPChangesCannotHide(t *testing.T) {
 				if admitted && AdmitHTTP(r) != nil {
 					t.Error("refused")
 				}
-				io.Copy(io.Discard, r.Body)
+				decodeAll(r)
 				out.WriteHeader(http.StatusServiceUnavailable)
 			}))
 			for range requests {

@@ -59,7 +59,7 @@ func RecordsKafka(key int16) bool { return kafkaAPIs[kmsg.Key(key)] != nil }
 func KafkaEvents(call KafkaCall) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		if describe := kafkaAPIs[kmsg.Key(call.Request.Key())]; describe != nil {
-			describe(&describer{KafkaCall: call, yield: yield, results: map[string]*result{}})
+			describe(&describer{KafkaCall: call, yield: yield, results: map[string]*result{}, answers: map[place][]*result{}})
 		}
 	}
 }
@@ -81,34 +81,27 @@ type describer struct {
 	KafkaCall
 	yield   func(Event) bool
 	stopped bool
-	results map[string]*result
+	results map[string]*result  // of resources that the response has once
+	answers map[place][]*result // of parts that it has as often as the request (parts.go)
 }
 
-// result is what a response says about a resource, or about all of its partitions.
+// result is what a response says about a resource, or about a part of it.
 type result struct {
-	done, failed int
-	code         int16 // of the most important failure
-	message      string
+	code    int16
+	message string
 }
 
 // resultOf returns the result for one error code.
-func resultOf(code int16, message *string) *result { return new(result).add(code, message) }
-
-func (r *result) add(code int16, message *string) *result {
-	if code == 0 {
-		r.done++
-		return r
-	}
-	// A part that may have changed must not hide behind one that has failed before it.
-	if r.failed++; r.failed == 1 || outcomeOfCode(code) == Unknown || outcomeOfCode(r.code) == "" {
-		r.code, r.message = code, *cmp.Or(message, new(string))
-	}
-	return r
+func resultOf(code int16, message *string) *result {
+	return &result{code, *cmp.Or(message, new(string))}
 }
 
-// note adds an error code to the result of a resource.
+// failed reports whether there is a result, and it has an error.
+func (r *result) failed() bool { return r != nil && r.code != 0 }
+
+// note stores the result of a resource.
 func (d *describer) note(key string, code int16, message *string) {
-	d.results[key] = cmp.Or(d.results[key], &result{}).add(code, message)
+	d.results[key] = resultOf(code, message)
 }
 
 // resultFor returns the noted result of a resource, unless the whole request has an error code.
@@ -143,15 +136,11 @@ func (d *describer) emit(action, name string, details Details, r *result) {
 		e.Outcome, e.Error = Unknown, "the connection ended before the response"
 	case r == nil:
 		return
-	case r.failed > 0:
+	case r.failed():
 		if e.Error = kerr.TypedErrorForCode(r.code).Message; r.message != "" {
 			e.Error += ": " + r.message
 		}
-		if r.done == 0 {
-			e.Outcome = outcomeOfCode(r.code)
-		} else if details != nil {
-			details["failed_parts"] = r.failed
-		}
+		e.Outcome = outcomeOfCode(r.code)
 	}
 	d.stopped = d.stopped || e.Outcome != "" && !d.yield(e)
 }

@@ -129,7 +129,8 @@ func createToken(d *describer, req *kmsg.CreateDelegationTokenRequest, resp *kms
 		renewers = append(renewers, cut(r.PrincipalType+":"+r.PrincipalName, textBytesMax))
 	}
 	details := Details{"renewers": renewers}
-	if resp.ErrorCode == 0 {
+	if resp.ErrorCode == 0 && resp.PrincipalName != "" {
+		owner = resp.PrincipalType + ":" + resp.PrincipalName
 		details["id"], details["expires_ms"], details["fingerprint"] = resp.TokenID, resp.ExpiryTimestamp, fingerprint(resp.HMAC)
 	}
 	d.emit("delegation-token.create", owner, details, resultOf(resp.ErrorCode, nil))

@@ -10,8 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// This file describes the Kafka requests by which administrators change groups. Each event is about
-// one group, so the results of all partitions are noted under the key "".
+// This file describes the Kafka requests by which administrators change groups.
 
 const (
 	// seriesEventsMax is how many commits of a series are recorded, and seriesGap the pause that ends
@@ -87,57 +86,56 @@ func accepted(resp kmsg.Response) bool {
 	})
 }
 
-// offsets has an offset for each topic and partition.
-type offsets map[string]map[int32]int64
-
-func (o offsets) set(topic string, partition int32, offset int64) {
-	if o[topic] == nil {
-		o[topic] = map[int32]int64{}
-	}
-	o[topic][partition] = offset
-}
-
 func deleteGroups(d *describer, req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
 	for _, g := range resp.Groups {
-		d.note(g.Group, g.ErrorCode, nil)
+		d.answered(place{name: g.Group}, g.ErrorCode, nil)
 	}
 	for _, group := range req.Groups {
-		d.emit("group.delete", group, nil, d.results[group])
+		d.emit("group.delete", group, nil, d.answerTo(place{name: group}, nil))
 	}
 }
 
 func setOffsets(d *describer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
+	names := map[[16]byte]string{} // each is looked up once: the topic may be deleted at any moment
+	nameOf := func(name string, id [16]byte) string {
+		if name == "" && names[id] == "" {
+			names[id] = d.TopicName(id)
+		}
+		return cmp.Or(name, names[id])
+	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.note("", p.ErrorCode, nil)
+			d.answered(place{nameOf(t.Topic, t.TopicID), p.Partition}, p.ErrorCode, nil)
 		}
 	}
-	set := offsets{}
+	var parts []part[int64]
 	for _, t := range req.Topics {
-		name := t.Topic
-		if name == "" {
-			name = d.TopicName(t.TopicID)
-		}
 		for _, p := range t.Partitions {
-			set.set(name, p.Partition, p.Offset)
+			parts = append(parts, part[int64]{place{nameOf(t.Topic, t.TopicID), p.Partition}, p.Offset})
 		}
 	}
-	d.emit("group.set-offsets", req.Group, Details{"offsets": set}, d.results[""])
+	emitParts(d, "group.set-offsets", req.Group, nil, parts, func(parts []part[int64]) Details { return Details{"offsets": byTopic(parts)} })
 }
 
 func deleteOffsets(d *describer, req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.note("", p.ErrorCode, nil)
+			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, nil)
 		}
 	}
-	partitions := map[string][]int32{}
+	var parts []part[struct{}]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			partitions[t.Topic] = append(partitions[t.Topic], p.Partition)
+			parts = append(parts, part[struct{}]{place: place{t.Topic, p.Partition}})
 		}
 	}
-	d.emit("group.delete-offsets", req.Group, Details{"partitions": partitions}, d.resultFor("", resp.ErrorCode, nil))
+	emitParts(d, "group.delete-offsets", req.Group, resultOf(resp.ErrorCode, nil), parts, func(parts []part[struct{}]) Details {
+		partitions := map[string][]int32{}
+		for _, p := range parts {
+			partitions[p.name] = append(partitions[p.name], p.partition)
+		}
+		return Details{"partitions": partitions}
+	})
 }
 
 // byAdministrator reports whether a LeaveGroup removes other members. A member that leaves by
@@ -150,38 +148,41 @@ func byAdministrator(req *kmsg.LeaveGroupRequest) bool {
 }
 
 func removeMembers(d *describer, req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
-	var members []string
-	for _, m := range req.Members {
-		members = append(members, *cmp.Or(m.InstanceID, &m.MemberID))
-	}
 	for _, m := range resp.Members {
-		d.note("", m.ErrorCode, nil)
+		d.answered(place{name: *cmp.Or(m.InstanceID, &m.MemberID)}, m.ErrorCode, nil)
 	}
-	d.emit("group.remove-members", req.Group, Details{"members": members}, d.resultFor("", resp.ErrorCode, nil))
+	var parts []part[struct{}]
+	for _, m := range req.Members {
+		parts = append(parts, part[struct{}]{place: place{name: *cmp.Or(m.InstanceID, &m.MemberID)}})
+	}
+	emitParts(d, "group.remove-members", req.Group, resultOf(resp.ErrorCode, nil), parts,
+		func(parts []part[struct{}]) Details { return Details{"members": namesOf(parts)} })
 }
 
 func setShareOffsets(d *describer, req *kmsg.AlterShareGroupOffsetsRequest, resp *kmsg.AlterShareGroupOffsetsResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.note("", p.ErrorCode, p.ErrorMessage)
+			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
 		}
 	}
-	set := offsets{}
+	var parts []part[int64]
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			set.set(t.Topic, p.Partition, p.StartOffset)
+			parts = append(parts, part[int64]{place{t.Topic, p.Partition}, p.StartOffset})
 		}
 	}
-	d.emit("group.set-offsets", req.GroupID, Details{"offsets": set, "share": true}, d.resultFor("", resp.ErrorCode, resp.ErrorMessage))
+	emitParts(d, "group.set-offsets", req.GroupID, resultOf(resp.ErrorCode, resp.ErrorMessage), parts,
+		func(parts []part[int64]) Details { return Details{"offsets": byTopic(parts), "share": true} })
 }
 
 func deleteShareOffsets(d *describer, req *kmsg.DeleteShareGroupOffsetsRequest, resp *kmsg.DeleteShareGroupOffsetsResponse) {
 	for _, t := range resp.Topics {
-		d.note("", t.ErrorCode, t.ErrorMessage)
+		d.answered(place{name: t.Topic}, t.ErrorCode, t.ErrorMessage)
 	}
-	var topics []string
+	var parts []part[struct{}]
 	for _, t := range req.Topics {
-		topics = append(topics, t.Topic)
+		parts = append(parts, part[struct{}]{place: place{name: t.Topic}})
 	}
-	d.emit("group.delete-offsets", req.GroupID, Details{"topics": topics, "share": true}, d.resultFor("", resp.ErrorCode, resp.ErrorMessage))
+	emitParts(d, "group.delete-offsets", req.GroupID, resultOf(resp.ErrorCode, resp.ErrorMessage), parts,
+		func(parts []part[struct{}]) Details { return Details{"topics": namesOf(parts), "share": true} })
 }

@@ -20,21 +20,39 @@ func TestKafkaOutcomes(t *testing.T) {
 	}}
 	trimmed := func(first, second int16) kmsg.Response {
 		return &kmsg.DeleteRecordsResponse{Topics: []kmsg.DeleteRecordsResponseTopic{
-			{Topic: "t", Partitions: []kmsg.DeleteRecordsResponseTopicPartition{{ErrorCode: first}, {Partition: 1, ErrorCode: second}}},
+			{Topic: "t", Partitions: []kmsg.DeleteRecordsResponseTopicPartition{{ErrorCode: first}, {Partition: 1, ErrorCode: second, LowWatermark: 9}}},
 		}}
 	}
-	const event, before = "topic.delete-records topic t ", `{"before":{"0":5,"1":-1}`
+	twice := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+		{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}, {Offset: 0}}},
+	}}
+	trimmedTwice := &kmsg.DeleteRecordsResponse{Topics: []kmsg.DeleteRecordsResponseTopic{
+		{Topic: "t", Partitions: []kmsg.DeleteRecordsResponseTopicPartition{{LowWatermark: 9}, {LowWatermark: 9}}},
+	}}
+	reset := &kmsg.OffsetCommitRequest{Group: "g", Topics: []kmsg.OffsetCommitRequestTopic{
+		{Topic: "mine", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
+		{Topic: "theirs", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 2}}},
+	}}
+	partly := &kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{
+		{Topic: "mine", Partitions: []kmsg.OffsetCommitResponseTopicPartition{{}}},
+		{Topic: "theirs", Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}},
+	}}
+	const event = "topic.delete-records topic t "
+	const first = event + `failed {"before":{"0":5}} OFFSET_OUT_OF_RANGE` + "\n"
 	elsewhere, invalid := kerr.NotLeaderForPartition.Code, kerr.OffsetOutOfRange.Code
-	left := &kmsg.LeaveGroupResponse{Members: []kmsg.LeaveGroupResponseMember{{}}}
+	left := &kmsg.LeaveGroupResponse{Members: []kmsg.LeaveGroupResponseMember{{InstanceID: new("i")}}}
 	for _, c := range []struct {
 		request  kmsg.Request
 		response kmsg.Response
 		want     string
 	}{
-		{trim, trimmed(0, 0), event + "success " + before + "}"},
-		{trim, trimmed(invalid, 0), event + "success " + before + `,"failed_parts":1} OFFSET_OUT_OF_RANGE`},
-		{trim, trimmed(invalid, kerr.RequestTimedOut.Code), event + "unknown " + before + "} REQUEST_TIMED_OUT"},
-		{trim, trimmed(elsewhere, invalid), event + "failed " + before + "} OFFSET_OUT_OF_RANGE"},
+		{trim, trimmed(0, 0), event + `success {"before":{"0":5,"1":9}}`},
+		{trim, trimmed(invalid, 0), first + event + `success {"before":{"1":9}}`},
+		{trim, trimmed(invalid, kerr.RequestTimedOut.Code), first + event + `unknown {"before":{"1":-1}} REQUEST_TIMED_OUT`},
+		{trim, trimmed(elsewhere, invalid), event + `failed {"before":{"1":-1}} OFFSET_OUT_OF_RANGE`},
+		{twice, trimmedTwice, event + `success {"before":{"0":9}}` + "\n" + event + `success {"before":{"0":0}}`},
+		{reset, partly, `group.set-offsets group g success {"offsets":{"mine":{"0":1}}}` + "\n" +
+			`group.set-offsets group g denied {"offsets":{"theirs":{"0":2}}} TOPIC_AUTHORIZATION_FAILED`},
 		{trim, trimmed(elsewhere, elsewhere), ""},
 		{&kmsg.DeleteGroupsRequest{Groups: []string{"g"}}, nil, "group.delete group g unknown the connection ended before the response"},
 		{leave(""), left, `group.remove-members group g success {"members":["i"]}`},

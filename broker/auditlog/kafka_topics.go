@@ -38,7 +38,7 @@ func (p *properties) add(operation, name string, value *string) {
 		p.details[operation] = byName
 	}
 	_, known := topicconfig.Lookup(name)
-	refused := p.result != nil && p.result.failed > 0
+	refused := p.result.failed()
 	switch {
 	case value == nil:
 	case !known && (refused || secretProperty.MatchString(name)):
@@ -56,10 +56,15 @@ func createTopics(d *describer, req *kmsg.CreateTopicsRequest, resp *kmsg.Create
 	if req.ValidateOnly {
 		return
 	}
+	made := map[string]kmsg.CreateTopicsResponseTopic{}
 	for _, t := range resp.Topics {
 		d.note(t.Topic, t.ErrorCode, t.ErrorMessage)
+		made[t.Topic] = t
 	}
 	for _, t := range req.Topics {
+		if m := made[t.Topic]; m.NumPartitions > 0 { // the request may leave them to the broker
+			t.NumPartitions, t.ReplicationFactor = m.NumPartitions, m.ReplicationFactor
+		}
 		p := newProperties(d.results[t.Topic])
 		for _, c := range t.Configs {
 			p.add("configs", c.Name, c.Value)
@@ -85,6 +90,20 @@ func TopicAutoCreated(by Actor, topic string, code int16) iter.Seq[Event] {
 	}
 }
 
+// Produced returns the event for a batch that a client has sent to a topic whose records are
+// changes of the cluster, with the Kafka error code of its append. first is the offset of its first
+// record.
+func Produced(by Actor, topic string, partition int32, first int64, records int32, code int16) iter.Seq[Event] {
+	return func(yield func(Event) bool) {
+		d := describer{KafkaCall: KafkaCall{Actor: by, Response: &kmsg.ProduceResponse{}}, yield: yield}
+		details := Details{"partition": partition, "records": records}
+		if code == 0 {
+			details["offset"] = first
+		}
+		d.emit("topic.produce", topic, details, resultOf(code, nil))
+	}
+}
+
 func deleteTopics(d *describer, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
 	for _, t := range resp.Topics {
 		name := t.Topic
@@ -96,17 +115,25 @@ func deleteTopics(d *describer, _ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTo
 }
 
 func deleteRecords(d *describer, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
+	starts := map[place]int64{} // of the logs after the request
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.note(t.Topic, p.ErrorCode, nil)
+			at := place{t.Topic, p.Partition}
+			if d.answered(at, p.ErrorCode, nil); p.ErrorCode == 0 {
+				starts[at] = p.LowWatermark
+			}
 		}
 	}
 	for _, t := range req.Topics {
-		before := map[int32]int64{}
+		var parts []part[int64]
 		for _, p := range t.Partitions {
-			before[p.Partition] = p.Offset
+			at := place{t.Topic, p.Partition}
+			if start, ok := starts[at]; ok && p.Offset == -1 { // that stands for the end of the log
+				p.Offset = start
+			}
+			parts = append(parts, part[int64]{at, p.Offset})
 		}
-		d.emit("topic.delete-records", t.Topic, Details{"before": before}, d.results[t.Topic])
+		emitParts(d, "topic.delete-records", t.Topic, nil, parts, func(parts []part[int64]) Details { return Details{"before": byPartition(parts)} })
 	}
 }
 
@@ -115,10 +142,10 @@ func createPartitions(d *describer, req *kmsg.CreatePartitionsRequest, resp *kms
 		return
 	}
 	for _, t := range resp.Topics {
-		d.note(t.Topic, t.ErrorCode, t.ErrorMessage)
+		d.answered(place{name: t.Topic}, t.ErrorCode, t.ErrorMessage)
 	}
 	for _, t := range req.Topics {
-		d.emit("topic.add-partitions", t.Topic, Details{"partitions": t.Count}, d.results[t.Topic])
+		d.emit("topic.add-partitions", t.Topic, Details{"partitions": t.Count}, d.answerTo(place{name: t.Topic}, nil))
 	}
 }
 
@@ -175,27 +202,30 @@ func lower(constant fmt.Stringer) string {
 func reassign(d *describer, req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.note(t.Topic, p.ErrorCode, p.ErrorMessage)
+			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
 		}
 	}
 	for _, t := range req.Topics {
-		replicas := map[int32][]int32{} // null cancels a move
+		var parts []part[[]int32]
 		for _, p := range t.Partitions {
-			replicas[p.Partition] = p.Replicas
+			parts = append(parts, part[[]int32]{place{t.Topic, p.Partition}, p.Replicas}) // null cancels a move
 		}
-		d.emit("topic.reassign", t.Topic, Details{"replicas": replicas}, d.resultFor(t.Topic, resp.ErrorCode, resp.ErrorMessage))
+		emitParts(d, "topic.reassign", t.Topic, resultOf(resp.ErrorCode, resp.ErrorMessage), parts,
+			func(parts []part[[]int32]) Details { return Details{"replicas": byPartition(parts)} })
 	}
 }
 
 func moveToDirs(d *describer, req *kmsg.AlterReplicaLogDirsRequest, resp *kmsg.AlterReplicaLogDirsResponse) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			d.note(t.Topic, p.ErrorCode, nil)
+			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, nil)
 		}
 	}
 	for _, dir := range req.Dirs {
 		for _, t := range dir.Topics {
-			d.emit("topic.move-to-dir", t.Topic, Details{"dir": cut(dir.Dir, textBytesMax), "partitions": t.Partitions}, d.results[t.Topic])
+			emitParts(d, "topic.move-to-dir", t.Topic, nil, partitionParts(t.Topic, t.Partitions), func(parts []part[struct{}]) Details {
+				return Details{"dir": cut(dir.Dir, textBytesMax), "partitions": partitionsOf(parts)}
+			})
 		}
 	}
 }
@@ -207,14 +237,13 @@ func electLeaders(d *describer, req *kmsg.ElectLeadersRequest, resp *kmsg.ElectL
 	}
 	for _, t := range resp.Topics {
 		var partitions []int32
-		r := &result{}
 		for _, p := range t.Partitions {
 			partitions = append(partitions, p.Partition)
-			r.add(p.ErrorCode, p.ErrorMessage)
+			d.answered(place{t.Topic, p.Partition}, p.ErrorCode, p.ErrorMessage)
 		}
-		if len(partitions) > 0 {
-			d.emit("topic.elect-leaders", t.Topic, Details{"unclean": unclean, "partitions": partitions}, r)
-		}
+		emitParts(d, "topic.elect-leaders", t.Topic, nil, partitionParts(t.Topic, partitions), func(parts []part[struct{}]) Details {
+			return Details{"unclean": unclean, "partitions": partitionsOf(parts)}
+		})
 	}
 }
 
@@ -223,14 +252,15 @@ func endTransactions(d *describer, req *kmsg.WriteTxnMarkersRequest, resp *kmsg.
 	for _, m := range resp.Markers {
 		for _, t := range m.Topics {
 			for _, p := range t.Partitions {
-				d.note(fmt.Sprint(m.ProducerID, " ", t.Topic), p.ErrorCode, nil)
+				d.answered(place{t.Topic, p.Partition}, p.ErrorCode, nil)
 			}
 		}
 	}
 	for _, m := range req.Markers {
 		for _, t := range m.Topics {
-			details := Details{"producer_id": m.ProducerID, "commit": m.Committed, "partitions": t.Partitions}
-			d.emit("topic.end-transaction", t.Topic, details, d.results[fmt.Sprint(m.ProducerID, " ", t.Topic)])
+			emitParts(d, "topic.end-transaction", t.Topic, nil, partitionParts(t.Topic, t.Partitions), func(parts []part[struct{}]) Details {
+				return Details{"producer_id": m.ProducerID, "commit": m.Committed, "partitions": partitionsOf(parts)}
+			})
 		}
 	}
 }

@@ -18,10 +18,11 @@ type route struct {
 //
 // A field is one of these:
 //
-//	name      a wildcard of the pattern, or else a field of the request's JSON body or form
+//	name      a wildcard of the pattern, or else a field of what the handler has decoded
 //	a.b       the field b in the object a, or in each object of the array a
 //	?name     a parameter of the query
-//	<name     a field of the answer's JSON body
+//	<name     a field of the answer's JSON body; < alone is the whole answer
+//	own=field the field, under another name in the details
 func routes(via Interface) []route {
 	switch via {
 	case Admin:
@@ -74,26 +75,33 @@ var catalogRoutes = []route{
 	{"DELETE /v1/namespaces/{namespace}", "namespace.delete", "{namespace}", ""},
 	{"POST /v1/namespaces/{namespace}/properties", "namespace.alter-properties", "{namespace}", "<updated <removed"},
 	{"POST /v1/namespaces/{namespace}/tables", "table.create", "{namespace}.{name}", "stage-create"},
-	{"POST /v1/namespaces/{namespace}/register", "table.register", "{namespace}.{name}", "metadata-location"},
+	{"POST /v1/namespaces/{namespace}/register", "table.register", "{namespace}.{name}", "metadata-location overwrite"},
 	{"POST /v1/namespaces/{namespace}/tables/{table}", "table.commit", "{namespace}.{table}", "updates.action"},
-	{"DELETE /v1/namespaces/{namespace}/tables/{table}", "table.delete", "{namespace}.{table}", "?purgeRequested"},
+	{"DELETE /v1/namespaces/{namespace}/tables/{table}", "table.delete", "{namespace}.{table}", "purgeRequested"},
 	{"POST /v1/tables/rename", "table.rename", "{source.namespace}.{source.name}", "destination.namespace destination.name"},
-	{"POST /v1/transactions/commit", "catalog.commit-tables", "", "table-changes.identifier.namespace table-changes.identifier.name"},
+	{"POST /v1/transactions/commit", "catalog.commit-tables", "", ""},
 }
 
+// listRoutes describe each element of a list of changes, by the pattern of their request. Their own
+// pattern is the name of that list. A request without any change keeps its line in routes.
+var listRoutes = map[string]route{
+	"POST /v1/transactions/commit": {"table-changes", "table.commit", "{identifier.namespace}.{identifier.name}", "updates.action"},
+}
+
+// registryRoutes use the answer, because the leader of _schemas decodes the body, on any broker.
 var registryRoutes = []route{
 	{pattern: "POST /subjects/{subject}"},                                  // looks up a schema
 	{pattern: "POST /compatibility/subjects/{subject}/versions"},           // only validates
 	{pattern: "POST /compatibility/subjects/{subject}/versions/{version}"}, // only validates
-	{"POST /subjects/{subject}/versions", "subject.register-schema", "{subject}", "schemaType <id"},
-	{"DELETE /subjects/{subject}", "subject.delete", "{subject}", "?permanent"},
-	{"DELETE /subjects/{subject}/versions/{version}", "subject.delete-version", "{subject}", "version ?permanent"},
-	{"PUT /config", "registry.set-config", "", "compatibility normalize"},
+	{"POST /subjects/{subject}/versions", "subject.register-schema", "{subject}", "<id"},
+	{"DELETE /subjects/{subject}", "subject.delete", "{subject}", "versions=< permanent"},
+	{"DELETE /subjects/{subject}/versions/{version}", "subject.delete-version", "{subject}", "version=< permanent"},
+	{"PUT /config", "registry.set-config", "", "<compatibility <normalize"},
 	{"DELETE /config", "registry.delete-config", "", ""},
-	{"PUT /config/{subject}", "subject.set-config", "{subject}", "compatibility normalize alias"},
+	{"PUT /config/{subject}", "subject.set-config", "{subject}", "<compatibility <normalize"},
 	{"DELETE /config/{subject}", "subject.delete-config", "{subject}", ""},
-	{"PUT /mode", "registry.set-mode", "", "mode ?force"},
+	{"PUT /mode", "registry.set-mode", "", "<mode force"},
 	{"DELETE /mode", "registry.delete-mode", "", ""},
-	{"PUT /mode/{subject}", "subject.set-mode", "{subject}", "mode ?force"},
+	{"PUT /mode/{subject}", "subject.set-mode", "{subject}", "<mode force"},
 	{"DELETE /mode/{subject}", "subject.delete-mode", "{subject}", ""},
 }

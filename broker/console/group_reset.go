@@ -158,6 +158,18 @@ func resetOffsets(v *visit) error {
 	if len(offsets) == 0 {
 		return refuse(http.StatusBadRequest, "The form has no offsets. Go back, and preview the reset again.")
 	}
+	// The client sends nothing for a topic that the user may not see, and calls it unknown.
+	if err := v.need(auth.Read, auth.Group, id); err != nil {
+		return err
+	}
+	for _, topic := range slices.Sorted(maps.Keys(offsets)) {
+		if err := v.need(auth.Read, auth.Topic, topic); err != nil {
+			return err
+		}
+		if v.cluster.View().TopicByName(topic) == nil {
+			return refuse(http.StatusNotFound, "There is no topic %s, so nothing was changed. Go back, and preview the reset again.", shorten(topic, 250))
+		}
+	}
 	adm, err := v.admin()
 	if err != nil {
 		return err

@@ -97,6 +97,7 @@ func (v *visit) readForm(bytesMax int64) error {
 	if err := v.r.ParseForm(); err != nil {
 		return refuse(http.StatusBadRequest, "The form is not readable, or is larger than %s: %v.", formatBytes(bytesMax), err)
 	}
+	httpserver.Decoded(v.r, v.r.PostForm)
 	_ = control.SetReadDeadline(time.Time{}) // likewise
 	got := v.r.Header.Get("X-Form-Token")
 	if got == "" {

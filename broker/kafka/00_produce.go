@@ -65,6 +65,7 @@ type produceCall struct {
 	parts           []producedPartition // of all topics, in order
 	delay           time.Duration       // the longest of Config.ProduceDelay and DiskDelay; the reader's
 	counted         *traffic.Flow       // of the last topic for which the request was counted; the reader's
+	recorded        func()              // ends the admission to the audit log, nil without one; the reader's
 
 	mu        sync.Mutex // guards what follows and parts' results
 	pending   int        // appends without an answer
@@ -88,6 +89,7 @@ type producedPartition struct {
 	bytes, count int32         // of the records that were passed to the log
 	guard        logio.Guard   // of a transactional batch
 	repeated     bool          // the request had it before
+	audited      bool          // it gets an audit event
 	answered     bool
 	err          error
 	base         record.Offset
@@ -144,6 +146,9 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 	}
 	if err == nil {
 		err = checkRecords(r.version, p.records)
+	}
+	if err == nil {
+		err = admitProduced(s, r, call, p, topic.name)
 	}
 	if err != nil {
 		if p.flow != nil {

@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -10,6 +11,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -117,6 +119,56 @@ func autoCreate(ctx context.Context, s *Server, r *request, spec cluster.TopicSp
 		s.cfg.Audit.RecordAll(auditlog.TopicAutoCreated(actorOf(r), spec.Name, code))
 	}
 	return made, err
+}
+
+// The records of the schema registry's topic are changes of schemas, and the right to change
+// schemas is the right to produce there. So such a Produce is admitted and recorded like any other
+// change.
+
+// admitProduced is Admit for a partition of a Produce. A request is admitted once.
+func admitProduced(s *Server, r *request, call *produceCall, p *producedPartition, topic string) error {
+	if s.cfg.Audit == nil || topic != s.cfg.KeptTopic {
+		return nil
+	}
+	if call.recorded == nil {
+		r.use.stop()
+		recorded, refusal := s.cfg.Audit.Admit(s.cutting, changeOf(r, changePatience))
+		if r.use.start(); refusal != nil {
+			s.lines.Warn(r.from.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", apiName(r.key), "error", refusal)
+			return fmt.Errorf("%w: %w", logio.ErrBusy, refusal) // producers retry after this error
+		}
+		call.recorded = recorded
+	}
+	p.audited = true
+	return nil
+}
+
+// recordProduced waits for the appends of a Produce that admitProduced has admitted, and records
+// them. The reader calls it, so neither acks=0 nor a closed connection avoids the event.
+func recordProduced(s *Server, r *request, call *produceCall) {
+	defer call.recorded()
+	ctx, stop := context.WithTimeout(s.cutting, changePatience)
+	defer stop()
+	select {
+	case <-call.done:
+	case <-ctx.Done():
+	}
+	for i := range call.parts {
+		call.mu.Lock()
+		p := call.parts[i]
+		call.mu.Unlock()
+		if !p.audited {
+			continue
+		}
+		code := kerr.RequestTimedOut.Code
+		if p.answered {
+			code, _ = s.code(r, p.err)
+		}
+		if code == kerr.NotLeaderForPartition.Code && p.count > 0 {
+			code = kerr.RequestTimedOut.Code // the next leader may still commit the batch
+		}
+		s.cfg.Audit.RecordAll(auditlog.Produced(actorOf(r), p.topic, p.partition, int64(p.base), p.count, code))
+	}
 }
 
 func actorOf(r *request) auditlog.Actor {

@@ -104,6 +104,9 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 		return nil, err
 	}
 	if x.produce != nil {
+		if x.produce.recorded != nil {
+			recordProduced(c.s, &x.request, x.produce)
+		}
 		c.throttleProduce(x)
 	}
 	return x, nil

@@ -170,6 +170,15 @@ func (r *Registry) types() (names []language.Name) {
 	return names
 }
 
+// Switches are the parameters of a query that decide what a change does.
+type Switches struct {
+	Permanent bool `json:"permanent"`
+	Force     bool `json:"force"`
+}
+
+// SwitchesOf returns the switches of a request.
+func SwitchesOf(req *http.Request) Switches { return Switches{is(req, "permanent"), is(req, "force")} }
+
 // is returns the value of a switch. Python's clients send True.
 func is(req *http.Request, parameter string) bool {
 	return strings.EqualFold(req.URL.Query().Get(parameter), "true")

@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"tidewater/catalog"
+	"tidewater/internal/httpserver"
 	"tidewater/internal/tablefile"
 )
 
@@ -43,6 +44,7 @@ func decode(r *http.Request, into any) error {
 			return err
 		}
 		err = json.Unmarshal(body, into)
+		httpserver.Decoded(r, into)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: body of %s %s: %w", catalog.ErrInvalid, r.Method, r.URL.Path, err)

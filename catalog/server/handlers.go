@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
+	"tidewater/internal/httpserver"
 	"tidewater/internal/tablename"
 )
 
@@ -314,6 +315,7 @@ func (s *Server) deleteTable(r *http.Request) (int, any, error) {
 			return 0, nil, fmt.Errorf("%w: purgeRequested is %q", catalog.ErrInvalid, asked)
 		}
 	}
+	httpserver.Decoded(r, map[string]bool{"purgeRequested": purge})
 	e, err := s.allowed(r, identOf(r), Drop)
 	if err != nil && !errors.Is(err, catalog.ErrUnreadable) {
 		return 0, nil, fmt.Errorf("drop table %s: %w", identOf(r), err)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tidewater/catalog"
+	"tidewater/internal/httpserver"
 	"tidewater/internal/loglimit"
 )
 
@@ -99,6 +100,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) handle(a answer) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		httpserver.Decoded(r, nil)
 		status, value, err := a(r)
 		if err != nil {
 			s.fail(w, r, err)

@@ -122,6 +122,24 @@ func OnLogin(ctx context.Context, notify func(user string, administrator bool)) 
 	return context.WithValue(ctx, loginKey{}, notify)
 }
 
+// Decoded reports how a handler has understood a request: r has the wildcards of the handler's own
+// router, and value is what it has decoded from the body or the query. value is a pointer to a
+// struct with JSON tags, a map, url.Values, or nil if the handler has only routed the request. The
+// audit log describes the request by these, and does not read it a second time.
+func Decoded(r *http.Request, value any) {
+	if notify, ok := r.Context().Value(decodedKey{}).(func(*http.Request, any)); ok {
+		notify(r, value)
+	}
+}
+
+// OnDecoded returns a context for a request whose Decoded passes its arguments to notify.
+func OnDecoded(ctx context.Context, notify func(r *http.Request, value any)) context.Context {
+	return context.WithValue(ctx, decodedKey{}, notify)
+}
+
+// decodedKey is the key of the function of OnDecoded in a context.
+type decodedKey struct{}
+
 // loginKey is the key of the function of OnLogin in a context.
 type loginKey struct{}
 
