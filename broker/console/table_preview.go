@@ -65,14 +65,17 @@ func (p *preview) read(ctx context.Context, t *scan.Table) error {
 	if newest == nil {
 		return errors.New("an engine has written all of the table's files")
 	}
-	parquet, err := t.Parquet(ctx, newest)
+	file, err := t.FS().Parquet(ctx, newest.FilePath())
 	if err != nil {
 		return err
 	}
-	defer parquet.Close()
-	last := parquet.NumRowGroups() - 1
-	if last < 0 || parquet.MetaData().RowGroup(last).TotalByteSize() > previewBytesMax {
+	last := file.Meta.NumRowGroups() - 1
+	if last < 0 || file.Meta.RowGroup(last).TotalByteSize() > previewBytesMax {
 		return errors.New("the newest row group is empty, or too large to read in the broker")
+	}
+	parquet, err := file.FirstRows(last, previewRows, previewBytesMax)
+	if err != nil {
+		return err
 	}
 	reader, err := pqarrow.NewFileReader(parquet, pqarrow.ArrowReadProperties{BatchSize: previewRows}, memory.DefaultAllocator)
 	if err != nil {

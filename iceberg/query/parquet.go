@@ -15,6 +15,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 
 	"tidewater/iceberg/schema"
+	"tidewater/internal/tablefile"
 )
 
 const (
@@ -72,7 +73,7 @@ func (m *pageMemory) Reallocate(size int, old []byte) []byte {
 // dataFile is an open Parquet file that a committer wrote.
 type dataFile struct {
 	object  *object
-	body    *io.SectionReader
+	parquet *tablefile.Parquet
 	meta    *metadata.FileMetaData
 	columns []column
 	// leaves has the place of each column in the file, or -1 if the file is older than the column.
@@ -95,13 +96,12 @@ func (s *source) openFile(ctx context.Context, path string, size, rows int64, co
 	if n := len(o.tail); n < 8 || o.tailAt+int64(n) != size || binary.LittleEndian.Uint32(o.tail[n-8:]) > footerBytesMax {
 		return nil, errors.New("it does not have the size that its manifest states, or its footer is too large")
 	}
-	f := &dataFile{object: o, body: io.NewSectionReader(o, 0, size), columns: columns, whole: stats}
-	r, err := file.NewParquetReader(f.body)
-	if err != nil {
+	f := &dataFile{object: o, columns: columns, whole: stats}
+	if f.parquet, err = tablefile.OpenParquet(o, size); err != nil {
 		return nil, err
 	}
-	if f.meta = r.MetaData(); r.NumRows() != rows {
-		return nil, fmt.Errorf("it has %d rows, and its manifest states %d", r.NumRows(), rows)
+	if f.meta = f.parquet.Meta; f.meta.GetNumRows() != rows {
+		return nil, fmt.Errorf("it has %d rows, and its manifest states %d", f.meta.GetNumRows(), rows)
 	}
 	byID := map[int]int{}
 	for i := range f.meta.Schema.NumColumns() {
@@ -169,17 +169,13 @@ func (f *dataFile) scan(ctx context.Context, group int, r *row, memoryBytes int,
 	f.object.ctx = ctx // the file may have been opened in an earlier call
 	props := parquet.NewReaderProperties(&pageMemory{meter: f.object.meter, bytesMax: memoryBytes})
 	props.BufferedStreamEnabled, props.BufferSize = true, int64(readAheadBytes/max(len(r.values), 8))
-	reader, err := file.NewParquetReader(f.body, file.WithMetadata(f.meta), file.WithReadProps(props))
-	if err != nil {
-		return err
-	}
-	g := reader.RowGroup(group)
+	g := f.meta.RowGroup(group)
 	cursors := make([]func(*value) error, len(r.values))
 	for i := range cursors {
 		if cursors[i] = readNull; f.leaves[i] < 0 {
 			continue
 		}
-		chunk, err := g.Column(f.leaves[i])
+		chunk, err := f.parquet.Column(group, f.leaves[i], props)
 		if err != nil {
 			return err
 		}

@@ -51,7 +51,8 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 	return files, deletes, nil
 }
 
-// Parquet opens a data file; the caller closes it.
+// Parquet opens a data file of any writer; the caller closes it. It has no limits, so it is for
+// commands only. A broker uses tablefs.FS.Parquet.
 func (t *Table) Parquet(ctx context.Context, f *File) (*file.Reader, error) {
 	body, err := t.fs.IO(ctx).Open(f.FilePath())
 	if err != nil {

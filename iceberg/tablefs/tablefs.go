@@ -104,6 +104,24 @@ func (f FS) IO(ctx context.Context) iceio.IO {
 	return bucketIO{ctx: ctx, fs: f, budget: tablefile.NewBudget(tablefile.DecodedMax)}
 }
 
+// Parquet opens a data file that a committer has written, to read it inside a broker.
+func (f FS) Parquet(ctx context.Context, location string) (*tablefile.Parquet, error) {
+	body, err := f.IO(ctx).Open(location)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close() // only a manifest holds anything, and that is refused below
+	size, err := body.Seek(0, io.SeekEnd)
+	if err != nil {
+		return nil, err
+	}
+	p, err := tablefile.OpenParquet(body, size)
+	if err != nil {
+		return nil, fmt.Errorf("open data file %s: %w", location, err)
+	}
+	return p, nil
+}
+
 // storeError is an error of the store, as opposed to one in a file's contents.
 type storeError struct{ error }
 

@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -134,18 +135,17 @@ func newShapes(schemas []*ice.Schema) *shapes {
 // of returns the id of the schema whose columns the file has: names, field ids and types. Other
 // files, such as an engine's with its own layout of lists, are left as they are.
 func (s *shapes) of(ctx context.Context, cfg *Config, path string) (int, error) {
-	r, err := openParquet(ctx, cfg, path)
+	r, err := cfg.FS.Parquet(ctx, path)
 	if err != nil {
 		return NoSchema, err
 	}
-	defer r.Close()
-	for g := range r.NumRowGroups() {
-		if r.MetaData().RowGroup(g).TotalByteSize() > groupBytesMax {
+	for g := range r.Meta.NumRowGroups() {
+		if r.Meta.RowGroup(g).TotalByteSize() > groupBytesMax {
 			return NoSchema, nil
 		}
 	}
 	for _, id := range s.ids {
-		if sameColumns(s.nodes[id], r.MetaData().Schema.Root()) {
+		if sameColumns(s.nodes[id], r.Meta.Schema.Root()) {
 			return id, nil
 		}
 	}
@@ -163,18 +163,6 @@ func sameColumns(a, b *pqschema.GroupNode) bool {
 		}
 	}
 	return true
-}
-
-func openParquet(ctx context.Context, cfg *Config, path string) (*file.Reader, error) {
-	body, err := cfg.FS.IO(ctx).Open(path)
-	if err != nil {
-		return nil, err
-	}
-	r, err := file.NewParquetReader(body)
-	if err != nil {
-		return nil, fmt.Errorf("open data file %s: %w", path, err)
-	}
-	return r, nil
 }
 
 // merge writes the rows of files, which all have the columns of sc, into one file.
@@ -228,16 +216,15 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 
 // copyRows adds the rows of a file to the builder. It calls next after each row group.
 func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *schema.Builder, next func() error) error {
-	r, err := openParquet(ctx, cfg, f.Path)
+	r, err := cfg.FS.Parquet(ctx, f.Path)
 	if err != nil {
 		return &UnreadableError{f.Path, err}
 	}
-	defer r.Close()
-	if r.NumRows() != f.Rows {
-		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, in its manifest %d", r.NumRows(), f.Rows)}
+	if r.Meta.GetNumRows() != f.Rows {
+		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, in its manifest %d", r.Meta.GetNumRows(), f.Rows)}
 	}
-	for g := range r.NumRowGroups() {
-		group, before := r.RowGroup(g), rows.Bytes()
+	for g := range r.Meta.NumRowGroups() {
+		group, before := r.Meta.RowGroup(g), rows.Bytes()
 		fits := func() error {
 			if rows.Bytes()-before > groupBytesMax {
 				return errLarge
@@ -245,9 +232,9 @@ func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *schema.Builde
 			return nil
 		}
 		for i, c := range rows.Leaves() {
-			from, err := group.Column(i)
+			from, err := r.Column(g, i, nil)
 			if err == nil {
-				err = copyColumn(from, c, fits)
+				err = cmp.Or(copyColumn(from, c, fits), from.Err())
 			}
 			if err != nil {
 				return &UnreadableError{f.Path, fmt.Errorf("column %v of row group %d: %w", c.Path, g, err)}

@@ -64,6 +64,10 @@ func TestTableFilesAreReadWithinLimits(t *testing.T) {
 		}
 		ast.Inspect(f, func(n ast.Node) bool {
 			if s, ok := n.(*ast.SelectorExpr); ok {
+				// scan.Table.Parquet is for 'tidewater verify', which does not run in a broker.
+				if s.Sel.Name == "NewParquetReader" && path != "iceberg/scan/files.go" {
+					t.Errorf("%s opens a data file without limits: use tablefs.FS.Parquet", fset.Position(s.Pos()))
+				}
 				pkg, _ := s.X.(*ast.Ident)
 				if slices.Contains(unlimitedDecoders, s.Sel.Name) || pkg != nil && pkg.Name == iceio && s.Sel.Name != "IO" {
 					t.Errorf("%s uses %s: read manifests through tablefs.FS.IO, and metadata with tablefile.Metadata", fset.Position(s.Pos()), s.Sel.Name)

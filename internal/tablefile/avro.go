@@ -53,7 +53,7 @@ func Edit(file []byte, e Edits) ([]byte, error) {
 	}
 	out := bytes.Clone(file[:len(file)-len(c.blocks)])
 	_, err = c.walk(e, BytesMax, DecodedMax, func(records int64, block []byte) error {
-		packed, err := compress(c.header["avro.codec"], block)
+		packed, err := compressBlock(c.header["avro.codec"], block)
 		out = c.appendBlock(out, records, packed)
 		return err
 	})
@@ -107,7 +107,7 @@ func (c *container) walk(e Edits, bytesMax int, costMax int64, emit func(records
 		if in.err != nil || records < 0 || !bytes.Equal(sync, c.sync) {
 			return 0, refused(errNoAvro)
 		}
-		block, err := decompress(c.header["avro.codec"], packed, bytesMax)
+		block, err := decompressBlock(c.header["avro.codec"], packed, bytesMax)
 		if err != nil {
 			return 0, refused(err)
 		}

@@ -16,8 +16,8 @@ import (
 // zstdWindowMax limits the memory that a block can request for its decoder.
 const zstdWindowMax = 32 << 20
 
-// decompress returns a block of at most limit bytes, or errExpands.
-func decompress(codec string, b []byte, limit int) ([]byte, error) {
+// decompressBlock returns a block of at most limit bytes, or errExpands.
+func decompressBlock(codec string, b []byte, limit int) ([]byte, error) {
 	var r io.Reader
 	switch codec {
 	case "", "null":
@@ -55,7 +55,7 @@ func decompress(codec string, b []byte, limit int) ([]byte, error) {
 	return block, err
 }
 
-func compress(codec string, b []byte) ([]byte, error) {
+func compressBlock(codec string, b []byte) ([]byte, error) {
 	var out bytes.Buffer
 	var w io.WriteCloser
 	var err error

@@ -5,6 +5,7 @@
 //	manifest, manifest list ▸ Budget.Open ▸ a plain copy, within limits ▸ library
 //	manifest, manifest list ▸ Edit ▸ the same file with other paths (bucket move)
 //	metadata file, request  ▸ Measure ▸ within limits ▸ library
+//	data file, in a broker  ▸ OpenParquet ▸ checked footer and pages ▸ library
 //
 // The limits are on the decoded size. docs/formats/table.md lists them. A test in internal/lint
 // fails if another package calls the library's decoders.

@@ -21,7 +21,7 @@ func avroFile(t testing.TB, schema, codec string, records int64, block []byte) [
 		out = appendBytes(out, []byte(text))
 	}
 	c := container{sync: make([]byte, syncBytes)}
-	packed, err := compress(codec, block)
+	packed, err := compressBlock(codec, block)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,14 +178,14 @@ func TestLargeFilesTakeTurns(t *testing.T) {
 func TestCodecs(t *testing.T) {
 	want := bytes.Repeat([]byte("block"), 100)
 	for _, codec := range []string{"null", "deflate", "zstandard", "snappy"} {
-		packed, err := compress(codec, want)
+		packed, err := compressBlock(codec, want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := decompress(codec, packed, len(want)); err != nil || !bytes.Equal(got, want) {
+		if got, err := decompressBlock(codec, packed, len(want)); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: %v", codec, err)
 		}
-		if _, err := decompress(codec, packed, len(want)-1); !errors.Is(err, errExpands) {
+		if _, err := decompressBlock(codec, packed, len(want)-1); !errors.Is(err, errExpands) {
 			t.Errorf("%s above its limit: %v", codec, err)
 		}
 	}

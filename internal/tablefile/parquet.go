@@ -1,0 +1,276 @@
+package tablefile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/apache/arrow-go/v18/arrow/memory"
+	"github.com/apache/arrow-go/v18/parquet"
+	"github.com/apache/arrow-go/v18/parquet/compress"
+	"github.com/apache/arrow-go/v18/parquet/file"
+	"github.com/apache/arrow-go/v18/parquet/metadata"
+	"github.com/klauspost/compress/zstd"
+
+	"tidewater/internal/guard"
+)
+
+// The broker reads data files for merges and for the console, and only those that it has written.
+// But it knows them by their names, and an engine can write any bytes under such a name. So a file
+// must be encoded as the broker's are, and none of its sizes is used before it is checked.
+
+const (
+	footerBytesMax = 32 << 20
+	// chunkBytesMax limits a column chunk, which the library reads at once.
+	chunkBytesMax = 256 << 20
+)
+
+// The library decompresses a page whatever size the page declares, and has no option against that.
+// Its table of codecs has no lock, so the codec is replaced before anything runs.
+func init() {
+	codec, _ := compress.GetCodec(compress.Codecs.Zstd) // the library has registered it
+	streams, _ := codec.(compress.StreamingCodec)
+	compress.RegisterCodec(compress.Codecs.Zstd, limitedZstd{codec, streams})
+}
+
+// limitedZstd decodes no more than fits into the buffer that it is given.
+type limitedZstd struct {
+	compress.Codec
+	compress.StreamingCodec
+}
+
+var pageDecoder = sync.OnceValues(func() (*zstd.Decoder, error) { return zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true)) })
+
+func (limitedZstd) DecodeWithError(dst, src []byte) ([]byte, error) {
+	d, err := pageDecoder()
+	if err != nil {
+		return nil, err
+	}
+	return d.DecodeAll(src, dst[:0])
+}
+
+// Parquet is a data file whose footer was checked.
+type Parquet struct {
+	Meta *metadata.FileMetaData
+	body *io.SectionReader
+}
+
+// OpenParquet reads the footer of a file of this size. The error is that of body, or wraps
+// ErrRefused.
+func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
+	// A file ends with its footer, the footer's size, and "PAR1".
+	var end [8]byte
+	if size < int64(len(end)) {
+		return nil, refused(errFooter)
+	}
+	if n, err := body.ReadAt(end[:], size-8); n < len(end) {
+		return nil, err
+	}
+	length := int64(binary.LittleEndian.Uint32(end[:]))
+	if string(end[4:]) != "PAR1" || length > min(footerBytesMax, size-8) {
+		return nil, refused(errFooter)
+	}
+	footer := make([]byte, length)
+	if n, err := body.ReadAt(footer, size-8-length); n < len(footer) {
+		return nil, err
+	}
+	p := &Parquet{body: io.NewSectionReader(body, 0, size)}
+	err := checkFooter(footer)
+	if err == nil {
+		err = guard.Call(func() error { return p.decodeFooter(footer) })
+	}
+	if err != nil {
+		return nil, refused(err)
+	}
+	return p, nil
+}
+
+func (p *Parquet) decodeFooter(footer []byte) (err error) {
+	if p.Meta, err = metadata.NewFileMetaData(footer, nil); err != nil {
+		return err
+	}
+	p.Meta.SetSourceFileSize(p.body.Size())
+	for i := range p.Meta.NumRowGroups() {
+		group := p.Meta.RowGroup(i)
+		if group.NumColumns() != p.Meta.Schema.NumColumns() {
+			return errFooter
+		}
+		for j := range group.NumColumns() {
+			chunk, err := group.ColumnChunk(j)
+			if err != nil {
+				return err
+			}
+			codec, size := chunk.Compression(), chunk.TotalCompressedSize()
+			if codec != compress.Codecs.Zstd && codec != compress.Codecs.Uncompressed || size < 0 || size > min(p.body.Size(), chunkBytesMax) {
+				return errFooter
+			}
+		}
+	}
+	return nil
+}
+
+// Column returns the reader of a column chunk, which the caller closes. props may be nil. It fails
+// at a page that is not encoded like those of the broker.
+func (p *Parquet) Column(group, column int, props *parquet.ReaderProperties) (file.ColumnChunkReader, error) {
+	return p.column(p.body, group, column, props, new(int64(chunkBytesMax)))
+}
+
+// column is Column for pages that have at most room bytes together. It subtracts them from room.
+func (p *Parquet) column(body parquet.ReaderAtSeeker, group, column int, props *parquet.ReaderProperties, room *int64) (file.ColumnChunkReader, error) {
+	if props == nil {
+		props = parquet.NewReaderProperties(memory.NewGoAllocator())
+	}
+	r, err := file.NewParquetReader(body, file.WithMetadata(p.Meta), file.WithReadProps(props))
+	if err != nil {
+		return nil, err
+	}
+	pages, err := r.RowGroup(group).GetColumnPageReader(column)
+	if err != nil {
+		return nil, err
+	}
+	return file.NewColumnReader(p.Meta.Schema.Column(column), &checkedPages{PageReader: pages, room: room}, props.Allocator(), r.BufferPool()), nil
+}
+
+// checkedPages passes on only pages whose values take memory in proportion to their bytes.
+type checkedPages struct {
+	file.PageReader
+	room *int64
+	err  error
+}
+
+// dictionaryValueCost is the memory for a value of a dictionary, without its bytes.
+const dictionaryValueCost = 24
+
+func (c *checkedPages) check(page file.Page) error {
+	*c.room -= int64(len(page.Data()))
+	if _, ok := page.(*file.DictionaryPage); ok {
+		*c.room -= dictionaryValueCost * int64(max(page.NumValues(), 0))
+	}
+	// The decoders of the other encodings allocate by a number inside the page.
+	switch parquet.Encoding(page.Encoding()) {
+	case parquet.Encodings.Plain, parquet.Encodings.PlainDict, parquet.Encodings.RLEDict, parquet.Encodings.RLE:
+	default:
+		return refused(errors.New("a page has an encoding that the broker does not write"))
+	}
+	if *c.room < 0 {
+		return refused(errors.New("its pages need too much memory"))
+	}
+	return nil
+}
+
+func (c *checkedPages) Next() bool {
+	if c.err != nil || !c.PageReader.Next() {
+		return false
+	}
+	c.err = c.check(c.Page())
+	return c.err == nil
+}
+
+func (c *checkedPages) Err() error {
+	if c.err != nil {
+		return c.err
+	}
+	return c.PageReader.Err()
+}
+
+func (c *checkedPages) GetDictionaryPage() (*file.DictionaryPage, error) {
+	page, err := c.PageReader.GetDictionaryPage()
+	if err == nil && page != nil {
+		err = c.check(page)
+	}
+	return page, err
+}
+
+// FirstRows returns a reader with which Arrow's library can read the first rows of a row group, in
+// about bytesMax of memory. That library has no limits, and a panic in its goroutines ends the
+// process. So FirstRows decodes these rows once itself, and the reader returns the same bytes
+// again.
+func (p *Parquet) FirstRows(group int, rows, bytesMax int64) (*file.Reader, error) {
+	kept := &keptReads{from: p.body, room: bytesMax, reads: map[[2]int64][]byte{}}
+	body, room := io.NewSectionReader(kept, 0, p.body.Size()), bytesMax
+	err := guard.Call(func() error {
+		for i := range p.Meta.Schema.NumColumns() {
+			chunk, err := p.column(body, group, i, nil, &room)
+			if err != nil {
+				return err
+			}
+			if err := errors.Join(measureRows(chunk, rows, &room), chunk.Close()); err != nil {
+				return fmt.Errorf("column %d: %w", i, err)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return file.NewParquetReader(body, file.WithMetadata(p.Meta))
+}
+
+// keptReads answers a repeated read from memory: an engine may replace the object in between.
+type keptReads struct {
+	from  io.ReaderAt
+	mu    sync.Mutex // Arrow's library opens the columns side by side
+	room  int64
+	reads map[[2]int64][]byte // by offset and length
+}
+
+func (k *keptReads) ReadAt(p []byte, at int64) (int, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	key := [2]int64{at, int64(len(p))}
+	if b, ok := k.reads[key]; ok {
+		return copy(p, b), nil
+	}
+	if k.room -= int64(len(p)); k.room < 0 {
+		return 0, refused(errors.New("its row group is too large"))
+	}
+	n, err := k.from.ReadAt(p, at)
+	if n == len(p) {
+		k.reads[key] = append([]byte(nil), p...)
+	}
+	return n, err
+}
+
+// measureRows decodes the first rows of a column, and subtracts their size from room.
+func measureRows(chunk file.ColumnChunkReader, rows int64, room *int64) error {
+	switch r := chunk.(type) {
+	case *file.BooleanColumnChunkReader:
+		return measureValues(r, r.ReadBatch, nil, rows, room)
+	case *file.Int32ColumnChunkReader:
+		return measureValues(r, r.ReadBatch, nil, rows, room)
+	case *file.Int64ColumnChunkReader:
+		return measureValues(r, r.ReadBatch, nil, rows, room)
+	case *file.Float32ColumnChunkReader:
+		return measureValues(r, r.ReadBatch, nil, rows, room)
+	case *file.Float64ColumnChunkReader:
+		return measureValues(r, r.ReadBatch, nil, rows, room)
+	case *file.ByteArrayColumnChunkReader:
+		return measureValues(r, r.ReadBatchInPage, parquet.ByteArray.Len, rows, room)
+	case *file.FixedLenByteArrayColumnChunkReader:
+		return measureValues(r, r.ReadBatchInPage, parquet.FixedLenByteArray.Len, rows, room)
+	}
+	return refused(errFooter)
+}
+
+func measureValues[T any](chunk file.ColumnChunkReader, read func(int64, []T, []int16, []int16) (int64, int, error), size func(T) int, rows int64, room *int64) error {
+	values, def, rep := make([]T, 1), make([]int16, 1), make([]int16, 1)
+	// A row ends where the next one begins. A null of a fixed type takes as much as a value.
+	for each := 2*valueCost + int64(max(chunk.Descriptor().TypeLength(), 0)); rows >= 0; *room -= each {
+		entries, got, err := read(1, values, def, rep)
+		if err != nil || entries == 0 {
+			return errors.Join(err, chunk.Err())
+		}
+		if rep[0] == 0 {
+			rows--
+		}
+		if got > 0 && size != nil {
+			*room -= int64(size(values[0]))
+		}
+		if *room < 0 {
+			return refused(errors.New("its first rows need too much memory"))
+		}
+	}
+	return nil
+}

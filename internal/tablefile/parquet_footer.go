@@ -1,0 +1,166 @@
+package tablefile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// A Parquet footer is a struct in Thrift's compact protocol. The library allocates each list by its
+// declared length, and builds the schema by recursion. So the footer is walked once before.
+
+const (
+	// footerStructsMax limits the structs of a footer. A column chunk has five, which take a kilobyte
+	// when decoded.
+	footerStructsMax = 500_000
+	footerDepthMax   = 16
+	// Limits of a file's schema: its fields, their depth, their full names together, and the lengths
+	// of their fixed types together.
+	fieldsMax, fieldDepthMax, fullNameBytesMax, fixedBytesMax = 50_000, 128, 32 << 20, 4 << 20
+)
+
+// The types of the compact protocol.
+const (
+	thriftTrue, thriftFalse, thriftByte = 1, 2, 3
+	thriftI16, thriftI32, thriftI64     = 4, 5, 6
+	thriftDouble, thriftBinary          = 7, 8
+	thriftList, thriftStruct            = 9, 12
+)
+
+// footerLists has the types of the items of all lists that the broker writes, by the field ids that
+// lead to them. The library ignores the type that a list declares. So a list with another one could
+// hide its contents from this walk.
+var footerLists = map[string]byte{
+	schemaList: thriftStruct, "\x04": thriftStruct, "\x07": thriftStruct, // row groups, column orders
+	"\x04\x01": thriftStruct, "\x04\x04": thriftStruct, // column chunks, sorting columns
+	"\x04\x01\x03\x02": thriftI32, "\x04\x01\x03\x03": thriftBinary, "\x04\x01\x03\x0d": thriftStruct, // encodings, path, their counts
+	"\x04\x01\x03\x10\x02": thriftI64, "\x04\x01\x03\x10\x03": thriftI64, // histograms of levels
+}
+
+// The ids that lead to the schema's fields, and to their length, name and number of children.
+const schemaList, fieldLength, fieldName, fieldChildren = "\x02", "\x02\x02", "\x02\x04", "\x02\x05"
+
+var errFooter = errors.New("its footer is not like those that the broker writes")
+
+// footerWalker checks a footer.
+type footerWalker struct {
+	cursor
+	structs int
+	field   schemaField   // the one that is being read
+	open    []schemaField // its ancestors, with the children that they still lack
+	// The sums over all fields.
+	fields, nameBytes, fixedBytes int64
+}
+
+type schemaField struct{ children, nameBytes int64 }
+
+func checkFooter(footer []byte) error {
+	w := &footerWalker{cursor: cursor{rest: footer}}
+	if w.value(thriftStruct, nil); errors.Is(w.err, errNoAvro) || w.err == nil && len(w.open) > 0 {
+		return errFooter // it ends too early
+	}
+	return w.err
+}
+
+func (w *footerWalker) byte() byte {
+	if b := w.take(1); len(b) == 1 {
+		return b[0]
+	}
+	return 0
+}
+
+func (w *footerWalker) length() int64 {
+	v, n := binary.Uvarint(w.rest)
+	if n <= 0 || v > uint64(len(w.rest)) {
+		w.fail(errFooter)
+		return 0
+	}
+	w.rest = w.rest[n:]
+	return int64(v)
+}
+
+// value walks a value to which the field ids in path lead.
+func (w *footerWalker) value(kind byte, path []byte) {
+	switch kind {
+	case thriftTrue, thriftFalse:
+	case thriftByte:
+		w.take(1)
+	case thriftDouble:
+		w.take(8)
+	case thriftI16, thriftI32, thriftI64:
+		switch v := w.long(); {
+		case string(path) != fieldChildren && string(path) != fieldLength:
+		case kind != thriftI32 || v < -1 || v > fixedBytesMax:
+			w.fail(errFooter)
+		case string(path) == fieldChildren:
+			w.field.children = v
+		default:
+			w.fixedBytes += max(v, 0)
+		}
+	case thriftBinary:
+		if b := w.take(w.length()); string(path) == fieldName {
+			w.field.nameBytes = int64(len(b))
+		}
+	case thriftList:
+		w.list(path)
+	case thriftStruct:
+		w.record(path)
+	default:
+		w.fail(errFooter)
+	}
+}
+
+func (w *footerWalker) list(path []byte) {
+	head := w.byte()
+	n, kind := int64(head>>4), head&15
+	if n == 15 {
+		n = w.length()
+	}
+	// A second schema would replace the first.
+	if want, known := footerLists[string(path)]; n > 0 && (!known || kind != want) || string(path) == schemaList && w.fields > 0 {
+		w.fail(errFooter)
+	}
+	for ; n > 0 && w.err == nil; n-- {
+		if w.value(kind, path); string(path) == schemaList {
+			w.addField()
+		}
+	}
+}
+
+func (w *footerWalker) record(path []byte) {
+	if w.structs++; w.structs > footerStructsMax || len(path) > footerDepthMax {
+		w.fail(fmt.Errorf("its footer has more than %d structs or %d levels", footerStructsMax, footerDepthMax))
+	}
+	for id := int64(0); w.err == nil; {
+		head := w.byte()
+		if head == 0 {
+			return
+		}
+		// The upper half is the difference to the last id, or 0 if the id follows.
+		if id += int64(head >> 4); head>>4 == 0 {
+			id = w.long()
+		}
+		if id < 1 || id > 255 {
+			w.fail(errFooter)
+		}
+		w.value(head&15, append(path, byte(id)))
+	}
+}
+
+// addField places the field that was read in the schema. A field's children follow it in the list.
+func (w *footerWalker) addField() {
+	f := w.field
+	w.field = schemaField{}
+	if last := len(w.open) - 1; last >= 0 {
+		w.open[last].children--
+		f.nameBytes += w.open[last].nameBytes
+	}
+	w.open = append(w.open, f)
+	w.fields, w.nameBytes = w.fields+1, w.nameBytes+f.nameBytes
+	if w.fields > fieldsMax || len(w.open) > fieldDepthMax || w.nameBytes > fullNameBytesMax || w.fixedBytes > fixedBytesMax {
+		w.fail(errors.New("its schema has too many fields, or they are too deep or too long"))
+	}
+	for len(w.open) > 0 && w.open[len(w.open)-1].children <= 0 {
+		w.open = w.open[:len(w.open)-1]
+	}
+}

@@ -1,0 +1,100 @@
+package tablefile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/apache/arrow-go/v18/parquet"
+	"github.com/apache/arrow-go/v18/parquet/compress"
+	"github.com/apache/arrow-go/v18/parquet/file"
+	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
+)
+
+func openBytes(body []byte) (*Parquet, error) {
+	return OpenParquet(bytes.NewReader(body), int64(len(body)))
+}
+
+// oneList returns a file with one row, whose list has the value so many times.
+func oneList(t testing.TB, value string, times int, opts ...parquet.WriterProperty) []byte {
+	t.Helper()
+	root, err := pqschema.NewGroupNode("table", parquet.Repetitions.Required, pqschema.FieldList{pqschema.NewByteArrayNode("a", parquet.Repetitions.Repeated, 1)}, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var body bytes.Buffer
+	w := file.NewParquetWriter(&body, root, file.WithWriterProps(parquet.NewWriterProperties(append(opts, parquet.WithStats(false))...)))
+	column, err := w.AppendRowGroup().NextColumn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	values, def, rep, one := make([]parquet.ByteArray, times), make([]int16, times), make([]int16, times), []byte(value)
+	for i := range times {
+		values[i], def[i], rep[i] = one, 1, int16(min(i, 1))
+	}
+	_, err = column.(*file.ByteArrayColumnChunkWriter).WriteBatch(values, def, rep)
+	if err := errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return body.Bytes()
+}
+
+// The library would allocate gigabytes for these footers, or overflow its stack.
+func TestFootersThatExpandAreRefused(t *testing.T) {
+	schema := func(fields int) string { return "\x29\xfc" + string(binary.AppendUvarint(nil, uint64(fields))) }
+	group := func(name string, children int64) string {
+		return "\x48" + string(binary.AppendUvarint(nil, uint64(len(name)))) + name + "\x15" + string(binary.AppendVarint(nil, children)) + "\x00"
+	}
+	for name, footer := range map[string]string{
+		"a long list":            schema(100_000_000),
+		"a list of another type": "\x29\x18\x00",
+		"many children":          schema(1) + group("a", 1<<31-1),
+		"missing children":       schema(1) + group("a", 1<<20),
+		"a deep schema":          schema(1001) + strings.Repeat(group("a", 1), 1000) + group("a", 0),
+		"long full names":        schema(1001) + group(strings.Repeat("n", 100_000), 1000) + strings.Repeat(group("a", 0), 1000),
+	} {
+		if err := checkFooter([]byte(footer + "\x00")); err == nil {
+			t.Errorf("a footer with %s is accepted", name)
+		}
+	}
+	if err := checkFooter([]byte(schema(2) + group("a", 1) + group("b", 0) + "\x00")); err != nil {
+		t.Errorf("a plain footer: %v", err)
+	}
+}
+
+func TestPagesThatExpandAreRefused(t *testing.T) {
+	zstd, long := parquet.WithCompression(compress.Codecs.Zstd), strings.Repeat("x", 10_000)
+	for name, tt := range map[string]struct {
+		body []byte
+		ok   bool
+	}{
+		"a short list":                 {oneList(t, long, 10, zstd), true},
+		"many references to one value": {oneList(t, long, 1000, zstd), false},
+		"another codec":                {oneList(t, "x", 1, parquet.WithCompression(compress.Codecs.Gzip)), false},
+		"another encoding":             {oneList(t, "x", 1, parquet.WithDictionaryDefault(false), parquet.WithEncoding(parquet.Encodings.DeltaLengthByteArray)), false},
+	} {
+		p, err := openBytes(tt.body)
+		if err == nil {
+			_, err = p.FirstRows(0, 10, 1<<20)
+		}
+		if tt.ok != (err == nil) || !tt.ok && !errors.Is(err, ErrRefused) {
+			t.Errorf("a file with %s: %v", name, err)
+		}
+	}
+	codec, _ := compress.GetCodec(compress.Codecs.Zstd)
+	if page, err := compress.Decode(codec, make([]byte, 100), codec.Encode(nil, []byte(long))); err == nil {
+		t.Errorf("a page that declares 100 bytes is decompressed to %d", len(page))
+	}
+}
+
+// Shows that no data file makes the checks panic.
+func FuzzParquet(f *testing.F) {
+	f.Add(oneList(f, "value", 3))
+	f.Fuzz(func(_ *testing.T, body []byte) {
+		if p, err := openBytes(body); err == nil && p.Meta.NumRowGroups() > 0 {
+			_, _ = p.FirstRows(0, 10, 1<<20)
+		}
+	})
+}
