@@ -24,11 +24,12 @@ const reservedPrefix = "tidewater."
 
 // topicAfter returns the topic for the pointer that replaces old and names the metadata m.
 func (s *Server) topicAfter(old *entry, m table.Metadata) string {
-	if old.metadata == nil || old.record.Table != m.TableUUID().String() {
+	if old.metadata == nil || old.metadata.TableUUID() != m.TableUUID() {
 		return s.cfg.TopicOf(m) // another table
 	}
 	// The topic that the metadata name may be gone, and then the pointer is all that is left of it.
-	// Only a change of the owner, or its removal, replaces the pointer's topic.
+	// An engine may also have overwritten the metadata file. So only a commit that changes or removes
+	// the owner replaces the pointer's topic.
 	if old.record.Topic != "" && ownerOf(old.metadata) == ownerOf(m) {
 		return old.record.Topic
 	}

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -189,8 +190,18 @@ func TestTableKeepsItsTopic(t *testing.T) {
 	expect(t, s, 400, commit, updates(`{"action":"assign-uuid","uuid":"00000000-0000-4000-8000-000000000000"}`))
 	expect(t, s, 403, "POST /v1/namespaces/n/tables", `{"name":"x","properties":{"tidewater.offsets":"v1 0 theirs@1"},`+oneColumn+`}`)
 
+	// An engine's key can overwrite the metadata file, but not the pointer.
+	loaded, err := s.LoadTable(t.Context(), ident)
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw, _ := json.Marshal(loaded.Metadata)
+	put(t, store, loaded.MetadataLocation, strings.NewReplacer("theirs@", "mine@", `"table-uuid":"`+loaded.Metadata.TableUUID().String()[:8], `"table-uuid":"00000000`).Replace(string(raw)))
+	s, topic = open(t, store, config), "mine"
+	expect(t, s, 200, commit, updates(`{"action":"set-properties","updates":{"a":"a"}}`))
+
 	topic = "" // it is deleted
-	expect(t, s, 200, commit, updates(`{"action":"set-properties","updates":{"tidewater.offsets":"v1 0 theirs@1","a":"b"}}`))
+	expect(t, s, 200, commit, updates(`{"action":"set-properties","updates":{"tidewater.offsets":"v1 0 mine@1","a":"b"}}`))
 	expect(t, s, 204, "POST /v1/tables/rename", `{"source":{"namespace":["n"],"name":"t"},"destination":{"namespace":["n"],"name":"u"}}`)
 	s = open(t, store, func(c *server.Config) { config(c); c.Incarnation = 2 })
 	if err := s.TakeOver(t.Context()); err != nil {
