@@ -31,6 +31,8 @@ type attack struct {
 	// shaken counts TLS handshakes, loaded counts loads of the large table, and held counts the
 	// connections held open to the HTTP servers.
 	shaken, loaded, held atomic.Int64
+	// written counts the attacks through tables of the attacker.
+	written atomic.Int64
 }
 
 func runAttacker(ctx context.Context, dir string, o options) error {
@@ -71,10 +73,13 @@ func runAttacker(ctx context.Context, dir string, o options) error {
 		worker(500+id, a.loadLarge)
 	}
 	worker(300, func(ctx context.Context, r *rand.Rand) { a.between(ctx, r, dir) })
-	all.Wait()
-	fmt.Printf("attacker: %d Kafka requests, %d answered; %d HTTP requests; %d calls between brokers; %d TLS handshakes; %d loads of a large table; %d HTTP connections held\n",
-		a.sent.Load(), a.answered.Load(), a.requests.Load(), a.calls.Load(), a.shaken.Load(), a.loaded.Load(), a.held.Load())
-	if a.answered.Load() == 0 || a.requests.Load() == 0 || a.calls.Load() == 0 || a.shaken.Load() == 0 || a.loaded.Load() == 0 || a.held.Load() == 0 {
+	err = a.writeTables(ctx)
+	if all.Wait(); err != nil {
+		return err
+	}
+	fmt.Printf("attacker: %d Kafka requests, %d answered; %d HTTP requests; %d calls between brokers; %d TLS handshakes; %d loads of a large table; %d HTTP connections held; %d attacks through tables\n",
+		a.sent.Load(), a.answered.Load(), a.requests.Load(), a.calls.Load(), a.shaken.Load(), a.loaded.Load(), a.held.Load(), a.written.Load())
+	if a.answered.Load() == 0 || a.requests.Load() == 0 || a.calls.Load() == 0 || a.shaken.Load() == 0 || a.loaded.Load() == 0 || a.held.Load() == 0 || a.written.Load() == 0 {
 		return errors.New("at least one kind of attack never reached the broker")
 	}
 	return nil

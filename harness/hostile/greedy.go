@@ -4,9 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -100,26 +97,7 @@ func (a *attack) loadLarge(ctx context.Context, r *rand.Rand) {
 
 // createLarge creates the large table, as the administrator.
 func (t *target) createLarge(ctx context.Context) error {
-	post := func(path string, body any) error {
-		text, err := json.Marshal(body)
-		if err != nil {
-			return err
-		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+t.Catalog+path, strings.NewReader(string(text)))
-		if err != nil {
-			return err
-		}
-		req.SetBasicAuth(admin, password(admin))
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		if answer, err := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
-			return errors.Join(fmt.Errorf("%s: %s: %.500s", path, resp.Status, answer), err)
-		}
-		return nil
-	}
+	post := func(path string, body any) error { return t.askCatalog(ctx, admin, http.MethodPost, path, body, nil) }
 	if err := post("/v1/namespaces", map[string]any{"namespace": []string{theirNamespace}}); err != nil {
 		return err
 	}

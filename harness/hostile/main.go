@@ -4,14 +4,15 @@
 // hostile contents to every Kafka API, every HTTP endpoint and the port between brokers: huge and
 // repeated lists, extreme numbers, batches that claim more than they hold, nested schemas. It does
 // not read all responses. It connects with TLS again and again, holds connections to the HTTP
-// servers, and loads a table with large metadata many times at once.
+// servers, and loads a table with large metadata many times at once. It also has tables of its
+// own, and attacks through their metadata and their files (writer.go).
 //
 //	hostile ─┬─ tidewater s3, tidewater broker     the target, with logins and ACLs
 //	         ├─ nice -n 19 hostile -attack …       the attacker
 //	         └─ witness                            another client, which keeps producing and requesting metadata
 //
 // The run fails if the broker exits, uses too much memory, or answers the witness late or not at
-// all.
+// all. It also fails if another user's table has lost a file or is no longer written.
 package main
 
 import (
@@ -91,6 +92,11 @@ func attackAndWatch(ctx context.Context, o options) error {
 	faults := witness.watch(watching, o)
 	if err := <-ended; err != nil && ctx.Err() == nil {
 		faults = append(faults, fmt.Errorf("the attacker failed: %w", err))
+	}
+	if len(faults) == 0 && ctx.Err() == nil {
+		if err := target.checkTables(ctx); err != nil {
+			faults = append(faults, fmt.Errorf("after the attack: %w", err))
+		}
 	}
 	witness.report()
 	if len(faults) > 0 {

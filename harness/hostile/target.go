@@ -47,6 +47,9 @@ type target struct {
 	dir       string
 	processes run.Group
 	broker    *run.Process
+	// The uuid and the data files of the table of victimTopic, before the attack.
+	victimID    string
+	victimFiles map[string]bool
 }
 
 // startTimeout and stopTimeout limit how long a process may take to start and to exit.
@@ -96,8 +99,8 @@ func (t *target) start(ctx context.Context, binary string) error {
 		"--kafka-listeners", "secure=SASL_SSL://"+t.KafkaTLS, "--kafka-cert", filepath.Join(certificates, "127.0.0.1.pem"), "--kafka-key", filepath.Join(certificates, "127.0.0.1.key"),
 		"--authorization", "--super-users", "User:"+admin, "--admin-addr", t.Admin, "--admin-token-file", filepath.Join(t.dir, "admin-token"), "--registry-addr", t.Registry,
 		"--rpc-addr", t.RPC, "--seeds", t.RPC, "--rpc-cert", filepath.Join(certificates, "127.0.0.1.pem"), "--rpc-key", filepath.Join(certificates, "127.0.0.1.key"), "--rpc-ca", filepath.Join(certificates, "ca.pem"),
-		"--catalog-addr", t.Catalog,
-		"--bucket", "s3://tidewater?endpoint=http://"+t.S3+"&region=us-east-1", "--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater")
+		"--catalog-addr", t.Catalog, "--delete-grace", "2s", // purges happen during the run
+		"--bucket", t.bucketURL(), "--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater")
 	if err != nil {
 		return err
 	}
@@ -107,7 +110,7 @@ func (t *target) start(ctx context.Context, binary string) error {
 	return t.prepare(ctx)
 }
 
-// prepare creates the topics, the ACLs and the large table.
+// prepare creates the topics, the ACLs, the victim's table and the large table.
 func (t *target) prepare(ctx context.Context) error {
 	client, err := t.client(admin)
 	if err != nil {
@@ -123,6 +126,9 @@ func (t *target) prepare(ctx context.Context) error {
 			return fmt.Errorf("create topic %s: %w", topic, err)
 		}
 	}
+	if _, err := adm.CreateTopic(ctx, 1, 1, tableConfigs(), victimTopic); err != nil {
+		return fmt.Errorf("create topic %s: %w", victimTopic, err)
+	}
 	allow := func(user string, pattern kadm.ACLPattern, operations ...kadm.ACLOperation) *kadm.ACLBuilder {
 		return kadm.NewACLs().ResourcePatternType(pattern).Operations(operations...).Allow("User:" + user)
 	}
@@ -130,6 +136,9 @@ func (t *target) prepare(ctx context.Context) error {
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpRead, kadm.OpWrite, kadm.OpDescribe, kadm.OpDescribeConfigs).Topics(theirs, "_schemas"),
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpRead, kadm.OpDescribe).Groups(theirs),
 		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpWrite, kadm.OpDescribe).TransactionalIDs(theirs),
+		// The prefix "topics.sales" lets the attacker choose the namespace that has the victim's folder.
+		allow(attacker, kadm.ACLPatternPrefixed, kadm.OpAll).Topics(writerPrefix, "topics."+victimTopic),
+		allow(attacker, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(victimTopic),
 		allow(bystand, kadm.ACLPatternLiteral, kadm.OpRead, kadm.OpWrite).Topics(witnessTopic),
 	} {
 		results, err := adm.CreateACLs(ctx, acls)
@@ -140,12 +149,15 @@ func (t *target) prepare(ctx context.Context) error {
 			return fmt.Errorf("create ACLs: %w", err)
 		}
 	}
+	if t.victimID, t.victimFiles, err = t.victimState(ctx, client); err != nil {
+		return err
+	}
 	return t.createLarge(ctx)
 }
 
 // client returns a client that logs in as user and otherwise has the default settings.
-func (t *target) client(user string, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(t.Kafka), kgo.SASL(plain.Auth{User: user, Pass: password(user)}.AsMechanism())}, opts...)...)
+func (a *addresses) client(user string, opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(a.Kafka), kgo.SASL(plain.Auth{User: user, Pass: password(user)}.AsMechanism())}, opts...)...)
 }
 
 func (t *target) spawn(binary string, args ...string) (*run.Process, error) {

@@ -22,8 +22,8 @@ var mayImport = map[string][]string{
 	"compat":              {"bench/peer", "internal/devenv"},
 	"e2e/docs":            {"internal"},
 	"harness":             {"internal/devenv"},
-	"harness/failover":    {"internal/devenv", "internal/objstore"}, // it empties a bucket after a move
-	"harness/hostile":     {"internal/devenv", "broker/peer"},       // it calls like a broker
+	"harness/failover":    {"internal/devenv", "internal/objstore"},                // it empties a bucket after a move
+	"harness/hostile":     {"internal/devenv", "internal/objstore", "broker/peer"}, // it writes like an engine, and calls like a broker
 	"broker":              {"broker", "tiering", "iceberg", "catalog", "readreplica", "internal"},
 	"broker/kafka":        {"broker/auditlog", "broker/group", "broker/share", "broker/cluster", "broker/auth", "broker/quota", "internal"},
 	"broker/group":        {"broker/auth", "broker/coordinator", "broker/share", "internal"},
