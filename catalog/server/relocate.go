@@ -24,13 +24,16 @@ type Pointer struct {
 }
 
 // ReadPointer returns the pointer or purge object that is stored under a key. It returns nil for
-// other objects.
+// other objects, and for a corrupt one.
 func ReadPointer(key string, body []byte) (*Pointer, error) {
 	for _, format := range []string{tableFormat, purgeFormat} {
 		if !bytes.HasPrefix(body, fmt.Appendf(nil, `{"format":%q`, format)) {
 			continue
 		}
 		r, err := decodeRecord(body, format)
+		if errors.Is(err, errCorrupt) {
+			return nil, nil // it is as unreadable in the new bucket, and must not stop the move
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -128,7 +128,7 @@ func (c *Committer) makeRoom(ctx context.Context, taken *takenError) error {
 			if err := c.setAside(ctx, letters); err != nil {
 				return err
 			}
-		case err != nil && !errors.Is(err, catalog.ErrNoTable) && !errors.Is(err, catalog.ErrInvalid): // the name is too long
+		case err != nil && !catalog.Unusable(err):
 			return err
 		}
 	}
