@@ -21,6 +21,8 @@ type Options struct {
 	To string
 	// Without are the node IDs of brokers that need not answer.
 	Without []int32
+	// WithoutTables is relocate.Rewriter.Without.
+	WithoutTables []string
 	// AllClusters allows a move of several clusters.
 	AllClusters bool
 	// The rest: see move.Options.
@@ -43,7 +45,7 @@ func (b *Buckets) Move(ctx context.Context, o Options) (move.Report, error) {
 	return move.Run(ctx, b.follow, move.Options{
 		To: to.bucket(), ID: rand.Text(), AnswerWait: o.AnswerWait, PauseMax: o.PauseMax, Workers: o.Workers, Progress: o.Progress,
 		Prepare: func(ctx context.Context, from move.Bucket) (move.Plan, error) {
-			tables := &relocate.Rewriter{Store: from.Store, From: b.known(from.URL).Where.Root(), To: to.Where.Root(), Prefix: move.Prefix}
+			tables := &relocate.Rewriter{Store: from.Store, From: b.known(from.URL).Where.Root(), To: to.Where.Root(), Prefix: move.Prefix, Without: o.WithoutTables}
 			if strings.HasPrefix(tables.To+"/", tables.From+"/"+move.Prefix) || strings.HasPrefix(tables.From+"/", tables.To+"/"+move.Prefix) {
 				return move.Plan{}, fmt.Errorf("one of %s and %s is inside the other's folder %s: choose another prefix", tables.From, tables.To, move.Prefix)
 			}

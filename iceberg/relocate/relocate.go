@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 
@@ -34,15 +35,39 @@ type Rewriter struct {
 	From, To string
 	// Prefix is the folder that moves, with a slash at the end. Paths outside it stay.
 	Prefix string
+	// Without are the folders of tables that stay behind, below the warehouse. Their files are copied
+	// as they are, and their pointers keep the paths of the old bucket.
+	Without []string
 
 	mu      sync.Mutex
 	lengths map[string]int64 // of rewritten manifests, by key
 }
 
 // Rewrite returns the bytes that an object has in the new bucket.
+// If a table's object cannot be rewritten, the error names the folder to add to Without.
 func (r *Rewriter) Rewrite(ctx context.Context, key string, body []byte) ([]byte, error) {
+	body, err := r.rewrite(ctx, key, body)
+	if err == nil || ctx.Err() != nil || errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) {
+		return body, err
+	}
+	_, inside, _ := strings.Cut(key, warehouse)
+	return nil, fmt.Errorf("%w; or add --without-tables %s, which leaves this table in the old bucket", err, strings.TrimSuffix(path.Dir(inside), "/metadata"))
+}
+
+// warehouse is part of all keys of tables.
+const warehouse = "/warehouse/"
+
+// leftBehind reports whether a key is in one of the folders of Without.
+func (r *Rewriter) leftBehind(key string) bool {
+	_, inside, _ := strings.Cut(key, warehouse)
+	return slices.ContainsFunc(r.Without, func(folder string) bool { return strings.HasPrefix(inside, strings.Trim(folder, "/")+"/") })
+}
+
+func (r *Rewriter) rewrite(ctx context.Context, key string, body []byte) ([]byte, error) {
 	switch {
-	case !strings.Contains(key, "/warehouse/"):
+	// All files of such a table keep their paths. With some of them changed, its deleted rows would
+	// come back.
+	case !strings.Contains(key, warehouse), r.leftBehind(key):
 		return body, nil
 	case strings.HasSuffix(key, ".metadata.json"):
 		return r.metadata(body), nil
@@ -58,7 +83,7 @@ func (r *Rewriter) Rewrite(ctx context.Context, key string, body []byte) ([]byte
 // moved returns the key and the new URI of a location, or false if it does not move.
 func (r *Rewriter) moved(location string) (key, to string, ok bool) {
 	key, ok = objstore.KeyOf(r.From, location)
-	if !ok || !strings.HasPrefix(key, r.Prefix) {
+	if !ok || !strings.HasPrefix(key, r.Prefix) || r.leftBehind(key) {
 		return "", location, false
 	}
 	return key, r.To + "/" + key, true
@@ -73,7 +98,7 @@ func (r *Rewriter) pointer(ctx context.Context, key string, body []byte) ([]byte
 	if _, p.Metadata, ok = r.moved(p.Metadata); ok {
 		return p.Encode()
 	}
-	if p.Next == "" {
+	if old, _ := objstore.KeyOf(r.From, p.Metadata); p.Next == "" || r.leftBehind(old) {
 		return body, nil
 	}
 	// The catalog could not load the table after the move, unless a later pointer replaces this one.

@@ -3,6 +3,7 @@ package relocate
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -75,6 +76,26 @@ func TestListAndManifestGetNewPaths(t *testing.T) {
 		f := entries[i].DataFile()
 		if f.FilePath() != want || f.Count() != 10 || f.Partition()[1000] != from+"/default/value" || string(f.LowerBoundValues()[1]) != "low" {
 			t.Errorf("entry %d is %s with %d rows in partition %v, want %s", i, f.FilePath(), f.Count(), f.Partition(), want)
+		}
+	}
+}
+
+// Shows that one table cannot block a move: the error names its folder, and with that folder all its
+// files keep their paths.
+func TestTableThatCannotMoveStaysBehind(t *testing.T) {
+	r := rewriter()
+	_, table, _ := strings.Cut(strings.TrimSuffix(folder, "/"), "/warehouse/")
+	broken, metadata := folder+"metadata/m.avro", fmt.Sprintf(`{"location":%q}`, r.From+"/"+folder+"data")
+	schema := `{"type":"record","name":"e","fields":[{"name":"data_file","type":{"type":"record","name":"f","fields":[{"name":"content","type":"int"}]}}]}`
+	sync := strings.Repeat("s", 16)
+	deletes := string(binary.AppendVarint([]byte("Obj\x01\x02\x16avro.schema"), int64(len(schema)))) + schema + "\x00" + sync + "\x02\x02\x02" + sync
+	if _, err := r.Rewrite(t.Context(), broken, []byte(deletes)); err == nil || !strings.Contains(err.Error(), "--without-tables "+table+",") {
+		t.Fatalf("the error is %v", err)
+	}
+	r.Without = []string{table}
+	for key, body := range map[string]string{broken: deletes, folder + "metadata/1.metadata.json": metadata} {
+		if got, err := r.Rewrite(t.Context(), key, []byte(body)); err != nil || string(got) != body {
+			t.Errorf("%s becomes %q, %v", key, got, err)
 		}
 	}
 }
