@@ -250,6 +250,6 @@ func TestPromoteKeepsAuthorization(t *testing.T) {
 	cfg := w.config("")
 	cfg.Replica, cfg.Authorization, cfg.SuperUsers = true, false, nil
 	o := patient()
-	o.WithoutPasswords, o.WithoutUntiered = true, true
+	o.WithoutPasswords, o.WithoutTopics = true, []string{"*"}
 	wantRefusal(t, openNode(t, cfg).tryPromote(o), "ACLs", "authorization")
 }

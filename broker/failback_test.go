@@ -79,7 +79,7 @@ func TestFailbackSavesWhatOnlyTheOldClusterHas(t *testing.T) {
 	_, err = Failback(t.Context(), direct, old.log)
 	wantRefusal(t, err, "nothing to fail back from")
 
-	o := offline.PromoteOptions{Wait: time.Millisecond, WithoutUntiered: true}
+	o := offline.PromoteOptions{Wait: time.Millisecond, WithoutTopics: []string{"local"}}
 	wantRefusal(t, replica.tryPromote(o), "does not answer", "--take-over")
 	o.TakeOver = true
 	n, promoted := replica.promote(o)
@@ -119,7 +119,7 @@ func TestFailbackSavesWhatOnlyTheOldClusterHas(t *testing.T) {
 
 	// The old directory takes over again, from a cluster that runs.
 	o = patient()
-	o.WithoutUntiered = true
+	o.WithoutTopics = []string{"local"}
 	back, promoted := openNode(t, asReplica).promote(o)
 	back.fill("t", 0, 10, 12)
 	back.mustHold("t", 0, 12)

@@ -274,10 +274,10 @@ func TestPromoteIsRefusedWithTheReason(t *testing.T) {
 	source.untilMetadataHas("local")
 	wantRefusal(t, source.tryPromote(patient()), "not a read replica")
 	replica := openNode(t, w.replicaConfig())
-	wantRefusal(t, replica.tryPromote(patient()), "local", "--without-untiered")
+	wantRefusal(t, replica.tryPromote(patient()), "local", "--without-topics")
 
 	o := patient()
-	o.WithoutUntiered = true
+	o.WithoutTopics = []string{"loc*"}
 	cfg := w.replicaConfig()
 	cfg.BucketAccessKey, cfg.BucketSecretKey = w.store.ReadOnlyKey(), w.store.ReadOnlySecret()
 	wantRefusal(t, openNode(t, cfg).tryPromote(o), "may not write")
@@ -381,8 +381,8 @@ func TestPromoteWithADisabledCopy(t *testing.T) {
 	source.untilMetadataHas("frozen")
 	replica := openNode(t, w.replicaConfig())
 	o := patient()
-	wantRefusal(t, replica.tryPromote(o), "frozen", "remote.log.copy.disable", "--without-untiered")
-	o.WithoutUntiered = true
+	wantRefusal(t, replica.tryPromote(o), "frozen", "remote.log.copy.disable", "--without-topics")
+	o.WithoutTopics = []string{"frozen"}
 	if _, report := replica.promote(o); !report.Complete || report.TransactionsContinue {
 		t.Errorf("the report is %+v", report)
 	}

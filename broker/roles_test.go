@@ -190,7 +190,7 @@ func TestRolesSurvive(t *testing.T) {
 	replica := openNode(t, following)
 	check("on a read replica", replica)
 	o := patient()
-	o.WithoutUntiered = true
+	o.WithoutTopics = []string{"*"}
 	promoted, _ := replica.promote(o)
 	check("after a promote", promoted)
 	n.close()

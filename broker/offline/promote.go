@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -41,12 +42,21 @@ type PromoteOptions struct {
 	Wait time.Duration `json:"wait_ns"`
 	// TakeOver goes on although a running source has not confirmed that the bucket has everything.
 	TakeOver bool `json:"take_over"`
-	// WithoutUntiered goes on although the source has topics whose records are not in the bucket.
-	WithoutUntiered bool `json:"without_untiered"`
 	// WithoutPasswords goes on although users lose their passwords.
 	WithoutPasswords bool `json:"without_passwords"`
-	// WithoutTopics are damaged topics that may be set aside.
+	// WithoutTopics are the topics that may lose records: those that are not tiered, not copied, or
+	// damaged. A * stands for any characters.
 	WithoutTopics []string `json:"without_topics,omitempty"`
+}
+
+// unnamed returns the topics that are not among WithoutTopics.
+func (o *PromoteOptions) unnamed(topics []string) []string {
+	return slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
+		return slices.ContainsFunc(o.WithoutTopics, func(pattern string) bool {
+			matches, _ := path.Match(pattern, topic) // an invalid pattern names no topic
+			return matches
+		})
+	})
 }
 
 // PromoteReport says what a promote brought over.
@@ -175,7 +185,7 @@ func (p *promoter) rehearse(ctx context.Context, dir string) error {
 	if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
 		return fmt.Errorf("%w. Nothing has changed: remove the cause and run the promote again", err)
 	}
-	damaged := slices.DeleteFunc(report.Damaged, func(d DamagedTopic) bool { return slices.Contains(p.options.WithoutTopics, d.Topic) })
+	damaged := slices.DeleteFunc(report.Damaged, func(d DamagedTopic) bool { return len(p.options.unnamed([]string{d.Topic})) == 0 })
 	if len(damaged) > 0 {
 		return fmt.Errorf("these topics are damaged in the bucket: %s (%s). Nothing has changed: repair them ('tidewater bucket check'), "+
 			"or name them in --without-topics to set them aside", topicNames(damagedNames(damaged)), damaged[0].Reason)
@@ -202,9 +212,10 @@ func (p *promoter) topics(ctx context.Context) ([]restore.Topic, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.untiered = len(untiered) > 0; p.untiered && !p.options.WithoutUntiered {
+	p.untiered = len(untiered) > 0
+	if untiered = p.options.unnamed(untiered); len(untiered) > 0 {
 		return nil, fmt.Errorf("these topics are not tiered and would be empty after the promote: %s; "+
-			"set remote.storage.enable=true for them on the source, or add --without-untiered", topicNames(untiered))
+			"set remote.storage.enable=true for them on the source, or name them in --without-topics", topicNames(untiered))
 	}
 	v, err := cluster.DecodeView(m.Blob)
 	if err != nil {
@@ -231,9 +242,9 @@ func (p *promoter) markNotCopied(v *cluster.View, topics []restore.Topic) ([]res
 			names, p.untiered = append(names, t.Name), true
 		}
 	}
-	if len(names) > 0 && !p.options.WithoutUntiered {
+	if names = p.options.unnamed(names); len(names) > 0 {
 		return nil, fmt.Errorf("the bucket lacks the newer records of these topics: %s; "+
-			"set remote.log.copy.disable=false for them on the source, or add --without-untiered", topicNames(names))
+			"set remote.log.copy.disable=false for them on the source, or name them in --without-topics", topicNames(names))
 	}
 	return topics, nil
 }
