@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/rpc"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // The topic keeps events for retentionDefault. Administrators can change that, but not to less than
@@ -54,7 +55,7 @@ func CheckChange(op cluster.ConfigOp) error {
 		case "local.retention.ms", "local.retention.bytes": // these remove only what the bucket has
 			return nil
 		case "remote.storage.enable":
-			if op.Value == "true" {
+			if topicconfig.BoolText(op.Value) == "true" {
 				return nil
 			}
 		}

@@ -169,13 +169,13 @@ func (m *Mirror) follow(ctx context.Context, t readreplica.Topic) error {
 }
 
 // Properties returns the properties that a followed topic has on the source, including the defaults
-// that were set there for all brokers.
+// of its brokers.
 func (m *Mirror) Properties(t *cluster.Topic) map[string]string {
 	v := m.SourceView()
 	there := v.Topic(t.ID)
 	if there == nil {
 		return t.Configs
 	}
-	defaults, _ := topicconfig.BrokerDefaults(v.BrokerConfigs(cluster.ClusterDefault)) // the source has checked them
+	defaults, _ := topicconfig.BrokerDefaults(topicconfig.Merge(v.BrokerConfigs(cluster.ClusterDefault), cluster.Inherited(v, nil))) // the source has checked them
 	return topicconfig.Merge(topicconfig.Merge(defaults, there.Configs), t.Configs)
 }

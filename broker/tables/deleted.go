@@ -43,7 +43,7 @@ func (t *Tables) mayHave(ctx context.Context, topic record.TopicID, name catalog
 
 // Waits reports whether the tables of a deleted topic are to be removed, but not yet.
 func (t *Tables) Waits(d *cluster.Deletion) bool {
-	return d.Namespace != "" && !d.KeepTable && time.Since(time.UnixMilli(d.DeletedMs)) < t.cfg.DeleteGrace
+	return d.Namespace != "" && !d.KeepTable && time.Since(time.UnixMilli(d.DeletedMs)) < t.deleteGrace()
 }
 
 // Drop removes a deleted topic's table and its dead letters, whatever they are called by now,
@@ -97,10 +97,15 @@ func (t *Tables) Purge(ctx context.Context) error {
 	if err := manifest.CheckRoot(ctx, t.place().Store, t.cfg.Layout); err != nil {
 		return err
 	}
-	_, err := t.Catalog().Purge(ctx, t.cfg.DeleteGrace)
+	_, err := t.Catalog().Purge(ctx, t.deleteGrace())
 	if errors.Is(err, objstore.ErrDeleteRefused) {
 		t.purgeRefused.Store(time.Now().Unix())
 		return nil
 	}
 	return err
+}
+
+// deleteGrace returns the grace period of this broker, or the cluster's if that is longer.
+func (t *Tables) deleteGrace() time.Duration {
+	return max(t.cfg.DeleteGrace, t.cfg.View().Settings().DeleteGrace)
 }
