@@ -86,7 +86,8 @@ type Partition struct {
 	// urgentEnd: the upload of records below it is not delayed (Seal, Hurry).
 	urgentEnd record.Offset
 	// expired is how far retention has moved the log start since this replica was opened.
-	expired record.Offset
+	expired  record.Offset
+	arrivals arrivals // only trim uses it
 	// activeSinceMs is when the first chunk of the active segment was written.
 	activeSinceMs int64
 	// released is the Index of the last mark that the group got.

@@ -231,7 +231,7 @@ func (p *Partition) trim(s *topicconfig.Settings) error {
 		if s.LocalRetention >= 0 {
 			olderThan = p.nowMs() - s.LocalRetention.Milliseconds()
 		}
-		local := p.localTarget(infos, sizes(infos).bytes, target, olderThan, s.LocalRetentionBytes)
+		local := p.localTarget(p.arrivals.date(infos, p.nowMs()), sizes(infos).bytes, target, olderThan, s.LocalRetentionBytes)
 		if !p.cfg.Fault.TrimBeforeArchived {
 			local = min(local, o.Archived)
 		}
