@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"strings"
 	"time"
+
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
 // Config says where a bucket is and how to ask it.
@@ -57,7 +60,7 @@ const (
 
 // Parse reads s3://bucket/prefix?endpoint=URL&region=R&style=path|virtual&sse=s3|kms&kms-key=K,
 // gs://bucket/prefix, abfss://container@account.dfs.core.windows.net/prefix, or file:///path.
-// Keys are no part of it: a URL ends up in logs.
+// Keys are no part of it: a URL ends up in logs. For S3 it also reads AWS's usual variables.
 func Parse(raw string) (Config, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -92,10 +95,37 @@ func Parse(raw string) (Config, error) {
 			return Config{}, fmt.Errorf("parse bucket %q: unknown setting %q; known are endpoint, region, style, sse, kms-key", raw, k)
 		}
 	}
+	if c.Endpoint == "" {
+		c.useAWSVariables()
+	}
 	if c.Endpoint != "" && !strings.Contains(c.Endpoint, "://") {
 		c.Endpoint = "https://" + c.Endpoint
 	}
+	if u, err := url.Parse(c.Endpoint); err == nil && c.Region == "" {
+		c.Region = s3utils.GetRegionFromURL(*u) // empty unless it is a regional address of AWS
+	}
 	return c, c.Validate()
+}
+
+// useAWSVariables fills in what a URL without an endpoint leaves open, as AWS's own tools do. A URL
+// with an endpoint ignores the variables: they may be meant for another store.
+func (c *Config) useAWSVariables() {
+	isTrue := func(name string) bool { return strings.EqualFold(os.Getenv(name), "true") }
+	c.Region = cmp.Or(c.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
+	if !isTrue("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS") {
+		c.Endpoint = cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
+	}
+	if c.Endpoint == "" && isTrue("AWS_USE_DUALSTACK_ENDPOINT") {
+		c.Endpoint = awsEndpoint("s3.dualstack", cmp.Or(c.Region, defaultRegion))
+	}
+}
+
+// awsEndpoint returns the address of a service in a region of AWS.
+func awsEndpoint(service, region string) string {
+	if strings.HasPrefix(region, "cn-") {
+		return "https://" + service + "." + region + ".amazonaws.com.cn"
+	}
+	return "https://" + service + "." + region + ".amazonaws.com"
 }
 
 // String is the bucket as Parse reads it; it holds no keys.
@@ -175,7 +205,7 @@ func (c Config) withDefaults() Config {
 		c.Region = defaultRegion
 	}
 	if c.Endpoint == "" {
-		c.Endpoint = "https://s3." + c.Region + ".amazonaws.com"
+		c.Endpoint = awsEndpoint("s3", c.Region)
 	}
 	c.Prefix = strings.Trim(c.Prefix, "/")
 	return c

@@ -65,6 +65,9 @@ func OpenS3(cfg Config) (*S3, error) {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
 	}
 	core.SetAppInfo(UserAgent, "1")
+	// The library would use the dual-stack host of AWS in any case, which private DNS and firewalls
+	// often do not serve.
+	core.SetS3EnableDualstack(strings.Contains(u.Host, ".dualstack."))
 	s := &S3{retrier: retrier{cfg}, core: core, sse: sse, client: &http.Client{Transport: transport}}
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
