@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bufbuild/protocompile"
+	"github.com/bufbuild/protocompile/ast"
 	"github.com/bufbuild/protocompile/linker"
 	"github.com/bufbuild/protocompile/options"
 	"github.com/bufbuild/protocompile/parser"
@@ -115,6 +116,12 @@ func (f *files) add(name, text string) (linker.Result, error) {
 	if err != nil {
 		return nil, positioned(err)
 	}
+	if f.lacksMetaImport(node) {
+		// At the end, so that the positions in errors stay those of the client's text.
+		if node, err = parser.Parse(name, strings.NewReader(text+"\nimport \""+metaFile+"\";"), h); err != nil {
+			return nil, positioned(err)
+		}
+	}
 	// Sizes are known before the library checks the whole, which takes long if they are wrong.
 	parsed, err := parser.ResultFromAST(node, false, h)
 	if err != nil {
@@ -140,6 +147,34 @@ func (f *files) add(name, text string) (linker.Result, error) {
 	file.RemoveAST()
 	f.packaged(file.Package())
 	return file, nil
+}
+
+// metaFile declares the options with which Confluent's tools annotate a schema.
+const metaFile = "confluent/meta.proto"
+
+// lacksMetaImport reports whether a file uses the options of metaFile and does not import it.
+// Confluent's registry accepts that, and Connect's ProtobufConverter writes such files.
+func (f *files) lacksMetaImport(file *ast.FileNode) bool {
+	if f.linked[metaFile] == nil && f.declared("confluent.field_meta") {
+		return false // a reference declares them under another name
+	}
+	uses, has := false, false
+	_ = ast.Walk(file, &ast.SimpleVisitor{ // the visitors return no errors
+		DoVisitImportNode: func(n *ast.ImportNode) error {
+			has = has || n.Name.AsString() == metaFile
+			return nil
+		},
+		DoVisitPackageNode: func(n *ast.PackageNode) error {
+			has = has || n.Name.AsIdentifier() == "confluent"
+			return nil
+		},
+		DoVisitFieldReferenceNode: func(n *ast.FieldReferenceNode) error {
+			name := strings.TrimPrefix(string(n.Name.AsIdentifier()), ".")
+			uses = uses || n.IsExtension() && strings.HasPrefix(name, "confluent.") && strings.HasSuffix(name, "_meta")
+			return nil
+		},
+	})
+	return uses && !has
 }
 
 // imports finds what a file imports, within the limits.

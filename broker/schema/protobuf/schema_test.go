@@ -185,3 +185,21 @@ func TestErrors(t *testing.T) {
 		}
 	}
 }
+
+// Connect's ProtobufConverter uses Confluent's options without an import. Such a schema is the same
+// as one with the import, also as a reference.
+func TestConfluentOptionsNeedNoImport(t *testing.T) {
+	const body = `option (confluent.file_meta).doc = "x";
+		message Value {
+			option (confluent.message_meta) = { doc: "row" };
+			int32 floor = 1 [(confluent.field_meta) = { params: [{ key: "connect.type", value: "int16" }] }];
+			confluent.type.Decimal price = 2 [(confluent.field_meta) = { params: [{ value: "10", key: "precision" }, { value: "2", key: "scale" }] }];
+		} // the end`
+	const head = `syntax = "proto3"; import "confluent/type/decimal.proto"; `
+	without, with := read(t, head+body), read(t, head+`import "confluent/meta.proto"; `+body)
+	if without.Canonical() != with.Canonical() || !strings.Contains(without.Canonical(), "int16") {
+		t.Errorf("without the import:\n%s\nwith it:\n%s", without.Canonical(), with.Canonical())
+	}
+	read(t, `syntax = "proto3"; import "value.proto"; message Row { Value v = 1 [(confluent.field_meta).doc = "y"]; }`,
+		language.Source{Name: "value.proto", Text: head + body})
+}
