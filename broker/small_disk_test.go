@@ -236,7 +236,9 @@ func TestSizesOfATieredTopicAreReported(t *testing.T) {
 	until(t, "the sizes are reported", func() error {
 		local, tags := describe(true)
 		metrics := logio.TieredSize{BucketBytes: int64(n.values("topic_bucket_bytes")["t"]), WaitingBytes: int64(n.values("topic_upload_waiting_bytes")["t"])}
-		ok := len(tags) == 1 && tags[0] == want && metrics == want && local >= 4000 && n.values("topic_local_bytes")["t"] == float64(local)
+		inTails := want
+		inTails.TailBytes = want.WaitingBytes
+		ok := len(tags) == 1 && tags[0] == inTails && metrics == want && local >= 4000 && n.values("topic_local_bytes")["t"] == float64(local)
 		return unless(ok, fmt.Sprintf("%d bytes are local, the tags are %+v, the metrics %+v; want %+v", local, tags, metrics, want))
 	})
 	if _, tags := describe(false); len(tags) != 0 {

@@ -16,7 +16,12 @@ func (b *Bucket) TieredSizes() map[record.PartitionID]logio.TieredSize {
 	sizes := map[record.PartitionID]logio.TieredSize{}
 	for _, a := range b.hosted() {
 		if _, leading := a.p.Marks(); leading {
-			sizes[a.p.ID()] = logio.TieredSize{BucketBytes: -1, WaitingBytes: partition.UsageOf(a.p).WaitingBytes}
+			u := partition.UsageOf(a.p)
+			size := logio.TieredSize{BucketBytes: -1, WaitingBytes: u.WaitingBytes}
+			if end := b.End(a.p.ID()); end > u.Archived {
+				size.TailBytes = max(u.WaitingBytes-partition.BytesFrom(a.p, end), 0)
+			}
+			sizes[a.p.ID()] = size
 		}
 	}
 	for _, led := range b.archives.List() {

@@ -69,3 +69,24 @@ func CopyDisabled(p *Partition) bool {
 	defer p.mu.Unlock()
 	return p.settings.CopyDisabled
 }
+
+// BytesFrom returns about how many bytes of batches the log has from an offset on. Within a segment
+// it estimates them from the offsets.
+func BytesFrom(p *Partition, from record.Offset) (bytes int64) {
+	p.mu.Lock()
+	o, pending := p.offsets(), p.tail.pendingBytes
+	p.mu.Unlock()
+	from = max(from, o.LogStart)
+	add := func(base, next record.Offset, size int64) {
+		if next > max(base, from) {
+			bytes += int64(float64(next-max(base, from)) / float64(next-base) * float64(size))
+		}
+	}
+	written := o.LocalLogStart
+	for _, in := range p.segments.Segments() {
+		add(in.Base, in.Next, in.PayloadBytes)
+		written = in.Next
+	}
+	add(written, o.LogEnd, pending)
+	return bytes
+}

@@ -173,7 +173,7 @@ func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
 		return fmt.Errorf("list end offsets of %s: %w", name, err)
 	}
 	sizes := partitionSizes(c.Context(), k, topics[name])
-	r, err := newRows(c, "Partition", "Leader", "Epoch", "Replicas", "Log start", "High watermark", "Local bytes", "Bucket bytes", "Waiting bytes")
+	r, err := newRows(c, "Partition", "Leader", "Epoch", "Replicas", "Log start", "High watermark", "Local bytes", "Bucket bytes", "In segments", "Waiting bytes")
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
 		start, _ := starts.Lookup(name, p.Partition)
 		end, _ := ends.Lookup(name, p.Partition)
 		size := sizes[p.Partition]
-		if err := r.add(p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, start.Offset, end.Offset, size.local, size.bucket, size.waiting); err != nil {
+		if err := r.add(p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, start.Offset, end.Offset, size.local, size.bucket, size.segments, size.waiting); err != nil {
 			return err
 		}
 	}
@@ -189,7 +189,7 @@ func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
 }
 
 // partitionSize is where the bytes of a partition are, as its leader reports it.
-type partitionSize struct{ local, bucket, waiting knownBytes }
+type partitionSize struct{ local, bucket, segments, waiting knownBytes }
 
 // knownBytes is a size that may be missing: "-" in a table, null in JSON.
 type knownBytes struct {
@@ -252,7 +252,8 @@ func sizeOf(p *kmsg.DescribeLogDirsResponseDirTopicPartition) partitionSize {
 	size := partitionSize{local: knownBytes{p.Size, true}}
 	p.UnknownTags.Each(func(tag uint32, value []byte) {
 		if s, ok := logio.DecodeTieredSize(value); ok && tag == logio.TieredSizeTag {
-			size.bucket, size.waiting = knownBytes{s.BucketBytes, s.BucketBytes >= 0}, knownBytes{s.WaitingBytes, true}
+			size.bucket, size.segments = knownBytes{s.BucketBytes + s.TailBytes, s.BucketBytes >= 0}, knownBytes{s.BucketBytes, s.BucketBytes >= 0}
+			size.waiting = knownBytes{s.WaitingBytes - s.TailBytes, true}
 		}
 	})
 	return size

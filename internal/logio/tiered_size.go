@@ -13,11 +13,17 @@ type TieredSize struct {
 	BucketBytes int64
 	// WaitingBytes are in no segment of the bucket yet.
 	WaitingBytes int64
+	// TailBytes is the part of WaitingBytes that tail objects have, so that a restore finds it.
+	TailBytes int64
 }
 
-// Encode returns the value of TieredSizeTag: both numbers, big-endian, in 8 bytes each.
+// Encode returns the value of TieredSizeTag: the three numbers, big-endian, in 8 bytes each.
 func (s TieredSize) Encode() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(s.BucketBytes)), uint64(s.WaitingBytes))
+	var b []byte
+	for _, n := range []int64{s.BucketBytes, s.WaitingBytes, s.TailBytes} {
+		b = binary.BigEndian.AppendUint64(b, uint64(n))
+	}
+	return b
 }
 
 // DecodeTieredSize reads the result of Encode, and returns false if b is too short. It ignores
@@ -26,5 +32,9 @@ func DecodeTieredSize(b []byte) (TieredSize, bool) {
 	if len(b) < 16 {
 		return TieredSize{}, false
 	}
-	return TieredSize{BucketBytes: int64(binary.BigEndian.Uint64(b)), WaitingBytes: int64(binary.BigEndian.Uint64(b[8:]))}, true
+	s := TieredSize{BucketBytes: int64(binary.BigEndian.Uint64(b)), WaitingBytes: int64(binary.BigEndian.Uint64(b[8:]))}
+	if len(b) >= 24 { // older builds end before it
+		s.TailBytes = int64(binary.BigEndian.Uint64(b[16:]))
+	}
+	return s, true
 }
