@@ -137,6 +137,7 @@ func (l *messageList) fill(v *visit) error {
 		return err
 	}
 	return m.read(l.Query.read, func(page *browse.Page) error {
+		m.decoder.LimitGrowth()
 		for i := range page.Records {
 			r := &page.Records[i]
 			key, value := m.decode(r)

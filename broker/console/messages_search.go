@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -125,7 +126,7 @@ func (m *messageReader) startFilter() error {
 }
 
 func (m *messageReader) decode(r *browse.Record) (key, value decode.Value) {
-	return m.decoder.Decode(m.v.ctx, r.Key, m.q.Key), m.decoder.Decode(m.v.ctx, r.Value, m.q.Value)
+	return m.decoder.DecodeKey(m.v.ctx, r.Key, m.q.Key), m.decoder.Decode(m.v.ctx, r.Value, m.q.Value)
 }
 
 // match is a browse.Query.Match: the text must occur, and the filter must agree.
@@ -139,10 +140,11 @@ func (m *messageReader) match(records []browse.Record, until time.Time) (matches
 	for i, bytes := 0, 0; i < len(records) && bytes < filterBytesMax && (i == 0 || time.Now().Before(until)); i++ {
 		r := &records[i]
 		key, value := m.decode(r)
-		if value.Problem != "" && m.undecoded == "" {
-			m.undecoded = fmt.Sprintf("At partition %d, offset %d, %s", r.Partition, r.Offset, value.Problem)
+		// Any key that begins with a zero byte looks as if it had a schema, so only a chosen format counts.
+		if problem := value.Problem; m.undecoded == "" && (problem != "" || key.Problem != "" && m.q.Key != decode.Auto) {
+			m.undecoded = fmt.Sprintf("At partition %d, offset %d, %s", r.Partition, r.Offset, cmp.Or(problem, "for the key: "+key.Problem))
 		}
-		matches = append(matches, r.Unreadable == "" && containsText(text, key.Text, value.Text, r.Headers))
+		matches = append(matches, r.Unreadable == "" && containsText(text, key, value, r.Headers))
 		if !matches[i] || m.filter == nil {
 			continue
 		}
@@ -170,8 +172,8 @@ func (m *messageReader) match(records []browse.Record, until time.Time) (matches
 }
 
 // containsText reports whether a record has a text, which is in lower case.
-func containsText(text, key, value string, headers []record.Header) bool {
+func containsText(text string, key, value decode.Value, headers []record.Header) bool {
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
-	return text == "" || has(key) || has(value) ||
+	return text == "" || key.Contains(text) || value.Contains(text) ||
 		slices.ContainsFunc(headers, func(h record.Header) bool { return has(h.Key) || has(string(h.Value)) })
 }

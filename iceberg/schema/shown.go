@@ -1,16 +1,10 @@
 package schema
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 
 	"github.com/twmb/avro"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/dynamicpb"
 
 	"tidewater/internal/avroschema"
 )
@@ -53,36 +47,9 @@ func (a *AvroText) JSON(value []byte, bytesMax int) ([]byte, error) {
 	return text, nil
 }
 
-func tooMuchText(bytesMax int) error { return fmt.Errorf("its JSON has more than %d bytes", bytesMax) }
+// ErrTooMuchText reports that the JSON of a value is longer than its limit.
+var ErrTooMuchText = errors.New("its JSON is too long")
 
-// shownBytesPerMessage limits the messages in a value by the limit for its text. Each takes a few
-// hundred bytes of memory, although it can be as short as {}.
-const shownBytesPerMessage = 64
-
-// ProtobufText returns a message in the binary form of Protocol Buffers as JSON of at most bytesMax
-// bytes, with the field names of the schema.
-func ProtobufText(m protoreflect.MessageDescriptor, value []byte, bytesMax int) ([]byte, error) {
-	size := jsonSize{}
-	if !size.message(value, m, 0) || size.bytes > bytesMax {
-		return nil, tooMuchText(bytesMax)
-	}
-	if most := bytesMax / shownBytesPerMessage; size.messages > most {
-		return nil, fmt.Errorf("it has more than %d messages", most)
-	}
-	read := dynamicpb.NewMessage(m)
-	if err := (proto.UnmarshalOptions{RecursionLimit: nestingMax}).Unmarshal(value, read); err != nil {
-		return nil, fmt.Errorf("it is no valid %.200s", m.FullName())
-	}
-	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(read)
-	if err != nil {
-		return nil, err
-	}
-	var compact bytes.Buffer
-	if err := json.Compact(&compact, text); err != nil {
-		return nil, err
-	}
-	if compact.Len() > bytesMax {
-		return nil, tooMuchText(bytesMax)
-	}
-	return compact.Bytes(), nil
+func tooMuchText(bytesMax int) error {
+	return fmt.Errorf("%w: it has more than %d bytes", ErrTooMuchText, bytesMax)
 }

@@ -39,6 +39,7 @@ type transcoder struct {
 	in      []byte
 	out     bytes.Buffer
 	encoder *json.Encoder
+	inKey   bool // what is being written is part of a key
 }
 
 func transcode(b []byte, next func([]byte) (item, []byte, error)) ([]byte, error) {
@@ -92,13 +93,16 @@ func (t *transcoder) value(depth int) (err error) {
 	return nil
 }
 
-// key writes the key of a map. JSON has only strings there, so any other key is quoted.
+// key writes the key of a map. JSON has only strings there, so any other key is quoted. A
+// key inside such a key is not: each quoting can double the text.
 func (t *transcoder) key(depth int) error {
-	start := t.out.Len()
-	if err := t.value(depth); err != nil {
+	start, nested := t.out.Len(), t.inKey
+	t.inKey = true
+	err := t.value(depth)
+	if t.inKey = nested; err != nil {
 		return err
 	}
-	if written := t.out.Bytes()[start:]; written[0] != '"' {
+	if written := t.out.Bytes()[start:]; written[0] != '"' && !nested {
 		text := string(written)
 		t.out.Truncate(start)
 		if err := t.scalar(text); err != nil {
@@ -219,4 +223,18 @@ func cborArgument(in []byte) (n int64, rest []byte, err error) {
 		return 0, nil, errCBORHead
 	}
 	return n, in[size:], nil
+}
+
+// integerJSON returns a reader of a signed big-endian number, as Kafka's serializers write it.
+func integerJSON(size int) func([]byte) ([]byte, error) {
+	return func(b []byte) ([]byte, error) {
+		if len(b) != size {
+			return nil, fmt.Errorf("it has %d bytes, not %d", len(b), size)
+		}
+		n := int64(int8(b[0]))
+		for _, c := range b[1:] {
+			n = n<<8 | int64(c)
+		}
+		return strconv.AppendInt(nil, n, 10), nil
+	}
 }

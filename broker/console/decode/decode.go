@@ -19,6 +19,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	columns "tidewater/iceberg/schema"
 	"tidewater/internal/guard"
 )
 
@@ -32,6 +33,8 @@ const (
 	JSON        Format = "json"
 	MessagePack Format = "msgpack"
 	CBOR        Format = "cbor"
+	Long        Format = "long" // as LongSerializer writes it
+	Integer     Format = "int"  // as IntegerSerializer writes it
 	Text        Format = "text"
 	Hex         Format = "hex"
 
@@ -42,11 +45,14 @@ const (
 )
 
 // Choices returns the formats that Decode accepts.
-func Choices() []Format { return []Format{Auto, Registry, JSON, MessagePack, CBOR, Text, Hex} }
+func Choices() []Format {
+	return []Format{Auto, Registry, JSON, MessagePack, CBOR, Long, Integer, Text, Hex}
+}
 
 var titles = map[Format]string{
 	Auto: "Automatic", Registry: "Schema registry", JSON: "JSON", MessagePack: "MessagePack", CBOR: "CBOR", Text: "Text",
 	Hex: "Hex", Avro: "Avro", Protobuf: "Protobuf", JSONSchema: "JSON Schema", Null: "null",
+	Long: "Long (8 bytes)", Integer: "Integer (4 bytes)",
 }
 
 // Title returns the format's name for people.
@@ -83,11 +89,24 @@ func (v Value) IsJSON() bool { return v.Format != Text && v.Format != Hex }
 
 // Decoder decodes keys and values. It keeps the schemas that it has read, so use one for a request
 // of one person, whose rights the function given to New checks.
-type Decoder struct{ schemas schemas }
+type Decoder struct {
+	schemas schemas
+	// limited is set by LimitGrowth. grown is by how many bytes the texts since then are longer than
+	// usual for their inputs.
+	limited bool
+	grown   int
+}
+
+// A text may be growthUsual times as long as its input without counting toward growthBytesMax.
+const growthUsual, growthBytesMax = 16, 4 * TextBytesMax
+
+// LimitGrowth limits the work for all further values together, which are those of one page. With a
+// schema, a few bytes can stand for megabytes of text.
+func (d *Decoder) LimitGrowth() { d.limited, d.grown = true, 0 }
 
 // New returns a decoder that gets schemas from lookup.
 func New(lookup Lookup) *Decoder {
-	return &Decoder{schemas{lookup: lookup, known: map[int32]*compiled{}}}
+	return &Decoder{schemas: schemas{lookup: lookup, known: map[int32]*compiled{}}}
 }
 
 // Decode decodes b in one of Choices. It never fails: see Value.Problem.
@@ -105,6 +124,11 @@ func (d *Decoder) Decode(ctx context.Context, b []byte, as Format) Value {
 		v, err = d.structured(ctx, b, as)
 		return err
 	})
+	made := len(v.Text)
+	if errors.Is(err, columns.ErrTooMuchText) {
+		made = TextBytesMax
+	}
+	d.grown += max(made-growthUsual*len(b), 0)
 	if err == nil && v.Format != "" {
 		return v
 	}
@@ -115,12 +139,24 @@ func (d *Decoder) Decode(ctx context.Context, b []byte, as Format) Value {
 	return v
 }
 
+// DecodeKey is Decode for a key. Most keys are texts, so Auto does not take 123, true or null for
+// JSON.
+func (d *Decoder) DecodeKey(ctx context.Context, b []byte, as Format) Value {
+	v := d.Decode(ctx, b, as)
+	if as == Auto && v.Format == JSON && !strings.ContainsAny(v.Text, `{["`) {
+		v.Format = Text
+	}
+	return v
+}
+
 // structured returns the zero Value if as is Auto and b has no known structure.
 func (d *Decoder) structured(ctx context.Context, b []byte, as Format) (Value, error) {
 	if len(b) > InputBytesMax {
 		return Value{}, fmt.Errorf("it has %d bytes, and at most %d are decoded; download it instead", len(b), InputBytesMax)
 	}
 	switch {
+	case d.limited && d.grown >= growthBytesMax:
+		return Value{}, errors.New("the values before it on this page have become very long; open the message to decode it")
 	case as == Registry, as == Auto && hasSchemaID(b):
 		return d.schemas.decode(ctx, b)
 	case as == Auto:
@@ -137,7 +173,8 @@ func (d *Decoder) structured(ctx context.Context, b []byte, as Format) (Value, e
 	return Value{Format: as, Text: string(text)}, nil
 }
 
-var readers = map[Format]func([]byte) ([]byte, error){JSON: checkJSON, MessagePack: messagePackJSON, CBOR: cborJSON}
+var readers = map[Format]func([]byte) ([]byte, error){JSON: checkJSON, MessagePack: messagePackJSON, CBOR: cborJSON,
+	Long: integerJSON(8), Integer: integerJSON(4)}
 
 // detect tries the formats without a schema. Nearly any short run of bytes is a number or a string
 // in MessagePack and CBOR, so only their maps and arrays count.

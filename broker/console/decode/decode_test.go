@@ -29,6 +29,12 @@ var registered = map[int32]schema.Sources{
 	7: {Language: language.Protobuf, Text: `syntax = "proto3"; enum E { ` + longName + ` = 0; } message A { repeated E e = 1; }`},
 	8: {Language: language.Avro, Text: `{"type":"array","items":"Money"}`, References: []language.Source{
 		{Name: "Money", Text: `{"type":"record","name":"Money","fields":[{"name":"cents","type":"long"}]}`}}},
+	9: {Language: language.Protobuf, Text: `syntax = "proto3"; package shop;
+		import "google/protobuf/any.proto"; import "google/protobuf/timestamp.proto";
+		message Order { bool paid = 1; int64 cents = 2; State state = 3; optional int32 floor = 4;
+			google.protobuf.Any extra = 5; google.protobuf.Timestamp at = 6; }
+		message Note { string text = 1; map<string, double> sizes = 2; bytes raw = 3; }
+		enum State { NEW = 0; SENT = 1; }`},
 }
 
 func lookup(_ context.Context, id int32) (schema.Sources, error) {
@@ -60,7 +66,17 @@ var examples = []struct {
 	{withID(1, "\x02x\x02\x06\x02\x02y\x00\x00"), Auto, Avro, `{"sku":"x","qty":3,"next":{"sku":"y","qty":null,"next":null}}`, ""},
 	{withID(1, "\x02x\x00\x00\x00"), Auto, Hex, "00000000010278000000", "1 bytes after the value"},
 	{withID(2, "\x00\x08\x07"), Auto, Protobuf, `{"a":7}`, ""},
-	{withID(2, "\x02\x02\x0a\x01x"), Registry, Protobuf, `{"order_id":"x"}`, ""},
+	{withID(2, "\x02\x02\x0a\x01x"), Registry, Protobuf, `{"order_id":"x","more":[]}`, ""},
+	{withID(9, "\x00"), Auto, Protobuf, `{"paid":false,"cents":"0","state":"NEW"}`, ""},
+	{withID(9, "\x00\x20\x00\x32\x02\x08\x01"), Auto, Protobuf, `{"paid":false,"cents":"0","state":"NEW","floor":0,"at":"1970-01-01T00:00:01Z"}`, ""},
+	{withID(9, "\x00\x08\x01\x2a\x12\x0a\x0bx/shop.Note\x12\x03\x0a\x01<"), Auto, Protobuf,
+		`{"paid":true,"cents":"0","state":"NEW","extra":{"@type":"x/shop.Note","text":"<","sizes":{},"raw":""}}`, ""},
+	{withID(9, "\x00\x18\x07\x2a\x08\x0a\x03x/Y\x12\x01\xff\x32\x06\x10\xff\xff\xff\xff\x07"), Auto, Protobuf,
+		`{"paid":false,"cents":"0","state":7,"extra":{"type_url":"x/Y","value":"/w=="},"at":{"seconds":"0","nanos":2147483647}}`, ""},
+	{"\x00\x00\x00\x00\x00\x00\x01\x00", Long, Long, "256", ""},
+	{"\xff\xff\xff\xfe", Integer, Integer, "-2", ""},
+	{"\x01", Long, Hex, "01", "1 bytes, not 8"},
+	{"\x81\x81\x81\xa1k\x01\x02\x03", Auto, MessagePack, `{"{{\"k\":1}:2}":3}`, ""},
 	{withID(3, `{"a":1}`), Auto, JSONSchema, `{"a":1}`, ""},
 	{withID(4, "\x04hi"), Auto, Avro, `"hi"`, ""},
 	{withID(8, "\x02\x0a\x00"), Auto, Avro, `[{"cents":5}]`, ""},
@@ -107,7 +123,6 @@ func TestHostileValuesAreRefusedInBoundedMemory(t *testing.T) {
 		"claimed bytes":     {"\xc6\x7f\xff\xff\xff", MessagePack, "not MessagePack"},
 		"claimed extension": {"\xc9\x7f\xff\xff\xff\x01", MessagePack, "not MessagePack"},
 		"claimed CBOR":      {"\x5b\x00\x00\x00\x01\x00\x00\x00\x00", CBOR, "not CBOR"},
-		"keys in keys":      {strings.Repeat("\xa1", 90) + "\x60" + strings.Repeat("\x00", 90), CBOR, "more than"},
 		"deep JSON":         {strings.Repeat("[", n) + strings.Repeat("]", n), JSON, "not JSON"},
 		"large":             {`"` + strings.Repeat("x", InputBytesMax) + `"`, Auto, "download it"},
 	} {
@@ -191,4 +206,37 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A search sees the value, and not its spelling.
+func TestSearchSeesValues(t *testing.T) {
+	d := New(lookup)
+	v := d.Decode(t.Context(), []byte(`{"city": "Z\u00fcrich \ud83d\ude00", "url": "a\/b"}`), Auto)
+	for text, want := range map[string]bool{"zürich": true, `"city": "zürich 😀"`: true, "a/b": true, `\u00fc`: true, "zurich": false} {
+		if v.Contains(text) != want {
+			t.Errorf("it contains %s: %v", text, !want)
+		}
+	}
+	for key, want := range map[string]Format{"123": Text, "null": Text, `"123"`: JSON, `{"id":1}`: JSON} {
+		if got := d.DecodeKey(t.Context(), []byte(key), Auto); got.Format != want || got.Text != key {
+			t.Errorf("the key %s is %+v", key, got)
+		}
+	}
+}
+
+// Short values do not make a page decode megabytes each.
+func TestTextOfAPageIsLimitedByItsInput(t *testing.T) {
+	d := New(lookup)
+	keys := strings.Repeat("\x81", 99) + "\xa1\"" + strings.Repeat("\x01", 99)
+	if v := d.Decode(t.Context(), []byte(keys), MessagePack); v.Format != MessagePack || len(v.Text) > growthUsual*len(keys) {
+		t.Errorf("maps as keys of maps become %d bytes of %s: %s", len(v.Text), v.Format, v.Problem)
+	}
+	d.LimitGrowth()
+	made := 0
+	for range 50 {
+		made += len(d.Decode(t.Context(), []byte(withID(5, "\x3c"+strings.Repeat("\x00", 31))), Auto).Text)
+	}
+	if made < growthBytesMax || made > growthBytesMax+TextBytesMax {
+		t.Errorf("50 values of 37 bytes become %d bytes", made)
+	}
 }

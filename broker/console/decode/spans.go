@@ -1,6 +1,9 @@
 package decode
 
-import "strings"
+import (
+	"encoding/json"
+	"strings"
+)
 
 // Span is a piece of a value's text with one colour.
 type Span struct {
@@ -81,4 +84,27 @@ func tokenBytes(text string) int {
 		return max(n, 1)
 	}
 	return len(text)
+}
+
+// Contains reports whether the value has a text, which is in lower case. The strings of JSON count
+// as they are written and as they are meant: "Z\u00fcrich" contains "zürich".
+func (v Value) Contains(text string) bool {
+	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
+	if has(v.Text) {
+		return true
+	}
+	if !v.IsJSON() || !strings.Contains(v.Text, `\`) {
+		return false
+	}
+	var meant strings.Builder
+	for rest := v.Text; rest != ""; {
+		token := rest[:tokenBytes(rest)]
+		rest = rest[len(token):]
+		var s string
+		if token[0] == '"' && strings.Contains(token, `\`) && json.Unmarshal([]byte(token), &s) == nil {
+			token = `"` + s + `"`
+		}
+		meant.WriteString(token)
+	}
+	return has(meant.String())
 }
