@@ -536,7 +536,7 @@ func (b *Broker) serve(name, key, addr string, secure *tls.Config, h httpHandler
 	if name == "admin" {
 		b.console = newConsole(b)
 		h = b.console.Before(h) // it serves browsers, so it has checks of its own
-		h = b.audit.Handler(auditlog.Console, h)
+		h = b.console.BelowPath(b.audit.Handler(auditlog.Console, h))
 	}
 	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: key, Addr: addr, TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes})
 	if err != nil {

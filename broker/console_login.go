@@ -67,8 +67,12 @@ func (c *Config) validateConsoleLogin(f *faults) {
 	o := &c.ConsoleOIDC
 	if c.ConsoleURL != "" {
 		u, err := url.Parse(c.consoleURL())
-		f.when(err != nil || !access.IsSecureURL(c.ConsoleURL) || c.consoleURL() != u.Scheme+"://"+u.Host,
-			"console-url: %q: want https://HOST or https://HOST:PORT, without a path; http:// is only for loopback addresses", c.ConsoleURL)
+		f.when(err != nil || !access.IsSecureURL(c.ConsoleURL) || c.consoleURL() != u.Scheme+"://"+u.Host+u.EscapedPath(),
+			"console-url: %q: want https://HOST, https://HOST:PORT or https://HOST/PATH; http:// is only for loopback addresses", c.ConsoleURL)
+		if err == nil {
+			err = console.CheckPath(u.EscapedPath())
+			f.when(err != nil, "console-url: %w", err)
+		}
 	}
 	if o.Issuer == "" {
 		f.when(o.ClientID+o.ClientSecret+o.ClientSecretFile != "", "console-oidc-issuer: the client's ID and secret have no effect without it: set it to the URL of your OpenID provider")

@@ -66,9 +66,11 @@ type Config struct {
 	// TokenFile has the admin token, for TokenLogin.
 	TokenFile string
 	// Provider is a second way to log in for PasswordLogin, and requires Cluster.Authorizer; nil is
-	// none. URL is where it sends browsers back to, without a path.
+	// none.
 	Provider *oidc.Client
-	URL      string
+	// URL is where browsers reach the console, without a slash at its end; it may be empty. Its path
+	// must pass CheckPath.
+	URL string
 	// Private is set if only trusted machines reach the console. NoLogin requires it.
 	Private bool
 	// Audited is set if this broker records changes in the audit log.
@@ -115,6 +117,7 @@ type Cluster struct {
 // Console is the web console of one broker. It is safe for concurrent use.
 type Console struct {
 	cfg        Config
+	path       string // of cfg.URL
 	mux        *http.ServeMux
 	cluster    atomic.Pointer[Cluster] // nil while the broker starts
 	sessions   *sessions
@@ -131,7 +134,7 @@ type Console struct {
 
 // New returns a console. Until Attach, its pages say that the broker is starting.
 func New(cfg Config) *Console {
-	c := &Console{cfg: cfg, mux: http.NewServeMux(), sessions: newSessions(time.Now), visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
+	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: newSessions(time.Now), visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
 	c.tableReads = fair.New(fair.Config{Max: tableReadsMax})
 	c.queries = newTurns(queriesMax, queriesPerPersonMax)
 	c.exchanges = fair.New(fair.Config{Max: exchangesMax})

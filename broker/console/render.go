@@ -122,7 +122,7 @@ func (v *visit) send(status int, name, part string, data any) error {
 		return err
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	write(v.w, status, text)
+	write(v.w, status, v.console.withPath(text))
 	return nil
 }
 

@@ -183,6 +183,7 @@ func (v *visit) changed(what string, attributes ...any) {
 
 // redirect sends the browser to another page of the console.
 func (v *visit) redirect(to string) error {
+	to = v.console.address(to)
 	if v.r.Header.Get("HX-Request") != "" {
 		v.w.Header().Set("HX-Redirect", to)
 		v.w.WriteHeader(http.StatusNoContent)

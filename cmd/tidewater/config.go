@@ -110,7 +110,7 @@ func loginFlags(f *pflag.FlagSet, c *broker.Config) {
 	f.DurationVar(&c.SASLSession, "sasl-session", c.SASLSession, "how long a login is valid before the client must authenticate again; 0 means until the connection closes")
 
 	o := &c.ConsoleOIDC
-	f.StringVar(&c.ConsoleURL, "console-url", c.ConsoleURL, "URL at which browsers reach the console, https://HOST:PORT; the OpenID provider sends them back to its path /login/oidc/callback")
+	f.StringVar(&c.ConsoleURL, "console-url", c.ConsoleURL, "URL at which browsers reach the console, https://HOST:PORT, with a path if a reverse proxy serves it below one; the OpenID provider sends them back to /login/oidc/callback below it")
 	f.StringVar(&o.Issuer, "console-oidc-issuer", o.Issuer, "URL or discovery URL of the OpenID provider at which people log in to the console, https://...; empty disables this login")
 	f.StringVar(&o.ClientID, "console-oidc-client-id", o.ClientID, "client ID of the console at the OpenID provider")
 	f.StringVar(&o.ClientSecret, "console-oidc-client-secret", o.ClientSecret, "client secret of the console; set it in the environment, since other users of the machine can read a command line")
