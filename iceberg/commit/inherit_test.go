@@ -346,3 +346,16 @@ func TestHistoryCopiesNoForeignFile(t *testing.T) {
 	})
 	w.wantStop(w.mount(1, &pending)(), "outside the folder")
 }
+
+// An engine's file with more rows than one batch is cut in the middle.
+func TestHistoryCutsALargeFileOfAnEngine(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real, w.clock = true, time.Now()
+	w.parts[0].AppendValues(slices.Repeat([]string{"v"}, 5000)...)
+	w.drain(w.committer())
+	waysToDelete["copy on write"](w, 0)
+	w.deleteByValue(1)
+	w.restoreTo(time.Now().Add(time.Second), 3000)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, upTo(3000)[2:]...))
+}

@@ -11,6 +11,10 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 )
 
+// partBatchRows bounds a batch of ReadPart, which runs in a broker. The library's default of
+// 131,072 rows is gigabytes for large records.
+const partBatchRows = 1024
+
 // Part is a data file with the delete files that may apply to it: position deletes, equality
 // deletes and deletion vectors.
 type Part struct {
@@ -83,7 +87,7 @@ func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func
 	if err != nil {
 		return err
 	}
-	s := t.scan(nil, read)
+	s := t.scan(nil, read, icetable.WithArrowBatchSize(partBatchRows))
 	defer s.Close()
 	for _, task := range p.tasks {
 		if err := t.file(ctx, s, task, columns, func(_ string, b arrow.RecordBatch) error { return fn(b) }); err != nil {

@@ -102,10 +102,10 @@ func narrow(b arrow.RecordBatch, wanted []string) (arrow.RecordBatch, error) {
 	return array.NewRecordBatch(arrow.NewSchema(fields, nil), columns, b.NumRows()), nil
 }
 
-func (t *Table) scan(filter ice.BooleanExpression, columns []string) *icetable.Scan {
+func (t *Table) scan(filter ice.BooleanExpression, columns []string, opts ...icetable.ScanOption) *icetable.Scan {
 	open := func(ctx context.Context) (iceio.IO, error) { return t.fs.IO(ctx), nil }
 	ident := append(append([]string{}, t.Ident.Namespace...), t.Ident.Name)
-	opts := []icetable.ScanOption{icetable.WithMaxConcurrency(1)}
+	opts = append(opts, icetable.WithMaxConcurrency(1))
 	if len(columns) > 0 {
 		opts = append(opts, icetable.WithSelectedFields(columns...))
 	}
