@@ -88,15 +88,19 @@ func TestOnlyACompleteRestoreReplacesATable(t *testing.T) {
 		t.Fatal("the restore did not fail")
 	}
 	for _, next := range []struct {
-		scope offline.Scope
-		rows  int64
-	}{{offline.Scope{}, 15}, {offline.Scope{At: at, Confirmed: true}, 10}} {
+		scope  offline.Scope
+		rows   int64
+		tables int
+	}{{offline.Scope{}, 15, 1}, {offline.Scope{At: at, Confirmed: true}, 10, 2}} {
 		cfg, err := restore(next.scope)
 		if err != nil {
 			t.Fatal(err)
 		}
 		n := openNode(t, cfg)
 		until(t, "the table has its history", func() error { return n.has("t", next.rows) })
+		if all, err := n.tables.Catalog().ListTables(t.Context(), []string{"topics"}); len(all) != next.tables {
+			t.Errorf("the tables are %v, want %d: %v", all, next.tables, err)
+		}
 		n.close()
 	}
 }
