@@ -21,6 +21,7 @@ import (
 	"tidewater/iceberg/schema"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/tablefile"
 )
 
 func offsetIs(offset int64) ice.BooleanExpression {
@@ -55,9 +56,33 @@ func (w *world) deleteByValue(offset int64) {
 	})
 }
 
+// deleteInLowerCase writes a position delete whose manifest names its format in lower case.
+func (w *world) deleteInLowerCase(offset int64) {
+	w.t.Helper()
+	w.delete(offsetIs(offset))
+	ctx := w.t.Context()
+	manifests, err := w.load(ident()).CurrentSnapshot().Manifests(w.fs().IO(ctx))
+	changed := false
+	for _, m := range manifests {
+		key, _ := w.fs().Key(m.FilePath())
+		body, errRead := w.fs().Read(ctx, m.FilePath())
+		body, errEdit := tablefile.Edit(body, tablefile.Edits{Text: func(field, value string) string {
+			if field == "data_file.file_format" && m.ManifestContent() == ice.ManifestContentDeletes {
+				value, changed = "parquet", true
+			}
+			return value
+		}})
+		err = errors.Join(err, errRead, errEdit, w.mem.Put(ctx, key, body))
+	}
+	if err != nil || !changed {
+		w.t.Fatalf("no manifest was changed: %v", err)
+	}
+}
+
 // waysToDelete has the ways in which an engine deletes the rows of an offset.
 var waysToDelete = map[string]func(w *world, offset int64){
 	"position deletes": func(w *world, offset int64) { w.delete(offsetIs(offset)) },
+	"as DuckDB does":   (*world).deleteInLowerCase,
 	"equality deletes": (*world).deleteByValue,
 	"copy on write": func(w *world, offset int64) {
 		w.update(icetable.NewSetPropertiesUpdate(ice.Properties{"write.delete.mode": "copy-on-write"}))

@@ -10,8 +10,8 @@ import (
 )
 
 // The catalog refuses a commit that is invalid, for example because the table's metadata would be
-// too large. The same commit then fails for ever, and each attempt leaves files behind. So the table
-// stops, and the committer sends nothing until a user has changed the table or the topic.
+// too large. The same commit then fails for ever, and each attempt leaves files behind. So the
+// table stops, and the committer sends nothing until a user has changed the table or the topic.
 
 const (
 	// refusalsMax rounds in a row stop the table. The first may have begun with outdated metadata.
