@@ -145,7 +145,9 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		image + "brokers: 2":             "want 3 or more",
 		image + "tls: {enabled: false}":  "auth.enabled needs tls.enabled",
 		image + "settings: {seeds: [a]}": "the chart sets this key",
-		image + "settings: {bucket-secret-key: a}": "must not have secrets",
+		image + "settings: {bucket-secret-key: a}":          "must not have secrets",
+		image + "settings: {console-oidc-client-secret: a}": "must not have secrets",
+		"image: {repository: r, tag: 1.10}":                 "write it in quotes",
 	} {
 		if _, err := helm(values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", values, err, want)
@@ -158,5 +160,36 @@ func TestOnlyChangesRestartBrokers(t *testing.T) {
 	template := func(values string) string { return render(t, values).brokers().Spec.Template.String() }
 	if before := template(""); before != template("brokers: 4") || before == template("settings: {memory: 1GiB}") {
 		t.Error("the template of the pods changes with their number, or not with their settings")
+	}
+}
+
+// Files can be mounted, numbers keep their digits, and a list may be one text.
+func TestValuesArriveAsTheyWereWritten(t *testing.T) {
+	text, err := helm(`
+image: {repository: registry.example/tidewater, tag: 20261226}
+podLabels: {build: 20261226}
+env: [{name: SSL_CERT_DIR, value: /etc/company}]
+extraVolumes: [{name: company, configMap: {name: company-ca}}]
+extraVolumeMounts: [{name: company, mountPath: /etc/company, readOnly: true}]
+settings: {http-hosts: "console.example, other.example", super-users: "User:ops", console-oidc-client-secret-file: /etc/company/secret}
+`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, err := decode(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pod := all.brokers().Spec.Template
+	c, volumes := pod.Spec.Containers[0], pod.Spec.Volumes
+	if c.Image != "registry.example/tidewater:20261226" || pod.Labels["build"] != "20261226" {
+		t.Errorf("image %s, labels %v", c.Image, pod.Labels)
+	}
+	if c.Env[len(c.Env)-1].Name != "SSL_CERT_DIR" || c.VolumeMounts[len(c.VolumeMounts)-1].MountPath != "/etc/company" || volumes[len(volumes)-1].Name != "company" {
+		t.Errorf("variables %v, mounts %v, volumes %v", c.Env, c.VolumeMounts, volumes)
+	}
+	settings := all["ConfigMap/tidewater"].(*core.ConfigMap).Data["tidewater.yaml"]
+	if !strings.Contains(settings, "- console.example\n- other.example\n") || !strings.Contains(settings, "- User:admin\n- User:ops") {
+		t.Errorf("settings:\n%s", settings)
 	}
 }

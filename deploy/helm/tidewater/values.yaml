@@ -24,6 +24,11 @@ podLabels: {}
 podAnnotations: {}
 # For a store without workload identity: a secretRef with TIDEWATER_BUCKET_ACCESS_KEY and TIDEWATER_BUCKET_SECRET_KEY.
 envFrom: []
+# Further variables, such as a secret setting: {name: TIDEWATER_CONSOLE_OIDC_CLIENT_SECRET, valueFrom: {secretKeyRef: ...}}.
+env: []
+# Files for the brokers: a private authority, bucket-keys-file, connect-keys-file. Both lists are as in a pod.
+extraVolumes: []
+extraVolumeMounts: []
 
 tls:
   # TLS at all ports, with a certificate from cert-manager.

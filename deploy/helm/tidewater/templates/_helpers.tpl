@@ -64,3 +64,16 @@ authorization: true
 metadata-key-file: /etc/tidewater/keys/metadata-keys
 {{- end }}
 {{- end -}}
+
+{{/* A value as text. Helm reads all numbers as floats, and would print 20261226 as 2.0261226e+07. */}}
+{{- define "tidewater.text" -}}
+{{- if and (kindIs "float64" .) (eq (float64 (int64 .)) .) }}{{ int64 . }}{{ else }}{{ . }}{{ end -}}
+{{- end -}}
+
+{{- define "tidewater.image" -}}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+{{- if and (kindIs "float64" $tag) (ne (float64 (int64 $tag)) $tag) -}}
+{{- fail "image.tag: write it in quotes, because YAML reads 1.10 as the number 1.1" -}}
+{{- end -}}
+{{ required "image.repository: set it to your copy of the image; there is no public one yet" .Values.image.repository }}:{{ include "tidewater.text" $tag }}
+{{- end -}}

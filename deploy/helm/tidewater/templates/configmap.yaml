@@ -4,8 +4,14 @@
 {{- if or (hasKey $own $key) (has $key (list "node-id" "rack" "kafka-advertised" "rpc-advertised")) -}}
 {{- fail (printf "settings.%s: the chart sets this key: remove it, and see values.yaml for the value that controls it" $key) -}}
 {{- end -}}
-{{- if hasSuffix "secret-key" $key -}}
-{{- fail (printf "settings.%s: a ConfigMap must not have secrets: use workload identity, or a Secret in envFrom" $key) -}}
+{{- if regexMatch "(secret|secret-key|password|token)$" $key -}}
+{{- fail (printf "settings.%s: a ConfigMap must not have secrets: use workload identity, or a Secret in env, envFrom or extraVolumes" $key) -}}
+{{- end -}}
+{{- end -}}
+{{- /* The broker also accepts a list as one text with commas. */ -}}
+{{- range $key := list "http-hosts" "super-users" -}}
+{{- if kindIs "string" (index $settings $key) -}}
+{{- $_ := set $settings $key (compact (regexSplit " *, *" (index $settings $key) -1)) -}}
 {{- end -}}
 {{- end -}}
 {{- $hosts := list (include "tidewater.host" .) (include "tidewater.name" .) -}}

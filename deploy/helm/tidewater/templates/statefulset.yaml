@@ -25,13 +25,13 @@ spec:
       labels:
         {{- include "tidewater.selector" . | nindent 8 }}
         {{- range $key, $value := .Values.podLabels }}
-        {{ $key }}: {{ $value | quote }}
+        {{ $key }}: {{ include "tidewater.text" $value | quote }}
         {{- end }}
       annotations:
         # Changed settings restart the brokers.
         checksum/settings: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data | toJson | sha256sum | quote }}
         {{- range $key, $value := .Values.podAnnotations }}
-        {{ $key }}: {{ $value | quote }}
+        {{ $key }}: {{ include "tidewater.text" $value | quote }}
         {{- end }}
     spec:
       serviceAccountName: {{ $name }}
@@ -66,7 +66,7 @@ spec:
       {{- end }}
       containers:
         - name: broker
-          image: "{{ required "image.repository: set it to your copy of the image; there is no public one yet" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "tidewater.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/tidewater, broker]
           env:
@@ -81,6 +81,9 @@ spec:
             - {name: TIDEWATER_RPC_ADVERTISED, value: "$(POD_NAME).{{ include "tidewater.domain" . }}:33145"}
             - {name: TIDEWATER_PROFILES_FILE, value: /etc/tidewater/config/profiles.yaml}
             - {name: TIDEWATER_PROFILE, value: pod}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           envFrom: {{- toYaml .Values.envFrom | nindent 12 }}
           # The broker and `tidewater check` read tidewater.yaml from here.
           workingDir: /etc/tidewater/config
@@ -126,6 +129,9 @@ spec:
             {{- if .Values.auth.metadataKeySecret }}
             - {name: keys, mountPath: /etc/tidewater/keys, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
@@ -138,6 +144,9 @@ spec:
         {{- with .Values.auth.metadataKeySecret }}
         - name: keys
           secret: {secretName: {{ . }}, defaultMode: 288}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   # The volumes stay when the chart is uninstalled.
   volumeClaimTemplates:
