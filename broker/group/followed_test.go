@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/share"
 	"tidewater/internal/record"
 )
 
@@ -81,5 +82,34 @@ func TestAdoptLowersOffsetsFromBeforeALoss(t *testing.T) {
 		{Topic: "t", Partition: 1, Offset: 200, Epoch: 2}, {Topic: "t", Partition: 2, Offset: 5, TopicID: fakeID("other")}})
 	if got, _ := w.c.Commits("g"); err != nil || listed(got) != "t-0@100 t-1@200 " {
 		t.Errorf("the group has %s: %v", listed(got), err)
+	}
+}
+
+// A share group continues where the log ended at a loss, unless an operator has set its start
+// since.
+func TestShareGroupSkipsNothingAfterALoss(t *testing.T) {
+	for set, want := range map[bool]record.Offset{false: 100, true: 150} {
+		w := newWorld(t)
+		w.topic("t", 1)
+		k := share.Key{Group: "s", PartitionID: record.PartitionID{Topic: fakeID("t")}}
+		setStart := func(at int64) {
+			_, _ = w.c.Do(t.Context(), Client{}, &kmsg.AlterShareGroupOffsetsRequest{GroupID: k.Group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+				{Topic: "t", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: at}}}}})
+		}
+		start := record.Offset(-1)
+		take := func(epoch record.LeaderEpoch) {
+			w.c.TakeShare(k, epoch, func(s *share.State, _ int16) { start = s.Start })
+		}
+		setStart(200)
+		take(1)
+		w.c.With(k.Group, func(c *core) {
+			c.cfg.LostFrom = func(_ string, _ int32, epoch record.LeaderEpoch) (record.Offset, bool) { return 100, epoch == 1 }
+		})
+		if set {
+			setStart(150)
+		}
+		if take(1002); start != want {
+			t.Errorf("set by an operator: %v; the group begins at %d, want %d", set, start, want)
+		}
 	}
 }

@@ -76,7 +76,12 @@ func partitionsOf(req *kmsg.AlterShareGroupOffsetsRequest) (n int64) {
 // partition's leader that its own state is outdated.
 func (s *shareGroup) setStart(r ref, start record.Offset, now time.Time) {
 	old := s.stateOf(r, now)
-	s.kept[r] = &share.State{Epoch: old.Epoch + 1, LeaderEpoch: old.LeaderEpoch, Start: start, Created: old.Created, Written: now.UnixMilli()}
+	name, _ := s.c.cfg.topicName(r.topic)
+	leaderEpoch := old.LeaderEpoch
+	if _, lost := s.c.cfg.LostFrom(name, r.partition, leaderEpoch); lost {
+		leaderEpoch = 0 // or the next leader would take this start for one from before the loss, and lower it
+	}
+	s.kept[r] = &share.State{Epoch: old.Epoch + 1, LeaderEpoch: leaderEpoch, Start: start, Created: old.Created, Written: now.UnixMilli()}
 	s.g.touch(shareStateKey, stateName(r))
 }
 
