@@ -117,6 +117,10 @@ func TestTopicMovesBetweenClusters(t *testing.T) {
 		p, err := manifest.PointAt(t.Context(), source.bucket.Store(), source.bucket.Layout(), time.Now().UnixMilli())
 		return unless(err == nil && p.Spans()[record.PartitionID{Topic: id}].End > 0, "none")
 	})
+	groups := []string{"a", "b", "c", "d", "e", "f", "g", "h"} // their coordinators are on all brokers
+	for _, g := range groups {
+		source.commitAt(g, "t", 1)
+	}
 	before := time.Now()
 	source.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
 	producing.Wait()
@@ -125,6 +129,9 @@ func TestTopicMovesBetweenClusters(t *testing.T) {
 	to.again(2, func() { to.all[0].mustJob(mount.Request{Action: mount.Mount, Topic: "t", As: "moved", Replicas: 2}) })
 	source.jobFails(mount.Request{Action: mount.Mount, Topic: "t"}, "mounted already")
 	target := to.all[0]
+	for _, g := range groups {
+		target.wantCommitted(g, "moved", 1)
+	}
 	for p := range int32(3) {
 		target.mustHold("moved", p, len(acked[p]))
 		target.fill("moved", p, len(acked[p]), len(acked[p])+1)

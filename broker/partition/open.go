@@ -18,11 +18,7 @@ func Open(cfg Config) (*Partition, error) {
 		return nil, err
 	}
 	p := &Partition{cfg: cfg, settings: cfg.Settings, remote: cfg.Remote}
-	err := p.open()
-	if errors.Is(err, segment.ErrCorrupt) {
-		err = fmt.Errorf("this replica stays as it is and is not used; stop the broker and empty its data directory to rebuild its replicas from other brokers, or restore the topic from the bucket where there is no other: %w", err)
-	}
-	if err != nil {
+	if err := p.open(); err != nil {
 		return nil, fmt.Errorf("open partition %s: %w", p.Name(), err)
 	}
 	return p, nil
