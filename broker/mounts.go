@@ -13,6 +13,7 @@ import (
 	"tidewater/broker/mount"
 	"tidewater/broker/partition"
 	"tidewater/broker/rpc"
+	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
 
@@ -43,6 +44,18 @@ func openMounts(b *Broker) func(context.Context) error {
 			b.network.Handle(rpc.TopicOffsets.Answer(offsets.Answer))
 		}
 		b.run("topic jobs", b.mounts.Run)
+		if plan := b.restored; plan != nil && len(plan.CopyBack) > 0 {
+			b.run("renamed topics", func(ctx context.Context) error {
+				// A job needs the bucket, and the coordinators for the topic's offsets.
+				for !b.ready.Load() || !b.bucket.Connected() {
+					if loop.Sleep(ctx, restoreAgain) != nil {
+						return nil
+					}
+				}
+				b.mounts.CopyBack(ctx, plan.CopyBack, plan.At)
+				return nil
+			})
+		}
 		return nil
 	}
 }

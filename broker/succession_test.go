@@ -43,9 +43,7 @@ func (n *node) flush() {
 	n.t.Helper()
 	ctx, stop := context.WithTimeout(n.t.Context(), patience)
 	defer stop()
-	if err := n.bucket.Flush(ctx); err != nil {
-		n.t.Fatal(err)
-	}
+	until(n.t, "the bucket has the newest records and metadata", func() error { return n.bucket.Flush(ctx) })
 }
 
 func (n *node) settingsOf(topic string) topicconfig.Settings {
@@ -423,4 +421,27 @@ func notArchived(h *replicas.Replica) bool { end, _ := h.Archived(); return end 
 // idOf returns the first partition of a topic.
 func (n *node) idOf(topic string) record.PartitionID {
 	return record.PartitionID{Topic: n.controller.View().TopicByName(topic).ID}
+}
+
+// Shows that a restore to a time before a rename has the topic under its old name, with its
+// offsets.
+func TestRenamedTopicComesBack(t *testing.T) {
+	w := newWorld(t)
+	old := openNode(t, w.config())
+	old.topic("t", 1, tiered())
+	old.fill("t", 0, 0, 5)
+	old.commitAt("g", "t", 3)
+	_, at := old.point()
+	old.fill("t", 0, 5, 7)
+	old.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
+	old.mustJob(mount.Request{Action: mount.Mount, Topic: "t", As: "renamed"})
+	old.close()
+	n, report := w.restoreWith(func(c *Config) { c.Restore.At = at })
+	if !slices.Equal(report.CopyBack, []string{"t"}) || len(report.Unmounted) > 0 {
+		t.Errorf("the report is %+v", report)
+	}
+	n.wantRestoreProblem("")
+	n.leaderOf(n.idOf("t"))
+	n.mustHold("t", 0, 5)
+	n.wantCommitted("g", "t", 3)
 }

@@ -71,7 +71,7 @@ func (f *Floors) Raise(v *View, restores uint32) {
 	f.Epoch, f.ReplicaID = max(f.Epoch, record.LeaderEpoch(min(top, firstEpochMax))), max(f.ReplicaID, v.nextReplicaID)
 }
 
-// WithSetAside returns the view of a snapshot without some damaged topics. Their names stay
+// WithSetAside returns the view of a snapshot without some topics. Their names stay
 // reserved until they are restored, or until an operator gives them up.
 func WithSetAside(v *View, names []string) *View {
 	s := stateOf(*Without(v, func(t *Topic) bool { return slices.Contains(names, t.Name) }))
@@ -100,7 +100,7 @@ func checkNotSetAside(v *View, name string) error {
 	if !slices.Contains(SetAside(v), name) {
 		return nil
 	}
-	return fmt.Errorf("%w: topic %s is set aside because it is damaged in the bucket; 'tidewater cluster status' says what to do", ErrPolicy, name)
+	return fmt.Errorf("%w: topic %s is set aside since a restore or promote; 'tidewater cluster status' says what to do", ErrPolicy, name)
 }
 
 // namedMax is how many topics a problem names.
@@ -116,8 +116,9 @@ func SuccessionProblems(v *View) (found []problem.Problem) {
 	}
 	for _, name := range SetAside(v) {
 		found = append(found, problem.Problem{
-			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: a restore or promote found it damaged in the bucket, and has deleted nothing of it", name),
-			Remedy: fmt.Sprintf("put back the objects that the restore named, and run 'tidewater topic restore %s --at TIME' with a time just before that restore; "+
+			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: a restore or promote has left it in the bucket, because it is damaged or still has to be copied", name),
+			Remedy: fmt.Sprintf("put back any object that the restore named; unless a copy is under way, run 'tidewater topic restore %s --at TIME' "+
+				"with the time of the restore's --at, or one just before the restore; "+
 				"to give the topic up, remove it from %s with 'tidewater cluster properties'", name, kafkaconfig.TopicsSetAside)})
 	}
 	var short []string

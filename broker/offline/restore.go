@@ -79,6 +79,8 @@ type RestoreReport struct {
 	Renamed []string `json:",omitempty"`
 	// Unmounted are topics that the cluster had at that time, and has unmounted since.
 	Unmounted []string
+	// CopyBack are further ones, which the cluster has mounted again. The restored cluster copies them.
+	CopyBack []string `json:",omitempty"`
 }
 
 // LateBroker is a broker that had not reached the bucket for long before the loss.
@@ -238,6 +240,7 @@ type restorer struct {
 	at                           time.Time
 	setAside, omitted, unmounted []string
 	replaced, renamed            []string
+	copyBack                     []string
 	damaged                      []DamagedTopic
 }
 
@@ -315,6 +318,9 @@ func (r *restorer) save(ctx context.Context, found *restored.Cluster) (*RestoreR
 		return nil, err
 	}
 	plan := RestorePlan{Metadata: metadata, NextProducerID: found.Plan.NextProducerID, KeptOpen: r.cfg.keepOpen && len(r.damaged) == 0}
+	if len(r.copyBack) > 0 {
+		plan.CopyBack, plan.At = r.copyBack, r.cfg.Scope.At
+	}
 	if err := floors(ctx, r.store, found.Plan.Layout, &plan); err != nil {
 		return nil, err
 	}
@@ -353,6 +359,7 @@ func (r *restorer) report(c *restored.Cluster) (*RestoreReport, error) {
 	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
 	out.Replaced, out.Renamed = r.replaced, r.renamed
+	out.CopyBack = r.copyBack
 	out.Aborted, out.Damaged, out.Inherited = found.Aborted, r.damaged, cluster.Inherited(v, r.cfg.Defaults)
 	for _, p := range found.Partitions {
 		out.addLog(&p)

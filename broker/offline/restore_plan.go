@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
@@ -30,6 +31,9 @@ type RestorePlan struct {
 	Partitions     []RestoredPartition `json:"partitions"`
 	// Floors are missing in the plans of older builds.
 	Floors cluster.Floors `json:"floors,omitzero"`
+	// CopyBack are the topics that the broker restores by itself, as they were at the time At.
+	CopyBack []string  `json:"copy_back,omitempty"`
+	At       time.Time `json:"at,omitzero"`
 	// KeptOpen says that the logs are those of a cluster that stopped with everything in the bucket.
 	// The coordinators continue from them as after a restart.
 	KeptOpen bool `json:"kept_open,omitempty"`

@@ -113,21 +113,33 @@ func (r *restorer) edit(ctx context.Context, l manifest.Layout, blob []byte) ([]
 			return nil, fmt.Errorf("the cluster has no topic %s at that time; for a deleted topic, set --at to a time before its deletion", name)
 		}
 	}
-	// The objects of a topic that was unmounted since belong to another cluster.
+	left := func(t *cluster.Topic) bool {
+		return chosen != nil && !systemTopic(t.Name) && !slices.Contains(chosen, t.Name)
+	}
+	// The objects of a topic that was unmounted since belong to the topic that has mounted them.
 	unmounted := map[record.TopicID]bool{}
+	r.unmounted, r.copyBack = nil, nil
 	for _, t := range v.Topics() {
 		if _, err := r.store.Head(ctx, l.Offer(t.Name, t.ID)); errors.Is(err, objstore.ErrNotFound) {
 			continue
 		} else if err != nil {
 			return nil, err
 		}
-		if unmounted[t.ID] = true; !slices.Contains(r.unmounted, t.Name) {
+		// If this cluster has mounted it again, the restore would lose it under both names.
+		owner, err := manifest.ClaimedBy(ctx, r.store, l, t.Name, t.ID)
+		if err != nil {
+			return nil, err
+		}
+		if unmounted[t.ID] = true; owner == manifest.ClusterName(l.ClusterID) && !left(t) && !r.at.IsZero() {
+			r.copyBack = append(r.copyBack, t.Name)
+		} else {
 			r.unmounted = append(r.unmounted, t.Name)
 		}
 	}
-	return cluster.Without(v, func(t *cluster.Topic) bool {
-		return unmounted[t.ID] || chosen != nil && !systemTopic(t.Name) && !slices.Contains(chosen, t.Name)
-	}).EncodeWithSecrets(), nil
+	if len(r.copyBack) > 0 {
+		v = cluster.WithSetAside(v, r.copyBack)
+	}
+	return cluster.Without(v, func(t *cluster.Topic) bool { return unmounted[t.ID] || left(t) }).EncodeWithSecrets(), nil
 }
 
 // omittedTopics returns the topics of the newest metadata that the restored ones lack. Those whose

@@ -109,6 +109,9 @@ func printScopeNotes(c *cobra.Command, report *offline.RestoreReport) {
 	if len(report.Unmounted) > 0 {
 		fmt.Fprintf(w, "topics that were unmounted since are not restored; 'tidewater topic restore --at' can copy them: %s\n", strings.Join(report.Unmounted, ", "))
 	}
+	if len(report.CopyBack) > 0 {
+		fmt.Fprintf(w, "topics that this cluster has unmounted and mounted again since come back as copies, soon after its start: %s\n", strings.Join(report.CopyBack, ", "))
+	}
 	for _, x := range report.Missing {
 		effect := ""
 		if x.Topic == "__consumer_offsets" {

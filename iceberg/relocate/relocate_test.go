@@ -80,8 +80,8 @@ func TestListAndManifestGetNewPaths(t *testing.T) {
 	}
 }
 
-// Shows that one table cannot block a move: the error names its folder, and with that folder all its
-// files keep their paths.
+// Shows that one table cannot block a move: the error names its folder, and with that folder all
+// its files keep their paths.
 func TestTableThatCannotMoveStaysBehind(t *testing.T) {
 	r := rewriter()
 	_, table, _ := strings.Cut(strings.TrimSuffix(folder, "/"), "/warehouse/")

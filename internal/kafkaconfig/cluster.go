@@ -38,7 +38,7 @@ var clusterTable = sync.OnceValue(func() Table {
 		number(topicconfig.Int, 0, math.MaxInt16).named(ReplicationFactor, "0", "How many replicas a topic gets that is created without a replication factor; "+
 			"0 leaves that to default-replication-factor. If there are too few brokers, the topic gets the other replicas when brokers join."+inherited),
 		Definition{Type: topicconfig.List, Allowed: "a comma-separated list of topics", check: func(string) bool { return true }}.named(TopicsSetAside, "",
-			"Topics that a restore or promote has left in the bucket because they are damaged. Clients cannot create topics with these names."),
+			"Topics that a restore or promote has left in the bucket because they are damaged or still have to be copied. Clients cannot create topics with these names."),
 	)
 })
 

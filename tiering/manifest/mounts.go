@@ -1,8 +1,12 @@
 package manifest
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -20,6 +24,21 @@ func (l Layout) Offer(topic string, id record.TopicID) string {
 // unmounted.
 func (l Layout) Unmounting(topic string, id record.TopicID) string {
 	return l.Prefix() + "unmounting/" + TopicFolder(topic, id)
+}
+
+// ClaimedBy returns the id of the cluster that has claimed the offer of a topic, or "" if none has.
+func ClaimedBy(ctx context.Context, store objstore.Store, l Layout, topic string, id record.TopicID) (string, error) {
+	key := l.UnmountedPrefix() + TopicFolder(topic, id) + "/claim"
+	text, err := store.Get(ctx, key, 0, -1)
+	if errors.Is(err, objstore.ErrNotFound) {
+		return "", nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("read %s: %w", key, err)
+	}
+	var claim struct{ Cluster string }
+	_ = json.Unmarshal(text, &claim) // a damaged claim names no cluster
+	return claim.Cluster, nil
 }
 
 // Start returns the key of the state with which the replicas of a mounted partition begin. It is in
