@@ -45,6 +45,9 @@ else
 	wait $$first && exit $$second
 endif
 
+together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
+	$(GO) test -count=1 -vet=off -timeout 24h -v ./broker -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
+
 planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
 	@mkdir -p bin
 	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./internal/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
@@ -151,4 +154,4 @@ clean: ## what make made
 	rm -rf bin data dist
 
 .PHONY: oidc-test
-.PHONY: help build demo test test-all test-upgrade race sim planted reference fuzz lint e2e console-test monitoring stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean
+.PHONY: help build demo test test-all test-upgrade race sim together planted reference fuzz lint e2e console-test monitoring stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean

@@ -2,7 +2,6 @@ package commit
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,9 +9,9 @@ import (
 	"time"
 
 	ice "github.com/apache/iceberg-go"
-	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/schema"
 )
@@ -26,29 +25,9 @@ func (w *world) delete(filter ice.BooleanExpression) {
 // engine has an engine change the table.
 func (w *world) engine(change func(*icetable.Transaction) error) {
 	w.t.Helper()
-	loaded, err := w.tables().LoadTable(w.t.Context(), ident())
-	if err != nil {
+	if err := (icebergtest.Engine{Catalog: w.tables(), FS: w.fs(), Table: ident()}).Change(w.t.Context(), change); err != nil {
 		w.t.Fatal(err)
 	}
-	files := func(ctx context.Context) (iceio.IO, error) { return w.fs().WriterIO(ctx, ""), nil }
-	catalog := engineCatalog{w}
-	tx := icetable.New(icetable.Identifier{"topics", "flights"}, loaded.Metadata, loaded.MetadataLocation, files, catalog).NewTransaction()
-	if err := change(tx); err != nil {
-		w.t.Fatal(err)
-	}
-	if _, err := tx.Commit(w.t.Context()); err != nil {
-		w.t.Fatal(err)
-	}
-}
-
-type engineCatalog struct{ w *world }
-
-func (c engineCatalog) LoadTable(context.Context, icetable.Identifier) (*icetable.Table, error) {
-	return nil, errors.New("not needed")
-}
-
-func (c engineCatalog) CommitTable(ctx context.Context, _ icetable.Identifier, r []icetable.Requirement, u []icetable.Update) (icetable.Metadata, string, error) {
-	return c.w.tables().CommitTable(ctx, ident(), r, u)
 }
 
 // An engine deletes single rows, which it lists in files of their own. They stay deleted while the
