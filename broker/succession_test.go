@@ -151,6 +151,9 @@ func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
 	if err := n.parts.All()[0].Retain(t.Context()); err != nil || !n.settingsOf("t").CompactionPaused || report.Inherited[kafkaconfig.DefaultsConfirmed] != "false" {
 		t.Fatalf("%v, report %+v", err, report)
 	}
+	if grace := n.controller.View().Settings().DeleteGrace; grace < 365*24*time.Hour {
+		t.Errorf("deleted objects stay for %s", grace)
+	}
 	n.fill("t", 0, 5, 6) // it commits after a log start that Retain has proposed
 	n.mustHold("t", 0, 6)
 	n.setProperty("log.retention.ms", "1")
@@ -380,8 +383,10 @@ func TestRestoredClusterGetsItsReplicasBack(t *testing.T) {
 	create("early")
 	n.wantRestoreProblem("early (1 of 3), t (1 of 3)")
 	for _, cfg := range cfgs[1:] {
-		cfg.Seeds = []string{cfgs[0].RPCAddr}
-		openNode(t, cfg)
+		cfg.Seeds, cfg.KafkaProperties = []string{cfgs[0].RPCAddr}, map[string]string{"log.retention.hours": "1"}
+		if s := openNode(t, cfg).settingsOf("t"); s.Retention != 7*24*time.Hour {
+			t.Errorf("a broker that joins keeps records for %s", s.Retention)
+		}
 	}
 	n.wantRestoreProblem("")
 	create("late")
@@ -444,4 +449,35 @@ func TestRenamedTopicComesBack(t *testing.T) {
 	n.leaderOf(n.idOf("t"))
 	n.mustHold("t", 0, 5)
 	n.wantCommitted("g", "t", 3)
+}
+
+// Shows that the cleanup of earlier incarnations keeps the past of a topic that a restore has
+// brought back, and of one that it has left out after a restore that never ran.
+func TestPastOfRevivedAndLeftOutTopicsStays(t *testing.T) {
+	w := newWorld(t)
+	brief := func(c *Config) { c.DeleteGrace = time.Second }
+	old := openNode(t, w.config())
+	for _, topic := range []string{"revived", "left"} {
+		old.topic(topic, 1, map[string]string{"remote.storage.enable": "true"})
+		old.fill(topic, 0, 0, 5)
+	}
+	_, at := old.point()
+	old.fill("revived", 0, 5, 7)
+	_, later := old.point()
+	old.delete("revived")
+	old.flush()
+	old.close()
+	n, _ := w.restoreWith(func(c *Config) { brief(c); c.Restore.At = at })
+	until(t, "the old tail objects are gone", func() error { return unless(len(w.objects("/00000001/tail/")) == 0, "not yet") })
+	n.mustJob(mount.Request{Action: mount.Restore, Topic: "revived", As: "copy", At: later})
+	n.mustHold("copy", 0, 7)
+
+	n.point()
+	at = time.Now()
+	n.close()
+	w.restore()
+	n, _ = w.restoreWith(func(c *Config) { brief(c); c.Restore.Topics = []string{"revived"} })
+	until(t, "the old tail objects are gone", func() error { return unless(len(w.objects("/00000002/tail/")) == 0, "not yet") })
+	n.mustJob(mount.Request{Action: mount.Restore, Topic: "left", At: at})
+	n.mustHold("left", 0, 5)
 }

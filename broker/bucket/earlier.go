@@ -51,17 +51,12 @@ func (e *earlier) step(ctx context.Context) error {
 		}
 		e.began.Store(new(time.UnixMilli(root.Created)))
 	}
-	c := e.cfg.Controller()
-	if l := c.Leadership(); !l.Leading || !l.Ready {
+	if l := e.cfg.Controller().Leadership(); !l.Leading || !l.Ready {
 		e.lost.Store(nil)
 		return nil
 	}
 	if e.cfg.Layout.Incarnation == 1 {
 		return e.findLost(ctx)
-	}
-	// The periods of the old cluster may have been longer than those of this one.
-	if !c.View().Settings().DefaultsConfirmed {
-		return nil
 	}
 	p := e.cfg.periods()
 	return e.cleaner.RunOnce(ctx, p.Grace, p.Window)
@@ -73,7 +68,7 @@ func (e *earlier) inWindow() bool {
 		return false
 	}
 	began := e.began.Load()
-	return began == nil || e.cfg.Now().Sub(*began) < e.cfg.periods().Window || !e.cfg.Controller().View().Settings().DefaultsConfirmed
+	return began == nil || e.cfg.Now().Sub(*began) < e.cfg.periods().Window
 }
 
 // findLost looks for a cluster that stopped shortly before this one was founded. That happens when

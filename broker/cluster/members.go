@@ -57,6 +57,13 @@ func (c *Controller) register(ctx context.Context, r Registration) (*Broker, err
 	if c.View().featureLevel < LevelSuccession {
 		r.Defaults = nil
 	}
+	// This comes first: a registered broker gets partitions, and applies its retention to them.
+	if ops := overridesFor(c.View(), &r); len(ops) > 0 {
+		if err := c.AlterBrokerConfigs(ctx, ClusterDefault, ops, false); err != nil {
+			return nil, err
+		}
+		c.cfg.Log.Warn("this broker's kafka-properties would keep less than the restored cluster; cluster-wide properties override them ('tidewater cluster properties')", "properties", ops)
+	}
 	result, err := c.do(ctx, &RegisterBroker{Registration: r})
 	if err != nil {
 		return nil, err

@@ -29,14 +29,32 @@ func (v *View) Settings() kafkaconfig.ClusterSettings {
 // Inherited returns the cluster-wide properties that a successor gets in addition to those of the
 // snapshot from. own is Broker.Defaults of the successor's first broker.
 func Inherited(from *View, own map[string]string) map[string]string {
-	source := kafkaconfig.Source{Cluster: from.BrokerConfigs(ClusterDefault), ReplicationFactor: automaticReplicas(from, 0)}
-	for _, b := range from.Brokers() {
+	return kafkaconfig.Inherit(layersOf(from), own)
+}
+
+func layersOf(v *View) kafkaconfig.Source {
+	source := kafkaconfig.Source{Cluster: v.BrokerConfigs(ClusterDefault), ReplicationFactor: automaticReplicas(v, 0)}
+	for _, b := range v.Brokers() {
 		// A broker that has never served clients has never applied its defaults.
 		if len(b.Listeners) > 0 {
-			source.Brokers = append(source.Brokers, kafkaconfig.BrokerLayers{File: b.Defaults, Dynamic: from.BrokerConfigs(b.ID)})
+			source.Brokers = append(source.Brokers, kafkaconfig.BrokerLayers{File: b.Defaults, Dynamic: v.BrokerConfigs(b.ID)})
 		}
 	}
-	return kafkaconfig.Inherit(source, own)
+	return source
+}
+
+// overridesFor returns the changes of cluster-wide properties that keep a new broker of a restored
+// or promoted cluster from deleting what the others keep. The import saw only the first broker's
+// file.
+func overridesFor(v *View, r *Registration) (ops []ConfigOp) {
+	if b := v.brokers[r.ID]; v.identity.Incarnation < 2 || v.restoring || len(r.Defaults) == 0 || b != nil && b.Defaults != nil {
+		return nil
+	}
+	props := kafkaconfig.Overrides(layersOf(v), r.Defaults)
+	for _, name := range slices.Sorted(maps.Keys(props)) {
+		ops = append(ops, ConfigOp{Kind: ConfigSet, Name: name, Value: props[name]})
+	}
+	return ops
 }
 
 // epochFloorValue is above the leader epochs of all earlier incarnations of the cluster.
@@ -110,8 +128,8 @@ const namedMax = 5
 func SuccessionProblems(v *View) (found []problem.Problem) {
 	if !v.Settings().DefaultsConfirmed {
 		found = append(found, problem.Problem{
-			Cause: "retention and compaction are paused, and disks may fill up: the bucket does not have the topic defaults of the cluster that was restored or promoted",
-			Remedy: "give all brokers the kafka-properties and the restore-window of the old cluster, then run 'tidewater cluster properties --set " +
+			Cause: "retention and compaction are paused, nothing leaves the bucket, and disks may fill up: the bucket does not have the topic defaults of the cluster that was restored or promoted",
+			Remedy: "give all brokers the kafka-properties, delete-grace and restore-window of the old cluster, then run 'tidewater cluster properties --set " +
 				kafkaconfig.DefaultsConfirmed + "=true'"})
 	}
 	for _, name := range SetAside(v) {

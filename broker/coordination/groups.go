@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -39,13 +38,7 @@ func (c *Coordinators) groupConfig() group.Config {
 		// The groups read the source's logs, so the losses of the source count.
 		cfg.Inherited, cfg.Followed, cfg.LostFrom = s.Inherited, s.Followed, s.LostFrom
 	}
-	cfg.OffsetsRetentionMin = func() time.Duration {
-		s := c.cfg.View().Settings()
-		if !s.DefaultsConfirmed {
-			return math.MaxInt64
-		}
-		return s.OffsetsRetention
-	}
+	cfg.OffsetsRetentionMin = func() time.Duration { return c.cfg.View().Settings().OffsetsRetention }
 	if cfg.InitialDelay == 0 {
 		cfg.InitialDelay = -1 // 0 is the default there
 	}

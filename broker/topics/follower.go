@@ -101,6 +101,7 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 	if l := f.cfg.Controller.Leadership(); l.Leading && l.Ready && f.cfg.Bucket != nil && !f.cfg.ReadOnly {
 		f.tierCoordinators(ctx, v)
 	}
+	failed := false
 	for _, d := range v.Deletions() {
 		if f.cfg.Bucket != nil {
 			f.cfg.Bucket.Forget(d.Topic)
@@ -110,10 +111,14 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 			continue // the controller's leader does it
 		}
 		if err := f.cleanUp(ctx, d, waits); err != nil {
-			if ctx.Err() == nil && !errors.Is(err, cluster.ErrNotReady) {
+			// One cause usually fails all topics, so a round logs and retries once.
+			if !failed && ctx.Err() == nil && !errors.Is(err, cluster.ErrNotReady) {
 				f.cfg.Log.Warn("failed to clean up a deleted topic; retrying", "topic", d.Name, "error", err)
 			}
-			time.AfterFunc(retryAfter, f.Wake)
+			if !failed {
+				time.AfterFunc(retryAfter, f.Wake)
+			}
+			failed = true
 			continue
 		}
 		if f.waiting[d.Topic] = true; !waits {

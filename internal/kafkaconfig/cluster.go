@@ -30,7 +30,7 @@ var clusterTable = sync.OnceValue(func() Table {
 	return table(
 		boolean().named(BalanceEnable, "true", "Whether replicas and preferred leaders are moved to even out the load of the brokers. "+
 			"Replicas of brokers that are lost or leave the cluster are replaced in either case."),
-		boolean().named(DefaultsConfirmed, "true", "While this is false, retention and compaction remove nothing, and group offsets do not expire. "+
+		boolean().named(DefaultsConfirmed, "true", "While this is false, retention and compaction remove nothing, deleted objects stay in the bucket, and group offsets do not expire. "+
 			"A restore or promote sets it to false if the bucket lacks the defaults of the old cluster's brokers."),
 		millis.named(DeleteGrace, "0", "The least delete-grace of all brokers, in milliseconds."+inherited),
 		millis.named(RestoreWindow, "0", "The least restore-window of all brokers, in milliseconds."+inherited),
@@ -50,11 +50,14 @@ type ClusterSettings struct {
 	SetAside                                     []string
 }
 
+// forEver is a period that never ends, and to which others can be added.
+const forEver = 100 * 365 * 24 * time.Hour
+
 // ParseCluster returns the settings in the default properties of all brokers. An invalid value
 // counts as not set.
 func ParseCluster(props map[string]string) ClusterSettings {
 	text := func(name string) string { return clusterTable().must(name).text(props) }
-	return ClusterSettings{
+	s := ClusterSettings{
 		Balance:           topicconfig.BoolText(text(BalanceEnable)) == "true",
 		DefaultsConfirmed: topicconfig.BoolText(text(DefaultsConfirmed)) == "true",
 		DeleteGrace:       millis(parse(text(DeleteGrace))),
@@ -63,6 +66,11 @@ func ParseCluster(props map[string]string) ClusterSettings {
 		ReplicationFactor: int16(parse(text(ReplicationFactor))),
 		SetAside:          topicconfig.SplitList(text(TopicsSetAside)),
 	}
+	// The periods of the old cluster are not known, and may have been longer than any other.
+	if !s.DefaultsConfirmed {
+		s.DeleteGrace, s.OffsetsRetention = forEver, forEver
+	}
+	return s
 }
 
 // ClusterFaults says what is wrong with the values of Cluster.

@@ -129,6 +129,19 @@ func Inherit(from Source, own map[string]string) map[string]string {
 	return out
 }
 
+// Overrides is Inherit for a broker that joins the successor later. It returns only the properties
+// for which the broker's own settings would keep less than those of the cluster.
+func Overrides(cluster Source, own map[string]string) map[string]string {
+	all, ours, out := Inherit(cluster, own), topicDefaults(own, cluster.Cluster), map[string]string{}
+	for name := range keepers { // each name has its own entry
+		d, _ := topicconfig.Lookup(name)
+		if value, set := all[d.Synonyms[0].Name]; set && value != ours[name] {
+			out[d.Synonyms[0].Name] = value
+		}
+	}
+	return out
+}
+
 // topicDefaults returns the value of each topic property for a topic that does not set it. Later
 // layers of broker properties override earlier ones.
 func topicDefaults(layers ...map[string]string) map[string]string {

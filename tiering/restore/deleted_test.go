@@ -106,3 +106,17 @@ func TestExpiredTimeIsRefusedAfterABucketMove(t *testing.T) {
 		t.Errorf("the time belongs to incarnation %d", m.Source.Incarnation)
 	}
 }
+
+// A time in an incarnation that has run and has no points left is refused. The points of the one
+// before it describe a state that the operator may have abandoned.
+func TestTimeInAnIncarnationWithoutPointsIsRefused(t *testing.T) {
+	c := withWindow(t, time.Hour)
+	c.Fill(0, 9)
+	c.Step()
+	l := run(t, c, "second").Layout
+	_, err := manifest.ClaimSeries(t.Context(), c.Mem, l, 1, 1, "broker")
+	must(t, err)
+	if m, err := restore.FindMoment(t.Context(), c.Mem, l, c.Clock.Add(time.Minute)); err == nil {
+		t.Errorf("the time belongs to incarnation %d", m.Source.Incarnation)
+	}
+}

@@ -97,7 +97,7 @@ func (e *Earlier) deleteTails(ctx context.Context, old manifest.Layout) (done bo
 	if err != nil || len(page.Objects) == 0 {
 		return err == nil, err
 	}
-	if !slices.ContainsFunc(e.lineage.children(old.Incarnation), func(n uint32) bool { return e.lineage.forks[n].Whole }) {
+	if children := e.lineage.children(old.Incarnation); len(children) == 0 || slices.ContainsFunc(children, e.lineage.partial) {
 		if err := e.saveTails(ctx, old); err != nil {
 			return false, err
 		}
@@ -119,7 +119,7 @@ func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout) error {
 	if err != nil {
 		return err
 	}
-	tails, err := readTailsOf(ctx, e.Store, old, e.Now, append([]Topic{}, topics...))
+	tails, err := readTails(ctx, e.Store, old, e.Now)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout) error {
 		t := Topic{Name: extents[0].Topic, ID: id.Topic}
 		// The objects of a topic are deleted a grace period after its mark. So this check comes right
 		// before the write, which then does not leave segments behind.
-		gone, err := e.gone(ctx, old, t)
+		gone, err := e.gone(ctx, old, t, slices.ContainsFunc(topics, func(had Topic) bool { return had.ID == t.ID }))
 		if err == nil && !gone {
 			r := &recovery{cfg: Config{Store: e.Store}, plan: &Plan{Layout: old}, dir: manifest.Dir{Layout: old, Topic: t.Name, ID: id}}
 			_, err = r.run(ctx, extents)
@@ -144,14 +144,22 @@ func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout) error {
 }
 
 // gone reports whether a topic of the incarnation old was unmounted, or was deleted by the last
-// incarnation that had it.
-func (e *Earlier) gone(ctx context.Context, old manifest.Layout, t Topic) (bool, error) {
+// incarnation that had it. listed says that old had it in the end. A restore to a past time may
+// have brought it back otherwise, or have left it out.
+func (e *Earlier) gone(ctx context.Context, old manifest.Layout, t Topic, listed bool) (bool, error) {
 	if _, err := e.Store.Head(ctx, old.Offer(t.Name, t.ID)); !errors.Is(err, objstore.ErrNotFound) {
 		return err == nil, err
 	}
 	folder := manifest.TopicFolder(t.Name, t.ID)
 	for n := e.Layout.Incarnation; n > old.Incarnation; n-- {
-		if f := e.lineage.forks[n]; f == nil || !f.has(t.ID) {
+		f := e.lineage.forks[n]
+		if f == nil {
+			continue
+		}
+		if !f.has(t.ID) {
+			if _, err := e.Store.Head(ctx, old.At(n).LeftOut(folder)); !errors.Is(err, objstore.ErrNotFound) {
+				return false, err
+			}
 			continue
 		}
 		// A restore gives each of its topics a folder, and only the deletion of the topic removes that.
@@ -164,16 +172,22 @@ func (e *Earlier) gone(ctx context.Context, old manifest.Layout, t Topic) (bool,
 		}
 		return true, err
 	}
-	return false, nil
+	return !listed, nil
 }
 
 // deletePoints deletes the history of an incarnation that was replaced before a time. It reports
 // whether nothing is left to do.
 func (e *Earlier) deletePoints(ctx context.Context, old manifest.Layout, before time.Time) (done bool, _ error) {
 	children := e.lineage.children(old.Incarnation)
-	// What a restore has left out can be restored only by these points.
-	if len(children) == 0 || slices.ContainsFunc(children, func(n uint32) bool { return !e.lineage.forks[n].Whole }) {
+	if len(children) == 0 {
 		return true, nil
+	}
+	// What a later restore has left out may be reachable by these points only: the incarnations in
+	// between need not have any.
+	for n := range e.lineage.forks { // any one decides, so order does not matter
+		if n > old.Incarnation && e.lineage.partial(n) {
+			return true, nil
+		}
 	}
 	if e.lineage.began[slices.Max(children)].After(before) {
 		return false, nil

@@ -60,6 +60,9 @@ func (l *lineage) children(source uint32) []uint32 {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.forks)), func(n uint32) bool { return l.forks[n].Source != source })
 }
 
+// partial reports whether the restore of an incarnation may have left out a part of its source.
+func (l *lineage) partial(n uint32) bool { return !l.forks[n].Whole }
+
 // has reports whether the restore has brought back a topic.
 func (f *Fork) has(topic record.TopicID) bool {
 	id := topic.String()

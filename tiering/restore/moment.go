@@ -43,13 +43,16 @@ func FindMoment(ctx context.Context, store objstore.Store, newest manifest.Layou
 		if err != nil {
 			return nil, err
 		}
-		if first == 0 {
+		// No broker has run in an incarnation without tail series, so no time belongs to it.
+		if first > 0 {
+			oldest = first
+		} else if series, err := manifest.ListSeries(ctx, store, l); err != nil {
+			return nil, err
+		} else if len(series) == 0 {
 			continue
 		}
-		oldest = first
 		// If this incarnation ran at that time, its points have expired. Those of the one before it
-		// describe another time.
-		// The root has the time inside: a bucket move changes that of the object.
+		// describe another time. The root has the time inside: a bucket move changes that of the object.
 		root, err := manifest.ReadRoot(ctx, store, l)
 		if err != nil {
 			return nil, err
@@ -59,7 +62,7 @@ func FindMoment(ctx context.Context, store objstore.Store, newest manifest.Layou
 		}
 	}
 	if oldest == 0 {
-		return nil, errors.New("the bucket has no restore points of this cluster: its brokers are too old to write them; restore without --at")
+		return nil, errors.New("the bucket has no restore points of this cluster for that time: its brokers had just started, or are too old to write them; restore without --at")
 	}
 	return nil, fmt.Errorf("%s is before the restore window: the oldest restore point after it is of %s; choose that time or a later one",
 		at.UTC().Format(time.RFC3339), time.UnixMilli(oldest+999).UTC().Format(time.RFC3339))
