@@ -53,6 +53,9 @@ type FailbackReport struct {
 	Files []SavedFile `json:"files"`
 	// Gaps name offsets that the new cluster lacks, and that this broker does not have either.
 	Gaps []string `json:"gaps,omitempty"`
+	// Unread names the partitions whose replica could not be read to its end, and why. Files may have
+	// their first records.
+	Unread []string `json:"unread,omitempty"`
 }
 
 // SavedFile has records of one topic, a SavedRecord per line.

@@ -35,11 +35,11 @@ var ownValues = map[string][]string{
 }
 
 // saveOwnValues saves the logs of a broker that has ownValues in its journal.
-func saveOwnValues(t *testing.T, to disk.FS) error {
+func saveOwnValues(t *testing.T, to disk.FS, others ...stoppedReplica) error {
 	topics := []*cluster.Topic{{Name: "t", ID: record.TopicID{1}}, {Name: schemasTopic, ID: record.TopicID{2}}}
 	s := newSaver(to, &datadir.Identity{}, nil, &FailbackReport{Version: failbackVersion, Folder: savedFolder})
 	for i, files := range [][]string{{"/records/t.jsonl", "/records/undecided/t.jsonl"}, {"/schemas.jsonl"}} {
-		g := &journal.Group{ID: record.PartitionID{Topic: topics[i].ID}}
+		g := &journal.Group{ID: record.PartitionID{Topic: topics[i].ID, Partition: 1}}
 		for _, file := range files {
 			for _, value := range ownValues[savedFolder+file] {
 				var b record.Builder
@@ -53,6 +53,9 @@ func saveOwnValues(t *testing.T, to disk.FS) error {
 			}
 		}
 		s.replicas[g.ID.Topic] = []stoppedReplica{{disk.NewMem(0), g}}
+	}
+	for _, r := range others {
+		s.replicas[r.group.ID.Topic] = append(s.replicas[r.group.ID.Topic], r)
 	}
 	return s.saveAll(t.Context(), topics)
 }
@@ -159,5 +162,20 @@ func TestFailbackReportsEveryDiskError(t *testing.T) {
 		if left := checkSaved(mem); !errors.Is(err, disk.ErrFull) || left != nil && !errors.Is(left, fs.ErrNotExist) {
 			t.Fatalf("change %d fails: the failback returns %v, and the check of its files %v", point, err, left)
 		}
+	}
+}
+
+// Shows that a failback names a replica that it cannot read, and saves the later partitions and
+// topics.
+func TestUnreadableReplicaStopsOnlyItself(t *testing.T) {
+	mem, damaged := disk.NewMem(0), &journal.Group{ID: record.PartitionID{Topic: record.TopicID{1}}}
+	damaged.Mark.Index, damaged.Mark.Data = 1, []byte("damaged")
+	check(t, saveOwnValues(t, mem, stoppedReplica{disk.NewMem(0), damaged}))
+	check(t, checkSaved(mem))
+	text, err := readWhole(mem, savedFolder+"/"+failbackReportFile)
+	var report FailbackReport
+	check(t, errors.Join(err, json.Unmarshal(text, &report)))
+	if len(report.Unread) != 1 || !strings.HasPrefix(report.Unread[0], "t-0: read mark") {
+		t.Errorf("the report names %q as unread, want t-0 and its mark", report.Unread)
 	}
 }

@@ -33,6 +33,9 @@ const (
 	newReportFile   = failbackReportFile + ".new"
 )
 
+// errWriteSaved marks the errors of the files that a failback writes. They stop all partitions.
+var errWriteSaved = errors.New("write saved records")
+
 // saver writes the records that only a stopped broker has to files.
 type saver struct {
 	fs       disk.FS // the first data directory
@@ -134,10 +137,17 @@ func (s *saver) saveTopic(ctx context.Context, t *cluster.Topic) (err error) {
 	replicas := s.replicas[t.ID]
 	slices.SortFunc(replicas, func(a, b stoppedReplica) int { return a.group.ID.Compare(b.group.ID) })
 	for _, r := range replicas {
-		if err = s.save(ctx, t.Name, r, files); err != nil {
-			err = fmt.Errorf("%s-%d: %w", t.Name, r.group.ID.Partition, err)
+		failure := s.save(ctx, t.Name, r, files)
+		if failure == nil {
+			continue
+		}
+		failure = fmt.Errorf("%s-%d: %w", t.Name, r.group.ID.Partition, failure)
+		if errors.Is(failure, errWriteSaved) || ctx.Err() != nil {
+			err = failure
 			break
 		}
+		// A replica that cannot be read stops only itself. Its files move aside with the others.
+		s.report.Unread = append(s.report.Unread, failure.Error())
 	}
 	for _, f := range []*recordFile{files.plain, files.committed, files.undecided} {
 		if f.out != nil {
@@ -266,12 +276,12 @@ func (f *recordFile) write(partition int32, b record.Batch, logStart record.Offs
 		if f.out == nil {
 			out, err := createText(f.fs, f.name)
 			if err != nil {
-				return err
+				return fmt.Errorf("%w: %w", errWriteSaved, err)
 			}
 			f.out = out
 		}
 		if err := json.NewEncoder(f.out).Encode(savedRecord(f.Topic, partition, b.Epoch(), r)); err != nil {
-			return err
+			return fmt.Errorf("%w: %w", errWriteSaved, err)
 		}
 		if n := len(f.Ranges); n == 0 || f.Ranges[n-1].Partition != partition {
 			f.Ranges = append(f.Ranges, SavedRange{Partition: partition, First: r.Offset})

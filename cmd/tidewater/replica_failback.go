@@ -74,7 +74,7 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 		if err := errors.Join(err, r.flush()); err != nil {
 			return err
 		}
-	} else if len(report.Gaps) == 0 {
+	} else if len(report.Gaps) == 0 && len(report.Unread) == 0 {
 		fmt.Fprintln(w, "the new cluster has all records of this broker")
 	}
 	if report.Whole {
@@ -82,6 +82,10 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 	}
 	for _, gap := range report.Gaps {
 		fmt.Fprintf(w, "%s are not on this broker, and readers of the new cluster may lack them: look for them in the files of the other brokers\n", gap)
+	}
+	for _, why := range report.Unread {
+		fmt.Fprintf(w, "cannot read %s; the new cluster may lack records of this partition that are not saved: "+
+			"look for them in the files of the other brokers, and keep this broker's old files until you have them\n", why)
 	}
 	records := filepath.Join(report.Folder, "records")
 	if plain {
