@@ -41,7 +41,10 @@ func (j *job) saveRestoredOrigin(ctx context.Context, from *source, at *restore.
 	o := j.origin(from, at.Source)
 	for id, s := range shared {
 		if id.Topic == from.id {
-			o.AtMs, o.Logs[id.Partition] = s.AtMs, manifest.OriginLog{End: s.End, Uncommitted: s.Uncommitted}
+			o.Logs[id.Partition] = manifest.OriginLog{End: s.End, Uncommitted: s.Uncommitted}
+			if len(s.Pasts) > 0 {
+				o.AtMs = s.Pasts[0].AtMs
+			}
 		}
 	}
 	return j.saveOrigin(ctx, o, from, spec)

@@ -28,9 +28,9 @@ func ReadForks(ctx context.Context, store objstore.Store, l manifest.Layout, inc
 		if forks[id.Topic] == nil {
 			forks[id.Topic] = map[int32]commit.Fork{}
 		}
-		f := commit.Fork{End: s.End, Uncommitted: s.Uncommitted}
-		if s.AtMs != 0 {
-			f.Past = commit.Past{Source: uint64(s.PastSource), At: time.UnixMilli(s.AtMs), Restored: time.UnixMilli(s.RestoredMs)}
+		f := commit.Fork{End: s.End, Uncommitted: s.Uncommitted, Base: uint64(s.Base)}
+		for _, p := range s.Pasts {
+			f.Pasts = append(f.Pasts, commit.Past{Source: uint64(p.Source), At: time.UnixMilli(p.AtMs), Restored: time.UnixMilli(p.RestoredMs)})
 		}
 		forks[id.Topic][id.Partition] = f
 	}

@@ -96,10 +96,11 @@ func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (m
 	}
 	forks := map[int32]commit.Fork{}
 	for p, log := range from.Logs {
-		f := commit.Fork{End: log.End, Uncommitted: log.Uncommitted}
+		f := commit.Fork{End: log.End, Uncommitted: log.Uncommitted, Base: min(incarnation, uint64(from.Incarnation))}
 		if between != nil {
 			other := between[from.topic][p]
 			f.End, f.Uncommitted = min(f.End, other.End), slices.Concat(f.Uncommitted, other.Uncommitted)
+			f.Base, f.Pasts = other.Base, other.Pasts
 		}
 		forks[p] = f
 	}

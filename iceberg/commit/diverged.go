@@ -45,8 +45,10 @@ type Fork struct {
 	// Uncommitted has the first offsets of transactions below End that a restore did not commit. The
 	// earlier incarnation may have committed them.
 	Uncommitted []record.Offset
-	// Past is set if a restore in between went back to a past time.
-	Past Past
+	// Base is the newest incarnation that both logs continue, or that one of them belongs to.
+	Base uint64
+	// Pasts has the restores to a past time that lead from Base to this log, the oldest first.
+	Pasts []Past
 }
 
 // divergence has, by partition, the first offset from which a table may differ from the log.

@@ -72,7 +72,7 @@ func (h *inheritance) run(ctx context.Context) (err error) {
 // own returns the topic as the origin of its own tables.
 func (h *inheritance) own() *Origin {
 	cfg := &h.c.cfg
-	return &Origin{Catalog: cfg.Catalog, Ident: cfg.Ident, Topic: cfg.Owner.Topic, Newest: cfg.Owner.Incarnation,
+	return &Origin{Catalog: cfg.Catalog, Ident: cfg.Ident, Topic: cfg.Owner.Topic, Past: Past{Source: cfg.Owner.Incarnation}, Newest: cfg.Owner.Incarnation,
 		Forks: func(ctx context.Context, incarnation uint64) (map[int32]Fork, error) {
 			forks, known, err := cfg.Forks(ctx, incarnation)
 			if err == nil && !known {
@@ -288,8 +288,8 @@ func (h *inheritance) fill(ctx context.Context, k tableKind, into *table, origin
 	return nil
 }
 
-// ownPast returns the origin of a table that replaces the topic's own, or nil if that is gone. It
-// trusts nothing that a user can write into the new table.
+// ownPast returns the origin of a table that replaces the topic's own. It trusts nothing that a
+// user can write into the new table.
 func (h *inheritance) ownPast(ctx context.Context, k tableKind) (*Origin, error) {
 	own := h.own()
 	for n := own.Newest; n > 1; n-- {
@@ -297,15 +297,7 @@ func (h *inheritance) ownPast(ctx context.Context, k tableKind) (*Origin, error)
 			return nil, err
 		}
 	}
-	old, err := own.lastReplaced(ctx, &h.c.cfg, k, own.Newest)
-	if old == nil || err != nil {
-		return nil, err
-	}
-	forks, err := own.Forks(ctx, old.offsets.Owner().Incarnation)
-	if own.Past = pastOf(forks); own.Past.At.IsZero() {
-		own.Past.Source = old.offsets.Owner().Incarnation
-	}
-	return own, err
+	return own, nil
 }
 
 // publish gives the filled table its name.

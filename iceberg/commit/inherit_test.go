@@ -33,7 +33,7 @@ func offsetIs(offset int64) ice.BooleanExpression {
 func (w *world) restoreTo(at time.Time, ends ...record.Offset) {
 	w.restore(ends...)
 	for p, f := range w.forks {
-		f.Past = Past{Source: 1, At: at, Restored: time.Now().Add(time.Second)}
+		f.Base, f.Pasts = 1, []Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
 		w.forks[p] = f
 		w.parts[p].Trim(f.End)
 	}
@@ -190,7 +190,7 @@ func TestRestoreGoesBackBeforeADelete(t *testing.T) {
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 1, 2, 3))
 
-	other.forks = map[int32]Fork{0: {End: 4, Past: Past{Source: 1, At: at, Restored: at.Add(time.Millisecond)}}}
+	other.forks = map[int32]Fork{0: {End: 4, Base: 1, Pasts: []Past{{Source: 1, At: at, Restored: at.Add(time.Millisecond)}}}}
 	other.drain(other.committer())
 	other.equal("the table that was changed since", other.rows(ident()), want(0, 1, 3))
 }
@@ -315,7 +315,7 @@ func TestUndoneRestoreGetsTheFirstHistory(t *testing.T) {
 	c := w.committer()
 	c.cfg.RoundBytes = 1 // a file in each round
 	c.cfg.Forks = func(_ context.Context, incarnation uint64) (map[int32]Fork, bool, error) {
-		return map[int32]Fork{0: {End: map[uint64]record.Offset{1: 4, 2: 2}[incarnation], Past: w.forks[0].Past}}, true, nil
+		return map[int32]Fork{0: {End: map[uint64]record.Offset{1: 4, 2: 2}[incarnation], Base: 1, Pasts: w.forks[0].Pasts}}, true, nil
 	}
 	w.drain(c)
 	w.equal("the table", w.texts(), texts[:4])

@@ -96,41 +96,67 @@ func (o *Origin) find(ctx context.Context, cfg *Config, k tableKind, names []cat
 	return nil, nil
 }
 
-// table returns the table that the origin had in the incarnation Past.Source, or nil.
-func (o *Origin) table(ctx context.Context, cfg *Config, k tableKind) (*table, error) {
-	var names []catalog.Ident
-	// The first restore after that incarnation which replaced the table has renamed it.
-	for n := o.Past.Source + 1; n <= o.Newest; n++ {
-		names = append(names, k.beforeNames(o.Ident, o.Topic, n)...)
-	}
-	names = append(names, k.names(o.Ident, o.Topic)...)
-	// The origin's own table may still be getting its history.
-	if t, err := o.find(ctx, cfg, k, names); t != nil || err != nil {
-		return t, err
-	}
-	if t, err := o.find(ctx, cfg, k, []catalog.Ident{k.copyName(o.Ident, o.Topic)}); t == nil {
-		return nil, err
-	}
-	return o.lastReplaced(ctx, cfg, k, o.Past.Source)
-}
-
-// lastReplaced returns the table that the newest restore up to an incarnation has renamed, or nil.
-func (o *Origin) lastReplaced(ctx context.Context, cfg *Config, k tableKind, incarnation uint64) (*table, error) {
-	var names []catalog.Ident
-	for n := incarnation; n > 1; n-- {
-		names = append(names, k.beforeNames(o.Ident, o.Topic, n)...)
-	}
-	return o.find(ctx, cfg, k, names)
-}
-
-// pastOf returns the restore to a past time that the forks of a topic have.
-func pastOf(forks map[int32]Fork) Past {
-	for _, p := range slices.Sorted(maps.Keys(forks)) {
-		if !forks[p].Past.At.IsZero() {
-			return forks[p].Past
+// table returns the table that has the origin's history in the incarnation Past.Source, or nil.
+//
+// Restores make a tree of incarnations, and each branch may have left a table. The one that counts
+// was in use in the nearest ancestor that had a table, so the first restore after that has
+// renamed it:
+//
+//	1 ──┬── 2 ───────── 4      4 needs NAME__before_restore_3, which 2 wrote
+//	    └──────── 3
+func (o *Origin) table(ctx context.Context, cfg *Config, k tableKind) (found *table, _ error) {
+	var nearest uint64
+	// Go from the table in use back through the renamed ones.
+	for n := o.Newest + 1; n > max(nearest, 1); n-- {
+		names := k.names(o.Ident, o.Topic)
+		if n <= o.Newest {
+			names = k.beforeNames(o.Ident, o.Topic, n)
+		}
+		if n == o.Past.Source && found == nil {
+			// The incarnation has no table. A user has dropped it, unless it is still getting its history.
+			if t, err := o.find(ctx, cfg, k, []catalog.Ident{k.copyName(o.Ident, o.Topic)}); t == nil {
+				return nil, err
+			}
+		}
+		t, err := o.find(ctx, cfg, k, names)
+		if err != nil {
+			return nil, err
+		}
+		if t == nil {
+			continue
+		}
+		writer := t.offsets.Owner().Incarnation
+		forks, err := o.Forks(ctx, writer)
+		if err != nil {
+			return nil, err
+		}
+		// If an ancestor wrote the table last, the later ancestors have used it without a commit.
+		if base, _ := descent(forks); base >= nearest || base == writer {
+			found, nearest = t, max(nearest, base)
 		}
 	}
-	return Past{}
+	return found, nil
+}
+
+// descent returns Base and Pasts of a topic's forks. A partition that was added later has neither.
+func descent(forks map[int32]Fork) (base uint64, pasts []Past) {
+	for _, p := range slices.Sorted(maps.Keys(forks)) {
+		if f := forks[p]; f.Base != 0 {
+			return f.Base, f.Pasts
+		}
+	}
+	return 0, nil
+}
+
+// snapshotAfter is snapshotAt for several restores in a row. The first one that goes back before an
+// engine's change decides: it has replaced the table, so the later ones concern its copy.
+func snapshotAfter(ctx context.Context, t *table, pasts []Past) (*icetable.Snapshot, error) {
+	for _, past := range pasts {
+		if s, err := snapshotAt(ctx, t, past); err != nil || s != nil && s.SnapshotID != head(t.meta) {
+			return s, err
+		}
+	}
+	return t.meta.CurrentSnapshot(), nil
 }
 
 // snapshotAt returns the snapshot of a table whose rows a restored topic gets. That is the newest
@@ -182,7 +208,12 @@ type history struct {
 
 // history returns the part of the origin's table t that matches the new log.
 func (o *Origin) history(ctx context.Context, t *table) (*history, error) {
-	s, err := snapshotAt(ctx, t, o.Past)
+	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
+	if err != nil {
+		return nil, err
+	}
+	_, pasts := descent(forks)
+	s, err := snapshotAfter(ctx, t, append(slices.Clone(pasts), o.Past))
 	if err != nil {
 		return nil, err
 	}
@@ -201,10 +232,6 @@ func (o *Origin) history(ctx context.Context, t *table) (*history, error) {
 			h.marks[p] = m.backTo(min(max(ends[p], m.Start), m.End))
 			h.cut[p] = h.marks[p].End
 		}
-	}
-	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
-	if err != nil {
-		return nil, err
 	}
 	found, err := t.storedDivergence()
 	if err != nil {
@@ -232,21 +259,22 @@ func outdated(ctx context.Context, t *table) (bool, error) {
 	if err != nil || !known {
 		return false, err
 	}
-	past, lost, aborted := pastOf(forks), false, false
+	_, pasts := descent(forks)
+	lost, aborted := false, false
 	for p, m := range t.offsets.Marks {
 		lost = lost || m.End > forks[p].End
 		aborted = aborted || slices.ContainsFunc(forks[p].Uncommitted, func(first record.Offset) bool { return first < m.End })
 	}
-	if past.At.IsZero() {
+	if len(pasts) == 0 {
 		// Lost records stop the table (diverged.go). The rows of aborted transactions are still there
 		// if the restore could not remove them.
 		return !lost && aborted && !truncatable(t), nil
 	}
 	// After an earlier restore, the table may have other records at the same offsets.
-	if lost || aborted || t.offsets.Owner().Incarnation > past.Source {
+	if lost || aborted || t.offsets.Owner().Incarnation > pasts[0].Source {
 		return true, nil
 	}
-	s, err := snapshotAt(ctx, t, past)
+	s, err := snapshotAfter(ctx, t, pasts)
 	return s != nil && s.SnapshotID != head(t.meta), err
 }
 

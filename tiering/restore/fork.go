@@ -93,9 +93,16 @@ type Shared struct {
 	// Uncommitted has the first offsets of transactions that the restores in between did not commit,
 	// sorted. The older incarnation may have committed them.
 	Uncommitted []record.Offset
-	// PastSource, AtMs and RestoredMs are from the Fork of the first restore to a past time that leads
-	// to the newer incarnation. They are 0 if there is none.
-	PastSource       uint32
+	// Base is the newest incarnation that both continue, or that one of them is.
+	Base uint32
+	// Pasts has the restores to a past time that lead from Base to the newer incarnation, the oldest
+	// first.
+	Pasts []PastFork
+}
+
+// PastFork has the fields of a Fork that describe a restore to a past time.
+type PastFork struct {
+	Source           uint32
 	AtMs, RestoredMs int64
 }
 
@@ -149,8 +156,9 @@ func (f *Fork) narrow(shared map[record.PartitionID]Shared, ours bool) map[recor
 			continue
 		}
 		s.End = min(s.End, p.End)
+		s.Base = f.Source // the last fork of the walk leaves the common source
 		if ours && f.AtMs != 0 {
-			s.PastSource, s.AtMs, s.RestoredMs = f.Source, f.AtMs, f.RestoredMs
+			s.Pasts = slices.Insert(s.Pasts, 0, PastFork{f.Source, f.AtMs, f.RestoredMs})
 		}
 		for _, first := range p.Open {
 			if !ours {

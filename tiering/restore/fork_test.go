@@ -18,9 +18,9 @@ func TestSharedLogsFollowAllForks(t *testing.T) {
 		return ForkPartition{TopicID: topic.String(), Partition: partition, Start: 2, End: end, Open: open}
 	}
 	for incarnation, f := range map[uint32]Fork{
-		2: {Source: 1, Partitions: []ForkPartition{log(0, 9, map[int64]record.Offset{7: 4})}},
-		3: {Source: 1, Partitions: []ForkPartition{log(0, 10, map[int64]record.Offset{7: 8, 8: 1})}},
-		5: {Source: 3, Partitions: []ForkPartition{log(0, 20, nil), log(1, 5, nil)}},
+		2: {Source: 1, AtMs: 20, RestoredMs: 21, Partitions: []ForkPartition{log(0, 9, map[int64]record.Offset{7: 4})}},
+		3: {Source: 1, AtMs: 30, RestoredMs: 31, Partitions: []ForkPartition{log(0, 10, map[int64]record.Offset{7: 8, 8: 1})}},
+		5: {Source: 3, AtMs: 50, RestoredMs: 51, Partitions: []ForkPartition{log(0, 20, nil), log(1, 5, nil)}},
 		7: {Source: 6},
 		8: {Source: 8},
 	} {
@@ -31,15 +31,16 @@ func TestSharedLogsFollowAllForks(t *testing.T) {
 	if err := store.Put(t.Context(), forkKey(l.At(9)), []byte("{")); err != nil {
 		t.Fatal(err)
 	}
+	pasts := []PastFork{{1, 30, 31}, {3, 50, 51}}
 	type logs = map[record.PartitionID]Shared
 	first, second := record.PartitionID{Topic: topic}, record.PartitionID{Topic: topic, Partition: 1}
 	for _, test := range []struct {
 		newer, older uint32
 		want         logs
 	}{
-		{5, 3, logs{first: {End: 20}, second: {End: 5}}},
-		{5, 1, logs{first: {End: 10, Uncommitted: []record.Offset{8}}}},
-		{5, 2, logs{first: {End: 4, Uncommitted: []record.Offset{8}}}},
+		{5, 3, logs{first: {End: 20, Base: 3, Pasts: pasts[1:]}, second: {End: 5, Base: 3, Pasts: pasts[1:]}}},
+		{5, 1, logs{first: {End: 10, Uncommitted: []record.Offset{8}, Base: 1, Pasts: pasts}}},
+		{5, 2, logs{first: {End: 4, Uncommitted: []record.Offset{8}, Base: 1, Pasts: pasts}}},
 		{7, 6, logs{}},
 		{7, 5, nil},
 		{8, 7, nil},
