@@ -79,7 +79,8 @@ type Config struct {
 	MayHave func(ctx context.Context, table catalog.Ident, owner record.TopicID) error
 
 	// OtherFolders returns the folders of the catalog's other tables (tablefs.Folder). It is called
-	// before orphans are deleted. Nil: no other table has the same folder.
+	// before orphans or the files of expired snapshots are deleted. Nil: no other table has the same
+	// folder.
 	OtherFolders func(ctx context.Context, except catalog.Ident) ([]string, error)
 
 	Now func() time.Time

@@ -107,7 +107,15 @@ func (c *Committer) remove(ctx context.Context, t *table, x expiry) error {
 		}
 	}
 	// Another writer can commit a snapshot that names any file. Folder deletes only the table's own.
-	_, err = t.fs.Folder(t.meta.Location()).Delete(ctx, slices.Sorted(maps.Keys(unused))...)
+	folder := t.fs.Folder(t.meta.Location())
+	// A user may have registered this table's metadata under a second name, which still needs the
+	// files.
+	if len(unused) > 0 && t.cfg.OtherFolders != nil {
+		if folder.Others, err = t.cfg.OtherFolders(ctx, t.ident); err != nil {
+			return err
+		}
+	}
+	_, err = folder.Delete(ctx, slices.Sorted(maps.Keys(unused))...)
 	if err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
 		return fmt.Errorf("delete metadata of expired snapshots of %s: %w", t.ident, err)
 	}

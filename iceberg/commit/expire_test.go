@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/catalog/server"
 )
 
 // A user who may write to a topic's table commits a snapshot that names files of another table.
@@ -52,5 +55,30 @@ func TestExpiryDeletesNothingOfOtherTables(t *testing.T) {
 	}
 	if _, err := w.store.Head(t.Context(), key); err == nil {
 		t.Error("the table's own manifest list is still there")
+	}
+}
+
+// A second table has the same folder, as one has that a user registers with this table's metadata.
+// Expiry deletes no file there.
+func TestExpirySparesATableInTheSameFolder(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real = true
+	c := w.committer()
+	c.cfg.OtherFolders = w.tables().(*server.Server).OtherFolders
+	for range expireBatch + 2 {
+		w.parts[0].AppendValues("x")
+		w.drain(c)
+	}
+	first := c.main.ancestry(head(c.main.meta))[expireBatch]
+	other := catalog.CreateRequest{Ident: named("other"), Schema: c.main.meta.CurrentSchema(), Location: c.main.meta.Location()}
+	if _, err := w.tables().CreateTable(t.Context(), other); err != nil {
+		t.Fatal(err)
+	}
+	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
+	if err := c.expire(t.Context()); err != nil || c.main.meta.SnapshotByID(first.SnapshotID) != nil {
+		t.Fatalf("the snapshot did not expire: %v", err)
+	}
+	if _, err := w.fs().Read(t.Context(), first.ManifestList); err != nil {
+		t.Errorf("the manifest list: %v", err)
 	}
 }
