@@ -62,7 +62,8 @@ func failure(ident catalog.Ident, err error) problem.Problem {
 	case errors.Is(err, catalog.ErrUnreadable):
 		p.Remedy = "register an earlier metadata file for the table, or drop the table, which the broker then makes again from the log. " + keepsRecords
 	case errors.Is(err, tablefile.ErrRefused) && !errors.Is(err, catalog.ErrInvalid):
-		p.Remedy = "with an engine, roll the table back to a snapshot without that file, and expire the later ones. " + keepsRecords
+		p.Remedy = "with an engine, roll the table back to a snapshot without that file, and expire the later ones; " +
+			"or rename or drop the table, which the broker then makes again from the log. " + keepsRecords
 	}
 	return p
 }

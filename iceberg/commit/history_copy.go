@@ -17,6 +17,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 const (
@@ -79,6 +80,10 @@ type historyCopy struct {
 	files  []ice.DataFile
 	// done has the results by scan.Part.Key, so that a second plan repeats no work.
 	done map[string][]ice.DataFile
+	// refused is the error of the part with the key refusedKey, which passes a limit. To find that out
+	// again would take much time and memory in each round.
+	refused    error
+	refusedKey string
 }
 
 func newHistoryCopy(into *table) *historyCopy {
@@ -87,7 +92,7 @@ func newHistoryCopy(into *table) *historyCopy {
 
 // plan lists the files to copy. Without an origin there are none.
 func (x *historyCopy) plan(ctx context.Context, k tableKind, into *table, origin *Origin) (err error) {
-	*x = historyCopy{table: x.table, done: x.done, history: &history{}}
+	*x = historyCopy{table: x.table, done: x.done, refused: x.refused, refusedKey: x.refusedKey, history: &history{}}
 	var from *table
 	if origin != nil {
 		if from, err = origin.table(ctx, into.cfg, k); err != nil {
@@ -132,8 +137,14 @@ func (x *historyCopy) step(ctx context.Context, into *table, skipFaults bool) er
 			if files >= copyFilesMax || bytes >= into.cfg.RoundBytes {
 				return errCopying
 			}
-			var err error
-			if copies, err = x.copyPart(ctx, into, part); err != nil && (!skipFaults || Passing(ctx, err)) {
+			err := x.refused
+			if part.Key() != x.refusedKey {
+				copies, err = x.copyPart(ctx, into, part)
+			}
+			if errors.Is(err, tablefile.ErrRefused) {
+				x.refused, x.refusedKey = err, part.Key()
+			}
+			if err != nil && (!skipFaults || Passing(ctx, err)) {
 				return err
 			} else if err != nil {
 				into.cfg.Log.Warn("left a file out of a restored topic's table", "table", into.cfg.Ident.String(), "file", part.FilePath(), "err", err)

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
 	"tidewater/internal/logio"
+	"tidewater/internal/tablefile"
 	"tidewater/internal/tracing"
 )
 
@@ -188,7 +189,7 @@ func (l *Loop) pause(err error, backoff time.Duration) time.Duration {
 func needsHands(err error) bool {
 	var stopped *StoppedError
 	var invalid *translate.InvalidRecordError
-	return errors.As(err, &stopped) || errors.As(err, &invalid)
+	return errors.As(err, &stopped) || errors.As(err, &invalid) || errors.Is(err, tablefile.ErrRefused)
 }
 
 // guarded returns a panic of fn as an error: what clients store in a topic must not end the broker.

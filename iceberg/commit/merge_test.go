@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"sync"
 	"testing"
@@ -269,11 +268,7 @@ func TestFilesOfEnginesAreNotMerged(t *testing.T) {
 		w.drain(c)
 	}
 	foreign := w.files()[0].FilePath()
-	content, err := w.fs().IO(t.Context()).Open(foreign)
-	if err != nil {
-		t.Fatal(err)
-	}
-	body, err := io.ReadAll(content)
+	body, err := w.fs().Read(t.Context(), foreign)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,11 +21,15 @@ import (
 	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
+	"tidewater/internal/tablefile"
 )
 
 // rewriteFileBytes bounds a file that is written from the rows of an engine's file. It is in memory
 // until it is complete.
 const rewriteFileBytes = 32 << 20
+
+// rowSetWordsMax bounds a rowSet to about 50 MiB. That is enough for 64 million dense offsets.
+const rowSetWordsMax = 1 << 20
 
 // ownKey returns the key of a table's file, or an error unless the table owns it. A writer can name
 // any file, and the broker's key opens the whole bucket. A copy would let that writer read it.
@@ -81,13 +85,16 @@ func (s *rowSet) has(partition int32, offset int64) bool {
 // staying reads which rows of a file stay.
 func (r *rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error) {
 	// Only the rows of our own files are copied by the bits. Their offsets are dense, so the set is
-	// small.
+	// small. But any writer can name a file like ours.
 	s, ours := &rowSet{bits: map[[2]int64]uint64{}}, Wrote(r.from.Metadata.Location(), part.FilePath())
 	return s, r.from.PartOffsets(ctx, part, func(partition int32, offset int64) error {
 		if !r.below(partition, offset) {
 			s.cut++
 		} else if s.count++; ours {
 			s.bits[[2]int64{int64(partition), offset >> 6}] |= 1 << (offset & 63)
+		}
+		if len(s.bits) > rowSetWordsMax {
+			s.bits, ours = nil, false
 		}
 		return nil
 	})
@@ -105,14 +112,14 @@ func (r *rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 		request := translate.MergeRequest{Schemas: r.from.Metadata.Schemas(), Spec: *spec, Partition: part.Partition(), Location: r.into.meta.Location(),
 			Files: []translate.MergeFile{{Path: part.FilePath(), Bytes: part.FileSizeBytes(), Rows: part.Count()}}}
 		f, err := translate.FilterFile(ctx, cfg, request, stay.has)
-		if err != nil && !errors.Is(err, translate.ErrOtherLayout) {
+		if err != nil && !errors.Is(err, translate.ErrOtherLayout) && !errors.Is(err, tablefile.ErrRefused) {
 			return nil, err
 		}
 		if f != nil && f.Count() == stay.count {
 			return []ice.DataFile{f}, nil
 		}
 	}
-	files, err := r.writeAny(ctx, part)
+	files, err := r.writeAny(ctx, part, spec)
 	if err != nil {
 		return nil, fmt.Errorf("copy the rows of %s: %w", part.FilePath(), err)
 	}
@@ -130,11 +137,16 @@ func (r *rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 var errUnwanted = errors.New("the writer has ended")
 
 // writeAny is write for a file of any layout. The Iceberg library reads and writes it.
-func (r *rewriter) writeAny(ctx context.Context, part *scan.Part) (files []ice.DataFile, _ error) {
+func (r *rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.PartitionSpec) (files []ice.DataFile, _ error) {
 	// The properties write.* could send the files to any folder, or make them take any amount of
 	// memory.
 	settings := slices.DeleteFunc(slices.Sorted(maps.Keys(r.into.meta.Properties())), func(key string) bool { return !strings.HasPrefix(key, "write.") })
-	meta, err := icetable.UpdateTableMetadata(r.into.meta, []icetable.Update{icetable.NewRemovePropertiesUpdate(settings)}, "")
+	updates := []icetable.Update{icetable.NewRemovePropertiesUpdate(settings)}
+	// By the file's own spec all its rows are in one partition, so one new file is open at a time.
+	if spec != nil && translate.CheckSpec(*spec, r.into.meta.CurrentSchema()) == nil {
+		updates = append(updates, icetable.NewSetDefaultSpecUpdate(spec.ID()))
+	}
+	meta, err := icetable.UpdateTableMetadata(r.into.meta, updates, "")
 	if err != nil {
 		return nil, err
 	}

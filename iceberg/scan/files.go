@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // File is a data file as the manifests list it.
@@ -51,18 +53,21 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 	return files, deletes, nil
 }
 
-// Parquet opens a data file of any writer; the caller closes it. It has no limits, so it is for
-// commands only. A broker uses tablefs.FS.Parquet.
-func (t *Table) Parquet(ctx context.Context, f *File) (*file.Reader, error) {
-	body, err := t.fs.IO(ctx).Open(f.FilePath())
+// Parquet calls fn with a data file of any writer. The limits of internal/tablefile hold if fn
+// keeps the values of one page at a time.
+func (t *Table) Parquet(ctx context.Context, f *File, fn func(*file.Reader) error) (err error) {
+	rows := tablefile.NewRows(ctx, tablefile.Plan{BatchRows: 1})
+	defer func() { err = cmp.Or(rows.Close(), err) }()
+	body, err := t.fs.RowsIO(ctx, rows, nil).Open(f.FilePath())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	r, err := file.NewParquetReader(body)
 	if err != nil {
-		return nil, fmt.Errorf("open data file %s: %w", f.FilePath(), err)
+		return fmt.Errorf("open data file %s: %w", f.FilePath(), err)
 	}
-	return r, nil
+	defer r.Close()
+	return fn(r)
 }
 
 // Size is how many bytes of a file are in the bucket; false when it is not there.

@@ -11,10 +11,6 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 )
 
-// partBatchRows bounds a batch of ReadPart, which runs in a broker. The library's default of
-// 131,072 rows is gigabytes for large records.
-const partBatchRows = 1024
-
 // Part is a data file with the delete files that may apply to it: position deletes, equality
 // deletes and deletion vectors.
 type Part struct {
@@ -83,15 +79,13 @@ func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
 
 // ReadPart returns all rows of a part that are not deleted, as Batches does.
 func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func(b arrow.RecordBatch) error) error {
-	read, err := t.projection(nil, columns)
+	r, err := t.reader(nil, columns)
 	if err != nil {
 		return err
 	}
-	s := t.scan(nil, read, icetable.WithArrowBatchSize(partBatchRows))
-	defer s.Close()
 	for _, task := range p.tasks {
-		if err := t.file(ctx, s, task, columns, func(_ string, b arrow.RecordBatch) error { return fn(b) }); err != nil {
-			return fmt.Errorf("scan %s: file %s: %w", t.Ident, p.FilePath(), err)
+		if err := r.file(ctx, task, fn); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -16,6 +16,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/schema"
 	"tidewater/iceberg/tablefs"
+	"tidewater/internal/tablefile"
 )
 
 // GroupsMax bounds the distinct values of Group; more is an error.
@@ -102,8 +103,13 @@ func narrow(b arrow.RecordBatch, wanted []string) (arrow.RecordBatch, error) {
 	return array.NewRecordBatch(arrow.NewSchema(fields, nil), columns, b.NumRows()), nil
 }
 
-func (t *Table) scan(filter ice.BooleanExpression, columns []string, opts ...icetable.ScanOption) *icetable.Scan {
-	open := func(ctx context.Context) (iceio.IO, error) { return t.fs.IO(ctx), nil }
+// scan returns a scan for planning. Rows are read by a reader.
+func (t *Table) scan(filter ice.BooleanExpression, columns []string) *icetable.Scan {
+	return t.scanOf(t.fs.IO, filter, columns)
+}
+
+func (t *Table) scanOf(bucket func(context.Context) iceio.IO, filter ice.BooleanExpression, columns []string, opts ...icetable.ScanOption) *icetable.Scan {
+	open := func(ctx context.Context) (iceio.IO, error) { return bucket(ctx), nil }
 	ident := append(append([]string{}, t.Ident.Namespace...), t.Ident.Name)
 	opts = append(opts, icetable.WithMaxConcurrency(1))
 	if len(columns) > 0 {
@@ -122,11 +128,11 @@ func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, colum
 	if t.Metadata.CurrentSnapshot() == nil {
 		return nil
 	}
-	read, err := t.projection(filter, columns)
+	r, err := t.reader(filter, columns)
 	if err != nil {
 		return err
 	}
-	s := t.scan(filter, read)
+	s := t.scan(filter, r.read)
 	defer s.Close()
 	tasks, err := s.PlanFiles(ctx)
 	if err != nil {
@@ -135,29 +141,7 @@ func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, colum
 	// Planning is concurrent; the order of files must not be.
 	slices.SortFunc(tasks, func(a, b icetable.FileScanTask) int { return cmp.Compare(a.File.FilePath(), b.File.FilePath()) })
 	for _, task := range tasks {
-		if err := t.file(ctx, s, task, columns, fn); err != nil {
-			return fmt.Errorf("scan %s: file %s: %w", t.Ident, task.File.FilePath(), err)
-		}
-	}
-	return nil
-}
-
-func (t *Table) file(ctx context.Context, s *icetable.Scan, task icetable.FileScanTask, columns []string, fn func(string, arrow.RecordBatch) error) error {
-	_, batches, err := s.ReadTasks(ctx, []icetable.FileScanTask{task})
-	if err != nil {
-		return err
-	}
-	for b, err := range batches {
-		if err != nil {
-			return err
-		}
-		wanted, err := narrow(b, columns)
-		if err == nil {
-			err = fn(task.File.FilePath(), wanted)
-			wanted.Release()
-		}
-		b.Release()
-		if err != nil {
+		if err := r.file(ctx, task, func(b arrow.RecordBatch) error { return fn(task.File.FilePath(), b) }); err != nil {
 			return err
 		}
 	}
@@ -208,6 +192,9 @@ func (t *Table) MaxOffsets(ctx context.Context) (map[int32]int64, error) {
 	err := t.Offsets(ctx, nil, func(_ string, partition int32, offset int64) error {
 		if have, ok := out[partition]; !ok || offset > have {
 			out[partition] = offset
+		}
+		if len(out) > GroupsMax {
+			return fmt.Errorf("%w: the table has rows of more than %d partitions", tablefile.ErrRefused, GroupsMax)
 		}
 		return nil
 	})

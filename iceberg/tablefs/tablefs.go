@@ -99,23 +99,19 @@ func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stre
 // IO returns the bucket for iceberg-go, for the time of ctx. The library gets manifests and
 // manifest lists only after tablefile has checked them. All that are opened with one IO share
 // tablefile.DecodedMax. So a caller that keeps the entries of many manifests uses one IO for them
-// all, and a caller that keeps none uses one for each.
+// all, and a caller that keeps none uses one for each. Any other file must be Parquet or Puffin,
+// and has limits of its own; RowsIO also limits what the library keeps of several files.
 func (f FS) IO(ctx context.Context) iceio.IO {
 	return bucketIO{ctx: ctx, fs: f, budget: tablefile.NewBudget(tablefile.DecodedMax)}
 }
 
 // Parquet opens a data file that a committer has written, to read it inside a broker.
 func (f FS) Parquet(ctx context.Context, location string) (*tablefile.Parquet, error) {
-	body, err := f.IO(ctx).Open(location)
+	body, _, err := bucketIO{ctx: ctx, fs: f}.object(location, false)
 	if err != nil {
-		return nil, err
+		return nil, openError(location, err)
 	}
-	defer body.Close() // only a manifest holds anything, and that is refused below
-	size, err := body.Seek(0, io.SeekEnd)
-	if err != nil {
-		return nil, err
-	}
-	p, err := tablefile.OpenParquet(body, size)
+	p, err := tablefile.OpenParquet(body, body.Size())
 	if err != nil {
 		return nil, fmt.Errorf("open data file %s: %w", location, err)
 	}
@@ -143,45 +139,64 @@ type bucketIO struct {
 
 func (b bucketIO) Open(name string) (iceio.File, error) {
 	f, err := b.open(name)
-	if errors.Is(err, objstore.ErrNotFound) {
-		err = fmt.Errorf("%w: %w", fs.ErrNotExist, err)
-	}
 	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+		return nil, openError(name, err)
 	}
 	return f, nil
 }
 
-func (b bucketIO) open(name string) (iceio.File, error) {
-	key, err := b.fs.Key(name)
+func openError(name string, err error) error {
+	if errors.Is(err, objstore.ErrNotFound) {
+		err = fmt.Errorf("%w: %w", fs.ErrNotExist, err)
+	}
+	return &fs.PathError{Op: "open", Path: name, Err: err}
+}
+
+func (b bucketIO) open(name string) (*file, error) {
+	f, body, err := b.object(name, path.Ext(name) == ".avro")
 	if err != nil {
 		return nil, err
 	}
+	// Users choose the names of files, so the contents decide what a file is.
+	if tablefile.IsAvro(body) {
+		m, err := b.budget.Open(b.ctx, body)
+		if err != nil {
+			return nil, err
+		}
+		return &file{SectionReader: io.NewSectionReader(m, 0, m.Size()), info: f.info, close: m.Close}, nil
+	}
+	rows := tablefile.NewRows(b.ctx, tablefile.Plan{BatchRows: tablefile.BatchRowsMax})
+	err = f.checkReads(name, rows, tablefile.Data)
+	if f.close = rows.Close; err != nil {
+		return nil, f.Close() // returns the same error
+	}
+	return f, nil
+}
+
+// object opens an object without checks. It also returns the bytes of a small one, and of any if
+// whole is set. Other objects are read by range.
+func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
+	key, err := b.fs.Key(name)
+	if err != nil {
+		return nil, nil, err
+	}
 	info, err := b.fs.Store.Head(b.ctx, key)
 	if err != nil {
-		return nil, storeError{err}
+		return nil, nil, storeError{err}
 	}
-	if info.Size > wholeBytesMax && path.Ext(key) != ".avro" {
-		return &file{SectionReader: io.NewSectionReader(rangeReader{b, key}, 0, info.Size), info: info}, nil
+	if info.Size > wholeBytesMax && !whole {
+		return &file{SectionReader: io.NewSectionReader(rangeReader{b, key}, 0, info.Size), info: info}, nil, nil
 	}
 	if info.Size > tablefile.BytesMax {
-		return nil, fmt.Errorf("%w: it has %d bytes, and %d are the limit", tablefile.ErrRefused, info.Size, tablefile.BytesMax)
+		return nil, nil, fmt.Errorf("%w: it has %d bytes, and %d are the limit", tablefile.ErrRefused, info.Size, tablefile.BytesMax)
 	}
 	// The limit holds also if the object has been replaced since Head.
 	body, err := b.fs.Store.Get(b.ctx, key, 0, max(info.Size, 1))
 	if err != nil {
-		return nil, storeError{err}
+		return nil, nil, storeError{err}
 	}
-	// Users choose the names of files, so the contents decide what a file is.
-	if !tablefile.IsAvro(body) {
-		info.Size = int64(len(body))
-		return &file{SectionReader: io.NewSectionReader(bytes.NewReader(body), 0, info.Size), info: info}, nil
-	}
-	m, err := b.budget.Open(b.ctx, body)
-	if err != nil {
-		return nil, err
-	}
-	return &file{SectionReader: io.NewSectionReader(m, 0, m.Size()), info: info, manifest: m}, nil
+	info.Size = int64(len(body))
+	return &file{SectionReader: io.NewSectionReader(bytes.NewReader(body), 0, info.Size), info: info}, body, nil
 }
 
 // Remove refuses: the library does not know which files belong to a table.
@@ -192,8 +207,8 @@ func (b bucketIO) Remove(name string) error {
 // file is an open object.
 type file struct {
 	*io.SectionReader
-	info     objstore.Info       // of the object as it is stored
-	manifest *tablefile.Manifest // nil for other files
+	info  objstore.Info // of the object as it is stored
+	close func() error  // may be nil
 }
 
 // rangeReader reads a large data file.
@@ -207,9 +222,6 @@ func (r rangeReader) ReadAt(p []byte, off int64) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read %s at %d: %w", r.key, off, storeError{err})
 	}
-	if off == 0 && tablefile.IsAvro(got) {
-		return 0, fmt.Errorf("%w: %s is a large Avro file whose name does not end in .avro", tablefile.ErrRefused, r.key)
-	}
 	n := copy(p, got)
 	if n < len(p) {
 		return n, io.EOF
@@ -218,10 +230,10 @@ func (r rangeReader) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *file) Close() error {
-	if f.manifest == nil {
+	if f.close == nil {
 		return nil
 	}
-	return f.manifest.Close()
+	return f.close()
 }
 
 func (f *file) Stat() (fs.FileInfo, error) { return stat{f.info}, nil }

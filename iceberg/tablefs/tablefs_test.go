@@ -56,7 +56,10 @@ func TestOpen(t *testing.T) {
 		body := make([]byte, size)
 		body[size-3] = 7
 		_ = m.Put(context.Background(), "a", body)
-		file, err := f.IO(context.Background()).Open("s3://lake/a")
+		if _, err := f.IO(t.Context()).Open("s3://lake/a"); !errors.Is(err, tablefile.ErrRefused) {
+			t.Errorf("size %d: the library gets a file of no known format: %v", size, err)
+		}
+		file, _, err := bucketIO{ctx: t.Context(), fs: f}.object("s3://lake/a", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,5 +114,24 @@ func TestAvroFilesAreChecked(t *testing.T) {
 				t.Errorf("%s of %d bytes: %v", name, size, err)
 			}
 		}
+	}
+}
+
+// Each file that is being written is in memory.
+func TestFewFilesAreWrittenAtATime(t *testing.T) {
+	f, _ := bucket()
+	w := f.WriterIO(t.Context(), "").(writerIO)
+	first, _ := w.Create("s3://lake/first")
+	for range openFilesMax - 1 {
+		if _, err := w.Create("s3://lake/a"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := w.Create("s3://lake/a"); !errors.Is(err, tablefile.ErrRefused) {
+		t.Errorf("one file too many: %v", err)
+	}
+	_ = first.Close()
+	if _, err := w.Create("s3://lake/a"); err != nil {
+		t.Errorf("after a file was closed: %v", err)
 	}
 }

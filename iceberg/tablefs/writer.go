@@ -5,14 +5,21 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	iceio "github.com/apache/iceberg-go/io"
+
+	"tidewater/internal/tablefile"
 )
+
+// openFilesMax limits the files that are written at a time. The library opens one for each
+// partition of the rows that it gets, and a user's file can have rows of millions of partitions.
+const openFilesMax = 32
 
 // WriterIO is IO with which the library can also write files, below one location that ends in a
 // slash. A file is in memory until it is closed.
 func (f FS) WriterIO(ctx context.Context, below string) iceio.IO {
-	return writerIO{IO: f.IO(ctx), ctx: ctx, fs: f, below: below}
+	return writerIO{IO: f.IO(ctx), ctx: ctx, fs: f, below: below, open: new(atomic.Int32)}
 }
 
 type writerIO struct {
@@ -20,6 +27,7 @@ type writerIO struct {
 	ctx   context.Context
 	fs    FS
 	below string
+	open  *atomic.Int32
 }
 
 // WriteFile implements iceio.WriteFileIO.
@@ -32,6 +40,10 @@ func (w writerIO) WriteFile(location string, body []byte) error {
 
 // Create implements iceio.WriteFileIO.
 func (w writerIO) Create(location string) (iceio.FileWriter, error) {
+	if w.open.Add(1) > openFilesMax {
+		w.open.Add(-1)
+		return nil, fmt.Errorf("%w: its rows are in more than %d partitions", tablefile.ErrRefused, openFilesMax)
+	}
 	return &newFile{io: w, location: location}, nil
 }
 
@@ -39,7 +51,14 @@ type newFile struct {
 	bytes.Buffer
 	io       writerIO
 	location string
+	closed   bool
 }
 
 // Close stores the file.
-func (f *newFile) Close() error { return f.io.WriteFile(f.location, f.Bytes()) }
+func (f *newFile) Close() error {
+	if !f.closed {
+		defer f.io.open.Add(-1)
+	}
+	f.closed = true
+	return f.io.WriteFile(f.location, f.Bytes())
+}

@@ -16,18 +16,23 @@ import (
 	"tidewater/iceberg/schema"
 )
 
-// groupBatch is how many values of a column are looked at at a time.
-const groupBatch = 8192
+// groupBatch is how many values of a column are looked at at a time. With a delta encoding each may
+// be as large as a page.
+const groupBatch = 32
 
 // inside checks what a data file says of itself: engines take its values for what its schema
 // calls them, and pass over row groups by their statistics. It reports whether the types
 // are those of the table.
-func (v *verifier) inside(ctx context.Context, t *scan.Table, f *dataFile) (bool, error) {
-	r, err := t.Parquet(ctx, &f.File)
-	if err != nil {
-		return false, err
-	}
-	defer r.Close()
+func (v *verifier) inside(ctx context.Context, t *scan.Table, f *dataFile) (right bool, _ error) {
+	err := t.Parquet(ctx, &f.File, func(r *file.Reader) (err error) {
+		right, err = v.columns(t, f, r)
+		return err
+	})
+	return right, err
+}
+
+// columns is inside for a file that is open.
+func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, error) {
 	columns := r.MetaData().Schema
 	right := true
 	for i := range columns.NumColumns() {
@@ -84,6 +89,7 @@ func inStatistics(g *file.RowGroupReader, i int) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	defer r.Close()
 	by := r.Descriptor().SortOrder()
 	switch r := r.(type) {
 	case *file.BooleanColumnChunkReader:
@@ -103,9 +109,9 @@ func inStatistics(g *file.RowGroupReader, i int) (bool, error) {
 	case *file.Float64ColumnChunkReader:
 		return within(said, by, r.ReadBatch, orderFloats)
 	case *file.ByteArrayColumnChunkReader:
-		return within(said, by, r.ReadBatch, func(a, b parquet.ByteArray) int { return orderBytes(by, a, b) })
+		return within(said, by, r.ReadBatchInPage, func(a, b parquet.ByteArray) int { return orderBytes(by, a, b) })
 	case *file.FixedLenByteArrayColumnChunkReader:
-		return within(said, by, r.ReadBatch, func(a, b parquet.FixedLenByteArray) int { return orderBytes(by, a, b) })
+		return within(said, by, r.ReadBatchInPage, func(a, b parquet.FixedLenByteArray) int { return orderBytes(by, a, b) })
 	}
 	return true, nil // no type of Iceberg's
 }

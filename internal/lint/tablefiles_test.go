@@ -64,9 +64,12 @@ func TestTableFilesAreReadWithinLimits(t *testing.T) {
 		}
 		ast.Inspect(f, func(n ast.Node) bool {
 			if s, ok := n.(*ast.SelectorExpr); ok {
-				// scan.Table.Parquet is for 'tidewater verify', which does not run in a broker.
+				// scan.Table.Parquet opens its file through tablefs.FS.RowsIO.
 				if s.Sel.Name == "NewParquetReader" && path != "iceberg/scan/files.go" {
 					t.Errorf("%s opens a data file without limits: use tablefs.FS.Parquet", fset.Position(s.Pos()))
+				}
+				if slices.Contains([]string{"ReadTasks", "ToArrowRecords", "ToArrowTable"}, s.Sel.Name) && path != "iceberg/scan/read.go" {
+					t.Errorf("%s reads rows without a limit on their deletes: use iceberg/scan", fset.Position(s.Pos()))
 				}
 				pkg, _ := s.X.(*ast.Ident)
 				if slices.Contains(unlimitedDecoders, s.Sel.Name) || pkg != nil && pkg.Name == iceio && s.Sel.Name != "IO" {

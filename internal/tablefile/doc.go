@@ -5,12 +5,14 @@
 //	manifest, manifest list ▸ Budget.Open ▸ a plain copy, within limits ▸ library
 //	manifest, manifest list ▸ Edit ▸ the same file with other paths (bucket move)
 //	metadata file, request  ▸ Measure ▸ within limits ▸ library
-//	data file, in a broker  ▸ OpenParquet ▸ checked footer and pages ▸ library
+//	the broker's data file  ▸ OpenParquet ▸ checked footer and pages ▸ library
+//	any data or delete file ▸ Rows.Open ▸ checked footer, chunks and vectors ▸ library
 //
-// The limits are on the decoded size. docs/formats/table.md lists them. A test in internal/lint
-// fails if another package calls the library's decoders.
+// The limits are on the decoded size. docs/formats/table-limits.md lists them. A test in
+// internal/lint fails if another package calls the library's decoders.
 //
-// There are no goroutines. A semaphore limits how many large manifests the process has open.
+// There are no goroutines. Semaphores limit how many large manifests and data files the process has
+// open.
 package tablefile
 
 import (

@@ -22,17 +22,34 @@ import (
 // must be encoded as the broker's are, and none of its sizes is used before it is checked.
 
 const (
+	parquetMagic   = "PAR1"
 	footerBytesMax = 32 << 20
 	// chunkBytesMax limits a column chunk, which the library reads at once.
 	chunkBytesMax = 256 << 20
 )
 
 // The library decompresses a page whatever size the page declares, and has no option against that.
-// Its table of codecs has no lock, so the codec is replaced before anything runs.
+// Its table of codecs has no lock, so the codecs are replaced before anything runs.
 func init() {
 	codec, _ := compress.GetCodec(compress.Codecs.Zstd) // the library has registered it
 	streams, _ := codec.(compress.StreamingCodec)
 	compress.RegisterCodec(compress.Codecs.Zstd, limitedZstd{codec, streams})
+	codec, _ = compress.GetCodec(compress.Codecs.Snappy)
+	streams, _ = codec.(compress.StreamingCodec)
+	compress.RegisterCodec(compress.Codecs.Snappy, limitedSnappy{codec, streams})
+}
+
+// limitedSnappy decodes no more than fits into the buffer that it is given.
+type limitedSnappy struct {
+	compress.Codec
+	compress.StreamingCodec
+}
+
+func (s limitedSnappy) DecodeWithError(dst, src []byte) ([]byte, error) {
+	if size, _ := binary.Uvarint(src); size > uint64(len(dst)) {
+		return nil, errPage
+	}
+	return compress.Decode(s.Codec, dst, src)
 }
 
 // limitedZstd decodes no more than fits into the buffer that it is given.
@@ -57,27 +74,33 @@ type Parquet struct {
 	body *io.SectionReader
 }
 
-// OpenParquet reads the footer of a file of this size. The error is that of body, or wraps
-// ErrRefused.
-func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
+// readFooter returns the footer of a file of this size.
+func readFooter(body io.ReaderAt, size int64) ([]byte, error) {
 	// A file ends with its footer, the footer's size, and "PAR1".
 	var end [8]byte
 	if size < int64(len(end)) {
 		return nil, refused(errFooter)
 	}
-	if n, err := body.ReadAt(end[:], size-8); n < len(end) {
+	if err := fill(body, end[:], size-8); err != nil {
 		return nil, err
 	}
 	length := int64(binary.LittleEndian.Uint32(end[:]))
-	if string(end[4:]) != "PAR1" || length > min(footerBytesMax, size-8) {
+	if string(end[4:]) != parquetMagic || length > min(footerBytesMax, size-8) {
 		return nil, refused(errFooter)
 	}
 	footer := make([]byte, length)
-	if n, err := body.ReadAt(footer, size-8-length); n < len(footer) {
+	return footer, fill(body, footer, size-8-length)
+}
+
+// OpenParquet reads the footer of a file of this size. The error is that of body, or wraps
+// ErrRefused.
+func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
+	footer, err := readFooter(body, size)
+	if err != nil {
 		return nil, err
 	}
 	p := &Parquet{body: io.NewSectionReader(body, 0, size)}
-	err := checkFooter(footer)
+	err = checkFooter(footer)
 	if err == nil {
 		err = guard.Call(func() error { return p.decodeFooter(footer) })
 	}
@@ -130,23 +153,26 @@ func (p *Parquet) column(body parquet.ReaderAtSeeker, group, column int, props *
 	if err != nil {
 		return nil, err
 	}
-	return file.NewColumnReader(p.Meta.Schema.Column(column), &checkedPages{PageReader: pages, room: room}, props.Allocator(), r.BufferPool()), nil
+	check := func(page file.Page) error { return checkOwnPage(page, room) }
+	return file.NewColumnReader(p.Meta.Schema.Column(column), &checkedPages{PageReader: pages, check: check}, props.Allocator(), r.BufferPool()), nil
 }
 
-// checkedPages passes on only pages whose values take memory in proportion to their bytes.
+// checkedPages passes on only pages that pass check.
 type checkedPages struct {
 	file.PageReader
-	room *int64
-	err  error
+	check func(file.Page) error
+	err   error
 }
 
 // dictionaryValueCost is the memory for a value of a dictionary, without its bytes.
 const dictionaryValueCost = 24
 
-func (c *checkedPages) check(page file.Page) error {
-	*c.room -= int64(len(page.Data()))
+// checkOwnPage accepts only a page whose values take memory in proportion to its bytes, and
+// subtracts these from room.
+func checkOwnPage(page file.Page, room *int64) error {
+	*room -= int64(len(page.Data()))
 	if _, ok := page.(*file.DictionaryPage); ok {
-		*c.room -= dictionaryValueCost * int64(max(page.NumValues(), 0))
+		*room -= dictionaryValueCost * int64(max(page.NumValues(), 0))
 	}
 	// The decoders of the other encodings allocate by a number inside the page.
 	switch parquet.Encoding(page.Encoding()) {
@@ -154,7 +180,7 @@ func (c *checkedPages) check(page file.Page) error {
 	default:
 		return refused(errors.New("a page has an encoding that the broker does not write"))
 	}
-	if *c.room < 0 {
+	if *room < 0 {
 		return refused(errors.New("its pages need too much memory"))
 	}
 	return nil

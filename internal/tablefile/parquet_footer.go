@@ -37,17 +37,22 @@ var footerLists = map[string]byte{
 	"\x04\x01\x03\x10\x02": thriftI64, "\x04\x01\x03\x10\x03": thriftI64, // histograms of levels
 }
 
+// otherLists has the further lists of other writers: the properties of the file and of a column
+// chunk, and the types of geometries.
+var otherLists = map[string]byte{"\x05": thriftStruct, "\x04\x01\x03\x08": thriftStruct, "\x04\x01\x03\x11\x02": thriftI32}
+
 // The ids that lead to the schema's fields, and to their length, name and number of children.
 const schemaList, fieldLength, fieldName, fieldChildren = "\x02", "\x02\x02", "\x02\x04", "\x02\x05"
 
-var errFooter = errors.New("its footer is not like those that the broker writes")
+var errFooter = errors.New("its footer is malformed, or has parts that the broker does not read")
 
 // footerWalker checks a footer.
 type footerWalker struct {
 	cursor
-	structs int
-	field   schemaField   // the one that is being read
-	open    []schemaField // its ancestors, with the children that they still lack
+	anyWriter bool // otherLists are allowed
+	structs   int
+	field     schemaField   // the one that is being read
+	open      []schemaField // its ancestors, with the children that they still lack
 	// The sums over all fields.
 	fields, nameBytes, fixedBytes int64
 }
@@ -55,7 +60,10 @@ type footerWalker struct {
 type schemaField struct{ children, nameBytes int64 }
 
 func checkFooter(footer []byte) error {
-	w := &footerWalker{cursor: cursor{rest: footer}}
+	return (&footerWalker{cursor: cursor{rest: footer}}).check()
+}
+
+func (w *footerWalker) check() error {
 	if w.value(thriftStruct, nil); errors.Is(w.err, errNoAvro) || w.err == nil && len(w.open) > 0 {
 		return errFooter // it ends too early
 	}
@@ -116,8 +124,12 @@ func (w *footerWalker) list(path []byte) {
 	if n == 15 {
 		n = w.length()
 	}
+	want, known := footerLists[string(path)]
+	if !known && w.anyWriter {
+		want, known = otherLists[string(path)]
+	}
 	// A second schema would replace the first.
-	if want, known := footerLists[string(path)]; n > 0 && (!known || kind != want) || string(path) == schemaList && w.fields > 0 {
+	if n > 0 && (!known || kind != want) || string(path) == schemaList && w.fields > 0 {
 		w.fail(errFooter)
 	}
 	for ; n > 0 && w.err == nil; n-- {

@@ -1,0 +1,142 @@
+package tablefile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/apache/iceberg-go/puffin"
+	"github.com/apache/iceberg-go/table/dv"
+)
+
+const (
+	puffinMagic = "PFA1"
+	// puffinFooterMax limits the text and the weight of a footer. That is enough for 40,000 vectors.
+	puffinFooterMax = 16 << 20
+	// vectorBytesMax limits a stored deletion vector. It has at most a bit for each of RowsMax rows.
+	vectorBytesMax = 64 << 20
+	// puffinTailBytes is how much the library reads to find the footer.
+	puffinTailBytes = 8 << 10
+)
+
+// puffinView passes on the footer of a Puffin file, and its deletion vectors.
+type puffinView struct {
+	rows    *Rows
+	body    *io.SectionReader
+	tail    piece
+	vectors [][2]int64 // offset and length
+}
+
+func openPuffinView(rows *Rows, body *io.SectionReader) (*puffinView, error) {
+	// A file ends with "PFA1", its footer, the footer's size, flags, and "PFA1".
+	end, err := readAt(body, body.Size()-12, 12)
+	if err != nil {
+		return nil, err
+	}
+	length := int64(binary.LittleEndian.Uint32(end))
+	if length > min(puffinFooterMax, body.Size()-16) || binary.LittleEndian.Uint32(end[4:]) != 0 {
+		return nil, refused(fmt.Errorf("its footer is compressed, or has more than %d MiB", puffinFooterMax>>20))
+	}
+	v := &puffinView{rows: rows, body: body, tail: piece{at: max(body.Size()-max(length+16, puffinTailBytes), 0)}}
+	if v.tail.bytes, err = readAt(body, v.tail.at, body.Size()-v.tail.at); err != nil {
+		return nil, err
+	}
+	footerEnd := int64(len(v.tail.bytes) - len(end))
+	copy(v.tail.bytes[footerEnd:], end) // the object may have been replaced
+	return v, rows.check(func() error {
+		if Measure(v.tail.bytes[footerEnd-length:footerEnd]).Weight > puffinFooterMax {
+			return errors.New("its footer has too many values")
+		}
+		r, err := puffin.NewReader(io.NewSectionReader(puffinEnds{v.tail}, 0, body.Size()))
+		if err != nil {
+			return err
+		}
+		for _, blob := range r.Blobs() {
+			if blob.Type != puffin.BlobTypeDeletionVector {
+				continue
+			}
+			if blob.Length > vectorBytesMax {
+				return fmt.Errorf("a deletion vector has more than %d MiB", vectorBytesMax>>20)
+			}
+			v.vectors = append(v.vectors, [2]int64{blob.Offset, blob.Length})
+		}
+		return nil
+	})
+}
+
+// puffinEnds is a Puffin file without its blobs.
+type puffinEnds struct{ tail piece }
+
+// ReadAt implements io.ReaderAt.
+func (e puffinEnds) ReadAt(p []byte, at int64) (int, error) {
+	if !(piece{bytes: []byte(puffinMagic)}).copyTo(p, at) && !e.tail.copyTo(p, at) {
+		return 0, refused(errOutside)
+	}
+	return len(p), nil
+}
+
+func (v *puffinView) size() int64 { return v.body.Size() }
+
+func (v *puffinView) release() {}
+
+func (v *puffinView) read(p []byte, at int64) error {
+	if !slices.Contains(v.vectors, [2]int64{at, int64(len(p))}) {
+		return fill(puffinEnds{v.tail}, p, at)
+	}
+	// A vector may have the same range as a read of the footer, which must return the checked bytes.
+	if !v.tail.copyTo(p, at) {
+		if err := fill(v.body, p, at); err != nil {
+			return err
+		}
+	}
+	return v.rows.check(func() error {
+		positions, err := vectorEnd(p)
+		if err != nil {
+			return err
+		}
+		if positions > RowsMax || v.rows.plan.FileRows > RowsMax {
+			return fmt.Errorf("a deletion vector is for more than %d rows", RowsMax)
+		}
+		// The library keeps the vector, expands it to bits, and makes a mask for the data file.
+		if err := v.rows.reserve(0, 2*int64(len(p))+positions/8+max(v.rows.plan.FileRows, 0)/8); err != nil {
+			return err
+		}
+		// A malformed vector panics here, and not in a goroutine of the library.
+		vector, err := dv.DeserializeDV(p, -1)
+		if err == nil {
+			vector.KeepMaskBytes(v.rows.plan.FileRows)
+		}
+		return err
+	})
+}
+
+// vectorEnd returns a number that is above all positions of a deletion vector.
+//
+//	length, magic │ number of bitmaps │ upper half of the positions │ cookie │ ... │ keys and counts
+//	      8       │         8         │              4              │   4    │     │ 4 for each container
+func vectorEnd(blob []byte) (end int64, _ error) {
+	const cookieWithRuns = 12347
+	errVector, number := errors.New("a deletion vector is malformed, or has positions that no file has"), binary.LittleEndian
+	if len(blob) >= 16 && number.Uint64(blob[8:]) == 0 {
+		return 0, nil
+	}
+	if len(blob) < 28 || number.Uint64(blob[8:]) != 1 || number.Uint32(blob[16:]) != 0 {
+		return 0, errVector
+	}
+	// The number of containers follows the cookie. With runs it is in the cookie, and a bit for each
+	// container follows.
+	containers, keys := int64(number.Uint32(blob[24:])), int64(28)
+	if number.Uint16(blob[20:]) == cookieWithRuns {
+		containers = int64(number.Uint16(blob[22:])) + 1
+		keys = 24 + (containers+7)/8
+	}
+	if keys+4*containers > int64(len(blob)) {
+		return 0, errVector
+	}
+	for i := range containers {
+		end = max(end, (int64(number.Uint16(blob[keys+4*i:]))+1)<<16)
+	}
+	return end, nil
+}

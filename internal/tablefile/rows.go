@@ -1,0 +1,238 @@
+package tablefile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+
+	"tidewater/internal/guard"
+)
+
+// Iceberg's library reads the data files and delete files of any writer. It gets a view of each
+// file, which returns only bytes that were checked in the same call or are kept in memory. So a
+// writer gains nothing by replacing an object while it is read.
+
+const (
+	// RowsMax limits the rows of a file, and the positions in a deletion vector.
+	RowsMax = 500_000_000
+	// BatchRowsMax is the largest batch in which the library may read rows.
+	BatchRowsMax = 1024
+
+	// heldBytesMax limits the column chunks, dictionaries and pages that are in memory together.
+	// Engines aim at row groups of 128 MB, and some write a file of 512 MB as one group.
+	heldBytesMax = 768 << 20
+	// batchBytesMax limits the decoded values of a batch, and rowBytesMax those of a batch of one row.
+	batchBytesMax, rowBytesMax = 64 << 20, 128 << 20
+	// deletesBytesMax limits the deletes that the library keeps for one data file. It needs
+	// positionCost for a position, and keyCost and twice the values for a row of an equality delete.
+	deletesBytesMax, positionCost, keyCost = 512 << 20, 32, 96
+	// A read is large from largeReadBytes on. A process has largeReadsMax of these at a time.
+	largeReadBytes, largeReadsMax = 64 << 20, 2
+)
+
+var largeReads = semaphore.NewWeighted(largeReadsMax)
+
+// ErrLargeBatch means that a batch needs too much memory. Smaller batches may fit. An error that
+// wraps it also wraps ErrRefused.
+var ErrLargeBatch = errors.New("its rows need too much memory")
+
+// Role says what the library keeps of a file.
+type Role int
+
+// The roles, by rising cost.
+const (
+	Data Role = iota
+	PositionDeletes
+	EqualityDeletes
+)
+
+// Plan says how the library reads a data file.
+type Plan struct {
+	// BatchRows is how many rows it takes at a time, at least 1.
+	BatchRows int
+	// FileRows is the number of rows in the file's manifest entry.
+	FileRows int64
+	// RowFill and ItemFill are the most bytes that it adds to a row, and to an item of a list or map,
+	// for columns that the file lacks.
+	RowFill, ItemFill int64
+}
+
+// Rows limits the memory for reading one data file together with its delete files. It is safe for
+// concurrent use.
+type Rows struct {
+	ctx  context.Context
+	plan Plan
+
+	mu            sync.Mutex // held while a column chunk is checked, so that one is decoded at a time
+	held, deletes int64
+	large, closed bool
+	err           error
+}
+
+// NewRows returns the limits for one read. The caller closes it.
+func NewRows(ctx context.Context, plan Plan) *Rows { return &Rows{ctx: ctx, plan: plan} }
+
+// Err returns the first error of the files. The library may drop such an error, or change it into
+// text.
+func (r *Rows) Err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.err
+}
+
+// Close ends the read, and returns Err.
+func (r *Rows) Close() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.large {
+		largeReads.Release(1)
+	}
+	r.large, r.closed = false, true
+	return r.err
+}
+
+// reserve adds to the memory in use. The caller holds mu.
+func (r *Rows) reserve(held, deletes int64) error {
+	r.held, r.deletes = r.held+held, r.deletes+deletes
+	switch {
+	case r.held > heldBytesMax:
+		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", heldBytesMax>>20))
+	case r.deletes > deletesBytesMax:
+		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", deletesBytesMax>>20))
+	case r.held+r.deletes > largeReadBytes && !r.large && !r.closed:
+		if err := largeReads.Acquire(r.ctx, 1); err != nil {
+			return err
+		}
+		r.large = true
+	}
+	return r.ctx.Err()
+}
+
+// check runs a check of bytes that are in memory. So any fault is one of the file.
+func (r *Rows) check(fn func() error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.err != nil {
+		return r.err
+	}
+	err := guard.Call(fn)
+	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
+		err = fmt.Errorf("it is malformed: %v", fault.Value)
+	}
+	if err != nil && !errors.Is(err, ErrRefused) && r.ctx.Err() == nil {
+		return refused(err)
+	}
+	return err
+}
+
+// fail records the error of a file, and returns the first one of all files.
+func (r *Rows) fail(name string, err error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.err == nil {
+		r.err = fmt.Errorf("read %s: %w", name, err)
+	}
+	return r.err
+}
+
+// view is a file as the library may read it.
+type view interface {
+	size() int64
+	// read fills p.
+	read(p []byte, at int64) error
+	// release returns the memory that the library frees with the file. The caller holds Rows.mu.
+	release()
+}
+
+// File is a Parquet or Puffin file whose reads are checked.
+type File struct {
+	rows *Rows
+	name string
+	view view
+}
+
+// Open checks the footer of a Parquet or Puffin file. Users choose names, so the contents decide
+// which it is. Errors here and in later reads are those of body or of the context, or wrap
+// ErrRefused.
+func (r *Rows) Open(name string, role Role, body *io.SectionReader) (*File, error) {
+	f := &File{rows: r, name: name}
+	magic, err := readAt(body, body.Size()-4, 4)
+	switch {
+	case err != nil:
+	case string(magic) == parquetMagic:
+		f.view, err = openParquetView(r, role, body)
+	case string(magic) == puffinMagic:
+		f.view, err = openPuffinView(r, body)
+	default:
+		err = refused(errors.New("it is no Parquet or Puffin file"))
+	}
+	if err != nil {
+		return nil, r.fail(name, err)
+	}
+	return f, nil
+}
+
+// ReadAt implements io.ReaderAt.
+func (f *File) ReadAt(p []byte, at int64) (int, error) {
+	if err := f.view.read(p, at); err != nil {
+		return 0, f.rows.fail(f.name, err)
+	}
+	return len(p), nil
+}
+
+// Size returns the size of the file as the library gets it. That may be more than is stored.
+func (f *File) Size() int64 { return f.view.size() }
+
+// Close implements io.Closer.
+func (f *File) Close() error {
+	f.rows.mu.Lock()
+	defer f.rows.mu.Unlock()
+	f.view.release()
+	return nil
+}
+
+var errOutside = errors.New("it names bytes outside its parts")
+
+// readAt returns a range of a file. The caller has limited length.
+func readAt(body *io.SectionReader, at, length int64) ([]byte, error) {
+	if at < 0 || length < 0 || length > body.Size()-at {
+		return nil, refused(errOutside)
+	}
+	p := make([]byte, length)
+	return p, fill(body, p, at)
+}
+
+func fill(body io.ReaderAt, p []byte, at int64) error {
+	if n, err := body.ReadAt(p, at); n < len(p) {
+		return err
+	}
+	return nil
+}
+
+// piece is a range of a file that is in memory.
+type piece struct {
+	at    int64
+	bytes []byte
+}
+
+// copyTo fills p, if the piece has all of that range.
+func (c piece) copyTo(p []byte, at int64) bool {
+	if at < c.at || at-c.at > int64(len(c.bytes)-len(p)) {
+		return false
+	}
+	copy(p, c.bytes[at-c.at:])
+	return true
+}
+
+// ReadAt implements io.ReaderAt. The rest of the file is zeros.
+func (c piece) ReadAt(p []byte, at int64) (int, error) {
+	clear(p)
+	if at >= c.at && at-c.at < int64(len(c.bytes)) {
+		copy(p, c.bytes[at-c.at:])
+	}
+	return len(p), nil
+}
