@@ -18,6 +18,9 @@
 //   - An end that a broker reported holds for good, since the bucket keeps what it has. So an old
 //     answer is a bound that is too low, never too high.
 //
+// It also deletes the objects of partitions that are no longer tiered (discard.go), and what
+// earlier incarnations have left (earlier.go).
+//
 // Claim and Ends have no goroutine, clock or network of their own: the simulation runs them. Around
 // them, Open starts nothing. RunCache and the Loops run until their context ends.
 //

@@ -20,7 +20,7 @@
 //
 // The Kafka API reads a View and calls the Controller's methods. Package broker subscribes to
 // changes, and opens, closes and configures partitions. Tiering writes Export to the bucket, and a
-// restore begins with Import.
+// restore begins with Import. succession.go has what else a restored cluster takes over.
 //
 // Invariants:
 //   - state.Apply uses only the command and the state. The planner does everything that needs a

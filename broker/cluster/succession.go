@@ -151,8 +151,8 @@ func SuccessionProblems(v *View) (found []problem.Problem) {
 		}
 		found = append(found, problem.Problem{
 			Cause: "these topics lack replicas since a restore or promote, so the loss of one broker can stop them: " + strings.Join(short, ", "),
-			Remedy: "start more brokers and wait: the cluster copies the partitions by itself; to stay with fewer, run 'tidewater partition replicas COUNT --all' and " +
-				"'tidewater cluster properties --unset " + kafkaconfig.ReplicationFactor + "'"})
+			Remedy: "start more brokers and wait: the cluster copies the partitions by itself; to stay with fewer, run " +
+				"'tidewater cluster properties --unset " + kafkaconfig.ReplicationFactor + "' and then 'tidewater partition replicas COUNT --all'"})
 	}
 	return found
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -23,8 +25,18 @@ keep the promises of the old cluster. The command uses the Kafka API (--brokers)
 			if err != nil {
 				return err
 			}
+			now, err := readClusterProperties(c, adm)
+			if err != nil {
+				return err
+			}
 			if len(changes) == 0 {
-				return printClusterProperties(c, adm)
+				return printClusterProperties(c, now)
+			}
+			// The Kafka API accepts any name here, so a typo would go unnoticed.
+			for _, name := range unset {
+				if _, ok := now[name]; !ok {
+					fmt.Fprintf(c.ErrOrStderr(), "%s is not set; 'tidewater cluster properties' lists those that are\n", name)
+				}
 			}
 			answers, err := adm.AlterBrokerConfigs(c.Context(), changes)
 			if err != nil {
@@ -44,23 +56,31 @@ keep the promises of the old cluster. The command uses the Kafka API (--brokers)
 	return c
 }
 
-func printClusterProperties(c *cobra.Command, adm *kadm.Client) error {
+func readClusterProperties(c *cobra.Command, adm *kadm.Client) (map[string]string, error) {
 	answers, err := adm.DescribeBrokerConfigs(c.Context())
 	if err != nil {
-		return fmt.Errorf("read the cluster's properties: %w", err)
+		return nil, fmt.Errorf("read the cluster's properties: %w", err)
 	}
+	props := map[string]string{}
+	for _, a := range answers {
+		if a.Err != nil {
+			return nil, answerError("read the cluster's properties", a.Err, a.ErrMessage)
+		}
+		for _, p := range a.Configs {
+			props[p.Key] = p.MaybeValue()
+		}
+	}
+	return props, nil
+}
+
+func printClusterProperties(c *cobra.Command, props map[string]string) error {
 	r, err := newRows(c, "Property", "Value")
 	if err != nil {
 		return err
 	}
-	for _, a := range answers {
-		if a.Err != nil {
-			return answerError("read the cluster's properties", a.Err, a.ErrMessage)
-		}
-		for _, p := range a.Configs {
-			if err := r.add(p.Key, p.MaybeValue()); err != nil {
-				return err
-			}
+	for _, name := range slices.Sorted(maps.Keys(props)) {
+		if err := r.add(name, props[name]); err != nil {
+			return err
 		}
 	}
 	return r.flush()

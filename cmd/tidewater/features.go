@@ -1,7 +1,10 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -71,10 +74,8 @@ do not plan to go back.`,
 				if err != nil {
 					return err
 				}
-				for i, l := range levels {
-					if i == 0 || l.most < level {
-						level = l.most
-					}
+				if level, err = commonLevel(levels); err != nil {
+					return err
 				}
 			}
 			if err := raiseFeatures(c, level); err != nil {
@@ -84,6 +85,20 @@ do not plan to go back.`,
 			return nil
 		}),
 	}
+}
+
+// commonLevel returns the highest level that all brokers support. It fails if the cluster is at
+// that level only because some brokers still run an older build.
+func commonLevel(levels []brokerLevels) (int16, error) {
+	if len(levels) == 0 {
+		return 0, errors.New("no broker has reported its feature levels: check --brokers")
+	}
+	byMost := func(a, b brokerLevels) int { return cmp.Compare(a.most, b.most) }
+	oldest, newest := slices.MinFunc(levels, byMost), slices.MaxFunc(levels, byMost)
+	if oldest.most == oldest.now && oldest.most < newest.most {
+		return 0, fmt.Errorf("the feature level stays %d, because broker %d supports no higher one: upgrade it first", oldest.now, oldest.broker)
+	}
+	return oldest.most, nil
 }
 
 // brokerLevels are the feature levels that a broker supports.
