@@ -12,6 +12,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/scan"
 	"tidewater/internal/record"
@@ -167,11 +168,11 @@ func TestRewrittenFileKeepsItsPartition(t *testing.T) {
 	}
 	w.drain(w.committer())
 	waysToDelete["copy on write"](w, 0)
-	w.topic.PartitionSpec = "(carrier)"
-	w.parts[0].AppendValues(`{"carrier": "UA"}`)
-	w.drain(w.committer())
-	w.restoreTo(time.Now().Add(time.Second), 90)
-	w.drain(w.committer())
+	w.update(icetable.NewAddPartitionSpecUpdate(new(ice.NewPartitionSpecID(1, ice.PartitionField{SourceIDs: []int{2}, FieldID: 1000, Name: "offset", Transform: ice.IdentityTransform{}})), false),
+		icetable.NewSetDefaultSpecUpdate(-1))
+	if err := w.truncate(divergence{0: 90}); err != nil {
+		t.Fatal(err)
+	}
 	w.equal("the table", w.rows(ident()), want(0, upTo(90)[1:]...))
 	if n := len(w.files()); n != 1 {
 		t.Errorf("the table has %d files", n)
