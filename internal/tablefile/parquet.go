@@ -12,6 +12,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
+	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	"github.com/klauspost/compress/zstd"
 
 	"tidewater/internal/guard"
@@ -154,7 +155,13 @@ func (p *Parquet) column(body parquet.ReaderAtSeeker, group, column int, props *
 		return nil, err
 	}
 	check := func(page file.Page) error { return checkOwnPage(page, room) }
-	return file.NewColumnReader(p.Meta.Schema.Column(column), &checkedPages{PageReader: pages, check: check}, props.Allocator(), r.BufferPool()), nil
+	return checkedColumn(r, p.Meta.Schema.Column(column), pages, check, props), nil
+}
+
+// checkedColumn returns a reader of the column that decodes only the pages that pass check.
+func checkedColumn(r *file.Reader, column *pqschema.Column, pages file.PageReader, check func(file.Page) error, props *parquet.ReaderProperties) file.ColumnChunkReader {
+	//lint:ignore SA1019 the library has no other way to see a page before it is decoded
+	return file.NewColumnReader(column, &checkedPages{PageReader: pages, check: check}, props.Allocator(), r.BufferPool())
 }
 
 // checkedPages passes on only pages that pass check.

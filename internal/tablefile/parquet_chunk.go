@@ -75,7 +75,7 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	if err != nil {
 		return err
 	}
-	chunk := file.NewColumnReader(m.column, &checkedPages{PageReader: pages, check: m.page}, props.Allocator(), r.BufferPool())
+	chunk := checkedColumn(r, m.column, pages, m.page, props)
 	defer chunk.Close()
 	// The library also finds the dictionary by its offset, and then does not look at the page's type.
 	dictionary, err := pages.GetDictionaryPage()

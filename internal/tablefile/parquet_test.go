@@ -26,7 +26,11 @@ func oneList(t testing.TB, value string, times int, opts ...parquet.WriterProper
 	}
 	var body bytes.Buffer
 	w := file.NewParquetWriter(&body, root, file.WithWriterProps(parquet.NewWriterProperties(append(opts, parquet.WithStats(false))...)))
-	column, err := w.AppendRowGroup().NextColumn()
+	group, err := w.AppendRowGroupChecked()
+	if err != nil {
+		t.Fatal(err)
+	}
+	column, err := group.NextColumn()
 	if err != nil {
 		t.Fatal(err)
 	}

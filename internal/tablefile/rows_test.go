@@ -44,7 +44,10 @@ func textFile(t testing.TB, field pqschema.Node, groups int, chunks []textChunk,
 	opts = append(opts, parquet.WithStats(false), parquet.WithDictionaryPageSizeLimit(1<<30))
 	w := file.NewParquetWriter(&body, root, file.WithWriterProps(parquet.NewWriterProperties(opts...)))
 	for range groups {
-		group := w.AppendRowGroup()
+		group, err := w.AppendRowGroupChecked()
+		if err != nil {
+			t.Fatal(err)
+		}
 		for _, c := range chunks {
 			column, err := group.NextColumn()
 			if err == nil {
