@@ -186,7 +186,7 @@ func TestSettingsOfTheProviderAreValidated(t *testing.T) {
 		"console-oidc-client-secret-file": func(c *Config) { c.ConsoleOIDC.ClientSecretFile += ".absent" },
 		"sends browsers back":             func(c *Config) { c.ConsoleURL = "" },
 		"only for loopback":               func(c *Config) { c.ConsoleURL = "http://console.example" },
-		"without a path":                  func(c *Config) { c.ConsoleURL = "https://console.example/tidewater" },
+		"uses the path /topics itself":    func(c *Config) { c.ConsoleURL = "https://console.example/topics" },
 		"could do everything":             func(c *Config) { c.Authorization = false },
 	} {
 		cfg := testConfig(t.TempDir())
