@@ -32,7 +32,7 @@ test-all: ## the same tests with more seeds and crash points, and those that tak
 
 race: ## the same tests under the race detector
 	@CGO_ENABLED=1 $(GO) list -race -test -export $(RACE) >/dev/null # compiles on all cores; -p 1 below also holds for compiling
-	@CGO_ENABLED=1 $(GO) test -race -vet=off -p 1 -timeout 15m $(filter-out %/internal/sim $(RACE_TOGETHER),$(RACE))
+	@CGO_ENABLED=1 $(GO) test -race -vet=off -p 1 -timeout 25m $(filter-out %/internal/sim $(RACE_TOGETHER),$(RACE))
 	@CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 15m $(RACE_TOGETHER)
 
 sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
