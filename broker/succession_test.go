@@ -320,6 +320,31 @@ func TestSwitchingTieringOffDeletesObjects(t *testing.T) {
 	n.mustHold("t", 0, 8)
 }
 
+// Shows that the old segments of a topic go although a promoted cluster has switched its tiering on
+// again within the grace period, and that the new ones stay.
+func TestTieringAgainAfterAPromoteKeepsOnlyNewObjects(t *testing.T) {
+	w := newWorld(t)
+	old := openNode(t, w.config())
+	old.topic("t", 1, coldOnly())
+	old.produce("t", 0, batchOf(t, nil, []byte("given up")))
+	old.untilCold("t", 0, 1)
+	old.setProps("t", map[string]string{"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
+	old.flush()
+	o := patient()
+	o.WithoutTopics = []string{"t"}
+	n, _ := openNode(t, w.replicaConfig()).promote(o)
+	n.setProps("t", coldOnly())
+	n.fill("t", 0, 0, 3)
+	n.untilCold("t", 0, 3)
+	if _, err := (&archive.Reaper{Store: n.bucket.Store(), Layout: n.bucket.Layout()}).Run(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	if left := w.objects("/00000001/t~"); len(left) > 0 {
+		t.Errorf("the bucket still has %v", left)
+	}
+	n.mustHold("t", 0, 3)
+}
+
 // Shows that one damaged topic stops neither a restore nor the others, and comes back after a
 // repair. A promote refuses it before the source notices.
 func TestDamagedTopicIsSetAside(t *testing.T) {

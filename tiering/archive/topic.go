@@ -19,11 +19,12 @@ func MarkDeleted(ctx context.Context, store objstore.Store, l manifest.Layout, t
 }
 
 // Reaper deletes the objects of deleted topics, in all incarnations up to its own. It also finishes
-// the deletions that earlier incarnations have ordered, unless a later one has the topic again:
+// the deletions that earlier incarnations have ordered, unless a later one has taken over the
+// objects:
 //
-//	incarnation 1   orders ── deleted    payments ── deleted
-//	incarnation 2   -                    payments               a restore to a past time, or left out
-//	                the objects go       the objects stay
+//	incarnation 1   orders ── deleted    payments ── deleted              clicks ── tiering off
+//	incarnation 2   -                    payments: restored or left out   clicks ── tiering on
+//	                the objects go       the objects stay                 those of incarnation 1 go
 //
 // Only the controller's leader runs it. It has one caller at a time.
 type Reaper struct {
@@ -92,11 +93,11 @@ func (r *Reaper) reap(ctx context.Context, marked manifest.Layout, folder string
 	if err := manifest.CheckRoot(ctx, r.Store, r.Layout); err != nil {
 		return false, err
 	}
-	kept, err := r.keptSince(ctx, marked, folder)
+	last, err := r.lastUnneeded(ctx, marked, folder)
 	if err != nil {
 		return false, err
 	}
-	begun := marked.DeletingPrefix() + folder
+	kept, begun := last == 0, marked.DeletingPrefix()+folder
 	if !kept {
 		// A restore takes its incarnation and then looks for this mark. Here the order is the opposite. So
 		// either this cluster stops now, or the restore does not rely on the topic's objects.
@@ -106,9 +107,7 @@ func (r *Reaper) reap(ctx context.Context, marked manifest.Layout, folder string
 		if err := manifest.CheckRoot(ctx, r.Store, r.Layout); err != nil {
 			return false, err
 		}
-		// An earlier incarnation never decides about the folder in this one: a topic whose tiering was
-		// switched off may begin to upload again at any moment.
-		for n := uint32(1); n <= max(marked.Incarnation, r.Layout.Incarnation-1); n++ {
+		for n := uint32(1); n <= last; n++ {
 			if err := reapTopic(ctx, r.Store, r.Layout.At(n).Prefix()+folder+"/"); err != nil {
 				return false, err
 			}
@@ -121,19 +120,50 @@ func (r *Reaper) reap(ctx context.Context, marked manifest.Layout, folder string
 	return !kept, r.Store.Delete(ctx, marked.DeletedPrefix()+folder)
 }
 
-// keptSince reports whether an incarnation after marked has restored a topic, or has left it out.
-// That incarnation decides about the topic's objects.
-func (r *Reaper) keptSince(ctx context.Context, marked manifest.Layout, folder string) (bool, error) {
+// lastUnneeded returns the last incarnation whose folder of a topic goes because of a mark in the
+// incarnation marked. It returns 0 if a later incarnation has restored these objects, or has left
+// them out: that incarnation decides about them.
+func (r *Reaper) lastUnneeded(ctx context.Context, marked manifest.Layout, folder string) (last uint32, _ error) {
+	// An earlier incarnation never decides about the folder in this one: a topic whose tiering was
+	// switched off may begin to upload again at any moment.
+	last = max(marked.Incarnation, r.Layout.Incarnation-1)
 	for n := marked.Incarnation + 1; n <= r.Layout.Incarnation; n++ {
-		kept, err := manifest.HasTopic(ctx, r.Store, marked.At(n), folder)
-		if kept {
-			kept, err = manifest.Complete(ctx, r.Store, marked.At(n))
+		has, err := manifest.HasTopic(ctx, r.Store, marked.At(n), folder)
+		if has {
+			has, err = manifest.Complete(ctx, r.Store, marked.At(n))
 		}
-		if kept || err != nil {
-			return kept, err
+		if err != nil {
+			return 0, err
 		}
+		if !has {
+			continue
+		}
+		began, err := r.beganEmpty(ctx, marked.At(n), marked.Incarnation, folder)
+		if began == 0 || err != nil {
+			return 0, err
+		}
+		// From there on even the folders of failed restores stay: their manifests name the new objects.
+		last = min(last, began-1)
 	}
-	return false, nil
+	return last, nil
+}
+
+// beganEmpty returns the incarnation in which a topic began without objects: l or one of its
+// ancestors, and later than after. It returns 0 if there is none.
+func (r *Reaper) beganEmpty(ctx context.Context, l manifest.Layout, after uint32, folder string) (uint32, error) {
+	for l.Incarnation > after {
+		if _, err := r.Store.Head(ctx, l.BeginsEmpty(folder)); err == nil {
+			return l.Incarnation, nil
+		} else if !errors.Is(err, objstore.ErrNotFound) {
+			return 0, err
+		}
+		root, err := manifest.ReadRoot(ctx, r.Store, l)
+		if err != nil {
+			return 0, err
+		}
+		l = l.At(min(root.Parent, l.Incarnation-1)) // a wrong root must not make this loop endless
+	}
+	return 0, nil
 }
 
 // reapTopic deletes what the topic's manifests name in older incarnations,

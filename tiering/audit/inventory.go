@@ -189,7 +189,7 @@ func (v *inventory) classifyLog(ctx context.Context, key string, incarnation uin
 	switch {
 	case v.unmounted[dir.ID.Topic]:
 		return Unmounted, nil
-	case number == "start", number == "left-out":
+	case number == "start", number == "left-out", number == "begins-empty":
 		return Metadata, nil
 	case err != nil:
 		return Other, nil

@@ -20,6 +20,11 @@ func (l Layout) DeletingPrefix() string { return l.Prefix() + "deleting/" }
 // count.
 func (l Layout) LeftOut(folder string) string { return l.Prefix() + folder + "/left-out" }
 
+// BeginsEmpty returns the key of the object which says that a topic's tiering was off at the
+// restore point of this incarnation. The rest of this folder then names no object of earlier
+// incarnations, so their marks still count.
+func (l Layout) BeginsEmpty(folder string) string { return l.Prefix() + folder + "/begins-empty" }
+
 // Mark stores a mark about a topic. If it exists, it keeps its time.
 func Mark(ctx context.Context, store objstore.Store, key, topic string) error {
 	if err := store.PutIfAbsent(ctx, key, []byte(topic+"\n")); err != nil && !errors.Is(err, objstore.ErrExists) {

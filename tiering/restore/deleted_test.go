@@ -1,12 +1,14 @@
 package restore_test
 
 import (
+	"bytes"
 	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/archive/archivetest"
 	"tidewater/tiering/manifest"
@@ -118,5 +120,61 @@ func TestTimeInAnIncarnationWithoutPointsIsRefused(t *testing.T) {
 	must(t, err)
 	if m, err := restore.FindMoment(t.Context(), c.Mem, l, c.Clock.Add(time.Minute)); err == nil {
 		t.Errorf("the time belongs to incarnation %d", m.Source.Incarnation)
+	}
+}
+
+// The tiering of a topic is switched off, a successor takes over, and tiering is switched on again
+// within the grace period. Shows that the old objects go and the new ones stay, also after further
+// restores. The old ones stay only for a restore that has gone back to them.
+func TestDiscardedObjectsGoAlthoughTheTopicIsTieredAgain(t *testing.T) {
+	for _, then := range []string{"nothing", "restore", "failed restore", "restore to the past"} {
+		t.Run(then, func(t *testing.T) {
+			c := withWindow(t, time.Hour)
+			c.Fill(0, 9)
+			c.Logs[0].Roll()
+			c.Step()
+			at, old := c.Clock, c.Logs[0].Bytes(0, 27)
+			c.Clock = c.Clock.Add(10 * time.Second)
+			off := config(c, "off")
+			off.Discarded, off.Topics = off.Topics, func([]byte) ([]restore.Topic, error) { return nil, nil }
+			plan, err := restore.Run(t.Context(), off)
+			must(t, err)
+
+			log := archivetest.NewAt(1, 0, 0)
+			log.Append(3, 1)
+			log.Roll()
+			dir := manifest.Dir{Layout: plan.Layout, Topic: c.Topic, ID: record.PartitionID{Topic: c.ID}}
+			_, err = archive.NewPartition(archive.Config{Store: c.Mem, Dir: dir, Source: log, Name: "1-2"}).RunOnce(t.Context())
+			must(t, err)
+			p := restore.Partition{Dir: dir, End: log.Marks().HighWatermark}
+			want := log.Bytes(0, p.End)
+			switch then {
+			case "restore to the past":
+				p, err = restoreAt(t, c, c.Mem, at)
+				must(t, err)
+				want = old
+			case "failed restore":
+				failing := config(c, "failing")
+				failing.Finish = func(context.Context, *restore.Plan) error { return objstore.ErrUnavailable }
+				if _, err := restore.Run(t.Context(), failing); err == nil {
+					t.Fatal("the restore has succeeded")
+				}
+				fallthrough
+			case "restore":
+				p = run(t, c, "again").Partitions[0]
+			}
+
+			c.Clock = c.Clock.Add(2 * time.Minute)
+			_, err = (&archive.Reaper{Store: c.Mem, Layout: p.Dir.Layout}).Run(t.Context(), time.Minute)
+			must(t, err)
+			left, err := manifest.HasTopic(t.Context(), c.Mem, c.Layout, manifest.TopicFolder(c.Topic, c.ID))
+			must(t, err)
+			if left != (then == "restore to the past") {
+				t.Errorf("the first incarnation has objects of the topic: %v", left)
+			}
+			if !bytes.Equal(read(t, c, p), want) {
+				t.Error("the log has other records")
+			}
+		})
 	}
 }

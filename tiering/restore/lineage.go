@@ -137,17 +137,22 @@ func (plan *Plan) markTopics(ctx context.Context, cfg Config, restored []Topic) 
 	left := slices.DeleteFunc(slices.Clone(all), func(t Topic) bool { return has[t.ID] })
 	if err := cfg.Each(ctx, len(left), func(ctx context.Context, i int) error {
 		return manifest.Mark(ctx, cfg.Store, plan.Layout.LeftOut(manifest.TopicFolder(left[i].Name, left[i].ID)), left[i].Name)
-	}); err != nil || cfg.partial() || cfg.Discarded == nil {
+	}); err != nil || cfg.Discarded == nil {
 		return err
 	}
-	// The source may not have deleted all objects of a topic whose tiering was switched off. The new
-	// incarnation has no manifests for it, so these objects go the way of a deleted topic's.
 	discarded, err := cfg.Discarded(plan.Blob)
 	if err != nil {
 		return err
 	}
 	return cfg.Each(ctx, len(discarded), func(ctx context.Context, i int) error {
-		t := discarded[i]
-		return manifest.Mark(ctx, cfg.Store, plan.Source.DeletedPrefix()+manifest.TopicFolder(t.Name, t.ID), t.Name)
+		name, folder := discarded[i].Name, manifest.TopicFolder(discarded[i].Name, discarded[i].ID)
+		// The topic may be tiered again. Its new objects must not look like those of a restored topic,
+		// which would keep the old ones for good.
+		if err := manifest.Mark(ctx, cfg.Store, plan.Layout.BeginsEmpty(folder), name); err != nil || cfg.partial() {
+			return err
+		}
+		// The source may not have deleted all objects of a topic whose tiering was switched off. The new
+		// incarnation has no manifests for it, so these objects go the way of a deleted topic's.
+		return manifest.Mark(ctx, cfg.Store, plan.Source.DeletedPrefix()+folder, name)
 	})
 }
