@@ -56,17 +56,16 @@ func OpenS3(cfg Config) (*S3, error) {
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
 	}
-	transport := newTransport()
+	transport, creds := newTransport(), credentialsOf(cfg)
 	core, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: credentialsOf(cfg), Secure: u.Scheme == "https", Region: cfg.Region,
-		BucketLookup: lookup, Transport: answers{transport}, MaxRetries: 1,
+		Creds: creds, Secure: u.Scheme == "https", Region: cfg.Region,
+		BucketLookup: lookup, Transport: answers{keepHost(transport, cfg, *u, creds)}, MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open bucket %s: %w", cfg, err)
 	}
 	core.SetAppInfo(UserAgent, "1")
-	// The library would use the dual-stack host of AWS in any case, which private DNS and firewalls
-	// often do not serve.
+	// The library prefers the dual-stack hosts of AWS. With this, awsHost rarely has to sign twice.
 	core.SetS3EnableDualstack(strings.Contains(u.Host, ".dualstack."))
 	s := &S3{retrier: retrier{cfg}, core: core, sse: sse, client: &http.Client{Transport: transport}}
 	if cfg.Prefix != "" {
