@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/broker/datadir"
 	"tidewater/broker/offline"
 )
 
@@ -186,4 +188,47 @@ func TestBrokersOnlyJoinAfterAFailback(t *testing.T) {
 	}
 	joined.close()
 	openNode(t, cfgs[2])
+}
+
+// Shows that a failback names a journal that it cannot read, keeps the files of that directory, and
+// saves the records of the other one. The first directory also has the controller's log.
+func TestUnreadableJournalStopsOnlyItsDirectory(t *testing.T) {
+	for damaged, damage := range []func(journal string) error{
+		func(journal string) error {
+			return os.WriteFile(filepath.Join(journal, "..", datadir.JournalEndFile), []byte("damaged"), 0o600)
+		},
+		os.RemoveAll,
+	} {
+		t.Run(fmt.Sprint("directory ", damaged), func(t *testing.T) {
+			w := newWorld(t)
+			cfg := w.config()
+			cfg.MoreDataDirs = []string{t.TempDir()}
+			dirs, topics := []string{cfg.DataDir, cfg.MoreDataDirs[0]}, []string{"a-1", "b-1", "c-1", "d-1"}
+			old := openNode(t, cfg)
+			for _, topic := range topics {
+				old.topic(topic, 1, nil)
+				old.fill(topic, 0, 0, 1)
+			}
+			old.flush()
+			old.close()
+			w.restore()
+			if err := damage(filepath.Join(dirs[damaged], datadir.JournalDir)); err != nil {
+				t.Fatal(err)
+			}
+			report, err := Failback(t.Context(), old.cfg, old.log)
+			if err != nil {
+				t.Fatal(err)
+			}
+			saved, unread := savedValues(t, report), strings.Join(report.Unread, "\n")
+			for _, topic := range topics {
+				aside, _ := filepath.Glob(filepath.Join(dirs[damaged], "failback-1", "old", datadir.PartitionsDir, topic+"-0~*"))
+				if lost := len(aside) > 0; lost != strings.Contains(unread, topic+"-0: ") || lost == slices.Equal(saved[topic], []string{value(0, 0)}) {
+					t.Errorf("%s has the files %v in the damaged directory; saved %q, unread %q", topic, aside, saved, unread)
+				}
+			}
+			if len(saved) == 0 || len(saved) == len(topics) || !strings.Contains(fmt.Sprint(report.UnreadJournals), dirs[damaged]) {
+				t.Errorf("the report is %+v", report)
+			}
+		})
+	}
 }

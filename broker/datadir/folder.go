@@ -2,6 +2,8 @@ package datadir
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 
 	"tidewater/internal/record"
 )
@@ -15,4 +17,18 @@ const nameBytesMax = 255
 func PartitionFolder(topic string, id record.PartitionID) string {
 	suffix := fmt.Sprintf("-%d~%s", id.Partition, id.Topic)
 	return PartitionsDir + "/" + topic[:min(len(topic), nameBytesMax-len(suffix))] + suffix
+}
+
+// ParsePartitionFolder parses the last element of a PartitionFolder. cut says that topic may be
+// only the start of the name. ok is false for the name of any other file.
+func ParsePartitionFolder(name string) (topic string, id record.PartitionID, cut, ok bool) {
+	rest, topicID, _ := strings.Cut(name, "~")
+	dash := strings.LastIndexByte(rest, '-')
+	number, err := strconv.ParseInt(rest[dash+1:], 10, 32)
+	if dash < 1 || err != nil {
+		return "", id, false, false
+	}
+	id.Partition = int32(number)
+	id.Topic, err = record.ParseTopicID(topicID)
+	return rest[:dash], id, len(name) == nameBytesMax, err == nil
 }

@@ -39,7 +39,21 @@ type Dir struct {
 
 // Lock locks the data directories and checks that they belong together. Until all
 // are found to be right it writes nothing but the first one's lock file.
-func Lock(cfg Config) (_ *Locked, err error) {
+func Lock(cfg Config) (*Locked, error) {
+	l, err := LockUnchecked(cfg)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range l.Dirs {
+		if err := CheckJournal(d.Path); err != nil {
+			return nil, errors.Join(err, l.Unlock())
+		}
+	}
+	return l, nil
+}
+
+// LockUnchecked is Lock without CheckJournal. No replica may start in the directories.
+func LockUnchecked(cfg Config) (_ *Locked, err error) {
 	l := &Locked{}
 	defer func() {
 		if err != nil {
@@ -62,11 +76,6 @@ func Lock(cfg Config) (_ *Locked, err error) {
 		}
 		d := l.Dirs[len(l.Dirs)-1]
 		d.ID, d.Added = f.identity.Disk, f.added
-	}
-	for _, d := range l.Dirs {
-		if err := checkJournal(d.Path); err != nil {
-			return nil, err
-		}
 	}
 	return l, nil
 }
@@ -282,9 +291,9 @@ func (i Identity) SaveFurther(path string, id DiskID) error {
 	return i.Save(path)
 }
 
-// checkJournal refuses a directory whose journal is gone: its replicas would
+// CheckJournal refuses a directory whose journal is gone: its replicas would
 // start empty and forget what they had promised.
-func checkJournal(dir string) error {
+func CheckJournal(dir string) error {
 	for _, beside := range []string{ControllerDir, JournalEndFile, PartitionsDir} {
 		if _, err := os.Stat(filepath.Join(dir, beside)); err != nil {
 			continue // it has never been there

@@ -10,9 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
-	"tidewater/broker/journal"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -56,6 +54,9 @@ type FailbackReport struct {
 	// Unread names the partitions whose replica could not be read to its end, and why. Files may have
 	// their first records.
 	Unread []string `json:"unread,omitempty"`
+	// UnreadJournals names each data directory whose journal or controller state could not be read, and
+	// why. Unread names the partitions that this has kept from being saved.
+	UnreadJournals []string `json:"unread_journals,omitempty"`
 }
 
 // SavedFile has records of one topic, a SavedRecord per line.
@@ -101,7 +102,8 @@ func Failback(ctx context.Context, cfg FailbackConfig) (*FailbackReport, error) 
 	report := &FailbackReport{Version: failbackVersion, Cluster: id.Cluster, Folder: filepath.Join(dir, folder)}
 	// Until a journal has moved, the broker can start and ack more, so an earlier report may be old.
 	saved := slices.ContainsFunc(append([]string{dir}, cfg.Dirs.More...), func(d string) bool {
-		return exists(filepath.Join(d, folder, "old", datadir.JournalDir))
+		// A directory may have lost its journal. The report is final then when its replicas have moved.
+		return exists(filepath.Join(d, folder, "old", datadir.JournalDir)) || exists(filepath.Join(d, folder, "old", datadir.PartitionsDir))
 	})
 	if saved {
 		saved, err = readPlan(filepath.Join(report.Folder, failbackReportFile), failbackVersion, report)
@@ -122,7 +124,7 @@ func Failback(ctx context.Context, cfg FailbackConfig) (*FailbackReport, error) 
 
 // saveOwnRecords writes the files with records, and then the report.
 func saveOwnRecords(ctx context.Context, cfg FailbackConfig, report *FailbackReport) error {
-	locked, err := datadir.Lock(cfg.Dirs)
+	locked, err := datadir.LockUnchecked(cfg.Dirs)
 	if err != nil {
 		return err
 	}
@@ -141,23 +143,11 @@ func saveOwnRecords(ctx context.Context, cfg FailbackConfig, report *FailbackRep
 		return fmt.Errorf("open data directory %s: %w", cfg.Dirs.First, err)
 	}
 	s := newSaver(first, id, fork, report)
-	// A broker that never started after its restore has no journal, and no records of its own.
-	v := &cluster.View{}
-	for _, d := range locked.Dirs {
-		groups, err := readJournal(d.Path, id, cfg.Log)
-		if err != nil {
-			return err
-		}
-		if i := slices.IndexFunc(groups, func(g journal.Group) bool { return g.ID == cluster.GroupID() }); i >= 0 {
-			if v, err = cluster.RecoveredView(filepath.Join(cfg.Dirs.First, datadir.ControllerDir), &groups[i], cfg.Log); err != nil {
-				return err
-			}
-		}
-		if err := s.add(d.Path, groups, cfg.Log); err != nil {
-			return err
-		}
+	topics, err := s.readDirs(locked.Dirs, cfg.Log)
+	if err != nil {
+		return err
 	}
-	if err := s.saveAll(ctx, v.Topics()); err != nil {
+	if err := s.saveAll(ctx, topics); err != nil {
 		return fmt.Errorf("save records: %w; the broker's files are still in place", err)
 	}
 	return nil

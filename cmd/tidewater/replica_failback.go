@@ -74,7 +74,7 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 		if err := errors.Join(err, r.flush()); err != nil {
 			return err
 		}
-	} else if len(report.Gaps) == 0 && len(report.Unread) == 0 {
+	} else if len(report.Gaps)+len(report.Unread)+len(report.UnreadJournals) == 0 {
 		fmt.Fprintln(w, "the new cluster has all records of this broker")
 	}
 	if report.Whole {
@@ -82,6 +82,9 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 	}
 	for _, gap := range report.Gaps {
 		fmt.Fprintf(w, "%s are not on this broker, and readers of the new cluster may lack them: look for them in the files of the other brokers\n", gap)
+	}
+	for _, why := range report.UnreadJournals {
+		fmt.Fprintf(w, "cannot read all of data directory %s; nothing is deleted: its files are in its folder %s/old\n", why, filepath.Base(report.Folder))
 	}
 	for _, why := range report.Unread {
 		fmt.Fprintf(w, "cannot read %s; the new cluster may lack records of this partition that are not saved: "+
