@@ -102,6 +102,26 @@ func TestMetadataOfBrokersThatAreDown(t *testing.T) {
 	}
 }
 
+// Shows that a replica which a move is adding is not in sync, and not offline either. An operator
+// who sees it in sync may stop the only broker that has the log.
+func TestReplicaThatAMoveAddsIsNotInSync(t *testing.T) {
+	w, topic := three(t)
+	w.cluster.mu.Lock()
+	topic.Partitions[0].Move = &cluster.Move{Adding: []uint64{2}, Before: []uint64{1, 3}}
+	w.cluster.mu.Unlock()
+	m := kmsg.NewPtrMetadataRequest()
+	m.Version = 12
+	p := w.Server.metadata(within(t), &request{}, m).(*kmsg.MetadataResponse).Topics[0].Partitions[0]
+	if len(p.Replicas) != 3 || !slices.Equal(p.ISR, []int32{1}) || !slices.Equal(p.OfflineReplicas, []int32{3}) {
+		t.Errorf("Metadata has %+v", p)
+	}
+	d := kmsg.NewPtrDescribeTopicPartitionsRequest()
+	described := w.Server.describeTopicPartitions(within(t), &request{}, d).(*kmsg.DescribeTopicPartitionsResponse).Topics[0].Partitions[0]
+	if !slices.Equal(described.ISR, []int32{1}) {
+		t.Errorf("DescribeTopicPartitions has %+v", described)
+	}
+}
+
 // Shows that metadata waits for the election after a leader's broker is lost,
 // also when this broker has not noticed yet: clients that are told the old
 // leader, or none, may ask again only after seconds. Nobody waits for an
