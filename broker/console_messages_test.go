@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 	"html"
 	"io"
 	"net/http"
@@ -195,6 +196,17 @@ func TestConsoleProducesDecodesAndEscapes(t *testing.T) {
 	b.load("/topics/t/messages/0/1/json", nil, 200, `"key":null,"value":42}`)
 	b.load("/topics/t/messages/new?partition=0&offset=1", nil, 200, "000000000154</textarea>")
 	b.wantList("/topics/t/messages?filter=value+%3D%3D%3D+42", "0/1")
+	// A search sees a key such as 123 as a text, and escaped characters as they are meant.
+	b.load("/topics/t/messages/new", url.Values{"key": {"123"}, "value": {`{"city": "Z\u00fcrich"}`}}, 200, "was produced")
+	b.wantList("/topics/t/messages?filter="+url.QueryEscape("key === '123'"), "0/2")
+	b.wantList("/topics/t/messages?text="+url.QueryEscape("Zürich"), "0/2")
+	// With this schema, 37 bytes stand for 3 MB of text. A page decodes only some of such values.
+	symbols := `{"type":"array","items":{"type":"enum","name":"E","symbols":["` + strings.Repeat("n", 100_000) + `"]}}`
+	(&asker{t: t, client: http.DefaultClient}).want("http://"+n.RegistryAddr()+"/subjects/long/versions", fmt.Sprintf(`{"schema":%q}`, symbols), `200 {"id":2}`)
+	for range 7 {
+		n.produce("t", 0, batchOf(t, nil, []byte("\x00\x00\x00\x00\x02\x3c"+strings.Repeat("\x00", 31))))
+	}
+	b.wantList("/topics/t/messages", "0/9 0/8 0/7 0/6 0/5 0/4 0/3 0/2 0/1 0/0", "open the message to decode it")
 	b.load("/topics/_schemas/messages/new", nil, 400, "internal topics")
 }
 
