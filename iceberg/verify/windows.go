@@ -178,7 +178,7 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 		if reason != "" {
 			detail += " (" + reason + ")"
 		}
-		v.differ(Missing, partition, offset, detail)
+		v.differ(Missing, partition, offset, detail+"; an engine may have deleted the row")
 		return nil
 	case rows.count > 1:
 		v.differ(Doubled, partition, offset, fmt.Sprintf("%d rows, first in the %s, then in the %s", rows.count, rows.first[0].place, rows.first[1].place))
