@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/offline"
+	"tidewater/broker/tables"
 	"tidewater/broker/txn"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -166,6 +167,14 @@ func TestRestoreAbortsTransactionsThatLackRecords(t *testing.T) {
 	}
 	cfg.Bucket = w.config().Bucket
 	n := openNode(t, cfg)
+	until(t, "the committer has removed the aborted rows", func() error {
+		table, err := n.tables.Catalog().LoadTable(t.Context(), tables.Ident("t", "topics"))
+		if err != nil {
+			return err
+		}
+		rows := table.Metadata.CurrentSnapshot().Summary.Properties["total-records"]
+		return unless(rows == "2", "the table has "+rows+" rows")
+	})
 	until(t, "the table has the first transaction and the plain record", func() error { return n.agrees("t", 2) })
 	for topic, want := range map[string]string{"t": `{"v":"a"}{"v":"plain"}`, "late": `{"v":"a"}`} {
 		n.epochOf(topic, 0)

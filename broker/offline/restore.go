@@ -260,7 +260,6 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
 		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: atOnce,
-		Finish: r.truncateTables,
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote

@@ -54,19 +54,6 @@ func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) error {
 	return nil
 }
 
-// Truncate removes the rows of transactions that the restore has aborted. first has the first
-// aborted offset of each partition, by topic. The tables match the logs afterwards, also if the
-// restore fails and the next one aborts other transactions.
-func (r *Rewind) Truncate(ctx context.Context, first map[record.TopicID]map[int32]record.Offset) error {
-	return r.each(ctx, func(cfg commit.Config) error {
-		if len(first[cfg.Owner.Topic]) == 0 {
-			return nil
-		}
-		x := commit.Truncation{Catalog: cfg.Catalog, FS: cfg.FS, Ident: cfg.Ident, Owner: cfg.Owner, Ends: first[cfg.Owner.Topic], Now: cfg.Now, Random: cfg.Random}
-		return x.Run(ctx)
-	})
-}
-
 // SetAside renames the tables that the restored cluster replaces by copies, and returns their new
 // names. The other tables get the names back that a later topic has taken; moved describes these
 // renames. No row or file is deleted.

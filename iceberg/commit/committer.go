@@ -46,6 +46,8 @@ type Committer struct {
 	turn    int            // which partition is the first in a round
 	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
 	compared map[int32]record.LeaderEpoch
+	// uncommitted has the offsets from which the tables may still have rows of aborted transactions.
+	uncommitted divergence
 
 	letters, dropped int64 // records that got no row in the table since New
 	merged           Merges
@@ -479,8 +481,8 @@ func (c *Committer) apply(ctx context.Context, t *table, change *change) error {
 // Status describes a table for operators.
 type Status struct {
 	Table catalog.Ident
-	// Offsets end where the table diverges from the log, so that retention keeps the records from
-	// there.
+	// Offsets end where the table diverges from the log or may have aborted rows, so that retention
+	// keeps the records from there.
 	Offsets Offsets
 	Pending bool
 	// DeadLetters and Dropped count the records that got no row in the table since the committer was
@@ -499,9 +501,11 @@ func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
 		Expired: c.expired, Deleted: c.deleted}
 	diverged, _ := c.main.storedDivergence() // a round reports the error
-	for p, at := range diverged {
-		if m := s.Offsets.Marks[p]; m.End > at {
-			s.Offsets.Marks[p] = m.backTo(at)
+	for _, d := range []divergence{diverged, c.uncommitted} {
+		for p, at := range d {
+			if m := s.Offsets.Marks[p]; m.End > at {
+				s.Offsets.Marks[p] = m.backTo(at)
+			}
 		}
 	}
 	if c.main.meta != nil && c.main.meta.CurrentSnapshot() != nil {

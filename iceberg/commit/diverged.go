@@ -11,7 +11,6 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -168,6 +167,7 @@ func (c *Committer) storeDivergence(ctx context.Context, found divergence) (dive
 
 // compareRestored compares the tables whose offsets are from before a restore with the restored
 // logs. The next commit makes this incarnation the owner of the offsets, so it must not come first.
+// That is also why it removes the rows of aborted transactions.
 func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
 	found := divergence{}
 	for _, t := range c.tables() {
@@ -184,15 +184,12 @@ func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
 			}
 		}
 		if t.forked {
-			err = t.compareForks(ctx, forks, found)
-		} else {
-			err = c.compareWithoutForks(ctx, t, found)
-		}
-		if err != nil {
+			t.compareForks(forks, found)
+		} else if err := c.compareWithoutForks(ctx, t, found); err != nil {
 			return nil, err
 		}
 	}
-	return found, nil
+	return found, c.settleAborted(ctx, found)
 }
 
 // fitsIncarnation returns the newest incarnation whose logs a table is taken to fit.
@@ -214,32 +211,13 @@ func (c *Committer) fitsIncarnation(t *table) uint64 {
 func (t *table) restored() bool { return t.offsets.Owner().Incarnation < t.cfg.Owner.Incarnation }
 
 // compareForks adds the partitions in which the table has passed its fork to found.
-func (t *table) compareForks(ctx context.Context, forks map[int32]Fork, found divergence) error {
-	for _, p := range slices.Sorted(maps.Keys(t.offsets.Marks)) {
+func (t *table) compareForks(forks map[int32]Fork, found divergence) {
+	for p, m := range t.offsets.Marks {
 		// A partition that the restore did not bring back has the zero Fork: all its records are lost.
-		end, fork := t.offsets.Marks[p].End, forks[p]
-		if end > fork.End {
-			found.add(p, fork.End)
-		}
-		if len(t.offsets.Owners) > 1 {
-			continue // a row may be of an older topic, so it proves nothing
-		}
-		// The table also passes transactions that were aborted. Only a row shows that it has taken one
-		// for committed.
-		for _, first := range fork.Uncommitted {
-			if first >= end {
-				continue
-			}
-			err := scan.At(t.fs, t.ident, t.meta).Offsets(ctx, scan.Between(p, int64(first), int64(first)+1), func(string, int32, int64) error {
-				found.add(p, first)
-				return nil
-			})
-			if err != nil {
-				return fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
-			}
+		if m.End > forks[p].End {
+			found.add(p, forks[p].End)
 		}
 	}
-	return nil
 }
 
 // compareWithoutForks compares a table with a restored log by the log's end and its epochs.

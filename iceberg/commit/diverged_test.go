@@ -234,7 +234,7 @@ func TestRowsOfALostPartitionAreRemoved(t *testing.T) {
 }
 
 // The bucket loses the marker of a transaction, and the restore aborts it. Shows that the table
-// goes back to its first record if it was committed, and does not stop if it was aborted anyway.
+// stops and then loses its row if it was committed, and does not stop if it was aborted anyway.
 func TestTransactionThatLostItsMarker(t *testing.T) {
 	for _, committed := range []bool{true, false} {
 		w := newWorld(t, 1, false)
@@ -254,7 +254,7 @@ func TestTransactionThatLostItsMarker(t *testing.T) {
 		w.parts[0].EndTxn(7, false)
 		c := w.committer()
 		if committed {
-			w.wantStop(c, "from offset 1.")
+			w.wantStop(c, "from offset 2.")
 			w.accept(c)
 		}
 		w.drain(c)

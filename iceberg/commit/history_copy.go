@@ -74,7 +74,7 @@ type historyCopy struct {
 	planned bool
 	history *history
 	// left are the files that have yet to be copied. beyond has those that may have rows after the
-	// history's end.
+	// history's end, or aborted ones.
 	left   []*scan.Part
 	beyond map[string]bool
 	files  []ice.DataFile
@@ -91,7 +91,7 @@ func newHistoryCopy(into *table) *historyCopy {
 }
 
 // plan lists the files to copy. Without an origin there are none.
-func (x *historyCopy) plan(ctx context.Context, k tableKind, into *table, origin *Origin) (err error) {
+func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into *table, origin *Origin) (err error) {
 	*x = historyCopy{table: x.table, done: x.done, refused: x.refused, refusedKey: x.refusedKey, history: &history{}}
 	var from *table
 	if origin != nil {
@@ -113,6 +113,9 @@ func (x *historyCopy) plan(ctx context.Context, k tableKind, into *table, origin
 	if x.history, err = origin.history(ctx, from); err != nil {
 		return err
 	}
+	if x.history.aborted, err = c.findAborted(ctx, x.history.rows, x.history.marks, x.history.forks); err != nil {
+		return err
+	}
 	if x.beyond, err = x.rewriter(into).beyond(ctx); err != nil {
 		return err
 	}
@@ -125,7 +128,7 @@ func (x *historyCopy) plan(ctx context.Context, k tableKind, into *table, origin
 }
 
 func (x *historyCopy) rewriter(into *table) *rewriter {
-	return &rewriter{from: x.history.rows, into: into, ends: x.history.cut}
+	return &rewriter{from: x.history.rows, into: into, ends: x.history.cut, aborted: x.history.aborted}
 }
 
 // step copies the next files. It returns errCopying if more are left.

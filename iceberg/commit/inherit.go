@@ -262,11 +262,11 @@ func (h *inheritance) fill(ctx context.Context, k tableKind, into *table, origin
 			origin, err = h.ownPast(ctx, k)
 		}
 		if err == nil {
-			err = h.copy.plan(ctx, k, into, origin)
+			err = h.copy.plan(ctx, h.c, k, into, origin)
 		}
 		if h.skipFaults && err != nil && !Passing(ctx, err) {
 			into.cfg.Log.Warn("cannot read the old table; the new table gets only the records of the log", "table", into.cfg.Ident.String(), "err", err)
-			err = h.copy.plan(ctx, k, into, nil)
+			err = h.copy.plan(ctx, h.c, k, into, nil)
 		}
 	}
 	if err == nil {

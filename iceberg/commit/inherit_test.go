@@ -159,11 +159,9 @@ func TestTruncationKeepsDeletedRowsOut(t *testing.T) {
 			w.parts[0].AppendValues("a", "b", "c", "d", "e")
 			w.drain(w.committer())
 			remove(w, 1)
-			// The restore has aborted a transaction from offset 3 on. In format version 3 the committer
-			// replaces the table instead.
-			w.restore(5)
-			w.forks[0] = Fork{End: 5, Uncommitted: []record.Offset{3}}
-			if err := w.truncate(divergence{0: 3}); err != nil && (name != "deletion vectors" || !errors.Is(err, ErrChanged)) {
+			if err := w.truncate(divergence{0: 3}); name == "deletion vectors" && errors.Is(err, ErrChanged) {
+				return // rows cannot be removed in format version 3
+			} else if err != nil {
 				t.Fatal(err)
 			}
 			w.bucket = map[int32]record.Offset{0: 4}

@@ -14,6 +14,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
@@ -91,7 +92,7 @@ func TestHistoryStopsAtAFileAboveTheLimits(t *testing.T) {
 	}
 }
 
-// A restore goes on without truncating such a table. Its committer reports the file, and makes a
+// A restore has aborted a transaction of such a table. Its committer reports the file, and makes a
 // new table once an operator has renamed this one.
 func TestFileAboveTheLimitsFailsNoRestore(t *testing.T) {
 	for name, add := range filesAboveLimits {
@@ -101,21 +102,16 @@ func TestFileAboveTheLimitsFailsNoRestore(t *testing.T) {
 			w.parts[0].AppendValues("a", "b", "c")
 			w.drain(w.committer())
 			location, _ := add(w)
+			w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+			w.parts[0].AppendValues("a", "b")
+			w.parts[0].AppendTxn(7, icebergtest.Rec{Value: []byte("c")})
 			w.restore(3)
+			w.parts[0].EndTxn(7, false)
 			w.forks[0] = Fork{End: 3, Uncommitted: []record.Offset{2}}
-			if err := w.truncate(divergence{0: 2}); !errors.Is(err, ErrChanged) || !errors.Is(err, tablefile.ErrRefused) || Passing(t.Context(), err) {
-				t.Fatalf("the truncation: %v", err)
-			}
 			c := w.committer()
 			_, err := c.RunOnce(t.Context())
-			if !needsHands(err) {
-				t.Fatalf("the round: %v", err)
-			}
-			// The committer may find the aborted row without the file. To remove it, it needs the file.
-			if !errors.Is(err, tablefile.ErrRefused) {
-				if err = c.Resolve(t.Context(), Accept); !strings.Contains(fmt.Sprint(err), "drop") {
-					t.Errorf("no remedy: %v", err)
-				}
+			if !needsHands(err) || !strings.Contains(err.Error(), "drop") {
+				t.Fatalf("the round names no remedy: %v", err)
 			}
 			if !errors.Is(err, tablefile.ErrRefused) || !strings.Contains(err.Error(), location) {
 				t.Fatalf("the error does not name the file: %v", err)
@@ -124,7 +120,7 @@ func TestFileAboveTheLimitsFailsNoRestore(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.drain(c)
-			w.equal("the table", w.rows(ident()), want(0, 0, 1, 2))
+			w.equal("the table", w.rows(ident()), want(0, 0, 1))
 		})
 	}
 }

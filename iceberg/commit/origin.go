@@ -204,6 +204,9 @@ type history struct {
 	// with the first offset of those.
 	marks map[int32]Mark
 	cut   map[int32]record.Offset
+	// forks say where the new log may have aborted transactions. aborted has their rows.
+	forks   map[int32]Fork
+	aborted abortedRows
 }
 
 // history returns the part of the origin's table t that matches the new log.
@@ -217,7 +220,7 @@ func (o *Origin) history(ctx context.Context, t *table) (*history, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &history{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: maps.Clone(t.offsets.Marks), cut: map[int32]record.Offset{}}
+	h := &history{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: maps.Clone(t.offsets.Marks), cut: map[int32]record.Offset{}, forks: forks}
 	// The table's property does not describe an earlier snapshot, or a main that was rolled back.
 	then := &table{cfg: t.cfg, ident: t.ident, fs: t.fs, meta: h.rows.Metadata, offsets: t.offsets}
 	if then.checkAncestry() != nil {
@@ -237,9 +240,7 @@ func (o *Origin) history(ctx context.Context, t *table) (*history, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := then.compareForks(ctx, forks, found); err != nil {
-		return nil, err
-	}
+	then.compareForks(forks, found)
 	for p, m := range h.marks {
 		if at, ok := found[p]; ok && at < m.End {
 			h.cut[p], m = at, m.backTo(at)
@@ -266,8 +267,8 @@ func outdated(ctx context.Context, t *table) (bool, error) {
 		aborted = aborted || slices.ContainsFunc(forks[p].Uncommitted, func(first record.Offset) bool { return first < m.End })
 	}
 	if len(pasts) == 0 {
-		// Lost records stop the table (diverged.go). The rows of aborted transactions are still there
-		// if the restore could not remove them.
+		// Lost records stop the table (diverged.go). The committer removes the rows of aborted
+		// transactions in place if it can (aborted.go).
 		return !lost && aborted && !truncatable(t), nil
 	}
 	// After an earlier restore, the table may have other records at the same offsets.

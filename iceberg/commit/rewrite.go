@@ -46,26 +46,32 @@ func ownKey(ctx context.Context, t *scan.Table, location string) (string, error)
 	return key, err
 }
 
-// rewriter writes the rows of data files that are below ends, and that no engine has deleted, into
-// new files. No delete file applies to a new file, so it must not have the deleted rows.
+// rewriter writes the rows of data files that are below ends, not aborted, and not deleted by an
+// engine, into new files. No delete file applies to a new file, so it must not have the deleted
+// rows.
 type rewriter struct {
 	from *scan.Table
 	// into has the same columns and field ids as from. It may be the same table.
 	into *table
 	// ends are the first offsets to leave out. Other partitions keep all rows.
-	ends map[int32]record.Offset
+	ends    map[int32]record.Offset
+	aborted abortedRows
 }
 
-func (r *rewriter) below(partition int32, offset int64) bool {
+func (r *rewriter) keeps(partition int32, offset int64) bool {
 	end, ok := r.ends[partition]
-	return !ok || record.Offset(offset) < end
+	return (!ok || record.Offset(offset) < end) && !r.aborted.has(partition, record.Offset(offset))
 }
 
-// beyond returns the files that may have rows from ends on.
+// beyond returns the files that may have rows from ends on, or aborted ones.
 func (r *rewriter) beyond(ctx context.Context) (map[string]bool, error) {
 	var filter ice.BooleanExpression = ice.AlwaysFalse{}
 	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
 		filter = ice.NewOr(filter, scan.Between(p, int64(r.ends[p]), math.MaxInt64))
+	}
+	for _, p := range slices.Sorted(maps.Keys(r.aborted)) {
+		spans := r.aborted[p]
+		filter = ice.NewOr(filter, scan.Between(p, int64(spans[0].From), int64(spans[len(spans)-1].To)))
 	}
 	return r.from.Paths(ctx, filter)
 }
@@ -74,7 +80,7 @@ func (r *rewriter) beyond(ctx context.Context) (map[string]bool, error) {
 type rowSet struct {
 	// bits has a bit for each row, by its partition and its offset divided by 64.
 	bits map[[2]int64]uint64
-	// count is the number of these rows, and cut that of the rows from ends on that are not deleted.
+	// count is the number of these rows, and cut that of the other rows that are not deleted.
 	count, cut int64
 }
 
@@ -88,7 +94,7 @@ func (r *rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error
 	// small. But any writer can name a file like ours.
 	s, ours := &rowSet{bits: map[[2]int64]uint64{}}, Wrote(r.from.Metadata.Location(), part.FilePath())
 	return s, r.from.PartOffsets(ctx, part, func(partition int32, offset int64) error {
-		if !r.below(partition, offset) {
+		if !r.keeps(partition, offset) {
 			s.cut++
 		} else if s.count++; ours {
 			s.bits[[2]int64{int64(partition), offset >> 6}] |= 1 << (offset & 63)
@@ -179,12 +185,12 @@ func (r *rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	return files, nil
 }
 
-// filter returns the rows of a batch that are below ends.
+// filter returns the rows of a batch that stay.
 func (r *rewriter) filter(ctx context.Context, b arrow.RecordBatch) (arrow.RecordBatch, error) {
 	stays := array.NewBooleanBuilder(memory.DefaultAllocator)
 	defer stays.Release()
 	err := scan.EachOffset(b, func(partition int32, offset int64) error {
-		stays.Append(r.below(partition, offset))
+		stays.Append(r.keeps(partition, offset))
 		return nil
 	})
 	if err != nil {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
-	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -18,61 +18,13 @@ import (
 	"tidewater/internal/record"
 )
 
-// A restore may abort transactions whose records are in a table already. It then moves the table
-// back to before them, in one commit:
-//
-//	log      ──────────┬ aborted ─ other records ─ aborted ─────┤
-//	table    ──────────┼───────── rows are removed ───────┤ old offset
-//	        new offset ▲ the committer continues here
-//
-// All rows from there on go, and not only the aborted ones. So the table matches the log whatever
-// follows, also if this restore dies and the next one aborts fewer transactions.
+// A table loses rows in two cases, each time in one commit. If the log has lost records, their rows
+// go and the offsets move back (diverged.go). If a restore has aborted transactions, their rows go
+// and the offsets stay (aborted.go).
 
 // ErrChanged reports that rows cannot be removed, because of what another writer has done to the
 // table.
 var ErrChanged = errors.New("another writer has changed the table")
-
-// Truncation moves the tables of a topic back. No committer may write to them meanwhile.
-type Truncation struct {
-	Catalog catalog.Catalog
-	FS      tablefs.FS
-	Ident   catalog.Ident
-	Owner   Owner
-	// Ends are the first offsets that the tables must not have, by partition.
-	Ends   map[int32]record.Offset
-	Now    func() time.Time
-	Random func() uint64
-}
-
-// Run truncates the topic's table, and then its dead letters, which may be ahead of it. After an
-// error it can run again.
-func (x *Truncation) Run(ctx context.Context) error {
-	cfg := &Config{Catalog: x.Catalog, FS: x.FS, Ident: x.Ident, Owner: x.Owner, Now: x.Now, Random: x.Random}
-	var errs []error
-	for _, ident := range Names(x.Ident, x.Owner.Topic) {
-		t := &table{cfg: cfg, ident: ident, fs: x.FS}
-		var taken *takenError
-		err := t.load(ctx)
-		if catalog.Unusable(err) || errors.As(err, &taken) {
-			continue
-		}
-		if err == nil {
-			err = t.truncate(ctx, x.Ends)
-		}
-		// A user can make a table fail in any way, and no table may keep a cluster from being restored.
-		if err != nil && !errors.Is(err, ErrChanged) && !Passing(ctx, err) {
-			err = fmt.Errorf("%w: %w", ErrChanged, err)
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("remove rows of aborted transactions from table %s: %w", ident, err))
-		}
-		// An error of the store comes first: a caller continues after ErrChanged.
-		if err != nil && !errors.Is(err, ErrChanged) {
-			return errs[len(errs)-1]
-		}
-	}
-	return errors.Join(errs...)
-}
 
 // truncatable reports whether rows can be removed from a table by their offsets.
 func truncatable(t *table) bool {
@@ -81,10 +33,11 @@ func truncatable(t *table) bool {
 	return len(t.offsets.Owners) == 1 && t.meta.Version() == 2 && t.checkAncestry() == nil
 }
 
-// Passing reports whether an error is one of the bucket, the catalog or ctx, and not of the table.
+// Passing reports whether an error is one of the bucket, the catalog, the log or ctx, and not of
+// the table.
 func Passing(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || tablefs.Passing(err) || undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
-		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit)
+		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit) || errors.Is(err, errLogUnread)
 }
 
 // truncate removes the rows from ends on, and moves the offsets back to there.
@@ -98,6 +51,12 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 	if len(cut) == 0 {
 		return nil
 	}
+	return t.remove(ctx, &rewriter{ends: cut}, next)
+}
+
+// remove commits the table without the rows that w leaves out, and with the offsets next. It
+// commits nothing if that changes neither rows nor offsets.
+func (t *table) remove(ctx context.Context, w *rewriter, next Offsets) error {
 	if err := t.checkAncestry(); err != nil {
 		return err
 	}
@@ -105,8 +64,12 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 		return ErrChanged
 	}
 	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
-	if err := r.copyRows(ctx, &rewriter{from: scan.At(t.fs, t.ident, t.meta), into: t, ends: cut}); err != nil {
+	w.from, w.into = scan.At(t.fs, t.ident, t.meta), t
+	if err := r.copyRows(ctx, w); err != nil {
 		return err
+	}
+	if len(r.files) == 0 && maps.Equal(next.Marks, t.offsets.Marks) {
+		return nil
 	}
 	manifests, err := r.manifests(ctx)
 	if err != nil {
@@ -124,7 +87,7 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 	})
 }
 
-// removal replaces the files that have rows from ends on by copies without these rows.
+// removal replaces the files that have rows to remove by copies without these rows.
 type removal struct {
 	t              *table
 	snapshot       int64

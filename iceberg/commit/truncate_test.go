@@ -15,10 +15,20 @@ import (
 	"tidewater/internal/record"
 )
 
+// truncate moves the table and its dead letters back, as Accept does.
 func (w *world) truncate(ends map[int32]record.Offset) error {
 	cfg := w.config()
-	x := Truncation{Catalog: cfg.Catalog, FS: cfg.FS, Ident: cfg.Ident, Owner: cfg.Owner, Ends: ends, Now: cfg.Now, Random: cfg.Random}
-	return x.Run(w.t.Context())
+	for _, id := range []catalog.Ident{ident(), w.deadIdent()} {
+		t := &table{cfg: &cfg, ident: id, fs: cfg.FS}
+		err := t.load(w.t.Context())
+		if err == nil {
+			err = t.truncate(w.t.Context(), ends)
+		}
+		if err != nil && !noTable(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 // texts returns all rows of the table as text, sorted.
@@ -105,10 +115,9 @@ func (w *world) clone() *world {
 	return &c
 }
 
-// A restore crashes before or after one of the writes with which it truncates a table and its dead
+// A broker crashes before or after one of the writes with which it truncates a table and its dead
 // letters, through our own catalog. Shows that each table has all of its old rows or exactly the
-// new ones, and that the next restore ends with tables that match the log. That holds if it
-// truncates them again, and if it keeps the transactions.
+// new ones, and that the tables match the log in the end, with or without a second truncation.
 func TestTruncationSurvivesACrashAtEveryWrite(t *testing.T) {
 	ends := map[int32]record.Offset{0: 4, 1: 2}
 	before := [][]string{slices.Concat(want(0, 0, 1, 3, 4, 6, 7), want(1, 0, 1, 3, 4, 6, 7)), slices.Concat(want(0, 2, 5, 8), want(1, 2, 5, 8))}

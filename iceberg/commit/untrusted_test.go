@@ -12,7 +12,6 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
-	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
 )
 
@@ -67,8 +66,7 @@ func TestMalformedListFailsOnlyItsTable(t *testing.T) {
 	if _, err := w.committer().RunOnce(t.Context()); !errors.Is(err, tablefile.ErrRefused) {
 		t.Errorf("the round: %v", err)
 	}
-	x := Truncation{Catalog: w.tables(), FS: w.fs(), Ident: ident(), Owner: w.owner, Ends: map[int32]record.Offset{0: 0}, Now: c.cfg.Now, Random: c.cfg.Random}
-	if err := x.Run(t.Context()); !errors.Is(err, ErrChanged) {
+	if err := w.truncate(divergence{0: 0}); !errors.Is(err, tablefile.ErrRefused) {
 		t.Errorf("the truncation: %v", err)
 	}
 }

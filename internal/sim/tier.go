@@ -198,13 +198,16 @@ func (proc *process) newCommitter(store pinned, sources func() []translate.Sourc
 	})
 }
 
-// readForks returns the process's commit.Config.Forks. Only histories with promotes store forks.
+// readForks returns the process's commit.Config.Forks.
 func readForks(proc *process) func(context.Context, uint64) (map[int32]commit.Fork, bool, error) {
 	return func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
 		shared, err := restore.SharedLogs(ctx, proc.w.backingStore.Mem, proc.node.c.layout, uint32(incarnation))
 		forks := map[int32]commit.Fork{}
 		for n := range int32(proc.w.shape.Partitions) {
 			s := shared[record.PartitionID{Topic: proc.w.ids.topic, Partition: n}]
+			if proc.w.cfg.UntruncatedTable {
+				s.Uncommitted = nil
+			}
 			forks[n] = commit.Fork{End: s.End, Uncommitted: s.Uncommitted}
 		}
 		return forks, shared != nil, err

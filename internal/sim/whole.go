@@ -5,26 +5,10 @@ import (
 	"slices"
 
 	"tidewater/broker/partition"
-	"tidewater/iceberg/commit"
 	"tidewater/internal/record"
 	"tidewater/tiering/remote"
 	"tidewater/tiering/restore"
 )
-
-// truncateTable removes the rows of the transactions that a restore has aborted.
-func truncateTable(ctx context.Context, w *world, store pinned, plan *restore.Plan) error {
-	ends := plan.FirstAborted()[w.ids.topic]
-	if len(ends) == 0 || w.cfg.UntruncatedTable {
-		return nil
-	}
-	tables, err := w.newCatalog(store, plan.Layout)
-	if err != nil {
-		return err
-	}
-	x := commit.Truncation{Catalog: tables, FS: store.files(), Ident: tableIdent(), Ends: ends,
-		Owner: commit.Owner{Topic: w.ids.topic, Incarnation: uint64(plan.Layout.Incarnation)}, Now: w.clock, Random: w.rng.Uint64}
-	return x.Run(ctx)
-}
 
 // followAborts finds the commit markers that restores have replaced below end, and changes them in
 // the model. The plan must name every record that consumers no longer get.

@@ -60,8 +60,8 @@ type Config struct {
 	Tiered     tiercompact.Fault
 	BucketMove move.Fault
 	Mount      mount.Fault
-	// KeepPartial sets restored.Config.KeepPartial. UntruncatedTable is a planted fault: restores leave
-	// the rows of aborted transactions in the table.
+	// KeepPartial sets restored.Config.KeepPartial. UntruncatedTable is a planted fault: committers
+	// leave the rows of aborted transactions in the table.
 	KeepPartial, UntruncatedTable bool
 	// FailbackCommitted sets partition.Stopped.CommittedOnly.
 	FailbackCommitted bool

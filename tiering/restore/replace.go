@@ -33,25 +33,6 @@ type Aborted struct {
 	Transactions int           `json:"transactions"`
 }
 
-// FirstAborted returns the first offset of Plan.Aborted in each partition, by topic.
-func (plan *Plan) FirstAborted() map[record.TopicID]map[int32]record.Offset {
-	ids := map[string]record.TopicID{}
-	for i := range plan.Partitions {
-		ids[plan.Partitions[i].Dir.Topic] = plan.Partitions[i].Dir.ID.Topic
-	}
-	first := map[record.TopicID]map[int32]record.Offset{}
-	for _, x := range plan.Aborted {
-		id := ids[x.Topic]
-		if first[id] == nil {
-			first[id] = map[int32]record.Offset{}
-		}
-		if at, ok := first[id][x.Partition]; !ok || x.First < at {
-			first[id][x.Partition] = x.First
-		}
-	}
-	return first
-}
-
 // abortedList is the object that tells a later restore what this one has decided: Plan.Aborted for
 // its report (losses.go), and its Plan.JudgedProducerEnd and Plan.WholeBefore.
 type abortedList struct {

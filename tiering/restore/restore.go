@@ -67,8 +67,6 @@ type Config struct {
 	// Extend, if not nil, is called in a restore to a past time, when the logs can be read beyond their
 	// ends. It may move these ends up (Partition.EndAt).
 	Extend func(ctx context.Context, plan *Plan) error
-	// Finish, if not nil, is called when all logs are final, before the incarnation is complete.
-	Finish func(ctx context.Context, plan *Plan) error
 	// EndAtDamage has a log end before what is damaged of it in a tail object, if nothing
 	// else has that. Without it this is an error, since it is for a person to decide: the next
 	// restore does not look there again.
@@ -273,11 +271,6 @@ func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 	}
 	if err := plan.markTopics(ctx, cfg, topics); err != nil {
 		return nil, err
-	}
-	if cfg.Finish != nil {
-		if err := cfg.Finish(ctx, plan); err != nil {
-			return nil, err
-		}
 	}
 	return plan, plan.complete(ctx, cfg, tails)
 }

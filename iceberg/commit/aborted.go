@@ -1,0 +1,188 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sort"
+
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// A restore may abort transactions whose records are in a table already. The fork says where the
+// first one begins, and the restored log says which records are theirs:
+//
+//	log      ────────┬ aborted ┬ other records ┬ aborted ┬──────┤
+//	table    ────────┴ removed ┴───── stay ────┴ removed ┴──────┤ the offset stays
+//
+// Only those rows go. To translate the other records again would undo what engines have deleted or
+// changed.
+
+// errLogUnread reports that the log could not say which records are aborted. It is no fault of a
+// table, and a later round tries again.
+var errLogUnread = errors.New("find the records that a restore has aborted")
+
+// abortedRows has the sorted offsets of aborted transactions, by partition.
+type abortedRows map[int32][]translate.Span
+
+func (a abortedRows) has(partition int32, offset record.Offset) bool {
+	spans := a[partition]
+	i := sort.Search(len(spans), func(i int) bool { return spans[i].To > offset })
+	return i < len(spans) && spans[i].From <= offset
+}
+
+// firstUncommitted returns where the first transaction begins that a restore did not commit, for
+// the partitions in which marks have passed one.
+func firstUncommitted(marks map[int32]Mark, forks map[int32]Fork) divergence {
+	firsts := divergence{}
+	for p, m := range marks {
+		for _, first := range forks[p].Uncommitted {
+			if first < min(m.End, forks[p].End) {
+				firsts.add(p, first)
+			}
+		}
+	}
+	return firsts
+}
+
+// firstUncommittedRow returns the lowest offset below end at which a transaction of the fork begins
+// and the table has a row, or end. A table also passes transactions that were aborted. Only a row
+// shows that it has taken one for committed.
+func firstUncommittedRow(ctx context.Context, rows *scan.Table, p int32, fork Fork, end record.Offset) (record.Offset, error) {
+	for _, first := range fork.Uncommitted {
+		if first >= end {
+			continue
+		}
+		err := rows.Offsets(ctx, scan.Between(p, int64(first), int64(first)+1), func(string, int32, int64) error {
+			end = first
+			return nil
+		})
+		if err != nil {
+			return 0, fmt.Errorf("compare table %s with its restored log: %w", rows.Ident, err)
+		}
+	}
+	return end, nil
+}
+
+// findAborted reads from the restored logs which rows below marks belong to aborted transactions.
+func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map[int32]Mark, forks map[int32]Fork) (abortedRows, error) {
+	aborted, firsts := abortedRows{}, firstUncommitted(marks, forks)
+	for _, p := range slices.Sorted(maps.Keys(firsts)) {
+		end := min(marks[p].End, forks[p].End)
+		start, spans, err := c.readAborted(ctx, c.cfg.Sources(), p, firsts[p], end)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", errLogUnread, err)
+		}
+		// A client may have deleted records since the restore. Nothing says which of them were aborted, so
+		// all their rows go from the first aborted one on.
+		first, err := firstUncommittedRow(ctx, rows, p, forks[p], start)
+		if err != nil {
+			return nil, err
+		}
+		if first < start {
+			c.cfg.Log.Warn("records were deleted before the table could tell the aborted ones from the others; the table loses their rows",
+				"table", c.cfg.Ident.String(), "partition", p, "from", first, "to", start)
+			spans = slices.Insert(spans, 0, translate.Span{From: first, To: start})
+		}
+		if len(spans) > 0 {
+			aborted[p] = spans
+		}
+	}
+	return aborted, nil
+}
+
+// readAborted returns the aborted records of a partition in [from, to). The log has that range from
+// start on.
+func (c *Committer) readAborted(ctx context.Context, sources []translate.Source, p int32, from, to record.Offset) (start record.Offset, _ []translate.Span, _ error) {
+	i := slices.IndexFunc(sources, func(s translate.Source) bool { return s.ID().Partition == p })
+	if i < 0 {
+		return 0, nil, fmt.Errorf("partition %d: %w", p, logio.ErrNotAvailable)
+	}
+	o, err := sources[i].Offsets()
+	if err != nil {
+		return 0, nil, fmt.Errorf("read offsets of partition %d: %w", p, err)
+	}
+	if o.LastStable < to {
+		return 0, nil, fmt.Errorf("the transactions of partition %d are not yet decided up to offset %d: %w", p, to, logio.ErrNotAvailable)
+	}
+	start = min(max(from, o.LogStart), to)
+	spans, err := c.translator.Aborted(ctx, sources[i], start, to)
+	return start, spans, err
+}
+
+// settleAborted removes the rows of aborted transactions from the topic's tables. If found has lost
+// records, these rows wait for the operator's Accept, too.
+func (c *Committer) settleAborted(ctx context.Context, found divergence) error {
+	forks, uncommitted := map[*table]map[int32]Fork{}, divergence{}
+	for _, t := range c.tables() {
+		// In a shared table a row may be of an older topic, so its offset proves nothing.
+		if !t.restored() || c.cfg.Forks == nil || len(t.offsets.Owners) > 1 || len(t.offsets.Marks) == 0 {
+			continue
+		}
+		// Dead letters count by their own owner: a copy may have replaced the topic's table alone.
+		var err error
+		if forks[t], _, err = c.cfg.Forks(ctx, t.offsets.Owner().Incarnation); err != nil {
+			return fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
+		}
+		for p, first := range firstUncommitted(t.offsets.Marks, forks[t]) {
+			uncommitted.add(p, first)
+		}
+	}
+	c.uncommitted = uncommitted
+	lost := len(found) > 0
+	// To resolve a rollback changes the owner of the offsets, and then no fork applies any more.
+	rolledBack := slices.ContainsFunc(c.tables(), func(t *table) bool { return t.checkAncestry() != nil })
+	for _, t := range c.tables() {
+		var err error
+		if rolledBack || !truncatable(t) {
+			err = divergeAtAborted(ctx, t, forks[t], found)
+		} else if !lost {
+			err = c.removeAborted(ctx, t, forks[t])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if !lost {
+		c.uncommitted = nil
+	}
+	return nil
+}
+
+// divergeAtAborted adds the first row of an aborted transaction in each partition to found. It is
+// for tables from which the committer cannot remove these rows alone.
+func divergeAtAborted(ctx context.Context, t *table, forks map[int32]Fork, found divergence) error {
+	for _, p := range slices.Sorted(maps.Keys(forks)) {
+		end := min(t.offsets.Marks[p].End, forks[p].End)
+		first, err := firstUncommittedRow(ctx, scan.At(t.fs, t.ident, t.meta), p, forks[p], end)
+		if err != nil {
+			return err
+		}
+		if first < end {
+			found.add(p, first)
+		}
+	}
+	return nil
+}
+
+// removeAborted removes the rows of aborted transactions from one of the topic's tables. It moves
+// no offset and does not change their owner, so after a crash the next committer repeats it.
+func (c *Committer) removeAborted(ctx context.Context, t *table, forks map[int32]Fork) error {
+	aborted, err := c.findAborted(ctx, scan.At(t.fs, t.ident, t.meta), t.offsets.Marks, forks)
+	if err == nil && len(aborted) > 0 {
+		err = t.remove(ctx, &rewriter{aborted: aborted}, t.offsets.clone())
+	}
+	if err != nil && !Passing(ctx, err) {
+		return fmt.Errorf("%w: %w", t.stopped("cannot remove the rows of transactions that a restore has aborted. "+
+			"Rename or drop the table, and the topic gets a new one from its log"), err)
+	}
+	if err != nil {
+		return fmt.Errorf("remove the rows of aborted transactions from table %s: %w", t.ident, err)
+	}
+	return nil
+}

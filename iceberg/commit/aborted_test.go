@@ -1,0 +1,136 @@
+package commit
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/icebergtest"
+	"tidewater/internal/record"
+)
+
+// withAbortedTransaction returns a world after a restore that has aborted a transaction which the
+// table has. Before the restore, change has run.
+//
+//	offset  0  1  2  3  4  5  6       7  8
+//	        a  T  b  T  c  d  marker  e  f
+func withAbortedTransaction(t *testing.T, change func(*world)) *world {
+	w := newWorld(t, 1, false)
+	w.real, w.clock = true, time.Now()
+	write := func(commit bool) {
+		p := icebergtest.NewPartition(w.owner.Topic, 0)
+		p.AppendValues("a")
+		p.AppendTxn(7, icebergtest.Rec{Value: []byte("T")})
+		p.AppendValues("b")
+		p.AppendTxn(7, icebergtest.Rec{Value: []byte("T")})
+		p.AppendValues("c", "d")
+		p.EndTxn(7, commit)
+		p.AppendValues("e")
+		p.AppendValues("f")
+		w.parts[0] = p
+	}
+	write(true)
+	w.drain(w.committer())
+	change(w)
+	write(false)
+	w.restore(9)
+	w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1}}
+	return w
+}
+
+// However a topic is restored, its table loses the rows of an aborted transaction and no others.
+// The rows behind it that an engine has deleted stay deleted.
+func TestAbortedTransactionBringsNoDeletedRowBack(t *testing.T) {
+	restores := map[string]func(w *world) *Committer{
+		"newest state": func(w *world) *Committer { return w.committer() },
+		"past time": func(w *world) *Committer {
+			later := time.Now().Add(time.Second)
+			w.parts[0].Cut(8)
+			w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []Past{{Source: 1, At: later, Restored: later}}}
+			w.parts[0].AppendValues("x")
+			return w.committer()
+		},
+		"lost record": func(w *world) *Committer {
+			w.parts[0].Cut(8)
+			w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{1}}
+			w.parts[0].AppendValues("x")
+			c := w.committer()
+			w.wantStop(c, "the log has lost records")
+			w.accept(c)
+			return c
+		},
+	}
+	for way, remove := range waysToDelete {
+		for name, restore := range restores {
+			if way == "deletion vectors" && name == "lost record" {
+				continue // Accept cannot remove rows in format version 3
+			}
+			t.Run(way+"/"+name, func(t *testing.T) {
+				w := withAbortedTransaction(t, func(w *world) { remove(w, 4) })
+				w.drain(restore(w))
+				w.equal("the table", w.rows(ident()), want(0, 0, 2, 5, 7, 8))
+				w.parts[0].AppendValues("y")
+				w.drain(w.committer())
+				w.equal("the table after a restart", w.rows(ident()), want(0, 0, 2, 5, 7, 8, 9))
+			})
+		}
+	}
+}
+
+// An engine has deleted the first row of the aborted transaction. The other row goes, too.
+func TestAbortedTransactionGoesWithoutItsFirstRow(t *testing.T) {
+	w := withAbortedTransaction(t, func(w *world) { w.delete(offsetIs(1)) })
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
+}
+
+// The log no longer says which of the first rows are aborted. None of them stays.
+func TestAbortedTransactionGoesAfterItsRecords(t *testing.T) {
+	w := withAbortedTransaction(t, func(*world) {})
+	w.parts[0].Trim(3)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 0, 4, 5, 7, 8))
+}
+
+// The broker's replica does not have the whole transaction yet. The table waits, and retention
+// keeps the records that it needs.
+func TestAbortedTransactionWaitsForItsLog(t *testing.T) {
+	w := withAbortedTransaction(t, func(*world) {})
+	whole, c := w.parts[0], w.committer()
+	w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+	if _, err := c.RunOnce(t.Context()); !errors.Is(err, errLogUnread) || ends(c)[0] != 9 || c.Status().Offsets.Marks[0].End != 1 {
+		t.Fatalf("the round returns %v, and the status is %v", err, c.Status().Offsets)
+	}
+	w.parts[0] = whole
+	w.drain(c)
+	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
+	if end := c.Status().Offsets.Marks[0].End; end != 9 {
+		t.Errorf("retention keeps the records from offset %d on", end)
+	}
+}
+
+// The dead letters of an aborted transaction go, too. That also holds if a copy replaces the
+// topic's table alone, because it has format version 3.
+func TestAbortedTransactionLosesItsDeadLetters(t *testing.T) {
+	for _, version := range []int{2, 3} {
+		w := newWorld(t, 1, true)
+		w.real, w.clock = true, time.Now()
+		write := func(commit bool) {
+			w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+			w.parts[0].AppendTxn(7, icebergtest.Rec{Value: []byte("bad")}, icebergtest.Rec{Value: []byte(`{"carrier": "UA"}`)})
+			w.parts[0].AppendValues("bad", `{"carrier": "AA"}`)
+			w.parts[0].EndTxn(7, commit)
+		}
+		write(true)
+		w.drain(w.committer())
+		w.update(icetable.NewUpgradeFormatVersionUpdate(version))
+		write(false)
+		w.restore(5)
+		w.forks[0] = Fork{End: 5, Uncommitted: []record.Offset{0}}
+		w.drain(w.committer())
+		w.equal("the table", w.rows(ident()), want(0, 3))
+		w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 2))
+	}
+}
