@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,6 +21,13 @@ keep the promises of the old cluster. The command uses the Kafka API (--brokers)
 		Example: `  tidewater cluster properties
   tidewater cluster properties --set log.retention.ms=-1 --unset log.retention.bytes`,
 		Args: cobra.NoArgs,
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			// The default of --brokers may be another cluster than the one that --admin names.
+			if c.Flags().Changed("admin") && !c.Flags().Changed("brokers") {
+				return usageError{errors.New("this command uses the Kafka API, and not --admin: name a Kafka address of the cluster with --brokers")}
+			}
+			return nil
+		},
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, _ []string) error {
 			changes, err := configChanges(set, unset)
 			if err != nil {

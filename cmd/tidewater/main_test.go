@@ -14,6 +14,12 @@ func TestTrimWantsPartitionAndOffset(t *testing.T) {
 	refused(t, []string{"topic", "trim", "orders", "--partition", "1"}, `"before" not set`)
 }
 
+// The properties go through the Kafka API. With only --admin, the command would change whichever
+// cluster has the default Kafka address.
+func TestClusterPropertiesRefuseAnAdminAddressAlone(t *testing.T) {
+	refused(t, []string{"cluster", "properties", "--admin", "127.0.0.1:1", "--set", "no value"}, "--admin", "--brokers")
+}
+
 // Typing errors in a command, a flag, the configuration file and the environment.
 // Shows that each is named, all of a file at once, with what was probably meant.
 func TestTypingErrorsAreNamed(t *testing.T) {
