@@ -263,7 +263,7 @@ func (b *Broker) openController(ctx context.Context) error {
 		}
 	}
 	if b.bucket != nil {
-		cfg.Stopped = b.bucket.Stopped
+		cfg.Stopped, cfg.Replaced = b.bucket.Stopped, b.bucket.Replaced
 	}
 	var err error
 	if b.controller, err = cluster.Open(cfg); err != nil {

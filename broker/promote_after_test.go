@@ -30,7 +30,10 @@ func TestStoppedSourceRevokesAccess(t *testing.T) {
 	})
 	acls := n.controller.View().Rules().All()
 	wantRefusal(t, n.controller.AlterACLs(t.Context(), nil, acls), "revoked on this cluster", "promoted cluster")
-	wantRefusal(t, n.controller.AlterACLs(t.Context(), acls, nil), "make the change on the promoted cluster")
+	err := n.controller.AlterACLs(t.Context(), acls, nil)
+	if wantRefusal(t, err, "make the change on the promoted cluster"); strings.Contains(err.Error(), "cancel-promote") {
+		t.Errorf("the promote cannot be canceled any more, but the error is: %v", err)
+	}
 	if err := billing(t, n.KafkaAddr(), "t"); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("without the ACL, billing gets %v", err)
 	}

@@ -120,6 +120,11 @@ func (h *Handover) Stopped() bool { return h.newest.Load().Stopped() }
 // Stopped reports whether a promote has stopped the writes of this cluster.
 func (b *Bucket) Stopped() bool { return b.handover.Stopped() }
 
+// Replaced reports whether a promote or restore has taken this cluster's place for good.
+func (b *Bucket) Replaced() bool {
+	return b.Fenced() || b.handover.newest.Load().Action == restore.Promote
+}
+
 // Resume cancels a promote that has stopped this cluster's writes, and reports whether there was
 // one. The other brokers follow within a second. It fails with ErrPromoting if it is too late.
 func (b *Bucket) Resume(ctx context.Context) (resumed bool, err error) {

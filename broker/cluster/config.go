@@ -112,6 +112,8 @@ type Config struct {
 	ReachBucket func(ctx context.Context) []int32
 	// Stopped reports whether a promote has stopped this broker's writes; nil is never.
 	Stopped func() bool
+	// Replaced reports whether that stop can no longer be canceled; nil is never.
+	Replaced func() bool
 
 	Now    func() time.Time // time.Now
 	Random io.Reader        // crypto/rand; for topic ids

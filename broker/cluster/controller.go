@@ -208,7 +208,7 @@ func (c *Controller) change(ctx context.Context, validateOnly bool, plan func(pl
 			err = c.checkRoom(cmd, p.by)
 		}
 		if err == nil && c.cfg.stoppedFor(cmd) && (validateOnly || !revokes(cmd)) {
-			err = errStopped
+			err = c.cfg.refusal()
 		}
 		if err != nil || validateOnly {
 			return nil, err

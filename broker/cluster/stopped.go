@@ -12,6 +12,7 @@ import (
 var (
 	errStopped = fmt.Errorf("%w: a read replica is being promoted, or has been: make the change on the promoted cluster, "+
 		"or here after 'tidewater replica cancel-promote'", ErrPolicy)
+	errReplaced         = fmt.Errorf("%w: a read replica takes this cluster's place, and that cannot be canceled: make the change on the promoted cluster", ErrPolicy)
 	errStoppedMeanwhile = fmt.Errorf("%w: a promote of a read replica began during the change: check whether the promoted cluster has it", ErrUnknownOutcome)
 	errRevokedHere      = fmt.Errorf("%w: the access is revoked on this cluster, but a read replica is being promoted, or has been: "+
 		"revoke it on the promoted cluster, too", ErrPolicy)
@@ -25,6 +26,14 @@ func (c *Config) stoppedFor(cmd Command) bool {
 		return false
 	}
 	return c.Stopped != nil && c.Stopped()
+}
+
+// refusal returns the error for a command that a stopped broker does not carry out.
+func (c *Config) refusal() error {
+	if c.Replaced != nil && c.Replaced() {
+		return errReplaced
+	}
+	return errStopped
 }
 
 // revokes reports whether cmd only takes access away. A stopped cluster still serves reads, so it
