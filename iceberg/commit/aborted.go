@@ -58,10 +58,7 @@ func firstUncommittedRow(ctx context.Context, rows *scan.Table, p int32, fork Fo
 		if first >= end {
 			continue
 		}
-		err := rows.Offsets(ctx, scan.Between(p, int64(first), int64(first)+1), func(string, int32, int64) error {
-			end = first
-			return nil
-		})
+		err := rows.OffsetsBetween(ctx, p, int64(first), int64(first)+1, func(int64) { end = first })
 		if err != nil {
 			return 0, fmt.Errorf("compare table %s with its restored log: %w", rows.Ident, err)
 		}

@@ -73,11 +73,9 @@ type historyCopy struct {
 	table   uuid.UUID // the new one
 	planned bool
 	history *history
-	// left are the files that have yet to be copied. beyond has those that may have rows after the
-	// history's end, or aborted ones.
-	left   []*scan.Part
-	beyond map[string]bool
-	files  []ice.DataFile
+	// left are the files that have yet to be copied.
+	left  []*scan.Part
+	files []ice.DataFile
 	// done has the results by scan.Part.Key, so that a second plan repeats no work.
 	done map[string][]ice.DataFile
 	// refused is the error of the part with the key refusedKey, which passes a limit. To find that out
@@ -114,9 +112,6 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 		return err
 	}
 	if x.history.aborted, err = c.findAborted(ctx, x.history.rows, x.history.marks, x.history.forks); err != nil {
-		return err
-	}
-	if x.beyond, err = x.rewriter(into).beyond(ctx); err != nil {
 		return err
 	}
 	if x.left, err = x.history.rows.Parts(ctx); err != nil {
@@ -169,8 +164,7 @@ func (x *historyCopy) copyPart(ctx context.Context, into *table, part *scan.Part
 	spec, ours := sameSpec(into.meta, from.PartitionSpecByID(int(part.SpecID()))), Wrote(from.Location(), part.FilePath())
 	// From format version 3 on an engine's file may have row ids, which the new table assigns again.
 	whole := spec != nil && (ours || from.Version() < 3)
-	if !whole || part.Deletes() || x.beyond[part.FilePath()] {
-		r := x.rewriter(into)
+	if r := x.rewriter(into); !whole || part.Deletes() || r.mayCut(part) {
 		stay, err := r.staying(ctx, part)
 		if err != nil {
 			return nil, err

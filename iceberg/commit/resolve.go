@@ -26,10 +26,7 @@ func (c *Committer) decided(ctx context.Context, p int32, from record.Offset) (m
 	}
 	out := map[record.Offset]bool{}
 	rows := scan.At(c.cfg.FS, c.dead.ident, c.dead.meta)
-	err := rows.Offsets(ctx, scan.Between(p, int64(from), int64(m.End)), func(_ string, _ int32, offset int64) error {
-		out[record.Offset(offset)] = true
-		return nil
-	})
+	err := rows.OffsetsBetween(ctx, p, int64(from), int64(m.End), func(offset int64) { out[record.Offset(offset)] = true })
 	if err != nil {
 		return nil, fmt.Errorf("read dead letters of partition %d: %w", p, err)
 	}

@@ -10,9 +10,6 @@ import (
 	"strings"
 
 	"github.com/apache/arrow-go/v18/arrow"
-	"github.com/apache/arrow-go/v18/arrow/array"
-	"github.com/apache/arrow-go/v18/arrow/compute"
-	"github.com/apache/arrow-go/v18/arrow/memory"
 	ice "github.com/apache/iceberg-go"
 	iceio "github.com/apache/iceberg-go/io"
 	icetable "github.com/apache/iceberg-go/table"
@@ -63,17 +60,19 @@ func (r *rewriter) keeps(partition int32, offset int64) bool {
 	return (!ok || record.Offset(offset) < end) && !r.aborted.has(partition, record.Offset(offset))
 }
 
-// beyond returns the files that may have rows from ends on, or aborted ones.
-func (r *rewriter) beyond(ctx context.Context) (map[string]bool, error) {
-	var filter ice.BooleanExpression = ice.AlwaysFalse{}
-	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
-		filter = ice.NewOr(filter, scan.Between(p, int64(r.ends[p]), math.MaxInt64))
+// mayCut reports whether a file may have rows from ends on, or aborted ones.
+func (r *rewriter) mayCut(part *scan.Part) bool {
+	for p, end := range r.ends {
+		if part.MayHave(p, int64(end), math.MaxInt64) {
+			return true
+		}
 	}
-	for _, p := range slices.Sorted(maps.Keys(r.aborted)) {
-		spans := r.aborted[p]
-		filter = ice.NewOr(filter, scan.Between(p, int64(spans[0].From), int64(spans[len(spans)-1].To)))
+	for p, spans := range r.aborted {
+		if part.MayHave(p, int64(spans[0].From), int64(spans[len(spans)-1].To)) {
+			return true
+		}
 	}
-	return r.from.Paths(ctx, filter)
+	return false
 }
 
 // rowSet is the rows of one file that stay.
@@ -142,7 +141,7 @@ func (r *rewriter) write(ctx context.Context, part *scan.Part, stay *rowSet, spe
 // errUnwanted ends a read whose batches are no longer wanted.
 var errUnwanted = errors.New("the writer has ended")
 
-// writeAny is write for a file of any layout. The Iceberg library reads and writes it.
+// writeAny is write for a file of any layout. The Iceberg library writes it.
 func (r *rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.PartitionSpec) (files []ice.DataFile, _ error) {
 	// The properties write.* could send the files to any folder, or make them take any amount of
 	// memory.
@@ -156,13 +155,18 @@ func (r *rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	if err != nil {
 		return nil, err
 	}
+	// The library computes partitions in goroutines that do not recover from a panic.
+	if err := translate.CheckSpec(meta.PartitionSpec(), meta.CurrentSchema()); err != nil {
+		return nil, fmt.Errorf("the table's partition spec cannot be used: %w", err)
+	}
 	columns, err := icetable.SchemaToArrowSchema(r.from.Metadata.CurrentSchema(), nil, true, false)
 	if err != nil {
 		return nil, err
 	}
+	// This runs in a goroutine of the library. ReadPart returns a panic as an error.
 	batches := func(yield func(arrow.RecordBatch, error) bool) {
 		err := r.from.ReadPart(ctx, part, nil, func(b arrow.RecordBatch) error {
-			kept, err := r.filter(ctx, b)
+			kept, err := r.filter(b)
 			if err == nil && !yield(kept, nil) { // the library releases it
 				return errUnwanted
 			}
@@ -186,19 +190,16 @@ func (r *rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 }
 
 // filter returns the rows of a batch that stay.
-func (r *rewriter) filter(ctx context.Context, b arrow.RecordBatch) (arrow.RecordBatch, error) {
-	stays := array.NewBooleanBuilder(memory.DefaultAllocator)
-	defer stays.Release()
+func (r *rewriter) filter(b arrow.RecordBatch) (arrow.RecordBatch, error) {
+	var gone []bool
 	err := scan.EachOffset(b, func(partition int32, offset int64) error {
-		stays.Append(r.keeps(partition, offset))
+		gone = append(gone, !r.keeps(partition, offset))
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	mask := stays.NewArray()
-	defer mask.Release()
-	return compute.FilterRecordBatch(ctx, b, mask, compute.DefaultFilterOptions())
+	return scan.Without(b, gone)
 }
 
 // listAdded writes the manifests of the files that a snapshot adds.

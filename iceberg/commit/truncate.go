@@ -97,16 +97,12 @@ type removal struct {
 
 // copyRows finds the files that have rows to remove, and writes their other rows into new files.
 func (r *removal) copyRows(ctx context.Context, w *rewriter) error {
-	beyond, err := w.beyond(ctx)
-	if err != nil {
-		return err
-	}
 	parts, err := w.from.Parts(ctx)
 	if err != nil {
 		return err
 	}
 	for _, part := range parts {
-		if !beyond[part.FilePath()] {
+		if !w.mayCut(part) {
 			continue
 		}
 		stay, err := w.staying(ctx, part)

@@ -2,8 +2,11 @@
 //
 // It stands over iceberg-go's scan (planning by column bounds, delete files,
 // schema evolution by field id), so that what it shows is what any engine
-// shows. It serves `tidewater table`, verify, and the committer where it must
-// look at what a table holds.
+// shows. That serves `tidewater table` and verify.
+//
+// That scan decodes in goroutines of its own, where a panic ends the process. So
+// a broker uses Files, Parts, ReadPart and the functions built on them. They
+// decode in the caller's goroutine, and apply delete files themselves.
 //
 // A Table is one snapshot of one instant; nothing is cached. Memory is bounded
 // by a few record batches, and for Group by GroupsMax.

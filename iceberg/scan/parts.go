@@ -3,106 +3,207 @@ package scan
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 
-	"github.com/apache/arrow-go/v18/arrow"
 	ice "github.com/apache/iceberg-go"
-	icetable "github.com/apache/iceberg-go/table"
+	"github.com/google/uuid"
+
+	"tidewater/iceberg/schema"
+	"tidewater/internal/tablefile"
+)
+
+const (
+	// pathFieldID is the field id of file_path in a position delete file.
+	pathFieldID = 2147483546
+	// pairsMax bounds the pairs of a data file and a delete file that are compared, and matchesMax
+	// those that are kept.
+	pairsMax, matchesMax = 200_000_000, 16 << 20
 )
 
 // Part is a data file with the delete files that may apply to it: position deletes, equality
 // deletes and deletion vectors.
 type Part struct {
+	*entry
+	deletes []*entry
+	// partitions and offsets bound the values of kafka_partition and kafka_offset, inclusive.
+	partitions, offsets [2]int64
+}
+
+// entry is a data file or a delete file of a snapshot.
+type entry struct {
 	ice.DataFile
-	tasks []icetable.FileScanTask // a large file has several, each for a range of its bytes
+	sequence int64
+	// scope is the same for the files of one partition of one spec.
+	scope string
+	// paths bounds the data files that a position delete file names, inclusive. Empty is no bound.
+	paths [2]string
+}
+
+func (e *entry) vector() bool {
+	return e.ContentType() == ice.EntryContentPosDeletes && e.FileFormat() == ice.PuffinFile
 }
 
 // Deletes reports whether a delete file may remove rows of the file.
-func (p *Part) Deletes() bool {
-	return slices.ContainsFunc(p.tasks, func(t icetable.FileScanTask) bool {
-		return len(t.DeleteFiles)+len(t.EqualityDeleteFiles)+len(t.DeletionVectorFiles) > 0
-	})
-}
+func (p *Part) Deletes() bool { return len(p.deletes) > 0 }
 
 // Key returns a text that is the same for two parts only if they have the same rows.
 func (p *Part) Key() string {
-	key, task := p.FilePath(), p.tasks[0]
-	for _, f := range slices.Concat(task.DeleteFiles, task.EqualityDeleteFiles, task.DeletionVectorFiles) {
-		key += "\x00" + f.FilePath()
+	key := []byte(p.FilePath())
+	for _, f := range p.deletes {
+		key = append(append(key, 0), f.FilePath()...)
 	}
-	return key
+	return string(key)
 }
 
-func (t *Table) plan(ctx context.Context, filter ice.BooleanExpression) ([]icetable.FileScanTask, error) {
-	if t.Metadata.CurrentSnapshot() == nil {
-		return nil, nil
-	}
-	s := t.scan(filter, nil)
-	defer s.Close()
-	tasks, err := s.PlanFiles(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("plan scan of %s: %w", t.Ident, err)
-	}
-	return tasks, nil
+// MayHave reports whether the file may have rows of a partition with offsets in [from, to).
+func (p *Part) MayHave(partition int32, from, to int64) bool {
+	return p.partitions[0] <= int64(partition) && int64(partition) <= p.partitions[1] && p.offsets[0] < to && from <= p.offsets[1]
 }
 
-// Paths returns the data files that may have rows which pass filter.
-func (t *Table) Paths(ctx context.Context, filter ice.BooleanExpression) (map[string]bool, error) {
-	tasks, err := t.plan(ctx, filter)
-	paths := map[string]bool{}
-	for _, task := range tasks {
-		paths[task.File.FilePath()] = true
-	}
-	return paths, err
-}
-
-// Parts returns all data files, sorted by path. It takes no filter, because a plan with one leaves
-// out the delete files for other rows.
+// Parts returns all data files, sorted by path. It starts no goroutine.
 func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
-	tasks, err := t.plan(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	slices.SortFunc(tasks, func(a, b icetable.FileScanTask) int {
-		return cmp.Or(cmp.Compare(a.File.FilePath(), b.File.FilePath()), cmp.Compare(a.Start, b.Start))
-	})
-	for _, task := range tasks {
-		if len(parts) == 0 || parts[len(parts)-1].FilePath() != task.File.FilePath() {
-			parts = append(parts, &Part{DataFile: task.File})
+	err := refusePanic(func() error {
+		data, deletes, err := t.entries(ctx)
+		if err == nil {
+			parts, err = t.match(data, deletes)
 		}
-		last := parts[len(parts)-1]
-		last.tasks = append(last.tasks, task)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the files of %s: %w", t.Ident, err)
 	}
 	return parts, nil
 }
 
-// ReadPart returns all rows of a part that are not deleted, as Batches does.
-func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func(b arrow.RecordBatch) error) error {
-	r, err := t.reader(nil, columns)
-	if err != nil {
-		return err
+// entries returns the live files of the current snapshot.
+func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
+	s := t.Metadata.CurrentSnapshot()
+	if s == nil {
+		return nil, nil, nil
 	}
-	for _, task := range p.tasks {
-		if err := r.file(ctx, task, fn); err != nil {
-			return err
+	io := t.fs.IO(ctx) // one limit for all entries that are kept
+	manifests, err := s.Manifests(io)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+	}
+	for _, m := range manifests {
+		spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
+		if spec == nil {
+			return nil, nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
+		}
+		for listed, err := range m.Entries(io, true) {
+			if err != nil {
+				return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+			}
+			e := &entry{DataFile: listed.DataFile(), sequence: listed.SequenceNum()}
+			// The scope is empty for an unpartitioned spec.
+			if !spec.IsUnpartitioned() {
+				e.scope = fmt.Sprint(spec.ID())
+				for i, values := 0, e.Partition(); i < spec.NumFields(); i++ {
+					e.scope += " " + valueText(values[spec.Field(i).FieldID])
+				}
+			}
+			if e.ContentType() == ice.EntryContentData {
+				data = append(data, e)
+				continue
+			}
+			if e.ContentType() == ice.EntryContentPosDeletes {
+				e.paths = [2]string{string(e.LowerBoundValues()[pathFieldID]), string(e.UpperBoundValues()[pathFieldID])}
+				if path := e.ReferencedDataFile(); path != nil {
+					e.paths = [2]string{*path, *path}
+				}
+			}
+			deletes = append(deletes, e)
 		}
 	}
-	return nil
+	return data, deletes, nil
 }
 
-// PartOffsets returns partition and offset of each row of a part that is not deleted.
-func (t *Table) PartOffsets(ctx context.Context, p *Part, fn func(partition int32, offset int64) error) error {
-	return t.ReadPart(ctx, p, offsetColumns, func(b arrow.RecordBatch) error { return EachOffset(b, fn) })
+// valueText returns the same text for equal partition values. Writers choose different Avro types
+// for them, such as int or date.
+func valueText(value any) string {
+	switch v := value.(type) {
+	case uuid.UUID:
+		value = v[:]
+	case [16]byte:
+		value = v[:]
+	}
+	return fmt.Sprintf("%#v", value)
 }
 
-// earlier is a table's metadata with another snapshot as the current one.
-type earlier struct {
-	icetable.Metadata
-	snapshot *icetable.Snapshot
+// match gives each data file its delete files, by the rules for scan planning in Iceberg's
+// specification.
+func (t *Table) match(data, deletes []*entry) (parts []*Part, _ error) {
+	byPath, byScope := map[string][]*entry{}, map[string][]*entry{}
+	for _, e := range deletes {
+		switch {
+		case e.paths[0] != "" && e.paths[0] == e.paths[1]:
+			byPath[e.paths[0]] = append(byPath[e.paths[0]], e)
+		case e.vector():
+			return nil, fmt.Errorf("%w: the deletion vector in %s names no data file", tablefile.ErrRefused, e.FilePath())
+		default:
+			byScope[e.scope] = append(byScope[e.scope], e)
+		}
+	}
+	slices.SortStableFunc(data, func(a, b *entry) int { return cmp.Compare(a.FilePath(), b.FilePath()) })
+	partition, _ := t.Metadata.CurrentSchema().FindFieldByName(schema.ColumnPartition)
+	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(schema.ColumnOffset)
+	pairs, matches := 0, 0
+	for _, e := range data {
+		p := &Part{entry: e, partitions: e.bounds(partition.ID), offsets: e.bounds(offset.ID)}
+		groups := [][]*entry{byPath[e.FilePath()], byScope[e.scope]}
+		if e.scope != "" { // unpartitioned deletes apply to all partitions
+			groups = append(groups, byScope[""])
+		}
+		for _, group := range groups {
+			pairs += len(group)
+			for _, d := range group {
+				if d.appliesTo(p, offset.ID) {
+					p.deletes = append(p.deletes, d)
+				}
+			}
+		}
+		// A deletion vector replaces the position delete files.
+		if slices.ContainsFunc(p.deletes, (*entry).vector) {
+			p.deletes = slices.DeleteFunc(p.deletes, func(d *entry) bool { return d.ContentType() == ice.EntryContentPosDeletes && !d.vector() })
+		}
+		if matches += len(p.deletes); pairs > pairsMax || matches > matchesMax {
+			return nil, fmt.Errorf("%w: too many delete files apply to the data files; rewrite the table with an engine", tablefile.ErrRefused)
+		}
+		parts = append(parts, p)
+	}
+	return parts, nil
 }
 
-func (e earlier) CurrentSnapshot() *icetable.Snapshot { return e.snapshot }
+// appliesTo reports whether a delete file of the part's scope may remove rows of it.
+func (e *entry) appliesTo(p *Part, offsetID int) bool {
+	if e.ContentType() == ice.EntryContentPosDeletes {
+		return p.sequence <= e.sequence && e.paths[0] <= p.FilePath() && (e.paths[1] == "" || p.FilePath() <= e.paths[1])
+	}
+	if p.sequence >= e.sequence {
+		return false
+	}
+	// Most equality deletes name offsets, and then concern few files.
+	if !slices.Contains(e.EqualityFieldIDs(), offsetID) {
+		return true
+	}
+	offsets := e.bounds(offsetID)
+	return offsets[0] <= p.offsets[1] && p.offsets[0] <= offsets[1]
+}
 
-// AsOf returns the rows that the table had in a snapshot, with the columns that it has now.
-func (t *Table) AsOf(s *icetable.Snapshot) *Table { return At(t.fs, t.Ident, earlier{t.Metadata, s}) }
+// bounds returns the lowest and the highest value that the file may have in a column of integers.
+func (e *entry) bounds(id int) [2]int64 {
+	decode := func(bound []byte, missing int64) int64 {
+		switch len(bound) {
+		case 4:
+			return int64(int32(binary.LittleEndian.Uint32(bound)))
+		case 8:
+			return int64(binary.LittleEndian.Uint64(bound))
+		}
+		return missing
+	}
+	return [2]int64{decode(e.LowerBoundValues()[id], math.MinInt64), decode(e.UpperBoundValues()[id], math.MaxInt64)}
+}

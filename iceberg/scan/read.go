@@ -20,7 +20,7 @@ import (
 const batchShrink = 32
 
 // reader reads the rows of data files within the limits of internal/tablefile. No other code lets
-// the library read rows.
+// the library's scan read rows.
 type reader struct {
 	t      *Table
 	filter ice.BooleanExpression
@@ -63,14 +63,22 @@ func (r *reader) addFill(f ice.NestedField, inList bool) {
 	}
 }
 
-// file calls fn with the rows of a task. Only reading shows how large they are. If a batch is too
-// large, file starts again with smaller ones, and skips the rows that fn has got.
+// file calls fn with the rows of a task.
 func (r reader) file(ctx context.Context, task icetable.FileScanTask, fn func(arrow.RecordBatch) error) error {
+	return r.t.inBatches(task.File.FilePath(), fn, func(batchRows int, fn func(arrow.RecordBatch) error) error {
+		return r.batches(ctx, task, batchRows, fn)
+	})
+}
+
+// inBatches calls fn with the rows that read returns of a file. Only reading shows how large they
+// are. If a batch is too large, it starts again with smaller ones, and skips the rows that fn has
+// got.
+func (t *Table) inBatches(path string, fn func(arrow.RecordBatch) error, read func(batchRows int, fn func(arrow.RecordBatch) error) error) error {
 	done := int64(0)
 	for batchRows := tablefile.BatchRowsMax; ; batchRows /= batchShrink {
 		skip := done
 		var errCaller error
-		err := r.batches(ctx, task, batchRows, func(b arrow.RecordBatch) error {
+		err := read(batchRows, func(b arrow.RecordBatch) error {
 			from := min(skip, b.NumRows())
 			if skip -= from; from == b.NumRows() {
 				return nil
@@ -86,7 +94,7 @@ func (r reader) file(ctx context.Context, task icetable.FileScanTask, fn func(ar
 			return nil
 		}
 		if errCaller != nil || batchRows == 1 || !errors.Is(err, tablefile.ErrLargeBatch) {
-			return fmt.Errorf("scan %s: file %s: %w", r.t.Ident, task.File.FilePath(), err)
+			return fmt.Errorf("scan %s: file %s: %w", t.Ident, path, err)
 		}
 	}
 }

@@ -43,6 +43,17 @@ func At(fs tablefs.FS, ident catalog.Ident, meta icetable.Metadata) *Table {
 	return &Table{Ident: ident, Metadata: meta, fs: fs}
 }
 
+// earlier is a table's metadata with another snapshot as the current one.
+type earlier struct {
+	icetable.Metadata
+	snapshot *icetable.Snapshot
+}
+
+func (e earlier) CurrentSnapshot() *icetable.Snapshot { return e.snapshot }
+
+// AsOf returns the rows that the table had in a snapshot, with the columns that it has now.
+func (t *Table) AsOf(s *icetable.Snapshot) *Table { return At(t.fs, t.Ident, earlier{t.Metadata, s}) }
+
 // FS returns the bucket that has the table's files.
 func (t *Table) FS() tablefs.FS { return t.fs }
 
@@ -123,7 +134,8 @@ func (t *Table) scanOf(bucket func(context.Context) iceio.IO, filter ice.Boolean
 
 // Batches gives the rows that pass filter (nil is all) as Arrow batches of the
 // named columns (none is all), file by file: file is the data file's location.
-// A batch is valid during the call only.
+// A batch is valid during the call only. A broker must not call it, because a
+// panic in the goroutines of the library's scan ends the process.
 func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, columns []string, fn func(file string, b arrow.RecordBatch) error) error {
 	if t.Metadata.CurrentSnapshot() == nil {
 		return nil
@@ -189,7 +201,7 @@ func (t *Table) countFiles(ctx context.Context) (n int64, ok bool, err error) {
 // MaxOffsets gives the highest kafka_offset of each kafka_partition.
 func (t *Table) MaxOffsets(ctx context.Context) (map[int32]int64, error) {
 	out := map[int32]int64{}
-	err := t.Offsets(ctx, nil, func(_ string, partition int32, offset int64) error {
+	err := t.partsOffsets(ctx, func(*Part) bool { return true }, func(partition int32, offset int64) error {
 		if have, ok := out[partition]; !ok || offset > have {
 			out[partition] = offset
 		}

@@ -1,0 +1,207 @@
+package scan
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
+
+	"tidewater/internal/tablefile"
+)
+
+// deleted has what the delete files of one data file remove.
+type deleted struct {
+	positions *dv.RoaringPositionBitmap
+	values    []*deletedValues
+}
+
+// deletedValues has the rows of the equality deletes that compare the same fields.
+type deletedValues struct {
+	ids  []int // sorted
+	keys map[string]struct{}
+}
+
+// deletes reads the delete files of a part.
+func (r *partReader) deletes(ctx context.Context, p *Part) (*deleted, error) {
+	d := &deleted{positions: dv.NewRoaringPositionBitmap()}
+	for _, f := range p.deletes {
+		var err error
+		switch {
+		case f.vector():
+			var vector *dv.RoaringPositionBitmap
+			if vector, err = dv.ReadDV(r.bucket, f.DataFile); err == nil {
+				d.positions.Or(vector)
+			}
+		case f.ContentType() == ice.EntryContentPosDeletes:
+			err = r.readPositions(ctx, f, p, d)
+		default:
+			err = r.readValues(ctx, f, d)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("delete file %s: %w", f.FilePath(), err)
+		}
+	}
+	return d, nil
+}
+
+// readPositions adds the rows of a position delete file that name the part.
+func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *deleted) error {
+	wanted := func(column arrow.Field) bool { return column.Name == "file_path" || column.Name == "pos" }
+	return r.decode(ctx, f, wanted, func(b arrow.RecordBatch) error {
+		paths, ok1 := column(b, "file_path").(*array.String)
+		positions, ok2 := column(b, "pos").(*array.Int64)
+		if !ok1 || !ok2 || paths.NullN()+positions.NullN() > 0 {
+			return fmt.Errorf("%w: each row needs a string file_path and a long pos", tablefile.ErrRefused)
+		}
+		for i, position := range positions.Int64Values() {
+			if paths.Value(i) == p.FilePath() && position >= 0 && position < tablefile.RowsMax {
+				d.positions.Set(uint64(position))
+			}
+		}
+		return nil
+	})
+}
+
+// readValues adds the rows of an equality delete file.
+func (r *partReader) readValues(ctx context.Context, f *entry, d *deleted) error {
+	ids := slices.Compact(slices.Sorted(slices.Values(f.EqualityFieldIDs())))
+	fields, err := r.t.withFields(nil, ids)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(d.values, func(v *deletedValues) bool { return slices.Equal(v.ids, ids) })
+	if at < 0 {
+		at, d.values = len(d.values), append(d.values, &deletedValues{ids: ids, keys: map[string]struct{}{}})
+	}
+	// The file need not have the other fields of a struct.
+	for i := range fields {
+		fields[i] = onlyFields(fields[i], ids)
+	}
+	return r.project(ctx, f, fields, ids, func(b arrow.RecordBatch) error {
+		eachKey(b, fields, ids, func(_ int, key []byte) { d.values[at].keys[string(key)] = struct{}{} })
+		return nil
+	})
+}
+
+// in returns which rows of a batch are deleted. The batch has the given fields, and begins at a
+// position of its file.
+func (d *deleted) in(b arrow.RecordBatch, fields []ice.NestedField, position int64) []bool {
+	gone := make([]bool, b.NumRows())
+	for i := range gone {
+		gone[i] = d.positions.Contains(uint64(position) + uint64(i))
+	}
+	for _, v := range d.values {
+		eachKey(b, fields, v.ids, func(row int, key []byte) {
+			if _, ok := v.keys[string(key)]; ok {
+				gone[row] = true
+			}
+		})
+	}
+	return gone
+}
+
+// withFields adds the columns to fields that have the fields with these ids. A delete also applies
+// by a column that was dropped since.
+func (t *Table) withFields(fields []ice.NestedField, ids []int) ([]ice.NestedField, error) {
+	if len(ids) == 0 {
+		return nil, fmt.Errorf("%w: its manifest lists no columns to compare", tablefile.ErrRefused)
+	}
+	schemas := append(t.Metadata.Schemas(), t.Metadata.CurrentSchema())
+	for _, id := range ids {
+		for i := len(schemas) - 1; i >= 0 && pathTo(fields, id) == nil; i-- {
+			columns := schemas[i].Fields()
+			path := pathTo(columns, id)
+			if path == nil {
+				continue
+			}
+			found := columns[path[0]]
+			if slices.ContainsFunc(fields, func(f ice.NestedField) bool { return f.ID == found.ID }) {
+				break // the field was dropped from a struct that is read
+			}
+			if i < len(schemas)-1 { // another column may have its name
+				found.Name, found.Required = fmt.Sprintf("dropped %d", found.ID), false
+			}
+			fields = append(fields, found)
+		}
+		if pathTo(fields, id) == nil {
+			return nil, fmt.Errorf("%w: it compares the field with id %d, which is no primitive field of the table outside lists and maps", tablefile.ErrRefused, id)
+		}
+	}
+	return fields, nil
+}
+
+// pathTo returns the indexes that lead through structs to the primitive field with an id, or nil.
+func pathTo(fields []ice.NestedField, id int) []int {
+	for i, f := range fields {
+		if _, primitive := f.Type.(ice.PrimitiveType); primitive && f.ID == id {
+			return []int{i}
+		}
+		if inner, ok := f.Type.(*ice.StructType); ok {
+			if path := pathTo(inner.FieldList, id); path != nil {
+				return append([]int{i}, path...)
+			}
+		}
+	}
+	return nil
+}
+
+// onlyFields returns a field without the parts that lead to none of the ids.
+func onlyFields(f ice.NestedField, ids []int) ice.NestedField {
+	if inner, ok := f.Type.(*ice.StructType); ok {
+		pruned := &ice.StructType{}
+		for _, child := range inner.FieldList {
+			if slices.ContainsFunc(ids, func(id int) bool { return pathTo([]ice.NestedField{child}, id) != nil }) {
+				pruned.FieldList = append(pruned.FieldList, onlyFields(child, ids))
+			}
+		}
+		f.Type = pruned
+	}
+	return f
+}
+
+// eachKey calls fn with a key for each row of a batch. Two keys are equal if the fields with the
+// ids are. The key is valid during the call only.
+func eachKey(b arrow.RecordBatch, fields []ice.NestedField, ids []int, fn func(row int, key []byte)) {
+	// Each chain has the structs around a field, and then the field.
+	chains := make([][]arrow.Array, len(ids))
+	for i, id := range ids {
+		path := pathTo(fields, id)
+		chains[i] = []arrow.Array{b.Column(path[0])}
+		for level, at := range path[1:] {
+			chains[i] = append(chains[i], chains[i][level].(*array.Struct).Field(at))
+		}
+	}
+	var key []byte
+	for row := range int(b.NumRows()) {
+		key = key[:0]
+		for _, chain := range chains {
+			if slices.ContainsFunc(chain, func(a arrow.Array) bool { return a.IsNull(row) }) {
+				key = append(key, 0)
+				continue
+			}
+			value := valueBytes(chain[len(chain)-1], row)
+			key = append(binary.AppendUvarint(key, uint64(len(value))+1), value...)
+		}
+		fn(row, key)
+	}
+}
+
+// valueBytes returns bytes that stand for a value that is not null.
+func valueBytes(a arrow.Array, row int) []byte {
+	switch a := a.(type) {
+	case array.ExtensionArray:
+		return valueBytes(a.Storage(), row)
+	case *array.Binary:
+		return a.Value(row)
+	}
+	if t, ok := a.DataType().(arrow.FixedWidthDataType); ok && t.BitWidth() >= 8 {
+		width := t.BitWidth() / 8
+		return a.Data().Buffers()[1].Bytes()[(a.Data().Offset()+row)*width:][:width]
+	}
+	return []byte(a.ValueStr(row))
+}

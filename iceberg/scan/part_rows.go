@@ -1,0 +1,251 @@
+package scan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	"github.com/apache/arrow-go/v18/arrow/memory"
+	"github.com/apache/arrow-go/v18/parquet/file"
+	"github.com/apache/arrow-go/v18/parquet/pqarrow"
+	ice "github.com/apache/iceberg-go"
+	iceio "github.com/apache/iceberg-go/io"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/internal/guard"
+	"tidewater/internal/tablefile"
+)
+
+// The library's scan decodes files in goroutines of its own, where a panic ends the process. So a
+// broker reads rows with the functions in this file, which decode in the caller's goroutine.
+
+// refusePanic calls fn, which decodes a user's files. A panic is a fault of these files.
+func refusePanic(fn func() error) error {
+	err := guard.Call(fn)
+	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
+		return fmt.Errorf("%w: it is malformed: %v", tablefile.ErrRefused, fault.Value)
+	}
+	return err
+}
+
+// ReadPart calls fn with all rows of a part that are not deleted, in the named columns (none is
+// all). A batch is valid during the call only.
+func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func(b arrow.RecordBatch) error) error {
+	fields := slices.DeleteFunc(t.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool { return len(columns) > 0 && !slices.Contains(columns, f.Name) })
+	return t.inBatches(p.FilePath(), fn, func(batchRows int, fn func(arrow.RecordBatch) error) error {
+		return refusePanic(func() error { return t.readPart(ctx, p, fields, batchRows, fn) })
+	})
+}
+
+// PartOffsets returns partition and offset of each row of a part that is not deleted.
+func (t *Table) PartOffsets(ctx context.Context, p *Part, fn func(partition int32, offset int64) error) error {
+	return t.ReadPart(ctx, p, offsetColumns, func(b arrow.RecordBatch) error { return EachOffset(b, fn) })
+}
+
+// OffsetsBetween calls fn with the offset of each row of a partition in [from, to).
+func (t *Table) OffsetsBetween(ctx context.Context, partition int32, from, to int64, fn func(offset int64)) error {
+	return t.partsOffsets(ctx, func(p *Part) bool { return p.MayHave(partition, from, to) }, func(p int32, offset int64) error {
+		if p == partition && from <= offset && offset < to {
+			fn(offset)
+		}
+		return nil
+	})
+}
+
+// partsOffsets calls PartOffsets for the wanted parts.
+func (t *Table) partsOffsets(ctx context.Context, wanted func(*Part) bool, fn func(partition int32, offset int64) error) error {
+	parts, err := t.Parts(ctx)
+	for _, p := range parts {
+		if err == nil && wanted(p) {
+			err = t.PartOffsets(ctx, p, fn)
+		}
+	}
+	return err
+}
+
+// partReader reads one data file and its delete files.
+type partReader struct {
+	t         *Table
+	bucket    iceio.IO
+	rows      *tablefile.Rows
+	batchRows int
+}
+
+// readPart reads a part once.
+func (t *Table) readPart(ctx context.Context, p *Part, wanted []ice.NestedField, batchRows int, fn func(arrow.RecordBatch) error) (err error) {
+	// Equality deletes may need further columns. They follow the wanted ones.
+	fields, roles := slices.Clone(wanted), map[string]tablefile.Role{}
+	for _, d := range p.deletes {
+		if d.ContentType() == ice.EntryContentEqDeletes {
+			roles[d.FilePath()] = tablefile.EqualityDeletes
+			if fields, err = t.withFields(fields, d.EqualityFieldIDs()); err != nil {
+				return fmt.Errorf("delete file %s: %w", d.FilePath(), err)
+			}
+		} else if !d.vector() {
+			roles[d.FilePath()] = max(roles[d.FilePath()], tablefile.PositionDeletes)
+		}
+	}
+	var fill reader
+	for _, f := range fields {
+		fill.addFill(f, false)
+	}
+	rows := tablefile.NewRows(ctx, tablefile.Plan{BatchRows: batchRows, FileRows: p.Count(), RowFill: fill.rowFill, ItemFill: fill.itemFill})
+	defer func() { err = cmp.Or(rows.Close(), err) }()
+	r := &partReader{t: t, bucket: t.fs.RowsIO(ctx, rows, roles), rows: rows, batchRows: batchRows}
+	deleted, err := r.deletes(ctx, p)
+	if err != nil {
+		return err
+	}
+	position := int64(0)
+	return r.project(ctx, p, fields, nil, func(b arrow.RecordBatch) error {
+		gone := deleted.in(b, fields, position)
+		position += b.NumRows()
+		narrowed := array.NewRecordBatch(arrow.NewSchema(b.Schema().Fields()[:len(wanted)], nil), b.Columns()[:len(wanted)], b.NumRows())
+		defer narrowed.Release()
+		kept, err := Without(narrowed, gone)
+		if err != nil {
+			return err
+		}
+		defer kept.Release()
+		return fn(kept)
+	})
+}
+
+// project calls fn with the rows of a file, as the given columns of the table. The file must have
+// the fields with the ids in needed.
+func (r *partReader) project(ctx context.Context, f ice.DataFile, fields []ice.NestedField, needed []int, fn func(arrow.RecordBatch) error) error {
+	meta, requested := r.t.Metadata, ice.NewSchema(0, fields...)
+	mapping := meta.NameMapping()
+	wanted := func(column arrow.Field) bool {
+		text, _ := column.Metadata.GetValue(icetable.ArrowParquetFieldIDKey)
+		id, err := strconv.Atoi(text)
+		// A file without field ids gets them from the table's name mapping.
+		if i := slices.IndexFunc(mapping, func(m ice.MappedField) bool { return slices.Contains(m.Names, column.Name) }); (err != nil || id <= 0) && i >= 0 {
+			id = mapping[i].ID()
+		}
+		return slices.ContainsFunc(fields, func(f ice.NestedField) bool { return f.ID == id })
+	}
+	var stored *ice.Schema
+	return r.decode(ctx, f, wanted, func(b arrow.RecordBatch) (err error) {
+		if stored == nil {
+			options := icetable.ArrowToIcebergOptions{NameMapping: mapping, TableSchema: meta.CurrentSchema(), TableProperties: meta.Properties()}
+			if stored, err = icetable.ArrowSchemaToIcebergWithOptions(b.Schema(), options); err != nil {
+				return err
+			}
+			for _, id := range needed {
+				if _, ok := stored.FindFieldByID(id); !ok {
+					return fmt.Errorf("%w: it lacks the field with id %d", tablefile.ErrRefused, id)
+				}
+			}
+		}
+		projected, err := icetable.ToRequestedSchema(ctx, requested, stored, b, icetable.SchemaOptions{TableProperties: meta.Properties()})
+		if err != nil {
+			return err
+		}
+		defer projected.Release()
+		return fn(projected)
+	})
+}
+
+// decode calls fn with the wanted columns of a Parquet file, as they are stored.
+func (r *partReader) decode(ctx context.Context, f ice.DataFile, wanted func(arrow.Field) bool, fn func(arrow.RecordBatch) error) error {
+	if f.FileFormat() != ice.ParquetFile {
+		return fmt.Errorf("%w: its format is %s, and only Parquet can be read", tablefile.ErrRefused, f.FileFormat())
+	}
+	body, err := r.bucket.Open(f.FilePath())
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	parquet, err := file.NewParquetReader(body)
+	if err != nil || parquet.NumRowGroups() == 0 {
+		return err
+	}
+	columns, err := pqarrow.NewFileReader(parquet, pqarrow.ArrowReadProperties{BatchSize: int64(r.batchRows)}, memory.DefaultAllocator)
+	if err != nil {
+		return err
+	}
+	var leaves []int
+	for _, column := range columns.Manifest.Fields {
+		if wanted(*column.Field) {
+			leaves = appendLeaves(leaves, column)
+		}
+	}
+	if len(leaves) == 0 {
+		return fmt.Errorf("%w: it has none of the columns that are needed", tablefile.ErrRefused)
+	}
+	batches, err := columns.GetRecordReader(ctx, leaves, nil)
+	if err != nil {
+		return err
+	}
+	defer batches.Release()
+	for batches.Next() {
+		// A batch may be incomplete if a read has failed.
+		if err := r.rows.Err(); err != nil {
+			return err
+		}
+		// Casts and the library's writer run in goroutines, so they get only consistent arrays.
+		if err := array.ValidateRecordFull(batches.RecordBatch()); err != nil {
+			return fmt.Errorf("%w: %w", tablefile.ErrRefused, err)
+		}
+		if err := fn(batches.RecordBatch()); err != nil {
+			return err
+		}
+	}
+	if err := batches.Err(); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}
+
+// appendLeaves appends the numbers of a field's columns in its file.
+func appendLeaves(leaves []int, f pqarrow.SchemaField) []int {
+	if len(f.Children) == 0 && f.IsLeaf() {
+		return append(leaves, f.ColIndex)
+	}
+	for _, child := range f.Children {
+		leaves = appendLeaves(leaves, child)
+	}
+	return leaves
+}
+
+// Without returns a batch without the rows for which gone is set. The caller releases it. Arrow's
+// own filter would start goroutines.
+func Without(b arrow.RecordBatch, gone []bool) (arrow.RecordBatch, error) {
+	if !slices.Contains(gone, true) {
+		b.Retain()
+		return b, nil
+	}
+	var columns []arrow.Array
+	defer func() { releaseAll(columns) }()
+	for _, column := range b.Columns() {
+		runs := []arrow.Array{array.NewSlice(column, 0, 0)}
+		for from := 0; from < len(gone); from++ {
+			to := from
+			for to < len(gone) && !gone[to] {
+				to++
+			}
+			if to > from {
+				runs, from = append(runs, array.NewSlice(column, int64(from), int64(to))), to
+			}
+		}
+		kept, err := array.Concatenate(runs, memory.DefaultAllocator)
+		if releaseAll(runs); err != nil {
+			return nil, err
+		}
+		columns = append(columns, kept)
+	}
+	return array.NewRecordBatch(b.Schema(), columns, -1), nil
+}
+
+func releaseAll(arrays []arrow.Array) {
+	for _, a := range arrays {
+		a.Release()
+	}
+}
