@@ -191,7 +191,9 @@ func (b *Broker) forgetRestore() error {
 	begun := b.restored.Begun(func(id record.PartitionID) (cluster.Leadership, bool) {
 		h, err := b.parts.Get(id)
 		if err != nil {
-			return cluster.Leadership{}, false
+			// A replica that is set aside needs the plan when it opens at last.
+			p := b.controller.View().PartitionOf(id)
+			return cluster.Leadership{}, p != nil && slices.Contains(p.Nodes(), b.cfg.NodeID)
 		}
 		return cluster.Leadership(h.Leadership()), true
 	})

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -12,6 +13,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/datadir"
+	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
 
@@ -60,6 +62,44 @@ func TestPartitionThatCannotBeOpenedIsSetAside(t *testing.T) {
 	if left := n.dirs[0].Host.Unstarted(); len(left) > 0 || exists(filepath.Join(cfg.DataDir, datadir.PartitionFolder("deleted", ids["deleted"]))) {
 		t.Errorf("the deleted topic has left its folder, or the groups %v", left)
 	}
+}
+
+// withoutFolder is a disk that cannot create the folders of one topic.
+type withoutFolder struct {
+	disk.FS
+	topic string
+}
+
+func (d withoutFolder) MkdirAll(dir string) error {
+	if strings.Contains(dir, d.topic) {
+		return syscall.EMFILE
+	}
+	return d.FS.MkdirAll(dir)
+}
+
+// A restored partition that cannot be opened at the first start still begins where the restore has
+// left it. Without the restore's plan it would begin empty, and use its offsets a second time.
+func TestRestoredPartitionThatIsSetAsideKeepsItsRecords(t *testing.T) {
+	w := newWorld(t)
+	old := openNode(t, w.config())
+	old.topic("blocked", 1, tiered())
+	old.fill("blocked", 0, 0, 5)
+	old.flush()
+	old.close()
+	cfg := w.config()
+	cfg.TakeOver = true
+	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+		t.Fatal(err)
+	}
+	blocked := cfg
+	blocked.disk = func(d disk.FS) disk.FS { return withoutFolder{d, "blocked"} }
+	n := openNode(t, blocked)
+	n.topic("other", 1, nil) // the controller's loop has looked at the plan when this topic has a leader
+	n.fill("other", 0, 0, 1)
+	n.close()
+	n = openNode(t, cfg)
+	n.fill("blocked", 0, 5, 6)
+	n.mustHold("blocked", 0, 6)
 }
 
 // A broker does not start without a partition of the groups' offsets.

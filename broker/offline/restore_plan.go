@@ -125,7 +125,7 @@ func (p *RestorePlan) ImportOptions() cluster.ImportOptions {
 
 // Begun reports whether every partition of the plan has begun: its group leads here, or another
 // broker's replica leads by now, so its start is in the journal. leadership returns false for a
-// partition without a replica here.
+// partition that has no replica here, and true for a replica that could not be opened.
 func (p *RestorePlan) Begun(leadership func(id record.PartitionID) (l cluster.Leadership, ok bool)) bool {
 	for id := range p.byID {
 		l, ok := leadership(id)
