@@ -47,7 +47,11 @@ func layersOf(v *View) kafkaconfig.Source {
 // or promoted cluster from deleting what the others keep. The import saw only the first broker's
 // file.
 func overridesFor(v *View, r *Registration) (ops []ConfigOp) {
-	if b := v.brokers[r.ID]; v.identity.Incarnation < 2 || v.restoring || len(r.Defaults) == 0 || b != nil && b.Defaults != nil {
+	if v.identity.Incarnation < 2 || v.restoring || len(r.Defaults) == 0 {
+		return nil
+	}
+	// A broker that has served clients is not new, even if its build did not store its defaults.
+	if b := v.brokers[r.ID]; b != nil && (b.Defaults != nil || len(b.Listeners) > 0) {
 		return nil
 	}
 	props := kafkaconfig.Overrides(layersOf(v), r.Defaults)

@@ -1,0 +1,39 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+
+	"tidewater/internal/kafkaconfig"
+)
+
+// Only a broker that is new to a restored cluster causes overrides, and only by defaults that the
+// cluster knows. After a raise of the feature level, the old brokers register their files for the
+// first time. These files must stay in force.
+func TestOnlyNewBrokersAreOverridden(t *testing.T) {
+	file := func(policy string) map[string]string {
+		return kafkaconfig.FileDefaults{Properties: map[string]string{"log.cleanup.policy": policy}}.Encode()
+	}
+	for name, c := range map[string]struct {
+		first map[string]string // the stored defaults of broker 1
+		id    int32             // of the broker that registers; its file says "compact"
+		want  []ConfigOp
+	}{
+		"an old broker, first":             {id: 2},
+		"an old broker, after another one": {id: 2, first: file("delete")},
+		"a new broker, defaults unknown":   {id: 3},
+		"a new broker, same defaults":      {id: 3, first: file("compact")},
+		"a new broker, other defaults":     {id: 3, first: file("delete"), want: []ConfigOp{{Kind: ConfigSet, Name: "log.cleanup.policy", Value: "delete"}}},
+	} {
+		v := emptyView()
+		v.identity.Incarnation = 2
+		serving := []Listener{{Host: "host", Port: 9092}}
+		v.brokers = map[int32]*Broker{
+			1: {ID: 1, Listeners: serving, Defaults: c.first},
+			2: {ID: 2, Listeners: serving},
+		}
+		if got := overridesFor(&v, &Registration{ID: c.id, Defaults: file("compact")}); !slices.Equal(got, c.want) {
+			t.Errorf("%s: overrides %v, want %v", name, got, c.want)
+		}
+	}
+}
