@@ -71,9 +71,8 @@ func (r *restorer) older(ctx context.Context, p *restore.Partition, sought []txn
 // unlessLost passes over the error of an old segment that the bucket has lost, if the user allows
 // it. Nothing else that is restored needs that segment.
 func (r *restorer) unlessLost(err error) error {
-	lost := errors.Is(err, objstore.ErrNotFound) || errors.Is(err, manifest.ErrCorrupt) || errors.Is(err, record.ErrCorrupt)
 	switch {
-	case !lost:
+	case !restore.IsDamage(err):
 		return err
 	case r.Restore.EndAtDamage:
 		return nil

@@ -292,7 +292,7 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 		at := txn.Place{Topic: x.Topic, Partition: x.Partition}
 		undone[at] = append(undone[at], x)
 	}
-	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen, Whole: !plan.Partial}
+	f := &restore.Fork{Source: plan.Source.Incarnation, KeptOpen: r.KeepOpen, Whole: plan.HasAll()}
 	if at := r.Restore.At; at != nil && !at.Asked.IsZero() {
 		f.AtMs, f.RestoredMs = at.Asked.UnixMilli(), r.Restore.Now().UnixMilli()
 	}

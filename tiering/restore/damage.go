@@ -3,7 +3,6 @@ package restore
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -33,14 +32,19 @@ func (e *DamageError) Unwrap() (errs []error) {
 // errTailDamage marks damage in a tail object. The operator decides about it (Config.EndAtDamage).
 var errTailDamage = errors.New("if it stays so, restore with --end-at-damage")
 
+// IsDamage reports whether an error means that an object is missing or corrupt. Trying again does
+// not help then.
+func IsDamage(err error) bool {
+	return errors.Is(err, objstore.ErrNotFound) || errors.Is(err, manifest.ErrCorrupt) || errors.Is(err, record.ErrCorrupt)
+}
+
 // EachLog is Each for partitions. topic returns the topic of each. A partition with missing or
 // damaged objects does not stop the others: the error is a *DamageError with all such topics.
 func (cfg *Config) EachLog(ctx context.Context, n int, topic func(i int) string, do func(ctx context.Context, i int) error) error {
 	damage := make([]error, n)
 	if err := cfg.Each(ctx, n, func(ctx context.Context, i int) error {
 		err := do(ctx, i)
-		lasting := slices.ContainsFunc([]error{objstore.ErrNotFound, manifest.ErrCorrupt, record.ErrCorrupt}, func(kind error) bool { return errors.Is(err, kind) })
-		if lasting && !errors.Is(err, errTailDamage) {
+		if IsDamage(err) && !errors.Is(err, errTailDamage) {
 			damage[i], err = err, nil
 		}
 		return err

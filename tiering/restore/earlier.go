@@ -21,7 +21,8 @@ import (
 //
 // A whole restore has copied all records of the tail objects. After any other one, Earlier first
 // stores them as segments of the old incarnation, so that a left-out topic or a later time can
-// still be restored.
+// still be restored. Records behind a gap fit into no segment, so their tail objects stay for the
+// restore window.
 //
 // Only the controller's leader runs it. It has one caller at a time.
 type Earlier struct {
@@ -35,13 +36,13 @@ type Earlier struct {
 	lineage *lineage
 	// tailsGone and pointsGone are the incarnations that need no further look.
 	tailsGone, pointsGone map[uint32]bool
-	// damaged is when the tail objects of an incarnation could not be read.
-	damaged map[uint32]time.Time
+	// kept is when the tail objects of an incarnation had to stay, because of damage or a gap.
+	kept map[uint32]time.Time
 }
 
 const (
-	// damagedEvery is how often damaged tail objects are read again.
-	damagedEvery = time.Hour
+	// keptEvery is how often tail objects that had to stay are read again.
+	keptEvery = time.Hour
 	// deletePagesMax bounds the deletes below one prefix in one run.
 	deletePagesMax = 10
 )
@@ -56,18 +57,22 @@ func (e *Earlier) RunOnce(ctx context.Context, grace, window time.Duration) (err
 		if e.lineage, err = readLineage(ctx, e.Store, e.Layout); err != nil {
 			return err
 		}
-		e.tailsGone, e.pointsGone, e.damaged = map[uint32]bool{}, map[uint32]bool{}, map[uint32]time.Time{}
+		e.tailsGone, e.pointsGone, e.kept = map[uint32]bool{}, map[uint32]bool{}, map[uint32]time.Time{}
 	}
 	now, err := e.Store.Now(ctx)
 	if err != nil {
 		return err
 	}
 	var faults []error
+	age := now.Sub(e.lineage.began[e.Layout.Incarnation])
 	for n := uint32(1); n < e.Layout.Incarnation; n++ {
-		if !e.tailsGone[n] && now.Sub(e.lineage.began[e.Layout.Incarnation]) >= grace && now.Sub(e.damaged[n]) >= damagedEvery {
-			done, err := e.deleteTails(ctx, e.Layout.At(n))
-			if errors.Is(err, manifest.ErrCorrupt) {
-				e.damaged[n] = now
+		if !e.tailsGone[n] && age >= grace && now.Sub(e.kept[n]) >= keptEvery {
+			done, err := e.deleteTails(ctx, e.Layout.At(n), age >= window)
+			if errors.Is(err, errGap) || IsDamage(err) {
+				e.kept[n] = now
+			}
+			if err == errGap { // and nothing else: the restore has reported it
+				err = nil
 			}
 			faults = append(faults, note(e.tailsGone, n, done, err))
 		}
@@ -92,22 +97,26 @@ func note(gone map[uint32]bool, n uint32, done bool, err error) error {
 }
 
 // deleteTails deletes the tail objects of an incarnation, and reports whether none is left.
-func (e *Earlier) deleteTails(ctx context.Context, old manifest.Layout) (done bool, _ error) {
+// expired says that the restore window no longer covers them.
+func (e *Earlier) deleteTails(ctx context.Context, old manifest.Layout, expired bool) (done bool, _ error) {
 	page, err := e.Store.List(ctx, old.TailsPrefix(), "", 1)
 	if err != nil || len(page.Objects) == 0 {
 		return err == nil, err
 	}
 	if children := e.lineage.children(old.Incarnation); len(children) == 0 || slices.ContainsFunc(children, e.lineage.partial) {
-		if err := e.saveTails(ctx, old); err != nil {
+		if err := e.saveTails(ctx, old, expired); err != nil {
 			return false, err
 		}
 	}
 	return e.deleteBelow(ctx, old.TailsPrefix())
 }
 
+// errGap reports that tail objects have records behind a missing object.
+var errGap = errors.New("records lie behind a missing tail object")
+
 // saveTails stores the records in an incarnation's tail objects as segments, except those of topics
-// that were deleted since.
-func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout) error {
+// that were deleted since. With expired, it gives up the records behind a gap or a damaged batch.
+func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout, expired bool) error {
 	m, err := manifest.NewestMetadata(ctx, e.Store, old)
 	if errors.Is(err, objstore.ErrNotFound) {
 		return nil // its brokers were fenced before they saved any topic
@@ -126,37 +135,49 @@ func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout) error {
 	if err := manifest.CheckRoot(ctx, e.Store, e.Layout); err != nil {
 		return err
 	}
+	var unsaved error // why the tail objects have to stay
 	for _, id := range tails.left() {
 		extents := tails.take(id)
 		t := Topic{Name: extents[0].Topic, ID: id.Topic}
 		// The objects of a topic are deleted a grace period after its mark. So this check comes right
 		// before the write, which then does not leave segments behind.
 		gone, err := e.gone(ctx, old, t, slices.ContainsFunc(topics, func(had Topic) bool { return had.ID == t.ID }))
+		var p Partition
 		if err == nil && !gone {
-			r := &recovery{cfg: Config{Store: e.Store}, plan: &Plan{Layout: old}, dir: manifest.Dir{Layout: old, Topic: t.Name, ID: id}}
-			_, err = r.run(ctx, extents)
+			r := &recovery{cfg: Config{Store: e.Store, EndAtDamage: expired}, plan: &Plan{Layout: old}, dir: manifest.Dir{Layout: old, Topic: t.Name, ID: id}}
+			p, err = r.run(ctx, extents)
 		}
-		if err != nil {
-			return fmt.Errorf("save the newest records of %s-%d: %w", t.Name, id.Partition, err)
+		switch {
+		case err != nil:
+			unsaved = fmt.Errorf("save the newest records of %s-%d: %w", t.Name, id.Partition, err)
+			if !IsDamage(err) { // the store fails, and would for the other partitions
+				return unsaved
+			}
+		case p.Behind > 0 && !expired && unsaved == nil:
+			unsaved = errGap
 		}
 	}
-	return nil
+	return unsaved
 }
 
 // gone reports whether a topic of the incarnation old was unmounted, or was deleted by the last
 // incarnation that had it. listed says that old had it in the end. A restore to a past time may
 // have brought it back otherwise, or have left it out.
 func (e *Earlier) gone(ctx context.Context, old manifest.Layout, t Topic, listed bool) (bool, error) {
+	// An unmount has put all records into segments, which belong to the offer.
 	if _, err := e.Store.Head(ctx, old.Offer(t.Name, t.ID)); !errors.Is(err, objstore.ErrNotFound) {
 		return err == nil, err
 	}
 	folder := manifest.TopicFolder(t.Name, t.ID)
+	// The newest incarnation that knows the topic decides.
 	for n := e.Layout.Incarnation; n > old.Incarnation; n-- {
 		f := e.lineage.forks[n]
 		if f == nil {
-			continue
+			continue // its restore was not completed
 		}
 		if !f.has(t.ID) {
+			// A topic that the restore has left out can still be restored. Otherwise this incarnation never
+			// had the topic.
 			if _, err := e.Store.Head(ctx, old.At(n).LeftOut(folder)); !errors.Is(err, objstore.ErrNotFound) {
 				return false, err
 			}
@@ -166,12 +187,14 @@ func (e *Earlier) gone(ctx context.Context, old manifest.Layout, t Topic, listed
 		if has, err := manifest.HasTopic(ctx, e.Store, old.At(n), folder); err != nil || !has {
 			return true, err
 		}
+		// The folder stays for a grace period after the deletion has set its mark.
 		_, err := e.Store.Head(ctx, old.At(n).DeletedPrefix()+folder)
 		if errors.Is(err, objstore.ErrNotFound) {
 			return false, nil
 		}
 		return true, err
 	}
+	// No later incarnation knows the topic, so old itself decides.
 	return !listed, nil
 }
 

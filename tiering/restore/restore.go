@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -488,4 +489,9 @@ func (plan *Plan) complete(ctx context.Context, cfg Config, tails *tails) error 
 		return fmt.Errorf("complete incarnation %d: %w", plan.Layout.Incarnation, err)
 	}
 	return nil
+}
+
+// HasAll reports whether the restored logs have all records that the source has in the bucket.
+func (plan *Plan) HasAll() bool {
+	return !plan.Partial && !slices.ContainsFunc(plan.Partitions, func(p Partition) bool { return p.Behind > 0 })
 }
