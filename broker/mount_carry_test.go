@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,25 @@ func TestMountBringsSchemasAndOffsets(t *testing.T) {
 	}
 }
 
+// A missing segment does not keep the rest of a topic from being unmounted.
+func TestUnmountGoesOnWithoutASegment(t *testing.T) {
+	w := newWorld(t)
+	n := openNode(t, w.config())
+	n.addSchema("t-value", 1, `"string"`)
+	n.topic("t", 1, tiered())
+	n.fill("t", 0, 0, 10)
+	n.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
+	n.mustJob(mount.Request{Action: mount.Mount, Topic: "t"})
+	for _, file := range w.objects(".segment") {
+		if !strings.Contains(file, schema.Topic) {
+			if err := os.Remove(file); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	n.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
+}
+
 // A restored topic has the offsets that its groups had at that time, or at its deletion. When its
 // records have left the bucket, the restore fails and creates nothing.
 func TestRestoredTopicBringsItsOffsets(t *testing.T) {
@@ -74,6 +94,10 @@ func TestRestoredTopicBringsItsOffsets(t *testing.T) {
 	n.mustJob(mount.Request{Action: mount.Restore, Topic: "t", As: "undeleted"})
 	n.wantCommitted("g", "undeleted", 8)
 
+	// The broker stores the topic's newest records as a segment. That must not race with the deletion.
+	until(t, "the deleted topic has a manifest", func() error {
+		return unless(slices.ContainsFunc(w.objects("/t~"), func(file string) bool { return strings.Contains(file, "/manifest/") }), "it has none")
+	})
 	until(t, "the topic has left the bucket", func() error {
 		gone, err := (&archive.Reaper{Store: n.bucket.Store(), Layout: n.bucket.Layout()}).Run(t.Context(), -time.Hour)
 		return unless(err == nil && len(gone) == 1, "it is not marked")

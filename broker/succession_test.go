@@ -156,7 +156,7 @@ func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
 	}
 	n.fill("t", 0, 5, 6) // it commits after a log start that Retain has proposed
 	n.mustHold("t", 0, 6)
-	n.setProperty("log.retention.ms", "1")
+	n.jobFails(mount.Request{Action: mount.Unmount, Topic: "t"}, "retention and compaction are paused")
 	n.setProperty(kafkaconfig.DefaultsConfirmed, "true")
 	n.wantRestoreProblem("")
 	until(t, "retention runs", func() error {

@@ -104,13 +104,8 @@ func (j *job) prepare(ctx context.Context, from *source, spec cluster.TopicSpec,
 const leaderWait = 10 * time.Second
 
 // create creates the topic with the offsets of its groups, and waits for a bounded time until
-// clients can use it.
+// clients can use it. Call awaitGroups first.
 func (j *job) create(ctx context.Context, spec cluster.TopicSpec, offsets group.TopicOffsets) error {
-	// Consumers may be waiting for the topic. So the coordinators get ready first, and have the offsets
-	// right after the topic exists.
-	if err := j.awaitGroups(ctx, spec.Name, offsets); err != nil {
-		return err
-	}
 	j.step("creating topic %s", spec.Name)
 	if err := j.cfg.Controller.Mount(ctx, spec, false); err != nil {
 		return err

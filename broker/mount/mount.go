@@ -231,6 +231,9 @@ func (j *job) adopt(ctx context.Context, from *source, id record.TopicID) ([]Log
 	if err := j.saveOrigin(ctx, origin, from, spec); err != nil {
 		return nil, err
 	}
+	if err := j.awaitGroups(ctx, spec.Name, from.groups); err != nil {
+		return nil, err
+	}
 	return logs, j.create(ctx, spec, from.groups)
 }
 

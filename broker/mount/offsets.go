@@ -104,7 +104,8 @@ func (j *job) dropSavedOffsets(ctx context.Context, t *cluster.Topic) {
 	}
 }
 
-// awaitGroups waits until all coordinators answer, if there are offsets for them.
+// awaitGroups waits until all coordinators answer, if there are offsets for them. Consumers may be
+// waiting for the topic, so the coordinators get ready before it exists.
 func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.TopicOffsets) error {
 	if len(offsets) == 0 || j.cfg.Groups == nil || !j.carries() {
 		return nil

@@ -76,8 +76,13 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 		err = j.saveRestoredOrigin(ctx, from, at, spec)
 	}
 	if err != nil {
+		err = fmt.Errorf("copy its records: %w", err)
+	} else {
+		err = j.awaitGroups(ctx, spec.Name, offsets)
+	}
+	if err != nil {
 		// No topic has this id, so the copies go the way of a deleted topic's objects.
-		return result, errors.Join(fmt.Errorf("copy its records: %w", err), archive.MarkDeleted(ctx, j.cfg.Store, j.cfg.Layout, spec.Name, id))
+		return result, errors.Join(err, archive.MarkDeleted(ctx, j.cfg.Store, j.cfg.Layout, spec.Name, id))
 	}
 	return result, j.create(ctx, spec, offsets)
 }

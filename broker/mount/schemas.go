@@ -15,6 +15,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // Keys and values name their schemas by ids, which each registry assigns by itself. An unmount puts
@@ -50,7 +51,8 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carrie
 	for n := range int32(len(t.Partitions)) {
 		j.step("looking for schema ids in partition %d of %d", n+1, len(t.Partitions))
 		whole, err := j.findIDs(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), max(samplesMax/len(t.Partitions), samplesMin), ids)
-		if err != nil && !errors.Is(err, manifest.ErrCorrupt) { // damage must not keep the rest of the topic here
+		// The topic has left the cluster by now. Damage must not keep the rest of it from being offered.
+		if err != nil && !restore.IsDamage(err) {
 			return nil, fmt.Errorf("look for schema ids in partition %d: %w", n, err)
 		}
 		sel.Sampled = sel.Sampled || !whole || len(ids) >= idsMax
