@@ -452,7 +452,7 @@ func (ps *Set) registerAgain(h *Replica) {
 
 // stopUploads stops the uploads of a replica that was halted.
 func (ps *Set) stopUploads(h *Replica) {
-	if h.archived {
+	if ps.cfg.Bucket != nil {
 		ps.cfg.Bucket.Drop(h.ID())
 	}
 }

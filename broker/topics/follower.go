@@ -147,6 +147,7 @@ func (f *Follower) tierCoordinators(ctx context.Context, v *cluster.View) {
 			f.cfg.Log.Warn("cannot tier an internal topic; a restore would bring it back empty", "topic", name, "error", err)
 		default:
 			time.AfterFunc(retryAfter, f.Wake)
+			return // one timer for all topics, or their number would multiply with each round
 		}
 	}
 }
