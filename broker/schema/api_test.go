@@ -248,6 +248,21 @@ func TestNoIDIsGivenTwiceAfterARestore(t *testing.T) {
 	w.ask("POST /subjects/t/versions "+given(`"int"`, ""), `200 {"id":100003}`)
 }
 
+// An id that a mount or an import brings does not stand for those that a restore has lost.
+func TestCarriedIDKeepsTheGapAfterARestore(t *testing.T) {
+	w := newWorld(t)
+	w.ask("POST /subjects/s/versions "+given(one, ""), `200 {"id":1}`)
+	w.incarnation = 2
+	w.open()
+	carried := Carried{Version: Version{Subject: "mounted", Version: 1, ID: 2, Schema: Schema{Text: `"long"`}}}
+	if _, err := w.api.Carry(t.Context(), Cargo{Versions: []Carried{carried}}); err != nil {
+		t.Fatal(err)
+	}
+	w.ask("POST /subjects/t/versions "+given(`"int"`, ""), `200 {"id":100003}`)
+	w.open()
+	w.ask("POST /subjects/u/versions "+given(`"string"`, ""), `200 {"id":100004}`)
+}
+
 // The topic may be copied from another registry while this one serves, and anybody may
 // write what nobody can read.
 func TestOthersWriteToTheTopic(t *testing.T) {

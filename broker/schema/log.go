@@ -165,7 +165,9 @@ func (r *Registry) batch(of *reading, b record.Batch) error {
 				of.pass(one.Offset, err)
 			}
 			for _, h := range one.Headers {
-				if n, err := strconv.ParseUint(string(h.Value), 10, 64); err == nil && h.Key == incarnationHeader && r.state.newestID > before && n <= r.cfg.Incarnation {
+				// Only an id behind the gap counts. A mount or an import may have brought a lower one.
+				n, err := strconv.ParseUint(string(h.Value), 10, 64)
+				if err == nil && h.Key == incarnationHeader && n <= r.cfg.Incarnation && r.state.newestID >= r.idAfter(before, n) {
 					r.incarnation = max(r.incarnation, n)
 				}
 			}
@@ -188,11 +190,14 @@ const incarnationHeader = "tidewater.incarnation"
 const lost = 100_000
 
 // newID returns an id that was never used. The caller holds turn.
-func (r *Registry) newID() int {
+func (r *Registry) newID() int { return r.idAfter(r.state.newestID, r.cfg.Incarnation) }
+
+// idAfter returns the id that an incarnation assigns after the newest one.
+func (r *Registry) idAfter(newest int, incarnation uint64) int {
 	// Each incarnation since the newest id may have assigned some, even if this one does not descend
 	// from it. Near the end of the ids, the gap would leave none for new schemas.
-	gap := (r.cfg.Incarnation - min(r.incarnation, r.cfg.Incarnation)) * lost
-	return r.state.newestID + 1 + int(min(gap, uint64(idMax-r.state.newestID)/2))
+	gap := (incarnation - min(r.incarnation, incarnation)) * lost
+	return newest + 1 + int(min(gap, uint64(idMax-newest)/2))
 }
 
 // toWrite takes the lock writing, and creates the topic if there is none. It waits until an earlier
