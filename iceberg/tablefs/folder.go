@@ -107,9 +107,8 @@ func (f FS) HasTable(ctx context.Context, folder string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("list %smetadata/: %w", folder, err)
 	}
-	isMetadata := func(o objstore.Info) bool {
-		return strings.HasSuffix(o.Key, ".metadata.json") && path.Dir(o.Key) == folder+"metadata"
-	}
+	// Objects further down are not a table's metadata, but the tables of a namespace "metadata".
+	files := slices.DeleteFunc(page.Objects, func(o objstore.Info) bool { return path.Dir(o.Key) != folder+"metadata" })
 	// Engines write a table's first files before they create it, but never a whole page of them.
-	return page.More || slices.ContainsFunc(page.Objects, isMetadata), nil
+	return page.More && len(files) > 0 || slices.ContainsFunc(files, func(o objstore.Info) bool { return strings.HasSuffix(o.Key, ".metadata.json") }), nil
 }

@@ -124,10 +124,11 @@ type storeError struct{ error }
 func (e storeError) Unwrap() error { return e.error }
 
 // Passing reports whether a read through IO failed for a reason that may pass: the store or the
-// context. Other errors are those of a table whose files are missing or malformed.
+// context. Other errors are those of a table whose files are missing or malformed, or have names
+// that the store refuses.
 func Passing(err error) bool {
-	return errors.As(err, &storeError{}) && !errors.Is(err, objstore.ErrNotFound) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	trouble := errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit)
+	return trouble && errors.As(err, &storeError{}) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // bucketIO carries the context because iceberg-go's IO has none.

@@ -3,6 +3,7 @@ package tablefs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
@@ -133,5 +134,43 @@ func TestFewFilesAreWrittenAtATime(t *testing.T) {
 	_ = first.Close()
 	if _, err := w.Create("s3://lake/a"); err != nil {
 		t.Errorf("after a file was closed: %v", err)
+	}
+}
+
+// refusing is a store that answers each read with one error.
+type refusing struct {
+	objstore.Store
+	err error
+}
+
+func (s refusing) Head(context.Context, string) (objstore.Info, error)       { return objstore.Info{}, s.err }
+func (s refusing) Get(context.Context, string, int64, int64) ([]byte, error) { return nil, s.err }
+
+// A table can name a key that the store refuses for good, such as one that is too long. That is a
+// fault of the table, and must not be retried for ever.
+func TestOnlyTroubleOfTheStorePasses(t *testing.T) {
+	for cause, want := range map[error]bool{
+		objstore.ErrUnavailable: true, objstore.ErrDenied: true, objstore.ErrReadLimit: true,
+		objstore.ErrNotFound: false, errors.New("status 400: KeyTooLongError"): false,
+	} {
+		f := FS{Store: refusing{err: cause}, Root: "s3://lake"}
+		if _, err := f.IO(t.Context()).Open("s3://lake/t/metadata/list.avro"); err == nil || Passing(err) != want {
+			t.Errorf("%v: Passing is %t", err, !want)
+		}
+	}
+}
+
+// A namespace may be called metadata or data. Its tables own their files, however many there are.
+func TestTablesInANamespaceCalledMetadataOwnTheirFiles(t *testing.T) {
+	f, store := bucket()
+	for i := range 1001 {
+		if err := store.Put(t.Context(), fmt.Sprintf("warehouse/metadata/t-1/data/%d.parquet", i), nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, table := range []string{"warehouse/metadata/t-1", "warehouse/data/u-2"} {
+		if owns, err := f.Folder(f.Location(table)).Owns(t.Context(), table+"/data/1.parquet"); !owns {
+			t.Errorf("%s does not own its file: %v", table, err)
+		}
 	}
 }
