@@ -54,7 +54,7 @@ func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requireme
 		return nil, "", fmt.Errorf("commit table %s: %w", ident, err)
 	}
 	if before != nil {
-		s.dropOldMetadata(ctx, before, e.metadata)
+		s.dropOldMetadata(ctx, ident, before, e.metadata)
 	}
 	return e.metadata, e.record.Metadata, nil
 }

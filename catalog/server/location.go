@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"path"
 	"strings"
-	"sync"
-	"time"
 
 	"tidewater/catalog"
 	"tidewater/iceberg/tablefs"
@@ -121,50 +119,4 @@ func (p places) folderOf(r record) string {
 		folder = path.Dir(folder)
 	}
 	return folder + "/"
-}
-
-// knownFoldersFor is how long OtherFolders uses one reading of the catalog. A reading takes three
-// requests for each table, and the tables of a broker are all cleaned at about the same time.
-const knownFoldersFor = time.Minute
-
-// knownFolders is the last such reading.
-type knownFolders struct {
-	mu      sync.Mutex
-	read    time.Time
-	folders map[string]string // by the folder of the table's pointers
-}
-
-// update applies a pointer that this server has written.
-func (k *knownFolders) update(dir, folder string, dropped bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if dropped {
-		delete(k.folders, dir)
-	} else if k.folders != nil {
-		k.folders[dir] = folder
-	}
-}
-
-// OtherFolders returns the folders of all tables but one, for tablefs.Folder. It may lack what
-// other servers have changed in the last minute.
-func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) (folders []string, _ error) {
-	k, now := &s.known, s.cfg.Now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.folders == nil || now.Sub(k.read) > knownFoldersFor {
-		k.mu.Unlock()
-		all, err := s.living(ctx)
-		k.mu.Lock()
-		if err != nil {
-			return nil, err
-		}
-		k.read, k.folders = now, all.folders
-	}
-	own := s.tableSeries(except).dir
-	for dir, folder := range k.folders {
-		if dir != own {
-			folders = append(folders, folder)
-		}
-	}
-	return folders, nil
 }

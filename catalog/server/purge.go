@@ -69,11 +69,12 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 	}
 	purged := 0
 	for _, r := range due {
-		if all.tables[r.Table] && r.young {
+		alive := all.tables[tableIn{r.Table, s.places.folderOf(r.record)}]
+		if alive && r.young {
 			// Read the pointer after the purge object, because the table may be dropped at this moment.
 			continue
 		}
-		if !all.tables[r.Table] {
+		if !alive {
 			if err := s.purge(ctx, r.record, all); errors.Is(err, objstore.ErrDeleteRefused) {
 				return purged, err // so are those of the other tables
 			} else if err != nil {
@@ -174,9 +175,12 @@ func (s *Server) purgeRecord(ctx context.Context, key string) (record, error) {
 	return r, nil
 }
 
+// tableIn identifies a table. The uuid alone does not: a user can create a table with any uuid.
+type tableIn struct{ uuid, folder string }
+
 // living has the ids of the tables in the catalog, and the folders of their files.
 type living struct {
-	tables  map[string]bool
+	tables  map[tableIn]bool
 	folders map[string]string // by the folder of the table's pointers
 }
 
@@ -185,7 +189,7 @@ func (s *Server) living(ctx context.Context) (*living, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := &living{tables: map[string]bool{}, folders: map[string]string{}}
+	all := &living{tables: map[tableIn]bool{}, folders: map[string]string{}}
 	for _, dir := range dirs {
 		r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
 		if err != nil {
@@ -201,8 +205,8 @@ func (s *Server) living(ctx context.Context) (*living, error) {
 				continue
 			}
 		}
-		all.tables[r.Table] = true
 		all.folders[dir] = s.places.folderOf(r)
+		all.tables[tableIn{r.Table, all.folders[dir]}] = true
 	}
 	return all, nil
 }

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -266,6 +268,91 @@ func TestPurgeGoesOnAfterACrash(t *testing.T) {
 			return
 		}
 	}
+}
+
+// A user can create a table with the uuid of another one. That does not save the other's files from
+// their purge.
+func TestTableWithTheSameUUIDDoesNotCancelAPurge(t *testing.T) {
+	l := newLake(t)
+	s := l.open()
+	id, folder := l.table(s, "t")
+	loaded, err := s.LoadTable(t.Context(), id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.DropTable(t.Context(), id, true); err != nil {
+		t.Fatal(err)
+	}
+	create := fmt.Sprintf(`{"requirements":[{"type":"assert-create"}],"updates":[{"action":"assign-uuid","uuid":%q},
+		{"action":"add-schema","schema":{"type":"struct","schema-id":0,"fields":[{"id":1,"name":"a","type":"long","required":false}]}},
+		{"action":"set-current-schema","schema-id":-1},{"action":"add-spec","spec":{"spec-id":0,"fields":[]}},{"action":"set-default-spec","spec-id":-1},
+		{"action":"add-sort-order","sort-order":{"order-id":0,"fields":[]}},{"action":"set-default-sort-order","sort-order-id":-1}]}`, loaded.Metadata.TableUUID())
+	if status, answer, _ := ask(t, s, "POST", "/v1/namespaces/n/tables/copy", create); status != 200 {
+		t.Fatal(status, answer)
+	}
+	l.clock = l.clock.Add(hour)
+	l.purge(s, 1)
+	if left := l.files(); len(left) != 1 || strings.HasPrefix(left[0], folder+"/") {
+		t.Errorf("left are %v, want only the metadata of the other table", left)
+	}
+}
+
+// The metadata of a table were registered under a second name. The commits to the first name do
+// not delete that file, although it leaves their log.
+func TestOldMetadataOfASecondNameStay(t *testing.T) {
+	l := newLake(t)
+	s := l.open()
+	id, _ := l.table(s, "t")
+	set := func(p ice.Properties) string {
+		_, location, err := s.CommitTable(t.Context(), id, nil, []table.Update{table.NewSetPropertiesUpdate(p)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return location
+	}
+	location := set(ice.Properties{"write.metadata.delete-after-commit.enabled": "true", "write.metadata.previous-versions-max": "1"})
+	if status, answer, _ := ask(t, s, "POST", "/v1/namespaces/n/register", fmt.Sprintf(`{"name":"saved","metadata-location":%q}`, location)); status != 200 {
+		t.Fatal(status, answer)
+	}
+	for n := range 3 {
+		set(ice.Properties{"n": fmt.Sprint(n)})
+	}
+	if _, err := l.open().LoadTable(t.Context(), catalog.Ident{Namespace: id.Namespace, Name: "saved"}); err != nil {
+		t.Error(err)
+	}
+}
+
+// A reading of all tables takes three requests for each. Committers that need it at the same time
+// share one, also if it takes longer than it is valid.
+func TestCommittersShareOneReadingOfTheFolders(t *testing.T) {
+	l := newLake(t)
+	l.table(l.open(), "t")
+	var lists atomic.Int64
+	s := open(t, countedLists{l.store, &lists}, func(c *server.Config) {
+		c.Prefix, c.Now = warehouse, func() time.Time { return l.clock.Add(time.Duration(lists.Load()) * time.Hour) }
+	})
+	var asking sync.WaitGroup
+	for range 20 {
+		asking.Go(func() {
+			if folders, err := s.OtherFolders(t.Context(), catalog.Ident{Namespace: ident.Namespace, Name: "other"}); err != nil || len(folders) != 1 {
+				t.Error(folders, err)
+			}
+		})
+	}
+	asking.Wait()
+	if n := lists.Load(); n == 0 || n >= 20 {
+		t.Errorf("20 callers made %d lists", n)
+	}
+}
+
+type countedLists struct {
+	objstore.Store
+	n *atomic.Int64
+}
+
+func (s countedLists) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
+	s.n.Add(1)
+	return s.Store.List(ctx, prefix, after, limit)
 }
 
 // A table was dropped by mistake and registered again in time, or renamed while it was

@@ -390,7 +390,7 @@ func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri str
 // dropOldMetadata deletes metadata files that a commit pushed out of the log,
 // if the table's properties enable it. Clients over HTTP do that themselves after their
 // commit, so only callers in this process have it done for them.
-func (s *Server) dropOldMetadata(ctx context.Context, before, after table.Metadata) {
+func (s *Server) dropOldMetadata(ctx context.Context, ident catalog.Ident, before, after table.Metadata) {
 	if on, err := strconv.ParseBool(after.Properties()[deleteAfterCommit]); err != nil || !on {
 		return
 	}
@@ -404,7 +404,16 @@ func (s *Server) dropOldMetadata(ctx context.Context, before, after table.Metada
 			old = append(old, key)
 		}
 	}
-	if _, err := s.places.files().Folder(after.Location()).Delete(ctx, old...); err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
+	if len(old) == 0 {
+		return
+	}
+	// A user may have registered one of these files under a second name.
+	folder := s.places.files().Folder(after.Location())
+	var err error
+	if folder.Others, err = s.OtherFolders(ctx, ident); err == nil {
+		_, err = folder.Delete(ctx, old...)
+	}
+	if err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
 		s.cfg.Log.Warn("failed to delete old metadata files", "files", len(old), "error", err)
 	}
 }
