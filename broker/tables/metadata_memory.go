@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	icetable "github.com/apache/iceberg-go/table"
+	"github.com/google/uuid"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
@@ -81,6 +82,14 @@ func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, r
 		return nil, "", fmt.Errorf("%w: %w", catalog.ErrUnknown, err)
 	}
 	return m, location, nil
+}
+
+// RenameTable implements catalog.Catalog. The table counts again when it is loaded by its new name.
+func (l *limitedCatalog) RenameTable(ctx context.Context, from, to catalog.Ident, table uuid.UUID) error {
+	if err := l.Server.RenameTable(ctx, from, to, table); err != nil {
+		return err
+	}
+	return l.hold(from, 0)
 }
 
 // hold counts the metadata of a table as what the committer has in memory.

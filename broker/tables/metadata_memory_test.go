@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/apache/iceberg-go"
+	"github.com/google/uuid"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
@@ -56,6 +57,14 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 	l := limitCatalog(real, memory, "small")
 	if _, err := l.LoadTable(t.Context(), small); err != nil {
 		t.Errorf("an ordinary table: %v", err)
+	}
+	// A table that the committer renames counts once.
+	before, renamed := memory.Used(), catalog.Ident{Namespace: ns, Name: "renamed"}
+	if err := l.RenameTable(t.Context(), small, renamed, uuid.Nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := l.LoadTable(t.Context(), renamed); err != nil || memory.Used() != before {
+		t.Errorf("the tables take %d bytes after a rename, and took %d before: %v", memory.Used(), before, err)
 	}
 	for _, l := range append(loaded, l) {
 		l.release()
