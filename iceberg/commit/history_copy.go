@@ -76,6 +76,8 @@ type historyCopy struct {
 	// left are the files that have yet to be copied.
 	left  []*scan.Part
 	files []ice.DataFile
+	// skipped: a file was left out since the plan.
+	skipped bool
 	// done has the results by scan.Part.Key, so that a second plan repeats no work.
 	done map[string][]ice.DataFile
 	// refused is the error of the part with the key refusedKey, which passes a limit. To find that out
@@ -94,6 +96,9 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 	var from *table
 	if origin != nil {
 		if from, err = origin.table(ctx, into.cfg, k); err != nil {
+			return err
+		}
+		if err := origin.fault(); from == nil && err != nil {
 			return err
 		}
 	}
@@ -146,10 +151,17 @@ func (x *historyCopy) step(ctx context.Context, into *table, skipFaults bool) er
 				return err
 			} else if err != nil {
 				into.cfg.Log.Warn("left a file out of a restored topic's table", "table", into.cfg.Ident.String(), "file", part.FilePath(), "err", err)
+				x.skipped = true
 			}
 			x.done[part.Key()], files, bytes = copies, files+1, bytes+part.FileSizeBytes()
 		}
 		x.files = append(x.files, copies...)
+	}
+	// An old table that is in use may have merged a missing file into another one, which only a new
+	// plan has.
+	if x.skipped {
+		x.planned = false
+		return errCopying
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -34,8 +35,12 @@ type inheritance struct {
 	done bool
 	// copy is the copy that is under way, or nil.
 	copy *historyCopy
-	// skipFaults is an operator's Accept: files that cannot be copied are left out.
-	skipFaults bool
+	// stopped is the table whose copy waits for an operator, or nil. accepted are those for which the
+	// operator has chosen Accept: what cannot be copied is left out.
+	stopped  *tableKind
+	accepted []tableKind
+	// unreadable: the table with the topic's name could not be read at the last look.
+	unreadable bool
 }
 
 // run takes the next steps. It returns errCopying if more follow.
@@ -65,8 +70,16 @@ func (h *inheritance) run(ctx context.Context) (err error) {
 			return fmt.Errorf("record that table %s has its history: %w", h.c.cfg.Ident, err)
 		}
 	}
-	h.done = true
+	// A table that cannot be read may need these steps when it is repaired.
+	h.done, h.copy, h.stopped = !h.unreadable, nil, nil
 	return nil
+}
+
+// stop returns the error with which a copy waits for a repair, or for an operator's Accept.
+func (h *inheritance) stop(k tableKind, into *table, cause error) error {
+	h.stopped = &k
+	return into.stopped(fmt.Sprintf("cannot copy the history of the restored topic: %v. The broker tries again. "+
+		"The choice %s continues without the rows that cannot be copied; the old table keeps them", cause, Accept), Accept)
 }
 
 // own returns the topic as the origin of its own tables.
@@ -86,7 +99,11 @@ func (h *inheritance) own() *Origin {
 func (h *inheritance) findOwn(ctx context.Context, k tableKind) (*table, error) {
 	cfg, own := &h.c.cfg, h.own()
 	names := k.names(cfg.Ident, own.Topic)
-	if t, err := own.find(ctx, cfg, k, names); t != nil || err != nil {
+	t, err := own.find(ctx, cfg, k, names)
+	if k == rowsTable {
+		h.unreadable = t == nil && own.unreadable[cfg.Ident.Name] != nil
+	}
+	if t != nil || err != nil {
 		return t, err
 	}
 	// The table may be on its way to one of these names: after its copy, or back from another name.
@@ -239,7 +256,11 @@ func (h *inheritance) inherit(ctx context.Context, k tableKind, origin *Origin) 
 // there is neither, into stays unloaded.
 func (h *inheritance) begin(ctx context.Context, k tableKind, into, like *table, origin *Origin) (err error) {
 	if origin != nil {
-		if like, err = origin.table(ctx, into.cfg, k); like == nil && err == nil && k == rowsTable {
+		like, err = origin.table(ctx, into.cfg, k)
+		if fault := origin.fault(); like == nil && err == nil && fault != nil && !slices.Contains(h.accepted, k) {
+			return h.stop(k, into, fault)
+		}
+		if like == nil && err == nil && k == rowsTable {
 			into.cfg.Log.Warn("the topic's origin has no table; the new table gets only the records of the log", "table", into.cfg.Ident.String())
 		}
 	}
@@ -254,6 +275,7 @@ func (h *inheritance) begin(ctx context.Context, k tableKind, into, like *table,
 
 // fill copies the next files into the table, and commits all of them after the last one.
 func (h *inheritance) fill(ctx context.Context, k tableKind, into *table, origin *Origin) (err error) {
+	skipFaults := slices.Contains(h.accepted, k)
 	if h.copy == nil || h.copy.table != into.meta.TableUUID() {
 		h.copy = newHistoryCopy(into)
 	}
@@ -264,19 +286,18 @@ func (h *inheritance) fill(ctx context.Context, k tableKind, into *table, origin
 		if err == nil {
 			err = h.copy.plan(ctx, h.c, k, into, origin)
 		}
-		if h.skipFaults && err != nil && !Passing(ctx, err) {
+		if skipFaults && err != nil && !Passing(ctx, err) {
 			into.cfg.Log.Warn("cannot read the old table; the new table gets only the records of the log", "table", into.cfg.Ident.String(), "err", err)
 			err = h.copy.plan(ctx, h.c, k, into, nil)
 		}
 	}
 	if err == nil {
-		err = h.copy.step(ctx, into, h.skipFaults)
+		err = h.copy.step(ctx, into, skipFaults)
 	}
 	if err != nil && !errors.Is(err, errCopying) && !Passing(ctx, err) {
 		// The old table may be in use, and may have merged and deleted the file since the plan.
 		h.copy.planned = false
-		return into.stopped(fmt.Sprintf("cannot copy the history of the restored topic: %v. The broker tries again. "+
-			"The choice %s continues without the rows that cannot be copied; the old table keeps them", err, Accept), Accept)
+		return h.stop(k, into, err)
 	}
 	if err != nil {
 		return err

@@ -41,6 +41,9 @@ type Origin struct {
 	Forks func(ctx context.Context, incarnation uint64) (map[int32]Fork, error)
 	// Done records that the new topic has its tables. Config.Origin then no longer returns the origin.
 	Done func(context.Context) error
+
+	// unreadable has the errors of the tables that find could not read, by name.
+	unreadable map[string]error
 }
 
 // tableKind is one of the two tables of a topic: its suffix.
@@ -84,16 +87,34 @@ func (o *Origin) find(ctx context.Context, cfg *Config, k tableKind, names []cat
 		if name.Validate() != nil {
 			continue
 		}
-		got, owner, err := loadOwned(ctx, o.Catalog, name)
-		if err != nil {
-			return nil, err
+		got, err := o.Catalog.LoadTable(ctx, name)
+		if errors.Is(err, catalog.ErrUnreadable) {
+			if o.unreadable == nil {
+				o.unreadable = map[string]error{}
+			}
+			o.unreadable[name.Name] = err
 		}
-		if got != nil && owner == o.Topic && schema.OfDeadLetters(got.Metadata.Schemas()) == (k == deadTable) {
+		if catalog.Unusable(err) {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("load table %s: %w", name, err)
+		}
+		if owner, _ := OwnerOf(got.Metadata); owner == o.Topic && schema.OfDeadLetters(got.Metadata.Schemas()) == (k == deadTable) {
 			offsets, err := ParseOffsets(got.Metadata.Properties()[PropertyOffsets])
 			return &table{cfg: cfg, ident: name, fs: cfg.FS, meta: got.Metadata, offsets: offsets}, err
 		}
 	}
 	return nil, nil
+}
+
+// fault returns why one of the tables that the last call of table has met could not be read, or
+// nil. That table may have been the origin's.
+func (o *Origin) fault() error {
+	if len(o.unreadable) == 0 {
+		return nil
+	}
+	return o.unreadable[slices.Min(slices.Collect(maps.Keys(o.unreadable)))]
 }
 
 // table returns the table that has the origin's history in the incarnation Past.Source, or nil.
@@ -105,6 +126,7 @@ func (o *Origin) find(ctx context.Context, cfg *Config, k tableKind, names []cat
 //	1 ──┬── 2 ───────── 4      4 needs NAME__before_restore_3, which 2 wrote
 //	    └──────── 3
 func (o *Origin) table(ctx context.Context, cfg *Config, k tableKind) (found *table, _ error) {
+	clear(o.unreadable)
 	var nearest uint64
 	// Go from the table in use back through the renamed ones.
 	for n := o.Newest + 1; n > max(nearest, 1); n-- {

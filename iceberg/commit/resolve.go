@@ -40,8 +40,8 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 	// A pending round was made from the old offsets. The next round loads and checks everything again.
 	c.pending, c.ready = nil, false
 	// The topic has no table yet: the copy of its history has stopped.
-	if c.inheritance.copy != nil {
-		c.inheritance.skipFaults = true
+	if h := &c.inheritance; h.stopped != nil {
+		h.accepted = append(h.accepted, *h.stopped)
 		return nil
 	}
 	if err := c.main.load(ctx); err != nil {
