@@ -155,7 +155,7 @@ func TestDiscardedObjectsGoAlthoughTheTopicIsTieredAgain(t *testing.T) {
 				want = old
 			case "failed restore":
 				failing := config(c, "failing")
-				failing.Finish = func(context.Context, *restore.Plan) error { return objstore.ErrUnavailable }
+				failing.Discarded = func([]byte) ([]restore.Topic, error) { return nil, objstore.ErrUnavailable } // one of the last steps
 				if _, err := restore.Run(t.Context(), failing); err == nil {
 					t.Fatal("the restore has succeeded")
 				}
