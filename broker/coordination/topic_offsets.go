@@ -104,16 +104,8 @@ func (c TopicOffsets) ask(ctx context.Context, r offsetsRequest) (a offsetsAnswe
 }
 
 // Answer answers rpc.TopicOffsets.
-func (c TopicOffsets) Answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
-	var r offsetsRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
-	}
-	a, err := c.answer(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(a)
+func (c TopicOffsets) Answer(ctx context.Context, from int32, request []byte) ([]byte, error) {
+	return rpc.JSON(c.answer)(ctx, from, request)
 }
 
 func (c TopicOffsets) answer(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {

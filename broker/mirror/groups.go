@@ -99,16 +99,8 @@ func (g *Groups) askLeader(ctx context.Context, partition int32) (found partitio
 }
 
 // Answer answers rpc.GroupOffsets.
-func (g *Groups) Answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
-	var partition int32
-	if err := json.Unmarshal(request, &partition); err != nil {
-		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
-	}
-	found, err := g.read(ctx, partition)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(found)
+func (g *Groups) Answer(ctx context.Context, from int32, request []byte) ([]byte, error) {
+	return rpc.JSON(g.read)(ctx, from, request)
 }
 
 // read returns the groups of a partition that this broker leads.
