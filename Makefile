@@ -11,8 +11,8 @@ STATICCHECK_VERSION := v0.8.2
 # The clients of the clouds and the exporter of traces would make it compile their libraries a second time.
 RACE = $(filter-out %/objstore/gcs %/objstore/azure %/tracing/otlp,$(shell $(GO) list ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...))
 # The tests of these packages take long on one core, and start no broker whose timeouts could expire. So they run side by side.
-RACE_TOGETHER = $(addprefix tidewater/,broker/partition iceberg/commit broker/journal broker/segment broker/tiercompact \
-	tiering/archive tiering/manifest iceberg/schema iceberg/translate iceberg/verify)
+RACE_TOGETHER = $(addprefix tidewater/,broker/log/partition iceberg/commit broker/log/journal broker/log/segment tiering/compact \
+	tiering/archive tiering/manifest iceberg/columns iceberg/translate iceberg/verify)
 
 help: ## this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -36,73 +36,73 @@ race: ## the same tests under the race detector
 	@CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 15m $(RACE_TOGETHER)
 
 sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
-	$(GO) test -c -o bin/sim.test ./internal/sim
+	$(GO) test -c -o bin/sim.test ./test/sim
 ifdef SEED
-	cd internal/sim && ../../bin/sim.test -test.v -test.run 'TestSeed$$' -seed $(SEED)
+	cd test/sim && ../../bin/sim.test -test.v -test.run 'TestSeed$$' -seed $(SEED)
 else
-	cd internal/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 0/2 & first=$$!; \
-	(cd internal/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 1/2); second=$$?; \
+	cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 0/2 & first=$$!; \
+	(cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 1/2); second=$$?; \
 	wait $$first && exit $$second
 endif
 
 together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
-	$(GO) test -count=1 -vet=off -timeout 24h -v ./broker -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
+	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
 
 planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
 	@mkdir -p bin
-	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./internal/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
+	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
 	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
 
 test-upgrade: ## data and clusters of an earlier build, which is built from this clone's history
 	$(GO) test -count=1 -v -run 'EarlierBuild' ./cmd/tidewater
 
 reference: ## write the pages of docs/reference from the code again
-	$(GO) test -count=1 -run TestReference ./cmd/tidewater ./broker ./broker/kafka -rewrite
+	$(GO) test -count=1 -run TestReference ./cmd/tidewater ./server ./broker/kafka -rewrite
 
 fuzz: ## every fuzzer for TIME each (default 20s)
-	./internal/lint/fuzz $(or $(TIME),20s)
+	./test/lint/fuzz $(or $(TIME),20s)
 
 lint: ## gofmt, vet, staticcheck, the tree's own rules
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo 'gofmt: format the files above'; exit 1; }
 	$(GO) vet -tags stores ./...
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION) ./...
-	$(GO) test ./internal/lint
+	$(GO) test ./test/lint
 
 e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB; Kafka's operator tools on three brokers
-	./e2e/run
-	./e2e/operator
+	./test/e2e/run
+	./test/e2e/operator
 
 console-test: build ## every page of the console in Chromium, light, dark and at phone width, and faults on three brokers (QUICK=1, SCREENSHOTS=docs/console)
-	./e2e/console/run
+	./test/e2e/console/run
 
 oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven
-	./e2e/console/oidc
+	./test/e2e/console/oidc
 
 connect-test: build ## the console's pages for Kafka Connect in Chromium, with a real worker; needs Node.js and Java (SCREENSHOTS=docs/console)
-	CONNECT=1 ./e2e/console/run
+	CONNECT=1 ./test/e2e/console/run
 
 migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
-	./e2e/migrate
+	./test/e2e/migrate
 
 docs-test: build ## the commands in the documentation, as they are written; most pages need root (QUICK=1, ONLY=README,restore, LIST=1)
-	$(GO) run ./e2e/docs $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY)) $(if $(LIST),-list)
+	$(GO) run ./test/e2e/docs $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY)) $(if $(LIST),-list)
 
 .PHONY: oidc-test connect-test migrate-test docs-test
 
 monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
-	./e2e/monitoring
+	./test/e2e/monitoring
 
 stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
-	./e2e/stores
+	./test/e2e/stores
 
 engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino PARTS=values SCANS=1)
-	./e2e/engines
+	./test/e2e/engines
 
 compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
-	$(GO) run ./compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
+	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
-	./e2e/docker
+	./test/e2e/docker
 
 bench: build ## what Tidewater does alone: produce, fetch, start, restore and more (bench/README.md)
 	$(GO) run ./bench -binary bin/tidewater
@@ -117,22 +117,22 @@ bench-bucket: build ## cold reads, loss, promote and large restores next to thei
 	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
 harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
-	@why=$$(harness/needs) || { echo "harness: $$why"; exit 1; }
-	$(GO) build -o bin/harness ./harness
+	@why=$$(test/faults/needs) || { echo "harness: $$why"; exit 1; }
+	$(GO) build -o bin/harness ./test/faults
 	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1)
 
 failover: build ## real brokers of two sites promote and fail back under load and kills (ROUNDS=10 SEED=1)
-	$(GO) build -o bin/failover ./harness/failover
+	$(GO) build -o bin/failover ./test/faults/failover
 	bin/failover -binary bin/tidewater -rounds $(or $(ROUNDS),10) -seed $(or $(SEED),1)
 
 moves: build ## real brokers move their bucket, and unmount and mount a topic, under load and kills (ROUNDS=4 SEED=1)
-	$(GO) build -o bin/failover ./harness/failover
+	$(GO) build -o bin/failover ./test/faults/failover
 	bin/failover -binary bin/tidewater -moves -rounds $(or $(ROUNDS),4) -seed $(or $(SEED),1)
 
 .PHONY: moves
 
 hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
-	$(GO) build -o bin/hostile ./harness/hostile
+	$(GO) build -o bin/hostile ./test/faults/hostile
 	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)
 
 # The public address of releases. There is none yet.
@@ -143,10 +143,10 @@ release: ## dist/: archives, SBOMs, Debian packages, image, chart, checksums (VE
 	GO="$(GO)" DOWNLOAD_URL="$(DOWNLOAD_URL)" ./deploy/release/build
 
 package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
-	./e2e/package
+	./test/e2e/package
 
 helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
-	./e2e/helm
+	./test/e2e/helm
 
 .PHONY: release package-test helm-test
 

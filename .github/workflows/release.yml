@@ -26,9 +26,9 @@ jobs:
       - run: make release VERSION="$GITHUB_REF_NAME"
       - name: Test the package and the chart
         run: |
-          sudo DEB="$(echo dist/*_amd64.deb)" e2e/package
+          sudo DEB="$(echo dist/*_amd64.deb)" test/e2e/package
           make build
-          sudo --preserve-env=HOME env PATH="$PATH" e2e/helm
+          sudo --preserve-env=HOME env PATH="$PATH" test/e2e/helm
       - uses: actions/upload-artifact@v4
         with:
           name: dist

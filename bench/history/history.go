@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/partition"
-	"tidewater/broker/segment"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/log/segment"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"

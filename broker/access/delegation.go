@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/security/auth"
 )
 
 // delegationWait is how long a login waits for a token that is not known here.

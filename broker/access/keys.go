@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"tidewater/internal/keyring"
+	"tidewater/security/keyring"
 )
 
 // Keys are the keys of metadata-key-file, which encrypt the secrets in the bucket's cluster

@@ -16,8 +16,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/clientnet"
+	"tidewater/security/auth"
 )
 
 // Provider checks what clients show by OAUTHBEARER with the keys of an OpenID

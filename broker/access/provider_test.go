@@ -18,7 +18,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 	"golang.org/x/sync/errgroup"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // Shows that the keys of an OpenID provider are found by its address, asked for

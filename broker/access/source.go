@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/security/auth"
 )
 
 // Source is what a read replica takes over of its source's logins and ACLs. A replica must

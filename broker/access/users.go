@@ -8,9 +8,9 @@ import (
 	"strings"
 	"sync"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
+	"tidewater/security/auth"
 )
 
 // Users knows the passwords of those who can log in. It searches three places, in this order:

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"tidewater/internal/certfile"
-	"tidewater/internal/metrics"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/observe/problem"
+	"tidewater/security/certfile"
 )
 
 // certificateWarning is how long before its end a certificate is a problem: enough for an authority

@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"tidewater/broker/auditlog"
-	"tidewater/internal/bundle"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/bundle"
+	"tidewater/internal/observe/loglimit"
 )
 
 // Config is what the admin address needs from its broker.

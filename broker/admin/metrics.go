@@ -9,9 +9,9 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer"
-	"tidewater/broker/quota"
 	"tidewater/internal/logio"
-	"tidewater/internal/metrics"
+	"tidewater/internal/observe/metrics"
+	"tidewater/security/quota"
 )
 
 // KafkaMetrics are about requests and connections of Kafka clients.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"tidewater/broker/peer"
-	"tidewater/broker/rpc"
-	"tidewater/internal/metrics"
-	"tidewater/internal/problem"
+	"tidewater/broker/peer/rpc"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/observe/problem"
 )
 
 // Problem is a problem.Problem of one of the cluster's brokers.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 )
 
 // Shows that a broker with very many or very long problems sends an answer of bounded size.

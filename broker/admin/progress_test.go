@@ -11,7 +11,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
 )
 
 // Shows that a job on a table is logged, and the questions about its progress are not.

@@ -14,7 +14,7 @@ import (
 	"tidewater/broker/auditlog"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
 )
 
 // Who may use the admin address. Health and metrics are open to everybody who reaches it: probes

@@ -7,7 +7,7 @@ import (
 	"tidewater/broker/cluster"
 )
 
-// TopicJobs unmount, mount and restore topics (package broker/mount). They may take longer than a
+// TopicJobs unmount, mount and restore topics (package recovery/mount). They may take longer than a
 // request, so Begin only starts one.
 type TopicJobs struct {
 	Begin  func(request Decode) (any, error)

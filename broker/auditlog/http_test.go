@@ -22,7 +22,7 @@ import (
 // routes, and each line has such a pattern. A pattern whose method is a variable counts as a POST.
 func TestEveryRouteIsListed(t *testing.T) {
 	literal := regexp.MustCompile(`"((?:POST|PUT|PATCH|DELETE) /[^" ]*)"`)
-	for via, dir := range map[Interface]string{Admin: "../admin", Console: "../console", SchemaRegistry: "../schema", Catalog: "../../catalog/server"} {
+	for via, dir := range map[Interface]string{Admin: "../admin", Console: "../../console", SchemaRegistry: "../../schema", Catalog: "../../catalog/server"} {
 		var served, listed []string
 		files, _ := filepath.Glob(dir + "/*.go")
 		for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"tidewater/internal/loop"
-	"tidewater/internal/metrics"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/observe/problem"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"

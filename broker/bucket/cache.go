@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/tiering/remote"

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"tidewater/broker/compact"
-	"tidewater/broker/partition"
-	"tidewater/broker/tiercompact"
-	"tidewater/internal/metrics"
-	"tidewater/internal/pace"
+	"tidewater/broker/log/partition"
+	"tidewater/internal/cleaner"
+	"tidewater/internal/limit/pace"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
+	"tidewater/tiering/compact"
 	"tidewater/tiering/remote"
 )
 
@@ -31,14 +31,14 @@ var compactPacing = pace.LaneConfig{Speedup: 2, Budget: 2 * time.Second}
 // compaction is the state of compaction in the bucket. Its partitions belong to the caller of
 // Compact.
 type compaction struct {
-	counters tiercompact.Counters
+	counters compact.Counters
 	lane     *pace.Lane
 	parts    map[*archive.Partition]*compacted
 }
 
 // compacted is a partition of a compacted topic.
 type compacted struct {
-	*tiercompact.Compactor
+	*compact.Compactor
 	failure error // of the last try
 	pause   time.Duration
 	retryAt time.Time
@@ -46,10 +46,10 @@ type compacted struct {
 
 // CompactorConfig returns the part of a compactor's configuration that comes from its partition and
 // from the limits of compaction. limits.Settled must return where all replicas are Trimmed.
-func CompactorConfig(p *partition.Partition, a *archive.Partition, limits *partition.Compaction) tiercompact.Config {
-	return tiercompact.Config{
+func CompactorConfig(p *partition.Partition, a *archive.Partition, limits *partition.Compaction) compact.Config {
+	return compact.Config{
 		Archive: a, DecidedBefore: partition.DecidedBefore, ReadersLag: remote.ManifestAgeMax,
-		Log:          func() compact.Tiered { return partition.ForTieredCompaction(p) },
+		Log:          func() cleaner.Tiered { return partition.ForTieredCompaction(p) },
 		Trimmed:      func(ctx context.Context) record.Offset { return limits.Settled(ctx, p) },
 		KeysBytesMax: limits.KeysBytesMax, Salt: limits.Salt, Pace: limits.Pace,
 	}
@@ -100,7 +100,7 @@ func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compactio
 	cfg.Pace = func(ctx context.Context, bytes int64) error {
 		return errors.Join(limits.Pace(ctx, bytes), b.compaction.lane.Step(ctx, int(bytes)))
 	}
-	b.compaction.parts[a] = &compacted{Compactor: tiercompact.New(cfg)}
+	b.compaction.parts[a] = &compacted{Compactor: compact.New(cfg)}
 	return b.compaction.parts[a]
 }
 
@@ -109,10 +109,10 @@ func (c *compacted) run(ctx context.Context) error {
 	defer c.Abandon()
 	for waited := time.Duration(0); waited < compactWaitMax; {
 		status, err := c.Step(ctx)
-		if err != nil || status == tiercompact.Idle {
+		if err != nil || status == compact.Idle {
 			return err
 		}
-		if status == tiercompact.Working {
+		if status == compact.Working {
 			waited = 0
 			continue
 		}

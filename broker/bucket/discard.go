@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"

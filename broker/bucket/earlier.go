@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidewater/internal/objstore"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"

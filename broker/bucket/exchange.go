@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/partition"
-	"tidewater/internal/metrics"
+	"tidewater/broker/log/partition"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/kafkaconfig"
-	"tidewater/internal/metrics"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/observe/problem"
 	"tidewater/tiering/archive"
 )
 

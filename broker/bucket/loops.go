@@ -10,7 +10,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/loop"
-	"tidewater/internal/metrics"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/rpc"
-	"tidewater/internal/metrics"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/objstore"
+	"tidewater/internal/observe/metrics"
 )
 
 // The leader of the controller writes the cluster's metadata to the bucket: topics, users, ACLs.

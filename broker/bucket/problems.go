@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/tiering/restore"
 )
 

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/logio"
-	"tidewater/internal/metrics"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
 

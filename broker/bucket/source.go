@@ -3,7 +3,7 @@ package bucket
 import (
 	"context"
 
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 )

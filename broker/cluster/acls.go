@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/wire"
+	"tidewater/security/auth"
 )
 
 const (

@@ -3,7 +3,7 @@ package cluster
 import (
 	"testing"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // Three brokers have any mix of troubles, and each leader of the controller hands it over as long

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"

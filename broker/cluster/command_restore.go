@@ -4,9 +4,9 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/record"
 	"tidewater/internal/wire"
+	"tidewater/security/auth"
 )
 
 // Restore brings a part of an older metadata snapshot into a cluster that was bootstrapped with

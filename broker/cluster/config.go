@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
 )

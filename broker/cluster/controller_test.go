@@ -14,8 +14,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // What is wrong with a topic is refused with the error that names it, and

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/wire"
+	"tidewater/security/auth"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"io"
 	"time"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/wire"
+	"tidewater/security/auth"
 )
 
 // Delegation tokens are the only secrets that the controller stores unencrypted, because clients

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // delegating is a controller that makes tokens for an hour, ten minutes each time,

@@ -3,7 +3,7 @@
 package cluster
 
 // The newest that the build before this one reads, for tests of an upgrade from
-// it (broker/upgrade_test.go): all else is as in this one.
+// it (server/upgrade_test.go): all else is as in this one.
 const (
 	featureLevelMax = 9
 	commandVersion  = 10

@@ -11,9 +11,9 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"tidewater/broker/auth"
-	"tidewater/broker/quota"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // samples is one command of each kind.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

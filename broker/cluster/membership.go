@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // Membership is a broker's place in a cluster. It is in the data directory before the controller's

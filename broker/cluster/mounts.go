@@ -13,7 +13,7 @@ import (
 	"tidewater/internal/wire"
 )
 
-// Topics that come from the bucket, or leave for it (package broker/mount):
+// Topics that come from the bucket, or leave for it (package recovery/mount):
 //
 //	MountTopic ──► open ── CloseTopic ──► closed ── ReleaseTopic ──► released ── ForgetMount
 //	                 ▲─────── CloseTopic (open) ──┘                  the topic is gone

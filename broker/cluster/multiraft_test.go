@@ -8,8 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tidewater/broker/journal"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/disk"
 	"tidewater/internal/testwait"
 )

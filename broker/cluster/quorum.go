@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

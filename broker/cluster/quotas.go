@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"tidewater/broker/quota"
 	"tidewater/internal/wire"
+	"tidewater/security/quota"
 )
 
 // quotasMax limits the entities with quotas, which every broker has in memory.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidewater/broker/quota"
+	"tidewater/security/quota"
 )
 
 // Shows that quotas of one entity are set and removed one by one, that an entity

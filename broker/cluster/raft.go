@@ -5,8 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/journal"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/journal"
+	"tidewater/broker/log/journal"
 	"tidewater/internal/record"
 )
 

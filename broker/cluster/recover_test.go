@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/journal"
+	"tidewater/broker/log/journal"
 	"tidewater/internal/record"
 )
 

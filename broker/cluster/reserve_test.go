@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // Users cannot take the last tenth of what all share: partitions, entities with properties, and the

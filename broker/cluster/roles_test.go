@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // An older broker would ignore what a role denies, so there are no roles below their level.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // Shows that small topics, too, can be deleted when there is no more room: what is kept of

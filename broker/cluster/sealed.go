@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"tidewater/internal/keyring"
 	"tidewater/internal/wire"
+	"tidewater/security/keyring"
 )
 
 // The secrets of the metadata snapshot in the bucket. Others than brokers read the bucket, and

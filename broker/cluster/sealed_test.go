@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"tidewater/broker/auth"
-	"tidewater/internal/keyring"
+	"tidewater/security/auth"
+	"tidewater/security/keyring"
 )
 
 func testKeys(t testing.TB) *keyring.Ring {

@@ -3,7 +3,7 @@ package cluster
 import (
 	"fmt"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/broker/peer"
 	"tidewater/internal/record"
 )

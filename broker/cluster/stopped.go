@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // A promote continues the cluster from its metadata in the bucket. So a broker that has stopped for

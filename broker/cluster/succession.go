@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"tidewater/internal/kafkaconfig"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"tidewater/broker/auth"
-	"tidewater/broker/quota"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // The state is a list of tables. Everything that is done to all entities (store, load, export,

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/journal"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

@@ -10,11 +10,11 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator"
-	"tidewater/broker/group"
-	"tidewater/broker/multiraft"
-	"tidewater/broker/rpc"
-	"tidewater/broker/share"
-	"tidewater/broker/txn"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/coordinator/share"
+	"tidewater/broker/coordinator/txn"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -64,7 +64,7 @@ type Source struct {
 	LostFrom  func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool)
 }
 
-// Replica is a partition's log as this broker has it: a broker/partition.
+// Replica is a partition's log as this broker has it: a broker/log/partition.
 type Replica interface {
 	coordinator.Log
 	Leadership() multiraft.Leadership

@@ -1,10 +1,10 @@
 // Package coordination connects this broker's coordinators with the partitions that hold their
 // state, and with the coordinators and partitions of other brokers.
 //
-// The coordinators themselves (groups in broker/group, transactions in broker/txn, share groups in
-// broker/share) know neither the network nor who leads what. This package tells them which
-// partitions of __consumer_offsets and __transaction_state they lead, and carries what crosses
-// brokers:
+// The coordinators themselves (groups in broker/coordinator/group, transactions in
+// broker/coordinator/txn, share groups in broker/coordinator/share) know neither the network nor
+// who leads what. This package tells them which partitions of __consumer_offsets and
+// __transaction_state they lead, and carries what crosses brokers:
 //
 //	leader of a partition ── is it in the transaction? ──► coordinator of the transactional id
 //	transaction coordinator ── markers (markers.go) ─────► leaders of the transaction's partitions

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
-	"tidewater/broker/rpc"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/record"
 )

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/internal/metrics"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
 

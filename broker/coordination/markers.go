@@ -11,14 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/kafka"
-	"tidewater/broker/txn"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
 // The way of a transaction's markers into its partitions. Nothing here starts a goroutine or reads
-// a clock: marking.go calls it in a broker, and internal/sim in the simulation.
+// a clock: marking.go calls it in a broker, and test/sim in the simulation.
 //
 //	coordinator                                   leaders of the partitions
 //	  Router.Route ── one Delivery for each leader

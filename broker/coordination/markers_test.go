@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/txn"
+	"tidewater/broker/coordinator/txn"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/rpc"
-	"tidewater/broker/txn"
+	"tidewater/broker/coordinator/txn"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )

@@ -11,8 +11,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator"
-	"tidewater/broker/rpc"
-	"tidewater/broker/share"
+	"tidewater/broker/coordinator/share"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"

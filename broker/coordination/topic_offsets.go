@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
-	"tidewater/broker/rpc"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/record"
 )
 

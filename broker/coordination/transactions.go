@@ -7,11 +7,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/coordinator/txn"
 	"tidewater/broker/kafka"
-	"tidewater/broker/rpc"
-	"tidewater/broker/txn"
-	"tidewater/internal/fair"
+	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/record"
 )
 

@@ -12,7 +12,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// Log is a partition of the internal topic: a broker/partition on its leader.
+// Log is a partition of the internal topic: a broker/log/partition on its leader.
 type Log interface {
 	Append(r logio.AppendRequest)
 	// EndTransaction appends the marker of a producer's transaction.

@@ -8,11 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"tidewater/broker/auth"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/traffic"
 	"tidewater/internal/record"
-	"tidewater/internal/traffic"
+	"tidewater/security/auth"
 )
 
 // Produce (key 0): v3-v13. ApiVersions also lists v0-v2, because librdkafka stops compressing

@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/quota"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // Fetch (key 1): v4-v18, for consumers.

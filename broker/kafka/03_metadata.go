@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // Metadata (key 3): v0-v13.

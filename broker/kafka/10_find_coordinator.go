@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // FindCoordinator (key 10): v0-v6.

@@ -5,11 +5,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
+	"tidewater/security/auth"
 )
 
-// All group protocols are answered by the coordinator (broker/group), in
+// All group protocols are answered by the coordinator (broker/coordinator/group), in
 // kmsg's types with their codes: OffsetCommit (8) v2-v10, OffsetFetch (9)
 // v1-v10, JoinGroup (11) v0-v9, Heartbeat (12) v0-v4, LeaveGroup (13) v0-v5,
 // SyncGroup (14) v0-v5, DescribeGroups (15) v0-v6, ListGroups (16) v0-v5,

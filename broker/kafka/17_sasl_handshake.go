@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // SaslHandshake (key 17): v0-v1. The client names the mechanism of its login.

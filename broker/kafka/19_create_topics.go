@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/topicconfig"
+	"tidewater/security/auth"
 )
 
 // CreateTopics (key 19): v2-v7.

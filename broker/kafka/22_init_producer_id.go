@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // InitProducerId (key 22): v0-v5, for idempotent and transactional producers.
@@ -17,7 +17,7 @@ import (
 //     stopped broker had left of its block is lost.
 //   - A producer that names its id and epoch (v3) gets a new id too, as from
 //     Kafka: without a transactional id nobody could fence the old one.
-//   - A transactional id is its coordinator's matter (broker/txn). Where there can
+//   - A transactional id is its coordinator's matter (broker/coordinator/txn). Where there can
 //     be none (notServed) it is refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
 //     the one code that makes every client stop at once with a clear error instead
 //     of trying for ever.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // OffsetForLeaderEpoch (key 23): v2-v4.

@@ -7,13 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // The requests of transactional producers are answered by the coordinator
-// (broker/txn), in kmsg's types with their codes.
+// (broker/coordinator/txn), in kmsg's types with their codes.
 
 // notServed says why this broker serves no transactions, "" if it does.
 func (s *Server) notServed() string {

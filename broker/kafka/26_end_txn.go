@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // EndTxn (key 26): v0-v5. It is answered when the decision is committed; until the

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/logio"
+	"tidewater/security/auth"
 )
 
 // WriteTxnMarkers (key 27): v1-v2. Brokers have a call of their own for this; it is

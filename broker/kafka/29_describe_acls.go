@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // DescribeAcls (key 29): v1-v3.

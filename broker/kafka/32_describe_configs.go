@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/topicconfig"
+	"tidewater/security/auth"
 )
 
 // DescribeConfigs (key 32): v1-v4, for topics, brokers, their loggers, groups and client metrics.

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/internal/loglevel"
+	"tidewater/internal/observe/loglevel"
 )
 
 // ownLoggers are the loggers of the broker that a resource names: only this one's are

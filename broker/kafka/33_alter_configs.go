@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/security/auth"
 )
 
 // AlterConfigs (key 33): v0-v2, for topics, brokers, groups and client metrics.

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // ElectLeaders (key 43): v0-v2.

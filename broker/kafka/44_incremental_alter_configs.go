@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/security/auth"
 )
 
 // IncrementalAlterConfigs (key 44): v0-v1, for topics, brokers, their loggers, groups and client

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
-	"tidewater/broker/quota"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // DescribeClientQuotas (key 48): v0-v1.

@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/quota"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // AlterClientQuotas (key 49): v0-v1.

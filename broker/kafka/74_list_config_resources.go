@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/security/auth"
 )
 
 // ListConfigResources (key 74): v0-v1, KIP-1142. It names what DescribeConfigs

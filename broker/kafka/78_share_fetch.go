@@ -9,11 +9,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/quota"
-	"tidewater/broker/share"
+	"tidewater/broker/coordinator/share"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // ShareFetch (key 78): v1-v2, for members of share groups (KIP-932).

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/share"
+	"tidewater/broker/coordinator/share"
 	"tidewater/internal/record"
 )
 

@@ -10,13 +10,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
 )
 
 // StreamsGroupHeartbeat (key 88): v0. StreamsGroupDescribe (key 89): v0 (KIP-1071).
 //
 // Behaviour decided:
-//   - The coordinator (broker/group) answers both, and decides what the client may do. The
+//   - The coordinator of groups answers both, and decides what the client may do. The
 //     internal topics that an application lacks are created here, with the client's rights and
 //     quota. They exist when the heartbeat is answered, and the next heartbeat finds them. If
 //     one cannot be created, the status of this answer says why.

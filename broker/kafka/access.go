@@ -7,14 +7,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
-// All authorization of Kafka requests goes through this file, except for groups (broker/group). A
-// handler calls r.need before it looks at what a request names. So an answer never reveals whether
-// something exists that the client may not see. TestEveryAPIAsks finds handlers that forget it.
+// All authorization of Kafka requests goes through this file, except for groups
+// (broker/coordinator/group). A handler calls r.need before it looks at what a request names. So an
+// answer never reveals whether something exists that the client may not see. TestEveryAPIAsks finds
+// handlers that forget it.
 
 // access remembers the rights of a connection's client. Each of the two loops has its own, so a
 // known answer needs neither a lock nor memory. When the ACLs change, it starts again.

@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/auditlog"
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
 	"tidewater/internal/testwait"
+	"tidewater/security/auth"
 )
 
 // unaudited are the APIs without events of their own. Metadata and StreamsGroupHeartbeat can create

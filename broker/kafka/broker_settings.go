@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/topicconfig"
 )

@@ -9,13 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
-	"tidewater/broker/quota"
-	"tidewater/internal/fair"
+	"tidewater/broker/coordinator/group"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // View is the cluster at one moment: *cluster.View. What it returns is shared, and must not be

@@ -9,17 +9,17 @@ import (
 	"time"
 
 	"tidewater/broker/auditlog"
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
-	"tidewater/broker/share"
-	"tidewater/internal/handshake"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/coordinator/share"
+	"tidewater/internal/limit/handshake"
 	"tidewater/internal/logio"
-	"tidewater/internal/loglevel"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglevel"
+	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/observe/tracing"
+	"tidewater/internal/observe/traffic"
 	"tidewater/internal/record"
-	"tidewater/internal/tracing"
-	"tidewater/internal/traffic"
+	"tidewater/security/auth"
 )
 
 // Defaults of Config.

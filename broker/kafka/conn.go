@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/auditlog"
-	"tidewater/broker/auth"
-	"tidewater/internal/fair"
-	"tidewater/internal/handshake"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/handshake"
+	"tidewater/security/auth"
 )
 
 // conn is one client connection. Its reader loop reads requests, and appends the batches of Produce

@@ -2,7 +2,7 @@
 // from the logs, the controller and the group coordinator. It stores nothing that must survive:
 // connections, fetch sessions and a block of producer ids can be lost.
 //
-// It sits between the client's socket and broker/partition (or readreplica), both of which
+// It sits between the client's socket and broker/log/partition (or readreplica), both of which
 // implement Partition. Topics come from cluster.View.
 //
 //	socket ─ frame ─ header ─┬─ Produce: walked in place ─ checks ─ Partition.Append ┐
@@ -27,7 +27,7 @@
 //   - A client that has used up a quota is answered at once. Its next request is read only when the
 //     quota allows it (throttle.go).
 //   - Other packages return errors. Only errors.go and cluster.go turn them into Kafka's codes. The
-//     answers of broker/group have their codes already.
+//     answers of broker/coordinator/group have their codes already.
 //
 // # Goroutines and locks
 //
@@ -46,9 +46,9 @@
 // Config limits: connections (places.go), requests that are read ahead, the size of a request, the
 // memory of all requests and of all answers, fetch sessions and their partitions, and the time that
 // a client may take to send a request, to read an answer, or to be idle. Connections and memory are
-// divided by connection, address and user (memory.go, internal/fair), so that one client cannot
-// take them from the others. Before the login, one request is read at a time. If an address sends
-// something other than Kafka requests, the log names it once.
+// divided by connection, address and user (memory.go, internal/limit/fair), so that one client
+// cannot take them from the others. Before the login, one request is read at a time. If an address
+// sends something other than Kafka requests, the log names it once.
 //
 // # Crash
 //

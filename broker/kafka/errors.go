@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"tidewater/broker/share"
+	"tidewater/broker/coordinator/share"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/auditlog"
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // exchange is a request that was read and not yet answered. The reader creates it, and the writer

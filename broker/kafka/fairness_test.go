@@ -19,10 +19,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"tidewater/broker/auth"
-	"tidewater/internal/handshake/handshaketest"
+	"tidewater/internal/limit/handshake/handshaketest"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"
+	"tidewater/security/auth"
 )
 
 // A few clients send requests of 64 KiB and see to it that these are not answered. Shows that

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/quota"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/security/auth"
+	"tidewater/security/quota"
 )
 
 // fakeCluster is a controller, its view, and the logs of one broker, node 1.

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
 	"tidewater/internal/logio"
 )
 

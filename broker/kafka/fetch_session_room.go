@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tidewater/internal/clientnet"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 )
 
 // Who gets a fetch session when there is no room for more.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // One client opens as many fetch sessions as it can. Shows that alone it can have all, that another

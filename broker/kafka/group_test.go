@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 const offsetsPartitions = 3

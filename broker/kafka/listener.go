@@ -9,9 +9,9 @@ import (
 	"net"
 	"time"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/internal/handshake"
+	"tidewater/internal/limit/handshake"
+	"tidewater/security/auth"
 )
 
 // Listener is an address for clients, with its security.

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // On a listener that requires a login, a connection's reader handles the login before anything

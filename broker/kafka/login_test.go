@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"tidewater/broker/auth"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
+	"tidewater/security/auth"
 )
 
 // guarded is a server that alice may use, with her password.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"tidewater/broker/auth"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
+	"tidewater/security/auth"
 )
 
 // limits are shared by all connections of a server. Most of them limit memory. Each is divided by

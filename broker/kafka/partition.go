@@ -7,7 +7,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// Partition is a partition as the Kafka API uses it: a broker/partition, or a partition of a
+// Partition is a partition as the Kafka API uses it: a broker/log/partition, or a partition of a
 // readreplica. All methods are safe for concurrent use.
 type Partition interface {
 	// Append appends one checked batch, and reports the result to r.Done. Appends of one goroutine have

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 )
 
 // places limits the connections of a server (Config.ConnectionsMax), by address and user. On

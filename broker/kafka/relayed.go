@@ -10,8 +10,8 @@ import (
 	"net/netip"
 	"strconv"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
+	"tidewater/security/auth"
 )
 
 // The console is a Kafka client inside a broker. It has checked the login of a person itself, and

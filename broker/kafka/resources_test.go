@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/internal/loglevel"
+	"tidewater/internal/observe/loglevel"
 	"tidewater/internal/testwait"
 )
 
@@ -141,7 +141,7 @@ func TestLogLevels(t *testing.T) {
 	if fault := set("1", "broker.kafka", kmsg.IncrementalAlterConfigOpSet, &debug); fault != "" {
 		t.Fatal(fault)
 	}
-	if got, code := c.describedAs(logger, "1", "broker.kafka", "broker.group"); code != 0 || fmt.Sprint(got) != "[broker.group=INFO 6 2 broker.kafka=DEBUG 6 2]" {
+	if got, code := c.describedAs(logger, "1", "broker.kafka", "broker.cluster"); code != 0 || fmt.Sprint(got) != "[broker.cluster=INFO 6 2 broker.kafka=DEBUG 6 2]" {
 		t.Errorf("%q, code %d", got, code)
 	}
 	w.log.Debug("a line of this package")

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 // Shows ACLs made, found and deleted as the Java and Go admin clients do, and the

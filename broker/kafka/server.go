@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidewater/broker/quota"
-	"tidewater/internal/fair"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/observe/loglimit"
+	"tidewater/security/quota"
 )
 
 // Server serves Kafka clients. Open starts it, and Close stops it.

@@ -8,9 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
-	"tidewater/broker/share"
+	"tidewater/broker/coordinator/share"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // shareAnswer collects the answer to a ShareFetch or ShareAcknowledge, by partition.

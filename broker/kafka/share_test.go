@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/share"
+	"tidewater/broker/coordinator/share"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/security/auth"
 )
 
 // fakePersister is a coordinator of share groups with one leader.

@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidewater/broker/quota"
 	"tidewater/internal/logio"
+	"tidewater/security/quota"
 )
 
 // apiKeysMax limits the counters by API key. All supported keys are lower.

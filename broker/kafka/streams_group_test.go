@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
+	"tidewater/security/auth"
 )
 
 func streamsBeat(g, source, changelog string) *kmsg.StreamsGroupHeartbeatRequest {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"tidewater/broker/auth"
 	"tidewater/internal/topicconfig"
+	"tidewater/security/auth"
 )
 
 // schemasTopic is the topic whose ACLs are those of the schema registry.

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/quota"
+	"tidewater/security/quota"
 )
 
 // Client quotas work as in KIP-219: a request is answered at once, and the answer says how long the

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/quota"
 	"tidewater/internal/record"
+	"tidewater/security/quota"
 )
 
 // limit sets a quota for each client.

@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
-	"tidewater/internal/tracing"
 )
 
 // spanTopicsMax bounds the topics that a span names.

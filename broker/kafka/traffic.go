@@ -2,8 +2,8 @@ package kafka
 
 import (
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/traffic"
 	"tidewater/internal/record"
-	"tidewater/internal/traffic"
 )
 
 // The counters of each topic (Config.Traffic). They are on the path of every Produce and Fetch, so

@@ -7,8 +7,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/traffic"
 	"tidewater/internal/record"
-	"tidewater/internal/traffic"
 )
 
 func wantFlow(t *testing.T, what string, f *traffic.Flow, requests, errors, bytes, records int) {

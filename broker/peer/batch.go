@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 	"net"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // Sizes that shape a batch.

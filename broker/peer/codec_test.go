@@ -14,7 +14,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 var updateGolden = flag.Bool("update-golden", false, "write golden bytes again")

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // Defaults and bounds of Config.

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"tidewater/internal/clientnet"
-	"tidewater/internal/connlimit"
+	"tidewater/internal/limit/connlimit"
 )
 
 const (

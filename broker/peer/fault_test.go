@@ -16,7 +16,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // proxied opens two networks that are up, a's way to b through a proxy.

@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/wire"
 )
 

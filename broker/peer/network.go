@@ -12,9 +12,9 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/multiraft"
-	"tidewater/internal/handshake"
-	"tidewater/internal/loglimit"
+	"tidewater/broker/log/multiraft"
+	"tidewater/internal/limit/handshake"
+	"tidewater/internal/observe/loglimit"
 )
 
 // Network has all connections of this broker to other brokers. Its methods are safe for concurrent

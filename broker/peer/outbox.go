@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // outbox is the queue of a connection, limited in bytes and Raft messages. It also has space for

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/internal/handshake/handshaketest"
+	"tidewater/internal/limit/handshake/handshaketest"
 	"tidewater/internal/testwait"
 )
 

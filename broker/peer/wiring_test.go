@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/journal"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )

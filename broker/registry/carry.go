@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"tidewater/broker/schema"
+	"tidewater/schema"
 )
 
 // The methods of the requests that only brokers make. No HTTP client can send a method with a

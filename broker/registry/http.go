@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"tidewater/broker/auditlog"
-	"tidewater/broker/auth"
 	"tidewater/broker/peer"
-	"tidewater/broker/schema"
 	"tidewater/internal/clientnet"
 	"tidewater/internal/httpserver"
+	"tidewater/schema"
+	"tidewater/security/auth"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"tidewater/broker/auth"
 	"tidewater/broker/peer"
-	"tidewater/broker/schema"
+	"tidewater/schema"
+	"tidewater/security/auth"
 )
 
 // The leader goes away in the middle of a request: who deletes the latest version loses no

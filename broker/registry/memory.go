@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"tidewater/broker/schema"
 	"tidewater/internal/clientnet"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
+	"tidewater/schema"
 )
 
 // memoryMax limits the memory in bytes of requests and their answers: four of the largest answers.

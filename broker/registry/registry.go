@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/rpc"
-	"tidewater/broker/schema"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/schema"
 )
 
 // Config is what the registry needs of its broker. The functions must be safe for concurrent use.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 )
 
 // Awaited returns the brokers whose replicas have synced none of the entries that wait for their

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/multiraft"
-	"tidewater/broker/rpc"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/record"
 )
 

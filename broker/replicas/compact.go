@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/guard"
 	"tidewater/internal/loop"
 )

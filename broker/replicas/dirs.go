@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/datadir"
-	"tidewater/broker/journal"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidewater/broker/journal"
+	"tidewater/broker/log/journal"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/journal"
+	"tidewater/broker/log/journal"
 	"tidewater/internal/loop"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/journal"
+	"tidewater/broker/log/journal"
 )
 
 // Shows what a disk's free space means: nearly full is reported before it is full, and a disk

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/record"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tidewater/broker/partition"
+	"tidewater/broker/log/partition"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"

@@ -12,11 +12,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"tidewater/broker/multiraft"
-	"tidewater/broker/partition"
-	"tidewater/broker/segment"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/log/segment"
 	"tidewater/internal/disk"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/testwait"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

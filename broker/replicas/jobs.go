@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidewater/internal/guard"
-	"tidewater/internal/loglimit"
 	"tidewater/internal/loop"
+	"tidewater/internal/observe/loglimit"
 )
 
 // Job is a loop that runs until its context ends. An error stops the broker.

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tidewater/broker/datadir"
-	"tidewater/broker/journal"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 )
 

@@ -3,7 +3,7 @@ package replicas
 import (
 	"sync"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidewater/broker/partition"
-	"tidewater/internal/metrics"
+	"tidewater/broker/log/partition"
+	"tidewater/internal/observe/metrics"
 )
 
 // Metrics returns this package's metrics, and those of the journals, Raft groups and segments.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"

@@ -3,8 +3,8 @@ package replicas
 import (
 	"strconv"
 
-	"tidewater/broker/multiraft"
-	"tidewater/internal/metrics"
+	"tidewater/broker/log/multiraft"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
 )
 

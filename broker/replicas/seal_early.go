@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/partition"
-	"tidewater/broker/rpc"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/loop"
 )
 

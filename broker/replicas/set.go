@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/journal"
-	"tidewater/broker/partition"
-	"tidewater/broker/rpc"
-	"tidewater/broker/segment"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/log/segment"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/logio"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )

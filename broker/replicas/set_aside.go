@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/datadir"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/logio"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/multiraft"
+	"tidewater/broker/log/multiraft"
 	"tidewater/internal/loop"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 )
 

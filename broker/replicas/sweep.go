@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/datadir"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/record"
 )
 

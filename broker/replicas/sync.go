@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/datadir"
-	"tidewater/broker/multiraft"
-	"tidewater/broker/partition"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )

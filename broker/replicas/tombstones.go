@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/partition"
-	"tidewater/broker/rpc"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/record"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tidewater/broker/segment"
+	"tidewater/broker/log/segment"
 	"tidewater/internal/disk"
 	"tidewater/internal/loop"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/broker/auditlog"
-	"tidewater/broker/catalogauth"
 	"tidewater/broker/cluster"
+	"tidewater/broker/tables/catalogauth"
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"

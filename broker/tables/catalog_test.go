@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidewater/broker/catalogauth"
+	"tidewater/broker/tables/catalogauth"
 	"tidewater/internal/objstore"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
 	"tidewater/catalog"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
 )
 

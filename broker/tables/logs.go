@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/multiraft"
-	"tidewater/broker/rpc"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/peer/rpc"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -16,7 +16,7 @@ import (
 // remoteTimeout bounds one question for the offsets of a log on another broker.
 const remoteTimeout = 2 * time.Second
 
-// Replica is a partition's log as this broker has it: a broker/partition.
+// Replica is a partition's log as this broker has it: a broker/log/partition.
 type Replica interface {
 	translate.Source
 	Name() string

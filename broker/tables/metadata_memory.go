@@ -10,7 +10,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 )
 
 // A committer keeps the metadata of its table in memory. Engines can make them large, by thousands

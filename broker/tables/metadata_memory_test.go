@@ -11,7 +11,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/objstore"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"tidewater/iceberg/commit"
-	"tidewater/internal/metrics"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )

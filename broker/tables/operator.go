@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"tidewater/broker/cluster"
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"tidewater/catalog/server"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
-	"tidewater/internal/problem"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/tablefile"
 )
 

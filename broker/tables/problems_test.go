@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"

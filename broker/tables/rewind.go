@@ -9,8 +9,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog/server"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"net/http"
 
-	"tidewater/broker/schema"
-	"tidewater/broker/schema/language"
-	"tidewater/broker/schema/protobuf"
 	"tidewater/iceberg/mode"
+	"tidewater/schema"
+	"tidewater/schema/language"
+	"tidewater/schema/protobuf"
 )
 
 // SourcesPath is where the registry has a schema with the texts that it needs.

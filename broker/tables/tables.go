@@ -13,20 +13,20 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"tidewater/broker/catalogauth"
 	"tidewater/broker/cluster"
-	"tidewater/broker/rpc"
+	"tidewater/broker/peer/rpc"
+	"tidewater/broker/tables/catalogauth"
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
-	"tidewater/internal/fair"
-	"tidewater/internal/pace"
-	"tidewater/internal/problem"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/pace"
+	"tidewater/internal/observe/problem"
+	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
-	"tidewater/internal/tracing"
 	"tidewater/tiering/manifest"
 )
 

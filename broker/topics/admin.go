@@ -8,7 +8,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
 	"tidewater/internal/record"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/httpserver"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/observe/loglimit"
 )
 
 // tokenPath is the only path that needs no login: it is where clients log in.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
 )
 
 // Where the tables of clients may be.

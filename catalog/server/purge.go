@@ -12,9 +12,9 @@ import (
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/tablefs"
-	"tidewater/internal/loglimit"
+	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
+	"tidewater/internal/observe/loglimit"
 )
 
 // Purging a table deletes its files a while after the table was dropped:

@@ -12,7 +12,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/internal/clientnet"
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tidewater/broker"
 	"tidewater/internal/objstore"
-	"tidewater/tiering/audit"
+	"tidewater/server"
+	"tidewater/tiering/check"
 )
 
 func bucketCommand() *cobra.Command {
@@ -22,8 +22,8 @@ func bucketCommand() *cobra.Command {
 
 // onBucket makes c a command that works on a cluster's bucket, without a broker. It accepts the
 // configuration file of a broker, and uses only the keys of the bucket.
-func onBucket(c *cobra.Command, do func(broker.Config, audit.Config) error) {
-	cfg := broker.Default()
+func onBucket(c *cobra.Command, do func(server.Config, check.Config) error) {
+	cfg := server.Default()
 	all := pflag.NewFlagSet("broker", pflag.ContinueOnError)
 	brokerFlags(all, &cfg)
 	all.VisitAll(func(f *pflag.Flag) {
@@ -41,7 +41,7 @@ func onBucket(c *cobra.Command, do func(broker.Config, audit.Config) error) {
 		if err := needBucket(cfg); err != nil {
 			return usageError{err}
 		}
-		cluster, err := broker.Audit(cfg)
+		cluster, err := server.Audit(cfg)
 		if err != nil {
 			return usageError{err}
 		}

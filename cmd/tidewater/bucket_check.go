@@ -7,9 +7,9 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
+	"tidewater/server"
 	"tidewater/tiering/archive"
-	"tidewater/tiering/audit"
+	"tidewater/tiering/check"
 	"tidewater/tiering/manifest"
 )
 
@@ -27,15 +27,15 @@ If an object is missing or damaged, the exit code is 3. Orphans do not change th
 	}
 	readAll := c.Flags().Bool("read-all", false, "read every segment and index, and compare their checksums")
 	repair := c.Flags().Bool("repair", false, "delete the orphans that no manifest, replica or restore can need; does not bring back missing or damaged objects")
-	onBucket(c, func(cfg broker.Config, cluster audit.Config) (err error) {
+	onBucket(c, func(cfg server.Config, cluster check.Config) (err error) {
 		// Findings are printed as they come: there may be millions.
-		opts := audit.CheckOptions{ReadAll: *readAll, OrphanGrace: archive.OrphanGrace, Found: func(f audit.Finding) error { return printFinding(c, f) }}
+		opts := check.CheckOptions{ReadAll: *readAll, OrphanGrace: archive.OrphanGrace, Found: func(f check.Finding) error { return printFinding(c, f) }}
 		if *repair {
-			if opts.DeleteFrom, err = broker.OpenStore(cfg); err != nil {
+			if opts.DeleteFrom, err = server.OpenStore(cfg); err != nil {
 				return err
 			}
 		}
-		s, err := audit.Check(c.Context(), cluster, opts)
+		s, err := check.Check(c.Context(), cluster, opts)
 		if errors.Is(err, manifest.ErrFenced) {
 			return fmt.Errorf("%w: a restore has begun, so nothing is deleted; complete the restore, or omit --repair", err)
 		}
@@ -53,7 +53,7 @@ If an object is missing or damaged, the exit code is 3. Orphans do not change th
 	return c
 }
 
-func printFinding(c *cobra.Command, f audit.Finding) error {
+func printFinding(c *cobra.Command, f check.Finding) error {
 	if printed, err := printJSON(c, f); printed || err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func printFinding(c *cobra.Command, f audit.Finding) error {
 	return err
 }
 
-func printCheck(c *cobra.Command, s audit.Summary, readAll bool) error {
+func printCheck(c *cobra.Command, s check.Summary, readAll bool) error {
 	if printed, err := printJSON(c, s); printed || err != nil {
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
-	"tidewater/tiering/audit"
+	"tidewater/server"
+	"tidewater/tiering/check"
 )
 
 func bucketInventoryCommand() *cobra.Command {
@@ -29,20 +29,20 @@ other (not from Tidewater).`,
   tidewater bucket inventory --bucket 's3://logs?region=eu-west-1' --prices prices.yaml`,
 	}
 	file := c.Flags().String("prices", "", "YAML file with the store's prices: per-gib-month, and optionally currency, per-1000-objects-month and object-bytes-min")
-	onBucket(c, func(_ broker.Config, cluster audit.Config) error {
-		var prices *audit.Prices
+	onBucket(c, func(_ server.Config, cluster check.Config) error {
+		var prices *check.Prices
 		if *file != "" {
 			text, err := os.ReadFile(*file)
 			if err != nil {
 				return usageError{fmt.Errorf("--prices: %w (see '%s --help' for an example)", err, c.CommandPath())}
 			}
-			read, err := audit.ReadPrices(bytes.NewReader(text))
+			read, err := check.ReadPrices(bytes.NewReader(text))
 			if err != nil {
 				return usageError{fmt.Errorf("--prices %s: %w", *file, err)}
 			}
 			prices = &read
 		}
-		found, err := audit.Inventory(c.Context(), cluster, *cmp.Or(prices, &audit.Prices{}))
+		found, err := check.Inventory(c.Context(), cluster, *cmp.Or(prices, &check.Prices{}))
 		if err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ other (not from Tidewater).`,
 }
 
 // printInventory prints the rows and their sum. Without prices there is no cost.
-func printInventory(c *cobra.Command, found []audit.Row, prices *audit.Prices) error {
+func printInventory(c *cobra.Command, found []check.Row, prices *check.Prices) error {
 	headings := []string{"Topic", "Kind", "Objects", "Bytes"}
 	if prices != nil {
 		headings = append(headings, "Monthly cost")
@@ -61,7 +61,7 @@ func printInventory(c *cobra.Command, found []audit.Row, prices *audit.Prices) e
 	if err != nil {
 		return err
 	}
-	total := audit.Row{Kind: "total"}
+	total := check.Row{Kind: "total"}
 	for _, x := range found {
 		total.Objects, total.Bytes, total.BilledBytes = total.Objects+x.Objects, total.Bytes+x.Bytes, total.BilledBytes+x.BilledBytes
 	}

@@ -11,10 +11,10 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
-	"tidewater/broker/moving"
-	"tidewater/internal/progress"
-	"tidewater/tiering/audit"
+	"tidewater/broker/bucket/moving"
+	"tidewater/internal/observe/progress"
+	"tidewater/server"
+	"tidewater/tiering/check"
 	"tidewater/tiering/move"
 )
 
@@ -47,14 +47,14 @@ first. See docs/operations/bucket-move.md.`,
 	f.DurationVar(&o.PauseMax, "pause-max", 30*time.Second, "how long the last pass may take; after that the brokers continue in the old bucket")
 	f.IntVar(&o.Workers, "workers", 16, "number of objects that are copied at a time")
 	cancel := f.Bool("cancel", false, "end the move that is under way; the cluster stays in the old bucket")
-	onBucket(c, func(cfg broker.Config, _ audit.Config) error {
+	onBucket(c, func(cfg server.Config, _ check.Config) error {
 		if *cancel == (o.To != "") {
 			return usageError{errors.New("set either --to or --cancel")}
 		}
 		if o.Workers < 1 || o.Workers > 1024 || o.PauseMax < time.Second {
 			return usageError{errors.New("--workers must be from 1 to 1024, and --pause-max at least 1s")}
 		}
-		buckets, err := broker.OpenBuckets(cfg, slog.New(slog.DiscardHandler))
+		buckets, err := server.OpenBuckets(cfg, slog.New(slog.DiscardHandler))
 		if err != nil {
 			return usageError{err}
 		}

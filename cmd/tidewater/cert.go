@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/internal/authority"
+	"tidewater/security/authority"
 )
 
 func certCommand() *cobra.Command {

@@ -7,12 +7,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tidewater/broker"
-	"tidewater/broker/preflight"
+	"tidewater/server"
+	"tidewater/server/preflight"
 )
 
 func checkCommand() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	var file string
 	c := &cobra.Command{
 		Use:   "check",
@@ -28,7 +28,7 @@ The exit code is 3 if a check fails. Warnings do not change it.`,
 			if err := fillConfig(c, file); err != nil {
 				return err
 			}
-			found := broker.Preflight(c.Context(), cfg, cfg.Memory+memoryBase)
+			found := server.Preflight(c.Context(), cfg, cfg.Memory+memoryBase)
 			if err := c.Context().Err(); err != nil {
 				return err
 			}

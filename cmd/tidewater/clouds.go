@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"net/url"
 
-	"tidewater/broker"
 	"tidewater/catalog"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/azure"
 	"tidewater/internal/objstore/gcs"
+	"tidewater/server"
 )
 
 // registerClouds makes objstore accept the clouds' schemes. Nothing else in the product imports
@@ -33,7 +33,7 @@ func cloudFiles(t *catalog.Table, location *url.URL) (tablefs.FS, error) {
 }
 
 // dropDevKeys removes the default keys of dev if the bucket is in a cloud, where they mean nothing.
-func dropDevKeys(cfg *broker.Config) {
+func dropDevKeys(cfg *server.Config) {
 	if bucket, err := objstore.Parse(cfg.Bucket); err != nil || bucket.Scheme == "" {
 		return
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"tidewater/broker"
 	"tidewater/internal/objstore"
+	"tidewater/server"
 )
 
 // configFile is read when --config names none and it exists.
@@ -26,7 +26,7 @@ const mapFlag = "stringToString"
 // brokerFlags declares one flag per key of the broker's configuration. The
 // same names are the keys of tidewater.yaml, and with TIDEWATER_ in front, in
 // upper case and with underscores, the environment's.
-func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
+func brokerFlags(f *pflag.FlagSet, c *server.Config) {
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the journal, segments and cache")
 	f.StringSliceVar(&c.MoreDataDirs, "more-data-dirs", c.MoreDataDirs, "additional data directories, each on its own disk; partitions are spread over all directories; a list")
 	f.Int32Var(&c.NodeID, "node-id", c.NodeID, "ID of this broker, unique in the cluster")
@@ -87,7 +87,7 @@ func brokerFlags(f *pflag.FlagSet, c *broker.Config) {
 }
 
 // resourceFlags declares the flags for memory, background work and its timing.
-func resourceFlags(f *pflag.FlagSet, c *broker.Config) {
+func resourceFlags(f *pflag.FlagSet, c *server.Config) {
 	f.Var((*byteCount)(&c.Memory), "memory", "memory budget for requests, recent records and table writing, such as 512MiB")
 	f.Var((*byteCount)(&c.CacheBytes), "cache-bytes", "maximum size of the disk cache for data read from the bucket")
 	f.Var((*byteCount)(&c.ScrubBytesPerSecond), "scrub-bytes-per-second", "maximum read rate of the daily check that finds and repairs corrupt segments; 0 disables the check")
@@ -100,7 +100,7 @@ func resourceFlags(f *pflag.FlagSet, c *broker.Config) {
 }
 
 // loginFlags declares the keys of SASL, and of the console's login at an OpenID provider.
-func loginFlags(f *pflag.FlagSet, c *broker.Config) {
+func loginFlags(f *pflag.FlagSet, c *server.Config) {
 	f.StringSliceVar(&c.SASLMechanisms, "sasl-mechanisms", c.SASLMechanisms, "enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER; a list")
 	f.StringVar(&c.SASLUsersFile, "sasl-users-file", c.SASLUsersFile, "file with additional users of this broker, such as the first administrator, one NAME:PASSWORD per line; reread at each login")
 	f.StringVar(&c.SASLIssuer, "sasl-issuer", c.SASLIssuer, "URL of the OpenID provider that issues OAUTHBEARER tokens, https://...")
@@ -121,7 +121,7 @@ func loginFlags(f *pflag.FlagSet, c *broker.Config) {
 }
 
 // consoleFlags declares the names by which browsers reach the console, and what it manages.
-func consoleFlags(f *pflag.FlagSet, c *broker.Config) {
+func consoleFlags(f *pflag.FlagSet, c *server.Config) {
 	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, and its console on any address, such as the name that a proxy forwards; a list")
 	f.StringSliceVar(&c.ConnectClusters, "connect-clusters", c.ConnectClusters, "Kafka Connect clusters that the console manages, NAME=URL of a worker's REST API; repeat a name for more workers; a list")
 	f.StringVar(&c.ConnectKeysFile, "connect-keys-file", c.ConnectKeysFile, "YAML file with the logins and certificates for connect-clusters; reread at each request")

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tidewater/broker"
-	"tidewater/internal/bundle"
+	"tidewater/internal/observe/bundle"
+	"tidewater/server"
 )
 
 func debugCommand() *cobra.Command {
@@ -71,7 +71,7 @@ func saveBundle(c *cobra.Command, collector *bundle.Collector, path string) erro
 }
 
 // bundleSource returns what a broker with cfg adds to debug bundles. The caller writes to its log.
-func bundleSource(cfg broker.Config) *bundle.Source {
+func bundleSource(cfg server.Config) *bundle.Source {
 	s := &bundle.Source{Log: &bundle.Log{}, Settings: map[string]string{}, Environment: os.Environ()}
 	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
 	brokerFlags(flags, &cfg)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
 	"tidewater/internal/devenv/s3"
+	"tidewater/server"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 )
 
 func devCommand() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	cfg.DataDir = "tidewater-data"
 	cfg.AutoCreateTopics = true
 	cfg.RegistryAddr = devRegistry
@@ -71,7 +71,7 @@ do not see the topics of a 'tidewater dev' without --nodes, which keeps its data
 	return c
 }
 
-func runDev(c *cobra.Command, cfg broker.Config, s3Addr string, nodes int) error {
+func runDev(c *cobra.Command, cfg server.Config, s3Addr string, nodes int) error {
 	single := cfg
 	single.Seeds, single.RPCAddr = nil, ""
 	if nodes == 1 {
@@ -96,11 +96,11 @@ func runDev(c *cobra.Command, cfg broker.Config, s3Addr string, nodes int) error
 		return runDevNodes(c, cfg, nodes)
 	}
 	cfg.DataDir = nodeDir
-	return serve(c, cfg, func(w io.Writer, b *broker.Broker) { devBanner(w, b, cfg, time.Since(begin)) })
+	return serve(c, cfg, func(w io.Writer, b *server.Broker) { devBanner(w, b, cfg, time.Since(begin)) })
 }
 
 // serve runs a broker until it gets a signal, or fails.
-func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.Broker)) error {
+func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.Broker)) error {
 	if err := cfg.Validate(); err != nil {
 		return usageError{err}
 	}
@@ -112,23 +112,23 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 	notify(log, "STATUS=starting; the log says what the broker waits for")
 	stopTraces := startTraces(&cfg, log)
 	defer stopTraces()
-	b, err := broker.Open(c.Context(), cfg, log)
+	b, err := server.Open(c.Context(), cfg, log)
 	if err != nil {
 		return err
 	}
 	banner(c.OutOrStdout(), b)
-	stopNotifying := notifyWhenReady(log, broker.Readiness(b))
+	stopNotifying := notifyWhenReady(log, server.Readiness(b))
 	defer stopNotifying()
 	settle(cfg.Memory)
 	spareProcessor()
 	select {
 	case <-b.Promotion.Restored():
-		if b, err = broker.OpenPromoted(c.Context(), b, log); err != nil {
+		if b, err = server.OpenPromoted(c.Context(), b, log); err != nil {
 			return err
 		}
 		fmt.Fprintln(c.OutOrStdout(), promotedBanner(b))
 		stopNotifying()
-		defer notifyWhenReady(log, broker.Readiness(b))()
+		defer notifyWhenReady(log, server.Readiness(b))()
 	case <-c.Context().Done():
 	case <-b.Done():
 	}
@@ -139,7 +139,7 @@ func serve(c *cobra.Command, cfg broker.Config, banner func(io.Writer, *broker.B
 		err = b.Err()
 	}
 	notify(log, "STOPPING=1")
-	closed := ignoreCanceled(broker.Shutdown(b))
+	closed := ignoreCanceled(server.Shutdown(b))
 	if errors.Is(closed, err) {
 		return closed // Close also returns why the broker stopped
 	}
@@ -154,7 +154,7 @@ func ignoreCanceled(err error) error {
 }
 
 // adminScheme is how the admin address is spoken to.
-func adminScheme(cfg broker.Config) string {
+func adminScheme(cfg server.Config) string {
 	if cfg.AdminCert != "" {
 		return "https"
 	}
@@ -162,7 +162,7 @@ func adminScheme(cfg broker.Config) string {
 }
 
 // devBanner prints all addresses, and commands that work in a shell in the current directory.
-func devBanner(w io.Writer, b *broker.Broker, cfg broker.Config, took time.Duration) {
+func devBanner(w io.Writer, b *server.Broker, cfg server.Config, took time.Duration) {
 	self, scheme := os.Args[0], "http"
 	if strings.HasSuffix(strings.ToUpper(cfg.KafkaSecurity), "SSL") { // registry and catalog have the security of kafka-addr
 		scheme = "https"
@@ -202,7 +202,7 @@ func devBanner(w io.Writer, b *broker.Broker, cfg broker.Config, took time.Durat
 }
 
 func brokerCommand() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	cfg.Build = buildName()
 	var file string
 	c := &cobra.Command{
@@ -215,7 +215,7 @@ func brokerCommand() *cobra.Command {
 			if err := fillConfig(c, file); err != nil {
 				return err
 			}
-			return serve(c, cfg, func(w io.Writer, b *broker.Broker) {
+			return serve(c, cfg, func(w io.Writer, b *server.Broker) {
 				fmt.Fprintf(w, "tidewater broker %d of cluster %s is ready: Kafka on %s\n", cfg.NodeID, b.ClusterID(), b.KafkaAddr())
 			})
 		},

@@ -20,8 +20,8 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"tidewater/broker"
-	"tidewater/internal/authority"
+	"tidewater/security/authority"
+	"tidewater/server"
 )
 
 const (
@@ -40,7 +40,7 @@ const (
 // devNodes runs a cluster of broker processes and starts those again that end.
 type devNodes struct {
 	dir   string
-	nodes []broker.Config
+	nodes []server.Config
 	out   io.Writer
 	err   io.Writer
 	ready chan int32 // the id of a node, each time it starts to serve
@@ -50,7 +50,7 @@ type devNodes struct {
 
 // planNodes gives each node a directory and ports, which count up from those of the first one. All
 // other settings are the same.
-func planNodes(cfg broker.Config, nodes int) ([]broker.Config, error) {
+func planNodes(cfg server.Config, nodes int) ([]server.Config, error) {
 	if cfg.RPCAddr == "" {
 		cfg.RPCAddr = nodeRPC
 	}
@@ -62,7 +62,7 @@ func planNodes(cfg broker.Config, nodes int) ([]broker.Config, error) {
 		}
 		cfg.Seeds = append(cfg.Seeds, addr)
 	}
-	all := make([]broker.Config, nodes)
+	all := make([]server.Config, nodes)
 	for i := range all {
 		n := cfg
 		n.NodeID = int32(i + 1)
@@ -87,7 +87,7 @@ const nodeCertValid = 365 * 24 * time.Hour
 
 // certify creates a certificate for each node, for the connections between them, if clients have to
 // log in and the configuration has no certificates.
-func certify(dir string, all []broker.Config) error {
+func certify(dir string, all []server.Config) error {
 	if !all[0].NeedsRPCCert() {
 		return nil
 	}
@@ -168,7 +168,7 @@ func (d *devNodes) run(ctx context.Context, started func()) error {
 }
 
 // write puts a node's configuration where a person finds it.
-func (d *devNodes) write(cfg *broker.Config) (string, error) {
+func (d *devNodes) write(cfg *server.Config) (string, error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	written := *cfg // declaring the flags writes defaults into it
 	brokerFlags(flags, &written)
@@ -288,7 +288,7 @@ func (d *devNodes) say(w io.Writer, format string, args ...any) {
 }
 
 // runDevNodes is dev with --nodes: as many broker processes on one store.
-func runDevNodes(c *cobra.Command, cfg broker.Config, nodes int) error {
+func runDevNodes(c *cobra.Command, cfg server.Config, nodes int) error {
 	begin := time.Now()
 	if !c.Flags().Changed("memory") {
 		cfg.Memory /= int64(nodes)
@@ -317,7 +317,7 @@ func runDevNodes(c *cobra.Command, cfg broker.Config, nodes int) error {
 	return err
 }
 
-func nodesBanner(w io.Writer, all []broker.Config, took time.Duration) {
+func nodesBanner(w io.Writer, all []server.Config, took time.Duration) {
 	first := &all[0]
 	var addrs string
 	for i := range all {

@@ -3,14 +3,14 @@ package main
 import (
 	"testing"
 
-	"tidewater/broker"
+	"tidewater/server"
 )
 
 // Nodes of a development cluster get certificates for each other when clients have to log in, and
 // none otherwise.
 func TestSecuredNodesHaveCertificates(t *testing.T) {
 	for security, want := range map[string]bool{"PLAINTEXT": false, "SASL_PLAINTEXT": true} {
-		cfg := broker.Default()
+		cfg := server.Default()
 		cfg.KafkaSecurity = security
 		all, err := planNodes(cfg, 3)
 		if err != nil {

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
+	"tidewater/server"
 )
 
 // Each broker of a development cluster has further directories of its own.
 func TestNodesHaveFurtherDirectoriesOfTheirOwn(t *testing.T) {
-	cfg := broker.Default()
+	cfg := server.Default()
 	cfg.MoreDataDirs = []string{"/b", "/c"}
 	all, err := planNodes(cfg, 3)
 	if err != nil {
@@ -30,13 +30,13 @@ func TestNodesHaveFurtherDirectoriesOfTheirOwn(t *testing.T) {
 // A broker of a development cluster is told by a file what the command was told.
 func TestNodesAreToldEverything(t *testing.T) {
 	for _, properties := range []map[string]string{nil, {"group.max.size": "7", "log.retention.hours": "24"}} {
-		want := broker.Default()
+		want := server.Default()
 		want.Seeds, want.SuperUsers, want.KafkaProperties = []string{"127.0.0.1:1", "127.0.0.1:2"}, []string{"User:CN=a,O=b"}, properties
 		path, err := (&devNodes{dir: t.TempDir()}).write(&want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, got := &cobra.Command{}, broker.Config{}
+		c, got := &cobra.Command{}, server.Config{}
 		brokerFlags(c.Flags(), &got)
 		if err := fillConfig(c, path); err != nil {
 			t.Fatalf("with properties %v: %v", properties, err)

@@ -10,11 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/internal/docpage"
+	"tidewater/test/e2e/docs/docpage"
 )
 
 // Shows that every command and flag of tidewater that a page names exists: in blocks, also in those
-// that e2e/docs does not run, and in code spans. A flag on its own must belong to some command.
+// that test/e2e/docs does not run, and in code spans. A flag on its own must belong to some
+// command.
 func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 	pages, err := docpage.ReadAll(os.DirFS("../.."))
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/broker/console/filter"
+	"tidewater/console/filter"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
 )

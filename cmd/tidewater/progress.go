@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/internal/progress"
+	"tidewater/internal/observe/progress"
 )
 
 // endless reports whether a command runs until it is stopped, so that it has no progress.

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
-	"tidewater/broker/offline"
+	"tidewater/recovery/offline"
+	"tidewater/server"
 )
 
 func partitionRecover() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	var file string
 	var lost []int32
 	var accept, cancel bool
@@ -48,7 +48,7 @@ the topics with 'tidewater partition replicas'.`,
 			if len(lost) == 0 {
 				return usageError{errors.New("--lost is missing: name the brokers that are lost for good, such as --lost 2,3")}
 			}
-			r, err := broker.PlanRecovery(c.Context(), cfg, lost, slog.New(slog.NewTextHandler(io.Discard, nil)))
+			r, err := server.PlanRecovery(c.Context(), cfg, lost, slog.New(slog.NewTextHandler(io.Discard, nil)))
 			if err != nil {
 				return fmt.Errorf("plan a recovery: %w", err)
 			}

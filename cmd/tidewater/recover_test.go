@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/broker/group"
+	"tidewater/broker/coordinator/group"
 )
 
 // recoverArgs are the words of an unsafe recovery on broker i.

@@ -6,14 +6,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
-	"tidewater/broker/mirror"
+	"tidewater/recovery/failover"
+	"tidewater/server"
 )
 
 const replicaAdminAddr = "127.0.0.1:9744"
 
 func replicaCommand() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	cfg.Replica = true
 	cfg.Build = buildName()
 	cfg.DataDir = "tidewater-replica"
@@ -40,8 +40,8 @@ cluster from then on; the settings for writing take effect then.`,
 			if err := needBucket(cfg); err != nil {
 				return usageError{err}
 			}
-			return serve(c, cfg, func(w io.Writer, b *broker.Broker) {
-				if b.Promotion.Status().State == mirror.PromotionDone {
+			return serve(c, cfg, func(w io.Writer, b *server.Broker) {
+				if b.Promotion.Status().State == failover.PromotionDone {
 					fmt.Fprintln(w, promotedBanner(b))
 					return
 				}
@@ -56,6 +56,6 @@ cluster from then on; the settings for writing take effect then.`,
 	return c
 }
 
-func promotedBanner(b *broker.Broker) string {
+func promotedBanner(b *server.Broker) string {
 	return fmt.Sprintf("promoted replica is ready: writable cluster %s, Kafka on %s", b.ClusterID(), b.KafkaAddr())
 }

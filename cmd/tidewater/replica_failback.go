@@ -9,12 +9,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tidewater/broker"
-	"tidewater/broker/offline"
+	"tidewater/recovery/offline"
+	"tidewater/server"
 )
 
 func failbackCommand() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	var file string
 	c := &cobra.Command{
 		Use:   "failback --data-dir DIR --bucket URL",
@@ -37,7 +37,7 @@ cluster on these directories: it only joins a running one through its seeds.`,
 				return usageError{err}
 			}
 			log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-			report, err := broker.Failback(c.Context(), cfg, log)
+			report, err := server.Failback(c.Context(), cfg, log)
 			if err != nil {
 				return fmt.Errorf("failback: %w", err)
 			}

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/broker/admin"
-	"tidewater/broker/mirror"
-	"tidewater/broker/offline"
+	"tidewater/recovery/failover"
+	"tidewater/recovery/offline"
 )
 
 const (
@@ -49,11 +49,11 @@ cluster has been stopped or fenced since.`,
 				return usageError{errors.New("--admin: want the address of one broker of the read replica")}
 			}
 			begin := time.Now()
-			var before mirror.PromotionStatus
+			var before failover.PromotionStatus
 			if err := a.put(c.Context(), promotionPath, o, &before); err != nil {
 				return err
 			}
-			if before.State == mirror.PromotionDone {
+			if before.State == failover.PromotionDone {
 				fmt.Fprintf(c.ErrOrStderr(), "nothing was done: this cluster was promoted %s, and is not a read replica\n"+
 					"the report of that earlier promote follows\n", before.Report.When())
 				return printPromotion(c, before.Report, 0)
@@ -80,21 +80,21 @@ cluster has been stopped or fenced since.`,
 func awaitPromotion(c *cobra.Command, a *adminClient) (*offline.PromoteReport, error) {
 	step, answered := "", time.Now()
 	for {
-		var s mirror.PromotionStatus
+		var s failover.PromotionStatus
 		err := a.get(c.Context(), promotionPath, &s)
 		switch {
 		case err != nil && time.Since(answered) < promotionSilence:
 			// The admin address closes and opens again when the promoted cluster starts.
 		case err != nil:
 			return nil, fmt.Errorf("%w; read the replica's log, start it again if it has ended, and run this command again", err)
-		case s.State == mirror.PromotionDone:
-			if step != mirror.StepStarting { // the admin address is closed for most of that step
-				fmt.Fprintln(c.ErrOrStderr(), mirror.StepStarting)
+		case s.State == failover.PromotionDone:
+			if step != failover.StepStarting { // the admin address is closed for most of that step
+				fmt.Fprintln(c.ErrOrStderr(), failover.StepStarting)
 			}
 			return s.Report, nil
-		case s.State == mirror.PromotionFailed:
+		case s.State == failover.PromotionFailed:
 			return nil, errors.New(s.Error)
-		case s.State == mirror.PromotionNone:
+		case s.State == failover.PromotionNone:
 			return nil, errors.New("the replica has restarted during the promote: run this command again")
 		default:
 			if answered = time.Now(); s.Step != step && s.Step != "" {

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/broker/offline"
 	"tidewater/internal/record"
+	"tidewater/recovery/offline"
 )
 
 // replayBytes is about how many bytes replay sends before it waits for their acks. A batch of that

@@ -10,9 +10,9 @@ import (
 	"math/bits"
 	"os"
 
-	"tidewater/broker/datadir"
-	"tidewater/broker/offline"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/record"
+	"tidewater/recovery/offline"
 )
 
 const (

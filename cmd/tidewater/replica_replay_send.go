@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/offline"
 	"tidewater/internal/record"
+	"tidewater/recovery/offline"
 )
 
 // A replay is an idempotent producer whose batch under way survives the process:

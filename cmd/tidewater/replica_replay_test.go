@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/broker/offline"
+	"tidewater/recovery/offline"
 )
 
 // A replay is killed with a batch under way, before or after the cluster has got it. Shows that the

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
-	"tidewater/broker/offline"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
+	"tidewater/recovery/offline"
+	"tidewater/server"
 )
 
 const restoreHelp = `Restore a cluster from its bucket into an empty data directory. This brings back topics with
@@ -40,7 +40,7 @@ records through the Kafka API, and reports data loss and recovery time. If the v
 fails, the exit code is 3.`
 
 func restoreCommand() *cobra.Command {
-	cfg := broker.Default()
+	cfg := server.Default()
 	var file string
 	var drill *drillFlags
 	var readScope func(drill bool) error
@@ -81,7 +81,7 @@ func restoreCommand() *cobra.Command {
 				return printPlan(c, cfg)
 			}
 			begin := time.Now()
-			_, err := broker.Restore(c.Context(), cfg, func(report *offline.RestoreReport) error {
+			_, err := server.Restore(c.Context(), cfg, func(report *offline.RestoreReport) error {
 				return printRestore(c, report, time.Since(begin))
 			})
 			if err != nil {
@@ -108,7 +108,7 @@ func restoreCommand() *cobra.Command {
 }
 
 // needBucket refuses what works from a bucket alone without one.
-func needBucket(cfg broker.Config) error {
+func needBucket(cfg server.Config) error {
 	if cfg.Bucket == "" {
 		return errors.New("--bucket is missing: name the bucket to read, " + objstore.Forms)
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tidewater/broker"
-	"tidewater/broker/datadir"
-	"tidewater/broker/drill"
+	"tidewater/broker/replicas/datadir"
+	"tidewater/recovery/drill"
+	"tidewater/server"
 )
 
 const (
@@ -60,7 +60,7 @@ func addDrillFlags(c *cobra.Command) *drillFlags {
 }
 
 // validate checks the flags, also of a restore that is no drill.
-func (d *drillFlags) validate(c *cobra.Command, cfg *broker.Config) error {
+func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config) error {
 	var faults []error
 	when := func(bad bool, format string, args ...any) {
 		if bad {
@@ -86,7 +86,7 @@ func (d *drillFlags) validate(c *cobra.Command, cfg *broker.Config) error {
 }
 
 // run runs one drill, or with --every one after the other until the process is told to end.
-func (d *drillFlags) run(c *cobra.Command, cfg broker.Config) error {
+func (d *drillFlags) run(c *cobra.Command, cfg server.Config) error {
 	cfg.Build, d.options.All = buildName(), d.verify == "all"
 	if d.options.Dir == "" {
 		d.options.Dir = os.TempDir()
@@ -133,9 +133,9 @@ func (d *drillFlags) makeOutputDirs() error {
 }
 
 // once runs a drill, and prints and saves its report.
-func (d *drillFlags) once(c *cobra.Command, cfg broker.Config) error {
+func (d *drillFlags) once(c *cobra.Command, cfg server.Config) error {
 	log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelError}))
-	report, err := broker.Drill(c.Context(), cfg, d.options, log)
+	report, err := server.Drill(c.Context(), cfg, d.options, log)
 	if err != nil {
 		return err
 	}

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"testing"
 
-	"tidewater/broker/drill"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/objstore"
+	"tidewater/recovery/drill"
 )
 
 // With the configuration file of a live broker, the drill, the inventory and the check work as the

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker"
-	"tidewater/broker/offline"
+	"tidewater/recovery/offline"
+	"tidewater/server"
 )
 
 const atHelp = "time to go back to: as in 2026-03-01T14:05:00Z, or how long ago, as in 15m"
@@ -54,10 +54,10 @@ func addScopeFlags(c *cobra.Command, s *offline.Scope) func(drill bool) error {
 }
 
 // printPlan prints what a restore would do. It fails unless the operator has asked for a dry run.
-func printPlan(c *cobra.Command, cfg broker.Config) error {
+func printPlan(c *cobra.Command, cfg server.Config) error {
 	asked := cfg.Restore.DryRun
 	cfg.Restore.DryRun = true
-	report, err := broker.Restore(c.Context(), cfg, nil)
+	report, err := server.Restore(c.Context(), cfg, nil)
 	if err != nil {
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/broker/auth"
-	"tidewater/broker/roles"
+	"tidewater/security/auth"
+	"tidewater/security/roles"
 )
 
 func roleCommand() *cobra.Command {

@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sr"
 
-	"tidewater/broker/schema"
-	"tidewater/broker/schema/language"
 	"tidewater/broker/tables"
+	"tidewater/schema"
+	"tidewater/schema/language"
 )
 
 // shown makes values readable that name their schema, as serializers of a schema registry

@@ -18,9 +18,9 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/rest"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/objstore"
 )
 

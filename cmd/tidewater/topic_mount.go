@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tidewater/broker/mount"
-	"tidewater/broker/offline"
+	"tidewater/recovery/mount"
+	"tidewater/recovery/offline"
 )
 
 func topicUnmount() *cobra.Command {

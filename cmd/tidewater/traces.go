@@ -3,13 +3,13 @@ package main
 import (
 	"log/slog"
 
-	"tidewater/broker"
-	"tidewater/internal/tracing/otlp"
+	"tidewater/internal/observe/tracing/otlp"
+	"tidewater/server"
 )
 
 // startTraces sets cfg.Tracer if the OTEL_ variables ask for traces, and returns what stops it.
 // Wrong variables do not stop the broker, since platforms set them for all their programs.
-func startTraces(cfg *broker.Config, log *slog.Logger) (stop func()) {
+func startTraces(cfg *server.Config, log *slog.Logger) (stop func()) {
 	tracer, stop, err := otlp.Open(otlp.Config{Node: cfg.NodeID, Build: cfg.Build, Failed: func(err error) {
 		log.Warn("failed to export traces; check the OTEL_ variables and the receiver", "error", err)
 	}})

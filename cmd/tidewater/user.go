@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"tidewater/broker/auth"
+	"tidewater/security/auth"
 )
 
 func userCommand() *cobra.Command {

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/sr"
 
-	"tidewater/broker/schema"
 	"tidewater/broker/tables"
 	"tidewater/catalog"
 	"tidewater/iceberg/mode"
@@ -19,6 +18,7 @@ import (
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema"
 )
 
 func verifyCommand() *cobra.Command {

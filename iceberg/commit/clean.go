@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
 )
 

@@ -11,8 +11,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -41,9 +41,9 @@ type Committer struct {
 
 	ready   bool // the tables were loaded and checked, and have the wanted schema
 	pending *pending
-	wanted  []*schema.Type // types of values for which the table has no columns yet
-	next    *Topic         // from Configure; applied when nothing is pending
-	turn    int            // which partition is the first in a round
+	wanted  []*columns.Type // types of values for which the table has no columns yet
+	next    *Topic          // from Configure; applied when nothing is pending
+	turn    int             // which partition is the first in a round
 	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
 	compared map[int32]record.LeaderEpoch
 	// uncommitted has the offsets from which the tables may still have rows of aborted transactions.
@@ -211,7 +211,7 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 		if free {
 			letters.ident = deadIdent(c.cfg.Ident)
 		}
-		err = c.create(ctx, letters, schema.DeadLetterSchema(), nil)
+		err = c.create(ctx, letters, columns.DeadLetterSchema(), nil)
 	case !c.cfg.Topic.deadLetters() && (none || errors.As(err, &stopped)):
 		return nil // no table of dead letters, or an unusable one: the topic makes none now, so that stops nothing
 	}
@@ -225,7 +225,7 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 	if err := letters.checkAncestry(); err != nil {
 		return err
 	}
-	return letters.evolve(ctx, schema.DeadLetterValue())
+	return letters.evolve(ctx, columns.DeadLetterValue())
 }
 
 // prepareMain loads or creates the topic's table.
@@ -240,7 +240,7 @@ func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
 		err = c.main.load(ctx)
 	}
 	if errors.Is(err, catalog.ErrNoTable) {
-		err = c.create(ctx, &c.main, schema.TableSchema(c.cfg.Topic.Mode.Columns()), spec)
+		err = c.create(ctx, &c.main, columns.TableSchema(c.cfg.Topic.Mode.Columns()), spec)
 	}
 	// An existing table is used only if its snapshots match its offsets. Each commit checks this again
 	// (apply); here it saves a round of work.

@@ -6,10 +6,10 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/record"
 )
 
@@ -96,7 +96,7 @@ func TestConfigure(t *testing.T) {
 	w.drain(c)
 	compile := func(text string) Topic {
 		t.Helper()
-		v, err := schema.Compile(text)
+		v, err := columns.Compile(text)
 		if err != nil {
 			t.Fatal(err)
 		}

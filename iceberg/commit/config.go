@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"

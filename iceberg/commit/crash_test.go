@@ -11,8 +11,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/objstore"
 )
 
@@ -346,7 +346,7 @@ func TestIncarnations(t *testing.T) {
 // A table that somebody else made is not touched.
 func TestForeignTable(t *testing.T) {
 	w := newWorld(t, 1, false)
-	_, err := w.catalog.CreateTable(context.Background(), catalog.CreateRequest{Ident: ident(), Schema: schema.TableSchema(schema.KeyValue())})
+	_, err := w.catalog.CreateTable(context.Background(), catalog.CreateRequest{Ident: ident(), Schema: columns.TableSchema(columns.KeyValue())})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/verify"
 	"tidewater/internal/objstore"

@@ -11,9 +11,9 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 )
 
 // delete has an engine delete rows, merge-on-read as the table's properties say.
@@ -48,7 +48,7 @@ func TestRowsThatAnEngineDeletedStayDeleted(t *testing.T) {
 			w.parts[0].AppendValues("d", "e")
 			w.drain(c)
 			w.clock = w.clock.Add(time.Minute)
-			w.delete(ice.NewOr(ice.EqualTo(ice.Reference(schema.ColumnOffset), int64(1)), ice.EqualTo(ice.Reference(schema.ColumnOffset), int64(3))))
+			w.delete(ice.NewOr(ice.EqualTo(ice.Reference(columns.ColumnOffset), int64(1)), ice.EqualTo(ice.Reference(columns.ColumnOffset), int64(3))))
 			left := []int{0, 2, 4}
 			w.equal("table", w.rows(ident()), want(0, left...))
 			for n := range 30 {
@@ -90,7 +90,7 @@ func TestFilesWithoutDeletedRowsAreMerged(t *testing.T) {
 	w.engine(func(tx *icetable.Transaction) error {
 		return tx.SetProperties(ice.Properties{icetable.DefaultWriteMetricsModeKey: "full"})
 	})
-	w.delete(ice.EqualTo(ice.Reference(schema.ColumnOffset), int64(3)))
+	w.delete(ice.EqualTo(ice.Reference(columns.ColumnOffset), int64(3)))
 	c = merging(w.committer(), 4)
 	w.drain(c)
 	if n := w.merge(c); n != 5 {

@@ -6,24 +6,24 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // evolve adds the columns that the table lacks for values of that type, by a commit of its own. A
 // conflict is left to the next round.
-func (t *table) evolve(ctx context.Context, value *schema.Type) error {
+func (t *table) evolve(ctx context.Context, value *columns.Type) error {
 	return t.reshape(ctx, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
-		return schema.Evolve(current, lastColumnID, value, t.partitionNames())
+		return columns.Evolve(current, lastColumnID, value, t.partitionNames())
 	})
 }
 
 // widen gives the table the columns of these types of values. One that does not fit beside
 // those before it is passed over: its values will be dead letters.
-func (t *table) widen(ctx context.Context, types []*schema.Type) error {
+func (t *table) widen(ctx context.Context, types []*columns.Type) error {
 	return t.reshape(ctx, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
 		wide := false
 		for _, value := range types {
-			next, changed, err := schema.Evolve(current, lastColumnID, value, t.partitionNames())
+			next, changed, err := columns.Evolve(current, lastColumnID, value, t.partitionNames())
 			if err == nil && changed {
 				current, wide = next, true
 				lastColumnID = max(lastColumnID, next.HighestFieldID())

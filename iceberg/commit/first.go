@@ -7,8 +7,8 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -45,7 +45,7 @@ func (s excerpt) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResul
 // firstColumns adds the columns of the log's first values to sc, until those of spec are there:
 // a table is partitioned when it is created, and has no columns yet if the values bring them.
 func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText) (*ice.Schema, *ice.PartitionSpec, error) {
-	builder, err := schema.NewBuilder(sc, t.cfg.Topic.Mode.Columns())
+	builder, err := columns.NewBuilder(sc, t.cfg.Topic.Mode.Columns())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -61,7 +61,7 @@ func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText)
 			return err
 		}
 		for _, one := range rows.Wanted() {
-			if next, _, err := schema.Evolve(sc, sc.HighestFieldID(), one, nil); err == nil {
+			if next, _, err := columns.Evolve(sc, sc.HighestFieldID(), one, nil); err == nil {
 				sc = next
 			}
 			bound, why = spec.bind(sc)

@@ -17,15 +17,15 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
 )
 
 func offsetIs(offset int64) ice.BooleanExpression {
-	return ice.EqualTo(ice.Reference(schema.ColumnOffset), offset)
+	return ice.EqualTo(ice.Reference(columns.ColumnOffset), offset)
 }
 
 // restoreTo begins the next incarnation by a restore to a past time of the first one. Retention has
@@ -43,8 +43,8 @@ func (w *world) restoreTo(at time.Time, ends ...record.Offset) {
 func (w *world) deleteByValue(offset int64) {
 	w.t.Helper()
 	w.engine(func(tx *icetable.Transaction) error {
-		columns := arrow.NewSchema([]arrow.Field{{Name: schema.ColumnOffset, Type: arrow.PrimitiveTypes.Int64}}, nil)
-		batch, _, err := array.RecordFromJSON(memory.DefaultAllocator, columns, strings.NewReader(fmt.Sprintf(`[{"kafka_offset": %d}]`, offset)))
+		fields := arrow.NewSchema([]arrow.Field{{Name: columns.ColumnOffset, Type: arrow.PrimitiveTypes.Int64}}, nil)
+		batch, _, err := array.RecordFromJSON(memory.DefaultAllocator, fields, strings.NewReader(fmt.Sprintf(`[{"kafka_offset": %d}]`, offset)))
 		if err != nil {
 			return err
 		}

@@ -13,10 +13,10 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -69,7 +69,7 @@ func (w *world) tear() {
 // topic's properties are others when it is back, by which the same records have rows:
 // each is in one of the two tables.
 func TestDeadLettersOutliveTheirSettings(t *testing.T) {
-	wider, err := schema.Compile(`{"type": "object", "properties": {"carrier": {"type": "string"}}}`)
+	wider, err := columns.Compile(`{"type": "object", "properties": {"carrier": {"type": "string"}}}`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestRowsOfAnOlderTopicAreNotTheTruth(t *testing.T) {
 // The column that a table is partitioned by leaves the topic's schema, or the whole mode
 // is another: the column stays, is null from now on, and the table goes on.
 func TestPartitionColumnLeavesTheSchema(t *testing.T) {
-	flight, err := schema.Compile(`{"type": "object", "properties": {"flight": {"type": "integer"}}}`)
+	flight, err := columns.Compile(`{"type": "object", "properties": {"flight": {"type": "integer"}}}`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -395,7 +395,7 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 // Somebody drops columns that every table of a topic has, in both tables: they are added
 // again. The two that say how far a table is are not, and the advice says what to do.
 func TestMetadataColumnsAreDropped(t *testing.T) {
-	for _, name := range []string{schema.ColumnTimestamp, schema.ColumnKey, schema.ColumnHeaders, schema.ColumnValue, schema.ColumnReason, schema.ColumnOffset} {
+	for _, name := range []string{columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders, columns.ColumnValue, columns.ColumnReason, columns.ColumnOffset} {
 		w := newWorld(t, 1, true)
 		c := w.committer()
 		w.parts[0].Append(icebergtest.Rec{Value: []byte(`bad`), Headers: []record.Header{{Key: "h"}}})
@@ -418,7 +418,7 @@ func TestMetadataColumnsAreDropped(t *testing.T) {
 			w.parts[0].Append(icebergtest.Rec{Value: []byte(`{"carrier": "AA"}`), Headers: []record.Header{{Key: "h"}, {Key: "i", Value: []byte("x")}}}, icebergtest.Rec{Value: []byte(`bad`)})
 			_, err = c.RunOnce(context.Background()) // the first find another schema
 		}
-		if name == schema.ColumnOffset {
+		if name == columns.ColumnOffset {
 			if err == nil || !strings.Contains(err.Error(), "rename the column back") {
 				t.Fatalf("without %s: %v", name, err)
 			}
@@ -458,7 +458,7 @@ func TestReasonOfDeadLettersIsChanged(t *testing.T) {
 		w.drain(c)
 		var fields []ice.NestedField
 		for _, f := range c.dead.meta.CurrentSchema().Fields() {
-			if f.Name == schema.ColumnReason {
+			if f.Name == columns.ColumnReason {
 				f.Name = to
 			}
 			if f.Name != "" {

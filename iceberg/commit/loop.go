@@ -15,8 +15,8 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/tracing"
 	"tidewater/internal/tablefile"
-	"tidewater/internal/tracing"
 )
 
 // Bounds of a Loop.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/record"
 )
 
@@ -40,7 +40,7 @@ func TestDeletedRecordsWaitForTheBucket(t *testing.T) {
 // catalog applies that commit, but its reply is lost. The committer must find its snapshot in the
 // table and go on. Otherwise it sends the same commit for ever, and the table gets no more rows.
 func TestRetryFindsItsCommit(t *testing.T) {
-	wider, err := schema.Compile(`{"type": "object", "properties": {"carrier": {"type": "string"}}}`)
+	wider, err := columns.Compile(`{"type": "object", "properties": {"carrier": {"type": "string"}}}`)
 	if err != nil {
 		t.Fatal(err)
 	}

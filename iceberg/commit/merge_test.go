@@ -13,8 +13,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 	"golang.org/x/sync/semaphore"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/objstore"
 	"tidewater/internal/testwait"
 )
@@ -143,7 +143,7 @@ func TestMergedFilesHaveNoDeletedRows(t *testing.T) {
 			}
 			deleteOne := func() {
 				w.clock = w.clock.Add(time.Minute)
-				w.delete(ice.EqualTo(ice.Reference(schema.ColumnOffset), int64(3)))
+				w.delete(ice.EqualTo(ice.Reference(columns.ColumnOffset), int64(3)))
 			}
 			left := slices.DeleteFunc(upTo(8), func(o int) bool { return o == 3 })
 			if when == "before the plan" {

@@ -8,8 +8,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 )
 
 // javaOpens checks what Iceberg's Java library checks when it opens a table: a partition field has
@@ -29,19 +29,19 @@ func javaOpens(t *testing.T, meta icetable.Metadata) {
 // Fields of values and fields of partition specs never have the same name, whichever comes first:
 // the table's own spec, a spec that an engine gives it later, or the column.
 func TestColumnsAndPartitionFieldsAreToldApart(t *testing.T) {
-	typed := func(names ...string) *schema.Type {
+	typed := func(names ...string) *columns.Type {
 		fields := ""
 		for _, name := range names {
 			fields += fmt.Sprintf(`, %q: {"type": "string", "format": "date"}`, name)
 		}
-		v, err := schema.Compile(`{"type": "object", "properties": {"carrier": {"type": "string"}` + fields + `}}`)
+		v, err := columns.Compile(`{"type": "object", "properties": {"carrier": {"type": "string"}` + fields + `}}`)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return v
 	}
 	value := `{"carrier": "UA", "ts": "2026-01-01", "ts_month": "2026-01-02", "carrier_bucket": "2026-01-03"}`
-	for name, first := range map[string]*schema.Type{"from the start": typed("ts", "ts_month"), "later": typed("ts")} {
+	for name, first := range map[string]*columns.Type{"from the start": typed("ts", "ts_month"), "later": typed("ts")} {
 		w := newWorld(t, 1, true)
 		w.topic = Topic{Mode: mode.JSON{Value: first}, PartitionSpec: "month(ts)"}
 		c := w.committer()
@@ -65,7 +65,7 @@ func TestColumnsAndPartitionFieldsAreToldApart(t *testing.T) {
 		javaOpens(t, c.main.meta)
 		w.equal(name, w.rows(ident()), want(0, 0, 1))
 		w.equal(name+", dead letters", w.rows(w.deadIdent()))
-		if got := schema.ColumnsOf(c.main.meta.CurrentSchema(), typed("ts", "ts_month", "carrier_bucket")); len(got) != 4 {
+		if got := columns.ColumnsOf(c.main.meta.CurrentSchema(), typed("ts", "ts_month", "carrier_bucket")); len(got) != 4 {
 			t.Errorf("%s: values have columns %v", name, got)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -86,7 +86,7 @@ func TestOnlyTheCheckedTableIsRenamed(t *testing.T) {
 	cfg.MayHave = func(ctx context.Context, _ catalog.Ident, _ record.TopicID) (err error) {
 		if other == nil {
 			if err = w.catalog.DropTable(ctx, ident(), true); err == nil {
-				other, err = w.catalog.CreateTable(ctx, catalog.CreateRequest{Ident: ident(), Schema: schema.TableSchema(schema.KeyValue())})
+				other, err = w.catalog.CreateTable(ctx, catalog.CreateRequest{Ident: ident(), Schema: columns.TableSchema(columns.KeyValue())})
 			}
 		}
 		return err

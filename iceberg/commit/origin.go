@@ -11,8 +11,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/record"
 )
 
@@ -100,7 +100,7 @@ func (o *Origin) find(ctx context.Context, cfg *Config, k tableKind, names []cat
 		if err != nil {
 			return nil, fmt.Errorf("load table %s: %w", name, err)
 		}
-		if owner, _ := OwnerOf(got.Metadata); owner == o.Topic && schema.OfDeadLetters(got.Metadata.Schemas()) == (k == deadTable) {
+		if owner, _ := OwnerOf(got.Metadata); owner == o.Topic && columns.OfDeadLetters(got.Metadata.Schemas()) == (k == deadTable) {
 			offsets, err := ParseOffsets(got.Metadata.Properties()[PropertyOffsets])
 			return &table{cfg: cfg, ident: name, fs: cfg.FS, meta: got.Metadata, offsets: offsets}, err
 		}
@@ -189,7 +189,7 @@ func snapshotAfter(ctx context.Context, t *table, pasts []Past) (*icetable.Snaps
 func snapshotAt(ctx context.Context, t *table, past Past) (*icetable.Snapshot, error) {
 	newest := t.meta.CurrentSnapshot()
 	// Dead letters must reach as far as the topic's table, or the letters in between would be lost.
-	if past.At.IsZero() || schema.OfDeadLetters(t.meta.Schemas()) {
+	if past.At.IsZero() || columns.OfDeadLetters(t.meta.Schemas()) {
 		return newest, nil
 	}
 	before, ancestry := newest, t.ancestry(head(t.meta))

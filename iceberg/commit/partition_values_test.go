@@ -9,15 +9,15 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 )
 
 // A table is partitioned by a field of a struct, or by a column whose name Avro does not
 // take: it gets its rows, and its manifests are merged.
 func TestPartitionNamesThatAvroRefuses(t *testing.T) {
-	value, err := schema.Compile(`{"type": "object", "properties": {
+	value, err := columns.Compile(`{"type": "object", "properties": {
 		"s": {"type": "object", "properties": {"x": {"type": "string"}}}, "flight-no": {"type": "integer"}, "2nd": {"type": "string"}}}`)
 	if err != nil {
 		t.Fatal(err)

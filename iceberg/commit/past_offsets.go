@@ -8,8 +8,8 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/record"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 )
 
@@ -34,7 +34,7 @@ func reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, k tabl
 	}
 	if t != nil {
 		// A topic that is called like dead letters keeps its table, also if it is not restored.
-		if owner.IsZero() || stays(owner) || k == deadTable && !schema.OfDeadLetters(t.Metadata.Schemas()) {
+		if owner.IsZero() || stays(owner) || k == deadTable && !columns.OfDeadLetters(t.Metadata.Schemas()) {
 			return nil, nil
 		}
 		if err := rename(t, name, asideNames(name, owner)...); err != nil {
@@ -47,7 +47,7 @@ func reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, k tabl
 			return nil, err
 		}
 		// Long names are shortened, so both tables of a topic may have either of these names.
-		if owner == topic && schema.OfDeadLetters(t.Metadata.Schemas()) == (k == deadTable) {
+		if owner == topic && columns.OfDeadLetters(t.Metadata.Schemas()) == (k == deadTable) {
 			err := rename(t, aside, name)
 			return renames, err
 		}

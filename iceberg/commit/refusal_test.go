@@ -11,8 +11,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 )
 
 // A commit that the catalog refuses stops the table, and is not sent again until the table changes.
@@ -95,11 +95,11 @@ func TestCatalogAcceptsEverySchema(t *testing.T) {
 		w.real = true
 		for range 3 {
 			text, value := randomSchema(r, 0)
-			columns, err := schema.Compile(text)
+			compiled, err := columns.Compile(text)
 			if err != nil {
 				t.Fatalf("seed %d: %s: %v", seed, text, err)
 			}
-			w.topic.Mode = mode.JSON{Value: columns}
+			w.topic.Mode = mode.JSON{Value: compiled}
 			w.parts[0].AppendValues(value)
 			if _, err := w.committer().RunOnce(t.Context()); err != nil {
 				t.Fatalf("seed %d: %s: %v", seed, text, err)

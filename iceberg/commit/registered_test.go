@@ -51,7 +51,7 @@ func registeredScenario(w *world) (steps []func(), rows, dead [][]string) {
 }
 
 // columns gives the names and types of the table's columns behind the metadata.
-func columns(c *Committer) []string {
+func columnNames(c *Committer) []string {
 	var out []string
 	for _, f := range c.main.meta.CurrentSchema().Fields()[5:] {
 		out = append(out, f.Name+" "+f.Type.String())
@@ -67,7 +67,7 @@ func TestColumnsFollowTheSchemasOfValues(t *testing.T) {
 	steps, rows, dead := registeredScenario(w)
 	c := w.committer()
 	w.drain(c)
-	if got := columns(c); len(got) != 0 {
+	if got := columnNames(c); len(got) != 0 {
 		t.Errorf("a table without rows has columns %v", got)
 	}
 	for _, step := range steps {
@@ -76,7 +76,7 @@ func TestColumnsFollowTheSchemasOfValues(t *testing.T) {
 	}
 	w.equal("table", w.rows(ident()), rows...)
 	w.equal("dead letters", w.rows(w.deadIdent()), dead...)
-	if got := columns(c); !slices.Equal(got, []string{"carrier string", "carrier__long long", "delay double", "flight long"}) {
+	if got := columnNames(c); !slices.Equal(got, []string{"carrier string", "carrier__long long", "delay double", "flight long"}) {
 		t.Errorf("columns are %v", got)
 	}
 	if n := len(c.main.meta.Schemas()); n > 4 {
@@ -104,7 +104,7 @@ func TestTwoCommittersAddColumns(t *testing.T) {
 	}
 	w.drain(slow)
 	w.equal("table", w.rows(ident()), want(0, 0, 1, 2))
-	if got := columns(slow); !slices.Equal(got, []string{"carrier string", "delay double", "flight long"}) {
+	if got := columnNames(slow); !slices.Equal(got, []string{"carrier string", "delay double", "flight long"}) {
 		t.Errorf("columns are %v", got)
 	}
 }

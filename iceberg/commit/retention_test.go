@@ -12,7 +12,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // update has a user change the table.
@@ -176,7 +176,7 @@ func TestRetranslateLeavesDeletedRowsOut(t *testing.T) {
 	w.clock = time.Now()
 	c := w.committer()
 	w.commits(c, 4)
-	w.delete(ice.GreaterThanEqual(ice.Reference(schema.ColumnOffset), int64(2)))
+	w.delete(ice.GreaterThanEqual(ice.Reference(columns.ColumnOffset), int64(2)))
 	if err := c.main.load(t.Context()); err != nil {
 		t.Fatal(err)
 	}

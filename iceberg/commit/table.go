@@ -11,7 +11,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
 )
 
 // table is one Iceberg table under commit: the topic's, or its dead letters'.

@@ -9,7 +9,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 )
 
@@ -114,7 +114,7 @@ func (c *Committer) makeRoom(ctx context.Context, taken *takenError) error {
 	if taken.owner.IsZero() {
 		return c.main.stopped("it exists and was not made by this broker (no property " + PropertyOffsets + "): drop or rename it, or give the topic another namespace")
 	}
-	if !schema.OfDeadLetters(taken.meta.Schemas()) {
+	if !columns.OfDeadLetters(taken.meta.Schemas()) {
 		// Rename its dead letters first. If a crash follows, the next attempt finds the table here again,
 		// and continues.
 		dead := table{cfg: &c.cfg, ident: deadIdent(taken.ident), fs: c.cfg.FS}
@@ -174,7 +174,7 @@ func (c *Committer) makeRoomForDead(ctx context.Context) (free bool, err error) 
 	first := table{cfg: &c.cfg, ident: deadIdent(c.cfg.Ident), fs: c.cfg.FS}
 	var taken *takenError
 	// Only the dead letters of another topic are renamed. If there is no table, the name is free.
-	if err := first.load(ctx); !errors.As(err, &taken) || taken.owner.IsZero() || !schema.OfDeadLetters(taken.meta.Schemas()) {
+	if err := first.load(ctx); !errors.As(err, &taken) || taken.owner.IsZero() || !columns.OfDeadLetters(taken.meta.Schemas()) {
 		return errors.Is(err, catalog.ErrNoTable), nil
 	}
 	return true, c.setAside(ctx, taken)

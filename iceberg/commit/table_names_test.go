@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -135,7 +135,7 @@ func TestTopicNamedLikeDeadLetters(t *testing.T) {
 // Somebody made a table with the name of a topic's dead letters: they get another.
 func TestDeadLettersGetAFreeName(t *testing.T) {
 	w := newWorld(t, 1, true)
-	if _, err := w.catalog.CreateTable(t.Context(), catalog.CreateRequest{Ident: w.deadIdent(), Schema: schema.TableSchema(schema.KeyValue())}); err != nil {
+	if _, err := w.catalog.CreateTable(t.Context(), catalog.CreateRequest{Ident: w.deadIdent(), Schema: columns.TableSchema(columns.KeyValue())}); err != nil {
 		t.Fatal(err)
 	}
 	w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`)

@@ -4,7 +4,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"tidewater/catalog"
-	"tidewater/internal/tracing"
+	"tidewater/internal/observe/tracing"
 )
 
 // endTrace records a round. work is nil if tracing is off.

@@ -12,8 +12,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -58,7 +58,7 @@ func (w *world) texts() (out []string) {
 // the dead letters. The other rows keep their values, and the committer continues there.
 func TestTruncatedTableContinues(t *testing.T) {
 	w := newWorld(t, 2, true)
-	value, err := schema.Compile(`{"type": "object", "properties": {"n": {"type": "number"}, "ok": {"type": "boolean"},
+	value, err := columns.Compile(`{"type": "object", "properties": {"n": {"type": "number"}, "ok": {"type": "boolean"},
 		"tags": {"type": "array", "items": {"type": "string"}}}}`)
 	if err != nil {
 		t.Fatal(err)

@@ -14,11 +14,11 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -57,7 +57,7 @@ func newWorld(t *testing.T, partitions int, json bool) *world {
 	}
 	w.topic.Mode = mode.KeyValue{}
 	if json {
-		value, err := schema.Compile(flightSchema)
+		value, err := columns.Compile(flightSchema)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
 )
 
 // Engine changes a table as a query engine does: it writes its own files, and commits them.

@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"slices"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
 
 // JSON is mode json: values are JSON objects, and the topic's settings have their JSON Schema.
 type JSON struct {
-	Value *schema.Type // the compiled JSON Schema, a Struct
+	Value *columns.Type // the compiled JSON Schema, a Struct
 }
 
 // newJSON compiles the JSON Schema of a topic's settings.
 func newJSON(s *topicconfig.Iceberg, _ Schemas) (Mode, error) {
-	value, err := schema.Compile(s.JSONSchema)
+	value, err := columns.Compile(s.JSONSchema)
 	if err != nil {
 		return nil, fmt.Errorf("tidewater.iceberg.json.schema: %w", err)
 	}
@@ -26,7 +26,7 @@ func newJSON(s *topicconfig.Iceberg, _ Schemas) (Mode, error) {
 }
 
 // Columns implements Mode.
-func (m JSON) Columns() *schema.Type { return m.Value }
+func (m JSON) Columns() *columns.Type { return m.Value }
 
 // ColumnsFromValues implements Mode.
 func (JSON) ColumnsFromValues() bool { return false }
@@ -35,14 +35,14 @@ func (JSON) ColumnsFromValues() bool { return false }
 func (JSON) FitsAll() bool { return false }
 
 // Rows implements Mode.
-func (m JSON) Rows(to *schema.Builder, table Table) Rows {
+func (m JSON) Rows(to *columns.Builder, table Table) Rows {
 	return jsonRows{to: to, value: m.Value, table: table}
 }
 
 type jsonRows struct {
 	fixedColumns
-	to    *schema.Builder
-	value *schema.Type
+	to    *columns.Builder
+	value *columns.Type
 	table Table
 }
 
@@ -54,5 +54,5 @@ func (r jsonRows) Append(_ context.Context, partition int32, rec *record.Record)
 
 // HasColumn implements Rows.
 func (r jsonRows) HasColumn(name string) bool {
-	return slices.Contains(schema.ColumnsOf(r.table.Schema, r.value), name)
+	return slices.Contains(columns.ColumnsOf(r.table.Schema, r.value), name)
 }

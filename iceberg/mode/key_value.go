@@ -3,7 +3,7 @@ package mode
 import (
 	"context"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 )
 
@@ -11,7 +11,7 @@ import (
 type KeyValue struct{}
 
 // Columns implements Mode.
-func (KeyValue) Columns() *schema.Type { return schema.KeyValue() }
+func (KeyValue) Columns() *columns.Type { return columns.KeyValue() }
 
 // ColumnsFromValues implements Mode.
 func (KeyValue) ColumnsFromValues() bool { return false }
@@ -20,11 +20,11 @@ func (KeyValue) ColumnsFromValues() bool { return false }
 func (KeyValue) FitsAll() bool { return true }
 
 // Rows implements Mode.
-func (KeyValue) Rows(to *schema.Builder, _ Table) Rows { return keyValueRows{to: to} }
+func (KeyValue) Rows(to *columns.Builder, _ Table) Rows { return keyValueRows{to: to} }
 
 type keyValueRows struct {
 	fixedColumns
-	to *schema.Builder
+	to *columns.Builder
 }
 
 // Append implements Rows.
@@ -34,4 +34,4 @@ func (r keyValueRows) Append(_ context.Context, partition int32, rec *record.Rec
 }
 
 // HasColumn implements Rows.
-func (r keyValueRows) HasColumn(name string) bool { return name == schema.ColumnValue }
+func (r keyValueRows) HasColumn(name string) bool { return name == columns.ColumnValue }

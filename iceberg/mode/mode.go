@@ -7,7 +7,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -18,13 +18,13 @@ type Mode interface {
 	// Columns returns a Struct of the columns that the topic's settings require, in addition to those
 	// that every table has. The table is created with them, and gets those that it lacks when the
 	// settings change.
-	Columns() *schema.Type
+	Columns() *columns.Type
 	// ColumnsFromValues reports whether values can require further columns (Rows.Wanted).
 	ColumnsFromValues() bool
 	// FitsAll reports whether every value has a row. Such a topic makes no dead letters.
 	FitsAll() bool
 	// Rows returns what adds records to the builder to, which was made for that table and for Columns.
-	Rows(to *schema.Builder, table Table) Rows
+	Rows(to *columns.Builder, table Table) Rows
 }
 
 // Rows adds records to the rows of one table.
@@ -33,7 +33,7 @@ type Rows interface {
 	// error is ErrColumns, or the schema registry's.
 	Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error)
 	// Wanted returns the types for which Append returned ErrColumns since the last call.
-	Wanted() []*schema.Type
+	Wanted() []*columns.Type
 	// HasColumn reports whether the values appended so far can have a value in the column of that name.
 	HasColumn(name string) bool
 }
@@ -71,12 +71,12 @@ func New(s *topicconfig.Iceberg, registry Schemas) (Mode, error) {
 }
 
 // timesAs returns the kind of columns for times of the day, 0 for Iceberg's own.
-func timesAs(t topicconfig.TimeType) schema.Kind {
+func timesAs(t topicconfig.TimeType) columns.Kind {
 	switch t {
 	case topicconfig.TimeAsString:
-		return schema.String
+		return columns.String
 	case topicconfig.TimeAsLong:
-		return schema.Long
+		return columns.Long
 	}
 	return 0
 }
@@ -85,4 +85,4 @@ func timesAs(t topicconfig.TimeType) schema.Kind {
 type fixedColumns struct{}
 
 // Wanted implements Rows.
-func (fixedColumns) Wanted() []*schema.Type { return nil }
+func (fixedColumns) Wanted() []*columns.Type { return nil }

@@ -11,7 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
 	"tidewater/internal/record"
 )
@@ -48,11 +48,11 @@ const schemaPartsMax = 200_000
 type SchemaID struct {
 	Schemas Schemas
 	// Times is the kind of columns for times of the day, 0 for Iceberg's own.
-	Times schema.Kind
+	Times columns.Kind
 }
 
 // Columns implements Mode. There are none: the schemas of the values bring them.
-func (m SchemaID) Columns() *schema.Type { return &schema.Type{Kind: schema.Struct, Times: m.Times} }
+func (m SchemaID) Columns() *columns.Type { return &columns.Type{Kind: columns.Struct, Times: m.Times} }
 
 // ColumnsFromValues implements Mode.
 func (SchemaID) ColumnsFromValues() bool { return true }
@@ -61,20 +61,20 @@ func (SchemaID) ColumnsFromValues() bool { return true }
 func (SchemaID) FitsAll() bool { return false }
 
 // Rows implements Mode.
-func (m SchemaID) Rows(to *schema.Builder, table Table) Rows {
+func (m SchemaID) Rows(to *columns.Builder, table Table) Rows {
 	return &schemaIDRows{schemas: m.Schemas, rows: to, table: table, known: map[int32]*known{}, partsMax: schemaPartsMax, columns: map[string]bool{}}
 }
 
 // schemaIDRows adds values that begin with the id of their schema to the rows of a table.
 type schemaIDRows struct {
 	schemas Schemas
-	rows    *schema.Builder
+	rows    *columns.Builder
 	table   Table
 	known   map[int32]*known
 	// parts are those of known, and partsMax is what they may be.
 	parts, partsMax int
 
-	wanted []*schema.Type // types for which the table lacks columns
+	wanted []*columns.Type // types for which the table lacks columns
 	// columns are the names of the columns that values of the schemas seen may have.
 	columns map[string]bool
 }
@@ -90,13 +90,13 @@ type known struct {
 
 // judged is what is known of a type of values.
 type judged struct {
-	plan    *schema.Plan // nil where the table cannot have its values
-	refused string       // why never
-	columns bool         // it can when it gets columns
+	plan    *columns.Plan // nil where the table cannot have its values
+	refused string        // why never
+	columns bool          // it can when it gets columns
 }
 
 // Wanted implements Rows.
-func (r *schemaIDRows) Wanted() []*schema.Type {
+func (r *schemaIDRows) Wanted() []*columns.Type {
 	wanted := r.wanted
 	r.wanted = nil
 	return wanted
@@ -227,19 +227,19 @@ func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 	return j
 }
 
-func (w *Written) compile(message []byte) (*schema.Compiled, error) {
+func (w *Written) compile(message []byte) (*columns.Compiled, error) {
 	switch w.Language {
 	case "AVRO":
-		return schema.CompileAvro(w.Text, w.References)
+		return columns.CompileAvro(w.Text, w.References)
 	case "JSON":
-		return schema.CompileJSON(w.Text)
+		return columns.CompileJSON(w.Text)
 	}
 	indexes := readIndexes(message)
-	m := schema.MessageAt(w.File, indexes)
+	m := columns.MessageAt(w.File, indexes)
 	if m == nil {
 		return nil, fmt.Errorf("it has no message %v", indexes)
 	}
-	return schema.CompileProtobuf(m)
+	return columns.CompileProtobuf(m)
 }
 
 // indexesMax bounds how deep a message may be within others.
@@ -277,8 +277,8 @@ func readIndexes(b []byte) []int64 {
 }
 
 // fit binds a schema to the table's columns, or notes that it needs others.
-func (r *schemaIDRows) fit(j *judged, a *schema.Compiled) (err error) {
-	_, changed, err := schema.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), a.Type, r.table.Partitions)
+func (r *schemaIDRows) fit(j *judged, a *columns.Compiled) (err error) {
+	_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), a.Type, r.table.Partitions)
 	switch {
 	case err != nil:
 		return err
@@ -289,7 +289,7 @@ func (r *schemaIDRows) fit(j *judged, a *schema.Compiled) (err error) {
 		r.wanted = append(r.wanted, a.Type)
 		return nil
 	}
-	for _, name := range schema.ColumnsOf(r.table.Schema, a.Type) {
+	for _, name := range columns.ColumnsOf(r.table.Schema, a.Type) {
 		r.columns[name] = true
 	}
 	j.plan, err = r.rows.Plan(a)

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"testing"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 )
 
@@ -17,12 +17,12 @@ func TestSchemasHeldAreBounded(t *testing.T) {
 		asked++
 		return Written{Language: "AVRO", Text: text}, nil
 	}
-	written, err := schema.CompileAvro(text, nil)
+	written, err := columns.CompileAvro(text, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sc, m := schema.TableSchema(written.Type), SchemaID{Schemas: schemas}
-	rows, err := schema.NewBuilder(sc, m.Columns())
+	sc, m := columns.TableSchema(written.Type), SchemaID{Schemas: schemas}
+	rows, err := columns.NewBuilder(sc, m.Columns())
 	if err != nil {
 		t.Fatal(err)
 	}

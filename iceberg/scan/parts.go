@@ -11,7 +11,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/google/uuid"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/tablefile"
 )
 
@@ -149,8 +149,8 @@ func (t *Table) match(data, deletes []*entry) (parts []*Part, _ error) {
 		}
 	}
 	slices.SortStableFunc(data, func(a, b *entry) int { return cmp.Compare(a.FilePath(), b.FilePath()) })
-	partition, _ := t.Metadata.CurrentSchema().FindFieldByName(schema.ColumnPartition)
-	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(schema.ColumnOffset)
+	partition, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnPartition)
+	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnOffset)
 	pairs, matches := 0, 0
 	for _, e := range data {
 		p := &Part{entry: e, partitions: e.bounds(partition.ID), offsets: e.bounds(offset.ID)}

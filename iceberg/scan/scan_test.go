@@ -9,12 +9,12 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -25,7 +25,7 @@ import (
 func TestQueries(t *testing.T) {
 	ctx := context.Background()
 	topic := record.TopicID{1}
-	value, err := schema.Compile(`{"type": "object", "properties": {"carrier": {"type": ["string", "null"]}, "delay": {"type": "number"}}}`)
+	value, err := columns.Compile(`{"type": "object", "properties": {"carrier": {"type": ["string", "null"]}, "delay": {"type": "number"}}}`)
 	if err != nil {
 		t.Fatal(err)
 	}

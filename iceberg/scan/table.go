@@ -14,8 +14,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/tablefile"
 )
 
@@ -67,7 +67,7 @@ func (t *Table) projection(filter ice.BooleanExpression, wanted []string) ([]str
 	if filter == nil {
 		// A file that has none of the columns read is an error of iceberg-go
 		// 0.7.0; this column is in every file.
-		return append([]string{schema.ColumnPartition}, wanted...), nil
+		return append([]string{columns.ColumnPartition}, wanted...), nil
 	}
 	sc := t.Metadata.CurrentSchema()
 	bound, err := ice.BindExpr(sc, filter, true)
@@ -172,7 +172,7 @@ func (t *Table) Count(ctx context.Context, filter ice.BooleanExpression) (int64,
 		}
 	}
 	var n int64
-	err := t.Batches(ctx, filter, []string{schema.ColumnOffset}, func(_ string, b arrow.RecordBatch) error {
+	err := t.Batches(ctx, filter, []string{columns.ColumnOffset}, func(_ string, b arrow.RecordBatch) error {
 		n += b.NumRows()
 		return nil
 	})
@@ -221,12 +221,12 @@ func (t *Table) Offsets(ctx context.Context, filter ice.BooleanExpression, fn fu
 	})
 }
 
-var offsetColumns = []string{schema.ColumnPartition, schema.ColumnOffset}
+var offsetColumns = []string{columns.ColumnPartition, columns.ColumnOffset}
 
 // EachOffset calls fn with partition and offset of each row of a batch.
 func EachOffset(b arrow.RecordBatch, fn func(partition int32, offset int64) error) error {
-	partitions, ok1 := column(b, schema.ColumnPartition).(*array.Int32)
-	offsets, ok2 := column(b, schema.ColumnOffset).(*array.Int64)
+	partitions, ok1 := column(b, columns.ColumnPartition).(*array.Int32)
+	offsets, ok2 := column(b, columns.ColumnOffset).(*array.Int64)
 	if !ok1 || !ok2 {
 		return fmt.Errorf("columns %v have other types than a topic's table", offsetColumns)
 	}
@@ -241,12 +241,12 @@ func EachOffset(b arrow.RecordBatch, fn func(partition int32, offset int64) erro
 // Between filters one partition's offsets in [from, to).
 func Between(partition int32, from, to int64) ice.BooleanExpression {
 	e := ice.NewAnd(
-		ice.EqualTo(ice.Reference(schema.ColumnPartition), partition),
-		ice.GreaterThanEqual(ice.Reference(schema.ColumnOffset), from))
+		ice.EqualTo(ice.Reference(columns.ColumnPartition), partition),
+		ice.GreaterThanEqual(ice.Reference(columns.ColumnOffset), from))
 	if to == math.MaxInt64 {
 		return e
 	}
-	return ice.NewAnd(e, ice.LessThan(ice.Reference(schema.ColumnOffset), to))
+	return ice.NewAnd(e, ice.LessThan(ice.Reference(columns.ColumnOffset), to))
 }
 
 func column(b arrow.RecordBatch, name string) arrow.Array {

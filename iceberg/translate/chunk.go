@@ -15,7 +15,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // chunkWriter encodes column chunks, those of one row group after the other:
@@ -55,10 +55,10 @@ func (w *chunkWriter) release() {
 // write writes column c as the next chunk of a row group. It returns a column that has each
 // different value of c at least once, which is valid until the next call. It calls step after each
 // page.
-func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *schema.Column, group, column int, step func(bytes int) error) (different *schema.Column, err error) {
+func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int, step func(bytes int) error) (different *columns.Column, err error) {
 	path := chunk.Descr().Path()
 	different = c
-	inDictionary := c.Store != schema.Bools && writerProperties.DictionaryEnabledFor(path) && w.dictionary.build(c)
+	inDictionary := c.Store != columns.Bools && writerProperties.DictionaryEnabledFor(path) && w.dictionary.build(c)
 	if inDictionary {
 		different = &w.dictionary.values
 	}
@@ -148,7 +148,7 @@ func (w *chunkWriter) writePage(pager file.PageWriter, entries int, inDictionary
 }
 
 // fill encodes a part of column c as a page: levels, then values.
-func (w *chunkWriter) fill(c *schema.Column, from, to place, inDictionary bool) {
+func (w *chunkWriter) fill(c *columns.Column, from, to place, inDictionary bool) {
 	w.page = w.page[:0]
 	if c.MaxRep > 0 {
 		w.page = appendLevels(w.page, c.Rep[from.entry:to.entry], c.MaxRep)
@@ -176,7 +176,7 @@ func appendLevels(dst []byte, levels []int16, largest int16) []byte {
 type place struct{ entry, value int }
 
 // next returns the end of the page that begins here. Rows are not split.
-func (p place) next(c *schema.Column) place {
+func (p place) next(c *columns.Column) place {
 	all := place{entries(c), c.Values()}
 	if plainBytes(c) <= pageBytes {
 		return all
@@ -195,34 +195,34 @@ func (p place) next(c *schema.Column) place {
 }
 
 // entries is the number of values and nulls.
-func entries(c *schema.Column) int {
+func entries(c *columns.Column) int {
 	if c.MaxDef > 0 {
 		return len(c.Def)
 	}
 	return c.Values()
 }
 
-func valueBytes(c *schema.Column, v int) int {
+func valueBytes(c *columns.Column, v int) int {
 	switch c.Store {
-	case schema.Bytes:
+	case columns.Bytes:
 		return 4 + len(c.Value(v))
-	case schema.Longs, schema.Doubles:
+	case columns.Longs, columns.Doubles:
 		return 8
-	case schema.Bools:
+	case columns.Bools:
 		return 1
 	}
 	return 4
 }
 
 // plainBytes is about what the values take in plain encoding.
-func plainBytes(c *schema.Column) int {
+func plainBytes(c *columns.Column) int {
 	return len(c.Data) + 4*(len(c.Ends)+len(c.Ints)+len(c.Floats)) + 8*(len(c.Longs)+len(c.Doubles)) + len(c.Bools)/8
 }
 
 // appendPlain appends values [from, to) in Parquet's plain encoding.
-func appendPlain(dst []byte, c *schema.Column, from, to int) []byte {
+func appendPlain(dst []byte, c *columns.Column, from, to int) []byte {
 	switch c.Store {
-	case schema.Bools:
+	case columns.Bools:
 		for ; from < to; from += 8 {
 			b := byte(0)
 			for i, v := range c.Bools[from:min(from+8, to)] {
@@ -232,24 +232,24 @@ func appendPlain(dst []byte, c *schema.Column, from, to int) []byte {
 			}
 			dst = append(dst, b)
 		}
-	case schema.Ints:
+	case columns.Ints:
 		for _, v := range c.Ints[from:to] {
 			dst = binary.LittleEndian.AppendUint32(dst, uint32(v))
 		}
-	case schema.Longs:
+	case columns.Longs:
 		for _, v := range c.Longs[from:to] {
 			dst = binary.LittleEndian.AppendUint64(dst, uint64(v))
 		}
-	case schema.Floats:
+	case columns.Floats:
 		for _, v := range c.Floats[from:to] {
 			dst = binary.LittleEndian.AppendUint32(dst, math.Float32bits(v))
 		}
-	case schema.Doubles:
+	case columns.Doubles:
 		for _, v := range c.Doubles[from:to] {
 			dst = binary.LittleEndian.AppendUint64(dst, math.Float64bits(v))
 		}
-	case schema.Bytes:
-		fixed := c.Kind != schema.String && c.Kind != schema.Binary
+	case columns.Bytes:
+		fixed := c.Kind != columns.String && c.Kind != columns.Binary
 		for v := from; v < to; v++ {
 			value := c.Value(v)
 			if !fixed {
@@ -263,7 +263,7 @@ func appendPlain(dst []byte, c *schema.Column, from, to int) []byte {
 
 // setStatistics notes the nulls, and the least and greatest of the values, for engines that skip
 // row groups.
-func setStatistics(chunk *metadata.ColumnChunkMetaDataBuilder, values *schema.Column, nulls int) error {
+func setStatistics(chunk *metadata.ColumnChunkMetaDataBuilder, values *columns.Column, nulls int) error {
 	descr, n := chunk.Descr(), int64(nulls)
 	if descr.SortOrder() == pqschema.SortUNKNOWN {
 		return nil
@@ -302,7 +302,7 @@ func setStatistics(chunk *metadata.ColumnChunkMetaDataBuilder, values *schema.Co
 }
 
 // extremeBytes returns the least and the greatest value, none if there are none.
-func extremeBytes(c *schema.Column) []parquet.ByteArray {
+func extremeBytes(c *columns.Column) []parquet.ByteArray {
 	if len(c.Ends) == 0 {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 )
 
@@ -24,7 +24,7 @@ func allTypes() *ice.Schema {
 		ice.PrimitiveTypes.TimestampTz, ice.PrimitiveTypes.UUID, ice.FixedTypeOf(3),
 		ice.DecimalTypeOf(9, 2), ice.DecimalTypeOf(18, 2), ice.DecimalTypeOf(38, 2),
 	}
-	fields := schema.TableSchema(schema.KeyValue()).Fields()
+	fields := columns.TableSchema(columns.KeyValue()).Fields()
 	for i, t := range types {
 		id := 100 + 10*i
 		fields = append(fields, ice.NestedField{ID: id, Name: fmt.Sprintf("required%d", i), Type: t, Required: true},
@@ -35,7 +35,7 @@ func allTypes() *ice.Schema {
 }
 
 // fillColumn gives a column random values for so many rows, each one of so many different ones.
-func fillColumn(r *rand.Rand, c *schema.Column, rows, different, size int) {
+func fillColumn(r *rand.Rand, c *columns.Column, rows, different, size int) {
 	empty(c)
 	add := func(rep, def int16) {
 		if c.MaxRep > 0 {
@@ -73,28 +73,28 @@ func fillColumn(r *rand.Rand, c *schema.Column, rows, different, size int) {
 }
 
 // empty leaves the column's memory to those that have its content.
-func empty(c *schema.Column) {
+func empty(c *columns.Column) {
 	c.Bools, c.Ints, c.Longs, c.Floats, c.Doubles, c.Data, c.Ends, c.Def, c.Rep = nil, nil, nil, nil, nil, nil, nil, nil, nil
 }
 
-func fillValue(v *rand.Rand, c *schema.Column, size int) {
+func fillValue(v *rand.Rand, c *columns.Column, size int) {
 	odd := []float64{math.NaN(), math.Copysign(0, -1), 0, math.Inf(1), math.Inf(-1)}
 	number := float64(v.IntN(1000)) / 8
 	if v.IntN(5) == 0 {
 		number = odd[v.IntN(len(odd))]
 	}
 	switch c.Store {
-	case schema.Bools:
+	case columns.Bools:
 		c.Bools = append(c.Bools, v.IntN(2) == 0)
-	case schema.Ints:
+	case columns.Ints:
 		c.Ints = append(c.Ints, int32(v.IntN(1_000_000)-500_000))
-	case schema.Longs:
+	case columns.Longs:
 		c.Longs = append(c.Longs, v.Int64N(1e15)-5e14)
-	case schema.Floats:
+	case columns.Floats:
 		c.Floats = append(c.Floats, float32(number))
-	case schema.Doubles:
+	case columns.Doubles:
 		c.Doubles = append(c.Doubles, number)
-	case schema.Bytes:
+	case columns.Bytes:
 		n := 0
 		switch t := c.Type.(type) {
 		case ice.FixedType:
@@ -102,16 +102,16 @@ func fillValue(v *rand.Rand, c *schema.Column, size int) {
 		case ice.UUIDType:
 			n = 16
 		case ice.DecimalType:
-			n = schema.DecimalBytes(t.Precision())
+			n = columns.DecimalBytes(t.Precision())
 		default:
 			n = v.IntN(size)
 		}
 		for i := range n {
 			b := byte('a' + v.IntN(26))
-			if c.Kind != schema.String {
+			if c.Kind != columns.String {
 				b = byte(v.Uint32())
 			}
-			if c.Kind == schema.Decimal && i == 0 {
+			if c.Kind == columns.Decimal && i == 0 {
 				b = []byte{0, 0xff}[v.IntN(2)]
 			}
 			c.Data = append(c.Data, b)
@@ -121,10 +121,10 @@ func fillValue(v *rand.Rand, c *schema.Column, size int) {
 }
 
 // arrowFile writes the same row groups by Arrow's own column writers.
-func arrowFile(t *testing.T, columns *pqschema.GroupNode, groups [][]*schema.Column) []byte {
+func arrowFile(t *testing.T, root *pqschema.GroupNode, groups [][]*columns.Column) []byte {
 	t.Helper()
 	var out bytes.Buffer
-	w, err := file.NewParquetWriterWithError(&out, columns, file.WithWriterProps(writerProperties))
+	w, err := file.NewParquetWriterWithError(&out, root, file.WithWriterProps(writerProperties))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func arrowFile(t *testing.T, columns *pqschema.GroupNode, groups [][]*schema.Col
 	return out.Bytes()
 }
 
-func arrowColumn(w file.ColumnChunkWriter, c *schema.Column) (err error) {
+func arrowColumn(w file.ColumnChunkWriter, c *columns.Column) (err error) {
 	switch w := w.(type) {
 	case *file.BooleanColumnChunkWriter:
 		_, err = w.WriteBatch(c.Bools, c.Def, c.Rep)
@@ -244,18 +244,18 @@ func readValues[T any](t *testing.T, read func(int64, []T, []int16, []int16) (in
 // of the same rows: for each type, with and without a dictionary, with nulls and in lists.
 func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 	sc := allTypes()
-	columns, err := parquetSchema(sc)
+	root, err := parquetSchema(sc)
 	if err != nil {
 		t.Fatal(err)
 	}
-	rows, err := schema.NewBuilder(sc, schema.KeyValue())
+	rows, err := columns.NewBuilder(sc, columns.KeyValue())
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(1, 2))
-	f := newDataFile("f", pqschema.NewSchema(columns), nil, len(rows.Leaves()))
+	f := newDataFile("f", pqschema.NewSchema(root), nil, len(rows.Leaves()))
 	want := newMetrics(len(rows.Leaves()))
-	var groups [][]*schema.Column
+	var groups [][]*columns.Column
 	for _, c := range []struct{ rows, different, size int }{
 		{1, 1, 10}, {7, 2, 10}, {100, 1, 10}, {3000, 3, 10}, {2500, 1100, 10}, {2500, 1 << 40, 10}, {400, 1 << 40, 6000},
 	} {
@@ -266,7 +266,7 @@ func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 		for range c.rows {
 			rows.AppendTombstone(0, &record.Record{})
 		}
-		var group []*schema.Column
+		var group []*columns.Column
 		for i, leaf := range rows.Leaves() {
 			fillColumn(r, leaf, c.rows, c.different, c.size)
 			kept := *leaf
@@ -292,7 +292,7 @@ func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	arrow := arrowFile(t, columns, groups)
+	arrow := arrowFile(t, root, groups)
 	reference, err := file.NewParquetReader(bytes.NewReader(arrow))
 	if err != nil {
 		t.Fatal(err)

@@ -7,13 +7,13 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // dictionary finds the different values of a column chunk and numbers them.
 type dictionary struct {
 	// values are the different ones, in the order in which they first come up.
-	values schema.Column
+	values columns.Column
 	// indexes has the number of each value.
 	indexes []uint16
 
@@ -36,7 +36,7 @@ const (
 )
 
 // build reports whether column c is smaller with a dictionary. Then values and indexes hold it.
-func (d *dictionary) build(c *schema.Column) bool {
+func (d *dictionary) build(c *columns.Column) bool {
 	n := c.Values()
 	size := bits.Len(uint(min(n, dictionaryValuesMax))) + 1
 	d.slots = slices.Grow(d.slots[:0], 1<<size)[:1<<size]
@@ -48,19 +48,19 @@ func (d *dictionary) build(c *schema.Column) bool {
 	v.Ints, v.Longs, v.Floats, v.Doubles, v.Data, v.Ends = v.Ints[:0], v.Longs[:0], v.Floats[:0], v.Doubles[:0], v.Data[:0], v.Ends[:0]
 	ok := false
 	switch c.Store {
-	case schema.Ints:
+	case columns.Ints:
 		v.Ints, ok = number(d, c.Ints, v.Ints)
-	case schema.Longs:
+	case columns.Longs:
 		v.Longs, ok = number(d, c.Longs, v.Longs)
-	case schema.Floats: // as their bits: zero and minus zero differ, and a NaN is itself
+	case columns.Floats: // as their bits: zero and minus zero differ, and a NaN is itself
 		var different []int32
 		different, ok = number(d, asBits[int32](c.Floats), asBits[int32](v.Floats))
 		v.Floats = asBits[float32](different)
-	case schema.Doubles:
+	case columns.Doubles:
 		var different []int64
 		different, ok = number(d, asBits[int64](c.Doubles), asBits[int64](v.Doubles))
 		v.Doubles = asBits[float64](different)
-	case schema.Bytes:
+	case columns.Bytes:
 		ok = d.numberBytes(c)
 	}
 	return ok && plainBytes(v)+n*d.width()/8+pageOverhead < plainBytes(c)
@@ -112,7 +112,7 @@ func number[T int32 | int64](d *dictionary, values, into []T) ([]T, bool) {
 }
 
 // numberBytes is number for values of any length.
-func (d *dictionary) numberBytes(c *schema.Column) bool {
+func (d *dictionary) numberBytes(c *columns.Column) bool {
 	mask, into := uint(len(d.slots)-1), &d.values
 	for i := range c.Ends {
 		v := c.Value(i)

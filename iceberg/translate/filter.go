@@ -10,7 +10,7 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // ErrOtherLayout reports a data file whose rows cannot be copied, such as one that an engine wrote.
@@ -30,8 +30,8 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 		return nil, fmt.Errorf("%s: %w", source.Path, ErrOtherLayout)
 	}
 	sc := shapes.schemas[id]
-	all, err1 := schema.NewBuilder(sc, &schema.Type{Kind: schema.Struct})
-	kept, err2 := schema.NewBuilder(sc, &schema.Type{Kind: schema.Struct})
+	all, err1 := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
+	kept, err2 := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
@@ -60,13 +60,13 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 }
 
 // filterRows adds some rows of a builder to another one with the same columns.
-func filterRows(from, to *schema.Builder, keep func(partition int32, offset int64) bool) error {
+func filterRows(from, to *columns.Builder, keep func(partition int32, offset int64) bool) error {
 	var partitions []int32
 	var offsets []int64
 	for _, c := range from.Leaves() {
-		if slices.Equal(c.Path, []string{schema.ColumnPartition}) {
+		if slices.Equal(c.Path, []string{columns.ColumnPartition}) {
 			partitions = c.Ints
-		} else if slices.Equal(c.Path, []string{schema.ColumnOffset}) {
+		} else if slices.Equal(c.Path, []string{columns.ColumnOffset}) {
 			offsets = c.Longs
 		}
 	}
@@ -87,7 +87,7 @@ func filterRows(from, to *schema.Builder, keep func(partition int32, offset int6
 
 // filterColumn copies the entries of the rows that stay. A row begins with repetition level 0, and
 // an entry has a value only at the highest definition level.
-func filterColumn(from, to *schema.Column, stays []bool) {
+func filterColumn(from, to *columns.Column, stays []bool) {
 	row, value := -1, -1
 	for entry := range max(len(from.Def), len(stays)) {
 		if from.MaxRep == 0 || from.Rep[entry] == 0 {
@@ -112,17 +112,17 @@ func filterColumn(from, to *schema.Column, stays []bool) {
 	}
 }
 
-func copyValue(from, to *schema.Column, i int) {
+func copyValue(from, to *columns.Column, i int) {
 	switch from.Store {
-	case schema.Bools:
+	case columns.Bools:
 		to.Bools = append(to.Bools, from.Bools[i])
-	case schema.Ints:
+	case columns.Ints:
 		to.Ints = append(to.Ints, from.Ints[i])
-	case schema.Longs:
+	case columns.Longs:
 		to.Longs = append(to.Longs, from.Longs[i])
-	case schema.Floats:
+	case columns.Floats:
 		to.Floats = append(to.Floats, from.Floats[i])
-	case schema.Doubles:
+	case columns.Doubles:
 		to.Doubles = append(to.Doubles, from.Doubles[i])
 	default:
 		start := 0

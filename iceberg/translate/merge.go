@@ -11,7 +11,7 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // Merging writes the rows of several small data files into one. Rows are copied column by column as
@@ -167,7 +167,7 @@ func sameColumns(a, b *pqschema.GroupNode) bool {
 
 // merge writes the rows of files, which all have the columns of sc, into one file.
 func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schema, files []MergeFile) (ice.DataFile, error) {
-	rows, err := schema.NewBuilder(sc, &schema.Type{Kind: schema.Struct})
+	rows, err := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
 	if err != nil {
 		return nil, err
 	}
@@ -215,7 +215,7 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 }
 
 // copyRows adds the rows of a file to the builder. It calls next after each row group.
-func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *schema.Builder, next func() error) error {
+func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *columns.Builder, next func() error) error {
 	r, err := cfg.FS.Parquet(ctx, f.Path)
 	if err != nil {
 		return &UnreadableError{f.Path, err}
@@ -252,7 +252,7 @@ func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *schema.Builde
 
 // copyColumn adds the values and levels of a column chunk to a column of the same type. fits
 // returns an error if the rows have become too large.
-func copyColumn(from file.ColumnChunkReader, c *schema.Column, fits func() error) error {
+func copyColumn(from file.ColumnChunkReader, c *columns.Column, fits func() error) error {
 	switch r := from.(type) {
 	case *file.BooleanColumnChunkReader:
 		return copyValues(r.ReadBatch, c, fits, func(v []bool) error { c.Bools = append(c.Bools, v...); return nil })
@@ -273,7 +273,7 @@ func copyColumn(from file.ColumnChunkReader, c *schema.Column, fits func() error
 	return fmt.Errorf("no reader for %T", from)
 }
 
-func addBytes[T ~[]byte](c *schema.Column, values []T) error {
+func addBytes[T ~[]byte](c *columns.Column, values []T) error {
 	before := len(c.Data)
 	for _, v := range values {
 		if len(c.Data)-before+len(v) > groupBytesMax {
@@ -288,7 +288,7 @@ func addBytes[T ~[]byte](c *schema.Column, values []T) error {
 // copyBatch is how many entries of a column are copied at once.
 const copyBatch = 4096
 
-func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, error), c *schema.Column, fits func() error, add func([]T) error) error {
+func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, error), c *columns.Column, fits func() error, add func([]T) error) error {
 	values, def, rep := make([]T, copyBatch), make([]int16, copyBatch), make([]int16, copyBatch)
 	for {
 		entries, got, err := read(copyBatch, values, def, rep)

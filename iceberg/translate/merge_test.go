@@ -9,7 +9,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // A small file can have rows that need much memory: here each refers to the same long value.
@@ -48,7 +48,7 @@ func TestMergeRefusesFilesThatUnpackToMuchMore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var into schema.Column
+	var into columns.Column
 	fits := func() error {
 		if len(into.Data) > groupBytesMax {
 			return errLarge

@@ -10,7 +10,7 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // boundRunes is how much of a string goes into a bound, as Iceberg's default
@@ -43,7 +43,7 @@ func newMetrics(leaves int) *metrics {
 }
 
 // add takes in a row group's leaf; different has each different value at least once.
-func (m *metrics) add(i int, c, different *schema.Column) {
+func (m *metrics) add(i int, c, different *columns.Column) {
 	n := int64(c.Values())
 	entries := n
 	if c.MaxDef > 0 {
@@ -52,7 +52,7 @@ func (m *metrics) add(i int, c, different *schema.Column) {
 	m.values[c.FieldID] += entries
 	m.nulls[c.FieldID] += entries - n
 	var numbers []float64
-	if c.Store == schema.Floats || c.Store == schema.Doubles {
+	if c.Store == columns.Floats || c.Store == columns.Doubles {
 		numbers = withoutNaN(different)
 		nans := int64(0)
 		if len(numbers) < different.Values() {
@@ -67,8 +67,8 @@ func (m *metrics) add(i int, c, different *schema.Column) {
 }
 
 // withoutNaN gives the values of a Float or Double that are numbers: bounds are those of them.
-func withoutNaN(c *schema.Column) []float64 {
-	if c.Store == schema.Doubles && !slices.ContainsFunc(c.Doubles, math.IsNaN) {
+func withoutNaN(c *columns.Column) []float64 {
+	if c.Store == columns.Doubles && !slices.ContainsFunc(c.Doubles, math.IsNaN) {
 		return c.Doubles
 	}
 	numbers := make([]float64, 0, c.Values())
@@ -79,13 +79,13 @@ func withoutNaN(c *schema.Column) []float64 {
 }
 
 // add takes in the values of a column; numbers are those of a Float or Double.
-func (b *bound) add(c *schema.Column, numbers []float64) {
+func (b *bound) add(c *columns.Column, numbers []float64) {
 	switch {
-	case c.Kind == schema.Decimal:
+	case c.Kind == columns.Decimal:
 		for v := range c.Values() {
 			b.decimal(c.Decimal(v))
 		}
-	case c.Store == schema.Bools:
+	case c.Store == columns.Bools:
 		for _, v := range c.Bools {
 			x := int64(0)
 			if v {
@@ -93,14 +93,14 @@ func (b *bound) add(c *schema.Column, numbers []float64) {
 			}
 			b.int(x, x)
 		}
-	case c.Store == schema.Ints:
+	case c.Store == columns.Ints:
 		lo, hi := extremes(c.Ints)
 		b.int(int64(lo), int64(hi))
-	case c.Store == schema.Longs:
+	case c.Store == columns.Longs:
 		b.int(extremes(c.Longs))
 	case len(numbers) > 0:
 		b.double(extremes(numbers))
-	case c.Kind == schema.String:
+	case c.Kind == columns.String:
 		for v := range c.Ends {
 			b.bytes(c.Value(v))
 		}
@@ -149,7 +149,7 @@ func (b *bound) bytes(v []byte) {
 }
 
 // finish writes the bounds in Iceberg's single-value form.
-func (m *metrics) finish(leaves []*schema.Column) {
+func (m *metrics) finish(leaves []*columns.Column) {
 	for i, c := range leaves {
 		b := &m.bounds[i]
 		if !b.set {
@@ -163,15 +163,15 @@ func (m *metrics) finish(leaves []*schema.Column) {
 	}
 }
 
-func (b *bound) encode(k schema.Kind) (lower, upper []byte) {
+func (b *bound) encode(k columns.Kind) (lower, upper []byte) {
 	switch k {
-	case schema.Bool:
+	case columns.Bool:
 		return []byte{byte(b.loInt)}, []byte{byte(b.hiInt)}
-	case schema.Int, schema.Date:
+	case columns.Int, columns.Date:
 		return le32(b.loInt), le32(b.hiInt)
-	case schema.Decimal:
+	case columns.Decimal:
 		return plainDecimal(b.loD), plainDecimal(b.hiD)
-	case schema.Float, schema.Double:
+	case columns.Float, columns.Double:
 		lo, hi := b.loF, b.hiF
 		if lo == 0 {
 			lo = math.Copysign(0, -1) // the specification: zero bounds cover both zeros
@@ -179,11 +179,11 @@ func (b *bound) encode(k schema.Kind) (lower, upper []byte) {
 		if hi == 0 {
 			hi = 0
 		}
-		if k == schema.Float {
+		if k == columns.Float {
 			return le32(int64(math.Float32bits(float32(lo)))), le32(int64(math.Float32bits(float32(hi))))
 		}
 		return le64(math.Float64bits(lo)), le64(math.Float64bits(hi))
-	case schema.String:
+	case columns.String:
 		return truncate(b.loS), truncateUp(b.hiS)
 	}
 	return le64(uint64(b.loInt)), le64(uint64(b.hiInt))
@@ -194,7 +194,7 @@ func le64(v uint64) []byte { return binary.LittleEndian.AppendUint64(nil, v) }
 
 // plainDecimal gives a decimal in the fewest bytes.
 func plainDecimal(v decimal128.Num) []byte {
-	b := schema.AppendDecimal(nil, v)
+	b := columns.AppendDecimal(nil, v)
 	for len(b) > 1 && (b[0] == 0 && b[1] < 0x80 || b[0] == 0xff && b[1] >= 0x80) {
 		b = b[1:]
 	}

@@ -8,7 +8,7 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // writerProperties: zstd, pages of version 1 and plain or dictionary encodings only, which every
@@ -21,12 +21,12 @@ func properties() *parquet.WriterProperties {
 		parquet.WithCompression(compress.Codecs.Zstd),
 		parquet.WithCreatedBy("tidewater"),
 		parquet.WithVersion(parquet.V2_LATEST),
-		parquet.WithStatsFor(schema.ColumnKey, false),
-		parquet.WithStatsFor(schema.ColumnValue, false),
+		parquet.WithStatsFor(columns.ColumnKey, false),
+		parquet.WithStatsFor(columns.ColumnValue, false),
 		parquet.WithRootName("table"),
 		parquet.WithRootRepetition(parquet.Repetitions.Required),
 	}
-	for _, name := range []string{schema.ColumnOffset, schema.ColumnTimestamp, schema.ColumnKey, schema.ColumnValue} {
+	for _, name := range []string{columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnValue} {
 		opts = append(opts, parquet.WithDictionaryFor(name, false))
 	}
 	return parquet.NewWriterProperties(opts...)
@@ -37,7 +37,7 @@ func properties() *parquet.WriterProperties {
 func parquetSchema(sc *ice.Schema) (*pqschema.GroupNode, error) {
 	var fields pqschema.FieldList
 	for _, f := range sc.Fields() {
-		if !schema.Writable(f.Type) {
+		if !columns.Writable(f.Type) {
 			continue
 		}
 		n, err := parquetNode(f.Name, f.ID, f.Type, f.Required)
@@ -126,13 +126,13 @@ func leafNode(name string, id int, t ice.Type, rep parquet.Repetition) (pqschema
 		physical, size = parquet.Types.FixedLenByteArray, t.Len()
 	case ice.DecimalType:
 		logical = pqschema.NewDecimalLogicalType(int32(t.Precision()), int32(t.Scale()))
-		switch schema.StoreOf(t) {
-		case schema.Ints:
+		switch columns.StoreOf(t) {
+		case columns.Ints:
 			physical = parquet.Types.Int32
-		case schema.Longs:
+		case columns.Longs:
 			physical = parquet.Types.Int64
 		default:
-			physical, size = parquet.Types.FixedLenByteArray, schema.DecimalBytes(t.Precision())
+			physical, size = parquet.Types.FixedLenByteArray, columns.DecimalBytes(t.Precision())
 		}
 	default:
 		return nil, fmt.Errorf("type %s is not written", t)

@@ -9,7 +9,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // partitioner gives each row the table partition it belongs to. A round ends before there
@@ -33,7 +33,7 @@ type partitionField struct {
 	value int // the leaf's next value, of the first row without a group
 }
 
-func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*schema.Column, groupsMax int) (*partitioner, error) {
+func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Column, groupsMax int) (*partitioner, error) {
 	p := &partitioner{groups: map[string]int{}, beside: map[string]bool{}, max: groupsMax}
 	for _, f := range spec.Fields() {
 		source, ok := sc.FindFieldByID(f.SourceID())
@@ -65,7 +65,7 @@ func CheckSpec(spec ice.PartitionSpec, sc *ice.Schema) error {
 	if spec.IsUnpartitioned() {
 		return nil
 	}
-	rows, err := schema.NewBuilder(sc, &schema.Type{Kind: schema.Struct})
+	rows, err := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (p *partitioner) restart() {
 
 // assign gives the rows that came since, those of a batch, their groups, making new
 // ones as they come up.
-func (p *partitioner) assign(rows *schema.Builder) error {
+func (p *partitioner) assign(rows *columns.Builder) error {
 	columns := make([][]partitionValue, len(p.fields))
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -157,7 +157,7 @@ type partitionValue struct {
 
 // values transforms a column's rows in [from, to); equal neighbours and equal
 // hours are worked out once.
-func (f *partitionField) values(c *schema.Column, from, to int) ([]partitionValue, error) {
+func (f *partitionField) values(c *columns.Column, from, to int) ([]partitionValue, error) {
 	out := make([]partitionValue, to-from)
 	var last partitionValue
 	var lastAt int64
@@ -166,7 +166,7 @@ func (f *partitionField) values(c *schema.Column, from, to int) ([]partitionValu
 			out[r] = partitionValue{key: "null"}
 			continue
 		}
-		if c.Kind == schema.Timestamp || c.Kind == schema.LocalTimestamp {
+		if c.Kind == columns.Timestamp || c.Kind == columns.LocalTimestamp {
 			hour := floorDiv(c.Longs[f.value], int64(time.Hour/time.Microsecond))
 			_, identity := f.field.Transform.(ice.IdentityTransform)
 			_, bucket := f.field.Transform.(ice.BucketTransform)
@@ -204,33 +204,33 @@ func floorDiv(a, b int64) int64 {
 	return q
 }
 
-func literal(c *schema.Column, v int) (ice.Literal, error) {
+func literal(c *columns.Column, v int) (ice.Literal, error) {
 	switch c.Kind {
-	case schema.Bool:
+	case columns.Bool:
 		return ice.NewLiteral(c.Bools[v]), nil
-	case schema.Int:
+	case columns.Int:
 		return ice.NewLiteral(c.Ints[v]), nil
-	case schema.Date:
+	case columns.Date:
 		return ice.NewLiteral(ice.Date(c.Ints[v])), nil
-	case schema.Long:
+	case columns.Long:
 		return ice.NewLiteral(c.Longs[v]), nil
-	case schema.Time:
+	case columns.Time:
 		return ice.NewLiteral(ice.Time(c.Longs[v])), nil
-	case schema.Timestamp, schema.LocalTimestamp:
+	case columns.Timestamp, columns.LocalTimestamp:
 		return ice.NewLiteral(ice.Timestamp(c.Longs[v])), nil
-	case schema.Float:
+	case columns.Float:
 		return ice.NewLiteral(c.Floats[v]), nil
-	case schema.Double:
+	case columns.Double:
 		return ice.NewLiteral(c.Doubles[v]), nil
-	case schema.String:
+	case columns.String:
 		return ice.NewLiteral(string(c.Value(v))), nil
-	case schema.Binary:
+	case columns.Binary:
 		return ice.NewLiteral(append([]byte{}, c.Value(v)...)), nil
-	case schema.Fixed:
+	case columns.Fixed:
 		return ice.FixedLiteral(append([]byte{}, c.Value(v)...)), nil
-	case schema.UUID:
+	case columns.UUID:
 		return ice.UUIDLiteral(c.Value(v)), nil
-	case schema.Decimal:
+	case columns.Decimal:
 		return ice.DecimalLiteral{Val: c.Decimal(v), Scale: c.Type.(ice.DecimalType).Scale()}, nil
 	}
 	return nil, fmt.Errorf("%s columns do not partition a table", c.Kind)

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/record"
 )
 
@@ -48,11 +48,11 @@ func registered(id int32, value string) icebergtest.Rec {
 // registeredRequest is for a table that has the columns of the schema of these fields.
 func registeredRequest(t *testing.T, schemas mode.Schemas, fields string, ranges ...Range) Request {
 	t.Helper()
-	a, err := schema.CompileAvro(row(fields), nil)
+	a, err := columns.CompileAvro(row(fields), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Request{Table: Target{Schema: schema.TableSchema(a.Type), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"},
+	return Request{Table: Target{Schema: columns.TableSchema(a.Type), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"},
 		Mode: mode.SchemaID{Schemas: schemas}, Invalid: Drop, Ranges: ranges}
 }
 
@@ -87,7 +87,7 @@ func TestRangeEndsBeforeMissingColumns(t *testing.T) {
 	if d := got.Done[1]; d.To != 0 || d.Epoch != -1 {
 		t.Errorf("translated %+v", d)
 	}
-	if len(got.Wanted) != 3 || len(got.Wanted[0].Fields) != 2 || got.Wanted[1].Fields[0].Type.Kind != schema.Long || got.Wanted[2].Fields[0].Type.Kind != schema.String {
+	if len(got.Wanted) != 3 || len(got.Wanted[0].Fields) != 2 || got.Wanted[1].Fields[0].Type.Kind != columns.Long || got.Wanted[2].Fields[0].Type.Kind != columns.String {
 		t.Errorf("wants %v", got.Wanted)
 	}
 	r.Table.Settled = true

@@ -8,14 +8,14 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"golang.org/x/sync/semaphore"
 
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
-// Source is one partition of the topic on its leader; a broker/partition with
+// Source is one partition of the topic on its leader; a broker/log/partition with
 // its identity.
 type Source interface {
 	ID() record.PartitionID
@@ -113,7 +113,7 @@ type Result struct {
 	Done             []Done
 	// Wanted are types for which the table lacks columns: ranges end before the first value
 	// of such a type.
-	Wanted []*schema.Type
+	Wanted []*columns.Type
 }
 
 // Rows is the number of rows in Files.

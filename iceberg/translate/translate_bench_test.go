@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -112,9 +112,9 @@ func protobufFlights(b *testing.B) (protoreflect.FileDescriptor, func(int) []byt
 }
 
 // bySchemaID returns a request for values that name one schema by its id.
-func bySchemaID(value *schema.Type, written mode.Written) Request {
+func bySchemaID(value *columns.Type, written mode.Written) Request {
 	schemas := func(context.Context, int32) (mode.Written, error) { return written, nil }
-	return Request{Table: Target{Schema: schema.TableSchema(value)}, Mode: mode.SchemaID{Schemas: schemas}}
+	return Request{Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.SchemaID{Schemas: schemas}}
 }
 
 // noise is a value that does not compress.
@@ -145,23 +145,23 @@ func flights(n int, codec record.Codec, flight func(int) []byte) (*icebergtest.P
 // other work, look at the figures per CPU second. Run: go test -run X -bench Translate -cpu 1.
 func BenchmarkTranslate(b *testing.B) {
 	const n = 200_000
-	value, err := schema.Compile(flightSchema)
+	value, err := columns.Compile(flightSchema)
 	if err != nil {
 		b.Fatal(err)
 	}
-	written, err := schema.CompileAvro(avroFlightSchema, nil)
+	written, err := columns.CompileAvro(avroFlightSchema, nil)
 	if err != nil {
 		b.Fatal(err)
 	}
 	file, protobufFlight := protobufFlights(b)
-	message, err := schema.CompileProtobuf(file.Messages().Get(0))
+	message, err := columns.CompileProtobuf(file.Messages().Get(0))
 	if err != nil {
 		b.Fatal(err)
 	}
 	for name, request := range map[string]Request{
-		"noise":     {Table: Target{Schema: schema.TableSchema(schema.KeyValue())}, Mode: mode.KeyValue{}},
-		"key_value": {Table: Target{Schema: schema.TableSchema(schema.KeyValue())}, Mode: mode.KeyValue{}},
-		"json":      {Table: Target{Schema: schema.TableSchema(value)}, Mode: mode.JSON{Value: value}},
+		"noise":     {Table: Target{Schema: columns.TableSchema(columns.KeyValue())}, Mode: mode.KeyValue{}},
+		"key_value": {Table: Target{Schema: columns.TableSchema(columns.KeyValue())}, Mode: mode.KeyValue{}},
+		"json":      {Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.JSON{Value: value}},
 		"avro":      bySchemaID(written.Type, mode.Written{Language: "AVRO", Text: avroFlightSchema}),
 		"protobuf":  bySchemaID(message.Type, mode.Written{Language: "PROTOBUF", File: file}),
 	} {
@@ -215,20 +215,20 @@ func cpuTime(b *testing.B) time.Duration {
 // BenchmarkDecode is the plans alone: values to columns, no Parquet.
 func BenchmarkDecode(b *testing.B) {
 	const n = 1000
-	value, err := schema.Compile(flightSchema)
+	value, err := columns.Compile(flightSchema)
 	if err != nil {
 		b.Fatal(err)
 	}
-	rows, err := schema.NewBuilder(schema.TableSchema(value), value)
+	rows, err := columns.NewBuilder(columns.TableSchema(value), value)
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.Run("json", func(b *testing.B) { decode(b, n, flight, rows, rows.AppendJSON) })
-	written, err := schema.CompileAvro(avroFlightSchema, nil)
+	written, err := columns.CompileAvro(avroFlightSchema, nil)
 	if err != nil {
 		b.Fatal(err)
 	}
-	if rows, err = schema.NewBuilder(schema.TableSchema(written.Type), &schema.Type{Kind: schema.Struct}); err != nil {
+	if rows, err = columns.NewBuilder(columns.TableSchema(written.Type), &columns.Type{Kind: columns.Struct}); err != nil {
 		b.Fatal(err)
 	}
 	plan, err := rows.Plan(written)
@@ -240,7 +240,7 @@ func BenchmarkDecode(b *testing.B) {
 	})
 }
 
-func decode(b *testing.B, n int, value func(int) []byte, rows *schema.Builder, add func(int32, *record.Record) (string, bool)) {
+func decode(b *testing.B, n int, value func(int) []byte, rows *columns.Builder, add func(int32, *record.Record) (string, bool)) {
 	recs := make([]record.Record, n)
 	var bytes int64
 	for i := range recs {

@@ -15,10 +15,10 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -32,16 +32,16 @@ func translator(c Config) (*Translator, tablefs.FS) {
 }
 
 func keyValue(ranges ...Range) Request {
-	return Request{Table: Target{Schema: schema.TableSchema(schema.KeyValue()), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"}, Mode: mode.KeyValue{}, Ranges: ranges}
+	return Request{Table: Target{Schema: columns.TableSchema(columns.KeyValue()), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"}, Mode: mode.KeyValue{}, Ranges: ranges}
 }
 
 func jsonRequest(t testing.TB, text string, ranges ...Range) Request {
 	t.Helper()
-	v, err := schema.Compile(text)
+	v, err := columns.Compile(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Request{Table: Target{Schema: schema.TableSchema(v), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"}, Mode: mode.JSON{Value: v}, Ranges: ranges}
+	return Request{Table: Target{Schema: columns.TableSchema(v), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"}, Mode: mode.JSON{Value: v}, Ranges: ranges}
 }
 
 const small = `{"type": "object", "properties": {"a": {"type": "integer"}, "s": {"type": "string"}, "n": {"type": "number"}}}`
@@ -216,7 +216,7 @@ func TestInvalidRecords(t *testing.T) {
 		t.Fatalf("fail: %v", err)
 	}
 	r.Invalid = DeadLetter
-	r.Dead = &Target{Schema: schema.DeadLetterSchema(), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/d"}
+	r.Dead = &Target{Schema: columns.DeadLetterSchema(), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/d"}
 	got, err = tr.Translate(context.Background(), r)
 	if err != nil || len(got.DeadFiles) != 1 || got.DeadFiles[0].Count() != 1 {
 		t.Fatalf("dlq_table: %+v %v", got, err)

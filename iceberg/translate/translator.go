@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -53,7 +53,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 		Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled,
 	})
 	if request.Dead != nil {
-		if r.dead, err = newWriter(&t.cfg, *request.Dead, schema.DeadLetterValue()); err == nil {
+		if r.dead, err = newWriter(&t.cfg, *request.Dead, columns.DeadLetterValue()); err == nil {
 			err = r.dead.rows.TakesDeadLetters()
 		}
 		if err != nil {

@@ -10,8 +10,8 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -21,8 +21,8 @@ import (
 type writer struct {
 	cfg     *Config
 	target  Target
-	value   *schema.Type
-	rows    *schema.Builder
+	value   *columns.Type
+	rows    *columns.Builder
 	parts   *partitioner // nil when the table is not partitioned
 	parquet *pqschema.Schema
 	open    []*dataFile // by group
@@ -31,10 +31,10 @@ type writer struct {
 	records, bytes int
 }
 
-func newWriter(cfg *Config, target Target, value *schema.Type) (*writer, error) {
+func newWriter(cfg *Config, target Target, value *columns.Type) (*writer, error) {
 	w := &writer{cfg: cfg, target: target, value: value}
 	var err error
-	if w.rows, err = schema.NewBuilder(target.Schema, value); err != nil {
+	if w.rows, err = columns.NewBuilder(target.Schema, value); err != nil {
 		return nil, err
 	}
 	w.rows.Partition(target.Spec)
@@ -102,11 +102,11 @@ func (w *writer) flush(ctx context.Context) error {
 		w.rows.Reset()
 		return nil
 	}
-	into := make([]*schema.Builder, len(w.parts.tuples))
+	into := make([]*columns.Builder, len(w.parts.tuples))
 	for _, g := range w.parts.rows {
 		if into[g] == nil {
 			var err error
-			if into[g], err = schema.NewBuilder(w.target.Schema, w.value); err != nil {
+			if into[g], err = columns.NewBuilder(w.target.Schema, w.value); err != nil {
 				return err
 			}
 		}
@@ -125,7 +125,7 @@ func (w *writer) flush(ctx context.Context) error {
 }
 
 // group writes a row group to the open file of table partition g.
-func (w *writer) group(ctx context.Context, g int, tuple map[int]any, rows *schema.Builder) error {
+func (w *writer) group(ctx context.Context, g int, tuple map[int]any, rows *columns.Builder) error {
 	for len(w.open) <= g {
 		w.open = append(w.open, nil)
 	}
@@ -194,7 +194,7 @@ func newDataFile(name string, parquet *pqschema.Schema, tuple map[int]any, leave
 }
 
 // write adds one row group. It calls step after each page.
-func (f *dataFile) write(rows *schema.Builder, step func(bytes int) error) error {
+func (f *dataFile) write(rows *columns.Builder, step func(bytes int) error) error {
 	f.splits = append(f.splits, f.body.Tell())
 	number, group := len(f.splits)-1, f.parquet.AppendRowGroup()
 	chunks := chunkWriters.Get().(*chunkWriter)

@@ -7,7 +7,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // appendArrow appends value i of a in the form of schema.Canonical.
@@ -20,7 +20,7 @@ func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	u64 := binary.BigEndian.AppendUint64
 	switch a := a.(type) {
 	case *array.Boolean:
-		return schema.AppendBool(dst, a.Value(i)), nil
+		return columns.AppendBool(dst, a.Value(i)), nil
 	case *array.Int32:
 		return u32(dst, uint32(a.Value(i))), nil
 	case *array.Date32:
@@ -32,23 +32,23 @@ func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	case *array.Time64:
 		return u64(dst, uint64(a.Value(i))), nil
 	case *array.Float32:
-		return schema.AppendFloat(dst, a.Value(i)), nil
+		return columns.AppendFloat(dst, a.Value(i)), nil
 	case *array.Float64:
-		return schema.AppendDouble(dst, a.Value(i)), nil
+		return columns.AppendDouble(dst, a.Value(i)), nil
 	case *array.Decimal128:
-		return schema.AppendDecimal(dst, a.Value(i)), nil
+		return columns.AppendDecimal(dst, a.Value(i)), nil
 	case *array.FixedSizeBinary:
-		return schema.AppendBytes(dst, a.Value(i)), nil
+		return columns.AppendBytes(dst, a.Value(i)), nil
 	case array.ExtensionArray: // of UUIDs
 		return appendArrow(dst[:len(dst)-1], a.Storage(), i)
 	case *array.String:
-		return schema.AppendBytes(dst, []byte(a.Value(i))), nil
+		return columns.AppendBytes(dst, []byte(a.Value(i))), nil
 	case *array.LargeString:
-		return schema.AppendBytes(dst, []byte(a.Value(i))), nil
+		return columns.AppendBytes(dst, []byte(a.Value(i))), nil
 	case *array.Binary:
-		return schema.AppendBytes(dst, a.Value(i)), nil
+		return columns.AppendBytes(dst, a.Value(i)), nil
 	case *array.LargeBinary:
-		return schema.AppendBytes(dst, a.Value(i)), nil
+		return columns.AppendBytes(dst, a.Value(i)), nil
 	}
 	return appendNested(dst, a, i)
 }

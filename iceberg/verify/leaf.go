@@ -13,7 +13,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/google/uuid"
 
-	"tidewater/iceberg/schema"
+	"tidewater/iceberg/columns"
 )
 
 // leaf is a column of a batch, or a field of a struct in one: what manifests have bounds
@@ -147,7 +147,7 @@ func plain(v any) any {
 // says nothing: engines read such a file, and so it is equal to every value.
 func order(v any, bound []byte) int {
 	if d, ok := v.(decimal128.Num); ok {
-		limit, _ := schema.ParseDecimal(bound)
+		limit, _ := columns.ParseDecimal(bound)
 		return d.Cmp(limit)
 	}
 	var wide [8]byte // a column that was int or float has bounds of four bytes

@@ -12,8 +12,8 @@ import (
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 )
 
 // groupBatch is how many values of a column are looked at at a time. With a delta encoding each may
@@ -168,8 +168,8 @@ func orderBytes(by pqschema.SortOrder, a, b []byte) int {
 	if by == pqschema.SortUNSIGNED {
 		return bytes.Compare(a, b)
 	}
-	x, okX := schema.ParseDecimal(a)
-	y, okY := schema.ParseDecimal(b)
+	x, okX := columns.ParseDecimal(a)
+	y, okY := columns.ParseDecimal(b)
 	if !okX || !okY {
 		return 0 // more than 38 digits: Iceberg has no such type
 	}

@@ -10,8 +10,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/cespare/xxhash/v2"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -37,26 +37,26 @@ func (s *sum) add(t sum) { s[0] += t[0]; s[1] += t[1] }
 type rower struct {
 	rows    mode.Rows // of table
 	invalid translate.Action
-	table   *schema.Builder
-	dead    *schema.Builder // nil without dead letters
-	walk    map[place]*schema.Canonical
+	table   *columns.Builder
+	dead    *columns.Builder // nil without dead letters
+	walk    map[place]*columns.Canonical
 	row     []byte
 	scratch []byte
 	second  *xxhash.Digest
 }
 
 func newRower(cfg *Config) (*rower, error) {
-	r := &rower{invalid: cfg.Invalid, walk: map[place]*schema.Canonical{}, second: xxhash.New()}
+	r := &rower{invalid: cfg.Invalid, walk: map[place]*columns.Canonical{}, second: xxhash.New()}
 	var err error
 	sc := cfg.Table.Metadata.CurrentSchema()
-	if r.table, err = schema.NewBuilder(sc, cfg.Mode.Columns()); err != nil {
+	if r.table, err = columns.NewBuilder(sc, cfg.Mode.Columns()); err != nil {
 		return nil, err
 	}
 	r.table.Partition(cfg.Table.Metadata.PartitionSpec())
 	r.walk[inTable] = canonical(r.table)
 	r.rows = cfg.Mode.Rows(r.table, mode.Table{Schema: sc})
 	if cfg.Dead != nil {
-		if r.dead, err = schema.NewBuilder(cfg.Dead.Metadata.CurrentSchema(), schema.DeadLetterValue()); err != nil {
+		if r.dead, err = columns.NewBuilder(cfg.Dead.Metadata.CurrentSchema(), columns.DeadLetterValue()); err != nil {
 			return nil, err
 		}
 		r.walk[inDead] = canonical(r.dead)
@@ -64,8 +64,8 @@ func newRower(cfg *Config) (*rower, error) {
 	return r, nil
 }
 
-func canonical(b *schema.Builder) *schema.Canonical {
-	c := schema.NewCanonical(b)
+func canonical(b *columns.Builder) *columns.Canonical {
+	c := columns.NewCanonical(b)
 	c.EqualFloats = true
 	return c
 }
@@ -102,7 +102,7 @@ func (r *rower) columns(p place, fn func(name string, v []byte)) {
 	w := r.walk[p]
 	w.Restart()
 	r.scratch = w.Row(r.scratch, func(name string, v []byte) {
-		if p == inDead && name == schema.ColumnReason || v[0] == 0 {
+		if p == inDead && name == columns.ColumnReason || v[0] == 0 {
 			return
 		}
 		fn(name, v)
@@ -140,7 +140,7 @@ type batch struct {
 func (r *rower) columnsOf(b *batch, i int, fn func(name string, v []byte)) error {
 	for c := range int(b.NumCols()) {
 		name := b.ColumnName(c)
-		if b.place == inDead && name == schema.ColumnReason || b.Column(c).IsNull(i) {
+		if b.place == inDead && name == columns.ColumnReason || b.Column(c).IsNull(i) {
 			continue
 		}
 		var err error
@@ -162,7 +162,7 @@ func (r *rower) tableSum(b *batch, i int) (sum, error) {
 func writable(sc *ice.Schema) []string {
 	var names []string
 	for _, f := range sc.Fields() {
-		if schema.Writable(f.Type) {
+		if columns.Writable(f.Type) {
 			names = append(names, f.Name)
 		}
 	}

@@ -10,13 +10,13 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
-	"tidewater/internal/progress"
+	"tidewater/internal/observe/progress"
 	"tidewater/internal/record"
 )
 
@@ -227,14 +227,14 @@ func (v *verifier) tables(ctx context.Context, filter ice.BooleanExpression, fn 
 		if t == nil {
 			continue
 		}
-		columns := writable(t.Metadata.CurrentSchema())
-		err := t.Batches(ctx, filter, columns, func(file string, rb arrow.RecordBatch) error {
+		names := writable(t.Metadata.CurrentSchema())
+		err := t.Batches(ctx, filter, names, func(file string, rb arrow.RecordBatch) error {
 			b := &batch{RecordBatch: rb, place: place(where)}
 			for c := range int(rb.NumCols()) {
 				switch rb.ColumnName(c) {
-				case schema.ColumnPartition:
+				case columns.ColumnPartition:
 					b.partitions, _ = rb.Column(c).(*array.Int32)
-				case schema.ColumnOffset:
+				case columns.ColumnOffset:
 					b.offsets, _ = rb.Column(c).(*array.Int64)
 				}
 			}

@@ -13,11 +13,11 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
-	"tidewater/iceberg/schema"
-	"tidewater/iceberg/tablefs"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -65,7 +65,7 @@ func newWorld(t *testing.T, json bool) *world {
 // compiled is mode json with the JSON Schema text.
 func compiled(t *testing.T, text string) mode.JSON {
 	t.Helper()
-	value, err := schema.Compile(text)
+	value, err := columns.Compile(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func log() *icebergtest.Partition {
 func (w *world) plant(p translate.Source, ranges ...[2]record.Offset) {
 	w.t.Helper()
 	ctx := context.Background()
-	sc := schema.TableSchema(w.mode.Columns())
+	sc := columns.TableSchema(w.mode.Columns())
 	table, err := w.catalog.CreateTable(ctx, catalog.CreateRequest{Ident: ident(), Schema: sc})
 	if err != nil {
 		w.t.Fatal(err)
@@ -437,8 +437,8 @@ func TestFormerSettingsAgree(t *testing.T) {
 	id := ident()
 	id.Name += commit.DeadSuffix
 	var fields []ice.NestedField
-	for _, f := range schema.DeadLetterSchema().Fields() {
-		if f.Name != schema.ColumnReason {
+	for _, f := range columns.DeadLetterSchema().Fields() {
+		if f.Name != columns.ColumnReason {
 			fields = append(fields, f)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/cespare/xxhash/v2"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
-	"tidewater/iceberg/schema"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -223,7 +223,7 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 // Where values bring columns, the table gets them first, so that only rows from when the topic had
 // mode key_value are.
 func (v *verifier) mayLack(r row) bool {
-	_, old := r.columns[schema.ColumnValue]
+	_, old := r.columns[columns.ColumnValue]
 	return r.place == inTable && (!v.cfg.Mode.ColumnsFromValues() || old)
 }
 
@@ -256,11 +256,11 @@ func (v *verifier) hasLateParts(r row, name string) bool {
 // what an earlier schema gave them, or an engine.
 func (v *verifier) isFormer(p place, name string) bool {
 	switch name {
-	case schema.ColumnPartition, schema.ColumnOffset, schema.ColumnTimestamp, schema.ColumnKey, schema.ColumnHeaders:
+	case columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders:
 		return false
 	}
 	if p == inDead {
-		return name != schema.ColumnValue
+		return name != columns.ColumnValue
 	}
 	return !v.rows.rows.HasColumn(name)
 }

@@ -1,6 +1,6 @@
 // Package httpserver runs a broker's HTTP servers: the admin address, the schema registry and the
-// Iceberg catalog. internal/connlimit shares the connections, so greedy clients cannot keep others
-// out.
+// Iceberg catalog. internal/limit/connlimit shares the connections, so greedy clients cannot keep
+// others out.
 //
 //	accept ── connlimit: an older connection may have to go ──► TLS ──► net/http ──► handler ── LoggedIn
 //

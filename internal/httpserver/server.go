@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"tidewater/internal/clientnet"
-	"tidewater/internal/connlimit"
-	"tidewater/internal/handshake"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/limit/connlimit"
+	"tidewater/internal/limit/handshake"
+	"tidewater/internal/observe/loglimit"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/internal/connlimit"
-	"tidewater/internal/handshake/handshaketest"
-	"tidewater/internal/loglimit"
+	"tidewater/internal/limit/connlimit"
+	"tidewater/internal/limit/handshake/handshaketest"
+	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/testwait"
 )
 

@@ -1,13 +1,13 @@
 // Package logio holds the requests, answers and errors of a partition's log, so
-// that its implementations (broker/partition, readreplica) and its readers and
-// writers (broker/kafka, broker/group, tiering, iceberg) need not know each
+// that its implementations (broker/log/partition, readreplica) and its readers and
+// writers (broker/kafka, broker/coordinator/group, tiering, iceberg) need not know each
 // other. It has no behaviour.
 package logio
 
 import (
 	"errors"
 
-	"tidewater/internal/fair"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 

@@ -9,7 +9,7 @@
 //	any data or delete file ▸ Rows.Open ▸ checked footer, chunks and vectors ▸ library
 //
 // The limits are on the decoded size. docs/formats/table-limits.md lists them. A test in
-// internal/lint fails if another package calls the library's decoders.
+// test/lint fails if another package calls the library's decoders.
 //
 // There are no goroutines. Semaphores limit how many large manifests and data files the process has
 // open.

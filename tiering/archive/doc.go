@@ -2,8 +2,8 @@
 // broker leads, once a second the newest batches of all of them, and the cluster metadata that a
 // restore needs.
 //
-// It reads from broker/partition through the interface Source, and writes to objstore. The formats
-// and the fence are in tiering/manifest.
+// It reads from broker/log/partition through the interface Source, and writes to objstore. The
+// formats and the fence are in tiering/manifest.
 //
 //	Source --sealed segment, checked--> segment + index --> manifest N+1 --read back--> Source.SetArchived
 //	Source --newest committed batches--> tail object of this broker, one a second

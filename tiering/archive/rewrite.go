@@ -12,7 +12,7 @@ import (
 
 // Compaction replaces segments as a merge does: another caller stores the new objects, and RunOnce
 // writes the manifest. This file has the steps that touch the archive. The caller decides what
-// stays (broker/tiercompact).
+// stays (tiering/compact).
 //
 //	Rewritable     the newest manifest
 //	BeginRewrite   names the segments to replace

@@ -31,7 +31,7 @@ type Marks struct {
 	Compacted bool
 }
 
-// Source is a partition as the archive sees it; broker/partition implements
+// Source is a partition as the archive sees it; broker/log/partition implements
 // it. All methods are safe for concurrent use.
 type Source interface {
 	// Marks never blocks.
@@ -64,7 +64,7 @@ type Source interface {
 }
 
 // History is the state of a partition at a segment's two ends. The snapshots
-// are opaque here; their format belongs to broker/partition.
+// are opaque here; their format belongs to broker/log/partition.
 type History struct {
 	ProducersAtBase []byte
 	ProducersAtEnd  []byte

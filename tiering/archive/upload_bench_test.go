@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/segment"
+	"tidewater/broker/log/segment"
 	"tidewater/internal/devenv/s3"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
@@ -111,7 +111,7 @@ func startStore(tb testing.TB) objstore.Store {
 	return store
 }
 
-// diskSource is a partition with one sealed segment, which it reads as broker/partition does.
+// diskSource is a partition with one sealed segment, which it reads as broker/log/partition does.
 type diskSource struct {
 	*archivetest.Log
 	segments *segment.Log

@@ -51,7 +51,7 @@ type Index struct {
 	Length    int64         // bytes of batches
 	Blocks    []Block       // the first at Base and position 0
 	Epochs    []logio.EpochStart
-	// ProducersAtBase and ProducersAtEnd are broker/partition's snapshots,
+	// ProducersAtBase and ProducersAtEnd are broker/log/partition's snapshots,
 	// empty when it had none there.
 	ProducersAtBase, ProducersAtEnd []byte
 }

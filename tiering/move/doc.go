@@ -13,7 +13,7 @@
 //   - Run changes nothing in the old bucket but its steps.
 //
 // Store has no goroutine. Its callers take turns to read the steps. Run starts goroutines for a
-// pass and waits for them. With one worker a pass starts none, and internal/sim runs it so.
+// pass and waits for them. With one worker a pass starts none, and test/sim runs it so.
 //
 // All state is in the steps. After a crash of Run, the next one compares and keeps what was copied.
 // Brokers end a pause that lasts too long.

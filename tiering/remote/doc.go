@@ -1,8 +1,8 @@
 // Package remote reads partitions from the bucket: whole batches from an offset on, the offset for
 // a time, and the newest batches of another cluster from its tail objects.
 //
-// tiering/manifest says which object has which records. broker/partition reads offsets here that
-// are no longer on the local disk. A restore and package readreplica use this package, too.
+// tiering/manifest says which object has which records. broker/log/partition reads offsets here
+// that are no longer on the local disk. A restore and package readreplica use this package, too.
 //
 //	Read(offset) -> manifest entry -> index -> block -> chunk -> batches
 //	                                                    ^ memory, else disk, else a ranged GET

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"tidewater/broker/datadir"
-	"tidewater/broker/journal"
+	"tidewater/broker/log/journal"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )

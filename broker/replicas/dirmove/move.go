@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"tidewater/broker/datadir"
-	"tidewater/broker/multiraft"
-	"tidewater/broker/partition"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/log/partition"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )

@@ -1,5 +1,5 @@
 // Package test checks the Helm chart without Kubernetes. It is a module of its own, so that the
-// product does not depend on Kubernetes' libraries. e2e/helm runs it.
+// product does not depend on Kubernetes' libraries. test/e2e/helm runs it.
 package test
 
 import (

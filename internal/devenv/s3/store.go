@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tidewater/internal/disk"
-	"tidewater/internal/webguard"
+	"tidewater/internal/httpserver/webguard"
 )
 
 const (

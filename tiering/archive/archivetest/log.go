@@ -1,6 +1,6 @@
 // Package archivetest is a partition in memory for tests of everything that
 // stands on archive.Source: it appends, seals, archives and trims as
-// broker/partition does, and can be told to rot.
+// broker/log/partition does, and can be told to rot.
 package archivetest
 
 import (

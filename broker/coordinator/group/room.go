@@ -1,0 +1,230 @@
+package group
+
+import (
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/internal/limit/fair"
+)
+
+// room bounds what the members of all groups on this broker keep in its memory: their ids,
+// subscriptions, assignments and the ids that were given to new members. A request's own memory is
+// counted until its answer only, and a member stays for as long as its session, which a client may
+// set to half an hour.
+//
+// Addresses share it fairly: one gets more only while it has at most seven times what is free.
+// Members that are in the log when this broker becomes their coordinator count, too, and are never
+// refused.
+//
+// The groups of several partitions share it, each with a lock of their own. A nil room has no
+// limit.
+type room struct {
+	*fair.Stored
+
+	mu sync.Mutex
+	// warned is when the last warning was logged that there is none left.
+	warned time.Time
+}
+
+// charge is what one member takes of the room.
+type charge struct {
+	host  string
+	bytes int64
+}
+
+// memberBytes and groupBytes are about what a member and a group take besides their texts.
+const (
+	memberBytes = 1 << 10
+	groupBytes  = 1 << 10
+	// shareStateBytes is about what the state of a partition takes in a share group.
+	shareStateBytes = 300
+)
+
+func newRoom(limit int64) *room { return &room{Stored: fair.NewStored(limit)} }
+
+// fits reports whether a client may get that many bytes more.
+func (r *room) fits(host string, more int64) bool { return r == nil || r.Fits(clientAt(host), more) }
+
+// clientAt returns the client at an address in Kafka's form, such as "/10.0.0.1". Those without an
+// address are one client.
+func clientAt(host string) fair.Client {
+	addr, _ := netip.ParseAddr(strings.TrimPrefix(host, "/"))
+	return fair.Client{Address: addr}
+}
+
+// warn reports whether to log that there is no room: once a minute.
+func (r *room) warn(now time.Time) bool {
+	if r == nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now.Before(r.warned.Add(time.Minute)) {
+		return false
+	}
+	r.warned = now
+	return true
+}
+
+// set changes what a member takes. Zero bytes give all of it back.
+func (r *room) set(c *charge, host string, bytes int64) {
+	if r == nil || c.host == host && c.bytes == bytes {
+		return
+	}
+	r.Add(clientAt(c.host), -c.bytes)
+	r.Add(clientAt(host), bytes)
+	*c = charge{host, bytes}
+}
+
+// free gives back what a member takes.
+func (r *room) free(c *charge) { r.set(c, "", 0) }
+
+// offsetBytes is about what a committed offset takes.
+func offsetBytes(p place, o offset) int64 { return 200 + size(p.topic, o.metadata) }
+
+// keep stores a committed offset.
+func (g *group) keep(p place, o offset) {
+	bytes := g.stored.bytes + offsetBytes(p, o)
+	if have, known := g.offsets[p]; known {
+		bytes -= offsetBytes(p, have)
+	}
+	g.offsets[p] = o
+	g.storage.set(&g.stored, g.stored.host, bytes)
+}
+
+// discard removes a committed offset.
+func (g *group) discard(p place) {
+	if have, known := g.offsets[p]; known {
+		delete(g.offsets, p)
+		g.storage.set(&g.stored, g.stored.host, g.stored.bytes-offsetBytes(p, have))
+	}
+}
+
+// grow changes what the group itself takes.
+func (g *group) grow(bytes int64) { g.room.set(&g.itself, g.itself.host, g.itself.bytes+bytes) }
+
+// release gives back all that a group takes, which is removed here.
+func (g *group) release() {
+	g.charges(g.room.free)
+	g.room.free(&g.itself)
+	g.storage.free(&g.stored)
+}
+
+// mayKeep reports whether there is room for an offset. One that replaces an offset of the same size
+// always has it, so that consumers go on.
+func (c *core) mayKeep(cl Client, groupID string, p place, o offset) bool {
+	more := offsetBytes(p, o)
+	g := c.groups[groupID]
+	if g == nil && !c.room.fits(cl.Host, groupBytes) {
+		return false
+	}
+	if g != nil {
+		// An open transactional offset does not replace the committed one yet.
+		if have, known := g.offsets[p]; known && g.unstable[p] == 0 {
+			more -= offsetBytes(p, have)
+		}
+	}
+	return c.storage.fits(cl.Host, more)
+}
+
+// charges calls fn for each member of the group, and for its unused ids.
+func (g *group) charges(fn func(*charge)) {
+	g.protocol.charges(fn)
+}
+
+// chargeOf returns what a member takes at present besides the partitions that the broker assigned
+// to it, 0 if there is none of that id. It is negative if the group is missing, too: then the
+// member needs room for the group.
+func (c *core) chargeOf(groupID, memberID string) int64 {
+	g := c.groups[groupID]
+	if g == nil {
+		return -groupBytes - size(groupID)
+	}
+	return g.protocol.charge(memberID)
+}
+
+// hasRoom refuses a member that says more of itself than there is room for.
+func (c *core) hasRoom(cl Client, groupID, memberID string, said int64) *refusal {
+	if c.room.fits(cl.Host, memberBytes+said-c.chargeOf(groupID, memberID)) {
+		return nil
+	}
+	return errNoRoom
+}
+
+var errNoRoom = refuse(kerr.GroupMaxSizeReached, "The members of all groups take more than their share of the broker's memory. "+
+	"Subscribe to fewer topics, or stop members that are not needed.")
+
+func size(texts ...string) (n int64) {
+	for _, t := range texts {
+		n += int64(len(t)) + stringBytes
+	}
+	return n
+}
+
+// stringBytes is what a string takes besides its text.
+const stringBytes = 16
+
+func sizeOf(s *string) int64 {
+	if s == nil {
+		return 0
+	}
+	return size(*s)
+}
+
+// topologyBytes is about what the topology of a streams group takes.
+func topologyBytes(t *topology) int64 {
+	if t == nil {
+		return 0
+	}
+	return int64(len(appendTopology(nil, t)))
+}
+
+func protocolBytes(all []kmsg.JoinGroupRequestProtocol) (n int64) {
+	for _, p := range all {
+		n += size(p.Name) + int64(len(p.Metadata)) + 3*stringBytes
+	}
+	return n
+}
+
+// bytes is about what a member takes in memory.
+func (m *member) bytes() int64 {
+	return memberBytes + size(m.id, m.client.ID, m.client.Host) + sizeOf(m.instance) + protocolBytes(m.protocols) + int64(len(m.assignment))
+}
+
+func (m *consumer) bytes() int64 {
+	n := memberBytes + size(m.id, m.client.ID, m.client.Host, m.regex, m.assignor) + sizeOf(m.instance) + sizeOf(m.rack) + size(m.topics...)
+	if m.classic != nil {
+		n += protocolBytes(m.classic.protocols)
+	}
+	return n + assignedBytes*int64(len(m.target))
+}
+
+func (m *sharer) bytes() int64 {
+	return memberBytes + size(m.id, m.client.ID, m.client.Host) + sizeOf(m.rack) + size(m.topics...) + assignedBytes*int64(len(m.target))
+}
+
+func (m *streamsMember) bytes() int64 {
+	n := memberBytes + size(m.id, m.client.ID, m.client.Host, m.process) + sizeOf(m.rack)
+	if m.endpoint != nil {
+		n += size(m.endpoint.host)
+	}
+	for _, t := range m.tags {
+		n += size(t.key, t.value)
+	}
+	return n + assignedBytes*int64(m.target.count())
+}
+
+// warnFull logs that there is no room for further offsets, now and then: each commit may find out.
+func (c *core) warnFull(now time.Time) {
+	if now.Before(c.warned.Add(time.Minute)) {
+		return
+	}
+	c.warned = now
+	c.cfg.Log.Warn("refused to store offsets of further partitions: committed offsets take all memory that they may; delete groups that are not needed, or raise 'memory'",
+		"bytes_max", c.cfg.OffsetsBytesMax)
+}

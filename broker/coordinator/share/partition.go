@@ -1,0 +1,286 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// Log is the partition whose records are shared: a broker/log/partition on its leader.
+type Log interface {
+	Offsets() (logio.Offsets, error)
+	Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error)
+	Notify(iso logio.Isolation, after record.Offset, fn func()) (cancel func())
+	Find(ctx context.Context, ts int64, iso logio.Isolation) (logio.FoundOffset, error)
+}
+
+// Partition is a share-partition on the leader of its partition, for one leader epoch.
+type Partition struct {
+	key   Key
+	epoch record.LeaderEpoch
+	log   Log
+	s     *Shares
+	// opened is closed when the state was loaded, or loading failed with fault.
+	opened chan struct{}
+	fault  error
+
+	mu     sync.Mutex // guards the fields below; not held during calls to other packages
+	window window
+	// reading: only one member at a time reads the log, since two would read the same records.
+	reading bool
+	turned  bool                         // another member wanted to read meanwhile
+	wakes   map[chan<- struct{}]struct{} // of members that wait for records
+	// changes counts the changes of the window, saved those that are stored.
+	changes, saved int
+	state          State         // the last one that was sent to the coordinator
+	saving         chan struct{} // closed when the current save ends; nil for none
+	lost           error         // another leader has it
+}
+
+// live returns why the share-partition can no longer be used, nil if it can.
+func (p *Partition) live() error {
+	o, err := p.log.Offsets()
+	switch {
+	case err != nil:
+		return err
+	case o.Epoch != p.epoch:
+		return logio.ErrNotLeader
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lost
+}
+
+// Fetch returns available records for a member, with their batches. It does not wait for records;
+// see Listen.
+func (p *Partition) Fetch(ctx context.Context, want Want) (given []Given, batches []byte, err error) {
+	g := p.s.group(p.key.Group)
+	o, err := p.log.Offsets()
+	if err != nil {
+		return nil, nil, err
+	}
+	from, ok := p.begin(o, g)
+	if !ok {
+		return nil, nil, nil
+	}
+	defer p.end()
+	read, err := p.log.Read(ctx, logio.ReadRequest{Offset: from, Isolation: g.Isolation, BytesMax: want.BytesMax, MinOne: want.MinOne, CurrentEpoch: p.epoch})
+	if errors.Is(err, logio.ErrOffsetOutOfRange) { // retention has deleted the offset; the next Fetch begins after it
+		return nil, nil, nil
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if read.Release != nil {
+		defer read.Release()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.lost != nil {
+		return nil, nil, p.lost
+	}
+	start := p.window.start()
+	given = p.window.acquire(p.s.cfg.Now(), g.limits(), want, from, read)
+	if p.window.start() != start {
+		p.changes++ // the member has the records only while this leader leads
+	}
+	return given, pick(given, read), nil
+}
+
+// begin returns where to read. ok is false if there can be nothing for the member.
+func (p *Partition) begin(o logio.Offsets, g Group) (from record.Offset, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.window.start() < o.LogStart {
+		p.window.trim(o.LogStart, o.LogEnd)
+		p.changes++
+	}
+	from = p.window.available()
+	full := from == p.window.end && p.window.inFlight() >= g.InFlight
+	p.turned = p.turned || p.reading
+	if p.reading || full || from >= o.End(g.Isolation) || p.lost != nil {
+		return 0, false
+	}
+	p.reading = true
+	return from, true
+}
+
+func (p *Partition) end() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.reading = false; p.turned {
+		p.turned = false
+		p.wake()
+	}
+}
+
+// pick copies the batches that have records for the member.
+func pick(given []Given, read logio.ReadResult) (out []byte) {
+	for b, err := range record.Batches(read.Batches...) {
+		if err != nil {
+			break // a log returns whole batches
+		}
+		for len(given) > 0 && given[0].Last < b.BaseOffset() {
+			given = given[1:]
+		}
+		if len(given) == 0 {
+			break
+		}
+		if given[0].First < b.NextOffset() {
+			out = append(out, b...)
+		}
+	}
+	return out
+}
+
+// wake wakes the waiting members. The caller holds mu.
+func (p *Partition) wake() {
+	for c := range p.wakes { // a set
+		select {
+		case c <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Listen sends to wake, a channel of size one, when there may be records for a member that found
+// none. cancel ends that.
+func (p *Partition) Listen(wake chan<- struct{}) (cancel func()) {
+	g := p.s.group(p.key.Group)
+	p.mu.Lock()
+	if p.wakes == nil {
+		p.wakes = map[chan<- struct{}]struct{}{}
+	}
+	p.wakes[wake] = struct{}{}
+	end := p.window.end
+	if p.turned = p.turned || p.reading; !p.reading && p.window.available() < end {
+		p.wake()
+	}
+	full := p.window.inFlight() >= g.InFlight
+	p.mu.Unlock()
+	forget := func() {}
+	if !full {
+		forget = p.log.Notify(g.Isolation, end, func() {
+			select {
+			case wake <- struct{}{}:
+			default:
+			}
+		})
+	}
+	return func() {
+		forget()
+		p.mu.Lock()
+		delete(p.wakes, wake)
+		p.mu.Unlock()
+	}
+}
+
+// Acknowledge applies a member's acknowledgements, and returns when the result is stored.
+func (p *Partition) Acknowledge(ctx context.Context, member string, acks []Acknowledgement, renew bool) error {
+	if err := check(acks, renew); err != nil {
+		return err
+	}
+	l := p.limits()
+	err := p.change(func(w *window) (bool, error) {
+		err := w.acknowledge(p.s.cfg.Now(), l, member, acks)
+		return err == nil, err
+	})
+	if err != nil || p.s.cfg.Fault.AnswerUnkept {
+		return err
+	}
+	return p.Keep(ctx)
+}
+
+// limits returns the present settings of the group.
+func (p *Partition) limits() limits {
+	g := p.s.group(p.key.Group)
+	return g.limits()
+}
+
+// change changes the window, and wakes members that wait for records.
+func (p *Partition) change(fn func(w *window) (changed bool, err error)) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.lost != nil {
+		return p.lost
+	}
+	changed, err := fn(&p.window)
+	if changed {
+		p.changes++
+		p.wake()
+	}
+	return err
+}
+
+// Keep stores the present window at the coordinator. While another save is under way, all callers
+// wait, and the next save is for all of them.
+func (p *Partition) Keep(ctx context.Context) error {
+	p.mu.Lock()
+	for wanted := p.changes; p.saved < wanted; {
+		switch {
+		case p.lost != nil:
+			p.mu.Unlock()
+			return p.lost
+		case p.saving != nil:
+			ended := p.saving
+			p.mu.Unlock()
+			select {
+			case <-ended:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			p.mu.Lock()
+		default:
+			if err := p.hand(ctx); err != nil {
+				p.mu.Unlock()
+				return err
+			}
+		}
+	}
+	p.mu.Unlock()
+	return nil
+}
+
+// hand sends the state to the coordinator. The caller holds mu, which hand releases during the
+// wait.
+func (p *Partition) hand(ctx context.Context) error {
+	ended, changes := make(chan struct{}), p.changes
+	p.saving = ended
+	p.state.Snapshot++
+	if p.window.keep(&p.state); p.s.cfg.Fault.KeepAhead {
+		p.state.Start, p.state.Batches = p.window.end, nil
+	}
+	state := p.state
+	p.mu.Unlock()
+	// Others wait for this save, too, so it does not end with the request of this caller.
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), p.s.cfg.KeepWithin)
+	defer stop()
+	err := p.s.cfg.Persister.Save(ctx, p.key, &state)
+	p.mu.Lock()
+	p.saving = nil
+	close(ended)
+	switch {
+	case err == nil:
+		p.saved = changes
+	case errors.Is(err, ErrLost):
+		p.lost = err
+		p.wake()
+	}
+	return err
+}
+
+// step releases expired locks. It returns when to call it again.
+func (p *Partition) step(now time.Time) (next time.Time) {
+	l := p.limits()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.window.expire(now, l) {
+		p.changes++
+		p.wake()
+	}
+	return p.window.due()
+}

@@ -1,0 +1,126 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/coordinator"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// Coordinator serves the transactional ids whose partition of __transaction_state this broker
+// leads. All methods are safe for concurrent use, except that Step has one caller at a time: Run or
+// the simulation.
+type Coordinator struct {
+	cfg Config
+	*coordinator.Shell[*core]
+}
+
+// stepEvery is how long Run sleeps at most.
+const stepEvery = 10 * time.Minute
+
+// Open makes a Coordinator that leads nothing.
+func Open(cfg Config) (*Coordinator, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	cfg.fill()
+	c := &Coordinator{cfg: cfg}
+	ids := fair.NewStored(cfg.IDsBytesMax)
+	c.Shell = coordinator.New(coordinator.Config[*core]{
+		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes, LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
+		New: func(partition int32, epoch record.LeaderEpoch) *core {
+			k := newCore(&c.cfg, ids, int32(epoch))
+			if cfg.Past != nil && partition >= 0 {
+				k.load.past = cfg.Past(partition)
+			}
+			return k
+		},
+	})
+	return c, nil
+}
+
+// writeCode returns the code for the client after a write. NOT_COORDINATOR also tells the core that
+// the record may or may not be in the log (core.write). After the other errors it is not there.
+func writeCode(err error) int16 {
+	switch {
+	case err == nil:
+		return 0
+	// The log refused these before it appended anything.
+	case errors.Is(err, logio.ErrBusy), errors.Is(err, logio.ErrNotEnoughReplicas):
+		return kerr.CoordinatorNotAvailable.Code
+	case errors.Is(err, logio.ErrTooLarge):
+		return kerr.MessageTooLarge.Code
+	}
+	return kerr.NotCoordinator.Code
+}
+
+// Do answers one of the requests InitProducerId (with a transactional id),
+// AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, DescribeTransactions and
+// ListTransactions (kmsg types, Version set) of a client; the error is the context's
+// or that of Config.ProducerID.
+func (c *Coordinator) Do(ctx context.Context, from fair.Client, req kmsg.Request) (kmsg.Response, error) {
+	fresh, err := c.freshID(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	return coordinator.Wait(ctx, func(done func(kmsg.Response)) { c.submit(from, req, fresh, done) })
+}
+
+// Submit is Do for a caller that does not wait: unless there is an error, done is
+// called exactly once, maybe before Submit returns. It must not block.
+func (c *Coordinator) Submit(ctx context.Context, from fair.Client, req kmsg.Request, done func(kmsg.Response)) error {
+	fresh, err := c.freshID(ctx, req)
+	if err == nil {
+		c.submit(from, req, fresh, done)
+	}
+	return err
+}
+
+// freshID returns an unused producer id if the request will need one, else -1. A producer id may
+// take a round trip to the controller, and a core must not wait. So freshID looks at the core
+// first, and submit uses the core again afterwards. The core checks that an id is there if it needs
+// one.
+func (c *Coordinator) freshID(ctx context.Context, req kmsg.Request) (int64, error) {
+	if !c.wantsID(req) {
+		return -1, nil
+	}
+	return c.cfg.ProducerID(ctx)
+}
+
+func (c *Coordinator) wantsID(req kmsg.Request) (wants bool) {
+	switch r := req.(type) {
+	case *kmsg.InitProducerIDRequest:
+		c.With(*r.TransactionalID, func(k *core) { wants = k.blocked(*r.TransactionalID) == 0 && k.wantsID(*r.TransactionalID) })
+	case *kmsg.EndTxnRequest:
+		c.With(r.TransactionalID, func(k *core) { wants = k.wantsIDToEnd(r) })
+	}
+	return wants
+}
+
+func (c *Coordinator) submit(from fair.Client, req kmsg.Request, fresh int64, done func(kmsg.Response)) {
+	now := c.cfg.Now()
+	switch r := req.(type) {
+	case *kmsg.InitProducerIDRequest:
+		c.With(*r.TransactionalID, func(k *core) { k.initProducer(now, from, r, fresh, done) })
+	case *kmsg.EndTxnRequest:
+		c.With(r.TransactionalID, func(k *core) { k.end(now, r, fresh, done) })
+	case *kmsg.AddPartitionsToTxnRequest:
+		c.addPartitions(now, r, done)
+	case *kmsg.AddOffsetsToTxnRequest:
+		c.addOffsets(now, r, done)
+	case *kmsg.DescribeTransactionsRequest:
+		c.describe(r, done)
+	case *kmsg.ListTransactionsRequest:
+		c.list(now, r, done)
+	default:
+		panic(fmt.Sprintf("transaction coordinator is given a %T", req))
+	}
+}

@@ -1,0 +1,141 @@
+package multiraft
+
+import (
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"tidewater/broker/log/journal"
+	"tidewater/internal/record"
+)
+
+// Writing uncommitted entries again, so that old journal files can be reused. This has nothing to
+// do with moves of replicas between data directories.
+//
+// A journal file cannot be reused while it holds an uncommitted entry. A group without a majority
+// may have one for hours, and the journal of a busy broker would fill up:
+//
+//	journal files   [ 1: entry 7 of group g ] [ 2 ] [ 3 ] … [ 9: active ]
+//	                     └──────── written again ──────────────▲
+//	                files 1 to 8 can be reused
+//
+// Host.Pinning names the groups that keep the oldest file in use. After relocateAfter times with
+// the same uncommitted entries, these are written to the newest file, in one record. Raft is not
+// involved: the entries are the same, and they are durable all the time. The journal accepts them
+// only if they are exactly what it holds of the group.
+
+// relocated are the entries of a group that are to be written again.
+type relocated struct {
+	group   record.PartitionID
+	entries []raftpb.Entry
+}
+
+// relocateShare limits the copies: entries are written again only while all uncommitted entries are
+// at most this fraction (1/relocateShare) of the live journal. More would fill the journal with
+// copies.
+const relocateShare = 4
+
+// relocateAfter is how many times Pinning has to name a group with the same uncommitted entries
+// before they are written again. Most entries are committed before that.
+const relocateAfter = 10
+
+// uncommittedRange is the range of uncommitted entries that a group had when Pinning named it last.
+// times counts the calls that found the same range.
+type uncommittedRange struct {
+	applied, last uint64
+	times         int
+}
+
+// takePinning returns the groups that the journal's loop found since the last call, and requests a
+// new search.
+func (s *shared) takePinning() []record.PartitionID {
+	ids := s.pinning.Swap(nil)
+	s.askPinning.Store(true)
+	if ids == nil {
+		return nil
+	}
+	return *ids
+}
+
+// relocatable reports whether the uncommitted entries of the named groups may be written again.
+// uncommitted is the size of all uncommitted entries in bytes.
+func (s *shared) relocatable(groups int, uncommitted int64) bool {
+	return groups > 0 && uncommitted <= s.live.Load()/relocateShare
+}
+
+// relocate counts how often each group was named, and queues the uncommitted entries of those that
+// were named often enough. Groups of other shards are skipped.
+func (s *shard) relocate(ids []record.PartitionID) {
+	for _, id := range ids {
+		g := s.groups[id]
+		// Skip groups that are about to change, or can free the file in another way:
+		//
+		//   - Writes are on their way to the journal.
+		//   - The mark is below applied: committed entries are not in segments yet. Once they are,
+		//     the file may be free.
+		//   - There are no uncommitted entries.
+		//
+		// If such a group still keeps the file in use, Pinning names it again. Skipping only saves
+		// work. It is not needed for safety: the journal refuses entries that are not exactly what
+		// it holds.
+		if g == nil || g.stopped != nil || g.writesInFlight > 0 || uint64(g.mark) != g.applied || g.log.last() <= g.applied {
+			continue
+		}
+		if g.stuck.applied != g.applied || g.stuck.last != g.log.last() {
+			g.stuck = uncommittedRange{applied: g.applied, last: g.log.last()}
+		}
+		if g.stuck.times++; g.stuck.times < relocateAfter {
+			continue
+		}
+		g.stuck.times = 0
+		// The mark equals the commit index, so these are all entries that the journal holds of the group.
+		b := s.current()
+		b.relocations = append(b.relocations, relocated{id, g.log.entries[g.applied-g.log.markIndex:]})
+	}
+}
+
+// unstartedEntries returns the entries of the named groups that the journal had when it was opened,
+// and that have not started since. The files of such a replica cannot be opened, so even its
+// committed entries cannot go to segments. A halted group is left out: it runs again in a moment.
+func unstartedEntries(ids []record.PartitionID, known map[record.PartitionID]*journal.Group, halted map[record.PartitionID]*Halted) (all []relocated) {
+	for _, id := range ids {
+		if g := known[id]; g != nil && halted[id] == nil && len(g.Entries) > 0 {
+			all = append(all, relocated{id, slices.Clone(g.Entries)})
+		}
+	}
+	return all
+}
+
+// relocateUnstarted queues the result of unstartedEntries. Any shard can do that. If a group starts
+// or is removed in the meantime, the journal refuses entries that it no longer holds.
+func (s *shard) relocateUnstarted(all []relocated) {
+	if len(all) > 0 {
+		b := s.current()
+		b.relocations = append(b.relocations, all...)
+	}
+}
+
+// relocate writes the queued entries again, and returns how many records it wrote. It also serves
+// batches that wait for space, because it can free some. The caller flushes.
+func (c *journalWriter) relocate(done []*shardWrites) (int, error) {
+	n := 0
+	for _, batches := range [...][]*shardWrites{done, c.waiting} {
+		for _, b := range batches {
+			for _, one := range b.relocations {
+				// The log may have changed since the entries were queued. Then the journal refuses them, and
+				// wrote is false.
+				wrote, err := c.cfg.Journal.Relocate(one.group, one.entries)
+				if err != nil {
+					return n, fmt.Errorf("relocate entries of group %s: %w", one.group, err)
+				}
+				if wrote {
+					n++
+					c.stats.relocated.Add(1)
+				}
+			}
+			b.relocations = nil
+		}
+	}
+	return n, nil
+}

@@ -1,0 +1,257 @@
+package partition
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+var codecs = []record.Codec{record.None, record.Gzip, record.Snappy, record.LZ4, record.Zstd}
+
+// withBody returns a batch that claims a number of records and has body, compressed by codec.
+func withBody(t testing.TB, codec record.Codec, count int, body []byte) record.Batch {
+	t.Helper()
+	b, err := makeBatch(t, record.Builder{}, 1_700_000_000_000, 1, 1).WithBody(body, codec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	binary.BigEndian.PutUint32(b[23:], uint32(count-1))
+	binary.BigEndian.PutUint32(b[57:], uint32(count))
+	b.SetCRC()
+	return b
+}
+
+// No consumer gets past a batch that it cannot read, and nobody can remove it from the log. So it
+// is refused, unless the topic trusts its producers.
+func TestUnreadableBatchesAreRefused(t *testing.T) {
+	good := []byte{16, 0, 0, 0, 2, 'k', 2, 'v', 0} // length, attributes, time, offset, key, value, headers
+	change := func(at int, to byte) []byte {
+		b := append([]byte(nil), good...)
+		b[at] = to
+		return b
+	}
+	bodies := map[string]struct {
+		count int
+		body  []byte
+	}{
+		"a missing record":         {2, good},
+		"a record too many":        {1, append(append([]byte(nil), good...), good...)},
+		"a record cut short":       {1, good[:len(good)-1]},
+		"a length that is too low": {1, change(0, 14)},
+		"a negative length":        {1, change(0, 1)},
+		"a key beyond the record":  {1, change(4, 60)},
+		"a value beyond the end":   {1, change(6, 60)},
+		"missing headers":          {1, change(8, 2)},
+		"a header without a key":   {1, []byte{20, 0, 0, 0, 2, 'k', 2, 'v', 2, 1, 0}},
+		"an offset of the next":    {1, change(3, 2)},
+		"no record":                {1, nil},
+		"many claimed records":     {1 << 30, good},
+	}
+	for _, trusted := range []bool{false, true} {
+		w := newWorld(t)
+		w.settings.TrustedProducers = trusted
+		w.open()
+		for _, codec := range codecs {
+			w.append(withBody(t, codec, 1, good))
+			for name, c := range bodies {
+				r := w.send(withBody(t, codec, c.count, c.body), logio.AcksAll)
+				if refused := r.Err != nil; refused == trusted && name != "many claimed records" && len(c.body) >= record.RecordBytesMin*c.count {
+					t.Errorf("%s, %s, trusted %v: %+v", codec, name, trusted, r)
+				}
+			}
+			if codec == record.None {
+				continue
+			}
+			b := withBody(t, codec, 1, good)
+			clear(b[record.HeaderBytes:])
+			b.SetCRC()
+			if r := w.send(b, logio.AcksAll); (r.Err != nil) == trusted {
+				t.Errorf("%s, zeros instead of a compressed body, trusted %v: %+v", codec, trusted, r)
+			}
+		}
+	}
+	w := newWorld(t).open()
+	for _, codec := range codecs {
+		for name, c := range bodies {
+			r := w.send(withBody(t, codec, c.count, c.body), logio.AcksAll)
+			if r.Err == nil {
+				t.Errorf("%s, %s: accepted at offset %d", codec, name, r.BaseOffset)
+			}
+		}
+	}
+	w.refused(withBody(t, record.Zstd, 2, good), logio.ErrInvalidRecord) // producers do not send it again
+}
+
+// Compressed records can be smaller than a byte. The broker counts them.
+func TestManyRecordsInFewBytesAreAccepted(t *testing.T) {
+	const most = 200_000
+	w := newWorld(t).open()
+	for i, codec := range codecs {
+		many := record.Builder{Codec: codec}
+		for range most {
+			many.Add(1_700_000_000_000, nil, nil)
+		}
+		b, err := many.Build(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := w.send(b, logio.AcksAll); r.Err != nil && codec != record.None || r.Err == nil && r.BaseOffset%most != 0 {
+			t.Errorf("%s, batch %d: %d empty records in %d bytes: %+v", codec, i, most, len(b), r)
+		}
+	}
+}
+
+// The Java client can compress with 53 types and levels. Its batches are accepted and read as they
+// were sent.
+func TestBatchesOfTheJavaClientAreAccepted(t *testing.T) {
+	all, err := os.ReadFile("../../../internal/record/testdata/javaclient/batches.bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t).open()
+	var names []string
+	for sent, err := range record.Batches(all) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		at := w.append(sent)
+		got := record.Batch(w.readAll(at)[0])
+		var want, have record.Reader
+		if err := errors.Join(want.Reset(sent, 0), have.Reset(got, 0)); err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Equal(want.Body(), have.Body()) || got.MaxTimestamp() != sent.MaxTimestamp() {
+			t.Errorf("batch %d changed", len(names))
+		}
+		have.Next()
+		names = append(names, string(have.Record().Key))
+	}
+	slices.Sort(names)
+	if n := len(slices.Compact(names)); n != 54 {
+		t.Errorf("%d types and levels, want 54", n)
+	}
+}
+
+// Retention and searches by time use the greatest timestamp in a batch's header. A producer cannot
+// make it one that no record has: a search would then read all such batches.
+func TestTimestampOfABatchIsThatOfItsRecords(t *testing.T) {
+	w := newWorld(t).open()
+	b := w.batch(3, 10, nil)
+	b.SetMaxTimestamp(w.now.UnixMilli() + 1000)
+	w.append(b)
+	if got := record.Batch(w.readAll(0)[0]); got.MaxTimestamp() != w.now.UnixMilli()+2 || got.Check() != nil {
+		t.Errorf("the newest timestamp is %d, want %d; %v", got.MaxTimestamp(), w.now.UnixMilli()+2, got.Check())
+	}
+}
+
+// zeros is a zstd frame with a window of 128 MiB, which holds one record of n zeros. Each block of
+// 4 bytes is 128 KiB.
+func zeros(n int) []byte {
+	fields := binary.AppendVarint([]byte{0, 0, 0, 1}, int64(n)) // a null key, and the length of the value
+	start := append(binary.AppendVarint(nil, int64(len(fields)+n+1)), fields...)
+	block := func(out []byte, header uint32) []byte {
+		return append(out, byte(header), byte(header>>8), byte(header>>16))
+	}
+	out := block([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, (27 - 10) << 3}, uint32(len(start))<<3)
+	out = append(out, start...)
+	for left := n + 1; left > 0; {
+		size := min(left, 128<<10)
+		left -= size
+		last := uint32(0)
+		if left == 0 {
+			last = 1
+		}
+		out = append(block(out, uint32(size)<<3|1<<1|last), 0)
+	}
+	return out
+}
+
+// A batch of 6 kB can hold 190 MB, and ask for a window of 128 MiB. Many clients send such batches
+// at the same time, to topics with and without a codec. They take about as much memory as one.
+func TestManyLargeBodiesTakeTheMemoryOfOne(t *testing.T) {
+	if raceDetector {
+		t.Skip("decompresses gigabytes, and measures memory")
+	}
+	budget := NewBudget(1, 1)
+	body := zeros(190 << 20)
+	batch := withBody(t, record.None, 1, body)
+	binary.BigEndian.PutUint16(batch[21:], uint16(record.Zstd))
+	batch.SetCRC()
+	settings := testSettings()
+	defer debug.SetGCPercent(debug.SetGCPercent(10)) // garbage does not count
+	runtime.GC()
+	var before, now runtime.MemStats
+	runtime.ReadMemStats(&before)
+	var all sync.WaitGroup
+	for i := range 12 {
+		all.Go(func() {
+			s := settings
+			if i%6 == 0 {
+				s.CompressionProducer, s.Compression = false, record.LZ4
+			}
+			r := logio.AppendRequest{Batch: append(record.Batch(nil), batch...)}
+			if _, err := admit(r, &s, budget, 1_700_000_000_000); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	done := make(chan struct{})
+	go func() { all.Wait(); close(done) }()
+	highest := uint64(0)
+	for running := true; running; {
+		select {
+		case <-done:
+			running = false
+		case <-time.After(5 * time.Millisecond):
+		}
+		runtime.ReadMemStats(&now)
+		highest = max(highest, now.HeapAlloc-min(now.HeapAlloc, before.HeapAlloc))
+	}
+	if highest > 600<<20 {
+		t.Errorf("12 batches of %d bytes took %d MiB", len(batch), highest>>20)
+	}
+}
+
+// Small bodies do not wait for large ones, and large ones wait for each other.
+func TestLargeBodiesTakeTurns(t *testing.T) {
+	of := func(bytes int) logio.AppendRequest {
+		return logio.AppendRequest{Batch: makeBatch(t, record.Builder{Codec: record.Gzip}, 1_700_000_000_000, 1, bytes)}
+	}
+	small, large, settings := of(1<<20), of(record.PromptBytes), testSettings()
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(1, 1)
+		var others fair.Share
+		b.opening.large.Join(&others, fair.Client{User: "another"})
+		if !others.TryTake(largeOpeningsMax) {
+			t.Fatal("no places")
+		}
+		done := make(chan error, 1)
+		go func() {
+			_, err := admit(large, &settings, b, 1_700_000_000_000)
+			done <- err
+		}()
+		if _, err := admit(small, &settings, b, 1_700_000_000_000); err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+		if len(done) > 0 {
+			t.Error("more large bodies are read at a time than there are places")
+		}
+		others.Leave()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,298 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"tidewater/broker/log/segment"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// Read returns whole batches, beginning with the one that contains r.Offset, up to the end of what
+// the isolation level shows. They come from memory, from this disk, or from the bucket.
+func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	res, err := p.beginRead(&r)
+	if errors.Is(err, logio.ErrOffsetOutOfRange) && r.Offset > res.Offsets.LogEnd {
+		if err := p.confirmAbove(ctx, r.Offset); err != nil {
+			return res, err
+		}
+		res, err = p.beginRead(&r)
+	}
+	if err != nil {
+		return res, err
+	}
+	g := gathering{at: r.Offset, limit: res.Offsets.End(r.Isolation), left: r.BytesMax, minOne: r.MinOne}
+	if err := p.gather(ctx, &g); err != nil {
+		return res, err
+	}
+	if r.Isolation == logio.ReadCommitted && len(g.batches) > 0 {
+		p.mu.Lock()
+		res.Aborted = p.live.producers.txns.abortedIn(r.Offset, g.at)
+		logStart := p.marks.logStart
+		p.mu.Unlock()
+		if r.Offset < logStart {
+			// The log start has moved since the read began. Aborted transactions below it are forgotten, so
+			// their records would look committed.
+			if g.lease != nil {
+				g.lease.Release()
+			}
+			return res, p.unreadable(r.Offset, nil)
+		}
+	}
+	res.Batches, res.Bytes = g.batches, g.bytes
+	if g.lease != nil {
+		res.Release = g.lease.Release
+	}
+	return res, nil
+}
+
+// beginRead returns the offsets that a read reports, and an error if this replica cannot serve it.
+func (p *Partition) beginRead(r *logio.ReadRequest) (logio.ReadResult, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	res := logio.ReadResult{Offsets: p.offsets(), Followed: !p.lead.Leading}
+	return res, p.checkRead(r, &res.Offsets)
+}
+
+// confirmAbove must succeed before a client is told that an offset is above the end of the log. A
+// leader that does not know yet that it was replaced lacks the records of its successor. It would
+// call an offset out of range that the client has just read from the successor, and the client
+// would reset its position. If a majority confirms this leader after the request arrived, no newer
+// leader has shown records before the request.
+func (p *Partition) confirmAbove(ctx context.Context, at record.Offset) error {
+	if err := p.Confirm(ctx); err != nil {
+		return fmt.Errorf("%w: %s: offset %d is above this log, and no majority confirms that it is the newest: %w", logio.ErrNotAvailable, p.Name(), at, err)
+	}
+	return nil
+}
+
+// checkRead returns why this replica cannot serve r, nil if it can. A leader whose term is not
+// confirmed serves nothing, not even records that are surely committed: the response also has its
+// high watermark, and the previous leader may have reported a higher one to the same client. It
+// needs mu.
+func (p *Partition) checkRead(r *logio.ReadRequest, o *logio.Offsets) error {
+	if err := p.readable(true); err != nil && !(r.Follower && p.following()) {
+		return err
+	}
+	switch {
+	case !p.lead.Leading && r.Offset > o.HighWatermark:
+		// This replica may only be behind. The leader decides what is out of range.
+		return fmt.Errorf("%w: %s: offset %d, this replica knows of %d", logio.ErrNotAvailable, p.Name(), r.Offset, o.HighWatermark)
+	case r.CurrentEpoch >= 0 && r.CurrentEpoch < o.Epoch:
+		return fmt.Errorf("%w: %s: asked with epoch %d, it is %d", logio.ErrFencedEpoch, p.Name(), r.CurrentEpoch, o.Epoch)
+	case r.CurrentEpoch > o.Epoch:
+		return fmt.Errorf("%w: %s: asked with epoch %d, it is %d", logio.ErrUnknownEpoch, p.Name(), r.CurrentEpoch, o.Epoch)
+	case r.Offset < o.LogStart || r.Offset > o.LogEnd:
+		return fmt.Errorf("%w: %s: offset %d, the log is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), r.Offset, o.LogStart, o.LogEnd)
+	}
+	return nil
+}
+
+// gathering is the state of one read: what it has and what it still needs.
+type gathering struct {
+	at, limit record.Offset
+	left      int
+	minOne    bool
+	batches   [][]byte
+	bytes     [logio.SourceCount]int64
+	full      bool // the next batch did not fit
+	// lease owns the memory of batches from the disk; nil if there are none.
+	lease *segment.Lease
+}
+
+// take adds batches from src as far as they fit. The offsets of a log have no gaps, since
+// compaction leaves holes in their place. So if a source skips an offset, it has lost the batch.
+func (g *gathering) take(batches [][]byte, src logio.Source) error {
+	for _, b := range batches {
+		h := record.Batch(b)
+		if h.BaseOffset() > g.at {
+			g.full = true
+			return fmt.Errorf("%s has no batch that holds offset %d, the next begins at %d", src, g.at, h.BaseOffset())
+		}
+		if h.NextOffset() > g.limit || len(b) > g.left && !(g.minOne && len(g.batches) == 0) {
+			g.full = true
+			return nil
+		}
+		g.batches = append(g.batches, b)
+		g.bytes[src] += int64(len(b))
+		g.left -= len(b)
+		g.at = h.NextOffset()
+	}
+	return nil
+}
+
+// one reports whether the source must return at least one batch, whatever its size.
+func (g *gathering) one() bool { return g.minOne && len(g.batches) == 0 }
+
+// gather reads what g needs from memory, this disk and the bucket, depending on which of them has
+// the next offset. It ends when one of them returns nothing. It asks the bucket only once: a reader
+// that needs more sends another request.
+func (p *Partition) gather(ctx context.Context, g *gathering) error {
+	for g.at < g.limit && !g.full && (g.left > 0 || g.one()) {
+		p.mu.Lock()
+		//	offset:   log start ... localStart ......... tail ............ end
+		//	read in:      bucket        segments here      memory
+		tail, local := p.tail.start(p.live.next), p.localStart
+		if g.at >= tail {
+			batches := p.tail.collect(g.at, g.limit, g.left, g.one())
+			p.mu.Unlock()
+			return g.take(batches, logio.FromMemory)
+		}
+		p.mu.Unlock()
+		before, remote := g.at, g.at < local
+		var err error
+		if !remote {
+			err = p.gatherLocal(g, tail)
+			if errors.Is(err, logio.ErrOffsetOutOfRange) && p.trimmedPast(g.at) {
+				// Retention has deleted the segment in the meantime. Try again: now the offset is below
+				// localStart.
+				continue
+			}
+			// The segment is damaged. The bucket may have a sound copy.
+			remote = errors.Is(err, segment.ErrCorrupt) && p.inBucket(g.at)
+		}
+		if remote {
+			err = p.gatherRemote(ctx, g)
+			g.full = true
+		}
+		if err != nil {
+			if len(g.batches) > 0 {
+				return nil // the next read begins at the fault and returns it
+			}
+			return p.unreadable(g.at, err)
+		}
+		if g.at == before {
+			return nil
+		}
+	}
+	return nil
+}
+
+// gatherLocal reads from the segments on this disk. Memory has the log from tail on.
+func (p *Partition) gatherLocal(g *gathering, tail record.Offset) error {
+	if g.lease == nil {
+		g.lease = &segment.Lease{}
+	}
+	batches, err := p.segments.ReadLeased(g.at, g.left, min(g.limit, tail), g.lease)
+	if err == nil && len(batches) == 0 && tail < g.limit {
+		// The batch at g.at may be a hole that compaction left, which ends above tail.
+		batches, err = p.segments.ReadLeased(g.at, g.left, g.limit, g.lease)
+	}
+	if err == nil {
+		batches, err = p.soundEpochs(batches)
+	}
+	if err != nil {
+		return err
+	}
+	err = g.take(batches, logio.FromDisk)
+	// What follows on the disk did not fit: asking for it again would read a
+	// batch to throw it away.
+	g.full = g.full || len(batches) > 0 && g.at < min(g.limit, tail)
+	return err
+}
+
+// inBucket reports whether the bucket has the batch at an offset.
+func (p *Partition) inBucket(at record.Offset) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.remote != nil && at < p.marks.archived
+}
+
+// checkEpochs compares the leader epochs of batches, which their CRCs do not cover, with the known
+// history. It returns how many batches at the front are right.
+func (p *Partition) checkEpochs(batches [][]byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.live.epochs.check(batches)
+}
+
+// soundEpochs returns the batches from this disk whose leader epochs are right, and an error if the
+// first one is wrong.
+func (p *Partition) soundEpochs(batches [][]byte) ([][]byte, error) {
+	sound, err := p.checkEpochs(batches)
+	if err != nil {
+		p.segments.Suspect(record.Batch(batches[sound]).BaseOffset(), err)
+		if sound > 0 {
+			err = nil // the next read begins with the wrong one
+		}
+	}
+	return batches[:sound], err
+}
+
+// unreadable returns the error for an offset that the log has but that cannot be read from
+// anywhere. It must not be "offset out of range", unless retention has passed the offset in the
+// meantime: a consumer would skip the records.
+func (p *Partition) unreadable(at record.Offset, cause error) error {
+	p.mu.Lock()
+	o := p.offsets()
+	p.mu.Unlock()
+	switch {
+	case at < o.LogStart:
+		return fmt.Errorf("%w: %s: offset %d, the log is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), at, o.LogStart, o.LogEnd)
+	case errors.Is(cause, logio.ErrOffsetOutOfRange):
+		return fmt.Errorf("%w: read %s at %d: %v", logio.ErrStorage, p.Name(), at, cause)
+	}
+	return fmt.Errorf("%w: read %s at %d: %w", logio.ErrStorage, p.Name(), at, cause)
+}
+
+// trimmedPast reports whether the offset o is no longer on this disk.
+func (p *Partition) trimmedPast(o record.Offset) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return o < p.localStart
+}
+
+// gatherRemote reads from the bucket what this disk does not have.
+func (p *Partition) gatherRemote(ctx context.Context, g *gathering) error {
+	remote := p.bucket()
+	if remote == nil {
+		return fmt.Errorf("%w: offset %d is not on this disk, and the topic has no bucket", logio.ErrOffsetOutOfRange, g.at)
+	}
+	res, err := remote.Read(ctx, logio.ReadRequest{Offset: g.at, BytesMax: g.left, MinOne: g.one(), CurrentEpoch: -1})
+	if err != nil {
+		return err
+	}
+	had := len(g.batches)
+	if err := g.take(res.Batches, logio.FromBucket); err != nil {
+		return err
+	}
+	if len(g.batches)-had == len(res.Batches) {
+		// The remote reader has a cache, and knows which bytes came from it.
+		g.bytes[logio.FromBucket] = 0
+		for src, n := range res.Bytes {
+			g.bytes[src] += n
+		}
+	}
+	if len(g.batches) == 0 && g.one() {
+		return fmt.Errorf("the bucket has no batch at offset %d", g.at)
+	}
+	return nil
+}
+
+// Batches returns committed whole batches, beginning with the one that contains from. None passes
+// limit. It returns about bytesMax bytes, but at least one batch, and nothing at the end of what is
+// committed.
+func (p *Partition) Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
+	batches, _, err := Borrow(ctx, p, from, limit, bytesMax)
+	return batches, err
+}
+
+// Borrow is p.Batches for a caller that needs the batches only for a while. release lets other
+// reads use their buffers, which saves an allocation for each read from the disk. The batches must
+// not be used afterwards. After an error there is nothing to release.
+func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error) {
+	p.mu.Lock()
+	o, closed := p.offsets(), p.closed
+	p.mu.Unlock()
+	if closed {
+		return nil, nil, fmt.Errorf("%w: %s", logio.ErrClosed, p.Name())
+	}
+	if from < o.LogStart || from > o.HighWatermark {
+		return nil, nil, fmt.Errorf("%w: %s: offset %d, committed is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), from, o.LogStart, o.HighWatermark)
+	}
+	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true, lease: &segment.Lease{}}
+	err = p.gather(ctx, &g)
+	return g.batches, g.lease.Release, err
+}

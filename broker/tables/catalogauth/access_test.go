@@ -1,0 +1,163 @@
+package catalogauth
+
+import (
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"tidewater/catalog/server"
+	"tidewater/internal/observe/loglimit"
+	"tidewater/security/auth"
+)
+
+// cluster has the user alice with a password, and an OpenID provider whose only token is "from the
+// provider".
+type cluster struct {
+	key, password string
+	now           time.Time
+}
+
+func (c *cluster) access() *Access {
+	known, err := auth.NewCredential(auth.ScramSHA512, c.password, auth.IterationsMin, rand.Reader)
+	if err != nil {
+		panic(err)
+	}
+	return New(Config{
+		Logins: &auth.Logins{
+			SaltKey: func() []byte { return nil },
+			Credential: func(user string, m auth.Mechanism) (auth.Credential, bool) {
+				return known, user == "alice" && m == known.Mechanism
+			},
+			Mechanisms: []auth.Mechanism{auth.OAuthBearer},
+			Token: func(token string) (*auth.Login, error) {
+				if token != "from the provider" {
+					return nil, auth.ErrDenied
+				}
+				return &auth.Login{Principal: "User:bob", Until: c.now.Add(time.Minute)}, nil
+			},
+			Attempts: auth.NewAttempts(loglimit.New(slog.New(slog.DiscardHandler), time.Now), time.Now),
+		},
+		Key:   func() []byte { return []byte(strings.Repeat(c.key, 32)) },
+		Stamp: func(user string) ([]byte, bool) { return []byte(c.password), user == "alice" && c.password != "" },
+		Now:   func() time.Time { return c.now },
+	})
+}
+
+// ask requests a token with a form of NAME=VALUE, and Basic credentials if there are any.
+func (c *cluster) ask(basic string, form ...string) (server.Token, error) {
+	r := httptest.NewRequest(http.MethodPost, "/v1/oauth/tokens", nil)
+	r.PostForm = url.Values{}
+	for _, field := range form {
+		name, value, _ := strings.Cut(field, "=")
+		r.PostForm.Set(name, value)
+	}
+	if user, password, ok := strings.Cut(basic, ":"); ok {
+		r.SetBasicAuth(user, password)
+	}
+	return c.access().Token(r)
+}
+
+// login returns the principal of a request with an Authorization header.
+func (c *cluster) login(header string) (auth.Principal, error) {
+	r := httptest.NewRequest(http.MethodGet, "/v1/config", nil)
+	r.Header.Set("Authorization", header)
+	who, err := c.access().Login(r)
+	if err != nil {
+		return "", err
+	}
+	return who.(*client).who.Principal, nil
+}
+
+const credentialsGrant, exchangeGrant = "grant_type=" + grantCredentials, "grant_type=" + grantExchange
+
+// Every form in which PyIceberg, DuckDB and Iceberg's Java client send a name and a password gives
+// a token.
+func TestClientsGetTokens(t *testing.T) {
+	c := &cluster{key: "k", password: "a:b", now: time.Now()}
+	first, err := c.ask("", credentialsGrant, "client_id=alice", "client_secret=a:b", "scope=catalog")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, ask := range map[string]func() (server.Token, error){
+		"one credential":  func() (server.Token, error) { return c.ask("", credentialsGrant, "client_secret=alice:a:b") },
+		"basic":           func() (server.Token, error) { return c.ask("alice:a:b", credentialsGrant) },
+		"renewal":         func() (server.Token, error) { return c.ask("", exchangeGrant, "subject_token="+first.Token) },
+		"renewal, at end": func() (server.Token, error) { return c.ask("alice:a:b", exchangeGrant, "subject_token=expired") },
+	} {
+		token, err := ask()
+		if err != nil || token.Life <= 0 {
+			t.Errorf("%s: %v", name, err)
+			continue
+		}
+		if who, err := c.login("Bearer " + token.Token); who != "User:alice" || err != nil {
+			t.Errorf("%s: the token is of %q, %v", name, who, err)
+		}
+	}
+	if token, err := c.ask("", exchangeGrant, "subject_token=from the provider"); token.Token != "from the provider" || err != nil {
+		t.Errorf("the provider's token becomes %+v, %v", token, err)
+	}
+	for header, want := range map[string]auth.Principal{"Basic YWxpY2U6YTpi": "User:alice", "Bearer from the provider": "User:bob"} {
+		if who, err := c.login(header); who != want || err != nil {
+			t.Errorf("%s logs in %q, %v", header, who, err)
+		}
+	}
+}
+
+func TestWrongCredentialsGetNoToken(t *testing.T) {
+	c := &cluster{key: "k", password: "pencil", now: time.Now()}
+	for _, tt := range []struct {
+		basic string
+		form  []string
+		want  string
+	}{
+		{"", nil, "unsupported_grant_type"},
+		{"", []string{"grant_type=password", "client_id=alice", "client_secret=pencil"}, "unsupported_grant_type"},
+		{"", []string{credentialsGrant}, "invalid_client"},
+		{"", []string{credentialsGrant, "client_id=alice", "client_secret=pen"}, "invalid_client"},
+		{"", []string{credentialsGrant, "client_secret=pencil"}, "invalid_client"},
+		{"", []string{exchangeGrant, "subject_token=x"}, "invalid_client"},
+		{"alice:pen", []string{exchangeGrant, "subject_token=x"}, "invalid_client"},
+	} {
+		_, err := c.ask(tt.basic, tt.form...)
+		if refused := (*server.TokenError)(nil); !errors.As(err, &refused) || refused.Kind != tt.want {
+			t.Errorf("%q %v: %v, want %s", tt.basic, tt.form, err, tt.want)
+		}
+	}
+}
+
+// A token is valid on brokers with the same key, for an hour, and as long as its user has the same
+// password.
+func TestTokensEnd(t *testing.T) {
+	now := time.Now()
+	c := &cluster{key: "k", password: "pencil", now: now}
+	token, err := c.ask("alice:pencil", credentialsGrant)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The header of the token, without a signature.
+	unsigned := "eyJhbGciOiJub25lIn0." + strings.Split(token.Token, ".")[1] + "."
+	for name, tt := range map[string]struct {
+		cluster
+		token string
+		valid bool
+	}{
+		"another broker":   {cluster{"k", "pencil", now.Add(tokenLife - time.Minute)}, token.Token, true},
+		"later":            {cluster{"k", "pencil", now.Add(tokenLife + 2*time.Minute)}, token.Token, false},
+		"another cluster":  {cluster{"x", "pencil", now}, token.Token, false},
+		"another password": {cluster{"k", "pen", now}, token.Token, false},
+		"deleted user":     {cluster{"k", "", now}, token.Token, false},
+		"no signature":     {cluster{"k", "pencil", now}, unsigned, false},
+		"no token":         {cluster{"k", "pencil", now}, "", false},
+	} {
+		who, err := tt.cluster.login("Bearer " + tt.token)
+		if valid := who == "User:alice" && err == nil; valid != tt.valid || !valid && !errors.Is(err, server.ErrNoLogin) {
+			t.Errorf("%s: %q, %v", name, who, err)
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package catalogauth
+
+import (
+	"fmt"
+
+	"tidewater/catalog"
+	"tidewater/catalog/server"
+	"tidewater/security/auth"
+)
+
+// client is who sent a request, with what the ACLs allow.
+//
+// A table needs the ACLs of its topic. A table or a namespace that belongs to no topic needs ACLs
+// on the resource type Topic, too, as if it were a topic with the name of the table,
+// NAMESPACE.TABLE. A namespace is the name "NAMESPACE.": so one ACL on the prefix "analytics." is
+// about the namespace and everything in it.
+type client struct {
+	access *Access
+	who    auth.Client
+}
+
+// operations are those of Kafka's ACLs that stand for the rights.
+var operations = map[server.Right]struct {
+	is   auth.Operation
+	name string
+}{
+	server.Describe: {auth.Describe, "Describe"},
+	server.Read:     {auth.Read, "Read"},
+	server.Write:    {auth.Write, "Write"},
+	server.Alter:    {auth.Alter, "Alter"},
+	server.Create:   {auth.Create, "Create"},
+	server.Drop:     {auth.Delete, "Delete"},
+}
+
+// User implements server.Client.
+func (c *client) User() (name string, administrator bool) {
+	if c.who.Principal == auth.Anonymous {
+		return "", false
+	}
+	return string(c.who.Principal), c.access.cfg.Authorizer.Administers(&c.who)
+}
+
+// May implements server.Client.
+func (c *client) May(right server.Right, on server.Target) error {
+	z := c.access.cfg.Authorizer
+	if z == nil {
+		return nil
+	}
+	rules := z.Rules()
+	cluster := func(o auth.Operation) bool { return z.Allows(rules, &c.who, o, auth.Cluster, auth.ClusterName) }
+	if right == server.AnyFile {
+		if cluster(auth.Alter) {
+			return nil
+		}
+		return fmt.Errorf("%w: %s needs an ACL for the operation Alter on the cluster, because the files may be of any table", catalog.ErrDenied, c.who.Principal)
+	}
+	operation := operations[right]
+	// As for topics, the right to create may also be given for the whole cluster.
+	if z.Allows(rules, &c.who, operation.is, auth.Topic, c.resource(on)) || right == server.Create && cluster(auth.Create) {
+		return nil
+	}
+	// The text names no topic, since it must not show which topics exist.
+	if on.Table == "" {
+		return fmt.Errorf("%w: %s needs an ACL for the operation %s on the topic prefix %q, which stands for the namespace", catalog.ErrDenied, c.who.Principal, operation.name, on.Namespace.String()+".")
+	}
+	return fmt.Errorf("%w: %s needs an ACL for the operation %s on the topic of the table %s (or on the topic name %[4]q, if the table belongs to no topic)", catalog.ErrDenied, c.who.Principal, operation.name, on.Ident())
+}
+
+// resource is the topic name whose ACLs are about a target.
+func (c *client) resource(on server.Target) string {
+	if on.Table == "" {
+		return on.Namespace.String() + "."
+	}
+	if topic := c.access.cfg.TopicOf(on); topic != "" {
+		return topic
+	}
+	return on.Ident().String()
+}

@@ -1,0 +1,157 @@
+package catalogauth
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"tidewater/catalog/server"
+	"tidewater/security/auth"
+)
+
+const (
+	// tokenLife is how long a token is valid. Engines renew it before.
+	tokenLife = time.Hour
+	// tokenIssuer and tokenAudience tell these tokens from others that are signed with the same key.
+	tokenIssuer, tokenAudience = "tidewater", "iceberg-catalog"
+
+	grantCredentials = "client_credentials"
+	grantExchange    = "urn:ietf:params:oauth:grant-type:token-exchange"
+)
+
+// claims are the content of a token, beside those of every JWT.
+type claims struct {
+	// Password is a keyed hash of the user's stamp, so that the token ends with the password.
+	Password []byte `json:"pwd"`
+}
+
+// Token implements server.Access. Clients send one of these:
+//
+//	grant_type=client_credentials   client_id and client_secret, in the form or as Basic authentication. Clients that
+//	                                know only a "credential" may send all of it, NAME:PASSWORD, as client_secret
+//	grant_type=…:token-exchange     subject_token: a token that is still valid, which Iceberg's Java client renews in
+//	                                this way. If it is no longer valid, that client adds name and password (Basic)
+func (a *Access) Token(r *http.Request) (server.Token, error) {
+	if a.cfg.Logins == nil {
+		// Nobody checks this token: the client shows a certificate, or is anonymous.
+		return server.Token{Token: "none-needed", Life: tokenLife}, nil
+	}
+	login, err := a.exchange(r)
+	if refused := (*server.TokenError)(nil); errors.As(err, &refused) {
+		return server.Token{}, err
+	}
+	if errors.Is(err, auth.ErrTooManyFailures) {
+		return server.Token{}, fmt.Errorf("%w: %w", server.ErrTooManyRequests, err)
+	}
+	if errors.Is(err, auth.ErrDenied) {
+		return server.Token{}, &server.TokenError{Status: http.StatusUnauthorized, Kind: "invalid_client", Text: fmt.Sprintf("%v; %s", err, loginHelp)}
+	}
+	if err != nil {
+		return server.Token{}, err
+	}
+	if !login.ByPassword {
+		// A token of the OpenID provider cannot be renewed here. It is valid for the catalog as it is.
+		return server.Token{Token: r.PostForm.Get("subject_token"), Life: login.Until.Sub(a.cfg.Now())}, nil
+	}
+	return a.issue(login.Principal.User())
+}
+
+// exchange checks the credentials in a request for a token.
+func (a *Access) exchange(r *http.Request) (*auth.Login, error) {
+	switch grant := r.PostForm.Get("grant_type"); grant {
+	case grantCredentials:
+		user, password := credentials(r)
+		if user == "" || password == "" {
+			return nil, fmt.Errorf("%w: the request has no client_id or no client_secret", auth.ErrDenied)
+		}
+		return a.checkPassword(r, user, password)
+	case grantExchange:
+		login, err := a.checkToken(r, r.PostForm.Get("subject_token"))
+		if user, password, ok := r.BasicAuth(); ok && errors.Is(err, auth.ErrDenied) {
+			return a.checkPassword(r, user, password)
+		}
+		return login, err
+	default:
+		return nil, &server.TokenError{Status: http.StatusBadRequest, Kind: "unsupported_grant_type",
+			Text: fmt.Sprintf("grant_type %q: want %s or %s", grant, grantCredentials, grantExchange)}
+	}
+}
+
+// credentials are name and password in a request for a token.
+func credentials(r *http.Request) (user, password string) {
+	user, password = r.PostForm.Get("client_id"), r.PostForm.Get("client_secret")
+	if user == "" && password != "" {
+		user, password, _ = strings.Cut(password, ":")
+	}
+	if password != "" {
+		return user, password
+	}
+	user, password, _ = r.BasicAuth()
+	return user, password
+}
+
+// issue signs a token for a user who logged in.
+func (a *Access) issue(user string) (server.Token, error) {
+	now := a.cfg.Now()
+	stamp, ok := a.cfg.Stamp(user)
+	if !ok { // deleted since the login
+		return server.Token{}, &server.TokenError{Status: http.StatusUnauthorized, Kind: "invalid_client", Text: loginHelp}
+	}
+	key := a.cfg.Key()
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: key}, nil)
+	if err != nil {
+		return server.Token{}, fmt.Errorf("sign token: %w", err)
+	}
+	text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: tokenIssuer, Audience: jwt.Audience{tokenAudience}, Subject: user,
+		IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenLife))}).Claims(claims{passwordHash(key, stamp)}).Serialize()
+	if err != nil {
+		return server.Token{}, fmt.Errorf("sign token: %w", err)
+	}
+	return server.Token{Token: text, Life: tokenLife}, nil
+}
+
+// checkToken returns who a token belongs to: one of ours, or one of the OpenID provider.
+func (a *Access) checkToken(r *http.Request, text string) (*auth.Login, error) {
+	token, err := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.HS256})
+	if err != nil {
+		// The provider's tokens are signed with other algorithms.
+		if slices.Contains(a.cfg.Logins.Mechanisms, auth.OAuthBearer) {
+			login, err := a.cfg.Logins.Token(text)
+			return login, a.logged(r, "", err)
+		}
+		// Not logged: clients without a login send texts such as "None".
+		return nil, fmt.Errorf("%w: this is no token of the catalog", auth.ErrDenied)
+	}
+	key := a.cfg.Key()
+	var common jwt.Claims
+	var own claims
+	if err := token.Claims(key, &common, &own); err != nil {
+		return nil, a.logged(r, "", fmt.Errorf("%w: the token's signature is wrong", auth.ErrDenied))
+	}
+	want := jwt.Expected{Issuer: tokenIssuer, AnyAudience: jwt.Audience{tokenAudience}, Time: a.cfg.Now()}
+	if err := common.Validate(want); err != nil || common.Expiry == nil {
+		return nil, fmt.Errorf("%w: the token has expired", auth.ErrDenied) // not logged: many clients renew it only now
+	}
+	stamp, ok := a.cfg.Stamp(common.Subject)
+	if !ok || subtle.ConstantTimeCompare(passwordHash(key, stamp), own.Password) != 1 {
+		return nil, a.logged(r, common.Subject, fmt.Errorf("%w: the password was changed, or the user deleted", auth.ErrDenied))
+	}
+	return &auth.Login{Principal: auth.UserPrincipal(common.Subject), Until: common.Expiry.Time(), ByPassword: true}, nil
+}
+
+// passwordHash stands for a password in a token. Without the key, nobody can guess the password
+// from it.
+func passwordHash(key, stamp []byte) []byte {
+	mac := hmac.New(sha256.New, key)
+	mac.Write(stamp)
+	return mac.Sum(nil)[:16]
+}

@@ -1,0 +1,110 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"tidewater/console/report"
+	"tidewater/security/auth"
+)
+
+// This file has the parts of the page Bucket about cost and recovery.
+
+const (
+	// month is as long as the stores' price lists assume.
+	month = 730 * time.Hour
+	// jobsShownMax limits the jobs on the page.
+	jobsShownMax = 20
+)
+
+// RestoreWindow says how far back a restore can go.
+type RestoreWindow struct {
+	// Length is what the broker is configured for.
+	Length time.Duration
+	// Oldest is the time of the oldest restore point of this incarnation, zero if it is not known.
+	Oldest time.Time
+}
+
+func formatMoney(amount float64, currency string) string {
+	if amount > 0 && amount < 0.005 {
+		return "<0.01 " + currency
+	}
+	return humanize.FormatFloat("#,###.##", amount) + " " + currency
+}
+
+// costTiles estimates the monthly cost of storage, and that of requests if each broker goes on as
+// since its start.
+func costTiles(rs *report.Reports) []tile {
+	var storage, requests float64
+	var currency string
+	var unpriced []int32
+	for _, r := range rs.Brokers {
+		b := r.Bucket
+		if b == nil || b.Currency == "" || currency != "" && b.Currency != currency {
+			unpriced = append(unpriced, r.Node)
+			continue
+		}
+		currency, storage = b.Currency, storage+b.StorageCost
+		requests += b.RequestCost * month.Seconds() / max(b.Uptime.Seconds(), 1)
+	}
+	stored := formatBytes(int64(rs.Latest(report.BucketBytes)))
+	if currency == "" {
+		return []tile{newTile("Segments in the bucket", stored, "without tables and tail objects", nil), newTile("Monthly cost", "–", "set bucket-prices-file for an estimate", nil)}
+	}
+	tiles := []tile{
+		newTile("Storage per month", formatMoney(storage, currency), "for "+stored+" of segments, without tables", nil),
+		newTile("Requests per month", formatMoney(requests, currency), "at the rate since the brokers started", nil),
+	}
+	for i := 0; len(unpriced) > 0 && i < len(tiles); i++ {
+		tiles[i].Note = "without " + brokerNames(unpriced) + ": set the same bucket-prices-file"
+	}
+	return tiles
+}
+
+// recoveryTiles say how much a restore would lose, and how far back it can go.
+func recoveryTiles(v *visit, rs *report.Reports) []tile {
+	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
+	defer stop()
+	window := v.cluster.RestoreWindow(ctx)
+	note := "its oldest point is not known yet"
+	if !window.Oldest.IsZero() {
+		note = "oldest point " + formatTime(window.Oldest)
+	}
+	// A sample of 0 comes right after an upload. The next record is at risk again.
+	return []tile{
+		newTile("A restore would lose", roughSeconds(max(rs.Latest(report.BucketLag), 0.5)), "of the records of tiered topics", nil),
+		newTile("Restore window", formatDuration(window.Length), note, nil),
+	}
+}
+
+type jobRow struct {
+	report.Job
+	Broker int32
+	State  tag
+}
+
+// jobRows returns the newest jobs whose topics the visitor may describe.
+func jobRows(v *visit, rs *report.Reports) (rows []jobRow) {
+	for _, r := range rs.Brokers {
+		if r.Bucket == nil {
+			continue
+		}
+		for _, j := range r.Bucket.Jobs {
+			row := jobRow{j, r.Node, tag{"running", "accent"}}
+			if j.Error != "" {
+				row.State = tag{"failed", "bad"}
+			} else if j.Done {
+				row.State = tag{"done", "ok"}
+			}
+			if v.may(auth.Describe, auth.Topic, j.Topic) && v.may(auth.Describe, auth.Topic, cmp.Or(j.As, j.Topic)) {
+				rows = append(rows, row)
+			}
+		}
+	}
+	slices.SortFunc(rows, func(a, b jobRow) int { return b.Began.Compare(a.Began) })
+	return rows[:min(len(rows), jobsShownMax)]
+}

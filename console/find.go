@@ -1,0 +1,47 @@
+package console
+
+import (
+	"slices"
+	"strings"
+
+	"tidewater/security/auth"
+)
+
+type match struct{ Kind, Name, URL string }
+
+// findPage lists the topics, groups and subjects whose names contain a text. If there is only one,
+// it leads there.
+func findPage(v *visit) error {
+	text := strings.TrimSpace(v.r.URL.Query().Get("q"))
+	var matches []match
+	lower := strings.ToLower(text)
+	add := func(kind, name, url string) {
+		if strings.Contains(strings.ToLower(name), lower) {
+			matches = append(matches, match{kind, name, url})
+		}
+	}
+	for _, t := range v.cluster.View().Topics() {
+		if v.may(auth.Describe, auth.Topic, t.Name) {
+			add("topic", t.Name, topicURL(t.Name, "partitions"))
+		}
+	}
+	client, err := v.client()
+	if err != nil {
+		return err
+	}
+	groups, _ := v.allGroups(client)
+	for _, g := range groups {
+		add("group", g.ID, g.URL)
+	}
+	var subjects []string
+	_ = v.readSchemas("/subjects", &subjects) // a visitor who may not read schemas finds the rest
+	for _, subject := range subjects {
+		add("schema", subject, subjectURL(subject))
+	}
+	if len(matches) == 1 {
+		return v.redirect(matches[0].URL)
+	}
+	slices.SortStableFunc(matches, func(a, b match) int { return strings.Compare(a.Name, b.Name) })
+	shown, pages := paginate(v, matches)
+	return v.render("find", page{Title: "Find", Data: map[string]any{"Text": shorten(text, 100), "Rows": shown, "Pager": pages}})
+}

@@ -1,0 +1,238 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/console/report"
+	"tidewater/security/auth"
+)
+
+// group is a group of any protocol.
+type group struct {
+	ID, Type, State string
+	Coordinator     int32
+	Members         []member
+	opaque          bool // some assignment was not decoded
+}
+
+type member struct {
+	ID, Client, Host string
+	Assigned         kadm.TopicsSet
+}
+
+// Partitions says which partitions a member reads, such as "orders 0, 1".
+func (m member) Partitions() string {
+	var parts []string
+	for _, t := range m.Assigned.Sorted() {
+		parts = append(parts, t.Topic+" "+listNodes(t.Partitions))
+	}
+	return shorten(strings.Join(parts, "; "), 300)
+}
+
+// Members write their assignments themselves, and decoding can multiply their size. So these limit
+// the bytes that are decoded, of one member and of a group.
+const (
+	assignmentBytesMax  = 64 << 10
+	assignmentsBytesMax = 1 << 20
+)
+
+// describeClassic returns nil if there is no such group of the classic protocol.
+func describeClassic(ctx context.Context, client *kgo.Client, id string) (*group, error) {
+	// One group makes one shard. Unlike a plain response, it names the coordinator.
+	shards := client.RequestSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: []string{id}})
+	if len(shards) == 0 {
+		return nil, nil
+	}
+	response, ok := shards[0].Resp.(*kmsg.DescribeGroupsResponse)
+	if shards[0].Err != nil || !ok || len(response.Groups) != 1 {
+		return nil, shards[0].Err
+	}
+	d := response.Groups[0]
+	if d.ErrorCode != 0 || d.State == "Dead" {
+		return nil, nil
+	}
+	g, decoded := &group{ID: id, Type: "classic", State: d.State, Coordinator: shards[0].Meta.NodeID}, 0
+	for _, m := range d.Members {
+		var a kmsg.ConsumerMemberAssignment
+		assigned := kadm.TopicsSet{}
+		decoded += len(m.MemberAssignment)
+		if d.ProtocolType == "consumer" && len(m.MemberAssignment) <= assignmentBytesMax && decoded <= assignmentsBytesMax && a.ReadFrom(m.MemberAssignment) == nil {
+			for _, t := range a.Topics {
+				assigned.Add(t.Topic, t.Partitions...)
+			}
+		} else {
+			g.opaque = true
+		}
+		g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, assigned})
+	}
+	return g, nil
+}
+
+// describeGroup asks with the API of each protocol in turn. It returns nil if there is no such
+// group.
+func describeGroup(ctx context.Context, client *kgo.Client, id string) (*group, error) {
+	if g, err := describeClassic(ctx, client, id); g != nil || err != nil {
+		return g, err
+	}
+	adm := kadm.NewClient(client)
+	consumer, err := adm.DescribeConsumerGroups(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	if d, ok := consumer[id]; ok && d.Err == nil {
+		g := &group{ID: id, Type: "consumer", State: d.State, Coordinator: d.Coordinator.NodeID}
+		for _, m := range d.Members {
+			g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, m.Assignment})
+		}
+		return g, nil
+	}
+	share, err := adm.DescribeShareGroups(ctx, id)
+	if d, ok := share[id]; ok && d.Err == nil {
+		g := &group{ID: id, Type: "share", State: d.GroupState, Coordinator: d.Coordinator.NodeID}
+		for _, m := range d.Members {
+			g.Members = append(g.Members, member{m.MemberID, m.ClientID, m.ClientHost, m.Assignment})
+		}
+		return g, nil
+	}
+	return nil, err
+}
+
+// offsetRow is a partition that a group reads. Committed is -1 if there is no offset, and Log is
+// nil if the leader has not answered.
+type offsetRow struct {
+	Topic     string
+	Partition int32
+	Committed int64
+	Log       *report.Partition
+	Lag       lag
+	Reader    string  // the client id of the member
+	member    *member // nil if none reads the partition
+	Why       reason
+	// Target is the offset after a reset.
+	Target int64
+}
+
+// groupOffsets returns the partitions in which a group has an offset or a member, by topic and
+// number. g may be nil.
+func (v *visit) groupOffsets(g *group, committed kadm.OffsetResponses, topics map[string]report.Topic) (rows []*offsetRow) {
+	found := map[report.Position]*offsetRow{}
+	rowOf := func(topic string, n int32) *offsetRow {
+		key := report.Position{Topic: topic, Partition: n}
+		if found[key] == nil {
+			found[key] = &offsetRow{Topic: topic, Partition: n, Committed: -1, Log: topics[topic].Led[n]}
+			// A member may claim any topic, so its assignment does not show that the visitor may see it.
+			if v.may(auth.Describe, auth.Topic, topic) {
+				rows = append(rows, found[key])
+			}
+		}
+		return found[key]
+	}
+	committed.Each(func(o kadm.OffsetResponse) {
+		if o.Err == nil && o.At >= 0 {
+			row := rowOf(o.Topic, o.Partition)
+			row.Committed = o.At
+			row.Lag.add(row.Log, o.At)
+		}
+	})
+	if g != nil {
+		for i := range g.Members {
+			m := &g.Members[i]
+			m.Assigned.Each(func(topic string, n int32) {
+				if topics[topic].Led[n] != nil || committed[topic][n].Topic != "" {
+					row := rowOf(topic, n)
+					row.Reader, row.member = cmp.Or(m.Client, m.ID), m
+				}
+			})
+		}
+	}
+	slices.SortFunc(rows, func(a, b *offsetRow) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return rows
+}
+
+func groupPage(v *visit) error {
+	id := v.r.URL.Query().Get("id")
+	if err := v.need(auth.Describe, auth.Group, id); err != nil {
+		return err
+	}
+	client, err := v.client()
+	if err != nil {
+		return err
+	}
+	span, spans := v.span()
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Group: id})
+	ctx, stop := context.WithTimeout(v.ctx, partTimeout)
+	defer stop()
+	g, describeErr := describeGroup(ctx, client, id)
+	var committed kadm.OffsetResponses
+	if g == nil || g.Type != "share" {
+		committed, err = kadm.NewClient(client).FetchOffsets(ctx, id)
+	}
+	if err = cmp.Or(describeErr, err); err == nil && g == nil && len(committed) == 0 {
+		return refuse(http.StatusNotFound, "There is no group %q. The page Groups lists all of them.", shorten(id, 100))
+	}
+	topics := rs.Topics()
+	rows := v.groupOffsets(g, committed, topics)
+	slices.SortStableFunc(rows, func(a, b *offsetRow) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
+	shown, pages := paginate(v, rows)
+	total := new(lag)
+	lags := []*lag{total}
+	for _, row := range rows {
+		if row.Committed >= 0 {
+			total.add(row.Log, row.Committed)
+		}
+	}
+	// The verdict and the chart are about the highest lags, on every page of the list.
+	highest := rows[:min(len(rows), len(partitionColours))]
+	for _, row := range slices.Concat(highest, shown) {
+		lags = append(lags, &row.Lag)
+	}
+	v.timeLags(lags)
+	for _, row := range rows {
+		row.Why = lagFactsOf(g, row, len(rows), rs, topics[row.Topic]).reason()
+	}
+	p := page{Title: shorten(id, 200), Section: "/groups", Parent: &link{Text: "Groups", URL: "/groups"}}
+	data := map[string]any{
+		"Health": groupVerdict(g, rows, total, rs.Latest(report.LagOf(id)), err), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
+		"Charts": lagCharts(v, id, highest, span),
+	}
+	if g != nil {
+		p.Tags = []tag{{g.Type + " protocol", "accent"}}
+		data["Group"], data["State"], data["Members"] = g, groupState(g.State), g.Members[:min(len(g.Members), rowsMax)]
+	}
+	if len(committed) > 0 {
+		p.Actions = []link{{Text: "Reset offsets", URL: "/group/reset?id=" + url.QueryEscape(id)}}
+	}
+	p.Data = data
+	return v.render("group", p.withCharts())
+}
+
+// partitionColours are those of the lines in the chart of a group's partitions.
+var partitionColours = []string{"accent", "memory", "table", "bucket", "faint"}
+
+// lagCharts returns the history of a group's lag: in total, and in some partitions.
+func lagCharts(v *visit, id string, rows []*offsetRow, span report.Span) []chart {
+	request := report.Request{Series: []string{report.LagOf(id)}, Span: span}
+	var lines []line
+	for i, row := range rows {
+		series := report.PartitionLagOf(id, row.Topic, row.Partition)
+		request.Series, lines = append(request.Series, series), append(lines, lineOf(fmt.Sprintf("%s %d", shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
+	}
+	rs := v.cluster.Reports.Ask(v.ctx, request)
+	charts := []chart{newChart(rs, "Lag", "records that wait", "records", lineOf("Lag", "accent", report.LagOf(id)))}
+	if len(lines) > 0 {
+		charts = append(charts, newChart(rs, "Lag by partition", "those with the highest lag now", "records", lines...))
+	}
+	return charts
+}

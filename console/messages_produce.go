@@ -1,0 +1,200 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/console/browse"
+	"tidewater/schema/decode"
+	"tidewater/security/auth"
+)
+
+// produceBytesMax limits a message from the form. It is what Kafka clients send by default.
+const produceBytesMax = 1_000_000
+
+// produceForm is the form for a message. KeyAs and ValueAs are "text", "hex" or, for the value,
+// "null".
+type produceForm struct {
+	Key, KeyAs, Value, ValueAs, Headers, Partition string
+	Note                                           string
+}
+
+func (v *visit) produceFrame() (page, error) {
+	p, t, err := v.messagesFrame()
+	if err != nil {
+		return p, err
+	}
+	if err := v.need(auth.Write, auth.Topic, t.Name); err != nil {
+		return p, err
+	}
+	if len(p.Actions) == 0 {
+		return p, refuse(http.StatusBadRequest, "Only Tidewater itself writes to internal topics, and to those of a read replica. Choose another topic.")
+	}
+	p.Actions = nil
+	return p, nil
+}
+
+// producePage shows the form, filled with a message if the query names one.
+func producePage(v *visit) error {
+	p, err := v.produceFrame()
+	if err != nil {
+		return err
+	}
+	form := &produceForm{}
+	if in := v.r.URL.Query(); in.Has("offset") {
+		if err := v.withMessage(v.r.PathValue("name"), in.Get("partition"), in.Get("offset"), form.copy); err != nil {
+			return err
+		}
+	}
+	p.Data = form
+	return v.render("produce", p)
+}
+
+func (f *produceForm) copy(_ *messageReader, r *browse.Record) error {
+	if r.Bytes() > produceBytesMax {
+		return errMessageTooLarge
+	}
+	f.Key, f.KeyAs = editable(r.Key, "\r\n") // its field has one line
+	if f.Value, f.ValueAs = editable(r.Value, "\r"); r.Value == nil {
+		f.ValueAs = "null"
+	}
+	f.Partition = strconv.Itoa(int(r.Partition))
+	var lines []string
+	for _, h := range r.Headers {
+		line := h.Key + ": " + string(h.Value)
+		name, value, _ := cutHeader(line)
+		if _, as := editable([]byte(line), "\r\n"); as != "text" || name != h.Key || value != string(h.Value) || h.Value == nil {
+			f.Note = "Some headers of the original are not plain text, and are left out."
+			continue
+		}
+		lines = append(lines, line)
+	}
+	f.Headers = strings.Join(lines, "\n")
+	return nil
+}
+
+// editable returns bytes as a form can carry them without a change. Browsers change line breaks.
+func editable(b []byte, changed string) (text, as string) {
+	if v := decode.Plain(b); v.Format != decode.Hex && !strings.ContainsAny(string(b), changed) {
+		return string(b), "text"
+	}
+	return hex.EncodeToString(b), "hex"
+}
+
+func cutHeader(line string) (name, value string, ok bool) {
+	name, value, ok = strings.Cut(line, ":")
+	name = strings.TrimSpace(name)
+	return name, strings.TrimSpace(value), ok && name != ""
+}
+
+var errMessageTooLarge = refuse(http.StatusBadRequest, "The console produces messages of up to %s, if the topic's max.message.bytes allows them. "+
+	"Use a Kafka client for this one.", formatBytes(produceBytesMax))
+
+func formBytes(what, text, as string) ([]byte, error) {
+	switch as {
+	case "null":
+		return nil, nil
+	case "hex":
+		b, err := hex.AppendDecode([]byte{}, []byte(strings.Join(strings.Fields(text), "")))
+		if err != nil {
+			return nil, refuse(http.StatusBadRequest, "The %s is not hex. Enter pairs of the digits 0 to 9 and a to f, or choose Text.", what)
+		}
+		return b, nil
+	}
+	return append([]byte{}, strings.ReplaceAll(text, "\r\n", "\n")...), nil
+}
+
+func (f *produceForm) record(topic string, partitions int) (r *kgo.Record, err error) {
+	r = &kgo.Record{Topic: topic}
+	if f.Key != "" {
+		if r.Key, err = formBytes("key", f.Key, f.KeyAs); err != nil {
+			return nil, err
+		}
+	}
+	if r.Value, err = formBytes("value", f.Value, f.ValueAs); err != nil {
+		return nil, err
+	}
+	for line := range strings.Lines(f.Headers) {
+		if name, value, ok := cutHeader(line); ok {
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+		} else if strings.TrimSpace(line) != "" {
+			return nil, refuse(http.StatusBadRequest, "Write each header on a line of its own, as name: value.")
+		}
+	}
+	n, err := strconv.Atoi(cmp.Or(f.Partition, "0"))
+	if err != nil || n < 0 || n >= partitions {
+		return nil, refuse(http.StatusBadRequest, "Enter a partition from 0 to %d, or leave it empty.", partitions-1)
+	}
+	r.Partition = int32(n)
+	return r, nil
+}
+
+func produceMessage(v *visit) error {
+	p, err := v.produceFrame()
+	if err != nil {
+		return err
+	}
+	in, topic := v.r.PostForm, v.r.PathValue("name")
+	form := &produceForm{Key: in.Get("key"), KeyAs: in.Get("key-as"), Value: in.Get("value"), ValueAs: in.Get("value-as"),
+		Headers: in.Get("headers"), Partition: strings.TrimSpace(in.Get("partition"))}
+	r, err := v.produce(topic, form)
+	if err != nil {
+		p.Status, p.Error, p.Data = explain(err).status, explain(err).text, form
+		return v.render("produce", p)
+	}
+	v.changed("produce", "topic", topic, "partition", r.Partition, "offset", r.Offset)
+	done := "?done=produced"
+	if brokenJSON(r.Value) && form.ValueAs != "hex" {
+		done = "?done=produced-text"
+	}
+	if !v.may(auth.Read, auth.Topic, topic) {
+		return v.redirect(topicURL(topic, "messages/new") + done)
+	}
+	return v.redirect(messageURL(topic, r.Partition, r.Offset) + done)
+}
+
+// brokenJSON reports whether a value begins like a JSON object or array, but is not valid JSON.
+func brokenJSON(value []byte) bool {
+	value = bytes.TrimSpace(value)
+	return len(value) > 0 && (value[0] == '{' || value[0] == '[') && !json.Valid(value)
+}
+
+func (v *visit) produce(topic string, form *produceForm) (*kgo.Record, error) {
+	t := v.cluster.View().TopicByName(topic)
+	if t == nil {
+		return nil, kerr.UnknownTopicOrPartition
+	}
+	r, err := form.record(topic, len(t.Partitions))
+	if err != nil {
+		return nil, err
+	}
+	opts := []kgo.Opt{kgo.ProducerLinger(0)} // by default, a key chooses the partition as in Java's client
+	if form.Partition != "" {
+		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	}
+	client, err := v.client(opts...)
+	if err != nil {
+		return nil, err
+	}
+	// The client does not give up a record that it has sent, so the wait needs its own end.
+	acked := make(chan error, 1)
+	client.Produce(v.ctx, r, func(_ *kgo.Record, err error) { acked <- err })
+	select {
+	case err = <-acked:
+	case <-v.ctx.Done():
+		return nil, v.ctx.Err()
+	}
+	if errors.Is(err, kerr.MessageTooLarge) {
+		return nil, errMessageTooLarge
+	}
+	return r, err
+}

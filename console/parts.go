@@ -1,0 +1,283 @@
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tidewater/console/report"
+)
+
+// This file has the data of the parts in templates/parts.html.
+
+// verdict is the sentence with which a page begins. Tone is "ok", "warn" or "bad".
+type verdict struct {
+	Tone, Headline, Detail string
+	Next                   *link
+}
+
+// missingNote says which brokers are not in the numbers of a page; it is empty if all are.
+func missingNote(rs *report.Reports) string {
+	switch len(rs.Missing) {
+	case 0:
+		return ""
+	case 1:
+		return fmt.Sprintf("Broker %d does not answer, so the numbers on this page lack its part.", rs.Missing[0])
+	}
+	return fmt.Sprintf("Brokers %s do not answer, so the numbers on this page lack their part.", listNodes(rs.Missing))
+}
+
+func listNodes(nodes []int32) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(nodes), "[]"), " ", ", ")
+}
+
+// bar is a horizontal bar of coloured pieces, with a text for those who cannot see it.
+type bar struct {
+	Label  string
+	Pieces []piece
+}
+
+// piece is a part of a bar. X and Width are percentages.
+type piece struct {
+	Class    string
+	X, Width float64
+}
+
+// share is an amount that gets a piece.
+type share struct {
+	class  string
+	amount int64
+}
+
+// pieceMin is the smallest width of a piece, so that a small amount stays visible.
+const pieceMin = 1.0
+
+// newBar returns a bar whose whole width stands for total.
+func newBar(label string, total int64, shares ...share) bar {
+	b, x := bar{Label: label}, 0.0
+	for _, s := range shares {
+		if s.amount > 0 && total > 0 {
+			width := max(100*float64(s.amount)/float64(total), pieceMin)
+			b.Pieces = append(b.Pieces, piece{s.class, x, width})
+			x += width
+		}
+	}
+	for i := range b.Pieces {
+		p, scale := &b.Pieces[i], 100/max(x, 100)
+		p.X, p.Width = math.Round(p.X*scale*100)/100, math.Round(p.Width*scale*100)/100
+	}
+	return b
+}
+
+// bytesBar shows where the bytes of a topic, or of several, lie.
+func bytesBar(t report.Topic) bar {
+	label := fmt.Sprintf("%s in the bucket, %s on local disks, %s in memory", formatBytes(t.BucketBytes), formatBytes(t.DiskBytes), formatBytes(t.MemoryBytes))
+	return newBar(label, t.BucketBytes+t.DiskBytes+t.MemoryBytes, share{"bucket", t.BucketBytes}, share{"disk", t.DiskBytes}, share{"memory", t.MemoryBytes})
+}
+
+// tile is one number with its unit. Line and Area are the paths of its sparkline, if it has one.
+type tile struct {
+	Label, Value, Unit, Note string
+	Line, Area               string
+}
+
+// newTile returns a tile. value is a number, and may have a unit after a space.
+func newTile(label, value, note string, history []float64) tile {
+	t := tile{Label: label, Note: note}
+	t.Value, t.Unit, _ = strings.Cut(value, " ")
+	// The sparkline begins at the first value, so that a young broker fills it, too.
+	first := slices.IndexFunc(history, func(v float64) bool { return v != report.Gap })
+	if first < 0 || first == len(history)-1 {
+		return t
+	}
+	history = history[first:]
+	const width, bottom, height = 240.0, 36.0, 32.0
+	top := max(slices.Max(history), 1e-9)
+	var points []string
+	for i, v := range history {
+		points = append(points, fmt.Sprintf("%.0f %.0f", width*float64(i)/float64(len(history)-1), bottom-height*max(v, 0)/top))
+	}
+	t.Line = "M" + strings.Join(points, "L")
+	t.Area = t.Line + "V38H0Z"
+	return t
+}
+
+// chart is drawn by static/charts.js from Data, which is JSON.
+type chart struct {
+	Title, Note, Data string
+}
+
+// line is a series in a chart. Colour is a variable of style.css.
+type line struct {
+	Label  string     `json:"label"`
+	Colour string     `json:"colour"`
+	Values []*float64 `json:"values"`
+	series string
+}
+
+func lineOf(label, colour, series string) line {
+	return line{Label: label, Colour: colour, series: series}
+}
+
+// newChart returns a chart. unit is "bytes", "bytes/s", "seconds", "records" or "records/s".
+func newChart(rs *report.Reports, title, note, unit string, lines ...line) chart {
+	for i := range lines {
+		for _, v := range rs.Series(lines[i].series) {
+			var value *float64
+			if v != report.Gap {
+				v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'g', 4, 64), 64) // four digits keep the page small
+				value = &v
+			}
+			lines[i].Values = append(lines[i].Values, value)
+		}
+	}
+	first, step := rs.Axis()
+	data, _ := json.Marshal(map[string]any{"first": first, "step": step, "unit": unit, "lines": lines}) // all values are finite
+	return chart{Title: title, Note: note, Data: string(data)}
+}
+
+// withCharts adds what a page with charts needs.
+func (p page) withCharts() page {
+	p.Live, p.Scripts, p.Styles = true, []string{"third_party/uPlot.iife.min.js", "charts.js"}, []string{"third_party/uPlot.min.css"}
+	return p
+}
+
+// span returns the span that the query parameter "span" chooses, and links to all spans.
+func (v *visit) span() (chosen report.Span, links []link) {
+	for span, s := range []struct{ value, text string }{{"15m", "15 minutes"}, {"1h", "1 hour"}, {"24h", "24 hours"}} {
+		if v.r.URL.Query().Get("span") == s.value {
+			chosen = report.Span(span)
+		}
+		links = append(links, link{Text: s.text, URL: v.withQuery("span", s.value)})
+	}
+	links[chosen].Current = true
+	return chosen, links
+}
+
+// withQuery returns the address of the current page with one query parameter changed.
+func (v *visit) withQuery(key, value string) string {
+	query := url.Values(maps.Clone(v.r.URL.Query()))
+	query.Del("done")
+	query.Set(key, value)
+	return v.r.URL.EscapedPath() + "?" + query.Encode()
+}
+
+// rowsMax is how many rows of a list one page shows.
+const rowsMax = 100
+
+// pager leads through a list with more than rowsMax rows. First and Last count from 1.
+type pager struct {
+	First, Last, Total int
+	Previous, Next     string
+}
+
+// paginate returns the part of a list that the query parameter "page" chooses.
+func paginate[T any](v *visit, all []T) ([]T, pager) {
+	n, _ := strconv.Atoi(v.r.URL.Query().Get("page")) // anything else is the first page
+	n = min(max(n, 1), max((len(all)+rowsMax-1)/rowsMax, 1))
+	p := pager{First: (n-1)*rowsMax + 1, Last: min(n*rowsMax, len(all)), Total: len(all)}
+	if n > 1 {
+		p.Previous = v.withQuery("page", strconv.Itoa(n-1))
+	}
+	if p.Last < p.Total {
+		p.Next = v.withQuery("page", strconv.Itoa(n+1))
+	}
+	return all[p.First-1 : p.Last], p
+}
+
+// ages returns how old the records at some positions are, by their timestamps. The result lacks
+// those that no broker could read in time, and all after the first report.TimesMax. An age can be
+// noRecord.
+func (v *visit) ages(positions []report.Position) map[report.Position]time.Duration {
+	ages := map[report.Position]time.Duration{}
+	if len(positions) == 0 {
+		return ages
+	}
+	positions = positions[:min(len(positions), report.TimesMax)]
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Times: positions})
+	for i, at := range positions {
+		if t, ok := rs.Time(i); ok {
+			ages[at] = max(time.Since(t), 0)
+		} else if rs.OnlyMarkers(i) {
+			ages[at] = noRecord
+		}
+	}
+	return ages
+}
+
+// noRecord is the age of a position after which the log has only markers of transactions.
+const noRecord time.Duration = -1
+
+// behindByMarkers is lag.Behind at such a position.
+var behindByMarkers = tag{"behind by markers", "ok"}
+
+// lag is how far a group or a table is behind the logs that it reads.
+type lag struct {
+	Records int64
+	// Partial is set if the end of some partition is unknown.
+	Partial bool
+	// Behind says for how long the next record of the partition with the highest lag has waited.
+	Behind tag
+
+	// allowed is a time behind that is intended.
+	allowed time.Duration
+	next    report.Position
+	most    int64 // the lag at next
+}
+
+// add counts a partition that is read up to offset. p is nil if its leader has not answered.
+func (l *lag) add(p *report.Partition, offset int64) {
+	if p == nil {
+		l.Partial = true
+		return
+	}
+	offset = max(offset, p.Start) // deleted records are not read any more
+	n := max(p.End-offset, 0)
+	if l.Records += n; n > l.most {
+		l.most, l.next = n, report.Position{Topic: p.Topic, Partition: p.Number, Offset: offset}
+	}
+}
+
+// lateAfter is the time behind from which a lag is shown as a warning.
+const lateAfter = time.Minute
+
+// timeLags sets Behind in some lags.
+func (v *visit) timeLags(lags []*lag) {
+	var positions []report.Position
+	for _, l := range lags {
+		if l.Records > 0 && !slices.Contains(positions, l.next) {
+			positions = append(positions, l.next)
+		}
+	}
+	ages := v.ages(positions)
+	for _, l := range lags {
+		switch age, known := ages[l.next]; {
+		case l.Records == 0 && l.Partial:
+			l.Behind = tag{Text: "unknown"}
+		case l.Records == 0:
+			l.Behind = tag{"up to date", "ok"}
+		case !known:
+			l.Behind = tag{Text: "behind"}
+		case age == noRecord:
+			l.Behind = behindByMarkers
+		case age < l.allowed+lateAfter:
+			l.Behind = tag{formatDuration(age) + " behind", "ok"}
+		default:
+			l.Behind = tag{formatDuration(age) + " behind", "warn"}
+		}
+	}
+}
+
+// shorten cuts a text that a client has chosen to about n bytes.
+func shorten(text string, n int) string {
+	if len(text) <= n {
+		return text
+	}
+	return strings.ToValidUTF8(text[:n], "") + "…"
+}

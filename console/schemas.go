@@ -1,0 +1,141 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidewater/schema"
+)
+
+// schemaVersion is one version of a subject, as the registry returns it.
+type schemaVersion struct {
+	Subject string `json:"subject"`
+	Version int    `json:"version"`
+	ID      int    `json:"id"`
+	Type    string `json:"schemaType"`
+	Schema  string `json:"schema"`
+}
+
+// URL returns the address of the subject's page.
+func (s schemaVersion) URL() string { return subjectURL(s.Subject) }
+
+// Language returns the name of the schema's language.
+func (s schemaVersion) Language() string {
+	return cmp.Or(map[string]string{"": "Avro", "AVRO": "Avro", "PROTOBUF": "Protobuf", "JSON": "JSON Schema"}[s.Type], s.Type)
+}
+
+// indentBytesMax limits the schemas that are indented. Deep nesting multiplies their size.
+const indentBytesMax = 64 << 10
+
+// lines returns the text of the schema, with JSON indented.
+func (s schemaVersion) lines() []string {
+	text := s.Schema
+	var indented bytes.Buffer
+	if len(text) <= indentBytesMax && nesting(text) <= 50 && json.Indent(&indented, []byte(text), "", "  ") == nil {
+		text = indented.String()
+	}
+	return strings.Split(strings.TrimSpace(text), "\n")
+}
+
+// nesting returns how deep the objects and arrays of a JSON text are nested.
+func nesting(text string) (deepest int) {
+	depth := 0
+	for d := json.NewDecoder(strings.NewReader(text)); ; {
+		token, err := d.Token()
+		if err != nil {
+			return deepest
+		}
+		switch token {
+		case json.Delim('{'), json.Delim('['):
+			depth++
+			deepest = max(deepest, depth)
+		case json.Delim('}'), json.Delim(']'):
+			depth--
+		}
+	}
+}
+
+func subjectURL(subject string) string { return "/schema?subject=" + url.QueryEscape(subject) }
+
+// readSchemas decodes what the schema registry has at a path.
+func (v *visit) readSchemas(path string, into any) error {
+	answer, err := v.schemas(path)
+	if err != nil {
+		return err
+	}
+	return decodeRegistryAnswer(answer, into)
+}
+
+func decodeRegistryAnswer(answer schema.Answer, into any) error {
+	if answer.Status != http.StatusOK {
+		var failure struct{ Message string }
+		_ = json.Unmarshal(answer.Body, &failure) // without a message, the status says enough
+		return refuse(answer.Status, "The schema registry answered: %s", sentence(cmp.Or(failure.Message, http.StatusText(answer.Status))))
+	}
+	return json.Unmarshal(answer.Body, into)
+}
+
+func schemasPage(v *visit) error {
+	var subjects []string
+	if err := v.readSchemas("/subjects", &subjects); err != nil {
+		return err
+	}
+	slices.Sort(subjects)
+	subjects, pages := paginate(v, subjects)
+	rows := make([]schemaVersion, len(subjects))
+	for i, subject := range subjects {
+		// A subject that was just deleted is shown without a version.
+		_ = v.readSchemas("/subjects/"+url.PathEscape(subject)+"/versions/latest", &rows[i])
+		rows[i].Subject, rows[i].Schema = subject, ""
+	}
+	return v.render("schemas", page{Title: "Schemas", Section: "/schemas", Data: map[string]any{"Rows": rows, "Pager": pages}})
+}
+
+// schemaPage shows a version of a subject, and how it differs from the version before.
+func schemaPage(v *visit) error {
+	subject := v.r.URL.Query().Get("subject")
+	path := "/subjects/" + url.PathEscape(subject) + "/versions"
+	var versions []int
+	if err := v.readSchemas(path, &versions); err != nil {
+		return err
+	}
+	at := len(versions) - 1
+	if text := v.r.URL.Query().Get("version"); text != "" {
+		at = slices.IndexFunc(versions, func(n int) bool { return strconv.Itoa(n) == text })
+	}
+	if at < 0 {
+		return refuse(http.StatusNotFound, "The subject %q has no such version. The page Schemas leads to its newest.", shorten(subject, 100))
+	}
+	var shown, before schemaVersion
+	if err := v.readSchemas(fmt.Sprintf("%s/%d", path, versions[at]), &shown); err != nil {
+		return err
+	}
+	old := shown.lines()
+	if at > 0 {
+		if err := v.readSchemas(fmt.Sprintf("%s/%d", path, versions[at-1]), &before); err != nil {
+			return err
+		}
+		old = before.lines()
+	}
+	var config struct{ CompatibilityLevel string }
+	if err := v.readSchemas("/config/"+url.PathEscape(subject)+"?defaultToGlobal=true", &config); err != nil {
+		return err
+	}
+	p := page{Title: shorten(subject, 200), Section: "/schemas", Parent: &link{Text: "Schemas", URL: "/schemas"},
+		Tags: []tag{{shown.Language(), "accent"}, {Text: "compatibility: " + strings.ToLower(config.CompatibilityLevel)}}}
+	p.Actions = []link{{Text: "Check a schema", URL: schemaCheckURL(subject)}}
+	const neighbours = 4 // versions on each side that get a tab
+	for i := min(at+neighbours, len(versions)-1); i >= max(at-neighbours, 0); i-- {
+		p.Tabs = append(p.Tabs, link{fmt.Sprintf("Version %d", versions[i]), fmt.Sprintf("%s&version=%d", subjectURL(subject), versions[i]), i == at})
+	}
+	lines := diff(old, shown.lines())
+	p.Data = map[string]any{"Shown": shown, "Before": before.Version, "Lines": lines[:min(len(lines), diffLinesMax)], "Cut": len(lines) > diffLinesMax}
+	return v.render("schema", p)
+}

@@ -1,0 +1,39 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+
+	"tidewater/iceberg/columns"
+	"tidewater/internal/topicconfig"
+)
+
+// fieldsAdvised limits the fields that valueAdvice names.
+const fieldsAdvised = 12
+
+// valueAdvice says which values fit a topic's table. It returns "" if any value does.
+func valueAdvice(s topicconfig.Iceberg) string {
+	switch s.Mode {
+	case topicconfig.ModeSchemaID:
+		return "To fit the table, a value must begin with the id of its schema. Produce it with a serializer for the schema registry."
+	case topicconfig.ModeJSON:
+		const advice = "To fit the table, a value must be a JSON object that matches the topic's tidewater.iceberg.json.schema."
+		t, err := columns.Compile(s.JSONSchema)
+		if err != nil || len(t.Fields) == 0 {
+			return advice
+		}
+		var names []string
+		for _, f := range t.Fields[:min(len(t.Fields), fieldsAdvised)] {
+			name := shorten(f.Name, 60)
+			if f.Required {
+				name += " (required)"
+			}
+			names = append(names, name)
+		}
+		if more := len(t.Fields) - len(names); more > 0 {
+			names = append(names, fmt.Sprintf("and %d more", more))
+		}
+		return advice + " Its fields: " + strings.Join(names, ", ") + "."
+	}
+	return ""
+}

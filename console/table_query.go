@@ -1,0 +1,202 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/catalog"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/sql"
+)
+
+const (
+	// queriesMax limits the queries that run at once. Each can keep a core busy.
+	queriesMax, queriesPerPersonMax = 2, 1
+	// queryTimeout limits a query from the start of its turn. With turnTimeout, it fits pageTimeout.
+	queryTimeout = 12 * time.Second
+	// snapshotsOffered is how many snapshots the form lists. The URL can name any other.
+	snapshotsOffered = 100
+)
+
+// queryLimits bound a query, and the reads of one request of a search.
+var queryLimits = sql.Limits{Rows: 1000, Groups: 100_000, ReadBytes: 512 << 20, MemoryBytes: 48 << 20}
+
+// queryForm is the query box.
+type queryForm struct {
+	Topic, SQL string
+	// Snapshot is the id of the chosen one of Snapshots, and empty for the current one.
+	Snapshot  string
+	Snapshots []snapshotChoice
+}
+
+type snapshotChoice struct{ ID, Text string }
+
+// newQueryForm returns the form with an example.
+func newQueryForm(topic string, t *scan.Table) *queryForm {
+	f := &queryForm{Topic: topic, SQL: "SELECT * FROM " + sql.Quote(t.Ident.Name) + " ORDER BY kafka_timestamp DESC LIMIT 20"}
+	for _, s := range snapshotsOf(t, snapshotsOffered) {
+		f.Snapshots = append(f.Snapshots, snapshotChoice{strconv.FormatInt(s.ID, 10), formatTime(s.At) + ", " + cmp.Or(s.Rows, s.Operation)})
+	}
+	return f
+}
+
+// choose selects the snapshot that the URL names, and returns its id, or nil for the current one.
+func (f *queryForm) choose(v *visit) (*int64, error) {
+	if f.Snapshot = v.r.URL.Query().Get("snapshot"); f.Snapshot == "" {
+		return nil, nil
+	}
+	id, err := strconv.ParseInt(f.Snapshot, 10, 64)
+	if err != nil {
+		return nil, refuse(http.StatusBadRequest, "The snapshot in this address is not a number. Open the table's page, and choose one there.")
+	}
+	if !slices.ContainsFunc(f.Snapshots, func(s snapshotChoice) bool { return s.ID == f.Snapshot }) {
+		f.Snapshots = append(f.Snapshots, snapshotChoice{f.Snapshot, f.Snapshot})
+	}
+	return &id, nil
+}
+
+// queryAnswer is the data of the page.
+type queryAnswer struct {
+	Form   *queryForm
+	Result *sql.Result
+	// Summary says what was read, and Pinned is the address of the same query on that snapshot.
+	Summary, Pinned string
+	// Refusal says why there is no result. Before, Fault and After are the parts of the query around
+	// the place at fault, if Placed is set.
+	Refusal              string
+	Placed               bool
+	Before, Fault, After string
+	DuckDB               string
+	Login                bool // the catalog requires one
+}
+
+// loadTables returns a topic's table, followed by its dead letters if it has any.
+func (v *visit) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
+	rows, dead, err := v.cluster.Table(v.ctx, t)
+	switch {
+	case errors.Is(err, catalog.ErrNoTable):
+		return nil, refuse(http.StatusNotFound, "The topic %s has no table yet. It appears a few seconds after the first record.", t.Name)
+	case err != nil:
+		return nil, err
+	case dead != nil:
+		return []*scan.Table{rows, dead}, nil
+	}
+	return []*scan.Table{rows}, nil
+}
+
+func tableQueryPage(v *visit) error {
+	p, t, err := v.tableFrame()
+	if err != nil {
+		return err
+	}
+	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin}
+	wait, stop := context.WithTimeout(v.ctx, turnTimeout)
+	defer stop()
+	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
+		"Wait for your other query, or reload this page in a moment.", queriesMax, queriesPerPersonMax)
+	v.console.queries.do(wait, v.person(), func() { err = a.fill(v, t) })
+	var refused *sql.Error
+	switch {
+	case errors.As(err, &refused):
+		p.Status, a.Refusal, a.Placed = http.StatusBadRequest, refused.Text, refused.From >= 0
+		if sql := a.Form.SQL; a.Placed {
+			a.Before, a.Fault, a.After = sql[:refused.From], sql[refused.From:refused.To], sql[refused.To:]
+		}
+	case err != nil && a.Form == nil:
+		return err
+	case err != nil: // keep the form, so that the person can try again
+		p.Status, a.Refusal = explain(err).status, explain(err).text
+	}
+	p.Data = a
+	return v.render("table_query", p)
+}
+
+// fill runs the query that the URL has, if any.
+func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
+	began := time.Now()
+	ctx, stop := context.WithTimeout(v.ctx, queryTimeout)
+	defer stop()
+	tables, err := v.loadTables(t)
+	if err != nil {
+		return err
+	}
+	text := v.r.URL.Query().Get("sql")
+	a.Form = newQueryForm(t.Name, tables[0])
+	a.Form.SQL = cmp.Or(text, a.Form.SQL)
+	snapshot, err := a.Form.choose(v)
+	if err != nil {
+		return err
+	}
+	if text != "" && v.fromOtherSite() { // nor does the page offer that site's text as a command
+		return refuse(http.StatusForbidden, "This query comes from a link on another site, so it has not started. Check it, then press Run.")
+	}
+	var names []string
+	for _, table := range tables {
+		names = append(names, table.Ident.Name)
+	}
+	q, err := sql.Parse(a.Form.SQL, names...)
+	switch {
+	case snapshot == nil:
+		a.DuckDB = v.duckDB(tables[0], a.Form.SQL)
+	case err == nil:
+		a.DuckDB = v.duckDB(tables[0], q.AtSnapshot(*snapshot))
+	default:
+		a.DuckDB = v.duckDB(tables[0], fmt.Sprintf("-- For the chosen snapshot, write AT (VERSION => %d) after the table.\n%s", *snapshot, a.Form.SQL))
+	}
+	if err != nil || text == "" {
+		return err
+	}
+	table, err := q.Choose(tables...)
+	if err != nil {
+		return err
+	}
+	r, err := q.Run(ctx, table, snapshot, queryLimits)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.", formatDuration(queryTimeout))
+	}
+	if err != nil {
+		return err
+	}
+	a.Result, a.Summary = r, fmt.Sprintf("%s in %s. Read %s: %s of %s", plural(int64(len(r.Rows)), "row"), formatDuration(time.Since(began)),
+		formatBytes(r.BytesRead), formatCount(r.FilesRead), plural(r.Files, "file"))
+	if r.RowGroupsRead < r.RowGroups {
+		a.Summary += fmt.Sprintf(", and %s of their %s", formatCount(r.RowGroupsRead), plural(r.RowGroups, "row group"))
+	}
+	if snapshot == nil && r.Snapshot != nil {
+		a.Pinned = v.withQuery("snapshot", strconv.FormatInt(*r.Snapshot, 10))
+	}
+	return nil
+}
+
+// duckDB returns the statements that run a query in DuckDB, or nothing if this broker has no
+// catalog.
+func (v *visit) duckDB(t *scan.Table, text string) string {
+	if v.cluster.Catalog == nil {
+		return ""
+	}
+	endpoint, err := url.Parse(v.cluster.Catalog())
+	if err != nil {
+		return ""
+	}
+	// A catalog that listens on all addresses is at the host by which the browser came.
+	if addr, err := netip.ParseAddr(endpoint.Hostname()); err == nil && addr.IsUnspecified() {
+		endpoint.Host = net.JoinHostPort((&url.URL{Host: v.r.Host}).Hostname(), endpoint.Port())
+	}
+	login := "AUTHORIZATION_TYPE 'none'"
+	if v.console.cfg.Login == PasswordLogin {
+		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD', ACCESS_DELEGATION_MODE 'none'", strings.ReplaceAll(v.session.user, "'", "''"))
+	}
+	return fmt.Sprintf("ATTACH '' AS c (TYPE iceberg, ENDPOINT '%s', %s);\nUSE c.%s;\nSET TimeZone = 'UTC';\n%s;",
+		endpoint, login, sql.Quote(strings.Join(t.Ident.Namespace, ".")), strings.TrimRight(text, "; \t\r\n"))
+}

@@ -1,0 +1,266 @@
+package console
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/cluster"
+	"tidewater/catalog"
+	"tidewater/console/report"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/sql"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/topicconfig"
+	"tidewater/security/auth"
+)
+
+const (
+	// tableReadsMax limits the pages that read a table's files at the same time.
+	tableReadsMax = 2
+	// snapshotsShown is how many snapshots a table's page lists.
+	snapshotsShown = 8
+	// columnsMax limits the columns that it lists.
+	columnsMax = 500
+)
+
+// tableRow is a topic's table in a list.
+type tableRow struct {
+	Name, Topic string
+	Mode        topicconfig.Mode
+	Files       int64
+	Lag         lag
+	// Dead counts dead letters. A list has only those since the broker began to write the table,
+	// because it does not load each table.
+	Dead int64
+}
+
+func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic) *tableRow {
+	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name, Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters,
+		Lag: lag{allowed: s.TargetLag}}
+	for n := range int32(len(t.Partitions)) {
+		if p := reported.Led[n]; p != nil {
+			row.Lag.add(p, p.TableEnd)
+		} else {
+			row.Lag.Partial = true
+		}
+	}
+	return row
+}
+
+// freshness says in a sentence how far the table is behind.
+func (t *tableRow) freshness() string {
+	if t.Lag.Records == 0 && t.Lag.Partial {
+		return fmt.Sprintf("It is unknown how far %s is behind: a partition's leader does not answer.", t.Name)
+	}
+	return fmt.Sprintf("The table %s is %s.", t.Name, t.Lag.Behind.Text)
+}
+
+// health returns the tone and the headline for the table: its freshness and its dead letters.
+func (t *tableRow) health() (tone, headline string) {
+	if t.Dead > 0 {
+		return "warn", t.freshness() + " It has dead letters: records that did not fit."
+	}
+	return cmp.Or(t.Lag.Behind.Tone, "warn"), t.freshness()
+}
+
+// tableRows returns the tables of the topics that the visitor may describe, by name.
+func (v *visit) tableRows(reported map[string]report.Topic) (rows []*tableRow) {
+	if v.cluster.Table == nil {
+		return nil
+	}
+	for _, t := range v.cluster.View().Topics() {
+		if s := v.cluster.Settings(t).Iceberg; s.On() && v.may(auth.Describe, auth.Topic, t.Name) {
+			rows = append(rows, newTableRow(t, &s, reported[t.Name]))
+		}
+	}
+	slices.SortFunc(rows, func(a, b *tableRow) int { return cmp.Compare(a.Name, b.Name) })
+	return rows
+}
+
+// timeTables finds out how far tables are behind. A table is not late within its target lag.
+func (v *visit) timeTables(rows []*tableRow) {
+	var lags []*lag
+	for _, t := range rows {
+		lags = append(lags, &t.Lag)
+	}
+	v.timeLags(lags)
+}
+
+// problems returns the cluster's problems of some kinds, if the visitor may see them.
+func (v *visit) problems(kinds ...admin.ProblemKind) []finding {
+	if !v.may(auth.Describe, auth.Cluster, auth.ClusterName) {
+		return nil
+	}
+	all := findings(v.cluster.Admin.Status(v.ctx))
+	all = slices.DeleteFunc(all, func(f finding) bool { return !slices.Contains(kinds, admin.ProblemKind(f.Kind.Text)) })
+	for i := range all {
+		all[i].URL = "" // it would lead to this page
+	}
+	return all
+}
+
+func tablesPage(v *visit) error {
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true})
+	rows, pages := paginate(v, v.tableRows(rs.Topics()))
+	v.timeTables(rows)
+	problems := v.problems(admin.ProblemTable)
+	h := verdict{Tone: "ok", Headline: "The tables keep up with their topics.", Detail: plural(int64(pages.Total), "Iceberg table") + ". Query engines read them through the catalog."}
+	if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Lag.Behind.Tone != "ok" }); i >= 0 {
+		h.Tone, h.Headline = rows[i].health()
+	} else if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Dead > 0 }); i >= 0 {
+		h.Tone, h.Headline = rows[i].health()
+	}
+	if len(problems) > 0 {
+		h.Tone, h.Headline = "warn", "A table needs you."
+	}
+	return v.render("tables", page{Title: "Tables", Section: "/tables", Live: true, Data: map[string]any{
+		"Health": h, "Findings": problems, "Rows": rows, "Pager": pages, "Missing": missingNote(rs), "Writes": v.cluster.Table != nil,
+	}})
+}
+
+type column struct {
+	Name, Type, Note string
+}
+
+type snapshotRow struct {
+	ID                     int64
+	At                     time.Time
+	Operation, Rows, Files string
+}
+
+// tableFrame returns the page that all views of a table share. They need the right to read the
+// topic, as the catalog does to load its table.
+func (v *visit) tableFrame() (page, *cluster.Topic, error) {
+	p, t, err := v.topicPage("table")
+	if err == nil {
+		err = v.need(auth.Read, auth.Topic, t.Name)
+	}
+	if err != nil {
+		return p, nil, err
+	}
+	if settings := v.cluster.Settings(t).Iceberg; v.cluster.Table == nil || !settings.On() {
+		return p, nil, refuse(http.StatusNotFound, "This cluster writes no table for the topic %s. A topic gets one when its property tidewater.iceberg.mode is set.", t.Name)
+	}
+	p.Section, p.Styles, p.Scripts = "/tables", []string{"table.css"}, []string{"table.js"}
+	return p, t, nil
+}
+
+// awaitTableRead waits until the visitor may read a table's files. The turn ends with the request.
+func (v *visit) awaitTableRead() error {
+	turn := new(fair.Share)
+	v.console.tableReads.Join(turn, fair.Client{Address: v.from, User: string(v.who.Principal)})
+	v.cleanup = append(v.cleanup, turn.Leave)
+	if n, _ := turn.Take(v.ctx, 1, 1); n == 0 {
+		return v.ctx.Err()
+	}
+	return nil
+}
+
+func tablePage(v *visit) error {
+	p, t, err := v.tableFrame()
+	if err == nil {
+		err = v.awaitTableRead()
+	}
+	if err != nil {
+		return err
+	}
+	settings := v.cluster.Settings(t).Iceberg
+	table, dead, err := v.cluster.Table(v.ctx, t)
+	if errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil {
+		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": valueAdvice(settings), "Findings": v.problems(admin.ProblemTable)}
+		return v.render("table", p)
+	}
+	if err != nil {
+		return err
+	}
+	row := newTableRow(t, &settings, v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: t.Name}).Topics()[t.Name])
+	v.timeTables([]*tableRow{row})
+	if row.Dead = 0; dead != nil {
+		row.Dead = totalOfTable(dead, "total-records")
+	}
+	tone, headline := row.health()
+	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
+	data := map[string]any{
+		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
+		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown), "SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
+		"Health": verdict{Tone: tone, Headline: headline,
+			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.", formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
+		"Tiles": []tile{
+			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),
+			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),
+			newTile("Data files", formatCount(files), formatBytes(size/max(files, 1))+" on average", nil),
+			newTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
+		},
+	}
+	if row.Dead > 0 {
+		data["DeadName"], data["DeadCount"], data["Dead"] = dead.Ident.String(), row.Dead, previewOf(v.ctx, dead)
+		data["DeadQuery"] = "SELECT reason, count(*) FROM " + sql.Quote(dead.Ident.Name) + " GROUP BY reason ORDER BY 2 DESC LIMIT 100"
+	}
+	p.Data = data
+	return v.render("table", p)
+}
+
+// totalOfTable returns a number of the current snapshot's summary, 0 if there is none.
+func totalOfTable(t *scan.Table, key string) int64 {
+	s := t.Metadata.CurrentSnapshot()
+	if s == nil || s.Summary == nil {
+		return 0
+	}
+	n, _ := strconv.ParseInt(s.Summary.Properties[key], 10, 64)
+	return n
+}
+
+// columnsOf returns the current columns, each with its last change.
+func columnsOf(t *scan.Table) (columns []column) {
+	versions, fields := t.Metadata.Schemas(), t.Metadata.CurrentSchema().Fields()
+	for _, f := range fields[:min(len(fields), columnsMax)] {
+		c := column{Name: f.Name, Type: shorten(f.Type.String(), 200)}
+		if strings.HasPrefix(f.Name, "kafka_") {
+			c.Type, c.Note = f.Type.Type(), "from the record"
+		}
+		for i := len(versions) - 2; i >= 0 && c.Note == ""; i-- {
+			switch old, ok := versions[i].FindFieldByID(f.ID); {
+			case !ok:
+				c.Note = fmt.Sprintf("added in version %d", i+2)
+			case old.Name != f.Name:
+				c.Note = fmt.Sprintf("was %s until version %d", old.Name, i+1)
+			case !old.Type.Equals(f.Type):
+				c.Note = fmt.Sprintf("was %s until version %d", shorten(old.Type.String(), 60), i+1)
+			}
+		}
+		columns = append(columns, c)
+	}
+	return columns
+}
+
+// snapshotsOf returns the current snapshot and its newest ancestors, at most limit in all.
+func snapshotsOf(t *scan.Table, limit int) (rows []snapshotRow) {
+	for s := t.Metadata.CurrentSnapshot(); s != nil && len(rows) < limit; s = t.Metadata.SnapshotByID(*s.ParentSnapshotID) {
+		row := snapshotRow{ID: s.SnapshotID, At: time.UnixMilli(s.TimestampMs), Operation: "unknown"}
+		if s.Summary != nil {
+			count := func(key string) int64 { n, _ := strconv.ParseInt(s.Summary.Properties[key], 10, 64); return n }
+			row.Operation, row.Rows, row.Files = string(s.Summary.Operation), "same rows", plural(count("added-data-files"), "file")
+			if n := count("added-records") - count("deleted-records"); n > 0 {
+				row.Rows = "+" + plural(n, "row")
+			} else if n < 0 {
+				row.Rows = "−" + plural(-n, "row")
+			} else if count("added-delete-files") > 0 {
+				row.Rows = "rows deleted"
+			}
+			if n := count("deleted-data-files"); n > 0 {
+				row.Files = fmt.Sprintf("%s to %d", plural(n, "file"), count("added-data-files"))
+			}
+		}
+		if rows = append(rows, row); s.ParentSnapshotID == nil {
+			break
+		}
+	}
+	return rows
+}

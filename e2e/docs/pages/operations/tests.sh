@@ -1,2 +1,0 @@
-checkout
-prints '^--- PASS' inline 'go test ./broker -run NAME' NAME=TestLockedDirectoryIsRefusedByName -v

@@ -1,0 +1,111 @@
+package columns
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+const (
+	// messagesMax bounds the messages in a value that is kept as text: one of two bytes takes a few
+	// hundred in memory.
+	messagesMax = 1_000_000
+	// messageDepthMax is how deep the library reads messages.
+	messageDepthMax = 10_000
+)
+
+// jsonSize computes about how much JSON the library makes of a message, from its binary form. A
+// byte there can stand for a field or an enum symbol whose name has half a megabyte, and a
+// google.protobuf.Any inside an Any is copied for each level.
+type jsonSize struct {
+	bytes, messages int
+}
+
+// message adds a message, and reports whether all is within the limits. What is no message ends the
+// count: the library stops there, too.
+func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int) bool {
+	if s.messages++; s.messages > messagesMax || depth > messageDepthMax {
+		return false
+	}
+	// The messages of struct.proto and the entries of maps have a form of their own in JSON, without
+	// these names.
+	named := !strings.HasPrefix(string(m.FullName()), "google.protobuf.") && !m.IsMapEntry()
+	isAny := m.FullName() == "google.protobuf.Any"
+	var typeURL string
+	var content []byte
+	for last := protowire.Number(0); len(b) > 0 && s.bytes <= textMax; {
+		number, wire, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			return true
+		}
+		size := protowire.ConsumeFieldValue(number, wire, b[n:])
+		if size < 0 {
+			return true
+		}
+		value := b[n : n+size]
+		b = b[n+size:]
+		f := m.Fields().ByNumber(number)
+		if f == nil {
+			continue
+		}
+		if named && number != last { // elements of a list have one name
+			s.bytes += len(f.Name()) + len(`"":,`)
+		}
+		last = number
+		switch wire {
+		case protowire.BytesType:
+			value, _ = protowire.ConsumeBytes(value)
+		case protowire.StartGroupType:
+			value, _ = protowire.ConsumeGroup(number, value)
+		}
+		switch {
+		case f.Message() != nil:
+			if !s.message(value, f.Message(), depth+1) {
+				return false
+			}
+		case isAny && number == 1:
+			typeURL = string(value)
+		case isAny:
+			content = value
+		default:
+			s.scalars(value, f)
+		}
+	}
+	// The library reads what is inside an Any if the program knows its type.
+	s.bytes += len(content)
+	if known, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL); err == nil && s.bytes <= textMax {
+		return s.message(content, known.Descriptor(), depth+1)
+	}
+	return s.bytes <= textMax
+}
+
+// scalars adds a value that is no message, or those of a packed list.
+func (s *jsonSize) scalars(b []byte, f protoreflect.FieldDescriptor) {
+	switch f.Kind() {
+	case protoreflect.StringKind, protoreflect.BytesKind:
+		for _, c := range b {
+			if c < ' ' {
+				s.bytes += len(`\u000`)
+			}
+		}
+		s.bytes += len(b) + len(b)/3 + len(`"",`)
+		return
+	case protoreflect.EnumKind:
+	default:
+		digits := map[protowire.Type]int{protowire.VarintType: 6, protowire.Fixed32Type: 4, protowire.Fixed64Type: 3}
+		s.bytes += digits[wireType(f.Kind())]*len(b) + len(`"",`)
+		return
+	}
+	for len(b) > 0 && s.bytes <= textMax {
+		v, n := protowire.ConsumeVarint(b)
+		if n < 0 {
+			return
+		}
+		if b = b[n:]; f.Enum().Values().ByNumber(protoreflect.EnumNumber(int32(v))) != nil {
+			s.bytes += len(f.Enum().Values().ByNumber(protoreflect.EnumNumber(int32(v))).Name())
+		}
+		s.bytes += len(`"",`)
+	}
+}

@@ -1,0 +1,54 @@
+package columns
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+)
+
+// freeForm reports whether a message can hold any JSON value, and so has no columns.
+func freeForm(m protoreflect.MessageDescriptor) bool {
+	switch m.FullName() {
+	case "google.protobuf.Struct", "google.protobuf.Value", "google.protobuf.ListValue":
+		return true
+	}
+	return false
+}
+
+// text keeps a message that has no columns of its own as JSON text, by the names of the schema.
+func (w *protobufWalk) text(s *step, rep int16, at int32) bool {
+	var b []byte
+	for ; at != none; at = w.noted[at].next { // a message that is there several times is all of them together
+		b = append(b, w.b[w.noted[at].from:w.noted[at].to]...)
+	}
+	size := jsonSize{}
+	if !size.message(b, s.message, 0) {
+		return w.fail("its text has more than %d bytes, or the value more than %d messages", textMax, messagesMax)
+	}
+	m := dynamicpb.NewMessage(s.message)
+	if err := proto.Unmarshal(b, m); err != nil {
+		return w.fail("the value is no %s: it was not written with this schema", s.message.FullName())
+	}
+	leaf := s.to.leaf
+	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
+	if err != nil {
+		// JSON has no form for a google.protobuf.Any whose type is not known here.
+		leaf.Data = append(base64.StdEncoding.AppendEncode(append(leaf.Data, '"'), b), '"')
+		leaf.endBytes(rep)
+		return true
+	}
+	// The library puts spaces at places that differ from build to build, while equal values must be
+	// equal text.
+	compact := bytes.NewBuffer(leaf.Data)
+	if err := json.Compact(compact, text); err != nil {
+		return w.fail("its JSON is broken: %v", err)
+	}
+	leaf.Data = compact.Bytes()
+	leaf.endBytes(rep)
+	return true
+}

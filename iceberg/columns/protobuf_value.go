@@ -1,0 +1,370 @@
+package columns
+
+import (
+	"math"
+	"strconv"
+
+	"github.com/apache/arrow-go/v18/arrow/decimal128"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// protobufWalk walks one value in the binary form of Protocol Buffers into the leaves. Fields
+// come there in any order and any number, and columns want them in theirs: so those of a message
+// are noted before they are read.
+type protobufWalk struct {
+	walk
+	noted []noted // of the messages at hand, outermost first
+}
+
+// noted is where a field is in the value, without its tag and length.
+type noted struct {
+	from, to int32
+	next     int32 // the next of the same field, or none
+	wire     protowire.Type
+}
+
+const none = -1
+
+// notedMax bounds the memory of a value whose messages have millions of fields, and notedKept
+// what is kept of it for the next.
+const (
+	notedMax  = 4_000_000
+	notedKept = 4096
+)
+
+// parse reads the whole of a value as one row.
+func (w *protobufWalk) parse(s *step, value []byte) bool {
+	w.begin(value)
+	w.noted = append(w.noted[:0], noted{to: int32(len(value)), next: none, wire: protowire.BytesType})
+	ok := w.message(s, 0, 0)
+	if cap(w.noted) > notedKept {
+		w.noted = nil
+	}
+	return ok
+}
+
+// message reads a message. Where its field was noted several times, it is all of them together.
+func (w *protobufWalk) message(s *step, rep int16, at int32) bool {
+	below := len(w.noted)
+	for _, part := range s.parts {
+		part.first, part.last = none, none
+	}
+	for ; at != none; at = w.noted[at].next {
+		if !w.note(s, w.noted[at]) {
+			return false
+		}
+	}
+	for i, part := range s.parts {
+		if part.to != nil && !w.field(part, rep) {
+			return w.under(s.names[i])
+		}
+	}
+	for _, f := range s.absent {
+		w.null(f, rep, f.def-1)
+	}
+	w.noted = w.noted[:below]
+	return true
+}
+
+// next reads the field at a place, and moves that behind it.
+func (w *protobufWalk) next(at *int32, end int32) (number protowire.Number, one noted, ok bool) {
+	number, wire, n := protowire.ConsumeTag(w.b[*at:end])
+	if n < 0 || number > protowire.MaxValidNumber {
+		return 0, noted{}, w.broken(*at)
+	}
+	from := *at + int32(n)
+	size := protowire.ConsumeFieldValue(number, wire, w.b[from:end])
+	if size < 0 {
+		return 0, noted{}, w.broken(from)
+	}
+	one = noted{from: from, to: from + int32(size), next: none, wire: wire}
+	*at = one.to
+	switch wire {
+	case protowire.BytesType:
+		_, prefix := protowire.ConsumeVarint(w.b[from:end])
+		one.from += int32(prefix)
+	case protowire.StartGroupType: // as a message, which ends before the tag that ends it
+		one.to -= int32(protowire.SizeTag(number))
+	}
+	return number, one, true
+}
+
+// note finds the fields of a message. Those that the schema does not have, or has of another
+// kind, mean nothing.
+func (w *protobufWalk) note(s *step, in noted) bool {
+	for at := in.from; at < in.to; {
+		number, one, ok := w.next(&at, in.to)
+		if !ok {
+			return false
+		}
+		i, known := s.numbers[number]
+		if !known || !s.parts[i].reads(one.wire) {
+			continue
+		}
+		if len(w.noted) >= notedMax {
+			return w.fail("more than %d fields", notedMax)
+		}
+		part, place := s.parts[i], int32(len(w.noted))
+		if w.noted = append(w.noted, one); part.first == none {
+			part.first = place
+		} else {
+			w.noted[part.last].next = place
+		}
+		part.last = place
+	}
+	return true
+}
+
+func (w *protobufWalk) broken(at int32) bool {
+	return w.fail("the value is broken at byte %d: it was not written with this schema", at)
+}
+
+// reads reports whether the field may be written so. Numbers that are repeated may be packed.
+func (l *layout) reads(wire protowire.Type) bool {
+	switch l.wire {
+	case wireArray:
+		return l.parts[0].reads(wire) || wire == protowire.BytesType
+	case wireMessage, wireText:
+		return wire == protowire.BytesType || wire == protowire.StartGroupType
+	case wireScalar:
+		return wire == wireType(l.kind)
+	}
+	return wire == protowire.BytesType
+}
+
+func wireType(k protoreflect.Kind) protowire.Type {
+	switch k {
+	case protoreflect.StringKind, protoreflect.BytesKind:
+		return protowire.BytesType
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
+		return protowire.Fixed32Type
+	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+		return protowire.Fixed64Type
+	}
+	return protowire.VarintType
+}
+
+// field adds what was noted of a field to its columns.
+func (w *protobufWalk) field(s *step, rep int16) bool {
+	switch {
+	case s.wire == wireArray || s.wire == wireMap:
+		return w.repeated(s, rep)
+	case s.first == none && s.nullable:
+		w.null(s.to, rep, s.to.def-1)
+		return true
+	case s.wire == wireMessage:
+		return w.message(s, rep, s.first)
+	case s.wire == wireText:
+		return w.text(s, rep, s.first)
+	}
+	return w.single(s, rep, s.last) // of a number that is there twice the last counts
+}
+
+// single adds one value that is no message, at none that which stands for a missing one.
+func (w *protobufWalk) single(s *step, rep int16, at int32) bool {
+	if s.wire == wireText {
+		return w.text(s, rep, at)
+	}
+	var b []byte
+	if at != none {
+		b = w.b[w.noted[at].from:w.noted[at].to]
+	} else {
+		w.absent++
+	}
+	if s.wire == wireMoment {
+		return w.moment(s, rep, b)
+	}
+	if wireType(s.kind) == protowire.BytesType {
+		if s.kind == protoreflect.StringKind {
+			return w.addText(s.to.leaf, rep, b)
+		}
+		s.to.leaf.addBytes(rep, b)
+		return true
+	}
+	v := uint64(0)
+	if at != none {
+		v, _ = number(s.kind, b)
+	}
+	return w.scalar(s, rep, v)
+}
+
+// number reads the first number of b as it is written; n is below 0 when there is none.
+func number(k protoreflect.Kind, b []byte) (v uint64, n int) {
+	switch wireType(k) {
+	case protowire.Fixed32Type:
+		v, n := protowire.ConsumeFixed32(b)
+		return uint64(v), n
+	case protowire.Fixed64Type:
+		return protowire.ConsumeFixed64(b)
+	}
+	return protowire.ConsumeVarint(b)
+}
+
+// whole gives the number that v stands for, but for unsigned ones of 64 bits.
+func whole(k protoreflect.Kind, v uint64) int64 {
+	switch k {
+	case protoreflect.Int32Kind, protoreflect.Sfixed32Kind, protoreflect.EnumKind:
+		return int64(int32(v))
+	case protoreflect.Sint32Kind:
+		return int64(int32(protowire.DecodeZigZag(v & math.MaxUint32)))
+	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
+		return int64(uint32(v))
+	case protoreflect.Sint64Kind:
+		return protowire.DecodeZigZag(v)
+	}
+	return int64(v)
+}
+
+// scalar adds a number.
+func (w *protobufWalk) scalar(s *step, rep int16, v uint64) bool {
+	leaf := s.to.leaf
+	switch s.kind {
+	case protoreflect.BoolKind:
+		leaf.addBool(rep, v != 0)
+	case protoreflect.EnumKind:
+		n := int32(v)
+		if name, ok := s.enum[n]; ok {
+			return w.addSymbol(leaf, rep, name)
+		}
+		leaf.Data = strconv.AppendInt(leaf.Data, int64(n), 10)
+		leaf.endBytes(rep)
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
+		leaf.addDecimal(rep, decimal128.FromU64(v))
+	case protoreflect.DoubleKind:
+		leaf.addDouble(rep, math.Float64frombits(v))
+	case protoreflect.FloatKind:
+		if f := math.Float32frombits(uint32(v)); leaf.Store == Doubles {
+			leaf.addDouble(rep, float64(f))
+		} else {
+			leaf.addFloat(rep, f)
+		}
+	default:
+		return w.addNumber(leaf, rep, whole(s.kind, v))
+	}
+	return true
+}
+
+// moment adds a google.protobuf.Timestamp: seconds (1) and nanoseconds (2).
+func (w *protobufWalk) moment(s *step, rep int16, b []byte) bool {
+	var seconds, nanos int64
+	for len(b) > 0 {
+		id, wire, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			return w.fail("the timestamp is broken")
+		}
+		size := protowire.ConsumeFieldValue(id, wire, b[n:])
+		if size < 0 {
+			return w.fail("the timestamp is broken")
+		}
+		if wire == protowire.VarintType {
+			switch v, _ := protowire.ConsumeVarint(b[n:]); id {
+			case 1:
+				seconds = int64(v)
+			case 2:
+				nanos = int64(int32(v))
+			}
+		}
+		b = b[n+size:]
+	}
+	const secondsMax = math.MaxInt64/1_000_000 - 1
+	if nanos < 0 || nanos >= 1_000_000_000 || seconds > secondsMax || seconds < -secondsMax {
+		return w.fail("%d seconds and %d nanoseconds are no timestamp", seconds, nanos)
+	}
+	s.to.leaf.addLong(rep, seconds*1_000_000+nanos/1000)
+	return true
+}
+
+// repeated adds the elements of a list, or the entries of a map.
+func (w *protobufWalk) repeated(s *step, rep int16) bool {
+	if s.wire == wireMap {
+		s.to.forget()
+	}
+	read := 0
+	for at := s.first; at != none; {
+		one := w.noted[at]
+		elem := s.parts[0]
+		if s.wire == wireArray && elem.wire == wireScalar && one.wire == protowire.BytesType && wireType(elem.kind) != protowire.BytesType {
+			for b := w.b[one.from:one.to]; len(b) > 0; read++ { // packed
+				v, n := number(elem.kind, b)
+				if n < 0 {
+					return w.broken(one.to - int32(len(b)))
+				}
+				if !w.scalar(elem, rep, v) {
+					return w.under("[" + strconv.Itoa(read) + "]")
+				}
+				b, rep = b[n:], s.to.rep
+			}
+		} else {
+			if !w.entry(s, rep, one) {
+				return w.under("[" + strconv.Itoa(read) + "]")
+			}
+			read, rep = read+1, s.to.rep
+		}
+		at = one.next
+	}
+	if read == 0 {
+		w.null(s.to, rep, s.to.def)
+	}
+	return true
+}
+
+// entry adds an element that is not packed, or a key and its value.
+func (w *protobufWalk) entry(s *step, rep int16, one noted) bool {
+	if w.absent > absentMax {
+		return w.fail("more than %d fields are left out", absentMax)
+	}
+	there := true
+	if s.wire == wireMap {
+		var ok bool
+		if one, there, ok = w.keyed(s, rep, one); !ok {
+			return false
+		}
+	}
+	elem, at := s.parts[0], int32(none)
+	below := len(w.noted)
+	if there {
+		at, one.next = int32(below), none // others of the field are elements of their own
+		w.noted = append(w.noted, one)
+	}
+	ok := false
+	if elem.wire == wireMessage {
+		ok = w.message(elem, rep, at)
+	} else {
+		ok = w.single(elem, rep, at)
+	}
+	w.noted = w.noted[:below]
+	return ok
+}
+
+// keyed adds the key (1) of a map's entry and finds its value (2).
+func (w *protobufWalk) keyed(s *step, rep int16, entry noted) (value noted, there, ok bool) {
+	var key []byte
+	for at := entry.from; at < entry.to; {
+		number, one, ok := w.next(&at, entry.to)
+		switch {
+		case !ok:
+			return value, false, false
+		case number == 1 && one.wire == wireType(s.kind):
+			key = w.b[one.from:one.to]
+		case number == 2 && s.parts[0].reads(one.wire):
+			value, there = one, true
+		}
+	}
+	if s.kind != protoreflect.StringKind {
+		v, _ := number(s.kind, key) // 0 when there is none
+		key = keyText(s.kind, v)
+	}
+	return value, there, w.addKey(s.to, rep, key)
+}
+
+// keyText is a key of a map that is no text.
+func keyText(k protoreflect.Kind, v uint64) []byte {
+	switch k {
+	case protoreflect.BoolKind:
+		return strconv.AppendBool(nil, v != 0)
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
+		return strconv.AppendUint(nil, v, 10)
+	}
+	return strconv.AppendInt(nil, whole(k, v), 10)
+}

@@ -1,0 +1,268 @@
+package columns
+
+import (
+	"fmt"
+	"slices"
+
+	ice "github.com/apache/iceberg-go"
+)
+
+// Names of the columns every table of ours begins with, of the value in mode
+// key_value and in dead letters, and of a dead letter's reason.
+const (
+	ColumnPartition = "kafka_partition"
+	ColumnOffset    = "kafka_offset"
+	ColumnTimestamp = "kafka_timestamp"
+	ColumnKey       = "kafka_key"
+	ColumnHeaders   = "kafka_headers"
+	ColumnValue     = "kafka_value"
+	ColumnReason    = "reason"
+)
+
+func metadataNames() []string {
+	return []string{ColumnPartition, ColumnOffset, ColumnTimestamp, ColumnKey, ColumnHeaders}
+}
+
+// isOwn reports whether a topic's table has a column of that name that is not of its values.
+func isOwn(name string) bool { return name == ColumnValue || slices.Contains(metadataNames(), name) }
+
+func counter(from int) func() int {
+	n := from - 1
+	return func() int { n++; return n }
+}
+
+func metadataFields(next func() int) []ice.NestedField {
+	headers := func() ice.Type {
+		return &ice.ListType{ElementID: next(), ElementRequired: true, Element: &ice.StructType{FieldList: []ice.NestedField{
+			{ID: next(), Name: "key", Type: ice.PrimitiveTypes.String, Required: true},
+			{ID: next(), Name: "value", Type: ice.PrimitiveTypes.Binary},
+		}}}
+	}
+	return []ice.NestedField{
+		{ID: next(), Name: ColumnPartition, Type: ice.PrimitiveTypes.Int32, Required: true},
+		{ID: next(), Name: ColumnOffset, Type: ice.PrimitiveTypes.Int64, Required: true},
+		{ID: next(), Name: ColumnTimestamp, Type: ice.PrimitiveTypes.TimestampTz},
+		{ID: next(), Name: ColumnKey, Type: ice.PrimitiveTypes.Binary},
+		{ID: next(), Name: ColumnHeaders, Type: headers()},
+	}
+}
+
+// DeadLetterSchema is the table of records that did not fit.
+func DeadLetterSchema() *ice.Schema {
+	next := counter(1)
+	fields := append(metadataFields(next),
+		ice.NestedField{ID: next(), Name: ColumnValue, Type: ice.PrimitiveTypes.Binary},
+		ice.NestedField{ID: next(), Name: ColumnReason, Type: ice.PrimitiveTypes.String, Required: true})
+	return ice.NewSchema(0, fields...)
+}
+
+// OfDeadLetters tells a table of dead letters, by all schemas it had, from a topic's own.
+// That may have a column of the same name, but never one that each row must have, as dead
+// letters have until somebody changes it.
+func OfDeadLetters(schemas []*ice.Schema) bool {
+	return slices.ContainsFunc(schemas, func(sc *ice.Schema) bool {
+		f, ok := sc.FindFieldByName(ColumnReason)
+		return ok && f.Required
+	})
+}
+
+// TableSchema is the schema of a new table for values of type t (a Struct).
+func TableSchema(t *Type) *ice.Schema {
+	next := counter(1)
+	fields := metadataFields(next)
+	if t.Own {
+		for _, f := range t.Fields { // which have exactly these names
+			fields = append(fields, ice.NestedField{ID: next(), Name: f.Name, Type: primitive(f.Type)})
+		}
+		return ice.NewSchema(0, fields...)
+	}
+	e := evolution{next: next, names: namesOf(fields, nil)}
+	return ice.NewSchema(0, append(fields, e.newFields(t.Fields, place{})...)...)
+}
+
+// metadata are the columns that every table of ours begins with. All but the first two are
+// added again when somebody dropped them.
+func metadata() []Field {
+	header := &Type{Kind: Struct, Fields: []Field{{Name: "key", Required: true, Type: &Type{Kind: String}}, {Name: "value", Type: &Type{Kind: Binary}}}}
+	return []Field{{Name: ColumnPartition, Type: &Type{Kind: Int}}, {Name: ColumnOffset, Type: &Type{Kind: Long}}, {Name: ColumnTimestamp, Type: &Type{Kind: Timestamp}}, {Name: ColumnKey, Type: &Type{Kind: Binary}},
+		{Name: ColumnHeaders, Type: &Type{Kind: List, Elem: header}}}
+}
+
+// KeyValue is what a row of mode key_value has in addition to the columns of every table.
+func KeyValue() *Type {
+	return &Type{Kind: Struct, Own: true, Fields: []Field{{Name: ColumnValue, Type: &Type{Kind: Binary}}}}
+}
+
+// DeadLetterValue is what a dead letter has in addition to the columns of every table.
+func DeadLetterValue() *Type {
+	return &Type{Kind: Struct, Own: true, Fields: []Field{{Name: ColumnValue, Type: &Type{Kind: Binary}}, {Name: ColumnReason, Type: &Type{Kind: String}}}}
+}
+
+// Evolve gives the schema that a table of schema current needs for values of type t, with new
+// columns (and new fields of structs) at the end under ids above lastColumnID. changed is false
+// when current has them all. partitions are the names of the fields of all partition specs that the
+// table has or had.
+//
+// Columns that t lacks stay and are null from now on, which they then may be. A column becomes
+// wider where Iceberg lets it (int to long, float to double, decimals to more digits). A field of
+// any other type, or with a name that the table cannot have, gets a column of another name (see
+// names.go): no schema of values is refused for its names or types.
+func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string) (evolved *ice.Schema, changed bool, err error) {
+	for i, name := range []string{ColumnPartition, ColumnOffset} {
+		// Rows without them would say nothing of how far the table is.
+		kind := []Kind{Int, Long}[i]
+		f, ok := current.FindFieldByName(name)
+		if k, _ := KindOf(f.Type); !ok || k != kind {
+			return current, false, fmt.Errorf("somebody dropped, renamed or changed its column %s %s, which it cannot do without: "+
+				"rename the column back, or drop the table to rebuild it from the log", name, kind)
+		}
+	}
+	e := evolution{next: counter(lastColumnID + 1), names: namesOf(current.Fields(), partitions)}
+	own, values := metadata(), t.Fields
+	if t.Own {
+		own, values = append(own, t.Fields...), nil
+	}
+	fields, err := e.own(slices.Clone(current.Fields()), own)
+	if err != nil {
+		return current, false, err
+	}
+	fields = e.fields(fields, values, place{}, own)
+	if !e.changed {
+		return current, false, nil
+	}
+	evolved = ice.NewSchemaWithIdentifiers(current.ID+1, current.IdentifierFieldIDs, fields...)
+	if n := leaves(&ice.StructType{FieldList: fields}); n > columnsMax+len(metadata())+1 {
+		return current, false, fmt.Errorf("the table would have more than %d columns, those inside others counted: give such values a topic of their own", columnsMax)
+	}
+	return evolved, true, nil
+}
+
+// leaves counts the columns of type t that have values themselves.
+func leaves(t ice.Type) (n int) {
+	switch t := t.(type) {
+	case *ice.StructType:
+		for _, f := range t.FieldList {
+			n += leaves(f.Type)
+		}
+		return n
+	case *ice.ListType:
+		return leaves(t.Element)
+	case *ice.MapType:
+		return 1 + leaves(t.ValueType)
+	}
+	return 1
+}
+
+// evolution brings the schema of a table up to values.
+type evolution struct {
+	next    func() int // ids of new columns
+	names   *names
+	changed bool
+}
+
+// own brings up the columns that are not of values. Nothing else may have their names.
+func (e *evolution) own(have []ice.NestedField, want []Field) ([]ice.NestedField, error) {
+	for _, w := range want {
+		i := slices.IndexFunc(have, func(f ice.NestedField) bool { return f.Name == w.Name })
+		if i < 0 {
+			e.names.add(place{}.field(w.Name))
+			have = append(have, ice.NestedField{ID: e.next(), Name: w.Name, Type: e.newType(w.Type, place{}.field(w.Name))})
+			e.changed = true
+			continue
+		}
+		if !holds(have[i].Type, w.Type) {
+			return nil, fmt.Errorf("somebody changed its column %s from %s to %s: rename that column, and the table gets a new one",
+				w.Name, w.Type, have[i].Type)
+		}
+		have[i].Type = e.evolve(have[i].Type, w.Type, place{}.field(w.Name))
+	}
+	return have, nil
+}
+
+// fields brings the fields of a struct up to those of values. own are further ones that it must
+// keep as they are.
+func (e *evolution) fields(have []ice.NestedField, want []Field, at place, own []Field) []ice.NestedField {
+	columns := have
+	if at == (place{}) {
+		columns = valueColumns(have)
+	}
+	out := slices.Clone(have)
+	kept := map[string]bool{} // columns that may stay required
+	for _, f := range own {
+		kept[f.Name] = true
+	}
+	for i := range want {
+		c := columnOf(columns, &want[i], want)
+		if c < 0 {
+			out = append(out, e.newField(&want[i], at))
+			continue
+		}
+		kept[have[c].Name] = want[i].Required && !want[i].Nullable
+		out[c].Type = e.evolve(have[c].Type, want[i].Type, at.field(have[c].Name))
+	}
+	for i, f := range have {
+		if f.Required && !kept[f.Name] {
+			out[i].Required, e.changed = false, true
+		}
+	}
+	return out
+}
+
+// evolve brings a type up to values of type want, which it holds.
+func (e *evolution) evolve(have ice.Type, want *Type, at place) ice.Type {
+	switch h := have.(type) {
+	case *ice.StructType:
+		return &ice.StructType{FieldList: e.fields(h.FieldList, want.Fields, at.below(), nil)}
+	case *ice.ListType:
+		elem := e.evolve(h.Element, want.Elem, at.part("element", want.Elem.Kind == Struct))
+		return &ice.ListType{ElementID: h.ElementID, Element: elem, ElementRequired: e.stays(h.ElementRequired, want)}
+	case *ice.MapType:
+		value := e.evolve(h.ValueType, want.Elem, at.part("value", want.Elem.Kind == Struct))
+		return &ice.MapType{KeyID: h.KeyID, KeyType: h.KeyType, ValueID: h.ValueID, ValueType: value, ValueRequired: e.stays(h.ValueRequired, want)}
+	}
+	now, _ := widened(have, want)
+	e.changed = e.changed || !now.Equals(have)
+	return now
+}
+
+// stays reports whether the elements of a list or the values of a map stay required.
+func (e *evolution) stays(required bool, want *Type) bool {
+	e.changed = e.changed || required && want.ElemNullable
+	return required && !want.ElemNullable
+}
+
+func (e *evolution) newFields(want []Field, at place) []ice.NestedField {
+	fields := make([]ice.NestedField, len(want))
+	for i := range want {
+		fields[i] = e.newField(&want[i], at)
+	}
+	return fields
+}
+
+func (e *evolution) newField(f *Field, at place) ice.NestedField {
+	e.changed = true
+	name, comment := e.names.choose(f, at)
+	return ice.NestedField{ID: e.next(), Name: name, Type: e.newType(f.Type, at.field(name)), Doc: comment}
+}
+
+// newType makes the Iceberg type of t. Parts are optional, as columns are.
+func (e *evolution) newType(t *Type, at place) ice.Type {
+	part := func(name string) (int, ice.Type) {
+		e.names.add(place{at.full + "." + name, at.short + "." + name})
+		id := e.next()
+		return id, e.newType(t.Elem, at.part(name, t.Elem.Kind == Struct))
+	}
+	switch t.Kind {
+	case Struct:
+		return &ice.StructType{FieldList: e.newFields(t.Fields, at.below())}
+	case List:
+		id, elem := part("element")
+		return &ice.ListType{ElementID: id, Element: elem}
+	case Map:
+		e.names.add(place{at.full + ".key", at.short + ".key"})
+		key := e.next()
+		id, value := part("value")
+		return &ice.MapType{KeyID: key, KeyType: ice.PrimitiveTypes.String, ValueID: id, ValueType: value}
+	}
+	return primitive(t)
+}

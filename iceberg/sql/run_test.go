@@ -1,0 +1,314 @@
+package sql
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/apache/arrow-go/v18/arrow/decimal128"
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/scan"
+)
+
+// test/e2e/query.py compares many more queries, on all types, with DuckDB.
+func TestAnswersFollowSQL(t *testing.T) {
+	w := newWorld(t)
+	w.commit()
+	w.want("SELECT count(*), sum(n), max(s) FROM t", "0,NULL,NULL")
+	w.commit(`{"n": 1, "x": 0.5, "s": "ab", "ok": true, "at": {"city": "Oslo"}}`, `{"n": 2, "x": -0.0, "s": "", "at": {}}`)
+	w.commit(`{"x": 0, "s": "é_"}`, `{"n": 9223372036854775807, "ok": false}`, `{"n": 9223372036854775807, "s": "it's", "at": {"city": "Oslo"}}`)
+	for where, offsets := range map[string]string{
+		"n > 1": "1 3 4", "NOT n > 1": "0", "n <> 1": "1 3 4", "n IS NULL": "2", "NOT (n IS NOT NULL)": "2",
+		"n < 1.5": "0", "n = 1.5": "", "n >= 1.5 AND n <= 2e0": "1", "n > -0.5 AND n < 2": "0", "n < 9223372036854775808": "0 1 3 4",
+		"n = 9223372036854775806": "", "n NOT IN (1, 2)": "3 4", "n NOT BETWEEN 2 AND 3": "0 3 4", "x = 0": "1 2",
+		"NOT (n = 1 OR ok = TRUE)": "3", "NOT (n = 1 AND ok = true)": "1 3 4", "n = 1 OR n = 2 AND s = 'x'": "0",
+		"s = ''": "1", "s = 'it''s'": "4", "s LIKE '__'": "0 2", "s NOT LIKE '%b'": "1 2 4", `AT."city" = 'Oslo'`: "0 4", "at.city IS NULL": "1 2 3",
+		"kafka_timestamp = '1970-01-01T01:00:01+01:00' AND n = 1": "0",
+	} {
+		w.want("select kafka_offset from topics.t where "+where+" order by 1", offsets)
+	}
+	w.want("SELECT count(*), count(n), sum(n), min(s), max(s), avg(x) FROM t;", "5,4,18446744073709551617,,é_,0.16666666666666666")
+	w.want("SELECT at.city AS c, count(*) FROM t GROUP BY c ORDER BY c DESC", "Oslo,2 NULL,3")
+	w.want("SELECT count(*) FROM t GROUP BY x ORDER BY x", "2 1 2")
+	w.want("SELECT s FROM t WHERE n = 7 GROUP BY s", "")
+	w.want("SELECT s AS n FROM t ORDER BY n DESC LIMIT 2", "é_ it's")
+	w.want("SELECT count(*) FROM t LIMIT 0", "")
+	r := w.want("SELECT * FROM t WHERE n = 1 -- the first", "0,0,1970-01-01 00:00:01+00,NULL,1,0.5,ab,true,Oslo")
+	if fmt.Sprint(r.Omitted) != "[kafka_headers]" {
+		t.Errorf("* leaves out %v", r.Omitted)
+	}
+}
+
+// The part at fault is in «».
+var faultyQueries = map[string]string{
+	"«DELETE» FROM t":                              "begins with SELECT",
+	"SELECT «DISTINCT» s FROM t":                   "GROUP BY",
+	"SELECT n «+» 1 FROM t":                        "does not support",
+	"SELECT n FROM t «JOIN» u":                     "does not support",
+	"SELECT n FROM t WHERE n = «NULL»":             "IS NULL",
+	`SELECT n FROM t WHERE s = «"a"»`:              "single quotes",
+	"SELECT n FROM t WHERE s = «'»a":               "Close this quote",
+	"SELECT n FROM t WHERE (n = 1«»":               "ends too early",
+	"SELECT n FROM t WHERE n IN (1, «NULL»)":       "IS NULL",
+	"SELECT n FROM t ORDER BY n «NULLS» FIRST":     "does not support",
+	"SELECT n, «order» FROM t":                     `write "order"`,
+	"SELECT n FROM «other»":                        "only t",
+	"SELECT n, -- a note\n «at.town» FROM t":       "Choose from at.city",
+	"SELECT «at» FROM t":                           "is a struct",
+	"SELECT «kafka_headers» FROM t":                "type list",
+	"SELECT «median»(n) FROM t":                    "no function",
+	"SELECT «sum(s)» FROM t":                       "takes numbers",
+	"SELECT «s», count(*) FROM t":                  "Add it to GROUP BY",
+	"SELECT s FROM t GROUP BY s ORDER BY «n»":      "Add it to GROUP BY",
+	"SELECT count(*) FROM t GROUP BY «1»":          "aggregate",
+	"SELECT n FROM t ORDER BY «2»":                 "from 1 to 1",
+	"SELECT n AS a, s AS a FROM t ORDER BY «a»":    "Several",
+	"SELECT n FROM t WHERE n = «'1'»":              "a number without quotes",
+	"SELECT n FROM t WHERE n < «1e999»":            "38 digits",
+	"SELECT n FROM t WHERE «n» LIKE '1'":           "LIKE takes text",
+	"SELECT n FROM t WHERE kafka_timestamp > «17»": "such as '2026",
+	"SELECT n FROM t LIMIT «-1»":                   "whole number",
+}
+
+var marks = strings.NewReplacer("«", "", "»", "")
+
+func TestErrorsPointAtTheFault(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{}`)
+	for marked, words := range faultyQueries {
+		sql := marks.Replace(marked)
+		var e *Error
+		if _, err := w.run(sql, nil, roomy); !errors.As(err, &e) || e.From < 0 {
+			t.Errorf("%s: got %v", marked, err)
+		} else if got := sql[:e.From] + "«" + sql[e.From:e.To] + "»" + sql[e.To:]; got != marked || !strings.Contains(e.Text, words) {
+			t.Errorf("got %s: %s\nwant %s: %s", got, e.Text, marked, words)
+		}
+	}
+}
+
+// Any text is a plan, or an error whose place is inside the text.
+func FuzzParse(f *testing.F) {
+	for marked := range faultyQueries {
+		f.Add(marks.Replace(marked))
+	}
+	f.Add(`SELECT *, at."city" AS c FROM t WHERE NOT (n IN (1, -2.5e3) OR kafka_key = '\xFF\') AND s LIKE '%_' ORDER BY c DESC, 1 LIMIT 3;`)
+	f.Add("SELECT s, avg(x) FROM t WHERE kafka_timestamp BETWEEN '2026-01-01' AND '2026-01-01 10:00' GROUP BY 1")
+	f.Add("SELECT n FROM t WHERE " + strings.Repeat("(", 2000) + "n=1" + strings.Repeat(")", 2000))
+	f.Add("SELECT n FROM t WHERE " + strings.Repeat("(", 4000))
+	f.Add("\x00\xff")
+	f.Add("")
+	value, err := columns.Compile(`{"type": "object", "properties": {` + fields + `}}`)
+	if err != nil {
+		f.Fatal(err)
+	}
+	sc := columns.TableSchema(value)
+	f.Fuzz(func(t *testing.T, sql string) {
+		q, err := Parse(sql)
+		if err == nil {
+			q.AtSnapshot(1)
+			_, err = bind(q.statement, sc)
+		}
+		if e := (*Error)(nil); err != nil && (!errors.As(err, &e) || e.From < -1 || e.From > e.To || e.To > len(sql)) {
+			t.Fatalf("got %#v", err)
+		}
+	})
+}
+
+// fill writes three files of 300 rows, with several row groups each and a wide column s.
+func (w *world) fill() {
+	w.rowGroupBytes = 64 << 10
+	for file := range 3 {
+		var values []string
+		for n := file * 300; n < file*300+300; n++ {
+			var wide strings.Builder
+			for range 40 {
+				wide.WriteString(rand.Text())
+			}
+			values = append(values, fmt.Sprintf(`{"n": %d, "x": %d.5, "s": "%04d%s"}`, n, n, n, &wide))
+		}
+		w.commit(values...)
+	}
+}
+
+func TestQueryReadsOnlyWhatItNeeds(t *testing.T) {
+	w := newWorld(t)
+	w.fill()
+	all := w.want("SELECT count(s) FROM t", "900")
+	if narrow := w.want("SELECT count(n) FROM t", "900"); all.RowGroupsRead < 9 || narrow.BytesRead > all.BytesRead/2 {
+		t.Errorf("a narrow column takes %d bytes, and a wide one %d in %d row groups", narrow.BytesRead, all.BytesRead, all.RowGroupsRead)
+	}
+	for sql, rows := range map[string]string{
+		"SELECT n FROM t WHERE n = 400": "400", "SELECT n FROM t WHERE x > 899": "899", "SELECT n FROM t WHERE s BETWEEN '0400' AND '0401'": "400",
+		"SELECT n FROM t ORDER BY n DESC LIMIT 2": "899 898", "SELECT count(*) FROM t WHERE NOT n >= 3 OR x IS NULL": "3", "SELECT ok FROM t LIMIT 1": "NULL",
+	} {
+		if r := w.want(sql, rows); r.Files != 3 || r.FilesRead != 1 || r.RowGroupsRead != 1 {
+			t.Errorf("%s reads %d of %d files, and %d row groups", sql, r.FilesRead, r.Files, r.RowGroupsRead)
+		}
+	}
+	if r := w.want("SELECT count(*) FROM t", "900"); r.FilesRead != 0 {
+		t.Errorf("count(*) reads %d files", r.FilesRead)
+	}
+	w.want("SELECT n FROM t ORDER BY x LIMIT 3", "0 1 2")
+}
+
+// Parquet leaves out a bound that is too long, and can keep the other one.
+func TestTextWithoutAnUpperBoundIsFound(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1, "s": "a"}`, `{"n": 2, "s": "`+strings.Repeat("z", 5000)+`"}`)
+	w.want("SELECT n, s FROM t WHERE s > 'b'", "2,"+strings.Repeat("z", cellBytesMax)+"…")
+}
+
+func TestLimitsRefuseAndNeverShortenSilently(t *testing.T) {
+	w := newWorld(t)
+	w.fill()
+	with := func(change func(*Limits)) Limits { l := roomy; change(&l); return l }
+	w.wantRefusal("SELECT n FROM t GROUP BY n LIMIT 1", with(func(l *Limits) { l.Groups = 899 }), "more than 899 groups")
+	w.wantRefusal("SELECT max(s) FROM t", with(func(l *Limits) { l.ReadBytes = 300 << 10 }), "would read more")
+	w.wantRefusal("SELECT count(*) FROM t", with(func(l *Limits) { l.ReadBytes = 1 }), "would read more")
+	w.wantRefusal("SELECT count(s) FROM t", with(func(l *Limits) { l.MemoryBytes = 50 << 10 }), "memory to read a file")
+	w.wantRefusal("SELECT s FROM t GROUP BY s", with(func(l *Limits) { l.MemoryBytes = 512 << 10 }), "narrow it")
+	w.wantRefusal("SELECT n FROM t ORDER BY s", with(func(l *Limits) { l.MemoryBytes = 512 << 10 }), "narrow it")
+	w.wantRefusal("SELECT "+strings.Repeat("*, ", 30)+"n FROM t", roomy, "more than 200 columns")
+	for limit, more := range map[string]bool{"": true, "LIMIT 6": true, "LIMIT 5": false} {
+		r, err := w.run("SELECT n FROM t ORDER BY n "+limit, nil, with(func(l *Limits) { l.Rows = 5 }))
+		if err != nil || r.More != more || r.text() != "0 1 2 3 4" {
+			t.Errorf("%q: got %+v, %v", limit, r, err)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	q, _ := Parse("SELECT max(n) FROM t")
+	if r, err := q.Run(ctx, w.table(), nil, roomy); !errors.Is(err, context.Canceled) {
+		t.Errorf("a cancelled query returns %+v, %v", r, err)
+	}
+}
+
+// Uncancelled, this match takes 4e10 steps.
+func TestCancelledLikeEndsWithinOneValue(t *testing.T) {
+	var cancelled atomic.Bool
+	cancelled.Store(true)
+	if matches([]byte(strings.Repeat("a", 10<<20)+"b"), []byte("%"+strings.Repeat("a", 4000)+"b"), &cancelled) {
+		t.Error("the match ran to its end")
+	}
+}
+
+func TestSumThatOverflowsIsRefused(t *testing.T) {
+	for _, n := range []decimal128.Num{exactMax, exactMax.Negate()} {
+		gs := groups{plan: &plan{columns: []column{{name: "d"}}, outputs: []output{{"sum", 0}}}, budget: &budget{bytesMax: 1000}, groupsMax: 1, byKey: map[string]*group{}}
+		if row := []value{{exact: n, set: true}}; gs.add(row, 1) != nil || gs.add(row, 1) == nil {
+			t.Errorf("twice %v is %v", n, gs.order[0].values[0].exact)
+		}
+	}
+}
+
+func TestColumnsFollowTheirIDsThroughChanges(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1, "s": "old"}`)
+	first := w.table().Metadata.CurrentSnapshot().SnapshotID
+	w.engine(func(tx *icetable.Transaction) error {
+		return tx.UpdateSchema(true, false).RenameColumn([]string{"n"}, "m").DeleteColumn([]string{"s"}).Commit()
+	})
+	w.commit(`{"n": 2, "s": "new"}`) // the table gets new columns n and s
+	w.want("SELECT m, n, s FROM t ORDER BY kafka_offset", "1,NULL,NULL NULL,2,new")
+	w.want("SELECT m FROM t WHERE s IS NULL", "1")
+	if r, err := w.run("SELECT n, s FROM t", &first, roomy); err != nil || r.text() != "1,old" || *r.Snapshot != first {
+		t.Errorf("the first snapshot has %+v, %v", r, err)
+	}
+	if _, err := w.run("SELECT n FROM t", new(int64(7)), roomy); err == nil || !strings.Contains(err.Error(), "no snapshot 7") {
+		t.Errorf("an unknown snapshot: %v", err)
+	}
+}
+
+// deleteWhere has an engine delete the rows with this n.
+func (w *world) deleteWhere(n int64, how string) {
+	w.t.Helper()
+	w.engine(func(tx *icetable.Transaction) error {
+		return tx.SetProperties(ice.Properties{"write.delete.mode": how})
+	})
+	w.engine(func(tx *icetable.Transaction) error {
+		return tx.Delete(w.t.Context(), ice.EqualTo(ice.Reference("n"), n), nil)
+	})
+}
+
+func TestRowsThatAnEngineChangedAreRefused(t *testing.T) {
+	for how, words := range map[string]string{"merge-on-read": "deleted or updated", "copy-on-write": "an engine wrote"} {
+		w := newWorld(t)
+		w.commit(`{"n": 1}`, `{"n": 2}`)
+		w.deleteWhere(1, how)
+		w.commit(`{"n": 3}`)
+		w.wantRefusal("SELECT sum(n) FROM t", roomy, words)
+		w.want("SELECT sum(n) FROM t WHERE n > 2", "3")
+		files, _, err := List(t.Context(), w.table(), nil, 0, 10)
+		if err != nil || len(files) != 2 || files[0].Deletes || files[0].ByEngine || files[1].Deletes == files[1].ByEngine {
+			t.Errorf("%s: the files are %+v, %v", how, files, err)
+		}
+		if how == "merge-on-read" {
+			w.wantRefusal("SELECT count(*) FROM t", roomy, words)
+		} else {
+			w.want("SELECT count(*) FROM t", "2")
+		}
+	}
+}
+
+type movedTable struct{ icetable.Metadata }
+
+func (movedTable) Location() string { return "s3://lake/tables/mine" }
+
+// Whoever may commit to a table can list another table's manifests in it.
+func TestFilesOfAnotherTableRevealNothing(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1}`)
+	mine := scan.At(w.fs, ident, movedTable{w.table().Metadata})
+	for _, sql := range []string{"SELECT n FROM t", "SELECT count(*) FROM t", "SELECT n FROM t WHERE n > 5"} {
+		q, _ := Parse(sql)
+		if r, err := q.Run(t.Context(), mine, nil, roomy); err == nil || !strings.Contains(err.Error(), "outside") {
+			t.Errorf("%s: got %+v, %v", sql, r, err)
+		}
+	}
+	if files, _, err := List(t.Context(), mine, nil, 0, 10); err != nil || len(files) != 1 || files[0] != (File{}) {
+		t.Errorf("the files are %+v, %v", files, err)
+	}
+}
+
+func TestDamagedFileIsAnError(t *testing.T) {
+	w := newWorld(t)
+	w.commit(`{"n": 1}`, `{"n": 2}`)
+	files, _, err := List(t.Context(), w.table(), nil, 0, 1)
+	w.must(err)
+	key, _ := w.fs.Key(w.table().Metadata.Location() + "/" + files[0].Path)
+	body, err := w.fs.Store.Get(t.Context(), key, 0, -1)
+	w.must(err)
+	for _, damaged := range [][]byte{body[:len(body)-1], append(make([]byte, 100), body[100:]...)} {
+		w.must(w.fs.Store.Put(t.Context(), key, damaged))
+		if r, err := w.run("SELECT * FROM t", nil, roomy); err == nil {
+			t.Errorf("a damaged file has the rows %s", r.text())
+		}
+	}
+}
+
+func TestPagesOfTheListHaveEveryFileOnce(t *testing.T) {
+	w := newWorld(t)
+	for range 11 { // the committer merges some of the manifests
+		w.commit(`{}`, `{}`)
+	}
+	seen := map[Range]bool{}
+	for skip := int64(0); skip < 15; skip += 3 {
+		files, total, err := List(t.Context(), w.table(), nil, skip, 3)
+		if err != nil || total != 11 || int64(len(files)) != max(min(3, 11-skip), 0) {
+			t.Fatalf("after %d: %d of %d files, %v", skip, len(files), total, err)
+		}
+		for _, f := range files {
+			if seen[f.Offsets] || f.Rows != 2 || f.Bytes == 0 || f.Offsets.Last != f.Offsets.First+1 || f.Newest.Unix() != 1 {
+				t.Errorf("the list has %+v", f)
+			}
+			seen[f.Offsets] = true
+		}
+	}
+}

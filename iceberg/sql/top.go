@@ -1,0 +1,91 @@
+package sql
+
+import (
+	"slices"
+	"unicode/utf8"
+)
+
+// top keeps the first rows in the order of ORDER BY. It collects up to twice as many as it needs,
+// then sorts them and drops the rest.
+type top struct {
+	*plan
+	budget *budget
+	size   int
+	rows   [][]value
+	// last is the last row of a full result so far. Only a row before it can enter.
+	last []value
+}
+
+// add keeps a copy of a row if it can be in the result. It returns errEnough when no further row
+// can.
+func (t *top) add(outputs []value) error {
+	if t.last != nil && t.compare(outputs, t.last) >= 0 {
+		return nil
+	}
+	kept := slices.Clone(outputs)
+	for i := range kept {
+		// A long text is kept whole only if it is sorted. One more character shows that it was cut.
+		if v := &kept[i]; !slices.ContainsFunc(t.orderBy, func(k sortKey) bool { return k.output == i }) {
+			v.bytes = v.bytes[:min(len(v.bytes), cellBytesMax+2*utf8.UTFMax)]
+		}
+		if err := t.budget.add(valueBytes + len(kept[i].bytes)); err != nil {
+			return err
+		}
+		kept[i] = kept[i].clone()
+	}
+	if t.rows = append(t.rows, kept); len(t.orderBy) == 0 && len(t.rows) == t.size {
+		return errEnough
+	}
+	if len(t.rows) == 2*t.size {
+		t.trim()
+	}
+	return nil
+}
+
+// trim sorts the rows, and drops those after the first size ones.
+func (t *top) trim() {
+	slices.SortStableFunc(t.rows, t.compare)
+	if t.size == 0 || len(t.rows) < t.size {
+		return
+	}
+	for _, dropped := range t.rows[t.size:] {
+		for i := range dropped {
+			t.budget.bytes -= valueBytes + len(dropped[i].bytes)
+		}
+	}
+	t.rows = slices.Delete(t.rows, t.size, len(t.rows))
+	t.last = t.rows[t.size-1]
+}
+
+// compare orders two rows. NULL comes last in both directions.
+func (t *top) compare(a, b []value) int {
+	for _, k := range t.orderBy {
+		x, y := &a[k.output], &b[k.output]
+		switch {
+		case x.set && !y.set:
+			return -1
+		case !x.set && y.set:
+			return 1
+		case k.descending:
+			x, y = y, x
+		}
+		if c := compare(x, y); c != 0 {
+			return c
+		}
+	}
+	return 0
+}
+
+// possible reports whether a row with these statistics can enter the result of a query without
+// groups. So ORDER BY kafka_timestamp DESC LIMIT 10 reads only the newest files.
+func (t *top) possible(stats []statistics) bool {
+	if t.last == nil || len(t.orderBy) == 0 || !t.last[t.orderBy[0].output].set {
+		return true
+	}
+	k := t.orderBy[0]
+	before := comparison{t.outputs[k.output].column, less | equal, operand{value: t.last[k.output]}}
+	if k.descending {
+		before.accepts = greater | equal
+	}
+	return before.possible(stats)
+}

@@ -1,0 +1,293 @@
+package sql
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"math/big"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/apache/arrow-go/v18/arrow/decimal128"
+	ice "github.com/apache/iceberg-go"
+	"github.com/google/uuid"
+
+	"tidewater/iceberg/columns"
+)
+
+const (
+	// digitsMax is the precision of exact numbers and of their sums.
+	digitsMax = 38
+	// cellBytesMax limits the text of a value in a result.
+	cellBytesMax = 256
+	// valueBytes is the memory of a value without its bytes.
+	valueBytes = 56
+)
+
+// value is a value of any column. A type uses one of exact, float and bytes, and the others are 0.
+type value struct {
+	// exact is for integers, booleans, dates (days), times (microseconds), and decimals without
+	// their point.
+	exact decimal128.Num
+	float float64
+	bytes []byte
+	set   bool // false for NULL
+}
+
+func exactValue(n int64) value   { return value{exact: decimal128.FromI64(n), set: true} }
+func floatValue(f float64) value { return value{float: f, set: true} }
+func bytesValue(b []byte) value  { return value{bytes: b, set: true} }
+func (v value) clone() value     { v.bytes = bytes.Clone(v.bytes); return v }
+
+func boolValue(b bool) value {
+	if b {
+		return exactValue(1)
+	}
+	return exactValue(0)
+}
+
+// compare orders two values of one type, neither of which is NULL.
+func compare(a, b *value) int {
+	switch {
+	case a.exact != b.exact:
+		return a.exact.Cmp(b.exact)
+	case a.float != b.float:
+		return cmp.Compare(-b.float, -a.float) // Go puts NaN first, and SQL last
+	}
+	return bytes.Compare(a.bytes, b.bytes)
+}
+
+// appendKey appends bytes that are equal exactly for the values that belong to one group.
+func (v *value) appendKey(key []byte) []byte {
+	if !v.set {
+		return append(key, 0)
+	}
+	bits := math.Float64bits(v.float)
+	if v.float == 0 {
+		bits = 0 // also -0
+	} else if math.IsNaN(v.float) {
+		bits = math.MaxUint64
+	}
+	key = binary.AppendUvarint(binary.AppendVarint(append(key, 1), v.exact.HighBits()), v.exact.LowBits())
+	return append(binary.AppendUvarint(binary.AppendUvarint(key, bits), uint64(len(v.bytes))), v.bytes...)
+}
+
+// valueType is the type of a column or of an aggregate.
+type valueType struct {
+	kind  columns.Kind
+	scale int // digits after the point of a decimal
+}
+
+// typeOf returns false for lists, maps, structs, and the types that no committer writes.
+func typeOf(t ice.Type) (valueType, bool) {
+	kind, ok := columns.KindOf(t)
+	if _, nested := t.(ice.NestedType); nested || !ok {
+		return valueType{}, false
+	}
+	if d, ok := t.(ice.DecimalType); ok {
+		return valueType{kind, d.Scale()}, true
+	}
+	return valueType{kind: kind}, true
+}
+
+func (t valueType) isFloat() bool { return t.kind == columns.Float || t.kind == columns.Double }
+
+func (t valueType) isExactNumber() bool {
+	return t.kind == columns.Int || t.kind == columns.Long || t.kind == columns.Decimal
+}
+
+// operand is a literal in the type of a column. If above is set, the literal lies between value and
+// the next value of the type, as 2.5 does for integers.
+type operand struct {
+	value
+	above bool
+}
+
+// rank returns less, equal or greater for a value that is not NULL.
+func (o *operand) rank(v *value) ranks {
+	switch c := compare(v, &o.value); {
+	case c > 0:
+		return greater
+	case c < 0 || o.above:
+		return less
+	}
+	return equal
+}
+
+func powerOfTen(n int) *big.Rat {
+	return new(big.Rat).SetInt(new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(n)), nil))
+}
+
+// exactOperand returns false if the number has too many digits.
+func exactOperand(number *big.Rat, scale int) (operand, bool) {
+	scaled := new(big.Rat).Mul(number, powerOfTen(scale))
+	floor := new(big.Int).Div(scaled.Num(), scaled.Denom())
+	if floor.CmpAbs(powerOfTen(digitsMax).Num()) >= 0 {
+		return operand{}, false
+	}
+	return operand{value{exact: decimal128.FromBigInt(floor), set: true}, !scaled.IsInt()}, true
+}
+
+// operand converts a literal. If it cannot, want says what the type requires.
+func (t valueType) operand(l *literal) (o operand, want string, ok bool) {
+	text := unquote(l.Text)
+	switch {
+	case t.isExactNumber():
+		if number, valid := new(big.Rat).SetString(l.Number); valid {
+			o, ok = exactOperand(number, t.scale)
+		}
+		return o, fmt.Sprintf("a number without quotes, of at most %d digits", digitsMax), ok
+	case t.isFloat():
+		bits := 64
+		if t.kind == columns.Float && !strings.ContainsAny(l.Number, "eE") {
+			bits = 32 // so that 0.1 finds the float that is shown as 0.1
+		}
+		f, err := strconv.ParseFloat(l.Number, bits)
+		return operand{value: floatValue(f)}, "a number without quotes, within the range of its type", err == nil
+	}
+	switch t.kind {
+	case columns.Bool:
+		return operand{value: boolValue(strings.EqualFold(l.Truth, "true"))}, "TRUE or FALSE", l.Truth != ""
+	case columns.String:
+		return operand{value: bytesValue([]byte(text))}, "a text in single quotes", l.Text != ""
+	case columns.UUID:
+		id, err := uuid.Parse(text)
+		return operand{value: bytesValue(id[:])}, "a UUID in single quotes", err == nil
+	case columns.Date:
+		at, err := time.Parse(time.DateOnly, text)
+		return operand{value: exactValue(at.Unix() / secondsPerDay)}, "a date such as '2026-01-31'", err == nil
+	case columns.Time:
+		at, ok := parseMoment("1970-01-01 "+text, false)
+		return operand{value: exactValue(at)}, "a time such as '06:30:00'", ok && text != ""
+	case columns.Timestamp, columns.LocalTimestamp:
+		at, ok := parseMoment(text, t.kind == columns.Timestamp)
+		return operand{value: exactValue(at)}, "a time such as '2026-01-31 06:30:00'", ok
+	}
+	raw, ok := parseBytes(text)
+	return operand{value: bytesValue(raw)}, `a text in single quotes, with \xFF for any byte`, ok && l.Text != ""
+}
+
+const secondsPerDay = 24 * 60 * 60
+
+// parseMoment returns microseconds since 1970. A text without a zone is in UTC.
+func parseMoment(text string, zoned bool) (int64, bool) {
+	layouts := []string{time.DateOnly, "2006-01-02 15:04", time.DateTime}
+	if zoned {
+		layouts = append(layouts, time.DateTime+"Z07:00", time.DateTime+"Z07")
+	}
+	for _, layout := range layouts {
+		if at, err := time.Parse(layout, strings.Replace(text, "T", " ", 1)); err == nil {
+			return at.UnixMicro(), true
+		}
+	}
+	return 0, false
+}
+
+func parseBytes(text string) (raw []byte, ok bool) {
+	for {
+		plain, rest, escaped := strings.Cut(text, `\`)
+		if raw = append(raw, plain...); !escaped {
+			return raw, true
+		}
+		if len(rest) < 3 || rest[0] != 'x' {
+			return nil, false
+		}
+		var err error
+		if raw, err = hex.AppendDecode(raw, []byte(rest[1:3])); err != nil {
+			return nil, false
+		}
+		text = rest[3:]
+	}
+}
+
+// format returns a value as a literal would have it, and nil for NULL. A long text ends with "…".
+func (t valueType) format(v *value) *string {
+	if !v.set {
+		return nil
+	}
+	const clock = "15:04:05.999999"
+	n := int64(v.exact.LowBits())
+	switch t.kind {
+	case columns.Bool:
+		return new(strconv.FormatBool(n != 0))
+	case columns.Int, columns.Long, columns.Decimal:
+		return new(t.rat(v).FloatString(t.scale))
+	case columns.Float:
+		return new(formatFloat(v.float, 32))
+	case columns.Double:
+		return new(formatFloat(v.float, 64))
+	case columns.Date:
+		return new(time.Unix(n*secondsPerDay, 0).UTC().Format(time.DateOnly))
+	case columns.Time:
+		return new(time.UnixMicro(n).UTC().Format(clock))
+	case columns.Timestamp:
+		return new(time.UnixMicro(n).UTC().Format("2006-01-02 " + clock + "+00"))
+	case columns.LocalTimestamp:
+		return new(time.UnixMicro(n).UTC().Format("2006-01-02 " + clock))
+	case columns.UUID:
+		return new(uuid.UUID(v.bytes).String())
+	}
+	return new(formatBytes(v.bytes, t.kind != columns.String))
+}
+
+// rat returns the value of an exact number.
+func (t valueType) rat(v *value) *big.Rat {
+	return new(big.Rat).SetFrac(v.exact.BigInt(), powerOfTen(t.scale).Num())
+}
+
+func formatFloat(f float64, bits int) string {
+	if size := math.Abs(f); size == 0 || size >= 1e-4 && size < 1e16 {
+		return strconv.FormatFloat(f, 'f', -1, bits)
+	}
+	return strconv.FormatFloat(f, 'g', -1, bits)
+}
+
+func formatBytes(b []byte, escape bool) string {
+	var text []byte
+	for len(b) > 0 && len(text) < cellBytesMax {
+		r, size := utf8.DecodeRune(b)
+		if escape && (r < ' ' || r == '\\' || r == 0x7f || r == utf8.RuneError && size == 1) {
+			text = fmt.Appendf(text, `\x%02X`, b[0])
+		} else {
+			text = append(text, b[:size]...)
+		}
+		b = b[size:]
+	}
+	if len(b) > 0 {
+		text = append(text, "…"...)
+	}
+	return string(text)
+}
+
+// decode reads a bound in the form that manifests and Parquet's statistics share. The size tells an
+// old int or float from the long or double that the column has become. It returns NULL for bytes
+// that are no value.
+func (t valueType) decode(b []byte) value {
+	switch t.kind {
+	case columns.String:
+		return bytesValue(b)
+	case columns.Binary, columns.Fixed, columns.UUID:
+		return value{} // a committer keeps no bounds for these in manifests
+	case columns.Decimal:
+		n, ok := columns.ParseDecimal(b)
+		return value{exact: n, set: ok && len(b) > 0}
+	}
+	switch {
+	case t.kind == columns.Bool && len(b) == 1:
+		return boolValue(b[0] != 0)
+	case t.isFloat() && len(b) == 4:
+		return floatValue(float64(math.Float32frombits(binary.LittleEndian.Uint32(b))))
+	case t.isFloat() && len(b) == 8:
+		return floatValue(math.Float64frombits(binary.LittleEndian.Uint64(b)))
+	case len(b) == 4:
+		return exactValue(int64(int32(binary.LittleEndian.Uint32(b))))
+	case len(b) == 8:
+		return exactValue(int64(binary.LittleEndian.Uint64(b)))
+	}
+	return value{}
+}

@@ -1,0 +1,171 @@
+package sql
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	iceio "github.com/apache/iceberg-go/io"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+)
+
+var (
+	ident  = catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "t"}
+	owner  = commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}
+	roomy  = Limits{Rows: 1000, Groups: 1000, ReadBytes: 1 << 30, MemoryBytes: 32 << 20}
+	fields = `"n": {"type": "integer"}, "x": {"type": "number"}, "s": {"type": "string"}, "ok": {"type": "boolean"},
+		"at": {"type": "object", "properties": {"city": {"type": "string"}}}`
+)
+
+// world is a topic of two partitions, whose table a real committer writes.
+type world struct {
+	t             *testing.T
+	fs            tablefs.FS
+	catalog       *icebergtest.Catalog
+	parts         []*icebergtest.Partition
+	fields        string // of the JSON Schema
+	rowGroupBytes int
+	random        uint64
+}
+
+func newWorld(t *testing.T) *world {
+	return &world{t: t, fs: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"}, catalog: icebergtest.NewCatalog("s3://lake/tables"),
+		parts: []*icebergtest.Partition{icebergtest.NewPartition(owner.Topic, 0), icebergtest.NewPartition(owner.Topic, 1)}, fields: fields}
+}
+
+func (w *world) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// commit appends values to partition 0, and writes everything new into one file.
+func (w *world) commit(values ...string) {
+	w.t.Helper()
+	for _, v := range values {
+		w.parts[0].AppendValues(v)
+	}
+	_, err := w.committer().RunOnce(w.t.Context())
+	w.must(err)
+}
+
+func (w *world) committer() *commit.Committer {
+	w.t.Helper()
+	value, err := columns.Compile(`{"type": "object", "properties": {` + w.fields + `}}`)
+	w.must(err)
+	c, err := commit.New(commit.Config{Catalog: w.catalog, FS: w.fs, Ident: ident, Owner: owner,
+		Topic: commit.Topic{Mode: mode.JSON{Value: value}, Invalid: translate.DeadLetter}, Translate: translate.Config{RowGroupBytes: w.rowGroupBytes},
+		Sources:   func() []translate.Source { return []translate.Source{w.parts[0], w.parts[1]} },
+		BucketEnd: func(id record.PartitionID) record.Offset { return w.parts[id.Partition].End() },
+		Now:       time.Now, Random: func() uint64 { w.random += 0x9e3779b97f4a7c15; return w.random }})
+	w.must(err)
+	return c
+}
+
+func (w *world) table() *scan.Table {
+	t, err := scan.Open(w.t.Context(), w.catalog, w.fs, ident)
+	w.must(err)
+	return t
+}
+
+func (w *world) run(sql string, snapshot *int64, limits Limits) (*Result, error) {
+	q, err := Parse(sql)
+	if err != nil {
+		return nil, err
+	}
+	t, err := q.Choose(w.table())
+	if err != nil {
+		return nil, err
+	}
+	return q.Run(w.t.Context(), t, snapshot, limits)
+}
+
+// text has the values of a row separated by commas, and the rows by spaces.
+func (r *Result) text() string {
+	var rows []string
+	for _, row := range r.Rows {
+		var cells []string
+		for _, c := range row {
+			if c == nil {
+				c = new("NULL")
+			}
+			cells = append(cells, *c)
+		}
+		rows = append(rows, strings.Join(cells, ","))
+	}
+	return strings.Join(rows, " ")
+}
+
+func (w *world) want(sql, rows string) *Result {
+	w.t.Helper()
+	r, err := w.run(sql, nil, roomy)
+	if err != nil {
+		w.t.Fatalf("%s: %v", sql, err)
+	}
+	if r.text() != rows {
+		w.t.Errorf("%s\n got %s\nwant %s", sql, r.text(), rows)
+	}
+	return r
+}
+
+func (w *world) wantRefusal(sql string, limits Limits, words string) {
+	w.t.Helper()
+	var refused *Error
+	if _, err := w.run(sql, nil, limits); !errors.As(err, &refused) || !strings.Contains(refused.Text, words) {
+		w.t.Errorf("%s: got %v, want a refusal with %q", sql, err, words)
+	}
+}
+
+// engine changes the table with iceberg-go.
+func (w *world) engine(change func(*icetable.Transaction) error) {
+	w.t.Helper()
+	files := func(ctx context.Context) (iceio.IO, error) { return engineFiles{w.fs.IO(ctx), w}, nil }
+	tx := icetable.New(icetable.Identifier{"topics", "t"}, w.table().Metadata, "", files, w).NewTransaction()
+	w.must(change(tx))
+	_, err := tx.Commit(w.t.Context())
+	w.must(err)
+}
+
+func (w *world) LoadTable(context.Context, icetable.Identifier) (*icetable.Table, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (w *world) CommitTable(ctx context.Context, _ icetable.Identifier, r []icetable.Requirement, u []icetable.Update) (icetable.Metadata, string, error) {
+	return w.catalog.CommitTable(ctx, ident, r, u)
+}
+
+type engineFiles struct {
+	iceio.IO
+	w *world
+}
+
+func (f engineFiles) WriteFile(name string, body []byte) error {
+	return f.w.fs.Write(f.w.t.Context(), name, body)
+}
+
+func (f engineFiles) Create(name string) (iceio.FileWriter, error) {
+	return &engineFile{files: f, name: name}, nil
+}
+
+type engineFile struct {
+	bytes.Buffer
+	files engineFiles
+	name  string
+}
+
+func (f *engineFile) Close() error { return f.files.WriteFile(f.name, f.Bytes()) }

@@ -1,0 +1,26 @@
+package webguard
+
+import (
+	"fmt"
+	"net/http"
+
+	"tidewater/internal/observe/loglimit"
+)
+
+// CheckPage returns why a server of web pages must refuse a request, nil if it may answer. hosts
+// and option are as in Sites. It differs from Sites in two ways:
+//
+//   - It checks the host on every address. A container gets the requests to a published loopback
+//     port on another address.
+//   - A link on another site may open a page. That site cannot read the page, so this is safe as
+//     long as GET changes nothing.
+func CheckPage(r *http.Request, hosts []string, option string) error {
+	if !knownHost(r.Host, hosts) {
+		return fmt.Errorf("this server is not known by the name %q: use localhost or an IP address, or add the name to %s", loglimit.Cut(r.Host), option)
+	}
+	followsLink := r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
+	if !followsLink && foreign(r) {
+		return fmt.Errorf("this server does not accept requests from other sites (Origin %q)", loglimit.Cut(r.Header.Get("Origin")))
+	}
+	return nil
+}

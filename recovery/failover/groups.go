@@ -1,0 +1,183 @@
+package failover
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/coordinator/group"
+	"tidewater/broker/peer/rpc"
+	"tidewater/internal/record"
+	"tidewater/recovery/offline"
+)
+
+// A promote replaces the read replica's own __consumer_offsets by that of the source. SaveOffsets
+// reads the replica's offsets after the last client of the promoted broker has gone, and
+// RestoreOffsets commits them in the promoted cluster before its first client comes.
+
+const (
+	// groupsAgain is the pause before a coordinator that is not ready is asked again.
+	groupsAgain = 20 * time.Millisecond
+	// listVersion is the first version of ListGroups that has the type of a group.
+	listVersion = 5
+)
+
+// Groups are the consumer groups of a read replica, on all its brokers.
+type Groups struct {
+	Node int32
+	Here *group.Coordinator
+	View func() *cluster.View
+	// Leader returns the broker that leads a partition of __consumer_offsets.
+	Leader  func(t *cluster.Topic, partition int32) int32
+	Network rpc.Network // nil in a cluster of one
+}
+
+// partitionOffsets are the groups in one partition of __consumer_offsets: the answer to
+// rpc.GroupOffsets.
+type partitionOffsets struct {
+	Offsets []offline.GroupOffsets `json:"offsets,omitempty"`
+	Lost    []string               `json:"lost,omitempty"`
+}
+
+// SaveOffsets adds the committed offsets of all groups to a promotion. Its report names the groups
+// that cannot be read before the context ends.
+func (g *Groups) SaveOffsets(ctx context.Context, p *offline.Promotion) {
+	t := g.View().TopicByName(cluster.ConsumerOffsetsTopic)
+	if t == nil {
+		return
+	}
+	// Side by side, so that a partition without a leader does not use up the time of the others.
+	found := make([]partitionOffsets, len(t.Partitions))
+	var asking sync.WaitGroup
+	for n := range found {
+		asking.Go(func() { found[n] = g.await(ctx, int32(n)) })
+	}
+	asking.Wait()
+	for _, f := range found {
+		p.Offsets, p.Report.LostGroups = append(p.Offsets, f.Offsets...), append(p.Report.LostGroups, f.Lost...)
+	}
+}
+
+// await asks the leader of a partition until it answers, or the context ends.
+func (g *Groups) await(ctx context.Context, partition int32) partitionOffsets {
+	for {
+		found, err := g.askLeader(ctx, partition)
+		if err == nil {
+			return found
+		}
+		select {
+		case <-ctx.Done():
+			return partitionOffsets{Lost: []string{fmt.Sprintf("all groups in %s-%d (%v)", cluster.ConsumerOffsetsTopic, partition, err)}}
+		case <-time.After(groupsAgain):
+		}
+	}
+}
+
+func (g *Groups) askLeader(ctx context.Context, partition int32) (found partitionOffsets, err error) {
+	leader := g.Leader(g.View().TopicByName(cluster.ConsumerOffsetsTopic), partition)
+	if leader == g.Node {
+		return g.read(ctx, partition)
+	}
+	if leader == cluster.NoLeader || g.Network == nil {
+		return found, errors.New("it has no leader")
+	}
+	answer, err := rpc.GroupOffsets.Ask(ctx, g.Network, leader, strconv.AppendInt(nil, int64(partition), 10))
+	if err != nil {
+		return found, fmt.Errorf("ask broker %d: %w", leader, err)
+	}
+	err = json.Unmarshal(answer, &found)
+	return found, err
+}
+
+// Answer answers rpc.GroupOffsets.
+func (g *Groups) Answer(ctx context.Context, from int32, request []byte) ([]byte, error) {
+	return rpc.JSON(g.read)(ctx, from, request)
+}
+
+// read returns the groups of a partition that this broker leads.
+func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffsets, err error) {
+	// The list lacks the groups of a partition that is not led here, before or after it is made.
+	t := g.View().TopicByName(cluster.ConsumerOffsetsTopic)
+	if t == nil || !g.Here.Loaded(partition) {
+		return found, kerr.NotCoordinator
+	}
+	resp, err := g.Here.Do(ctx, group.Client{ID: "promote"}, &kmsg.ListGroupsRequest{Version: listVersion})
+	if err != nil {
+		return found, err
+	}
+	list := resp.(*kmsg.ListGroupsResponse)
+	if err := kerr.ErrorForCode(list.ErrorCode); err != nil {
+		return found, err
+	}
+	for _, listed := range list.Groups {
+		if record.KeyedPartition(listed.Group, int32(len(t.Partitions))) != partition {
+			continue
+		}
+		if listed.GroupType == "share" {
+			found.Lost = append(found.Lost, listed.Group+" (it is a share group)")
+			continue
+		}
+		commits, err := g.Here.Commits(listed.Group)
+		if err != nil {
+			return found, err
+		}
+		saved := offline.GroupOffsets{Group: listed.Group}
+		for _, o := range commits {
+			saved.Offsets = append(saved.Offsets, offline.GroupOffset(o))
+		}
+		if len(commits) > 0 {
+			found.Offsets = append(found.Offsets, saved)
+		}
+	}
+	if !g.Here.Loaded(partition) {
+		return found, kerr.NotCoordinator
+	}
+	return found, nil
+}
+
+// RestoreOffsets commits the offsets of a promotion that are newer than the source's, and moves all
+// groups from its offsets to its report. It can run again after a crash.
+func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.Promotion) {
+	r := &p.Report
+	for _, g := range p.Offsets {
+		switch all, err := adopt(ctx, groups, g); {
+		case err != nil:
+			r.LostGroups = append(r.LostGroups, fmt.Sprintf("%s (%v)", g.Group, err))
+		case all:
+			r.Groups = append(r.Groups, g.Group)
+		default:
+			r.SourceGroups = append(r.SourceGroups, g.Group)
+		}
+	}
+	p.Offsets = nil
+	for _, names := range [][]string{r.Groups, r.SourceGroups, r.LostGroups} {
+		slices.Sort(names)
+	}
+}
+
+// adopt calls Coordinator.Adopt until its error is not retriable, or the context ends.
+func adopt(ctx context.Context, groups *group.Coordinator, g offline.GroupOffsets) (all bool, err error) {
+	commits := make([]group.Commit, len(g.Offsets))
+	for i, o := range g.Offsets {
+		commits[i] = group.Commit(o)
+	}
+	for {
+		if all, err = groups.Adopt(ctx, g.Group, commits); !kerr.IsRetriable(err) {
+			return all, err
+		}
+		select {
+		case <-ctx.Done():
+			return false, err
+		case <-time.After(groupsAgain):
+		}
+	}
+}

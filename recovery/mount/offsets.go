@@ -1,0 +1,257 @@
+package mount
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/coordinator/group"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/remote"
+	"tidewater/tiering/restore"
+)
+
+// A new topic gets the offsets that its groups had, except where a group has one already:
+//
+//	unmount   coordinators ▸ an object in the bucket ▸ release ▸ offer
+//	mount     offer ▸ create the topic ▸ coordinators
+//	restore   __consumer_offsets in the bucket, as it was at that time ▸ create the topic ▸ coordinators
+
+// Groups reaches the coordinators of the cluster's groups. Each function can be called again after
+// an error.
+type Groups struct {
+	// CreateTopic creates __consumer_offsets unless it exists.
+	CreateTopic func(context.Context) error
+	Read        func(ctx context.Context, topic string) (group.TopicOffsets, error)
+	// Add commits offsets where their groups have none. It returns the groups that keep others.
+	Add func(ctx context.Context, topic string, offsets group.TopicOffsets) (kept []string, err error)
+}
+
+// offsetsBytesMax limits the memory for the offsets of a restored topic.
+const offsetsBytesMax = 64 << 20
+
+// carries reports whether all brokers can move offsets and schemas with a topic.
+func (j *job) carries() bool {
+	return j.cfg.Controller.View().FeatureLevel() >= cluster.LevelSuccession
+}
+
+// savedGroups is the object at manifest.Layout.Unmounting.
+type savedGroups struct {
+	Version int                `json:"version"`
+	Groups  group.TopicOffsets `json:"groups"`
+}
+
+// saveOffsets stores the offsets of a closed topic, so that they outlast a crash after its release.
+func (j *job) saveOffsets(ctx context.Context, t *cluster.Topic) error {
+	if j.cfg.Groups == nil {
+		return nil
+	}
+	if !j.carries() {
+		j.note("the offsets of its groups and its schemas do not move along below feature level %d", cluster.LevelSuccession)
+		return nil
+	}
+	saved := savedGroups{Version: formatVersion}
+	if err := j.await(ctx, func() (err error) {
+		saved.Groups, err = j.cfg.Groups.Read(ctx, t.Name)
+		return err
+	}); err != nil {
+		return fmt.Errorf("read the offsets of its groups: %w", err)
+	}
+	body, err := json.Marshal(saved)
+	if err != nil {
+		return err
+	}
+	// If another job has released the topic, the coordinators may have deleted the offsets already.
+	if v, err := j.cfg.Controller.Fresh(ctx); err != nil || v.Topic(t.ID) == nil {
+		return err
+	}
+	return j.cfg.Store.Put(ctx, j.cfg.Layout.Unmounting(t.Name, t.ID), body)
+}
+
+// savedOffsets returns what saveOffsets has stored.
+func (j *job) savedOffsets(ctx context.Context, t *cluster.Topic) (group.TopicOffsets, error) {
+	var saved savedGroups
+	err := getJSON(ctx, j.cfg.Store, j.cfg.Layout.Unmounting(t.Name, t.ID), &saved)
+	if errors.Is(err, objstore.ErrNotFound) {
+		// None were saved, or another job has finished the offer, which has them in the same form.
+		err = getJSON(ctx, j.cfg.Store, j.cfg.Layout.Offer(t.Name, t.ID), &saved)
+	}
+	if errors.Is(err, objstore.ErrNotFound) {
+		return nil, nil
+	}
+	return saved.Groups, err
+}
+
+// dropSavedOffsets deletes what saveOffsets has stored. A failure leaves only a small object.
+func (j *job) dropSavedOffsets(ctx context.Context, t *cluster.Topic) {
+	if j.cfg.Groups == nil {
+		return
+	}
+	ctx, stop := context.WithTimeout(ctx, askTimeout)
+	defer stop()
+	if err := j.cfg.Store.Delete(ctx, j.cfg.Layout.Unmounting(t.Name, t.ID)); err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
+		j.cfg.Log.Warn("failed to delete the saved offsets of an unmount", "topic", t.Name, "error", err)
+	}
+}
+
+// awaitGroups waits until all coordinators answer, if there are offsets for them. Consumers may be
+// waiting for the topic, so the coordinators get ready before it exists.
+func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.TopicOffsets) error {
+	if len(offsets) == 0 || j.cfg.Groups == nil || !j.carries() {
+		return nil
+	}
+	return j.await(ctx, func() error {
+		if err := j.cfg.Groups.CreateTopic(ctx); err != nil {
+			return err
+		}
+		_, err := j.cfg.Groups.Read(ctx, topic)
+		return err
+	})
+}
+
+// addOffsets commits the offsets of a topic that exists.
+func (j *job) addOffsets(ctx context.Context, topic string, offsets group.TopicOffsets) error {
+	if len(offsets) == 0 || j.cfg.Groups == nil {
+		return nil
+	}
+	groups := slices.Sorted(maps.Keys(offsets))
+	if !j.carries() {
+		j.note("below feature level %d, these groups do not get their offsets: %s", cluster.LevelSuccession, some(groups))
+		return nil
+	}
+	var kept []string
+	if err := j.await(ctx, func() (err error) {
+		kept, err = j.cfg.Groups.Add(ctx, topic, offsets)
+		return err
+	}); err != nil {
+		return fmt.Errorf("topic %s exists, but these groups may lack their offsets in it: %s: %w", topic, some(groups), err)
+	}
+	if groups = slices.DeleteFunc(groups, func(id string) bool { return slices.Contains(kept, id) }); len(groups) > 0 {
+		j.note("groups that continue at their old offsets: %s", some(groups))
+	}
+	if len(kept) > 0 {
+		j.note("groups that keep the offsets that they have here: %s", some(kept))
+	}
+	return nil
+}
+
+// namesMax is how many groups or ids a message names.
+const namesMax = 50
+
+// some lists the first items, and says how many more there are.
+func some[T any](items []T) string {
+	var names []string
+	for _, item := range items[:min(len(items), namesMax)] {
+		names = append(names, fmt.Sprint(item))
+	}
+	if more := len(items) - namesMax; more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(names, ", ")
+}
+
+// pastOffsets returns the offsets that the groups had in a restored topic. last is the result of
+// moment, and logs are those of the new topic.
+func (j *job) pastOffsets(ctx context.Context, at *restore.Moment, v *cluster.View, last *manifest.Point, logs []Log) (group.TopicOffsets, error) {
+	if j.cfg.Groups == nil {
+		return nil, nil
+	}
+	j.step("reading the offsets of groups")
+	found, err := j.readOffsets(ctx, at, v, last)
+	if errors.Is(err, errShortened) {
+		// The last restore point that has the topic still names the records from before its deletion.
+		found, err = j.readOffsets(ctx, &restore.Moment{Source: at.Source, Metadata: at.Metadata, Point: last}, v, nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for id, offsets := range found {
+		offsets = slices.DeleteFunc(offsets, func(o group.PartitionOffset) bool { return int(o.Partition) >= len(logs) })
+		for i, o := range offsets {
+			// Above the end, the group would skip the next records.
+			offsets[i].Offset = min(o.Offset, int64(logs[o.Partition].End))
+		}
+		if found[id] = offsets; len(offsets) == 0 {
+			delete(found, id)
+		}
+	}
+	return found, nil
+}
+
+// errShortened: __consumer_offsets has dropped the records of a deleted topic's offsets.
+var errShortened = errors.New("the log of offsets was shortened since the deletion")
+
+// readOffsets replays __consumer_offsets up to a moment. The deletion of a topic also deletes its
+// offsets. So for a deleted topic, no deletion counts after last, its last restore point.
+func (j *job) readOffsets(ctx context.Context, at *restore.Moment, v *cluster.View, last *manifest.Point) (group.TopicOffsets, error) {
+	t := v.TopicByName(cluster.ConsumerOffsetsTopic)
+	if t == nil {
+		return nil, nil
+	}
+	if !j.cfg.Controller.Settings(t).Tiered {
+		return nil, fmt.Errorf("%s was not tiered", t.Name)
+	}
+	dir := filepath.Join(j.cfg.Dir, j.id+"-offsets")
+	defer os.RemoveAll(dir)
+	overlay, err := objstore.NewOverlay(j.cfg.Store, dir)
+	if err != nil {
+		return nil, err
+	}
+	restored, err := j.rehearseLogs(ctx, overlay, at, v, restore.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})
+	if err != nil {
+		return nil, err
+	}
+	found, room := group.TopicOffsets{}, &group.ForeignRoom{BytesMax: offsetsBytesMax}
+	for _, p := range restored.Plan.Partitions[:len(t.Partitions)] {
+		keepFrom := record.Offset(math.MaxInt64)
+		if last != nil {
+			if keepFrom = last.Spans()[p.Dir.ID].End; p.LogStart > last.Spans()[p.Dir.ID].Start {
+				return nil, errShortened
+			}
+		}
+		if len(p.Missing) > 0 {
+			j.note("some groups may lack their offsets, or have older ones: the bucket no longer has all of %s-%d", t.Name, p.Dir.ID.Partition)
+		}
+		table := group.NewForeign(room, func(topic string) bool { return topic == j.Topic })
+		table.LostFrom = func(topic string, partition int32, epoch record.LeaderEpoch) (record.Offset, bool) {
+			if p := v.PartitionOf(record.PartitionID{Topic: v.TopicByName(topic).ID, Partition: partition}); p != nil {
+				return p.LostFrom(epoch)
+			}
+			return 0, false
+		}
+		log, err := openLog(overlay, p.Dir)
+		if err != nil {
+			return nil, err
+		}
+		var reader record.Reader
+		if err := log.Scan(ctx, p.LogStart, p.End, func(b record.Batch) error {
+			table.KeepDeleted = b.BaseOffset() >= keepFrom
+			return table.Take(&reader, b)
+		}); err != nil {
+			return nil, fmt.Errorf("read %s-%d: %w", t.Name, p.Dir.ID.Partition, err)
+		}
+		if !table.AddTo(found, j.Topic) {
+			return nil, fmt.Errorf("they take more than %d MiB", offsetsBytesMax>>20)
+		}
+	}
+	return found, nil
+}
+
+// openLog returns a reader of a log in a bucket, which caches nothing on disk.
+func openLog(store objstore.Store, dir manifest.Dir) (*remote.Partition, error) {
+	cache, err := remote.OpenCache(remote.CacheConfig{})
+	if err != nil {
+		return nil, err
+	}
+	return remote.New(remote.Config{Store: store, Cache: cache, Dir: dir}), nil
+}

@@ -1,0 +1,178 @@
+package mount
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"tidewater/broker/cluster"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+	"tidewater/schema"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
+)
+
+// Keys and values name their schemas by ids, which each registry assigns by itself. An unmount puts
+// the topic's schemas into its offer. A mount adds them to its registry under the same ids, and
+// refuses if one of those stands for another schema there.
+
+// Schemas reaches the cluster's schema registry. schema.Registry describes the functions.
+type Schemas struct {
+	Export func(context.Context, schema.Selection) ([]schema.Carried, error)
+	Carry  func(context.Context, schema.Cargo) (schema.Carriage, error)
+}
+
+const (
+	// An unmount looks for ids in up to samplesMax reads of sampleBytes, but at least in samplesMin of
+	// each partition. In a larger topic the reads are spread evenly, and every version of the subjects
+	// that they find counts as used.
+	samplesMax, samplesMin, sampleBytes = 512, 4, 1 << 20
+	// idsMax bounds the ids of a topic. Binary values without a schema can look like any id.
+	idsMax = 10_000
+)
+
+// schemasOf returns the schemas of a topic whose records are all in the bucket. The result is nil
+// if they cannot be asked for.
+func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carried, error) {
+	if j.cfg.Schemas == nil || !j.carries() {
+		return nil, nil
+	}
+	found := []schema.Carried{}
+	if j.cfg.Controller.View().TopicByName(schema.Topic) == nil {
+		return &found, nil
+	}
+	sel, ids := schema.Selection{Topic: t.Name}, map[int]bool{}
+	for n := range int32(len(t.Partitions)) {
+		j.step("looking for schema ids in partition %d of %d", n+1, len(t.Partitions))
+		whole, err := j.findIDs(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), max(samplesMax/len(t.Partitions), samplesMin), ids)
+		// The topic has left the cluster by now. Damage must not keep the rest of it from being offered.
+		if err != nil && !restore.IsDamage(err) {
+			return nil, fmt.Errorf("look for schema ids in partition %d: %w", n, err)
+		}
+		sel.Sampled = sel.Sampled || !whole || len(ids) >= idsMax
+	}
+	sel.IDs = slices.Sorted(maps.Keys(ids))
+	err := j.askRegistry(ctx, func() error {
+		versions, err := j.cfg.Schemas.Export(ctx, sel)
+		found = append(found, versions...)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read its schemas: %w", err)
+	}
+	return &found, nil
+}
+
+// findIDs adds the schema ids in a log to ids. whole is false if the reads were not enough for all
+// records.
+func (j *job) findIDs(ctx context.Context, dir manifest.Dir, reads int, ids map[int]bool) (whole bool, _ error) {
+	log, err := openLog(j.cfg.Store, dir)
+	if err != nil {
+		return false, err
+	}
+	if _, err := log.Refresh(ctx); err != nil {
+		return false, err
+	}
+	var reader record.Reader
+	start, end := log.Start(), log.End()
+	next, whole := start, true
+	for i := 0; i < reads && next < end; i++ {
+		// Skip ahead if the reads so far have covered less than their share of the offsets.
+		if share := start + (end-start)/record.Offset(reads)*record.Offset(i); share > next {
+			next, whole = share, false
+		}
+		res, err := log.Read(ctx, logio.ReadRequest{Offset: next, BytesMax: sampleBytes, MinOne: true, CurrentEpoch: -1})
+		if err != nil {
+			return false, err
+		}
+		for b, err := range record.Batches(res.Batches...) {
+			if err != nil {
+				return false, fmt.Errorf("%w: %w", manifest.ErrCorrupt, err)
+			}
+			if next = b.NextOffset(); b.Control() {
+				continue
+			}
+			for r := range reader.Records(b) {
+				addID(ids, r.Key)
+				addID(ids, r.Value)
+			}
+		}
+	}
+	return whole && next >= end, nil
+}
+
+// addID adds the id of a key or value that begins as serializers write it: a zero, and four bytes.
+func addID(ids map[int]bool, data []byte) {
+	if len(data) >= 5 && data[0] == 0 && len(ids) < idsMax {
+		ids[int(int32(binary.BigEndian.Uint32(data[1:])))] = true
+	}
+}
+
+// askRegistry repeats a request while the registry is not available. A refusal is final.
+func (j *job) askRegistry(ctx context.Context, request func() error) error {
+	var refusal *schema.Error
+	err := j.await(ctx, func() error {
+		err := request()
+		if errors.As(err, &refusal) && refusal.Status() < http.StatusInternalServerError {
+			return nil
+		}
+		refusal = nil
+		return err
+	})
+	if refusal != nil {
+		return refusal
+	}
+	return err
+}
+
+const overrideHelp = "add --ignore-schema-conflicts to mount it all the same; consumers and its table then decode such records with this cluster's schemas"
+
+// carrySchemas adds the schemas of an offer to the registry. With dryRun it only checks that it
+// can.
+func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.TopicSpec, dryRun bool) error {
+	switch {
+	case j.cfg.Schemas == nil, from.schemas != nil && len(*from.schemas) == 0:
+		return nil
+	case from.schemas == nil || !j.carries():
+		return j.withoutSchemas(from, spec, dryRun)
+	}
+	var done schema.Carriage
+	if err := j.askRegistry(ctx, func() (err error) {
+		done, err = j.cfg.Schemas.Carry(ctx, schema.Cargo{Versions: *from.schemas, From: from.name, To: spec.Name, DryRun: dryRun, Force: j.IgnoreSchemaConflicts})
+		return err
+	}); err != nil {
+		return fmt.Errorf("add its schemas to the registry: %w", err)
+	}
+	if len(done.Conflicts) > 0 && !j.IgnoreSchemaConflicts {
+		return fmt.Errorf("its records use schema ids that stand for other schemas in this cluster: %s. Mount it in another cluster, or %s", some(done.Conflicts), overrideHelp)
+	}
+	if len(done.Added) > 0 && !dryRun {
+		j.note("schema ids that were added to the registry: %s", some(done.Added))
+	}
+	if len(done.Conflicts) > 0 && !dryRun {
+		j.note("schema ids that stand for other schemas in this cluster: %s", some(done.Conflicts))
+	}
+	return nil
+}
+
+// withoutSchemas decides about a topic whose schemas cannot be compared, because one of the two
+// clusters is below the feature level for that.
+func (j *job) withoutSchemas(from *source, spec cluster.TopicSpec, dryRun bool) error {
+	if from.layout.ClusterID == j.cfg.Layout.ClusterID {
+		return nil // the registry is the same
+	}
+	why := fmt.Sprintf("its schemas cannot be compared with this cluster's, because one of the clusters was below feature level %d", cluster.LevelSuccession)
+	if j.cfg.Controller.Settings(&cluster.Topic{Configs: spec.Configs}).Iceberg.Mode == topicconfig.ModeSchemaID && !j.IgnoreSchemaConflicts {
+		return fmt.Errorf("%s. Check that its schemas have the same ids here, and %s", why, overrideHelp)
+	}
+	if !dryRun {
+		j.note("%s: records with a schema id need the same id here", why)
+	}
+	return nil
+}

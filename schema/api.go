@@ -1,0 +1,217 @@
+package schema
+
+import (
+	"encoding/json"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidewater/internal/logio"
+	"tidewater/schema/language"
+)
+
+// answer handles one request. A raw value is written unchanged, any other as JSON.
+type answer func(r *http.Request) (any, error)
+
+// raw is a schema's own text.
+type raw string
+
+// Answer is the answer for a client.
+type Answer struct {
+	Status int
+	Body   []byte
+	// Again: this broker does not lead the topic, or does not know yet whether it does. Ask the leader.
+	// The request was not carried out, or it is harmless to carry it out twice.
+	Again bool
+}
+
+// AnswerBytesMax limits an answer, which other brokers may forward.
+const AnswerBytesMax = 32 << 20
+
+// Do handles a request of the HTTP API of Confluent's registry. The caller has limited the size of
+// its body.
+func (r *Registry) Do(req *http.Request) Answer {
+	out := answering{header: http.Header{}}
+	r.api.ServeHTTP(&out, req)
+	return out.Answer
+}
+
+// answering collects the answer of a route. Only the router itself writes to the client.
+type answering struct {
+	Answer
+	header http.Header
+}
+
+func (a *answering) Header() http.Header    { return a.header }
+func (a *answering) WriteHeader(status int) { a.Status = status }
+func (a *answering) Write(b []byte) (int, error) {
+	a.Body = append(a.Body, b...)
+	return len(b), nil
+}
+
+func (r *Registry) routes() *http.ServeMux {
+	mux := http.NewServeMux()
+	for pattern, do := range map[string]answer{
+		"GET /{$}":           func(*http.Request) (any, error) { return struct{}{}, nil },
+		"GET /schemas/types": func(*http.Request) (any, error) { return r.types(), nil },
+		"GET /contexts":      r.getContexts,
+
+		"GET /schemas":                   r.getSchemas,
+		"GET /schemas/ids/{id}":          r.getByID,
+		"GET /schemas/ids/{id}/schema":   r.getTextByID,
+		"GET /schemas/ids/{id}/sources":  r.getSources, // for tables; other registries do not have this
+		"GET /schemas/ids/{id}/subjects": r.getSubjectsByID,
+		"GET /schemas/ids/{id}/versions": r.getVersionsByID,
+		"GET /schemas/guids/{guid}":      r.getByGUID,
+
+		"GET /subjects":                                           r.getSubjects,
+		"POST /subjects/{subject}":                                r.postLookup,
+		"DELETE /subjects/{subject}":                              r.deleteSubject,
+		"GET /subjects/{subject}/metadata":                        r.getByMetadata,
+		"GET /subjects/{subject}/versions":                        r.getVersions,
+		"POST /subjects/{subject}/versions":                       r.postVersion,
+		"GET /subjects/{subject}/versions/{version}":              r.getVersion,
+		"DELETE /subjects/{subject}/versions/{version}":           r.deleteVersion,
+		"GET /subjects/{subject}/versions/{version}/schema":       r.getText,
+		"GET /subjects/{subject}/versions/{version}/referencedby": r.getUsers,
+
+		"POST /compatibility/subjects/{subject}/versions":           r.postCompatibility,
+		"POST /compatibility/subjects/{subject}/versions/{version}": r.postCompatibility,
+
+		"GET /config": r.getConfig, "PUT /config": r.putConfig, "DELETE /config": r.deleteConfig,
+		"GET /config/{subject}": r.getConfig, "PUT /config/{subject}": r.putConfig, "DELETE /config/{subject}": r.deleteConfig,
+		"GET /mode": r.getMode, "PUT /mode": r.putMode, "DELETE /mode": r.deleteMode,
+		"GET /mode/{subject}": r.getMode, "PUT /mode/{subject}": r.putMode, "DELETE /mode/{subject}": r.deleteMode,
+		"/": func(req *http.Request) (any, error) {
+			return nil, fault(http.StatusNotFound, "HTTP 404 Not Found: %s %s is not part of the schema registry's API", req.Method, req.URL.Path)
+		},
+	} {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, req *http.Request) {
+			value, err := do(req)
+			a := Tell(value, err)
+			a.Again = a.Again && !(errors.Is(err, errUnsure) && !Repeatable(req.Method))
+			w.(*answering).Answer = a
+		})
+	}
+	return mux
+}
+
+// Tell returns the answer for the result of a request.
+func Tell(value any, err error) Answer {
+	if err != nil {
+		return Refuse(err)
+	}
+	if text, ok := value.(raw); ok {
+		return Answer{Status: http.StatusOK, Body: []byte(text)}
+	}
+	body, err := json.Marshal(value)
+	switch {
+	case err != nil:
+		return Refuse(err)
+	case enough(int64(len(body))) != nil:
+		return Refuse(enough(int64(len(body))))
+	}
+	return Answer{Status: http.StatusOK, Body: body}
+}
+
+// enough returns an error if an answer is too large.
+func enough(bytes int64) error {
+	if bytes > AnswerBytesMax {
+		return fault(http.StatusUnprocessableEntity, "The answer has over %d bytes: ask for less with offset and limit", AnswerBytesMax)
+	}
+	return nil
+}
+
+// Refuse returns the answer for an error.
+func Refuse(err error) Answer {
+	var e *Error
+	again := false
+	switch {
+	case errors.As(err, &e):
+	case errors.Is(err, logio.ErrReadOnly):
+		e = fault(codeNotPermitted, "%v", err)
+	case errors.Is(err, logio.ErrNotLeader), errors.Is(err, logio.ErrNotAvailable):
+		again = true
+		e = fault(codeNoLeader, "The registry has no leader at the moment, try again: %v", err)
+	default:
+		e = fault(codeStore, "Error in the backend data store, try again: %v", err)
+	}
+	body, err := json.Marshal(map[string]any{"error_code": e.Code, "message": e.Text})
+	if err != nil {
+		panic(err) // strings and numbers
+	}
+	return Answer{Status: e.Status(), Body: body, Again: again}
+}
+
+// Repeatable reports whether a request does no harm if it is carried out twice. If the deletion of
+// the latest version is repeated, it deletes the version before, too.
+func Repeatable(method string) bool { return method != http.MethodDelete }
+
+// questions are the routes that change nothing although clients send a schema to them.
+var questions = []string{
+	"POST /subjects/{subject}",
+	"POST /compatibility/subjects/{subject}/versions", "POST /compatibility/subjects/{subject}/versions/{version}",
+}
+
+// Writes reports whether a request changes something.
+func (r *Registry) Writes(req *http.Request) bool {
+	_, pattern := r.api.Handler(req)
+	return req.Method != http.MethodGet && req.Method != http.MethodHead && !slices.Contains(questions, pattern)
+}
+
+func (r *Registry) types() (names []language.Name) {
+	for name := range r.languages {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Switches are the parameters of a query that decide what a change does.
+type Switches struct {
+	Permanent bool `json:"permanent"`
+	Force     bool `json:"force"`
+}
+
+// SwitchesOf returns the switches of a request.
+func SwitchesOf(req *http.Request) Switches { return Switches{is(req, "permanent"), is(req, "force")} }
+
+// is returns the value of a switch. Python's clients send True.
+func is(req *http.Request, parameter string) bool {
+	return strings.EqualFold(req.URL.Query().Get(parameter), "true")
+}
+
+// page returns the part of a list that the client requests.
+func page[T any](req *http.Request, all []T) []T {
+	q := req.URL.Query()
+	if n, err := strconv.Atoi(q.Get("offset")); err == nil && n > 0 {
+		all = all[min(n, len(all)):]
+	}
+	if n, err := strconv.Atoi(q.Get("limit")); err == nil && n >= 0 {
+		all = all[:min(n, len(all))]
+	}
+	return append([]T{}, all...) // an empty list, not null
+}
+
+// versionOf returns the version in a path.
+func versionOf(req *http.Request) (int, error) {
+	text := req.PathValue("version")
+	if text == "latest" || text == "-1" {
+		return latest, nil
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 || n > math.MaxInt32 {
+		return 0, fault(codeInvalidVersion, "The specified version '%s' is not a valid version id. Allowed values are between [1, 2^31-1] and the string \"latest\"", text)
+	}
+	return n, nil
+}
+
+func (r *Registry) body(req *http.Request, into any) error {
+	if err := json.NewDecoder(req.Body).Decode(into); err != nil {
+		return fault(http.StatusUnprocessableEntity, "The body is not the JSON that is expected here: %v", err)
+	}
+	return nil
+}

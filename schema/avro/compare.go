@@ -1,0 +1,201 @@
+package avro
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidewater/schema/language"
+)
+
+const (
+	// pairsMax and comparisonStepsMax bound memory and work of comparing two schemas. Schemas of a
+	// megabyte that people write have a few ten thousand pairs of types.
+	pairsMax           = 200_000
+	comparisonStepsMax = 20_000_000
+)
+
+// comparison finds out whether a reader's schema can read what was written with a writer's, by the
+// rules of Avro's "Schema Resolution".
+//
+// Both can be read together if each pair of types can that meets in some value. Which branch of a
+// union a value is read as depends on names only, so no pair is tried out, and a list of pairs does
+// instead of recursion. Two recursive schemas may have as many pairs as the product of their types,
+// each inside the previous one: a recursion of that depth would end the process.
+type comparison struct {
+	pairs []pair
+	known map[[2]*node]bool
+	at    int // the pair that is being compared
+	steps int
+}
+
+type pair struct {
+	reader, writer *node
+	inside         int    // the pair that this one is a part of
+	name           string // by which it is
+}
+
+// compare returns the first reason why reader cannot read what writer wrote, or nil.
+func compare(reader, writer *node) *language.Reason {
+	c := comparison{known: map[[2]*node]bool{}}
+	c.add(reader, writer, "")
+	for ; c.at < len(c.pairs); c.at++ {
+		if len(c.pairs) > pairsMax || c.steps > comparisonStepsMax {
+			return &language.Reason{Kind: "TYPE_MISMATCH", Path: "/", Text: "the schemas are too large to be compared: recursive types, or unions with very many types, need too many steps"}
+		}
+		if reason := c.types(c.pairs[c.at].reader, c.pairs[c.at].writer); reason != nil {
+			reason.Path = cmp.Or(c.path()+reason.Path, "/")
+			return reason
+		}
+	}
+	return nil
+}
+
+// add notes a pair of types that is part of the present one.
+func (c *comparison) add(r, w *node, name string) {
+	if c.steps++; !c.known[[2]*node{r, w}] {
+		c.known[[2]*node{r, w}] = true
+		c.pairs = append(c.pairs, pair{r, w, c.at, name})
+	}
+}
+
+// path leads to the present pair, such as /orders/items/price. It is empty for the root.
+func (c *comparison) path() string {
+	var names []string
+	for at := c.at; at > 0 && len(names) < 100; at = c.pairs[at].inside {
+		if name := c.pairs[at].name; name != "" {
+			names = append(names, "/"+name)
+		}
+	}
+	slices.Reverse(names)
+	return strings.Join(names, "")
+}
+
+func reasonOf(kind, format string, args ...any) *language.Reason {
+	return &language.Reason{Kind: kind, Text: fmt.Sprintf(format, args...)}
+}
+
+func (c *comparison) types(r, w *node) *language.Reason {
+	switch {
+	case w.kind == "union":
+		for _, branch := range w.branches {
+			if r.kind != "union" {
+				c.add(r, branch, "")
+			} else if reason := c.branch(r, branch); reason != nil {
+				return reason
+			}
+		}
+		return nil
+	case r.kind == "union":
+		return c.branch(r, w)
+	case r.kind == w.kind:
+		return c.sameKind(r, w)
+	case promotes(w, r):
+		return nil
+	}
+	return reasonOf("TYPE_MISMATCH", "reader type %s cannot read writer type %s", r.kind, w.kind)
+}
+
+// branch adds w with the branch of union r that its values are read as. A branch of the same full
+// name comes before one of the same short name, and that before a wider type.
+func (c *comparison) branch(r, w *node) *language.Reason {
+	for _, b := range r.branches {
+		if c.steps += 1 + len(b.aliases); c.steps > comparisonStepsMax {
+			return nil // compare says so
+		}
+	}
+	for _, matches := range []func(w, r *node) bool{sameName, sameShortName, promotes} {
+		if i := slices.IndexFunc(r.branches, func(b *node) bool { return matches(w, b) }); i >= 0 {
+			c.add(r.branches[i], w, "")
+			return nil
+		}
+	}
+	name := w.kind
+	if w.name != "" {
+		name += " " + w.name
+	}
+	return reasonOf("MISSING_UNION_BRANCH", "the reader's union has no branch for writer type %.200s", name)
+}
+
+func sameName(w, r *node) bool {
+	return r.kind == w.kind && r.size == w.size && (r.name == w.name || slices.Contains(r.aliases, w.name))
+}
+
+func sameShortName(w, r *node) bool {
+	return r.kind == w.kind && r.size == w.size && r.name != "" && (short(r.name) == short(w.name) || slices.Contains(r.shortAliases, short(w.name)))
+}
+
+func short(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
+
+// wider lists the types that can also read a type.
+var wider = map[string][]string{
+	"int": {"long", "float", "double"}, "long": {"float", "double"}, "float": {"double"}, "string": {"bytes"}, "bytes": {"string"},
+}
+
+func promotes(w, r *node) bool { return slices.Contains(wider[w.kind], r.kind) }
+
+func (c *comparison) sameKind(r, w *node) *language.Reason {
+	if r.name != "" && short(r.name) != short(w.name) && !slices.Contains(r.shortAliases, short(w.name)) && !slices.Contains(r.aliases, w.name) {
+		return reasonOf("NAME_MISMATCH", "%s names do not match: the reader has %.200q, the writer %.200q", r.kind, r.name, w.name)
+	}
+	switch {
+	case r.kind == "array":
+		c.add(r.element, w.element, "items")
+	case r.kind == "map":
+		c.add(r.element, w.element, "values")
+	case r.kind == "record":
+		return c.records(r, w)
+	case r.kind == "enum" && !r.hasEnumDefault:
+		return c.symbols(r, w)
+	case r.size != w.size:
+		return reasonOf("FIXED_SIZE_MISMATCH", "fixed sizes differ: the reader has %d, the writer %d", r.size, w.size)
+	case r.logical == "decimal" && w.logical == "decimal" && (r.precision != w.precision || r.scale != w.scale):
+		return reasonOf("TYPE_MISMATCH", "decimal precision or scale differ: the reader has (%d,%d), the writer (%d,%d)", r.precision, r.scale, w.precision, w.scale)
+	}
+	return nil
+}
+
+func (c *comparison) symbols(r, w *node) *language.Reason {
+	c.steps += len(r.symbols) + len(w.symbols)
+	known := map[string]bool{}
+	for _, s := range r.symbols {
+		known[s] = true
+	}
+	for _, s := range w.symbols {
+		if !known[s] {
+			return reasonOf("MISSING_ENUM_SYMBOLS", "the reader lacks enum symbol %.200q, and has no default", s)
+		}
+	}
+	return nil
+}
+
+func (c *comparison) records(r, w *node) *language.Reason {
+	c.steps += len(r.fields) + len(w.fields)
+	written := make(map[string]*field, len(w.fields))
+	for _, f := range w.fields {
+		written[f.name] = f
+	}
+	for _, f := range r.fields {
+		c.steps += len(f.aliases)
+		from := written[f.name]
+		for _, a := range f.aliases {
+			other := written[a]
+			switch {
+			case other == nil || other == from:
+			case from == nil:
+				from = other
+			default:
+				return reasonOf("TYPE_MISMATCH", "the writer's fields %.200q and %.200q are both the reader's field %.200q, by its aliases", from.name, a, f.name)
+			}
+		}
+		if from != nil {
+			c.add(f.of, from.of, f.name)
+		} else if !f.hasDefault {
+			reason := reasonOf("READER_FIELD_MISSING_DEFAULT_VALUE", "reader field %.200q has no default and is missing from the writer", f.name)
+			reason.Path = "/" + f.name
+			return reason
+		}
+	}
+	return nil
+}

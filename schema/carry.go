@@ -1,0 +1,247 @@
+package schema
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tidewater/internal/record"
+	"tidewater/schema/language"
+)
+
+// Records name their schemas by id, so a topic that moves to another cluster needs its schemas
+// there under the same ids. Export selects them in the old registry, and Carry adds them to the new
+// one. Only brokers call the two: they are no part of the HTTP API.
+
+// Selection says which schemas a topic uses.
+type Selection struct {
+	Topic string `json:"topic"`
+	// IDs are those that were found in its records. Sampled says that not all records were read.
+	IDs     []int `json:"ids"`
+	Sampled bool  `json:"sampled"`
+}
+
+// Carried is a version that moves with a topic.
+type Carried struct {
+	Version
+	// Needed says that records of the topic may have its id, or need it as a reference. The others are
+	// only the rest of their subjects.
+	Needed bool `json:"needed,omitempty"`
+}
+
+// versionName identifies a version in its registry.
+type versionName struct {
+	subject string
+	number  int
+}
+
+// Export returns all versions of the subjects that are named after the topic or have one of its
+// ids, and the versions that they refer to. Each comes after its references.
+func (r *Registry) Export(ctx context.Context, sel Selection) (out []Carried, err error) {
+	err = r.look(ctx, func(s *state) error {
+		found := map[int]bool{}
+		for _, id := range sel.IDs {
+			found[id] = true
+		}
+		at := map[versionName]int{} // the index in out; -1 while its references are being added
+		var add func(v *Version, needed bool)
+		add = func(v *Version, needed bool) {
+			name := versionName{v.Subject, v.Version}
+			i, seen := at[name]
+			if seen && (i < 0 || !needed || out[i].Needed) {
+				return
+			}
+			at[name] = -1 // other writers of the topic can store a cycle
+			for _, ref := range v.References {
+				if to := s.version(ref.Subject, ref.Version, true); to != nil {
+					add(to, needed)
+				}
+			}
+			if !seen {
+				i, out = len(out), append(out, Carried{Version: *v})
+			}
+			at[name], out[i].Needed = i, needed
+		}
+		for _, subject := range s.names(true) {
+			versions := s.find(subject, true)
+			if ownSuffix(subject, sel.Topic) == "" && !slices.ContainsFunc(versions, func(v *Version) bool { return found[v.ID] }) {
+				continue
+			}
+			for _, v := range versions {
+				add(v, found[v.ID] || sel.Sampled)
+			}
+		}
+		return nil
+	})
+	return out, err
+}
+
+// ownSuffix returns "-key" or "-value" for the subjects that serializers name after a topic, and ""
+// for all others.
+func ownSuffix(subject, topic string) string {
+	if rest, ok := strings.CutPrefix(subject, topic); ok && (rest == "-key" || rest == "-value") {
+		return rest
+	}
+	return ""
+}
+
+// Cargo is the request of Carry.
+type Cargo struct {
+	// Versions are the result of Export for the topic From, which has the name To in this cluster.
+	Versions []Carried `json:"versions"`
+	From     string    `json:"from"`
+	To       string    `json:"to"`
+	// DryRun adds nothing. Without Force, nothing is added either if there is a conflict.
+	DryRun bool `json:"dry_run"`
+	Force  bool `json:"force"`
+}
+
+// Carriage is the result of Carry. The ids are sorted.
+type Carriage struct {
+	// Added are the ids that the registry did not have.
+	Added []int `json:"added"`
+	// Conflicts are the needed ids that stand for other schemas here, or whose references do.
+	Conflicts []int `json:"conflicts"`
+}
+
+// Carry adds the schemas of a topic from another registry, under their ids. It changes no version
+// that exists. After an error it can be called again.
+func (r *Registry) Carry(ctx context.Context, c Cargo) (Carriage, error) {
+	var plan carrier
+	var epoch record.LeaderEpoch
+	decide := func(s *state) error {
+		plan, epoch = carrier{Cargo: c, s: s, placed: map[versionName]*Version{}, byID: map[int]*Schema{}, taken: map[string]bool{}}, r.epoch
+		return plan.decide()
+	}
+	stops := func() bool { return c.DryRun || len(plan.writes) == 0 || len(plan.conflicts) > 0 && !c.Force }
+	// The first look takes no lock for writing, which would create the topic.
+	if err := r.look(ctx, decide); err != nil || stops() {
+		return plan.result(), err
+	}
+	free, err := r.toWrite(ctx)
+	if err != nil {
+		return Carriage{}, err
+	}
+	defer free()
+	if err := r.look(ctx, decide); err != nil || stops() {
+		return plan.result(), err
+	}
+	for _, v := range plan.writes {
+		written, err := r.writeVersion(ctx, epoch, v)
+		if err == nil && written == nil {
+			err = fault(codeStore, "Others change subject '%s' at the same time: try again", v.Subject)
+		}
+		if err != nil {
+			return Carriage{}, err
+		}
+	}
+	return plan.result(), nil
+}
+
+// carrier plans a Carry.
+type carrier struct {
+	Cargo
+	s *state
+	// placed has the version here for each carried one that has no conflict.
+	placed map[versionName]*Version
+	// writes are the new versions. byID has their schemas.
+	writes           []*Version
+	byID             map[int]*Schema
+	taken            map[string]bool // subjects that are the home of a carried one
+	added, conflicts []int
+}
+
+func (c *carrier) result() Carriage {
+	return Carriage{Added: slices.Compact(slices.Sorted(slices.Values(c.added))), Conflicts: slices.Compact(slices.Sorted(slices.Values(c.conflicts)))}
+}
+
+func (c *carrier) decide() error {
+	theirs := map[versionName]int{}
+	for _, v := range c.Versions {
+		if known := c.s.byID[v.ID]; known == nil || sameText(known, &v.Schema) {
+			theirs[versionName{v.Subject, v.Version.Version}] = v.ID
+		}
+	}
+	homes := map[string]string{}
+	for _, v := range c.Versions {
+		one, ok := c.schemaHere(&v.Version)
+		if !ok {
+			if v.Needed {
+				c.conflicts = append(c.conflicts, v.ID)
+			}
+			continue
+		}
+		if homes[v.Subject] == "" {
+			homes[v.Subject] = c.home(v.Subject, theirs)
+		}
+		here := &Version{Subject: homes[v.Subject], Version: v.Version.Version, ID: v.ID, Schema: *one, Deleted: v.Deleted}
+		name := versionName{v.Subject, here.Version}
+		if c.placed[name] = c.s.version(here.Subject, here.Version, true); c.placed[name] != nil {
+			continue // home has made sure that it has this id
+		}
+		if err := c.s.mayWrite(here.Subject, nil); err != nil {
+			return err
+		}
+		if c.s.byID[v.ID] == nil {
+			c.added = append(c.added, v.ID)
+		}
+		c.placed[name], c.byID[v.ID], c.writes = here, one, append(c.writes, here)
+	}
+	return nil
+}
+
+// home returns the subject here for the versions of a carried one. A subject that has versions of
+// its own is left alone: its clients would get a foreign schema as the latest.
+func (c *carrier) home(subject string, theirs map[versionName]int) string {
+	name := subject
+	if suffix := ownSuffix(subject, c.From); suffix != "" {
+		name = c.To + suffix
+	}
+	foreign := func(v *Version) bool { return theirs[versionName{subject, v.Version}] != v.ID }
+	for n, try := 1, name; ; n++ {
+		if !c.taken[try] && !slices.ContainsFunc(c.s.find(try, true), foreign) {
+			c.taken[try] = true
+			return try
+		}
+		try = fmt.Sprintf("%s.mounted%d", name, n)
+	}
+}
+
+// schemaHere returns a carried schema as this registry has it under its id, or would have it. ok is
+// false if the id stands for another schema, or if a reference could not be placed.
+func (c *carrier) schemaHere(v *Version) (_ *Schema, ok bool) {
+	one := v.Schema
+	one.References = nil
+	ids := map[string]int{} // of its references, by name
+	for _, ref := range v.References {
+		to := c.placed[versionName{ref.Subject, ref.Version}]
+		if to == nil {
+			return nil, false
+		}
+		one.References, ids[ref.Name] = append(one.References, Reference{ref.Name, to.Subject, to.Version}), to.ID
+	}
+	if planned := c.byID[v.ID]; planned != nil {
+		return planned, true // another subject of the cargo has the same id
+	}
+	known := c.s.byID[v.ID]
+	if known == nil {
+		one.identify()
+		return &one, v.ID >= 1 && v.ID <= idMax
+	}
+	// The two decode records alike if their texts are equal, and their references have the same ids.
+	// The subjects of the references may differ.
+	knownIDs := map[string]int{}
+	for _, ref := range known.References {
+		if to := c.s.version(ref.Subject, ref.Version, true); to != nil {
+			knownIDs[ref.Name] = to.ID
+		}
+	}
+	return known, sameText(known, &one) && maps.Equal(ids, knownIDs)
+}
+
+func sameText(a, b *Schema) bool {
+	return cmp.Or(a.Language, language.Avro) == cmp.Or(b.Language, language.Avro) && sortKeys(a.Text) == sortKeys(b.Text)
+}

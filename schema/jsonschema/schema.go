@@ -1,0 +1,144 @@
+// Package jsonschema is the JSON Schema language of the schema registry: drafts 4, 6, 7,
+// 2019-09 and 2020-12. A text without $schema is of draft 7.
+//
+// Parse checks a text and resolves its references among those given; nothing is ever loaded
+// from elsewhere. CanRead compares two schemas keyword by keyword (see comparison). Both cost
+// a bounded amount of time and memory, whatever the text says.
+package jsonschema
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	compiled "github.com/santhosh-tekuri/jsonschema/v6"
+
+	"tidewater/schema/language"
+)
+
+// rootURL is the address of the text itself while it is compiled: relative references are
+// resolved against it, and none has a name that leads to it. It is cut from what clients are
+// told.
+const rootURL = "registry:///"
+
+// schema is a text that was read.
+type schema struct {
+	canonical string
+	normal    string
+	root      *compiled.Schema
+}
+
+// Parse reads a text, with the references that its $ref keywords name.
+func Parse(text string, references []language.Source) (language.Schema, error) {
+	var size extent
+	doc, err := decode(text, &size)
+	if err != nil {
+		return nil, fmt.Errorf("the JSON schema %w", err)
+	}
+	docs := documents{}
+	for _, r := range references {
+		if docs[r.Name], err = decode(r.Text, &size); err != nil {
+			return nil, fmt.Errorf("the JSON schema that is referred to as %q %w", r.Name, err)
+		}
+	}
+	compiler := compiled.NewCompiler()
+	compiler.DefaultDraft(compiled.Draft7)
+	compiler.UseRegexpEngine((&patternCheck{read: map[string]bool{}}).compile)
+	compiler.UseLoader(docs)
+	if err := compiler.AddResource(rootURL, doc); err != nil {
+		return nil, fmt.Errorf("the JSON schema cannot be read: %w", err)
+	}
+	root, err := compiler.Compile(rootURL)
+	if err != nil {
+		return nil, fmt.Errorf("the JSON schema %s", explain(err, doc))
+	}
+	canonical, err := compact(text)
+	if err != nil {
+		return nil, fmt.Errorf("the JSON schema %w", err)
+	}
+	return &schema{canonical: canonical, normal: normalize(doc), root: root}, nil
+}
+
+func (s *schema) Canonical() string { return s.canonical }
+
+func (s *schema) Normal() string { return s.normal }
+
+// JSON implements language.Shown.
+func (s *schema) JSON(value []byte) ([]byte, error) { return value, nil }
+
+// CanRead compares as Confluent's registry does, and is as strict or stricter where that one
+// does not look: see comparison.
+func (s *schema) CanRead(written language.Schema) []language.Reason {
+	return newComparison().reasons(written.(*schema).root, s.root)
+}
+
+// documents are the texts that a schema may refer to, by name.
+type documents map[string]any
+
+// Load finds the document that a reference means. The compiler has made an absolute address
+// of it, against the $id of the text that refers: the name is then the end of the address.
+func (d documents) Load(address string) (any, error) {
+	if plain, err := url.PathUnescape(address); err == nil {
+		address = plain
+	}
+	if doc, ok := d[address]; ok {
+		return doc, nil
+	}
+	found := ""
+	for name := range d {
+		if len(name) > len(found) && strings.HasSuffix(address, "/"+strings.TrimPrefix(name, "./")) {
+			found = name
+		}
+	}
+	if found == "" {
+		return nil, errors.New("not among the references")
+	}
+	return d[found], nil
+}
+
+// explain words what the compiler found wrong, for the client that gave the text.
+func explain(err error, doc any) string {
+	var missing *compiled.LoadURLError
+	if errors.As(err, &missing) {
+		if object, ok := doc.(map[string]any); ok {
+			if dialect, ok := object["$schema"].(string); ok && strings.TrimSuffix(dialect, "#") == missing.URL {
+				return fmt.Sprintf("has the $schema %q, which is not known here: use %s, or leave it out for draft 7", dialect, compiled.Draft7)
+			}
+		}
+		return fmt.Sprintf("refers to %q, which is not among its references: register that schema, then list it in \"references\" by the name that $ref has",
+			strings.TrimPrefix(missing.URL, rootURL))
+	}
+	var gone *compiled.JSONPointerNotFoundError
+	if errors.As(err, &gone) {
+		return fmt.Sprintf("refers to %q, where there is nothing", strings.TrimPrefix(gone.URL, rootURL))
+	}
+	var invalid *compiled.SchemaValidationError
+	var fault *compiled.ValidationError
+	if errors.As(err, &invalid) && errors.As(invalid.Err, &fault) {
+		return "is not valid: " + firstFault(fault).Error()
+	}
+	return "is not valid: " + strings.ReplaceAll(err.Error(), rootURL, "")
+}
+
+// firstFault is the innermost fault at the first place, so that the same text always gets the
+// same words.
+func firstFault(fault *compiled.ValidationError) *compiled.ValidationError {
+	for len(fault.Causes) > 0 {
+		fault = slices.MinFunc(fault.Causes, func(a, b *compiled.ValidationError) int {
+			return slices.Compare(a.InstanceLocation, b.InstanceLocation)
+		})
+	}
+	return fault
+}
+
+// syntaxFault says where a text stops to be JSON.
+func syntaxFault(err error) error {
+	var syntax *json.SyntaxError
+	if errors.As(err, &syntax) {
+		return fmt.Errorf("is not JSON at byte %d: %w", syntax.Offset, err)
+	}
+	return fmt.Errorf("is not JSON: %w", err)
+}

@@ -1,0 +1,267 @@
+package schema
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"time"
+
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+	"tidewater/schema/language"
+)
+
+// Topic has all data of the registry. Clients may read it.
+const Topic = "_schemas"
+
+// readBytes is how much of the log is read at a time.
+const readBytes = 1 << 20
+
+// Log is the partition of the topic, on the broker that leads it.
+type Log interface {
+	Append(r logio.AppendRequest)
+	Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error)
+	Offsets() (logio.Offsets, error)
+}
+
+// errUnsure: it is not known whether a change was made. Only Repeatable requests are sent again.
+var errUnsure = errors.New("a change may have been made, or not")
+
+// Config configures a Registry.
+type Config struct {
+	// Log returns the topic's partition, nil while there is no topic. Create creates the topic.
+	Log    func() (Log, error)
+	Create func(ctx context.Context) error
+	// Incarnation is that of the cluster: 1 unless it was restored.
+	Incarnation uint64
+	Now         func() time.Time
+	Logger      *slog.Logger
+}
+
+// Registry answers requests on the broker that leads the topic. It is safe for concurrent use.
+type Registry struct {
+	cfg       Config
+	languages map[language.Name]language.Parser
+	api       *http.ServeMux
+	// reading has capacity 1. It is held while a schema is parsed or compared, because that takes time,
+	// and one client could request many at once.
+	reading chan struct{}
+	// writing has capacity 1. It is held during an append. unsure gets the result of an append for
+	// which nobody waited; nil if there is none.
+	writing chan struct{}
+	unsure  chan logio.AppendResult
+	turn    chan struct{} // capacity 1: held by users of the fields below
+
+	log   Log // from which state was read
+	epoch record.LeaderEpoch
+	next  record.Offset
+	state *state
+	// ours maps schemas as other registries write them to this registry's own form.
+	ours map[identity]identity
+	// incarnation is the one in which the newest id was assigned.
+	incarnation uint64
+}
+
+// New returns a Registry that has read nothing yet.
+func New(cfg Config) *Registry {
+	r := &Registry{cfg: cfg, languages: Languages(), reading: make(chan struct{}, 1), writing: make(chan struct{}, 1), turn: make(chan struct{}, 1), ours: map[identity]identity{}, state: newState()}
+	r.api = r.routes()
+	return r
+}
+
+// take waits until it has the lock turn. The caller releases it with free.
+func take(ctx context.Context, turn chan struct{}) (free func(), err error) {
+	select {
+	case turn <- struct{}{}:
+		return func() { <-turn }, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("wait for other requests: %w", ctx.Err())
+	}
+}
+
+// look calls fn with a state that has everything that is committed.
+func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
+	free, err := take(ctx, r.turn)
+	if err != nil {
+		return err
+	}
+	defer free()
+	if err := r.catchUp(ctx); err != nil {
+		return fmt.Errorf("read %s: %w", Topic, err)
+	}
+	return fn(r.state)
+}
+
+// catchUp applies what the log has beyond the state. The caller holds turn.
+func (r *Registry) catchUp(ctx context.Context) error {
+	log, err := r.cfg.Log()
+	if err != nil {
+		return err
+	}
+	if log == nil { // it was deleted, or never existed
+		r.log, r.next, r.state, r.incarnation = nil, 0, newState(), 1
+		return nil
+	}
+	o, err := log.Offsets()
+	if err != nil {
+		return err
+	}
+	r.epoch = o.Epoch
+	if log != r.log || r.next < o.LogStart {
+		r.log, r.next, r.state, r.incarnation = log, o.LogStart, newState(), 1
+	}
+	var of reading // with its own memory: a batch may be large
+	defer func() {
+		if of.passed > 0 {
+			r.cfg.Logger.Warn("skipped invalid schema registry records", "topic", Topic, "count", of.passed, "first_offset", int64(of.first), "error", of.why)
+		}
+	}()
+	for r.next < o.HighWatermark {
+		res, err := log.Read(ctx, logio.ReadRequest{Offset: r.next, BytesMax: readBytes, MinOne: true, CurrentEpoch: -1})
+		if err != nil {
+			return err
+		}
+		if res.Size() == 0 {
+			return fmt.Errorf("nothing at offset %d below the high watermark %d", r.next, o.HighWatermark)
+		}
+		for b, err := range record.Batches(res.Batches...) {
+			if err != nil {
+				return err
+			}
+			if err := r.batch(&of, b); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// reading counts what catchUp logs, in one line however much it is, since other clients may write
+// to the topic. Invalid records are skipped, as other registries do.
+type reading struct {
+	record.Reader
+	passed int
+	first  record.Offset
+	why    error
+}
+
+func (r *reading) pass(at record.Offset, why error) {
+	if r.passed++; r.passed == 1 {
+		r.first, r.why = at, why
+	}
+}
+
+func (r *Registry) batch(of *reading, b record.Batch) error {
+	if b.NextOffset() <= r.next {
+		return nil
+	}
+	if !b.Control() && b.RecordCount() > 0 {
+		for one := range of.Records(b) {
+			before := r.state.newestID
+			if err := r.state.take(one.Key, one.Value); err != nil {
+				of.pass(one.Offset, err)
+			}
+			for _, h := range one.Headers {
+				// Only an id behind the gap counts. A mount or an import may have brought a lower one.
+				n, err := strconv.ParseUint(string(h.Value), 10, 64)
+				if err == nil && h.Key == incarnationHeader && n <= r.cfg.Incarnation && r.state.newestID >= r.idAfter(before, n) {
+					r.incarnation = max(r.incarnation, n)
+				}
+			}
+		}
+		if err := of.Err(); err != nil {
+			of.pass(b.BaseOffset(), err)
+		}
+	}
+	r.next = b.NextOffset()
+	return nil
+}
+
+// incarnationHeader is a header of records that were written since a restore. It has the
+// incarnation of the cluster.
+const incarnationHeader = "tidewater.incarnation"
+
+// lost is how many ids at most may have been assigned that a restored log lacks. A restore may lack
+// the newest schemas although it has records with their ids. One to a past time lacks all later
+// schemas.
+const lost = 100_000
+
+// newID returns an id that was never used. The caller holds turn.
+func (r *Registry) newID() int { return r.idAfter(r.state.newestID, r.cfg.Incarnation) }
+
+// idAfter returns the id that an incarnation assigns after the newest one.
+func (r *Registry) idAfter(newest int, incarnation uint64) int {
+	// Each incarnation since the newest id may have assigned some, even if this one does not descend
+	// from it. Near the end of the ids, the gap would leave none for new schemas.
+	gap := (incarnation - min(r.incarnation, incarnation)) * lost
+	return newest + 1 + int(min(gap, uint64(idMax-newest)/2))
+}
+
+// toWrite takes the lock writing, and creates the topic if there is none. It waits until an earlier
+// append is either in the log or lost, because a change has to be based on it.
+func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
+	if free, err = take(ctx, r.writing); err != nil {
+		return nil, err
+	}
+	if r.unsure != nil {
+		select {
+		case <-r.unsure:
+			r.unsure = nil
+		case <-ctx.Done():
+			free()
+			return nil, fmt.Errorf("wait for an earlier change: %w", ctx.Err())
+		}
+	}
+	log, err := r.cfg.Log()
+	if err == nil && log == nil {
+		err = r.cfg.Create(ctx)
+	}
+	if err != nil {
+		free()
+		return nil, fmt.Errorf("make %s: %w", Topic, err)
+	}
+	return free, nil
+}
+
+// write appends changes that were decided in a leader epoch, and waits until they are committed.
+// The caller holds writing.
+func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, changes ...change) error {
+	log, err := r.cfg.Log()
+	if err == nil && log == nil {
+		err = logio.ErrNotAvailable // it was just deleted
+	}
+	if err != nil {
+		return fmt.Errorf("write to %s: %w", Topic, err)
+	}
+	var headers []record.Header
+	if r.cfg.Incarnation > 1 {
+		headers = []record.Header{{Key: incarnationHeader, Value: strconv.AppendUint(nil, r.cfg.Incarnation, 10)}}
+	}
+	var b record.Builder
+	for _, c := range changes {
+		key, value, err := c.encode()
+		if err != nil {
+			return err
+		}
+		b.Add(r.cfg.Now().UnixMilli(), key, value, headers...)
+	}
+	batch, err := b.Build(0)
+	if err != nil {
+		return err
+	}
+	done := make(chan logio.AppendResult, 1)
+	log.Append(logio.AppendRequest{Batch: batch, Acks: logio.AcksAll, Internal: true, Epoch: epoch, Done: func(a logio.AppendResult) { done <- a }})
+	select {
+	case a := <-done:
+		if a.Err != nil {
+			return fmt.Errorf("%w: %w", errUnsure, a.Err)
+		}
+		return nil
+	case <-ctx.Done():
+		r.unsure = done
+		return fmt.Errorf("%w: %w", errUnsure, ctx.Err())
+	}
+}

@@ -1,0 +1,261 @@
+package protobuf
+
+import (
+	"embed"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/bufbuild/protocompile"
+	"github.com/bufbuild/protocompile/ast"
+	"github.com/bufbuild/protocompile/linker"
+	"github.com/bufbuild/protocompile/options"
+	"github.com/bufbuild/protocompile/parser"
+	"github.com/bufbuild/protocompile/reporter"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+
+	"tidewater/schema/language"
+)
+
+// schemaName is what the schema itself is called among its imports.
+const schemaName = "(this schema)"
+
+// known are files that schemas import without a reference, besides google/protobuf:
+// what Confluent's serializers bring.
+//
+//go:embed known
+var known embed.FS
+
+// files are a schema and all that it imports, by name.
+type files struct {
+	linked   map[string]linker.File
+	sizes    map[string]size
+	packages map[protoreflect.FullName]struct{} // with those around them
+	symbols  linker.Symbols
+}
+
+// link reads a schema with its references.
+func link(text string, references []language.Source) (linker.Result, *files, error) {
+	f := &files{
+		linked:   map[string]linker.File{},
+		sizes:    map[string]size{},
+		packages: map[protoreflect.FullName]struct{}{},
+	}
+	for _, r := range references {
+		// Some clients register google/protobuf/timestamp.proto and the like too.
+		file, err := f.find(r.Name)
+		if file == nil && err == nil {
+			file, err = f.add(r.Name, r.Text)
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("reference %q: %w", r.Name, err)
+		}
+		f.linked[r.Name] = file
+	}
+	file, err := f.add(schemaName, text)
+	return file, f, err
+}
+
+// find is the file of that name, nil when there is none.
+func (f *files) find(name string) (linker.File, error) {
+	if file := f.linked[name]; file != nil {
+		return file, nil
+	}
+	var file linker.File
+	if text, err := known.ReadFile("known/" + name); err == nil {
+		if file, err = f.add(name, string(text)); err != nil {
+			return nil, err
+		}
+	} else {
+		found, err := protocompile.WithStandardImports(protocompile.CompositeResolver(nil)).FindFileByPath(name)
+		if err != nil {
+			return nil, nil
+		}
+		if file, err = linker.NewFileRecursive(found.Desc); err != nil {
+			return nil, err
+		}
+		f.sizes[name] = size{1, 100} // descriptor.proto has the most
+	}
+	f.linked[name] = file
+	f.packaged(file.Package())
+	return file, nil
+}
+
+// packaged notes a package and those around it.
+func (f *files) packaged(name protoreflect.FullName) {
+	for ; name != ""; name = name.Parent() {
+		f.packages[name] = struct{}{}
+	}
+}
+
+// declared tells whether a name stands for something in any of the files.
+func (f *files) declared(name protoreflect.FullName) bool {
+	_, ok := f.packages[name]
+	return ok || f.symbols.Lookup(name) != nil
+}
+
+// add reads one file whose imports are there.
+func (f *files) add(name, text string) (linker.Result, error) {
+	if encoded(text) {
+		var err error
+		if text, err = f.decode(name, text); err != nil {
+			return nil, err
+		}
+	}
+	bracketed, err := checkText(text)
+	if err != nil {
+		return nil, err
+	}
+	h := reporter.NewHandler(nil)
+	node, err := parser.Parse(name, strings.NewReader(text), h)
+	if err != nil {
+		return nil, positioned(err)
+	}
+	if f.lacksMetaImport(node) {
+		// At the end, so that the positions in errors stay those of the client's text.
+		if node, err = parser.Parse(name, strings.NewReader(text+"\nimport \""+metaFile+"\";"), h); err != nil {
+			return nil, positioned(err)
+		}
+	}
+	// Sizes are known before the library checks the whole, which takes long if they are wrong.
+	parsed, err := parser.ResultFromAST(node, false, h)
+	if err != nil {
+		return nil, positioned(err)
+	}
+	imports, err := f.imports(name, parsed.FileDescriptorProto(), bracketed)
+	if err != nil {
+		return nil, err
+	}
+	if parsed, err = parser.ResultFromAST(node, true, h); err != nil {
+		return nil, positioned(err)
+	}
+	file, err := linker.Link(parsed, imports, &f.symbols, h)
+	if err != nil {
+		return nil, positioned(err)
+	}
+	if _, err := options.InterpretOptions(file, h); err != nil {
+		return nil, positioned(err)
+	}
+	if err := file.ValidateOptions(h, &f.symbols); err != nil {
+		return nil, positioned(err)
+	}
+	file.RemoveAST()
+	f.packaged(file.Package())
+	return file, nil
+}
+
+// metaFile declares the options with which Confluent's tools annotate a schema.
+const metaFile = "confluent/meta.proto"
+
+// lacksMetaImport reports whether a file uses the options of metaFile and does not import it.
+// Confluent's registry accepts that, and Connect's ProtobufConverter writes such files.
+func (f *files) lacksMetaImport(file *ast.FileNode) bool {
+	if f.linked[metaFile] == nil && f.declared("confluent.field_meta") {
+		return false // a reference declares them under another name
+	}
+	uses, has := false, false
+	_ = ast.Walk(file, &ast.SimpleVisitor{ // the visitors return no errors
+		DoVisitImportNode: func(n *ast.ImportNode) error {
+			has = has || n.Name.AsString() == metaFile
+			return nil
+		},
+		DoVisitPackageNode: func(n *ast.PackageNode) error {
+			has = has || n.Name.AsIdentifier() == "confluent"
+			return nil
+		},
+		DoVisitFieldReferenceNode: func(n *ast.FieldReferenceNode) error {
+			name := strings.TrimPrefix(string(n.Name.AsIdentifier()), ".")
+			uses = uses || n.IsExtension() && strings.HasPrefix(name, "confluent.") && strings.HasSuffix(name, "_meta")
+			return nil
+		},
+	})
+	return uses && !has
+}
+
+// imports finds what a file imports, within the limits.
+func (f *files) imports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) (linker.Files, error) {
+	var all linker.Files
+	for _, path := range file.GetDependency() {
+		i, err := f.find(path)
+		if err != nil {
+			return nil, err
+		}
+		if i == nil {
+			return nil, fmt.Errorf("imports %q, which is not there: register that file, and name it %q in the references of this one", path, path)
+		}
+		all = append(all, i)
+	}
+	return all, f.checkImports(name, file, bracketed)
+}
+
+// encoded tells a serialized FileDescriptorProto in base64 from text, which has a
+// semicolon or a brace at the least.
+func encoded(text string) bool {
+	return text != "" && strings.IndexFunc(text, func(r rune) bool {
+		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
+		return !letter && r != '+' && r != '/' && r != '='
+	}) < 0
+}
+
+// decode is the text of a serialized FileDescriptorProto.
+func (f *files) decode(name, encoded string) (string, error) {
+	raw, err := base64.StdEncoding.DecodeString(encoded)
+	if err != nil {
+		return "", errors.New("neither the text of a .proto file nor a serialized FileDescriptorProto in base64")
+	}
+	d := &descriptorpb.FileDescriptorProto{}
+	// Options that are extensions stay bytes here, since the program may know others of
+	// the same number.
+	o := proto.UnmarshalOptions{RecursionLimit: nestingMax, Resolver: (*protoregistry.Types)(nil)}
+	if err := o.Unmarshal(raw, d); err != nil {
+		return "", fmt.Errorf("base64 of something that is not a serialized FileDescriptorProto: %w", err)
+	}
+	if _, err := f.imports(name, d, 0); err != nil {
+		return "", err
+	}
+	d.Name = &name
+	file, err := protodesc.NewFile(d, f)
+	if err != nil {
+		return "", fmt.Errorf("invalid FileDescriptorProto: %w", err)
+	}
+	linked, err := linker.NewFileRecursive(file)
+	if err != nil {
+		return "", err
+	}
+	// What the file declares is not among the symbols yet: all names in full.
+	return write(linked, d.GetEdition(), func(protoreflect.FullName) bool { return true }, inOrder)
+}
+
+// FindFileByPath is for protodesc.
+func (f *files) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
+	if file := f.linked[path]; file != nil {
+		return file, nil
+	}
+	return nil, protoregistry.NotFound
+}
+
+// FindDescriptorByName is for protodesc.
+func (f *files) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
+	for _, file := range f.linked {
+		if d := file.FindDescriptorByName(name); d != nil {
+			return d, nil
+		}
+	}
+	return nil, protoregistry.NotFound
+}
+
+// positioned says where in its text a file is wrong.
+func positioned(err error) error {
+	if at, ok := errors.AsType[reporter.ErrorWithPos](err); ok {
+		if p := at.GetPosition(); p.Line > 0 {
+			return fmt.Errorf("line %d, column %d: %w", p.Line, p.Col, at.Unwrap())
+		}
+		return at.Unwrap()
+	}
+	return err
+}

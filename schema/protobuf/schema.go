@@ -1,0 +1,59 @@
+package protobuf
+
+import (
+	"encoding/base64"
+	"fmt"
+
+	"github.com/bufbuild/protocompile/linker"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"tidewater/schema/language"
+)
+
+// schema is a file that was read, with those that it imports.
+type schema struct {
+	file      linker.Result
+	canonical string
+	normal    string
+}
+
+// Parse is the language.Parser of Protocol Buffers. The text is that of a .proto file, or
+// a serialized FileDescriptorProto in base64.
+func Parse(text string, references []language.Source) (read language.Schema, err error) {
+	defer func() {
+		// The library has panicked before on files that no person would write.
+		if p := recover(); p != nil {
+			err = fmt.Errorf("this schema cannot be read: %v", p)
+		}
+	}()
+	if text == "" {
+		return nil, fmt.Errorf("the schema is empty: give the text of a .proto file")
+	}
+	file, all, err := link(text, references)
+	if err != nil {
+		return nil, err
+	}
+	s, edition := &schema{file: file}, file.FileDescriptorProto().GetEdition()
+	if s.canonical, err = write(file, edition, all.declared, inOrder); err != nil {
+		return nil, err
+	}
+	if s.normal, err = write(file, edition, all.declared, sorted); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *schema) Canonical() string { return s.canonical }
+func (s *schema) Normal() string    { return s.normal }
+
+// File is what a schema that Parse read says, for tables.
+func File(s language.Schema) protoreflect.FileDescriptor { return s.(*schema).file }
+
+// Serialized implements language.Serialized: it is the FileDescriptorProto in base64.
+func (s *schema) Serialized() (string, error) {
+	d := proto.CloneOf(s.file.FileDescriptorProto())
+	d.Name = proto.String("default") // as Confluent's registry has it
+	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(d)
+	return base64.StdEncoding.EncodeToString(raw), err
+}

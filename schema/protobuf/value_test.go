@@ -1,0 +1,27 @@
+package protobuf
+
+import (
+	"testing"
+
+	"tidewater/schema/language"
+)
+
+// Shows that values name their message, nested ones too, and that no other bytes are taken.
+func TestValuesAreShown(t *testing.T) {
+	s := read(t, `syntax = "proto3"; message A { string a = 1; } message B { message C { int32 c = 1; } }`)
+	for value, want := range map[string]string{
+		"\x00\x0a\x01x":        `{"a":"x"}`,
+		"\x02\x00\x0a\x01x":    `{"a":"x"}`,
+		"\x04\x02\x00\x08\x05": `{"c":5}`,
+		"":                     "",
+		"\x02\x08":             "",
+		"\x04\x02\x02":         "",
+		"\x00\x0a\x05x":        "",
+		"\x01":                 "",
+	} {
+		got, err := s.(language.Shown).JSON([]byte(value))
+		if string(got) != want || (err == nil) != (want != "") {
+			t.Errorf("%x is %s, %v; want %s", value, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,468 @@
+package schema
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidewater/internal/record"
+	"tidewater/schema/language"
+)
+
+const (
+	// textBytesMax limits a schema, and totalBytesMax all of them together, since they are in memory.
+	textBytesMax  = 1 << 20
+	totalBytesMax = 256 << 20
+	// referencesMax limits how many schemas one may need, including those that its references need.
+	// neededBytesMax limits the size of all of them together.
+	referencesMax  = 200
+	neededBytesMax = 4 << 20
+	// oursMax limits the map Registry.ours.
+	oursMax = 100_000
+	// attempts is how often a registration is tried again because other changes came first.
+	attempts = 50
+)
+
+// read is a client's schema after parsing.
+type read struct {
+	Schema // with its canonical text
+	parsed language.Schema
+}
+
+// read parses a schema for a subject. If the client has to correct it, the error is an *Error.
+func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*read, error) {
+	out := &read{Schema: *given}
+	var sources []language.Source
+	out.Language = cmp.Or(given.Language, language.Avro)
+	parse := r.languages[out.Language]
+	switch {
+	case parse == nil:
+		return nil, fault(codeInvalidSchema, "schemaType '%s' is not known: use AVRO, JSON or PROTOBUF", given.Language)
+	case len(given.Text) > textBytesMax:
+		return nil, tooLarge(given.Text)
+	}
+	if err := r.look(ctx, func(s *state) (err error) {
+		out.References, sources, err = s.resolve(given.References)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	size := len(given.Text)
+	for _, s := range sources {
+		size += len(s.Text)
+	}
+	if size > neededBytesMax {
+		return nil, fault(codeInvalidSchema, "The schema and all that it refers to have %d bytes, at most %d are taken", size, neededBytesMax)
+	}
+	if err := r.work(ctx, func() (err error) {
+		if out.parsed, err = parse(given.Text, sources); err != nil {
+			return fault(codeInvalidSchema, "Invalid schema of type %s: %v", out.Language, err)
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	if out.Text = out.parsed.Canonical(); normalize {
+		out.Text = out.parsed.Normal()
+		slices.SortFunc(out.References, func(a, b Reference) int { return strings.Compare(a.Name, b.Name) })
+	}
+	if len(out.Text) > textBytesMax { // it could not be parsed again
+		return nil, tooLarge(out.Text)
+	}
+	if out.Language == language.Avro {
+		out.Language = "" // as other registries write it
+	}
+	out.Metadata, out.Rules = compact(given.Metadata), compact(given.Rules)
+	out.identify()
+	return out, nil
+}
+
+func tooLarge(text string) error {
+	return fault(codeInvalidSchema, "The schema has %d bytes, at most %d are taken: divide it by references", len(text), textBytesMax)
+}
+
+// compact returns JSON without white space, nil for null.
+func compact(raw json.RawMessage) json.RawMessage {
+	var b bytes.Buffer
+	if err := json.Compact(&b, raw); err != nil || b.String() == "null" {
+		return nil
+	}
+	return b.Bytes()
+}
+
+// resolve returns the texts of all references, each one after those that it needs itself. It also
+// returns the references with actual versions instead of "latest".
+func (s *state) resolve(references []Reference) (exact []Reference, sources []language.Source, err error) {
+	done := map[string]bool{}
+	var add func(of []Reference) ([]Reference, error)
+	add = func(of []Reference) ([]Reference, error) {
+		var exact []Reference
+		for _, one := range of {
+			v := s.version(one.Subject, one.Version, true)
+			if v == nil {
+				return nil, fault(codeInvalidSchema, "No schema reference found for subject \"%s\" and version %d", one.Subject, one.Version)
+			}
+			one.Version = v.Version
+			exact = append(exact, one)
+			if done[one.Name] {
+				continue
+			}
+			if done[one.Name] = true; len(done) > referencesMax {
+				return nil, fault(codeInvalidSchema, "The schema needs more than %d others", referencesMax)
+			}
+			if _, err := add(v.References); err != nil {
+				return nil, err
+			}
+			sources = append(sources, language.Source{Name: one.Name, Text: v.Text})
+		}
+		return exact, nil
+	}
+	exact, err = add(references)
+	return exact, sources, err
+}
+
+// latest stands for the newest version of a subject.
+const latest = -1
+
+// version returns a version of a subject, nil if there is none.
+func (s *state) version(name string, number int, deleted bool) *Version {
+	versions := s.find(name, deleted)
+	if number == latest {
+		if versions = s.find(name, false); len(versions) == 0 {
+			return nil
+		}
+		return versions[len(versions)-1]
+	}
+	i := slices.IndexFunc(versions, func(v *Version) bool { return v.Version == number })
+	if i < 0 {
+		return nil
+	}
+	return versions[i]
+}
+
+// match checks whether a subject has the same schema as another registry would write it. Then it
+// uses that one.
+func (r *Registry) match(ctx context.Context, name string, one *read) error {
+	var versions []*Version
+	ours := map[*Version]identity{}
+	if err := r.look(ctx, func(s *state) error {
+		if s.lookup(name, &one.Schema, true) != nil {
+			return nil
+		}
+		versions = s.find(name, true)
+		for _, v := range versions {
+			if as, known := r.ours[v.identity]; known {
+				ours[v] = as
+			}
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	for _, v := range slices.Backward(versions) {
+		as, known := ours[v]
+		if !known {
+			again, err := r.read(ctx, &v.Schema, false)
+			var e *Error
+			switch {
+			case errors.As(err, &e): // this registry cannot parse it
+				as = v.identity
+			case err != nil:
+				return err
+			default:
+				as = again.identity
+			}
+			if err := r.look(ctx, func(*state) error {
+				if len(r.ours) >= oursMax {
+					clear(r.ours)
+				}
+				r.ours[v.identity] = as
+				return nil
+			}); err != nil {
+				return err
+			}
+		}
+		if as == one.identity {
+			one.Schema = v.Schema
+			return nil
+		}
+	}
+	return nil
+}
+
+// lookup returns the newest version of a subject that has the schema, either as it is or as it
+// would be registered.
+func (s *state) lookup(name string, one *Schema, deleted bool) *Version {
+	versions := s.find(name, deleted)
+	for _, as := range []identity{one.identity, s.inherit(name, one).identity} {
+		for _, v := range slices.Backward(versions) {
+			if v.identity == as {
+				return v
+			}
+		}
+	}
+	return nil
+}
+
+// inherit copies metadata and rules from the subject's latest version to a schema that has none.
+// Serializers send none, and without the rules other clients would no longer encrypt.
+func (s *state) inherit(name string, one *Schema) *Schema {
+	last := s.version(name, latest, false)
+	if last == nil || (one.Metadata != nil || last.Metadata == nil) && (one.Rules != nil || last.Rules == nil) {
+		return one
+	}
+	out := *one
+	if out.Metadata == nil {
+		out.Metadata = last.Metadata
+	}
+	if out.Rules == nil {
+		out.Rules = last.Rules
+	}
+	out.identify()
+	return &out
+}
+
+// Lookup returns the version under which a subject has a schema.
+func (r *Registry) Lookup(ctx context.Context, name string, given *Schema, normalize, deleted bool) (found *Version, err error) {
+	if err := r.look(ctx, func(s *state) error {
+		normalize = normalize || s.normalizes(name)
+		if len(s.find(name, deleted)) == 0 {
+			return noSubject(name)
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	one, err := r.read(ctx, given, normalize)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.match(ctx, name, one); err != nil {
+		return nil, err
+	}
+	err = r.look(ctx, func(s *state) error {
+		if found = s.lookup(name, &one.Schema, deleted); found == nil {
+			return fault(codeNoSchema, "Schema not found")
+		}
+		return nil
+	})
+	return found, err
+}
+
+// Given is a schema to register. ID and Version are 0, unless it comes from another registry.
+type Given struct {
+	Schema
+	ID      int `json:"id"`
+	Version int `json:"version"`
+}
+
+// Register registers a schema under a subject, unless the subject has it already. It returns the
+// version.
+func (r *Registry) Register(ctx context.Context, name string, given *Given, normalize bool) (*Version, error) {
+	if err := r.look(ctx, func(s *state) error {
+		normalize = normalize || s.normalizes(name)
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	one, err := r.read(ctx, &given.Schema, normalize)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.match(ctx, name, one); err != nil {
+		return nil, err
+	}
+	for range attempts {
+		v, err := r.register(ctx, name, given, one)
+		if err != nil || v != nil {
+			return v, err
+		}
+	}
+	return nil, fault(codeStore, "Others change subject '%s' at the same time: try again", name)
+}
+
+// mayWrite returns why a schema may not be registered.
+func (s *state) mayWrite(name string, given *Given) error {
+	switch mode := s.mode(name); {
+	case mode == ReadOnly || mode == ReadOnlyOverride:
+		return fault(codeNotPermitted, "Subject '%s' is in read-only mode: set another with PUT /mode", name)
+	case mode != Import && given != nil && given.ID > 0:
+		return fault(codeNotPermitted, "Subject '%s' is not in import mode, where schemas are given ids: set it with PUT /mode/%s", name, name)
+	case mode == Import && given != nil && given.ID <= 0:
+		return fault(codeNotPermitted, "Subject '%s' is in import mode, where schemas come with their ids: set READWRITE with PUT /mode/%s", name, name)
+	}
+	return s.hasRoom()
+}
+
+// hasRoom returns an error if the limit of all schemas is reached.
+func (s *state) hasRoom() error {
+	if s.bytes > totalBytesMax {
+		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: delete for good what is not used", totalBytesMax)
+	}
+	return nil
+}
+
+// register makes one attempt. It returns nil without an error if other changes came first. A
+// comparison takes long, so it is made before writing is locked.
+func (r *Registry) register(ctx context.Context, name string, given *Given, one *read) (*Version, error) {
+	var (
+		v       *Version
+		level   Level
+		earlier []*Version
+	)
+	if err := r.look(ctx, func(s *state) error {
+		v, level, earlier = s.lookup(name, &one.Schema, false), s.level(name), s.find(name, false)
+		if v != nil && (given.ID <= 0 || given.ID == v.ID && (given.Version <= 0 || given.Version == v.Version)) {
+			return nil
+		}
+		v = nil
+		return s.mayWrite(name, given)
+	}); err != nil || v != nil {
+		return v, err
+	}
+	if given.ID <= 0 { // schemas from another registry were compared there
+		if reasons, err := r.compare(ctx, one, level, earlier); err != nil {
+			return nil, err
+		} else if len(reasons) > 0 {
+			return nil, fault(codeIncompatible, "Schema being registered is incompatible with an earlier schema for subject \"%s\", details: [%s]", name, strings.Join(reasons, ", "))
+		}
+	}
+	free, err := r.toWrite(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer free()
+	var epoch record.LeaderEpoch
+	if err := r.look(ctx, func(s *state) (err error) {
+		if s.level(name) != level || !slices.Equal(s.find(name, false), earlier) {
+			return nil // the versions have changed since the comparison
+		}
+		if err := s.mayWrite(name, given); err != nil {
+			return err
+		}
+		epoch = r.epoch
+		v, err = r.place(name, given, one)
+		return err
+	}); err != nil || v == nil {
+		return nil, err
+	}
+	return r.writeVersion(ctx, epoch, v)
+}
+
+// writeVersion returns nil without an error if another writer to the topic came first, so that this
+// version does not count.
+func (r *Registry) writeVersion(ctx context.Context, epoch record.LeaderEpoch, v *Version) (*Version, error) {
+	key := schemaKey(v.Subject, v.Version)
+	if err := r.write(ctx, epoch, change{key, v}); err != nil {
+		return nil, err
+	}
+	instead := change{key, nil}
+	if err := r.look(ctx, func(s *state) error {
+		if now := s.version(v.Subject, v.Version, true); now != nil {
+			instead.value = now
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	if now, ok := instead.value.(*Version); ok && now.ID == v.ID && now.identity == v.identity {
+		return v, nil
+	}
+	// Compaction keeps the newest record of a key, so write the one that counts again.
+	return nil, r.write(ctx, epoch, instead)
+}
+
+// place assigns an id and a version to a schema. The caller holds turn.
+func (r *Registry) place(name string, given *Given, one *read) (*Version, error) {
+	v := &Version{Subject: name, Version: 1, Schema: one.Schema}
+	if given.ID <= 0 {
+		v.Schema = *r.state.inherit(name, &one.Schema)
+	}
+	if all := r.state.find(name, true); len(all) > 0 {
+		v.Version = all[len(all)-1].Version + 1
+	}
+	if v.ID = r.state.ids[v.identity]; v.ID == 0 {
+		v.ID = r.newID()
+	}
+	if given.ID > 0 {
+		if known := r.state.byID[given.ID]; known != nil && known.identity != v.identity {
+			return nil, fault(codeNotPermitted, "Overwrite new schema with id %d is not permitted: it stands for another one", given.ID)
+		}
+		if v.ID = given.ID; given.Version > 0 {
+			v.Version = given.Version
+		}
+		if old := r.state.version(name, v.Version, true); old != nil && old.ID != v.ID {
+			return nil, fault(codeNotPermitted, "Version %d of subject '%s' is there with id %d, which records may have: delete it for good first", v.Version, name, old.ID)
+		}
+	}
+	if v.ID > idMax || v.Version > idMax {
+		return nil, fault(codeNotPermitted, "Id %d or version %d is above %d, for which records have no room: delete what was imported with such large ones, or import it with others", v.ID, v.Version, idMax)
+	}
+	return v, nil
+}
+
+// compare returns why a schema is not compatible with earlier versions, in their order.
+func (r *Registry) compare(ctx context.Context, one *read, level Level, earlier []*Version) (reasons []string, err error) {
+	if level == "NONE" || len(earlier) == 0 {
+		return nil, nil
+	}
+	if !level.transitive() {
+		earlier = earlier[len(earlier)-1:]
+	}
+	for _, v := range slices.Backward(earlier) {
+		if err := ctx.Err(); err != nil {
+			return nil, fmt.Errorf("compare with version %d: %w", v.Version, err)
+		}
+		if cmp.Or(v.Language, language.Avro) != cmp.Or(one.Language, language.Avro) {
+			return []string{fmt.Sprintf("{errorType:'SCHEMA_TYPE_CHANGED', description:'version %d is of type %s'}", v.Version, cmp.Or(v.Language, language.Avro))}, nil
+		}
+		old, err := r.read(ctx, &v.Schema, false)
+		if err != nil {
+			var e *Error
+			if errors.As(err, &e) {
+				return []string{fmt.Sprintf("version %d cannot be read: %s", v.Version, e.Text)}, nil
+			}
+			return nil, err
+		}
+		var found []language.Reason
+		if err := r.work(ctx, func() error {
+			if level.backward() {
+				found = append(found, one.parsed.CanRead(old.parsed)...)
+			}
+			if level.forward() {
+				found = append(found, old.parsed.CanRead(one.parsed)...)
+			}
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+		for _, reason := range found {
+			reasons = append(reasons, fmt.Sprintf("{errorType:'%s', description:'%s', path:'%s'}", reason.Kind, reason.Text, reason.Path))
+		}
+		if len(found) > 0 {
+			return append(reasons, fmt.Sprintf("{oldSchemaVersion: %d}", v.Version), fmt.Sprintf("{compatibility: '%s'}", level)), nil
+		}
+	}
+	return nil, nil
+}
+
+// work runs a task that may take long, one at a time. If a schema makes a library panic, the schema
+// is refused.
+func (r *Registry) work(ctx context.Context, fn func() error) (err error) {
+	free, err := take(ctx, r.reading)
+	if err != nil {
+		return err
+	}
+	defer free()
+	defer func() {
+		if p := recover(); p != nil {
+			err = fault(codeInvalidSchema, "The schema cannot be read: %v", p)
+		}
+	}()
+	return fn()
+}

@@ -1,0 +1,325 @@
+package schema
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"tidewater/schema/language"
+)
+
+// state is built from the records of the topic. Its elements never change, so answers may refer to
+// them.
+type state struct {
+	subjects map[string]*subject // those without versions have properties of their own
+	all      properties
+	byID     map[int]*Schema
+	uses     map[int]int // how many versions have each id
+	ids      map[identity]int
+	newestID int
+	bytes    int64 // about the memory of everything
+}
+
+// entryBytes is about the memory for a version or subject, in addition to its text.
+const entryBytes = 500
+
+// idMax is the largest id that fits into a record.
+const idMax = math.MaxInt32
+
+// subject has its versions in order, including softly deleted ones.
+type subject struct {
+	name     string
+	versions []*Version
+	properties
+}
+
+// properties are "" and nil if nothing was set.
+type properties struct {
+	config *SubjectConfig
+	mode   Mode
+}
+
+// identity is equal for schemas that get the same id.
+type identity [sha256.Size]byte
+
+func newState() *state {
+	return &state{subjects: map[string]*subject{}, byID: map[int]*Schema{}, uses: map[int]int{}, ids: map[identity]int{}}
+}
+
+func (s *Schema) identify() {
+	b, err := json.Marshal(Schema{Language: cmp.Or(s.Language, language.Avro), References: s.References, Metadata: s.Metadata, Rules: s.Rules, Text: sortKeys(s.Text)})
+	if err != nil {
+		panic(fmt.Sprintf("schema: %v", err)) // raw JSON was checked before
+	}
+	s.identity, s.guid, s.GUID = sha256.Sum256(b), s.newGUID(), ""
+}
+
+// sortKeys returns JSON with sorted keys, as Karapace writes it. A text that is not JSON is
+// returned unchanged.
+func sortKeys(text string) string {
+	d := json.NewDecoder(strings.NewReader(text))
+	d.UseNumber()
+	var value any
+	if err := d.Decode(&value); err != nil {
+		return text
+	}
+	sorted, err := json.Marshal(value)
+	if err != nil {
+		return text
+	}
+	return string(sorted)
+}
+
+// recordBytesMax limits the records that are parsed, because JSON takes several times its length in
+// memory. A schema of textBytesMax takes at most six times as much in JSON.
+const recordBytesMax = 16 << 20
+
+// take applies a record to the state.
+func (s *state) take(key, value []byte) error {
+	if len(key)+len(value) > recordBytesMax {
+		return fmt.Errorf("the record has %d bytes, the limit is %d", len(key)+len(value), recordBytesMax)
+	}
+	var k recordKey
+	if err := json.Unmarshal(key, &k); err != nil {
+		return fmt.Errorf("key of a record: %w", err)
+	}
+	name := ""
+	if k.Subject != nil {
+		name = *k.Subject
+	}
+	defer s.forget(name)
+	if len(value) == 0 { // Karapace writes an empty value to remove a key
+		value = nil
+	}
+	switch k.Kind {
+	case keySchema:
+		return s.takeVersion(name, k.Version, value)
+	case keyDeleteSubject:
+		var d deletion
+		if value == nil {
+			return nil
+		}
+		if err := json.Unmarshal(value, &d); err != nil {
+			return fmt.Errorf("deletion of subject %s: %w", name, err)
+		}
+		s.deleteUpTo(name, d.Version)
+	case keyConfig:
+		var c *SubjectConfig
+		if value != nil {
+			if err := json.Unmarshal(value, &c); err != nil {
+				return fmt.Errorf("configuration of subject %s: %w", name, err)
+			}
+		}
+		s.properties(name).config = c
+	case keyMode:
+		var m modeValue
+		if value != nil {
+			if err := json.Unmarshal(value, &m); err != nil {
+				return fmt.Errorf("mode of subject %s: %w", name, err)
+			}
+		}
+		s.properties(name).mode = m.Mode
+	case keyClearSubject:
+		s.clear(k.Subject)
+	case keyNoop:
+		var newest newestID
+		if value != nil && json.Unmarshal(value, &newest) == nil && newest.ID <= idMax {
+			s.newestID = max(s.newestID, newest.ID)
+		}
+	}
+	return nil // the registry ignores others
+}
+
+// forget removes a subject that has neither versions nor properties.
+func (s *state) forget(name string) {
+	if of := s.subjects[name]; of != nil && len(of.versions) == 0 && of.properties == (properties{}) {
+		delete(s.subjects, name)
+		s.bytes -= int64(len(name)) + entryBytes
+	}
+}
+
+// clear removes the softly deleted versions of a subject, or with nil those of all subjects.
+func (s *state) clear(only *string) {
+	for name, of := range s.subjects {
+		if only != nil && *only != name {
+			continue
+		}
+		of.versions = slices.DeleteFunc(slices.Clone(of.versions), func(v *Version) bool {
+			if v.Deleted {
+				s.letGo(v)
+			}
+			return v.Deleted
+		})
+		s.forget(name)
+	}
+}
+
+// properties returns those of a subject, which it adds if necessary, or those of all subjects.
+func (s *state) properties(name string) *properties {
+	if name == "" {
+		return &s.all
+	}
+	return &s.subject(name).properties
+}
+
+func (s *state) subject(name string) *subject {
+	if s.subjects[name] == nil {
+		s.subjects[name] = &subject{name: name}
+		s.bytes += int64(len(name)) + entryBytes
+	}
+	return s.subjects[name]
+}
+
+func (s *state) takeVersion(name string, number int, value []byte) error {
+	of := s.subject(name)
+	i, found := of.place(number)
+	if value == nil {
+		if found {
+			s.letGo(of.versions[i])
+			of.versions = slices.Concat(of.versions[:i], of.versions[i+1:])
+		}
+		return nil
+	}
+	v := &Version{}
+	if err := json.Unmarshal(value, v); err != nil {
+		return fmt.Errorf("version %d of subject %s: %w", number, name, err)
+	}
+	if v.ID < 1 || v.ID > idMax || number < 1 || number > idMax {
+		return fmt.Errorf("version %d of subject %s: no record has room for id %d", number, name, v.ID)
+	}
+	v.Subject, v.Version = of.name, number
+	v.Metadata, v.Rules = compact(v.Metadata), compact(v.Rules)
+	v.identify()
+	s.newestID = max(s.newestID, v.ID)
+	if known := s.byID[v.ID]; known != nil && known.identity != v.identity {
+		return fmt.Errorf("version %d of subject %s: id %d stands for another schema", number, name, v.ID)
+	}
+	if s.bytes > 2*totalBytesMax { // other writers added them, and they are in memory
+		return fmt.Errorf("version %d of subject %s: all schemas take more than %d bytes", number, name, 2*totalBytesMax)
+	}
+	s.hold(v)
+	switch {
+	case found:
+		s.letGo(of.versions[i])
+		of.versions = slices.Clone(of.versions)
+		of.versions[i] = v
+	case i == len(of.versions):
+		of.versions = append(of.versions, v) // append: answers may refer to the old slice
+	default:
+		of.versions = slices.Concat(of.versions[:i], []*Version{v}, of.versions[i:])
+	}
+	return nil
+}
+
+// hold counts a version with its schema, and letGo removes it. A schema without any version, even a
+// softly deleted one, is removed.
+func (s *state) hold(v *Version) {
+	s.bytes += entryBytes
+	if s.uses[v.ID]++; s.uses[v.ID] > 1 {
+		v.Schema = *s.byID[v.ID] // its text is in memory once
+		return
+	}
+	s.byID[v.ID] = &v.Schema
+	s.bytes += v.size()
+	if s.ids[v.identity] == 0 {
+		s.ids[v.identity] = v.ID
+	}
+}
+
+func (s *state) letGo(v *Version) {
+	s.bytes -= entryBytes
+	if s.uses[v.ID]--; s.uses[v.ID] > 0 {
+		return
+	}
+	delete(s.uses, v.ID)
+	delete(s.byID, v.ID)
+	s.bytes -= v.size()
+	if s.ids[v.identity] == v.ID {
+		delete(s.ids, v.identity)
+	}
+}
+
+func (s *state) deleteUpTo(name string, number int) {
+	of := s.subject(name)
+	versions := slices.Clone(of.versions)
+	for i, v := range versions {
+		if v.Version <= number {
+			gone := *v
+			gone.Deleted = true
+			versions[i] = &gone
+		}
+	}
+	of.versions = versions
+}
+
+func (s *subject) place(number int) (i int, found bool) {
+	return slices.BinarySearchFunc(s.versions, number, func(v *Version, n int) int { return cmp.Compare(v.Version, n) })
+}
+
+// find returns a subject's versions, including softly deleted ones if deleted is true. It returns
+// none for an unknown subject.
+func (s *state) find(name string, deleted bool) []*Version {
+	of := s.subjects[name]
+	if of == nil || deleted {
+		if of == nil {
+			return nil
+		}
+		return of.versions
+	}
+	return slices.DeleteFunc(slices.Clone(of.versions), func(v *Version) bool { return v.Deleted })
+}
+
+// names returns the subjects that have versions, sorted.
+func (s *state) names(deleted bool) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.subjects)), func(name string) bool { return len(s.find(name, deleted)) == 0 })
+}
+
+// users returns the versions that refer to one of the given versions of a subject, including softly
+// deleted ones if deleted is true.
+func (s *state) users(name string, versions []*Version, deleted bool) (out []*Version) {
+	used := subject{versions: versions}
+	for _, of := range s.names(deleted) {
+		for _, v := range s.find(of, deleted) {
+			if slices.ContainsFunc(v.References, func(r Reference) bool {
+				_, found := used.place(r.Version)
+				return r.Subject == name && found
+			}) {
+				out = append(out, v)
+			}
+		}
+	}
+	return out
+}
+
+// level, and the functions below, return what applies to a subject; "" stands for all.
+func (s *state) level(name string) Level {
+	if of := s.subjects[name]; of != nil && of.config != nil && of.config.Level != "" {
+		return of.config.Level
+	}
+	if s.all.config != nil && s.all.config.Level != "" {
+		return s.all.config.Level
+	}
+	return DefaultLevel
+}
+
+func (s *state) normalizes(name string) bool {
+	if of := s.subjects[name]; of != nil && of.config != nil && of.config.Normalize != nil {
+		return *of.config.Normalize
+	}
+	return s.all.config != nil && s.all.config.Normalize != nil && *s.all.config.Normalize
+}
+
+func (s *state) mode(name string) Mode {
+	if s.all.mode == ReadOnlyOverride {
+		return ReadOnlyOverride
+	}
+	if of := s.subjects[name]; of != nil && of.mode != "" {
+		return of.mode
+	}
+	return cmp.Or(s.all.mode, ReadWrite)
+}

@@ -1,0 +1,90 @@
+package server
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// ordersTable returns a broker with the topic t, whose table has orders with rising numbers n in
+// two partitions. Order 1500 is a dead letter.
+func ordersTable(t *testing.T, orders int) *node {
+	n := openNode(t, newWorld(t).config())
+	properties := withTable()
+	properties["tidewater.iceberg.mode"] = "json"
+	properties["tidewater.iceberg.json.schema"] = `{"type": "object", "properties": {"n": {"type": "integer"}, "note": {"type": "string"}}}`
+	n.topic("t", 2, properties)
+	for from := 0; from < orders; from += 200 { // so that there are many batches
+		var records []*kgo.Record
+		for i := from; i < from+200; i++ {
+			value := fmt.Sprintf(`{"n": %d, "note": "<b>%d</b>", "rest": "%s"}`, i, i%3, strings.Repeat(rand.Text(), 2)+rand.Text()+rand.Text()+rand.Text())
+			if i == 1500 {
+				value = `{"n": 1500, "note": 5}`
+			}
+			records = append(records, &kgo.Record{Topic: "t", Partition: int32(i % 2), Key: fmt.Appendf(nil, "k%d", i), Value: []byte(value)})
+		}
+		if err := n.client.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	newBrowser(n).await(queryURL("SELECT count(*) FROM t"), fmt.Sprintf("count(*) %d ", orders-1))
+	return n
+}
+
+func queryURL(sql string) string { return "/topics/t/table/query?sql=" + url.QueryEscape(sql) }
+
+func TestConsoleQueriesTables(t *testing.T) {
+	n := ordersTable(t, 1600)
+	b := newBrowser(n)
+	b.want("/topics/t/table", "", http.StatusOK, "SELECT * FROM t ORDER BY", "Count by reason")
+	b.want(queryURL("SELECT note, count(*), max(n) FROM t WHERE n < 9 GROUP BY 1 ORDER BY 1"), "", http.StatusOK,
+		"<b>0</b> 3 6 <b>1</b> 3 7 <b>2</b> 3 8", "3 rows in", "ENDPOINT 'http://"+n.CatalogAddr(), "!partial")
+	b.want(queryURL("SELECT n FROM t"), "", http.StatusOK, "partial: it has only the first 1,000 rows")
+	b.want(queryURL("SELECT kafka_key FROM t__dlq"), "", http.StatusOK, "kafka_key k1500 ")
+	b.want(queryURL("SELECT m FROM t"), "", http.StatusBadRequest, "There is no column m", "What the console supports", "USE c.topics; SET TimeZone = 'UTC'; SELECT m FROM t;")
+	b.want(queryURL("SELECT n FROM t")+"&snapshot=7", "", http.StatusBadRequest, "no snapshot 7", "FROM t AT (VERSION => 7)")
+	status, page := b.do(queryURL("SELECT n FROM t"), "", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate", "Sec-Fetch-Dest: document")
+	if err := shows(status, page, http.StatusForbidden, "another site", "!rows in", "!ATTACH"); err != nil {
+		t.Error(err)
+	}
+	b.want("/topics/t/table/files", "", http.StatusOK, "data/", ".parquet", " 799 ")
+	b.want("/topics/t/table/files?page=2", "", http.StatusNotFound, "first page")
+}
+
+// A search finds the same messages with and without the table, and fetches less with it.
+func TestConsoleSearchSkipsWhatTheTableRulesOut(t *testing.T) {
+	n := ordersTable(t, 6000)
+	b := newMessageBrowser(t, n)
+	search := func(query string) (rows []string, pages string, bytes float64) {
+		before := n.values("topic_fetch_bytes_total")["t"]
+		rows, pages = b.list("/topics/t/messages?" + query)
+		slices.Sort(rows)
+		return rows, pages, n.values("topic_fetch_bytes_total")["t"] - before
+	}
+	for query, want := range map[string]int{
+		"filter=" + url.QueryEscape("value.n >= 1498 && value.n < 1503"):              5,
+		"from=oldest&filter=" + url.QueryEscape("key === 'k5000' || value.n == 1500"): 2,
+	} {
+		plain, plainPages, all := search(query + "&table=off")
+		if len(plain) != want || !slices.Contains(plain, "0/750") || strings.Contains(plainPages, "ruled out") {
+			t.Fatalf("%s without the table finds %v, want %d with the dead letter", query, plain, want)
+		}
+		until(t, "the table helps in time", func() error { // on a busy machine, a search gives up on it
+			rows, pages, bytes := search(query)
+			if !slices.Equal(rows, plain) {
+				t.Fatalf("%s finds %v with the table, and %v without", query, rows, plain)
+			}
+			t.Logf("%s: %.0f of %.0f bytes", query, bytes, all)
+			if !strings.Contains(pages, "The table ruled out") || bytes > all/2 {
+				return fmt.Errorf("%s fetches %.0f of %.0f bytes", query, bytes, all)
+			}
+			return nil
+		})
+	}
+}

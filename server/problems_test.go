@@ -1,0 +1,59 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidewater/broker/admin"
+)
+
+// problemsOfKind are the problems that a status from this broker lists, of one kind.
+func (n *node) problemsOfKind(kind admin.ProblemKind) []admin.Problem {
+	return slices.DeleteFunc(n.adminCluster().Status(n.t.Context()).Problems, func(p admin.Problem) bool { return p.Kind != kind })
+}
+
+// Shows that any broker's status has the problems of all, with what to do, and that no
+// problem of the bucket makes a broker unready: it still serves its clients.
+func TestStatusListsProblemsOfAllBrokers(t *testing.T) {
+	w := newWorld(t)
+	ns := openNodes(t, threeOf(t, w.configIn))
+	until(t, "the brokers are ready", func() error { return ns.all[1].readiness() })
+	until(t, "all brokers answer in time", func() error {
+		got := ns.all[0].adminCluster().Status(t.Context()).Problems
+		if slices.ContainsFunc(got, func(p admin.Problem) bool { return p.Kind == admin.ProblemUnanswered }) {
+			return fmt.Errorf("%+v", got)
+		}
+		if len(got) != 0 {
+			t.Errorf("a healthy cluster reports %+v", got)
+		}
+		return nil
+	})
+	w.way.all(cut)
+	until(t, "every broker reports the bucket", func() error {
+		var who []int32
+		for _, p := range ns.all[0].problemsOfKind(admin.ProblemBucket) {
+			if who = append(who, p.Broker); !strings.Contains(p.Cause, "bucket") || p.Remedy == "" {
+				t.Fatalf("%+v does not say what is wrong and what to do", p)
+			}
+		}
+		if !slices.Equal(who, []int32{1, 2, 3}) {
+			return fmt.Errorf("brokers %v do", who)
+		}
+		return nil
+	})
+	if n := ns.all[1].values("problems")["bucket"]; n != 1 {
+		t.Errorf("the metric counts %v problems", n)
+	}
+	if err := ns.all[1].readiness(); err != nil {
+		t.Errorf("without its bucket the broker is not ready: %v", err)
+	}
+	w.way.set(nil)
+	until(t, "the problem ends", func() error {
+		if left := ns.all[0].problemsOfKind(admin.ProblemBucket); len(left) > 0 {
+			return fmt.Errorf("%+v", left)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,454 @@
+package server
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/bucket/moving"
+	"tidewater/broker/cluster"
+	"tidewater/broker/tables"
+	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/scan"
+	"tidewater/recovery/drill"
+	"tidewater/recovery/mount"
+	"tidewater/recovery/offline"
+	"tidewater/tiering/manifest"
+	"tidewater/tiering/move"
+)
+
+// togetherActions are the steps of TestFeaturesTogether. Each returns false, and does nothing, if
+// the model has nothing for it. A step that is listed twice is twice as likely.
+var togetherActions = []func(*together) bool{
+	(*together).createTopic, (*together).createTopic, (*together).produce, (*together).produce, (*together).register,
+	(*together).deleteTopic, (*together).switchTiering, (*together).expire, (*together).compact,
+	(*together).tag, (*together).deleteRows,
+	(*together).kill, (*together).restore, (*together).restoreAt, (*together).restoreAt, (*together).promote, (*together).promote,
+	(*together).restoreTopic, (*together).remount, (*together).moveBucket, (*together).drill,
+}
+
+func anyTopic(*topicModel) bool     { return true }
+func isTiered(t *topicModel) bool   { return t.tiered }
+func hasRows(t *topicModel) bool    { return len(t.rows) > 0 }
+func hasNoTable(t *topicModel) bool { return t.namespace == "" }
+
+func (r *together) yes() string   { return oneOf(r, "true", "True", " TRUE ") }
+func keyOf(offset int) string     { return fmt.Sprint("key ", offset%4) }
+func marker(t *topicModel) string { return "<" + t.id.String() + ">" }
+
+// newName returns a legal but odd name for a topic.
+func (r *together) newName() string {
+	name := r.name(oneOf(r, "t", "a.B-c_", "-", "__own", "..."))
+	return name + strings.Repeat("x", oneOf(r, 0, 0, 249-len(name)))
+}
+
+func (r *together) createTopic() bool {
+	if len(r.topics) >= 4 {
+		return false
+	}
+	r.create(r.newName())
+	return true
+}
+
+// create creates a topic with some records.
+func (r *together) create(name string) {
+	t := &topicModel{tiered: true, offset: -1, namespace: oneOf(r, "", "", "topics", "a.b.c.d")}
+	// With the default segment.ms, the newest records are in tail objects only.
+	props := map[string]string{"remote.storage.enable": r.yes(), "segment.ms": oneOf(r, "200", "604800000")}
+	if t.namespace != "" {
+		maps.Copy(props, map[string]string{"tidewater.iceberg.mode": "key_value", "tidewater.iceberg.namespace": t.namespace, "tidewater.iceberg.target.lag.ms": "100"})
+	}
+	r.say("create %s with %v", name, props)
+	t.id = r.source.topic(name, 1, props)
+	r.topics[name] = t
+	r.append(name, t)
+}
+
+func (r *together) produce() bool {
+	name, t := r.pick(anyTopic)
+	if t != nil {
+		r.say("produce to %s", name)
+		r.append(name, t)
+	}
+	return t != nil
+}
+
+// append produces some records, and lets a group on each side read the log.
+func (r *together) append(name string, t *topicModel) {
+	// A new client has not seen another topic of this name, or other offsets.
+	k, adm := openClient(r.t, r.source.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	defer k.Close()
+	var records []*kgo.Record
+	for range 1 + r.rng.IntN(8) {
+		offset, value := len(t.values), marker(t)+r.name(" value ")
+		records = append(records, &kgo.Record{Topic: name, Key: []byte(keyOf(offset)), Value: []byte(value), Timestamp: time.Now().AddDate(0, 0, -30)})
+		if t.values = append(t.values, value); t.namespace != "" {
+			t.rows = append(t.rows, offset)
+		}
+	}
+	r.must(k.ProduceSync(r.t.Context(), records...).FirstErr())
+	commit := func(adm *kadm.Client, group string, at int) {
+		var offsets kadm.Offsets
+		offsets.Add(kadm.Offset{Topic: name, At: int64(at), LeaderEpoch: r.source.epochOf(name, 0)})
+		until(r.t, "the offset is committed", func() error { return adm.CommitAllOffsets(r.t.Context(), group, offsets) })
+	}
+	t.offset = len(t.values) - r.rng.IntN(2)
+	commit(adm, sourceGroup, t.offset)
+	if t.tiered {
+		r.source.flush()
+		r.eventually("the replica has the records", func() error { return r.compareLog(r.replica, name, t) })
+		k, adm := openClient(r.t, r.replica.KafkaAddr())
+		defer k.Close()
+		commit(adm, r.replicaGroup, len(t.values))
+		r.onReplica[name] = t.clone()
+	}
+}
+
+func (r *together) register() bool {
+	subject := r.name("s")
+	r.say("register schema %s", subject)
+	var answer struct{ ID int }
+	until(r.t, "the registry accepts the schema", func() error {
+		body := fmt.Sprintf(`{"schema":"{\"type\":\"fixed\",\"name\":\"%s\",\"size\":1}"}`, subject)
+		return askRegistry(r.source, http.MethodPost, "/subjects/"+subject+"/versions", body, &answer)
+	})
+	if slices.Contains(r.schemaIDs, answer.ID) {
+		r.t.Fatalf("schema id %d is used again", answer.ID)
+	}
+	r.schemas[subject], r.schemaIDs = answer.ID, append(r.schemaIDs, answer.ID)
+	return true
+}
+
+func askRegistry(n *node, method, path, body string, answer any) error {
+	req, err := http.NewRequestWithContext(n.t.Context(), method, "http://"+n.RegistryAddr()+path, strings.NewReader(body))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return errors.Join(unless(resp.StatusCode == http.StatusOK, resp.Status), json.NewDecoder(resp.Body).Decode(answer))
+}
+
+// deleteTopic deletes a topic, and may create it again. The replica may be down meanwhile, and
+// another cluster may take over before the grace period ends.
+func (r *together) deleteTopic() bool {
+	name, t := r.pick(anyTopic)
+	if t == nil {
+		return false
+	}
+	then := oneOf(r, "nothing", "again", "again, unseen", "restore", "promote")
+	r.say("delete %s, then %s", name, then)
+	if then == "again, unseen" {
+		r.replica.close()
+	}
+	r.source.delete(name)
+	delete(r.topics, name)
+	if r.grace < time.Hour {
+		if r.forgetPast(t.id); !t.shared {
+			r.erased = append(r.erased, marker(t))
+		}
+	}
+	switch then {
+	case "again":
+		r.create(name)
+	case "again, unseen":
+		r.topics[name] = &topicModel{id: r.source.topic(name, 1, tiered()), tiered: true, offset: -1}
+		r.source.flush()
+		r.replica = openNode(r.t, r.replica.cfg)
+	case "restore":
+		r.restore()
+	case "promote":
+		r.promote()
+	}
+	return true
+}
+
+func (r *together) switchTiering() bool {
+	name, t := r.pick(func(t *topicModel) bool { return hasNoTable(t) && !t.compacted })
+	if t == nil {
+		return false
+	}
+	r.say("switch the tiering of %s from %v", name, t.tiered)
+	if t.tiered = !t.tiered; t.tiered {
+		r.source.setProps(name, map[string]string{"remote.storage.enable": r.yes()})
+		return true
+	}
+	// The log gives up the records that only the bucket has.
+	r.eventually("the log says where it begins on the disk", func() error {
+		local, err := r.source.localStart(name, 0)
+		t.start = max(t.start, int(local))
+		return err
+	})
+	r.source.setProps(name, map[string]string{"remote.storage.enable": "False", "remote.log.delete.on.disable": r.yes()})
+	r.forgetPast(t.id)
+	return true
+}
+
+// expire lets retention remove all records of a topic. The restore window keeps them.
+func (r *together) expire() bool {
+	name, t := r.pick(func(t *topicModel) bool { return t.tiered && !t.compacted && t.start < len(t.values) })
+	if t == nil {
+		return false
+	}
+	r.say("expire the records of %s", name)
+	t.start = len(t.values)
+	log := manifest.NewReader(r.source.bucket.Store(), manifest.Dir{Layout: r.source.bucket.Layout(), Topic: name, ID: r.source.idOf(name)})
+	r.eventually("the bucket has all records in segments", func() error {
+		if err := errors.Join(r.source.seal(), log.Load(r.t.Context())); err != nil {
+			return err
+		}
+		return unless(int(log.Current().End) == t.start, "not yet")
+	})
+	r.source.setProps(name, map[string]string{"retention.ms": "3600000"})
+	r.eventually("the manifest has the new log start", func() error {
+		return errors.Join(log.Load(r.t.Context()), unless(int(log.Current().LogStart) == t.start, "not yet"))
+	})
+	r.must(r.source.topics.AlterTopicConfigs(r.t.Context(), t.id, []cluster.ConfigOp{{Kind: cluster.ConfigDelete, Name: "retention.ms"}}, false))
+	r.eventually("the replicas have the old retention", func() error { return r.source.parts.Sync(r.source.controller.View()) })
+	return true
+}
+
+func (r *together) compact() bool {
+	name, t := r.pick(func(t *topicModel) bool { return t.tiered && hasNoTable(t) && !t.compacted })
+	if t != nil {
+		r.say("compact %s", name)
+		r.source.setProps(name, map[string]string{"cleanup.policy": oneOf(r, "compact", "compact, delete")})
+		t.compacted = true
+	}
+	return t != nil
+}
+
+func (r *together) engine(name string, t *topicModel) icebergtest.Engine {
+	return icebergtest.Engine{Catalog: r.source.tables.Catalog(), FS: r.source.tableFiles(), Table: tables.Ident(name, t.namespace)}
+}
+
+func (r *together) tag() bool {
+	name, t := r.pick(func(t *topicModel) bool { return hasRows(t) && len(t.either) == 0 })
+	if t == nil {
+		return false
+	}
+	e, tag := r.engine(name, t), r.name("tag")
+	r.say("tag the table of %s as %s", name, tag)
+	table, err := e.Catalog.LoadTable(r.t.Context(), e.Table)
+	r.must(err)
+	r.eventually("the catalog accepts the tag", func() error {
+		update := icetable.NewSetSnapshotRefUpdate(tag, table.Metadata.CurrentSnapshot().SnapshotID, icetable.TagRef, 0, 0, 0)
+		_, _, err := e.Catalog.CommitTable(r.t.Context(), e.Table, nil, []icetable.Update{update})
+		return err
+	})
+	r.tags = append(r.tags, tagged{t.namespace, table.Metadata.TableUUID().String(), tag, slices.Clone(t.rows)})
+	return true
+}
+
+// deleteRows lets an engine delete a row.
+func (r *together) deleteRows() bool {
+	name, t := r.pick(hasRows)
+	if t == nil {
+		return false
+	}
+	offset := oneOf(r, t.rows...)
+	r.say("delete row %d of %s", offset, name)
+	r.eventually("the catalog accepts the delete", func() error {
+		return r.engine(name, t).Change(r.t.Context(), func(tx *icetable.Transaction) error {
+			return tx.Delete(r.t.Context(), scan.Between(0, int64(offset), int64(offset+1)), nil)
+		})
+	})
+	without := func(rows []int) []int { return slices.DeleteFunc(rows, func(o int) bool { return o == offset }) }
+	t.rows, r.engineDeleted = without(t.rows), true
+	// A restore to an earlier time may keep the table as it is, or go back to before the delete.
+	r.inPast(t.id, func(m *moment, name string) {
+		if then := m.topics[name]; slices.Contains(then.rows, offset) {
+			then.rows, then.either = without(then.rows), append(then.either, offset)
+		}
+	})
+	return true
+}
+
+// kill stops a broker without its last upload, and starts it again.
+func (r *together) kill() bool {
+	n := oneOf(r, &r.source, &r.replica)
+	r.say("kill the broker on %s", (*n).cfg.DataDir)
+	(*n).close()
+	*n = openNode(r.t, (*n).cfg)
+	return true
+}
+
+func (r *together) restore() bool {
+	r.say("restore")
+	r.source.flush()
+	r.replaceSource(time.Time{})
+	return true
+}
+
+func (r *together) restoreAt() bool {
+	if len(r.past) == 0 {
+		return false
+	}
+	i := r.rng.IntN(len(r.past))
+	r.say("restore to moment %d of %d", i, len(r.past))
+	r.model = r.past[i].clone()
+	r.replaceSource(r.past[i].at)
+	return true
+}
+
+// replaceSource restores the cluster on a new directory. The old one may still run meanwhile.
+func (r *together) replaceSource(at time.Time) {
+	if oneOf(r, true, false) {
+		r.source.close()
+	}
+	cfg := r.config(r.t.TempDir())
+	cfg.TakeOver, cfg.Restore = true, offline.Scope{At: at, Confirmed: true}
+	report, err := Restore(r.t.Context(), cfg, nil)
+	r.must(err)
+	r.source.close()
+	r.source = openNode(r.t, cfg)
+	r.succeeded(report)
+}
+
+// succeeded checks what a restore or promote says that it has lost, and removes that from the
+// model.
+func (r *together) succeeded(report *offline.RestoreReport) {
+	// With a short grace period, tail objects outlast the mark of a deleted topic.
+	unlisted := len(report.Unlisted) > 0 && r.grace == time.Hour
+	if unlisted || len(report.Missing)+len(report.LeftOut)+len(report.NotUploaded)+len(report.Damaged) > 0 {
+		r.t.Fatalf("the restore has lost something: %+v", report)
+	}
+	for name, t := range r.topics { // each entry changes only itself
+		if slices.Contains(report.Empty, name) == t.tiered {
+			r.t.Fatalf("the restore says that these topics come back empty: %v; %s is %+v", report.Empty, name, t)
+		}
+		if !t.tiered {
+			t.values, t.start, t.offset = nil, 0, min(t.offset, 0)
+		}
+	}
+}
+
+// promote promotes the replica. The old source fails back and becomes the replica.
+func (r *together) promote() bool {
+	r.say("promote, and fail back")
+	o := patient()
+	for name, t := range r.topics { // the order does not matter
+		if !t.tiered {
+			o.WithoutTopics = append(o.WithoutTopics, name)
+		}
+	}
+	r.source.flush()
+	old := r.source
+	next, report := r.replica.promote(o)
+	r.source = next
+	if r.succeeded(report.Restore); !report.Complete {
+		r.t.Fatalf("the promote is not complete: %+v", report)
+	}
+	old.close()
+	old.cfg.Bucket = r.bucket
+	saved, err := Failback(r.t.Context(), old.cfg, slog.New(slog.DiscardHandler))
+	r.must(err)
+	for _, f := range saved.Files {
+		if t := r.topics[f.Topic]; t == nil || t.tiered {
+			r.t.Fatalf("the failback has saved %+v", f)
+		}
+	}
+	r.startReplica(old.cfg.DataDir)
+	return true
+}
+
+// restoreTopic copies a topic of a past time into the running cluster.
+func (r *together) restoreTopic() bool {
+	if len(r.past) == 0 || len(r.topics) >= 5 {
+		return false
+	}
+	m := oneOf(r, r.past...)
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(m.topics)), func(name string) bool { return !m.topics[name].tiered })
+	if len(names) == 0 {
+		return false
+	}
+	name, as := oneOf(r, names...), r.newName()
+	r.say("restore topic %s of %s as %s", name, m.at.Format(time.StampMilli), as)
+	result := r.source.mustJob(mount.Request{Action: mount.Restore, Topic: name, As: as, At: m.at})
+	if len(result.Logs[0].Missing) > 0 {
+		r.t.Fatalf("the copy lacks records: %+v", result)
+	}
+	r.share(m.topics[name])
+	r.topics[as] = m.topics[name].clone()
+	r.topics[as].id = r.source.idOf(as).Topic
+	return true
+}
+
+// share notes that the values of a topic are in another one, too.
+func (r *together) share(t *topicModel) {
+	r.inPast(t.id, func(m *moment, name string) { m.topics[name].shared = true })
+	for _, now := range r.topics {
+		now.shared = now.shared || now.id == t.id
+	}
+}
+
+// remount unmounts a topic, and mounts it under a new name.
+func (r *together) remount() bool {
+	name, t := r.pick(isTiered)
+	if t == nil {
+		return false
+	}
+	as := r.newName()
+	r.say("unmount %s, and mount it as %s", name, as)
+	r.source.mustJob(mount.Request{Action: mount.Unmount, Topic: name})
+	r.source.mustJob(mount.Request{Action: mount.Mount, Topic: t.id.String(), As: as})
+	// A restore to an earlier time gives the topic a new id (TestRenamedTopicComesBack).
+	r.forgetPast(t.id)
+	delete(r.topics, name)
+	r.topics[as], t.id, t.shared = t, r.source.idOf(as).Topic, true
+	return true
+}
+
+func (r *together) moveBucket() bool {
+	to := r.to
+	if r.bucket == to {
+		to = r.configIn("").Bucket
+	}
+	r.say("move the bucket to %s", to)
+	buckets, err := OpenBuckets(r.config(""), slog.New(slog.DiscardHandler))
+	r.must(err)
+	_, err = buckets.Move(r.t.Context(), moving.Options{To: to, AnswerWait: patience, PauseMax: patience, Workers: 8, Progress: func(move.Progress) {}})
+	// A move refuses a table with position deletes. The cluster must continue in the old bucket.
+	if err != nil && r.engineDeleted && strings.Contains(err.Error(), "--without-tables") {
+		_, _, err = buckets.Cancel(r.t.Context())
+		r.must(err)
+		return true
+	}
+	r.must(err)
+	r.bucket = to
+	r.eventually("the replica follows the move", func() error {
+		_, err := manifest.NewestIncarnation(r.t.Context(), pinnedStore(r.replica.Broker), r.source.bucket.Layout())
+		return err
+	})
+	return true
+}
+
+func (r *together) drill() bool {
+	r.say("drill")
+	report, err := Drill(r.t.Context(), r.config(""), drill.Options{Dir: r.t.TempDir(), All: true}, slog.New(slog.DiscardHandler))
+	r.must(err)
+	if !report.Passed {
+		r.t.Fatalf("the drill fails: %+v", report.Failures)
+	}
+	for name, t := range r.topics {
+		i := slices.IndexFunc(report.Topics, func(row *drill.Topic) bool { return row.Name == name })
+		if t.tiered && (i < 0 || int(report.Topics[i].Offsets) != len(t.values)-t.start) {
+			r.t.Fatalf("the drill has not restored %s: %+v", name, report)
+		}
+	}
+	return true
+}

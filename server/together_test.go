@@ -1,0 +1,244 @@
+package server
+
+import (
+	goflag "flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tidewater/internal/record"
+)
+
+// The test of all features together. A seed chooses a sequence of what operators and users do, on a
+// source and a read replica with different settings. After each step, both must match a plain
+// model.
+//
+//	together_test.go         the model, and the choice of steps
+//	together_steps_test.go   the steps: each changes the cluster and the model
+//	together_check_test.go   the comparison
+//
+// A new feature adds its steps to the list in together_steps_test.go, and its state to the model.
+
+var (
+	togetherSeeds = goflag.String("together", "", "seeds of TestFeaturesTogether, as FIRST or FIRST-LAST")
+	togetherSteps = goflag.Int("together-steps", 14, "steps of each seed of TestFeaturesTogether")
+)
+
+// Shows that nothing is missing unless a command said so, and that nothing deleted comes back
+// unless a command asked for it.
+func TestFeaturesTogether(t *testing.T) {
+	t.Parallel()
+	first, last := uint64(1), uint64(2)
+	if *togetherSeeds != "" {
+		if n, _ := fmt.Sscanf(*togetherSeeds, "%d-%d", &first, &last); n == 0 {
+			t.Fatalf("-together %s: want FIRST or FIRST-LAST", *togetherSeeds)
+		} else if n == 1 {
+			last = first
+		}
+	}
+	// More clusters at a time would mostly wait for the CPU.
+	turns := make(chan struct{}, 4)
+	for seed := first; seed <= last; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			w := newMoveWorld(t)
+			turns <- struct{}{}
+			t.Cleanup(func() { <-turns })
+			newTogether(w, seed).run(*togetherSteps)
+		})
+	}
+}
+
+// model is what a cluster must have. Each topic has one partition.
+type model struct {
+	topics  map[string]*topicModel
+	schemas map[string]int // ids by subject
+}
+
+// topicModel is what a topic must have.
+type topicModel struct {
+	id     record.TopicID
+	tiered bool
+	// values are those of the offsets from 0 on. The log has them from start on.
+	values []string
+	start  int
+	// compacted says that the log may lack a record whose key occurs again.
+	compacted bool
+	// offset is that of the group sourceGroup, -1 for none.
+	offset int
+	// namespace is that of the table, empty for none. The table has a row for each offset in rows.
+	// It may have one for an offset in either.
+	namespace    string
+	rows, either []int
+	// shared says that another topic has or had the same values.
+	shared bool
+}
+
+func (m model) clone() model {
+	out := model{topics: map[string]*topicModel{}, schemas: maps.Clone(m.schemas)}
+	for name, t := range m.topics {
+		out.topics[name] = t.clone()
+	}
+	return out
+}
+
+func (t topicModel) clone() *topicModel {
+	t.values, t.rows, t.either = slices.Clone(t.values), slices.Clone(t.rows), slices.Clone(t.either)
+	return &t
+}
+
+// moment is a state to which a restore can go back.
+type moment struct {
+	at time.Time
+	model
+}
+
+// tagged is a tag of a table, which must keep its rows whatever happens to the topic.
+type tagged struct {
+	namespace, table, tag string // table is the uuid
+	rows                  []int
+}
+
+// together is one run.
+type together struct {
+	*moveWorld
+	rng *rand.Rand
+	// bucket is the URL of the bucket that decides. grace is delete-grace of all brokers.
+	bucket string
+	grace  time.Duration
+
+	source, replica *node
+	model
+	past []moment
+	tags []tagged
+	// onReplica has each topic as the group replicaGroup last read it. It reads on the replica only.
+	onReplica    map[string]*topicModel
+	replicaGroup string
+	// erased are texts that must leave the bucket.
+	erased []string
+	// epochs has the highest leader epoch of each name, and schemaIDs all ids so far.
+	epochs    map[string]int32
+	schemaIDs []int
+
+	// engineDeleted says that some table may have position delete files.
+	engineDeleted bool
+
+	made int      // counts the names that were made
+	done []string // the steps so far
+}
+
+const sourceGroup = "billing"
+
+func newTogether(w *moveWorld, seed uint64) *together {
+	r := &together{moveWorld: w, rng: rand.New(rand.NewPCG(seed, 0)), bucket: w.configIn("").Bucket, epochs: map[string]int32{},
+		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}}}
+	// With a long grace period, deleted topics can come back. With a short one, they must leave the
+	// bucket.
+	r.grace = oneOf(r, time.Second, time.Hour)
+	w.t.Cleanup(func() {
+		if w.t.Failed() || *togetherSeeds != "" {
+			w.t.Logf("make together SEED=%d repeats this run, with delete-grace %s:\n%s", seed, r.grace, strings.Join(r.done, "\n"))
+		}
+	})
+	// Brokers that start after a move must be able to follow a move back.
+	keys := fmt.Sprintf("- bucket: %s\n- bucket: %s\n  bucket-access-key: %s\n  bucket-secret-key: %s\n", r.to, r.bucket, w.store.AccessKey(), w.store.SecretKey())
+	r.must(os.WriteFile(w.keys, []byte(keys), 0o600))
+	// Only the first cluster is told to keep records. All records are 30 days old.
+	cfg := r.config(w.t.TempDir())
+	cfg.RestoreWindow, cfg.KafkaProperties = 2*time.Hour, nil
+	name, where := oneOf(r, "log.retention.ms", "log.retention.hours"), oneOf(r, "file", "broker", "cluster")
+	if where == "file" {
+		cfg.KafkaProperties = map[string]string{name: "-1"}
+	}
+	r.source = openNode(w.t, cfg)
+	switch where {
+	case "broker":
+		r.source.setProperty(name, "-1", cfg.NodeID)
+	case "cluster":
+		r.source.setProperty(name, "-1")
+	}
+	r.source.flush()
+	r.startReplica(w.t.TempDir())
+	return r
+}
+
+// config returns the settings of a broker that would delete all records by itself.
+func (r *together) config(dir string) Config {
+	c := r.configIn(dir)
+	c.Bucket, c.DeleteGrace, c.TailEvery = r.bucket, r.grace, 100*time.Millisecond
+	// A promote listens on the same ports again.
+	c.AdminAddr, c.CatalogAddr, c.RegistryAddr = ownAddr(), ownAddr(), ownAddr()
+	c.KafkaProperties = oneOf(r, nil, map[string]string{"log.retention.ms": "1"}, map[string]string{"log.retention.bytes": "1"},
+		map[string]string{"log.cleanup.policy": "compact", "log.cleaner.max.compaction.lag.ms": "1"})
+	return c
+}
+
+func (r *together) startReplica(dir string) {
+	cfg := r.config(dir)
+	cfg.Replica = true
+	r.replica, r.onReplica, r.replicaGroup = openNode(r.t, cfg), map[string]*topicModel{}, r.name("reports")
+}
+
+// run takes some steps, and compares after each.
+func (r *together) run(steps int) {
+	r.createTopic()
+	for len(r.done) <= steps {
+		if s := togetherActions[r.rng.IntN(len(togetherActions))]; s(r) {
+			r.source.flush()
+			r.check()
+			r.source.point()
+			r.past = append(r.past, moment{time.Now(), r.clone()})
+		}
+	}
+}
+
+// say records a step before it runs.
+func (r *together) say(format string, args ...any) {
+	r.done = append(r.done, strings.ReplaceAll(fmt.Sprintf(format, args...), strings.Repeat("x", 200), "…"))
+}
+
+// name returns a name that was not used yet.
+func (r *together) name(prefix string) string {
+	r.made++
+	return fmt.Sprint(prefix, r.made)
+}
+
+func oneOf[T any](r *together, choices ...T) T { return choices[r.rng.IntN(len(choices))] }
+
+// pick returns a random topic that fits, or nil.
+func (r *together) pick(fits func(*topicModel) bool) (string, *topicModel) {
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.topics)), func(name string) bool { return !fits(r.topics[name]) })
+	if len(names) == 0 {
+		return "", nil
+	}
+	name := oneOf(r, names...)
+	return name, r.topics[name]
+}
+
+// inPast calls change for a topic in each moment that has it.
+func (r *together) inPast(id record.TopicID, change func(m *moment, name string)) {
+	for i := range r.past {
+		for name, t := range r.past[i].topics { // at most one has the id
+			if t.id == id {
+				change(&r.past[i], name)
+			}
+		}
+	}
+}
+
+// forgetPast drops the moments that have a topic: the bucket may no longer have its records.
+func (r *together) forgetPast(id record.TopicID) {
+	r.inPast(id, func(m *moment, _ string) { m.at = time.Time{} })
+	r.past = slices.DeleteFunc(r.past, func(m moment) bool { return m.at.IsZero() })
+}
+
+func (r *together) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}

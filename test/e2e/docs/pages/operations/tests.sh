@@ -1,0 +1,2 @@
+checkout
+prints '^--- PASS' inline 'go test ./server -run NAME' NAME=TestLockedDirectoryIsRefusedByName -v

@@ -1,0 +1,22 @@
+package lint
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"tidewater/internal/observe/loglevel"
+)
+
+// TestLoggers shows that the log level of every package that writes lines can be set.
+func TestLoggers(t *testing.T) {
+	for _, p := range packages(t) {
+		name := strings.TrimPrefix(p.ImportPath, "tidewater/")
+		if name == "internal/observe/loglevel" || name == "internal/observe/loglimit" || strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "test/") {
+			continue // they make logs for others, or want none
+		}
+		if writes := slices.Contains(p.Imports, "log/slog"); writes != slices.Contains(loglevel.Names(), strings.ReplaceAll(name, "/", ".")) {
+			t.Errorf("%s writes lines: %v; loglevel.Names says otherwise", name, writes)
+		}
+	}
+}
