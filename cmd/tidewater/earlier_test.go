@@ -26,8 +26,22 @@ import (
 // earlierCommit is a build of long ago. What it wrote stays readable.
 const earlierCommit = "05221628209a"
 
-// buildEarlier builds the command of earlierCommit, which it takes from this clone's history.
-func buildEarlier(t *testing.T) (path string) {
+// lastCommit is a recent build, at the feature level before this one's.
+const lastCommit = "bbb4669c"
+
+// withEarlierBuilds runs a test with each of the two builds.
+func withEarlierBuilds(t *testing.T, test func(t *testing.T, earlier string)) {
+	t.Parallel()
+	for _, commit := range []string{earlierCommit, lastCommit} {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			test(t, buildEarlier(t, commit))
+		})
+	}
+}
+
+// buildEarlier builds the command of a commit, which it takes from this clone's history.
+func buildEarlier(t *testing.T, commit string) (path string) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("compiles another build")
@@ -35,7 +49,7 @@ func buildEarlier(t *testing.T) (path string) {
 	dir := t.TempDir()
 	path = filepath.Join(dir, "earlier")
 	for _, step := range [][]string{
-		{"git", "-C", "../..", "archive", "--output", filepath.Join(dir, "tree.tar"), earlierCommit},
+		{"git", "-C", "../..", "archive", "--output", filepath.Join(dir, "tree.tar"), commit},
 		{"tar", "-xf", filepath.Join(dir, "tree.tar"), "-C", dir},
 		{"go", "build", "-o", path, "./cmd/tidewater"},
 	} {
@@ -44,7 +58,7 @@ func buildEarlier(t *testing.T) (path string) {
 			c.Dir = dir
 		}
 		if out, err := c.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s(the build of commit %s needs the whole history: git fetch --unshallow)", strings.Join(step, " "), err, out, earlierCommit)
+			t.Fatalf("%s: %v\n%s(the build of commit %s needs the whole history: git fetch --unshallow)", strings.Join(step, " "), err, out, commit)
 		}
 	}
 	return path
@@ -52,10 +66,11 @@ func buildEarlier(t *testing.T) (path string) {
 
 // A broker of the earlier build is killed. This build opens its data directory, and restores its
 // bucket to another directory: both have every record, offset, property, user, ACL and schema.
-func TestDataOfAnEarlierBuild(t *testing.T) {
-	t.Parallel()
+func TestDataOfAnEarlierBuild(t *testing.T) { withEarlierBuilds(t, dataOfAnEarlierBuild) }
+
+func dataOfAnEarlierBuild(t *testing.T, earlier string) {
 	bs := newBrokers(t, 1, 1)
-	bs.earlier = buildEarlier(t)
+	bs.earlier = earlier
 	store := bs.withBucket("bucket", ".8")
 	bs.start(0)
 	bs.writeEverything()
@@ -85,10 +100,10 @@ func TestDataOfAnEarlierBuild(t *testing.T) {
 
 // Three brokers of the earlier build become brokers of this one, one after the other, and nothing
 // is missing at any time.
-func TestClusterOfAnEarlierBuild(t *testing.T) {
-	t.Parallel()
+func TestClusterOfAnEarlierBuild(t *testing.T) { withEarlierBuilds(t, clusterOfAnEarlierBuild) }
+
+func clusterOfAnEarlierBuild(t *testing.T, earlier string) {
 	bs := newBrokers(t, 3, 3)
-	earlier := buildEarlier(t)
 	bs.earlier = earlier
 	bs.withBucket("bucket", ".8")
 	bs.start(0, 1, 2)
