@@ -6,16 +6,21 @@ GO ?= go
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 STATICCHECK_VERSION := v0.8.2
-# Packages whose goroutines and locks are worth the race detector's price; the
-# simulation has one goroutine.
-# The clients of the clouds and the exporter of traces would make it compile their libraries a second time.
-RACE = $(filter-out %/objstore/gcs %/objstore/azure %/tracing/otlp,$(shell $(GO) list ./broker/... ./tiering/... ./iceberg/... ./catalog/... ./readreplica/... ./internal/...))
+# Packages whose goroutines and locks are worth the race detector's price. The simulation has one goroutine. The clients of the clouds
+# and the exporter of traces would make it compile their libraries a second time.
+RACE = $(filter-out %/objstore/gcs %/objstore/azure %/tracing/otlp,$(shell $(GO) list \
+	$(addsuffix /...,./server ./recovery ./readreplica ./console ./broker ./schema ./iceberg ./tiering ./catalog ./security ./internal)))
 # The tests of these packages take long on one core, and start no broker whose timeouts could expire. So they run side by side.
-RACE_TOGETHER = $(addprefix tidewater/,broker/log/partition iceberg/commit broker/log/journal broker/log/segment tiering/compact \
+RACE_CORES = $(addprefix tidewater/,broker/log/partition iceberg/commit broker/log/journal broker/log/segment tiering/compact \
 	tiering/archive tiering/manifest iceberg/columns iceberg/translate iceberg/verify)
+# With the tag, Pebble uses the same zstd as the binary, and compiles no C.
+RACE_FLAGS = -race -tags pebblegozstd
+RACE_TEST = CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -short -vet=off -timeout 30m
+# list prints the targets of makefiles with their help texts.
+list = sed -n 's/^\([a-z0-9-]*\):.*\#\# \(.*\)/  make \1\t\2/p' $(1) | expand -t $(2)
 
 help: ## this list
-	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
+	@$(call list,Makefile,18)
 
 build: ## bin/tidewater, static
 	$(GO) build -ldflags "-s -w" -o bin/tidewater ./cmd/tidewater
@@ -24,37 +29,40 @@ demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it 
 	$(GO) run ./demo -binary bin/tidewater $(if $(KEEP),-keep)
 
 # With -vet=off, `go test` does not analyse every dependency once more: `make lint` runs all of vet.
-test: ## unit and integration tests and the simulation's first seeds; needs Go only
+test: ## unit and integration tests and the simulation's first seeds; needs Go only (LONG=1 has all crash points and slow tests)
+ifdef LONG # `make sim`, `make planted` and `make test-upgrade` run what this leaves out
+	@$(GO) test -vet=off -timeout 30m -skip EarlierBuild $(filter-out %/test/sim,$(shell $(GO) list ./...))
+else
 	$(GO) test -short -vet=off -timeout 30m ./...
+endif
 
-test-all: ## the same tests with more seeds and crash points, and those that take long
-	$(GO) test -timeout 120m ./...
+race: ## the tests under the race detector (ONLY=cores, ONLY=server or ONLY=others)
+	@CGO_ENABLED=1 $(GO) list $(RACE_FLAGS) -test -export $(RACE) >/dev/null # compiles on all cores; -p 1 below also holds for compiling
+	@$(if $(filter cores,$(or $(ONLY),cores)),$(RACE_TEST) $(RACE_CORES))
+	@$(if $(filter others,$(or $(ONLY),others)),$(RACE_TEST) -p 1 $(filter-out tidewater/server $(RACE_CORES),$(RACE)))
+	@$(if $(filter server,$(or $(ONLY),server)),$(RACE_TEST) ./server)
 
-race: ## the same tests under the race detector
-	@CGO_ENABLED=1 $(GO) list -race -test -export $(RACE) >/dev/null # compiles on all cores; -p 1 below also holds for compiling
-	@CGO_ENABLED=1 $(GO) test -race -vet=off -p 1 -timeout 25m $(filter-out %/internal/sim $(RACE_TOGETHER),$(RACE))
-	@CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 15m $(RACE_TOGETHER)
+stress: ## repeats tests under the race detector while all cores are busy (RUN=TestName, PACKAGE=./server, COUNT=50)
+	@test -n "$(RUN)" || { echo 'make stress: name the tests, such as RUN=TestDataSurvivesReopening'; exit 2; }
+	CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -c -o bin/stress.test $(or $(PACKAGE),./server)
+	@./test/stress "$(or $(PACKAGE),./server)" '$(RUN)' $(or $(COUNT),50)
+
+long: ## the suites outside the gate, and a table of their results (SUITE=failover,stores)
+	@MAKE="$(MAKE)" ./test/long $(SUITE)
+
+suites: ## lists the suites and the benchmarks; each is a target of its own
+	@$(call list,test/suites.mk bench/benchmarks.mk,24)
 
 sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs many on two cores
 	$(GO) test -c -o bin/sim.test ./test/sim
 ifdef SEED
 	cd test/sim && ../../bin/sim.test -test.v -test.run 'TestSeed$$' -seed $(SEED)
 else
+	cd test/sim && ../../bin/sim.test -test.short -test.timeout 30m -test.skip 'TestSeeds$$'
 	cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 0/2 & first=$$!; \
 	(cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 1/2); second=$$?; \
 	wait $$first && exit $$second
 endif
-
-together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
-	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
-
-planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
-	@mkdir -p bin
-	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
-	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
-
-test-upgrade: ## data and clusters of an earlier build, which is built from this clone's history
-	$(GO) test -count=1 -v -run 'EarlierBuild' ./cmd/tidewater
 
 reference: ## write the pages of docs/reference from the code again
 	$(GO) test -count=1 -run TestReference ./cmd/tidewater ./server ./broker/kafka -rewrite
@@ -68,72 +76,8 @@ lint: ## gofmt, vet, staticcheck, the tree's own rules
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION) ./...
 	$(GO) test ./test/lint
 
-e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB; Kafka's operator tools on three brokers
-	./test/e2e/run
-	./test/e2e/operator
-
-console-test: build ## every page of the console in Chromium, light, dark and at phone width, and faults on three brokers (QUICK=1, SCREENSHOTS=docs/console)
-	./test/e2e/console/run
-
-oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven
-	./test/e2e/console/oidc
-
-connect-test: build ## the console's pages for Kafka Connect in Chromium, with a real worker; needs Node.js and Java (SCREENSHOTS=docs/console)
-	CONNECT=1 ./test/e2e/console/run
-
-migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
-	./test/e2e/migrate
-
-docs-test: build ## the commands in the documentation, as they are written; most pages need root (QUICK=1, ONLY=README,restore, LIST=1)
-	$(GO) run ./test/e2e/docs $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY)) $(if $(LIST),-list)
-
-.PHONY: oidc-test connect-test migrate-test docs-test
-
-monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
-	./test/e2e/monitoring
-
-stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
-	./test/e2e/stores
-
-engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino PARTS=values SCANS=1)
-	./test/e2e/engines
-
-compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
-	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
-
-docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
-	./test/e2e/docker
-
 bench: build ## what Tidewater does alone: produce, fetch, start, restore and more (bench/README.md)
 	$(GO) run ./bench -binary bin/tidewater
-
-bench-kafka: build ## Tidewater beside Apache Kafka in one run, with ratios (QUICK=1, ONLY=produce,latency)
-	$(GO) run ./bench kafka -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
-
-bench-lakehouse: build ## what tiering and tables cost, next to Kafka with its Iceberg sink (QUICK=1, ONLY=plain-10,json-10)
-	$(GO) run ./bench lakehouse -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
-
-bench-bucket: build ## cold reads, loss, promote and large restores next to their bounds (QUICK=1, ONLY=loss,failover)
-	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
-
-harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
-	@why=$$(test/faults/needs) || { echo "harness: $$why"; exit 1; }
-	$(GO) build -o bin/harness ./test/faults
-	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1)
-
-failover: build ## real brokers of two sites promote and fail back under load and kills (ROUNDS=10 SEED=1)
-	$(GO) build -o bin/failover ./test/faults/failover
-	bin/failover -binary bin/tidewater -rounds $(or $(ROUNDS),10) -seed $(or $(SEED),1)
-
-moves: build ## real brokers move their bucket, and unmount and mount a topic, under load and kills (ROUNDS=4 SEED=1)
-	$(GO) build -o bin/failover ./test/faults/failover
-	bin/failover -binary bin/tidewater -moves -rounds $(or $(ROUNDS),4) -seed $(or $(SEED),1)
-
-.PHONY: moves
-
-hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
-	$(GO) build -o bin/hostile ./test/faults/hostile
-	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)
 
 # The public address of releases. There is none yet.
 DOWNLOAD_URL ?=
@@ -142,16 +86,9 @@ release: ## dist/: archives, SBOMs, Debian packages, image, chart, checksums (VE
 	rm -rf dist
 	GO="$(GO)" DOWNLOAD_URL="$(DOWNLOAD_URL)" ./deploy/release/build
 
-package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
-	./test/e2e/package
-
-helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
-	./test/e2e/helm
-
-.PHONY: release package-test helm-test
-
 clean: ## what make made
 	rm -rf bin data dist
 
-.PHONY: oidc-test
-.PHONY: help build demo test test-all test-upgrade race sim together planted reference fuzz lint e2e console-test monitoring stores engines compat docker-test bench bench-kafka bench-lakehouse bench-bucket harness failover hostile clean
+include test/suites.mk bench/benchmarks.mk
+
+.PHONY: help build demo test race sim long suites stress reference fuzz lint bench release clean

@@ -28,6 +28,7 @@ var (
 	usageLine   = regexp.MustCompile("(?m)^## `(tidewater(?: [a-z][a-z0-9-]*)+)(.*)`$")
 	inlineUse   = regexp.MustCompile(`\binline '([^']+)'`)
 	comment     = regexp.MustCompile(`(?m)(^|\s)#.*`)
+	includeLine = regexp.MustCompile(`(?m)^include (.*)`)
 	suiteScript = regexp.MustCompile(`\./(test/e2e/\S+)`)
 )
 
@@ -43,7 +44,7 @@ type sources struct {
 
 func readSources(repository fs.FS, pages []docpage.Page) (*sources, error) {
 	gate, gateErr := fs.ReadFile(repository, ".ci/run")
-	makefile, makefileErr := fs.ReadFile(repository, "Makefile")
+	makefile, makefileErr := readMakefiles(repository)
 	reference, referenceErr := fs.ReadFile(repository, referencePage)
 	s := &sources{repository: repository, gate: string(gate), makefile: string(makefile), reference: string(reference), usages: map[string]string{}}
 	for _, m := range usageLine.FindAllStringSubmatch(s.reference, -1) {
@@ -53,6 +54,18 @@ func readSources(repository fs.FS, pages []docpage.Page) (*sources, error) {
 		s.makeMarks = pages[i].Spans
 	}
 	return s, errors.Join(gateErr, makefileErr, referenceErr)
+}
+
+// readMakefiles returns the Makefile, followed by the files that it includes.
+func readMakefiles(repository fs.FS) ([]byte, error) {
+	all, err := fs.ReadFile(repository, "Makefile")
+	if m := includeLine.FindSubmatch(all); m != nil {
+		for name := range strings.FieldsSeq(string(m[1])) {
+			text, errRead := fs.ReadFile(repository, name)
+			all, err = append(all, text...), errors.Join(err, errRead)
+		}
+	}
+	return all, err
 }
 
 // splitCall returns the words of a text without its variables, and the names of these variables.

@@ -18,7 +18,7 @@ func TestEveryCommandIsRunOrMarked(t *testing.T) {
 // Shows that pages and marks name only targets that the Makefile has.
 func TestDocumentedMakeTargetsExist(t *testing.T) {
 	plans, _ := readPlans(os.DirFS("../../..")) // TestEveryCommandIsRunOrMarked reports the error
-	makefile, err := os.ReadFile("../../../Makefile")
+	makefile, err := readMakefiles(os.DirFS("../../.."))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,80 @@
+# The suites that check the whole product. The Makefile includes this file, so each suite is a target that prints to the terminal.
+# `make long` runs those below "Outside the gate" in this order; test/long says what each needs.
+
+# In the gate.
+
+test-upgrade: ## data and clusters of an earlier build, which is built from this clone's history
+	$(GO) test -count=1 -v -run 'EarlierBuild' ./cmd/tidewater
+
+harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
+	@why=$$(test/faults/needs) || { echo "harness: $$why"; exit 1; }
+	$(GO) build -o bin/harness ./test/faults
+	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1)
+
+hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
+	$(GO) build -o bin/hostile ./test/faults/hostile
+	bin/hostile -binary bin/tidewater -time $(or $(TIME),1m) -seed $(or $(SEED),1)
+
+planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
+	@mkdir -p bin
+	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
+	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
+
+e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB; Kafka's operator tools on three brokers
+	./test/e2e/run
+	./test/e2e/operator
+
+# Outside the gate.
+
+test-all: ## the same tests with more seeds and crash points, and those that take long
+	$(GO) test -timeout 120m ./...
+
+together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
+	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
+
+failover: build ## real brokers of two sites promote and fail back under load and kills (ROUNDS=10 SEED=1)
+	$(GO) build -o bin/failover ./test/faults/failover
+	bin/failover -binary bin/tidewater -rounds $(or $(ROUNDS),10) -seed $(or $(SEED),1)
+
+moves: build ## real brokers move their bucket, and unmount and mount a topic, under load and kills (ROUNDS=4 SEED=1)
+	$(GO) build -o bin/failover ./test/faults/failover
+	bin/failover -binary bin/tidewater -moves -rounds $(or $(ROUNDS),4) -seed $(or $(SEED),1)
+
+monitoring: build ## the alert rules with promtool, and every query of the dashboard on a real Prometheus
+	./test/e2e/monitoring
+
+console-test: build ## every page of the console in Chromium, light, dark and at phone width, and faults on three brokers (QUICK=1, SCREENSHOTS=docs/console)
+	./test/e2e/console/run
+
+docs-test: build ## the commands in the documentation, as they are written; most pages need root (QUICK=1, ONLY=README,restore, LIST=1)
+	$(GO) run ./test/e2e/docs $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY)) $(if $(LIST),-list)
+
+oidc-test: build ## logins to the console at a real Keycloak, in Chromium; needs Node.js, Java and Maven
+	./test/e2e/console/oidc
+
+connect-test: build ## the console's pages for Kafka Connect in Chromium, with a real worker; needs Node.js and Java (SCREENSHOTS=docs/console)
+	CONNECT=1 ./test/e2e/console/run
+
+migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
+	./test/e2e/migrate
+
+stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
+	./test/e2e/stores
+
+engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino PARTS=values SCANS=1)
+	./test/e2e/engines
+
+compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
+	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
+
+helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
+	./test/e2e/helm
+
+package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
+	./test/e2e/package
+
+docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
+	./test/e2e/docker
+
+.PHONY: test-upgrade harness hostile planted e2e test-all together failover moves monitoring console-test
+.PHONY: docs-test oidc-test connect-test migrate-test stores engines compat helm-test package-test docker-test
