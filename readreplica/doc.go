@@ -22,7 +22,7 @@
 //     replica stops reading tails until manifests have caught up, and its lag grows.
 //
 // Loops: Cluster.RunOnce is a core for one caller, called a few times a second
-// by a loop of package broker; it looks for manifests side by side, and waits for
+// by a loop of package server; it looks for manifests side by side, and waits for
 // all of them. A Partition's methods are safe to call concurrently;
 // Partition.mu is never held across the bucket or a callback. Nothing survives
 // a crash and nothing needs to.

@@ -14,7 +14,7 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Audit returns what package audit needs to examine the cluster in the bucket of cfg. It makes no
+// Audit returns what package check needs to examine the cluster in the bucket of cfg. It makes no
 // request. The store refuses writes.
 func Audit(cfg Config) (a check.Config, err error) {
 	if cfg.ReplicaOf != "" {

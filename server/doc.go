@@ -11,22 +11,7 @@
 // leaders (docs/formats/rpc.md).
 //
 // Open starts each loop as a goroutine of one errgroup, and Close waits for them. If a loop fails,
-// the broker stops. The loops are:
-//
-//	controller   opens, configures and removes partitions as the view changes
-//	leaders      reports to the controller which partitions this broker leads
-//	topics       starts, configures and stops the tables of topics; cleans up after deleted ones
-//	segments     writes committed batches to segments
-//	retention    removes segments beyond the time or size limit
-//	groups       the group coordinator's timers
-//	archive      uploads sealed segments; retention in the bucket
-//	tail         one tail object a second
-//	root         checks whether a newer incarnation owns the bucket
-//	housekeeper  metadata, the cut, dead series, deleted topics
-//	scrub        compares the bucket with the manifests
-//	cache        reads ahead for readers of old records (4), fills the disk cache (1), evicts
-//	tables       per table topic: translate and commit; orphans
-//	follow       on a read replica: polls the source's metadata
+// the broker stops. The comment of each package describes its loops.
 //
 // The files, and the packages that they wire:
 //
@@ -38,12 +23,12 @@
 //	network.go    peer, rpc: finds the cluster, registers there, and answers other brokers' calls
 //	security.go   access, auth: how clients log in, and what they may do
 //	admin.go      admin: health, metrics, status and problems
-//	bucket*.go    bucket, bucketcheck, moving: connects to the bucket, checks it, follows its moves
+//	bucket*.go    bucket, checker, moving: connects to the bucket, checks it, follows its moves
 //	mounts.go     mount: unmounts, mounts and restores topics
 //	tables.go     tables: the Iceberg catalog, and the tables of topics
 //	registry.go   registry: the schema registry
 //	replica.go    mirror: a read replica
-//	promote*.go   mirror, offline: a promote, and how the replica's other brokers join
+//	promote*.go   failover, offline: a promote, and how the replica's other brokers join
 //	offline.go    offline: restore and recovery, and what the next start completes of them
 //	rehearsal.go  what a broker on a rehearsed restore does not do
 //	drill.go      drill: the throw-away cluster of a restore drill

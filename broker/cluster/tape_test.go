@@ -102,7 +102,7 @@ func (t *tape) Restored() {}
 func (t *tape) Abandon()  {}
 
 // follow opens and closes the partitions' replicas as the view says, and tells
-// who leads: package broker in a few lines.
+// who leads: package server in a few lines.
 func (n *node) follow(ctx context.Context, c *Controller, host *multiraft.Host) {
 	wake := make(chan struct{}, 1)
 	nudge := func() {

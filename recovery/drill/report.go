@@ -11,7 +11,7 @@ import (
 	"tidewater/tiering/check"
 )
 
-// Problems of a drill, in addition to the missing and damaged objects of package audit.
+// Problems of a drill, in addition to the missing and damaged objects of package check.
 const (
 	// Gap: the bucket has later records of a partition, but not those in between.
 	Gap check.Problem = "gap"

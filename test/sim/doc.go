@@ -1,7 +1,7 @@
 // Package sim is Tidewater's deterministic simulation test. From one seed it runs a whole cluster
 // with clients and injected faults, and checks what happens against a model.
 //
-// The simulation takes the place of package broker. That package connects the journal, Raft groups,
+// The simulation takes the place of package server. That package connects the journal, Raft groups,
 // partitions, coordinators, tiering and table writing with goroutines, sockets and real clocks.
 // Here one goroutine steps the same code, with a virtual clock and in-memory disks, network and
 // bucket.

@@ -93,7 +93,7 @@ func (proc *process) burn(matters bool) {
 	}
 }
 
-// start opens the parts of a broker, in the same order as package broker.
+// start opens the parts of a broker, in the same order as package server.
 func (proc *process) start() error {
 	w := proc.w
 	proc.dirs.process, proc.mover.process = proc, proc

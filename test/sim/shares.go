@@ -14,7 +14,7 @@ import (
 )
 
 // A share group reads the table topic. The leader of a partition also leads its share-partition,
-// and stores the state through the group coordinator, as package broker does. A process runs one
+// and stores the state through the group coordinator, as package server does. A process runs one
 // share operation at a time.
 
 const (

@@ -2,7 +2,7 @@
 // its metadata, and for every partition where the log begins and ends, its
 // epochs and its producer state.
 //
-// It stands between the bucket and package broker, which applies the Plan to
+// It stands between the bucket and package server, which applies the Plan to
 // an empty data directory before it listens. No segment is copied: the new
 // incarnation's first manifests name the old objects by their full keys, and
 // reads fetch them when somebody asks.

@@ -92,7 +92,7 @@ const (
 	idGap = 1 << 20
 )
 
-// Plan is what package broker applies.
+// Plan is what package server applies.
 type Plan struct {
 	Layout manifest.Layout // of the new incarnation
 	Source manifest.Layout // of the one it continues

@@ -27,7 +27,7 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/tidewater", "the tidewater binary")
 	flag.StringVar(&o.tools, "tools", ".docs-test", "directory for the programs that pages need")
 	flag.StringVar(&o.only, "only", "", "pages to run, such as README,restore; empty runs all")
-	flag.BoolVar(&o.quick, "quick", false, "run only the pages of the gate")
+	flag.BoolVar(&o.quick, "quick", false, "run only a few chosen pages")
 	flag.BoolVar(&o.list, "list", false, "print what is left out and why, and run nothing")
 	flag.IntVar(&o.parallel, "parallel", 3, "how many pages run at a time")
 	flag.Parse()
