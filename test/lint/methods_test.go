@@ -16,15 +16,32 @@ import (
 // large to keep in mind.
 const methodsMax = 60
 
+// typeOf returns the type that a function belongs to, or "": its receiver, or else the first
+// parameter that points to an exported type of its own package. Such a function is a method in all
+// but its syntax.
+func typeOf(fn *ast.FuncDecl) string {
+	if fn.Recv != nil {
+		typ, _, _ := strings.Cut(funcName(fn), ".")
+		return typ
+	}
+	for _, parameter := range fn.Type.Params.List {
+		if pointer, ok := parameter.Type.(*ast.StarExpr); ok {
+			if name, ok := pointer.X.(*ast.Ident); ok && name.IsExported() {
+				return name.Name
+			}
+		}
+	}
+	return ""
+}
+
 // TestTypesStaySmall shows that no type has more methods than methodsMax. Older types that have are
 // listed in testdata/methods.txt with their number, which can only go down.
 func TestTypesStaySmall(t *testing.T) {
 	methods := map[string]int{}
 	walk(t, func(path string, f *ast.File, _ *token.FileSet) {
 		for _, d := range f.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv != nil {
-				typ, _, _ := strings.Cut(funcName(fn), ".")
-				methods[filepath.ToSlash(filepath.Dir(path))+"."+typ]++
+			if fn, ok := d.(*ast.FuncDecl); ok && typeOf(fn) != "" {
+				methods[filepath.ToSlash(filepath.Dir(path))+"."+typeOf(fn)]++
 			}
 		}
 	})
