@@ -17,8 +17,8 @@ const (
 	IndexBytesMaxDefault = 16 << 20
 )
 
-// Cache has the open files and the indexes of sealed segments for the logs of one disk. The least
-// recently used ones are evicted first. It is safe for concurrent use.
+// Cache holds the open files and the indexes of sealed segments for the logs of one disk. It evicts
+// the least recently used ones first. It is safe for concurrent use.
 type Cache struct {
 	filesMax      int
 	indexBytesMax int64
@@ -101,7 +101,7 @@ func (c *Cache) free(b []byte) {
 	}
 }
 
-// handle is an open file. It is closed when it was evicted and nobody uses it.
+// handle is an open file. It is closed after it was evicted and its last user has released it.
 type handle struct {
 	name string
 	log  uint64
@@ -137,6 +137,7 @@ func (c logCache) open(fs disk.FS, name string) (*handle, error) {
 	if h := c.use(name); h != nil {
 		return h, nil
 	}
+	// Open the file without the lock. Two readers may then open the same file; add keeps the first.
 	f, err := fs.Open(name)
 	if err != nil {
 		return nil, fmt.Errorf("open segment %s: %w", name, err)
@@ -221,6 +222,7 @@ func (c logCache) forget(name string) {
 		c.order.Remove(el)
 		delete(c.files, c.key(name))
 		h.gone = true
+		// A handle that is in use stays open until its last release.
 		if h.refs == 0 {
 			closing = append(closing, h)
 		}

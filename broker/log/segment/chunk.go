@@ -37,8 +37,8 @@ type chunk struct {
 	sparse       bool    // it covers more entries than it has
 }
 
-// payload returns where the batches begin, payloadEnd where they end, and end where the next chunk
-// begins.
+// payload, payloadEnd and end return file positions: the start of the batches, the end of the
+// batches, and the start of the next chunk.
 func (c *chunk) payload() int64    { return c.pos + c.headerBytes }
 func (c *chunk) payloadEnd() int64 { return c.payload() + c.payloadBytes }
 func (c *chunk) end() int64        { return alignUp(c.payloadEnd()) }
@@ -120,6 +120,8 @@ func decodeChunk(b []byte, pos int64, fileSum uint32) (chunk, error) {
 		maxTimestamp: int64(binary.BigEndian.Uint64(b[80:])),
 		minTimestamp: int64(binary.BigEndian.Uint64(b[88:])),
 	}
+	// A valid checksum does not show that the header belongs here. These bytes could be a chunk of
+	// another file, or a copy of a header inside a record.
 	if c.pos != pos || c.fileSum != fileSum {
 		return chunk{}, fmt.Errorf("%w: position %d: chunk says position %d of file %08x, expected file %08x", ErrCorrupt, pos, c.pos, c.fileSum, fileSum)
 	}
@@ -145,6 +147,7 @@ func (c *chunk) decodeOthers(b []byte, count uint32) error {
 	if int64(count)*otherFixedBytes > int64(len(b)) {
 		return fmt.Errorf("%w: position %d: %d other entries in %d bytes", ErrCorrupt, c.pos, count, len(b))
 	}
+	// A sparse chunk covers more entries than it stores, so the count below does not apply to it.
 	if c.sparse && count == 0 && len(b) == 0 {
 		return nil
 	}

@@ -27,7 +27,7 @@ const (
 // tenantBytesMax is the space for a tenant's name in a file header.
 const tenantBytesMax = 63
 
-// Identity says to which log a file belongs. Files with another identity are rejected.
+// Identity identifies the log to which a file belongs. Files with another identity are rejected.
 type Identity struct {
 	ClusterID   [16]byte
 	Incarnation uint64
@@ -55,8 +55,8 @@ type Config struct {
 	// Start is the position before the first entry of a log without segments. End returns it, and the
 	// first Append must continue it. With the zero value, the first Append may begin anywhere.
 	Start Position
-	// First ignores segments that begin at a lower entry. They belong to another log in the same
-	// directory. This log will replace it, after a gap.
+	// First makes Open ignore segments that begin at a lower entry. They belong to another log in the
+	// same directory, which this log will replace after a gap.
 	First record.Index
 	// Beside is that other log; nil if there is none.
 	Beside *Log
@@ -147,8 +147,8 @@ type Cleaned struct {
 	// To is the offset up to which, from the start of the log, no key occurs twice; 0 if the segment
 	// was never compacted.
 	To record.Offset
-	// AtMs is since when that is true for the whole segment, in ms since the Unix epoch; 0 while it is
-	// not.
+	// AtMs is the time since which To covers the whole segment, in ms since the Unix epoch; 0 while it
+	// does not.
 	AtMs int64
 	// Tombstones is the number of records without a value at that time.
 	Tombstones int64

@@ -49,8 +49,8 @@ func (l *Log) Drop() error {
 	return nil
 }
 
-// Prune removes the segments in dir, and their indexes, for whose first entry keep returns false.
-// No log may have them open.
+// Prune removes each segment in dir, and its index, if keep returns false for its first entry. No
+// log may have these segments open.
 func Prune(fsys disk.FS, dir string, keep func(first record.Index) bool) error {
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {

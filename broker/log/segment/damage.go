@@ -49,6 +49,8 @@ func (l *Log) spoilt(p *part, err error) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// p is a reader's copy. If the file was replaced meanwhile, its successor has the same first entry
+	// and must not be recorded as damaged.
 	if !l.lists(p) || l.damaged[p.info.First] != nil {
 		return err
 	}
@@ -94,9 +96,11 @@ func (l *Log) check(p *part, pos, bytesMax int64) (int64, error) {
 		return 0, l.gone(p, err)
 	}
 	defer l.cache.release(h)
+	// Read the header block from the disk even if its checksum is cached: it can be damaged, too.
 	if p.fileSum, err = l.readFileSum(h.file, p.info); err != nil {
 		return 0, err
 	}
+	// The first offset of the chunk at pos is not known. -1 makes the walker accept any.
 	w := l.walk(h, p, point{pos: max(pos, headerBytes), offset: -1}, windowBytesMax)
 	lease := Lease{cache: l.cache.Cache}
 	defer lease.Release()
@@ -156,11 +160,13 @@ func (l *Log) Rebuild(in Info, fill func(s Stretch, to *Refill) error) (*Rebuilt
 	s := &salvage{in: in, out: out, fill: fill}
 	err = s.run(l)
 	if err == nil && s.bad > 0 {
+		// Roll writes the index. Once the index is durable, Open prefers the new file to the old one.
 		err = out.Roll()
 	}
 	if err == nil && s.bad > 0 {
 		return &Rebuilt{old: []Info{in}, part: out.sealed[0]}, nil
 	}
+	// The rebuild failed, or the old file has no damage. In both cases the old file stays.
 	err = errors.Join(err, out.Close(), l.removeNext(in))
 	if err == nil {
 		l.sound(in)
@@ -168,14 +174,14 @@ func (l *Log) Rebuild(in Info, fill func(s Stretch, to *Refill) error) (*Rebuilt
 	return nil, err
 }
 
-// beside starts the next generation of a sealed segment.
+// beside returns a log that writes the next generation of a sealed segment.
 func (l *Log) beside(in Info) (*Log, error) {
 	out := &Log{cfg: l.cfg, cache: l.cache, end: Position{Index: in.First - 1, Next: in.Base}, anchored: true, generation: generationOf(in.Name) + 1, whole: true}
 	out.cfg.SegmentBytes = SegmentBytesMax
 	return out, l.removeNext(in) // of an earlier attempt
 }
 
-// sound forgets the damage of segments that were replaced.
+// sound clears the recorded damage of segments that were replaced or found intact.
 func (l *Log) sound(run ...Info) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -231,6 +237,8 @@ func (s *salvage) run(l *Log) error {
 		return fmt.Errorf("size of segment %s: %w", l.Path(s.in), err)
 	}
 	s.walker = walker{file: h.file, name: h.name, size: min(s.in.Bytes, alignDown(size)), ahead: windowBytesMax, next: -1}
+	// A damaged header block is a reason to rebuild, but loses no entry: the new file gets its own
+	// header, and each chunk repeats the checksum of the old one.
 	if head, err := s.view(0, headerBytes); err == nil {
 		s.fileSum, err = l.checkHeader(head, s.in)
 		s.sumKnown = err == nil
@@ -241,6 +249,7 @@ func (s *salvage) run(l *Log) error {
 	if err := s.chunks(); err != nil {
 		return err
 	}
+	// chunks detects a gap only at the next valid chunk, so it misses a gap at the end of the file.
 	if end := s.out.end; end.Index < s.in.Last {
 		if err := s.missing(Stretch{First: end.Index + 1, Last: s.in.Last, Base: end.Next, Next: s.in.Next}); err != nil {
 			return err
@@ -261,9 +270,12 @@ func (s *salvage) chunks() error {
 			return err
 		}
 		if !ok {
+			// Without a valid header the chunk's length is unknown. Chunks begin at block boundaries, so try
+			// the next block.
 			pos += headerBytes
 			continue
 		}
+		// The entries between the end of the copy and this chunk were in the skipped blocks.
 		if end := s.out.end; c.first > end.Index+1 {
 			if err := s.missing(Stretch{First: end.Index + 1, Last: c.first - 1, Base: end.Next, Next: c.base}); err != nil {
 				return err
@@ -271,6 +283,8 @@ func (s *salvage) chunks() error {
 		}
 		err = s.copy(&c)
 		if errors.Is(err, ErrCorrupt) {
+			// The header is valid and only the batches are damaged. The header still provides the other
+			// entries, and the checksum that the replacement must match.
 			err = s.missing(Stretch{First: c.first, Last: c.last, Base: c.base, Next: c.next, Known: true, Others: c.others, Sparse: c.sparse, sum: c.payloadSum})
 		}
 		if err != nil {
@@ -300,6 +314,8 @@ func (s *salvage) at(pos int64) (c chunk, ok bool, err error) {
 	}
 	c, bad := decodeChunk(b, pos, sum)
 	end := s.out.end
+	// Accept only a chunk that lies after the end of the copy and inside the segment. If no entry is
+	// missing before the chunk, no offset may be missing either.
 	if bad != nil || c.first <= end.Index || c.last > s.in.Last || c.base < end.Next || c.next > s.in.Next || c.end() > s.size ||
 		c.first == end.Index+1 && c.base != end.Next {
 		return c, false, nil
@@ -331,6 +347,8 @@ func (s *salvage) entries(c *chunk) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The header stores the index of each entry that is not a batch. The batches fill the remaining
+	// indexes in order, and the leader epoch of a batch is its term.
 	others := c.others
 	entries := make([]Entry, 0, c.last-c.first+1)
 	for index := c.first; index <= c.last; index++ {
@@ -347,7 +365,7 @@ func (s *salvage) entries(c *chunk) ([]Entry, error) {
 	return entries, nil
 }
 
-// Refill gets the entries of a missing range, in order.
+// Refill receives the entries of a missing range, in order.
 type Refill struct {
 	in     Info
 	out    *Log
@@ -355,7 +373,7 @@ type Refill struct {
 	pieces bool
 }
 
-// End returns the position of the next entry.
+// End returns the position that the next entry must continue.
 func (r *Refill) End() Position { return r.out.end }
 
 // Add adds entries.
@@ -378,13 +396,15 @@ func (r *Refill) AddPiece(p *Piece) error {
 	return r.out.AppendPiece(p)
 }
 
-// missing gets the entries of a missing range, and checks them.
+// missing calls fill for a missing range, and checks the entries that fill adds.
 func (s *salvage) missing(m Stretch) error {
 	s.bad++
 	r := Refill{in: s.in, out: s.out}
 	if err := s.fill(m, &r); err != nil {
 		return fmt.Errorf("entries %d to %d of segment %s: %w", m.First, m.Last, s.name, err)
 	}
+	// The checksums are comparable only if the old chunk header survived and neither copy was
+	// compacted. Otherwise only the end of the range can be checked.
 	same := r.sum == m.sum || !m.Known || m.Sparse || r.pieces
 	if end := s.out.end; end.Index != m.Last || end.Next != m.Next || !same {
 		return fmt.Errorf("%w: entries %d to %d of segment %s, offsets [%d, %d): what came in their place ends at entry %d, offset %d, CRC-32C %08x", ErrCorrupt,

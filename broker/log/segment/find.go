@@ -30,6 +30,7 @@ func (l *Log) Find(ctx context.Context, ts int64) (record.Offset, int64, bool, e
 			}
 			offset, at, ok, err := l.findIn(ctx, p, ts)
 			if errors.Is(err, errReplaced) {
+				// Look again from the start of this segment, to search its replacement.
 				from = p.info.Base
 				break
 			}
@@ -76,9 +77,12 @@ func (l *Log) findIn(ctx context.Context, p *part, ts int64) (record.Offset, int
 }
 
 func findRecord(b record.Batch, ts int64) (record.Offset, int64, bool) {
+	// A control batch and a batch without records have nothing that a consumer could read.
 	if b.Control() || b.RecordCount() == 0 {
 		return 0, 0, false
 	}
+	// With log append time, all records have the timestamp of the batch. If compaction has removed none
+	// of them, the first record is at the base offset and nothing has to be decoded.
 	if b.LogAppendTime() && b.RecordCount() == b.LastOffsetDelta()+1 {
 		return b.BaseOffset(), b.MaxTimestamp(), true
 	}
@@ -98,6 +102,7 @@ func (l *Log) Entries(lo, hi record.Index, bytesMax int) ([]Entry, error) {
 	g := gatherer{lo: lo, hi: hi, left: int64(bytesMax)}
 	err := l.entries(&g)
 	if errors.Is(err, errReplaced) && len(g.entries) == 0 {
+		// The second attempt takes a new view of the log, which has the replacement.
 		err = l.entries(&g)
 	}
 	if len(g.entries) > 0 {
@@ -152,6 +157,8 @@ func (l *Log) gather(p *part, g *gatherer) error {
 		return err
 	}
 	defer l.cache.release(h)
+	// Begin at a chunk header: a batch does not store its index, so the index has to be counted from
+	// the first entry of the chunk.
 	at := startAtIndex(points, g.lo)
 	w := l.walk(h, p, at, min(alignUp(max(g.left, 0)+indexEveryBytes), windowBytesMax))
 	for w.pos < w.size {
@@ -191,6 +198,7 @@ func (g *gatherer) chunk(w *walker) error {
 				return err
 			}
 			e.Term = uint64(uint32(h.Epoch()))
+			// For an entry outside the range, the batch header is enough to skip it.
 			if index >= g.lo && index < g.hi {
 				b, err := w.whole(h)
 				if err != nil {

@@ -45,6 +45,8 @@ func (l *Log) newest(names []string, indexed map[string]bool) ([]string, error) 
 	if !slices.ContainsFunc(names, func(name string) bool { return generationOf(name) > 0 }) {
 		return names, nil
 	}
+	// Group the generations of each segment, the lowest first. The order of names is not enough:
+	// generations are not padded, and "-1.segment" sorts before ".segment".
 	slices.SortStableFunc(names, func(a, b string) int {
 		fa, _ := firstOf(a)
 		fb, _ := firstOf(b)
@@ -78,6 +80,8 @@ func (l *Log) newest(names []string, indexed map[string]bool) ([]string, error) 
 // counting returns the valid file among a segment's generations, which are sorted, the lowest
 // first.
 func (l *Log) counting(generations []string, indexed map[string]bool) (string, error) {
+	// A newer generation without a valid index may be an unfinished rewrite. The lowest generation is
+	// not checked, because its index can be rebuilt from the segment.
 	for i := len(generations) - 1; i > 0; i-- {
 		if !indexed[indexName(generations[i])] {
 			continue
@@ -96,12 +100,13 @@ func (l *Log) removeNext(in Info) error {
 	return l.removeForGood(segmentName(in.Base, in.First, generationOf(in.Name)+1))
 }
 
-// removeForGood durably removes an old segment, if it exists, before its valid successor may be
-// removed. Otherwise the old one could be alone after a crash, torn or without the segments that
-// follow.
+// removeForGood removes a segment, if it exists, and syncs the directory. An invalid generation
+// must be durably removed before the valid one is. Otherwise a crash could leave only the invalid
+// one, which is torn or lacks the segments that follow it.
 func (l *Log) removeForGood(segment string) error {
 	f, err := l.cfg.FS.Open(l.Path(Info{Name: segment}))
 	if errors.Is(err, fs.ErrNotExist) {
+		// Without a segment file there is nothing to sync. Only an index may be left.
 		return l.remove(segment)
 	}
 	if err == nil {

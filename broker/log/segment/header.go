@@ -72,6 +72,7 @@ func decodeHeader(b []byte, magic string) (fileHeader, error) {
 	if got, want := crc32.Checksum(b[12:headerBytes], castagnoli), headerSum(b); got != want {
 		return h, fmt.Errorf("%w: position 0: header CRC-32C is %08x, expected %08x", ErrCorrupt, got, want)
 	}
+	// The file names the oldest version that can read it, so a newer file may still be readable.
 	if v := binary.BigEndian.Uint16(b[14:]); v > formatVersion {
 		return h, fmt.Errorf("%w: version %d needs reader %d, this is %d", ErrVersion, binary.BigEndian.Uint16(b[12:]), v, formatVersion)
 	}

@@ -32,6 +32,8 @@ func startAt(points []point, offset record.Offset) point {
 // startAtIndex returns the last chunk header at or before index.
 func startAtIndex(points []point, index record.Index) point {
 	i := sort.Search(len(points), func(i int) bool { return points[i].index > index })
+	// A point inside a chunk (end != 0) cannot be used. The loop stops at the first point at the
+	// latest, which is always a chunk header.
 	for i = max(i-1, 0); points[i].end != 0; i-- {
 	}
 	return points[i]

@@ -138,23 +138,30 @@ func (l *Log) Append(entries []Entry) error {
 
 // put writes the batches of entries as chunk c.
 func (l *Log) put(c chunk, entries []Entry) error {
+	// Start a new segment if the chunk does not fit, or if compacted and uncompacted chunks would share
+	// a file (see Log.whole).
 	if l.active != nil && (l.active.info.Bytes+alignUp(c.headerBytes+c.payloadBytes) > l.cfg.SegmentBytes || l.active.info.Sparse != c.sparse && !l.whole) {
 		if err := l.Roll(); err != nil {
 			return err
 		}
 	}
+	// A new segment gets its header block (lead bytes) in the same write as its first chunk.
 	p, lead := l.active, int64(0)
 	if p == nil {
 		p = &part{info: Info{Name: segmentName(c.base, c.first, l.generation), Base: c.base, Next: c.base, First: c.first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
 		lead = headerBytes
 	}
 	c.pos = max(p.info.Bytes, headerBytes)
+	// The chunk records how much of the file is synced. Recovery uses this to distinguish corruption
+	// from a torn end. In a new file nothing is synced, and l.durable still describes the previous
+	// file.
 	c.durable = l.durable
 	if lead > 0 {
 		c.durable = 0
 	}
 	buf := l.cache.writeBuffer(int(lead + alignUp(c.headerBytes+c.payloadBytes)))
 	defer l.cache.free(buf)
+	// The buffer may have old content. fill overwrites the payload and clears the padding.
 	clear(buf[:lead+c.headerBytes])
 	if lead > 0 {
 		h := fileHeader{identity: l.cfg.Identity, generation: l.generation, base: c.base, first: c.first}
@@ -167,6 +174,8 @@ func (l *Log) put(c chunk, entries []Entry) error {
 	if err := l.write(p, buf, c.pos-lead); err != nil {
 		return err
 	}
+	// Only a successful write changes the end of the log. After a failed write, the next chunk goes to
+	// the same position.
 	l.publish(p, &c, points)
 	return nil
 }
@@ -237,6 +246,8 @@ func (c *chunk) count(b record.Batch) {
 
 // fill writes the chunk to buf, whose header is zero. It returns the new index points of p.
 func (c *chunk) fill(buf []byte, entries []Entry, p *part) []point {
+	// Collect only the new points. They may use the spare capacity of p.points, because readers do not
+	// look past the length that they copied. publish extends p.points after the write.
 	x := indexer{points: p.points[len(p.points):], last: -1, max: p.maxSoFar}
 	if n := len(p.points); n > 0 {
 		x.last = p.points[n-1].pos
@@ -345,13 +356,14 @@ func (l *Log) writable() error {
 	return l.failed
 }
 
-// Sync makes everything durable that was appended, and the names of new files. An error is final:
-// ErrDead.
+// Sync makes all appended entries and the names of new files durable. An error is final: ErrDead.
 func (l *Log) Sync() error {
 	if err := l.writable(); err != nil {
 		return err
 	}
 	if err := l.sync(); err != nil {
+		// A failed sync may have discarded the dirty pages. A second sync could then succeed although the
+		// data is not on the disk, so the log never retries.
 		err = fmt.Errorf("%w: %w", ErrDead, err)
 		l.mu.Lock()
 		l.failed = err
@@ -362,6 +374,7 @@ func (l *Log) Sync() error {
 }
 
 func (l *Log) sync() error {
+	// Nothing was appended since Open, but Open found chunks that may not be durable.
 	if p := l.active; l.dirty == nil && p != nil && l.durable < p.info.Bytes {
 		h, err := l.cache.open(l.cfg.FS, l.Path(p.info))
 		if err != nil {
@@ -382,6 +395,7 @@ func (l *Log) sync() error {
 			l.durable = l.active.info.Bytes
 		}
 	}
+	// Syncing a new file does not make its name durable.
 	return l.syncDir()
 }
 
@@ -393,6 +407,8 @@ func (l *Log) syncDir() error {
 		return fmt.Errorf("sync segment directory %s: %w", l.cfg.Dir, err)
 	}
 	if l.newDir {
+		// Any directory on the path may be new, too. The name of each is durable only after its parent was
+		// synced.
 		for dir := path.Clean(l.cfg.Dir); dir != "." && dir != "/"; dir = path.Dir(dir) {
 			if err := l.cfg.FS.SyncDir(path.Dir(dir)); err != nil {
 				return fmt.Errorf("sync directory %s: %w", path.Dir(dir), err)

@@ -28,6 +28,7 @@ func Open(cfg Config) (*Log, error) {
 	}
 	cache := cfg.Cache.forLog()
 	if cfg.Beside != nil {
+		// The two logs exchange their files in Swap, so they must use the same cache keys.
 		cache = cfg.Beside.cache
 	}
 	l := &Log{cfg: cfg, cache: cache, end: cfg.Start, anchored: cfg.Start != (Position{})}
@@ -75,12 +76,15 @@ func (l *Log) openParts(names []string) error {
 	}
 	l.readIndexes(segments, indexed)
 	defer func() { l.indexes = nil }()
+	// Keep one generation of each segment. A crash during a rebuild or a compaction can leave two.
 	segments, err := l.newest(segments, indexed)
 	if err != nil {
 		return err
 	}
 	var joined []string
 	for i, name := range segments {
+		// An earlier segment already covers this entry. Compaction has joined several segments into that
+		// one, and the process stopped before Use had removed all the old files.
 		if first, _ := firstOf(name); len(l.sealed) > 0 && first <= l.end.Index {
 			joined = append(joined, name)
 			continue
@@ -102,6 +106,7 @@ func (l *Log) openParts(names []string) error {
 // removeJoined removes segments that were joined into another one, which has replaced them.
 func (l *Log) removeJoined(segments []string) error {
 	for _, name := range segments {
+		// Before removing a segment, check that the log really covers all of it.
 		in, err := l.openIndex(name)
 		switch {
 		case err == nil && (in.Last > l.end.Index || in.Next > l.end.Next):
@@ -174,6 +179,8 @@ func (l *Log) follow(p *part, first bool) error {
 // openPart reads what is needed from one segment. It returns nil without an error if the file had
 // nothing valid and was removed.
 func (l *Log) openPart(name string, indexed, last bool) (*part, error) {
+	// An index is written only after its segment was synced. So a valid index shows that the segment is
+	// sealed and complete, and the segment does not have to be read.
 	if indexed {
 		in, err := l.openIndex(name)
 		if err == nil {
@@ -183,6 +190,8 @@ func (l *Log) openPart(name string, indexed, last bool) (*part, error) {
 			return nil, err
 		}
 	}
+	// Only the last file can have a torn end: Roll syncs a segment before the next one is created. If
+	// the last file was sealed and its index is lost, it becomes the active segment again.
 	p, err := l.recover(name, !last)
 	if err != nil || p == nil || last {
 		return p, err

@@ -52,8 +52,8 @@ func (l *Log) AppendPiece(p *Piece) error {
 	return l.put(c, entries)
 }
 
-// Piece returns the chunk with the entry at index. It is checked, and may have any kind of content.
-// ErrGap: the log does not have this index.
+// Piece reads, checks and returns the chunk that contains the entry at index, whether or not the
+// chunk was compacted. ErrGap: the log does not have this index.
 func (l *Log) Piece(index record.Index) (*Piece, error) {
 	var found *Piece
 	v := l.look(func(in *Info) bool { return in.Last >= index })
@@ -80,8 +80,8 @@ func (l *Log) Pieces(in Info, fn func(*Piece) error) error {
 	return l.spoilt(&v.parts[0], l.pieces(&v.parts[0], in.First, 0, fn))
 }
 
-// pieces calls fn with each chunk of a segment, from the one with index on. With ahead, each piece
-// has memory of its own.
+// pieces calls fn with each chunk of a segment, starting with the chunk that contains index. If
+// ahead is 0, the next read overwrites the bytes of a piece. Otherwise they stay valid.
 func (l *Log) pieces(p *part, index record.Index, ahead int64, fn func(*Piece) error) error {
 	points, h, err := l.begin(p)
 	if err != nil {
@@ -160,6 +160,8 @@ func (l *Log) Rewrite(run []Info, write func(add func(*Piece) error) (Cleaned, e
 			end.Index, end.Term, end.Next, in.Last, in.LastTerm, in.Next)
 	}
 	if err == nil {
+		// Roll writes the index, which commits the rewrite: after a crash from then on, Open uses the new
+		// file and removes the old ones, even if Use was never called.
 		out.active.info.Cleaned = cleaned
 		err = out.Roll()
 	}
@@ -181,6 +183,8 @@ func (l *Log) SetCleaned(in Info, cleaned Cleaned) error {
 	if len(v.parts) == 0 || v.parts[0].info.Name != in.Name {
 		return nil // it was removed meanwhile
 	}
+	// Sealed parts are immutable, so change a copy and replace the original. The points are needed
+	// because the whole index file is written again.
 	p := v.parts[0]
 	points, err := l.points(&p)
 	if err != nil {

@@ -17,8 +17,8 @@ type view struct {
 	end   record.Offset
 }
 
-// look copies the segments from the first one on for which wanted returns true. wanted must be
-// false for all segments before it.
+// look copies the first segment for which wanted returns true, and the segments after it (see
+// partsPerLook). wanted must also return true for all later segments.
 func (l *Log) look(wanted func(*Info) bool) view {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,7 +42,7 @@ const partsPerLook = 16
 // Read returns whole batches, beginning with the one that has offset. It returns at least one,
 // whatever its size is, and then stops before bytesMax, before limit (exclusive) and at the end of
 // the log, where it returns none. The batches are views of the buffers into which they were read.
-// Each is checked against its CRC, which covers everything except the leader epoch: ErrCorrupt.
+// Read checks the CRC, length and base offset of each, but not the leader epoch: ErrCorrupt.
 // logio.ErrOffsetOutOfRange: the offset is before the first segment or after End.
 func (l *Log) Read(offset record.Offset, bytesMax int, limit record.Offset) ([][]byte, error) {
 	return l.ReadLeased(offset, bytesMax, limit, &Lease{})
@@ -53,6 +53,7 @@ func (l *Log) ReadLeased(offset record.Offset, bytesMax int, limit record.Offset
 	r := collector{offset: offset, left: int64(bytesMax), limit: limit, lease: lease}
 	err := l.read(&r)
 	if errors.Is(err, errReplaced) && len(r.batches) == 0 {
+		// The second attempt takes a new view of the log, which has the replacement.
 		err = l.read(&r)
 	}
 	if err != nil && len(r.batches) > 0 {
@@ -63,6 +64,7 @@ func (l *Log) ReadLeased(offset record.Offset, bytesMax int, limit record.Offset
 
 func (l *Log) read(r *collector) error {
 	v := l.look(func(in *Info) bool { return in.Next > r.offset })
+	// No segment contains the end offset, but it is not out of range: the reader has caught up.
 	if r.offset == v.end {
 		return nil
 	}
@@ -104,6 +106,8 @@ func (l *Log) readPart(p *part, r *collector) error {
 	if err := r.take(w); err != io.EOF {
 		return err
 	}
+	// The walk has reached the end of the file. It must agree with the segment's description, or the
+	// read would skip offsets when it continues in the next segment.
 	if w.next != p.info.Next {
 		return fmt.Errorf("%w: %s: batches end at offset %d, expected %d", ErrCorrupt, w.name, w.next, p.info.Next)
 	}
@@ -134,10 +138,12 @@ func (r *collector) take(w *walker) error {
 		if err != nil {
 			return err
 		}
+		// The walk began at an index point, which may be several batches before the offset.
 		if b.NextOffset() <= r.offset {
 			w.skip(b)
 			continue
 		}
+		// The first batch may exceed bytesMax, but not limit.
 		if b.NextOffset() > r.limit {
 			r.done = true
 			return nil
@@ -167,12 +173,17 @@ func (l *Log) begin(p *part) ([]point, *handle, error) {
 	return points, h, nil
 }
 
+// gone translates the error for a missing file of p: the log is corrupt, the segment was replaced,
+// or retention removed it. It returns other errors unchanged.
 func (l *Log) gone(p *part, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Use and RemoveBefore take a segment off the list before they remove its file. So a listed segment
+	// must have a file. For an unlisted one, the start of the log shows whether its entries are still
+	// in another file.
 	switch {
 	case l.lists(p):
 		return fmt.Errorf("%w: segment %s is missing", ErrCorrupt, l.Path(p.info))

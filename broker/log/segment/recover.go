@@ -34,6 +34,8 @@ func (l *Log) recover(name string, whole bool) (*part, error) {
 	if err != nil && !errors.Is(err, ErrCorrupt) {
 		return nil, err
 	}
+	// The header block is written together with the first chunk, so a crash can tear it. That is
+	// impossible if the file was synced, which a later segment or the mark would show.
 	if _, bad := decodeHeader(head, segmentMagic); errors.Is(bad, ErrCorrupt) {
 		bad = fmt.Errorf("segment %s: %w", full, bad)
 		if whole || first <= l.cfg.Durable {
@@ -41,6 +43,7 @@ func (l *Log) recover(name string, whole bool) (*part, error) {
 		}
 		return nil, l.dropTorn(h, full, size, bad)
 	}
+	// The header block is intact. A wrong version or identity is not the result of a crash.
 	if p.fileSum, err = l.checkHeader(head, p.info); err != nil {
 		return nil, err
 	}
@@ -52,16 +55,20 @@ func (l *Log) recover(name string, whole bool) (*part, error) {
 	if bad != nil && whole {
 		return nil, bad
 	}
+	// The file has no valid chunk. As above, it may be removed only if it cannot have been synced.
 	if p.info.Last == 0 {
 		if first <= l.cfg.Durable || whole {
 			return nil, fmt.Errorf("%w: %s: position %d: no chunk, expected entry %d", ErrCorrupt, full, headerBytes, first)
 		}
 		return nil, l.drop(full)
 	}
+	// The first Sync writes everything after this position again (writeAgain).
 	p.durable = max(s.durable, s.marked)
 	if p.info.Bytes == size {
 		return p, nil
 	}
+	// Bytes follow the last valid chunk. If the mark covers entries that are missing, these bytes were
+	// synced and are damaged. Check that before truncating, which would destroy them.
 	if bad != nil && p.info.Last < l.cfg.Durable {
 		return nil, fmt.Errorf("%w (entries up to %d were synced)", bad, l.cfg.Durable)
 	}
@@ -106,6 +113,7 @@ type scan struct {
 // chunks reads headers until one is missing, and then decides where the segment ends. bad is the
 // reason for the end, nil at the end of the file. err is corruption, or a disk that cannot be read.
 func (s *scan) chunks() (bad, err error) {
+	// Step 1: follow the chain of headers. Batches are not checked yet.
 	for s.pos < s.size {
 		bad = s.one()
 		if bad != nil {
@@ -115,12 +123,15 @@ func (s *scan) chunks() (bad, err error) {
 	if bad != nil && !errors.Is(bad, ErrCorrupt) {
 		return nil, bad
 	}
+	// Step 2: if the chain broke, decide whether that is a torn write or damage to synced data.
 	stop := s.pos
 	if bad != nil {
 		if err := s.noDurableAfter(stop, bad); err != nil {
 			return nil, err
 		}
 	}
+	// Step 3: unsynced blocks can reach the disk in any order, so a valid header does not show that its
+	// batches were written. A torn chunk found here is before stop, and so takes precedence.
 	if torn, err := s.settle(); torn != nil || err != nil {
 		return torn, err
 	}
@@ -134,10 +145,12 @@ func (s *scan) one() error {
 	}
 	c := s.chunk
 	in := &s.part.info
+	// Before the first chunk, Last is 0 and the expected entry comes from the file name.
 	if want := max(in.Last+1, in.First); c.first != want {
 		return fmt.Errorf("%w: %s: position %d: chunk begins at entry %d, expected %d", ErrCorrupt, s.name, c.pos, c.first, want)
 	}
 	if c.end() > s.size {
+		// header has moved past the chunk header. The caller needs the start of the invalid chunk.
 		s.pos = c.pos
 		return fmt.Errorf("%w: %s: position %d: chunk ends at %d, the file at %d", ErrCorrupt, s.name, c.pos, c.end(), s.size)
 	}
@@ -165,6 +178,7 @@ func (s *scan) take(c chunk) {
 	x.chunk(&c)
 	s.part.points = append(s.part.points, x.points...)
 	s.part.add(&c)
+	// A chunk that a later header reports as durable cannot be torn, so recovery skips its batches.
 	for len(s.unsure) > 0 && s.unsure[0].end() <= s.durable {
 		s.unsure = s.unsure[1:]
 	}
@@ -173,10 +187,11 @@ func (s *scan) take(c chunk) {
 	}
 }
 
-// noDurableAfter looks for a later chunk header that says that the bad position was durable. Then
-// the segment is damaged and not torn.
+// noDurableAfter searches for a later chunk header that reports position stop as durable. If it
+// finds one, the segment is damaged and not torn, and it returns an error that wraps bad.
 func (s *scan) noDurableAfter(stop int64, bad error) error {
 	s.ahead = windowBytesMax
+	// The chain of headers is broken, so try every block boundary.
 	for pos := stop + headerBytes; pos < s.size; pos += headerBytes {
 		b, err := s.view(pos, headerBytes)
 		if err != nil {
@@ -193,6 +208,8 @@ func (s *scan) noDurableAfter(stop int64, bad error) error {
 		if stop == 0 {
 			sum = chunkFileSum(b) // the bad position is the header block, so its checksum is not known
 		}
+		// A valid later chunk alone proves nothing: it may have reached the disk before an earlier,
+		// unsynced one.
 		if c, err := decodeChunk(b, pos, sum); err == nil && c.durable > stop {
 			return fmt.Errorf("%w (position %d says %d bytes were durable)", bad, pos, c.durable)
 		}

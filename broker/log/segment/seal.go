@@ -39,6 +39,8 @@ func (l *Log) Roll() error {
 	if l.active == nil {
 		return l.writable()
 	}
+	// Sync before writing the index: Open trusts a valid index without reading the segment. After a
+	// crash between the two steps, Open recovers the file as the active segment.
 	if err := l.Sync(); err != nil {
 		return err
 	}
@@ -88,6 +90,8 @@ func (l *Log) writeIndex(p *part) error {
 // RemoveBefore removes sealed segments that are completely below next, the oldest first. Reads that
 // use them succeed or return an error.
 func (l *Log) RemoveBefore(next record.Offset) error {
+	// Take the segments off the list before removing their files. A reader that misses the file of a
+	// listed segment reports corruption (Log.gone).
 	l.mu.Lock()
 	n := 0
 	for n < len(l.sealed) && l.sealed[n].info.Next <= next {
@@ -101,6 +105,7 @@ func (l *Log) RemoveBefore(next record.Offset) error {
 	l.mu.Unlock()
 	for i, p := range gone {
 		if err := l.removeFiles(p.info); err != nil {
+			// List the remaining segments again, so that the next call retries the oldest one first.
 			l.mu.Lock()
 			l.sealed = append(gone[i:n:n], l.sealed...)
 			l.mu.Unlock()
@@ -116,7 +121,7 @@ func (l *Log) RemoveBefore(next record.Offset) error {
 	return nil
 }
 
-// removeFiles removes a segment durably, with the files that were to replace it.
+// removeFiles removes a segment and any next generation of it. The caller syncs the directory.
 func (l *Log) removeFiles(in Info) error {
 	if err := l.removeNext(in); err != nil {
 		return err

@@ -63,6 +63,7 @@ func (w *walker) holds(pos, n int64) bool {
 }
 
 func (w *walker) load(pos, n int64) error {
+	// Direct I/O requires whole blocks.
 	from := alignDown(pos)
 	to := min(alignUp(max(pos+n, from+w.ahead)), w.size)
 	switch {
@@ -75,6 +76,8 @@ func (w *walker) load(pos, n int64) error {
 	}
 	got, err := w.file.ReadAt(w.buf, from)
 	if got < len(w.buf) {
+		// The buffer is partly overwritten, so it must not serve later views. A short read without an I/O
+		// error means that the file is shorter than the log expects.
 		w.buf = w.buf[:0]
 		if err == nil || errors.Is(err, io.EOF) {
 			return fmt.Errorf("%w: %s: position %d: read %d bytes, expected %d", ErrCorrupt, w.name, from, got, to-from)
@@ -109,6 +112,7 @@ func (w *walker) header() error {
 	w.index = w.chunk.first - 1
 	w.others = w.chunk.others
 	if w.reuse {
+		// The entries are views of the buffer, which the next read overwrites.
 		w.others = cloneEntries(w.others)
 	}
 	w.pos, w.end = w.chunk.payload(), w.chunk.payloadEnd()
@@ -131,7 +135,7 @@ func (w *walker) more() error {
 	return nil
 }
 
-// peek returns the header of the batch at pos, after more.
+// peek returns the header of the batch at pos. The caller must have called more.
 func (w *walker) peek() (record.Batch, error) {
 	b, err := w.view(w.pos, record.HeaderBytes)
 	if err != nil {
@@ -139,6 +143,8 @@ func (w *walker) peek() (record.Batch, error) {
 	}
 	h := record.Batch(b)
 	n := h.Size()
+	// The CRC of a batch covers neither its length nor its base offset. Check them against the end of
+	// the chunk and against the previous batch.
 	if h.Magic() != 2 || n < record.HeaderBytes || w.pos+n > w.end || h.LastOffsetDelta() < 0 {
 		return nil, fmt.Errorf("%w: %s: position %d: read %x, expected a batch of at most %d bytes", ErrCorrupt, w.name, w.pos, b[:24], w.end-w.pos)
 	}
@@ -148,8 +154,8 @@ func (w *walker) peek() (record.Batch, error) {
 	return h, nil
 }
 
-// whole returns the batch of which peek has returned the header. It checks the batch, because the
-// disk may have changed since it was written.
+// whole returns the complete batch for the header h from peek. It checks the batch, because the
+// disk may have changed since the batch was written.
 func (w *walker) whole(h record.Batch) (record.Batch, error) {
 	b, err := w.view(w.pos, h.Size())
 	if err != nil {
@@ -161,7 +167,7 @@ func (w *walker) whole(h record.Batch) (record.Batch, error) {
 	return b, nil
 }
 
-// skip moves past the batch of which peek has returned the header.
+// skip moves past the batch with the header h from peek.
 func (w *walker) skip(h record.Batch) {
 	w.pos += h.Size()
 	w.next = h.NextOffset()

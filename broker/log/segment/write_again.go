@@ -20,12 +20,14 @@ func (l *Log) writeAgain() error {
 	if p == nil || pos >= end {
 		return nil
 	}
+	// Nothing in the file is known to be durable, not even the header block.
 	if pos == 0 {
 		if err := l.writeHeaderAgain(p); err != nil {
 			return err
 		}
 		pos = headerBytes
 	}
+	// Stop at unsureEnd: this process wrote the chunks after it, so a sync is enough for them.
 	w := l.walk(l.dirty, p, point{pos: pos, offset: -1}, scanWindowBytes)
 	w.size, w.reuse = end, true
 	for w.pos < end {
@@ -44,6 +46,8 @@ func (l *Log) writeAgain() error {
 
 // writeChunkAgain writes the chunk between two positions of a file.
 func (l *Log) writeChunkAgain(w *walker, pos, end int64) error {
+	// Check the same buffer that is written below. This read may return other bytes than the one in
+	// Open, and writing those could destroy a good copy on the disk.
 	b, err := w.view(pos, end-pos)
 	if err != nil {
 		return err
