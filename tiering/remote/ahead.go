@@ -41,6 +41,8 @@ func (c *Cache) Do(ctx context.Context, w Work) bool {
 		m.mu.Unlock()
 		return true
 	}
+	// choose may read from the bucket, so it runs without the lock. s.hungry stays set meanwhile, which
+	// keeps feed from queuing the stream a second time.
 	m.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -65,7 +67,7 @@ type stretch struct {
 	onDisk bool // a single chunk that the disk cache has
 }
 
-// next returns the offset after it.
+// next returns the offset after the stretch.
 func (r *stretch) next() record.Offset { return chunkEnd(r.e, r.x, r.end-1) }
 
 // keys and cuts describe the stretch in the form of a span.
@@ -94,6 +96,7 @@ func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int
 			return nil, err
 		}
 		r := &stretch{e: &e, x: x, c: x.chunkOf(max(from, e.Base))}
+		// Skip chunks that are in memory or already being fetched.
 		for r.c < len(x.chunks) && c.memory.has(chunkKey(&e, x, r.c)) {
 			r.c++
 		}
@@ -101,6 +104,8 @@ func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int
 			from = e.Next()
 			continue
 		}
+		// A chunk on the disk is loaded by itself. A request to the bucket covers adjacent chunks, up to
+		// bytesMax or the first chunk that is already cached.
 		r.end = r.c + 1
 		if r.onDisk = c.has(chunkKey(&e, x, r.c)); r.onDisk {
 			return r, nil
@@ -117,13 +122,14 @@ func (p *Partition) choose(ctx context.Context, from record.Offset, bytesMax int
 	return nil, nil
 }
 
-// start counts the memory of a chosen stretch. It returns nil if there is none left, or if the
-// reader is gone.
+// start reserves memory for a chosen stretch. It returns nil if the reservation fails, or if the
+// reader has moved or is gone.
 func (m *memory) start(s *stream, from record.Offset, r *stretch, cancel context.CancelFunc) *span {
 	keys, cuts := r.keys()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.hungry = false
+	// The lock was released during choose, so the stretch may be out of date.
 	if s.frontier != from || s.window() == 0 {
 		m.feed(s) // its reader has moved
 		return nil
@@ -139,6 +145,7 @@ func (m *memory) start(s *stream, from record.Offset, r *stretch, cancel context
 	if s.place == nil {
 		s.place = m.ahead.PushBack(s)
 	}
+	// Queue the stream again before this fetch begins, so that its requests overlap.
 	m.feed(s)
 	return one
 }
@@ -156,6 +163,7 @@ func (p *Partition) bring(ctx context.Context, one *span, r *stretch) {
 			c.memory.finish(one, body)
 			return
 		}
+		// The chunk was evicted or is damaged. Fetch it from the bucket.
 	}
 	body, err := p.fetchChunks(ctx, r)
 	if err != nil {
@@ -163,6 +171,8 @@ func (p *Partition) bring(ctx context.Context, one *span, r *stretch) {
 		return
 	}
 	c.memory.finish(one, body)
+	// Unlike demand, do not write to the disk here if the queue is full. The span then stays in memory
+	// only.
 	c.queue(one)
 }
 
@@ -171,6 +181,7 @@ func (p *Partition) bring(ctx context.Context, one *span, r *stretch) {
 func (m *memory) failed(one *span) {
 	m.mu.Lock()
 	if s := one.stream; s != nil {
+		// read = 0 closes the window, so feed does not retry against a failing bucket.
 		s.read, s.frontier = 0, 0
 	}
 	m.mu.Unlock()

@@ -34,10 +34,10 @@ type CacheConfig struct {
 	// with a lock held, so it must not block or call the cache. nil: reads do all work themselves
 	// before they answer.
 	Wake func(Work)
-	// Alone: all callers share one goroutine, and one may call during a request of another. Then no
-	// call waits for another one. It asks the bucket itself.
+	// Alone means that all callers share one goroutine, and one may call during a request of another.
+	// Then no call waits for another one; each sends its own request to the bucket.
 	Alone bool
-	// Now is the clock that shows when a reader is gone. It is required with Wake.
+	// Now is the clock that measures how long a reader has been idle. It is required with Wake.
 	Now func() time.Time
 	// FreeBytesMin is the space that the cache leaves free on the disk. 0 is 256 MiB.
 	FreeBytesMin int64
@@ -51,7 +51,7 @@ const (
 	defaultFreeBytes  = 256 << 20
 )
 
-// Cache has chunks of bucket objects on disk, and indexes and manifest pages in memory, for all
+// Cache stores chunks of bucket objects on disk, and indexes and manifest pages in memory, for all
 // partitions of a broker.
 type Cache struct {
 	cfg     CacheConfig
@@ -67,8 +67,8 @@ type Cache struct {
 	order *list.List // of *cacheFile, most recently used first
 }
 
-// cacheFile has adjacent chunks on disk, all from one request, since a file costs far more than a
-// write.
+// cacheFile is a file of adjacent chunks from one request. They share a file because creating a
+// file costs far more than a write.
 type cacheFile struct {
 	keys  []string
 	cuts  []int64 // where each chunk begins, and the end
@@ -148,6 +148,7 @@ func (c *Cache) getPart(key string, position, length int64) ([]byte, bool) {
 	}
 	lo := at.file.cuts[at.i] + position
 	p, err := c.read(at.file, lo, lo+min(length, at.file.cuts[at.i+1]-lo))
+	// Unpin first: drop does not remove a file that is in use.
 	c.unpin(at.file)
 	if err != nil {
 		c.drop(key)
@@ -193,6 +194,7 @@ func (c *Cache) read(f *cacheFile, lo, hi int64) ([]byte, error) {
 func (c *Cache) drop(key string) {
 	c.mu.Lock()
 	at, ok := c.byKey[key]
+	// Keep a file that is still being written or read. The next failed read calls drop again.
 	if !ok || !at.file.ready || at.file.users > 0 {
 		c.mu.Unlock()
 		return
@@ -238,13 +240,14 @@ func (c *Cache) GiveBack(bytes int64) (freed int64) {
 	return freed
 }
 
-// put stores adjacent chunks from p, if there is space for them. An error of the disk makes the
-// cache smaller, and never returns wrong bytes.
+// put stores adjacent chunks from p, if there is space for them. After a disk error the chunks are
+// not cached.
 func (c *Cache) put(keys []string, cuts []int64, p []byte) {
 	f := c.admit(keys, cuts)
 	if f == nil {
 		return
 	}
+	// The file is not ready yet, so no other call reads or evicts it during the write.
 	err := c.write(f, p)
 	c.mu.Lock()
 	f.ready = err == nil
@@ -267,6 +270,8 @@ func (c *Cache) admit(keys []string, cuts []int64) *cacheFile {
 	if free, err := c.cfg.FS.Free(); err != nil || free-need < c.cfg.FreeBytesMin {
 		return nil
 	}
+	// Evict one file per round. The lock is released while the file is removed, so each round has to
+	// repeat both checks.
 	for {
 		c.mu.Lock()
 		if c.anyThere(keys) {

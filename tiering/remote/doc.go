@@ -22,10 +22,10 @@
 // their requests cancelled, if the reader does not return within ten seconds or eight other readers
 // came since.
 //
-// Do does this work in the background. The owner of the cache calls Do when Wake says so: the
-// broker from a few goroutines, the simulation as a step. A cache without Wake has no background
-// work. Then a read requests twice as many chunks each time its reader continues, and writes them
-// to the disk before it answers.
+// Do performs this work in the background. The owner of the cache calls Do after a call of Wake:
+// the broker from a few goroutines, the simulation as a step. A cache without Wake has no
+// background work. Then a read requests twice as many chunks each time its reader continues, and
+// writes them to the disk before it returns.
 //
 // Invariants:
 //   - All returned bytes were checked against the checksum of their block, whether they came from

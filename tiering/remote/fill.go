@@ -1,7 +1,7 @@
 package remote
 
-// queue schedules that a span is written to the disk in the background. It returns false if too
-// much waits for the disk already, or if there is no background work.
+// queue schedules a background write of a span to the disk. It returns false if the queue is full,
+// the span has left memory, or the cache has no background work.
 func (c *Cache) queue(s *span) bool {
 	m := c.memory
 	m.mu.Lock()
@@ -31,6 +31,7 @@ func (c *Cache) fillOne() bool {
 	m.fills[0] = nil
 	m.fills = m.fills[1:]
 	m.mu.Unlock()
+	// The span stays marked as filling during the write, so its bytes stay in the memory budget.
 	c.put(s.keys, s.cuts, s.body)
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -40,6 +40,8 @@ func (p *Partition) find(ctx context.Context, from record.Offset, ts int64) (log
 		if e.MaxTimestamp < ts || e.Next() <= from {
 			return true, nil
 		}
+		// The entry's MaxTimestamp may belong to a record before from. If nothing matches here, the walk
+		// continues with the next entry.
 		found, err = p.findIn(ctx, e, from, ts)
 		return found.Offset < 0, err
 	})
@@ -59,6 +61,7 @@ func (p *Partition) findIn(ctx context.Context, e *manifest.Entry, start record.
 			continue
 		}
 		done = c
+		// The whole chunk is searched, so its other blocks need no second look.
 		chunk, _, err := p.chunk(ctx, e, x, c, 1)
 		if err != nil {
 			return none(), err

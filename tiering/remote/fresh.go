@@ -21,6 +21,7 @@ func (p *Partition) refreshCompacted(ctx context.Context) error {
 	if m == nil || p.cfg.Now == nil || m.Compaction == (manifest.Compaction{}) && !p.cfg.Compacted {
 		return nil
 	}
+	// Check before taking p.refresh, which another caller may hold during a request to the bucket.
 	if p.fresh() {
 		return nil
 	}
@@ -39,5 +40,6 @@ func (p *Partition) fresh() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	age := now.Sub(p.polled)
+	// A negative age means that the clock went back. The real age is then unknown.
 	return age >= 0 && age <= p.cfg.ManifestAgeMax
 }

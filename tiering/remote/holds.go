@@ -9,8 +9,9 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Holds returns up to where the bucket has all objects of [from, to) that the newest manifest names
-// (exclusive); from if the first one is missing. It checks the manifest and each object.
+// Holds returns the exclusive end of the prefix of [from, to) for which the bucket has all objects
+// that the newest manifest names. It returns from if the first object is missing. It reloads the
+// manifest and checks each object.
 func (p *Partition) Holds(ctx context.Context, from, to record.Offset) (record.Offset, error) {
 	if _, err := p.Refresh(ctx); err != nil {
 		return from, err
@@ -24,6 +25,7 @@ func (p *Partition) Holds(ctx context.Context, from, to record.Offset) (record.O
 		if e.Last < from {
 			return true, nil
 		}
+		// Stop at a gap between entries, or when the range is covered.
 		if e.Base > end || end >= to {
 			return false, nil
 		}

@@ -119,6 +119,8 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 // entryAt returns the entry with an offset. If the offset is in a gap, it returns the next entry.
 // ok is false at the end.
 func (p *Partition) entryAt(ctx context.Context, m *manifest.Manifest, o record.Offset) (manifest.Entry, bool, error) {
+	// Pages hold the older entries, and m.Entries the newest. An offset after all pages is in
+	// m.Entries.
 	i := sort.Search(len(m.Pages), func(i int) bool { return m.Pages[i].Last >= o })
 	list := m.Entries
 	if i < len(m.Pages) {

@@ -12,7 +12,7 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// span has the adjacent chunks of one request, in memory or on the way. memory.mu guards its
+// span holds the adjacent chunks of one request, in memory or being fetched. memory.mu guards its
 // fields, except those that never change (keys, cuts, bytes), and body, which does not change after
 // done was released.
 type span struct {
@@ -41,8 +41,8 @@ type place struct {
 	i    int
 }
 
-// memory has the chunks that were read last, or will be read next, within a strict budget: a span
-// counts before it is fetched. It also knows the readers that continue, and the background work for
+// memory holds the chunks that were read last, or will be read next, within a strict budget: a span
+// counts before it is fetched. It also tracks the sequential readers and the background work for
 // them.
 type memory struct {
 	bytesMax int64
@@ -81,10 +81,12 @@ func (m *memory) find(key string) (chunk []byte, coming place) {
 	if !ok {
 		return nil, place{}
 	}
+	// With a single goroutine, waiting for another caller's fetch would deadlock.
 	if at.span.body == nil && m.alone {
 		return nil, place{}
 	}
 	if at.span.body == nil {
+		// A waiter keeps giveUp from cancelling the fetch. The caller must call wait, which undoes this.
 		at.span.waiters++
 		return nil, at
 	}
@@ -105,6 +107,7 @@ func (m *memory) wait(ctx context.Context, at place) ([]byte, error) {
 		}
 		return nil, fmt.Errorf("wait for %s: %w: %w", at.span.keys[at.i], objstore.ErrUnavailable, err)
 	}
+	// done only signals the end of the fetch. Pass it on to the next waiter.
 	at.span.done.Release(1)
 	if at.span.body == nil {
 		return nil, nil
@@ -128,9 +131,12 @@ func (m *memory) beginFor(r *stream, keys []string, cuts []int64) *span {
 			return nil
 		}
 	}
+	// room cannot evict spans that were read ahead and are still unread. Limit their share, so that
+	// they cannot take all the memory.
 	if r != nil && m.unread+s.bytes > m.bytesMax*unreadShare/4 || !m.room(s.bytes) {
 		return nil
 	}
+	// The semaphore is new, so this succeeds. finish releases it.
 	s.done.TryAcquire(1)
 	m.bytes += s.bytes
 	if r != nil {
@@ -147,6 +153,7 @@ func (m *memory) room(bytes int64) bool {
 	for e := m.order.Back(); m.bytes+bytes > m.bytesMax && e != nil; {
 		s := e.Value.(*span)
 		e = e.Prev()
+		// Keep spans that wait for the disk, and those that their reader has not read yet.
 		if !s.filling && s.stream == nil {
 			m.drop(s)
 		}

@@ -36,15 +36,17 @@ func (p *Partition) findMax(ctx context.Context, from, end record.Offset, atLeas
 		s.add(suspect{base: g.Base, next: g.Last + 1, top: g.MaxTimestamp, look: func(ctx context.Context) error { return s.page(ctx, g) }})
 	}
 	s.entries(m.Entries)
+	// best starts as a bound with epoch -1. If it still has that epoch, no record was found.
 	if err := s.run(ctx); err != nil || s.best.Epoch < 0 {
 		return none(), err
 	}
 	return s.best, nil
 }
 
-// newest searches for the newest record. It always continues in the part of the log that claims the
-// greatest timestamp, until no other part can have a newer record than the one it found. Instead of
-// a page it then searches the entries of the page, and instead of an entry its chunks.
+// newest is a best-first search for the record with the greatest timestamp. It always examines the
+// part of the log with the greatest upper bound, until no other part can have a newer record than
+// the best one so far. Examining a page adds its entries as candidates, and examining an entry adds
+// its chunks.
 type newest struct {
 	p         *Partition
 	from, end record.Offset
@@ -75,6 +77,7 @@ func (s *newest) run(ctx context.Context) error {
 		}
 		x := s.suspects[first]
 		s.suspects = slices.Delete(s.suspects, first, first+1)
+		// x has the greatest bound of all candidates, so none of them can improve the result.
 		if x.top < s.best.Timestamp {
 			return nil
 		}

@@ -24,8 +24,8 @@ type Config struct {
 	// AheadMax is how many chunks one request may have, for a reader that continues for long. Up to
 	// twice as many are read ahead for it. 0 is 8.
 	AheadMax int
-	// Compacted says that the topic is compacted, before its manifest shows that. Reads of such a
-	// log use no manifest that was last confirmed more than ManifestAgeMax ago (0 is 5 s). Now
+	// Compacted marks the topic as compacted even if its manifest does not show that yet. Reads of such
+	// a log use no manifest that was last confirmed more than ManifestAgeMax ago (0 is 5 s). Now
 	// measures that time; nil is the clock of the cache.
 	Compacted      bool
 	ManifestAgeMax time.Duration
@@ -43,7 +43,7 @@ type Partition struct {
 
 	mu  sync.Mutex
 	cur *manifest.Manifest // nil before the first look; a manifest never changes
-	// polled is when the last look began that found cur to be the newest.
+	// polled is the start time of the last poll that confirmed cur as the newest manifest.
 	polled time.Time
 
 	// streams are the last readers, the one that was quiet for longest first. The mutex of the cache's
@@ -90,6 +90,8 @@ func (p *Partition) Refresh(ctx context.Context) (bool, error) {
 
 // poll is Refresh for a caller that holds p.refresh.
 func (p *Partition) poll(ctx context.Context) (bool, error) {
+	// Take the time before the request. A newer manifest can appear while the response is in transit,
+	// so the result is only known to be current as of the start.
 	var began time.Time
 	if p.cfg.Now != nil {
 		began = p.cfg.Now()
@@ -103,13 +105,15 @@ func (p *Partition) poll(ctx context.Context) (bool, error) {
 	return news, storageError(err)
 }
 
-// known returns a manifest that reaches beyond an offset, if there is one.
+// known returns the current manifest, and first reloads it if it does not reach beyond o. The
+// result may still end at or before o. Without any manifest, known returns an empty one.
 func (p *Partition) known(ctx context.Context, o record.Offset) (*manifest.Manifest, error) {
 	if err := p.refreshCompacted(ctx); err != nil {
 		return nil, err
 	}
 	m := p.Manifest()
 	if m == nil || o >= m.End {
+		// If the reload fails, continue with the old manifest if there is one.
 		if _, err := p.Refresh(ctx); err != nil && m == nil {
 			return nil, err
 		}
@@ -121,8 +125,8 @@ func (p *Partition) known(ctx context.Context, o record.Offset) (*manifest.Manif
 	return m, nil
 }
 
-// Start and End return the range of offsets that can be read according to the newest manifest that
-// was read; End is exclusive. Both are 0 before the first look.
+// Start returns the first offset that can be read according to the newest manifest that was read, 0
+// if none was read.
 func (p *Partition) Start() record.Offset {
 	if m := p.Manifest(); m != nil {
 		return m.Start()
@@ -130,7 +134,8 @@ func (p *Partition) Start() record.Offset {
 	return 0
 }
 
-// End: see Start.
+// End returns the exclusive end of the log according to the newest manifest that was read, 0 if
+// none was read.
 func (p *Partition) End() record.Offset {
 	if m := p.Manifest(); m != nil {
 		return m.End
@@ -153,7 +158,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	return p.readFrom(ctx, (*manifest.Manifest).Start, r)
 }
 
-// readFrom is Read for a log that begins at the result of first.
+// readFrom is Read with the lowest readable offset given by first(manifest).
 func (p *Partition) readFrom(ctx context.Context, first func(*manifest.Manifest) record.Offset, r logio.ReadRequest) (logio.ReadResult, error) {
 	m, err := p.known(ctx, r.Offset)
 	if err != nil {
@@ -181,9 +186,12 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 	}
 	at, end := r.Offset, record.Offset(0)
 	size := 0
+	// Return before seen: a read without space must not change the state of read-ahead.
 	if !fits(r, size) {
 		return res, nil
 	}
+	// Requests do not identify their reader. A read that begins where an earlier one stopped counts as
+	// the same reader. The deferred call records where this one stops.
 	s := p.seen(r.Offset)
 	chunks := p.chunksAtOnce(s)
 	defer func() { p.stopped(s, at, end, size, err) }()
@@ -192,6 +200,7 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 		if err != nil || !ok {
 			return res, err
 		}
+		// If at is in a gap between entries, continue with the next entry.
 		at = max(at, e.Base)
 		x, err := p.indexOf(ctx, &e)
 		if err != nil {
@@ -281,9 +290,11 @@ func take(res *logio.ReadResult, chunk []byte, from logio.Source, at *record.Off
 		if err != nil {
 			return true, err
 		}
+		// A chunk can begin before the requested offset.
 		if b.NextOffset() <= *at {
 			continue
 		}
+		// With MinOne, the first batch is returned even if it exceeds BytesMax.
 		if *size+len(b) > r.BytesMax && !(r.MinOne && *size == 0) {
 			return true, nil
 		}
@@ -300,6 +311,8 @@ func take(res *logio.ReadResult, chunk []byte, from logio.Source, at *record.Off
 func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, count int) ([]byte, logio.Source, error) {
 	key, cache := chunkKey(e, x, c), p.cfg.Cache
 	b, coming := cache.memory.find(key)
+	// Another caller is fetching the chunk. If that fetch fails, b is nil and this read tries the disk
+	// and the bucket itself.
 	if coming.span != nil {
 		var err error
 		if b, err = cache.memory.wait(ctx, coming); err != nil {
@@ -311,6 +324,7 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 	}
 	if b, ok := cache.get(key); ok {
 		if x.check(c, b) == nil {
+			// Keep the chunk in memory if there is space: the next read probably begins inside it.
 			if s := cache.memory.begin([]string{key}, []int64{0, int64(len(b))}); s != nil {
 				cache.memory.finish(s, b)
 			}
@@ -319,6 +333,8 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 		cache.drop(key)
 	}
 	r := &stretch{e: e, x: x, c: c, end: c + 1}
+	// Fetch further chunks only if the disk cache can hold twice the request. In a smaller cache they
+	// could be evicted before they are read.
 	for r.end-c < count && r.end < len(x.chunks) && cache.holds(2*int64(count)*p.cfg.ChunkBytes) {
 		if next := chunkKey(e, x, r.end); cache.has(next) || cache.memory.has(next) {
 			break
@@ -334,6 +350,8 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 func (p *Partition) demand(ctx context.Context, r *stretch) ([]byte, error) {
 	cache := p.cfg.Cache
 	keys, cuts := r.keys()
+	// Register the span before the fetch, so that other readers of these chunks wait for it. If begin
+	// returns nil, the fetch still takes place, but the result is not kept in memory.
 	var s *span
 	if cache.cfg.Wake != nil || cache.holds(cuts[1]) {
 		s = cache.memory.begin(keys, cuts)
@@ -352,6 +370,7 @@ func (p *Partition) demand(ctx context.Context, r *stretch) ([]byte, error) {
 }
 
 func (p *Partition) fetch(ctx context.Context, e *manifest.Entry, from, to int64) ([]byte, error) {
+	// Cap the weight: a request larger than the whole limit could never acquire the semaphore.
 	weight := min(to-from, p.cfg.Cache.cfg.FetchBytesMax)
 	if err := p.cfg.Cache.fetches.Acquire(ctx, weight); err != nil {
 		return nil, fmt.Errorf("wait to read %s: %w: %w", e.Key, objstore.ErrUnavailable, err)

@@ -8,15 +8,15 @@ import (
 	"tidewater/internal/record"
 )
 
-// stream is a reader that has continued where it stopped. memory.mu guards its fields.
+// stream is the state of a sequential reader. memory.mu guards its fields.
 type stream struct {
 	p    *Partition
 	next record.Offset // where its next read begins, if it continues
 	runs int           // how often it has continued
-	// read is how many bytes it got without a jump. The more, the further is read ahead for it.
+	// read is the number of bytes read without a jump. The read-ahead window grows with it.
 	read    int64
 	touched time.Time
-	// frontier is the offset up to which was read ahead.
+	// frontier is the offset at which read-ahead continues.
 	frontier record.Offset
 	spans    []aheadSpan // in the order of the log
 	ahead    int64       // bytes of them
@@ -49,16 +49,18 @@ func (s *stream) window() int64 {
 	return 0
 }
 
-// part returns how many bytes one request fetches for it.
+// part returns how many bytes one read-ahead request fetches.
 func (s *stream) part() int64 { return max(s.window()/aheadParts, s.p.cfg.ChunkBytes) }
 
-// seen returns the reader that stopped at o, or a new one. It belongs to the caller until stopped.
+// seen returns the reader that stopped at o, or a new one. The caller owns the stream until it
+// calls stopped.
 func (p *Partition) seen(o record.Offset) *stream {
 	m := p.cfg.Cache.memory
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, s := range p.streams {
 		if s.next == o {
+			// Take the stream off the list, so that a concurrent read of the same offset gets its own.
 			p.streams = slices.Delete(p.streams, i, i+1)
 			s.runs++
 			return s
@@ -68,8 +70,8 @@ func (p *Partition) seen(o record.Offset) *stream {
 }
 
 // stopped records that a reader stopped at o, after it got this many bytes, in a chunk that ends
-// before end. After an error, nothing is read ahead for it until it gets something. If there are
-// too many readers, stopped forgets the one that was quiet for longest.
+// before end. After an error, read-ahead pauses until the reader gets data again. If there are too
+// many readers, stopped drops the one that was idle for longest.
 func (p *Partition) stopped(s *stream, o, end record.Offset, bytes int, trouble error) {
 	m := p.cfg.Cache.memory
 	m.mu.Lock()
@@ -82,6 +84,7 @@ func (p *Partition) stopped(s *stream, o, end record.Offset, bytes int, trouble 
 	if m.now != nil {
 		s.touched = m.now()
 	}
+	// The reader has passed these spans. They become evictable and leave its window.
 	for len(s.spans) > 0 && s.spans[0].next <= o {
 		m.disown(s.spans[0].span)
 		s.spans = s.spans[1:]
@@ -91,13 +94,14 @@ func (p *Partition) stopped(s *stream, o, end record.Offset, bytes int, trouble 
 		p.streams = slices.Delete(p.streams, 0, 1)
 	}
 	p.streams = append(p.streams, s)
+	// A single read does not show that the reader is sequential. Read ahead from the second on.
 	if s.runs > 0 {
 		m.feed(s)
 	}
 }
 
-// feed schedules that more is read ahead for a reader, if a request's worth is missing. The caller
-// holds the lock.
+// feed queues a reader for read-ahead if its window has space for another request. The caller holds
+// the lock.
 func (m *memory) feed(s *stream) {
 	if m.wake == nil || s.hungry || s.window() == 0 || s.window()-s.ahead < s.part() {
 		return
@@ -117,10 +121,12 @@ func (m *memory) giveUp(s *stream) {
 		m.disown(one.span)
 		switch {
 		case one.place == nil && one.waiters == 0 && one.cancel != nil:
+			// Still being fetched, and no reader waits. finish releases the memory.
 			one.cancel()
 		case one.place != nil && !one.filling:
 			m.drop(one.span)
 		case one.place != nil:
+			// The span must stay until it is on the disk. Make it the first to be evicted after that.
 			m.order.MoveToBack(one.place)
 		}
 	}

@@ -30,7 +30,7 @@ func NewTailReader(store objstore.Store, l manifest.Layout, s manifest.Series, n
 // Series returns the series that it follows.
 func (r *TailReader) Series() manifest.Series { return r.series }
 
-// Back makes Next return an object that was read before, or the oldest one after it that still
+// Back rewinds the reader: Next returns object n again, or the oldest one after it that still
 // exists.
 func (r *TailReader) Back(n uint64) {
 	r.next, r.bad = min(r.next, n), 0
@@ -57,12 +57,14 @@ const quietMax = 15 * time.Second
 // can be read. Otherwise the store may return such errors for everything.
 func (r *TailReader) Next(ctx context.Context) (*manifest.Tail, error) {
 	if r.next == 0 {
+		// The first call has to list the series to find its start.
 		if found, err := r.seek(ctx); err != nil || !found {
 			return nil, err
 		}
 	}
 	t, err := r.read(ctx, r.next)
 	if errors.Is(err, objstore.ErrNotFound) {
+		// The object is either not written yet or already deleted. silent distinguishes the two.
 		r.bad = 0
 		found, err := r.silent(ctx)
 		if err != nil || !found {
@@ -79,6 +81,7 @@ func (r *TailReader) Next(ctx context.Context) (*manifest.Tail, error) {
 	if t == nil {
 		return nil, err
 	}
+	// A higher number than expected means that behind has skipped corrupt objects.
 	r.gap = r.gap || t.Number > r.next
 	r.next, r.bad = t.Number+1, 0
 	r.quiet = r.now()
@@ -88,6 +91,8 @@ func (r *TailReader) Next(ctx context.Context) (*manifest.Tail, error) {
 // behind looks for an object after the corrupt ones, the first of which is the next one. It returns
 // nil without an error if there is none.
 func (r *TailReader) behind(ctx context.Context, err error) (t *manifest.Tail, _ error) {
+	// The first time, report the error and skip nothing. Later calls try the object after those that
+	// are known to be corrupt.
 	if r.bad > 0 {
 		t, err = r.read(ctx, r.next+r.bad)
 	}
@@ -144,6 +149,7 @@ func (r *TailReader) seek(ctx context.Context) (found bool, err error) {
 	r.quiet = r.now()
 	for _, n := range numbers {
 		if n >= r.next {
+			// Numbers begin at 1, so a new reader (next is 0) that finds object 1 has missed nothing.
 			r.gap = r.gap || n > max(r.next, 1)
 			r.next = n
 			r.quiet = time.Time{} // the oldest one is deleted next, maybe before it is read
@@ -159,6 +165,8 @@ func (r *TailReader) silent(ctx context.Context) (found bool, err error) {
 		return false, nil
 	}
 	r.quiet = r.now()
+	// Objects are deleted oldest first. If the previous object still exists, the next one is not
+	// written yet, and no listing is needed.
 	if r.next > 1 {
 		_, err := r.store.Head(ctx, r.layout.Tail(r.series, r.next-1))
 		if err == nil || !errors.Is(err, objstore.ErrNotFound) {
