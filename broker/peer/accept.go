@@ -43,6 +43,7 @@ func (n *Network) admit(nc net.Conn) {
 // serve runs an accepted connection until it ends.
 func (n *Network) serve(v *visitor) {
 	nc := v.nc
+	// Track the connection before the handshake, so that Close can interrupt the handshake.
 	n.track(nc, nil)
 	defer n.untrack(nc)
 	c, err := n.welcome(v)
@@ -51,6 +52,7 @@ func (n *Network) serve(v *visitor) {
 			n.places.Add(-1)
 		}
 	}()
+	// An evicted connection fails with an I/O error. Report the eviction instead.
 	if evicted := v.place.Leave(); evicted && err != nil {
 		err = errCrowd
 	}
@@ -64,6 +66,7 @@ func (n *Network) serve(v *visitor) {
 	}
 	n.track(nc, c)
 	if p := n.peer(c.theirs.node); p != nil && c.link != linkAsk {
+		// Without TLS, anyone can claim the node id of a peer, so only TLS earns reserved places.
 		if c.secure() {
 			n.entrance.reserve(nc)
 		}
@@ -77,6 +80,8 @@ func (n *Network) welcome(v *visitor) (*conn, error) {
 	if err := v.nc.SetDeadline(time.Now().Add(n.cfg.helloTimeout)); err != nil {
 		return nil, err
 	}
+	// TLS and plaintext share the port. The first byte shows which one the dialer uses, and begunConn
+	// returns that byte again to the next reader.
 	begun := &begunConn{Conn: v.nc, first: make([]byte, 1)}
 	if _, err := io.ReadFull(v.nc, begun.first); err != nil {
 		if op := (*net.OpError)(nil); errors.As(err, &op) {
@@ -102,6 +107,8 @@ func (n *Network) welcome(v *visitor) (*conn, error) {
 	case n.cfg.TLS != nil && !n.cfg.Plaintext:
 		stranger = errPlaintext
 	}
+	// Read the hello even from a dialer that will be refused, so that the refusal can be sent as the
+	// answer to it.
 	theirs, err := readHello(in)
 	if err != nil {
 		return nil, err
@@ -123,6 +130,7 @@ func (n *Network) welcome(v *visitor) (*conn, error) {
 func (n *Network) answerHello(nc net.Conn, theirs *hello, v *visitor) (version uint16, err error) {
 	ours := n.hello(theirs.link, -1)
 	version, refusal := agree(&ours, theirs)
+	// place comes last, so that a connection that is refused for another reason is not counted.
 	switch {
 	case refusal != nil:
 	case theirs.want >= 0 && theirs.want != n.cfg.Node:
@@ -155,6 +163,7 @@ func (n *Network) place(theirs *hello, v *visitor) bool {
 	if theirs.link != linkAsk && n.peer(theirs.node) != nil {
 		return true
 	}
+	// Count the connection even if it is over the limit. serve subtracts it in both cases.
 	v.counted = true
 	return n.places.Add(1) <= int64(n.cfg.ConnectionsMax)
 }
@@ -170,6 +179,8 @@ func (n *Network) track(nc net.Conn, c *conn) {
 		}
 	}
 	n.accepted[nc] = c
+	// Close cancels n.ctx before it closes the accepted connections. So either Close finds this
+	// connection in the map, or this check finds the context cancelled.
 	closing := n.ctx.Err() != nil
 	n.mu.Unlock()
 	for _, o := range old {

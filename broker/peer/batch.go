@@ -23,9 +23,9 @@ const (
 	keepBytesMax = 4 << 20
 )
 
-// batch has the frames that wait to be written on a connection, in order. Raft messages are encoded
-// when they arrive, except the bytes of their entries, which are written from the Raft log's
-// buffers.
+// batch holds the frames that wait to be written on a connection, in order. Raft messages are
+// encoded when they arrive, except the bytes of their entries, which are written from the Raft
+// log's buffers.
 type batch struct {
 	inline []byte // frame headers, and all payloads except the data of Raft messages
 	small  []byte // copied data of raft messages
@@ -58,6 +58,7 @@ func (b *batch) reset() {
 	if cap(b.small) > keepBytesMax {
 		b.small = nil
 	}
+	// Drop the references to the Raft log's buffers, so that they can be freed.
 	clear(b.data)
 	*b = batch{inline: b.inline[:0], small: b.small[:0], data: b.data[:0], frames: b.frames[:0]}
 }
@@ -73,6 +74,8 @@ func (b *batch) frame(encode func([]byte) []byte) {
 
 // message adds a raft message.
 func (b *batch) message(m *multiraft.Message) {
+	// A large message gets its own frame, so that the messages before it can be delivered without
+	// waiting for its bytes.
 	if size := dataBytes(m); size > messagesFrameBytes {
 		b.closeFrame()
 	}
@@ -115,12 +118,14 @@ func fits(m *multiraft.Message, frameMax int) bool {
 		c := &m.Snapshot.Metadata.ConfState
 		meta += 10 * (len(c.Voters) + len(c.Learners) + len(c.VotersOutgoing) + len(c.LearnersNext))
 	}
+	// The message may be added to a frame that already has almost messagesFrameBytes.
 	return meta <= metaBytesMax-messagesFrameBytes && frameHeader+messagesFrameBytes+meta+dataBytes(m) <= frameMax
 }
 
 func (b *batch) openFrame() {
 	b.open, b.room = true, messagesFrameBytes
 	b.frames = append(b.frames, frameRef{from: len(b.inline), dataFrom: len(b.data)})
+	// The four bytes are for the length of the metadata, which seal fills in.
 	b.inline = append(begin(b.inline, kindMessages), 0, 0, 0, 0)
 }
 
@@ -142,6 +147,7 @@ func (b *batch) addData(data []byte) int {
 		from := len(b.small)
 		b.small = append(b.small, data...)
 		f := &b.frames[len(b.frames)-1]
+		// Consecutive small entries of a frame are adjacent in b.small and share one buffer of the write.
 		if n := len(b.data); n > f.dataFrom && b.data[n-1].outside == nil {
 			b.data[n-1].to = len(b.small)
 		} else {
@@ -178,8 +184,8 @@ func (b *batch) seal(f *frameRef) {
 	binary.BigEndian.PutUint32(head[8:], sum)
 }
 
-// piece appends the buffers of frames, from next on, to out: about pieceBytes. It returns the frame
-// after them, and their bytes.
+// piece seals frames, starting at index next, and appends about pieceBytes of their buffers to out.
+// It returns out, the index of the first remaining frame, and the number of bytes.
 func (b *batch) piece(next int, out net.Buffers) (net.Buffers, int, int) {
 	size, start := 0, -1
 	for ; next < len(b.frames) && size < pieceBytes && len(out) < pieceBuffers; next++ {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// asked has the calls and streams that this broker sends on a connection.
+// asked tracks the calls and streams that this broker has started on a connection.
 type asked struct {
 	slots chan struct{} // limits the current ones
 
@@ -26,6 +26,7 @@ func (a *asked) init(max int) {
 
 // enter waits for a slot.
 func (a *asked) enter(ctx context.Context) error {
+	// Try without ctx first. If both cases were ready, select could report ErrBusy despite a free slot.
 	select {
 	case a.slots <- struct{}{}:
 		return nil
@@ -59,12 +60,13 @@ func (a *asked) removeCall(id uint64) {
 	delete(a.calls, id)
 }
 
-// answer passes an answer to its caller, if that still waits.
+// answer passes an answer to its caller, if the caller is still waiting.
 func (a *asked) answer(r reply) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if ch := a.calls[r.id]; ch != nil {
 		delete(a.calls, r.id)
+		// This cannot block: the channel has one slot, and the call has just left the map.
 		ch <- r
 	}
 }
@@ -101,7 +103,7 @@ func timeoutOf(ctx context.Context) uint32 {
 	return uint32(min(max(time.Until(deadline).Milliseconds()+1, 1), math.MaxUint32))
 }
 
-// withTimeout does the reverse.
+// withTimeout applies a timeout from timeoutOf to ctx.
 func withTimeout(ctx context.Context, ms uint32) (context.Context, context.CancelFunc) {
 	if ms == 0 {
 		return context.WithCancel(ctx)
@@ -118,6 +120,7 @@ func (c *conn) call(ctx context.Context, m Method, body []byte) ([]byte, error) 
 		return nil, err
 	}
 	defer c.asked.leave()
+	// Register the call before sending it, so that the reader can match even an immediate answer.
 	id, ch, err := c.asked.addCall()
 	if err != nil {
 		return nil, err
@@ -129,6 +132,7 @@ func (c *conn) call(ctx context.Context, m Method, body []byte) ([]byte, error) 
 	}
 	select {
 	case r, ok := <-ch:
+		// fail has closed the channel: the connection ended, and the handler may or may not have run.
 		if !ok {
 			return nil, c.asked.lost()
 		}
@@ -149,7 +153,7 @@ func (c *conn) sayCancel(id uint64) {
 	_ = c.out.put(c.ctx, true, func(b []byte) []byte { return p.appendTo(b, kindCancel) })
 }
 
-// served has the calls and streams that this broker answers on a connection.
+// served tracks the calls and streams that this broker answers on a connection.
 type served struct {
 	mu      sync.Mutex // guards what follows
 	running map[uint64]*serving
@@ -163,7 +167,7 @@ type serving struct {
 
 func (s *served) init() { s.running = map[uint64]*serving{} }
 
-// add records a request. It returns false if there are max already.
+// add records a request. It returns false if max requests are running or the id is in use.
 func (s *served) add(id uint64, r *serving, max int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,6 +222,9 @@ func (c *conn) serve(k kind, req request) {
 	if k == kindOpen {
 		r.stream = newStreamWriter(ctx, c, req.id, int(min(req.window, math.MaxInt32)))
 	}
+	// serve runs on the connection's reader and must not wait, or heartbeats and cancellations would
+	// wait too. So it refuses a request over the limit. It registers the others before it returns, so
+	// that a following cancel frame finds them.
 	if !c.serving.add(req.id, r, c.n.cfg.CallsMax) {
 		cancel()
 		c.finish(answer, req.id, nil, ErrBusy)

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// linkKind says what a connection is for, so that urgent messages do not wait behind large ones.
+// linkKind is the purpose of a connection. Separate links keep urgent messages from waiting behind
+// large ones.
 type linkKind uint8
 
 const (
@@ -32,7 +33,8 @@ const (
 	readBufferBytes = 64 << 10
 	// growBytes is the most that is allocated for a frame before its bytes arrive.
 	growBytes = 1 << 20
-	// writeTimeout is for one piece of a batch. Heartbeats find peers that do not read long before.
+	// writeTimeout applies to one piece of a batch. Heartbeats detect a peer that has stopped reading
+	// much earlier.
 	writeTimeout = 10 * time.Second
 	// idleTimeout ends an accepted connection that receives nothing. Its dialer sends a heartbeat at
 	// least every second.
@@ -64,7 +66,7 @@ type conn struct {
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
 
-	// echoedAt is when the newest ping was sent that was answered, by Network.now.
+	// echoedAt is the send time of the newest answered ping, by Network.now.
 	echoedAt atomic.Int64
 
 	// Only the reader uses these:
@@ -90,6 +92,7 @@ func newConn(n *Network, nc net.Conn, theirs hello, version uint16, link linkKin
 	c.sent, c.got = n.countersOf(theirs.node, link)
 	c.asked.init(n.cfg.CallsMax)
 	c.serving.init()
+	// Start the stall timer now, so that tick does not close the link before its first ping.
 	c.echoedAt.Store(n.now())
 	idle := idleTimeout
 	if dialed {
@@ -131,6 +134,8 @@ func (c *conn) run() error {
 		defer close(writer)
 		c.close(c.write())
 	})
+	// Whichever loop fails first closes the socket, which stops the other one. Close the outbox only
+	// after the writer has stopped, because the writer still returns its batch to the outbox.
 	c.close(c.read())
 	<-writer
 	if dropped := c.out.close(); dropped > 0 {
@@ -187,6 +192,8 @@ type connWriter struct {
 
 func (w *connWriter) batch(b *batch) error {
 	for next := 0; next < len(b.frames); {
+		// Heartbeats go between the pieces, so a long batch does not delay them. A piece always ends at a
+		// frame boundary.
 		if err := w.beats(); err != nil {
 			return err
 		}
@@ -218,6 +225,7 @@ func (w *connWriter) piece(size int) error {
 	case len(w.buffers) == 1:
 		_, err = w.c.nc.Write(w.buffers[0])
 	default:
+		// WriteTo consumes the slice that it is called on. Use a copy, so that w.buffers can be reused.
 		w.flying = w.buffers
 		_, err = w.flying.WriteTo(w.c.nc)
 	}
@@ -297,6 +305,8 @@ func (k kind) kept() bool { return k == kindCall || k == kindOpen || k == kindAn
 // readBytes appends n bytes to b, which is empty. It allocates memory as bytes arrive.
 func (c *conn) readBytes(b []byte, n int) ([]byte, error) {
 	for len(b) < n {
+		// n comes from the other end and is not verified yet. Allocate at most growBytes at first, and
+		// double the buffer only when it is full.
 		if len(b) == cap(b) || len(b) == 0 && cap(b) < min(n, growBytes) {
 			grown := make([]byte, len(b), min(n, max(2*len(b), growBytes)))
 			copy(grown, b)
@@ -314,6 +324,8 @@ func (c *conn) readBytes(b []byte, n int) ([]byte, error) {
 // readMessages reads Raft messages, each into a buffer of its own. It passes them on when the frame
 // is complete and its checksum is right.
 func (c *conn) readMessages(h header, sum uint32) error {
+	// The payload is the length of the metadata, the metadata of all messages, and then the bytes of
+	// their entries and snapshots.
 	var size [4]byte
 	if h.length < len(size) {
 		return fmt.Errorf("%w: frame of raft messages has %d bytes", errFormat, h.length)
@@ -331,6 +343,8 @@ func (c *conn) readMessages(h header, sum uint32) error {
 		return err
 	}
 	sum = crc32.Update(crc32.Update(sum, castagnoli, size[:]), castagnoli, c.scratch)
+	// The metadata has to be decoded before the checksum can be verified, because it has the sizes of
+	// the buffers. Nothing reaches Receive before that check.
 	if err := decodeMetas(c.scratch, &c.metas, data); err != nil {
 		return err
 	}
@@ -353,6 +367,7 @@ func (c *conn) readMessages(h header, sum uint32) error {
 	}
 	c.got.messages.Add(int64(len(c.metas.messages)))
 	c.n.cfg.Receive(c.metas.messages)
+	// The slice is reused. Clear it, so that an idle connection does not keep the entries in memory.
 	clear(c.metas.messages)
 	return nil
 }
@@ -393,6 +408,7 @@ func (c *conn) dispatch(h header, b []byte) error {
 		}
 		return err
 	}
+	// An unknown kind may come from a newer version. Its sender decides whether it can be ignored.
 	if h.flags&flagMust != 0 {
 		return fmt.Errorf("%w: frame of kind %d must be understood", errFormat, h.kind)
 	}
@@ -400,17 +416,19 @@ func (c *conn) dispatch(h header, b []byte) error {
 	return nil
 }
 
-// beat answers a ping, and stores what the heartbeat says.
+// beat processes a ping or a pong, and answers a ping.
 func (c *conn) beat(k kind, b []byte) error {
 	p, err := decodeBeat(b)
 	if err != nil {
 		return err
 	}
+	// The hellos are not enough: either end may have learned its cluster id since then.
 	ours := c.n.cfg.ClusterID()
 	if conflict(ours, p.cluster) {
 		return &Error{CodeWrongCluster, fmt.Sprintf("node %d belongs to cluster %x, node %d to cluster %x", c.n.cfg.Node, ours, c.theirs.node, p.cluster)}
 	}
 	if k == kindPong && c.dialed {
+		// p.at is this broker's own time, echoed by the peer. Never move back, or into the future.
 		c.echoedAt.Store(max(c.echoedAt.Load(), min(int64(p.at), c.n.now())))
 	}
 	to := c.n.peer(c.theirs.node)

@@ -26,7 +26,7 @@
 //     connection is dropped and counted, and Raft sends it again.
 //   - The other end can claim any length, but not more than a megabyte is allocated before its
 //     bytes arrive. A frame is used only if its checksum is right.
-//   - A peer is up while it answers the pings on our control link, and says that we answer its
+//   - A peer is up while it answers the pings on our control link, and reports that we answer its
 //     pings. Each end uses its own clock. If the connection ends, it is dialed once more before the
 //     peer counts as down.
 //   - Both ends belong to one cluster (as soon as they know it) and have the node ids that were

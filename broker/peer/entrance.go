@@ -20,7 +20,7 @@ const (
 
 var errCrowd = errors.New("too many connections have not authenticated")
 
-// entrance has the accepted connections that have not authenticated yet. At the limit, a new
+// entrance tracks the accepted connections that have not authenticated yet. At the limit, a new
 // connection closes an older one. A broker authenticates within milliseconds. So clients that hold
 // connections open cannot keep brokers out.
 //
@@ -44,8 +44,8 @@ func newEntrance(most int) *entrance {
 	return &entrance{limit: connlimit.New(connlimit.Config{Max: most, Strangers: strangers, Trusted: most - strangers}), brokers: map[netip.Prefix]struct{}{}}
 }
 
-// enter adds a connection. It may close another one for it. The place of that one reports this when
-// it leaves.
+// enter adds a connection, and may evict another one to make space. The evicted connection learns
+// this from the result of place.Leave.
 func (e *entrance) enter(nc net.Conn) *visitor {
 	class := connlimit.Stranger
 	if e.known(clientOf(nc)) {

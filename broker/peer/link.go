@@ -60,6 +60,7 @@ func (l *link) run() {
 	for l.p.ctx.Err() == nil {
 		c, err := l.dial()
 		if err != nil {
+			// Only the control link decides whether the peer is up.
 			if l.kind == linkControl {
 				l.p.unreachable()
 			}
@@ -73,6 +74,8 @@ func (l *link) run() {
 		err = c.run()
 		stop()
 		l.lost(err)
+		// Back off after a short-lived connection, too. Otherwise a peer that accepts and then closes
+		// connections would be dialed in a tight loop.
 		if fails++; time.Since(began) >= shortLife {
 			fails = 0
 		}
@@ -97,7 +100,7 @@ func (l *link) wait(fails int) {
 	}
 }
 
-// kick ends the wait, or an attempt that hangs. It is called when the peer shows that it is alive.
+// kick ends the backoff, and cancels an attempt that is older than attemptStale.
 func (l *link) kick() {
 	l.mu.Lock()
 	if l.cancel != nil && time.Since(l.began) > attemptStale {
@@ -125,7 +128,7 @@ func (l *link) reset() {
 	l.kick()
 }
 
-// resetOther ends a connection to another process than boot.
+// resetOther closes the connection if it leads to a process with a different boot id.
 func (l *link) resetOther(boot uint64) {
 	if c := l.conn.Load(); c != nil && c.theirs.boot != boot {
 		c.close(fmt.Errorf("node %d was started again", l.p.node))
@@ -145,6 +148,7 @@ func (l *link) dial() (*conn, error) {
 	l.mu.Lock()
 	l.dialing, l.cancel, l.began = true, cancel, time.Now()
 	l.mu.Unlock()
+	// Read the address after storing cancel. If it changes from here on, reset cancels this attempt.
 	addr := l.p.address()
 	c, err := l.p.n.dial(ctx, addr, l.kind, l.p.node)
 	if err == nil && l.kind == linkControl {
@@ -155,7 +159,8 @@ func (l *link) dial() (*conn, error) {
 	defer l.mu.Unlock()
 	l.cancel = nil
 	if err == nil && ctx.Err() != nil {
-		// The address has changed.
+		// The attempt was cancelled after it had connected, for example because the address changed. reset
+		// reads cancel and conn under l.mu, so it cannot miss both.
 		c.close(ctx.Err())
 		err = ctx.Err()
 	}
@@ -242,8 +247,10 @@ func (n *Network) dialAs(ctx context.Context, addr string, link linkKind, want i
 	if err != nil {
 		return nil, err
 	}
+	// The handshake does not take a context. Closing the socket interrupts it.
 	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
 	c, err := n.greet(nc, addr, link, want, secure)
+	// ctx ended just as the handshake succeeded, and the socket is being closed.
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}

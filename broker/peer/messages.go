@@ -88,8 +88,8 @@ func appendSnapshotMeta(b []byte, s *raftpb.Snapshot) []byte {
 	return binary.AppendUvarint(b, uint64(len(s.Data)))
 }
 
-// metas has the messages of a frame before the bytes of entries and snapshots are read. sizes has
-// the lengths of these bytes, in order.
+// metas holds the messages of a frame before the bytes of entries and snapshots are read. sizes
+// lists the lengths of these bytes, in order.
 type metas struct {
 	messages []multiraft.Message
 	sizes    []int
@@ -149,9 +149,11 @@ func (r *metaReader) message(m *multiraft.Message, out *metas, dataMax int) erro
 	}
 	m.Reject = flags&flagReject != 0
 	if flags&flagContext != 0 {
+		// Copy the context: the input is the connection's scratch buffer, which the next frame reuses.
 		m.Context = append([]byte(nil), r.Take(r.some(1))...)
 	}
 	if flags&flagEntries != 0 {
+		// An entry takes at least four bytes of metadata, which bounds the count before the allocation.
 		m.Entries = make([]raftpb.Entry, r.some(4))
 		for i := range m.Entries {
 			e := &m.Entries[i]
@@ -192,6 +194,7 @@ func (r *metaReader) snapshot(s *raftpb.Snapshot, out *metas, dataMax int) error
 // size reads a length of bytes in the data part.
 func (r *metaReader) size(out *metas, dataMax int) error {
 	n := r.Uvarint()
+	// Compare with the remaining bytes instead of adding n to the total, which could overflow.
 	if n > uint64(dataMax-out.total) {
 		return fmt.Errorf("%w: raft messages of more than the %d bytes in their frame", errFormat, dataMax)
 	}

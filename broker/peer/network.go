@@ -17,8 +17,8 @@ import (
 	"tidewater/internal/observe/loglimit"
 )
 
-// Network has all connections of this broker to other brokers. Its methods are safe for concurrent
-// use.
+// Network manages all connections between this broker and other brokers. Its methods are safe for
+// concurrent use.
 type Network struct {
 	cfg      Config
 	listener net.Listener
@@ -95,6 +95,7 @@ func (n *Network) Addr() net.Addr { return n.listener.Addr() }
 // Close ends all connections and the contexts of handlers, and waits for all loops and handlers. It
 // does not call watchers.
 func (n *Network) Close() error {
+	// Set closed first: SetPeers and askConn check it under the lock before they start goroutines.
 	n.mu.Lock()
 	already := n.closed
 	n.closed = true
@@ -104,6 +105,7 @@ func (n *Network) Close() error {
 	}
 	n.cancel()
 	err := n.listener.Close()
+	// Connections that are still in the handshake do not watch n.ctx, so close their sockets.
 	n.mu.Lock()
 	for nc := range n.accepted {
 		_ = nc.Close()
@@ -267,7 +269,7 @@ func (n *Network) requestConn(ctx context.Context, node int32) (*conn, error) {
 }
 
 // Ask is Call to the broker at an address, over a connection of its own. It is for the time before
-// ids are known. ErrWrongCluster and ErrVersion say who listens there.
+// ids are known. ErrWrongCluster and ErrVersion report that an incompatible broker listens there.
 func (n *Network) Ask(ctx context.Context, addr string, m Method, request []byte) ([]byte, error) {
 	select {
 	case n.asks <- struct{}{}:
@@ -353,7 +355,7 @@ func (n *Network) RoundTrip(node int32) time.Duration {
 // its new one. fn must not block.
 func (n *Network) Watch(fn func(node int32, boot uint64, up bool)) { n.watch.add(fn) }
 
-// Remote is what a peer says about itself.
+// Remote is the information from a peer's hello.
 type Remote struct {
 	Boot     uint64
 	Version  int // of the connection
@@ -361,7 +363,7 @@ type Remote struct {
 	Level    uint32
 }
 
-// Remote returns what a connected peer says about itself.
+// Remote returns the information from the hello of a connected peer.
 func (n *Network) Remote(node int32) (Remote, bool) {
 	p := n.peer(node)
 	if p == nil {

@@ -45,6 +45,8 @@ func (o *outbox) signal() {
 func (o *outbox) message(m *multiraft.Message) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	// The limit is checked before the message is added. So a message larger than bytesMax can still be
+	// sent, and the queue exceeds its limit by one message at most.
 	if o.closed || o.messages >= o.messagesMax || o.bytes >= o.bytesMax {
 		return false
 	}
@@ -136,6 +138,8 @@ func (o *outbox) take() *batch {
 	}
 	b := o.next
 	b.closeFrame()
+	// Senders fill the other batch while the writer works on this one without the lock. There is only
+	// one writer, and it calls written before it calls take again.
 	o.next, o.spare = o.spare, nil
 	return b
 }

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// peer is another broker: the links to it, and what heartbeats say about it.
+// peer is another broker: the links to it, and its state according to the heartbeats.
 type peer struct {
 	n      *Network
 	node   int32
@@ -14,8 +14,8 @@ type peer struct {
 	cancel context.CancelFunc
 	links  [links]*link
 	rtt    atomic.Int64 // nanoseconds, smoothed; 0 before the first
-	// answered is when the newest ping was sent that the peer has answered, saying that it hears this
-	// broker. It is 0 if the peer has said since that it does not.
+	// answered is the send time of the newest ping that the peer has answered with hears set. It is 0
+	// if a later heartbeat had hears unset.
 	answered atomic.Int64
 
 	mu      sync.Mutex // guards what follows
@@ -82,6 +82,7 @@ func (p *peer) address() string {
 // connected records a new control connection.
 func (p *peer) connected(c *conn) {
 	p.mu.Lock()
+	// The peer has restarted. Report the old process as down before pulse forgets its boot id.
 	if p.up && p.pulse.boot != c.theirs.boot {
 		p.up = false
 		p.n.watch.push(event{node: p.node, boot: p.pulse.boot})
@@ -97,13 +98,14 @@ func (p *peer) unreachable() {
 	p.pulse.fail()
 	down := p.judge()
 	p.mu.Unlock()
+	// reset takes link.mu, which comes before peer.mu in the lock order.
 	if down {
 		p.reset()
 	}
 }
 
-// seen notes that the peer's process dialed us, so it can be dialed now. If the process was
-// restarted, the connections to the old one are closed.
+// seen records that the peer has dialed this broker, and ends the backoff of its links. If the peer
+// was restarted, seen closes the connections to the old process.
 func (p *peer) seen(boot uint64) {
 	p.mu.Lock()
 	restarted := p.pulse.boot != 0 && p.pulse.boot != boot
@@ -121,10 +123,13 @@ func (p *peer) beat(c *conn, k kind, b beat) {
 	now := p.n.now()
 	p.mu.Lock()
 	before := p.echoes(now)
+	// Only a pong on the dialed connection, from the current process, shows that this broker's pings
+	// arrive. A pong from the future cannot be the echo of one of them.
 	if k == kindPong && c.dialed && c.theirs.boot == p.pulse.boot && int64(b.at) <= now {
 		p.pulse.echo(int64(b.at))
 		p.measure(now - int64(b.at))
 	}
+	// Pings and pongs on both control connections report the other direction.
 	p.pulse.say(c.theirs.boot, b.now, b.hears, now)
 	switch {
 	case !b.hears:
@@ -152,8 +157,8 @@ func (p *peer) measure(rtt int64) {
 	p.rtt.Store(max(rtt, 1))
 }
 
-// judge compares the state of the peer with the one that watchers know. It returns true if the peer
-// just went down. The caller holds mu.
+// judge recomputes whether the peer is up, and reports a change to the watchers. It returns true if
+// the peer just went down. The caller holds mu.
 func (p *peer) judge() (down bool) {
 	up := p.pulse.up(p.n.now()) && !p.removed
 	if up == p.up {
@@ -167,9 +172,10 @@ func (p *peer) judge() (down bool) {
 	return !up
 }
 
-// echoes reports whether our pings are answered, also since the peer was last down. So if this
-// broker considered a peer down, however briefly, the peer is always told once that we do not hear
-// it. It may lead groups whose other replicas have elected another leader. The caller holds mu.
+// echoes reports whether the peer answers our pings, including one sent since it last went down. So
+// a peer that this broker considered down, however briefly, must answer a new ping before our
+// heartbeats set hears again. This matters because the peer may lead groups whose other replicas
+// have elected another leader. The caller holds mu.
 func (p *peer) echoes(now int64) bool { return p.pulse.roundTrip(now) && p.pulse.echoed >= p.gaveUp }
 
 // hears reports whether the process with this boot id answers our pings.
@@ -182,6 +188,7 @@ func (p *peer) hears(boot uint64) bool {
 func (p *peer) isUp() (uint64, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// p.up can be one tick old, so check the deadlines again.
 	return p.pulse.boot, p.up && p.pulse.up(p.n.now())
 }
 
@@ -201,6 +208,7 @@ func (p *peer) tick() {
 	down := p.judge()
 	p.mu.Unlock()
 	if down {
+		// The connections may be dead without an error from TCP. Close them and dial again.
 		p.reset()
 		return
 	}
@@ -209,6 +217,8 @@ func (p *peer) tick() {
 		if c == nil || k != int(linkControl) && !all {
 			continue
 		}
+		// One connection can hang while the control link works. Dial only that link again; the peer stays
+		// up.
 		if k != int(linkControl) && now-c.echoedAt.Load() > int64(p.n.cfg.linkStallMax) {
 			c.close(errStalled)
 			continue

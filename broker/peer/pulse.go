@@ -29,6 +29,8 @@ func newPulse(window int64) pulse { return pulse{window: window, echoed: never, 
 
 // connect records a new control connection to a process.
 func (p *pulse) connect(boot uint64) {
+	// Keep the state across a reconnect to the same process, so that the peer stays up. A new process
+	// has a new clock, and has not answered anything yet.
 	if p.boot != boot {
 		*p = newPulse(p.window)
 		p.boot = boot
@@ -42,8 +44,9 @@ func (p *pulse) fail() { p.live = false }
 // echo records the answer to the ping that was sent at this time.
 func (p *pulse) echo(sent int64) { p.echoed = max(p.echoed, sent) }
 
-// say records what the process said at its time told.
+// say records the hears flag of a heartbeat that process boot sent at time told, by its own clock.
 func (p *pulse) say(boot uint64, told uint64, hears bool, now int64) {
+	// Heartbeats arrive on two connections and can overtake each other. Ignore the older one.
 	if boot != p.boot || told < p.told {
 		return
 	}

@@ -80,6 +80,7 @@ func (s *streamReader) Read(b []byte) (int, error) {
 		n, credit, err := s.take(b)
 		if credit > 0 {
 			p := part{id: s.id, credit: uint32(credit)}
+			// Credit bypasses the queue limit, so a full queue does not block Read.
 			_ = s.c.out.put(s.c.ctx, true, func(b []byte) []byte { return p.appendTo(b, kindCredit) })
 		}
 		if n > 0 || err != nil {
@@ -103,9 +104,12 @@ func (s *streamReader) take(b []byte) (n, credit int, err error) {
 		}
 	}
 	s.held -= n
+	// Report the end of the stream only after all buffered bytes were read.
 	if n == 0 {
 		return 0, 0, s.err
 	}
+	// Return credit at half the window: few frames are needed, and the writer can still use the other
+	// half while the credit is in transit.
 	if s.owed += n; s.owed >= s.window/2 && s.err == nil {
 		credit, s.owed = s.owed, 0
 	}
@@ -120,6 +124,7 @@ func (s *streamReader) Close() error {
 
 // stop ends the stream from this end.
 func (s *streamReader) stop(err error) {
+	// Send a cancel only if the handler has not ended the stream and the connection still works.
 	if s.c.asked.removeStream(s.id) {
 		s.c.sayCancel(s.id)
 	}
@@ -157,6 +162,8 @@ func (s *streamReader) signal() {
 func (s *streamReader) push(data []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// The writer has had no credit for buffered bytes or for owed ones. If they exceed the window
+	// together with this piece, the writer has violated flow control.
 	if s.held+s.owed+len(data) > s.window {
 		return fmt.Errorf("%w: stream passes its window of %d bytes", errFormat, s.window)
 	}

@@ -57,6 +57,8 @@ func (w *watch) run(ctx context.Context) {
 		}
 		for _, e := range w.take() {
 			switch {
+			// A new watcher passes through the same queue as the events. It gets the state as of that point,
+			// and so neither misses an event nor gets one twice.
 			case e.fn != nil:
 				fns = append(fns, e.fn)
 				for _, node := range slices.Sorted(maps.Keys(up)) {
