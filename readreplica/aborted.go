@@ -9,10 +9,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// The bucket has no list of aborted transactions: only a transaction's marker says whether
-// it was committed. So an answer to a reader of committed data is prepared by reading on
-// behind it, until the markers of all transactions in the answer are found. The result is
-// remembered by producer: a transaction that spans many answers is searched through once.
+// The bucket has no list of aborted transactions: only a transaction's marker shows whether it was
+// committed. So a read_committed fetch reads past the end of its response, until it has found the
+// markers of all transactions in the response. The results are cached by producer, so a transaction
+// that spans many responses is searched only once.
 
 // ending is the result of the search for a transaction's marker.
 type ending struct {
@@ -25,14 +25,14 @@ type ending struct {
 const (
 	// endingsMax bounds the endings that are remembered, one for each producer.
 	endingsMax = 10_000
-	// markersBytes is how much is read at a time to find markers, markersReads how often
-	// for one answer. The client's next request goes on with the search.
+	// markersBytes is the size of one read in the search for markers. markersReads limits the reads for
+	// one response; the client's next request continues the search.
 	markersBytes = 1 << 20
 	markersReads = 64
 )
 
-// decide cuts an answer off before the first transaction whose marker is not found, and
-// lists the aborted transactions in it.
+// decide truncates a response before the first transaction whose marker is not found, and lists the
+// aborted transactions in the response.
 func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
 	open := map[int64]record.Offset{} // by producer, where a transaction without a marker so far begins
 	at := record.Offset(0)
@@ -41,6 +41,7 @@ func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
 		at = record.Batch(raw).NextOffset()
 	}
 	at = p.recall(open, res, at)
+	// Search up to the high watermark: a marker may lie above the last stable offset.
 	for n := 0; len(open) > 0 && at < res.Offsets.HighWatermark && n < markersReads; n++ {
 		more, err := p.give(ctx, logio.ReadRequest{Offset: at, BytesMax: markersBytes, MinOne: true, CurrentEpoch: -1})
 		if err != nil {
@@ -50,12 +51,15 @@ func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
 			return fmt.Errorf("%w: nothing at offset %d", logio.ErrStorage, at)
 		}
 		for _, raw := range more.Batches {
+			// Track only markers here. Transactions that begin after the response do not matter.
 			if b := record.Batch(raw); b.Control() {
 				p.track(b, open, res)
 			}
 			at = record.Batch(raw).NextOffset()
 		}
 	}
+	// The outcome of these transactions is still unknown. Save the progress of the search, and hide
+	// their records by lowering the last stable offset of this response.
 	for id, from := range open { // the order does not matter: the lowest offset counts
 		p.remember(id, ending{from: from, marker: -1, end: at})
 		res.Offsets.LastStable = min(res.Offsets.LastStable, from)
@@ -85,6 +89,7 @@ func (p *Partition) track(b record.Batch, open map[int64]record.Offset, res *log
 func (p *Partition) remember(id int64, e ending) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// The entries are only a cache, so dropping all of them just repeats some searches.
 	if p.endings == nil || len(p.endings) >= endingsMax {
 		p.endings = map[int64]ending{}
 	}
@@ -101,9 +106,12 @@ func (p *Partition) recall(open map[int64]record.Offset, res *logio.ReadResult, 
 	for id, from := range open { // the order does not matter
 		switch e, ok := p.endings[id]; {
 		case ok && e.from <= from && from < e.marker:
+			// The batch lies between an earlier batch of the cached transaction and its marker, so it belongs
+			// to that transaction.
 			e.list(id, from, res)
 			delete(open, id)
 		case ok && e.from <= from && e.marker < 0 && e.end > from:
+			// An earlier search found no marker of this transaction below e.end.
 			first = min(first, max(at, e.end))
 		default:
 			first = at
@@ -112,7 +120,7 @@ func (p *Partition) recall(open map[int64]record.Offset, res *logio.ReadResult, 
 	return max(first, at)
 }
 
-// list adds the transaction to those of the answer that were aborted, if it was.
+// list adds the transaction to res.Aborted if it was aborted.
 func (e *ending) list(id int64, from record.Offset, res *logio.ReadResult) {
 	if e.abort {
 		res.Aborted = append(res.Aborted, logio.AbortedTxn{ProducerID: id, FirstOffset: from, LastOffset: e.marker})

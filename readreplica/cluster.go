@@ -21,10 +21,10 @@ type Topic struct {
 	Partitions int32
 }
 
-// Config of a followed cluster.
+// Config configures a Cluster.
 type Config struct {
 	Store objstore.Store // may be read-only
-	// Layout names tenant and cluster; its incarnation is found.
+	// Layout names the tenant and the cluster. The incarnation is discovered in the bucket.
 	Layout manifest.Layout
 	// Topics reads the tiered topics out of the metadata blob.
 	Topics func(blob []byte) ([]Topic, error)
@@ -35,18 +35,17 @@ type Config struct {
 	// Switching, if not nil, is called from RunOnce before the first partition of an incarnation is
 	// opened. After an error the old one is still followed, and the next sweep tries again.
 	Switching func(context.Context, manifest.Layout) error
-	// MemoryMax bounds tail bytes in memory, 0 is 256 MiB. Spool has room for more of them. Nil:
-	// at the bound nothing is read until the source has archived.
+	// MemoryMax bounds tail bytes in memory, 0 is 256 MiB. Spool stores the excess on disk. If it is
+	// nil, reading of tails pauses at the bound until the source has archived them.
 	MemoryMax int64
 	Spool     *Spool
-	// SweepEvery is the pause between looks for a new incarnation, metadata,
-	// and series. 0 is 5 s.
+	// SweepEvery is the interval of checks for a new incarnation, metadata and series. 0 is 5 s.
 	SweepEvery time.Duration
-	// ManifestEvery is how often each partition's manifest is looked at although
-	// nothing was announced. 0 is five minutes.
+	// ManifestEvery is how often each partition's manifest is polled even if no tail object has
+	// announced a new one. 0 is five minutes.
 	ManifestEvery time.Duration
-	// Requests is how many manifests are looked for side by side. 0 is one, and then no
-	// goroutine is started.
+	// Requests is how many manifests are polled concurrently. 0 is one, and then no goroutine is
+	// started.
 	Requests int
 	Now      func() time.Time
 }
@@ -55,8 +54,8 @@ const (
 	defaultMemory        = 256 << 20
 	defaultSweepEvery    = 5 * time.Second
 	defaultManifestEvery = 5 * time.Minute
-	// manifestsTime is after how long the next run goes on with manifests that can wait:
-	// what they cover is in memory.
+	// manifestsTime limits the time that readManifests spends on manifests that are not urgent. They
+	// can wait for the next call, because their records are already available from the tails.
 	manifestsTime = 250 * time.Millisecond
 )
 
@@ -74,19 +73,19 @@ type Cluster struct {
 	topics []Topic
 	parts  map[record.PartitionID]*follow // looked up by key; ids holds the order
 	ids    []record.PartitionID
-	read   time.Time // up to then all that the source had written to the bucket was read
+	read   time.Time // everything that the source wrote before this time was read
 }
 
-// follow is one partition with what RunOnce needs of it.
+// follow is a partition with the state that RunOnce keeps for it.
 type follow struct {
 	*Partition
 	src    *remote.Partition
 	wanted uint64 // highest manifest number announced
 	looked time.Time
-	tried  time.Time // looked, or it could not be read
+	tried  time.Time // the last poll, successful or not
 }
 
-// Open makes a cluster; it asks the bucket nothing before RunOnce.
+// Open returns a Cluster. It sends no request to the bucket before RunOnce.
 func Open(cfg Config) *Cluster {
 	if cfg.MemoryMax == 0 {
 		cfg.MemoryMax = defaultMemory
@@ -101,7 +100,7 @@ func Open(cfg Config) *Cluster {
 	return &Cluster{cfg: cfg, parts: map[record.PartitionID]*follow{}, read: cfg.Now()}
 }
 
-// Topics are those of the newest metadata read.
+// Topics returns the topics of the newest metadata that was read.
 func (c *Cluster) Topics() []Topic {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -118,15 +117,16 @@ func (c *Cluster) Partition(id record.PartitionID) *Partition {
 	return nil
 }
 
-// Incarnation is the one followed, 0 before the first.
+// Incarnation returns the incarnation that is followed, 0 before the first.
 func (c *Cluster) Incarnation() uint32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.layout.Incarnation
 }
 
-// Lag is for how long a partition has lacked the oldest of what the source has of it in the
-// bucket, as far as that is known; while nothing can be read, the time since something could.
+// Lag returns the age of the oldest data of a partition that is known to be in the bucket but is
+// not served yet. While the bucket cannot be read, it returns the time since the last complete
+// read.
 func (c *Cluster) Lag(id record.PartitionID) time.Duration {
 	c.mu.Lock()
 	since, f := c.read, c.parts[id]
@@ -139,10 +139,10 @@ func (c *Cluster) Lag(id record.PartitionID) time.Duration {
 	return max(c.cfg.Now().Sub(since), 0)
 }
 
-// Close ends all partitions. RunOnce must not run.
+// Close closes all partitions. It must not be called concurrently with RunOnce.
 func (c *Cluster) Close() { c.reset(nil) }
 
-// RunOnce reads what is new. Call it about twice a second.
+// RunOnce reads new metadata, manifests and tail objects. Call it about twice a second.
 func (c *Cluster) RunOnce(ctx context.Context) error {
 	now := c.cfg.Now()
 	var faults []error
@@ -151,12 +151,12 @@ func (c *Cluster) RunOnce(ctx context.Context) error {
 		if err != nil && c.meta == 0 {
 			return err
 		}
-		if err != nil { // the logs that are known go on
+		if err != nil { // keep following the known partitions
 			faults = append(faults, err)
 		}
 		c.swept = now
 	}
-	// New partitions first: where their manifests end, their tails begin.
+	// Read the manifests of new partitions first: their tails begin where their manifests end.
 	if err := c.readManifests(ctx, now); err != nil {
 		faults = append(faults, err)
 	}
@@ -165,9 +165,11 @@ func (c *Cluster) RunOnce(ctx context.Context) error {
 			faults = append(faults, err)
 		}
 	}
+	// The tails may have announced newer manifests, or revealed a gap.
 	if err := c.readManifests(ctx, now); err != nil {
 		faults = append(faults, err)
 	}
+	// Any series may have data of any partition, so the slowest series determines the lag.
 	read := now
 	for _, s := range c.series {
 		if s.read.Before(read) {
@@ -192,6 +194,8 @@ func (c *Cluster) sweep(ctx context.Context) error {
 				return err
 			}
 		}
+		// Close all partitions of the old incarnation. With c.meta at 0, readMetadata below opens them
+		// again in the new one.
 		c.reset(nil)
 		c.mu.Lock()
 		c.layout = c.cfg.Layout.At(newest)
@@ -201,11 +205,12 @@ func (c *Cluster) sweep(ctx context.Context) error {
 	if c.layout.Incarnation == 0 {
 		return fmt.Errorf("follow cluster %s: no complete incarnation in the bucket: %w", manifest.ClusterName(c.cfg.Layout.ClusterID), objstore.ErrNotFound)
 	}
-	// A broker of the source that has started again is followed whatever the metadata says.
+	// List the series even if the metadata cannot be read, so that the new series of a restarted source
+	// broker is followed.
 	return errors.Join(c.readMetadata(ctx), c.listSeries(ctx))
 }
 
-// newestComplete is the newest incarnation that has metadata.
+// newestComplete returns the newest incarnation above known that has metadata, or else known.
 func newestComplete(ctx context.Context, store objstore.Store, l manifest.Layout, known uint32) (uint32, error) {
 	newest, err := manifest.NewestIncarnation(ctx, store, l)
 	if err != nil {
@@ -241,8 +246,8 @@ func (c *Cluster) readMetadata(ctx context.Context) error {
 	return nil
 }
 
-// reset opens the partitions of topics and closes all others. New ones start
-// empty; the tail objects that may have something of them are read again.
+// reset opens the partitions of topics and closes all others. New partitions start empty, and the
+// tail objects that may have their data are read again.
 func (c *Cluster) reset(topics []Topic) {
 	c.mu.Lock()
 	old := c.parts
@@ -264,10 +269,13 @@ func (c *Cluster) reset(topics []Topic) {
 	}
 	kept := c.parts
 	c.mu.Unlock()
+	// Close outside c.mu: close calls the waiters of the partition.
 	for _, id := range oldIDs {
 		if kept[id] == nil {
 			old[id].close()
 			for _, s := range c.series {
+				// The partition's batches are discarded. If it comes back, 0 makes goBack restart the series from
+				// its oldest object.
 				s.passed[id] = 0
 			}
 		}
@@ -277,7 +285,7 @@ func (c *Cluster) reset(topics []Topic) {
 	}
 }
 
-// goBack has the tail objects read again that may have something of a partition.
+// goBack rewinds each series to the first object that may have data of a partition.
 func (c *Cluster) goBack(id record.PartitionID) {
 	for _, s := range c.series {
 		if n, ok := s.passed[id]; ok {
@@ -312,15 +320,16 @@ func (c *Cluster) memory() int64 {
 	return n
 }
 
-// readManifests follows those partitions of which a newer manifest was
-// announced, new ones, the heaviest, and each of them now and then. One that cannot be
-// read does not keep the others waiting, nor do many the tail objects.
+// readManifests polls the manifests that are due: those that a tail has announced, those of new
+// partitions and of the heaviest one, and periodically all others. A manifest that cannot be read
+// does not block the others, and manifestsTime keeps many manifests from delaying the tails.
 func (c *Cluster) readManifests(ctx context.Context, now time.Time) error {
 	var faults []error
 	began, parts := c.cfg.Now(), c.follows()
 	list, urgent := c.due(parts, now)
 	for n := 0; n < len(list); n += c.cfg.Requests {
 		if n >= urgent && c.cfg.Now().Sub(began) >= manifestsTime {
+			// The next call starts with this partition, so that none starves.
 			c.turn = list[n]
 			break
 		}
@@ -340,14 +349,15 @@ func (c *Cluster) readManifests(ctx context.Context, now time.Time) error {
 			f.covered(f.src.Manifest())
 		}
 		if away == len(group) {
-			break // most likely the bucket's trouble; if not, the next run goes on with others
+			break // the bucket is probably down; if not, the next run polls the others
 		}
 	}
 	return errors.Join(faults...)
 }
 
-// due returns the indexes of the partitions whose manifests are to be looked for: first the
-// urgent ones, which are new or hold too much memory, then those that can wait, by turns.
+// due returns the indexes of the partitions whose manifests must be polled, and how many of them
+// are urgent. The urgent ones come first: they have no confirmed manifest or hold too much memory.
+// The others follow in round-robin order.
 func (c *Cluster) due(parts []*follow, now time.Time) (list []int, urgent int) {
 	heaviest := c.heaviest(now)
 	var others []int
@@ -364,7 +374,7 @@ func (c *Cluster) due(parts []*follow, now time.Time) (list []int, urgent int) {
 	return append(list, others...), len(list)
 }
 
-// refresh looks for newer manifests of a group of parts, side by side.
+// refresh polls the manifests of a group of parts concurrently, and returns an error for each.
 func refresh(ctx context.Context, parts []*follow, group []int) []error {
 	errs := make([]error, len(group))
 	var others sync.WaitGroup
@@ -384,9 +394,10 @@ func (f *follow) due(now time.Time, every, again time.Duration) bool {
 	return f.looked.IsZero() || f.wanted > f.known() || now.Sub(f.looked) >= every
 }
 
-// heaviest is the partition that holds most memory when there is no more: no tail is read
-// then that would announce the manifest which lets it go. It is nil when there is room,
-// or when all that hold any were looked at a moment ago.
+// heaviest returns the partition that holds the most memory, if the limit is exceeded. No tails are
+// read in that state, so no tail can announce the manifest that would free the memory. It skips
+// partitions that were polled within SweepEvery, and returns nil if none is left or the limit
+// holds.
 func (c *Cluster) heaviest(now time.Time) *follow {
 	if c.memory() <= c.cfg.MemoryMax {
 		return nil

@@ -1,5 +1,5 @@
-// Package readreplica serves a foreign cluster's partitions from its bucket,
-// without a right to write there and without asking that cluster anything.
+// Package readreplica serves the partitions of another cluster from that cluster's bucket. It needs
+// no write access to the bucket and never contacts the source cluster.
 //
 // It is a second implementation of kafka.Partition: segments are read by
 // manifest through tiering/remote, the newest batches from the tail objects,
@@ -9,21 +9,20 @@
 //	manifests (when an extent announces a number) --/                        '--> high watermark, last stable, log start
 //
 // Invariants:
-//   - What is shown is the contiguous run from the manifest's end: the high
-//     watermark never passes a gap, never goes back, and neither do last
-//     stable offset and log start.
-//   - Only the newest incarnation is followed; when a newer one appears, the
-//     partitions are reopened there.
-//   - A tail object that was not read, because it was deleted first or is
-//     damaged, may have announced a manifest: after such a gap all manifests are
-//     read again, and a partition lags until its own is.
-//   - Tail bytes in memory are bounded. What finds no room goes to files in the
-//     spool until manifests cover it (spool.go). Without room on the disk the
-//     replica stops reading tails until manifests have caught up, and its lag grows.
+//   - A partition serves the contiguous run of batches from the manifest's end. The high watermark
+//     never passes a gap. It does not go back, and neither does the last stable offset, except
+//     after an unsafe recovery in the source (recovered.go). The log start never goes back.
+//   - Only the newest incarnation is followed. When a newer one appears, the partitions are
+//     reopened there.
+//   - A tail object that was deleted before it was read, or is damaged, may have announced a
+//     manifest. After such a gap all manifests are read again, and a partition counts as lagging
+//     until its manifest was read.
+//   - Tail bytes in memory are bounded. The excess moves to files in the spool until manifests
+//     cover it (spool.go). If the disk is full too, the replica stops reading tails until manifests
+//     have caught up, and its lag grows.
 //
-// Loops: Cluster.RunOnce is a core for one caller, called a few times a second
-// by a loop of package server; it looks for manifests side by side, and waits for
-// all of them. A Partition's methods are safe to call concurrently;
-// Partition.mu is never held across the bucket or a callback. Nothing survives
-// a crash and nothing needs to.
+// Goroutines: package server calls Cluster.RunOnce a few times a second, from one goroutine.
+// RunOnce polls manifests concurrently and waits for all requests. The methods of Partition are
+// safe for concurrent use. Partition.mu is never held during a request to the bucket or a callback.
+// Nothing survives a crash: all state is read from the bucket again.
 package readreplica

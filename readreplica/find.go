@@ -34,6 +34,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	case logio.TimeMaxTimestamp:
 		return p.findMax(ctx, o, iso)
 	}
+	// Search in offset order: the segments first, and the tails only if the segments have no match.
 	found, err := p.src.Find(ctx, o.LogStart, ts)
 	if err != nil {
 		return logio.FoundOffset{}, err
@@ -53,6 +54,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	if err != nil {
 		return logio.FoundOffset{}, err
 	}
+	// The first match is not visible at this isolation level yet.
 	if found.Offset >= o.End(iso) {
 		return logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, nil
 	}
@@ -73,11 +75,12 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 	if err != nil {
 		return logio.FoundOffset{}, err
 	}
+	// Pass the best timestamp of the tails, so that segments with only older records are not read.
 	found, err := p.src.FindMax(ctx, o.LogStart, end, ms)
 	if err != nil {
 		return found, err
 	}
-	// What both hold is the same record; of equals the lower offset counts.
+	// If the timestamps are equal, the lower offset wins.
 	if ms > found.Timestamp || ms == found.Timestamp && at < found.Offset {
 		return logio.FoundOffset{Offset: at, Timestamp: ms, Epoch: epoch}, nil
 	}
@@ -87,6 +90,7 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 // eachTail calls fn with the batches that may not be in a segment yet, oldest first: the wanted
 // chunks of the spool, then the batches in memory. The batches are read-only.
 func (p *Partition) eachTail(wanted func(*chunk) bool, fn func([]record.Batch) error) error {
+	// Hold the files before unlocking. Otherwise a new manifest could remove them during the reads.
 	p.mu.Lock()
 	chunks, run := slices.Clone(p.spooled), slices.Clone(p.run)
 	for i := range chunks {
@@ -117,7 +121,7 @@ func batchesOf(run []piece) []record.Batch {
 	return all
 }
 
-// epochOf is the leader epoch of an offset, -1 if unknown.
+// epochOf returns the leader epoch of an offset, -1 if unknown.
 func (p *Partition) epochOf(o record.Offset) record.LeaderEpoch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,12 +142,15 @@ func (p *Partition) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
 		return logio.EpochEnd{}, logio.ErrClosed
 	}
 	o := p.offsets()
+	// An epoch newer than the current one is unknown. The current one ends at the high watermark.
 	if epoch >= o.Epoch {
 		if epoch > o.Epoch {
 			return logio.EpochEnd{Epoch: -1, End: -1}, nil
 		}
 		return logio.EpochEnd{Epoch: o.Epoch, End: o.HighWatermark}, nil
 	}
+	// An older epoch ends where the next higher one begins. Without a higher one in the history, it
+	// reaches to the high watermark.
 	i := slices.IndexFunc(p.epochs, func(h logio.EpochStart) bool { return h.Epoch > epoch })
 	switch {
 	case len(p.epochs) == 0:

@@ -23,22 +23,22 @@ type Partition struct {
 
 	mu       sync.Mutex
 	closed   bool
-	opened   bool          // a look for the manifest has succeeded
+	opened   bool          // a poll of the manifest has succeeded
 	archived record.Offset // end of the manifest
 	manifest uint64        // its number
 	logStart record.Offset
 	end      record.Offset // of the contiguous run: high watermark shown
-	stable   record.Offset // newest last stable offset heard of
+	stable   record.Offset // highest last stable offset that the source has reported
 	epoch    record.LeaderEpoch
 	epochs   []logio.EpochStart
 	newest   logio.EpochStart  // the newest epoch that a tail object stated; it begins at or below Start
 	spooled  []chunk           // contiguous batches up to run; older ones may be in the manifest, too
 	dropped  []chunk           // taken out of spooled
 	run      []piece           // contiguous batches up to end, after those that are spooled
-	waiting  []extent          // heard of, but behind a gap
+	waiting  []extent          // read, but after a gap
 	bytes    int64             // of run and waiting
-	told     mark              // the source's newest high watermark that was heard of
-	lacks    mark              // the oldest one heard of that is not shown; zero: there is none
+	told     mark              // the newest high watermark that the source has reported
+	lacks    mark              // the oldest reported one that is not served yet; zero: none
 	doubted  time.Time         // since when there may be a manifest that was not announced here; zero: there is none
 	endings  map[int64]ending  // by producer, see aborted.go
 	waiters  map[uint64]waiter // by turn
@@ -63,7 +63,7 @@ type waiter struct {
 	fn    func()
 }
 
-// mark is a high watermark that the source had at a time by its clock.
+// mark is a high watermark of the source, with its time by the source's clock.
 type mark struct {
 	end record.Offset
 	at  time.Time
@@ -73,15 +73,18 @@ func newPartition(src *remote.Partition, source [16]byte, now time.Time) *Partit
 	return &Partition{src: src, source: source, doubted: now, waiters: map[uint64]waiter{}}
 }
 
-// waitingMax bounds extents that wait behind a gap. The oldest go: the manifest that
-// closes it will reach the newest.
+// waitingMax bounds the extents that wait after a gap. The oldest are dropped first: the manifest
+// that closes the gap is likely to cover them.
 const waitingMax = 64
 
-// apply takes what a tail object says. batches are those of x, checked.
-// Of damaged ones there are none.
+// apply applies one extent of a tail object. batches are the checked batches of x, or none if they
+// are damaged.
 func (p *Partition) apply(x *manifest.Extent, batches [][]byte, created time.Time) {
 	p.mu.Lock()
+	// First remove the records that a newer leader has replaced, so that its batches can follow.
 	p.stated(x, batches)
+	// The series of different brokers are read in any order, so x may come from an earlier leader.
+	// Ignore its high watermark then, and let the other values only grow.
 	if x.Epoch >= p.epoch {
 		p.told = mark{x.HighWatermark, created}
 	}
@@ -95,21 +98,25 @@ func (p *Partition) apply(x *manifest.Extent, batches [][]byte, created time.Tim
 		p.waiting = append(p.waiting, extent{*x, batches})
 		p.bytes += x.Length
 	}
+	// New batches always pass through waiting. join moves those that continue the run.
 	p.join()
 	if len(p.waiting) > waitingMax {
 		p.bytes -= p.waiting[0].Length
 		p.waiting = slices.Delete(p.waiting, 0, 1)
 	}
 	p.reckon()
+	// Remove files and call waiters after unlocking: a waiter may call back into the partition.
 	fire, old := p.ripe(), p.takeDropped()
 	p.mu.Unlock()
 	dropAll(old)
 	call(fire)
 }
 
-// reckon sees what the partition lacks.
+// reckon updates lacks, the oldest known high watermark of the source that is not served yet.
 func (p *Partition) reckon() {
 	end := max(p.end, p.logStart)
+	// Keep the old mark until it is reached, so that the lag keeps growing while newer marks arrive.
+	// The minimum covers a source whose high watermark went back.
 	if end >= min(p.lacks.end, p.told.end) {
 		p.lacks = mark{}
 		if end < p.told.end {
@@ -118,13 +125,13 @@ func (p *Partition) reckon() {
 	}
 }
 
-// join moves what follows the run without a gap into it, highest epoch first.
+// join appends the waiting extents that continue the run without a gap, highest epoch first.
 func (p *Partition) join() {
 	for {
 		best := -1
 		for i := range p.waiting {
 			x := &p.waiting[i]
-			// Below the log start nothing is read any more: no gap.
+			// Offsets below the log start cannot be read, so missing ones there are not a gap.
 			if x.Base <= max(p.end, p.logStart) && x.Next > p.end && (best < 0 || x.Epoch > p.waiting[best].Epoch) {
 				best = i
 			}
@@ -134,6 +141,7 @@ func (p *Partition) join() {
 		}
 		p.take(best)
 	}
+	// Drop the extents that end at or below the end of the run.
 	p.waiting = slices.DeleteFunc(p.waiting, func(x extent) bool {
 		if x.Next > p.end {
 			return false
@@ -143,13 +151,14 @@ func (p *Partition) join() {
 	})
 }
 
-// take appends what waits at i to the run, as far as it is part of the log.
+// take appends the waiting extent i to the run, up to its first batch that is not in the log.
 func (p *Partition) take(i int) {
 	x := p.waiting[i]
 	p.waiting = slices.Delete(p.waiting, i, i+1)
 	p.bytes -= x.Length
 	for _, raw := range x.batches {
 		b := record.Batch(raw)
+		// Extents can overlap each other and the manifest.
 		if b.NextOffset() <= p.end {
 			continue
 		}
@@ -165,8 +174,8 @@ func (p *Partition) take(i int) {
 	}
 }
 
-// covered takes over what the newest manifest says: the run in memory that it
-// covers goes.
+// covered applies the newest manifest (nil if there is none), and drops the batches in memory and
+// in the spool that it covers.
 func (p *Partition) covered(m *manifest.Manifest) {
 	p.mu.Lock()
 	p.doubted, p.opened = time.Time{}, true
@@ -175,10 +184,13 @@ func (p *Partition) covered(m *manifest.Manifest) {
 		p.logStart = max(p.logStart, m.LogStart)
 		p.epoch = max(p.epoch, m.Epoch)
 		p.stable = max(p.stable, m.StableTo)
+		// Cut off replaced records before p.end is raised, because cut can lower p.end.
 		for _, e := range m.Epochs {
 			p.begins(e.Epoch, e.Start)
 		}
 		p.mergeEpochs(m.Epochs)
+		// The manifest may close the gap before waiting extents. Join them first, so that the loop below
+		// also drops what they have below the manifest's end.
 		p.end = max(p.end, m.End)
 		p.join()
 		n := 0
@@ -200,7 +212,8 @@ func (p *Partition) covered(m *manifest.Manifest) {
 	call(fire)
 }
 
-// unspool takes chunks out of the spooled ones. Their files are dropped once mu is free.
+// unspool removes the chunks [from, to) from spooled. The caller drops their files after it has
+// released mu (takeDropped).
 func (p *Partition) unspool(from, to int) {
 	p.dropped = append(p.dropped, p.spooled[from:to]...)
 	p.spooled = slices.Concat(p.spooled[:from], p.spooled[to:])
@@ -225,7 +238,7 @@ func (p *Partition) oldest(bytesMax int64) (run []piece, bytes int64) {
 	return p.run[:n:n], bytes
 }
 
-// spool notes that the oldest n batches in memory are in chunks now.
+// spool replaces the oldest n batches in memory by the chunks to which they were written.
 func (p *Partition) spool(n int, bytes int64, chunks []chunk) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -245,7 +258,8 @@ func (p *Partition) mergeEpochs(h []logio.EpochStart) {
 	p.epochs = merged
 }
 
-// lacksSince is when the source had more than is shown, zero if that is not known of it.
+// lacksSince returns since when the source has, or may have, records that are not served yet. It
+// returns zero if no such records are known.
 func (p *Partition) lacksSince() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -255,7 +269,7 @@ func (p *Partition) lacksSince() time.Time {
 	return p.lacks.at
 }
 
-// doubt notes that manifests written since then may not have been announced here.
+// doubt records that announcements of manifests written after since may have been missed.
 func (p *Partition) doubt(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -267,7 +281,7 @@ func (p *Partition) doubt(since time.Time) {
 	}
 }
 
-// held bytes, for the bound over all partitions.
+// memory returns the bytes of batches in memory, which count against Config.MemoryMax.
 func (p *Partition) memory() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -288,7 +302,7 @@ func (p *Partition) known() uint64 {
 	return p.manifest
 }
 
-// Append implements kafka.Partition: a replica takes nothing.
+// Append implements kafka.Partition. A read replica rejects all writes.
 func (p *Partition) Append(r logio.AppendRequest) {
 	r.Done(logio.AppendResult{Err: p.readOnly(), BaseOffset: -1, AppendTime: -1, LogStart: -1})
 }
@@ -298,7 +312,7 @@ func (p *Partition) Trim(context.Context, record.Offset) (record.Offset, error) 
 	return -1, p.readOnly()
 }
 
-// readOnly names the cluster that takes what this one refuses.
+// readOnly returns the error for a write. It names the source cluster.
 func (p *Partition) readOnly() error {
 	return fmt.Errorf("%w: this is a read replica: produce to the source cluster, %s", logio.ErrReadOnly, manifest.ClusterName(p.source))
 }
@@ -320,6 +334,8 @@ func (p *Partition) Offsets() (logio.Offsets, error) {
 }
 
 func (p *Partition) offsets() logio.Offsets {
+	// The values come from different objects: the log start may be above the run, and the last stable
+	// offset above a gap. Clamp them so that LogStart <= LastStable <= HighWatermark.
 	end := max(p.end, p.logStart)
 	return logio.Offsets{
 		LogStart: p.logStart, LocalLogStart: max(p.logStart, p.archived), Archived: p.archived,
@@ -336,13 +352,14 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	return res, err
 }
 
-// give is Read without regard to transactions.
+// give is Read without the search for aborted transactions.
 func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	p.mu.Lock()
 	o := p.offsets()
 	err := p.refuse(r, o)
 	end := o.End(r.Isolation)
 	var res logio.ReadResult
+	// Try memory, then the spool, then the bucket. A read at or above end is empty, and needs no I/O.
 	inMemory := err == nil && (r.Offset >= end || len(p.run) > 0 && p.run[0].base <= r.Offset)
 	if inMemory {
 		res = pick(p.run, r, end, logio.FromMemory)
@@ -373,12 +390,13 @@ func (p *Partition) give(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	if err != nil {
 		return logio.ReadResult{Offsets: o}, err
 	}
+	// The bucket's manifest may be newer than o. Return nothing above the end that o reports.
 	res.Offsets = o
 	clip(&res, end)
 	return res, nil
 }
 
-// clip drops batches that begin at or above the end that is shown.
+// clip drops the batches that reach beyond end (exclusive).
 func clip(res *logio.ReadResult, end record.Offset) {
 	for n := len(res.Batches); n > 0 && record.Batch(res.Batches[n-1]).NextOffset() > end; n-- {
 		res.Batches = res.Batches[:n-1]
@@ -399,7 +417,8 @@ func (p *Partition) refuse(r logio.ReadRequest, o logio.Offsets) error {
 	return nil
 }
 
-// holdChunk finds the chunk with an offset, whose file stays until the caller drops it.
+// holdChunk returns the chunk that contains an offset, and holds its file. The caller must drop the
+// file.
 func (p *Partition) holdChunk(o record.Offset) (chunk, bool) {
 	i := slices.IndexFunc(p.spooled, func(c chunk) bool { return o < c.next })
 	if i < 0 || o < p.spooled[i].base {
@@ -409,7 +428,7 @@ func (p *Partition) holdChunk(o record.Offset) (chunk, bool) {
 	return p.spooled[i], true
 }
 
-// pick answers from contiguous batches.
+// pick returns the batches of run that a request selects, up to end (exclusive).
 func pick(run []piece, r logio.ReadRequest, end record.Offset, from logio.Source) logio.ReadResult {
 	var res logio.ReadResult
 	size := 0
@@ -450,7 +469,7 @@ func (p *Partition) Notify(iso logio.Isolation, after record.Offset, fn func()) 
 	}
 }
 
-// ripe takes out the waiters whose time has come, in the order they came.
+// ripe removes the waiters that can be woken, and returns their callbacks in order of arrival.
 func (p *Partition) ripe() []func() {
 	if len(p.waiters) == 0 {
 		return nil
@@ -477,7 +496,7 @@ func call(fns []func()) {
 	}
 }
 
-// close makes every call answer ErrClosed.
+// close wakes all waiters and releases the spool. Later reads return ErrClosed.
 func (p *Partition) close() {
 	p.mu.Lock()
 	p.closed = true

@@ -13,11 +13,12 @@ import (
 // elected leader has everything that was committed. After 'tidewater partition unsafe-recover'
 // there can be some: tail objects of the lost leader, whose records were given up.
 
-// begins notes that epoch begins at or below an offset, and stops showing what earlier leaders
-// have above it.
+// begins records that epoch begins at or below offset at, and removes the batches of earlier epochs
+// above that offset.
 func (p *Partition) begins(epoch record.LeaderEpoch, at record.Offset) {
 	if i := slices.IndexFunc(p.spooled, func(c chunk) bool { return c.next > at && c.epoch < epoch }); i >= 0 {
-		// The whole chunk goes. The new leader's tail begins at the end of the manifest, below it.
+		// Drop the whole chunk and everything after it. The new leader's tail begins at the end of the
+		// manifest, so it supplies the valid batches again.
 		p.cut(0, max(p.spooled[i].base, p.archived))
 		p.unspool(i, len(p.spooled))
 		return
@@ -29,7 +30,7 @@ func (p *Partition) begins(epoch record.LeaderEpoch, at record.Offset) {
 	p.cut(i, max(p.run[i].base, p.archived))
 }
 
-// cut takes the batches from i on out of the run, which then ends at end.
+// cut removes the batches from index i on from the run, which then ends at end.
 func (p *Partition) cut(i int, end record.Offset) {
 	for _, b := range p.run[i:] {
 		p.bytes -= int64(len(b.batch))
@@ -37,11 +38,13 @@ func (p *Partition) cut(i int, end record.Offset) {
 	p.end = end
 	p.run = slices.Clone(p.run[:i])
 	p.epochs = slices.DeleteFunc(p.epochs, func(e logio.EpochStart) bool { return e.Start >= p.end })
-	// Transactions may have ended in what is gone. The new leader states its last stable offset.
+	// Markers may have been among the removed batches. The new leader's tails restore the last stable
+	// offset.
 	p.stable, p.endings = 0, nil
 }
 
-// stated applies what an extent says of where its leader's epoch, and those of its batches, begin.
+// stated applies what an extent shows about the start of its leader's epoch, and of the epochs of
+// its batches.
 func (p *Partition) stated(x *manifest.Extent, batches [][]byte) {
 	// A leader's high watermark is never below the beginning of its epoch.
 	switch {
@@ -53,6 +56,8 @@ func (p *Partition) stated(x *manifest.Extent, batches [][]byte) {
 	if len(p.run)+len(p.spooled) == 0 {
 		return
 	}
+	// The high watermark is only an upper bound of the epoch's start. The first batch of each epoch in
+	// the extent may show a lower one.
 	p.begins(x.Epoch, x.HighWatermark)
 	epoch := record.LeaderEpoch(-1)
 	for _, raw := range batches {

@@ -15,16 +15,16 @@ import (
 // series is one series of tail objects.
 type series struct {
 	*remote.TailReader
-	// passed is, for the partitions that are not followed, the first object that may
-	// have something of them: should they be followed, reading goes back there.
+	// passed maps each partition that is not followed to the first object that may have its data. If
+	// the partition is followed later, reading restarts there.
 	passed map[record.PartitionID]uint64
 
 	ended   time.Time // when there was no further object; zero: there may be one
 	alive   time.Time // when an object was found last
-	news    time.Time // when one was that had something of a partition
+	news    time.Time // when an object with an extent was found last
 	damaged bool      // the object found last cannot be read
-	// read is up to when all objects were read: by our clock at the end of the series,
-	// by the source's before.
+	// read is the time up to which all objects were read. At the end of the series it is by the local
+	// clock, before the end by the source's clock.
 	read time.Time
 }
 
@@ -40,8 +40,9 @@ func (s *series) due(now time.Time) bool {
 	}
 }
 
-// caughtUp notes that all is read that there is. What cannot be read is lacking while its
-// broker lives; later those that lead its logs now tell what they hold.
+// caughtUp records that the series was read to its end. A damaged last object counts as lag until
+// deadAfter has passed. By then its broker is probably down, and the tails of the new leaders
+// report the state of its partitions.
 func (s *series) caughtUp(now time.Time) {
 	if !s.damaged || now.Sub(s.alive) >= deadAfter {
 		s.read = now
@@ -51,10 +52,10 @@ func (s *series) caughtUp(now time.Time) {
 // tailsPerRunMax bounds how many objects of one series one run reads.
 const tailsPerRunMax = 32
 
-// How often a series is looked at, since each look is billed. While it has news, and for
-// newsLast after, each run looks; then once a second, for which lookEvery leaves room: runs
-// are not exactly as far apart as they should be. After deadAfter without a sign of life,
-// of which there is one each 10 s, it is most likely that of a broker that is no more.
+// Polling intervals of a series; each request is billed. Every run polls a series for newsLast
+// after it had data. After that it is polled once a second; lookEvery is a little shorter because
+// runs are not evenly spaced. A live broker writes an object every 10 s, so after deadAfter without
+// one the broker is probably down, and lookDeadEvery applies.
 const (
 	newsLast      = 3 * time.Second
 	lookEvery     = 900 * time.Millisecond
@@ -62,9 +63,9 @@ const (
 	lookDeadEvery = 5 * time.Second
 )
 
-// doubt has the manifests of all partitions read again, because tail objects are gone that this
-// replica did not read. Each may have announced a manifest, and a quiet partition announces it
-// once. Until its manifest is read, a partition lags since the time up to which all was read.
+// doubt schedules a reload of all manifests, because tail objects were skipped. Each of them may
+// have announced a manifest, and a quiet partition announces its manifest only once. Until its
+// manifest is read, a partition counts as lagging from the time since on.
 func (c *Cluster) doubt(since time.Time) {
 	for _, f := range c.follows() {
 		f.looked, f.tried = time.Time{}, time.Time{}
@@ -72,7 +73,7 @@ func (c *Cluster) doubt(since time.Time) {
 	}
 }
 
-// listSeries follows the series that are there now.
+// listSeries updates c.series from the bucket. Known series keep their position.
 func (c *Cluster) listSeries(ctx context.Context) error {
 	list, err := manifest.ListSeries(ctx, c.cfg.Store, c.layout)
 	if err != nil {
@@ -95,14 +96,15 @@ func (c *Cluster) listSeries(ctx context.Context) error {
 	return nil
 }
 
-// CaughtUp reports whether the last RunOnce has read all tail objects, and a partition has all that
-// they say of it. After a start that takes several runs. RunOnce must not run.
+// CaughtUp reports whether the last RunOnce has read all tail objects, and the partition has all
+// records that they announce. After a start this takes several runs. CaughtUp must not be called
+// concurrently with RunOnce.
 func (c *Cluster) CaughtUp(id record.PartitionID) bool {
 	f := c.follow(id)
 	if f == nil || !c.listed || slices.ContainsFunc(c.series, func(s *series) bool { return s.ended.IsZero() }) {
 		return false
 	}
-	// A source that was lost never uploads the rest.
+	// A source that was lost never uploads the missing records, so stop waiting after deadAfter.
 	since := f.lacksSince()
 	return since.IsZero() || c.cfg.Now().Sub(since) >= deadAfter
 }
@@ -119,10 +121,12 @@ func (c *Cluster) readTails(ctx context.Context, s *series, now time.Time) error
 		if err := c.makeRoom(); err != nil {
 			faults = append(faults, err)
 		}
+		// The spool could not free enough memory. Stop reading until a manifest does (see heaviest).
 		if c.memory() > c.cfg.MemoryMax {
 			break
 		}
 		t, err := s.Next(ctx)
+		// Check before the error: Next may have skipped objects even if it returns none.
 		if s.Gap() {
 			c.doubt(s.read)
 		}
@@ -151,8 +155,8 @@ func (c *Cluster) readTails(ctx context.Context, s *series, now time.Time) error
 	return errors.Join(faults...)
 }
 
-// readExtent applies what a tail object has of one partition. When its batches are damaged
-// what is said of them still counts: the partition lacks them until a manifest has them.
+// readExtent applies one partition's extent of a tail object. If the batches are damaged, the
+// extent's offsets are still applied, and the partition lags until a manifest covers them.
 func (c *Cluster) readExtent(s *series, t *manifest.Tail, x *manifest.Extent) error {
 	f := c.follow(x.Partition)
 	if f == nil {

@@ -14,10 +14,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// A source archives a quiet partition late: until then its batches are in tail objects alone, and a
-// replica of many such partitions holds more of them than its memory has room for. The oldest go to
-// the disk, into the spool. Nothing there has to last: after a crash they are read from the tail
-// objects again.
+// A source archives a quiet partition late, and until then its batches exist only in tail objects.
+// With many such partitions, these batches exceed the memory of a replica. The oldest ones then
+// move to the spool on disk. The spool need not be durable: after a crash the tail objects are read
+// again.
 //
 //	offsets  ──────────────────────────────────────────────────────────►
 //	         bucket, by manifest │ spool: chunks of files │ memory │ behind a gap
@@ -28,12 +28,12 @@ const (
 	chunkBytes = 256 << 10
 	// spoolWriteBytes is the size of a write.
 	spoolWriteBytes = 1 << 20
-	// spoolFreeBytesMin is left alone on the disk.
+	// spoolFreeBytesMin is the space that the spool leaves free on the disk.
 	spoolFreeBytesMin = 256 << 20
 )
 
-// Spool is a folder of files, each with chunks of one or more partitions. Its caller is the
-// Cluster's RunOnce.
+// Spool is a directory of files, each with chunks of one or more partitions. Only Cluster.RunOnce
+// writes to it.
 type Spool struct {
 	fs   disk.FS
 	dir  string
@@ -59,7 +59,7 @@ type chunk struct {
 	maxTimestamp int64
 }
 
-// OpenSpool empties the folder: what is in it is of an earlier process.
+// OpenSpool returns an empty spool in dir. It removes the files of an earlier process.
 func OpenSpool(filesystem disk.FS, dir string) (*Spool, error) {
 	if err := filesystem.RemoveAll(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("empty spool: %w", err)
@@ -70,8 +70,8 @@ func OpenSpool(filesystem disk.FS, dir string) (*Spool, error) {
 	return &Spool{fs: filesystem, dir: dir}, nil
 }
 
-// write stores runs of batches in one new file. It returns the chunks of each run; the caller drops
-// them. bytes is the size of all.
+// write stores runs of batches, with a total size of bytes, in one new file. It returns the chunks
+// of each run; the caller must drop them.
 func (s *Spool) write(runs [][]piece, bytes int64) (chunks [][]chunk, err error) {
 	free, err := s.fs.Free()
 	if err != nil {
@@ -81,6 +81,7 @@ func (s *Spool) write(runs [][]piece, bytes int64) (chunks [][]chunk, err error)
 		return nil, fmt.Errorf("%w: %d bytes are free, and %d are to stay so", disk.ErrFull, free, int64(spoolFreeBytesMin))
 	}
 	s.next++
+	// The writer holds the only reference until the end, so any error removes the file.
 	f := &spoolFile{fs: s.fs, name: s.dir + "/" + strconv.FormatUint(s.next, 10), users: 1}
 	defer f.drop()
 	file, err := s.fs.Create(f.name)
@@ -157,8 +158,8 @@ func (f *spoolFile) hold(users int) {
 	f.users += users
 }
 
-// drop ends one use of the file; the last one removes it. A file that cannot be removed goes with
-// the folder at the next start.
+// drop ends one use of the file; the last one removes it. If the removal fails, OpenSpool removes
+// the file at the next start.
 func (f *spoolFile) drop() {
 	f.mu.Lock()
 	f.users--
@@ -230,6 +231,7 @@ func (c *Cluster) makeRoom() error {
 	if total == 0 {
 		return nil // all of it waits behind gaps
 	}
+	// The batches stay in memory, and readable, until the file is complete.
 	chunks, err := c.cfg.Spool.write(runs, total)
 	if err != nil {
 		return fmt.Errorf("move batches of a read replica from memory to the disk: %w", err)
