@@ -74,9 +74,9 @@ func (v *verifier) listed(ctx context.Context) (bool, error) {
 			}
 			if !ok {
 				whole = false
-				v.ofFile(Gone, f, "is listed and not in the bucket")
+				v.ofFile(Gone, f, "is listed in a manifest but missing from the bucket")
 			} else if size != f.FileSizeBytes() {
-				v.ofFile(Miscounted, f, fmt.Sprintf("has %d bytes, in its manifest %d", size, f.FileSizeBytes()))
+				v.ofFile(Miscounted, f, fmt.Sprintf("has %d bytes, but its manifest says %d", size, f.FileSizeBytes()))
 			}
 			v.inRanges(f)
 			if !ok {
@@ -108,7 +108,7 @@ func (v *verifier) inRanges(f *dataFile) {
 		// Without bounds there are nulls only.
 		if value == nil && !r.ContainsNull ||
 			value != nil && (r.LowerBound == nil || order(value, *r.LowerBound) < 0 || r.UpperBound == nil || order(value, *r.UpperBound) > 0) {
-			v.ofFile(Hidden, f, fmt.Sprintf("has %s = %v, and its manifest other values in the manifest list", field.Name, value))
+			v.ofFile(Hidden, f, fmt.Sprintf("has %s = %v, which is outside the partition bounds of its manifest in the manifest list", field.Name, value))
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (v *verifier) inPartition(f *dataFile, b *batch, field ice.PartitionField, 
 		}
 		if got != want && !(isNaN(got) && isNaN(want)) {
 			v.differ(Misplaced, b.partitions.Value(i), b.offsets.Value(i),
-				fmt.Sprintf("%s is %v, in %s of the %s are rows of %v", field.Name, got, f.FilePath(), f.place, want))
+				fmt.Sprintf("%s is %v, but the row is in file %s of the %s, whose partition value is %v", field.Name, got, f.FilePath(), f.place, want))
 			return nil
 		}
 	}
@@ -173,7 +173,7 @@ func (v *verifier) inBounds(f *dataFile, b *batch, id int, l *leaf) {
 	for i := range int(b.NumRows()) {
 		if c.rulesOut(l, i) && !c.reported {
 			c.reported = true
-			v.differ(Hidden, b.partitions.Value(i), b.offsets.Value(i), fmt.Sprintf("by its manifest file %s of the %s has no such value in column %s", f.FilePath(), f.place, l.name))
+			v.differ(Hidden, b.partitions.Value(i), b.offsets.Value(i), fmt.Sprintf("the manifest entry for file %s of the %s excludes this row's value in column %s, so queries may miss the row", f.FilePath(), f.place, l.name))
 		}
 	}
 }
@@ -216,7 +216,7 @@ func (v *verifier) counts() {
 			continue
 		}
 		if f.rows != f.Count() {
-			v.ofFile(Miscounted, f, fmt.Sprintf("has %d rows, in its manifest %d", f.rows, f.Count()))
+			v.ofFile(Miscounted, f, fmt.Sprintf("has %d rows, but its manifest says %d", f.rows, f.Count()))
 		}
 		for _, id := range slices.Sorted(maps.Keys(f.columns)) {
 			v.columnCounts(f, f.columns[id])
@@ -234,10 +234,10 @@ func (v *verifier) columnCounts(f *dataFile, c *column) {
 		count
 	}{{"values", c.values}, {"nulls", c.nulls}, {"NaNs", c.nans}} {
 		if n.known && n.found != n.listed {
-			v.ofFile(Miscounted, f, fmt.Sprintf("has %d %s in column %s, in its manifest %d", n.found, n.of, c.name, n.listed))
+			v.ofFile(Miscounted, f, fmt.Sprintf("has %d %s in column %s, but its manifest says %d", n.found, n.of, c.name, n.listed))
 		}
 	}
 	if !c.text && (c.lower != nil && !c.lowerFound || c.upper != nil && !c.upperFound) {
-		v.ofFile(Miscounted, f, fmt.Sprintf("has another least or greatest value in column %s than in its manifest", c.name))
+		v.ofFile(Miscounted, f, fmt.Sprintf("has a minimum or maximum value in column %s that differs from the bound in its manifest", c.name))
 	}
 }

@@ -98,8 +98,8 @@ func TestDamagedManifestIsFound(t *testing.T) {
 		"loose bound":    {func(c *claims) { c.upper[c.id("kafka_offset")] = le64(99) }, Miscounted, "value in column kafka_offset"},
 		"nulls":          {func(c *claims) { c.nulls[c.id("name")]++ }, Miscounted, "nulls in column name"},
 		"NaNs":           {func(c *claims) { c.nans = map[int]int64{c.id("ratio"): 1} }, Miscounted, "0 NaNs in column ratio"},
-		"rows":           {func(c *claims) { c.rows++ }, Miscounted, "rows, in its manifest"},
-		"size":           {func(c *claims) { c.size-- }, Miscounted, "bytes, in its manifest"},
+		"rows":           {func(c *claims) { c.rows++ }, Miscounted, "rows, but its manifest says"},
+		"size":           {func(c *claims) { c.size-- }, Miscounted, "bytes, but its manifest says"},
 		"nothing at all": {func(c *claims) { c.values, c.nulls, c.nans, c.lower, c.upper = nil, nil, nil, nil, nil }, "", ""},
 	} {
 		w.damage(table, c.change, asIs)

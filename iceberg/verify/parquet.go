@@ -39,7 +39,7 @@ func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, er
 		c := columns.Column(i)
 		field, ok := t.Metadata.CurrentSchema().FindFieldByID(int(c.SchemaNode().FieldID()))
 		if ok && !sameValues(field.Type, c.LogicalType()) {
-			v.ofFile(Mistyped, f, fmt.Sprintf("has column %s as %s, the table as %s", c.Path(), c.LogicalType(), field.Type))
+			v.ofFile(Mistyped, f, fmt.Sprintf("stores column %s as %s, but its type in the table is %s", c.Path(), c.LogicalType(), field.Type))
 			right = false
 		}
 	}
@@ -50,7 +50,7 @@ func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, er
 				return false, fmt.Errorf("read column %s of %s: %w", columns.Column(i).Path(), f.FilePath(), err)
 			}
 			if !ok {
-				v.ofFile(Hidden, f, fmt.Sprintf("has values of column %s in row group %d that its statistics have not", columns.Column(i).Path(), g))
+				v.ofFile(Hidden, f, fmt.Sprintf("has wrong statistics for column %s in row group %d, so queries may miss rows; rewrite the file with an engine", columns.Column(i).Path(), g))
 			}
 		}
 	}

@@ -96,7 +96,7 @@ func (r *Report) String() string {
 		fmt.Fprintf(&s, ", first %s", r.Differences[0])
 	}
 	if r.WindowsUnexamined > 0 {
-		fmt.Fprintf(&s, " (%d more ranges were not looked into)", r.WindowsUnexamined)
+		fmt.Fprintf(&s, " (%d more ranges were not examined)", r.WindowsUnexamined)
 	}
 	s.WriteByte('\n')
 	return s.String()

@@ -160,7 +160,7 @@ func (v *verifier) ranges() error {
 	}
 	for _, o := range offsets.Owners {
 		if o.Topic != offsets.Owner().Topic {
-			return fmt.Errorf("it holds rows of an earlier topic of that name (%s), which this log does not have: to have the table made again from this log alone, drop it", o.Topic)
+			return fmt.Errorf("it holds rows of an earlier topic of that name (%s), which this log does not have; drop the table to rebuild it from this log alone", o.Topic)
 		}
 	}
 	for _, s := range v.cfg.Sources {
@@ -239,7 +239,7 @@ func (v *verifier) tables(ctx context.Context, filter ice.BooleanExpression, fn 
 				}
 			}
 			if b.partitions == nil || b.offsets == nil {
-				return errors.New("columns kafka_partition and kafka_offset are not those of a topic's table")
+				return errors.New("column kafka_partition or kafka_offset is missing or has the wrong type")
 			}
 			return fn(file, b)
 		})

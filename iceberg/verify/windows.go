@@ -33,7 +33,7 @@ func (v *verifier) sumRow(b *batch, i int) error {
 		if ok && b.place == inDead && offset >= p.To {
 			return nil
 		}
-		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s outside the offsets it claims", b.place))
+		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s outside the offsets that the table has committed", b.place))
 		return nil
 	}
 	if offset < p.From {
