@@ -228,7 +228,7 @@ func EachOffset(b arrow.RecordBatch, fn func(partition int32, offset int64) erro
 	partitions, ok1 := column(b, columns.ColumnPartition).(*array.Int32)
 	offsets, ok2 := column(b, columns.ColumnOffset).(*array.Int64)
 	if !ok1 || !ok2 {
-		return fmt.Errorf("columns %v have other types than a topic's table", offsetColumns)
+		return fmt.Errorf("one of the columns %v is missing or has the wrong type", offsetColumns)
 	}
 	for i := range int(b.NumRows()) {
 		if err := fn(partitions.Value(i), offsets.Value(i)); err != nil {
