@@ -132,7 +132,7 @@ func (w *chunkWriter) writeDictionary(pager file.PageWriter) error {
 // writePage writes the page at hand.
 func (w *chunkWriter) writePage(pager file.PageWriter, entries int, inDictionary bool) error {
 	if len(w.page) > math.MaxInt32 {
-		return fmt.Errorf("a page has %d bytes, and Parquet takes %d", len(w.page), math.MaxInt32)
+		return fmt.Errorf("a page has %d bytes, but Parquet allows at most %d", len(w.page), math.MaxInt32)
 	}
 	body, encoding := w.page, parquet.Encodings.Plain
 	if pager.HasCompressor() {

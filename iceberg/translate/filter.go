@@ -54,7 +54,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 		return nil, err
 	}
 	if len(out) != 1 || out[0].Count() != want {
-		return nil, fmt.Errorf("copy rows of %s: the new file does not have the %d that stay", source.Path, want)
+		return nil, fmt.Errorf("copy rows of %s: the new file does not have the expected %d rows", source.Path, want)
 	}
 	return out[0], nil
 }

@@ -221,7 +221,7 @@ func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *columns.Build
 		return &UnreadableError{f.Path, err}
 	}
 	if r.Meta.GetNumRows() != f.Rows {
-		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, in its manifest %d", r.Meta.GetNumRows(), f.Rows)}
+		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, but its manifest says %d", r.Meta.GetNumRows(), f.Rows)}
 	}
 	for g := range r.Meta.NumRowGroups() {
 		group, before := r.Meta.RowGroup(g), rows.Bytes()

@@ -44,7 +44,7 @@ func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Co
 			}
 		}
 		if !ok || at < 0 {
-			return nil, fmt.Errorf("partition field %s: its source column is not one we write", f.Name)
+			return nil, fmt.Errorf("partition field %s: its source column is not one that the broker writes, or is inside a list or map", f.Name)
 		}
 		if !f.Transform.CanTransform(source.Type) {
 			return nil, fmt.Errorf("partition field %s: %s does not apply to %s", f.Name, f.Transform, source.Type)
@@ -233,5 +233,5 @@ func literal(c *columns.Column, v int) (ice.Literal, error) {
 	case columns.Decimal:
 		return ice.DecimalLiteral{Val: c.Decimal(v), Scale: c.Type.(ice.DecimalType).Scale()}, nil
 	}
-	return nil, fmt.Errorf("%s columns do not partition a table", c.Kind)
+	return nil, fmt.Errorf("a table cannot be partitioned by a column of type %s", c.Kind)
 }
