@@ -50,7 +50,7 @@ func (c *comparison) compareItems(w, r *compiled.Schema) []reason {
 	if size == 0 && isBool(written.rest.schema, true) && !isBool(read.rest.schema, false) {
 		misfit := c.compareInside(written.rest.schema, read.rest.schema)
 		if len(misfit) > 0 {
-			misfit = one("SCHEMA_ADDED", "data may have any items, and here they have to fit a schema")
+			misfit = one("SCHEMA_ADDED", "the writer schema allows any items, but the reader schema restricts them")
 		}
 		return under(read.rest.keyword, misfit)
 	}
@@ -63,13 +63,13 @@ func wordItem(written, read tuple, i int, misfit []reason) []reason {
 	case i < len(written.places) && i < len(read.places):
 		return misfit
 	case i < len(written.places) && isBool(read.rest.schema, false):
-		return one("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", "data may have this item, and here there are no more than %d", len(read.places))
+		return one("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the writer schema allows this item, but the reader schema allows at most %d items", len(read.places))
 	case i < len(written.places):
-		return append(one("ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "data may have this item, and here it falls under the schema of all further items, which it does not fit"), misfit...)
+		return append(one("ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema declares this item, but it does not match the additional items of the reader schema"), misfit...)
 	case isBool(written.rest.schema, true):
-		return one("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", "data may have this item with any value, since it was not declared")
+		return one("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", "the writer schema allows any value for this item, but the reader schema restricts it")
 	}
-	return append(one("ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "data may have this item by the schema of all further items, with values that are not valid here"), misfit...)
+	return append(one("ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows this item as an additional item, with values that the reader schema rejects"), misfit...)
 }
 
 func (c *comparison) compareItemSizes(w, r *compiled.Schema) []reason {
@@ -81,7 +81,7 @@ func (c *comparison) compareItemSizes(w, r *compiled.Schema) []reason {
 		atLeast("minItems", "MIN_ITEMS", w.MinItems, r.MinItems),
 	)
 	if r.UniqueItems && !w.UniqueItems {
-		found = append(found, under("uniqueItems", one("UNIQUE_ITEMS_ADDED", "data may have an item twice, which is not valid here"))...)
+		found = append(found, under("uniqueItems", one("UNIQUE_ITEMS_ADDED", "the writer schema allows duplicate items, but the reader schema rejects them"))...)
 	}
 	return found
 }
@@ -92,7 +92,7 @@ func (c *comparison) compareContains(w, r *compiled.Schema) []reason {
 		return nil
 	}
 	if w.Contains == nil {
-		return under("contains", one("SCHEMA_ADDED", "data may have any items, and here some have to fit a schema"))
+		return under("contains", one("SCHEMA_ADDED", "the reader schema restricts the items with contains, but the writer schema does not"))
 	}
 	least := 1
 	written, read := w.MinContains, r.MinContains

@@ -24,7 +24,7 @@ func TestParseBounds(t *testing.T) {
 		{"paths", `{"properties": {"` + strings.Repeat("a", 1000) + `": {"properties": {` + list(pathBytesMax/1000, `"pN": {}`) + `}}}}`, "nested too deeply for its size"},
 		{"addresses", `{"properties": {` + list(5000, `"pN": {"$id": "N"}`) + `}}`, "too many $id"},
 		{"places outside definitions", `{"x": {` + list(1000, `"pN": {}`) + `}, "properties": {` + list(1000, `"pN": {"$ref": "#/x/pN"}`) + `}}`, "places outside its definitions"},
-		{"numbers", `{"enum": [1` + strings.Repeat("0", numberBytesMax) + `]}`, "beyond what is calculated with"},
+		{"numbers", `{"enum": [1` + strings.Repeat("0", numberBytesMax) + `]}`, "outside the supported range"},
 		{"classes", `{"pattern": "` + strings.Repeat(`\\pL`, classesMax+1) + `"}`, `more than 5000 classes`},
 	} {
 		if _, err := Parse(c.text, nil); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -126,7 +126,7 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%q changes when it is read again", text)
 		}
 		got := normal.CanRead(s)
-		if len(got) > 0 && got[0].Kind != "COMPARISON_TOO_LARGE" && !strings.Contains(got[0].Text, "refers to itself without end") {
+		if len(got) > 0 && got[0].Kind != "COMPARISON_TOO_LARGE" && !strings.Contains(got[0].Text, "refers to itself in an endless loop") {
 			t.Errorf("%q cannot read its own data: %v", text, got)
 		}
 	})

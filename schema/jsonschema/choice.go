@@ -31,7 +31,7 @@ func (c *comparison) choose(w *compiled.Schema, read choice) []reason {
 			kind = "COMBINED_TYPE_SUBSCHEMAS_CHANGED"
 		}
 	}
-	return one(kind, "data does not fit the %d schemas of %s%s", len(read.branches), read.keyword, nearest(misfit))
+	return one(kind, "the writer schema is not compatible with any of the %d branches of %s%s", len(read.branches), read.keyword, nearest(misfit))
 }
 
 // excludes is whether data fits only one branch of a choice. oneOf says so; those of anyOf
@@ -82,7 +82,7 @@ func (c *comparison) compareNot(w, r *compiled.Schema) []reason {
 	if w.Not != nil && len(c.compare(r.Not, w.Not)) == 0 {
 		return nil
 	}
-	return under("not", one("NOT_TYPE_EXTENDED", "data may be what is excluded here"))
+	return under("not", one("NOT_TYPE_EXTENDED", "the writer schema may allow values that the reader schema excludes"))
 }
 
 // compareIf wants the same condition on both sides, with branches that fit.
@@ -95,7 +95,7 @@ func (c *comparison) compareIf(w, r *compiled.Schema) []reason {
 		return nil
 	}
 	if w.If == nil || len(c.compare(w.If, r.If)) > 0 || len(c.compare(r.If, w.If)) > 0 {
-		return under("if", one("COMBINED_TYPE_CHANGED", "data was not written under this condition, and no rule tells whether it fits both then and else"))
+		return under("if", one("COMBINED_TYPE_CHANGED", "the writer schema does not have the same condition, and may allow values that then or else rejects"))
 	}
 	return append(under("then", c.compare(c.orAny(w.Then), then)), under("else", c.compare(c.orAny(w.Else), otherwise))...)
 }

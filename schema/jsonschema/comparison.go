@@ -156,7 +156,7 @@ func (c *comparison) compare(w, r *compiled.Schema) []reason {
 	case w == r, isBool(r, true), isBool(w, false):
 		return nil
 	case isBool(r, false):
-		return one("TYPE_CHANGED", "no data is valid here any more")
+		return one("TYPE_CHANGED", "the reader schema rejects all values")
 	}
 	return c.once(question{w, r, allRules}, func() []reason {
 		if branches := onlyChoice(w); branches != nil && len(choicesOf(r)) == 0 {
@@ -184,7 +184,7 @@ func (c *comparison) compareInside(w, r *compiled.Schema) []reason {
 func (c *comparison) compareBranches(branches []*compiled.Schema, r *compiled.Schema) []reason {
 	for _, b := range branches {
 		if found := c.compareInside(b, r); len(found) > 0 {
-			return one("SUM_TYPE_NARROWED", "data may be of one of %d schemas, of which not all fit here%s", len(branches), nearest(found))
+			return one("SUM_TYPE_NARROWED", "the writer schema has %d branches, and the reader schema cannot read all of them%s", len(branches), nearest(found))
 		}
 	}
 	return nil
@@ -293,7 +293,7 @@ func (c *comparison) apply(w *compiled.Schema, q question) []reason {
 func (c *comparison) once(q question, work func() []reason) []reason {
 	if a, ok := c.answers[q]; ok {
 		if a.open && a.inside == c.inside {
-			return one("TYPE_CHANGED", "the schema refers to itself without end")
+			return one("TYPE_CHANGED", "the schema refers to itself in an endless loop")
 		}
 		a.assumed = a.assumed || a.open
 		return a.reasons

@@ -45,9 +45,9 @@ func (c *comparison) compareRest(w, r rest) []reason {
 	case len(found) == 0:
 		return nil
 	case isBool(r.schema, false):
-		found = one(r.kind+"_REMOVED", "data may have more than is declared here, and here it may not")
+		found = one(r.kind+"_REMOVED", "the writer schema allows undeclared properties or items, but the reader schema rejects them: allow them in both schemas")
 	case isBool(w.schema, true):
-		found = one(r.kind+"_NARROWED", "data may have anything beside what is declared, and here it has to fit a schema")
+		found = one(r.kind+"_NARROWED", "the writer schema allows any value for undeclared properties or items, but the reader schema restricts them")
 	}
 	return under(r.keyword, found)
 }
@@ -125,10 +125,10 @@ func (c *comparison) compareAdded(w *compiled.Schema, name string, read *compile
 		}
 	}
 	if c.isOpen(w) {
-		return one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "data may have this property with any value, since it was not declared: "+
+		return one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "the writer schema does not declare this property, so it allows any value: "+
 			"declare it without a type, or close the content model with additionalProperties")
 	}
-	return append(one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "data may have this property by patternProperties or additionalProperties, with values that are not valid here"), found...)
+	return append(one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows this property through patternProperties or additionalProperties, with values that the reader schema rejects"), found...)
 }
 
 // compareRemoved compares a property that only the written schema declares with what the
@@ -140,9 +140,9 @@ func (c *comparison) compareRemoved(written, r *compiled.Schema, name string) []
 		switch {
 		case len(found) == 0:
 		case isBool(s, false):
-			return one("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", "data may have this property, and here nothing is valid that is not declared")
+			return one("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the writer schema declares this property, but the reader schema rejects it as undeclared: declare it in both schemas")
 		default:
-			return append(one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "data may have this property, and here it falls under patternProperties or additionalProperties, which it does not fit"), found...)
+			return append(one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema declares this property, but it does not match patternProperties or additionalProperties of the reader schema"), found...)
 		}
 	}
 	return nil

@@ -18,9 +18,9 @@ func (c *comparison) compareRequired(w, r *compiled.Schema) []reason {
 			continue
 		}
 		if _, declared := w.Properties[name]; declared || c.isOpen(w) {
-			found = append(found, under("required/"+name, one("REQUIRED_ATTRIBUTE_ADDED", "data may lack this property, and here it is required: give it a default, or make it optional"))...)
+			found = append(found, under("required/"+name, one("REQUIRED_ATTRIBUTE_ADDED", "the reader schema requires this property, but the writer schema does not: give it a default, or make it optional"))...)
 		} else {
-			found = append(found, under("properties/"+name, one("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", "data lacks this property, and here it is required: give it a default, or make it optional"))...)
+			found = append(found, under("properties/"+name, one("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", "the reader schema requires this property, but the writer schema does not declare it: give it a default, or make it optional"))...)
 		}
 	}
 	return found
@@ -63,9 +63,9 @@ func (c *comparison) comparePatternProperties(w, r *compiled.Schema) []reason {
 		switch {
 		case len(misfit) == 0:
 		case c.isOpen(w):
-			found = append(found, under(path, one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "data may have properties of this pattern with any value%s", nearest(misfit)))...)
+			found = append(found, under(path, one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "the writer schema allows any value for properties that match this pattern%s", nearest(misfit)))...)
 		default:
-			found = append(found, under(path, one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "data may have properties of this pattern that do not fit%s", nearest(misfit)))...)
+			found = append(found, under(path, one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", nearest(misfit)))...)
 		}
 	}
 	return found
@@ -84,7 +84,7 @@ func (c *comparison) compareAdditionalProperties(w, r *compiled.Schema) []reason
 		}
 		if misfit := c.compareInside(w.PatternProperties[p], read.schema); len(misfit) > 0 {
 			found = append(found, under("patternProperties/"+p.String(),
-				one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "data may have properties of this pattern, which is missing here%s", nearest(misfit)))...)
+				one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", nearest(misfit)))...)
 		}
 	}
 	return found
@@ -145,7 +145,7 @@ func (c *comparison) compareDependencies(w, r *compiled.Schema) []reason {
 		if s := written.schemas[name]; s != nil && len(misfit) > 0 {
 			misfit = c.compare(s, read.schemas[name])
 		} else if len(misfit) > 0 {
-			misfit = one("DEPENDENCY_SCHEMA_ADDED", "data with this property has to fit a further schema here%s", nearest(misfit))
+			misfit = one("DEPENDENCY_SCHEMA_ADDED", "the reader schema adds a dependent schema for this property%s", nearest(misfit))
 		}
 		found = append(found, under("dependencies/"+name, misfit)...)
 	}
@@ -162,9 +162,9 @@ func (c *comparison) compareDependentNames(written, read, required []string) []r
 	case len(missing) == 0:
 		return nil
 	case written == nil:
-		return one("DEPENDENCY_ARRAY_ADDED", "data with this property may lack %.100q, which it has to have here", missing[0])
+		return one("DEPENDENCY_ARRAY_ADDED", "the reader schema requires %.100q together with this property, but the writer schema does not", missing[0])
 	case !slices.ContainsFunc(written, func(name string) bool { return !demanded[name] }):
-		return one("DEPENDENCY_ARRAY_EXTENDED", "data with this property may lack %.100q, which it has to have here", missing[0])
+		return one("DEPENDENCY_ARRAY_EXTENDED", "the reader schema requires %.100q together with this property, but the writer schema does not", missing[0])
 	}
-	return one("DEPENDENCY_ARRAY_CHANGED", "data with this property may lack %.100q, which it has to have here", missing[0])
+	return one("DEPENDENCY_ARRAY_CHANGED", "the reader schema requires %.100q together with this property, but the writer schema does not", missing[0])
 }

@@ -70,9 +70,9 @@ func (c *comparison) compareTypes(w, r *compiled.Schema) []reason {
 	case missing.IsEmpty():
 		return nil
 	case written&read == read:
-		return one("TYPE_NARROWED", "data may be %s, which is not valid here", wordTypes(missing))
+		return one("TYPE_NARROWED", "the writer schema allows %s, but the reader schema does not", wordTypes(missing))
 	}
-	return one("TYPE_CHANGED", "data is %s, and %s is valid here", wordTypes(written), wordTypes(read))
+	return one("TYPE_CHANGED", "the writer schema has type %s, but the reader schema has type %s", wordTypes(written), wordTypes(read))
 }
 
 func wordTypes(types compiled.Types) string {
@@ -135,7 +135,7 @@ func (c *comparison) compareValues(w, r *compiled.Schema) []reason {
 		keyword = "const"
 	}
 	if written == nil {
-		return under(keyword, one("ENUM_ARRAY_NARROWED", "data may have any value, and here only those of a list are valid"))
+		return under(keyword, one("ENUM_ARRAY_NARROWED", "the reader schema allows only the listed values, but the writer schema has no such list"))
 	}
 	missing, example := 0, ""
 	for value := range written {
@@ -150,9 +150,9 @@ func (c *comparison) compareValues(w, r *compiled.Schema) []reason {
 	case missing == 0:
 		return nil
 	case missing+len(read) == len(written):
-		return under(keyword, one("ENUM_ARRAY_NARROWED", "data may have the value %.100s, which is not valid here", example))
+		return under(keyword, one("ENUM_ARRAY_NARROWED", "the writer schema allows the value %.100s, but the reader schema does not", example))
 	}
-	return under(keyword, one("ENUM_ARRAY_CHANGED", "data may have the value %.100s, which is not valid here", example))
+	return under(keyword, one("ENUM_ARRAY_CHANGED", "the writer schema allows the value %.100s, but the reader schema does not", example))
 }
 
 func (c *comparison) compareNumbers(w, r *compiled.Schema) []reason {
@@ -187,13 +187,13 @@ func (l limit) compare(read *big.Rat, exclusive bool) []reason {
 		}
 	}
 	if l.same == nil {
-		return under(l.keyword, one(l.kind+"_ADDED", "data has no such bound, and here it is %s", number(read)))
+		return under(l.keyword, one(l.kind+"_ADDED", "the reader schema sets this limit to %s, but the writer schema does not set it", number(read)))
 	}
 	change := "_DECREASED"
 	if l.sign < 0 {
 		change = "_INCREASED"
 	}
-	return under(l.keyword, one(l.kind+change, "data has the bound %s, and here it is %s", number(l.same), number(read)))
+	return under(l.keyword, one(l.kind+change, "the limit is %s in the writer schema, but %s in the reader schema", number(l.same), number(read)))
 }
 
 func number(n *big.Rat) string {
@@ -211,7 +211,7 @@ func (c *comparison) compareMultiples(w, r *compiled.Schema) []reason {
 	}
 	switch {
 	case written == nil:
-		return under("multipleOf", one("MULTIPLE_OF_ADDED", "data may be any number, and here it is a multiple of %s", number(r.MultipleOf)))
+		return under("multipleOf", one("MULTIPLE_OF_ADDED", "the writer schema allows any number, but the reader schema requires a multiple of %s", number(r.MultipleOf)))
 	case new(big.Rat).Quo(written, r.MultipleOf).IsInt():
 		return nil
 	}
@@ -219,7 +219,7 @@ func (c *comparison) compareMultiples(w, r *compiled.Schema) []reason {
 	if written.Sign() != 0 && new(big.Rat).Quo(r.MultipleOf, written).IsInt() {
 		kind = "MULTIPLE_OF_EXPANDED"
 	}
-	return under("multipleOf", one(kind, "data has multiples of %s, and here they are of %s", number(written), number(r.MultipleOf)))
+	return under("multipleOf", one(kind, "the writer schema allows multiples of %s, but the reader schema requires multiples of %s", number(written), number(r.MultipleOf)))
 }
 
 func (c *comparison) compareStrings(w, r *compiled.Schema) []reason {
@@ -234,9 +234,9 @@ func (c *comparison) compareStrings(w, r *compiled.Schema) []reason {
 	case r.Pattern == nil || w.Pattern != nil && w.Pattern.String() == r.Pattern.String():
 		return found
 	case w.Pattern == nil:
-		return append(found, under("pattern", one("PATTERN_ADDED", "data has no pattern, and here it has %.100q", r.Pattern))...)
+		return append(found, under("pattern", one("PATTERN_ADDED", "the writer schema has no pattern, but the reader schema requires %.100q", r.Pattern))...)
 	}
-	return append(found, under("pattern", one("PATTERN_CHANGED", "data has the pattern %.100q, and here it is %.100q; only equal ones are taken to fit", w.Pattern, r.Pattern))...)
+	return append(found, under("pattern", one("PATTERN_CHANGED", "the pattern is %.100q in the writer schema, but %.100q in the reader schema: use the same pattern in both", w.Pattern, r.Pattern))...)
 }
 
 // atMost compares upper bounds of a size.
@@ -245,9 +245,9 @@ func atMost(keyword, kind string, w, r *int) []reason {
 	case r == nil || w != nil && *w <= *r:
 		return nil
 	case w == nil:
-		return under(keyword, one(kind+"_ADDED", "data has no such bound, and here it is %d", *r))
+		return under(keyword, one(kind+"_ADDED", "the reader schema sets this limit to %d, but the writer schema does not set it", *r))
 	}
-	return under(keyword, one(kind+"_DECREASED", "data has up to %d, and here at most %d are valid", *w, *r))
+	return under(keyword, one(kind+"_DECREASED", "the writer schema allows up to %d, but the reader schema allows at most %d", *w, *r))
 }
 
 // atLeast compares lower bounds of a size.
@@ -256,7 +256,7 @@ func atLeast(keyword, kind string, w, r *int) []reason {
 	case r == nil || *r == 0 || w != nil && *w >= *r:
 		return nil
 	case w == nil:
-		return under(keyword, one(kind+"_ADDED", "data has no such bound, and here it is %d", *r))
+		return under(keyword, one(kind+"_ADDED", "the reader schema sets this limit to %d, but the writer schema does not set it", *r))
 	}
-	return under(keyword, one(kind+"_INCREASED", "data has %d or more, and here at least %d are valid", *w, *r))
+	return under(keyword, one(kind+"_INCREASED", "the writer schema requires at least %d, but the reader schema requires at least %d", *w, *r))
 }

@@ -105,7 +105,7 @@ func explain(err error, doc any) string {
 	if errors.As(err, &missing) {
 		if object, ok := doc.(map[string]any); ok {
 			if dialect, ok := object["$schema"].(string); ok && strings.TrimSuffix(dialect, "#") == missing.URL {
-				return fmt.Sprintf("has the $schema %q, which is not known here: use %s, or leave it out for draft 7", dialect, compiled.Draft7)
+				return fmt.Sprintf("has the $schema %q, which is not supported: use %s, or leave it out for draft 7", dialect, compiled.Draft7)
 			}
 		}
 		return fmt.Sprintf("refers to %q, which is not among its references: register that schema, then list it in \"references\" by the name that $ref has",
@@ -113,7 +113,7 @@ func explain(err error, doc any) string {
 	}
 	var gone *compiled.JSONPointerNotFoundError
 	if errors.As(err, &gone) {
-		return fmt.Sprintf("refers to %q, where there is nothing", strings.TrimPrefix(gone.URL, rootURL))
+		return fmt.Sprintf("refers to %q, which does not exist", strings.TrimPrefix(gone.URL, rootURL))
 	}
 	var invalid *compiled.SchemaValidationError
 	var fault *compiled.ValidationError

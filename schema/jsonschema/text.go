@@ -114,7 +114,7 @@ func (e *extent) check(levels int) error {
 func checkNumber(text string) error {
 	_, exponent, _ := strings.Cut(strings.ToLower(text), "e")
 	if n, err := strconv.Atoi(exponent); len(text) > numberBytesMax || exponent != "" && (err != nil || max(n, -n) > exponentMax) {
-		return fmt.Errorf("has the number %.20s…, which is beyond what is calculated with: use at most %d digits and exponents up to %d",
+		return fmt.Errorf("has the number %.20s…, which is outside the supported range: use at most %d digits and exponents up to %d",
 			text, numberBytesMax, exponentMax)
 	}
 	return nil
