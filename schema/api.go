@@ -120,7 +120,7 @@ func Tell(value any, err error) Answer {
 // enough returns an error if an answer is too large.
 func enough(bytes int64) error {
 	if bytes > AnswerBytesMax {
-		return fault(http.StatusUnprocessableEntity, "The answer has over %d bytes: ask for less with offset and limit", AnswerBytesMax)
+		return fault(http.StatusUnprocessableEntity, "The response is larger than %d bytes: request fewer results with offset and limit", AnswerBytesMax)
 	}
 	return nil
 }
@@ -211,7 +211,7 @@ func versionOf(req *http.Request) (int, error) {
 
 func (r *Registry) body(req *http.Request, into any) error {
 	if err := json.NewDecoder(req.Body).Decode(into); err != nil {
-		return fault(http.StatusUnprocessableEntity, "The body is not the JSON that is expected here: %v", err)
+		return fault(http.StatusUnprocessableEntity, "The request body is not valid JSON for this endpoint: %v", err)
 	}
 	return nil
 }

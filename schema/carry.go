@@ -132,7 +132,7 @@ func (r *Registry) Carry(ctx context.Context, c Cargo) (Carriage, error) {
 	for _, v := range plan.writes {
 		written, err := r.writeVersion(ctx, epoch, v)
 		if err == nil && written == nil {
-			err = fault(codeStore, "Others change subject '%s' at the same time: try again", v.Subject)
+			err = fault(codeStore, "Subject '%s' is being changed concurrently: try again", v.Subject)
 		}
 		if err != nil {
 			return Carriage{}, err

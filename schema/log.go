@@ -28,7 +28,7 @@ type Log interface {
 }
 
 // errUnsure: it is not known whether a change was made. Only Repeatable requests are sent again.
-var errUnsure = errors.New("a change may have been made, or not")
+var errUnsure = errors.New("the change may or may not have been applied")
 
 // Config configures a Registry.
 type Config struct {
@@ -221,7 +221,7 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 	}
 	if err != nil {
 		free()
-		return nil, fmt.Errorf("make %s: %w", Topic, err)
+		return nil, fmt.Errorf("create %s: %w", Topic, err)
 	}
 	return free, nil
 }

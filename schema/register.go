@@ -57,7 +57,7 @@ func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*re
 		size += len(s.Text)
 	}
 	if size > neededBytesMax {
-		return nil, fault(codeInvalidSchema, "The schema and all that it refers to have %d bytes, at most %d are taken", size, neededBytesMax)
+		return nil, fault(codeInvalidSchema, "The schema and its references have %d bytes, and the limit is %d", size, neededBytesMax)
 	}
 	if err := r.work(ctx, func() (err error) {
 		if out.parsed, err = parse(given.Text, sources); err != nil {
@@ -83,7 +83,7 @@ func (r *Registry) read(ctx context.Context, given *Schema, normalize bool) (*re
 }
 
 func tooLarge(text string) error {
-	return fault(codeInvalidSchema, "The schema has %d bytes, at most %d are taken: divide it by references", len(text), textBytesMax)
+	return fault(codeInvalidSchema, "The schema has %d bytes, and the limit is %d: split it into several schemas with references", len(text), textBytesMax)
 }
 
 // compact returns JSON without white space, nil for null.
@@ -113,7 +113,7 @@ func (s *state) resolve(references []Reference) (exact []Reference, sources []la
 				continue
 			}
 			if done[one.Name] = true; len(done) > referencesMax {
-				return nil, fault(codeInvalidSchema, "The schema needs more than %d others", referencesMax)
+				return nil, fault(codeInvalidSchema, "The schema has more than %d direct and indirect references", referencesMax)
 			}
 			if _, err := add(v.References); err != nil {
 				return nil, err
@@ -283,18 +283,18 @@ func (r *Registry) Register(ctx context.Context, name string, given *Given, norm
 			return v, err
 		}
 	}
-	return nil, fault(codeStore, "Others change subject '%s' at the same time: try again", name)
+	return nil, fault(codeStore, "Subject '%s' is being changed concurrently: try again", name)
 }
 
 // mayWrite returns why a schema may not be registered.
 func (s *state) mayWrite(name string, given *Given) error {
 	switch mode := s.mode(name); {
 	case mode == ReadOnly || mode == ReadOnlyOverride:
-		return fault(codeNotPermitted, "Subject '%s' is in read-only mode: set another with PUT /mode", name)
+		return fault(codeNotPermitted, "Subject '%s' is in read-only mode: change the mode with PUT /mode", name)
 	case mode != Import && given != nil && given.ID > 0:
-		return fault(codeNotPermitted, "Subject '%s' is not in import mode, where schemas are given ids: set it with PUT /mode/%s", name, name)
+		return fault(codeNotPermitted, "Subject '%s' is not in import mode, so the request cannot set an id: omit the id, or set IMPORT with PUT /mode/%s", name, name)
 	case mode == Import && given != nil && given.ID <= 0:
-		return fault(codeNotPermitted, "Subject '%s' is in import mode, where schemas come with their ids: set READWRITE with PUT /mode/%s", name, name)
+		return fault(codeNotPermitted, "Subject '%s' is in import mode, so the request must set an id: add the id, or set READWRITE with PUT /mode/%s", name, name)
 	}
 	return s.hasRoom()
 }
@@ -302,7 +302,7 @@ func (s *state) mayWrite(name string, given *Given) error {
 // hasRoom returns an error if the limit of all schemas is reached.
 func (s *state) hasRoom() error {
 	if s.bytes > totalBytesMax {
-		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: delete for good what is not used", totalBytesMax)
+		return fault(codeNotPermitted, "All schemas together take more than %d bytes of memory: permanently delete unused schemas", totalBytesMax)
 	}
 	return nil
 }
@@ -391,17 +391,17 @@ func (r *Registry) place(name string, given *Given, one *read) (*Version, error)
 	}
 	if given.ID > 0 {
 		if known := r.state.byID[given.ID]; known != nil && known.identity != v.identity {
-			return nil, fault(codeNotPermitted, "Overwrite new schema with id %d is not permitted: it stands for another one", given.ID)
+			return nil, fault(codeNotPermitted, "Overwrite new schema with id %d is not permitted: the id belongs to another schema", given.ID)
 		}
 		if v.ID = given.ID; given.Version > 0 {
 			v.Version = given.Version
 		}
 		if old := r.state.version(name, v.Version, true); old != nil && old.ID != v.ID {
-			return nil, fault(codeNotPermitted, "Version %d of subject '%s' is there with id %d, which records may have: delete it for good first", v.Version, name, old.ID)
+			return nil, fault(codeNotPermitted, "Version %d of subject '%s' already exists with id %d, which records may use: permanently delete it first", v.Version, name, old.ID)
 		}
 	}
 	if v.ID > idMax || v.Version > idMax {
-		return nil, fault(codeNotPermitted, "Id %d or version %d is above %d, for which records have no room: delete what was imported with such large ones, or import it with others", v.ID, v.Version, idMax)
+		return nil, fault(codeNotPermitted, "Id %d or version %d is above the maximum of %d: delete the schemas that were imported with such large numbers, or import them with smaller ones", v.ID, v.Version, idMax)
 	}
 	return v, nil
 }

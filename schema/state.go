@@ -190,14 +190,14 @@ func (s *state) takeVersion(name string, number int, value []byte) error {
 		return fmt.Errorf("version %d of subject %s: %w", number, name, err)
 	}
 	if v.ID < 1 || v.ID > idMax || number < 1 || number > idMax {
-		return fmt.Errorf("version %d of subject %s: no record has room for id %d", number, name, v.ID)
+		return fmt.Errorf("version %d of subject %s: the version or id %d is out of range", number, name, v.ID)
 	}
 	v.Subject, v.Version = of.name, number
 	v.Metadata, v.Rules = compact(v.Metadata), compact(v.Rules)
 	v.identify()
 	s.newestID = max(s.newestID, v.ID)
 	if known := s.byID[v.ID]; known != nil && known.identity != v.identity {
-		return fmt.Errorf("version %d of subject %s: id %d stands for another schema", number, name, v.ID)
+		return fmt.Errorf("version %d of subject %s: id %d belongs to another schema", number, name, v.ID)
 	}
 	if s.bytes > 2*totalBytesMax { // other writers added them, and they are in memory
 		return fmt.Errorf("version %d of subject %s: all schemas take more than %d bytes", number, name, 2*totalBytesMax)

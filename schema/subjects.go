@@ -34,7 +34,7 @@ func (r *Registry) change(ctx context.Context, fn func(s *state) ([]change, erro
 // still use it.
 func (s *state) unused(name string, forGood bool, versions ...*Version) error {
 	if users := s.users(name, versions, forGood); len(users) > 0 {
-		return fault(codeReferenced, "One or more references exist to what is to be deleted of subject '%s': version %d of '%s' needs it, delete that first", name, users[0].Version, users[0].Subject)
+		return fault(codeReferenced, "One or more references exist to the versions to delete from subject '%s': version %d of '%s' refers to one of them; delete that version first", name, users[0].Version, users[0].Subject)
 	}
 	return nil
 }
@@ -174,9 +174,9 @@ func (r *Registry) SetMode(ctx context.Context, name string, m Mode, force bool)
 		case m == "":
 			return []change{{subjectKey(keyMode, name), nil}}, nil
 		case !m.valid() || m == ReadOnlyOverride && name != "":
-			return nil, fault(codeInvalidMode, "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE (of all) and IMPORT")
+			return nil, fault(codeInvalidMode, "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE (global mode only) and IMPORT")
 		case m == Import && !force && s.hasVersions(name):
-			return nil, fault(codeNotPermitted, "Cannot import since found existing subjects: set force=true to do so all the same")
+			return nil, fault(codeNotPermitted, "Cannot import since found existing subjects: set force=true to import anyway")
 		}
 		return []change{{subjectKey(keyMode, name), modeValue{m}}}, s.hasRoom()
 	})

@@ -61,7 +61,7 @@ func (s *Schema) JSON(value []byte) ([]byte, error) {
 	var v any
 	rest, err := s.read.Decode(value, &v)
 	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%d bytes are left behind the value", len(rest))
+		err = fmt.Errorf("%d unexpected bytes follow the value", len(rest))
 	}
 	if err != nil {
 		return nil, err

@@ -43,7 +43,7 @@ func checkText(text string) (bracketed int, err error) {
 			depth++
 			parts = 0
 			if depth > nestingMax {
-				return 0, fmt.Errorf("more than %d levels of braces: nest messages and options less deep", nestingMax)
+				return 0, fmt.Errorf("more than %d levels of braces: reduce the nesting of messages and options", nestingMax)
 			}
 		case '}', ']', '>':
 			depth = max(0, depth-1)
@@ -51,7 +51,7 @@ func checkText(text string) (bracketed int, err error) {
 		case '.':
 			parts++
 			if parts > namePartsMax {
-				return 0, fmt.Errorf("a name of more than %d parts: use shorter packages and paths of options", namePartsMax)
+				return 0, fmt.Errorf("a name of more than %d parts: use shorter package names and option paths", namePartsMax)
 			}
 		case ',', ':', '=':
 			parts = 0
@@ -67,7 +67,7 @@ func checkText(text string) (bracketed int, err error) {
 			i = skipComment(text, i)
 		}
 		if columns > columnsMax {
-			return 0, errors.New("long lines with much in them: break them into shorter ones")
+			return 0, errors.New("long lines contain too many statements or strings: break them into shorter lines")
 		}
 	}
 	return bracketed, nil
@@ -165,7 +165,7 @@ func (f *files) checkImports(name string, file *descriptorpb.FileDescriptorProto
 		}
 	}
 	if all.ways*all.ways*(lookups+bracketed) > lookupsMax || all.types*bracketed > optionsMax {
-		return errors.New("too many fields and options for as many imports: split the schema into several, each with the imports that it needs")
+		return errors.New("too many fields and options for this number of imports: split the schema into several, each with the imports that it needs")
 	}
 	f.sizes[name] = public
 	return nil

@@ -186,7 +186,7 @@ func (f *files) imports(name string, file *descriptorpb.FileDescriptorProto, bra
 			return nil, err
 		}
 		if i == nil {
-			return nil, fmt.Errorf("imports %q, which is not there: register that file, and name it %q in the references of this one", path, path)
+			return nil, fmt.Errorf("imports %q, which was not found: register that file, and name it %q in the references of this one", path, path)
 		}
 		all = append(all, i)
 	}
@@ -213,7 +213,7 @@ func (f *files) decode(name, encoded string) (string, error) {
 	// the same number.
 	o := proto.UnmarshalOptions{RecursionLimit: nestingMax, Resolver: (*protoregistry.Types)(nil)}
 	if err := o.Unmarshal(raw, d); err != nil {
-		return "", fmt.Errorf("base64 of something that is not a serialized FileDescriptorProto: %w", err)
+		return "", fmt.Errorf("the base64 data is not a serialized FileDescriptorProto: %w", err)
 	}
 	if _, err := f.imports(name, d, 0); err != nil {
 		return "", err

@@ -137,7 +137,7 @@ func (r *reading) messages(c *comparison, path string, p pair) {
 		case oneof(f) != nil:
 			// A whole oneof can go, as fields can.
 			if o := oneof(f).Name(); left[o] {
-				c.add("ONEOF_FIELD_REMOVED", path+place(f), "field %s is missing, and may be what was written of oneof %s", f.Name(), o)
+				c.add("ONEOF_FIELD_REMOVED", path+place(f), "field %s is missing, but written data may have it set in oneof %s", f.Name(), o)
 			}
 		case f.Cardinality() == protoreflect.Required:
 			c.add("REQUIRED_FIELD_REMOVED", path+place(f), "field %s is missing, and was required when data was written", f.Name())
@@ -145,7 +145,7 @@ func (r *reading) messages(c *comparison, path string, p pair) {
 	}
 	for _, f := range list(p.read.Fields()) {
 		if written[f.Number()] == nil && f.Cardinality() == protoreflect.Required {
-			c.add("REQUIRED_FIELD_ADDED", path+place(f), "field %s is required, and missing in what was written", f.Name())
+			c.add("REQUIRED_FIELD_ADDED", path+place(f), "field %s is required, but missing from the writer schema", f.Name())
 		}
 	}
 	r.types(c, path, p.written, p.read)
@@ -245,9 +245,9 @@ func (r *reading) fields(c *comparison, path string, written, read protoreflect.
 	switch {
 	// Without a label a field is single. It reads nothing of what was repeated.
 	case encodingOf(read) < plain && was != is && was != "" && (is != "" || was == "repeated"):
-		c.add("FIELD_NUMERIC_LABEL_CHANGED", path, "field %s is %s, and was %s when data was written, which numbers do not allow", read.Name(), cmp.Or(is, "single"), was)
+		c.add("FIELD_NUMERIC_LABEL_CHANGED", path, "field %s is %s, and was %s when data was written; a numeric field cannot change its label in this way", read.Name(), cmp.Or(is, "single"), was)
 	case read.Cardinality() == protoreflect.Required && written.Cardinality() != protoreflect.Required:
-		c.add("REQUIRED_FIELD_ADDED", path, "field %s is required, and may be missing in what was written", read.Name())
+		c.add("REQUIRED_FIELD_ADDED", path, "field %s is required, but written data may lack it", read.Name())
 	}
 }
 

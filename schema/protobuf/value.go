@@ -14,7 +14,7 @@ import (
 	"tidewater/schema/language"
 )
 
-var errIndexes = errors.New("the value does not begin with the place of its message in the schema")
+var errIndexes = errors.New("the value does not begin with valid message indexes for the schema")
 
 // JSON implements language.Shown.
 func (s *schema) JSON(value []byte) ([]byte, error) {
