@@ -29,6 +29,8 @@ func (t *Translator) Aborted(ctx context.Context, s Source, from, to record.Offs
 				return nil, fmt.Errorf("read partition %s at offset %d: %w", s.ID(), at, err)
 			}
 			span := Span{max(b.BaseOffset(), at), min(b.NextOffset(), to)}
+			// Extend the last span across control batches and gaps in the offsets. Only a committed data batch
+			// ends a span.
 			switch {
 			case span.From >= span.To || b.Control():
 			case !isAborted(b, got.Aborted):

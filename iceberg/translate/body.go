@@ -28,7 +28,7 @@ const (
 	pieceBytesMax = 1 << 20
 )
 
-// pieces has unused pieces of the largest size.
+// pieces pools unused pieces of the largest size.
 var pieces = sync.Pool{New: func() any { return (*[pieceBytesMax]byte)(rawbytes.Make(pieceBytesMax)) }}
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -61,7 +61,7 @@ func newPiece(size int) []byte {
 // Tell returns the number of bytes written.
 func (b *body) Tell() int64 { return int64(b.size) }
 
-// stream returns all that was written. It is valid until release.
+// stream returns everything that was written. The stream is valid until release is called.
 func (b *body) stream() objstore.Stream {
 	return objstore.Stream{Size: int64(b.size), CRC: b.crc, Open: func(context.Context) io.ReadCloser {
 		unread := net.Buffers(slices.Clone(b.pieces)) // reading changes the list

@@ -8,9 +8,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// RowSum is a 64-bit hash of one record as Kafka has it: partition, offset,
-// timestamp, key, value and headers. Sums of it over a range do not depend on
-// the order, so that parts can be added up.
+// RowSum returns a 64-bit hash of a record's partition, offset, timestamp, key, value and headers.
+// The sum of these hashes does not depend on the order, so the sums of subranges can be added.
 func RowSum(partition int32, r *record.Record) uint64 {
 	var head [20]byte
 	binary.BigEndian.PutUint32(head[:], uint32(partition))

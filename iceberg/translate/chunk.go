@@ -18,30 +18,31 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// chunkWriter encodes column chunks, those of one row group after the other:
+// chunkWriter encodes the column chunks of a row group, one at a time:
 //
-//	schema.Column --dictionary, if smaller--> pages --zstd, if smaller--> body
+//	columns.Column --dictionary, if smaller--> pages --zstd, if smaller--> body
 //
-// Headers and footer are those of Arrow's Parquet library.
+// Arrow's Parquet library writes the page headers and the footer.
 type chunkWriter struct {
 	dictionary dictionary
 	page       []byte
 	compressed bytes.Buffer
 }
 
-// chunkWriters are shared by all tables. Those that a large value made large are dropped.
+// chunkWriters is a pool that all tables share. A writer with oversized buffers is not put back.
 var chunkWriters = sync.Pool{New: func() any { return new(chunkWriter) }}
 
 const (
-	// pageBytes is how much a page holds before the next begins, without compression.
+	// pageBytes is the uncompressed size at which a new page starts.
 	pageBytes = 1 << 20
-	// pageBytesKept is the largest page whose memory is used again.
+	// pageBytesKept is the size of the largest buffer that is reused.
 	pageBytesKept = 4 * pageBytes
 
 	zstdLevel = 1
-	// A chunk is compressed if a sample of it gets smaller than so much of its size.
+	// A chunk is compressed if a sample shrinks to less than this fraction of its size.
 	compressedMax = 0.9
-	// sampleBytesMin is what zstd needs to judge. Larger chunks have a sample of sampleShare.
+	// sampleBytesMin is the smallest useful sample. For a larger chunk, the sample is 1/sampleShare of
+	// the chunk.
 	sampleBytesMin = 8 << 10
 	sampleShare    = 64
 )
@@ -52,8 +53,8 @@ func (w *chunkWriter) release() {
 	}
 }
 
-// write writes column c as the next chunk of a row group. It returns a column that has each
-// different value of c at least once, which is valid until the next call. It calls step after each
+// write writes column c as the next chunk of a row group. It returns a column that contains each
+// distinct value of c at least once, and is valid until the next call. It calls step after each
 // page.
 func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int, step func(bytes int) error) (different *columns.Column, err error) {
 	path := chunk.Descr().Path()
@@ -62,6 +63,8 @@ func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder
 	if inDictionary {
 		different = &w.dictionary.values
 	}
+	// The page writer needs the codec, and the choice of codec needs a sample. So encode the first page
+	// before creating the page writer.
 	at := place{}
 	next := at.next(c)
 	w.fill(c, at, next, inDictionary)
@@ -80,6 +83,8 @@ func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder
 		}
 	}
 	for {
+		// Each iteration writes the page that fill has already encoded. A column without entries still gets
+		// one page.
 		if err := w.writePage(pager, next.entry-at.entry, inDictionary); err != nil {
 			return nil, err
 		}
@@ -92,6 +97,7 @@ func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder
 		at, next = next, next.next(c)
 		w.fill(c, at, next, inDictionary)
 	}
+	// The distinct values have the same minimum and maximum as the whole column.
 	if writerProperties.StatisticsEnabledFor(path) {
 		if err := setStatistics(chunk, different, entries(c)-c.Values()); err != nil {
 			return nil, err
@@ -100,14 +106,14 @@ func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder
 	return different, pager.Close(inDictionary, false)
 }
 
-// compresses reports whether zstd makes the page at hand smaller, judged by a sample from its
-// middle: a dictionary's indexes begin in order.
+// compresses reports whether to compress the chunk, based on a sample of the current page. The
+// sample comes from the middle, because the first dictionary indexes are ascending and not typical.
 func (w *chunkWriter) compresses(chunkBytes int) bool {
 	sample := w.page
 	if n := max(sampleBytesMin, chunkBytes/sampleShare); n < len(sample)/2 {
 		sample = sample[len(sample)/2:][:n]
 	} else {
-		return true // the test costs as much as it may save
+		return true // for a small page, sampling costs as much as it can save
 	}
 	return float64(len(w.compress(sample))) < compressedMax*float64(len(sample))
 }
@@ -129,7 +135,7 @@ func (w *chunkWriter) writeDictionary(pager file.PageWriter) error {
 	return err
 }
 
-// writePage writes the page at hand.
+// writePage writes the current page.
 func (w *chunkWriter) writePage(pager file.PageWriter, entries int, inDictionary bool) error {
 	if len(w.page) > math.MaxInt32 {
 		return fmt.Errorf("a page has %d bytes, but Parquet allows at most %d", len(w.page), math.MaxInt32)
@@ -157,6 +163,7 @@ func (w *chunkWriter) fill(c *columns.Column, from, to place, inDictionary bool)
 		w.page = appendLevels(w.page, c.Def[from.entry:to.entry], c.MaxDef)
 	}
 	if inDictionary {
+		// Parquet expects one byte with the bit width before the indexes.
 		width := w.dictionary.width()
 		w.page = appendRuns(append(w.page, byte(width)), w.dictionary.indexes[from.value:to.value], width)
 		return
@@ -164,7 +171,7 @@ func (w *chunkWriter) fill(c *columns.Column, from, to place, inDictionary bool)
 	w.page = appendPlain(w.page, c, from.value, to.value)
 }
 
-// appendLevels appends levels behind their length.
+// appendLevels appends the encoded levels, prefixed with their length in bytes.
 func appendLevels(dst []byte, levels []int16, largest int16) []byte {
 	at := len(dst)
 	dst = appendRuns(append(dst, 0, 0, 0, 0), levels, bits.Len16(uint16(largest)))
@@ -172,7 +179,7 @@ func appendLevels(dst []byte, levels []int16, largest int16) []byte {
 	return dst
 }
 
-// place is one between two entries of a column; value counts the values before it.
+// place is a position between two entries of a column. value counts the non-null values before it.
 type place struct{ entry, value int }
 
 // next returns the end of the page that begins here. Rows are not split.
@@ -183,9 +190,11 @@ func (p place) next(c *columns.Column) place {
 	}
 	size := 0
 	for ; p.entry < all.entry; p.entry++ {
+		// Repetition level 0 marks the first entry of a row.
 		if size >= pageBytes && (c.MaxRep == 0 || c.Rep[p.entry] == 0) {
 			break
 		}
+		// Only an entry at the highest definition level has a value.
 		if c.MaxDef == 0 || c.Def[p.entry] == c.MaxDef {
 			size += valueBytes(c, p.value)
 			p.value++
@@ -214,7 +223,7 @@ func valueBytes(c *columns.Column, v int) int {
 	return 4
 }
 
-// plainBytes is about what the values take in plain encoding.
+// plainBytes estimates the size of the values in plain encoding.
 func plainBytes(c *columns.Column) int {
 	return len(c.Data) + 4*(len(c.Ends)+len(c.Ints)+len(c.Floats)) + 8*(len(c.Longs)+len(c.Doubles)) + len(c.Bools)/8
 }
@@ -261,8 +270,7 @@ func appendPlain(dst []byte, c *columns.Column, from, to int) []byte {
 	return dst
 }
 
-// setStatistics notes the nulls, and the least and greatest of the values, for engines that skip
-// row groups.
+// setStatistics records the null count, minimum and maximum, which engines use to skip row groups.
 func setStatistics(chunk *metadata.ColumnChunkMetaDataBuilder, values *columns.Column, nulls int) error {
 	descr, n := chunk.Descr(), int64(nulls)
 	if descr.SortOrder() == pqschema.SortUNKNOWN {
@@ -301,7 +309,7 @@ func setStatistics(chunk *metadata.ColumnChunkMetaDataBuilder, values *columns.C
 	return nil
 }
 
-// extremeBytes returns the least and the greatest value, none if there are none.
+// extremeBytes returns the minimum and maximum value, or nil if the column has no values.
 func extremeBytes(c *columns.Column) []parquet.ByteArray {
 	if len(c.Ends) == 0 {
 		return nil

@@ -10,34 +10,38 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// dictionary finds the different values of a column chunk and numbers them.
+// dictionary finds the distinct values of a column chunk and assigns an index to each.
 type dictionary struct {
-	// values are the different ones, in the order in which they first come up.
+	// values holds the distinct values, in order of first occurrence.
 	values columns.Column
-	// indexes has the number of each value.
+	// indexes holds the dictionary index of each value of the column.
 	indexes []uint16
 
-	// slots is a hash table with open addressing: 0 is free, others are numbers from 1 on.
+	// slots is a hash table with open addressing. A slot holds a dictionary index plus 1, or 0 if it is
+	// free.
 	slots []uint16
 	shift int
-	// probes counts the slots that were taken by another value. A client can send values for which
-	// that happens all the time: past probesMax the column gets no dictionary.
+	// probes counts hash collisions. A client can choose values that always collide, so a column gets
+	// no dictionary once probes exceeds probesMax.
 	probes, probesMax int
 }
 
 const (
 	dictionaryValuesMax = 1 << 15
 	dictionaryBytesMax  = 1 << 20
-	// dictionaryTrial is how many different values come in any case. Beyond that half of the values
-	// must have come before.
+	// dictionaryTrial is the number of distinct values that are always accepted. Beyond it, at least
+	// half of the values so far must be repeats.
 	dictionaryTrial = 8192
-	// pageOverhead is about what a further page costs.
+	// pageOverhead is the approximate size in bytes that an additional page adds.
 	pageOverhead = 64
 )
 
-// build reports whether column c is smaller with a dictionary. Then values and indexes hold it.
+// build reports whether column c is smaller with a dictionary. If so, values and indexes hold the
+// encoded column.
 func (d *dictionary) build(c *columns.Column) bool {
 	n := c.Values()
+	// The hash table has more than twice as many slots as the dictionary can have values, so probe
+	// sequences are short and always reach a free slot.
 	size := bits.Len(uint(min(n, dictionaryValuesMax))) + 1
 	d.slots = slices.Grow(d.slots[:0], 1<<size)[:1<<size]
 	clear(d.slots)
@@ -52,7 +56,7 @@ func (d *dictionary) build(c *columns.Column) bool {
 		v.Ints, ok = number(d, c.Ints, v.Ints)
 	case columns.Longs:
 		v.Longs, ok = number(d, c.Longs, v.Longs)
-	case columns.Floats: // as their bits: zero and minus zero differ, and a NaN is itself
+	case columns.Floats: // compare bits, so that 0 and -0 differ and a NaN equals itself
 		var different []int32
 		different, ok = number(d, asBits[int32](c.Floats), asBits[int32](v.Floats))
 		v.Floats = asBits[float32](different)
@@ -63,6 +67,7 @@ func (d *dictionary) build(c *columns.Column) bool {
 	case columns.Bytes:
 		ok = d.numberBytes(c)
 	}
+	// Compare the dictionary page plus the bit-packed indexes with the plain encoding.
 	return ok && plainBytes(v)+n*d.width()/8+pageOverhead < plainBytes(c)
 }
 
@@ -74,19 +79,24 @@ func asBits[To, From int32 | int64 | float32 | float64](v []From) []To {
 // width is the number of bits of an index.
 func (d *dictionary) width() int { return max(1, bits.Len(uint(d.values.Values()-1))) }
 
-// enough reports whether the dictionary is no use, with its next value and so many indexes.
+// enough reports whether to abandon the dictionary instead of adding another distinct value. values
+// is the number of distinct values so far.
 func (d *dictionary) enough(values int) bool {
 	return values == dictionaryValuesMax || values > dictionaryTrial && 2*values > len(d.indexes)
 }
 
-// number appends the different values to into. It returns false when there are too many.
+// number appends the distinct values to into, and the index of every value to d.indexes. It returns
+// false if there are too many distinct values or hash collisions.
 func number[T int32 | int64](d *dictionary, values, into []T) ([]T, bool) {
 	mask := uint(len(d.slots) - 1)
 	for i, v := range values {
+		// A repeat of the previous value needs no lookup.
 		if i > 0 && v == values[i-1] {
 			d.indexes = append(d.indexes, d.indexes[i-1])
 			continue
 		}
+		// Multiplicative hashing: the top bits of the product select the first slot. Linear probing then
+		// finds the value, or a free slot for it.
 		h := uint64(v)
 		at := uint((h ^ h>>32) * 0x9e3779b97f4a7c15 >> d.shift)
 		for ; ; at++ {

@@ -4,25 +4,24 @@
 //	Source (partition) --Read--> batches --record.Reader--> mode.Rows --row group--> file --> objstore
 //	                                                       '-- does not fit --> dead-letter file
 //
-// One round takes offset ranges of several partitions of one table and makes
-// one data file for all of them (per table partition, and a further one when
-// the size target is reached), and one dead-letter file if needed. Rows of a
-// Kafka partition stand in a file in the order of their offsets.
+// One round translates offset ranges of several partitions of one table. It writes one data file
+// per table partition, and starts another when a file reaches the target size. It writes
+// dead-letter files if needed. Within a file, the rows of a Kafka partition are in offset order.
 //
-// The topic's mode (package iceberg/mode) makes the rows. If values bring columns, a range ends
-// before the first value for which the table lacks some, and the Result says which: the table must
-// get them before a file has them.
+// The topic's mode (package iceberg/mode) converts records to rows. If the mode derives columns
+// from values, a range ends before the first value that needs a column that the table lacks.
+// Result.Wanted lists the types of such values: the caller must add the columns to the table before
+// a file can contain them.
 //
-// Invariants: a range is translated from its first offset without a hole up to
-// the end that the Result states; control records and records of aborted
-// transactions are in no file; a batch that does not decode stops the round. A
-// file is whole in the bucket before Translate returns it. What was written
-// before an error or a crash is an orphan: names are never used again.
+// Invariants: a range is translated without gaps from its first offset to the end that the Result
+// reports. No file contains control records or records of aborted transactions. A batch with a
+// wrong checksum stops the round. A file is completely uploaded before Translate returns it. Files
+// written before an error or a crash are orphans: their names are never reused.
 //
 // MergeFiles copies the rows of several data files into one, for tables that have many small ones.
 //
-// A file's column chunks have a dictionary where that is smaller, and zstd where a sample shows
-// that it pays (chunkWriter). Engines read them as any other Parquet file.
+// A column chunk uses a dictionary if that makes it smaller, and zstd unless a sample compresses
+// badly (chunkWriter). Engines read the files like any other Parquet file.
 //
 // Translate runs in its caller's goroutine and keeps no state between rounds. All translators share
 // buffers for columns, pages and files. A round works in small steps, between which the caller may

@@ -20,7 +20,7 @@ var ErrOtherLayout = errors.New("the data file was not written by a translator")
 // returns nil if there are none. No snapshot refers to the new file yet.
 func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) (ice.DataFile, error) {
 	cfg.withDefaults()
-	cfg.FileBytes = math.MaxInt // the source bounds it
+	cfg.FileBytes = math.MaxInt // write a single file; the source file limits its size
 	shapes, source := newShapes(request.Schemas), request.Files[0]
 	id, err := shapes.of(ctx, &cfg, source.Path)
 	if err != nil {
@@ -36,6 +36,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 		return nil, err
 	}
 	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location}, rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
+	// Filter one row group at a time: all receives its rows, and kept receives those to write.
 	want := int64(0)
 	err = copyRows(ctx, &cfg, source, all, func() error {
 		defer all.Reset()
@@ -59,7 +60,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 	return out[0], nil
 }
 
-// filterRows adds some rows of a builder to another one with the same columns.
+// filterRows copies the rows for which keep returns true to another builder with the same columns.
 func filterRows(from, to *columns.Builder, keep func(partition int32, offset int64) bool) error {
 	var partitions []int32
 	var offsets []int64
@@ -89,6 +90,7 @@ func filterRows(from, to *columns.Builder, keep func(partition int32, offset int
 // an entry has a value only at the highest definition level.
 func filterColumn(from, to *columns.Column, stays []bool) {
 	row, value := -1, -1
+	// A required column outside lists and maps has no levels, and exactly one entry per row.
 	for entry := range max(len(from.Def), len(stays)) {
 		if from.MaxRep == 0 || from.Rep[entry] == 0 {
 			row++

@@ -8,22 +8,23 @@ import (
 	"tidewater/internal/record"
 )
 
-// markers knows where transactions end in the range at hand. A log says of a record
-// that it counts as soon as its transaction has its marker; the range may end before
-// that, since the bucket does. After a restore such a transaction would be open, and be
-// aborted, with its rows in the table. So a range ends before the first one whose
-// marker lies outside. To find markers the range is read a second time, from the first
-// transaction on.
+// markers tracks where transactions end in the current range. The log returns a record as committed
+// once its transaction has a marker. But the range ends where the uploaded data ends, which may be
+// before that marker. A restore would abort such a transaction, although its rows are in the table.
+// So a range ends before the first transaction whose marker is outside the range. To find the
+// markers, the range is read a second time, starting at the first transaction.
 type markers struct {
-	by   map[int64][]record.Offset // by producer, in order, without those that were passed
-	seen record.Offset             // no marker below is missing, from the first batch asked about on
+	by   map[int64][]record.Offset // marker offsets by producer, ascending; passed ones are dropped
+	seen record.Offset             // end (exclusive) of the offsets that were searched for markers
 }
 
-// within reports whether the transaction of a batch ends in the range. Batches come in
-// order: a producer of small transactions has a million markers in a round.
+// within reports whether the transaction of a batch ends in the range. The caller must pass batches
+// in offset order, because within drops earlier markers: a producer of small transactions can have
+// a million markers in a round.
 func (m *markers) within(ctx context.Context, a *Range, b record.Batch, readBytes int) (bool, error) {
 	m.seen = max(m.seen, b.NextOffset())
 	for {
+		// The producer's first marker after the batch ends the batch's transaction.
 		ends := m.by[b.ProducerID()]
 		for len(ends) > 0 && ends[0] < b.BaseOffset() {
 			ends = ends[1:]
@@ -32,6 +33,7 @@ func (m *markers) within(ctx context.Context, a *Range, b record.Batch, readByte
 			m.by[b.ProducerID()] = ends
 			return true, nil
 		}
+		// No such marker was found yet. Read ahead, up to the end of the range.
 		delete(m.by, b.ProducerID())
 		if m.seen >= a.To {
 			return false, nil
@@ -51,7 +53,7 @@ func (m *markers) within(ctx context.Context, a *Range, b record.Batch, readByte
 	}
 }
 
-// note takes in what was read from seen on.
+// note records the markers in batches that were read from offset m.seen.
 func (m *markers) note(a *Range, read [][]byte) error {
 	for b, err := range record.Batches(read...) {
 		if err != nil {

@@ -37,7 +37,7 @@ var errLarge = fmt.Errorf("the row group needs more than %d bytes of memory", gr
 // MergeFile is a data file to merge.
 type MergeFile struct {
 	Path        string
-	Bytes, Rows int64 // by its manifest
+	Bytes, Rows int64 // according to its manifest
 }
 
 // UnreadableError says which file could not be merged.
@@ -51,13 +51,14 @@ func (e *UnreadableError) Unwrap() error { return e.Err }
 
 // MergeRequest says which files become one.
 type MergeRequest struct {
-	// Schemas are those that the table has or had. A file is merged if it has the columns of one.
+	// Schemas are the table's current and earlier schemas. A file is merged only if its columns match
+	// one of them.
 	Schemas []*ice.Schema
 	Spec    ice.PartitionSpec
 	// Partition has the files' partition values by partition field id.
 	Partition map[int]any
 	Location  string // of the table
-	// Files are in the order in which their rows shall be.
+	// Files lists the files in the order in which their rows are written.
 	Files []MergeFile
 	// Final says that the merged file is expected to be too large for further merges. It then gets
 	// larger row groups, which a further merge may refuse.
@@ -73,20 +74,21 @@ const NoSchema = -1
 // Merged is the result of a merge.
 type Merged struct {
 	File ice.DataFile // nil if fewer than two files have the same columns
-	// Sources are the files whose rows File has.
+	// Sources are the files whose rows were copied to File.
 	Sources []string
 	// Schemas has the id of the schema whose columns a file has, NoSchema if there is none.
 	Schemas map[string]int
 }
 
-// MergeFiles merges those files that have the same columns, and of several such groups the largest.
-// No snapshot refers to the new file yet. cfg is not changed, so a Translator may use it meanwhile.
+// MergeFiles groups the files by their columns and merges the largest group. No snapshot refers to
+// the new file yet. cfg is not changed, so a Translator may use it meanwhile.
 func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, error) {
 	cfg.withDefaults()
 	out := Merged{Schemas: map[string]int{}}
 	shapes := newShapes(request.Schemas)
 	byShape := map[int][]MergeFile{}
 	most := NoSchema
+	// Find the schema of each file from its footer. most is the schema with the most files so far.
 	for _, f := range request.Files {
 		id, err := shapes.of(ctx, &cfg, f.Path)
 		if err != nil {
@@ -152,7 +154,7 @@ func (s *shapes) of(ctx context.Context, cfg *Config, path string) (int, error) 
 	return NoSchema, nil
 }
 
-// sameColumns compares the columns below two roots. The name of a root means nothing.
+// sameColumns compares the columns below two roots. It ignores the names of the roots.
 func sameColumns(a, b *pqschema.GroupNode) bool {
 	if a.NumFields() != b.NumFields() {
 		return false
@@ -225,6 +227,7 @@ func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *columns.Build
 	}
 	for g := range r.Meta.NumRowGroups() {
 		group, before := r.Meta.RowGroup(g), rows.Bytes()
+		// The builder may still hold rows of earlier row groups, so limit only what this one adds.
 		fits := func() error {
 			if rows.Bytes()-before > groupBytesMax {
 				return errLarge
@@ -240,6 +243,7 @@ func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *columns.Build
 				return &UnreadableError{f.Path, fmt.Errorf("column %v of row group %d: %w", c.Path, g, err)}
 			}
 		}
+		// The columns were filled directly, so the builder does not have the row count yet.
 		if err := rows.Filled(int(group.NumRows())); err != nil {
 			return &UnreadableError{f.Path, fmt.Errorf("row group %d: %w", g, err)}
 		}
@@ -291,6 +295,7 @@ const copyBatch = 4096
 func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, error), c *columns.Column, fits func() error, add func([]T) error) error {
 	values, def, rep := make([]T, copyBatch), make([]int16, copyBatch), make([]int16, copyBatch)
 	for {
+		// entries counts levels, which include nulls. got counts only the values.
 		entries, got, err := read(copyBatch, values, def, rep)
 		if err != nil || entries == 0 {
 			return err

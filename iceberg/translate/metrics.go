@@ -13,8 +13,8 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// boundRunes is how much of a string goes into a bound, as Iceberg's default
-// metrics mode truncate(16) says.
+// boundRunes is the maximum length of a string bound, as in Iceberg's default metrics mode
+// truncate(16).
 const boundRunes = 16
 
 // metrics gathers a data file's column metrics by field id.
@@ -24,8 +24,7 @@ type metrics struct {
 	bounds                     []bound // by leaf
 }
 
-// bound is the least and greatest value of a leaf seen so far, in the member of
-// its kind.
+// bound holds the minimum and maximum of a leaf column so far, in the fields that match its type.
 type bound struct {
 	set      bool
 	loInt    int64
@@ -42,7 +41,8 @@ func newMetrics(leaves int) *metrics {
 	}
 }
 
-// add takes in a row group's leaf; different has each different value at least once.
+// add updates the metrics with leaf column i of a row group. different contains each distinct value
+// of c at least once.
 func (m *metrics) add(i int, c, different *columns.Column) {
 	n := int64(c.Values())
 	entries := n
@@ -53,6 +53,7 @@ func (m *metrics) add(i int, c, different *columns.Column) {
 	m.nulls[c.FieldID] += entries - n
 	var numbers []float64
 	if c.Store == columns.Floats || c.Store == columns.Doubles {
+		// Bounds exclude NaN. Count NaNs in the whole column only if the distinct values include one.
 		numbers = withoutNaN(different)
 		nans := int64(0)
 		if len(numbers) < different.Values() {
@@ -66,7 +67,7 @@ func (m *metrics) add(i int, c, different *columns.Column) {
 	m.bounds[i].add(different, numbers)
 }
 
-// withoutNaN gives the values of a Float or Double that are numbers: bounds are those of them.
+// withoutNaN returns the values of a Float or Double column without NaNs, which bounds exclude.
 func withoutNaN(c *columns.Column) []float64 {
 	if c.Store == columns.Doubles && !slices.ContainsFunc(c.Doubles, math.IsNaN) {
 		return c.Doubles
@@ -78,7 +79,8 @@ func withoutNaN(c *columns.Column) []float64 {
 	return slices.DeleteFunc(append(numbers, c.Doubles...), math.IsNaN)
 }
 
-// add takes in the values of a column; numbers are those of a Float or Double.
+// add widens the bound to cover a column. For a Float or Double column, numbers holds the values
+// that are not NaN.
 func (b *bound) add(c *columns.Column, numbers []float64) {
 	switch {
 	case c.Kind == columns.Decimal:
@@ -176,6 +178,7 @@ func (b *bound) encode(k columns.Kind) (lower, upper []byte) {
 		if lo == 0 {
 			lo = math.Copysign(0, -1) // the specification: zero bounds cover both zeros
 		}
+		// -0 equals 0, so this replaces an upper bound of -0 with +0.
 		if hi == 0 {
 			hi = 0
 		}
@@ -192,16 +195,17 @@ func (b *bound) encode(k columns.Kind) (lower, upper []byte) {
 func le32(v int64) []byte  { return binary.LittleEndian.AppendUint32(nil, uint32(v)) }
 func le64(v uint64) []byte { return binary.LittleEndian.AppendUint64(nil, v) }
 
-// plainDecimal gives a decimal in the fewest bytes.
+// plainDecimal returns a decimal's unscaled value in the shortest big-endian two's complement form.
 func plainDecimal(v decimal128.Num) []byte {
 	b := columns.AppendDecimal(nil, v)
+	// A leading byte is redundant if it only repeats the sign bit of the next byte.
 	for len(b) > 1 && (b[0] == 0 && b[1] < 0x80 || b[0] == 0xff && b[1] >= 0x80) {
 		b = b[1:]
 	}
 	return b
 }
 
-// truncate cuts UTF-8 text after boundRunes runes; never nil.
+// truncate returns a copy of the first boundRunes runes of UTF-8 text. The result is never nil.
 func truncate(s []byte) []byte {
 	at := 0
 	for n := 0; n < boundRunes && at < len(s); n++ {
@@ -211,8 +215,8 @@ func truncate(s []byte) []byte {
 	return append([]byte{}, s[:at]...)
 }
 
-// truncateUp cuts text so that the result is not less than the text, by raising
-// the last rune that can be raised; nil when none can.
+// truncateUp truncates text to an upper bound, by incrementing the last rune that can be
+// incremented. It returns nil if there is no such rune.
 func truncateUp(s []byte) []byte {
 	cut := truncate(s)
 	if len(cut) == len(s) {
@@ -223,7 +227,7 @@ func truncateUp(s []byte) []byte {
 		cut = cut[:len(cut)-size]
 		next := r + 1
 		if next == 0xd800 {
-			next = 0xe000 // surrogates are no characters
+			next = 0xe000 // skip surrogates, which are not valid in UTF-8
 		}
 		if next <= utf8.MaxRune {
 			return utf8.AppendRune(cut, next)

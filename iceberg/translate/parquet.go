@@ -11,9 +11,9 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// writerProperties: zstd, pages of version 1 and plain or dictionary encodings only, which every
-// engine reads. Columns whose values do not repeat are not tried with a dictionary. Statistics of
-// opaque bytes help nobody.
+// writerProperties selects zstd, version 1 pages, and only plain or dictionary encoding, which
+// every engine reads. It disables dictionaries for columns whose values rarely repeat, and
+// statistics for opaque bytes.
 var writerProperties = properties()
 
 func properties() *parquet.WriterProperties {
@@ -32,8 +32,8 @@ func properties() *parquet.WriterProperties {
 	return parquet.NewWriterProperties(opts...)
 }
 
-// parquetSchema makes the Parquet schema of the columns we write, with field
-// ids, in the order of schema.Builder's leaves.
+// parquetSchema returns the Parquet schema of the writable columns, with field ids, in the order of
+// the leaves of columns.Builder.
 func parquetSchema(sc *ice.Schema) (*pqschema.GroupNode, error) {
 	var fields pqschema.FieldList
 	for _, f := range sc.Fields() {

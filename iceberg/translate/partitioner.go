@@ -12,13 +12,13 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// partitioner gives each row the table partition it belongs to. A round ends before there
-// are too many. Those of time follow one another in a log; of all others most rounds meet
-// all, unless a client sends values that nobody had in mind.
+// partitioner assigns each row to its table partition, called a group here. A round ends early when
+// it has too many groups. Time partitions follow one another in a log. For other fields, most
+// rounds contain every value, unless a client sends unexpected ones.
 type partitioner struct {
-	fields []partitionField // those of time last
-	others int              // fields that are not of time
-	beside map[string]bool  // values of those
+	fields []partitionField // time fields come last
+	others int              // number of non-time fields
+	beside map[string]bool  // distinct combinations of values of the non-time fields
 	groups map[string]int
 	// tuples holds each group's partition values by partition field id.
 	tuples []map[int]any
@@ -30,13 +30,14 @@ type partitionField struct {
 	field ice.PartitionField
 	typ   ice.Type
 	leaf  int
-	value int // the leaf's next value, of the first row without a group
+	value int // index of the leaf's next value, for the first row without a group
 }
 
 func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Column, groupsMax int) (*partitioner, error) {
 	p := &partitioner{groups: map[string]int{}, beside: map[string]bool{}, max: groupsMax}
 	for _, f := range spec.Fields() {
 		source, ok := sc.FindFieldByID(f.SourceID())
+		// The source must be a leaf outside lists and maps, so that each row has exactly one entry.
 		at := -1
 		for i, c := range leaves {
 			if c.FieldID == f.SourceID() && c.MaxRep == 0 {
@@ -50,6 +51,7 @@ func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Co
 			return nil, fmt.Errorf("partition field %s: %s does not apply to %s", f.Name, f.Transform, source.Type)
 		}
 		one := partitionField{field: f, typ: source.Type, leaf: at}
+		// Put non-time fields first, so that their values form a prefix of the key in assign.
 		if ofTime(f.Transform) {
 			p.fields = append(p.fields, one)
 			continue
@@ -60,7 +62,7 @@ func newPartitioner(spec ice.PartitionSpec, sc *ice.Schema, leaves []*columns.Co
 	return p, nil
 }
 
-// CheckSpec is an error when rows of a table of schema sc cannot be written by that partition spec.
+// CheckSpec returns an error if rows of schema sc cannot be written with the partition spec.
 func CheckSpec(spec ice.PartitionSpec, sc *ice.Schema) error {
 	if spec.IsUnpartitioned() {
 		return nil
@@ -72,8 +74,8 @@ func CheckSpec(spec ice.PartitionSpec, sc *ice.Schema) error {
 	if _, err := newPartitioner(spec, sc, rows.Leaves(), 1); err != nil {
 		return err
 	}
-	// iceberg-go 0.7.0 gives the types of all decimals in a manifest the same name, and then refuses
-	// them.
+	// iceberg-go 0.7.0 uses the same type name for all decimals in a manifest, and then rejects the
+	// duplicates.
 	decimals := 0
 	for _, f := range spec.PartitionType(sc).FieldList {
 		if _, ok := f.Type.(ice.DecimalType); ok {
@@ -94,16 +96,16 @@ func ofTime(t ice.Transform) bool {
 	return false
 }
 
-// full reports whether the round has enough table partitions: max of them, but for each
-// value of the other fields some of time, since records of several hours come together.
+// full reports whether the round has reached its limit of table partitions. The limit is p.max, or
+// four per combination of non-time values if that is more, because a round can span several hours.
 func (p *partitioner) full() bool {
 	return len(p.tuples) >= max(p.max, min(4*len(p.beside), besideFactor*p.max))
 }
 
-// besideFactor bounds a round that meets many values of the other fields: so many times max.
+// besideFactor caps the limit in full at this multiple of partitioner.max.
 const besideFactor = 16
 
-// restart forgets the rows, which are written, and keeps the groups.
+// restart resets the row assignments after the rows were written. It keeps the groups.
 func (p *partitioner) restart() {
 	p.rows = p.rows[:0]
 	for i := range p.fields {
@@ -111,9 +113,10 @@ func (p *partitioner) restart() {
 	}
 }
 
-// assign gives the rows that came since, those of a batch, their groups, making new
-// ones as they come up.
+// assign assigns a group to each row that was added since the last call. It creates groups as
+// needed.
 func (p *partitioner) assign(rows *columns.Builder) error {
+	// First transform the new rows, one partition field at a time.
 	columns := make([][]partitionValue, len(p.fields))
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -122,6 +125,8 @@ func (p *partitioner) assign(rows *columns.Builder) error {
 			return fmt.Errorf("partition field %s: %w", f.field.Name, err)
 		}
 	}
+	// Then build each row's group key from its length-prefixed values. The first beside bytes of the
+	// key cover the non-time fields.
 	var key []byte
 	for r := range rows.Rows() - len(p.rows) {
 		key = key[:0]
@@ -149,24 +154,27 @@ func (p *partitioner) assign(rows *columns.Builder) error {
 	return nil
 }
 
-// partitionValue is a transformed value and its text, which tells values apart.
+// partitionValue is a transformed value and a key that identifies it.
 type partitionValue struct {
 	value any
 	key   string
 }
 
-// values transforms a column's rows in [from, to); equal neighbours and equal
-// hours are worked out once.
+// values applies the field's transform to rows [from, to) of a column. With a time transform,
+// consecutive timestamps in the same hour are transformed only once.
 func (f *partitionField) values(c *columns.Column, from, to int) ([]partitionValue, error) {
 	out := make([]partitionValue, to-from)
 	var last partitionValue
 	var lastAt int64
 	for r := range out {
+		// A null has no stored value, so f.value does not advance.
 		if c.MaxDef > 0 && c.Def[from+r] < c.MaxDef {
 			out[r] = partitionValue{key: "null"}
 			continue
 		}
 		if c.Kind == columns.Timestamp || c.Kind == columns.LocalTimestamp {
+			// Timestamps in the same hour also share their day, month and year. Only identity and bucket depend
+			// on the exact value.
 			hour := floorDiv(c.Longs[f.value], int64(time.Hour/time.Microsecond))
 			_, identity := f.field.Transform.(ice.IdentityTransform)
 			_, bucket := f.field.Transform.(ice.BucketTransform)
@@ -187,9 +195,10 @@ func (f *partitionField) values(c *columns.Column, from, to int) ([]partitionVal
 			out[r] = partitionValue{key: "null"}
 			continue
 		}
+		// The prefix distinguishes the string "null" from a null.
 		last = partitionValue{value: applied.Val.Any(), key: "=" + applied.Val.String()}
 		if d, ok := applied.Val.(ice.DecimalLiteral); ok {
-			last.key = "=" + d.Val.BigInt().String() // its own text is rounded
+			last.key = "=" + d.Val.BigInt().String() // the literal's String method rounds
 		}
 		out[r] = last
 	}

@@ -15,8 +15,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// Source is one partition of the topic on its leader; a broker/log/partition with
-// its identity.
+// Source is one partition of the topic on its leader: a broker/log/partition and its ID.
 type Source interface {
 	ID() record.PartitionID
 	Offsets() (logio.Offsets, error)
@@ -47,15 +46,15 @@ func ParseAction(s string) (Action, error) {
 	return 0, fmt.Errorf("invalid record action %q: use dlq_table, drop or fail", s)
 }
 
-// Target is a table as files are written for it.
+// Target describes the table that files are written for.
 type Target struct {
 	Schema   *ice.Schema
 	Spec     ice.PartitionSpec
 	Location string // of the table, in our bucket
-	// Partitions names the fields of all partition specs that the table has or had: new columns have
-	// other names.
+	// Partitions names the fields of the table's current and earlier partition specs. New columns must
+	// not use these names.
 	Partitions []string
-	// Settled: Schema is not to change for what values have.
+	// Settled means that Schema must not change to fit values.
 	Settled bool
 }
 
@@ -63,12 +62,12 @@ type Target struct {
 type Range struct {
 	Source   Source
 	From, To record.Offset
-	// Decided holds the offsets from From on that are in the dead-letter table
-	// already, because a crash came between its commit and the table's. They
-	// are neither translated nor judged again.
+	// Decided holds the offsets, starting at From, that are already in the dead-letter table because of
+	// a crash between its commit and the table's commit. These records are not translated or validated
+	// again.
 	Decided map[record.Offset]bool
-	// Shared says that older topics have dead letters in that table, too: then a
-	// record is decided only if it does not fit.
+	// Shared means that the dead-letter table also has rows of earlier topics. A record in Decided then
+	// counts as decided only if it does not fit the table.
 	Shared bool
 }
 
@@ -78,25 +77,24 @@ type Request struct {
 	// Dead is where dead letters go; needed for the action DeadLetter, unless the mode fits all
 	// values.
 	Dead *Target
-	// Mode makes rows of records.
+	// Mode converts records to rows.
 	Mode    mode.Mode
 	Invalid Action
 	Ranges  []Range
-	// RangeBytesMax ends a range early once so many bytes of keys and values
-	// were seen; 0 is no bound.
+	// RangeBytesMax ends a range early after this many bytes of keys and values. 0 means no limit.
 	RangeBytesMax int64
 }
 
-// Done is what became of a Range.
+// Done is the outcome for one Range.
 type Done struct {
 	Partition record.PartitionID
-	// From and To bound what is translated, To exclusive. To is less than was
-	// asked when the log had no more to give.
+	// From (inclusive) and To (exclusive) bound the translated offsets. To is less than Range.To if the
+	// range ended early.
 	From, To record.Offset
 	// Epoch is the leader epoch of the last batch, -1 if there was none.
 	Epoch record.LeaderEpoch
-	// Rows went to the table, Dead to dead letters, Dropped nowhere; Decided
-	// were dead letters already.
+	// Rows counts records written to the table, Dead new dead letters, Dropped discarded records, and
+	// Decided records that were already dead letters.
 	Rows, Dead, Dropped, Decided int64
 	// Lost counts offsets at the start of the range that retention or
 	// DeleteRecords had removed from the log.
@@ -107,7 +105,7 @@ type Done struct {
 	Checksum uint64
 }
 
-// Result is a round's files and how far each partition came.
+// Result holds a round's files and the progress of each partition.
 type Result struct {
 	Files, DeadFiles []ice.DataFile
 	Done             []Done
@@ -124,10 +122,10 @@ func (r *Result) Rows() (n int64) {
 	return n
 }
 
-// Config is what a Translator needs; see Validate for the defaults.
+// Config configures a Translator.
 type Config struct {
 	FS tablefs.FS
-	// Name gives a new unique name for a file, without ending.
+	// Name returns a new unique file name, without an extension.
 	Name func() string
 	Log  *slog.Logger
 	// FileBytes is the size at which a file is closed and another begun.
@@ -136,14 +134,14 @@ type Config struct {
 	// RowGroupBytes is how much content is held as columns before it is
 	// encoded. Default 16 MiB.
 	RowGroupBytes int
-	// ReadBytes is how much is asked of a partition at once. Default 1 MiB.
+	// ReadBytes is the size of one read from a partition. Default 1 MiB.
 	ReadBytes int
-	// PartitionsMax is about how many table partitions a round takes before it ends early;
-	// it takes more where many are not of time. Default 64.
+	// PartitionsMax is the approximate number of table partitions at which a round ends early. The
+	// limit is higher if non-time partition fields have many values. Default 64.
 	PartitionsMax int
-	// Large has one round at a time unpack large batches, of all translators that share it:
-	// twenty kilobytes can hold 200 MB, and their rows and files take several times that.
-	// Nil is a translator's own.
+	// Large allows only one round at a time to decompress large batches, across all translators that
+	// share it. Twenty kilobytes can expand to 200 MB, and their rows and files need several times
+	// that. If nil, the translator uses its own semaphore.
 	Large *semaphore.Weighted
 	// Step is called after each small step of work with the bytes that it processed: a batch, a page,
 	// a part of an upload. It may wait, so that requests come first. Its error ends the round. It must

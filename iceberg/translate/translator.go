@@ -11,10 +11,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// Translator makes data files. It is for one caller at a time.
+// Translator writes data files. It is not safe for concurrent use.
 type Translator struct{ cfg Config }
 
-// New makes a translator.
+// New returns a Translator.
 func New(cfg Config) *Translator {
 	cfg.withDefaults()
 	return &Translator{cfg: cfg}
@@ -25,17 +25,16 @@ type round struct {
 	*Translator
 	request Request
 	reader  record.Reader
-	large   bool // it has its turn for large batches, up to its end
+	large   bool // the round holds Config.Large, until it ends
 	table   *writer
 	dead    *writer
 	rows    mode.Rows // of table
-	done    Done      // of the range at hand, as are those below
+	done    Done      // this field and those below describe the current range
 	markers markers
 	ended   bool // the range ends before its To
 }
 
-// Translate makes the files of one round. After an error nothing of it may be
-// committed.
+// Translate writes the files of one round. After an error, none of them may be committed.
 func (t *Translator) Translate(ctx context.Context, request Request) (Result, error) {
 	r := &round{Translator: t, request: request}
 	defer func() {
@@ -60,6 +59,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 			return Result{}, fmt.Errorf("write dead letters %s: %w", request.Dead.Location, err)
 		}
 	}
+	// All ranges share the writers, so one file can hold rows of several Kafka partitions.
 	var out Result
 	for i := range request.Ranges {
 		if err := r.translateRange(ctx, &request.Ranges[i]); err != nil {
@@ -67,6 +67,8 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 		}
 		out.Done = append(out.Done, r.done)
 	}
+	// Warn only if the non-time fields alone exceed the limit. Many time partitions are normal when a
+	// round translates old records.
 	if p := r.table.parts; p != nil && p.full() && len(p.beside) > p.max {
 		t.cfg.Log.Warn("table falls behind because each round writes to too many partitions; use a coarser partition spec",
 			"table", request.Table.Location, "partitions", len(p.tuples))
@@ -90,12 +92,15 @@ func (r *round) translateRange(ctx context.Context, a *Range) error {
 	if err != nil {
 		return fmt.Errorf("translate partition %s: %w", id, err)
 	}
+	// Records below the log start cannot be read any more. Count them as lost and skip them.
 	if o.LogStart > a.From {
 		r.done.To = min(o.LogStart, a.To)
 		r.done.Lost = int64(r.done.To - a.From)
 		r.cfg.Log.Warn("records were removed from the log before they were translated",
 			"partition", id.Partition, "from", a.From, "to", r.done.To)
 	}
+	// r.done.To is the next offset to translate. The loop ends early if the round is full, if a
+	// transaction or a missing column ends the range, or if the log has no more committed batches.
 	for r.done.To < a.To && !r.full() && !r.ended {
 		got, err := a.Source.Read(ctx, logio.ReadRequest{
 			Offset: r.done.To, Isolation: logio.ReadCommitted, BytesMax: r.cfg.ReadBytes, MinOne: true, CurrentEpoch: -1,
@@ -122,26 +127,27 @@ func release(got logio.ReadResult) {
 	}
 }
 
-// full reports whether the range has used up its share of the round, or the round its
-// table partitions: the history of a quiet topic has one for each hour.
+// full reports whether the range has reached RangeBytesMax, or the round its limit of table
+// partitions. The history of a low-volume topic can have a table partition for every hour.
 func (r *round) full() bool {
 	return r.table.parts != nil && r.table.parts.full() || r.request.RangeBytesMax > 0 && r.done.ValueBytes >= r.request.RangeBytesMax
 }
 
-// batches translates what one read gave, as far as it belongs to the range and fits into
-// the round.
+// batches translates the result of one read, until the range ends or the round is full.
 func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) error {
 	for b, err := range record.Batches(got.Batches...) {
 		if err != nil {
 			return fmt.Errorf("batch after offset %d: %w", r.done.To, err)
 		}
+		// The rest of the range is a gap in the offsets, so the range is complete.
 		if b.BaseOffset() >= a.To {
 			r.done.To = a.To
 			return nil
 		}
 		if b.NextOffset() <= r.done.To {
-			continue // before the asked offset
+			continue // before the requested offset
 		}
+		// End the range before a committed transaction whose marker is outside it (see markers).
 		if b.Transactional() && !b.Control() && !isAborted(b, got.Aborted) {
 			within, err := r.markers.within(ctx, a, b, r.cfg.ReadBytes)
 			if r.ended = !within; err != nil || r.ended {
@@ -167,7 +173,8 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 	return nil
 }
 
-// batch translates what belongs to the range, up to end.
+// batch translates the records of b that are in the range. It returns the offset at which
+// translation continues.
 func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []logio.AbortedTxn) (end record.Offset, err error) {
 	end = min(b.NextOffset(), a.To)
 	if err := b.Check(); err != nil || b.Control() || isAborted(b, aborted) {
@@ -176,6 +183,8 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 	if err := r.unpack(ctx, b); err != nil {
 		return end, err
 	}
+	// next is the offset after the last record that was processed. It advances before endRecord,
+	// because errFull ends the round after the current record, not before it.
 	next := max(b.BaseOffset(), r.done.To)
 	unreadable, err := each(&r.reader, r.done.To, a.To, func(rec *record.Record) error {
 		if err := r.record(ctx, a, rec); err != nil {
@@ -189,6 +198,8 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 		}
 		return r.table.endRecord(ctx, rec)
 	})
+	// A missing column or a full round is not a failure: the range ends inside the batch, and a later
+	// round continues at next.
 	r.ended = errors.Is(err, mode.ErrColumns)
 	switch {
 	case r.ended, errors.Is(err, errFull):
@@ -208,29 +219,30 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 	return end, nil
 }
 
-// largeBytes is what a batch may unpack to without a turn: more than nearly all do.
+// largeBytes is the decompressed size up to which a batch does not need Config.Large. Nearly all
+// batches are smaller.
 const largeBytes = 8 << 20
 
-// unpack has the reader begin with a batch, when it is the round's turn if that is large.
-// What the reader cannot read it tells at its end.
+// unpack resets the reader to batch b. For a large batch, it first acquires Config.Large. The
+// reader reports decoding errors later, through Err.
 func (r *round) unpack(ctx context.Context, b record.Batch) error {
 	if !r.large {
 		if r.reader.Reset(b, largeBytes) == nil {
 			return nil
 		}
-		// It is larger, or corrupt.
+		// The batch is larger than largeBytes, or corrupt.
 		if err := r.cfg.Large.Acquire(ctx, 1); err != nil {
 			return fmt.Errorf("wait for a turn to unpack a large batch: %w", err)
 		}
 		r.large = true
 	}
-	_ = r.reader.Reset(b, 0) // see above
+	_ = r.reader.Reset(b, 0) // each checks the reader's error
 	return nil
 }
 
-// each gives a batch's records in [from, to). Of one whose checksum holds, what cannot
-// be read was written so by its producer, and no consumer reads it either: unreadable says
-// why, and the records before it were given.
+// each calls fn for the records of a batch in [from, to). The caller has verified the checksum, so
+// a corrupt record came from the producer, and consumers cannot read it either. In that case
+// unreadable is the cause, and fn has received the records before it.
 func each(reader *record.Reader, from, to record.Offset, fn func(*record.Record) error) (unreadable, err error) {
 	for reader.Next() {
 		if rec := reader.Record(); rec.Offset >= from && rec.Offset < to {
@@ -245,8 +257,8 @@ func each(reader *record.Reader, from, to record.Offset, fn func(*record.Record)
 	return reader.Err(), nil
 }
 
-// unreadable passes the records in [from, to), which nobody can read. A table that waited
-// for them would do so for ever, and its log with it.
+// unreadable skips the records in [from, to), which cannot be decoded, unless the action is Fail.
+// Retrying them would block the table and its log forever.
 func (r *round) unreadable(from, to record.Offset, why error) error {
 	id := r.done.Partition
 	if r.request.Invalid == Fail {
@@ -271,6 +283,8 @@ func isAborted(b record.Batch, aborted []logio.AbortedTxn) bool {
 
 func (r *round) record(ctx context.Context, a *Range, rec *record.Record) error {
 	partition := r.done.Partition.Partition
+	// Skip a record that is already a dead letter. In a shared dead-letter table, the row at this
+	// offset may belong to an earlier topic, so try the record first.
 	decided := a.Decided[rec.Offset]
 	if decided && !a.Shared {
 		r.done.ValueBytes += int64(len(rec.Key) + len(rec.Value))
@@ -307,20 +321,21 @@ func (r *round) invalid(rec *record.Record, reason string) error {
 	return nil
 }
 
-// Records gives every committed data record of a partition in [from, to), in
-// order: what a table of it must hold. A record is valid during the call only.
-// It ends early, at end, when the log does.
+// Records calls fn, in order, for every committed data record of a partition in [from, to). These
+// are the records that the table must hold. A record is valid only during the call. end is less
+// than to if the log ends earlier.
 func Records(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) (end record.Offset, err error) {
 	return scanRecords(ctx, s, from, to, 0, fn)
 }
 
-// SomeRecords is Records without those of large batches, which would need a turn.
+// SomeRecords is like Records, but skips batches that decompress to more than largeBytes.
 func SomeRecords(ctx context.Context, s Source, from, to record.Offset, fn func(*record.Record) error) error {
 	_, err := scanRecords(ctx, s, from, to, largeBytes, fn)
 	return err
 }
 
-// scanRecords passes over batches that unpack to more than bodyBytesMax, if that is not 0.
+// scanRecords implements Records. If bodyBytesMax is not 0, it skips batches that decompress to
+// more than that.
 func scanRecords(ctx context.Context, s Source, from, to record.Offset, bodyBytesMax int, fn func(*record.Record) error) (end record.Offset, err error) {
 	const readBytes = 1 << 20
 	var reader record.Reader
@@ -353,7 +368,7 @@ func records(reader *record.Reader, b record.Batch, aborted []logio.AbortedTxn, 
 	if err := b.Check(); err != nil {
 		return err
 	}
-	_ = reader.Reset(b, bodyBytesMax) // each tells, or passes it
+	_ = reader.Reset(b, bodyBytesMax) // each returns the reader's error, or skips the batch
 	_, err := each(reader, from, to, fn)
 	return err
 }

@@ -16,8 +16,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// writer writes the rows of one table: rows collects, full row groups go to the
-// open file of their table partition.
+// writer writes the rows of one table. It collects them in rows, and writes each full row group to
+// the open file of its table partition.
 type writer struct {
 	cfg     *Config
 	target  Target
@@ -27,7 +27,7 @@ type writer struct {
 	parquet *pqschema.Schema
 	open    []*dataFile // by group
 	files   []ice.DataFile
-	// since the rows were last looked at: records and their bytes
+	// records and bytes count the input since the last call of endBatch.
 	records, bytes int
 }
 
@@ -49,9 +49,9 @@ func newWriter(cfg *Config, target Target, value *columns.Type) (*writer, error)
 	return w, err
 }
 
-// After lookEvery records of a batch, or lookBytes of them, the rows are looked at: a client
-// can send a megabyte of records of which each has an hour of its own, or one that unpacks
-// to twenty million records.
+// Within a batch, the writer checks its limits after lookEvery records or lookBytes bytes. A client
+// can send a batch in which every record is in a different hour, or one that decompresses to twenty
+// million records.
 const (
 	lookEvery = 256
 	lookBytes = 1 << 20
@@ -60,8 +60,8 @@ const (
 // errFull ends a round inside a batch.
 var errFull = errors.New("the round has enough table partitions")
 
-// endRecord does what endBatch does when there were many records, or large ones. It gives
-// errFull when the round has enough table partitions.
+// endRecord calls endBatch after lookEvery records or lookBytes bytes. It then returns errFull if
+// the round has reached its limit of table partitions.
 func (w *writer) endRecord(ctx context.Context, rec *record.Record) error {
 	w.records++
 	w.bytes += len(rec.Key) + len(rec.Value)
@@ -77,7 +77,8 @@ func (w *writer) endRecord(ctx context.Context, rec *record.Record) error {
 	return nil
 }
 
-// endBatch encodes the collected rows when there are enough.
+// endBatch assigns the new rows to table partitions, and encodes the collected rows once they reach
+// RowGroupBytes.
 func (w *writer) endBatch(ctx context.Context) error {
 	w.records, w.bytes = 0, 0
 	if w.parts != nil {
@@ -102,6 +103,8 @@ func (w *writer) flush(ctx context.Context) error {
 		w.rows.Reset()
 		return nil
 	}
+	// Split the rows into one builder per table partition that has any. Each builder becomes a row
+	// group of that partition's file.
 	into := make([]*columns.Builder, len(w.parts.tuples))
 	for _, g := range w.parts.rows {
 		if into[g] == nil {
@@ -158,7 +161,7 @@ func (w *writer) finish(ctx context.Context, g int) error {
 	return nil
 }
 
-// close uploads what is left and gives all files.
+// close uploads the remaining rows and returns all files.
 func (w *writer) close(ctx context.Context) ([]ice.DataFile, error) {
 	if err := w.flush(ctx); err != nil {
 		return nil, err
@@ -173,7 +176,7 @@ func (w *writer) close(ctx context.Context) ([]ice.DataFile, error) {
 	return w.files, nil
 }
 
-// dataFile is a Parquet file being encoded in memory; a store takes whole
+// dataFile is a Parquet file that is encoded in memory, because the store accepts only whole
 // objects.
 type dataFile struct {
 	name    string
@@ -189,12 +192,13 @@ const parquetMagic = "PAR1"
 
 func newDataFile(name string, parquet *pqschema.Schema, tuple map[int]any, leaves int) *dataFile {
 	f := &dataFile{name: name, tuple: tuple, metrics: newMetrics(leaves), parquet: metadata.NewFileMetadataBuilder(parquet, writerProperties, nil)}
-	_, _ = f.body.Write([]byte(parquetMagic)) // memory takes all
+	_, _ = f.body.Write([]byte(parquetMagic)) // body.Write never fails
 	return f
 }
 
 // write adds one row group. It calls step after each page.
 func (f *dataFile) write(rows *columns.Builder, step func(bytes int) error) error {
+	// The manifest lists where each row group starts, so that engines can split the file.
 	f.splits = append(f.splits, f.body.Tell())
 	number, group := len(f.splits)-1, f.parquet.AppendRowGroup()
 	chunks := chunkWriters.Get().(*chunkWriter)
@@ -223,6 +227,7 @@ func (f *dataFile) close(w *writer) (ice.DataFile, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A Parquet file ends with the footer's length and the magic bytes.
 	_, _ = f.body.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(size)), parquetMagic...))
 	m := f.metrics
 	m.finish(w.rows.Leaves())
