@@ -10,7 +10,7 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// appendArrow appends value i of a in the form of schema.Canonical.
+// appendArrow appends value i of a in the format of columns.Canonical.
 func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	if a.IsNull(i) {
 		return append(dst, 0), nil
@@ -39,7 +39,7 @@ func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
 		return columns.AppendDecimal(dst, a.Value(i)), nil
 	case *array.FixedSizeBinary:
 		return columns.AppendBytes(dst, a.Value(i)), nil
-	case array.ExtensionArray: // of UUIDs
+	case array.ExtensionArray: // UUID
 		return appendArrow(dst[:len(dst)-1], a.Storage(), i)
 	case *array.String:
 		return columns.AppendBytes(dst, []byte(a.Value(i))), nil
@@ -63,7 +63,7 @@ func appendNested(dst []byte, a arrow.Array, i int) ([]byte, error) {
 			}
 		}
 		return dst, nil
-	case *array.Map: // before List: a Map is one
+	case *array.Map: // must come first, because a Map is also ListLike
 		from, to := a.ValueOffsets(i)
 		for e := from; e < to; e++ {
 			dst = append(dst, 1)

@@ -1,32 +1,30 @@
-// Package verify proves that a topic's table holds its log: every committed
-// data record below the table's offsets is in exactly one of table and
-// dead-letter table, once, with the values it has in the log, and nothing else
-// is (invariant 7).
+// Package verify checks that a topic's table matches its log. Every committed data record below the
+// table's offsets must appear exactly once, in either the table or the dead-letter table, with the
+// values from the log. The tables must contain nothing else (invariant 7).
 //
-//	log   --Records--> schema.Builder --canonical columns--> row hash --.
+//	log   --Records--> columns.Builder -canonical columns--> row hash --.
 //	                                                                     compare per window of offsets
 //	table --scan-----> Arrow ---------canonical columns--> row hash --'
 //
-// Row hashes are added up per window of offsets, which does not depend on
-// order, so that memory is about 50 bytes per WindowOffsets offsets and one
-// pass over each side is enough when they agree. Windows that disagree are read
-// again, row by row, to name the first differences.
+// Row hashes are summed per window of offsets, and the sum does not depend on order. So the check
+// needs about 50 bytes of memory per WindowOffsets offsets, and one pass over each side if they
+// agree. Windows that differ are read again, row by row, to report the first differences.
 //
-// Equal means equal to a query. The order of rows is not compared, since engines that compact
-// a table write another. Numbers and limits are compared as numbers, not as bytes.
+// Two sides are equal if a query cannot distinguish them. Row order is ignored, because engines
+// reorder rows when they compact a table. Numbers and bounds are compared as numbers, not as bytes.
 //
-// Rows that are right may still be missing from an engine's answer: it passes files over, or counts
-// their rows, by what manifests say of them. So the same pass over the table holds each file
-// against its manifest and the manifest list: table partition, column bounds, counts and size. What
-// a data file says of itself, its row groups' statistics and the types that its bytes do not tell,
-// is held against its columns. Where rows were deleted by other files, counts are not compared.
+// A query can be wrong even if the rows are correct, because engines use manifests to skip files
+// and to count rows. So the same pass checks each file against its manifest and the manifest list:
+// table partition, column bounds, counts and size. It also checks each data file's row group
+// statistics against its values, and its logical types against the table. Counts are not compared
+// if the table has delete files.
 //
-// In mode json the expected values are computed from the log by the topic's schema as it is now.
-// Two things are allowed for rows older than the schema: a column or a field in one that was added
-// later may be null, and a record may be a row or a dead letter as an earlier schema judged it.
-// Columns that the schema has no more are not compared. In mode value_schema_id_prefix each value
-// is worked out by its own schema, which the registry is asked for.
+// In mode json, the expected values are computed from the log with the topic's current schema. Rows
+// older than that schema get two exceptions: a column or nested field that was added later may be
+// null, and an earlier schema may have decided differently between row and dead letter. Columns
+// that were removed from the schema are not compared. In mode value_schema_id_prefix, each value is
+// decoded with its own schema from the registry.
 //
-// It runs in its caller's goroutine, changes nothing, and may run beside a
-// committer: it looks at one snapshot of each table.
+// The check runs in its caller's goroutine and changes nothing. It may run concurrently with a
+// committer, because it reads one snapshot of each table.
 package verify

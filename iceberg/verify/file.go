@@ -13,29 +13,29 @@ import (
 	"tidewater/iceberg/scan"
 )
 
-// dataFile is a listed file beside what its rows are. By what manifests say of a file
-// engines pass it over, or answer without reading it: count, min and max.
+// dataFile pairs a file's manifest entry with what its rows contain. Engines use the entry to skip
+// the file, or to compute count, min and max without reading it.
 type dataFile struct {
 	scan.File
 	place   place
 	tuple   map[int]any // by partition field id
 	rows    int64
 	columns map[int]*column // by field id
-	// exact: each row is read once, so that the counts must be those of the rows.
+	// exact is set if each row is read exactly once, so that the counts must match.
 	exact bool
 }
 
-// column is a leaf column of a file: what its manifest says, and what its rows are.
+// column is a leaf column of a file, with its metrics from the manifest and from its rows.
 type column struct {
 	name                   string
 	lower, upper           []byte // nil when the manifest has none
 	lowerFound, upperFound bool   // a row has the value of the bound
 	values, nulls, nans    count
-	text                   bool // bounds of text may be cut, and so be no row's value
-	reported               bool // a row that the manifest hides: one is enough
+	text                   bool // text bounds may be truncated, and then match no row
+	reported               bool // a hidden row was reported; one per column is enough
 }
 
-// count is a number of rows, by the manifest if it is known there, and as found.
+// count holds a count from the manifest (listed, valid if known) and from the rows (found).
 type count struct {
 	listed, found int64
 	known         bool
@@ -46,11 +46,11 @@ func countOf(listed map[int]int64, id int) count {
 	return count{listed: n, known: ok}
 }
 
-// none reports whether there is no such row by the manifest.
+// none reports whether the manifest says that the count is zero.
 func (c *count) none() bool { return c.known && c.listed == 0 }
 
-// listed reads the manifests of both tables. It reports whether all files are there, and
-// so can be read.
+// listed reads the manifests of both tables. It reports whether the rows can be read: all files
+// exist and have the table's column types.
 func (v *verifier) listed(ctx context.Context) (bool, error) {
 	whole := true
 	for where, t := range v.places() {
@@ -92,20 +92,21 @@ func (v *verifier) listed(ctx context.Context) (bool, error) {
 	return whole, nil
 }
 
-// ofFile notes a difference of a whole file.
+// ofFile records a difference that concerns a whole file.
 func (v *verifier) ofFile(k Kind, f *dataFile, detail string) {
 	v.differ(k, -1, -1, fmt.Sprintf("file %s of the %s %s", f.FilePath(), f.place, detail))
 }
 
-// inRanges checks that the manifest list does not have engines pass over the manifest.
+// inRanges checks that the partition bounds in the manifest list cover the file's partition values.
+// Otherwise engines skip its manifest.
 func (v *verifier) inRanges(f *dataFile) {
 	for i := range min(len(f.Ranges), f.Spec.NumFields()) {
 		r, field := f.Ranges[i], f.Spec.Field(i)
 		value := plain(f.tuple[field.FieldID])
 		if isNaN(value) {
-			continue // bounds are those of numbers
+			continue // bounds exclude NaN
 		}
-		// Without bounds there are nulls only.
+		// Missing bounds mean that the manifest has only nulls.
 		if value == nil && !r.ContainsNull ||
 			value != nil && (r.LowerBound == nil || order(value, *r.LowerBound) < 0 || r.UpperBound == nil || order(value, *r.UpperBound) > 0) {
 			v.ofFile(Hidden, f, fmt.Sprintf("has %s = %v, which is outside the partition bounds of its manifest in the manifest list", field.Name, value))
@@ -113,7 +114,7 @@ func (v *verifier) inRanges(f *dataFile) {
 	}
 }
 
-// fileRows checks a batch against what is said of its file.
+// fileRows checks a batch against the manifest entry of its file.
 func (v *verifier) fileRows(location string, b *batch) error {
 	f := v.files[location]
 	f.rows += b.NumRows()
@@ -161,8 +162,8 @@ func (v *verifier) inPartition(f *dataFile, b *batch, field ice.PartitionField, 
 	return nil
 }
 
-// inBounds checks that engines do not pass over the file because its manifest rules out a
-// value that is in a leaf column.
+// inBounds checks that the file's manifest entry allows every value of a leaf column. Otherwise
+// engines may skip the file.
 func (v *verifier) inBounds(f *dataFile, b *batch, id int, l *leaf) {
 	c := f.columns[id]
 	if c == nil {
@@ -178,8 +179,7 @@ func (v *verifier) inBounds(f *dataFile, b *batch, id int, l *leaf) {
 	}
 }
 
-// rulesOut reports whether the manifest says that the column has no value like that of row
-// i, and counts the row.
+// rulesOut reports whether the manifest excludes the value of row i. It also counts the row.
 func (c *column) rulesOut(l *leaf, i int) bool {
 	if l.null(i) {
 		c.nulls.found++
@@ -194,7 +194,7 @@ func (c *column) rulesOut(l *leaf, i int) bool {
 	value := l.value(i)
 	if isNaN(value) {
 		c.nans.found++
-		return c.nans.none() // bounds are those of numbers
+		return c.nans.none() // bounds exclude NaN
 	}
 	_, c.text = value.(string)
 	var lower, upper int
@@ -208,7 +208,8 @@ func (c *column) rulesOut(l *leaf, i int) bool {
 	return lower < 0 || upper > 0
 }
 
-// counts checks what engines answer from manifests alone, when all rows were read.
+// counts checks the values that engines take from manifests alone. Call it after all rows were
+// read.
 func (v *verifier) counts() {
 	for _, location := range slices.Sorted(maps.Keys(v.files)) {
 		f := v.files[location]

@@ -16,15 +16,17 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// leaf is a column of a batch, or a field of a struct in one: what manifests have bounds
-// of. A value of it is nil, a bool, int64, float64 or decimal128.Num, or a string (of bytes, too).
+// leaf is a primitive column of a batch, or a primitive field of a struct column. Manifests have
+// bounds only for these. A value is nil, bool, int64, float64, decimal128.Num or string (also for
+// bytes).
 type leaf struct {
 	name string
 	typ  ice.Type
 	path []arrow.Array // from the column down
 }
 
-// addLeaves adds the leaves of field f, whose values are the last of path, by field id.
+// addLeaves adds the leaves of field f to a map by field id. The last array in path holds the
+// values of f.
 func addLeaves(to map[int]leaf, f ice.NestedField, name string, path []arrow.Array) {
 	switch t := f.Type.(type) {
 	case *ice.ListType, *ice.MapType:
@@ -71,7 +73,7 @@ func (l *leaf) value(i int) any {
 		return a.Value(i)
 	case *array.Decimal128:
 		return a.Value(i)
-	case array.ExtensionArray: // of UUIDs
+	case array.ExtensionArray: // UUID
 		return string(a.Storage().(*array.FixedSizeBinary).Value(i))
 	case interface{ Value(int) string }:
 		return a.Value(i)
@@ -81,7 +83,7 @@ func (l *leaf) value(i int) any {
 	panic(fmt.Sprintf("column %s: values of %T were not to be read", l.name, l.path[len(l.path)-1]))
 }
 
-// transformed gives the partition value of value v of type t.
+// transformed returns the partition value for value v of type t.
 func transformed(by ice.Transform, t ice.Type, v any) (any, error) {
 	var l ice.Literal
 	var err error
@@ -118,7 +120,7 @@ func transformed(by ice.Transform, t ice.Type, v any) (any, error) {
 	return plain(got.Val.Any()), nil
 }
 
-// plain gives a partition value as a leaf's values are.
+// plain converts a partition value to the Go type that leaf.value returns.
 func plain(v any) any {
 	switch v := v.(type) {
 	case int32:
@@ -143,8 +145,8 @@ func plain(v any) any {
 	return v
 }
 
-// order compares a value with a bound in Iceberg's single-value form. A bound that is NaN
-// says nothing: engines read such a file, and so it is equal to every value.
+// order compares a value with a bound in Iceberg's single-value form. Engines ignore a NaN bound
+// and read the file, so such a bound compares equal to every value.
 func order(v any, bound []byte) int {
 	if d, ok := v.(decimal128.Num); ok {
 		limit, _ := columns.ParseDecimal(bound)

@@ -16,13 +16,12 @@ import (
 	"tidewater/iceberg/scan"
 )
 
-// groupBatch is how many values of a column are looked at at a time. With a delta encoding each may
-// be as large as a page.
+// groupBatch is the number of values read from a column at a time. With a delta encoding, each
+// value may be as large as a page.
 const groupBatch = 32
 
-// inside checks what a data file says of itself: engines take its values for what its schema
-// calls them, and pass over row groups by their statistics. It reports whether the types
-// are those of the table.
+// inside checks a data file's own metadata. Engines interpret values by the file's schema, and skip
+// row groups by their statistics. It reports whether the column types match the table.
 func (v *verifier) inside(ctx context.Context, t *scan.Table, f *dataFile) (right bool, _ error) {
 	err := t.Parquet(ctx, &f.File, func(r *file.Reader) (err error) {
 		right, err = v.columns(t, f, r)
@@ -31,7 +30,7 @@ func (v *verifier) inside(ctx context.Context, t *scan.Table, f *dataFile) (righ
 	return right, err
 }
 
-// columns is inside for a file that is open.
+// columns implements inside for an open file.
 func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, error) {
 	columns := r.MetaData().Schema
 	right := true
@@ -57,8 +56,8 @@ func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, er
 	return right, nil
 }
 
-// sameValues reports whether a column of a file means what the table's type does, where the
-// bytes alone do not tell: moments and decimals.
+// sameValues reports whether a column's logical type matches the table's type. It checks the types
+// whose bytes are ambiguous: timestamps and decimals.
 func sameValues(t ice.Type, in pqschema.LogicalType) bool {
 	switch t := t.(type) {
 	case ice.TimestampTzType:
@@ -74,8 +73,8 @@ func sameValues(t ice.Type, in pqschema.LogicalType) bool {
 	return true
 }
 
-// inStatistics reports whether column i of a row group has only values, and as many nulls,
-// as its statistics say.
+// inStatistics reports whether the statistics of column i of a row group cover its values and have
+// the correct null count.
 func inStatistics(g *file.RowGroupReader, i int) (bool, error) {
 	chunk, err := g.MetaData().ColumnChunk(i)
 	if err != nil {
@@ -113,13 +112,13 @@ func inStatistics(g *file.RowGroupReader, i int) (bool, error) {
 	case *file.FixedLenByteArrayColumnChunkReader:
 		return within(said, by, r.ReadBatchInPage, func(a, b parquet.FixedLenByteArray) int { return orderBytes(by, a, b) })
 	}
-	return true, nil // no type of Iceberg's
+	return true, nil // not an Iceberg type
 }
 
 // within reads a column chunk batch by batch and reports whether its statistics cover it.
 //
-// Statistics are limits, not values: writers cut long texts, write the same decimal with
-// more bytes, and -0.0 for 0.0. So they are compared by the column's order, never as bytes.
+// Statistics are bounds, not exact values: writers truncate long strings, pad decimals, and write
+// -0.0 for 0.0. So they are compared in the column's sort order, never as raw bytes.
 func within[T any](said metadata.TypedStatistics, by pqschema.SortOrder, read func(int64, []T, []int16, []int16) (int64, int, error), order func(a, b T) int) (bool, error) {
 	values, def, rep := make([]T, groupBatch), make([]int16, groupBatch), make([]int16, groupBatch)
 	limits, limited := said.(interface {
@@ -127,7 +126,7 @@ func within[T any](said metadata.TypedStatistics, by pqschema.SortOrder, read fu
 		Max() T
 	})
 	limited = limited && said.HasMinMax() && by != pqschema.SortUNKNOWN
-	// Writers leave a very long limit out. It is read as empty.
+	// Writers omit a very long bound, which then reads as empty.
 	lower, upper := limited && len(said.EncodeMin()) > 0, limited && len(said.EncodeMax()) > 0
 	nulls := int64(0)
 	for {
@@ -154,8 +153,8 @@ func number(b bool) int {
 	return 0
 }
 
-// orderFloats compares numbers. NaN is outside the order: as a value it is in no statistics,
-// as a limit it says nothing.
+// orderFloats compares numbers. NaN compares equal to everything, because statistics exclude NaN
+// values and a NaN bound excludes nothing.
 func orderFloats[T float32 | float64](a, b T) int {
 	if a != a || b != b {
 		return 0
@@ -163,7 +162,7 @@ func orderFloats[T float32 | float64](a, b T) int {
 	return cmp.Compare(a, b)
 }
 
-// orderBytes compares texts byte by byte, and decimals, which are signed, as numbers.
+// orderBytes compares strings byte by byte, and decimals (sort order signed) as numbers.
 func orderBytes(by pqschema.SortOrder, a, b []byte) int {
 	if by == pqschema.SortUNSIGNED {
 		return bytes.Compare(a, b)

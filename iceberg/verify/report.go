@@ -17,16 +17,16 @@ const (
 	Altered Kind = "altered" // a row with other values
 	Extra   Kind = "extra"   // a row without a record
 
-	// What an engine may answer otherwise although the rows are those of the log.
+	// These kinds can cause wrong query results even if the rows match the log.
 	Misplaced  Kind = "misplaced"  // a row in a file of another table partition
-	Hidden     Kind = "hidden"     // a row that engines pass over, by what manifests say of its file
-	Miscounted Kind = "miscounted" // a file of which manifests say another size, count, least or greatest value
-	Mistyped   Kind = "mistyped"   // a file that gives a column another time zone or scale than the table
-	Gone       Kind = "gone"       // a file that is listed and not in the bucket
+	Hidden     Kind = "hidden"     // a row that engines skip because of wrong bounds or statistics
+	Miscounted Kind = "miscounted" // a file whose manifest has a wrong size, count, minimum or maximum
+	Mistyped   Kind = "mistyped"   // a file whose column differs from the table in time zone or scale
+	Gone       Kind = "gone"       // a file that is in a manifest but not in the bucket
 )
 
-// Difference is one difference at one offset, or of a whole file: then Partition and
-// Offset are -1.
+// Difference is a difference at one offset. For a difference of a whole file, Partition and Offset
+// are -1.
 type Difference struct {
 	Kind      Kind   `json:"kind"`
 	Partition int32  `json:"partition"`
@@ -45,17 +45,17 @@ func (d Difference) String() string {
 	return s
 }
 
-// Partition is what was compared of one partition: offsets in [From, To).
+// Partition summarizes the comparison of one partition's offsets in [From, To).
 type Partition struct {
 	Partition int32 `json:"partition"`
 	From      int64 `json:"from"`
 	To        int64 `json:"to"`
-	// Records of the log; each is a row, a dead letter, or was dropped.
+	// Records counts the log's records. Each is a row, a dead letter, or was dropped.
 	Records int64 `json:"records"`
 	Rows    int64 `json:"rows"`
 	Dead    int64 `json:"dead_letters"`
 	Dropped int64 `json:"dropped"`
-	// Unchecked rows lie below the log's start: their records are gone.
+	// Unchecked counts rows below the log start offset, whose records were deleted.
 	Unchecked int64 `json:"unchecked"`
 }
 
@@ -64,17 +64,17 @@ type Report struct {
 	Table      string      `json:"table"`
 	Snapshot   int64       `json:"snapshot"`
 	Partitions []Partition `json:"partitions"`
-	// Differences are sorted by partition and offset. Of each kind there are up to
-	// DifferencesMax.
+	// Differences are sorted by partition and offset. There are at most DifferencesMax of each kind.
 	Differences []Difference `json:"differences"`
-	// WindowsUnexamined windows seem to differ too, but were not looked into.
+	// WindowsUnexamined counts further windows whose sums differ, but which were not compared row by
+	// row.
 	WindowsUnexamined int `json:"windows_unexamined"`
 }
 
 // OK reports whether log and table agree.
 func (r *Report) OK() bool { return len(r.Differences) == 0 && r.WindowsUnexamined == 0 }
 
-// String gives the outcome in a few lines.
+// String returns a summary of a few lines.
 func (r *Report) String() string {
 	var s strings.Builder
 	for _, p := range r.Partitions {

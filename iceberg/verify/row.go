@@ -16,7 +16,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// place is where a record is, as a tag in its hash.
+// place says which table holds a record. It is part of the record's hash.
 type place byte
 
 const (
@@ -70,8 +70,8 @@ func canonical(b *columns.Builder) *columns.Canonical {
 	return c
 }
 
-// judge gives where the record must be by the schema as it is, and for what
-// reason when that is not the table.
+// judge returns where the record belongs under the current schema. If that is not the table, it
+// also returns the reason.
 func (r *rower) judge(ctx context.Context, partition int32, rec *record.Record) (place, string, error) {
 	r.table.Reset() // so that the record is the builder's one row, if it fits
 	reason, ok, err := r.rows.Append(ctx, partition, rec)
@@ -91,13 +91,13 @@ func (r *rower) judge(ctx context.Context, partition int32, rec *record.Record) 
 func (r *rower) asDead(partition int32, rec *record.Record) {
 	r.dead.Reset()
 	if r.dead.TakesDeadLetters() != nil {
-		r.dead.AppendKeyValue(partition, rec) // somebody dropped the reason, which is not compared
+		r.dead.AppendKeyValue(partition, rec) // the reason column was dropped; it is not compared anyway
 		return
 	}
 	r.dead.AppendDeadLetter(partition, rec, "")
 }
 
-// columns walks the row that judge or asDead left for p.
+// columns calls fn for each non-null column of the row that judge or asDead built for p.
 func (r *rower) columns(p place, fn func(name string, v []byte)) {
 	w := r.walk[p]
 	w.Restart()
@@ -109,7 +109,7 @@ func (r *rower) columns(p place, fn func(name string, v []byte)) {
 	})
 }
 
-// logSum is the hash of the row that judge left for p.
+// logSum returns the hash of the row that judge built for p.
 func (r *rower) logSum(p place) sum {
 	r.row = append(r.row[:0], byte(p))
 	r.columns(p, r.column)
@@ -128,7 +128,7 @@ func (r *rower) sum() sum {
 	return sum{xxhash.Sum64(r.row), r.second.Sum64()}
 }
 
-// batch is an Arrow batch with its two keys found.
+// batch is an Arrow batch with its partition and offset columns.
 type batch struct {
 	arrow.RecordBatch
 	place      place
@@ -136,7 +136,7 @@ type batch struct {
 	offsets    *array.Int64
 }
 
-// columnsOf walks row i of a batch.
+// columnsOf calls fn for each non-null column of row i of a batch.
 func (r *rower) columnsOf(b *batch, i int, fn func(name string, v []byte)) error {
 	for c := range int(b.NumCols()) {
 		name := b.ColumnName(c)
@@ -158,7 +158,7 @@ func (r *rower) tableSum(b *batch, i int) (sum, error) {
 	return r.sum(), err
 }
 
-// writable names the columns of a table that we can compare.
+// writable returns the names of the columns that can be compared.
 func writable(sc *ice.Schema) []string {
 	var names []string
 	for _, f := range sc.Fields() {

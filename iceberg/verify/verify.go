@@ -24,10 +24,10 @@ import (
 const (
 	// WindowOffsets is how many offsets share a sum.
 	WindowOffsets = 4096
-	// rowsExamined is how many rows are held at a time to be compared one by one, each with
-	// a hash for every column.
+	// rowsExamined limits the rows held in memory for a row-by-row comparison. Each has a hash for
+	// every column.
 	rowsExamined = 1 << 16
-	// DifferencesMax bounds the differences named, of each kind.
+	// DifferencesMax limits the reported differences of each kind.
 	DifferencesMax = 1000
 )
 
@@ -37,15 +37,15 @@ type Config struct {
 	Dead  *scan.Table // nil when the topic has no dead-letter table
 	// Sources are the topic's partitions.
 	Sources []translate.Source
-	// Mode makes the rows that the table must have.
+	// Mode builds the rows that the table must have.
 	Mode    mode.Mode
 	Invalid translate.Action
 }
 
-// Open loads the tables of a topic for a comparison. A topic that makes no more dead
-// letters may have some.
+// Open loads the tables of a topic for a comparison. It always looks for a dead-letter table,
+// because a topic may have dead letters from an earlier configuration.
 func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.Ident, topic commit.Topic, sources []translate.Source) (Config, error) {
-	// The table first: the dead letters are then at least as far.
+	// Load the table first, so that the dead-letter table is at least as recent.
 	table, err := scan.Open(ctx, c, fs, ident)
 	if err != nil {
 		return Config{}, err
@@ -53,7 +53,7 @@ func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.I
 	cfg := Config{Table: table, Sources: sources, Mode: topic.Mode, Invalid: topic.Invalid}
 	owner, ok := commit.OwnerOf(table.Metadata)
 	if !ok {
-		return cfg, nil // Run says what is wrong with it
+		return cfg, nil // Run reports the problem
 	}
 	dead, err := commit.DeadLetters(ctx, c, ident, owner)
 	if errors.Is(err, catalog.ErrNoTable) {
@@ -66,7 +66,7 @@ func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.I
 	return cfg, nil
 }
 
-// window is the sums of both sides over WindowOffsets offsets.
+// window holds the sums of both sides over WindowOffsets offsets.
 type window struct {
 	log, table sum
 	logCount   uint32
@@ -93,7 +93,7 @@ type verifier struct {
 	report *Report
 	read   [2]int64 // records, rows
 	files  map[string]*dataFile
-	found  int // differences, named or not
+	found  int // all differences, including unreported ones
 	named  map[Kind]int
 }
 
@@ -101,8 +101,8 @@ func newVerifier(cfg Config) *verifier {
 	return &verifier{cfg: &cfg, parts: map[int32]*part{}, files: map[string]*dataFile{}, named: map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String()}}
 }
 
-// Run compares log and table. An error means that the comparison could not be
-// made; what it found is in the report.
+// Run compares the log with the table. It returns an error only if the comparison could not be
+// made. Differences are in the report.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	v := newVerifier(cfg)
 	if s := cfg.Table.Metadata.CurrentSnapshot(); s != nil {
@@ -123,7 +123,7 @@ func (v *verifier) run(ctx context.Context) (err error) {
 		return err
 	}
 	if whole, err := v.listed(ctx); err != nil || !whole {
-		return err // no engine reads it
+		return err // engines cannot read such a table either
 	}
 	if err := v.ranges(); err != nil {
 		return err
@@ -147,12 +147,12 @@ func (v *verifier) run(ctx context.Context) (err error) {
 	return v.examine(ctx)
 }
 
-// places gives the tables by place, nil for what there is not.
+// places returns the tables, indexed by place. A missing table is nil.
 func (v *verifier) places() []*scan.Table {
 	return []*scan.Table{inTable: v.cfg.Table, inDead: v.cfg.Dead}
 }
 
-// ranges reads from the table's property what it claims to hold.
+// ranges reads the committed offset ranges from the table's property.
 func (v *verifier) ranges() error {
 	offsets, err := commit.ParseOffsets(v.cfg.Table.Metadata.Properties()[commit.PropertyOffsets])
 	if err != nil {
@@ -170,7 +170,7 @@ func (v *verifier) ranges() error {
 		}
 		m, ok := offsets.Marks[id.Partition]
 		if !ok {
-			v.parts[id.Partition] = &part{} // dead letters may be there
+			v.parts[id.Partition] = &part{} // the partition may still have dead letters
 			continue
 		}
 		o, err := s.Offsets()
@@ -221,7 +221,7 @@ func (v *verifier) progress(ctx context.Context, side int) {
 	progress.Report(ctx, step)
 }
 
-// tables gives the rows of both tables that pass filter.
+// tables calls fn with the rows of both tables that match filter.
 func (v *verifier) tables(ctx context.Context, filter ice.BooleanExpression, fn func(file string, b *batch) error) error {
 	for where, t := range v.places() {
 		if t == nil {

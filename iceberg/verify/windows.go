@@ -14,7 +14,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// sumRows takes in rows of a table.
+// sumRows adds the rows of a batch to the sums of their windows.
 func (v *verifier) sumRows(b *batch) error {
 	for i := range int(b.NumRows()) {
 		if err := v.sumRow(b, i); err != nil {
@@ -29,7 +29,7 @@ func (v *verifier) sumRow(b *batch, i int) error {
 	partition, offset := b.partitions.Value(i), b.offsets.Value(i)
 	p, ok := v.parts[partition]
 	if !ok || offset < p.start || offset >= p.To {
-		// Dead letters may be ahead of the table: a crash came in between.
+		// The dead-letter table is ahead of the table after a crash between their commits.
 		if ok && b.place == inDead && offset >= p.To {
 			return nil
 		}
@@ -55,8 +55,8 @@ func (v *verifier) sumRow(b *batch, i int) error {
 	return nil
 }
 
-// differ notes a difference. Each kind has its own bound, so that many of one kind do not
-// hide one of another.
+// differ records a difference. Each kind has its own limit, so that many differences of one kind do
+// not hide another kind.
 func (v *verifier) differ(k Kind, partition int32, offset int64, detail string) {
 	v.found++
 	if v.named[k]++; v.named[k] <= DifferencesMax {
@@ -64,8 +64,8 @@ func (v *verifier) differ(k Kind, partition int32, offset int64, detail string) 
 	}
 }
 
-// examine looks into the windows that differ, row by row. Those of which only the columns
-// are others than they were are many at times, and all right: only differences are bounded.
+// examine compares the differing windows row by row. After a schema change, many windows can have
+// different sums and still be correct. So the limit applies to differences found, not to windows.
 func (v *verifier) examine(ctx context.Context) error {
 	before := v.found
 	for _, p := range v.order {
@@ -89,8 +89,8 @@ func (v *verifier) examine(ctx context.Context) error {
 	return nil
 }
 
-// differing is how many of the first windows differ and are looked into at once: each look
-// reads manifests, and the whole of the files it meets.
+// differing returns how many leading windows differ and can be examined together. Grouping them
+// saves work, because each examination reads the manifests and all matching files in full.
 func differing(windows []window) (n int) {
 	rows := uint32(0)
 	for n < len(windows) && !windows[n].agrees() && (n == 0 || rows+windows[n].tableCount <= rowsExamined) {
@@ -100,15 +100,14 @@ func differing(windows []window) (n int) {
 	return n
 }
 
-// row is one row of a table by its columns' hashes.
+// row is a table row, as a hash for each column.
 type row struct {
 	place   place
 	file    *dataFile
 	columns map[string]uint64
 }
 
-// rowsOf are the rows of one offset. Two are enough to name a difference, however often the
-// offset is in the table.
+// rowsOf holds the rows at one offset. The first two are enough to report a duplicate.
 type rowsOf struct {
 	first [2]row
 	count int
@@ -186,16 +185,15 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 	}
 	got := rows.first[0]
 	if got.place == inDead && where != inDead {
-		v.rows.asDead(partition, rec) // as an earlier schema judged
+		v.rows.asDead(partition, rec) // an earlier schema rejected the record
 	}
-	if got.place == inDead || where == inTable { // else as an earlier schema judged; there are no values to compare
+	if got.place == inDead || where == inTable { // else an earlier schema accepted it, and there are no values to compare
 		v.compare(partition, offset, got)
 	}
 	return nil
 }
 
-// compare names the first column in which the row differs from the record as
-// the rower has it.
+// compare reports a column in which the row differs from the record that the rower holds.
 func (v *verifier) compare(partition int32, offset int64, got row) {
 	bad := ""
 	late := v.mayLack(got)
@@ -219,9 +217,9 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 	}
 }
 
-// mayLack reports whether the row may be older than columns that its record has values for.
-// Where values bring columns, the table gets them first, so that only rows from when the topic had
-// mode key_value are.
+// mayLack reports whether the row may predate columns for which its record has values. If the mode
+// derives columns from values, the table gets the columns first. Then this applies only to rows
+// written in mode key_value.
 func (v *verifier) mayLack(r row) bool {
 	_, old := r.columns[columns.ColumnValue]
 	return r.place == inTable && (!v.cfg.Mode.ColumnsFromValues() || old)
@@ -234,8 +232,8 @@ func (v *verifier) isLate(name string) bool {
 	return !there
 }
 
-// hasLateParts reports whether a column got fields inside after the row's file was written,
-// which are null there: the file's manifest has no count of them.
+// hasLateParts reports whether nested fields were added to a column after the row's file was
+// written. Such fields read as null, and the file's manifest has no value count for them.
 func (v *verifier) hasLateParts(r row, name string) bool {
 	column, _ := v.cfg.Table.Metadata.CurrentSchema().FindFieldByName(name)
 	parts, err := ice.IndexByID(ice.NewSchema(0, column))
@@ -252,8 +250,8 @@ func (v *verifier) hasLateParts(r row, name string) bool {
 	return false
 }
 
-// isFormer reports whether a column of the table is none of the topic's any more: rows have
-// what an earlier schema gave them, or an engine.
+// isFormer reports whether a table column is not part of the topic's current schema. Its values
+// come from an earlier schema or from an engine.
 func (v *verifier) isFormer(p place, name string) bool {
 	switch name {
 	case columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders:
