@@ -14,13 +14,13 @@ import (
 	"tidewater/internal/tablefile"
 )
 
-// deleted has what the delete files of one data file remove.
+// deleted holds the positions and values that the delete files of one data file remove.
 type deleted struct {
 	positions *dv.RoaringPositionBitmap
 	values    []*deletedValues
 }
 
-// deletedValues has the rows of the equality deletes that compare the same fields.
+// deletedValues holds the rows of all equality deletes that compare the same fields.
 type deletedValues struct {
 	ids  []int // sorted
 	keys map[string]struct{}
@@ -88,8 +88,8 @@ func (r *partReader) readValues(ctx context.Context, f *entry, d *deleted) error
 	})
 }
 
-// in returns which rows of a batch are deleted. The batch has the given fields, and begins at a
-// position of its file.
+// in returns which rows of a batch are deleted. The batch has the given fields, and starts at the
+// given row position in its file.
 func (d *deleted) in(b arrow.RecordBatch, fields []ice.NestedField, position int64) []bool {
 	gone := make([]bool, b.NumRows())
 	for i := range gone {
@@ -105,8 +105,8 @@ func (d *deleted) in(b arrow.RecordBatch, fields []ice.NestedField, position int
 	return gone
 }
 
-// withFields adds the columns to fields that have the fields with these ids. A delete also applies
-// by a column that was dropped since.
+// withFields appends to fields the columns that contain the given field ids. It also searches
+// earlier schemas, because a delete still applies after its column was dropped.
 func (t *Table) withFields(fields []ice.NestedField, ids []int) ([]ice.NestedField, error) {
 	if len(ids) == 0 {
 		return nil, fmt.Errorf("%w: its manifest lists no columns to compare", tablefile.ErrRefused)
@@ -191,7 +191,7 @@ func eachKey(b arrow.RecordBatch, fields []ice.NestedField, ids []int, fn func(r
 	}
 }
 
-// valueBytes returns bytes that stand for a value that is not null.
+// valueBytes returns a byte representation of a non-null value.
 func valueBytes(a arrow.Array, row int) []byte {
 	switch a := a.(type) {
 	case array.ExtensionArray:

@@ -17,13 +17,11 @@ import (
 type File struct {
 	ice.DataFile
 	Spec ice.PartitionSpec
-	// Ranges are those of the partition values of all files of its manifest, in the order
-	// of the spec's fields.
+	// Ranges are the partition value bounds of the file's manifest, in the order of the spec's fields.
 	Ranges []ice.FieldSummary
 }
 
-// Files gives the data files that are listed, and whether there are others that delete
-// rows of them.
+// Files returns the data files of the current snapshot, and whether it has delete files.
 func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err error) {
 	s := t.Metadata.CurrentSnapshot()
 	if s == nil {
@@ -70,7 +68,7 @@ func (t *Table) Parquet(ctx context.Context, f *File, fn func(*file.Reader) erro
 	return fn(r)
 }
 
-// Size is how many bytes of a file are in the bucket; false when it is not there.
+// Size returns the size of a file in the bucket, and false if the file does not exist.
 func (t *Table) Size(ctx context.Context, f *File) (int64, bool, error) {
 	key, err := t.fs.Key(f.FilePath())
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 // The library's scan decodes files in goroutines of its own, where a panic ends the process. So a
 // broker reads rows with the functions in this file, which decode in the caller's goroutine.
 
-// refusePanic calls fn, which decodes a user's files. A panic is a fault of these files.
+// refusePanic calls fn, which decodes a user's files. It reports a panic as a malformed file.
 func refusePanic(fn func() error) error {
 	err := guard.Call(fn)
 	if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
@@ -43,7 +43,7 @@ func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func
 	})
 }
 
-// PartOffsets returns partition and offset of each row of a part that is not deleted.
+// PartOffsets calls fn with the partition and offset of each row of a part that is not deleted.
 func (t *Table) PartOffsets(ctx context.Context, p *Part, fn func(partition int32, offset int64) error) error {
 	return t.ReadPart(ctx, p, offsetColumns, func(b arrow.RecordBatch) error { return EachOffset(b, fn) })
 }

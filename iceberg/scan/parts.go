@@ -49,7 +49,7 @@ func (e *entry) vector() bool {
 // Deletes reports whether a delete file may remove rows of the file.
 func (p *Part) Deletes() bool { return len(p.deletes) > 0 }
 
-// Key returns a text that is the same for two parts only if they have the same rows.
+// Key returns a string that is equal for two parts only if they have the same rows.
 func (p *Part) Key() string {
 	key := []byte(p.FilePath())
 	for _, f := range p.deletes {
@@ -134,7 +134,7 @@ func valueText(value any) string {
 	return fmt.Sprintf("%#v", value)
 }
 
-// match gives each data file its delete files, by the rules for scan planning in Iceberg's
+// match finds the delete files of each data file, by the scan planning rules of the Iceberg
 // specification.
 func (t *Table) match(data, deletes []*entry) (parts []*Part, _ error) {
 	byPath, byScope := map[string][]*entry{}, map[string][]*entry{}
@@ -186,7 +186,7 @@ func (e *entry) appliesTo(p *Part, offsetID int) bool {
 	if p.sequence >= e.sequence {
 		return false
 	}
-	// Most equality deletes name offsets, and then concern few files.
+	// Most equality deletes compare offsets, so the offset bounds exclude most data files.
 	if !slices.Contains(e.EqualityFieldIDs(), offsetID) {
 		return true
 	}

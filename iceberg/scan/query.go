@@ -12,8 +12,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 )
 
-// CountBy groups the rows that pass filter by one column: the greatest count
-// first, then by value.
+// CountBy groups the rows that match filter by one column. It sorts the groups by descending count,
+// then by value.
 func (t *Table) CountBy(ctx context.Context, name string, filter ice.BooleanExpression) ([]Group, error) {
 	groups := map[string]*Group{}
 	err := t.Batches(ctx, filter, []string{name}, func(_ string, b arrow.RecordBatch) error {
@@ -51,7 +51,7 @@ func (t *Table) CountBy(ctx context.Context, name string, filter ice.BooleanExpr
 	return out, err
 }
 
-// rank puts a null behind the text "null".
+// rank sorts a null after the string "null".
 func rank(g Group) int {
 	if g.Null {
 		return 1
@@ -62,8 +62,8 @@ func rank(g Group) int {
 // errEnough ends a scan early.
 var errEnough = errors.New("enough rows")
 
-// Rows gives up to limit rows (0 is all) that pass filter, as text by column;
-// a null is nil.
+// Rows calls fn for up to limit rows that match filter; 0 means no limit. Values are strings, or
+// nil for null.
 func (t *Table) Rows(ctx context.Context, filter ice.BooleanExpression, columns []string, limit int, fn func(names []string, values []*string) error) error {
 	n := 0
 	err := t.Batches(ctx, filter, columns, func(_ string, b arrow.RecordBatch) error {

@@ -16,7 +16,7 @@ import (
 	"tidewater/internal/tablefile"
 )
 
-// batchShrink is by how much a batch gets smaller when its rows do not fit into memory.
+// batchShrink is the factor by which a batch shrinks when its rows do not fit into memory.
 const batchShrink = 32
 
 // reader reads the rows of data files within the limits of internal/tablefile. No other code lets
@@ -41,8 +41,9 @@ func (t *Table) reader(filter ice.BooleanExpression, columns []string) (reader, 
 	return r, err
 }
 
-// addFill counts what the library makes up for a field that a file lacks: nulls, which may be of a
-// long fixed type, or copies of a default. inList is set inside a list or map.
+// addFill adds the size of the values that the library generates for a field that a file lacks:
+// nulls, which may have a long fixed type, or copies of a default. inList is set inside a list or
+// map.
 func (r *reader) addFill(f ice.NestedField, inList bool) {
 	const nullBytes = 16
 	size := int64(0)
@@ -70,9 +71,9 @@ func (r reader) file(ctx context.Context, task icetable.FileScanTask, fn func(ar
 	})
 }
 
-// inBatches calls fn with the rows that read returns of a file. Only reading shows how large they
-// are. If a batch is too large, it starts again with smaller ones, and skips the rows that fn has
-// got.
+// inBatches calls fn with the rows that read returns for a file. Row sizes are not known in
+// advance. If a batch is too large, inBatches restarts with smaller batches and skips the rows that
+// fn has already received.
 func (t *Table) inBatches(path string, fn func(arrow.RecordBatch) error, read func(batchRows int, fn func(arrow.RecordBatch) error) error) error {
 	done := int64(0)
 	for batchRows := tablefile.BatchRowsMax; ; batchRows /= batchShrink {

@@ -19,7 +19,7 @@ import (
 	"tidewater/internal/tablefile"
 )
 
-// GroupsMax bounds the distinct values of Group; more is an error.
+// GroupsMax limits the distinct values in CountBy; more is an error.
 const GroupsMax = 100_000
 
 // Table is a table at its current snapshot.
@@ -38,7 +38,7 @@ func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.I
 	return At(fs, ident, t.Metadata), nil
 }
 
-// At is a table whose metadata the caller has.
+// At returns a Table for metadata that the caller has already loaded.
 func At(fs tablefs.FS, ident catalog.Ident, meta icetable.Metadata) *Table {
 	return &Table{Ident: ident, Metadata: meta, fs: fs}
 }
@@ -57,16 +57,16 @@ func (t *Table) AsOf(s *icetable.Snapshot) *Table { return At(t.fs, t.Ident, ear
 // FS returns the bucket that has the table's files.
 func (t *Table) FS() tablefs.FS { return t.fs }
 
-// projection gives the columns to read for the wanted ones. iceberg-go 0.7.0
-// finds the filter's columns by their place in the whole schema, so that with a
-// filter everything up to the last column needed is read, in the schema's order.
+// projection returns the columns that must be read to return the wanted ones. iceberg-go 0.7.0
+// finds a filter's columns by their position in the whole schema. So with a filter, all columns up
+// to the last needed one are read, in schema order.
 func (t *Table) projection(filter ice.BooleanExpression, wanted []string) ([]string, error) {
 	if len(wanted) == 0 {
 		return nil, nil
 	}
 	if filter == nil {
-		// A file that has none of the columns read is an error of iceberg-go
-		// 0.7.0; this column is in every file.
+		// iceberg-go 0.7.0 fails on a file that has none of the selected columns. Every file has this
+		// column.
 		return append([]string{columns.ColumnPartition}, wanted...), nil
 	}
 	sc := t.Metadata.CurrentSchema()
@@ -95,7 +95,7 @@ func contains(f ice.NestedField, ids []int) bool {
 	return err != nil || slices.ContainsFunc(ids, func(id int) bool { _, ok := inside[id]; return ok })
 }
 
-// narrow gives the wanted columns of a batch; the caller releases it.
+// narrow returns the wanted columns of a batch. The caller releases the result.
 func narrow(b arrow.RecordBatch, wanted []string) (arrow.RecordBatch, error) {
 	if len(wanted) == 0 || len(wanted) == int(b.NumCols()) {
 		b.Retain()
@@ -132,10 +132,10 @@ func (t *Table) scanOf(bucket func(context.Context) iceio.IO, filter ice.Boolean
 	return icetable.New(ident, t.Metadata, "", open, nil).Scan(opts...)
 }
 
-// Batches gives the rows that pass filter (nil is all) as Arrow batches of the
-// named columns (none is all), file by file: file is the data file's location.
-// A batch is valid during the call only. A broker must not call it, because a
-// panic in the goroutines of the library's scan ends the process.
+// Batches calls fn, file by file, with the rows that match filter (nil matches all) as Arrow
+// batches of the named columns (none selects all). file is the data file's location. A batch is
+// valid only during the call. A broker must not call Batches, because a panic in the goroutines of
+// the library's scan ends the process.
 func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, columns []string, fn func(file string, b arrow.RecordBatch) error) error {
 	if t.Metadata.CurrentSnapshot() == nil {
 		return nil
@@ -150,7 +150,7 @@ func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, colum
 	if err != nil {
 		return fmt.Errorf("plan scan of %s: %w", t.Ident, err)
 	}
-	// Planning is concurrent; the order of files must not be.
+	// Planning is concurrent, so sort the files to get a deterministic order.
 	slices.SortFunc(tasks, func(a, b icetable.FileScanTask) int { return cmp.Compare(a.File.FilePath(), b.File.FilePath()) })
 	for _, task := range tasks {
 		if err := r.file(ctx, task, func(b arrow.RecordBatch) error { return fn(task.File.FilePath(), b) }); err != nil {
@@ -160,8 +160,8 @@ func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, colum
 	return nil
 }
 
-// Count is the number of rows that pass filter; without a filter and without
-// delete files it is read from the manifests.
+// Count returns the number of rows that match filter. Without a filter and without delete files, it
+// reads only the manifests.
 func (t *Table) Count(ctx context.Context, filter ice.BooleanExpression) (int64, error) {
 	if t.Metadata.CurrentSnapshot() == nil {
 		return 0, nil
@@ -198,7 +198,7 @@ func (t *Table) countFiles(ctx context.Context) (n int64, ok bool, err error) {
 	return n, true, nil
 }
 
-// MaxOffsets gives the highest kafka_offset of each kafka_partition.
+// MaxOffsets returns the highest kafka_offset of each kafka_partition.
 func (t *Table) MaxOffsets(ctx context.Context) (map[int32]int64, error) {
 	out := map[int32]int64{}
 	err := t.partsOffsets(ctx, func(*Part) bool { return true }, func(partition int32, offset int64) error {
@@ -213,8 +213,7 @@ func (t *Table) MaxOffsets(ctx context.Context) (map[int32]int64, error) {
 	return out, err
 }
 
-// Offsets gives partition and offset of each row that passes filter, in the
-// order of the files' rows.
+// Offsets calls fn with the partition and offset of each row that matches filter, in file order.
 func (t *Table) Offsets(ctx context.Context, filter ice.BooleanExpression, fn func(file string, partition int32, offset int64) error) error {
 	return t.Batches(ctx, filter, offsetColumns, func(file string, b arrow.RecordBatch) error {
 		return EachOffset(b, func(partition int32, offset int64) error { return fn(file, partition, offset) })
@@ -238,7 +237,7 @@ func EachOffset(b arrow.RecordBatch, fn func(partition int32, offset int64) erro
 	return nil
 }
 
-// Between filters one partition's offsets in [from, to).
+// Between returns a filter for one partition's offsets in [from, to).
 func Between(partition int32, from, to int64) ice.BooleanExpression {
 	e := ice.NewAnd(
 		ice.EqualTo(ice.Reference(columns.ColumnPartition), partition),
