@@ -14,15 +14,16 @@ import (
 // deleteBatch is how many objects are deleted with one request, the maximum of S3.
 const deleteBatch = 1000
 
-// Folder is the one way to delete files of a table. The broker's key opens the whole bucket, and a
-// user who may commit to a table can make it name any object. So a table owns only a file that is
+// Folder is the only way to delete files of a table. The broker's credentials cover the whole
+// bucket, and a user who may commit to a table can make it refer to any object. So a table owns
+// only a file that is
 //
 //   - in its own folder, which is inside the warehouse,
-//   - no object of the catalog,
+//   - not an object of the catalog,
 //   - not in the data/ or metadata/ of another table, whose folder is inside or around its own,
 //   - and not in the folder of one of Others.
 //
-// A Folder serves one deletion, and one goroutine.
+// Use a Folder for one deletion only. It is not safe for concurrent use.
 type Folder struct {
 	// Others are the folders of the catalog's other tables, as key prefixes that end in a slash. The
 	// bucket alone does not show that two tables have the same folder.
@@ -80,8 +81,8 @@ func (d *Folder) Owns(ctx context.Context, key string) (bool, error) {
 	return true, nil
 }
 
-// Delete deletes those of the objects that the table owns, and returns how many these are. The
-// error may be objstore.ErrDeleteRefused.
+// Delete deletes the given objects that the table owns, and returns their number. The error may be
+// objstore.ErrDeleteRefused.
 func (d *Folder) Delete(ctx context.Context, keys ...string) (deleted int, _ error) {
 	var own []string
 	for _, key := range keys {

@@ -1,8 +1,8 @@
-// Package tablefs is the bucket as iceberg-go sees it: files by location
-// ("s3://bucket/path"), read by range. It stands between objstore and every
-// package under iceberg; writing goes to objstore itself, by key. Folder deletes files.
+// Package tablefs presents the bucket to iceberg-go as files that are named by location
+// ("s3://bucket/path") and read by range. The packages under iceberg use it to access objstore.
+// Folder deletes files.
 //
-// It has no loops, no locks and no state; a file belongs to its opener.
+// The package has no background loops, locks or shared state. The caller that opens a file owns it.
 package tablefs
 
 import (
@@ -25,7 +25,7 @@ import (
 // data files. A larger one is read by range.
 const wholeBytesMax = 4 << 20
 
-// FS is a bucket and the location its keys stand under.
+// FS is a bucket and the location prefix of its keys.
 type FS struct {
 	Store objstore.Store
 	// Root is the bucket's location without a slash at the end, such as
@@ -36,8 +36,8 @@ type FS struct {
 	Warehouse string
 }
 
-// Key turns a location into an object key. A location in another bucket is an
-// error: we write and read tables in our bucket only.
+// Key converts a location to an object key. A location in another bucket is an error, because
+// tables are read and written only in the cluster's bucket.
 func (f FS) Key(location string) (string, error) {
 	rest, ok := objstore.KeyOf(f.Root, location)
 	if !ok {
@@ -49,7 +49,7 @@ func (f FS) Key(location string) (string, error) {
 // Location turns a key into a location.
 func (f FS) Location(key string) string { return f.Root + "/" + key }
 
-// Read gives the whole object at location.
+// Read returns the whole object at location.
 func (f FS) Read(ctx context.Context, location string) ([]byte, error) {
 	key, err := f.Key(location)
 	if err != nil {
@@ -123,9 +123,9 @@ type storeError struct{ error }
 
 func (e storeError) Unwrap() error { return e.error }
 
-// Passing reports whether a read through IO failed for a reason that may pass: the store or the
-// context. Other errors are those of a table whose files are missing or malformed, or have names
-// that the store refuses.
+// Passing reports whether a read through IO failed for a transient reason: the store or the
+// context. Other errors mean that the table's files are missing or malformed, or have names that
+// the store rejects.
 func Passing(err error) bool {
 	trouble := errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit)
 	return trouble && errors.As(err, &storeError{}) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
@@ -200,7 +200,7 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	return &file{SectionReader: io.NewSectionReader(bytes.NewReader(body), 0, info.Size), info: info}, body, nil
 }
 
-// Remove refuses: the library does not know which files belong to a table.
+// Remove always fails, because the library cannot determine which files belong to a table.
 func (b bucketIO) Remove(name string) error {
 	return &fs.PathError{Op: "remove", Path: name, Err: errors.ErrUnsupported}
 }

@@ -16,8 +16,8 @@ import (
 // partition of the rows that it gets, and a user's file can have rows of millions of partitions.
 const openFilesMax = 32
 
-// WriterIO is IO with which the library can also write files, below one location that ends in a
-// slash. A file is in memory until it is closed.
+// WriterIO is like IO, but the library can also write files below one location, which ends in a
+// slash. A file stays in memory until it is closed.
 func (f FS) WriterIO(ctx context.Context, below string) iceio.IO {
 	return writerIO{IO: f.IO(ctx), ctx: ctx, fs: f, below: below, open: new(atomic.Int32)}
 }
