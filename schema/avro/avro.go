@@ -48,7 +48,7 @@ func (s *Schema) Canonical() string { return s.text }
 // Normal implements language.Schema.
 func (s *Schema) Normal() string { return s.normal }
 
-// CanRead implements language.Schema. It tells the first reason only.
+// CanRead implements language.Schema. It returns only the first reason.
 func (s *Schema) CanRead(written language.Schema) []language.Reason {
 	if reason := compare(s.root, written.(*Schema).root); reason != nil {
 		return []language.Reason{*reason}

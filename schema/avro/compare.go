@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// pairsMax and comparisonStepsMax bound memory and work of comparing two schemas. Schemas of a
-	// megabyte that people write have a few ten thousand pairs of types.
+	// pairsMax and comparisonStepsMax limit the memory and work of a comparison. Handwritten schemas of
+	// a megabyte have some tens of thousands of pairs of types.
 	pairsMax           = 200_000
 	comparisonStepsMax = 20_000_000
 )
@@ -19,10 +19,10 @@ const (
 // comparison finds out whether a reader's schema can read what was written with a writer's, by the
 // rules of Avro's "Schema Resolution".
 //
-// Both can be read together if each pair of types can that meets in some value. Which branch of a
-// union a value is read as depends on names only, so no pair is tried out, and a list of pairs does
-// instead of recursion. Two recursive schemas may have as many pairs as the product of their types,
-// each inside the previous one: a recursion of that depth would end the process.
+// The schemas are compatible if every pair of types that can occur in a value is compatible. Names
+// alone select the branch of a union, so no backtracking is needed, and a work list replaces
+// recursion. Two recursive schemas can have as many pairs as the product of their type counts, each
+// nested in the previous one. A recursion of that depth would end the process.
 type comparison struct {
 	pairs []pair
 	known map[[2]*node]bool
@@ -33,7 +33,7 @@ type comparison struct {
 type pair struct {
 	reader, writer *node
 	inside         int    // the pair that this one is a part of
-	name           string // by which it is
+	name           string // its name within that pair
 }
 
 // compare returns the first reason why reader cannot read what writer wrote, or nil.
@@ -52,7 +52,7 @@ func compare(reader, writer *node) *language.Reason {
 	return nil
 }
 
-// add notes a pair of types that is part of the present one.
+// add queues a pair of types that is nested in the current pair.
 func (c *comparison) add(r, w *node, name string) {
 	if c.steps++; !c.known[[2]*node{r, w}] {
 		c.known[[2]*node{r, w}] = true
@@ -60,7 +60,7 @@ func (c *comparison) add(r, w *node, name string) {
 	}
 }
 
-// path leads to the present pair, such as /orders/items/price. It is empty for the root.
+// path returns the path to the current pair, such as /orders/items/price. It is empty for the root.
 func (c *comparison) path() string {
 	var names []string
 	for at := c.at; at > 0 && len(names) < 100; at = c.pairs[at].inside {
@@ -97,12 +97,12 @@ func (c *comparison) types(r, w *node) *language.Reason {
 	return reasonOf("TYPE_MISMATCH", "reader type %s cannot read writer type %s", r.kind, w.kind)
 }
 
-// branch adds w with the branch of union r that its values are read as. A branch of the same full
-// name comes before one of the same short name, and that before a wider type.
+// branch pairs w with the branch of union r that reads its values. It prefers a branch with the
+// same full name, then one with the same short name, then a wider type.
 func (c *comparison) branch(r, w *node) *language.Reason {
 	for _, b := range r.branches {
 		if c.steps += 1 + len(b.aliases); c.steps > comparisonStepsMax {
-			return nil // compare says so
+			return nil // compare reports the limit
 		}
 	}
 	for _, matches := range []func(w, r *node) bool{sameName, sameShortName, promotes} {

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// defaultBytesMax bounds what all defaults of a schema have in Avro's binary format. Libraries of
-	// clients encode them when they read the schema, and the default of a record contains those of its
-	// fields.
+	// defaultBytesMax limits the total size of a schema's defaults in Avro's binary format. Client
+	// libraries encode them when they parse the schema, and a record's default contains the defaults of
+	// its fields.
 	defaultBytesMax = 1 << 20
 	// defaultStepsMax bounds the work of checking them. A default is compared with each branch of a
 	// union, so unions inside unions multiply it.
@@ -179,8 +179,8 @@ func (d *defaults) entries(v any, n *node) (int, error) {
 	return size, nil
 }
 
-// union returns the largest size that the branches give, since libraries differ in which one they
-// choose.
+// union returns the largest size among the matching branches, because libraries differ in which one
+// they choose.
 func (d *defaults) union(v any, n *node) (int, error) {
 	size := -1
 	for _, b := range n.branches {
@@ -204,8 +204,8 @@ func (d *defaults) union(v any, n *node) (int, error) {
 }
 
 const (
-	// lengthBytes is what a length has at most in the binary format, and blockBytes what an array or
-	// map has besides its elements.
+	// lengthBytes is the maximum size of a length in the binary format. blockBytes is the size of an
+	// array or map without its elements.
 	lengthBytes = 5
 	blockBytes  = 6
 )

@@ -8,22 +8,21 @@ import (
 	"github.com/valyala/fastjson"
 )
 
-// writer writes a schema's text as Avro's Java library does: without white space, the
-// attributes that have a meaning in a fixed order, then the others. So a schema has one
-// text, whichever client registers it.
+// writer formats a schema as Avro's Java library does: no white space, Avro's own attributes in a
+// fixed order, then the others. So a schema has the same text, whichever client registers it.
 type writer struct {
 	out []byte
-	// normal writes all names in full, and the other attributes by name.
+	// normal selects fully qualified names, and sorts the other attributes by name.
 	normal bool
 }
 
-// Attributes with a meaning, in their order.
+// The attributes that Avro defines, in output order.
 var (
 	typeAttributes  = []string{"type", "name", "namespace", "doc", "fields", "symbols", "items", "values", "size", "default"}
 	fieldAttributes = []string{"name", "type", "doc", "default", "order", "aliases"}
 )
 
-// write gives the text of a schema that was read without an error.
+// write returns the formatted text of a valid schema.
 func write(text string, normal bool) (string, error) {
 	v, err := fastjson.Parse(text)
 	if err != nil {
@@ -34,7 +33,7 @@ func write(text string, normal bool) (string, error) {
 	return string(w.out), nil
 }
 
-// schema writes one where names without a namespace belong to space.
+// schema writes a schema in which unqualified names belong to namespace space.
 func (w *writer) schema(v *fastjson.Value, space string) {
 	switch v.Type() {
 	case fastjson.TypeString:
@@ -43,7 +42,7 @@ func (w *writer) schema(v *fastjson.Value, space string) {
 		w.list(v, func(one *fastjson.Value) { w.schema(one, space) })
 	case fastjson.TypeObject:
 		o := v.GetObject()
-		if o.Len() == 1 && o.Get("type") != nil { // it says no more than its type
+		if o.Len() == 1 && o.Get("type") != nil { // the object has only a type
 			w.schema(o.Get("type"), space)
 			return
 		}
@@ -113,7 +112,7 @@ func (w *writer) field(v *fastjson.Value, space string) {
 	w.out = append(w.out, '}')
 }
 
-// others writes the attributes that have no meaning to Avro.
+// others writes the attributes that Avro does not define.
 func (w *writer) others(o *fastjson.Object, known []string) {
 	type attribute struct {
 		key   string
@@ -137,7 +136,7 @@ func (w *writer) others(o *fastjson.Object, known []string) {
 // primitives are the types without a name of their own.
 var primitives = []string{"null", "boolean", "int", "long", "float", "double", "bytes", "string"}
 
-// name gives how a type is referred to from inside a namespace.
+// name returns the name by which a type is referenced from namespace space.
 func (w *writer) name(name, space string) string {
 	if slices.Contains(primitives, name) {
 		return name

@@ -15,10 +15,10 @@ type node struct {
 	kind    string   // "record" also for errors
 	name    string   // full, "" for a type without a name
 	aliases []string // full
-	// shortAliases are those that were written without a namespace. They also match in others.
+	// shortAliases are the aliases that were written without a namespace. They match in any namespace.
 	shortAliases []string
 	logical      string
-	// precision and scale are of decimals, size is of fixed types.
+	// precision and scale apply to decimals, and size to fixed types.
 	precision, scale, size int
 
 	fields         []*field
@@ -70,7 +70,7 @@ func (b *builder) find(name, space string) *node {
 	return b.named[strings.TrimPrefix(name, ".")]
 }
 
-// build puts the type of n, which stands in a namespace, into *to.
+// build stores the type of n, which is in namespace space, in *to.
 func (b *builder) build(n *avro.SchemaNode, space string, to **node) {
 	out := &node{kind: n.Type, logical: n.LogicalType, precision: n.Precision, scale: n.Scale, size: n.Size, symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault}
 	switch n.Type {
@@ -108,7 +108,7 @@ func (b *builder) build(n *avro.SchemaNode, space string, to **node) {
 		one := &field{name: f.Name, aliases: f.Aliases}
 		one.fallback, one.hasDefault = f.Props[avroschema.DefaultProperty]
 		if !one.hasDefault && len(f.Type.Branches) > 1 {
-			one.hasDefault = f.Type.Branches[0].Type == "null" // as the Avro library has it
+			one.hasDefault = f.Type.Branches[0].Type == "null" // same as the Avro library
 		}
 		b.build(&f.Type, space, &one.of)
 		out.fields = append(out.fields, one)
