@@ -7,13 +7,13 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// tuple is the items of an array: some by their place, then the rest.
+// tuple holds the item schemas of an array: the positional ones, then one for the rest.
 type tuple struct {
 	places []*compiled.Schema
 	rest   rest
 }
 
-// at is the schema of the item at a place.
+// at returns the schema of the item at position i.
 func (t tuple) at(i int) *compiled.Schema {
 	if i < len(t.places) {
 		return t.places[i]
@@ -57,7 +57,7 @@ func (c *comparison) compareItems(w, r *compiled.Schema) []reason {
 	return append(found, c.compareRest(written.rest, read.rest)...)
 }
 
-// wordItem names what happened to the item at a place, and why it does not fit.
+// wordItem returns the reasons why the item at position i is incompatible.
 func wordItem(written, read tuple, i int, misfit []reason) []reason {
 	switch {
 	case i < len(written.places) && i < len(read.places):
@@ -86,7 +86,7 @@ func (c *comparison) compareItemSizes(w, r *compiled.Schema) []reason {
 	return found
 }
 
-// compareContains compares how many items fit a schema; without minContains that is one.
+// compareContains compares the contains keywords. minContains defaults to 1.
 func (c *comparison) compareContains(w, r *compiled.Schema) []reason {
 	if r.Contains == nil || !admits(c.typesOf(w), "array") {
 		return nil

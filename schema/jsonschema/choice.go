@@ -4,8 +4,8 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// choose compares with a choice of the reader: w has to fit one of its branches. Where w is a
-// choice itself, promised asks that of each of its branches.
+// choose checks that w is compatible with one branch of the reader's choice. If w is itself a
+// choice, promised repeats the check for each of its branches.
 func (c *comparison) choose(w *compiled.Schema, read choice) []reason {
 	if len(read.branches) == 0 {
 		return nil
@@ -34,8 +34,8 @@ func (c *comparison) choose(w *compiled.Schema, read choice) []reason {
 	return one(kind, "the writer schema is not compatible with any of the %d branches of %s%s", len(read.branches), read.keyword, nearest(misfit))
 }
 
-// excludes is whether data fits only one branch of a choice. oneOf says so; those of anyOf
-// need types of their own.
+// excludes reports whether a value can match only one branch of a choice. oneOf guarantees that.
+// The branches of anyOf must have disjoint types.
 func (c *comparison) excludes(written choice) bool {
 	var taken compiled.Types
 	for _, b := range written.branches {
@@ -48,7 +48,7 @@ func (c *comparison) excludes(written choice) bool {
 	return true
 }
 
-// choiceOfTypes makes a choice of a schema that admits several types.
+// choiceOfTypes converts a schema with several types to a choice with one branch per type.
 func (c *comparison) choiceOfTypes(s *compiled.Schema) []choice {
 	if s.Types == nil {
 		return nil
@@ -73,8 +73,8 @@ func (c *comparison) choiceOfTypes(s *compiled.Schema) []choice {
 	return []choice{{"type", branches}}
 }
 
-// compareNot turns the question round: what is excluded here has to be excluded there. Types
-// that data does not have are excluded anyway.
+// compareNot compares in the opposite direction: w must exclude everything that r excludes. Types
+// that w does not allow are already excluded.
 func (c *comparison) compareNot(w, r *compiled.Schema) []reason {
 	if r.Not == nil || c.typesOf(w)&c.typesOf(plain(r.Not)) == 0 {
 		return nil
@@ -85,7 +85,8 @@ func (c *comparison) compareNot(w, r *compiled.Schema) []reason {
 	return under("not", one("NOT_TYPE_EXTENDED", "the writer schema may allow values that the reader schema excludes"))
 }
 
-// compareIf wants the same condition on both sides, with branches that fit.
+// compareIf accepts w if it is compatible with both then and else. Otherwise it requires the same
+// condition on both sides, with compatible branches.
 func (c *comparison) compareIf(w, r *compiled.Schema) []reason {
 	if r.If == nil {
 		return nil

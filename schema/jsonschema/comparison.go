@@ -10,46 +10,46 @@ import (
 )
 
 const (
-	// workMax bounds a comparison: about a second of it.
+	// workMax limits a comparison to about one second.
 	workMax = 4_000_000
-	// depthMax bounds how deep schemas are followed, and with it the stack.
+	// depthMax limits the recursion depth, and so the stack size.
 	depthMax = 5_000
-	// reasonsMax is how many reasons are told; nobody reads more.
+	// reasonsMax is the maximum number of reasons reported.
 	reasonsMax = 20
-	// pathBytesShown cuts the path of a reason, which recursion can make long.
+	// pathBytesShown limits the length of a reason's path, which recursion can make long.
 	pathBytesShown = 500
 )
 
-// comparison tells whether all data that is valid for one schema, the written one, is valid
-// for another, the reader. That is asked rule by rule: each rule takes what the reader demands
-// by some keywords, and looks whether the written schema promises it, by its own keywords, by
-// one of the schemas that it includes ($ref, allOf), or by all between which it leaves the
-// choice (anyOf, oneOf). What no rule finds promised counts as not promised.
+// comparison checks whether all data that is valid for the writer schema (w) is valid for the
+// reader schema (r). It works rule by rule. Each rule takes the constraints of a few keywords of r,
+// and checks that w guarantees them: through its own keywords, through a schema that it includes
+// ($ref, allOf), or through every branch of a choice (anyOf, oneOf). A constraint that no rule can
+// prove counts as an incompatibility.
 //
-// As in Confluent's registry, a schema without type admits the types that its keywords speak
-// of, a required property that has a default is no demand, formats are no demand, and the
-// schemas of a oneOf are trusted to exclude each other.
+// As in Confluent's registry, a schema without type allows the types that its keywords apply to. A
+// required property with a default is not a constraint, and neither is a format. The branches of a
+// oneOf are assumed to exclude each other.
 //
-// Schemas that refer to themselves are compared under the assumption that the pair at hand
-// fits; when it turns out not to, what was found meanwhile is forgotten.
+// Recursive schemas are compared under the assumption that the current pair is compatible. If it is
+// not, the positive results found under that assumption are discarded.
 type comparison struct {
 	answers  map[question]*answer
-	fits     []question // answered so, in order: what a wrong assumption may have made
+	fits     []question // positive results in order, to undo a wrong assumption
 	work     int        // what is left of workMax
 	depth    int
-	inside   int // how deep in the data, and in the schemas that w is made of
+	inside   int // nesting depth in the data and in the subschemas of w
 	any      *compiled.Schema
 	none     *compiled.Schema
 	matchers map[string]matcher
 
-	// What was worked out about single schemas.
+	// Cached results for single schemas.
 	parts     cache[[]part]
 	merges    cache[*compiled.Schema]
 	types     cache[compiled.Types]
 	byType    cache[[]*compiled.Schema]
 	values    cache[map[string]bool]
 	patterns  cache[[]compiled.Regexp]
-	evaluated cache[map[string]*compiled.Schema] // the properties that unevaluatedProperties spares
+	evaluated cache[map[string]*compiled.Schema] // properties exempt from unevaluatedProperties
 }
 
 // cache keeps one fact about each schema.
@@ -89,15 +89,15 @@ const (
 	rulesEnd
 )
 
-// question asks whether what w promises is what r demands by a rule.
+// question asks whether w guarantees the constraints of r for one rule.
 type question struct {
 	w, r *compiled.Schema
 	rule rule
 }
 
 type answer struct {
-	open    bool // being worked on
-	inside  int  // how deep it was asked first
+	open    bool // still being computed
+	inside  int  // comparison.inside when the question was first asked
 	assumed bool // was asked while open
 	reasons []reason
 }
@@ -146,7 +146,7 @@ func (c *comparison) reasons(w, r *compiled.Schema) []language.Reason {
 	return out
 }
 
-// compare is what r demands and w does not promise.
+// compare returns the constraints of r that w does not guarantee.
 func (c *comparison) compare(w, r *compiled.Schema) []reason {
 	if !c.spend(1) {
 		return nil
@@ -173,14 +173,15 @@ func (c *comparison) compare(w, r *compiled.Schema) []reason {
 	})
 }
 
-// compareInside compares what a property, an item or a branch promises and has to be.
+// compareInside compares the schemas of a property, an item or a branch, one level deeper.
 func (c *comparison) compareInside(w, r *compiled.Schema) []reason {
 	c.inside++
 	defer func() { c.inside-- }()
 	return c.compare(w, r)
 }
 
-// compareBranches compares a schema that is nothing but a choice: each branch has to fit.
+// compareBranches compares a writer schema that consists only of a choice. Every branch must be
+// compatible.
 func (c *comparison) compareBranches(branches []*compiled.Schema, r *compiled.Schema) []reason {
 	for _, b := range branches {
 		if found := c.compareInside(b, r); len(found) > 0 {
@@ -190,8 +191,8 @@ func (c *comparison) compareBranches(branches []*compiled.Schema, r *compiled.Sc
 	return nil
 }
 
-// promised looks for what r demands by a rule in the keywords of w, then in those of all that
-// it includes, and then in what is true of each branch of a choice.
+// promised checks one rule. It tries the keywords of w, then the schemas that w includes, then each
+// choice of w, in which every branch must satisfy the rule.
 func (c *comparison) promised(q question) []reason {
 	found := c.apply(q.w, q)
 	if len(found) == 0 {
@@ -236,7 +237,7 @@ func (c *comparison) promisedByAll(written choice, q question) bool {
 	return true
 }
 
-// promisedInside asks the same of a schema that w is made of.
+// promisedInside checks the same rule for a subschema of w.
 func (c *comparison) promisedInside(s *compiled.Schema, q question) []reason {
 	if !c.spend(5) {
 		return nil
@@ -287,9 +288,9 @@ func (c *comparison) apply(w *compiled.Schema, q question) []reason {
 	}
 }
 
-// once answers a question a single time. A question that comes up again while it is worked on
-// is assumed to fit, if that is about a part of the data or of what makes it valid for w: both
-// end somewhere. Else r refers to itself for the same data, and nothing is valid for it.
+// once caches the answer to a question. A question that recurs while it is open is assumed to be
+// compatible if the comparison has descended into the data or into a subschema of w, because both
+// are finite. Otherwise r refers to itself for the same data, and no data is valid for it.
 func (c *comparison) once(q question, work func() []reason) []reason {
 	if a, ok := c.answers[q]; ok {
 		if a.open && a.inside == c.inside {
@@ -324,8 +325,8 @@ func (c *comparison) once(q question, work func() []reason) []reason {
 	return a.reasons
 }
 
-// spend takes from the work that is left, and is false once there is none. Then all ends
-// quickly, whatever is answered: reasons looks at what is left.
+// spend deducts from the work budget, and returns false once it is used up. The comparison then
+// ends quickly with arbitrary answers, which reasons discards.
 func (c *comparison) spend(work int) bool {
 	c.work = max(c.work-work, 0)
 	return c.work > 0
@@ -335,10 +336,11 @@ func one(kind, format string, args ...any) []reason {
 	return []reason{{kind: kind, format: format, args: args}}
 }
 
-// text is worded only for what is told: most reasons are found while something else is tried.
+// text formats the reason. Formatting is deferred, because most reasons come from alternatives that
+// are tried and discarded.
 func (r reason) text() string { return fmt.Sprintf(r.format, r.args...) }
 
-// under puts a step before the paths of reasons.
+// under prepends a step to the paths of reasons.
 func under(name string, found []reason) []reason {
 	if name == "" || len(found) == 0 {
 		return found
@@ -350,7 +352,7 @@ func under(name string, found []reason) []reason {
 	return out
 }
 
-// nearest tells the first of the reasons why something that might have fitted does not.
+// nearest formats the first reason why the closest alternative is incompatible.
 type nearest []reason
 
 func (n nearest) String() string {
@@ -360,7 +362,7 @@ func (n nearest) String() string {
 	return fmt.Sprintf("; at %s: %.200s", n[0].path, n[0].text())
 }
 
-// String is a path such as /properties/name; the schema itself is /.
+// String returns a path such as /properties/name. The root is /.
 func (s *step) String() string {
 	if s == nil {
 		return "/"

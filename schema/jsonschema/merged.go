@@ -7,10 +7,10 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// merged is a written schema with the keywords of all that it includes, so that a promise may
-// be spread over them: {"allOf": [{"type": "string"}, {"maxLength": 3}]} is a string of up to
-// three. Where two have the same keyword, the first counts. That promises less than both do,
-// never more.
+// merged returns a writer schema combined with the keywords of all schemas that it includes,
+// because a guarantee may be spread over them: {"allOf": [{"type": "string"}, {"maxLength": 3}]} is
+// a string of up to three characters. If two schemas have the same keyword, the first wins. The
+// result may guarantee less than the original, but never more.
 func (c *comparison) merged(s *compiled.Schema) *compiled.Schema {
 	if len(c.included(s)) == 0 {
 		return s
@@ -64,8 +64,8 @@ func (c *comparison) merge(s, part *compiled.Schema) {
 	s.UniqueItems = s.UniqueItems || part.UniqueItems
 }
 
-// typesOfBoth are the types that two schemas admit that hold together; those of the first when
-// there are none, as no data is valid then.
+// typesOfBoth returns the types that both schemas allow. If there are none, no data is valid, and
+// it returns the types of s.
 func (c *comparison) typesOfBoth(s, part *compiled.Schema) compiled.Types {
 	types := typesOf(s)
 	if both := types & c.typesOf(part); !both.IsEmpty() {

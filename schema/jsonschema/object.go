@@ -8,15 +8,15 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// rest is the schema of all properties or items that are not declared, with the keyword that
-// gives it. Without one, anything goes: the content model is open. With false it is closed.
+// rest is the schema of all undeclared properties or items, and the keyword that sets it. Without
+// such a keyword, the content model is open. With false, it is closed.
 type rest struct {
 	schema        *compiled.Schema
 	keyword, kind string
 }
 
-// restOf reads a keyword that has a schema or a boolean, else the unevaluated… one, which is
-// the same for a schema that includes no others.
+// restOf reads additionalProperties or additionalItems, which is a schema or a boolean. It falls
+// back to the unevaluated… keyword, which means the same for a schema that includes no others.
 func (c *comparison) restOf(additional any, unevaluated *compiled.Schema, of string) rest {
 	kind := map[string]string{"Properties": "PROPERTIES", "Items": "ITEMS"}[of]
 	switch value := additional.(type) {
@@ -38,7 +38,7 @@ func (c *comparison) restOfProperties(s *compiled.Schema) rest {
 	return c.restOf(s.AdditionalProperties, s.UnevaluatedProperties, "Properties")
 }
 
-// compareRest compares what holds for all that neither schema declares.
+// compareRest compares the schemas for undeclared properties or items.
 func (c *comparison) compareRest(w, r rest) []reason {
 	found := c.compareInside(w.schema, r.schema)
 	switch {
@@ -52,8 +52,8 @@ func (c *comparison) compareRest(w, r rest) []reason {
 	return under(r.keyword, found)
 }
 
-// declared are the properties of a schema. unevaluatedProperties spares those of included
-// schemas too; they are compared where they stand, so that here they are free.
+// declared returns the properties of a schema. unevaluatedProperties also exempts the properties of
+// included schemas. Those are compared in their own schemas, so they allow any value here.
 func (c *comparison) declared(s *compiled.Schema) map[string]*compiled.Schema {
 	if s.UnevaluatedProperties == nil || s.AdditionalProperties != nil {
 		return s.Properties
@@ -111,8 +111,8 @@ func (c *comparison) compareProperties(w, r *compiled.Schema) []reason {
 	return found
 }
 
-// compareAdded compares a property that only the reader declares with what the written schema
-// has for names that it does not declare.
+// compareAdded compares a property that only the reader schema declares with the writer's schemas
+// for undeclared names.
 func (c *comparison) compareAdded(w *compiled.Schema, name string, read *compiled.Schema) []reason {
 	sure, _ := c.undeclared(w, name)
 	if len(sure) == 0 {
@@ -131,8 +131,8 @@ func (c *comparison) compareAdded(w *compiled.Schema, name string, read *compile
 	return append(one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows this property through patternProperties or additionalProperties, with values that the reader schema rejects"), found...)
 }
 
-// compareRemoved compares a property that only the written schema declares with what the
-// reader has for names that it does not declare.
+// compareRemoved compares a property that only the writer schema declares with the reader's schemas
+// for undeclared names.
 func (c *comparison) compareRemoved(written, r *compiled.Schema, name string) []reason {
 	_, possible := c.undeclared(r, name)
 	for _, s := range possible {
@@ -152,8 +152,8 @@ func (c *comparison) isOpen(s *compiled.Schema) bool {
 	return len(s.PatternProperties) == 0 && isBool(c.restOfProperties(s).schema, true)
 }
 
-// undeclared lists the schemas that surely, and that possibly hold for a name that s does not
-// declare. They differ where a pattern cannot be judged.
+// undeclared returns the schemas that certainly apply, and those that may apply, to a name that s
+// does not declare. The lists differ if a pattern cannot be evaluated.
 func (c *comparison) undeclared(s *compiled.Schema, name string) (sure, possible []*compiled.Schema) {
 	if !c.spend(1 + len(s.PatternProperties)) {
 		return nil, nil

@@ -10,19 +10,19 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// pattern is a regular expression as a schema has it. Equal texts are equal map keys.
+// pattern is the source text of a regular expression. Equal texts are equal map keys.
 type pattern string
 
 func (p pattern) String() string { return string(p) }
 
-// MatchString is false for an expression that only other engines know.
+// MatchString returns false for an expression that Go does not support.
 func (p pattern) MatchString(s string) bool {
 	expression, err := regexp.Compile(string(p))
 	return err == nil && expression.MatchString(s)
 }
 
-// classesMax bounds the Unicode classes, such as \pL, in all patterns of a text: each is
-// thousands of times as large as it is written.
+// classesMax limits the Unicode classes, such as \pL, in all patterns of a schema. Each expands to
+// thousands of times the size of its text.
 const classesMax = 5_000
 
 // patternCheck reads the patterns of one text, each once.
@@ -31,8 +31,8 @@ type patternCheck struct {
 	classes int
 }
 
-// compile refuses what no engine reads. Schemas are written for ECMAScript's expressions,
-// which have more than Go's, such as (?!…) and \u00e9: those are taken as they stand.
+// compile rejects patterns that are invalid in every engine. JSON Schema uses ECMAScript syntax,
+// which has features that Go lacks, such as (?!…) and \u00e9. Those are accepted unchecked.
 func (c *patternCheck) compile(text string) (compiled.Regexp, error) {
 	if c.read[text] {
 		return pattern(text), nil
@@ -52,13 +52,14 @@ func (c *patternCheck) compile(text string) (compiled.Regexp, error) {
 	return pattern(text), nil
 }
 
-// matcher is a pattern made ready for many names.
+// matcher is a compiled pattern.
 type matcher struct {
-	expression   *regexp.Regexp // nil when Go cannot tell
+	expression   *regexp.Regexp // nil if Go does not support the pattern
 	instructions int
 }
 
-// matches tells whether a name fits a pattern, and whether that is known.
+// matches reports whether a name matches a pattern. known is false if the pattern cannot be
+// evaluated.
 func (c *comparison) matches(p compiled.Regexp, name string) (match, known bool) {
 	m, ok := c.matchers[p.String()]
 	if !ok {
@@ -76,7 +77,7 @@ func (c *comparison) matches(p compiled.Regexp, name string) (match, known bool)
 	return m.expression.MatchString(name), true
 }
 
-// instructions is about how large an expression is once its repetitions are written out.
+// instructions estimates the size of an expression with its repetitions expanded.
 func instructions(tree *syntax.Regexp) int {
 	n := 1 + len(tree.Rune)
 	for _, sub := range tree.Sub {

@@ -34,8 +34,9 @@ func setOf(names []string) map[string]bool {
 	return set
 }
 
-// comparePatternProperties wants for each pattern of the reader the same in the written
-// schema, or else that whatever may have a name of that pattern fits.
+// comparePatternProperties compares each pattern of the reader with the same pattern of the writer.
+// If the writer lacks the pattern, every writer schema that may apply to a matching name must be
+// compatible.
 func (c *comparison) comparePatternProperties(w, r *compiled.Schema) []reason {
 	if len(r.PatternProperties) == 0 || !admits(c.typesOf(w), "object") {
 		return nil
@@ -71,7 +72,8 @@ func (c *comparison) comparePatternProperties(w, r *compiled.Schema) []reason {
 	return found
 }
 
-// compareAdditionalProperties compares what is left once declared names and patterns are taken.
+// compareAdditionalProperties compares the properties that match none of the reader's declared
+// names and patterns.
 func (c *comparison) compareAdditionalProperties(w, r *compiled.Schema) []reason {
 	read := c.restOfProperties(r)
 	if isBool(read.schema, true) || !admits(c.typesOf(w), "object") {
@@ -101,8 +103,8 @@ func (c *comparison) comparePropertySizes(w, r *compiled.Schema) []reason {
 	)
 }
 
-// dependencies are what a property demands of its neighbours, by any of the keywords that
-// drafts have had for it.
+// dependencies holds the constraints that apply when a property is present, from the keywords of
+// all drafts.
 type dependencies struct {
 	names   map[string][]string
 	schemas map[string]*compiled.Schema

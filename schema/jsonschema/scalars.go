@@ -9,7 +9,7 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// typesOf are the types that a schema admits by its own keywords. A number may be an integer.
+// typesOf returns the types that a schema's own keywords allow. number includes integer.
 func (c *comparison) typesOf(s *compiled.Schema) compiled.Types {
 	return c.types.get(s, func() compiled.Types { return typesOf(s) })
 }
@@ -100,7 +100,7 @@ func valuesOf(s *compiled.Schema) []any {
 	return nil
 }
 
-// valueSet has the values of enum and const in normal form, or is nil without these keywords.
+// valueSet returns the values of enum and const in normal form, or nil without these keywords.
 func (c *comparison) valueSet(s *compiled.Schema) map[string]bool {
 	if s.Enum == nil && s.Const == nil {
 		return nil
@@ -168,15 +168,15 @@ func (c *comparison) compareNumbers(w, r *compiled.Schema) []reason {
 	)
 }
 
-// limit is a bound of the written schema: by the keyword, and by the other keyword that bounds
-// on the same side. Sign is 1 for upper bounds and -1 for lower ones.
+// limit is a bound of the writer schema. same is the value of keyword, and other is the value of
+// its inclusive or exclusive counterpart. sign is 1 for upper bounds and -1 for lower bounds.
 type limit struct {
 	keyword, kind string
 	sign          int
 	same, other   *big.Rat
 }
 
-// compare holds a bound against what the reader has for the same keyword.
+// compare checks the bound against the reader's value for the same keyword.
 func (l limit) compare(read *big.Rat, exclusive bool) []reason {
 	if read == nil || l.same != nil && l.same.Cmp(read)*l.sign <= 0 {
 		return nil

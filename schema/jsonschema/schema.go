@@ -1,9 +1,9 @@
 // Package jsonschema is the JSON Schema language of the schema registry: drafts 4, 6, 7,
 // 2019-09 and 2020-12. A text without $schema is of draft 7.
 //
-// Parse checks a text and resolves its references among those given; nothing is ever loaded
-// from elsewhere. CanRead compares two schemas keyword by keyword (see comparison). Both cost
-// a bounded amount of time and memory, whatever the text says.
+// Parse validates a schema and resolves its references among those passed in; it never loads
+// anything else. CanRead compares two schemas keyword by keyword (see comparison). Both use bounded
+// time and memory for any input.
 package jsonschema
 
 import (
@@ -19,12 +19,11 @@ import (
 	"tidewater/schema/language"
 )
 
-// rootURL is the address of the text itself while it is compiled: relative references are
-// resolved against it, and none has a name that leads to it. It is cut from what clients are
-// told.
+// rootURL is the base URL of the schema during compilation. Relative references resolve against it,
+// and no reference name resolves to it. It is removed from error messages.
 const rootURL = "registry:///"
 
-// schema is a text that was read.
+// schema is a parsed schema.
 type schema struct {
 	canonical string
 	normal    string
@@ -69,8 +68,8 @@ func (s *schema) Normal() string { return s.normal }
 // JSON implements language.Shown.
 func (s *schema) JSON(value []byte) ([]byte, error) { return value, nil }
 
-// CanRead compares as Confluent's registry does, and is as strict or stricter where that one
-// does not look: see comparison.
+// CanRead follows the rules of Confluent's registry, and is at least as strict for keywords that
+// Confluent does not check. See comparison.
 func (s *schema) CanRead(written language.Schema) []language.Reason {
 	return newComparison().reasons(written.(*schema).root, s.root)
 }
@@ -78,8 +77,8 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 // documents are the texts that a schema may refer to, by name.
 type documents map[string]any
 
-// Load finds the document that a reference means. The compiler has made an absolute address
-// of it, against the $id of the text that refers: the name is then the end of the address.
+// Load returns the document for a reference. The compiler has resolved the reference against the
+// $id of the referring schema, so the name may be only a suffix of the address.
 func (d documents) Load(address string) (any, error) {
 	if plain, err := url.PathUnescape(address); err == nil {
 		address = plain
@@ -99,7 +98,7 @@ func (d documents) Load(address string) (any, error) {
 	return d[found], nil
 }
 
-// explain words what the compiler found wrong, for the client that gave the text.
+// explain converts a compiler error to a message for the client.
 func explain(err error, doc any) string {
 	var missing *compiled.LoadURLError
 	if errors.As(err, &missing) {
@@ -123,8 +122,8 @@ func explain(err error, doc any) string {
 	return "is not valid: " + strings.ReplaceAll(err.Error(), rootURL, "")
 }
 
-// firstFault is the innermost fault at the first place, so that the same text always gets the
-// same words.
+// firstFault returns the innermost error at the first location, so that the same schema always gets
+// the same message.
 func firstFault(fault *compiled.ValidationError) *compiled.ValidationError {
 	for len(fault.Causes) > 0 {
 		fault = slices.MinFunc(fault.Causes, func(a, b *compiled.ValidationError) int {
@@ -134,7 +133,7 @@ func firstFault(fault *compiled.ValidationError) *compiled.ValidationError {
 	return fault
 }
 
-// syntaxFault says where a text stops to be JSON.
+// syntaxFault adds the byte offset to a JSON syntax error.
 func syntaxFault(err error) error {
 	var syntax *json.SyntaxError
 	if errors.As(err, &syntax) {

@@ -7,16 +7,17 @@ import (
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// hopsMax bounds how many schemas are passed that only name another; more are a circle.
+// hopsMax limits the length of a chain of schemas that only refer to another. A longer chain is
+// treated as a cycle.
 const hopsMax = 100
 
-// part is a schema that another includes: both hold for the same data.
+// part is a schema that another includes. Both apply to the same data.
 type part struct {
 	path   string
 	schema *compiled.Schema
 }
 
-// choice is schemas of which any may hold, or with oneOf exactly one.
+// choice is the branches of anyOf or oneOf.
 type choice struct {
 	keyword  string
 	branches []*compiled.Schema
@@ -26,8 +27,8 @@ func isBool(s *compiled.Schema, value bool) bool {
 	return s.Bool != nil && *s.Bool == value
 }
 
-// references lists the schemas that $ref and its kin name. Dynamic references are taken as they
-// stand in their own text.
+// references returns the targets of $ref, $recursiveRef and $dynamicRef. Dynamic references are
+// resolved statically, within their own document.
 func references(s *compiled.Schema) []*compiled.Schema {
 	var refs []*compiled.Schema
 	if s.Ref != nil {
@@ -42,7 +43,7 @@ func references(s *compiled.Schema) []*compiled.Schema {
 	return refs
 }
 
-// included lists what always holds beside the keywords of s.
+// included returns the schemas that always apply in addition to the keywords of s.
 func (c *comparison) included(s *compiled.Schema) []part {
 	return c.parts.get(s, func() []part {
 		var parts []part
@@ -67,7 +68,7 @@ func choicesOf(s *compiled.Schema) []choice {
 	return choices
 }
 
-// plain follows schemas that say nothing but to see another.
+// plain follows schemas that only refer to one other schema.
 func plain(s *compiled.Schema) *compiled.Schema {
 	for range hopsMax {
 		if !silent(s) {
@@ -82,7 +83,7 @@ func plain(s *compiled.Schema) *compiled.Schema {
 	return s
 }
 
-// onlyChoice gives the branches of a schema that consists of one choice.
+// onlyChoice returns the branches of a schema that consists of one choice.
 func onlyChoice(s *compiled.Schema) []*compiled.Schema {
 	if choices := choicesOf(s); len(choices) == 1 && len(references(s))+len(s.AllOf) == 0 && silent(s) {
 		return choices[0].branches
@@ -90,12 +91,12 @@ func onlyChoice(s *compiled.Schema) []*compiled.Schema {
 	return nil
 }
 
-// silent is whether a schema has no keywords but those that name others to hold as well.
+// silent reports whether a schema has no constraints except references, allOf, anyOf and oneOf.
 func silent(s *compiled.Schema) bool {
 	return s.Bool == nil && s.Types == nil && s.Enum == nil && s.Const == nil && s.Not == nil && s.If == nil && spokenTypes(s) == 0
 }
 
-// spokenTypes are the types that the keywords of a schema speak of.
+// spokenTypes returns the types that the keywords of a schema apply to.
 func spokenTypes(s *compiled.Schema) compiled.Types {
 	var types compiled.Types
 	if s.Maximum != nil || s.Minimum != nil || s.ExclusiveMaximum != nil || s.ExclusiveMinimum != nil || s.MultipleOf != nil {

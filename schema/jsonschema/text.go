@@ -14,33 +14,33 @@ import (
 )
 
 const (
-	// partsMax bounds the objects and booleans in a text and its references. For each the
-	// compiler looks through all schemas before it: that many take it half a second.
+	// partsMax limits the objects and booleans in a schema and its references. For each, the compiler
+	// scans all earlier schemas, which takes half a second at this limit.
 	partsMax = 10_000
-	// placesMax bounds the parts times the places that have an address, which it looks
-	// through as well. A place outside definitions costs it a copy of its index.
+	// placesMax limits the number of parts times the number of addressable locations, which the
+	// compiler also scans. A location outside definitions makes it copy its index.
 	placesMax, placeOutside = 20_000_000, 10
-	// levelsMax and pathBytesMax bound the paths to the parts, which it copies many times.
+	// levelsMax and pathBytesMax limit the paths to the parts, which the compiler copies many times.
 	levelsMax    = 100
 	pathBytesMax = 2 << 20
-	// numberBytesMax and exponentMax bound numbers, which are calculated with exactly. A
-	// double has exponents up to 308.
+	// numberBytesMax and exponentMax limit numbers, because arithmetic on them is exact. A double has
+	// exponents up to 308.
 	numberBytesMax = 100
 	exponentMax    = 400
 )
 
-// extent is how large texts are in what they cost.
+// extent measures the properties of schemas that determine the cost of compiling them.
 type extent struct {
 	parts     int
 	pathBytes int
 	places    int
-	// Of the text at hand: what it calls its definitions, and the pointers that its $ref have
-	// to other places.
+	// For the current document: the keywords that hold definitions, and the $ref pointers to other
+	// locations.
 	definitions []string
 	outside     map[string]bool
 }
 
-// decode reads a text whose cost is bounded.
+// decode parses JSON and checks that the cost of compiling it is within the limits.
 func decode(text string, size *extent) (any, error) {
 	doc, err := compiled.UnmarshalJSON(strings.NewReader(text))
 	if err != nil {
@@ -55,7 +55,7 @@ func decode(text string, size *extent) (any, error) {
 	return doc, size.add(doc, 0, 0)
 }
 
-// add counts a value that lies so many levels deep, at a path of so many bytes.
+// add counts a value at the given nesting level and path length in bytes.
 func (e *extent) add(value any, levels, path int) error {
 	switch value := value.(type) {
 	case json.Number:
@@ -82,7 +82,8 @@ func (e *extent) add(value any, levels, path int) error {
 	return e.check(levels)
 }
 
-// addPlaces counts what gives the place an address, or leads to one.
+// addPlaces counts the ids and anchors of an object, and a $ref that points outside the
+// definitions.
 func (e *extent) addPlaces(object map[string]any) {
 	for _, keyword := range []string{"id", "$id", "$anchor", "$dynamicAnchor"} {
 		if _, ok := object[keyword].(string); ok {
@@ -120,7 +121,7 @@ func checkNumber(text string) error {
 	return nil
 }
 
-// compact takes white space out of a text, and leaves the rest as it was written.
+// compact removes white space from JSON and changes nothing else.
 func compact(text string) (string, error) {
 	var out bytes.Buffer
 	if err := json.Compact(&out, []byte(text)); err != nil {
@@ -129,7 +130,7 @@ func compact(text string) (string, error) {
 	return out.String(), nil
 }
 
-// normalize writes a value with its keys in order and equal numbers alike.
+// normalize returns a value as JSON with sorted keys and normalized numbers.
 func normalize(value any) string {
 	var out bytes.Buffer
 	encoder := json.NewEncoder(&out)
@@ -140,7 +141,7 @@ func normalize(value any) string {
 	return strings.TrimSuffix(out.String(), "\n")
 }
 
-// normalNumbers copies a value, with equal numbers alike.
+// normalNumbers returns a copy of a value with normalized numbers.
 func normalNumbers(value any) any {
 	switch value := value.(type) {
 	case json.Number:
@@ -161,8 +162,8 @@ func normalNumbers(value any) any {
 	return value
 }
 
-// normalNumber writes 1, 1.0 and 10e-1 as 1. Only long numbers get an exponent; 512 bits tell
-// any two apart that have numberBytesMax digits.
+// normalNumber formats 1, 1.0 and 10e-1 as 1. Only long numbers get an exponent. 512 bits
+// distinguish any two numbers of numberBytesMax digits.
 func normalNumber(n json.Number) json.Number {
 	exact, ok := new(big.Rat).SetString(string(n))
 	if !ok {
