@@ -1,19 +1,18 @@
-// Package protobuf is the schema registry's language of Protocol Buffers: proto2, proto3
-// and editions.
+// Package protobuf implements Protocol Buffers for the schema registry: proto2, proto3 and
+// editions.
 //
 //	text ------------------------------------> parsed, linked with its imports --write--> canonical and normal text
 //	base64 of a FileDescriptorProto --write--> text
 //
-// A schema comes as the text of a .proto file, or as the serialized descriptor that the
-// generated code of Python and C# has. A descriptor is turned into text first, so there is
-// one way to read, and the same schema has the same canonical text. That text is written
-// here and not by a library, since it is the identity of what is registered: it must not
-// change with a version. References are imports, by their names; google/protobuf and the
-// files below known are there without any.
+// A schema arrives as the text of a .proto file, or as the serialized descriptor from generated
+// Python or C# code. A descriptor is first converted to text, so there is one parsing path, and
+// both forms have the same canonical text. This package writes that text itself, because it
+// identifies a registered schema and must not change with a library version. References are
+// imports, matched by name. google/protobuf and the files in the directory known need no reference.
 //
-// Records name their message by its index in the schema. So no form of a schema changes the
-// order of messages, and with it that of maps and groups, which descriptors count among them.
+// Records identify their message by its index in the schema. So every form of a schema keeps the
+// order of messages, including maps and groups, which descriptors count as messages.
 //
-// The library that parses and links was made for people's own files. What a client can send
-// to make it slow is refused before it gets there: limits.go.
+// The library that parses and links is designed for trusted input. limits.go rejects input that
+// would make it slow.
 package protobuf

@@ -12,24 +12,23 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// Limits of what a schema may hold. A short text can name things whose full names, or
-// whose ways through the imports, are many times as long: without these one schema could
-// take all memory, or a core for minutes.
+// Limits on a schema. A short text can expand to full names or import paths that are many times as
+// long. Without these limits, one schema could use all memory, or a core for minutes.
 const (
-	nestingMax   = 100       // braces in braces; protoc takes 32 messages in each other
+	nestingMax   = 100       // nested braces; protoc allows 32 nested messages
 	namePartsMax = 100       // of a.b.c
-	columnsMax   = 512 << 20 // of statements and strings: to say where one is, its line is read up to there
+	columnsMax   = 512 << 20 // sum of the columns of statements and strings; computing one scans its line
 	nameBytesMax = 16 << 20  // of all full names in a file
-	rangesMax    = 100       // of extensions in a message, which each extension is held against
-	oneofWorkMax = 64 << 20  // fields of a message times its oneofs, optional fields of proto3 among them
-	importsMax   = 1000      // ways to a file, see checkImports
-	lookupsMax   = 512 << 20 // of names times the square of the files in sight, which are in a list
-	optionsMax   = 512 << 20 // custom options times the types in sight, among which each is looked for
+	rangesMax    = 100       // extension ranges per message; each extension is checked against all
+	oneofWorkMax = 64 << 20  // fields times oneofs of a message, including proto3 optional fields
+	importsMax   = 1000      // import paths, see checkImports
+	lookupsMax   = 512 << 20 // name lookups times the square of the visible files, which are in a list
+	optionsMax   = 512 << 20 // custom options times the visible types, which are searched for each
 	textBytesMax = 8 << 20   // of a schema written without abbreviations
 )
 
-// checkText refuses text that nests too deep for what reads it recursively, or that would
-// take long to read. It returns how many names are in brackets: custom options at the most.
+// checkText rejects text that is nested too deeply for the recursive parser, or that would be slow
+// to parse. It returns the number of bracketed names, an upper bound on the custom options.
 func checkText(text string) (bracketed int, err error) {
 	depth, parts, line, columns := 0, 0, 0, 0
 	for i := 0; i < len(text); i++ {
@@ -73,7 +72,7 @@ func checkText(text string) (bracketed int, err error) {
 	return bracketed, nil
 }
 
-// skipString is where the string literal that begins at i ends.
+// skipString returns the end of the string literal that starts at i.
 func skipString(text string, i int) int {
 	quote := text[i]
 	for i++; i < len(text) && text[i] != quote; i++ {
@@ -84,7 +83,7 @@ func skipString(text string, i int) int {
 	return i
 }
 
-// skipComment is where the comment that begins at i ends, i itself if none does.
+// skipComment returns the end of the comment that starts at i, or i if no comment starts there.
 func skipComment(text string, i int) int {
 	var length int
 	switch after := text[i+1:]; {
@@ -102,14 +101,14 @@ func skipComment(text string, i int) int {
 	return i + length
 }
 
-// size is what a file adds to the reading of those that import it.
+// size is the cost that a file adds to linking the files that import it.
 type size struct {
-	ways  int // that lead to itself and to what it imports publicly
-	types int // on all of them: messages and extensions
+	ways  int // import paths to the file and its public imports
+	types int // messages and extensions on all these paths
 }
 
-// checkSize bounds what grows with the square of a text. It returns how many types a file
-// has, and how often it has others looked for in each file in sight.
+// checkSize limits the costs that grow quadratically with the text. It returns the number of types
+// in a file, and the number of name lookups that it causes in each visible file.
 func checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err error) {
 	names, oneofs := 0, 0
 	err = walk.DescriptorProtos(file, func(name protoreflect.FullName, d proto.Message) error {
@@ -144,9 +143,9 @@ func checkSize(file *descriptorpb.FileDescriptorProto) (types, lookups int, err 
 	return types, lookups, err
 }
 
-// checkImports bounds the ways that lead to other files. A name is looked for along each
-// of them, and where files import two others publicly that do the same, they double with
-// every level. Bracketed is of checkText.
+// checkImports limits the number of import paths. The linker searches each path for a name, and the
+// paths double with every level at which files import two others publicly. bracketed is the result
+// of checkText.
 func (f *files) checkImports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) error {
 	types, lookups, err := checkSize(file)
 	if err != nil {

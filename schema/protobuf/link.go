@@ -22,11 +22,11 @@ import (
 	"tidewater/schema/language"
 )
 
-// schemaName is what the schema itself is called among its imports.
+// schemaName is the file name of the schema itself.
 const schemaName = "(this schema)"
 
-// known are files that schemas import without a reference, besides google/protobuf:
-// what Confluent's serializers bring.
+// known holds the files that come with Confluent's serializers. Like google/protobuf, they can be
+// imported without a reference.
 //
 //go:embed known
 var known embed.FS
@@ -35,7 +35,7 @@ var known embed.FS
 type files struct {
 	linked   map[string]linker.File
 	sizes    map[string]size
-	packages map[protoreflect.FullName]struct{} // with those around them
+	packages map[protoreflect.FullName]struct{} // including parent packages
 	symbols  linker.Symbols
 }
 
@@ -61,7 +61,7 @@ func link(text string, references []language.Source) (linker.Result, *files, err
 	return file, f, err
 }
 
-// find is the file of that name, nil when there is none.
+// find returns the file with that name, or nil if there is none.
 func (f *files) find(name string) (linker.File, error) {
 	if file := f.linked[name]; file != nil {
 		return file, nil
@@ -86,20 +86,20 @@ func (f *files) find(name string) (linker.File, error) {
 	return file, nil
 }
 
-// packaged notes a package and those around it.
+// packaged records a package and its parent packages.
 func (f *files) packaged(name protoreflect.FullName) {
 	for ; name != ""; name = name.Parent() {
 		f.packages[name] = struct{}{}
 	}
 }
 
-// declared tells whether a name stands for something in any of the files.
+// declared reports whether any of the files declares a name.
 func (f *files) declared(name protoreflect.FullName) bool {
 	_, ok := f.packages[name]
 	return ok || f.symbols.Lookup(name) != nil
 }
 
-// add reads one file whose imports are there.
+// add parses and links one file whose imports are already available.
 func (f *files) add(name, text string) (linker.Result, error) {
 	if encoded(text) {
 		var err error
@@ -122,7 +122,7 @@ func (f *files) add(name, text string) (linker.Result, error) {
 			return nil, positioned(err)
 		}
 	}
-	// Sizes are known before the library checks the whole, which takes long if they are wrong.
+	// Check the sizes before the library validates the file, which is slow if they exceed the limits.
 	parsed, err := parser.ResultFromAST(node, false, h)
 	if err != nil {
 		return nil, positioned(err)
@@ -177,7 +177,7 @@ func (f *files) lacksMetaImport(file *ast.FileNode) bool {
 	return uses && !has
 }
 
-// imports finds what a file imports, within the limits.
+// imports resolves a file's imports and checks the limits.
 func (f *files) imports(name string, file *descriptorpb.FileDescriptorProto, bracketed int) (linker.Files, error) {
 	var all linker.Files
 	for _, path := range file.GetDependency() {
@@ -193,8 +193,7 @@ func (f *files) imports(name string, file *descriptorpb.FileDescriptorProto, bra
 	return all, f.checkImports(name, file, bracketed)
 }
 
-// encoded tells a serialized FileDescriptorProto in base64 from text, which has a
-// semicolon or a brace at the least.
+// encoded reports whether text is base64. A .proto file has at least a semicolon or a brace.
 func encoded(text string) bool {
 	return text != "" && strings.IndexFunc(text, func(r rune) bool {
 		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
@@ -202,15 +201,15 @@ func encoded(text string) bool {
 	}) < 0
 }
 
-// decode is the text of a serialized FileDescriptorProto.
+// decode converts a serialized FileDescriptorProto to .proto text.
 func (f *files) decode(name, encoded string) (string, error) {
 	raw, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
 		return "", errors.New("neither the text of a .proto file nor a serialized FileDescriptorProto in base64")
 	}
 	d := &descriptorpb.FileDescriptorProto{}
-	// Options that are extensions stay bytes here, since the program may know others of
-	// the same number.
+	// Leave extension options as bytes, because this program may have registered other extensions with
+	// the same numbers.
 	o := proto.UnmarshalOptions{RecursionLimit: nestingMax, Resolver: (*protoregistry.Types)(nil)}
 	if err := o.Unmarshal(raw, d); err != nil {
 		return "", fmt.Errorf("the base64 data is not a serialized FileDescriptorProto: %w", err)
@@ -227,11 +226,11 @@ func (f *files) decode(name, encoded string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// What the file declares is not among the symbols yet: all names in full.
+	// The file's declarations are not in the symbol table yet, so write all names fully qualified.
 	return write(linked, d.GetEdition(), func(protoreflect.FullName) bool { return true }, inOrder)
 }
 
-// FindFileByPath is for protodesc.
+// FindFileByPath implements protodesc.Resolver.
 func (f *files) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
 	if file := f.linked[path]; file != nil {
 		return file, nil
@@ -239,7 +238,7 @@ func (f *files) FindFileByPath(path string) (protoreflect.FileDescriptor, error)
 	return nil, protoregistry.NotFound
 }
 
-// FindDescriptorByName is for protodesc.
+// FindDescriptorByName implements protodesc.Resolver.
 func (f *files) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
 	for _, file := range f.linked {
 		if d := file.FindDescriptorByName(name); d != nil {
@@ -249,7 +248,7 @@ func (f *files) FindDescriptorByName(name protoreflect.FullName) (protoreflect.D
 	return nil, protoregistry.NotFound
 }
 
-// positioned says where in its text a file is wrong.
+// positioned adds the line and column to an error.
 func positioned(err error) error {
 	if at, ok := errors.AsType[reporter.ErrorWithPos](err); ok {
 		if p := at.GetPosition(); p.Line > 0 {

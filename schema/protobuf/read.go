@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	reasonsMax  = 100     // that are told
+	reasonsMax  = 100     // reasons reported
 	comparedMax = 1 << 19 // fields and messages: imports can make pairs of all packages of two schemas
 )
 
@@ -20,7 +20,7 @@ type pair struct {
 	written, read protoreflect.MessageDescriptor
 }
 
-// comparison is what was found of a pair.
+// comparison holds the results for one pair.
 type comparison struct {
 	pair
 	path    string
@@ -34,17 +34,17 @@ type use struct {
 	reason language.Reason
 }
 
-// reading compares two schemas. Messages that both declare themselves are compared where
-// they stand; imported ones once, for all fields that use them.
+// reading compares two schemas. Messages that both schemas declare are compared at their
+// declarations. Imported messages are compared once, for all fields that use them.
 type reading struct {
 	found    map[pair]*comparison
-	all      []*comparison // the first is that of the schemas themselves
+	all      []*comparison // the first compares the schemas themselves
 	compared int           // fields and messages
 }
 
-// CanRead follows the rules of Confluent's registry, and is stricter where data would be
-// lost: a number that was repeated cannot be read as a single one, whatever the syntax,
-// nor can a field be required that may be missing.
+// CanRead follows the rules of Confluent's registry, and is stricter where data would be lost. A
+// repeated numeric field cannot be read as a singular one in any syntax, and a field that may be
+// missing cannot be required.
 func (s *schema) CanRead(written language.Schema) []language.Reason {
 	was := written.(*schema).file
 	root := &comparison{path: "#"}
@@ -53,7 +53,7 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 		root.add("PACKAGE_CHANGED", "/", "the package is %q, and was %q when data was written", s.file.Package(), was.Package())
 	}
 	r.types(root, "", was, s.file)
-	for i := 1; i < len(r.all); i++ { // which grows
+	for i := 1; i < len(r.all); i++ { // the loop appends to r.all
 		r.messages(r.all[i], "", r.all[i].pair)
 	}
 	if r.compared > comparedMax {
@@ -67,7 +67,7 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 	return reasons[:min(len(reasons), reasonsMax)]
 }
 
-// spread gives a reason to each field whose messages cannot be read.
+// spread propagates failures: it adds a reason for each field whose message type cannot be read.
 func (r *reading) spread() {
 	var failed []*comparison
 	for _, c := range r.all {
@@ -97,7 +97,7 @@ func (c *comparison) tell(r language.Reason) {
 	}
 }
 
-// types compares the messages that two scopes declare. Enums can change as they like.
+// types compares the messages that two scopes declare. Enums may change freely.
 func (r *reading) types(c *comparison, path string, written, read scope) {
 	byName := map[protoreflect.Name]protoreflect.MessageDescriptor{}
 	for _, m := range list(read.Messages()) {
@@ -135,7 +135,7 @@ func (r *reading) messages(c *comparison, path string, p pair) {
 		case now != nil:
 			r.fields(c, path+place(now), f, now)
 		case oneof(f) != nil:
-			// A whole oneof can go, as fields can.
+			// A whole oneof may be removed, like a field.
 			if o := oneof(f).Name(); left[o] {
 				c.add("ONEOF_FIELD_REMOVED", path+place(f), "field %s is missing, but written data may have it set in oneof %s", f.Name(), o)
 			}
@@ -159,7 +159,7 @@ func byNumber(m protoreflect.MessageDescriptor) map[protoreflect.FieldNumber]pro
 	return all
 }
 
-// place is where a field stands in its message.
+// place returns the path of a field within its message.
 func place(f protoreflect.FieldDescriptor) string {
 	if o := oneof(f); o != nil {
 		return fmt.Sprintf("/%s/%d", o.Name(), f.Number())
@@ -167,8 +167,8 @@ func place(f protoreflect.FieldDescriptor) string {
 	return fmt.Sprintf("/%d", f.Number())
 }
 
-// oneofs finds fields of which several could be written, and only one is read. It returns
-// the names of all oneofs that are read.
+// oneofs reports the reader's oneofs in which the writer could set several fields at once. It
+// returns the names of all oneofs of the reader.
 func (r *reading) oneofs(c *comparison, path string, read protoreflect.MessageDescriptor, written map[protoreflect.FieldNumber]protoreflect.FieldDescriptor) map[protoreflect.Name]bool {
 	names := map[protoreflect.Name]bool{}
 	for _, m := range membersOf(read) {
@@ -208,7 +208,7 @@ const (
 	fixed64
 	float
 	double
-	plain // and below: no numbers
+	plain // this encoding and the following ones are not numeric
 	message
 	mapped
 )
@@ -243,7 +243,7 @@ func (r *reading) fields(c *comparison, path string, written, read protoreflect.
 	}
 	was, is := label(written), label(read)
 	switch {
-	// Without a label a field is single. It reads nothing of what was repeated.
+	// A field without a label is singular, and cannot read a repeated field.
 	case encodingOf(read) < plain && was != is && was != "" && (is != "" || was == "repeated"):
 		c.add("FIELD_NUMERIC_LABEL_CHANGED", path, "field %s is %s, and was %s when data was written; a numeric field cannot change its label in this way", read.Name(), cmp.Or(is, "single"), was)
 	case read.Cardinality() == protoreflect.Required && written.Cardinality() != protoreflect.Required:
@@ -251,7 +251,7 @@ func (r *reading) fields(c *comparison, path string, written, read protoreflect.
 	}
 }
 
-// values compares the types of two fields, and tells whether values are encoded alike.
+// values compares the types of two fields, and reports whether they have the same encoding.
 func (r *reading) values(c *comparison, path, what string, written, read protoreflect.FieldDescriptor) bool {
 	was, is := encodingOf(written), encodingOf(read)
 	switch {
@@ -270,7 +270,7 @@ func (r *reading) values(c *comparison, path, what string, written, read protore
 	return was == is
 }
 
-// typeOf is the type of a field for people.
+// typeOf returns the type of a field, for messages to the client.
 func typeOf(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.IsMap():
@@ -283,7 +283,7 @@ func typeOf(f protoreflect.FieldDescriptor) string {
 	return f.Kind().String()
 }
 
-// used compares the messages of a field. Their names count without the package.
+// used compares the message types of a field. It compares their names without the package.
 func (r *reading) used(c *comparison, path, what string, written, read protoreflect.FieldDescriptor) {
 	p := pair{written.Message(), read.Message()}
 	name := local(p.read)
@@ -312,7 +312,7 @@ func local(m protoreflect.MessageDescriptor) string {
 	return strings.TrimPrefix(string(m.FullName()), string(m.ParentFile().Package())+".")
 }
 
-// here tells whether the messages of a field are compared where the schema declares them.
+// here reports whether a field's message type is compared at its declaration in the schema.
 func here(f protoreflect.FieldDescriptor) bool {
 	return !group(f) && f.Message().ParentFile().Path() == schemaName
 }

@@ -11,7 +11,7 @@ import (
 	"tidewater/schema/language"
 )
 
-// schema is a file that was read, with those that it imports.
+// schema is a parsed file with its imports.
 type schema struct {
 	file      linker.Result
 	canonical string
@@ -22,7 +22,7 @@ type schema struct {
 // a serialized FileDescriptorProto in base64.
 func Parse(text string, references []language.Source) (read language.Schema, err error) {
 	defer func() {
-		// The library has panicked before on files that no person would write.
+		// The library can panic on unusual input.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("this schema cannot be read: %v", p)
 		}
@@ -47,13 +47,13 @@ func Parse(text string, references []language.Source) (read language.Schema, err
 func (s *schema) Canonical() string { return s.canonical }
 func (s *schema) Normal() string    { return s.normal }
 
-// File is what a schema that Parse read says, for tables.
+// File returns the descriptor of a schema that Parse returned. Tables use it.
 func File(s language.Schema) protoreflect.FileDescriptor { return s.(*schema).file }
 
 // Serialized implements language.Serialized: it is the FileDescriptorProto in base64.
 func (s *schema) Serialized() (string, error) {
 	d := proto.CloneOf(s.file.FileDescriptorProto())
-	d.Name = proto.String("default") // as Confluent's registry has it
+	d.Name = proto.String("default") // same as Confluent's registry
 	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(d)
 	return base64.StdEncoding.EncodeToString(raw), err
 }

@@ -30,19 +30,19 @@ func (s *schema) JSON(value []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	var out bytes.Buffer // the library puts white space where it likes
+	var out bytes.Buffer // protojson's white space is not stable
 	err = json.Compact(&out, text)
 	return out.Bytes(), err
 }
 
-// Message returns which message of a schema that Parse read a value is, and the value without the
-// indexes that name the message.
+// Message returns the message type of a value, and the value without its message indexes. s must
+// come from Parse.
 func Message(s language.Schema, value []byte) (protoreflect.MessageDescriptor, []byte, error) {
 	return s.(*schema).message(value)
 }
 
-// message finds which message a value is, by the indexes that stand before it: how many
-// there are, then one for each level; a single 0 stands for the first message.
+// message finds the message type of a value from its prefix: a count, then one index for each
+// nesting level. A single 0 means the first message.
 func (s *schema) message(value []byte) (protoreflect.MessageDescriptor, []byte, error) {
 	count, n := binary.Varint(value)
 	if n <= 0 || count < 0 {

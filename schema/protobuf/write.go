@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// order is how those things follow each other whose order means nothing.
+// order selects how to arrange elements whose order does not matter.
 type order int
 
 const (
@@ -24,16 +24,15 @@ const (
 type writer struct {
 	strings.Builder
 	file     linker.File
-	options  proto.UnmarshalOptions // knows the extensions that the file sees
+	options  proto.UnmarshalOptions // resolves the extensions visible to the file
 	declared func(protoreflect.FullName) bool
 	order    order
 	depth    int
 }
 
-// write is a file as text, whatever the text was that it came from. Declared tells which
-// names stand for something, so that types can be called by the short names that people
-// use. Messages keep their order, maps and groups among them: a record tells by their
-// indexes which message it is.
+// write formats a file as text, independent of its original layout. declared reports which names
+// exist, so that types can use short names. Messages, including maps and groups, keep their order,
+// because records identify a message by its indexes.
 func write(file linker.File, edition descriptorpb.Edition, declared func(protoreflect.FullName) bool, o order) (string, error) {
 	seen := extensions{linker.ResolverFromFile(file), map[extension]protoreflect.ExtensionType{}}
 	w := &writer{
@@ -62,7 +61,7 @@ func write(file linker.File, edition descriptorpb.Edition, declared func(protore
 	return w.String(), nil
 }
 
-// list is what a list of descriptors holds.
+// list converts a descriptor list to a slice.
 func list[D any](l interface {
 	Len() int
 	Get(int) D
@@ -85,7 +84,7 @@ func (w *writer) line(format string, args ...any) {
 	}
 }
 
-// block writes a head and, in braces, what follows.
+// block writes a header, followed by a body in braces.
 func (w *writer) block(head string, body func()) {
 	if w.depth == 0 {
 		w.WriteByte('\n')
@@ -114,7 +113,7 @@ func (w *writer) imports() {
 	}
 }
 
-// scope is a file or a message: what types are declared in.
+// scope is a file or message in which types are declared.
 type scope interface {
 	protoreflect.Descriptor
 	Messages() protoreflect.MessageDescriptors
@@ -122,8 +121,8 @@ type scope interface {
 	Extensions() protoreflect.ExtensionDescriptors
 }
 
-// declaring is the fields of a scope that declare a message by the way, by its name: maps
-// and groups.
+// declaring returns the fields of a scope that implicitly declare a message (maps and groups), by
+// the name of that message.
 func declaring(s scope) map[protoreflect.FullName]protoreflect.FieldDescriptor {
 	fields := list(s.Extensions())
 	if m, ok := s.(protoreflect.MessageDescriptor); ok {
@@ -138,8 +137,8 @@ func declaring(s scope) map[protoreflect.FullName]protoreflect.FieldDescriptor {
 	return all
 }
 
-// types writes what a scope holds, the fields of a message included. A map or a group
-// declares a message by the way: its field has to stand where that message does.
+// types writes the contents of a scope, including the fields of a message. A map or group
+// implicitly declares a message, so its field must be written at that message's position.
 func (w *writer) types(s scope, members []member) {
 	fields := declaring(s)
 	for _, m := range list(s.Messages()) {

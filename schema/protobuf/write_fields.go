@@ -9,11 +9,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// member is what stands in a message by its own: a field, or the fields of a oneof.
+// member is a direct element of a message: one field, or the fields of a oneof.
 type member []protoreflect.FieldDescriptor
 
-// oneof is what holds a field, when a person wrote it: an optional field of proto3 has
-// one of its own.
+// oneof returns the declared oneof of a field. It ignores the synthetic oneof of a proto3 optional
+// field.
 func oneof(f protoreflect.FieldDescriptor) protoreflect.OneofDescriptor {
 	if f.HasOptionalKeyword() {
 		return nil
@@ -21,7 +21,7 @@ func oneof(f protoreflect.FieldDescriptor) protoreflect.OneofDescriptor {
 	return f.ContainingOneof()
 }
 
-// membersOf is what a message holds, in the order of its text.
+// membersOf returns the members of a message in declaration order.
 func membersOf(m protoreflect.MessageDescriptor) []member {
 	var all []member
 	for _, f := range list(m.Fields()) {
@@ -74,8 +74,8 @@ func (w *writer) members(members []member) {
 	}
 }
 
-// group tells whether a field is a group, which declares its message by the way.
-// Editions have the same encoding for fields of any message.
+// group reports whether a field is a group, which implicitly declares its message. In editions, any
+// message field can have the same encoding.
 func group(f protoreflect.FieldDescriptor) bool {
 	return f.Kind() == protoreflect.GroupKind && f.ParentFile().Syntax() == protoreflect.Proto2
 }
@@ -96,7 +96,7 @@ func (w *writer) field(f protoreflect.FieldDescriptor) {
 	}
 }
 
-// label is what stands before the type of a field, empty if nothing has to.
+// label returns the label before a field's type, or "" if it needs none.
 func label(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.IsMap() || oneof(f) != nil:
@@ -109,7 +109,7 @@ func label(f protoreflect.FieldDescriptor) string {
 	return ""
 }
 
-// kind is the type of a field, as it is called in a scope.
+// kind returns the name of a field's type within a scope.
 func (w *writer) kind(f protoreflect.FieldDescriptor, in protoreflect.Descriptor) string {
 	switch {
 	case f.IsMap():
@@ -122,12 +122,11 @@ func (w *writer) kind(f protoreflect.FieldDescriptor, in protoreflect.Descriptor
 	return f.Kind().String()
 }
 
-// words begin what is not the type of a field.
+// words are keywords, which cannot start the name of a field's type.
 var words = strings.Fields(`bool bytes double enum extend extensions fixed32 fixed64 float group int32 int64 map
 	message oneof option optional repeated required reserved sfixed32 sfixed64 sint32 sint64 stream string uint32 uint64`)
 
-// name is what something is called within a scope: as short as it can be, where nothing
-// nearer has a name that begins alike.
+// name returns the shortest name for d within a scope that no closer declaration shadows.
 func (w *writer) name(d, in protoreflect.Descriptor) string {
 	full := d.FullName()
 	for outer := in.FullName(); ; outer = outer.Parent() {
@@ -156,7 +155,7 @@ func (w *writer) enum(e protoreflect.EnumDescriptor) {
 	reserve(w, list(e.ReservedRanges()), 0, list(e.ReservedNames()))
 	values := list(e.Values())
 	if w.order == sorted {
-		// The first is the default. Of several with one number, the first gives the name.
+		// The first value is the default. Among values with the same number, the first provides the name.
 		slices.SortStableFunc(values[1:], func(a, b protoreflect.EnumValueDescriptor) int { return cmp.Compare(a.Number(), b.Number()) })
 	}
 	for _, v := range values {
@@ -164,8 +163,7 @@ func (w *writer) enum(e protoreflect.EnumDescriptor) {
 	}
 }
 
-// reserve writes what no field or value may use. Ranges of fields end before their second
-// number: past is 1.
+// reserve writes the reserved ranges and names. past is 1 for field ranges, whose end is exclusive.
 func reserve[N ~int32](w *writer, ranges [][2]N, past N, names []protoreflect.Name) {
 	if w.order == sorted {
 		slices.SortFunc(ranges, func(a, b [2]N) int { return cmp.Compare(a[0], b[0]) })
@@ -190,7 +188,7 @@ func reserve[N ~int32](w *writer, ranges [][2]N, past N, names []protoreflect.Na
 	}
 }
 
-// numbers is a range with both ends.
+// numbers formats an inclusive range.
 func numbers[N ~int32](first, last N) string {
 	if first == last {
 		return fmt.Sprint(first)

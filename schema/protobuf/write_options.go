@@ -21,7 +21,7 @@ type extension struct {
 	number protoreflect.FieldNumber
 }
 
-// extensions finds what a file sees, and remembers it: the first look goes through all
+// extensions finds and caches the extensions visible to a file. The first lookup scans all
 // messages.
 type extensions struct {
 	linker.Resolver
@@ -40,7 +40,7 @@ func (e extensions) FindExtensionByNumber(of protoreflect.FullName, number proto
 	return x, nil
 }
 
-// optionLines writes the options of something as statements.
+// optionLines writes the options of a descriptor as statements.
 func (w *writer) optionLines(d, in protoreflect.Descriptor) {
 	for i, o := range w.optionList(d.Options(), in) {
 		if i == 0 && w.depth == 0 {
@@ -50,7 +50,7 @@ func (w *writer) optionLines(d, in protoreflect.Descriptor) {
 	}
 }
 
-// inBrackets is how options follow a field.
+// inBrackets formats the options that follow a field.
 func inBrackets(options []string) string {
 	if len(options) == 0 {
 		return ""
@@ -58,13 +58,13 @@ func inBrackets(options []string) string {
 	return " [" + strings.Join(options, ", ") + "]"
 }
 
-// optionList is the options that are set, as name = value, in the order of their numbers.
-// In is the scope that looks for the names of extensions.
+// optionList returns the options that are set, as name = value, ordered by number. Extension names
+// are relative to the scope in.
 func (w *writer) optionList(options proto.Message, in protoreflect.Descriptor) []string {
 	if proto.Size(options) == 0 {
 		return nil
 	}
-	// Whoever made the options may not have known all extensions.
+	// Decode the options again, because they may have been decoded without some extensions.
 	raw, err := proto.MarshalOptions{AllowPartial: true}.Marshal(options)
 	m := options.ProtoReflect().New()
 	if err != nil || w.options.Unmarshal(raw, m.Interface()) != nil {
@@ -83,7 +83,8 @@ func (w *writer) optionList(options proto.Message, in protoreflect.Descriptor) [
 	return all
 }
 
-// fieldOptions are the options of a field with those that are none in a descriptor.
+// fieldOptions returns the options of a field, including default and json_name, which a descriptor
+// stores separately.
 func (w *writer) fieldOptions(f protoreflect.FieldDescriptor) []string {
 	var all []string
 	if f.HasDefault() {
@@ -99,7 +100,7 @@ func (w *writer) fieldOptions(f protoreflect.FieldDescriptor) []string {
 	return append(all, w.optionList(f.Options(), f.Parent())...)
 }
 
-// jsonName is what a field is called in JSON when its schema does not say.
+// jsonName returns the default JSON name of a field.
 func jsonName(name string) string {
 	var b strings.Builder
 	upper := false
@@ -133,7 +134,7 @@ func settings(m protoreflect.Message) []setting {
 	return all
 }
 
-// values are the value of a setting, several for a list or a map.
+// values returns the formatted value of a setting, or several values for a list or map.
 func (s setting) values() []string {
 	var all []string
 	switch {
@@ -153,7 +154,7 @@ func (s setting) values() []string {
 	return all
 }
 
-// value is one value as a .proto file has it.
+// value formats one value in .proto syntax.
 func value(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	switch f.Kind() {
 	case protoreflect.MessageKind, protoreflect.GroupKind:
@@ -202,7 +203,7 @@ func floating(v float64, bits int) string {
 	return strconv.FormatFloat(v, 'g', -1, bits)
 }
 
-// quoted is a literal of text or bytes.
+// quoted returns a string literal for text or bytes.
 func quoted(s []byte) string {
 	b := []byte{'"'}
 	for len(s) > 0 {
