@@ -1,55 +1,54 @@
-// Package language is what the schema registry asks of a language of schemas:
-// Avro, JSON Schema and Protocol Buffers have a package each.
+// Package language defines the interface between the schema registry and a schema language. Avro,
+// JSON Schema and Protocol Buffers each have a package that implements it.
 package language
 
-// Name is what clients call a language.
+// Name is the name of a language in the API.
 type Name string
 
-// The languages, by Confluent's names. A client that says none means Avro.
+// The languages, with Confluent's names. The default is Avro.
 const (
 	Avro     Name = "AVRO"
 	JSON     Name = "JSON"
 	Protobuf Name = "PROTOBUF"
 )
 
-// Source is the text of a schema that another refers to, by the name that it refers to.
+// Source is the text of a referenced schema, with the name that the reference uses.
 type Source struct {
 	Name string
 	Text string
 }
 
-// Parser reads a schema. References are all texts that it needs, those of its references
-// included, each after those that it needs itself. An error says what is wrong, for the
-// client that gave the schema.
+// Parser parses a schema. references holds all its direct and indirect references, each after its
+// own dependencies. An error explains the problem to the client that sent the schema.
 type Parser func(text string, references []Source) (Schema, error)
 
-// Schema is one that was read. It never changes, and may be used by several at a time.
+// Schema is a parsed schema. It is immutable and safe for concurrent use.
 type Schema interface {
-	// Canonical is equal for two schemas whose texts differ in layout only: what is
-	// registered once has one id.
+	// Canonical returns a text that is equal for schemas that differ only in layout, so that they get
+	// the same id.
 	Canonical() string
-	// Normal is equal for two schemas that mean the same, though written in another order
-	// or with names in full.
+	// Normal returns a text that is also equal for schemas that differ in insignificant order, or in
+	// the use of fully qualified names.
 	Normal() string
-	// CanRead tells why data written with a schema of the same language cannot be read with
-	// this one, a reason each; none when it can.
+	// CanRead returns the reasons why this schema cannot read data written with another schema of the
+	// same language. It returns none if it can.
 	CanRead(written Schema) []Reason
 }
 
-// Serialized is a Schema that has a second form, which clients ask for as format=serialized.
+// Serialized is a Schema with a second form, which clients request with format=serialized.
 type Serialized interface {
 	Serialized() (string, error)
 }
 
-// Shown is a Schema by which values can be shown to people.
+// Shown is a Schema that can decode values for display.
 type Shown interface {
-	// JSON gives a value, as serializers write it behind the schema's id, in JSON.
+	// JSON converts a value to JSON. value is what a serializer writes after the schema id.
 	JSON(value []byte) ([]byte, error)
 }
 
-// Reason is one way in which data does not fit a schema.
+// Reason is one incompatibility between two schemas.
 type Reason struct {
-	Kind string // by Confluent's names, such as READER_FIELD_MISSING_DEFAULT_VALUE
+	Kind string // Confluent's name, such as READER_FIELD_MISSING_DEFAULT_VALUE
 	Path string // where in the schema, such as /fields/1
-	Text string // for people
+	Text string // human-readable description
 }
