@@ -23,8 +23,8 @@ type raw string
 type Answer struct {
 	Status int
 	Body   []byte
-	// Again: this broker does not lead the topic, or does not know yet whether it does. Ask the leader.
-	// The request was not carried out, or it is harmless to carry it out twice.
+	// Again means that this broker does not lead the topic, or its leadership is not yet confirmed.
+	// Send the request to the leader: it was not executed, or is safe to repeat.
 	Again bool
 }
 
@@ -150,7 +150,7 @@ func Refuse(err error) Answer {
 // the latest version is repeated, it deletes the version before, too.
 func Repeatable(method string) bool { return method != http.MethodDelete }
 
-// questions are the routes that change nothing although clients send a schema to them.
+// questions are the POST routes that change nothing.
 var questions = []string{
 	"POST /subjects/{subject}",
 	"POST /compatibility/subjects/{subject}/versions", "POST /compatibility/subjects/{subject}/versions/{version}",

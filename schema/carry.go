@@ -103,7 +103,8 @@ type Cargo struct {
 type Carriage struct {
 	// Added are the ids that the registry did not have.
 	Added []int `json:"added"`
-	// Conflicts are the needed ids that stand for other schemas here, or whose references do.
+	// Conflicts are the needed ids that belong to other schemas in this registry, or whose references
+	// do.
 	Conflicts []int `json:"conflicts"`
 }
 
@@ -210,8 +211,8 @@ func (c *carrier) home(subject string, theirs map[versionName]int) string {
 	}
 }
 
-// schemaHere returns a carried schema as this registry has it under its id, or would have it. ok is
-// false if the id stands for another schema, or if a reference could not be placed.
+// schemaHere returns a carried schema as this registry stores it under its id, or would store it.
+// ok is false if the id belongs to another schema, or if a reference could not be placed.
 func (c *carrier) schemaHere(v *Version) (_ *Schema, ok bool) {
 	one := v.Schema
 	one.References = nil

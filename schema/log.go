@@ -27,7 +27,7 @@ type Log interface {
 	Offsets() (logio.Offsets, error)
 }
 
-// errUnsure: it is not known whether a change was made. Only Repeatable requests are sent again.
+// errUnsure means that the outcome of a change is unknown. Only Repeatable requests are sent again.
 var errUnsure = errors.New("the change may or may not have been applied")
 
 // Config configures a Registry.
@@ -35,7 +35,7 @@ type Config struct {
 	// Log returns the topic's partition, nil while there is no topic. Create creates the topic.
 	Log    func() (Log, error)
 	Create func(ctx context.Context) error
-	// Incarnation is that of the cluster: 1 unless it was restored.
+	// Incarnation is the cluster's incarnation: 1 unless the cluster was restored.
 	Incarnation uint64
 	Now         func() time.Time
 	Logger      *slog.Logger
@@ -72,7 +72,7 @@ func New(cfg Config) *Registry {
 	return r
 }
 
-// take waits until it has the lock turn. The caller releases it with free.
+// take waits for the lock turn. The caller releases it with free.
 func take(ctx context.Context, turn chan struct{}) (free func(), err error) {
 	select {
 	case turn <- struct{}{}:
@@ -82,7 +82,7 @@ func take(ctx context.Context, turn chan struct{}) (free func(), err error) {
 	}
 }
 
-// look calls fn with a state that has everything that is committed.
+// look calls fn with a state that includes all committed records.
 func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
 	free, err := take(ctx, r.turn)
 	if err != nil {
@@ -95,7 +95,7 @@ func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
 	return fn(r.state)
 }
 
-// catchUp applies what the log has beyond the state. The caller holds turn.
+// catchUp applies the committed records that the state lacks. The caller holds turn.
 func (r *Registry) catchUp(ctx context.Context) error {
 	log, err := r.cfg.Log()
 	if err != nil {
@@ -139,8 +139,8 @@ func (r *Registry) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// reading counts what catchUp logs, in one line however much it is, since other clients may write
-// to the topic. Invalid records are skipped, as other registries do.
+// reading reads records for catchUp and counts the invalid ones, which are skipped as in other
+// registries. catchUp logs them in one line, because other clients can write any number of them.
 type reading struct {
 	record.Reader
 	passed int
@@ -165,7 +165,7 @@ func (r *Registry) batch(of *reading, b record.Batch) error {
 				of.pass(one.Offset, err)
 			}
 			for _, h := range one.Headers {
-				// Only an id behind the gap counts. A mount or an import may have brought a lower one.
+				// Only an id after the gap counts. A mount or an import may have added a lower one.
 				n, err := strconv.ParseUint(string(h.Value), 10, 64)
 				if err == nil && h.Key == incarnationHeader && n <= r.cfg.Incarnation && r.state.newestID >= r.idAfter(before, n) {
 					r.incarnation = max(r.incarnation, n)
@@ -184,9 +184,8 @@ func (r *Registry) batch(of *reading, b record.Batch) error {
 // incarnation of the cluster.
 const incarnationHeader = "tidewater.incarnation"
 
-// lost is how many ids at most may have been assigned that a restored log lacks. A restore may lack
-// the newest schemas although it has records with their ids. One to a past time lacks all later
-// schemas.
+// lost is the maximum number of assigned ids that a restored log may lack. A restore may have
+// records whose schemas it lacks. A restore to a past time lacks all later schemas.
 const lost = 100_000
 
 // newID returns an id that was never used. The caller holds turn.

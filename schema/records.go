@@ -21,8 +21,8 @@ const (
 	keyNoop          = "NOOP"           // ignored by other registries
 )
 
-// recordKey is the key of a record. The fields have Confluent's order, because compaction takes two
-// keys for different ones if they differ in a byte.
+// recordKey is the key of a record. The fields are in Confluent's order, because compaction
+// compares keys byte by byte.
 type recordKey struct {
 	Kind    string  `json:"keytype"`
 	Subject *string `json:"subject"` // nil: all

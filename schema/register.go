@@ -145,8 +145,8 @@ func (s *state) version(name string, number int, deleted bool) *Version {
 	return versions[i]
 }
 
-// match checks whether a subject has the same schema as another registry would write it. Then it
-// uses that one.
+// match checks whether the subject has the same schema in the form that another registry wrote. If
+// so, it replaces the schema in one with that form.
 func (r *Registry) match(ctx context.Context, name string, one *read) error {
 	var versions []*Version
 	ours := map[*Version]identity{}

@@ -16,13 +16,13 @@ import (
 // state is built from the records of the topic. Its elements never change, so answers may refer to
 // them.
 type state struct {
-	subjects map[string]*subject // those without versions have properties of their own
+	subjects map[string]*subject // a subject without versions is kept only if it has properties
 	all      properties
 	byID     map[int]*Schema
 	uses     map[int]int // how many versions have each id
 	ids      map[identity]int
 	newestID int
-	bytes    int64 // about the memory of everything
+	bytes    int64 // approximate memory use
 }
 
 // entryBytes is about the memory for a version or subject, in addition to its text.
@@ -132,7 +132,7 @@ func (s *state) take(key, value []byte) error {
 			s.newestID = max(s.newestID, newest.ID)
 		}
 	}
-	return nil // the registry ignores others
+	return nil // other key types are ignored
 }
 
 // forget removes a subject that has neither versions nor properties.
@@ -159,7 +159,8 @@ func (s *state) clear(only *string) {
 	}
 }
 
-// properties returns those of a subject, which it adds if necessary, or those of all subjects.
+// properties returns the properties of a subject, which it adds if necessary. For "" it returns the
+// global properties.
 func (s *state) properties(name string) *properties {
 	if name == "" {
 		return &s.all

@@ -7,8 +7,8 @@ import (
 	"tidewater/internal/record"
 )
 
-// change calls fn with a state that has everything that is committed, and writes the changes that
-// fn returns.
+// change calls fn with a state that includes all committed records, and writes the changes that fn
+// returns.
 func (r *Registry) change(ctx context.Context, fn func(s *state) ([]change, error)) error {
 	free, err := r.toWrite(ctx)
 	if err != nil {
@@ -190,9 +190,8 @@ func (s *state) hasVersions(name string) bool {
 	return len(s.find(name, false)) > 0
 }
 
-// Compatible returns why a schema is not compatible with a version of a subject, or with number 0
-// with those versions with which a registration would compare it. It returns nothing if it is
-// compatible.
+// Compatible returns the reasons why a schema is incompatible with a version of a subject, or none.
+// If number is 0, it compares with the versions that a registration would check.
 func (r *Registry) Compatible(ctx context.Context, name string, number int, given *Schema, normalize bool) (reasons []string, err error) {
 	var (
 		level   Level
