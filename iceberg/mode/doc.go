@@ -20,7 +20,8 @@
 //  4. Describe in docs/formats/table.md how values become columns. Run the tests: one here fails if
 //     the two tables differ, others name the reference page that has to be generated again.
 //
-// No other package asks which mode a topic has.
+// Code that writes or verifies tables does not ask which mode a topic has. The check of rights, a
+// mount and the advice of the console do: search for topicconfig.ModeSchemaID.
 //
 // Everything here runs in its caller's goroutine, without a clock. Rows belong to one caller at a
 // time and live for one round of translation. The only call to another system is the one to the
