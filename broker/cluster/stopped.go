@@ -12,7 +12,8 @@ import (
 var (
 	errStopped = fmt.Errorf("%w: a read replica is being promoted, or has been: make the change on the promoted cluster, "+
 		"or here after 'tidewater replica cancel-promote'", ErrPolicy)
-	errReplaced         = fmt.Errorf("%w: a read replica takes this cluster's place, and that cannot be canceled: make the change on the promoted cluster", ErrPolicy)
+	errReplaced = fmt.Errorf("%w: a read replica is being promoted, or has been, and that cannot be canceled: "+
+		"make the change on the promoted cluster", ErrPolicy)
 	errStoppedMeanwhile = fmt.Errorf("%w: a promote of a read replica began during the change: check whether the promoted cluster has it", ErrUnknownOutcome)
 	errRevokedHere      = fmt.Errorf("%w: the access is revoked on this cluster, but a read replica is being promoted, or has been: "+
 		"revoke it on the promoted cluster, too", ErrPolicy)
