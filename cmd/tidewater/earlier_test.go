@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,12 +31,12 @@ const earlierCommit = "05221628209a"
 const lastCommit = "bbb4669c"
 
 // withEarlierBuilds runs a test with each of the two builds.
-func withEarlierBuilds(t *testing.T, test func(t *testing.T, earlier string)) {
+func withEarlierBuilds(t *testing.T, test func(t *testing.T, commit string)) {
 	t.Parallel()
 	for _, commit := range []string{earlierCommit, lastCommit} {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			test(t, buildEarlier(t, commit))
+			test(t, commit)
 		})
 	}
 }
@@ -68,9 +69,16 @@ func buildEarlier(t *testing.T, commit string) (path string) {
 // bucket to another directory: both have every record, offset, property, user, ACL and schema.
 func TestDataOfAnEarlierBuild(t *testing.T) { withEarlierBuilds(t, dataOfAnEarlierBuild) }
 
-func dataOfAnEarlierBuild(t *testing.T, earlier string) {
+func dataOfAnEarlierBuild(t *testing.T, commit string) {
 	bs := newBrokers(t, 1, 1)
-	bs.earlier = earlier
+	bs.earlier = buildEarlier(t, commit)
+	if commit != earlierCommit { // later builds write passwords to the bucket only with a key
+		keys := filepath.Join(bs.dir, "metadata.keys")
+		if err := os.WriteFile(keys, []byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		bs.keys[0]["metadata-key-file"] = keys
+	}
 	store := bs.withBucket("bucket", ".8")
 	bs.start(0)
 	bs.writeEverything()
@@ -102,8 +110,9 @@ func dataOfAnEarlierBuild(t *testing.T, earlier string) {
 // is missing at any time.
 func TestClusterOfAnEarlierBuild(t *testing.T) { withEarlierBuilds(t, clusterOfAnEarlierBuild) }
 
-func clusterOfAnEarlierBuild(t *testing.T, earlier string) {
+func clusterOfAnEarlierBuild(t *testing.T, commit string) {
 	bs := newBrokers(t, 3, 3)
+	earlier := buildEarlier(t, commit)
 	bs.earlier = earlier
 	bs.withBucket("bucket", ".8")
 	bs.start(0, 1, 2)
