@@ -134,7 +134,7 @@ func TestPlantedClusterFaults(t *testing.T) {
 				s.RestoreEvery, s.WipeEvery, s.TransferEvery = 8*time.Second, 700*time.Millisecond, 150*time.Millisecond
 				s.JoinDelay = 5 * time.Second
 			}),
-			Tables: tables.Fault{TrustLateReplica: true},
+			Tables: tables.Fault{TrustLateReplica: true}, NoForks: true,
 		}, []Rule{rows}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
