@@ -52,7 +52,8 @@ func coldAndRestore(ctx context.Context, b *bench) (err error) {
 
 // fillBucket produces the data set, and waits until it is in the bucket and deleted from the disk.
 func (w *world) fillBucket(ctx context.Context, k *kgo.Client) error {
-	if err := createTopic(ctx, k, coldTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true", "segment.bytes", "134217728", "segment.ms", coldSegmentMs); err != nil {
+	if err := createTopic(ctx, k, coldTopic, 1, "retention.ms", "-1", "remote.storage.enable", "true",
+		"segment.bytes", "134217728", "segment.ms", coldSegmentMs); err != nil {
 		return err
 	}
 	bytes := int64(min(w.b.seconds, 60)) * coldBytesPerSecond
@@ -149,7 +150,8 @@ func getAll(ctx context.Context, s objstore.Store, o objstore.Info, size int64) 
 
 // openBucket returns the broker's own S3 client, with credentials that may only read.
 func (w *world) openBucket() (*objstore.S3, error) {
-	return objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.endpoint, Region: bucketRegion, Bucket: bucketName, AccessKey: readOnlyAccessKey, SecretKey: readOnlySecretKey})
+	return objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.endpoint, Region: bucketRegion,
+		Bucket: bucketName, AccessKey: readOnlyAccessKey, SecretKey: readOnlySecretKey})
 }
 
 // segmentObjects lists a topic's segments under a prefix in the order of their keys, which is the

@@ -77,7 +77,8 @@ const readyAfter = 2 * time.Minute
 // startTidewater runs `tidewater dev`, as a user would.
 func startTidewater(ctx context.Context, v *versus, w *world, nodes int) (*running, error) {
 	r := &running{pids: map[int32]int{}, data: []string{filepath.Join(w.dir, "data")}, drained: func(context.Context) error { return nil }}
-	args := []string{"dev", "--data-dir", r.data[0], "--s3-addr", w.ports.s3, "--kafka-addr", w.ports.kafka, "--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog}
+	args := []string{"dev", "--data-dir", r.data[0], "--s3-addr", w.ports.s3, "--kafka-addr", w.ports.kafka,
+		"--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog}
 	if nodes > 1 {
 		args = append(args, "--nodes", strconv.Itoa(nodes), "--rpc-addr", w.ports.rpc)
 	}

@@ -41,7 +41,8 @@ func failover(ctx context.Context, b *bench) (err error) {
 	if _, err := w.slowStore(ctx); err != nil {
 		return err
 	}
-	d := &drill{w: w, a: &site{name: "a", kafka: w.ports.kafka, admin: w.ports.admin}, b: &site{name: "b", kafka: w.ports.replicaKafka, admin: w.ports.replicaAdmin}}
+	d := &drill{w: w, a: &site{name: "a", kafka: w.ports.kafka, admin: w.ports.admin},
+		b: &site{name: "b", kafka: w.ports.replicaKafka, admin: w.ports.replicaAdmin}}
 	if err := d.start(ctx, d.a, "broker"); err != nil {
 		return err
 	}

@@ -24,8 +24,10 @@ func javaRow(ctx context.Context, r *running, of row) error {
 	return r.withTopic(ctx, of.partitions, func(topic string) error {
 		records := r.v.seconds * javaRecordsPerSecond
 		mb := float64(records) * generator.RecordBytes / 1e6
-		produce := []string{"--topic", topic, "--num-records", strconv.Itoa(records), "--record-size", strconv.Itoa(generator.RecordBytes), "--throughput", "-1",
-			"--bootstrap-server", strings.Join(r.brokers, ","), "--command-property", "acks=all", "batch.size=" + strconv.Itoa(int(of.batch)), "linger.ms=" + strconv.Itoa(of.lingerMs)}
+		produce := []string{"--topic", topic, "--num-records", strconv.Itoa(records), "--record-size",
+			strconv.Itoa(generator.RecordBytes), "--throughput", "-1",
+			"--bootstrap-server", strings.Join(r.brokers, ","), "--command-property", "acks=all",
+			"batch.size=" + strconv.Itoa(int(of.batch)), "linger.ms=" + strconv.Itoa(of.lingerMs)}
 		out := r.result(of)
 		m := r.begin()
 		said, cpu, err := r.java(ctx, of, "ProducerPerformance", produce...)
@@ -34,12 +36,14 @@ func javaRow(ctx context.Context, r *running, of row) error {
 		}
 		// The last line is the summary: "… records sent, N records/sec (N MB/sec), N ms avg latency, …
 		// 99.9th."
-		sums := regexp.MustCompile(`records sent, ([\d.]+) records/sec.*?([\d.]+) ms avg latency.*?([\d.]+) ms 99th, ([\d.]+) ms 99.9th`).FindAllStringSubmatch(said, -1)
+		sums := regexp.MustCompile(`records sent, ([\d.]+) records/sec.*?([\d.]+) ms avg latency.*?([\d.]+) ms 99th, ([\d.]+) ms 99.9th`).
+			FindAllStringSubmatch(said, -1)
 		if len(sums) == 0 {
 			return fmt.Errorf("kafka-producer-perf-test printed no summary: %s", said)
 		}
 		last := sums[len(sums)-1]
-		if err := addAll(out, last[1:], []value{{rate, "MB/s", generator.RecordBytes / 1e6}, {"ack mean", "ms", 1}, {"ack p99", "ms", 1}, {"ack p99.9", "ms", 1}}); err != nil {
+		if err := addAll(out, last[1:], []value{{rate, "MB/s", generator.RecordBytes / 1e6}, {"ack mean", "ms", 1},
+			{"ack p99", "ms", 1}, {"ack p99.9", "ms", 1}}); err != nil {
 			return err
 		}
 		if err := r.drained(ctx); err != nil {
@@ -49,7 +53,8 @@ func javaRow(ctx context.Context, r *running, of row) error {
 		if err := r.countRecords(ctx, topic, int64(records)); err != nil {
 			return err
 		}
-		said, _, err = r.java(ctx, of, "ConsumerPerformance", "--bootstrap-server", strings.Join(r.brokers, ","), "--topic", topic, "--num-records", strconv.Itoa(records), "--hide-header", "--timeout", "60000")
+		said, _, err = r.java(ctx, of, "ConsumerPerformance", "--bootstrap-server", strings.Join(r.brokers, ","), "--topic", topic,
+			"--num-records", strconv.Itoa(records), "--hide-header", "--timeout", "60000")
 		if err != nil {
 			return err
 		}

@@ -170,7 +170,8 @@ func (r *lakeRun) sinkProperties(tasks int) []string {
 		return append(lines, "value.converter=org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable=false")
 	}
 	// The sink writes only structs, so each value becomes the single field of one.
-	return append(lines, "transforms=wrap", "transforms.wrap.type=org.apache.kafka.connect.transforms.HoistField$Value", "transforms.wrap.field="+sinkValueColumn)
+	return append(lines, "transforms=wrap", "transforms.wrap.type=org.apache.kafka.connect.transforms.HoistField$Value",
+		"transforms.wrap.field="+sinkValueColumn)
 }
 
 // callJSON sends a request, with in as its body unless in is nil, and decodes the response.

@@ -67,13 +67,16 @@ type diskFacts struct {
 }
 
 func (f facts) String() string {
-	return fmt.Sprintf("%s, %d cores (%s), %s memory, Linux %s, %s, commit %s; disk (%s): %.0f MB/s in O_DIRECT writes of 1 MiB, and %.0f MB/s in reads, 4 KiB write and fdatasync %.0f a second (p50 %.0f µs, p99 %.0f µs); memory copy %.0f MB/s a core, loopback %.0f MB/s a connection. Command: %s",
-		f.Time.Format("2006-01-02 15:04 UTC"), f.Cores, f.CPU, f.Memory, f.Kernel, f.Go, f.Commit, f.Disk.FileSystem, f.Disk.WriteMBps, f.Disk.ReadMBps, f.Disk.SyncsPerSecond, f.Disk.SyncP50Micro, f.Disk.SyncP99Micro,
+	return fmt.Sprintf("%s, %d cores (%s), %s memory, Linux %s, %s, commit %s; disk (%s): %.0f MB/s in O_DIRECT writes of 1 MiB, and %.0f MB/s in reads, "+
+		"4 KiB write and fdatasync %.0f a second (p50 %.0f µs, p99 %.0f µs); memory copy %.0f MB/s a core, loopback %.0f MB/s a connection. Command: %s",
+		f.Time.Format("2006-01-02 15:04 UTC"), f.Cores, f.CPU, f.Memory, f.Kernel, f.Go, f.Commit, f.Disk.FileSystem, f.Disk.WriteMBps,
+		f.Disk.ReadMBps, f.Disk.SyncsPerSecond, f.Disk.SyncP50Micro, f.Disk.SyncP99Micro,
 		f.CopyMBps, f.LoopbackMBps, f.Command)
 }
 
 func machineFacts(ctx context.Context, binary, dir string) (facts, error) {
-	f := facts{Time: time.Now().UTC(), Cores: runtime.NumCPU(), Go: runtime.Version(), Command: strings.TrimSpace("go run ./bench " + strings.Join(os.Args[1:], " "))}
+	f := facts{Time: time.Now().UTC(), Cores: runtime.NumCPU(), Go: runtime.Version(),
+		Command: strings.TrimSpace("go run ./bench " + strings.Join(os.Args[1:], " "))}
 	f.CPU = lineAfter("/proc/cpuinfo", "model name")
 	f.Memory = lineAfter("/proc/meminfo", "MemTotal")
 	var u unix.Utsname
@@ -230,7 +233,8 @@ func fileSystem(dir string) string {
 	if unix.Statfs(dir, &s) != nil {
 		return "unknown"
 	}
-	names := map[int64]string{unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs", unix.TMPFS_MAGIC: "tmpfs", unix.OVERLAYFS_SUPER_MAGIC: "overlay"}
+	names := map[int64]string{unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs",
+		unix.TMPFS_MAGIC: "tmpfs", unix.OVERLAYFS_SUPER_MAGIC: "overlay"}
 	if name, ok := names[int64(s.Type)]; ok {
 		return name
 	}

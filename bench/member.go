@@ -136,7 +136,8 @@ func (m *classicMember) join() error {
 	sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, m.group, m.id, joined.Generation
 	for i, other := range joined.Members { // only the group leader receives the member list
 		some := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: groupsTopic, Partitions: []int32{int32(i)}}}}
-		sync.GroupAssignment = append(sync.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: other.MemberID, MemberAssignment: some.AppendTo(nil)})
+		sync.GroupAssignment = append(sync.GroupAssignment,
+			kmsg.SyncGroupRequestGroupAssignment{MemberID: other.MemberID, MemberAssignment: some.AppendTo(nil)})
 	}
 	answer, err := m.ask(sync)
 	if err != nil {

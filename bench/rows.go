@@ -51,14 +51,16 @@ func rows() []row {
 	var all []row
 	for _, batch := range []int32{128 << 10, 16 << 10} {
 		for _, partitions := range []int32{1, 16, 1000} {
-			all = append(all, row{name: fmt.Sprintf("produce-%d-%d", partitions, batch>>10), nodes: 1, partitions: partitions, batch: batch, lingerMs: 5, make: produceRow,
+			all = append(all, row{name: fmt.Sprintf("produce-%d-%d", partitions, batch>>10), nodes: 1,
+				partitions: partitions, batch: batch, lingerMs: 5, make: produceRow,
 				title: fmt.Sprintf("produce, %d partition%s, batches of %d KiB", partitions, plural(partitions), batch>>10)})
 		}
 	}
 	for _, nodes := range []int{1, 3} {
 		for _, rate := range []float64{10e6, 50e6} {
 			for _, linger := range []int{0, 5} {
-				r := row{name: fmt.Sprintf("latency-%.0f-%d", rate/1e6, linger), nodes: nodes, partitions: latencyPartitions, batch: 128 << 10, rate: rate, lingerMs: linger, make: latencyRow,
+				r := row{name: fmt.Sprintf("latency-%.0f-%d", rate/1e6, linger), nodes: nodes, partitions: latencyPartitions,
+					batch: 128 << 10, rate: rate, lingerMs: linger, make: latencyRow,
 					title: fmt.Sprintf("end to end at %.0f MB/s, linger %d ms", rate/1e6, linger)}
 				if nodes > 1 {
 					r.name, r.title = "three-"+r.name, "3 nodes: "+r.title
@@ -69,13 +71,18 @@ func rows() []row {
 	}
 	for _, partitions := range []int32{1, 16} {
 		all = append(all,
-			row{name: fmt.Sprintf("fetch-memory-%d", partitions), nodes: 1, partitions: partitions, bytes: memoryBytes, make: fetchMemoryRow, title: fmt.Sprintf("fetch what was just produced, %d partition%s", partitions, plural(partitions))},
-			row{name: fmt.Sprintf("fetch-disk-%d", partitions), nodes: 1, partitions: partitions, bytes: diskBytes, make: fetchDiskRow, title: fmt.Sprintf("fetch from disk, %d partition%s", partitions, plural(partitions))})
+			row{name: fmt.Sprintf("fetch-memory-%d", partitions), nodes: 1, partitions: partitions, bytes: memoryBytes, make: fetchMemoryRow,
+				title: fmt.Sprintf("fetch what was just produced, %d partition%s", partitions, plural(partitions))},
+			row{name: fmt.Sprintf("fetch-disk-%d", partitions), nodes: 1, partitions: partitions, bytes: diskBytes, make: fetchDiskRow,
+				title: fmt.Sprintf("fetch from disk, %d partition%s", partitions, plural(partitions))})
 	}
 	return append(all,
-		row{name: "java-16-128", nodes: 1, partitions: 16, batch: 128 << 10, lingerMs: 5, make: javaRow, title: "Kafka's own Java tools, 16 partitions, batches of 128 KiB"},
-		row{name: "reader-50-5", nodes: 1, partitions: latencyPartitions, batch: 128 << 10, rate: 50e6, lingerMs: 5, bytes: diskBytes, make: readerRow, title: "end to end at 50 MB/s, linger 5 ms, another reading history from disk"},
-		row{name: "three-failover", nodes: 3, partitions: latencyPartitions, batch: 128 << 10, rate: failoverRate, lingerMs: 5, make: failoverRow, title: "3 nodes: kill -9 of a leader at 5 MB/s"})
+		row{name: "java-16-128", nodes: 1, partitions: 16, batch: 128 << 10, lingerMs: 5, make: javaRow,
+			title: "Kafka's own Java tools, 16 partitions, batches of 128 KiB"},
+		row{name: "reader-50-5", nodes: 1, partitions: latencyPartitions, batch: 128 << 10, rate: 50e6, lingerMs: 5, bytes: diskBytes,
+			make: readerRow, title: "end to end at 50 MB/s, linger 5 ms, another reading history from disk"},
+		row{name: "three-failover", nodes: 3, partitions: latencyPartitions, batch: 128 << 10, rate: failoverRate,
+			lingerMs: 5, make: failoverRow, title: "3 nodes: kill -9 of a leader at 5 MB/s"})
 }
 
 // span holds the resource counters from the start of a row.

@@ -36,7 +36,8 @@ func translate(ctx context.Context, b *bench) error {
 			return fmt.Errorf("mode %s: %w", mode, err)
 		}
 	}
-	out, err := exec.CommandContext(ctx, "go", "test", "-run", "X", "-bench", "Translate", "-cpu", "1", "-benchtime", "5s", "./iceberg/translate").CombinedOutput()
+	out, err := exec.CommandContext(ctx, "go", "test", "-run", "X", "-bench", "Translate", "-cpu",
+		"1", "-benchtime", "5s", "./iceberg/translate").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("go test -bench Translate: %w: %s", err, out)
 	}

@@ -37,10 +37,12 @@ func usersPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	h := verdict{Tone: "ok", Headline: "Clients log in, and ACLs decide what they may do.", Detail: "Users of sasl-users-file, certificates and tokens are not listed here."}
+	h := verdict{Tone: "ok", Headline: "Clients log in, and ACLs decide what they may do.",
+		Detail: "Users of sasl-users-file, certificates and tokens are not listed here."}
 	switch {
 	case v.console.cfg.Login != PasswordLogin:
-		h = verdict{Tone: "warn", Headline: "Clients do not log in.", Detail: "Everybody who reaches the Kafka port may do everything. Set kafka-security and authorization to change that."}
+		h = verdict{Tone: "warn", Headline: "Clients do not log in.",
+			Detail: "Everybody who reaches the Kafka port may do everything. Set kafka-security and authorization to change that."}
 	case v.cluster.Authorizer == nil:
 		h.Tone, h.Headline = "warn", "Every client that logs in may do everything. Set authorization to enforce ACLs."
 	}

@@ -96,7 +96,8 @@ func bucketPage(v *visit) error {
 		return replicaBucketPage(v)
 	}
 	span, spans := v.span()
-	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span, Series: []string{report.BucketBytes, report.DiskBytes, report.WatchedLag, report.BucketLag}})
+	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span,
+		Series: []string{report.BucketBytes, report.DiskBytes, report.WatchedLag, report.BucketLag}})
 	var rows []bucketRow
 	var local int64
 	for _, t := range v.topicRows(rs.Topics()) {
@@ -113,7 +114,8 @@ func bucketPage(v *visit) error {
 	slices.SortStableFunc(rows, func(a, b bucketRow) int { return cmp.Compare(b.BucketBytes, a.BucketBytes) })
 	problems := v.problems(admin.ProblemBucket)
 	h := verdict{Tone: "ok", Headline: "The bucket keeps up.",
-		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.", roughSeconds(rs.Latest(report.BucketLag)))}
+		Detail: fmt.Sprintf("It is %s behind. If all brokers were lost now, a restore would bring back the tiered topics up to that point.",
+			roughSeconds(rs.Latest(report.BucketLag)))}
 	if local > 0 {
 		h.Detail += fmt.Sprintf(" It would not bring back the records of %s without tiering.", plural(local, "topic"))
 	}
@@ -132,7 +134,8 @@ func bucketPage(v *visit) error {
 	return v.render("bucket", page{Title: "Bucket", Section: "/bucket", Data: map[string]any{
 		"Health": h, "Findings": problems, "Location": v.cluster.Bucket(), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
 		"Tiles": slices.Concat(costTiles(rs), recoveryTiles(v, rs)), "Jobs": jobRows(v, rs), "Incarnation": v.cluster.View().Identity().Incarnation,
-		"Charts": append([]chart{storedChart(rs), newChart(rs, "Behind in the bucket", "", "seconds", lineOf("Behind", "bucket", report.BucketLag))}, watched.charts(rs)...), "Watched": watched,
+		"Charts": append([]chart{storedChart(rs), newChart(rs, "Behind in the bucket", "", "seconds", lineOf("Behind", "bucket", report.BucketLag))},
+			watched.charts(rs)...), "Watched": watched,
 	}}.withCharts())
 }
 

@@ -53,7 +53,8 @@ func costTiles(rs *report.Reports) []tile {
 	}
 	stored := formatBytes(int64(rs.Latest(report.BucketBytes)))
 	if currency == "" {
-		return []tile{newTile("Segments in the bucket", stored, "without tables and tail objects", nil), newTile("Monthly cost", "–", "set bucket-prices-file for an estimate", nil)}
+		return []tile{newTile("Segments in the bucket", stored, "without tables and tail objects", nil),
+			newTile("Monthly cost", "–", "set bucket-prices-file for an estimate", nil)}
 	}
 	tiles := []tile{
 		newTile("Storage per month", formatMoney(storage, currency), "for "+stored+" of segments, without tables", nil),

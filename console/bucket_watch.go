@@ -50,7 +50,8 @@ func watchedOf(c *Cluster) (w watched) {
 		}
 		w.Replicas = append(w.Replicas, row)
 		if cause != "" {
-			w.Findings = append(w.Findings, finding{tag{"replica", state.Tone}, fmt.Sprintf("The read replica %s %s.", r.Name, cause), remedy, "/bucket#replicas"})
+			w.Findings = append(w.Findings,
+				finding{tag{"replica", state.Tone}, fmt.Sprintf("The read replica %s %s.", r.Name, cause), remedy, "/bucket#replicas"})
 		}
 	}
 	w.Drill.Drill = c.Watcher.Drill()
@@ -66,7 +67,8 @@ func judgeReplica(r watch.Replica, id string, incarnation uint64) (state tag, ca
 	role := r.Role
 	switch {
 	case r.Failure != "":
-		return tag{"no answer", "warn"}, "does not answer: " + r.Failure, "Check that it runs, and that this broker can reach its admin-addr at the URL in console-replicas."
+		return tag{"no answer", "warn"}, "does not answer: " +
+			r.Failure, "Check that it runs, and that this broker can reach its admin-addr at the URL in console-replicas."
 	case role == nil:
 		return tag{Text: "not asked yet"}, "", ""
 	case role.Cluster != id && role.Kind == admin.RoleReadReplica:
@@ -82,7 +84,8 @@ func judgeReplica(r watch.Replica, id string, incarnation uint64) (state tag, ca
 	case writable && role.Incarnation > incarnation:
 		// Whoever controls the address can claim this. The fence in the bucket is the proof.
 		return tag{"promoted", "bad"}, fmt.Sprintf("was promoted or restored, and replaces this cluster as incarnation %d", role.Incarnation),
-			"Check that 'tidewater cluster status' calls this cluster fenced. Then send clients to the new cluster, stop this one, and run 'tidewater replica failback'."
+			"Check that 'tidewater cluster status' calls this cluster fenced. " +
+				"Then send clients to the new cluster, stop this one, and run 'tidewater replica failback'."
 	case writable && role.Incarnation == incarnation:
 		return tag{"no replica", "warn"}, "is a broker of this cluster", "If it was promoted, remove it from console-replicas. Otherwise check its URL there."
 	case writable:
@@ -90,11 +93,14 @@ func judgeReplica(r watch.Replica, id string, incarnation uint64) (state tag, ca
 			"Stop it, run 'tidewater replica failback' on its data directory, and start 'tidewater replica'."
 	case role.Incarnation != incarnation:
 		return tag{"other source", "warn"}, fmt.Sprintf("follows incarnation %d, and this cluster is incarnation %d", role.Incarnation, incarnation),
-			"After a restore or a promote, it changes over within a minute. If this stays, run 'tidewater cluster status' on both clusters, and compare their buckets."
+			"After a restore or a promote, it changes over within a minute. " +
+				"If this stays, run 'tidewater cluster status' on both clusters, and compare their buckets."
 	case role.Promoting:
-		return tag{"promoting", "warn"}, "is being promoted, which stops the writes of this cluster", "'tidewater cluster status' shows whether this cluster still accepts records, and how to go on."
+		return tag{"promoting", "warn"}, "is being promoted, which stops the writes of this cluster",
+			"'tidewater cluster status' shows whether this cluster still accepts records, and how to go on."
 	case role.LagSeconds >= lateAfter.Seconds():
-		return tag{"behind", "warn"}, "is " + seconds(role.LagSeconds) + " behind the bucket", "Its own console names the cause. Check its access to the bucket, and its free disk space."
+		return tag{"behind", "warn"}, "is " + seconds(role.LagSeconds) + " behind the bucket", "Its own console names the cause. " +
+			"Check its access to the bucket, and its free disk space."
 	}
 	return tag{"follows", "ok"}, "", ""
 }
@@ -142,5 +148,6 @@ func (w watched) charts(rs *report.Reports) []chart {
 	if len(w.Replicas) == 0 {
 		return nil
 	}
-	return []chart{newChart(rs, "Lag of read replicas", "behind the bucket, of those that answer", "seconds", lineOf("Slowest replica", "accent", report.WatchedLag))}
+	return []chart{newChart(rs, "Lag of read replicas", "behind the bucket, of those that answer",
+		"seconds", lineOf("Slowest replica", "accent", report.WatchedLag))}
 }

@@ -113,13 +113,15 @@ func connectorHealth(s connect.Status) verdict {
 	case state == connect.Paused:
 		return verdict{Tone: "warn", Headline: "The connector is paused.", Detail: "Its tasks keep their resources, and copy no records until you resume it."}
 	case state == connect.Stopped:
-		return verdict{Tone: "warn", Headline: "The connector is stopped.", Detail: "It has no tasks. It keeps its offsets, and continues there when you resume it."}
+		return verdict{Tone: "warn", Headline: "The connector is stopped.",
+			Detail: "It has no tasks. It keeps its offsets, and continues there when you resume it."}
 	case state == connect.Running && len(s.Tasks) == 0:
 		return verdict{Tone: "warn", Headline: "The connector has no tasks.", Detail: "It is starting, or has found nothing to copy."}
 	case state != connect.Running || s.Count(connect.Running) < len(s.Tasks):
 		return verdict{Tone: "warn", Headline: "The connector is starting.", Detail: "If that takes more than a few minutes, look at the logs of the workers."}
 	}
-	return verdict{Tone: "ok", Headline: "The connector runs.", Detail: fmt.Sprintf("It has %s, and is on the worker %s.", tasks, shorten(s.Connector.Worker, 120))}
+	return verdict{Tone: "ok", Headline: "The connector runs.", Detail: fmt.Sprintf("It has %s, and is on the worker %s.",
+		tasks, shorten(s.Connector.Worker, 120))}
 }
 
 // connectorButtons returns the actions that make sense in a connector's state.

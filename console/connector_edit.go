@@ -113,7 +113,8 @@ func editConnectorPage(v *visit, c *connect.Client) error {
 	case v.r.Method != http.MethodPost:
 		form.Text, form.Version = text, version
 	case form.Version != version:
-		failure = refuse(http.StatusConflict, "Nothing was saved, because the configuration has changed since you opened it. Copy your changes, and open the form again.")
+		failure = refuse(http.StatusConflict,
+			"Nothing was saved, because the configuration has changed since you opened it. Copy your changes, and open the form again.")
 	default:
 		var saved string
 		if saved, failure = form.submit(v, c, stored); saved != "" {
@@ -209,7 +210,8 @@ func formatProperties(properties map[string]string) string {
 // {"name": …, "config": {…}}, which the documentation of most plugins uses.
 func parseProperties(text string) (map[string]string, error) {
 	if len(text) > connectorBytesMax {
-		return nil, refuse(http.StatusBadRequest, "The configuration is larger than %s. Put large values into files on the workers.", formatBytes(connectorBytesMax))
+		return nil, refuse(http.StatusBadRequest, "The configuration is larger than %s. Put large values into files on the workers.",
+			formatBytes(connectorBytesMax))
 	}
 	var object, inner map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
@@ -232,7 +234,8 @@ func parseProperties(text string) (map[string]string, error) {
 		case '"':
 			_ = json.Unmarshal(raw, &value) // the whole text is valid JSON
 		case '{', '[', 'n':
-			return nil, refuse(http.StatusBadRequest, "The value of %q must be a string, a number or a boolean. Write a list as one string with commas.", shorten(name, 100))
+			return nil, refuse(http.StatusBadRequest, "The value of %q must be a string, a number or a boolean. Write a list as one string with commas.",
+				shorten(name, 100))
 		}
 		properties[name] = value
 	}

@@ -52,7 +52,8 @@ func explain(err error) *refusal {
 		errors.Is(err, kerr.ClusterAuthorizationFailed), errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		return &refusal{http.StatusForbidden, fmt.Sprintf("The ACLs do not allow you this. An administrator can add one with 'tidewater acl'. (%v)", err)}
 	case errors.Is(err, context.DeadlineExceeded):
-		return &refusal{http.StatusGatewayTimeout, "The cluster did not answer in time. If you made a change, check whether it took effect. The overview shows whether brokers are down."}
+		return &refusal{http.StatusGatewayTimeout,
+			"The cluster did not answer in time. If you made a change, check whether it took effect. The overview shows whether brokers are down."}
 	case errors.As(err, &code) && !code.Retriable:
 		return &refusal{http.StatusBadRequest, fmt.Sprintf("The cluster refused: %v", err)}
 	}

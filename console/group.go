@@ -66,7 +66,8 @@ func describeClassic(ctx context.Context, client *kgo.Client, id string) (*group
 		var a kmsg.ConsumerMemberAssignment
 		assigned := kadm.TopicsSet{}
 		decoded += len(m.MemberAssignment)
-		if d.ProtocolType == "consumer" && len(m.MemberAssignment) <= assignmentBytesMax && decoded <= assignmentsBytesMax && a.ReadFrom(m.MemberAssignment) == nil {
+		if d.ProtocolType == "consumer" && len(m.MemberAssignment) <= assignmentBytesMax && decoded <= assignmentsBytesMax &&
+			a.ReadFrom(m.MemberAssignment) == nil {
 			for _, t := range a.Topics {
 				assigned.Add(t.Topic, t.Partitions...)
 			}
@@ -227,7 +228,8 @@ func lagCharts(v *visit, id string, rows []*offsetRow, span report.Span) []chart
 	var lines []line
 	for i, row := range rows {
 		series := report.PartitionLagOf(id, row.Topic, row.Partition)
-		request.Series, lines = append(request.Series, series), append(lines, lineOf(fmt.Sprintf("%s %d", shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
+		request.Series, lines = append(request.Series, series), append(lines,
+			lineOf(fmt.Sprintf("%s %d", shorten(row.Topic, 30), row.Partition), partitionColours[i], series))
 	}
 	rs := v.cluster.Reports.Ask(v.ctx, request)
 	charts := []chart{newChart(rs, "Lag", "records that wait", "records", lineOf("Lag", "accent", report.LagOf(id)))}

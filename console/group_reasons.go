@@ -74,7 +74,8 @@ func (f lagFacts) reason() reason {
 	// The order matters: each case also makes the group look stuck or slow, so those two come last.
 	switch {
 	case log == nil:
-		return reason{tag{"no leader", "bad"}, where + " cannot be read because it has no leader that answers.", "Start the brokers that are down.", &link{Text: "See the brokers", URL: "/brokers"}}
+		return reason{tag{"no leader", "bad"}, where + " cannot be read because it has no leader that answers.",
+			"Start the brokers that are down.", &link{Text: "See the brokers", URL: "/brokers"}}
 	case row.Lag.Records == 0 || row.Lag.Behind == behindByMarkers:
 		return reason{}
 	case f.group != nil && len(f.group.Members) == 0 && !advances:
@@ -84,24 +85,31 @@ func (f lagFacts) reason() reason {
 		return because("rebalancing", "the group is rebalancing",
 			"That usually takes seconds. If it stays, look for a member that keeps restarting, or that is too busy to poll (max.poll.interval.ms).", nil)
 	case late && row.member == nil && !advances && f.assignmentsKnown():
-		return because("not assigned", "no member reads it", "Check that the consumers still subscribe to "+row.Topic+". If they should not, the lag does no harm.", nil)
+		return because("not assigned", "no member reads it",
+			"Check that the consumers still subscribe to "+row.Topic+". If they should not, the lag does no harm.", nil)
 	case late && log.Undecided > 0 && row.Committed <= log.Stable() && log.Stable()-row.Committed <= stableGapMax:
-		return because("open transaction", fmt.Sprintf("a transaction is open at offset %s, and read_committed consumers wait for it", formatCount(log.Stable())),
+		return because("open transaction", fmt.Sprintf("a transaction is open at offset %s, and read_committed consumers wait for it",
+			formatCount(log.Stable())),
 			"Let its producer commit, or restart that producer. Otherwise the transaction is aborted at its timeout.",
 			&link{Text: "See the producer", URL: producersURL(row.Topic, row.Partition)})
 	case f.throttled:
-		return because("throttled", "a quota throttles "+reader, "Raise its consumer_byte_rate or request_percentage, or let it read less.", &link{Text: "See the quotas", URL: "/access/quotas"})
+		return because("throttled", "a quota throttles "+reader, "Raise its consumer_byte_rate or request_percentage, or let it read less.",
+			&link{Text: "See the quotas", URL: "/access/quotas"})
 	case f.reading.Still >= lateAfter:
 		return because("stuck", fmt.Sprintf("%s has committed nothing there for %s", reader, formatDuration(f.reading.Still)),
-			fmt.Sprintf("See the log of that consumer: it may fail on the record at offset %s, or have paused the partition. Fix or restart it.", formatCount(row.Committed)),
-			&link{Text: "See the record", URL: fmt.Sprintf("%s?from=offset&offset=%d&partition=%d", topicURL(row.Topic, "messages"), row.Committed, row.Partition)})
+			fmt.Sprintf("See the log of that consumer: it may fail on the record at offset %s, or have paused the partition. Fix or restart it.",
+				formatCount(row.Committed)),
+			&link{Text: "See the record", URL: fmt.Sprintf("%s?from=offset&offset=%d&partition=%d",
+				topicURL(row.Topic, "messages"), row.Committed, row.Partition)})
 	case !late || !advances || f.reading.Window < rateWindowMin:
 		return reason{}
 	case f.reading.Read <= f.reading.Written:
-		return because("too slow", fmt.Sprintf("%s reads %s while producers write %s", reader, formatRate(f.reading.Read), formatRate(f.reading.Written)), f.speedUp(), nil)
+		return because("too slow", fmt.Sprintf("%s reads %s while producers write %s",
+			reader, formatRate(f.reading.Read), formatRate(f.reading.Written)), f.speedUp(), nil)
 	}
 	left := float64(row.Lag.Records) / (f.reading.Read - f.reading.Written)
-	return reason{Tag: tag{"catching up", "accent"}, Cause: fmt.Sprintf("%s is catching up: %s reads %s while producers write %s.", where, reader, formatRate(f.reading.Read), formatRate(f.reading.Written)),
+	return reason{Tag: tag{"catching up", "accent"}, Cause: fmt.Sprintf("%s is catching up: %s reads %s while producers write %s.",
+		where, reader, formatRate(f.reading.Read), formatRate(f.reading.Written)),
 		Remedy: "At this speed it needs " + seconds(min(left, (1000*24*time.Hour).Seconds())) + "."}
 }
 
@@ -129,9 +137,11 @@ func sentenceStart(text string) string { return strings.TrimSuffix(sentence(text
 func groupVerdict(g *group, rows []*offsetRow, total *lag, measured float64, err error) verdict {
 	switch {
 	case err != nil:
-		return verdict{Tone: "bad", Headline: "The group's coordinator does not answer.", Detail: explain(err).text, Next: &link{Text: "See the brokers", URL: "/brokers"}}
+		return verdict{Tone: "bad", Headline: "The group's coordinator does not answer.", Detail: explain(err).text,
+			Next: &link{Text: "See the brokers", URL: "/brokers"}}
 	case g != nil && g.Type == "share":
-		return verdict{Tone: "ok", Headline: "This share group has " + plural(int64(measured), "unfinished record") + ".", Detail: "Its members acknowledge each record, and commit no offsets."}
+		return verdict{Tone: "ok", Headline: "This share group has " + plural(int64(measured), "unfinished record") + ".",
+			Detail: "Its members acknowledge each record, and commit no offsets."}
 	}
 	amount := fmt.Sprintf("The group is %s, with a lag of %s.", total.Behind.Text, plural(total.Records, "record"))
 	if total.Records == 0 {
@@ -150,7 +160,8 @@ func groupVerdict(g *group, rows []*offsetRow, total *lag, measured float64, err
 	case total.Records == 0:
 		return verdict{Tone: "ok", Headline: "The group is up to date.", Detail: "No record waits after its committed offsets."}
 	}
-	h := verdict{Tone: cmp.Or(total.Behind.Tone, "warn"), Headline: amount, Detail: sentenceStart(partitionName(total.next.Topic, total.next.Partition)) + " has the highest lag."}
+	h := verdict{Tone: cmp.Or(total.Behind.Tone, "warn"), Headline: amount,
+		Detail: sentenceStart(partitionName(total.next.Topic, total.next.Partition)) + " has the highest lag."}
 	if h.Tone == "warn" {
 		h.Detail += " The coordinator is measuring how the group advances, which takes up to a minute."
 	}

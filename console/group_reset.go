@@ -64,7 +64,8 @@ func resetPage(v *visit) error {
 	if g != nil {
 		data["Members"] = len(g.Members)
 	}
-	return v.render("reset", page{Title: "Reset offsets", Section: "/groups", Parent: &link{Text: shorten(id, 100), URL: groupURL(id)}, Data: data}.withError(err))
+	return v.render("reset", page{Title: "Reset offsets", Section: "/groups",
+		Parent: &link{Text: shorten(id, 100), URL: groupURL(id)}, Data: data}.withError(err))
 }
 
 // planReset returns the partitions that a form selects, each with its target. These are all
@@ -88,7 +89,8 @@ func planReset(v *visit, adm *kadm.Client, form url.Values, committed kadm.Offse
 				row.Committed = o.At
 			}
 			if row.Log == nil {
-				return nil, refuse(http.StatusServiceUnavailable, "The leader of partition %d of %s does not answer. Try again, or choose another partition.", n, name)
+				return nil, refuse(http.StatusServiceUnavailable, "The leader of partition %d of %s does not answer. Try again, or choose another partition.",
+					n, name)
 			}
 			rows = append(rows, row)
 		}
@@ -97,7 +99,8 @@ func planReset(v *visit, adm *kadm.Client, form url.Values, committed kadm.Offse
 	case len(rows) == 0:
 		return nil, refuse(http.StatusBadRequest, "The group reads no such partition. Leave the partition empty to reset all.")
 	case len(rows) > resetRowsMax:
-		return nil, refuse(http.StatusBadRequest, "The console resets at most %s at once. Choose one topic, or use 'tidewater group seek'.", plural(resetRowsMax, "partition"))
+		return nil, refuse(http.StatusBadRequest, "The console resets at most %s at once. Choose one topic, or use 'tidewater group seek'.",
+			plural(resetRowsMax, "partition"))
 	}
 	target, err := resetTarget(v, adm, form, names)
 	for i := 0; err == nil && i < len(rows); i++ {

@@ -128,7 +128,8 @@ func (v *visit) providerLoginFailed(next, user string, err error) error {
 	case errors.Is(err, auth.ErrDenied):
 		p.Error = "The broker does not accept the OpenID provider's token. An administrator finds the reason in the broker's log."
 	default:
-		p.Status, p.Error = http.StatusBadGateway, "The request to the OpenID provider failed. Try again. An administrator finds the reason in the broker's log."
+		p.Status, p.Error = http.StatusBadGateway, "The request to the OpenID provider failed. "+
+			"Try again. An administrator finds the reason in the broker's log."
 	}
 	return v.render("login", p)
 }

@@ -45,7 +45,8 @@ func partitionReason(s admin.PartitionStatus, t report.Topic) reason {
 		return reason{tag{"no leader", "bad"}, fmt.Sprintf("%s cannot be written or read because it lacks %s.", where, brokerNames(s.Missing)),
 			"Start the brokers that are down: a partition needs a majority of its replicas.", brokers}
 	case s.Leader < 0:
-		return reason{tag{"no leader", "bad"}, where + " cannot be written or read because it has no leader.", "An election takes seconds. If this stays, see the logs of its brokers.", brokers}
+		return reason{tag{"no leader", "bad"}, where + " cannot be written or read because it has no leader.",
+			"An election takes seconds. If this stays, see the logs of its brokers.", brokers}
 	case log != nil && log.Waiting >= report.SlowAfter:
 		cause, remedy := "their commit", fmt.Sprintf("Check the load and the disk of its leader, broker %d.", log.Node)
 		if len(log.Awaited) > 0 {
@@ -54,15 +55,18 @@ func partitionReason(s admin.PartitionStatus, t report.Topic) reason {
 		if len(s.Replicas) == 2 {
 			remedy += " With three replicas, writes do not wait for one slow broker: see 'tidewater partition replicas'."
 		}
-		return reason{tag{slowWord, "warn"}, fmt.Sprintf("%s is slow because writes wait %s for %s.", where, formatDuration(log.Waiting), cause), remedy, brokers}
+		return reason{tag{slowWord, "warn"}, fmt.Sprintf("%s is slow because writes wait %s for %s.",
+			where, formatDuration(log.Waiting), cause), remedy, brokers}
 	case len(s.Missing) > 0:
 		return reason{tag{"replica missing", "warn"}, fmt.Sprintf("%s lacks a replica because it gets no answer from %s.", where, brokerNames(s.Missing)),
 			"Start the brokers that are down. The partition works, but the loss of another broker can stop it.", brokers}
 	case len(behind) > 0 && len(s.Adding) == 0: // a new replica is behind while it is copied
-		return reason{tag{behindWord, "warn"}, fmt.Sprintf("%s is at risk because records take more than five seconds to reach %s.", where, brokerNames(behind)),
+		return reason{tag{behindWord, "warn"}, fmt.Sprintf("%s is at risk because records take more than five seconds to reach %s.",
+			where, brokerNames(behind)),
 			"A broker that has just started catches up by itself. Otherwise check the disk, the network and the load of " + brokerNames(behind) + ".", brokers}
 	case log != nil && isHot(log, t):
-		return reason{tag{hotWord, "warn"}, fmt.Sprintf("%s is hot because producers send it %.0f %% of the topic's records.", where, 100*log.MeanRate/t.MeanRate),
+		return reason{tag{hotWord, "warn"}, fmt.Sprintf("%s is hot because producers send it %.0f %% of the topic's records.",
+			where, 100*log.MeanRate/t.MeanRate),
 			"One broker and one member of each group do that work alone. Look for a key that is much more frequent than the others.",
 			&link{Text: "See its keys", URL: fmt.Sprintf("%s?partition=%d", topicURL(s.Topic, "messages"), s.Partition)}}
 	}

@@ -83,13 +83,15 @@ func describeProducers(v *visit, topic string, partition int32, data map[string]
 		return cmp.Or(cmp.Compare(uint64(a.CurrentTxnStartOffset), uint64(b.CurrentTxnStartOffset)), cmp.Compare(b.LastTimestamp, a.LastTimestamp))
 	})
 	shown, pages := paginate(v, rows)
-	h := verdict{Tone: "ok", Headline: "No transaction is open in " + partitionName(topic, partition) + ".", Detail: "It remembers " + plural(int64(len(rows)), "producer") + "."}
+	h := verdict{Tone: "ok", Headline: "No transaction is open in " + partitionName(topic, partition) + ".",
+		Detail: "It remembers " + plural(int64(len(rows)), "producer") + "."}
 	if len(rows) > 0 {
 		if err := nameProducers(ctx, adm, shown); err != nil {
 			data["Missing"] = "Some transactional ids may be missing. " + explain(err).text
 		}
 		if first := rows[0]; first.Open() {
-			h.Headline = fmt.Sprintf("The producer %s has a transaction open at offset %s.", cmp.Or(shorten(first.TxnID, 100), fmt.Sprint(first.ProducerID)), formatCount(first.CurrentTxnStartOffset))
+			h.Headline = fmt.Sprintf("The producer %s has a transaction open at offset %s.",
+				cmp.Or(shorten(first.TxnID, 100), fmt.Sprint(first.ProducerID)), formatCount(first.CurrentTxnStartOffset))
 			h.Detail = "Consumers with read_committed read " + partitionName(topic, partition) + " only up to there, until it commits or aborts."
 			if first.LastTimestamp >= 0 && time.Since(time.UnixMilli(first.LastTimestamp)) > lateAfter {
 				h.Tone, h.Detail = "warn", h.Detail+" It last wrote "+first.Wrote()+". Restart it with the same transactional id, or wait for the timeout."

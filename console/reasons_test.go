@@ -30,7 +30,8 @@ func TestReasonsOfALag(t *testing.T) {
 		"it needs 9.6 s":                                            func(f *lagFacts) { f.reading.Read = 300 },
 	} {
 		g := &group{State: "Stable", Members: []member{{Client: "app"}}}
-		row := &offsetRow{Topic: "t", Partition: 2, Committed: 40, Log: &report.Partition{End: 1000}, Lag: lag{Records: 960, Behind: tag{Tone: "warn"}}, Reader: "app", member: &g.Members[0]}
+		row := &offsetRow{Topic: "t", Partition: 2, Committed: 40, Log: &report.Partition{End: 1000},
+			Lag: lag{Records: 960, Behind: tag{Tone: "warn"}}, Reader: "app", member: &g.Members[0]}
 		f := lagFacts{group: g, row: row, partitions: 3, reading: report.Reading{Read: 20, Written: 200, Window: time.Minute}}
 		change(&f)
 		wantReason(t, f.reason(), want)
@@ -44,7 +45,8 @@ func TestMarkersAreNoReasonOfALag(t *testing.T) {
 
 func wantReason(t *testing.T, r reason, want string) {
 	t.Helper()
-	if want == "" && r != (reason{}) || want != "" && (!strings.HasPrefix(r.Cause, "Partition 2 of t ") || r.Remedy == "" || !strings.Contains(r.Cause+" "+r.Remedy, want)) {
+	if want == "" && r != (reason{}) ||
+		want != "" && (!strings.HasPrefix(r.Cause, "Partition 2 of t ") || r.Remedy == "" || !strings.Contains(r.Cause+" "+r.Remedy, want)) {
 		t.Errorf("got %+v, want %q", r, want)
 	}
 }

@@ -34,7 +34,8 @@ func rolesPage(v *visit) error {
 	shown, pages := paginate(v, all)
 	var cards []roleCard
 	for _, role := range shown {
-		card := roleCard{Name: role.Name, Members: role.Members[:min(len(role.Members), roleRowsMax)], MembersTotal: len(role.Members), ACLTotal: len(role.ACLs)}
+		card := roleCard{Name: role.Name, Members: role.Members[:min(len(role.Members), roleRowsMax)],
+			MembersTotal: len(role.Members), ACLTotal: len(role.ACLs)}
 		for _, a := range role.ACLs[:min(len(role.ACLs), roleRowsMax)] {
 			card.ACLs = append(card.ACLs, newACLRow(roles.Wire(a)))
 		}

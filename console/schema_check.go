@@ -64,9 +64,11 @@ func schemaCheckPage(v *visit) error {
 	if err != nil {
 		return v.render("schema_check", p.withError(err))
 	}
-	h := verdict{Tone: "ok", Headline: "The schema is compatible.", Detail: "Nothing was registered. To add it as a new version, run 'tidewater schema add', or let a producer use it."}
+	h := verdict{Tone: "ok", Headline: "The schema is compatible.",
+		Detail: "Nothing was registered. To add it as a new version, run 'tidewater schema add', or let a producer use it."}
 	if len(reasons) > 0 {
-		h = verdict{Tone: "bad", Headline: "The schema is not compatible.", Detail: "At the level " + level + ", the registry would refuse it for the reasons below. Change the schema, or the level with 'tidewater schema level'."}
+		h = verdict{Tone: "bad", Headline: "The schema is not compatible.", Detail: "At the level " + level +
+			", the registry would refuse it for the reasons below. Change the schema, or the level with 'tidewater schema level'."}
 	}
 	data["Health"], data["Reasons"] = h, reasons[:min(len(reasons), reasonsMax)]
 	if strings.Count(given.Schema, "\n") < diffLinesMax {

@@ -163,7 +163,8 @@ func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
 	}
 	r, err := q.Run(ctx, table, snapshot, queryLimits)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.", formatDuration(queryTimeout))
+		return refuse(http.StatusGatewayTimeout, "The query did not end within %s. Select fewer columns, or add a condition on kafka_timestamp.",
+			formatDuration(queryTimeout))
 	}
 	if err != nil {
 		return err

@@ -42,7 +42,8 @@ type tableRow struct {
 }
 
 func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic) *tableRow {
-	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name, Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters,
+	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name,
+		Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters,
 		Lag: lag{allowed: s.TargetLag}}
 	for n := range int32(len(t.Partitions)) {
 		if p := reported.Led[n]; p != nil {
@@ -111,7 +112,8 @@ func tablesPage(v *visit) error {
 	rows, pages := paginate(v, v.tableRows(rs.Topics()))
 	v.timeTables(rows)
 	problems := v.problems(admin.ProblemTable)
-	h := verdict{Tone: "ok", Headline: "The tables keep up with their topics.", Detail: plural(int64(pages.Total), "Iceberg table") + ". Query engines read them through the catalog."}
+	h := verdict{Tone: "ok", Headline: "The tables keep up with their topics.",
+		Detail: plural(int64(pages.Total), "Iceberg table") + ". Query engines read them through the catalog."}
 	if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Lag.Behind.Tone != "ok" }); i >= 0 {
 		h.Tone, h.Headline = rows[i].health()
 	} else if i := slices.IndexFunc(rows, func(t *tableRow) bool { return t.Dead > 0 }); i >= 0 {
@@ -146,7 +148,8 @@ func (v *visit) tableFrame() (page, *cluster.Topic, error) {
 		return p, nil, err
 	}
 	if settings := v.cluster.Settings(t).Iceberg; v.cluster.Table == nil || !settings.On() {
-		return p, nil, refuse(http.StatusNotFound, "This cluster writes no table for the topic %s. A topic gets one when its property tidewater.iceberg.mode is set.", t.Name)
+		return p, nil, refuse(http.StatusNotFound,
+			"This cluster writes no table for the topic %s. A topic gets one when its property tidewater.iceberg.mode is set.", t.Name)
 	}
 	p.Section, p.Styles, p.Scripts = "/tables", []string{"table.css"}, []string{"table.js"}
 	return p, t, nil
@@ -189,9 +192,11 @@ func tablePage(v *visit) error {
 	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
-		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown), "SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
+		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
+		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
 		"Health": verdict{Tone: tone, Headline: headline,
-			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.", formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
+			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.",
+				formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
 			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),
 			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),

@@ -123,7 +123,8 @@ func showSettings(v *visit, failure error) error {
 		if !known || definition.Name != c.Key {
 			continue
 		}
-		row := property{Definition: definition, Value: c.MaybeValue(), Meaning: meaning(c.Key, c.MaybeValue()), Source: "cluster", Open: c.Key == v.r.PostForm.Get("property")}
+		row := property{Definition: definition, Value: c.MaybeValue(), Meaning: meaning(c.Key, c.MaybeValue()),
+			Source: "cluster", Open: c.Key == v.r.PostForm.Get("property")}
 		switch c.Source {
 		case kmsg.ConfigSourceDynamicTopicConfig:
 			row.Source = "topic"
@@ -139,7 +140,8 @@ func showSettings(v *visit, failure error) error {
 	}
 	table := v.cluster.Settings(t).Iceberg
 	p.Data = map[string]any{
-		"Topic": t.Name, "Properties": slices.Concat(own, inherited), "Own": len(own), "Typed": v.r.PostForm.Get("value"), "DropsTable": table.On() && table.DeleteTable,
+		"Topic": t.Name, "Properties": slices.Concat(own, inherited), "Own": len(own), "Typed": v.r.PostForm.Get("value"),
+		"DropsTable": table.On() && table.DeleteTable,
 	}
 	return v.render("settings", p.withError(failure))
 }

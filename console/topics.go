@@ -37,7 +37,8 @@ func (v *visit) topicRows(reported map[string]report.Topic) (rows []topicRow) {
 		}
 		rows = append(rows, topicRow{
 			Topic: reported[t.Name], Name: t.Name, Internal: t.Internal || strings.HasPrefix(t.Name, "_"), Tiered: settings.Tiered, Followed: t.Followed(),
-			Kinds: cmp.Or(strings.Join(kinds, " · "), "local"), Partitions: len(t.Partitions), Replicas: t.ReplicationFactor(), Where: bytesBar(reported[t.Name]),
+			Kinds: cmp.Or(strings.Join(kinds, " · "), "local"), Partitions: len(t.Partitions),
+			Replicas: t.ReplicationFactor(), Where: bytesBar(reported[t.Name]),
 		})
 	}
 	slices.SortFunc(rows, func(a, b topicRow) int { return cmp.Compare(a.Name, b.Name) })
@@ -103,12 +104,14 @@ func topicsPage(v *visit) error {
 	h := verdict{Tone: "ok", Headline: "All topics are healthy.", Detail: fmt.Sprintf("%s and %s, with %s. Producers write %s.",
 		plural(own, "topic"), plural(internal, "internal one"), formatBytes(total.Bytes), formatRate(total.Rate))}
 	if ill > 0 {
-		h.Tone, h.Headline, h.Next = rows[0].Health.Tone, "A leader or a replica is missing in "+plural(ill, "topic")+".", &link{Text: "See the brokers", URL: "/brokers"}
+		h.Tone, h.Headline, h.Next = rows[0].Health.Tone, "A leader or a replica is missing in "+plural(ill, "topic")+".",
+			&link{Text: "See the brokers", URL: "/brokers"}
 	}
 	shown, pages := paginate(v, rows)
-	return v.render("topics", page{Title: "Topics", Section: "/topics", Live: true, Actions: []link{{Text: "Create topic", URL: "/create-topic"}}, Data: map[string]any{
-		"Health": h, "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Own": own,
-	}})
+	return v.render("topics", page{Title: "Topics", Section: "/topics", Live: true,
+		Actions: []link{{Text: "Create topic", URL: "/create-topic"}}, Data: map[string]any{
+			"Health": h, "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Own": own,
+		}})
 }
 
 // partitionRow is a partition on the page of its topic. Log is nil if its leader has not answered.
@@ -148,12 +151,14 @@ func partitionsPage(v *visit) error {
 		kept = "kept for " + formatDuration(settings.Retention)
 	}
 	p.Data = map[string]any{
-		"Health": partitionsVerdict(rows), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
+		"Health": partitionsVerdict(rows), "Rows": shown, "Pager": pages, "Missing": missingNote(rs),
+		"Spans": spans, "Tiered": settings.Tiered, "Table": settings.Iceberg.On(),
 		"Tiles": []tile{
 			newTile("Written", formatRate(topic.Rate), "to "+plural(int64(len(statuses)), "partition"), nil),
 			newTile("Offsets", formatCount(topic.Offsets), kept, nil),
 			newTile("On local disks", formatBytes(topic.DiskBytes), "with "+plural(int64(t.ReplicationFactor()), "replica"), nil),
-			newTile("In the bucket", formatBytes(topic.BucketBytes), map[bool]string{true: "in sealed segments", false: "the topic is not tiered"}[settings.Tiered], nil),
+			newTile("In the bucket", formatBytes(topic.BucketBytes),
+				map[bool]string{true: "in sealed segments", false: "the topic is not tiered"}[settings.Tiered], nil),
 		},
 		"Chart": newChart(rs, "Written", "", "records/s", lineOf("Written", "accent", series)),
 	}
@@ -169,7 +174,8 @@ func partitionBars(p *report.Partition, s *topicconfig.Settings) []bar {
 	within := func(offset int64) int64 { return max(min(offset, p.End), p.Start) - p.Start }
 	total, memory := within(p.End), within(p.MemoryStart)
 	local := min(within(p.LocalStart), memory)
-	label := fmt.Sprintf("%s offsets are read from the bucket, %s from local disk, %s from memory", formatCount(local), formatCount(memory-local), formatCount(total-memory))
+	label := fmt.Sprintf("%s offsets are read from the bucket, %s from local disk, %s from memory",
+		formatCount(local), formatCount(memory-local), formatCount(total-memory))
 	bars := []bar{newBar(label, total, share{"bucket", local}, share{"disk", memory - local}, share{"memory", total - memory})}
 	if n := within(p.BucketEnd); s.Tiered {
 		bars = append(bars, newBar(formatCount(n)+" offsets are in the bucket", total, share{"bucket", n}))

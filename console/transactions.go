@@ -21,8 +21,9 @@ type transactionRow struct {
 // transactionStates are the states in which a transaction holds back consumers, and the others, in
 // words.
 var transactionStates = map[string]tag{
-	"Ongoing": {"open", "accent"}, "PrepareCommit": {"committing", "accent"}, "PrepareAbort": {"aborting", "accent"}, "PrepareEpochFence": {"aborting", "accent"},
-	"CompleteCommit": {"committed", "ok"}, "CompleteAbort": {Text: "aborted"}, "Empty": {Text: "idle"},
+	"Ongoing": {"open", "accent"}, "PrepareCommit": {"committing", "accent"}, "PrepareAbort": {"aborting", "accent"},
+	"PrepareEpochFence": {"aborting", "accent"},
+	"CompleteCommit":    {"committed", "ok"}, "CompleteAbort": {Text: "aborted"}, "Empty": {Text: "idle"},
 }
 
 func transactionsPage(v *visit) error {

@@ -58,7 +58,8 @@ func freePorts() (ports, error) {
 	if err := run.FreeAddrs(&p.s3, &p.kafka, &p.admin, &p.catalog, &p.replicaKafka, &p.replicaAdmin, &p.replicaCatalog); err != nil || !alone {
 		return p, err
 	}
-	for port, addr := range map[int]*string{9000: &p.s3, 9092: &p.kafka, 9644: &p.admin, 8181: &p.catalog, 9192: &p.replicaKafka, 9744: &p.replicaAdmin, 8281: &p.replicaCatalog} {
+	for port, addr := range map[int]*string{9000: &p.s3, 9092: &p.kafka, 9644: &p.admin, 8181: &p.catalog,
+		9192: &p.replicaKafka, 9744: &p.replicaAdmin, 8281: &p.replicaCatalog} {
 		if run.IsFree(port) {
 			*addr = run.Loopback(port)
 		}

@@ -65,7 +65,8 @@ func produce(ctx context.Context, d *demo) error {
 		return fmt.Errorf("produce: %w", err)
 	default:
 	}
-	say("%d records, %.1f MB, each batch fsynced before its ack, in %s (%.0f MB/s)", len(all), float64(bytes)/1e6, round(took), float64(bytes)/1e6/took.Seconds())
+	say("%d records, %.1f MB, each batch fsynced before its ack, in %s (%.0f MB/s)",
+		len(all), float64(bytes)/1e6, round(took), float64(bytes)/1e6/took.Seconds())
 	d.log, err = readLog(ctx, k)
 	return err
 }

@@ -125,7 +125,8 @@ func TestVersions(t *testing.T) {
 	w.ask("POST /subjects/s/versions "+given(" "+one, `,"schemaType":"AVRO"`), `200 {"id":1}`)
 	w.ask("POST /subjects/s/versions "+given(two, `,"references":[],"metadata":null`), `200 {"id":2}`)
 	w.ask("POST /subjects/a%2Fb/versions "+given(one, ""), `200 {"id":1}`)
-	w.ask("POST /subjects/s/versions "+given(wrong, ""), `409 {"error_code":409,"message":"Schema being registered is incompatible with an earlier schema for subject \"s\", details: [{errorType:'READER_FIELD_MISSING_DEFAULT_VALUE'…`)
+	w.ask("POST /subjects/s/versions "+given(wrong, ""), `409 {"error_code":409,"message":"Schema being registered is incompatible `+
+		`with an earlier schema for subject \"s\", details: [{errorType:'READER_FIELD_MISSING_DEFAULT_VALUE'…`)
 	w.ask("POST /subjects/s/versions "+given("{", ""), `422 {"error_code":42201,…`)
 	w.ask("POST /subjects/s/versions "+given(one, `,"schemaType":"XML"`), `422 {"error_code":42201,…`)
 	w.ask("POST /subjects/s/versions x", `422 {"error_code":422,…`)
@@ -276,7 +277,8 @@ func TestOthersWriteToTheTopic(t *testing.T) {
 	w.ask("GET /schemas/ids/8", `200 {"schema":"\"int\""}`)
 	// Karapace has the keys in another order, and an empty value for none; others write a
 	// type in another way. The schemas are the same.
-	w.add(`{"keytype":"SCHEMA","subject":"k","version":1,"magic":1}`, `{"subject":"k","version":1,"id":1,"schema":"{\"fields\":[{\"name\":\"a\",\"type\":\"int\"}],\"name\":\"R\",\"type\":\"record\"}","deleted":false}`)
+	w.add(`{"keytype":"SCHEMA","subject":"k","version":1,"magic":1}`,
+		`{"subject":"k","version":1,"id":1,"schema":"{\"fields\":[{\"name\":\"a\",\"type\":\"int\"}],\"name\":\"R\",\"type\":\"record\"}","deleted":false}`)
 	w.add(`{"keytype":"SCHEMA","subject":"k","version":2,"magic":1}`, `{"subject":"k","version":2,"id":7,"schema":"{\"type\":\"string\"}"}`)
 	w.ask("GET /subjects/k/versions", `200 [1,2]`)
 	w.ask("POST /subjects/k "+given(one, ""), `200 {"subject":"k","version":1,"id":1,…`)

@@ -19,8 +19,10 @@ func TestGUID(t *testing.T) {
 	s.Rules = json.RawMessage(`{"domainRules":[{"kind":"TRANSFORM","mode":"WRITEREAD"}]}`)
 	want("16f1eca5-ebf9-22b3-da80-212f8fa7342e")
 	s = Schema{
-		Text: `{"type":"record","name":"Person","namespace":"io.confluent.kafka.example","fields":[{"name":"name","type":"string"},{"name":"age","type":"int"},` +
-			`{"name":"ssn","type":"string"},{"name":"user","type":"io.confluent.kafka.example.User"},{"name":"address","type":"io.confluent.kafka.example.Address"}]}`,
+		Text: `{"type":"record","name":"Person","namespace":"io.confluent.kafka.example",` +
+			`"fields":[{"name":"name","type":"string"},{"name":"age","type":"int"},` +
+			`{"name":"ssn","type":"string"},{"name":"user","type":"io.confluent.kafka.example.User"},` +
+			`{"name":"address","type":"io.confluent.kafka.example.Address"}]}`,
 		References: []Reference{{"io.confluent.kafka.example.User", "User", 1}, {"io.confluent.kafka.example.Address", "Address", 2}},
 	}
 	want("5c08d70e-5347-41b2-6369-199425d044eb")

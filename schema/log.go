@@ -67,7 +67,8 @@ type Registry struct {
 
 // New returns a Registry that has read nothing yet.
 func New(cfg Config) *Registry {
-	r := &Registry{cfg: cfg, languages: Languages(), reading: make(chan struct{}, 1), writing: make(chan struct{}, 1), turn: make(chan struct{}, 1), ours: map[identity]identity{}, state: newState()}
+	r := &Registry{cfg: cfg, languages: Languages(), reading: make(chan struct{}, 1), writing: make(chan struct{}, 1),
+		turn: make(chan struct{}, 1), ours: map[identity]identity{}, state: newState()}
 	r.api = r.routes()
 	return r
 }

@@ -292,9 +292,11 @@ func (s *state) mayWrite(name string, given *Given) error {
 	case mode == ReadOnly || mode == ReadOnlyOverride:
 		return fault(codeNotPermitted, "Subject '%s' is in read-only mode: change the mode with PUT /mode", name)
 	case mode != Import && given != nil && given.ID > 0:
-		return fault(codeNotPermitted, "Subject '%s' is not in import mode, so the request cannot set an id: omit the id, or set IMPORT with PUT /mode/%s", name, name)
+		return fault(codeNotPermitted, "Subject '%s' is not in import mode, so the request cannot set an id: omit the id, or set IMPORT with PUT /mode/%s",
+			name, name)
 	case mode == Import && given != nil && given.ID <= 0:
-		return fault(codeNotPermitted, "Subject '%s' is in import mode, so the request must set an id: add the id, or set READWRITE with PUT /mode/%s", name, name)
+		return fault(codeNotPermitted, "Subject '%s' is in import mode, so the request must set an id: add the id, or set READWRITE with PUT /mode/%s",
+			name, name)
 	}
 	return s.hasRoom()
 }
@@ -329,7 +331,8 @@ func (r *Registry) register(ctx context.Context, name string, given *Given, one 
 		if reasons, err := r.compare(ctx, one, level, earlier); err != nil {
 			return nil, err
 		} else if len(reasons) > 0 {
-			return nil, fault(codeIncompatible, "Schema being registered is incompatible with an earlier schema for subject \"%s\", details: [%s]", name, strings.Join(reasons, ", "))
+			return nil, fault(codeIncompatible, "Schema being registered is incompatible with an earlier schema for subject \"%s\", details: [%s]",
+				name, strings.Join(reasons, ", "))
 		}
 	}
 	free, err := r.toWrite(ctx)
@@ -397,11 +400,13 @@ func (r *Registry) place(name string, given *Given, one *read) (*Version, error)
 			v.Version = given.Version
 		}
 		if old := r.state.version(name, v.Version, true); old != nil && old.ID != v.ID {
-			return nil, fault(codeNotPermitted, "Version %d of subject '%s' already exists with id %d, which records may use: permanently delete it first", v.Version, name, old.ID)
+			return nil, fault(codeNotPermitted, "Version %d of subject '%s' already exists with id %d, which records may use: permanently delete it first",
+				v.Version, name, old.ID)
 		}
 	}
 	if v.ID > idMax || v.Version > idMax {
-		return nil, fault(codeNotPermitted, "Id %d or version %d is above the maximum of %d: delete the schemas that were imported with such large numbers, or import them with smaller ones", v.ID, v.Version, idMax)
+		return nil, fault(codeNotPermitted, "Id %d or version %d is above the maximum of %d: "+
+			"delete the schemas that were imported with such large numbers, or import them with smaller ones", v.ID, v.Version, idMax)
 	}
 	return v, nil
 }
@@ -419,7 +424,8 @@ func (r *Registry) compare(ctx context.Context, one *read, level Level, earlier 
 			return nil, fmt.Errorf("compare with version %d: %w", v.Version, err)
 		}
 		if cmp.Or(v.Language, language.Avro) != cmp.Or(one.Language, language.Avro) {
-			return []string{fmt.Sprintf("{errorType:'SCHEMA_TYPE_CHANGED', description:'version %d is of type %s'}", v.Version, cmp.Or(v.Language, language.Avro))}, nil
+			return []string{fmt.Sprintf("{errorType:'SCHEMA_TYPE_CHANGED', description:'version %d is of type %s'}",
+				v.Version, cmp.Or(v.Language, language.Avro))}, nil
 		}
 		old, err := r.read(ctx, &v.Schema, false)
 		if err != nil {

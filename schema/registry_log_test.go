@@ -107,7 +107,8 @@ func TestLookupsGoOnWhileSomebodyWrites(t *testing.T) {
 func TestRecordsOfOtherRegistries(t *testing.T) {
 	w := newWorld(t)
 	w.ask("POST /subjects/t/versions "+given(two, ""), `200 {"id":1}`)
-	w.add(`{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}`, `{"subject":"s","version":1,"id":5,"metadata":null,"ruleSet":null,"references":null,"schema":"\"int\"","deleted":true}`)
+	w.add(`{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}`,
+		`{"subject":"s","version":1,"id":5,"metadata":null,"ruleSet":null,"references":null,"schema":"\"int\"","deleted":true}`)
 	w.ask("POST /subjects/s?deleted=true "+given(`"int"`, ""), `200 {"subject":"s","version":1,"id":5,…`)
 	// What is cleared may come again with the same id, as another schema.
 	w.add(`{"keytype":"CLEAR_SUBJECT","subject":null,"magic":0}`, `{"subject":null}`)

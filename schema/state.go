@@ -52,7 +52,8 @@ func newState() *state {
 }
 
 func (s *Schema) identify() {
-	b, err := json.Marshal(Schema{Language: cmp.Or(s.Language, language.Avro), References: s.References, Metadata: s.Metadata, Rules: s.Rules, Text: sortKeys(s.Text)})
+	b, err := json.Marshal(Schema{Language: cmp.Or(s.Language, language.Avro), References: s.References,
+		Metadata: s.Metadata, Rules: s.Rules, Text: sortKeys(s.Text)})
 	if err != nil {
 		panic(fmt.Sprintf("schema: %v", err)) // raw JSON was checked before
 	}

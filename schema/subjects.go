@@ -34,7 +34,8 @@ func (r *Registry) change(ctx context.Context, fn func(s *state) ([]change, erro
 // still use it.
 func (s *state) unused(name string, forGood bool, versions ...*Version) error {
 	if users := s.users(name, versions, forGood); len(users) > 0 {
-		return fault(codeReferenced, "One or more references exist to the versions to delete from subject '%s': version %d of '%s' refers to one of them; delete that version first", name, users[0].Version, users[0].Subject)
+		return fault(codeReferenced, "One or more references exist to the versions to delete from subject '%s': "+
+			"version %d of '%s' refers to one of them; delete that version first", name, users[0].Version, users[0].Subject)
 	}
 	return nil
 }
@@ -121,7 +122,8 @@ func (r *Registry) SetConfig(ctx context.Context, name string, c *SubjectConfig)
 			return []change{{subjectKey(keyConfig, name), nil}}, nil
 		}
 		if c.Level != "" && !c.Level.valid() {
-			return nil, fault(codeInvalidLevel, "Invalid compatibility level. Valid values are none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive")
+			return nil, fault(codeInvalidLevel,
+				"Invalid compatibility level. Valid values are none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive")
 		}
 		if err := s.hasRoom(); err != nil {
 			return nil, err

@@ -35,11 +35,14 @@ func (b *Broker) openAdmin(context.Context) error {
 	switch {
 	case b.cfg.AdminTokenFile != "" || loopback:
 	case b.cfg.loginOption() != "":
-		b.log.Warn("admin-addr is open to other machines and has no token; it serves health, metrics and the console, and the admin API when admin-token-file is set", "address", b.cfg.AdminAddr)
+		b.log.Warn("admin-addr is open to other machines and has no token; "+
+			"it serves health, metrics and the console, and the admin API when admin-token-file is set", "address", b.cfg.AdminAddr)
 	case b.cfg.ConsoleAllowRemote:
-		b.log.Warn("the console has no login; everybody who reaches admin-addr can read and delete all data", "address", b.cfg.AdminAddr, "option", "console-allow-remote")
+		b.log.Warn("the console has no login; everybody who reaches admin-addr can read and delete all data",
+			"address", b.cfg.AdminAddr, "option", "console-allow-remote")
 	default:
-		b.log.Warn("admin-addr is open to other machines and has no token; it serves health and metrics only until admin-token-file is set", "address", b.cfg.AdminAddr)
+		b.log.Warn("admin-addr is open to other machines and has no token; it serves health and metrics only until admin-token-file is set",
+			"address", b.cfg.AdminAddr)
 	}
 	return b.serve("admin", "admin-addr", b.cfg.AdminAddr, secure, admin.NewHandler(admin.Config{
 		TokenFile: b.cfg.AdminTokenFile, Loopback: loopback, Log: b.log, Lines: b.lines, Ready: b.readiness, Metrics: b.registry, Cluster: b.adminCluster,

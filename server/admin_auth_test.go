@@ -69,7 +69,8 @@ func TestOpenAdminAddressNeedsToken(t *testing.T) {
 	n := openNode(t, cfg)
 	for _, r := range []struct{ method, path string }{
 		{"PUT", maintenance}, {"PUT", "/v1/brokers/1/draining"}, {"DELETE", "/v1/brokers/1"}, {"PUT", "/v1/topics/t/replicas"},
-		{"GET", "/v1/cluster"}, {"GET", "/v1/partitions"}, {"HEAD", "/v1/cluster"}, {"GET", "/debug/pprof/heap"}, {"POST", "/v1/nosuch"}, {"GET", "/"}, {"GET", "/nosuch"},
+		{"GET", "/v1/cluster"}, {"GET", "/v1/partitions"}, {"HEAD", "/v1/cluster"}, {"GET", "/debug/pprof/heap"},
+		{"POST", "/v1/nosuch"}, {"GET", "/"}, {"GET", "/nosuch"},
 	} {
 		word := "set admin-token-file"
 		if r.method == "HEAD" {

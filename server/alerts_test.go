@@ -20,7 +20,8 @@ type alert struct {
 
 // otherAlerts are the rules that this test cannot evaluate: they use more of PromQL, or metrics
 // that its cluster does not have. 'make monitoring' evaluates them.
-var otherAlerts = []string{"TidewaterBrokerDown", "TidewaterBucketRequestsFailing", "TidewaterBucketDamaged", "TidewaterBucketCheckOverdue", "TidewaterReplicaLag"}
+var otherAlerts = []string{"TidewaterBrokerDown", "TidewaterBucketRequestsFailing", "TidewaterBucketDamaged",
+	"TidewaterBucketCheckOverdue", "TidewaterReplicaLag"}
 
 func documentedAlerts(t *testing.T) []alert {
 	t.Helper()
@@ -109,5 +110,6 @@ func TestDocumentedAlertsFire(t *testing.T) {
 	wants("nobody is woken after that", nil, ns.all...)
 	ns.all[1].close()
 	ns.all[2].close()
-	wants("lost brokers wake somebody", []string{"partitions_lost_majority", "partitions_leaderless", "partitions_under_replicated", "controller_leading"}, ns.all[0])
+	wants("lost brokers wake somebody", []string{"partitions_lost_majority", "partitions_leaderless", "partitions_under_replicated", "controller_leading"},
+		ns.all[0])
 }

@@ -34,7 +34,8 @@ func TestAuditEventsSayWhatHandlersDid(t *testing.T) {
 	catalog := n.CatalogAddr() + "/v1/"
 	send("POST", catalog+"namespaces", `{"namespace":["a b"]}`)
 	for _, name := range []string{"one", "two"} {
-		send("POST", catalog+"namespaces/a+b/tables", fmt.Sprintf(`{"name":%q,"schema":{"type":"struct","fields":[{"id":1,"name":"x","type":"long","required":false}]}}`, name))
+		send("POST", catalog+"namespaces/a+b/tables",
+			fmt.Sprintf(`{"name":%q,"schema":{"type":"struct","fields":[{"id":1,"name":"x","type":"long","required":false}]}}`, name))
 	}
 	change := func(name string) string {
 		return fmt.Sprintf(`{"identifier":{"namespace":["a b"],"name":%q},"requirements":[],"updates":[{"action":"set-properties","updates":{"k":"v"}}]}`, name)
@@ -53,7 +54,9 @@ func TestAuditEventsSayWhatHandlersDid(t *testing.T) {
 	b.want("/group/reset", "id=theirs&target=hidden+0+0", http.StatusForbidden)
 
 	awaitEvents(t, n.client, "User:admin catalog table.create table a b.one success",
-		`User:admin catalog table.commit table a b.one success together=2 updates.action=["set-properties"]`, "User:admin catalog table.commit table a b.two success",
-		"User:admin catalog table.delete table a b.two success purgeRequested=true", "User:admin schema-registry subject.delete-version subject s success permanent=false version=1",
+		`User:admin catalog table.commit table a b.one success together=2 updates.action=["set-properties"]`,
+		"User:admin catalog table.commit table a b.two success",
+		"User:admin catalog table.delete table a b.two success purgeRequested=true",
+		"User:admin schema-registry subject.delete-version subject s success permanent=false version=1",
 		"User:admin kafka topic.produce topic _schemas success offset=", "User:billing console group.set-offsets group theirs denied")
 }

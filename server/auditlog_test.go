@@ -209,7 +209,8 @@ func TestAuditLogIsProtected(t *testing.T) {
 	n.admin.DeleteTopic(ctx, topic)
 	n.admin.AlterTopicConfigsState(ctx, nil, topic)
 	n.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "retention.ms"}}, topic)
-	for _, property := range []string{"retention.ms=1000", "retention.bytes=1", "cleanup.policy=compact", "remote.storage.enable=false", "retention.ms=604800000"} {
+	for _, property := range []string{"retention.ms=1000", "retention.bytes=1", "cleanup.policy=compact",
+		"remote.storage.enable=false", "retention.ms=604800000"} {
 		name, value, _ := strings.Cut(property, "=")
 		n.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
 	}

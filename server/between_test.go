@@ -62,9 +62,11 @@ func TestOnlyBrokersMayCallBrokers(t *testing.T) {
 		return got, errors.Join(err, made)
 	}
 	with := func(cert tls.Certificate) *peer.TLS {
-		return &peer.TLS{Server: &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert}, Client: &tls.Config{RootCAs: s.pool, Certificates: []tls.Certificate{cert}}}
+		return &peer.TLS{Server: &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert},
+			Client: &tls.Config{RootCAs: s.pool, Certificates: []tls.Certificate{cert}}}
 	}
-	mallory := []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: s.pool}), kgo.SASL(scram.Auth{User: "mallory", Pass: "mine"}.AsSha512Mechanism()), kgo.RequestRetries(0)}
+	mallory := []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: s.pool}),
+		kgo.SASL(scram.Auth{User: "mallory", Pass: "mine"}.AsSha512Mechanism()), kgo.RequestRetries(0)}
 	logsIn := func() bool {
 		client, _ := openClient(t, n.KafkaAddr(), mallory...)
 		return client.Ping(t.Context()) == nil

@@ -191,7 +191,8 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 		defer stop()
 	}
 	for _, open := range []func(context.Context) error{
-		b.openDisk, newAuditLog(b, log), b.openAdmin, b.openNetwork, b.openMembership, b.openBucket, b.openRaft, b.openController, b.openTables, b.openPartitions,
+		b.openDisk, newAuditLog(b, log), b.openAdmin, b.openNetwork, b.openMembership, b.openBucket,
+		b.openRaft, b.openController, b.openTables, b.openPartitions,
 		b.openCoordinators, b.openTopics, b.openReplica, b.openCalls, openMounts(b), b.openLoops, restoreOffsets(b, promoted), b.openServers,
 		openAuditTopic(b), openConsole(b),
 	} {
@@ -484,10 +485,12 @@ func (b *Broker) openServers(ctx context.Context) error {
 		Answers:          b.answers,
 		Followed:         followedTopics(b),
 		AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics },
-		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic, LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
+		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic,
+		LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
 		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request, Traffic: &b.traffic, Tracer: b.cfg.Tracer,
 		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay, DiskDelay: b.dataDirs.ProduceDelay, TieredSizes: tieredSizes,
-		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(), ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
+		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(),
+		ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 	})
 	if unregistered != nil {
 		return unregistered
@@ -498,7 +501,8 @@ func (b *Broker) openServers(ctx context.Context) error {
 	if err := b.serveRegistry(listeners[0]); err != nil {
 		return err
 	}
-	b.registry.MustRegister(b.metrics(), b.took.Requests, b.took.Flushes, b.meter.Seconds, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	b.registry.MustRegister(b.metrics(), b.took.Requests, b.took.Flushes, b.meter.Seconds, collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return nil
 }
 
@@ -539,7 +543,8 @@ func (b *Broker) serve(name, key, addr string, secure *tls.Config, h httpHandler
 		h = b.console.Before(h) // it serves browsers, so it has checks of its own
 		h = b.console.BelowPath(b.audit.Handler(auditlog.Console, h))
 	}
-	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: key, Addr: addr, TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes})
+	s, err := httpserver.Open(httpserver.Config{Name: name, Setting: key, Addr: addr, TLS: secure,
+		Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes})
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,8 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 		Layout: manifest.Layout{ClusterID: b.identity.ClusterID, Incarnation: uint32(b.identity.Incarnation)},
 		InUse:  b.identity.InBucket, SaveInUse: b.saveInBucket,
 		Properties: b.cfg.KafkaProperties, TailEvery: b.cfg.TailEvery, DeleteGrace: b.cfg.DeleteGrace, RestoreWindow: b.cfg.RestoreWindow,
-		Disk: b.disk, CacheDir: datadir.CacheDir, CacheBytes: b.cfg.CacheBytes, FreeBytesMin: max(cacheFreeBytesMin, replicas.TightBytes(total)), Memory: b.cfg.Memory,
+		Disk: b.disk, CacheDir: datadir.CacheDir, CacheBytes: b.cfg.CacheBytes,
+		FreeBytesMin: max(cacheFreeBytesMin, replicas.TightBytes(total)), Memory: b.cfg.Memory,
 		Controller: func() bucket.Controller { return b.controller }, Others: b.others,
 		State: func() (archive.ClusterState, error) {
 			v := b.controller.View()

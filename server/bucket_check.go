@@ -33,7 +33,8 @@ func checkBucket(b *Broker) {
 // deleteMetrics returns the metrics of deletes that the store refuses.
 func deleteMetrics(b *Broker) metrics.Collector {
 	return metrics.Collector{
-		metrics.Counter("bucket_deletes_refused_total", "Deletes that the store refused, or that were not sent because it had refused one within the hour. One delete can name many objects.",
+		metrics.Counter("bucket_deletes_refused_total",
+			"Deletes that the store refused, or that were not sent because it had refused one within the hour. One delete can name many objects.",
 			func() float64 { return float64(b.deletes.Refused()) }),
 	}
 }

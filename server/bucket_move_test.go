@@ -163,7 +163,8 @@ func TestBucketMovesAndComesBack(t *testing.T) {
 	// An engine has written a snapshot to the old bucket before the move.
 	late := *loaded.Metadata.CurrentSnapshot()
 	late.SnapshotID, late.SequenceNumber, late.TimestampMs = 1, 1000, time.Now().UnixMilli()
-	if _, _, err := engine.CommitTable(t.Context(), ident, nil, []icetable.Update{icetable.NewAddSnapshotUpdate(&late)}); !errors.Is(err, catalog.ErrInvalid) || !strings.Contains(err.Error(), "has moved") {
+	if _, _, err := engine.CommitTable(t.Context(), ident, nil, []icetable.Update{icetable.NewAddSnapshotUpdate(&late)}); !errors.Is(err,
+		catalog.ErrInvalid) || !strings.Contains(err.Error(), "has moved") {
 		t.Errorf("a commit of files in the old bucket returns %v", err)
 	}
 

@@ -71,10 +71,12 @@ func (w *secretWorld) source(cfg Config) *node {
 		n.topic(topic, 1, tiered())
 		n.fill(topic, 0, 0, 3)
 	}
-	if done, err := n.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 8192, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
+	if done, err := n.admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 8192, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
 		t.Fatalf("create a user: %+v, %v", done, err)
 	}
-	if made, err := n.admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:billing").Operations(kadm.OpRead)); err != nil || made[0].Err != nil {
+	if made, err := n.admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:billing").
+		Operations(kadm.OpRead)); err != nil || made[0].Err != nil {
 		t.Fatalf("give rights: %+v, %v", made, err)
 	}
 	n.untilInBucket()
@@ -168,7 +170,8 @@ func TestRestoredUsersNeedTheKey(t *testing.T) {
 
 	wrong := w.config(w.keys(secondKey))
 	wrong.TakeOver = true
-	if _, err := Restore(t.Context(), wrong, nil); err == nil || !strings.Contains(err.Error(), "metadata-key-file") || !strings.Contains(err.Error(), "billing") {
+	if _, err := Restore(t.Context(), wrong, nil); err == nil || !strings.Contains(err.Error(), "metadata-key-file") ||
+		!strings.Contains(err.Error(), "billing") {
 		t.Fatalf("restore with another key: %v", err)
 	}
 	right := w.config(w.keys(secondKey, firstKey)) // the key is being changed
@@ -193,7 +196,8 @@ func TestRestoredUsersNeedTheKey(t *testing.T) {
 		t.Errorf("billing has no password after the restore: %v", err)
 	}
 	_, admin := openClient(t, n.KafkaAddr(), loginAs("admin", "admin's")...)
-	if done, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 8192, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
+	if done, err := admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 8192, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
 		t.Fatalf("a new password: %+v, %v", done, err)
 	}
 	if err := billing(t, n.KafkaAddr(), "t"); err != nil {

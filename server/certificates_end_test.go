@@ -24,7 +24,8 @@ func TestCertificatesThatEndSoonAreProblems(t *testing.T) {
 	}
 	for days, want := range map[int]string{0: "", 9: "", 11: "in 28 days", 41: "expired on"} {
 		got := b.certificates.Problems(now.Add(time.Duration(days)*24*time.Hour + time.Hour))
-		if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || !strings.Contains(got[0].Cause, want) || !strings.Contains(got[0].Cause, "admin-cert")) {
+		if want == "" && len(got) > 0 ||
+			want != "" && (len(got) != 1 || !strings.Contains(got[0].Cause, want) || !strings.Contains(got[0].Cause, "admin-cert")) {
 			t.Errorf("after %d days: %+v, want %q", days, got, want)
 		}
 	}

@@ -306,7 +306,8 @@ func (c *Config) Validate() error {
 	c.validateMetadataKeys(&f)
 	f.when(!slices.Contains([]string{auditAuto, auditOn, auditOff}, c.AuditLog), "audit-log: %q: want auto, on or off", c.AuditLog)
 	f.when(c.AuditLogBytesPerDay < auditlog.BytesPerDayMin, "audit-log-bytes-per-day: %d: want at least %d", c.AuditLogBytesPerDay, auditlog.BytesPerDayMin)
-	for _, a := range []struct{ key, addr string }{{"kafka-advertised", c.KafkaAdvertised}, {"admin-addr", c.AdminAddr}, {"catalog-addr", c.CatalogAddr}, {"registry-addr", c.RegistryAddr}} {
+	for _, a := range []struct{ key, addr string }{{"kafka-advertised", c.KafkaAdvertised}, {"admin-addr", c.AdminAddr},
+		{"catalog-addr", c.CatalogAddr}, {"registry-addr", c.RegistryAddr}} {
 		f.when(a.addr != "" && !isHostPort(a.addr), "%s: %q: want host:port", a.key, a.addr)
 	}
 	f.when(!isHostPort(c.KafkaAddr), "kafka-addr: %q: want host:port", c.KafkaAddr)
@@ -316,7 +317,8 @@ func (c *Config) Validate() error {
 	f.when(strings.HasPrefix(c.Bucket, "gs://") && c.CatalogAccessKey != "",
 		"catalog-access-key: gs:// has no access keys: remove it, and give each engine a service account")
 	f.when(c.Replica && c.Bucket == "", "bucket: a read replica requires the bucket of its source")
-	f.when(c.CatalogShareBucketKey && c.CatalogAccessKey == "", "catalog-share-bucket-key: there is no key to share: set catalog-access-key and catalog-secret-key")
+	f.when(c.CatalogShareBucketKey && c.CatalogAccessKey == "",
+		"catalog-share-bucket-key: there is no key to share: set catalog-access-key and catalog-secret-key")
 	f.when(c.CatalogS3Endpoint != "" && !isURL(c.CatalogS3Endpoint, "http", "https"),
 		"catalog-s3-endpoint: %q: want http://HOST:PORT or https://HOST", c.CatalogS3Endpoint)
 	f.when(slices.ContainsFunc(c.HTTPHosts, func(host string) bool { return host == "" || strings.ContainsAny(host, ":/*") }),

@@ -58,7 +58,8 @@ func (c *Config) validateKafka(f *faults) {
 		f.when(err != nil, "super-users: %w", err)
 	}
 	f.when(c.Authorization && len(c.SuperUsers) == 0, "super-users: authorization requires a principal that can create the first ACLs, such as User:admin")
-	f.when(!c.Authorization && (len(c.SuperUsers) > 0 || c.AllowWithoutACL), "authorization: super-users and allow-without-acl have no effect while it is off: set authorization to true")
+	f.when(!c.Authorization && (len(c.SuperUsers) > 0 || c.AllowWithoutACL),
+		"authorization: super-users and allow-without-acl have no effect while it is off: set authorization to true")
 }
 
 // mechanisms are those that can be served.

@@ -26,7 +26,8 @@ func (c *Config) groupDelay() time.Duration {
 
 // fileDefaults returns the settings that a successor of this cluster needs.
 func (c *Config) fileDefaults() map[string]string {
-	return kafkaconfig.FileDefaults{Properties: c.KafkaProperties, DeleteGrace: c.DeleteGrace, RestoreWindow: c.RestoreWindow, ReplicationFactor: c.DefaultReplicationFactor}.Encode()
+	return kafkaconfig.FileDefaults{Properties: c.KafkaProperties, DeleteGrace: c.DeleteGrace,
+		RestoreWindow: c.RestoreWindow, ReplicationFactor: c.DefaultReplicationFactor}.Encode()
 }
 
 // connectionsMax leaves a quarter of the files that the process may open to segments,
@@ -46,8 +47,9 @@ func (b *Broker) settings() []kafka.BrokerConfig {
 	s := kafka.BrokerSettings{
 		Node: c.NodeID, Rack: c.Rack, DataDirs: append([]string{c.DataDir}, c.MoreDataDirs...), AutoCreateTopics: c.AutoCreateTopics,
 		Partitions: c.DefaultPartitions, PartitionsSet: c.DefaultPartitions != Default().DefaultPartitions,
-		ReplicationFactor: cluster.DefaultReplicas(b.controller.View(), c.DefaultReplicationFactor, len(c.seeds())), ReplicationFactorSet: c.DefaultReplicationFactor != 0,
-		Properties: map[string]string{},
+		ReplicationFactor:    cluster.DefaultReplicas(b.controller.View(), c.DefaultReplicationFactor, len(c.seeds())),
+		ReplicationFactorSet: c.DefaultReplicationFactor != 0,
+		Properties:           map[string]string{},
 	}
 	if registered := b.controller.View().Broker(c.NodeID); registered != nil {
 		s.Listeners = registered.Listeners

@@ -51,7 +51,8 @@ func TestKafkaProperties(t *testing.T) {
 	for _, c := range append(found[0].Configs, broker[0].Configs...) {
 		got[c.Key] = c
 	}
-	for name, want := range map[string]string{"retention.ms": "18000000", "log.retention.hours": "5", "group.max.size": "1", "offsets.retention.minutes": "10080",
+	for name, want := range map[string]string{"retention.ms": "18000000", "log.retention.hours": "5",
+		"group.max.size": "1", "offsets.retention.minutes": "10080",
 		"group.initial.rebalance.delay.ms": "0", "log.segment.bytes": "1073741824"} {
 		source := kmsg.ConfigSourceStaticBrokerConfig
 		if name == "offsets.retention.minutes" || name == "log.segment.bytes" {

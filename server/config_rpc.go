@@ -64,12 +64,15 @@ func (c *Config) validateRPC(f *faults) {
 		"remove this setting; after a promote, start the broker with 'tidewater broker' to use it")
 	host, _, err := net.SplitHostPort(rpcAddress(c.RPCAddr))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()
-	f.when(err == nil && everywhere && c.RPCAdvertised == "", "rpc-advertised: other brokers cannot connect to %s: set the address that they can use", c.RPCAddr)
+	f.when(err == nil && everywhere && c.RPCAdvertised == "", "rpc-advertised: other brokers cannot connect to %s: set the address that they can use",
+		c.RPCAddr)
 	f.when(c.DefaultReplicationFactor < 0, "default-replication-factor: %d: want 1 or more, or 0 for the default", c.DefaultReplicationFactor)
 	none, all := c.RPCCert+c.RPCKey+c.RPCCA == "", c.RPCCert != "" && c.RPCKey != "" && c.RPCCA != ""
 	f.when(!none && !all, "rpc-cert, rpc-key, rpc-ca: TLS between brokers needs all three")
-	f.when(c.NeedsRPCCert(), "rpc-cert, rpc-key, rpc-ca: the cluster is secured by %s, and without TLS between brokers everyone who reaches rpc-addr could read "+
-		"all records and become administrator. Set all three options; 'tidewater cert' creates the files. To change a running cluster one broker at a time, set rpc-allow-plaintext as well until all have them", c.loginOption())
+	f.when(c.NeedsRPCCert(),
+		"rpc-cert, rpc-key, rpc-ca: the cluster is secured by %s, and without TLS between brokers everyone who reaches rpc-addr could read "+
+			"all records and become administrator. Set all three options; 'tidewater cert' creates the files. "+
+			"To change a running cluster one broker at a time, set rpc-allow-plaintext as well until all have them", c.loginOption())
 	f.when(none && len(c.RPCNames) > 0, "rpc-names: certificates have names, and this broker uses none between brokers: set rpc-cert, rpc-key and rpc-ca")
 	f.when(none && c.RPCAllowPlaintext, "rpc-allow-plaintext: has no effect without rpc-cert, rpc-key and rpc-ca")
 	for _, name := range c.RPCNames {

@@ -55,7 +55,8 @@ func openConsole(b *Broker) func(context.Context) error {
 			return err
 		}
 		reports := report.New(report.Config{
-			Node: b.cfg.NodeID, Started: b.began, Network: limited, Others: b.others, Dirs: b.parts.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests,
+			Node: b.cfg.NodeID, Started: b.began, Network: limited, Others: b.others, Dirs: b.parts.Moves.Describe,
+			Metrics: b.metrics(), Requests: b.took.Requests,
 			Partitions: reportedPartitions{b}.list, Time: reportedPartitions{b}.timestamp, Awaited: reportedPartitions{b}.awaited,
 			Readings: func() []report.Reading { return reportedReadings(b) }, Throttled: func() []report.Consumer { return reportedThrottles(b) },
 			Jobs: func() []report.Job { return reportedJobs(b) }, WatchedLag: func() (float64, bool) { return watcher.Lag(b.ClusterID()) },

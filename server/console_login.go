@@ -75,7 +75,8 @@ func (c *Config) validateConsoleLogin(f *faults) {
 		}
 	}
 	if o.Issuer == "" {
-		f.when(o.ClientID+o.ClientSecret+o.ClientSecretFile != "", "console-oidc-issuer: the client's ID and secret have no effect without it: set it to the URL of your OpenID provider")
+		f.when(o.ClientID+o.ClientSecret+o.ClientSecretFile != "",
+			"console-oidc-issuer: the client's ID and secret have no effect without it: set it to the URL of your OpenID provider")
 		return
 	}
 	err := access.CheckIssuer("console-oidc-issuer", o.Issuer)

@@ -24,7 +24,8 @@ func TestConsoleChecksASchema(t *testing.T) {
 	n := openNode(t, cfg)
 	record := func(fields string) string { return `{"type":"record","name":"P","fields":[` + fields + `]}` }
 	until(t, "the schema is registered", func() error {
-		r, err := http.Post("http://"+n.httpAddr("registry")+"/subjects/a%2Fb/versions", "application/json", strings.NewReader(fmt.Sprintf(`{"schema":%q}`, record(""))))
+		r, err := http.Post("http://"+n.httpAddr("registry")+"/subjects/a%2Fb/versions",
+			"application/json", strings.NewReader(fmt.Sprintf(`{"schema":%q}`, record(""))))
 		if err != nil {
 			return err
 		}
@@ -68,7 +69,8 @@ func TestConsoleShowsCostAndRecovery(t *testing.T) {
 	n.topic("t", 1, tiered())
 	n.fill("t", 0, 0, 10)
 	n.jobFails(mount.Request{Action: mount.Restore, Topic: "absent", As: "copy"})
-	newBrowser(n).await("/bucket", "Storage per month", "EUR at the rate since", "!Requests per month 0.00", "Restore window 3 days", "absent as copy restore failed", "never restored")
+	newBrowser(n).await("/bucket", "Storage per month", "EUR at the rate since", "!Requests per month 0.00",
+		"Restore window 3 days", "absent as copy restore failed", "never restored")
 }
 
 // Browsers that do not read their downloads keep no turn for reading, not even those of their own

@@ -52,7 +52,8 @@ func reportedJobs(b *Broker) (all []report.Job) {
 	}
 	for _, j := range b.mounts.Jobs() {
 		if r := j.Request; r.Action != mount.List && !r.DryRun {
-			all = append(all, report.Job{Began: j.Began, Action: string(r.Action), Topic: r.Topic, As: r.As, Step: j.State.Step, Done: j.State.Done, Error: j.State.Error})
+			all = append(all, report.Job{Began: j.Began, Action: string(r.Action), Topic: r.Topic, As: r.As,
+				Step: j.State.Step, Done: j.State.Done, Error: j.State.Error})
 		}
 	}
 	return all

@@ -47,7 +47,8 @@ func TestConsoleQueriesTables(t *testing.T) {
 		"<b>0</b> 3 6 <b>1</b> 3 7 <b>2</b> 3 8", "3 rows in", "ENDPOINT 'http://"+n.CatalogAddr(), "!partial")
 	b.want(queryURL("SELECT n FROM t"), "", http.StatusOK, "partial: it has only the first 1,000 rows")
 	b.want(queryURL("SELECT kafka_key FROM t__dlq"), "", http.StatusOK, "kafka_key k1500 ")
-	b.want(queryURL("SELECT m FROM t"), "", http.StatusBadRequest, "There is no column m", "What the console supports", "USE c.topics; SET TimeZone = 'UTC'; SELECT m FROM t;")
+	b.want(queryURL("SELECT m FROM t"), "", http.StatusBadRequest, "There is no column m", "What the console supports",
+		"USE c.topics; SET TimeZone = 'UTC'; SELECT m FROM t;")
 	b.want(queryURL("SELECT n FROM t")+"&snapshot=7", "", http.StatusBadRequest, "no snapshot 7", "FROM t AT (VERSION => 7)")
 	status, page := b.do(queryURL("SELECT n FROM t"), "", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate", "Sec-Fetch-Dest: document")
 	if err := shows(status, page, http.StatusForbidden, "another site", "!rows in", "!ATTACH"); err != nil {

@@ -191,7 +191,8 @@ func TestConsoleFollowsACLs(t *testing.T) {
 		b.want(path, "", http.StatusForbidden, "ACL")
 	}
 	for path, form := range map[string]string{
-		"/schema/check?subject=s": "schema=1", "/create-topic": "name=mine", "/topics/t/delete": "confirm=t", "/topics/t/trim": "confirm=t", "/topics/t/settings": "property=retention.ms&value=1",
+		"/schema/check?subject=s": "schema=1", "/create-topic": "name=mine", "/topics/t/delete": "confirm=t",
+		"/topics/t/trim": "confirm=t", "/topics/t/settings": "property=retention.ms&value=1",
 		"/group/reset": "id=secret-group&target=t+0+0",
 	} {
 		b.want(path, form, http.StatusForbidden)
@@ -202,7 +203,8 @@ func TestConsoleFollowsACLs(t *testing.T) {
 	root.logIn("admin", "admin's")
 	root.want("/access/acls", "", http.StatusOK, "User:billing")
 	root.want("/access", "", http.StatusOK, "billing SCRAM-SHA-512")
-	if _, err := n.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "new"}}); err != nil {
+	if _, err := n.admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "new"}}); err != nil {
 		t.Fatal(err)
 	}
 	b.await("/topics", "Log in")
@@ -294,7 +296,8 @@ func TestConsoleOfThreeBrokers(t *testing.T) {
 	b.await("/topics/t/partitions", "Offsets 0", "!No leader")
 
 	// The other brokers apply alice's ACLs, not those of a client without a login.
-	if _, err := first.admin.CreateACLs(t.Context(), kadm.NewACLs().Allow("User:alice").Topics("lone").ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)); err != nil {
+	if _, err := first.admin.CreateACLs(t.Context(),
+		kadm.NewACLs().Allow("User:alice").Topics("lone").ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "all brokers have the ACL", func() error {

@@ -61,7 +61,8 @@ func TestConsoleShowsReadReplicas(t *testing.T) {
 	forward(replica)
 
 	b := newBrowser(source)
-	b.await("/bucket", eu+" follows ", "stranger follows another cluster, "+otherSource.ClusterID(), "127.0.0.1:1 no answer", "hangs does not answer: timeout after", "!replica eu")
+	b.await("/bucket", eu+" follows ", "stranger follows another cluster, "+otherSource.ClusterID(),
+		"127.0.0.1:1 no answer", "hangs does not answer: timeout after", "!replica eu")
 	b.await("/", "3 things need you", "The read replica dead does not answer", "Lag of read replicas")
 	until(t, "the overview charts the lag", func() error {
 		if !regexp.MustCompile(`"Slowest replica",[^\]]*\d\]`).MatchString(html.UnescapeString(b.source("/"))) {
@@ -106,7 +107,8 @@ func TestConsoleShowsTheLastDrill(t *testing.T) {
 	b.want("/bucket", "", http.StatusForbidden, "!drill")
 	b.want("/", "", http.StatusOK, "!drill", "!replica")
 	_, adm := openClient(t, source.KafkaAddr())
-	made, err := adm.CreateACLs(t.Context(), kadm.NewACLs().Clusters().ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:ops").Operations(kadm.OpDescribe))
+	made, err := adm.CreateACLs(t.Context(),
+		kadm.NewACLs().Clusters().ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:ops").Operations(kadm.OpDescribe))
 	if err != nil || made[0].Err != nil {
 		t.Fatalf("create an ACL: %+v, %v", made, err)
 	}

@@ -15,7 +15,8 @@ import (
 
 // byToken logs in with a delegation token.
 func byToken(t kadm.DelegationToken) []kgo.Opt {
-	return []kgo.Opt{kgo.SASL(scram.Auth{User: t.TokenID, Pass: base64.StdEncoding.EncodeToString(t.HMAC), IsToken: true}.AsSha256Mechanism()), kgo.RequestRetries(2)}
+	return []kgo.Opt{kgo.SASL(scram.Auth{User: t.TokenID, Pass: base64.StdEncoding.EncodeToString(t.HMAC), IsToken: true}.AsSha256Mechanism()),
+		kgo.RequestRetries(2)}
 }
 
 // Shows delegation tokens in a cluster of three: one that was made on one broker lets
@@ -28,7 +29,8 @@ func TestDelegationTokensInACluster(t *testing.T) {
 	cfgs := threeOf(t, testConfig)
 	for i := range cfgs {
 		secure := s.secureConfig()
-		cfgs[i].KafkaSecurity, cfgs[i].SASLUsersFile, cfgs[i].Authorization, cfgs[i].SuperUsers = "SASL_PLAINTEXT", secure.SASLUsersFile, true, secure.SuperUsers
+		cfgs[i].KafkaSecurity, cfgs[i].SASLUsersFile, cfgs[i].Authorization, cfgs[i].SuperUsers = "SASL_PLAINTEXT",
+			secure.SASLUsersFile, true, secure.SuperUsers
 	}
 	s.between(cfgs)
 	ns := openNodes(t, cfgs)
@@ -39,7 +41,8 @@ func TestDelegationTokensInACluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if made, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("hers").ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:alice").Operations(kadm.OpWrite)); err != nil || made[0].Err != nil {
+	if made, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("hers").ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:alice").
+		Operations(kadm.OpWrite)); err != nil || made[0].Err != nil {
 		t.Fatalf("give rights: %+v, %v", made, err)
 	}
 	fresh := func() kadm.DelegationToken {

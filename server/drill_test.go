@@ -136,7 +136,8 @@ func TestDrillVerifiesAndLeavesTheClusterAlone(t *testing.T) {
 	if !r.Passed || r.Recovery == nil || r.Loss.AgeSeconds == nil || r.Cluster != d.ClusterID() {
 		t.Fatalf("report %+v", r)
 	}
-	if got := topicOf(t, r, "t"); got.Verified != drilledRecords || got.Offsets != drilledRecords || got.Newest.IsZero() || topicOf(t, r, "rows").Verified != 5 || topicOf(t, r, "rows").Offsets != 6 {
+	if got := topicOf(t, r, "t"); got.Verified != drilledRecords || got.Offsets != drilledRecords || got.Newest.IsZero() ||
+		topicOf(t, r, "rows").Verified != 5 || topicOf(t, r, "rows").Offsets != 6 {
 		t.Errorf("topic t: %+v, rows: %+v", got, topicOf(t, r, "rows"))
 	}
 	if r.Verified.Groups != 1 || r.Verified.GroupOffsets != 1 || !slices.Equal(r.Loss.EmptyTopics, []string{"local"}) {
@@ -212,7 +213,8 @@ func TestDrillAllowsTheClusterToDelete(t *testing.T) {
 // A drill that reaches a limit fails and names the flag. It never passes with a part of its work.
 func TestDrillEndsAtItsLimits(t *testing.T) {
 	d := newDrilled(t)
-	for flag, limits := range map[string]drill.Limits{"--drill-read-max": {ReadBytes: 1}, "--drill-disk-max": {DiskBytes: 1}, "--drill-memory-max": {MemoryBytes: 1}} {
+	for flag, limits := range map[string]drill.Limits{"--drill-read-max": {ReadBytes: 1},
+		"--drill-disk-max": {DiskBytes: 1}, "--drill-memory-max": {MemoryBytes: 1}} {
 		failsWith(t, d.drill(drill.Options{All: true, Limits: limits}), drill.Incomplete, "", flag)
 	}
 }

@@ -207,13 +207,16 @@ func (n *node) dyingJob(t *testing.T, r mount.Request, step int64) (ended bool) 
 	var steps atomic.Int64
 	count := func(c objstore.Call) {
 		// The first read of each wait stands for the moment after a command of the controller.
-		if (c.Write() || c.Op == objstore.OpList && strings.HasSuffix(c.Key, "/meta/") && steps.Load() < 2 || c.Op == objstore.OpList && steps.Load() == 0) && steps.Add(1) == step {
+		if (c.Write() || c.Op == objstore.OpList && strings.HasSuffix(c.Key, "/meta/") && steps.Load() < 2 || c.Op == objstore.OpList && steps.Load() == 0) &&
+			steps.Add(1) == step {
 			kill()
 		}
 	}
 	s := mount.New(mount.Config{
-		Node: n.cfg.NodeID, Layout: n.bucket.Layout(), Controller: cluster.Mounts{Controller: n.controller}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler),
-		Store: &objstore.Fault{Store: n.bucket.Store(), Before: count, After: count, Rule: func(objstore.Call) objstore.Effect { return objstore.Effect{Err: ctx.Err()} }},
+		Node: n.cfg.NodeID, Layout: n.bucket.Layout(), Controller: cluster.Mounts{Controller: n.controller},
+		Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler),
+		Store: &objstore.Fault{Store: n.bucket.Store(), Before: count, After: count,
+			Rule: func(objstore.Call) objstore.Effect { return objstore.Effect{Err: ctx.Err()} }},
 		Replica: func(id record.PartitionID) *partition.Partition {
 			if h, err := n.parts.Get(id); err == nil {
 				return h.Partition

@@ -71,7 +71,8 @@ func TestReplicasMoveUnderLoad(t *testing.T) {
 	n.topic("t", partitions, map[string]string{"segment.bytes": fmt.Sprint(1 << 20)})
 	client := patientClient(t, "producer", []string{n.KafkaAddr()}, kgo.DefaultProduceTopic("t"), kgo.ProducerLinger(0))
 	l := startLoad(t, client)
-	consumer := patientClient(t, "consumer", []string{n.KafkaAddr()}, kgo.ConsumeTopics("t"), kgo.ConsumerGroup("g"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	consumer := patientClient(t, "consumer", []string{n.KafkaAddr()}, kgo.ConsumeTopics("t"),
+		kgo.ConsumerGroup("g"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	seen := make(chan int, 1)
 	stop := make(chan struct{})
 	go func() {
@@ -146,7 +147,8 @@ func TestMovesAreAskedForAndCalledOff(t *testing.T) {
 	cfg.disk = func(below disk.FS) disk.FS {
 		slow := disk.NewFault(below)
 		slow.Before(func(c disk.Call) {
-			if c.Changes() && strings.Contains(c.Name, "/t-0") && strings.HasSuffix(c.Name, ".segment") && c.Op != disk.OpRemove && strings.HasPrefix(below.(*disk.OS).Root(), cfg.MoreDataDirs[0]) {
+			if c.Changes() && strings.Contains(c.Name, "/t-0") && strings.HasSuffix(c.Name, ".segment") && c.Op != disk.OpRemove &&
+				strings.HasPrefix(below.(*disk.OS).Root(), cfg.MoreDataDirs[0]) {
 				gate.Lock()
 				defer gate.Unlock()
 			}

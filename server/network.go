@@ -25,7 +25,8 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 	listen, _ := b.cfg.rpc()
 	if listen == "" {
 		if m := b.identity.Controller; m != nil && len(m.Members) > 1 {
-			return fmt.Errorf("data directory %s belongs to a cluster of %d brokers: set --rpc-addr to the address where they reach this broker", b.cfg.DataDir, len(m.Members))
+			return fmt.Errorf("data directory %s belongs to a cluster of %d brokers: set --rpc-addr to the address where they reach this broker",
+				b.cfg.DataDir, len(m.Members))
 		}
 		return nil
 	}
@@ -154,7 +155,8 @@ func (b *Broker) saveMembership(m cluster.Membership) error {
 // registration returns the broker's registration, without its addresses for clients.
 func (b *Broker) registration() cluster.Registration {
 	return cluster.Registration{ID: b.cfg.NodeID, Rack: b.cfg.Rack, Disk: b.identity.Disk, RPCAddr: b.rpcAdvertised(),
-		Session: b.identity.Session, FeatureMin: cluster.FeatureLevelMin, FeatureMax: cluster.FeatureLevelMax, Build: b.cfg.Build, Defaults: b.cfg.fileDefaults()}
+		Session: b.identity.Session, FeatureMin: cluster.FeatureLevelMin, FeatureMax: cluster.FeatureLevelMax,
+		Build: b.cfg.Build, Defaults: b.cfg.fileDefaults()}
 }
 
 // register registers this broker, with its addresses for clients: the configured ones, or else

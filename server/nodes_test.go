@@ -203,7 +203,8 @@ func startLoad(t *testing.T, client *kgo.Client) *load {
 	l.running.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			value := fmt.Sprintf("record %d", i)
-			l.client.Produce(context.WithoutCancel(ctx), &kgo.Record{Key: []byte(value), Value: []byte(value)}, func(_ *kgo.Record, err error) { l.done(value, err) })
+			l.client.Produce(context.WithoutCancel(ctx), &kgo.Record{Key: []byte(value), Value: []byte(value)},
+				func(_ *kgo.Record, err error) { l.done(value, err) })
 			select {
 			case <-time.After(4 * time.Millisecond):
 			case <-ctx.Done():
@@ -308,8 +309,9 @@ func TestRollingRestartIsNotSeen(t *testing.T) {
 	ns.topic(1, "t", partitions, nil)
 	start := kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())
 	groups := map[string]func() int{
-		"classic":  consumeAll(t, ns.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), start)),
-		"consumer": consumeAll(t, ns.client(kgo.ConsumerGroup("h"), kgo.ConsumeTopics("t"), start, kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))),
+		"classic": consumeAll(t, ns.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), start)),
+		"consumer": consumeAll(t, ns.client(kgo.ConsumerGroup("h"), kgo.ConsumeTopics("t"), start,
+			kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))),
 	}
 	l := ns.load("t")
 	l.more(t, 50)

@@ -154,7 +154,8 @@ func (b *Broker) finishRestore(ctx context.Context) error {
 		return nil
 	}
 	if b.restored == nil {
-		return fmt.Errorf("the restore in data directory %s is not finished, but its plan %s is missing: restore again, into an empty directory", b.cfg.DataDir, offline.RestoreFile)
+		return fmt.Errorf("the restore in data directory %s is not finished, but its plan %s is missing: restore again, into an empty directory",
+			b.cfg.DataDir, offline.RestoreFile)
 	}
 	from, locked, err := b.restored.View(b.keys.Ring())
 	if err != nil {
@@ -164,14 +165,16 @@ func (b *Broker) finishRestore(ctx context.Context) error {
 		b.log.Warn("restored users need a new password ('tidewater user set NAME')", "users", strings.Join(locked, ", "))
 	}
 	if from.RequiresLogin() && b.cfg.openToAll() {
-		b.log.Warn("the lost cluster required a login, but this broker accepts clients without one; set kafka-security, sasl-users-file and authorization as they were")
+		b.log.Warn("the lost cluster required a login, but this broker accepts clients without one; " +
+			"set kafka-security, sasl-users-file and authorization as they were")
 	}
 	if err := b.register(ctx, nil); err != nil { // the import places replicas on registered brokers
 		return err
 	}
 	o := b.restored.ImportOptions()
 	if o.Inherited = cluster.Inherited(from, b.cfg.fileDefaults()); len(o.Inherited) > 0 {
-		b.log.Info("cluster-wide properties keep the defaults of the old cluster; they override kafka-properties ('tidewater cluster properties')", "properties", o.Inherited)
+		b.log.Info("cluster-wide properties keep the defaults of the old cluster; they override kafka-properties ('tidewater cluster properties')",
+			"properties", o.Inherited)
 	}
 	return b.controller.Import(ctx, from, o)
 }

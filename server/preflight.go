@@ -47,7 +47,8 @@ func Preflight(ctx context.Context, cfg Config, memoryBytes int64) (found []pref
 	}
 	buckets, err := OpenBuckets(cfg, quiet)
 	if err != nil {
-		return append(found, preflight.Finding{Check: "bucket", Status: preflight.Failed, Detail: err.Error(), Remedy: "correct the setting bucket, or its keys"})
+		return append(found, preflight.Finding{Check: "bucket", Status: preflight.Failed, Detail: err.Error(),
+			Remedy: "correct the setting bucket, or its keys"})
 	}
 	bucket := preflight.Bucket{Store: cfg.storeOf(buckets), Prefix: manifest.Layout{}.RootPrefix(), ReadOnly: cfg.Replica || id.Rehearsal, Now: time.Now}
 	return append(found, bucket.Check(ctx)...)
@@ -56,7 +57,8 @@ func Preflight(ctx context.Context, cfg Config, memoryBytes int64) (found []pref
 func preflightCertificates(cfg *Config) (found []preflight.Finding) {
 	all, err := cfg.watchCertificates()
 	if err != nil {
-		return []preflight.Finding{{Check: "certificate", Status: preflight.Failed, Detail: err.Error(), Remedy: "provide a certificate and its key as PEM files that the broker's user can read"}}
+		return []preflight.Finding{{Check: "certificate", Status: preflight.Failed, Detail: err.Error(),
+			Remedy: "provide a certificate and its key as PEM files that the broker's user can read"}}
 	}
 	now := time.Now()
 	for i, c := range all {

@@ -101,7 +101,8 @@ func adminPromotion(b *Broker) admin.Promotion {
 		Status: func() any { return b.Promotion.Status() },
 		Cancel: func(ctx context.Context) (bool, error) {
 			if b.bucket == nil || b.readsOnly() {
-				return false, fmt.Errorf("%w: this broker is not the source of a read replica: set --admin to a broker of the source", cluster.ErrInvalidRequest)
+				return false, fmt.Errorf("%w: this broker is not the source of a read replica: set --admin to a broker of the source",
+					cluster.ErrInvalidRequest)
 			}
 			resumed, err := b.bucket.Resume(ctx)
 			if errors.Is(err, bucket.ErrPromoting) {
@@ -226,7 +227,8 @@ func checkWritable(b *Broker) error {
 	switch {
 	case b.bucket.Fenced():
 		return fmt.Errorf("%w: nothing was done: this cluster was promoted %s, but a later promote or restore has fenced it; "+
-			"to make it writable again, stop it, run 'tidewater replica failback', start 'tidewater replica', and promote that", cluster.ErrInvalidRequest, s.Report.When())
+			"to make it writable again, stop it, run 'tidewater replica failback', start 'tidewater replica', and promote that",
+			cluster.ErrInvalidRequest, s.Report.When())
 	case b.bucket.Stopped():
 		return fmt.Errorf("%w: nothing was done: this cluster was promoted %s, but the promote of another replica has stopped its writes; "+
 			"'tidewater cluster status' says how to go on", cluster.ErrInvalidRequest, s.Report.When())

@@ -39,7 +39,8 @@ func TestConsumersBalanceByRacks(t *testing.T) {
 		return err
 	})
 	for _, n := range ns.all {
-		c := ns.client(kgo.ClientID(n.cfg.Rack), kgo.Rack(n.cfg.Rack), kgo.BalanceRacks(), kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
+		c := ns.client(kgo.ClientID(n.cfg.Rack), kgo.Rack(n.cfg.Rack), kgo.BalanceRacks(),
+			kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
 		go c.PollFetches(t.Context()) // a client joins by itself, and is to be heard
 	}
 	until(t, "each consumer has what is led in its rack", func() error {

@@ -23,7 +23,8 @@ import (
 // Shows that the reference page lists every metric.
 func TestReferenceOfMetrics(t *testing.T) {
 	// This broker has everything that has metrics. Nobody reads their values, so nothing has to run.
-	b := &Broker{network: &peer.Network{}, dataDirs: &replicas.Dirs{}, parts: &replicas.Set{}, coordinators: &coordination.Coordinators{}, bucket: &bucket.Bucket{},
+	b := &Broker{network: &peer.Network{}, dataDirs: &replicas.Dirs{}, parts: &replicas.Set{},
+		coordinators: &coordination.Coordinators{}, bucket: &bucket.Bucket{},
 		tables: &tables.Tables{}, replica: &mirror.Mirror{}, took: admin.NewDurations(), meter: storemeter.New()}
 	described := regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", (?:unit: "", )?constLabels: {}, variableLabels: {([^}]*)}`)
 	type row struct{ name, kind, labels, help string }

@@ -72,7 +72,8 @@ func TestReplicaClusterSharesPartitionsAndOutlivesABroker(t *testing.T) {
 	})
 
 	consumer := ns.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(), kgo.FetchMaxWait(200*time.Millisecond),
-		kgo.MetadataMinAge(20*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }), kgo.RequestRetries(int(retryFor/retryPause)))
+		kgo.MetadataMinAge(20*time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
+		kgo.RequestRetries(int(retryFor/retryPause)))
 	next := make([]int, partitions)
 	consume := func(from, to int) {
 		t.Helper()

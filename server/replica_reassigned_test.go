@@ -61,7 +61,8 @@ func TestReplicaComesBackWhereItsOldOneIsCopied(t *testing.T) {
 		cfg.disk = func(below disk.FS) disk.FS {
 			slow := disk.NewFault(below)
 			slow.Before(func(c disk.Call) {
-				if at := target.Load(); at != nil && c.Changes() && strings.Contains(c.Name, "/t-0") && strings.HasSuffix(c.Name, ".segment") && below.(*disk.OS).Root() == *at {
+				if at := target.Load(); at != nil && c.Changes() && strings.Contains(c.Name, "/t-0") &&
+					strings.HasSuffix(c.Name, ".segment") && below.(*disk.OS).Root() == *at {
 					once.Do(func() { close(reached); <-pass })
 				}
 			})

@@ -36,7 +36,8 @@ func (n *node) point() (p *manifest.Point, at time.Time) {
 		saved, err := cluster.DecodeView(m.Blob)
 		for _, h := range n.parts.All() {
 			o, _ := h.Marks()
-			if got := p.Spans()[h.ID()]; err == nil && (saved.Topic(h.ID().Topic) == nil || h.Tiered() && got != manifest.Span{Start: o.LogStart, End: o.HighWatermark}) {
+			if got := p.Spans()[h.ID()]; err == nil && (saved.Topic(h.ID().Topic) == nil ||
+				h.Tiered() && got != manifest.Span{Start: o.LogStart, End: o.HighWatermark}) {
 				err = fmt.Errorf("it has %v of %s", got, h.Name())
 			}
 		}

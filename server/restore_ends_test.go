@@ -40,7 +40,8 @@ func committedIn(t *testing.T, n *node) (got []string) {
 	t.Helper()
 	all := map[int32]kgo.Offset{0: kgo.NewOffset().AtStart(), 1: kgo.NewOffset().AtStart()}
 	reader, _ := openClient(t, n.KafkaAddr(), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"t": all}))
-	if err := reader.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("end")}, &kgo.Record{Topic: "t", Partition: 1, Value: []byte("end")}).FirstErr(); err != nil {
+	if err := reader.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("end")},
+		&kgo.Record{Topic: "t", Partition: 1, Value: []byte("end")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "all partitions are read", func() error {
@@ -138,7 +139,8 @@ func TestRestoreKeepsCommitsOfAnyAge(t *testing.T) {
 			state.Topics = []kmsg.TxnMetadataValueTopic{{Topic: "t", Partitions: []int32{0, 1}}}
 			b := record.Builder{}
 			b.Add(0, (&kmsg.TxnMetadataKey{TransactionalID: "id"}).AppendTo(nil), state.AppendTo(nil))
-			old.write(cluster.TransactionStateTopic, record.KeyedPartition("id", int32(len(old.controller.View().TopicByName(cluster.TransactionStateTopic).Partitions))), b)
+			old.write(cluster.TransactionStateTopic,
+				record.KeyedPartition("id", int32(len(old.controller.View().TopicByName(cluster.TransactionStateTopic).Partitions))), b)
 			old.untilInBucket()
 			old.close()
 
@@ -198,7 +200,8 @@ func TestRestoreGoesOnWithoutLostSegment(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(reports) != 2 || reports[0].Records != reports[1].Records || !slices.Equal(reports[0].Cut, reports[1].Cut) || !slices.Equal(reports[0].LeftOut, reports[1].LeftOut) {
+	if len(reports) != 2 || reports[0].Records != reports[1].Records || !slices.Equal(reports[0].Cut, reports[1].Cut) ||
+		!slices.Equal(reports[0].LeftOut, reports[1].LeftOut) {
 		t.Errorf("%+v", reports)
 	}
 	openNode(t, cfg)

@@ -51,7 +51,8 @@ func TestTableAheadOfItsRestoredLogWaitsForTheOperator(t *testing.T) {
 	n = openNode(t, cfg)
 	until(t, "the table is stopped", func() error {
 		all := n.tables.Problems()
-		return unless(len(all) == 1 && strings.Contains(all[0].Cause, "partition 0 from offset 3") && strings.Contains(all[0].Remedy, "table resolve"), fmt.Sprint(all))
+		return unless(len(all) == 1 && strings.Contains(all[0].Cause, "partition 0 from offset 3") &&
+			strings.Contains(all[0].Remedy, "table resolve"), fmt.Sprint(all))
 	})
 	if err := n.tables.Resolve(t.Context(), tables.Ident("t", "topics"), commit.Accept); err != nil {
 		t.Fatal(err)

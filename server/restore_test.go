@@ -114,7 +114,8 @@ func TestRestoreContinuesAndFencesTheOldCluster(t *testing.T) {
 	if told := old.logged.count("a newer incarnation of this cluster owns the bucket; tiered"); told != 1 {
 		t.Errorf("the log tells %d times that the cluster is fenced", told)
 	}
-	if p := old.problemsOfKind(admin.ProblemBucket); len(p) != 1 || !strings.Contains(p[0].Cause, "restored elsewhere") || old.values("bucket_fenced")[""] != 1 {
+	if p := old.problemsOfKind(admin.ProblemBucket); len(p) != 1 || !strings.Contains(p[0].Cause, "restored elsewhere") ||
+		old.values("bucket_fenced")[""] != 1 {
 		t.Errorf("the status of the fenced cluster lists %+v", p)
 	}
 	if err := old.readiness(); err != nil {

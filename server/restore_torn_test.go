@@ -56,7 +56,8 @@ func restoreCompletes(t *testing.T, states []kmsg.TransactionState) {
 		state.State, state.Topics = s, places
 		b := record.Builder{}
 		b.Add(0, (&kmsg.TxnMetadataKey{TransactionalID: "id"}).AppendTo(nil), state.AppendTo(nil))
-		old.write(cluster.TransactionStateTopic, record.KeyedPartition("id", int32(len(old.controller.View().TopicByName(cluster.TransactionStateTopic).Partitions))), b)
+		old.write(cluster.TransactionStateTopic,
+			record.KeyedPartition("id", int32(len(old.controller.View().TopicByName(cluster.TransactionStateTopic).Partitions))), b)
 		places = nil
 	}
 	old.untilCold("t", 0, 2)

@@ -57,7 +57,8 @@ func TestRestoreEndsTransactions(t *testing.T) {
 	state.Topics = []kmsg.TxnMetadataValueTopic{{Topic: "t", Partitions: []int32{0, 2}}}
 	b := record.Builder{}
 	b.Add(0, (&kmsg.TxnMetadataKey{TransactionalID: "decided"}).AppendTo(nil), state.AppendTo(nil))
-	old.write(cluster.TransactionStateTopic, record.KeyedPartition("decided", int32(len(old.controller.View().TopicByName(cluster.TransactionStateTopic).Partitions))), b)
+	old.write(cluster.TransactionStateTopic,
+		record.KeyedPartition("decided", int32(len(old.controller.View().TopicByName(cluster.TransactionStateTopic).Partitions))), b)
 	old.untilInBucket()
 	id, epoch, err := open.ProducerID(t.Context())
 	if err != nil {
@@ -92,7 +93,8 @@ func TestRestoreEndsTransactions(t *testing.T) {
 	}
 	for p, id := range []string{"decided", "open", "another"} {
 		c, _ := openClient(t, n.KafkaAddr(), kgo.TransactionalID(id))
-		if err := errors.Join(c.BeginTransaction(), c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: int32(p), Value: []byte("end")}).FirstErr(), c.EndTransaction(t.Context(), kgo.TryCommit)); err != nil {
+		if err := errors.Join(c.BeginTransaction(), c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: int32(p), Value: []byte("end")}).FirstErr(),
+			c.EndTransaction(t.Context(), kgo.TryCommit)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -64,7 +64,8 @@ func commitWithOffset(ctx context.Context, k *kgo.Client, value string, offset i
 	}
 	commit := kmsg.NewPtrTxnOffsetCommitRequest()
 	commit.TransactionalID, commit.Group, commit.ProducerID, commit.ProducerEpoch, commit.Generation = "x", "g", id, epoch, -1
-	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "input", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
+	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "input",
+		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
 	r, err := commit.RequestWith(ctx, k)
 	if err == nil {
 		err = code(r.Topics[0].Partitions[0].ErrorCode)

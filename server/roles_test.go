@@ -150,7 +150,8 @@ func (n *securedTables) logsInAgain(provider *oidctest.Provider) {
 		want  error
 	}{{"sre", nil}, {"sales", kerr.TopicAuthorizationFailed}} {
 		ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "OAUTHBEARER"})
-		ask(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("n,,\x01auth=Bearer " + provider.Sign(oidctest.Person("bob", c.group)) + "\x01\x01")})
+		ask(&kmsg.SASLAuthenticateRequest{Version: 1,
+			SASLAuthBytes: []byte("n,,\x01auth=Bearer " + provider.Sign(oidctest.Person("bob", c.group)) + "\x01\x01")})
 		got := ask(&kmsg.MetadataRequest{Version: 4, Topics: []kmsg.MetadataRequestTopic{{Topic: new("theirs")}}}).(*kmsg.MetadataResponse)
 		if err := code(got.Topics[0].ErrorCode); !errors.Is(err, c.want) {
 			t.Errorf("logged in again with the group %s: %v, want %v", c.group, err, c.want)

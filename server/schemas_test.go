@@ -112,7 +112,8 @@ func TestLargeSchema(t *testing.T) {
 	a := &asker{t: t, client: http.DefaultClient}
 	symbols := strings.Repeat(`\"`+strings.Repeat("a", 500_000)+`\",`, 2) + `\"b\"`
 	symbols = strings.Replace(symbols, "aa", "ac", 1)
-	a.want("http://"+n.RegistryAddr()+"/subjects/s/versions", `{"schema":"{\"type\":\"enum\",\"name\":\"E\",\"symbols\":[`+symbols+`]}","metadata":{"properties":{"a":"`+strings.Repeat("x", 200_000)+`"}}}`, `200 {"id":1}`)
+	a.want("http://"+n.RegistryAddr()+"/subjects/s/versions", `{"schema":"{\"type\":\"enum\",\"name\":\"E\",\"symbols\":[`+symbols+
+		`]}","metadata":{"properties":{"a":"`+strings.Repeat("x", 200_000)+`"}}}`, `200 {"id":1}`)
 }
 
 // The registry asks for the same users as Kafka does, and for ACLs of its topic.
@@ -123,7 +124,8 @@ func TestSecuredSchemas(t *testing.T) {
 	cfg.RegistryAddr = "127.0.0.1:0"
 	n := openNode(t, cfg)
 	_, admin := openClient(t, n.KafkaAddr(), s.as("admin", "first secret")...)
-	if _, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "her", Password: "secret", Iterations: 4096, Mechanism: kadm.ScramSha256}}); err != nil {
+	if _, err := admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "her", Password: "secret", Iterations: 4096, Mechanism: kadm.ScramSha256}}); err != nil {
 		t.Fatal(err)
 	}
 	at := "https://" + n.RegistryAddr() + "/subjects/s/versions"

@@ -60,7 +60,8 @@ func (b *Broker) saltKey() []byte { return b.controller.DeriveKey("SCRAM: salts"
 func (b *Broker) logins() *auth.Logins {
 	known := b.users()
 	l := &auth.Logins{Credential: known.Credential, SessionMax: b.cfg.SASLSession, Attempts: b.attempts, Random: rand.Reader, SaltKey: known.SaltKey}
-	l.Token = access.NewProvider("sasl-issuer", auth.TokenRules{Issuer: b.cfg.SASLIssuer, Audience: b.cfg.SASLAudience, Claim: b.cfg.SASLClaim, GroupsClaim: b.cfg.SASLGroupsClaim}, b.log).Check
+	l.Token = access.NewProvider("sasl-issuer", auth.TokenRules{Issuer: b.cfg.SASLIssuer, Audience: b.cfg.SASLAudience,
+		Claim: b.cfg.SASLClaim, GroupsClaim: b.cfg.SASLGroupsClaim}, b.log).Check
 	if b.cfg.DelegationTokenMaxLifetime > 0 {
 		l.Delegation = func(id string) *auth.Delegation { return access.FindDelegation(id, b.controller.WaitView) }
 	}
@@ -75,7 +76,9 @@ func (b *Broker) authorizer() *auth.Authorizer {
 	if !b.cfg.Authorization {
 		return nil
 	}
-	z := &auth.Authorizer{Rules: func() *auth.Rules { return b.source.Rules(b.controller.View().Rules()) }, SuperUsers: map[auth.Principal]bool{}, AllowWithoutACL: b.cfg.AllowWithoutACL}
+	z := &auth.Authorizer{Rules: func() *auth.Rules {
+		return b.source.Rules(b.controller.View().Rules())
+	}, SuperUsers: map[auth.Principal]bool{}, AllowWithoutACL: b.cfg.AllowWithoutACL}
 	z.ClosedTopic = cluster.AuditLogTopic
 	for _, p := range b.cfg.SuperUsers {
 		z.SuperUsers[auth.Principal(p)] = true
@@ -97,5 +100,6 @@ func (c *Config) validateMetadataKeys(f *faults) {
 	_, err := keyring.Read(c.MetadataKeyFile)
 	f.when(err != nil, "metadata-key-file: %w", err)
 	f.when(c.Replica && !c.Authorization,
-		"metadata-key-file: with it a read replica lets in the users of its source, so it also needs their ACLs: set authorization to true, or leave metadata-key-file out")
+		"metadata-key-file: with it a read replica lets in the users of its source, so it also needs their ACLs: "+
+			"set authorization to true, or leave metadata-key-file out")
 }

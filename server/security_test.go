@@ -79,8 +79,9 @@ func (s *signer) issue(name string, cert *x509.Certificate) tls.Certificate {
 
 // leaf is a certificate for this machine.
 func leaf(serial int64, name string) *x509.Certificate {
-	return &x509.Certificate{SerialNumber: big.NewInt(serial), Subject: pkix.Name{CommonName: name, Organization: []string{"tide"}}, NotBefore: time.Now().Add(-time.Hour),
-		NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, KeyUsage: x509.KeyUsageDigitalSignature,
+	return &x509.Certificate{SerialNumber: big.NewInt(serial), Subject: pkix.Name{CommonName: name, Organization: []string{"tide"}},
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
 }
 
@@ -122,14 +123,16 @@ func TestSecuredBroker(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if done, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "alice", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "pencil"}}); err != nil || done["alice"].Err != nil {
+	if done, err := admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "alice", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "pencil"}}); err != nil || done["alice"].Err != nil {
 		t.Fatalf("make a user: %+v, %v", done, err)
 	}
 	if made, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("hers").Groups("hers").ResourcePatternType(kadm.ACLPatternLiteral).
 		Allow("User:alice").Operations(kadm.OpRead, kadm.OpWrite)); err != nil || made[0].Err != nil {
 		t.Fatalf("give rights: %+v, %v", made, err)
 	}
-	if made, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("theirs").ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:carol").Operations(kadm.OpDescribe)); err != nil || made[0].Err != nil {
+	if made, err := admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("theirs").ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:carol").
+		Operations(kadm.OpDescribe)); err != nil || made[0].Err != nil {
 		t.Fatalf("give rights: %+v, %v", made, err)
 	}
 	s.aliceWorks(n.KafkaAddr(), 1)
@@ -149,7 +152,8 @@ func TestSecuredBroker(t *testing.T) {
 func (s *signer) aliceWorks(addr string, records int) {
 	t := s.t
 	t.Helper()
-	client, adm := openClient(t, addr, append(s.as("alice", "pencil"), kgo.ConsumeTopics("hers"), kgo.ConsumerGroup("hers"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
+	client, adm := openClient(t, addr, append(s.as("alice", "pencil"), kgo.ConsumeTopics("hers"),
+		kgo.ConsumerGroup("hers"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	defer client.Close() // or it would keep the group's partition from the next one
 	if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "hers", Value: []byte("x")}).FirstErr(); err != nil {
 		t.Errorf("produce to her topic: %v", err)
@@ -242,7 +246,8 @@ func TestSecuritySettingsAreJudged(t *testing.T) {
 	}
 	c := Default()
 	c.KafkaListeners = []string{"out=sasl_plaintext://0.0.0.0:9093?advertised=b1.example.com:9093"}
-	if all, err := c.listeners(); err != nil || len(all) != 2 || all[1] != (access.Listener{Name: "out", Protocol: access.SASLPlaintext, Addr: "0.0.0.0:9093", Advertised: "b1.example.com:9093"}) {
+	if all, err := c.listeners(); err != nil || len(all) != 2 ||
+		all[1] != (access.Listener{Name: "out", Protocol: access.SASLPlaintext, Addr: "0.0.0.0:9093", Advertised: "b1.example.com:9093"}) {
 		t.Errorf("%+v, %v", all, err)
 	}
 }

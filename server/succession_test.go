@@ -117,7 +117,8 @@ func TestSuccessorsKeepTheDefaultsOfTheirSource(t *testing.T) {
 	n, _ := openNode(t, cfg).promote(patient())
 	for range 2 {
 		s, all := n.settingsOf("t"), n.controller.View().Settings()
-		if s.Retention != topicconfig.Unlimited || s.CleanupDelete || !s.CleanupCompact || all.RestoreWindow != 48*time.Hour || all.OffsetsRetention != 100000*time.Minute {
+		if s.Retention != topicconfig.Unlimited || s.CleanupDelete || !s.CleanupCompact || all.RestoreWindow != 48*time.Hour ||
+			all.OffsetsRetention != 100000*time.Minute {
 			t.Errorf("the topic has %+v, the cluster %+v", s, all)
 		}
 		n.mustHold("t", 0, 5)
@@ -148,7 +149,8 @@ func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
 	n, report := w.restoreWith(func(c *Config) { c.KafkaProperties = map[string]string{"log.retention.ms": "1"} })
 	n.wantRestoreProblem("retention and compaction are paused")
 	n.mustHold("t", 0, 5)
-	if err := n.parts.All()[0].Retain(t.Context()); err != nil || !n.settingsOf("t").CompactionPaused || report.Inherited[kafkaconfig.DefaultsConfirmed] != "false" {
+	if err := n.parts.All()[0].Retain(t.Context()); err != nil || !n.settingsOf("t").CompactionPaused ||
+		report.Inherited[kafkaconfig.DefaultsConfirmed] != "false" {
 		t.Fatalf("%v, report %+v", err, report)
 	}
 	if grace := n.controller.View().Settings().DeleteGrace; grace < 365*24*time.Hour {
@@ -212,7 +214,8 @@ func TestRestoreNamesRecordsThatWereNotUploaded(t *testing.T) {
 	old.close()
 	for range 2 {
 		_, report := w.restore()
-		if want := []offline.MissingRecords{{Topic: "t", Span: manifest.Span{Start: 5, End: 12}}}; !slices.Equal(report.NotUploaded, want) || len(report.Unlisted) > 0 {
+		if want := []offline.MissingRecords{{Topic: "t", Span: manifest.Span{Start: 5, End: 12}}}; !slices.Equal(report.NotUploaded, want) ||
+			len(report.Unlisted) > 0 {
 			t.Errorf("the report is %+v", report)
 		}
 	}

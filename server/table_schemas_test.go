@@ -33,7 +33,8 @@ func TestTableOfRegisteredValues(t *testing.T) {
 		"references": [{"name": "place", "subject": "place", "version": 1}]}`, `200 {"id":2}`)
 	put := func(id uint32, value string) {
 		t.Helper()
-		if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: append(binary.BigEndian.AppendUint32([]byte{0}, id), value...)}).FirstErr(); err != nil {
+		if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: append(binary.BigEndian.AppendUint32([]byte{0}, id), value...)}).
+			FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -42,8 +43,10 @@ func TestTableOfRegisteredValues(t *testing.T) {
 	until(t, "a row is there", func() error { return n.agrees("t", 1) })
 	a.want(at+"t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"t\", \"fields\": [{\"name\": \"at\", \"type\": \"place\"}, {\"name\": \"n\", \"type\": \"string\", \"default\": \"\"}]}",
 		"references": [{"name": "place", "subject": "place", "version": 1}]}`, `200 {"id":3}`)
-	a.want(at+"p/versions", `{"schemaType": "PROTOBUF", "schema": "syntax = \"proto3\"; import \"google/protobuf/timestamp.proto\"; message R { string n = 2; google.protobuf.Timestamp seen = 3; }"}`, `200 {"id":4`)
-	a.want(at+"j/versions", `{"schemaType": "JSON", "schema": "{\"type\": \"object\", \"properties\": {\"n\": {\"type\": \"string\"}, \"ok\": {\"type\": \"boolean\"}}}"}`, `200 {"id":5`)
+	a.want(at+"p/versions", `{"schemaType": "PROTOBUF", "schema": "syntax = \"proto3\"; import \"google/protobuf/timestamp.proto\"; `+
+		`message R { string n = 2; google.protobuf.Timestamp seen = 3; }"}`, `200 {"id":4`)
+	a.want(at+"j/versions", `{"schemaType": "JSON", "schema": "{\"type\": \"object\", \"properties\": {\"n\": `+
+		`{\"type\": \"string\"}, \"ok\": {\"type\": \"boolean\"}}}"}`, `200 {"id":5`)
 	put(3, "\x04\x02a")
 	put(2, "\x06")
 	put(4, "\x00"+"\x12\x01b"+"\x1a\x02\x08\x01")
@@ -73,7 +76,8 @@ func TestTableOutlivesAnExplodingSchema(t *testing.T) {
 	props["tidewater.iceberg.mode"] = "value_schema_id_prefix"
 	n.topic("t", 1, props)
 	a := &asker{t: t, client: http.DefaultClient}
-	a.want("http://"+n.RegistryAddr()+"/subjects/t-value/versions", `{"schema": "{\"type\": \"record\", \"name\": \"r\", \"fields\": [{\"name\": \"x\", \"type\": \"int\"}]}"}`, `200 {"id":1}`)
+	a.want("http://"+n.RegistryAddr()+"/subjects/t-value/versions",
+		`{"schema": "{\"type\": \"record\", \"name\": \"r\", \"fields\": [{\"name\": \"x\", \"type\": \"int\"}]}"}`, `200 {"id":1}`)
 	text := `{"type":"record","name":"R0","fields":[{"name":"a","type":"string","default":"` + strings.Repeat("x", 100_000) + `"}]}`
 	for n := 1; n <= 16; n++ {
 		text = fmt.Sprintf(`{"type":"record","name":"R%d","fields":[{"name":"a","type":%s,"default":{}},{"name":"b","type":"R%d","default":{}}]}`, n, text, n-1)

@@ -210,7 +210,8 @@ func TestRolledBackTableGoesOnAsChosen(t *testing.T) {
 	}
 	choose := func(n *node, choice string) string {
 		t.Helper()
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+n.AdminAddr()+"/v1/tables/topics.t/choice", strings.NewReader(`{"choice": "`+choice+`"}`))
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+n.AdminAddr()+"/v1/tables/topics.t/choice",
+			strings.NewReader(`{"choice": "`+choice+`"}`))
 		if err != nil {
 			t.Fatal(err)
 		}

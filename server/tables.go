@@ -33,7 +33,8 @@ func (b *Broker) openTables(context.Context) error {
 		Forks: func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 			return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 		},
-		View: b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings, Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
+		View: b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings,
+		Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
 		Replica: func(id record.PartitionID) (tables.Replica, bool) {
 			h, err := b.parts.Get(id)
 			return h, err == nil

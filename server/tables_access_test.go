@@ -47,7 +47,8 @@ func newSecuredTables(t *testing.T, change func(*Config)) *securedTables {
 
 func (n *securedTables) password(user, password string) {
 	n.t.Helper()
-	done, err := n.admin.AlterUserSCRAMs(n.t.Context(), nil, []kadm.UpsertSCRAM{{User: user, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: password}})
+	done, err := n.admin.AlterUserSCRAMs(n.t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: user, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: password}})
 	if err != nil || done[user].Err != nil {
 		n.t.Fatalf("set a password: %+v, %v", done, err)
 	}

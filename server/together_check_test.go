@@ -59,7 +59,8 @@ func (r *together) check() {
 	for _, name := range slices.Sorted(maps.Keys(r.topics)) {
 		t := r.topics[name]
 		// Retention and compaction run only now and then, so look at what they would do.
-		if s := r.source.settingsOf(name); s.Retention != topicconfig.Unlimited || s.RetentionBytes != topicconfig.Unlimited || s.CleanupCompact != t.compacted {
+		if s := r.source.settingsOf(name); s.Retention != topicconfig.Unlimited || s.RetentionBytes != topicconfig.Unlimited ||
+			s.CleanupCompact != t.compacted {
 			r.t.Fatalf("%s would lose records: %+v", name, s)
 		}
 		if epoch := r.source.epochOf(name, 0); epoch < r.epochs[name] {
@@ -271,7 +272,8 @@ func (r *together) compareBucket() error {
 		dir = strings.TrimPrefix(r.to, "file://")
 	}
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || len(r.erased) == 0 || strings.Contains(path, "/warehouse/") || strings.Contains(path, r.source.bucket.Layout().TailsPrefix()) {
+		if err != nil || d.IsDir() || len(r.erased) == 0 || strings.Contains(path, "/warehouse/") ||
+			strings.Contains(path, r.source.bucket.Layout().TailsPrefix()) {
 			return nil // an error means that the object was deleted meanwhile
 		}
 		body, _ := os.ReadFile(path)

@@ -66,7 +66,8 @@ func (r *together) create(name string) {
 	// With the default segment.ms, the newest records are in tail objects only.
 	props := map[string]string{"remote.storage.enable": r.yes(), "segment.ms": oneOf(r, "200", "604800000")}
 	if t.namespace != "" {
-		maps.Copy(props, map[string]string{"tidewater.iceberg.mode": "key_value", "tidewater.iceberg.namespace": t.namespace, "tidewater.iceberg.target.lag.ms": "100"})
+		maps.Copy(props, map[string]string{"tidewater.iceberg.mode": "key_value", "tidewater.iceberg.namespace": t.namespace,
+			"tidewater.iceberg.target.lag.ms": "100"})
 	}
 	r.say("create %s with %v", name, props)
 	t.id = r.source.topic(name, 1, props)

@@ -145,7 +145,8 @@ func newTogether(w *moveWorld, seed uint64) *together {
 		}
 	})
 	// Brokers that start after a move must be able to follow a move back.
-	keys := fmt.Sprintf("- bucket: %s\n- bucket: %s\n  bucket-access-key: %s\n  bucket-secret-key: %s\n", r.to, r.bucket, w.store.AccessKey(), w.store.SecretKey())
+	keys := fmt.Sprintf("- bucket: %s\n- bucket: %s\n  bucket-access-key: %s\n  bucket-secret-key: %s\n",
+		r.to, r.bucket, w.store.AccessKey(), w.store.SecretKey())
 	r.must(os.WriteFile(w.keys, []byte(keys), 0o600))
 	// Only the first cluster is told to keep records. All records are 30 days old.
 	cfg := r.config(w.t.TempDir())

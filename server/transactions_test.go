@@ -111,7 +111,8 @@ func TestTransactionsAreWholeOrNothing(t *testing.T) {
 		if err := transact(t.Context(), open(name, name+", next"), name, 3, "next", kgo.TryCommit); err != nil {
 			t.Fatalf("%s: the next producer: %v", name, err)
 		}
-		err = errors.Join(c.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: []byte("zombie")}).FirstErr(), c.EndTransaction(t.Context(), kgo.TryCommit))
+		err = errors.Join(c.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: []byte("zombie")}).FirstErr(),
+			c.EndTransaction(t.Context(), kgo.TryCommit))
 		if !errors.Is(err, kerr.InvalidProducerEpoch) && !errors.Is(err, kerr.ProducerFenced) {
 			t.Errorf("%s: a producer that was replaced is told %v", name, err)
 		}

@@ -157,7 +157,8 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Errorf("step %d: levels %v, brokers can %v", i, levels, most)
 		}
 	}
-	if said, err := u.raise(cluster.FeatureLevelMax); err != kerr.InvalidUpdateVersion || !strings.Contains(said, fmt.Sprintf("broker 2's build works at 1 to %d", levelBefore)) {
+	if said, err := u.raise(cluster.FeatureLevelMax); err != kerr.InvalidUpdateVersion ||
+		!strings.Contains(said, fmt.Sprintf("broker 2's build works at 1 to %d", levelBefore)) {
 		t.Errorf("raised while two brokers cannot: %v: %s", err, said)
 	}
 	for i := 1; i < 3; i++ {
@@ -177,7 +178,8 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		return nil
 	})
-	if said := u.refusal(2, before); !strings.Contains(said, fmt.Sprintf("the cluster works at feature level %d, this build at 1 to %d", levelBefore+1, levelBefore)) {
+	if said := u.refusal(2, before); !strings.Contains(said,
+		fmt.Sprintf("the cluster works at feature level %d, this build at 1 to %d", levelBefore+1, levelBefore)) {
 		t.Errorf("a build that is too old says:\n%s", said)
 	}
 	l.more(t, 30) // two of three go on

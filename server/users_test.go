@@ -37,7 +37,8 @@ func TestUnknownUsersLookLikeKnownOnes(t *testing.T) {
 	cfg.Bucket = ""
 	n := openNode(t, cfg)
 	_, admin := openClient(t, n.KafkaAddr(), loginAs("admin", "admin's")...)
-	if done, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: auth.IterationsDefault, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
+	if done, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512,
+		Iterations: auth.IterationsDefault, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
 		t.Fatalf("create a user: %+v, %v", done, err)
 	}
 	users := []string{"billing", "admin", "shipping"} // of the cluster, of the file, unknown
@@ -65,7 +66,8 @@ func TestUsersCannotTakeAllDelegationTokens(t *testing.T) {
 	cfg.Bucket = ""
 	n := openNode(t, cfg)
 	_, admin := openClient(t, n.KafkaAddr(), loginAs("admin", "admin's")...)
-	if done, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
+	if done, err := admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
 		t.Fatalf("create a user: %+v, %v", done, err)
 	}
 	_, user := openClient(t, n.KafkaAddr(), loginAs("billing", "letmein")...)
@@ -101,7 +103,8 @@ func TestDeniedAddress(t *testing.T) {
 	n := openNode(t, cfg)
 	n.client, n.admin = openClient(t, n.KafkaAddr(), loginAs("admin", "admin's")...)
 	n.topic("t", 1, nil)
-	if done, err := n.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
+	if done, err := n.admin.AlterUserSCRAMs(t.Context(), nil,
+		[]kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "letmein"}}); err != nil || done["billing"].Err != nil {
 		t.Fatalf("create a user: %+v, %v", done, err)
 	}
 	six := n.kafka.Addrs()[1].String()

@@ -29,7 +29,8 @@ type Column struct{ Name, Type string }
 // Columns returns the fields of a flight, starting with the number of the record.
 func Columns() []Column {
 	all := []Column{{numberColumn, typeLong}}
-	for name := range strings.FieldsSeq("year month day dep_time sched_dep_time dep_delay arr_time sched_arr_time arr_delay flight air_time distance hour minute") {
+	for name := range strings.FieldsSeq("year month day dep_time sched_dep_time dep_delay arr_time " +
+		"sched_arr_time arr_delay flight air_time distance hour minute") {
 		all = append(all, Column{name, typeLong})
 	}
 	for name := range strings.FieldsSeq("carrier tailnum origin dest") {

@@ -178,7 +178,8 @@ func (l *openLoop) result(out Result) Result {
 	out.EndToEnd, out.Ack, out.GapMs = &l.endToEnd, &l.ack, float64(l.gap.Microseconds())/1000
 	switch {
 	case out.Lost+out.Doubled+l.strange > 0:
-		out.Fault = fmt.Sprintf("of %d acked records %d were not read, %d read more than once, and %d were read but never sent", out.Records, out.Lost, out.Doubled, l.strange)
+		out.Fault = fmt.Sprintf("of %d acked records %d were not read, %d read more than once, and %d were read but never sent",
+			out.Records, out.Lost, out.Doubled, l.strange)
 	case l.refused > 0:
 		out.Fault = fmt.Sprintf("%d records were refused, the first: %v", l.refused, l.first)
 	}

@@ -137,7 +137,8 @@ func (w *writer) appendSegment(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	header, index, entry := s.Finish(w.manifests.NextName(), manifest.Index{Epochs: w.next.Epochs, ProducersAtBase: w.producers, ProducersAtEnd: state.Snapshot})
+	header, index, entry := s.Finish(w.manifests.NextName(),
+		manifest.Index{Epochs: w.next.Epochs, ProducersAtBase: w.producers, ProducersAtEnd: state.Snapshot})
 	w.producers = state.Snapshot
 	return errors.Join(w.put(entry.Key, slices.Concat(append([][]byte{header}, batches...)...)), w.put(entry.Index, index), w.next.Append(entry))
 }

@@ -24,7 +24,8 @@ func TestHistoryIsReadableAndChecked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := remote.New(remote.Config{Store: objstore.OpenDir(topic.Bucket), Cache: cache, Dir: manifest.Dir{Layout: manifest.Layout{Incarnation: 1}, Topic: topic.Name}})
+	p := remote.New(remote.Config{Store: objstore.OpenDir(topic.Bucket), Cache: cache,
+		Dir: manifest.Dir{Layout: manifest.Layout{Incarnation: 1}, Topic: topic.Name}})
 	res, err := p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20})
 	if err != nil || len(p.Manifest().Pages) != 1 {
 		t.Fatalf("manifest %+v: %v", p.Manifest(), err)
@@ -39,7 +40,8 @@ func TestHistoryIsReadableAndChecked(t *testing.T) {
 		log       []byte
 		partition int32
 		at        record.Offset
-	}{"damaged": {damaged, 0, 0}, "a gap": {slices.Concat(res.Batches[0], res.Batches[2]), 0, 0}, "another partition": {log, 1, 0}, "another offset": {log, 0, 3}} {
+	}{"damaged": {damaged, 0, 0}, "a gap": {slices.Concat(res.Batches[0], res.Batches[2]), 0, 0},
+		"another partition": {log, 1, 0}, "another offset": {log, 0, 3}} {
 		if _, err := history.Check(c.log, c.partition, c.at); err == nil {
 			t.Errorf("%s: no error", name)
 		}

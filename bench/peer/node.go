@@ -44,7 +44,8 @@ func NewCluster(dir string, nodes int, durable bool) (*Cluster, error) {
 		return nil, err
 	}
 	for n := range nodes {
-		c.Nodes = append(c.Nodes, Node{ID: n + 1, Dir: filepath.Join(dir, fmt.Sprintf("kafka-%d", n+1)), Addr: run.Loopback(first + 2*n), Controller: run.Loopback(first + 2*n + 1)})
+		c.Nodes = append(c.Nodes, Node{ID: n + 1, Dir: filepath.Join(dir, fmt.Sprintf("kafka-%d", n+1)),
+			Addr: run.Loopback(first + 2*n), Controller: run.Loopback(first + 2*n + 1)})
 	}
 	return c, nil
 }

@@ -47,7 +47,8 @@ func TestProvidersKeysAreFound(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: provider.URL, Subject: "alice", Expiry: jwt.NewNumericDate(time.Now().Add(time.Hour))}).Serialize()
+		text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: provider.URL, Subject: "alice", Expiry: jwt.NewNumericDate(time.Now().Add(time.Hour))}).
+			Serialize()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,7 +34,8 @@ type Source struct {
 }
 
 // ErrOpenReplica: the replica would serve protected records to everybody.
-var ErrOpenReplica = errors.New("the source cluster requires a login, and this read replica does not: set kafka-security to SASL_SSL, and sasl-users-file to a file with the replica's users")
+var ErrOpenReplica = errors.New("the source cluster requires a login, and this read replica does not: " +
+	"set kafka-security to SASL_SSL, and sasl-users-file to a file with the replica's users")
 
 // Follow takes over the users and ACLs of the source's newest metadata. It fails with
 // ErrOpenReplica if the replica must not serve.
@@ -49,7 +50,8 @@ func (s *Source) Follow(v *cluster.View) error {
 	opened, locked, err := v.Unseal(ring)
 	if names := strings.Join(locked, ", "); names != s.locked {
 		if s.locked = names; names != "" {
-			s.Log.Warn("these users of the source cannot log in here, because the bucket does not have their passwords under a key of metadata-key-file", "users", names, "error", err)
+			s.Log.Warn("these users of the source cannot log in here, because the bucket does not have their passwords under a key of metadata-key-file",
+				"users", names, "error", err)
 		}
 	}
 	s.view.Store(opened)

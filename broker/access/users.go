@@ -47,7 +47,8 @@ func ReadUsers(path string) (map[string]string, error) {
 		return nil, err
 	}
 	if len(text) > usersFileBytesMax {
-		return nil, fmt.Errorf("%s is too large (%d bytes, the limit is %d): create users with 'tidewater user set' instead", path, len(text), usersFileBytesMax)
+		return nil, fmt.Errorf("%s is too large (%d bytes, the limit is %d): create users with 'tidewater user set' instead",
+			path, len(text), usersFileBytesMax)
 	}
 	passwords := map[string]string{}
 	for i, line := range strings.Split(string(text), "\n") {

@@ -35,8 +35,10 @@ func (c *Certificate) problem(now time.Time) *problem.Problem {
 	if left <= 0 {
 		when = "expired on " + end.UTC().Format(time.DateOnly)
 	}
-	p := &problem.Problem{Cause: fmt.Sprintf("the certificate in %s (%s), or one that signed it, %s; then %s cannot connect", c.Option, c.Files.Cert, when, c.Who),
-		Remedy: "replace the files with a renewed certificate and its key; the broker reads them without a restart. 'tidewater cert' renews those that it created"}
+	p := &problem.Problem{Cause: fmt.Sprintf("the certificate in %s (%s), or one that signed it, %s; then %s cannot connect",
+		c.Option, c.Files.Cert, when, c.Who),
+		Remedy: "replace the files with a renewed certificate and its key; the broker reads them without a restart. " +
+			"'tidewater cert' renews those that it created"}
 	if fault != nil {
 		p.Cause = fmt.Sprintf("the changed files of %s cannot be used, so the broker keeps the old certificate, which %s: %v", c.Option, when, fault)
 		p.Remedy = "put a certificate and the key that belongs to it into the files that the options name"
@@ -57,11 +59,12 @@ func (cs Certificates) Problems(now time.Time) []problem.Problem {
 
 // Metrics tell when each certificate ends.
 func (cs Certificates) Metrics() metrics.Family {
-	return metrics.Gauges("certificate_expiry_timestamp_seconds", "When the certificate of this option, or one that signed it, expires, in seconds since 1970.", []string{"option"}, func() []metrics.Sample {
-		out := make([]metrics.Sample, len(cs))
-		for i, c := range cs {
-			out[i] = metrics.Of(float64(c.Files.End().Unix()), c.Option)
-		}
-		return out
-	})
+	return metrics.Gauges("certificate_expiry_timestamp_seconds",
+		"When the certificate of this option, or one that signed it, expires, in seconds since 1970.", []string{"option"}, func() []metrics.Sample {
+			out := make([]metrics.Sample, len(cs))
+			for i, c := range cs {
+				out[i] = metrics.Of(float64(c.Files.End().Unix()), c.Option)
+			}
+			return out
+		})
 }

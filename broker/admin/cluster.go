@@ -214,7 +214,8 @@ func (c *Cluster) maintainTable(r *http.Request) (any, error) {
 	defer stop()
 	report, err := c.MaintainTable(ctx, ident, job)
 	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("the job on table %s did not end within %s; it may still be running, so repeat it later to see what is left: %w", ident, changeTimeout, err)
+		err = fmt.Errorf("the job on table %s did not end within %s; it may still be running, so repeat it later to see what is left: %w",
+			ident, changeTimeout, err)
 	}
 	return report, err
 }

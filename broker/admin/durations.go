@@ -21,7 +21,8 @@ func NewDurations() *Durations {
 	d := &Durations{
 		Requests: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "tidewater_kafka_request_seconds", Buckets: buckets,
-			Help: "Time from reading a request to completing its response, by API. A Produce includes the wait for its flush, a Fetch the wait that the client allows.",
+			Help: "Time from reading a request to completing its response, by API. " +
+				"A Produce includes the wait for its flush, a Fetch the wait that the client allows.",
 		}, []string{"api"}),
 		Flushes: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "tidewater_journal_flush_seconds", Buckets: buckets,

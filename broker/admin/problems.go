@@ -75,9 +75,11 @@ func (s *Source) find(now time.Time) []problem.Problem {
 func PlaintextAllowed(stats func() peer.Stats) func(time.Time) []problem.Problem {
 	return func(time.Time) []problem.Problem {
 		p := problem.Problem{Cause: "rpc-allow-plaintext is on: everyone who reaches rpc-addr can read all records and become administrator",
-			Remedy: "all connections from other brokers use TLS now; if all brokers have a certificate, remove the option from one broker after the other, and restart each"}
+			Remedy: "all connections from other brokers use TLS now; " +
+				"if all brokers have a certificate, remove the option from one broker after the other, and restart each"}
 		if nodes := stats().Plaintext; len(nodes) > 0 {
-			p.Remedy = fmt.Sprintf("set rpc-cert, rpc-key and rpc-ca on the brokers that still connect without TLS (%s); when all have them, remove the option", strings.Trim(fmt.Sprint(nodes), "[]"))
+			p.Remedy = fmt.Sprintf("set rpc-cert, rpc-key and rpc-ca on the brokers that still connect without TLS (%s); "+
+				"when all have them, remove the option", strings.Trim(fmt.Sprint(nodes), "[]"))
 		}
 		return []problem.Problem{p}
 	}
@@ -129,7 +131,8 @@ func (ps *Problems) all(ctx context.Context) []Problem {
 		switch {
 		case errors.Is(r.Err, peer.ErrUnknownMethod):
 		case r.Err != nil:
-			all = append(all, Problem{Broker: r.Node, Kind: ProblemUnanswered, Cause: shortened(fmt.Sprintf("broker %d does not report its problems: %v", r.Node, r.Err)),
+			all = append(all, Problem{Broker: r.Node, Kind: ProblemUnanswered,
+				Cause:  shortened(fmt.Sprintf("broker %d does not report its problems: %v", r.Node, r.Err)),
 				Remedy: fmt.Sprintf("ask it with 'tidewater cluster status --admin', and see the log of broker %d", r.Node)})
 		}
 		for _, p := range r.Answer {
@@ -164,7 +167,8 @@ func (ps *Problems) own(now time.Time) (all []Problem) {
 // bounded length.
 func (ps *Problems) bounded(kind ProblemKind, found []problem.Problem) []Problem {
 	if more := len(found) - problemsMax; more > 0 {
-		found = append(slices.Clone(found[:problemsMax]), problem.Problem{Cause: fmt.Sprintf("%d more problems like these", more), Remedy: "see the broker's log"})
+		found = append(slices.Clone(found[:problemsMax]),
+			problem.Problem{Cause: fmt.Sprintf("%d more problems like these", more), Remedy: "see the broker's log"})
 	}
 	all := make([]Problem, len(found))
 	for i, p := range found {
@@ -182,12 +186,13 @@ func shortened(text string) string {
 
 // Metrics count this broker's problems, 0 for a kind without any: one rule of an alert covers all.
 func (ps *Problems) Metrics() metrics.Family {
-	return metrics.Gauges("problems", "Problems of this broker that stop users or will soon; 'tidewater cluster status' says what they are and what to do.", []string{"kind"}, func() []metrics.Sample {
-		now := time.Now()
-		out := make([]metrics.Sample, len(ps.Sources))
-		for i, s := range ps.Sources {
-			out[i] = metrics.Of(float64(len(ps.bounded(s.Kind, s.find(now)))), string(s.Kind))
-		}
-		return out
-	})
+	return metrics.Gauges("problems", "Problems of this broker that stop users or will soon; 'tidewater cluster status' says what they are and what to do.",
+		[]string{"kind"}, func() []metrics.Sample {
+			now := time.Now()
+			out := make([]metrics.Sample, len(ps.Sources))
+			for i, s := range ps.Sources {
+				out[i] = metrics.Of(float64(len(ps.bounded(s.Kind, s.find(now)))), string(s.Kind))
+			}
+			return out
+		})
 }

@@ -95,7 +95,8 @@ func (c *Cluster) Status(ctx context.Context) *ClusterStatus {
 	}
 	s.Problems, s.OpenPorts = c.Problems.Cluster(ctx)
 	l := v.Balance()
-	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Settings().Balance, Moves: l.Moves, Waiting: l.Waiting, ReplicasMin: l.ReplicasMin, ReplicasMax: l.ReplicasMax, LedMin: l.LedMin, LedMax: l.LedMax}
+	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Settings().Balance, Moves: l.Moves, Waiting: l.Waiting,
+		ReplicasMin: l.ReplicasMin, ReplicasMax: l.ReplicasMax, LedMin: l.LedMin, LedMax: l.LedMax}
 	return s
 }
 
@@ -107,7 +108,8 @@ func count(is bool) int {
 }
 
 func (c *Cluster) broker(v *cluster.View, o *cluster.Broker, led int) BrokerStatus {
-	s := BrokerStatus{ID: o.ID, RPC: o.RPCAddr, Rack: o.Rack, Disk: fmt.Sprintf("%x", o.Disk), Build: o.Build, Up: c.Observer.Up(o.ID), Replicas: v.Load(o.ID).Replicas, Led: led}
+	s := BrokerStatus{ID: o.ID, RPC: o.RPCAddr, Rack: o.Rack, Disk: fmt.Sprintf("%x", o.Disk), Build: o.Build,
+		Up: c.Observer.Up(o.ID), Replicas: v.Load(o.ID).Replicas, Led: led}
 	if l, ok := o.Listener(cluster.ListenerKafka); ok {
 		s.Kafka = fmt.Sprintf("%s:%d", l.Host, l.Port)
 	}

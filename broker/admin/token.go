@@ -104,7 +104,8 @@ func (g *guard) admit(r *http.Request) (int, error) {
 	kind, got, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	switch {
 	case got == "":
-		return http.StatusUnauthorized, errors.New("this request requires the cluster's admin token: send 'Authorization: Bearer …', or use --token-file with the tidewater command")
+		return http.StatusUnauthorized, errors.New("this request requires the cluster's admin token: " +
+			"send 'Authorization: Bearer …', or use --token-file with the tidewater command")
 	case !strings.EqualFold(kind, "Bearer") || !sameToken(strings.TrimSpace(got), want):
 		err := errors.New("the admin token does not match the broker's admin-token-file")
 		g.audit.LoginFailed(auditlog.Admin, "", clientnet.Addr(r.RemoteAddr), err)

@@ -77,7 +77,8 @@ func TestHTTPRequestsBecomeEvents(t *testing.T) {
 	}{
 		{Admin, "GET /v1/cluster", "", 200, "", ""},
 		{Admin, "PUT /v1/brokers/2/draining", `{"on":true,"password":"SECRET"}`, 200, "{}", `broker.set-draining broker 2 success {"on":true}`},
-		{Admin, "PUT /v1/topics/t/replicas", `{"replicas":1,"REPLICAS":3}`, 409, `{"error":"moving"}`, `topic.set-replicas topic t failed {"replicas":3} Conflict: moving`},
+		{Admin, "PUT /v1/topics/t/replicas", `{"replicas":1,"REPLICAS":3}`, 409, `{"error":"moving"}`,
+			`topic.set-replicas topic t failed {"replicas":3} Conflict: moving`},
 		{Admin, "PUT /v1/topics/t/replicas", `{"replicas":{"a":"SECRET"}}`, 503, "", `topic.set-replicas topic t unknown Service Unavailable`},
 		{Admin, "POST /v1/new?key=SECRET", `{"key":"SECRET"}`, 400, `{"error":"bad SECRET"}`, `http.post path /v1/new failed Bad Request`},
 		{Admin, "POST //v1/new", "", 307, "", ""},

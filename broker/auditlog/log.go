@@ -353,11 +353,14 @@ func (l *Log) Metrics() metrics.Collector {
 	read := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
 	return metrics.Collector{
 		metrics.Counter("audit_events_written_total", "Audit events of this broker that the audit log topic has committed.", read(&l.written)),
-		metrics.Counter("audit_events_logged_total", "Audit events that went to the broker's log, because the topic was late or this is a read replica.", read(&l.logged)),
-		metrics.Counter("audit_events_dropped_total", "Audit events that found no room in the queue while the topic was late. Only the broker's log has them.", read(&l.overflowed)),
+		metrics.Counter("audit_events_logged_total", "Audit events that went to the broker's log, because the topic was late or this is a read replica.",
+			read(&l.logged)),
+		metrics.Counter("audit_events_dropped_total",
+			"Audit events that found no room in the queue while the topic was late. Only the broker's log has them.", read(&l.overflowed)),
 		metrics.Counter("audit_events_suppressed_total", "Refusals over the limits, which the audit log only counts.", read(&l.suppressed)),
 		metrics.Counter("audit_changes_delayed_total", "Requests that waited because their client had spent its budget for audit events.", read(&l.delayed)),
-		metrics.Counter("audit_changes_refused_total", "Requests that were refused because their client had spent its budget for audit events, or filled its part of the queue.", read(&l.refused)),
+		metrics.Counter("audit_changes_refused_total",
+			"Requests that were refused because their client had spent its budget for audit events, or filled its part of the queue.", read(&l.refused)),
 		metrics.Gauge("audit_events_queued", "Audit events that wait for the audit log topic.", func() float64 {
 			n, _, _ := l.waiting(l.cfg.Now())
 			return float64(n)

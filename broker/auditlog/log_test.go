@@ -76,7 +76,8 @@ func (w *world) events(f Filter) (found []Event, requests int) {
 func (w *world) loggedEvents() int { return strings.Count(w.fallback.String(), "audit event") }
 
 func deletion(principal, topic string, o Outcome) Event {
-	return Event{Actor: Actor{Principal: principal, Address: netip.MustParseAddr("10.0.0.7"), Interface: Kafka}, Action: "topic.delete", Resource: Resource{"topic", topic}, Outcome: o}
+	return Event{Actor: Actor{Principal: principal, Address: netip.MustParseAddr("10.0.0.7"), Interface: Kafka},
+		Action: "topic.delete", Resource: Resource{"topic", topic}, Outcome: o}
 }
 
 // The bytes are those of docs/formats/audit-log.md.

@@ -64,7 +64,8 @@ func CheckChange(op cluster.ConfigOp) error {
 }
 
 // ErrProtected is the error for a change to the topic's properties that could remove events.
-var ErrProtected = fmt.Errorf("%w: in %s you can only set retention.ms (-1, or at least %d), local.retention.ms, local.retention.bytes and remote.storage.enable=true, with IncrementalAlterConfigs",
+var ErrProtected = fmt.Errorf("%w: in %s you can only set retention.ms (-1, or at least %d), local.retention.ms, "+
+	"local.retention.bytes and remote.storage.enable=true, with IncrementalAlterConfigs",
 	cluster.ErrPolicy, cluster.AuditLogTopic, retentionMin.Milliseconds())
 
 // Write implements Config.Write. It creates the topic if there is none.

@@ -45,7 +45,8 @@ func (c *Claim) Take(ctx context.Context) (series manifest.Series, err error) {
 		return series, fmt.Errorf("list the bucket: %w", err)
 	}
 	if newest == 0 && c.InUse {
-		return series, fmt.Errorf("bucket %s has no data of cluster %s, which has used a bucket before: check --bucket", c.URL, manifest.ClusterName(c.Layout.ClusterID))
+		return series, fmt.Errorf("bucket %s has no data of cluster %s, which has used a bucket before: check --bucket",
+			c.URL, manifest.ClusterName(c.Layout.ClusterID))
 	}
 	if isNew := newest == 0; isNew || newest == c.Layout.Incarnation {
 		if err := c.Probe(ctx, isNew); err != nil {
@@ -58,7 +59,8 @@ func (c *Claim) Take(ctx context.Context) (series manifest.Series, err error) {
 		}
 	}
 	if newest != c.Layout.Incarnation {
-		return series, fmt.Errorf("%w: the bucket is owned by incarnation %d of this cluster, this data directory belongs to incarnation %d: the cluster was restored or promoted elsewhere; "+
+		return series, fmt.Errorf("%w: the bucket is owned by incarnation %d of this cluster, this data directory belongs to incarnation %d: "+
+			"the cluster was restored or promoted elsewhere; "+
 			"'tidewater replica failback' saves the records that only this directory has", manifest.ErrFenced, newest, c.Layout.Incarnation)
 	}
 	if !c.InUse {

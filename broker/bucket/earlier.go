@@ -102,8 +102,10 @@ func (e *earlier) findLost(ctx context.Context) error {
 		// The store's clock counts whole seconds.
 		if err == nil && quiet >= max(lostAfter, age-2*time.Second) && quiet < age+lostFor {
 			name := manifest.ClusterName(id)
-			lost = &problem.Problem{Cause: fmt.Sprintf("this cluster is new, and the bucket has cluster %s, which stopped shortly before this one was founded", name),
-				Remedy: fmt.Sprintf("if that cluster has lost its disks, stop these brokers and run 'tidewater restore --replica-of %s' on an empty data directory; "+
+			lost = &problem.Problem{Cause: fmt.Sprintf("this cluster is new, and the bucket has cluster %s, "+
+				"which stopped shortly before this one was founded", name),
+				Remedy: fmt.Sprintf("if that cluster has lost its disks, "+
+					"stop these brokers and run 'tidewater restore --replica-of %s' on an empty data directory; "+
 					"if you want a new cluster, this message ends a day after its founding", name)}
 		}
 	}
@@ -129,7 +131,8 @@ func otherClusters(ctx context.Context, store objstore.Store, own manifest.Layou
 // warnOfOthers logs that a cluster which is new to the bucket is not alone in it.
 func (e *earlier) warnOfOthers(ctx context.Context) {
 	if others, _ := otherClusters(ctx, e.cfg.Store, e.cfg.Layout); len(others) > 0 { // findLost reports errors
-		e.cfg.Log.Warn("this cluster is new, and the bucket has other clusters; to continue a lost one, stop this broker and run 'tidewater restore --replica-of ID'",
+		e.cfg.Log.Warn("this cluster is new, and the bucket has other clusters; "+
+			"to continue a lost one, stop this broker and run 'tidewater restore --replica-of ID'",
 			"clusters", len(others), "first", manifest.ClusterName(others[0]))
 	}
 }

@@ -42,7 +42,8 @@ type Fault struct {
 
 // NewEnds returns Ends that know nothing.
 func NewEnds(f Fault) *Ends {
-	return &Ends{fault: f, leaders: map[record.PartitionID]rpc.PartitionMark{}, tables: map[record.PartitionID]record.Offset{}, others: map[int32]manifest.Series{}}
+	return &Ends{fault: f, leaders: map[record.PartitionID]rpc.PartitionMark{},
+		tables: map[record.PartitionID]record.Offset{}, others: map[int32]manifest.Series{}}
 }
 
 // Connect sets the writer of this broker's tail objects, and its series.

@@ -28,7 +28,8 @@ const (
 )
 
 // ErrPromoting reports that a promote has passed the step up to which it can be canceled.
-var ErrPromoting = errors.New("the promote cannot be canceled any more; if it was interrupted, finish it with 'tidewater replica promote' on any read replica, " +
+var ErrPromoting = errors.New("the promote cannot be canceled any more; " +
+	"if it was interrupted, finish it with 'tidewater replica promote' on any read replica, " +
 	"or run 'tidewater restore --take-over' into an empty data directory")
 
 // HandoverConfig is what a Handover needs of its broker. The simulation passes its own.

@@ -40,6 +40,7 @@ func (b *Bucket) pausedProblems() []problem.Problem {
 
 func (b *Bucket) limitMetrics() metrics.Collector {
 	return metrics.Collector{
-		metrics.Gauge("bucket_upload_paused", "1 while this broker's uploads are paused by tidewater.upload.paused.", func() float64 { return metrics.Flag(b.limits().Paused) }),
+		metrics.Gauge("bucket_upload_paused", "1 while this broker's uploads are paused by tidewater.upload.paused.",
+			func() float64 { return metrics.Flag(b.limits().Paused) }),
 	}
 }

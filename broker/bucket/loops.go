@@ -88,7 +88,8 @@ func (b *Bucket) MetadataFailing(now time.Time) (time.Duration, error) {
 func (b *Bucket) Metrics() metrics.Collector {
 	c := metrics.Collector{
 		metrics.Gauge("cache_bytes", "Bytes of bucket data in the disk cache.", func() float64 { return float64(b.cache.Used()) }),
-		metrics.Counter("bucket_merged_segments_total", "Segments that this broker has made of small ones in the bucket.", func() float64 { return float64(b.merges.Load()) }),
+		metrics.Counter("bucket_merged_segments_total", "Segments that this broker has made of small ones in the bucket.",
+			func() float64 { return float64(b.merges.Load()) }),
 		metrics.Gauge("bucket_fenced", "1 if this cluster is fenced because a newer incarnation owns the bucket.", func() float64 {
 			if b.Fenced() {
 				return 1
@@ -248,7 +249,8 @@ func (b *Bucket) scrub(ctx context.Context) error {
 				continue
 			}
 			for _, key := range report.Missing {
-				b.cfg.Log.Error("object is missing from the bucket; uploading it again if the log still has its records", "topic", dir.Topic, "partition", dir.ID.Partition, "object", key)
+				b.cfg.Log.Error("object is missing from the bucket; uploading it again if the log still has its records",
+					"topic", dir.Topic, "partition", dir.ID.Partition, "object", key)
 			}
 			if len(report.Missing) > 0 {
 				led.Archive.RepairObjects()

@@ -82,10 +82,11 @@ func (m *metadata) failing(now time.Time) (time.Duration, error) {
 }
 
 func (m *metadata) metrics() metrics.Collector {
-	return metrics.Collector{metrics.Gauge("metadata_unsaved_seconds", "Time since saving the cluster's metadata to the bucket began to fail; 0 if it works, or if this broker is not the controller.", func() float64 {
-		d, _ := m.failing(time.Now())
-		return d.Seconds()
-	})}
+	return metrics.Collector{metrics.Gauge("metadata_unsaved_seconds",
+		"Time since saving the cluster's metadata to the bucket began to fail; 0 if it works, or if this broker is not the controller.", func() float64 {
+			d, _ := m.failing(time.Now())
+			return d.Seconds()
+		})}
 }
 
 // watchMetadata transfers the controller's leadership while the metadata cannot be saved from here.

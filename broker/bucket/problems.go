@@ -29,11 +29,13 @@ func (b *Bucket) Problems(now time.Time) []problem.Problem {
 func (b *Bucket) failures(now time.Time) []problem.Problem {
 	step := b.handover.newest.Load()
 	if b.Fenced() && step.Action == restore.Promote {
-		return []problem.Problem{{Cause: "this cluster is fenced: a read replica was promoted, and it owns the bucket and the tables; tiered topics here reject all writes",
+		return []problem.Problem{{Cause: "this cluster is fenced: a read replica was promoted, and it owns the bucket and the tables; " +
+			"tiered topics here reject all writes",
 			Remedy: "point clients to the promoted cluster and stop this one; then run 'tidewater replica failback' on each of its brokers"}}
 	}
 	if b.Fenced() {
-		return []problem.Problem{{Cause: "this cluster was restored elsewhere and is fenced: the restored cluster owns the bucket and the tables; tiered topics here reject all writes",
+		return []problem.Problem{{Cause: "this cluster was restored elsewhere and is fenced: " +
+			"the restored cluster owns the bucket and the tables; tiered topics here reject all writes",
 			Remedy: "point clients to the restored cluster and stop this one; 'tidewater replica failback' then saves the records that only this cluster has"}}
 	}
 	if step.Action == restore.Promote {
@@ -42,15 +44,18 @@ func (b *Bucket) failures(now time.Time) []problem.Problem {
 	if step.Action == restore.Stop {
 		left := max(time.Duration(step.ExpiresMs)*time.Millisecond-now.Sub(step.at), 0)
 		return []problem.Problem{{Cause: "a read replica is being promoted: tiered topics here reject all writes",
-			Remedy: fmt.Sprintf("if the promote has failed, writes continue in %s, or at once after 'tidewater replica cancel-promote'", left.Round(time.Second))}}
+			Remedy: fmt.Sprintf("if the promote has failed, writes continue in %s, or at once after 'tidewater replica cancel-promote'",
+				left.Round(time.Second))}}
 	}
 	if d, err := b.MetadataFailing(now); d >= awayAfter {
-		return []problem.Problem{{Cause: fmt.Sprintf("the cluster's metadata has not been saved to the bucket for %s, by any broker: %v", d.Round(time.Second), err),
+		return []problem.Problem{{Cause: fmt.Sprintf("the cluster's metadata has not been saved to the bucket for %s, by any broker: %v",
+			d.Round(time.Second), err),
 			Remedy: "make the bucket reachable; until then, a restore would lose newly created topics with their records, users and ACLs"}}
 	}
 	if what, since, err := b.failing(now, awayAfter); err != nil {
 		return []problem.Problem{{Cause: fmt.Sprintf("%s for %s: %v", what, now.Sub(since).Round(time.Second), err),
-			Remedy: "make the bucket reachable, and check that its credentials can list, read, write and delete; no acked record is lost, but a restore would lose the newest records, and local disks fill up"}}
+			Remedy: "make the bucket reachable, and check that its credentials can list, read, write and delete; " +
+				"no acked record is lost, but a restore would lose the newest records, and local disks fill up"}}
 	}
 	return nil
 }

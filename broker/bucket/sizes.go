@@ -66,7 +66,8 @@ func (b *Bucket) sizeMetrics() metrics.Collector {
 			func() []metrics.Sample { return byTopic(func(a archived) int64 { return a.p.LocalBytes() }) }),
 		metrics.Gauges("topic_bucket_bytes", "Bytes of a tiered topic's segments in the bucket, in the partitions that this broker leads.", topic,
 			ofLed(func(s logio.TieredSize) int64 { return max(s.BucketBytes, 0) })),
-		metrics.Gauges("topic_upload_waiting_bytes", "Bytes of a tiered topic that are in no segment of the bucket yet and so cannot leave the disk, in the partitions that this broker leads.", topic,
+		metrics.Gauges("topic_upload_waiting_bytes",
+			"Bytes of a tiered topic that are in no segment of the bucket yet and so cannot leave the disk, in the partitions that this broker leads.", topic,
 			ofLed(func(s logio.TieredSize) int64 { return s.WaitingBytes })),
 	}
 }

@@ -37,7 +37,8 @@ func TestRepairOutlivesItsTarget(t *testing.T) {
 		w.register(4, 1)
 		for range 4 {
 			w.begin()
-			if m := w.s.v.PartitionOf(id).Move; m != nil && (m.Joining || !slices.ContainsFunc(with(w.s.v.PartitionOf(id).Replicas, m.Adding), w.balancer().gone)) {
+			if m := w.s.v.PartitionOf(id).Move; m != nil &&
+				(m.Joining || !slices.ContainsFunc(with(w.s.v.PartitionOf(id).Replicas, m.Adding), w.balancer().gone)) {
 				w.apply(&StepMove{Partition: id, Adding: m.Adding, Removing: m.Removing})
 				w.apply(&StepMove{Partition: id, Adding: m.Adding, Removing: m.Removing, Done: true})
 			}

@@ -240,10 +240,12 @@ func TestJoinRefuses(t *testing.T) {
 		return &Membership{Identity: Identity{ClusterID: [16]byte{id}, Incarnation: 1}, Node: 9, Replica: 1}
 	}
 	for name, answers := range map[string][]seedAnswer{
-		"two clusters": {{addr: "a", hello: hello{Node: 3, Seeds: hash, Member: member(1)}}, {addr: "b", hello: hello{Node: 4, Seeds: hash, Member: member(2)}}},
+		"two clusters": {{addr: "a", hello: hello{Node: 3, Seeds: hash, Member: member(1)}},
+			{addr: "b", hello: hello{Node: 4, Seeds: hash, Member: member(2)}}},
 		"two brokers of one id": {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash}},
 			{addr: "b", hello: hello{Node: 1, Disk: [16]byte{2}, Seeds: hash}}},
-		"two restores": {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash, Brings: true}}, {addr: "b", hello: hello{Node: 2, Seeds: hash, Brings: true}}},
+		"two restores": {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash, Brings: true}},
+			{addr: "b", hello: hello{Node: 2, Seeds: hash, Brings: true}}},
 	} {
 		j := NewJoiner(JoinConfig{Registration: me, Seeds: seeds}, nil)
 		if _, err := j.decide(answers); !errors.Is(err, ErrFenced) {
@@ -253,8 +255,10 @@ func TestJoinRefuses(t *testing.T) {
 	for name, answers := range map[string][]seedAnswer{
 		"a seed is silent": {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash}}, {addr: "b", err: errCut}},
 		"another list":     {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash}}, {addr: "b", hello: hello{Node: 2, Seeds: [32]byte{1}}}},
-		"another founds":   {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash}}, {addr: "b", hello: hello{Node: 0, Disk: [16]byte{2}, Seeds: hash}}},
-		"I am no seed":     {{addr: "a", hello: hello{Node: 2, Disk: [16]byte{2}, Seeds: hash}}, {addr: "b", hello: hello{Node: 3, Disk: [16]byte{3}, Seeds: hash}}},
+		"another founds": {{addr: "a", hello: hello{Node: 1, Disk: [16]byte{1}, Seeds: hash}},
+			{addr: "b", hello: hello{Node: 0, Disk: [16]byte{2}, Seeds: hash}}},
+		"I am no seed": {{addr: "a", hello: hello{Node: 2, Disk: [16]byte{2}, Seeds: hash}},
+			{addr: "b", hello: hello{Node: 3, Disk: [16]byte{3}, Seeds: hash}}},
 	} {
 		j := NewJoiner(JoinConfig{Registration: me, Seeds: seeds}, nil)
 		if d, err := j.decide(answers); err == nil || errors.Is(err, ErrFenced) {

@@ -67,7 +67,8 @@ func (c *Controller) cede(ctx context.Context, s spaces, cutOff bool) error {
 			return
 		}
 		if to := controllerHeir(c.View(), p.Members(), own, of); to != 0 {
-			c.cfg.Log.Warn("transferring controller leadership to a broker that can do its work", "replica", to, "disk_full", own.full, "bucket_out_of_reach", own.cutOff)
+			c.cfg.Log.Warn("transferring controller leadership to a broker that can do its work",
+				"replica", to, "disk_full", own.full, "bucket_out_of_reach", own.cutOff)
 			p.Transfer(to)
 		}
 	})

@@ -128,7 +128,8 @@ func TestNoLeaderIsSaid(t *testing.T) {
 		ctx, stop := context.WithTimeout(context.Background(), 3*time.Second)
 		defer stop()
 		_, err := w.node(1).c.CreateTopic(ctx, TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1}, false)
-		if !errors.Is(err, ErrNotController) || !strings.Contains(err.Error(), "1 of 3 brokers answer") || strings.Count(err.Error(), ErrNotController.Error()) != 1 {
+		if !errors.Is(err, ErrNotController) || !strings.Contains(err.Error(), "1 of 3 brokers answer") ||
+			strings.Count(err.Error(), ErrNotController.Error()) != 1 {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -581,7 +582,8 @@ func TestNewDiskIsNoVoterYet(t *testing.T) {
 		if q, err := c.Quorum(ctx); err != nil || len(q.Voters) != 3 || q.Voters[0].Node != NoLeader {
 			t.Errorf("%+v, %v", q, err)
 		}
-		if err := c.SetMaintenance(ctx, w.leader().id, true, false); !errors.Is(err, ErrInvalidRequest) || !strings.Contains(err.Error(), "the controller would lose") || !strings.Contains(err.Error(), "new disk") {
+		if err := c.SetMaintenance(ctx, w.leader().id, true, false); !errors.Is(err, ErrInvalidRequest) ||
+			!strings.Contains(err.Error(), "the controller would lose") || !strings.Contains(err.Error(), "new disk") {
 			t.Errorf("maintenance of another: %v", err)
 		}
 		f.start()

@@ -187,7 +187,8 @@ func TestOnlyReplicasMakeTopicsThatFollow(t *testing.T) {
 	follows := map[string]string{"tidewater.readreplica": "s3://bucket/prefix"}
 	_, err := c.CreateTopic(ctx, TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1, Configs: follows}, false)
 	refused("create", err)
-	_, err = c.CreateTopic(ctx, TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1, Configs: map[string]string{"redpanda.remote.readreplica": "s3://bucket"}}, true)
+	_, err = c.CreateTopic(ctx, TopicSpec{Name: "t", Partitions: 1, ReplicationFactor: 1,
+		Configs: map[string]string{"redpanda.remote.readreplica": "s3://bucket"}}, true)
 	refused("validate by another name", err)
 	id := mustCreate(t, c, "t", 1).ID
 	refused("alter", c.AlterTopicConfigs(ctx, id, []ConfigOp{{ConfigSet, "tidewater.readreplica", "s3://bucket/prefix"}}, false))
@@ -574,7 +575,8 @@ func TestStoreOfAnotherLevelIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, err = openStore(fs, "c", slog.New(slog.DiscardHandler))
-	if want := fmt.Sprintf("works at feature level %d, this build at %d to %d", FeatureLevelMax+1, FeatureLevelMin, FeatureLevelMax); !errors.Is(err, ErrFenced) || !strings.Contains(err.Error(), want) {
+	if want := fmt.Sprintf("works at feature level %d, this build at %d to %d",
+		FeatureLevelMax+1, FeatureLevelMin, FeatureLevelMax); !errors.Is(err, ErrFenced) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
@@ -587,7 +589,8 @@ func TestFeatureLevelIsRaisedByAll(t *testing.T) {
 		_, err := s.Apply(s.v.applied+1, 1, RequestID{}, cmd)
 		return err
 	}
-	if err := apply(&Bootstrap{Identity: Identity{[16]byte{1}, 1}, FeatureLevel: 1, Founders: []Member{{Node: 1, Replica: 1}, {Node: 2, Replica: 2}}}); err != nil {
+	if err := apply(&Bootstrap{Identity: Identity{[16]byte{1}, 1}, FeatureLevel: 1,
+		Founders: []Member{{Node: 1, Replica: 1}, {Node: 2, Replica: 2}}}); err != nil {
 		t.Fatal(err)
 	}
 	join := func(node int32, least, most uint32) error {
@@ -649,7 +652,8 @@ func TestSecurityNeedsItsLevel(t *testing.T) {
 	c, _, _ := cluster(t, 1)
 	v := *c.View()
 	v.featureLevel = levelSecurity - 1
-	if err := (planner{v: &v}).secured(levelSecurity, 1, 10, "ACLs"); !errors.Is(err, ErrLevelTooLow) || !strings.Contains(err.Error(), "tidewater features raise") {
+	if err := (planner{v: &v}).secured(levelSecurity, 1, 10, "ACLs"); !errors.Is(err, ErrLevelTooLow) ||
+		!strings.Contains(err.Error(), "tidewater features raise") {
 		t.Errorf("got %v", err)
 	}
 	if err := (planner{v: c.View()}).secured(levelSecurity, 11, 10, "ACLs"); !errors.Is(err, ErrPolicy) {

@@ -162,7 +162,8 @@ func TestDelegationsAreRefused(t *testing.T) {
 		other := alice.Until(p.cfg.Now().UnixMilli())
 		v.delegations[string(rune(i))] = other
 	}
-	if err := p.canDelegate(&auth.Delegation{Owner: "User:bob", Requester: "User:bob"}); !errors.Is(err, ErrPolicy) || !strings.Contains(err.Error(), "reserved for administrators") {
+	if err := p.canDelegate(&auth.Delegation{Owner: "User:bob", Requester: "User:bob"}); !errors.Is(err, ErrPolicy) ||
+		!strings.Contains(err.Error(), "reserved for administrators") {
 		t.Errorf("a user gets one of the administrators' tokens: %v", err)
 	}
 	if err := admin.canDelegate(&alice); err != nil {

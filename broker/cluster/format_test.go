@@ -50,9 +50,11 @@ func samples() map[string]Command {
 		"set-broker-mode-6": &SetBrokerMode{Node: 2, Maintenance: true, KeepDraining: true},
 		"set-broker-mode-7": &SetBrokerMode{Node: 2, Maintenance: true, KeepDraining: true, CountsOn: []int32{1, 3}},
 		"unregister-broker": &UnregisterBroker{Node: 2},
-		"recover": &Recover{Node: 1, Controller: 9, Lost: []LostBroker{{Node: 2, Disk: [16]byte{5}}}, Partitions: []RecoveredReplica{{Partition: record.PartitionID{Topic: id}, From: 4, To: 8}},
+		"recover": &Recover{Node: 1, Controller: 9, Lost: []LostBroker{{Node: 2, Disk: [16]byte{5}}},
+			Partitions:     []RecoveredReplica{{Partition: record.PartitionID{Topic: id}, From: 4, To: 8}},
 			ReplicaIDFloor: 10, ControllerIDFloor: 11, ProducerIDFloor: 12},
-		"recover-8": &Recover{Node: 1, Partitions: []RecoveredReplica{{Partition: record.PartitionID{Topic: id}, From: 4, To: 8, Cut: LogCut{Epoch: 65, End: 100}}}},
+		"recover-8": &Recover{Node: 1,
+			Partitions: []RecoveredReplica{{Partition: record.PartitionID{Topic: id}, From: 4, To: 8, Cut: LogCut{Epoch: 65, End: 100}}}},
 		"alter-credentials": &AlterCredentials{Set: []*UserCredential{sampleCredential()}, Remove: []*UserCredential{{User: "bob",
 			Credential: auth.Credential{Mechanism: auth.ScramSHA512, Salt: []byte{}, StoredKey: []byte{}, ServerKey: []byte{}}}}},
 		"alter-acls": &AlterACLs{Add: []auth.ACL{sampleACL()}, Remove: []auth.ACL{{Resource: auth.Cluster, Pattern: auth.Literal, Name: auth.ClusterName,
@@ -61,11 +63,13 @@ func samples() map[string]Command {
 			Limits: []QuotaLimit{{Kind: quota.Connections}}}}},
 		"set-delegation":       &SetDelegation{Token: sampleDelegation(), WasMs: 4, OverMs: 2},
 		"set-resource-configs": &SetResourceConfigs{sampleResource()},
-		"restore-topic-7": &Restore{Topics: []*Topic{{ID: id, Name: "t", Partitions: []Partition{{Leader: NoLeader, LeaderEpoch: 1004}, {Leader: NoLeader, LeaderEpoch: 1005,
-			Cuts: []LogCut{{Epoch: 1001, End: 50}, {Epoch: 1005, End: 100}}}}}}},
-		"create-secret":      &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
-		"restore-9":          &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
-		"mount-topic":        &MountTopic{CreateTopic: CreateTopic{ID: id, Name: "t", CreatedMs: 4, Assignment: [][]int32{{1, 2}}, Configs: map[string]string{"a": "b"}}},
+		"restore-topic-7": &Restore{Topics: []*Topic{{ID: id, Name: "t",
+			Partitions: []Partition{{Leader: NoLeader, LeaderEpoch: 1004}, {Leader: NoLeader, LeaderEpoch: 1005,
+				Cuts: []LogCut{{Epoch: 1001, End: 50}, {Epoch: 1005, End: 100}}}}}}},
+		"create-secret": &CreateSecret{bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"restore-9":     &Restore{Secret: bytes.Repeat([]byte{0xab}, clusterSecretBytes)},
+		"mount-topic": &MountTopic{CreateTopic: CreateTopic{ID: id, Name: "t", CreatedMs: 4,
+			Assignment: [][]int32{{1, 2}}, Configs: map[string]string{"a": "b"}}},
 		"close-topic":        &CloseTopic{Topic: id, Open: true},
 		"release-topic":      &ReleaseTopic{Deletion: Deletion{Topic: id, Partitions: 3, KeepObjects: true}, ClosedAt: 9, ConfigVersion: 2},
 		"register-broker-11": &RegisterBroker{Registration: Registration{ID: 1, Defaults: map[string]string{"k": "v"}}},
@@ -79,7 +83,8 @@ func samples() map[string]Command {
 }
 
 func sampleCredential() *UserCredential {
-	return &UserCredential{User: "alice", Credential: auth.Credential{Mechanism: auth.ScramSHA256, Iterations: 4096, Salt: []byte{1}, StoredKey: []byte{2}, ServerKey: []byte{3}}}
+	return &UserCredential{User: "alice", Credential: auth.Credential{Mechanism: auth.ScramSHA256,
+		Iterations: 4096, Salt: []byte{1}, StoredKey: []byte{2}, ServerKey: []byte{3}}}
 }
 
 func sampleACL() auth.ACL {
@@ -96,7 +101,8 @@ func sampleResource() ResourceConfig {
 }
 
 func sampleDelegation() *auth.Delegation {
-	return auth.Delegation{ID: "id", Owner: "User:alice", Requester: "User:bob", Renewers: []auth.Principal{"User:carol"}, IssuedMs: 3, ExpiresMs: 5, EndsMs: 7}.WithSecret([]byte{9, 8})
+	return auth.Delegation{ID: "id", Owner: "User:alice", Requester: "User:bob", Renewers: []auth.Principal{"User:carol"},
+		IssuedMs: 3, ExpiresMs: 5, EndsMs: 7}.WithSecret([]byte{9, 8})
 }
 
 func sampleTopic() *Topic {

@@ -87,7 +87,8 @@ func (d *duties) step(ctx context.Context) error {
 	var errs []error
 	// Space comes first because leaders needs it. A duty that is outdated by another change
 	// (ErrConflict), or by the loss of leadership (ErrNotController), plans again in the next step.
-	for _, duty := range []func(context.Context, time.Time) error{d.bootstrap, d.secret, d.space, d.liveness, d.voters, d.moves, d.balance, d.leaders, d.succession} {
+	for _, duty := range []func(context.Context, time.Time) error{d.bootstrap, d.secret, d.space,
+		d.liveness, d.voters, d.moves, d.balance, d.leaders, d.succession} {
 		if err := duty(ctx, now); err != nil && !errors.Is(err, ErrNotController) && !errors.Is(err, ErrConflict) {
 			errs = append(errs, err)
 		}

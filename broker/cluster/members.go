@@ -62,7 +62,8 @@ func (c *Controller) register(ctx context.Context, r Registration) (*Broker, err
 		if err := c.AlterBrokerConfigs(ctx, ClusterDefault, ops, false); err != nil {
 			return nil, err
 		}
-		c.cfg.Log.Warn("this broker's kafka-properties would keep less than the restored cluster; cluster-wide properties override them ('tidewater cluster properties')", "properties", ops)
+		c.cfg.Log.Warn("this broker's kafka-properties would keep less than the restored cluster; "+
+			"cluster-wide properties override them ('tidewater cluster properties')", "properties", ops)
 	}
 	result, err := c.do(ctx, &RegisterBroker{Registration: r})
 	if err != nil {

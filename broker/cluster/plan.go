@@ -54,7 +54,8 @@ func (p planner) checkTieredCompaction(topic string, s *topicconfig.Settings) []
 	case InternalTopic(topic):
 		fault.Reason = "a restore needs all records of this topic, and its coordinator keeps it short"
 	case p.v.featureLevel < LevelTieredCompaction:
-		fault.Reason = fmt.Sprintf("a tiered topic can be compacted from feature level %d on: upgrade all brokers and read replicas, then run 'tidewater features raise'", LevelTieredCompaction)
+		fault.Reason = fmt.Sprintf("a tiered topic can be compacted from feature level %d on: "+
+			"upgrade all brokers and read replicas, then run 'tidewater features raise'", LevelTieredCompaction)
 	default:
 		return nil
 	}

@@ -38,7 +38,8 @@ func TestQuorum(t *testing.T) {
 		}
 		for _, r := range q.Voters {
 			ago := time.Now().UnixMilli() - r.CaughtUpMs
-			if behind := r.Node == f.id; behind != (r.Match < q.Committed) || behind != (ago > 55_000) || behind != (r.HeardMs < before+30_000) || r.CaughtUpMs < 0 {
+			if behind := r.Node == f.id; behind != (r.Match < q.Committed) || behind != (ago > 55_000) ||
+				behind != (r.HeardMs < before+30_000) || r.CaughtUpMs < 0 {
 				t.Errorf("%+v, committed %d, crashed at %d", r, q.Committed, before)
 			}
 		}
@@ -46,7 +47,8 @@ func TestQuorum(t *testing.T) {
 }
 
 func sampleQuorum() *Quorum {
-	return &Quorum{Leader: 2, Term: 7, Committed: 300, Voters: []QuorumReplica{{2, 301, 1000, 1000}, {1, 300, 900, -1}}, Observers: []QuorumReplica{{3, 9, -1, -1}}}
+	return &Quorum{Leader: 2, Term: 7, Committed: 300, Voters: []QuorumReplica{{2, 301, 1000, 1000}, {1, 300, 900, -1}},
+		Observers: []QuorumReplica{{3, 9, -1, -1}}}
 }
 
 // The bytes of a call that brokers of different builds make to each other.

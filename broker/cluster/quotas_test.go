@@ -26,7 +26,8 @@ func TestAlterQuotas(t *testing.T) {
 	alter(false, QuotaLimit{quota.ProducerBytes, 1000}, QuotaLimit{quota.Mutations, 3})
 	before := c.View()
 	alter(false, QuotaLimit{quota.ProducerBytes, 0}, QuotaLimit{quota.ConsumerBytes, 5})
-	for v, want := range map[*View]quota.Limits{before: {quota.ProducerBytes: 1000, quota.Mutations: 3}, c.View(): {quota.ConsumerBytes: 5, quota.Mutations: 3}} {
+	for v, want := range map[*View]quota.Limits{before: {quota.ProducerBytes: 1000, quota.Mutations: 3},
+		c.View(): {quota.ConsumerBytes: 5, quota.Mutations: 3}} {
 		table := v.Quotas()
 		if got := table.Limits(alice); got != want {
 			t.Errorf("%v, want %v", got, want)
@@ -56,7 +57,8 @@ func TestQuotasAreRefused(t *testing.T) {
 	}
 	v := *c.View()
 	v.featureLevel = levelQuotas - 1
-	if err := (planner{v: &v}).secured(levelQuotas, 1, 10, "entities with quotas"); !errors.Is(err, ErrLevelTooLow) || !strings.Contains(err.Error(), "quotas need level 4") {
+	if err := (planner{v: &v}).secured(levelQuotas, 1, 10, "entities with quotas"); !errors.Is(err, ErrLevelTooLow) ||
+		!strings.Contains(err.Error(), "quotas need level 4") {
 		t.Errorf("below the level: %v", err)
 	}
 }

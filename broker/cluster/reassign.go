@@ -156,7 +156,8 @@ func (v *View) drainable(node int32) error {
 	for _, t := range v.Topics() {
 		for i := range t.Partitions {
 			if n := len(t.Partitions[i].Target()); n > left {
-				return fmt.Errorf("%w: topic %s has %d replicas, and %d brokers would be left to hold them: add a broker first, or give the topic fewer replicas",
+				return fmt.Errorf("%w: topic %s has %d replicas, and %d brokers would be left to hold them: "+
+					"add a broker first, or give the topic fewer replicas",
 					ErrInvalidRequest, t.Name, n, left)
 			}
 		}

@@ -120,7 +120,8 @@ func PlanRecovery(v *View, node int32, lost []int32, groups []journal.Group) (*R
 				r.Gone = append(r.Gone, id)
 			default:
 				r.Command.Partitions = append(r.Command.Partitions, RecoveredReplica{Partition: id, From: own.ID, To: next})
-				r.Groups = append(r.Groups, ReformedGroup{ID: id, Replica: next, AboveTerm: max(g.HardState.Term, uint64(max(p.LeaderEpoch, 0))) + recoverTermGap})
+				r.Groups = append(r.Groups,
+					ReformedGroup{ID: id, Replica: next, AboveTerm: max(g.HardState.Term, uint64(max(p.LeaderEpoch, 0))) + recoverTermGap})
 				next++
 			}
 		}

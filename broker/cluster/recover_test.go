@@ -55,7 +55,8 @@ func TestRecoveryTakesOnlyWhatIsLost(t *testing.T) {
 	if _, err := s.Apply(99, 1, RequestID{}, &SetLiveness{NowMs: 1, Offline: []int32{2}, Online: []int32{3}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := PlanRecovery(s.View(), 1, []int32{2, 3}, groups); !errors.Is(err, ErrNoRecovery) || !strings.Contains(err.Error(), "broker 3 answers the controller") {
+	if _, err := PlanRecovery(s.View(), 1, []int32{2, 3}, groups); !errors.Is(err, ErrNoRecovery) ||
+		!strings.Contains(err.Error(), "broker 3 answers the controller") {
 		t.Errorf("a broker that the controller hears is given up: %v", err)
 	}
 	s.v.brokers[3].Offline = true
@@ -96,7 +97,8 @@ func TestRecoveryTakesOnlyWhatIsLost(t *testing.T) {
 	}
 
 	// Again it changes nothing, also when a lost broker has joined with a new disk.
-	if _, err := s.Apply(101, 9, RequestID{}, &RegisterBroker{Registration: Registration{ID: 2, Disk: [16]byte{77}, FeatureMin: 1, FeatureMax: 1}}); err != nil {
+	if _, err := s.Apply(101, 9, RequestID{},
+		&RegisterBroker{Registration: Registration{ID: 2, Disk: [16]byte{77}, FeatureMin: 1, FeatureMax: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Apply(102, 9, RequestID{}, &plan.Command); err != nil {

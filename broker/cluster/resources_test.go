@@ -96,7 +96,8 @@ func TestResourceConfigsAreRefused(t *testing.T) {
 			t.Errorf("%s=%s of %v: %v", tt.name, tt.value, tt.r, err)
 		}
 	}
-	if err := c.AlterResourceConfigs(context.Background(), Resource{Group, "g"}, []ConfigOp{{ConfigAppend, "consumer.session.timeout.ms", "1"}}, false); !errors.Is(err, ErrInvalidConfig) {
+	if err := c.AlterResourceConfigs(context.Background(), Resource{Group, "g"},
+		[]ConfigOp{{ConfigAppend, "consumer.session.timeout.ms", "1"}}, false); !errors.Is(err, ErrInvalidConfig) {
 		t.Errorf("append to a number: %v", err)
 	}
 	v := *c.View()

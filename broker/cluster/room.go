@@ -54,7 +54,8 @@ func (c *Controller) checkRoom(cmd Command, by asker) error {
 	if more = v.grows(cmd); more <= 0 || m.bytes+more <= limit {
 		return nil
 	}
-	return fmt.Errorf("%w: the cluster's metadata takes %d bytes and would take %d, at most %d are allowed; most of it are %s: remove some that are not needed%s",
+	return fmt.Errorf("%w: the cluster's metadata takes %d bytes and would take %d, at most %d are allowed; "+
+		"most of it are %s: remove some that are not needed%s",
 		ErrPolicy, m.bytes, m.bytes+more, limit, m.most, by.reserveText())
 }
 

@@ -19,7 +19,8 @@ func TestDeletionNeedsNoRoom(t *testing.T) {
 	c.roomBytes = 16 << 10
 	var err error
 	for i := 0; i < 2000 && err == nil; i++ {
-		_, err = c.CreateTopic(t.Context(), TopicSpec{Name: fmt.Sprint(i, strings.Repeat("t", 200)), Partitions: 1, ReplicationFactor: 1, Configs: map[string]string{"tidewater.iceberg.delete": "false", "remote.storage.enable": "true", "tidewater.iceberg.mode": "key_value"}}, false)
+		_, err = c.CreateTopic(t.Context(), TopicSpec{Name: fmt.Sprint(i, strings.Repeat("t", 200)), Partitions: 1, ReplicationFactor: 1,
+			Configs: map[string]string{"tidewater.iceberg.delete": "false", "remote.storage.enable": "true", "tidewater.iceberg.mode": "key_value"}}, false)
 	}
 	if !errors.Is(err, ErrPolicy) {
 		t.Fatal(err)
@@ -40,7 +41,8 @@ func TestStateHasBounds(t *testing.T) {
 		most   string
 	}{
 		"groups": {func(c *Controller, i int) error {
-			return c.ReplaceResourceConfigs(t.Context(), Resource{Group, fmt.Sprint(i, strings.Repeat("g", 200))}, map[string]string{"consumer.heartbeat.interval.ms": "6000"}, false)
+			return c.ReplaceResourceConfigs(t.Context(), Resource{Group, fmt.Sprint(i, strings.Repeat("g", 200))},
+				map[string]string{"consumer.heartbeat.interval.ms": "6000"}, false)
 		}, func(c *Controller) error {
 			for _, g := range c.View().Resources(Group)[:20] {
 				if err := c.ReplaceResourceConfigs(t.Context(), Resource{Group, g}, nil, false); err != nil {

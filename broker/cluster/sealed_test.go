@@ -100,7 +100,8 @@ func TestSealedCredentialsBelongToTheirUser(t *testing.T) {
 	forged := *read.credentials[credentialKey("eve", admin.Mechanism)]
 	forged.User = "admin"
 	read.credentials[credentialKey("admin", admin.Mechanism)] = &forged
-	if opened, locked, err := read.Unseal(testKeys(t)); !errors.Is(err, keyring.ErrDamaged) || !slices.Equal(locked, []string{"admin"}) || len(opened.credentials) != 1 {
+	if opened, locked, err := read.Unseal(testKeys(t)); !errors.Is(err, keyring.ErrDamaged) ||
+		!slices.Equal(locked, []string{"admin"}) || len(opened.credentials) != 1 {
 		t.Errorf("locked are %v, %v", locked, err)
 	}
 }

@@ -132,13 +132,15 @@ const namedMax = 5
 func SuccessionProblems(v *View) (found []problem.Problem) {
 	if !v.Settings().DefaultsConfirmed {
 		found = append(found, problem.Problem{
-			Cause: "retention and compaction are paused, nothing leaves the bucket, and disks may fill up: the bucket does not have the topic defaults of the cluster that was restored or promoted",
+			Cause: "retention and compaction are paused, nothing leaves the bucket, and disks may fill up: " +
+				"the bucket does not have the topic defaults of the cluster that was restored or promoted",
 			Remedy: "give all brokers the kafka-properties, delete-grace and restore-window of the old cluster, then run 'tidewater cluster properties --set " +
 				kafkaconfig.DefaultsConfirmed + "=true'"})
 	}
 	for _, name := range SetAside(v) {
 		found = append(found, problem.Problem{
-			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: a restore or promote has left it in the bucket, because it is damaged or still has to be copied", name),
+			Cause: fmt.Sprintf("topic %s is set aside and accepts no records: "+
+				"a restore or promote has left it in the bucket, because it is damaged or still has to be copied", name),
 			Remedy: fmt.Sprintf("put back any object that the restore named; unless a copy is under way, run 'tidewater topic restore %s --at TIME' "+
 				"with the time of the restore's --at, or one just before the restore; "+
 				"to give the topic up, remove it from %s with 'tidewater cluster properties'", name, kafkaconfig.TopicsSetAside)})

@@ -179,12 +179,13 @@ func (n *node) follow(ctx context.Context, c *Controller, host *multiraft.Host) 
 					n.tapes[id] = state
 				}
 				n.w.mu.Unlock()
-				gc := multiraft.GroupConfig{ID: id, Replica: r.ID, Voters: t.Partitions[i].Voters(), FloorTerm: uint64(max(t.Partitions[i].LeaderEpoch, 0)), NodeOf: func(replica uint64) (int32, bool) {
-					if p := c.View().PartitionOf(id); p != nil {
-						return p.NodeOf(replica)
-					}
-					return 0, false
-				}}
+				gc := multiraft.GroupConfig{ID: id, Replica: r.ID, Voters: t.Partitions[i].Voters(),
+					FloorTerm: uint64(max(t.Partitions[i].LeaderEpoch, 0)), NodeOf: func(replica uint64) (int32, bool) {
+						if p := c.View().PartitionOf(id); p != nil {
+							return p.NodeOf(replica)
+						}
+						return 0, false
+					}}
 				if t.Partitions[i].Joining() {
 					gc.Origin, gc.Voters = multiraft.Joining, nil
 				}

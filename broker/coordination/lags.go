@@ -56,7 +56,8 @@ func (c *Coordinators) UpdateLags(ctx context.Context) { c.lags.step(ctx, c) }
 
 // Metrics say how far the groups coordinated here are behind, and what the coordinators wait for.
 func (c *Coordinators) Metrics() metrics.Collector {
-	return append(c.lags.metrics(), metrics.Gauges("coordinator_pending_writes", "Writes of the group or the transaction coordinator that wait for their commit.", []string{"coordinator"},
+	return append(c.lags.metrics(), metrics.Gauges("coordinator_pending_writes",
+		"Writes of the group or the transaction coordinator that wait for their commit.", []string{"coordinator"},
 		func() []metrics.Sample {
 			return []metrics.Sample{metrics.Of(float64(c.Groups.PendingWrites()), "group"), metrics.Of(float64(c.Transactions.PendingWrites()), "transaction")}
 		}))
@@ -159,17 +160,22 @@ func (l *lags) metrics() metrics.Collector {
 		}
 	}
 	return metrics.Collector{
-		metrics.Gauges("group_lag_records", "Records of a topic that a consumer group has not committed yet, or a share group has not finished, in the partitions that it has started to read. The group's coordinator reports it, every ten seconds.", labels, read(func(l *groupLag) record.Offset { return l.sum })),
-		metrics.Gauges("group_lag_records_max", "The same for the partition with the highest lag.", labels, read(func(l *groupLag) record.Offset { return l.most })),
-		metrics.Gauge("group_offsets_ahead", "Committed offsets beyond the end of their log. Such a group read records that were lost later, and will skip new ones; 'tidewater group describe' lists the partitions.", func() float64 {
+		metrics.Gauges("group_lag_records",
+			"Records of a topic that a consumer group has not committed yet, or a share group has not finished, in the partitions that it has started to "+
+				"read. The group's coordinator reports it, every ten seconds.", labels, read(func(l *groupLag) record.Offset { return l.sum })),
+		metrics.Gauges("group_lag_records_max", "The same for the partition with the highest lag.",
+			labels, read(func(l *groupLag) record.Offset { return l.most })),
+		metrics.Gauge("group_offsets_ahead", "Committed offsets beyond the end of their log. "+
+			"Such a group read records that were lost later, and will skip new ones; 'tidewater group describe' lists the partitions.", func() float64 {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			return float64(l.ahead)
 		}),
-		metrics.Gauge("group_lags_left_out", "Pairs of group and topic that this broker does not report, because it reports only the thousand with the highest lag.", func() float64 {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			return float64(l.leftOut)
-		}),
+		metrics.Gauge("group_lags_left_out",
+			"Pairs of group and topic that this broker does not report, because it reports only the thousand with the highest lag.", func() float64 {
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				return float64(l.leftOut)
+			}),
 	}
 }

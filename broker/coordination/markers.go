@@ -88,7 +88,8 @@ const epochTag = logio.BeganTag + 1
 // Request returns the request that brings a marker to the leader. Kafka's WriteTxnMarkers has no
 // fields for some of what a marker needs here, so they travel as tags.
 func (d *Delivery) Request(m logio.Marker) *kmsg.WriteTxnMarkersRequest {
-	one := kmsg.WriteTxnMarkersRequestMarker{ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Committed: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}
+	one := kmsg.WriteTxnMarkersRequestMarker{ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch,
+		Committed: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}
 	if m.Raised {
 		one.TransactionVersion = 2
 	}
@@ -150,7 +151,8 @@ func NewMarking(req *kmsg.WriteTxnMarkersRequest) *Marking {
 	out := &Marking{}
 	for i := range req.Markers {
 		x := &req.Markers[i]
-		m := logio.Marker{ProducerID: x.ProducerID, ProducerEpoch: x.ProducerEpoch, Commit: x.Committed, CoordinatorEpoch: x.CoordinatorEpoch, Raised: x.TransactionVersion >= 2}
+		m := logio.Marker{ProducerID: x.ProducerID, ProducerEpoch: x.ProducerEpoch, Commit: x.Committed,
+			CoordinatorEpoch: x.CoordinatorEpoch, Raised: x.TransactionVersion >= 2}
 		m.Began, m.Places = kafka.Tag(&x.UnknownTags, logio.BeganTag), kafka.TagText(&x.UnknownTags, logio.PlacesTag)
 		var to []Destination
 		for _, t := range x.Topics {
@@ -216,7 +218,8 @@ func (r *Marking) Response() *kmsg.WriteTxnMarkersResponse {
 			if !one.ended[p.Place] {
 				answer.ErrorCode = kerr.NotLeaderForPartition.Code
 			}
-			out.Topics = append(out.Topics, kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: p.Topic, Partitions: []kmsg.WriteTxnMarkersResponseMarkerTopicPartition{answer}})
+			out.Topics = append(out.Topics, kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: p.Topic,
+				Partitions: []kmsg.WriteTxnMarkersResponseMarkerTopicPartition{answer}})
 		}
 		resp.Markers = append(resp.Markers, out)
 	}

@@ -193,7 +193,8 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 // producible returns the log to append to.
 func (s *Server) producible(r *request, acks logio.Acks, t producedTopic, partition int32) (log Partition, topic topicRef, err error) {
 	if r.version < produceVersionMin {
-		return nil, topic, refuse(kerr.UnsupportedVersion, fmt.Sprintf("Produce v%d is not supported, the oldest supported version is v%d", r.version, produceVersionMin))
+		return nil, topic, refuse(kerr.UnsupportedVersion, fmt.Sprintf("Produce v%d is not supported, the oldest supported version is v%d",
+			r.version, produceVersionMin))
 	}
 	topic, err = s.resolveFor(r, auth.Write, t.name, t.id, r.version >= produceIDsMin)
 	if err != nil {

@@ -76,7 +76,9 @@ var errListedTwice = refuse(kerr.InvalidRequest, "the partition is in the reques
 // timeEarliestPending is "first offset not yet in the bucket" (KIP-1023).
 const timeEarliestPending = -6
 
-func (s *Server) listOffset(ctx context.Context, r *request, m *kmsg.ListOffsetsRequest, topic string, p kmsg.ListOffsetsRequestTopicPartition) (logio.FoundOffset, error) {
+func (s *Server) listOffset(ctx context.Context, r *request, m *kmsg.ListOffsetsRequest, topic string,
+	p kmsg.ListOffsetsRequestTopicPartition,
+) (logio.FoundOffset, error) {
 	none := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
 	if since, ok := map[int64]int16{
 		logio.TimeLatest: 1, logio.TimeEarliest: 1, logio.TimeMaxTimestamp: 7,

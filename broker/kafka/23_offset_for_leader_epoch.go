@@ -34,7 +34,9 @@ func (s *Server) offsetForLeaderEpoch(_ context.Context, r *request, m *kmsg.Off
 	return resp
 }
 
-func (s *Server) epochEnd(r *request, topic string, p kmsg.OffsetForLeaderEpochRequestTopicPartition, rp *kmsg.OffsetForLeaderEpochResponseTopicPartition) error {
+func (s *Server) epochEnd(r *request, topic string, p kmsg.OffsetForLeaderEpochRequestTopicPartition,
+	rp *kmsg.OffsetForLeaderEpochResponseTopicPartition,
+) error {
 	log, err := s.findFor(r, auth.Describe, topic, p.Partition)
 	if err != nil {
 		return err

@@ -34,7 +34,8 @@ func (s *Server) writeTxnMarkers(ctx context.Context, r *request, m *kmsg.WriteT
 	var writing sync.WaitGroup
 	for _, marker := range m.Markers {
 		out := kmsg.WriteTxnMarkersResponseMarker{ProducerID: marker.ProducerID}
-		end := logio.Marker{ProducerID: marker.ProducerID, ProducerEpoch: marker.ProducerEpoch, Commit: marker.Committed, CoordinatorEpoch: marker.CoordinatorEpoch}
+		end := logio.Marker{ProducerID: marker.ProducerID, ProducerEpoch: marker.ProducerEpoch,
+			Commit: marker.Committed, CoordinatorEpoch: marker.CoordinatorEpoch}
 		for _, t := range marker.Topics {
 			partitions := make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(t.Partitions))
 			for i, p := range t.Partitions {

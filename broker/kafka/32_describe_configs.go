@@ -126,7 +126,9 @@ func (s *Server) staticConfigs() map[string]string {
 	return static
 }
 
-func (s *Server) describeTopicConfigs(m *kmsg.DescribeConfigsRequest, res kmsg.DescribeConfigsRequestResource) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
+func (s *Server) describeTopicConfigs(m *kmsg.DescribeConfigsRequest,
+	res kmsg.DescribeConfigsRequestResource,
+) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	t, err := s.topicResource(res.ResourceName)
 	if err != nil {
 		return nil, err
@@ -176,7 +178,9 @@ func synonymName(d topicconfig.Definition, source kmsg.ConfigSource) string {
 	return d.Name
 }
 
-func (s *Server) describeBrokerConfigs(m *kmsg.DescribeConfigsRequest, res kmsg.DescribeConfigsRequestResource) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
+func (s *Server) describeBrokerConfigs(m *kmsg.DescribeConfigsRequest,
+	res kmsg.DescribeConfigsRequestResource,
+) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	node, err := s.brokerResource(res.ResourceName)
 	if err != nil {
 		return nil, err

@@ -16,7 +16,8 @@ func resourceOf(t kmsg.ConfigResourceType, name string) (cluster.Resource, error
 	r := cluster.Resource{Kind: cluster.ResourceKind(t), Name: name}
 	switch {
 	case r.Kind != cluster.Group && r.Kind != cluster.ClientMetrics:
-		return r, refuse(kerr.InvalidRequest, fmt.Sprintf("resource type %d is not supported: want topics, brokers, broker loggers, groups or client metrics", t))
+		return r, refuse(kerr.InvalidRequest,
+			fmt.Sprintf("resource type %d is not supported: want topics, brokers, broker loggers, groups or client metrics", t))
 	case name == "":
 		return r, refuse(kerr.InvalidRequest, "name the group or the client metrics subscription: there are no cluster-wide defaults")
 	}
@@ -26,7 +27,9 @@ func resourceOf(t kmsg.ConfigResourceType, name string) (cluster.Resource, error
 // describeResource gives the properties of a group or a subscription. As in Kafka,
 // what is not set has the default's source also where a broker's property gives it,
 // and a value of a group is its own only synonym.
-func (s *Server) describeResource(m *kmsg.DescribeConfigsRequest, res kmsg.DescribeConfigsRequestResource) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
+func (s *Server) describeResource(m *kmsg.DescribeConfigsRequest,
+	res kmsg.DescribeConfigsRequestResource,
+) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	r, err := resourceOf(res.ResourceType, res.ResourceName)
 	if err != nil {
 		return nil, err

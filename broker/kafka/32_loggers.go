@@ -16,7 +16,8 @@ import (
 // known here, and clients send such requests to the broker itself.
 func (s *Server) ownLoggers(name string) (*loglevel.Levels, error) {
 	if name != strconv.Itoa(int(s.cfg.NodeID)) {
-		return nil, refuse(kerr.InvalidRequest, fmt.Sprintf("this is broker %d, the request is for the loggers of broker %q: send it to that broker", s.cfg.NodeID, name))
+		return nil, refuse(kerr.InvalidRequest, fmt.Sprintf("this is broker %d, the request is for the loggers of broker %q: send it to that broker",
+			s.cfg.NodeID, name))
 	}
 	if s.cfg.Loggers == nil {
 		return nil, refuse(kerr.InvalidRequest, "this broker does not support changing log levels")
@@ -25,7 +26,9 @@ func (s *Server) ownLoggers(name string) (*loglevel.Levels, error) {
 }
 
 // describeLoggers gives the level that holds for each logger.
-func (s *Server) describeLoggers(m *kmsg.DescribeConfigsRequest, res kmsg.DescribeConfigsRequestResource) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
+func (s *Server) describeLoggers(m *kmsg.DescribeConfigsRequest,
+	res kmsg.DescribeConfigsRequestResource,
+) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
 	levels, err := s.ownLoggers(res.ResourceName)
 	if err != nil {
 		return nil, err

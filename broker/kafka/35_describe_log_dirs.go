@@ -60,7 +60,9 @@ func (s *Server) describeLogDirs(_ context.Context, r *request, m *kmsg.Describe
 
 // logDirTopics lists the partitions of a directory that were asked for; nil
 // asks for all.
-func (s *Server) logDirTopics(d logio.LogDir, asked map[string]map[int32]bool, tiered map[record.PartitionID]logio.TieredSize) []kmsg.DescribeLogDirsResponseDirTopic {
+func (s *Server) logDirTopics(d logio.LogDir, asked map[string]map[int32]bool,
+	tiered map[record.PartitionID]logio.TieredSize,
+) []kmsg.DescribeLogDirsResponseDirTopic {
 	var out []kmsg.DescribeLogDirsResponseDirTopic
 	for _, t := range s.cfg.View().Topics() {
 		partitions := asked[t.Name]

@@ -60,7 +60,9 @@ func (s *Server) alterReassignments(ctx context.Context, r *request, m *kmsg.Alt
 	return resp
 }
 
-func (s *Server) reassignment(m *kmsg.AlterPartitionAssignmentsRequest, topic string, p kmsg.AlterPartitionAssignmentsRequestTopicPartition) (cluster.Reassignment, error) {
+func (s *Server) reassignment(m *kmsg.AlterPartitionAssignmentsRequest, topic string,
+	p kmsg.AlterPartitionAssignmentsRequestTopicPartition,
+) (cluster.Reassignment, error) {
 	t, err := s.resolve([]byte(topic), record.TopicID{}, false)
 	if err != nil {
 		return cluster.Reassignment{}, err
@@ -70,7 +72,8 @@ func (s *Server) reassignment(m *kmsg.AlterPartitionAssignmentsRequest, topic st
 	}
 	have := len(t.partitions[p.Partition].Target())
 	if m.Version >= 1 && !m.AllowReplicationFactorChange && p.Replicas != nil && len(p.Replicas) != have {
-		return cluster.Reassignment{}, refuse(kerr.InvalidReplicationFactor, fmt.Sprintf("the partition has %d replicas, the request has %d", have, len(p.Replicas)))
+		return cluster.Reassignment{}, refuse(kerr.InvalidReplicationFactor,
+			fmt.Sprintf("the partition has %d replicas, the request has %d", have, len(p.Replicas)))
 	}
 	if p.Replicas != nil && len(p.Replicas) == 0 {
 		return cluster.Reassignment{}, refuse(kerr.InvalidReplicaAssignment, "a partition needs at least one replica")

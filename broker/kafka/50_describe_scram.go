@@ -31,7 +31,8 @@ func (s *Server) describeSCRAM(_ context.Context, r *request, m *kmsg.DescribeUs
 	}
 	for _, u := range m.Users {
 		if i, twice := at[u.Name]; twice {
-			resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = s.message(r, refuse(kerr.DuplicateResource, fmt.Sprintf("user %q is in the request more than once", u.Name)))
+			resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = s.message(r,
+				refuse(kerr.DuplicateResource, fmt.Sprintf("user %q is in the request more than once", u.Name)))
 			continue
 		}
 		add(u.Name)
@@ -51,7 +52,8 @@ func (s *Server) describeSCRAM(_ context.Context, r *request, m *kmsg.DescribeUs
 		if one := &resp.Results[i]; one.ErrorCode != 0 {
 			one.CredentialInfos = nil
 		} else if len(one.CredentialInfos) == 0 {
-			one.ErrorCode, one.ErrorMessage = s.message(r, refuse(kerr.ResourceNotFound, fmt.Sprintf("user %q has no SCRAM credential in this cluster", one.User)))
+			one.ErrorCode, one.ErrorMessage = s.message(r,
+				refuse(kerr.ResourceNotFound, fmt.Sprintf("user %q has no SCRAM credential in this cluster", one.User)))
 		}
 	}
 	return resp

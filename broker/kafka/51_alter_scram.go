@@ -38,7 +38,9 @@ func (s *Server) alterSCRAM(ctx context.Context, r *request, m *kmsg.AlterUserSC
 		if err == nil {
 			c = auth.SaltedCredential(mechanism, u.Salt, u.SaltedPassword, int(u.Iterations))
 			if bad := c.Validate(); bad != nil || u.Name == "" || len(u.SaltedPassword) != len(c.StoredKey) {
-				err = refuse(kerr.UnacceptableCredential, fmt.Sprintf("credential of user %q: want a name, a salted password of %d bytes, and %d to %d iterations", u.Name, len(c.StoredKey), auth.IterationsMin, auth.IterationsMax))
+				err = refuse(kerr.UnacceptableCredential,
+					fmt.Sprintf("credential of user %q: want a name, a salted password of %d bytes, and %d to %d iterations",
+						u.Name, len(c.StoredKey), auth.IterationsMin, auth.IterationsMax))
 			}
 		}
 		w.add(&w.set, &cluster.UserCredential{User: u.Name, Credential: c}, denied, err)

@@ -48,7 +48,8 @@ func acksOf(m *kmsg.ShareAcknowledgeRequest) (out []ackOf) {
 			p := &m.Topics[i].Partitions[j]
 			one := ackOf{PartitionID: record.PartitionID{Topic: m.Topics[i].TopicID, Partition: p.Partition}}
 			for _, b := range p.AcknowledgementBatches {
-				one.acks = append(one.acks, share.Acknowledgement{First: record.Offset(b.FirstOffset), Last: record.Offset(b.LastOffset), Types: b.AcknowledgeTypes})
+				one.acks = append(one.acks, share.Acknowledgement{First: record.Offset(b.FirstOffset),
+					Last: record.Offset(b.LastOffset), Types: b.AcknowledgeTypes})
 			}
 			out = append(out, one)
 		}

@@ -78,7 +78,8 @@ func rulesOf(acls ...auth.ACL) *auth.Authorizer {
 // it exists.
 func TestDeniedAnswers(t *testing.T) {
 	w := open(t, func(c *Config) {
-		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read}, auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read})
+		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read},
+			auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read})
 	})
 	w.topic(t, "mine", 1)
 	theirs := w.topic(t, "theirs", 1)
@@ -134,7 +135,8 @@ func TestDeniedAnswers(t *testing.T) {
 
 // Shows that the coordinator of groups applies the ACLs of the client whose request it answers.
 func TestDeniedGroups(t *testing.T) {
-	w := withCoordinator(t, rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read}, auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read}))
+	w := withCoordinator(t, rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read},
+		auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read}))
 	w.topic(t, "mine", 1)
 	w.topic(t, "theirs", 1)
 	c := w.dial(t)
@@ -164,7 +166,8 @@ func TestDeniedGroups(t *testing.T) {
 			commit.Topics = append(commit.Topics, kmsg.OffsetCommitRequestTopic{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{}}})
 		}
 		for _, got := range ask(commit, 7).(*kmsg.OffsetCommitResponse).Topics {
-			want := map[string]int16{"g/mine": 0, "g/theirs": kerr.TopicAuthorizationFailed.Code, "theirs/mine": denied, "theirs/theirs": denied}[group+"/"+got.Topic]
+			want := map[string]int16{"g/mine": 0, "g/theirs": kerr.TopicAuthorizationFailed.Code,
+				"theirs/mine": denied, "theirs/theirs": denied}[group+"/"+got.Topic]
 			if code := got.Partitions[0].ErrorCode; code != want {
 				t.Errorf("commit of %s to %s: %d, want %d", got.Topic, group, code, want)
 			}

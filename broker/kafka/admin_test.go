@@ -68,7 +68,8 @@ func TestFindCoordinator(t *testing.T) {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version, req.CoordinatorType, req.CoordinatorKeys = 4, 1, []string{"txn"}
 	c.send(frameOf(1, req))
-	if k := c.answer(1, req).(*kmsg.FindCoordinatorResponse).Coordinators[0]; k.ErrorCode != kerr.TransactionalIDAuthorizationFailed.Code || k.ErrorMessage == nil {
+	if k := c.answer(1, req).(*kmsg.FindCoordinatorResponse).Coordinators[0]; k.ErrorCode != kerr.TransactionalIDAuthorizationFailed.Code ||
+		k.ErrorMessage == nil {
 		t.Errorf("transactions: %+v", k)
 	}
 }
@@ -88,7 +89,8 @@ func TestDescribeClusterAndLogDirs(t *testing.T) {
 		req := kmsg.NewPtrDescribeClusterRequest()
 		req.Version, req.EndpointType = v, 1
 		c.send(frameOf(1, req))
-		if r := c.answer(1, req).(*kmsg.DescribeClusterResponse); r.ClusterID != w.clusterID() || r.ControllerID != 1 || len(r.Brokers) != 1 || r.Brokers[0].Host != "127.0.0.1" {
+		if r := c.answer(1, req).(*kmsg.DescribeClusterResponse); r.ClusterID != w.clusterID() || r.ControllerID != 1 ||
+			len(r.Brokers) != 1 || r.Brokers[0].Host != "127.0.0.1" {
 			t.Errorf("v%d: %+v", v, r)
 		}
 	}
@@ -116,7 +118,8 @@ func TestReadReplicaRefusesProduce(t *testing.T) {
 	req := produceOf(9, "t", record.TopicID{}, 0, -1, batchOf(t, 1, record.None))
 	c.send(frameOf(1, req))
 	p := c.answer(1, req).(*kmsg.ProduceResponse).Topics[0].Partitions[0]
-	if err := kerr.ErrorForCode(p.ErrorCode); !errors.Is(err, kerr.PolicyViolation) || kerr.IsRetriable(err) || !strings.Contains(*p.ErrorMessage, "s3://source") {
+	if err := kerr.ErrorForCode(p.ErrorCode); !errors.Is(err, kerr.PolicyViolation) || kerr.IsRetriable(err) ||
+		!strings.Contains(*p.ErrorMessage, "s3://source") {
 		t.Errorf("%v: %s", err, *p.ErrorMessage)
 	}
 	fetch := fetchOf(11, "t", record.TopicID{}, 0)
@@ -131,7 +134,8 @@ func TestErrorsOfTheController(t *testing.T) {
 	s := newServer(newWorld(newFakeCluster()).config().withDefaults())
 	for err, want := range map[error]*kerr.Error{
 		cluster.ErrNotController: kerr.NotController, cluster.ErrNotReady: kerr.NotController, cluster.ErrPolicy: kerr.PolicyViolation,
-		cluster.ErrUnknownOutcome: kerr.RequestTimedOut, &cluster.ConfigError{}: kerr.InvalidConfig, cluster.ErrInvalidAssignment: kerr.InvalidReplicaAssignment,
+		cluster.ErrUnknownOutcome: kerr.RequestTimedOut, &cluster.ConfigError{}: kerr.InvalidConfig,
+		cluster.ErrInvalidAssignment:       kerr.InvalidReplicaAssignment,
 		refuse(kerr.InvalidRequest, "why"): kerr.InvalidRequest, errors.New("new"): kerr.UnknownServerError,
 	} {
 		r := &request{}
@@ -207,7 +211,8 @@ func TestDescribeTopicPartitions(t *testing.T) {
 	for _, rt := range resp.Topics {
 		codes[*rt.Topic] = rt.ErrorCode
 	}
-	if want := map[string]int16{"b": 0, "absent": kerr.UnknownTopicOrPartition.Code, "no/slash": kerr.InvalidTopicException.Code}; len(resp.Topics) != 3 || !maps.Equal(codes, want) {
+	if want := map[string]int16{"b": 0, "absent": kerr.UnknownTopicOrPartition.Code, "no/slash": kerr.InvalidTopicException.Code}; len(resp.Topics) != 3 ||
+		!maps.Equal(codes, want) {
 		t.Errorf("named: %v", codes)
 	}
 	if resp := ask(10, at("b", 0), "a"); resp.Topics[0].ErrorCode != kerr.InvalidRequest.Code {

@@ -141,18 +141,22 @@ func TestSpentBudgetRefusesTopicChanges(t *testing.T) {
 		c.send(frameOf(1, req))
 		return c.answer(1, req)
 	}
-	created := ask(&kmsg.CreateTopicsRequest{Version: createStrictMin, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1}}}).(*kmsg.CreateTopicsResponse)
+	created := ask(&kmsg.CreateTopicsRequest{Version: createStrictMin,
+		Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1}}}).(*kmsg.CreateTopicsResponse)
 	deleted := ask(&kmsg.DeleteTopicsRequest{Version: deleteStrictMin, TopicNames: []string{"t"}}).(*kmsg.DeleteTopicsResponse)
-	grown := ask(&kmsg.CreatePartitionsRequest{Version: growStrictMin, Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 2}}}).(*kmsg.CreatePartitionsResponse)
+	grown := ask(&kmsg.CreatePartitionsRequest{Version: growStrictMin,
+		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 2}}}).(*kmsg.CreatePartitionsResponse)
 	for i, code := range []int16{created.Topics[0].ErrorCode, deleted.Topics[0].ErrorCode, grown.Topics[0].ErrorCode} {
 		if code != kerr.ThrottlingQuotaExceeded.Code {
 			t.Fatalf("request %d: %v", i, kerr.ErrorForCode(code))
 		}
 	}
-	if message := *created.Topics[0].ErrorMessage; int64(created.ThrottleMillis) != changePatience.Milliseconds() || !strings.Contains(message, "audit-log-bytes-per-day") {
+	if message := *created.Topics[0].ErrorMessage; int64(created.ThrottleMillis) != changePatience.Milliseconds() ||
+		!strings.Contains(message, "audit-log-bytes-per-day") {
 		t.Errorf("throttled for %d ms: %s", created.ThrottleMillis, message)
 	}
-	topics := ask(&kmsg.MetadataRequest{Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}, {Topic: new("new")}}}).(*kmsg.MetadataResponse).Topics
+	topics := ask(&kmsg.MetadataRequest{Version: 9, AllowAutoTopicCreation: true,
+		Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}, {Topic: new("new")}}}).(*kmsg.MetadataResponse).Topics
 	if len(topics[0].Partitions) != 1 || topics[1].ErrorCode != kerr.LeaderNotAvailable.Code || w.cfg.View().TopicByName("new") != nil {
 		t.Errorf("metadata: %+v", topics)
 	}
@@ -169,7 +173,8 @@ func TestLastChangeOfABudgetHasAThrottleTime(t *testing.T) {
 	w.topic(t, "t", 1)
 	trim := kmsg.DeleteRecordsRequestTopic{Topic: "t", Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1)}
 	for _, topics := range []int{1, 2000} {
-		c, req := w.dial(t), &kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: 60_000, Topics: slices.Repeat([]kmsg.DeleteRecordsRequestTopic{trim}, topics)}
+		c, req := w.dial(t), &kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: 60_000,
+			Topics: slices.Repeat([]kmsg.DeleteRecordsRequestTopic{trim}, topics)}
 		c.send(frameOf(1, req))
 		resp := c.answer(1, req).(*kmsg.DeleteRecordsResponse)
 		if code := resp.Topics[0].Partitions[0].ErrorCode; code != 0 || (resp.ThrottleMillis > 0) != (topics > 1) {

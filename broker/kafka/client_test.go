@@ -208,7 +208,8 @@ func TestTopicAdministration(t *testing.T) {
 			t.Errorf("create %q: %v (%q), want %v", c.name, err, got.ErrMessage, c.want)
 		}
 	}
-	if got, err := adm.CreatePartitions(within(t), 2, "made", "absent"); err != nil || got["made"].Err != nil || !errors.Is(got["absent"].Err, kerr.UnknownTopicOrPartition) {
+	if got, err := adm.CreatePartitions(within(t), 2, "made", "absent"); err != nil || got["made"].Err != nil ||
+		!errors.Is(got["absent"].Err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("create partitions: %+v, %v", got, err)
 	}
 	topics, err := adm.ListTopics(within(t), "made")
@@ -369,7 +370,8 @@ func TestErrorsOfLogs(t *testing.T) {
 			t.Errorf("%v: client saw %v, want %v", c.err, err, c.want)
 		}
 	}
-	for err, retriable := range map[error]bool{logio.ErrReadOnly: false, logio.ErrStorage: true, logio.ErrBusy: true, record.ErrCodec: false, record.ErrCorrupt: true} {
+	for err, retriable := range map[error]bool{logio.ErrReadOnly: false, logio.ErrStorage: true,
+		logio.ErrBusy: true, record.ErrCodec: false, record.ErrCorrupt: true} {
 		if got := logCode(err); got.Retriable != retriable {
 			t.Errorf("%v is answered with %v, retriable %v", err, got, got.Retriable)
 		}

@@ -429,6 +429,7 @@ func (c *fakeCluster) log(topic string, partition int32) *fakeLog {
 // Quorum has broker 2 behind, broker 3 without a vote, and the vote of a disk that was replaced.
 func (c *fakeCluster) Quorum(context.Context) (cluster.Quorum, error) {
 	return cluster.Quorum{Leader: 1, Term: 4, Committed: 20,
-		Voters:    []cluster.QuorumReplica{{Node: cluster.NoLeader, HeardMs: -1, CaughtUpMs: -1}, {Node: 1, Match: 21, HeardMs: 50, CaughtUpMs: 50}, {Node: 2, Match: 9, HeardMs: 40, CaughtUpMs: -1}},
+		Voters: []cluster.QuorumReplica{{Node: cluster.NoLeader, HeardMs: -1, CaughtUpMs: -1},
+			{Node: 1, Match: 21, HeardMs: 50, CaughtUpMs: 50}, {Node: 2, Match: 9, HeardMs: 40, CaughtUpMs: -1}},
 		Observers: []cluster.QuorumReplica{{Node: 3, Match: 20, HeardMs: 50, CaughtUpMs: 49}}}, nil
 }

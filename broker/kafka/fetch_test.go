@@ -128,7 +128,8 @@ func TestRevokedRightEndsAWaitingFetch(t *testing.T) {
 		}
 		log.add(t, slices.Clone(batch))
 		got := c.answer(1, req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
-		if revoked && (got.ErrorCode != kerr.TopicAuthorizationFailed.Code || len(got.RecordBatches) > 0) || !revoked && len(got.RecordBatches) != 2*len(batch) {
+		if revoked && (got.ErrorCode != kerr.TopicAuthorizationFailed.Code || len(got.RecordBatches) > 0) ||
+			!revoked && len(got.RecordBatches) != 2*len(batch) {
 			t.Errorf("v%d, revoked %v: code %d, %d bytes", version, revoked, got.ErrorCode, len(got.RecordBatches))
 		}
 		rules.Store(mayRead())

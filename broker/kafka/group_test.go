@@ -168,7 +168,8 @@ func TestConsumerProtocol(t *testing.T) {
 	polling, stop := context.WithCancel(t.Context())
 	member := func() *kgo.Client {
 		c := w.client(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("flights"), kgo.DisableAutoCommit(), kgo.ServerSideBalancer(),
-			kgo.Balancers(kgo.StickyBalancer()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.MetadataMinAge(20*time.Millisecond), kgo.MetadataMaxAge(100*time.Millisecond))
+			kgo.Balancers(kgo.StickyBalancer()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+			kgo.MetadataMinAge(20*time.Millisecond), kgo.MetadataMaxAge(100*time.Millisecond))
 		loops.Go(func() {
 			for polling.Err() == nil {
 				f := c.PollFetches(polling)

@@ -53,7 +53,8 @@ func TestWrongBrokerNamesTheLeader(t *testing.T) {
 		resp := c.answer(int32(i), req).(*kmsg.ProduceResponse)
 		p := resp.Topics[0].Partitions[0]
 		wantLeader(t, v, p.ErrorCode, p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch, v >= 10)
-		if v >= 10 && (len(resp.Brokers) != 1 || resp.Brokers[0].NodeID != 2 || resp.Brokers[0].Host != "far" || resp.Brokers[0].Port != 9002 || *resp.Brokers[0].Rack != "b") {
+		if v >= 10 && (len(resp.Brokers) != 1 || resp.Brokers[0].NodeID != 2 || resp.Brokers[0].Host != "far" ||
+			resp.Brokers[0].Port != 9002 || *resp.Brokers[0].Rack != "b") {
 			t.Errorf("Produce v%d: endpoints %+v", v, resp.Brokers)
 		}
 	}
@@ -255,7 +256,8 @@ func TestFeatures(t *testing.T) {
 	versions.Version, versions.ClientSoftwareName, versions.ClientSoftwareVersion = 4, "test", "1"
 	said := w.Server.apiVersions(within(t), &request{}, versions).(*kmsg.ApiVersionsResponse)
 	if len(said.FinalizedFeatures) != 1 || said.FinalizedFeatures[0].MaxVersionLevel != 1 || said.FinalizedFeaturesEpoch != 7 ||
-		len(said.SupportedFeatures) != 1+len(following) || said.SupportedFeatures[1].Name != "group.version" || said.SupportedFeatures[0].MaxVersion != int16(cluster.FeatureLevelMax) {
+		len(said.SupportedFeatures) != 1+len(following) || said.SupportedFeatures[1].Name != "group.version" ||
+		said.SupportedFeatures[0].MaxVersion != int16(cluster.FeatureLevelMax) {
 		t.Errorf("clients are told %+v", said)
 	}
 	for _, c := range []struct {
@@ -263,7 +265,8 @@ func TestFeatures(t *testing.T) {
 		level   int16
 		want    error
 	}{
-		{featureLevel, 2, nil}, {featureLevel, 3, kerr.InvalidUpdateVersion}, {featureLevel, 0, kerr.InvalidUpdateVersion}, {"metadata.version", 2, kerr.InvalidUpdateVersion},
+		{featureLevel, 2, nil}, {featureLevel, 3, kerr.InvalidUpdateVersion}, {featureLevel, 0, kerr.InvalidUpdateVersion},
+		{"metadata.version", 2, kerr.InvalidUpdateVersion},
 	} {
 		for version := range int16(3) {
 			raise := kmsg.NewPtrUpdateFeaturesRequest()
@@ -302,7 +305,8 @@ func TestReassignments(t *testing.T) {
 	if r, err := adm.AlterPartitionAssignments(within(t), back); err != nil || !errors.Is(r["t"][0].Err, kerr.NoReassignmentInProgress) {
 		t.Errorf("%+v, %v", r, err)
 	}
-	for how, want := range map[kadm.ElectLeadersHow]error{kadm.ElectPreferredReplica: kerr.ElectionNotNeeded, kadm.ElectLiveReplica: kerr.EligibleLeadersNotAvailable} {
+	for how, want := range map[kadm.ElectLeadersHow]error{kadm.ElectPreferredReplica: kerr.ElectionNotNeeded,
+		kadm.ElectLiveReplica: kerr.EligibleLeadersNotAvailable} {
 		r, err := adm.ElectLeaders(within(t), how, kadm.TopicsSet{"t": {0: {}}})
 		if err != nil || !errors.Is(r["t"][0].Err, want) {
 			t.Errorf("%v: %+v, %v", how, r, err)

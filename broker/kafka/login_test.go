@@ -32,7 +32,8 @@ func guardedWith(t *testing.T, change func(*auth.Logins), more func(*Config)) *w
 	if err != nil {
 		t.Fatal(err)
 	}
-	logins := &auth.Logins{Attempts: auth.NewAttempts(loglimit.New(slog.New(slog.DiscardHandler), time.Now), time.Now), Mechanisms: []auth.Mechanism{auth.ScramSHA256, auth.Plain}, Random: rand.Reader, SaltKey: func() []byte { return nil },
+	logins := &auth.Logins{Attempts: auth.NewAttempts(loglimit.New(slog.New(slog.DiscardHandler), time.Now), time.Now),
+		Mechanisms: []auth.Mechanism{auth.ScramSHA256, auth.Plain}, Random: rand.Reader, SaltKey: func() []byte { return nil },
 		Credential: func(user string, m auth.Mechanism) (auth.Credential, bool) {
 			return known, user == "alice" && m == auth.ScramSHA256
 		}}
@@ -41,7 +42,8 @@ func guardedWith(t *testing.T, change func(*auth.Logins), more func(*Config)) *w
 	}
 	return open(t, func(c *Config) {
 		c.Listeners[0].Logins = logins
-		rules := auth.NewRules([]auth.ACL{{Resource: auth.Topic, Pattern: auth.Literal, Name: "t", Principal: "User:alice", Host: "127.0.0.1", Operation: auth.All, Permission: auth.Allow}})
+		rules := auth.NewRules([]auth.ACL{{Resource: auth.Topic, Pattern: auth.Literal, Name: "t", Principal: "User:alice",
+			Host: "127.0.0.1", Operation: auth.All, Permission: auth.Allow}})
 		c.Authorizer = &auth.Authorizer{Rules: func() *auth.Rules { return rules }}
 		if more != nil {
 			more(c)

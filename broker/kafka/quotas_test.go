@@ -25,7 +25,8 @@ func entityOf(parts ...string) (out kadm.ClientQuotaEntity) {
 
 func setQuota(t *testing.T, adm *kadm.Client, e kadm.ClientQuotaEntity, key string, value float64) error {
 	t.Helper()
-	done, err := adm.AlterClientQuotas(within(t), []kadm.AlterClientQuotaEntry{{Entity: e, Ops: []kadm.AlterClientQuotaOp{{Key: key, Value: value, Remove: value == 0}}}})
+	done, err := adm.AlterClientQuotas(within(t),
+		[]kadm.AlterClientQuotaEntry{{Entity: e, Ops: []kadm.AlterClientQuotaOp{{Key: key, Value: value, Remove: value == 0}}}})
 	if err != nil || len(done) != 1 || done[0].Entity.String() != e.String() {
 		t.Fatalf("%+v, %v", done, err)
 	}
@@ -47,7 +48,8 @@ func TestQuotasByTheirAPI(t *testing.T) {
 			t.Errorf("%s: %v", e, err)
 		}
 	}
-	if done, err := adm.ValidateAlterClientQuotas(within(t), []kadm.AlterClientQuotaEntry{{Entity: entityOf("user", "bob"), Ops: []kadm.AlterClientQuotaOp{{Key: "request_percentage", Value: 50}}}}); err != nil || done[0].Err != nil {
+	if done, err := adm.ValidateAlterClientQuotas(within(t), []kadm.AlterClientQuotaEntry{{Entity: entityOf("user", "bob"),
+		Ops: []kadm.AlterClientQuotaOp{{Key: "request_percentage", Value: 50}}}}); err != nil || done[0].Err != nil {
 		t.Errorf("validate: %+v, %v", done, err)
 	}
 	name := func(s string) *string { return &s }
@@ -61,8 +63,10 @@ func TestQuotasByTheirAPI(t *testing.T) {
 		{false, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchName: name("alice")}}, "user=alice,client-id=<default> user=alice"},
 		{true, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchName: name("alice")}}, "user=alice"},
 		{false, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchType: quotaDefault}}, "user=<default>,client-id=app"},
-		{false, []kadm.DescribeClientQuotaComponent{{Type: "client-id", MatchType: quotaAny}}, "user=alice,client-id=<default> user=<default>,client-id=app client-id=app"},
-		{true, []kadm.DescribeClientQuotaComponent{{Type: "client-id", MatchType: quotaAny}, {Type: "user", MatchType: quotaAny}}, "user=alice,client-id=<default> user=<default>,client-id=app"},
+		{false, []kadm.DescribeClientQuotaComponent{{Type: "client-id", MatchType: quotaAny}},
+			"user=alice,client-id=<default> user=<default>,client-id=app client-id=app"},
+		{true, []kadm.DescribeClientQuotaComponent{{Type: "client-id", MatchType: quotaAny}, {Type: "user", MatchType: quotaAny}},
+			"user=alice,client-id=<default> user=<default>,client-id=app"},
 		{true, []kadm.DescribeClientQuotaComponent{{Type: "ip", MatchName: name("10.0.0.1")}}, "ip=10.0.0.1"},
 		{false, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchName: name("bob")}}, ""},
 	} {

@@ -78,8 +78,9 @@ func schemaText() map[kmsg.Key]string {
 		kmsg.DescribeCluster:         "b 1+:b 2+:b",
 		kmsg.ConsumerGroupHeartbeat:  "s s i s s i [ s ] 1+:s s { u [ p ] }",
 		kmsg.ConsumerGroupDescribe:   "[ s ] b",
-		kmsg.StreamsGroupHeartbeat:   "s s i i s s i ( i { s [ s ] [ s ] { s i h { s s } } [ s ] { s i h { s s } } { [ h ] [ h ] [ h ] } } ) { s [ p ] } { s [ p ] } { s [ p ] } s ( s h ) { s s } { s i q } { s i q } b",
-		kmsg.StreamsGroupDescribe:    "[ s ] b",
+		kmsg.StreamsGroupHeartbeat: "s s i i s s i ( i { s [ s ] [ s ] { s i h { s s } } [ s ] { s i h { s s } } { [ h ] [ h ] [ h ] } } ) " +
+			"{ s [ p ] } { s [ p ] } { s [ p ] } s ( s h ) { s s } { s i q } { s i q } b",
+		kmsg.StreamsGroupDescribe: "[ s ] b",
 
 		kmsg.ElectLeaders:               "1+:b { s [ p ] } i",
 		kmsg.AlterPartitionAssignments:  "i 1+:b { s { i [ i ] } }",
@@ -96,11 +97,10 @@ func schemaText() map[kmsg.Key]string {
 		kmsg.AlterClientQuotas:            "{ { s s } { s q b } } b",
 		kmsg.DescribeUserSCRAMCredentials: "{ s }",
 		kmsg.AlterUserSCRAMCredentials:    "{ s b } { s b i y y }",
-
-		kmsg.CreateDelegationToken:   "3+:s 3+:s { s s } q",
-		kmsg.RenewDelegationToken:    "y q",
-		kmsg.ExpireDelegationToken:   "y q",
-		kmsg.DescribeDelegationToken: "{ s s }",
+		kmsg.CreateDelegationToken:        "3+:s 3+:s { s s } q",
+		kmsg.RenewDelegationToken:         "y q",
+		kmsg.ExpireDelegationToken:        "y q",
+		kmsg.DescribeDelegationToken:      "{ s s }",
 	}
 }
 

@@ -146,7 +146,8 @@ func TestNamesOfARequestAreBounded(t *testing.T) {
 		quotas := kmsg.NewPtrAlterClientQuotasRequest()
 		quotas.Version, quotas.Entries = 1, make([]kmsg.AlterClientQuotasRequestEntry, namedMax+btoi(more))
 		for _, req := range []kmsg.Request{find, quotas} {
-			if _, _, err := entered(s, nil).decode(t.Context(), header{key: req.Key(), version: req.GetVersion()}, req.AppendTo(nil)); errors.Is(err, errMalformed) != more {
+			if _, _, err := entered(s, nil).decode(t.Context(), header{key: req.Key(), version: req.GetVersion()},
+				req.AppendTo(nil)); errors.Is(err, errMalformed) != more {
 				t.Errorf("%s, too many %v: %v", apiName(req.Key()), more, err)
 			}
 		}
@@ -169,7 +170,8 @@ func TestTagsOfARequestAreBounded(t *testing.T) {
 			one.UnknownTags.Set(77, nil)
 			req.Topics = append(req.Topics, one)
 		}
-		if _, _, err := entered(s, nil).decode(t.Context(), header{key: req.Key(), version: req.GetVersion()}, req.AppendTo(nil)); errors.Is(err, errMalformed) != more {
+		if _, _, err := entered(s, nil).decode(t.Context(), header{key: req.Key(), version: req.GetVersion()},
+			req.AppendTo(nil)); errors.Is(err, errMalformed) != more {
 			t.Errorf("too many %v: %v", more, err)
 		}
 	}

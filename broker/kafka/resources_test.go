@@ -101,7 +101,8 @@ func TestDescribedResourcesAreBounded(t *testing.T) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for i := range describedMax + 5 {
 		for kind, name := range map[kmsg.ConfigResourceType]string{kmsg.ConfigResourceTypeTopic: "t", kmsg.ConfigResourceTypeGroupConfig: fmt.Sprint(i)} {
-			req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kind, ResourceName: name, ConfigNames: []string{"retention.ms", "share.isolation.level"}})
+			req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kind, ResourceName: name,
+				ConfigNames: []string{"retention.ms", "share.isolation.level"}})
 		}
 	}
 	resp, err := req.RequestWith(within(t), w.strictClient(t))
@@ -141,7 +142,8 @@ func TestLogLevels(t *testing.T) {
 	if fault := set("1", "broker.kafka", kmsg.IncrementalAlterConfigOpSet, &debug); fault != "" {
 		t.Fatal(fault)
 	}
-	if got, code := c.describedAs(logger, "1", "broker.kafka", "broker.cluster"); code != 0 || fmt.Sprint(got) != "[broker.cluster=INFO 6 2 broker.kafka=DEBUG 6 2]" {
+	if got, code := c.describedAs(logger, "1", "broker.kafka", "broker.cluster"); code != 0 ||
+		fmt.Sprint(got) != "[broker.cluster=INFO 6 2 broker.kafka=DEBUG 6 2]" {
 		t.Errorf("%q, code %d", got, code)
 	}
 	w.log.Debug("a line of this package")

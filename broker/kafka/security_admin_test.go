@@ -23,11 +23,13 @@ func TestACLsByTheirAPI(t *testing.T) {
 		c.Authorizer = &auth.Authorizer{SuperUsers: map[auth.Principal]bool{auth.Anonymous: true}, Rules: func() *auth.Rules { return rules }}
 	})
 	adm := w.admin(t)
-	made, err := adm.CreateACLs(within(t), kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternPrefixed).Allow("User:alice").Operations(kadm.OpRead, kadm.OpWrite))
+	made, err := adm.CreateACLs(within(t),
+		kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternPrefixed).Allow("User:alice").Operations(kadm.OpRead, kadm.OpWrite))
 	if err != nil || len(made) != 2 || made[0].Err != nil {
 		t.Fatalf("create: %+v, %v", made, err)
 	}
-	if bad, err := adm.CreateACLs(within(t), kadm.NewACLs().Topics("t").Allow("User:alice").AllowHosts("example.com").Operations(kadm.OpRead)); err != nil || !errors.Is(bad[0].Err, kerr.InvalidRequest) {
+	if bad, err := adm.CreateACLs(within(t), kadm.NewACLs().Topics("t").Allow("User:alice").AllowHosts("example.com").Operations(kadm.OpRead)); err != nil ||
+		!errors.Is(bad[0].Err, kerr.InvalidRequest) {
 		t.Errorf("a host's name: %+v, %v", bad, err)
 	}
 	every := func() *kadm.ACLBuilder {
@@ -36,11 +38,13 @@ func TestACLsByTheirAPI(t *testing.T) {
 	if found, err := adm.DescribeACLs(within(t), every()); err != nil || len(found[0].Described) != 2 {
 		t.Errorf("describe: %+v, %v", found, err)
 	}
-	gone, err := adm.DeleteACLs(within(t), kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternPrefixed).Allow("User:alice").AllowHosts().Operations(kadm.OpRead))
+	gone, err := adm.DeleteACLs(within(t),
+		kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternPrefixed).Allow("User:alice").AllowHosts().Operations(kadm.OpRead))
 	if err != nil || len(gone) != 1 || len(gone[0].Deleted) != 1 {
 		t.Errorf("delete: %+v, %v", gone, err)
 	}
-	if n := len(w.cluster.Rules().Find(&auth.Filter{Resource: auth.AnyResource, Pattern: auth.AnyPattern, Operation: auth.AnyOperation, Permission: auth.AnyPermission})); n != 1 {
+	if n := len(w.cluster.Rules().Find(&auth.Filter{Resource: auth.AnyResource, Pattern: auth.AnyPattern,
+		Operation: auth.AnyOperation, Permission: auth.AnyPermission})); n != 1 {
 		t.Errorf("%d are left", n)
 	}
 	if found, err := open(t, nil).admin(t).DescribeACLs(within(t), every()); err != nil || !errors.Is(found[0].Err, kerr.SecurityDisabled) {
@@ -57,7 +61,8 @@ func TestUsersByTheirAPI(t *testing.T) {
 		t.Fatalf("%+v, %v", done, err)
 	}
 	weak := kmsg.NewPtrAlterUserSCRAMCredentialsRequest()
-	weak.Upsertions = []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{{Name: "bob", Mechanism: 1, Iterations: 100, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)}}
+	weak.Upsertions = []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{{Name: "bob", Mechanism: 1,
+		Iterations: 100, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)}}
 	if resp, err := weak.RequestWith(within(t), w.strictClient(t)); err != nil || resp.Results[0].ErrorCode != kerr.UnacceptableCredential.Code {
 		t.Errorf("few iterations: %+v, %v", resp, err)
 	}
@@ -85,19 +90,23 @@ func TestDelegationTokensByTheirAPI(t *testing.T) {
 	w := guarded(t, nil) // alice has no right but to a topic
 	adm := func(o ...kgo.Opt) *kadm.Client { return kadm.NewClient(w.strictClient(t, o...)) }
 	alice := adm(kgo.SASL(plain.Auth{User: "alice", Pass: "pencil"}.AsMechanism()))
-	own, err := alice.CreateDelegationToken(within(t), kadm.CreateDelegationToken{Renewers: []kadm.Principal{{Type: "User", Name: "bob"}}, MaxLifetime: time.Hour})
+	own, err := alice.CreateDelegationToken(within(t),
+		kadm.CreateDelegationToken{Renewers: []kadm.Principal{{Type: "User", Name: "bob"}}, MaxLifetime: time.Hour})
 	if err != nil || own.Owner.Name != "alice" || own.TokenRequesterPrincipal.Name != "alice" {
 		t.Fatalf("a token for herself: %+v, %v", own, err)
 	}
-	if _, err := alice.CreateDelegationToken(within(t), kadm.CreateDelegationToken{Owner: &kadm.Principal{Type: "User", Name: "bob"}}); !errors.Is(err, kerr.DelegationTokenAuthorizationFailed) {
+	if _, err := alice.CreateDelegationToken(within(t), kadm.CreateDelegationToken{Owner: &kadm.Principal{Type: "User", Name: "bob"}}); !errors.Is(err,
+		kerr.DelegationTokenAuthorizationFailed) {
 		t.Errorf("a token for bob: %v", err)
 	}
-	if _, err := alice.CreateDelegationToken(within(t), kadm.CreateDelegationToken{Renewers: []kadm.Principal{{Type: "Group", Name: "bob"}}}); !errors.Is(err, kerr.InvalidPrincipalType) {
+	if _, err := alice.CreateDelegationToken(within(t), kadm.CreateDelegationToken{Renewers: []kadm.Principal{{Type: "Group", Name: "bob"}}}); !errors.Is(err,
+		kerr.InvalidPrincipalType) {
 		t.Errorf("a renewer that is no user: %v", err)
 	}
 	bobs, _ := w.cluster.Delegate(t.Context(), auth.Delegation{Owner: "User:bob", Requester: "User:bob"}, time.Hour)
 	w.cluster.Delegate(t.Context(), auth.Delegation{Owner: "User:alice"}, -time.Hour)
-	if found, err := alice.DescribeDelegationTokens(within(t)); err != nil || len(found) != 1 || found[0].TokenID != own.TokenID || found[0].HMAC == nil || len(found[0].Renewers) != 1 {
+	if found, err := alice.DescribeDelegationTokens(within(t)); err != nil || len(found) != 1 || found[0].TokenID != own.TokenID ||
+		found[0].HMAC == nil || len(found[0].Renewers) != 1 {
 		t.Errorf("she sees %+v, %v", found, err)
 	}
 	for owner, want := range map[string]int{"alice": 1, "bob": 1, "carol": 0} {

@@ -162,7 +162,8 @@ func (s *Server) admit(l *Listener, nc net.Conn) {
 	s.mu.Unlock()
 	if full {
 		s.counters.refused.Add(1)
-		s.lines.WarnOnce(ip, "connection limit reached; closing new connections of clients that have many", "limit", s.cfg.ConnectionsMax, "limit_per_ip", s.cfg.ConnectionsPerIPMax)
+		s.lines.WarnOnce(ip, "connection limit reached; closing new connections of clients that have many",
+			"limit", s.cfg.ConnectionsMax, "limit_per_ip", s.cfg.ConnectionsPerIPMax)
 	}
 	switch {
 	case full:

@@ -63,7 +63,8 @@ func openOver(t testing.TB, c *fakeCluster, change func(*Config)) *world {
 			t.Error("connections did not end by themselves")
 		}
 		if st := s.Stats(); st.Connections != 0 || st.RequestBytes != 0 || st.AnswerBytes != 0 || st.PendingRequests != 0 {
-			t.Errorf("left behind: %d connections, %d request bytes, %d answer bytes, %d requests", st.Connections, st.RequestBytes, st.AnswerBytes, st.PendingRequests)
+			t.Errorf("left behind: %d connections, %d request bytes, %d answer bytes, %d requests",
+				st.Connections, st.RequestBytes, st.AnswerBytes, st.PendingRequests)
 		}
 	})
 	return w

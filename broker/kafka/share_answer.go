@@ -129,7 +129,8 @@ func acksOfFetch(m *kmsg.ShareFetchRequest) (out []ackOf) {
 			p := &m.Topics[i].Partitions[j]
 			one := ackOf{PartitionID: record.PartitionID{Topic: m.Topics[i].TopicID, Partition: p.Partition}}
 			for _, b := range p.AcknowledgementBatches {
-				one.acks = append(one.acks, share.Acknowledgement{First: record.Offset(b.FirstOffset), Last: record.Offset(b.LastOffset), Types: b.AcknowledgeTypes})
+				one.acks = append(one.acks, share.Acknowledgement{First: record.Offset(b.FirstOffset),
+					Last: record.Offset(b.LastOffset), Types: b.AcknowledgeTypes})
 			}
 			if len(one.acks) > 0 {
 				out = append(out, one)

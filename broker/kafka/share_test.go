@@ -51,7 +51,8 @@ type sharer struct {
 func (m *sharer) fetch(partitions int32, change func(*kmsg.ShareFetchRequest)) *kmsg.ShareFetchResponse {
 	req := kmsg.NewPtrShareFetchRequest()
 	group := "g"
-	req.Version, req.GroupID, req.MemberID, req.ShareSessionEpoch, req.MaxWaitMillis, req.MaxRecords, req.BatchSize = 2, &group, &m.name, m.epoch, 10_000, 500, 500
+	req.Version, req.GroupID, req.MemberID, req.ShareSessionEpoch, req.MaxWaitMillis, req.MaxRecords, req.BatchSize = 2,
+		&group, &m.name, m.epoch, 10_000, 500, 500
 	topic := kmsg.ShareFetchRequestTopic{TopicID: m.topic}
 	for p := range partitions {
 		topic.Partitions = append(topic.Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p})
@@ -70,7 +71,8 @@ func (m *sharer) acknowledge(first, last int64, types ...int8) *kmsg.ShareAcknow
 	group := "g"
 	req.Version, req.GroupID, req.MemberID, req.ShareSessionEpoch = 2, &group, &m.name, m.epoch
 	req.Topics = []kmsg.ShareAcknowledgeRequestTopic{{TopicID: m.topic, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
-		AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: first, LastOffset: last, AcknowledgeTypes: types}}}}}}
+		AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: first,
+			LastOffset: last, AcknowledgeTypes: types}}}}}}
 	m.epoch++
 	m.c.send(frameOf(1, req))
 	return m.c.answer(1, req).(*kmsg.ShareAcknowledgeResponse)
@@ -95,7 +97,8 @@ func TestShareSession(t *testing.T) {
 	if got.ErrorCode != 0 || got.AcquisitionLockTimeoutMillis != 30_000 || len(got.Topics) != 1 || len(got.Topics[0].Partitions[0].Records) == 0 {
 		t.Fatalf("%+v", got)
 	}
-	if acquired := got.Topics[0].Partitions[0].AcquiredRecords; len(acquired) != 1 || acquired[0].FirstOffset != 0 || acquired[0].LastOffset != 4 || acquired[0].DeliveryCount != 1 {
+	if acquired := got.Topics[0].Partitions[0].AcquiredRecords; len(acquired) != 1 || acquired[0].FirstOffset != 0 ||
+		acquired[0].LastOffset != 4 || acquired[0].DeliveryCount != 1 {
 		t.Fatalf("acquired %+v", acquired)
 	}
 	if r := a.acknowledge(0, 1, share.Accept); r.ErrorCode != 0 || r.Topics[0].Partitions[0].ErrorCode != 0 {
@@ -125,7 +128,8 @@ func TestShareSession(t *testing.T) {
 // Shows what a member of a share group is told that may not have all it asks for.
 func TestShareDenied(t *testing.T) {
 	w := open(t, func(c *Config) {
-		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read}, auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read})
+		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read},
+			auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read})
 	})
 	w.cluster.level = cluster.FeatureLevelMax
 	w.topic(t, "mine", 1)
@@ -149,10 +153,12 @@ func TestShareWithoutLeader(t *testing.T) {
 	w.cluster.lookupErr, w.cluster.led = logio.ErrNotLeader, leading{-1, 7}
 	w.cluster.mu.Unlock()
 	m := &sharer{c: w.dial(t), name: "m", topic: topic.ID}
-	if p := m.fetch(1, nil).Topics[0].Partitions[0]; p.ErrorCode != kerr.NotLeaderForPartition.Code || p.CurrentLeader.LeaderID != -1 || p.CurrentLeader.LeaderEpoch != -1 {
+	if p := m.fetch(1, nil).Topics[0].Partitions[0]; p.ErrorCode != kerr.NotLeaderForPartition.Code ||
+		p.CurrentLeader.LeaderID != -1 || p.CurrentLeader.LeaderEpoch != -1 {
 		t.Errorf("ShareFetch: %+v", p)
 	}
-	if p := m.acknowledge(0, 0, share.Accept).Topics[0].Partitions[0]; p.ErrorCode != kerr.NotLeaderForPartition.Code || p.CurrentLeader.LeaderID != -1 || p.CurrentLeader.LeaderEpoch != -1 {
+	if p := m.acknowledge(0, 0, share.Accept).Topics[0].Partitions[0]; p.ErrorCode != kerr.NotLeaderForPartition.Code ||
+		p.CurrentLeader.LeaderID != -1 || p.CurrentLeader.LeaderEpoch != -1 {
 		t.Errorf("ShareAcknowledge: %+v", p)
 	}
 }
@@ -227,7 +233,8 @@ func TestShareLagsOfOnePartition(t *testing.T) {
 	})
 	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 	req.Version = 1
-	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "g", Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{1, 2, 0, 1, 1, 2}}}}}
+	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "g",
+		Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "t", Partitions: []int32{1, 2, 0, 1, 1, 2}}}}}
 	c := w.dial(t)
 	c.send(frameOf(1, req))
 	var lags []int64

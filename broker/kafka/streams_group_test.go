@@ -27,7 +27,8 @@ func TestInternalTopicsAreMade(t *testing.T) {
 		return auth.ACL{Resource: auth.Topic, Name: name, Operation: auth.Describe}
 	}
 	w := open(t, func(c *Config) {
-		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read}, see("mine"), see("g-changelog"), see("other"), see("__consumer_offsets"), see("a b"),
+		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read}, see("mine"),
+			see("g-changelog"), see("other"), see("__consumer_offsets"), see("a b"),
 			auth.ACL{Resource: auth.Topic, Name: "g-", Pattern: auth.Prefixed, Operation: auth.Create})
 	})
 	c := w.dial(t)
@@ -49,7 +50,8 @@ func TestInternalTopicsAreMade(t *testing.T) {
 		w.groups.missing = []group.InternalTopic{line.missing}
 		w.groups.mu.Unlock()
 		got := beat(streamsBeat("g", "mine", "g-changelog"))
-		if got.ErrorCode != 0 || len(got.Status) != 1 || !strings.HasPrefix(got.Status[0].StatusDetail, line.want) || line.want == "missing" && got.Status[0].StatusDetail != line.want {
+		if got.ErrorCode != 0 || len(got.Status) != 1 || !strings.HasPrefix(got.Status[0].StatusDetail, line.want) ||
+			line.want == "missing" && got.Status[0].StatusDetail != line.want {
 			t.Errorf("%+v: %+v", line.missing, got)
 		}
 	}

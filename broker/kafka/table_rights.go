@@ -17,7 +17,8 @@ const schemasTopic = "_schemas"
 // then does.
 func (r *request) needTableRights(old, now *topicconfig.Settings) error {
 	denied := func(name, value, operation, resource string) error {
-		return refuse(kerr.TopicAuthorizationFailed, fmt.Sprintf("%s=%s: %s needs an ACL for the operation %s on %s", name, value, r.who.Principal, operation, resource))
+		return refuse(kerr.TopicAuthorizationFailed, fmt.Sprintf("%s=%s: %s needs an ACL for the operation %s on %s",
+			name, value, r.who.Principal, operation, resource))
 	}
 	// In the catalog, the topic name "NAMESPACE." stands for a namespace.
 	if n := now.Iceberg.Namespace; n != old.Iceberg.Namespace && n != topicconfig.Defaults().Iceberg.Namespace && r.needCreate(n+".") != nil {

@@ -20,7 +20,8 @@ func (w *world) limit(t *testing.T, k quota.Kind, perSecond float64) {
 	if k == quota.Connections {
 		e = quota.Entity{IP: quota.Name{Match: quota.Default}}
 	}
-	if err := w.cluster.AlterQuotas(t.Context(), []cluster.QuotaChange{{Entity: e, Limits: []cluster.QuotaLimit{{Kind: k, PerSecond: perSecond}}}}, false); err != nil {
+	if err := w.cluster.AlterQuotas(t.Context(), []cluster.QuotaChange{{Entity: e, Limits: []cluster.QuotaLimit{{Kind: k, PerSecond: perSecond}}}},
+		false); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -80,7 +81,8 @@ func TestTopicDelaysItsProducers(t *testing.T) {
 	w.topic(t, "slow", 1)
 	w.topic(t, "other", 1)
 	c := w.dial(t)
-	slow, other := produceOf(9, "slow", record.TopicID{}, 0, -1, batchOf(t, 3, record.None)), produceOf(9, "other", record.TopicID{}, 0, -1, batchOf(t, 3, record.None))
+	slow, other := produceOf(9, "slow", record.TopicID{}, 0, -1, batchOf(t, 3, record.None)),
+		produceOf(9, "other", record.TopicID{}, 0, -1, batchOf(t, 3, record.None))
 	begun := time.Now()
 	c.send(frameOf(1, slow))
 	c.send(frameOf(2, other))

@@ -35,8 +35,10 @@ func (f *spanFacts) add(topic string, bytes, records int, err error) {
 // attributes uses the names of OpenTelemetry's conventions for messaging, where there are any.
 func (f *spanFacts) attributes(r *request) ([]attribute.KeyValue, error) {
 	all := []attribute.KeyValue{
-		attribute.String("messaging.system", "kafka"), tracing.Text("messaging.client.id", r.clientID), tracing.Text("client.address", strings.TrimPrefix(r.clientHost, "/")),
-		attribute.Int("messaging.batch.message_count", f.records), attribute.Int("tidewater.bytes", f.bytes), attribute.Int("tidewater.partitions", f.partitions),
+		attribute.String("messaging.system", "kafka"), tracing.Text("messaging.client.id", r.clientID),
+		tracing.Text("client.address", strings.TrimPrefix(r.clientHost, "/")),
+		attribute.Int("messaging.batch.message_count", f.records), attribute.Int("tidewater.bytes", f.bytes),
+		attribute.Int("tidewater.partitions", f.partitions),
 	}
 	if len(f.topics) == 1 {
 		return append(all, attribute.String("messaging.destination.name", f.topics[0])), f.err

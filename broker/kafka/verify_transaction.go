@@ -144,7 +144,8 @@ func (c *TransactionCheck) Answer(resp *kmsg.AddPartitionsToTxnResponse) (decide
 func (c *TransactionCheck) GiveUp(last error) {
 	for i := range c.Partitions {
 		if p := &c.Partitions[i]; !p.Decided {
-			p.Decided, p.Err = true, refuse(kerr.NotEnoughReplicas, fmt.Sprintf("the coordinator of transactional ID %q did not confirm the partition: %v", c.TransactionalID, last))
+			p.Decided, p.Err = true, refuse(kerr.NotEnoughReplicas,
+				fmt.Sprintf("the coordinator of transactional ID %q did not confirm the partition: %v", c.TransactionalID, last))
 		}
 	}
 }
@@ -179,7 +180,8 @@ func (c *TransactionCheck) decision(code int16) (decided bool, err error) {
 	case kerr.ConcurrentTransactions.Code, kerr.NotCoordinator.Code, kerr.CoordinatorNotAvailable.Code, kerr.CoordinatorLoadInProgress.Code:
 		return false, nil
 	case kerr.ProducerFenced.Code: // Produce and TxnOffsetCommit do not have this code
-		return true, refuse(kerr.InvalidProducerEpoch, fmt.Sprintf("producer %d epoch %d of transactional id %q is fenced", c.Producer, c.Epoch, c.TransactionalID))
+		return true, refuse(kerr.InvalidProducerEpoch, fmt.Sprintf("producer %d epoch %d of transactional id %q is fenced",
+			c.Producer, c.Epoch, c.TransactionalID))
 	case kerr.InvalidTxnState.Code:
 		known := kerr.InvalidTxnState
 		if c.Abortable {

@@ -51,7 +51,9 @@ func New(node int32, server *kafka.Server, network rpc.Network) *Relay {
 
 // Client returns a Kafka client that acts as a principal with its groups at an address, until ctx
 // ends. The caller must call closeClient. Producers must not use acks=0.
-func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string, from netip.Addr, opts ...kgo.Opt) (client *kgo.Client, closeClient func(), err error) {
+func (r *Relay) Client(ctx context.Context, who auth.Principal, groups []string, from netip.Addr,
+	opts ...kgo.Opt,
+) (client *kgo.Client, closeClient func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	d := r.newDialer(ctx, who, groups, from)
 	client, err = kgo.NewClient(append([]kgo.Opt{

@@ -74,14 +74,16 @@ func Open(cfg Config) (*Network, error) {
 	n := &Network{cfg: cfg, listener: listener, began: time.Now(), watch: newWatch(),
 		calls: map[Method]CallHandler{}, streams: map[Method]StreamHandler{},
 		asks:     make(chan struct{}, cfg.CallsMax),
-		accepted: map[net.Conn]*conn{}, counts: map[countKey]*flow{}, entrance: newEntrance(cfg.UnknownMax), handshakes: handshake.NewTurns(), lines: loglimit.New(cfg.Log, time.Now)}
+		accepted: map[net.Conn]*conn{}, counts: map[countKey]*flow{}, entrance: newEntrance(cfg.UnknownMax),
+		handshakes: handshake.NewTurns(), lines: loglimit.New(cfg.Log, time.Now)}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.peers.Store(&map[int32]*peer{})
 	if addr, ok := listener.Addr().(*net.TCPAddr); cfg.TLS == nil && ok && !addr.IP.IsLoopback() {
 		cfg.Log.Warn("connections between brokers are neither encrypted nor authenticated", "addr", addr.String())
 	}
 	if cfg.Plaintext {
-		cfg.Log.Warn("connections between brokers may do without TLS: whoever reaches this address can read and change everything; remove rpc-allow-plaintext when all brokers have certificates", "addr", listener.Addr().String())
+		cfg.Log.Warn("connections between brokers may do without TLS: whoever reaches this address can read and change everything; "+
+			"remove rpc-allow-plaintext when all brokers have certificates", "addr", listener.Addr().String())
 	}
 	n.loops.Go(n.acceptLoop)
 	n.loops.Go(n.clockLoop)

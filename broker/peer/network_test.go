@@ -178,7 +178,8 @@ func TestMessagesArriveInOrder(t *testing.T) {
 	go func() {
 		for i := range count {
 			m := appendOf(2, uint64(i), big[:1+i*i%len(big)], big[:i], nil)
-			beat := multiraft.Message{Group: group(2), Node: 2, Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 1, To: 2, Term: uint64(i + 1), Context: []byte("c")}}
+			beat := multiraft.Message{Group: group(2), Node: 2,
+				Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 1, To: 2, Term: uint64(i + 1), Context: []byte("c")}}
 			a.Send([]multiraft.Message{m, beat})
 		}
 	}()

@@ -68,7 +68,8 @@ func TestCertificateOfClientIsRefused(t *testing.T) {
 	client.Client.Certificates = []tls.Certificate{cert}
 	attacker := open(t, 3, func(c *Config) { c.TLS = always(client) })
 	_, err := attacker.Ask(ctx, b.Addr().String(), 1, nil)
-	if no := (*Error)(nil); !errors.As(err, &no) || no.Code != CodeNotBroker || !strings.Contains(no.Text, "reporting.example") || !strings.Contains(no.Text, "rpc-names") {
+	if no := (*Error)(nil); !errors.As(err, &no) || no.Code != CodeNotBroker || !strings.Contains(no.Text, "reporting.example") ||
+		!strings.Contains(no.Text, "rpc-names") {
 		t.Fatalf("a client's certificate: %v", err)
 	}
 	if len(called) > 0 {

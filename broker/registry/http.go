@@ -152,7 +152,8 @@ func (s *server) admit(r *http.Request) error {
 		what, word = auth.Write, "Write"
 	}
 	if !s.security.Authorizer.Allows(s.security.Authorizer.Rules(), &who, what, auth.Topic, schema.Topic) {
-		return &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for the operation %s on the topic %s, where schemas are", who.Principal, word, schema.Topic)}
+		return &schema.Error{Code: http.StatusForbidden, Text: fmt.Sprintf("%s needs an ACL for the operation %s on the topic %s, where schemas are",
+			who.Principal, word, schema.Topic)}
 	}
 	return nil
 }

@@ -90,7 +90,8 @@ func newDirs(dirs []*Dir, recovered [][]journal.Group) (*Dirs, error) {
 			ds.at[id] = dirs[i]
 			ds.held[dirs[i]]++
 		case i > 0:
-			return nil, fmt.Errorf("data directory %s has the controller's group, which belongs in %s; start the broker with the data directories that it used last", dirs[i].Path, dirs[0].Path)
+			return nil, fmt.Errorf("data directory %s has the controller's group, which belongs in %s; "+
+				"start the broker with the data directories that it used last", dirs[i].Path, dirs[0].Path)
 		}
 	}
 	return ds, nil

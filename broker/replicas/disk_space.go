@@ -181,7 +181,9 @@ func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 	for _, d := range ds.all {
 		if what := d.space.problem(now); what != "" {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("the disk of data directory %s %s", d.Path, what),
-				Remedy: "enlarge the disk or remove other files from it; or let uploads catch up, if tidewater_topic_upload_waiting_bytes is high; or lower retention.ms or retention.bytes of large topics ('tidewater topic alter'); or add a broker, which takes over some of the partitions"})
+				Remedy: "enlarge the disk or remove other files from it; or let uploads catch up, if tidewater_topic_upload_waiting_bytes is high; " +
+					"or lower retention.ms or retention.bytes of large topics ('tidewater topic alter'); " +
+					"or add a broker, which takes over some of the partitions"})
 		}
 	}
 	return out

@@ -91,7 +91,8 @@ func greedyClientLeavesRoom(t *testing.T) {
 		for i := range groups {
 			g := &groups[i]
 			*g = multiraft.GroupConfig{
-				ID: record.PartitionID{Topic: record.TopicID{1}, Partition: int32(i)}, Replica: uint64(node), Voters: []uint64{1, 2, 3}, StateMachine: logOnly{},
+				ID: record.PartitionID{Topic: record.TopicID{1}, Partition: int32(i)}, Replica: uint64(node),
+				Voters: []uint64{1, 2, 3}, StateMachine: logOnly{},
 				NodeOf: func(r uint64) (int32, bool) { return int32(r), true }, Order: func() []uint64 { return []uint64{1, 2, 3} },
 			}
 			if node > 1 {

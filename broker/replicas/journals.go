@@ -92,7 +92,8 @@ func openJournal(cfg *DirsConfig, d *Dir) ([]journal.Group, error) {
 		Salt: randomSalt, Log: cfg.Log, Beside: inBackground,
 	})
 	if errors.Is(err, journal.ErrOlder) {
-		return nil, fmt.Errorf("data directory %s has another journal than it had: bring that one back, or empty the directory so that the broker joins as a new one: %w", d.Path, err)
+		return nil, fmt.Errorf("data directory %s has another journal than it had: "+
+			"bring that one back, or empty the directory so that the broker joins as a new one: %w", d.Path, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open journal in %s: %w", d.Path, err)
@@ -187,7 +188,8 @@ func (ds *Dirs) openHost(d *Dir, recovered []journal.Group) (err error) {
 		OnFlush: func(took time.Duration) { ds.cfg.Flushed(d.Path, took) },
 		OnDead: func(err error) {
 			select {
-			case ds.dead <- fmt.Errorf("the journal of data directory %s failed; the broker stops so that other brokers take over its partitions: check the disk, then restart: %w", d.Path, err):
+			case ds.dead <- fmt.Errorf("the journal of data directory %s failed; the broker stops so that other brokers take over its partitions: "+
+				"check the disk, then restart: %w", d.Path, err):
 			default: // another journal failed before, and Dead has room for one error
 			}
 		},

@@ -25,8 +25,10 @@ func (ps *Set) Metrics() metrics.Collector {
 	c = append(c,
 		metrics.Gauge("segments_corrupt", "Corrupt segments that are not repaired yet.", sum(ps, func(r *Replica) int { return len(r.Damaged()) })),
 		metrics.Counter("segments_corrupt_total", "Corrupt segments found.", func() float64 { return float64(rot().Found.Load()) }),
-		metrics.Counter("segments_repaired_total", "Corrupt segments repaired from another replica or the bucket.", func() float64 { return float64(rot().Repaired.Load()) }),
-		metrics.Counter("segments_corrupt_removed_total", "Corrupt local segments removed because the bucket has a copy.", func() float64 { return float64(rot().Removed.Load()) }),
+		metrics.Counter("segments_repaired_total", "Corrupt segments repaired from another replica or the bucket.",
+			func() float64 { return float64(rot().Repaired.Load()) }),
+		metrics.Counter("segments_corrupt_removed_total", "Corrupt local segments removed because the bucket has a copy.",
+			func() float64 { return float64(rot().Removed.Load()) }),
 		metrics.Counter("scrub_bytes_total", "Bytes of segments read to find corruption.", func() float64 { return float64(rot().Checked.Load()) }),
 	)
 	done := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
@@ -57,18 +59,30 @@ func (ds *Dirs) metrics() metrics.Collector {
 	}
 	dir := []string{"dir"}
 	return metrics.Collector{
-		metrics.Gauges("data_dir_free_bytes", "Free bytes of a data directory's file system; -1 if they are not known.", dir, each(func(d *Dir) float64 { return float64(d.Free()) })),
+		metrics.Gauges("data_dir_free_bytes", "Free bytes of a data directory's file system; -1 if they are not known.",
+			dir, each(func(d *Dir) float64 { return float64(d.Free()) })),
 		metrics.Gauges("data_dir_total_bytes", "Size of a data directory's file system.", dir, each(func(d *Dir) float64 { return float64(d.Total()) })),
-		metrics.Gauges("data_dir_full", "1 while a data directory's disk is full, so that other brokers lead its partitions.", dir, each(func(d *Dir) float64 { return metrics.Flag(d.Full()) })),
-		metrics.Counters("data_dir_freed_bytes_total", "Bytes of segments that were removed from a data directory because its disk ran short of space and the bucket has them.", dir[0], each(func(d *Dir) float64 { return float64(d.Freed()) })),
-		metrics.Gauges("data_dir_producer_limit_bytes", "Bytes per second that producers may write to the partitions led in a data directory whose disk is nearly full; 0 if there is no limit.", dir, each(func(d *Dir) float64 { return float64(d.brake.limit.Load()) })),
-		metrics.Counters("data_dir_producer_delay_seconds_total", "Time during which producers had to wait because a data directory's disk was nearly full.", dir[0], each(func(d *Dir) float64 { return time.Duration(d.brake.delayed.Load()).Seconds() })),
+		metrics.Gauges("data_dir_full", "1 while a data directory's disk is full, so that other brokers lead its partitions.",
+			dir, each(func(d *Dir) float64 { return metrics.Flag(d.Full()) })),
+		metrics.Counters("data_dir_freed_bytes_total", "Bytes of segments that were removed from a data directory because its disk ran short "+
+			"of space and the bucket has them.", dir[0], each(func(d *Dir) float64 { return float64(d.Freed()) })),
+		metrics.Gauges("data_dir_producer_limit_bytes",
+			"Bytes per second that producers may write to the partitions led in a data directory whose disk is nearly full; 0 if there is no limit.",
+			dir, each(func(d *Dir) float64 { return float64(d.brake.limit.Load()) })),
+		metrics.Counters("data_dir_producer_delay_seconds_total", "Time during which producers had to wait because a data directory's disk was nearly full.",
+			dir[0], each(func(d *Dir) float64 { return time.Duration(d.brake.delayed.Load()).Seconds() })),
 		metrics.Gauges("data_dir_replicas", "Replicas of partitions in a data directory.", dir, each(func(d *Dir) float64 { return float64(ds.Replicas(d)) })),
-		metrics.Gauges("data_dir_direct_io", "1 if a data directory is used without the page cache.", dir, each(func(d *Dir) float64 { return metrics.Flag(d.Disk.Direct()) })),
-		metrics.Gauges("data_dir_journal_full", "1 while the journal of a data directory refuses entries.", dir, each(func(d *Dir) float64 { return metrics.Flag(d.Host.Stats().Full) })),
-		metrics.Counters("data_dir_journal_flushes_total", "Flushes of the journal of a data directory.", dir[0], each(func(d *Dir) float64 { return float64(d.Host.Stats().Flushes) })),
-		metrics.Counters("data_dir_journal_bytes_total", "Bytes of entries written to the journal of a data directory.", dir[0], each(func(d *Dir) float64 { return float64(d.Host.Stats().Bytes) })),
-		metrics.Counters("data_dir_acked_in_memory_entries_total", "Entries that leaders acked when a majority of the replicas had them in memory, before the flush (write.caching).", dir[0], each(func(d *Dir) float64 { return float64(d.Host.Stats().HeldTold) })),
+		metrics.Gauges("data_dir_direct_io", "1 if a data directory is used without the page cache.",
+			dir, each(func(d *Dir) float64 { return metrics.Flag(d.Disk.Direct()) })),
+		metrics.Gauges("data_dir_journal_full", "1 while the journal of a data directory refuses entries.",
+			dir, each(func(d *Dir) float64 { return metrics.Flag(d.Host.Stats().Full) })),
+		metrics.Counters("data_dir_journal_flushes_total", "Flushes of the journal of a data directory.",
+			dir[0], each(func(d *Dir) float64 { return float64(d.Host.Stats().Flushes) })),
+		metrics.Counters("data_dir_journal_bytes_total", "Bytes of entries written to the journal of a data directory.",
+			dir[0], each(func(d *Dir) float64 { return float64(d.Host.Stats().Bytes) })),
+		metrics.Counters("data_dir_acked_in_memory_entries_total",
+			"Entries that leaders acked when a majority of the replicas had them in memory, before the flush (write.caching).",
+			dir[0], each(func(d *Dir) float64 { return float64(d.Host.Stats().HeldTold) })),
 	}
 }
 

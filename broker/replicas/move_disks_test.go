@@ -135,7 +135,8 @@ func (w *twoDisks) before(i int, c disk.Call) {
 		return
 	}
 	rng := rand.New(rand.NewPCG(uint64(len(w.cuts)), 3))
-	w.cuts = append(w.cuts, powerCut{mem: [2]*disk.Mem{w.mem[0].CrashClone(rng), w.mem[1].CrashClone(rng)}, acked: len(w.acked), call: fmt.Sprintf("disk %d, %s of %s", i, c.Op, c.Name)})
+	w.cuts = append(w.cuts, powerCut{mem: [2]*disk.Mem{w.mem[0].CrashClone(rng), w.mem[1].CrashClone(rng)},
+		acked: len(w.acked), call: fmt.Sprintf("disk %d, %s of %s", i, c.Op, c.Name)})
 }
 
 // send appends the record number n of an idempotent producer and gives its offset.
@@ -384,7 +385,8 @@ func TestStartWithManyMovesUnderWay(t *testing.T) {
 	const moves = 500
 	var syncing, most atomic.Int32
 	for i := range moves {
-		a := dirmove.NewArrival(record.PartitionID{Topic: record.TopicID{9}, Partition: int32(i)}, fmt.Sprint(datadir.PartitionsDir, "/many-", i), datadir.DiskID{1})
+		a := dirmove.NewArrival(record.PartitionID{Topic: record.TopicID{9}, Partition: int32(i)},
+			fmt.Sprint(datadir.PartitionsDir, "/many-", i), datadir.DiskID{1})
 		if err := a.Write(mem[1]); err != nil {
 			t.Fatal(err)
 		}

@@ -21,15 +21,22 @@ func queueMetrics(ps *Set) metrics.Collector {
 	}
 	r := ps.dirs.Stats
 	return metrics.Collector{
-		queue("raft_queued_calls", "Appends and other calls that wait for the Raft loops of a data directory.", func(q multiraft.Queues) int { return q.Calls }),
-		queue("raft_queued_messages", "Messages of other brokers that wait for the Raft loops of a data directory.", func(q multiraft.Queues) int { return q.Messages }),
-		queue("journal_queued_batches", "Batches of writes that wait for the next flush of a data directory's journal.", func(q multiraft.Queues) int { return q.Batches }),
+		queue("raft_queued_calls", "Appends and other calls that wait for the Raft loops of a data directory.",
+			func(q multiraft.Queues) int { return q.Calls }),
+		queue("raft_queued_messages", "Messages of other brokers that wait for the Raft loops of a data directory.",
+			func(q multiraft.Queues) int { return q.Messages }),
+		queue("journal_queued_batches", "Batches of writes that wait for the next flush of a data directory's journal.",
+			func(q multiraft.Queues) int { return q.Batches }),
 		metrics.Gauge("raft_uncommitted_bytes", "Bytes of entries that wait for their commit.", func() float64 { return float64(r().Uncommitted) }),
-		metrics.Counter("raft_dropped_messages_total", "Messages of other brokers that were dropped because a queue was full; Raft sends them again.", func() float64 { return float64(r().Dropped) }),
-		metrics.Counter("raft_snapshot_installs_total", "Replicas that began to copy a partition, because they were new or too far behind.", func() float64 { return float64(r().Installs) }),
-		metrics.Gauges("follower_lag_entries", "Committed entries, about one per record batch, that another broker lacks in the partitions that this broker leads. Checked every ten seconds; 0 for a broker that is down.",
+		metrics.Counter("raft_dropped_messages_total", "Messages of other brokers that were dropped because a queue was full; Raft sends them again.",
+			func() float64 { return float64(r().Dropped) }),
+		metrics.Counter("raft_snapshot_installs_total", "Replicas that began to copy a partition, because they were new or too far behind.",
+			func() float64 { return float64(r().Installs) }),
+		metrics.Gauges("follower_lag_entries", "Committed entries, about one per record batch, "+
+			"that another broker lacks in the partitions that this broker leads. Checked every ten seconds; 0 for a broker that is down.",
 			[]string{"peer"}, func() []metrics.Sample { return followerLags(ps) }),
-		metrics.Gauge("unstable_records", "Records that read_committed consumers cannot read yet because of open transactions, in the partitions that this broker leads.",
+		metrics.Gauge("unstable_records",
+			"Records that read_committed consumers cannot read yet because of open transactions, in the partitions that this broker leads.",
 			sum(ps, func(r *Replica) int {
 				if o, leading := r.Marks(); leading {
 					return int(max(o.HighWatermark-o.LastStable, 0))

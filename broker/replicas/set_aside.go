@@ -173,7 +173,8 @@ func (s *SetAside) CheckOpened(needs func(topic string) bool) error {
 		return nil
 	}
 	return fmt.Errorf("%w; the broker needs this topic, and has changed none of its files. Remove the cause. If the files are damaged, "+
-		"empty its data directory to rebuild its replicas from other brokers, or restore the cluster from the bucket where there is no other", errors.Join(errs...))
+		"empty its data directory to rebuild its replicas from other brokers, or restore the cluster from the bucket where there is no other",
+		errors.Join(errs...))
 }
 
 // Problems returns a problem for each replica that is set aside. If there are more than

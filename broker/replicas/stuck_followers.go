@@ -132,8 +132,10 @@ func (ps *Set) Problems(now time.Time) []problem.Problem {
 	}
 	var out []problem.Problem
 	for _, node := range slices.Sorted(maps.Keys(names)) {
-		out = append(out, problem.Problem{Cause: fmt.Sprintf("replicas on broker %d lack records and have not advanced for %s: %s", node, now.Sub(since[node]).Round(time.Second), some(names[node])),
-			Remedy: fmt.Sprintf("see the log and the other problems of broker %d, such as a full disk; if there are none, restart it. Until then, losing one more broker can make these partitions unavailable", node)})
+		out = append(out, problem.Problem{Cause: fmt.Sprintf("replicas on broker %d lack records and have not advanced for %s: %s",
+			node, now.Sub(since[node]).Round(time.Second), some(names[node])),
+			Remedy: fmt.Sprintf("see the log and the other problems of broker %d, such as a full disk; if there are none, restart it. "+
+				"Until then, losing one more broker can make these partitions unavailable", node)})
 	}
 	return out
 }

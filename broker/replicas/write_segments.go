@@ -64,7 +64,8 @@ func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 		err := w.write(ctx, due, atATime)
 		atATime = writersAfter(atATime, time.Since(began))
 		if err != nil && w.ps.cfg.Network != nil {
-			end(fmt.Errorf("writing segments in data directory %s failed; the broker stops so that other brokers take over its partitions: check the disk, then restart: %w", d.Path, err))
+			end(fmt.Errorf("writing segments in data directory %s failed; the broker stops so that other brokers take over its partitions: "+
+				"check the disk, then restart: %w", d.Path, err))
 		}
 	})
 	if cause := context.Cause(ctx); errors.Is(cause, segment.ErrDead) {

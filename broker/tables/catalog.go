@@ -88,13 +88,15 @@ func (t *Tables) engineKey(p *Place) (access, secret string) {
 	case s == nil:
 		return e.AccessKey, e.SecretKey
 	case !e.ShareKey:
-		t.cfg.Log.Warn("the catalog does not pass catalog-access-key to query engines, because the key reads tables that ACLs protect; give each engine a key of its own, or set catalog-share-bucket-key")
+		t.cfg.Log.Warn("the catalog does not pass catalog-access-key to query engines, because the key reads tables that ACLs protect; " +
+			"give each engine a key of its own, or set catalog-share-bucket-key")
 		return "", ""
 	case s.Logins == nil && s.CertificateName == nil:
 		t.cfg.Log.Warn("catalog-share-bucket-key has no effect: clients of kafka-addr do not log in, and the key is only for those who do")
 		return "", ""
 	}
-	t.cfg.Log.Warn("the catalog passes catalog-access-key to every user who logs in; with it they can read all tables, whatever the ACLs say", "key", "catalog-share-bucket-key")
+	t.cfg.Log.Warn("the catalog passes catalog-access-key to every user who logs in; with it they can read all tables, whatever the ACLs say",
+		"key", "catalog-share-bucket-key")
 	return e.AccessKey, e.SecretKey
 }
 

@@ -17,7 +17,9 @@ import (
 
 // Folders returns the topic of each table that is made from one of topics, by the table's folder: a
 // key prefix that ends in a slash. Dead letters count as a table. It only reads the bucket.
-func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store, l manifest.Layout, topics []*cluster.Topic) (map[string]record.TopicID, error) {
+func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store, l manifest.Layout,
+	topics []*cluster.Topic,
+) (map[string]record.TopicID, error) {
 	tables, err := server.New(catalogConfig(bucket, store, l))
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", err)

@@ -73,7 +73,9 @@ func (l *limitedCatalog) LoadTable(ctx context.Context, ident catalog.Ident) (*c
 // CommitTable implements catalog.Catalog. The answer has what engines have changed since the
 // committer loaded the table. If that is too much, the committer has to load the table again, and
 // LoadTable says why it cannot.
-func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, requirements []icetable.Requirement, updates []icetable.Update) (icetable.Metadata, string, error) {
+func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, requirements []icetable.Requirement,
+	updates []icetable.Update,
+) (icetable.Metadata, string, error) {
 	m, location, err := l.Server.CommitTable(ctx, ident, requirements, updates)
 	if err != nil {
 		return nil, "", err
@@ -99,7 +101,8 @@ func (l *limitedCatalog) hold(ident catalog.Ident, bytes int64) error {
 	name := ident.String()
 	more := bytes - l.bytes[name]
 	if more > 0 && !l.share.TryTake(more) {
-		return fmt.Errorf("%w: the metadata of table %s have %d bytes, and the tables of this broker have %d together, of at most %d: remove properties, columns or old schemas of the largest tables",
+		return fmt.Errorf("%w: the metadata of table %s have %d bytes, and the tables of this broker have %d together, of at most %d: "+
+			"remove properties, columns or old schemas of the largest tables",
 			catalog.ErrUnavailable, ident, bytes, l.share.Limit().Used(), l.share.Limit().Max())
 	}
 	if more < 0 {

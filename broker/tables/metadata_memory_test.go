@@ -30,7 +30,8 @@ func TestLargeMetadataLeaveRoomForOtherTables(t *testing.T) {
 	create := func(name string, bytes int) catalog.Ident {
 		ident := catalog.Ident{Namespace: ns, Name: name}
 		columns := iceberg.NewSchema(0, iceberg.NestedField{ID: 1, Name: "a", Type: iceberg.PrimitiveTypes.Int64})
-		if _, err := real.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Schema: columns, Properties: map[string]string{"comment": strings.Repeat("x", bytes)}}); err != nil {
+		if _, err := real.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Schema: columns,
+			Properties: map[string]string{"comment": strings.Repeat("x", bytes)}}); err != nil {
 			t.Fatal(err)
 		}
 		return ident

@@ -83,7 +83,8 @@ func (t *Tables) otherWriter(ident catalog.Ident) (int32, error) {
 	topic, writer := t.topicOf(ident)
 	switch {
 	case topic == nil:
-		return 0, fmt.Errorf("%w: no topic has the table %s (see 'tidewater table list'; for dead letters, name the topic's table)", cluster.ErrUnknownTopic, ident)
+		return 0, fmt.Errorf("%w: no topic has the table %s (see 'tidewater table list'; for dead letters, name the topic's table)",
+			cluster.ErrUnknownTopic, ident)
 	case writer == cluster.NoLeader || writer == t.cfg.Node:
 		return 0, fmt.Errorf("%w: no broker writes table %s at this moment; try again", cluster.ErrNotReady, ident)
 	}

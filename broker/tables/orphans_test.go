@@ -32,7 +32,8 @@ func TestOrphansGoAlthoughTheBrokerIsOftenStarted(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(commit.OrphanAge)
-		c, err := commit.New(commit.Config{Catalog: tables, FS: tablefs.FS{Store: store, Root: "s3://lake"}, Ident: Ident("t", "topics"), Topic: commit.Topic{Mode: mode.KeyValue{}},
+		c, err := commit.New(commit.Config{Catalog: tables, FS: tablefs.FS{Store: store, Root: "s3://lake"},
+			Ident: Ident("t", "topics"), Topic: commit.Topic{Mode: mode.KeyValue{}},
 			Owner: commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}, Sources: func() []translate.Source { return []translate.Source{part} },
 			BucketEnd: func(record.PartitionID) record.Offset { return part.End() }, Now: time.Now, Random: rand.Uint64})
 		if err != nil {

@@ -43,7 +43,8 @@ func (t *Tables) failing(now time.Time) (out []problem.Problem) {
 	for _, one := range t.topics {
 		if since, busy := one.loop.BusySince(); busy && now.Sub(since) > busyMax {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
-				Remedy: "check that the bucket answers, and what engines have committed to the table; to end the work, set tidewater.iceberg.mode=disabled and set it back. " + keepsRecords})
+				Remedy: "check that the bucket answers, and what engines have committed to the table; " +
+					"to end the work, set tidewater.iceberg.mode=disabled and set it back. " + keepsRecords})
 		} else if _, err := one.loop.Status(); err != nil {
 			out = append(out, failure(one.ident, err))
 		}

@@ -33,7 +33,8 @@ func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		id, hang := record.TopicID{1}, make(chan struct{})
 		c, err := commit.New(commit.Config{Catalog: hangingCatalog{until: hang}, FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
-			Ident: Ident("orders", "topics"), Owner: commit.Owner{Topic: id}, Topic: commit.Topic{Mode: mode.KeyValue{}}, Now: time.Now, Random: func() uint64 { return 1 },
+			Ident: Ident("orders", "topics"), Owner: commit.Owner{Topic: id}, Topic: commit.Topic{Mode: mode.KeyValue{}},
+			Now: time.Now, Random: func() uint64 { return 1 },
 			Sources: func() []translate.Source { return nil }, BucketEnd: func(record.PartitionID) record.Offset { return 0 }})
 		if err != nil {
 			t.Fatal(err)
@@ -41,7 +42,8 @@ func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		one := &table{ident: Ident("orders", "topics"), loop: commit.NewLoop(c, commit.LoopConfig{}), cancel: cancel, release: func() {}}
 		one.done.Go(func() { one.loop.Run(ctx) })
-		tables := &Tables{cfg: Config{Log: slog.New(slog.DiscardHandler)}, topics: map[record.TopicID]*table{id: one}, ending: map[chan struct{}]catalog.Ident{}}
+		tables := &Tables{cfg: Config{Log: slog.New(slog.DiscardHandler)}, topics: map[record.TopicID]*table{id: one},
+			ending: map[chan struct{}]catalog.Ident{}}
 		synctest.Wait()
 		if got := tables.failing(time.Now()); len(got) != 0 {
 			t.Errorf("at once: %v", got)

@@ -152,7 +152,8 @@ type table struct {
 
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
-	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1), topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
+	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1),
+		topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	t.forks = newForkCache(cfg.Forks)

@@ -107,7 +107,8 @@ func load(t *testing.T, c catalog.Catalog, ident catalog.Ident) *catalog.Table {
 
 func createAndLoad(t *testing.T, c catalog.Catalog, n catalog.Namespace) {
 	ident := catalog.Ident{Namespace: n, Name: "t"}
-	spec := iceberg.NewPartitionSpec(iceberg.PartitionField{SourceIDs: []int{1}, FieldID: 1000, Name: "bucket", Transform: iceberg.BucketTransform{NumBuckets: 4}})
+	spec := iceberg.NewPartitionSpec(iceberg.PartitionField{SourceIDs: []int{1}, FieldID: 1000,
+		Name: "bucket", Transform: iceberg.BucketTransform{NumBuckets: 4}})
 	made, err := c.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Schema: Schema(), Spec: &spec, Properties: iceberg.Properties{"a": "1"}})
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +134,8 @@ func missing(t *testing.T, c catalog.Catalog, n catalog.Namespace) {
 	wantErr(t, c.DropTable(t.Context(), ident, false), catalog.ErrNoTable)
 	_, _, err = c.CommitTable(t.Context(), ident, nil, []table.Update{table.NewSetPropertiesUpdate(iceberg.Properties{"a": "b"})})
 	wantErr(t, err, catalog.ErrNoTable)
-	_, err = c.CreateTable(t.Context(), catalog.CreateRequest{Ident: catalog.Ident{Namespace: catalog.Namespace{"no_such_namespace"}, Name: "t"}, Schema: Schema()})
+	_, err = c.CreateTable(t.Context(),
+		catalog.CreateRequest{Ident: catalog.Ident{Namespace: catalog.Namespace{"no_such_namespace"}, Name: "t"}, Schema: Schema()})
 	wantErr(t, err, catalog.ErrNoNamespace)
 	_, err = c.ListTables(t.Context(), catalog.Namespace{"no_such_namespace"})
 	wantErr(t, err, catalog.ErrNoNamespace)
@@ -153,7 +155,8 @@ func commit(t *testing.T, c catalog.Catalog, n catalog.Namespace) {
 			t.Fatal(err)
 		}
 		got := load(t, c, ident)
-		if seen[location] || got.MetadataLocation != location || got.Metadata.CurrentSnapshot().SnapshotID != id || got.Metadata.Properties()["end"] != fmt.Sprint(id) {
+		if seen[location] || got.MetadataLocation != location || got.Metadata.CurrentSnapshot().SnapshotID != id ||
+			got.Metadata.Properties()["end"] != fmt.Sprint(id) {
 			t.Fatalf("commit %d: at %s, loaded %s, %v", id, location, got.MetadataLocation, got.Metadata.CurrentSnapshot())
 		}
 		seen[location] = true
@@ -178,7 +181,8 @@ func requirement(t *testing.T, c catalog.Catalog, n catalog.Namespace) {
 	_, _, err = c.CommitTable(t.Context(), ident, []table.Requirement{table.AssertCurrentSchemaID(7)},
 		[]table.Update{table.NewSetPropertiesUpdate(iceberg.Properties{"x": "y"})})
 	wantErr(t, err, catalog.ErrConflict)
-	_, _, err = c.CommitTable(t.Context(), ident, nil, []table.Update{table.NewSetPropertiesUpdate(iceberg.Properties{"x": "y"}), table.NewSetCurrentSchemaUpdate(7)})
+	_, _, err = c.CommitTable(t.Context(), ident, nil,
+		[]table.Update{table.NewSetPropertiesUpdate(iceberg.Properties{"x": "y"}), table.NewSetCurrentSchemaUpdate(7)})
 	wantErr(t, err, catalog.ErrInvalid)
 	if after := load(t, c, ident); after.MetadataLocation != before.MetadataLocation {
 		t.Fatalf("moved to %s", after.MetadataLocation)

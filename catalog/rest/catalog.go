@@ -81,7 +81,9 @@ func (c *Client) CreateTable(ctx context.Context, r catalog.CreateRequest) (*cat
 }
 
 // CommitTable sends the commit once.
-func (c *Client) CommitTable(ctx context.Context, ident catalog.Ident, requirements []table.Requirement, updates []table.Update) (table.Metadata, string, error) {
+func (c *Client) CommitTable(ctx context.Context, ident catalog.Ident, requirements []table.Requirement,
+	updates []table.Update,
+) (table.Metadata, string, error) {
 	if err := ident.Validate(); err != nil {
 		return nil, "", err
 	}

@@ -61,7 +61,8 @@ func TestRequestsNeedRights(t *testing.T) {
 	create := `{"identifier":{"namespace":["n"],"name":"new"},"requirements":[{"type":"assert-create"}],"updates":[]}`
 	columns := `"schema":{"type":"struct","fields":[{"id":1,"name":"a","type":"int","required":false}]}`
 	rename := `{"source":{"namespace":["n"],"name":"t"},"destination":{"namespace":["n"],"name":"u"}}`
-	const describe, read, write, alter, creates, drop, anyFile = server.Describe, server.Read, server.Write, server.Alter, server.Create, server.Drop, server.AnyFile
+	const describe, read, write, alter = server.Describe, server.Read, server.Write, server.Alter
+	const creates, drop, anyFile = server.Create, server.Drop, server.AnyFile
 	every := []server.Right{describe, read, write, alter, creates, drop, anyFile}
 	for _, tt := range []struct {
 		request, body string
@@ -88,7 +89,8 @@ func TestRequestsNeedRights(t *testing.T) {
 		}
 		for _, missing := range tt.needs {
 			has = slices.DeleteFunc(slices.Clone(every), func(r server.Right) bool { return r == missing })
-			if status, body, _ := ask(t, s, method, path, tt.body, "Authorization", "Bearer x"); status != http.StatusForbidden || method != "HEAD" && !strings.Contains(body, "ForbiddenException") {
+			if status, body, _ := ask(t, s, method, path, tt.body, "Authorization", "Bearer x"); status != http.StatusForbidden ||
+				method != "HEAD" && !strings.Contains(body, "ForbiddenException") {
 				t.Errorf("%s without right %d: %d %s", tt.request, missing, status, body)
 			}
 			for _, table := range []string{"/tables/t", "/tables/s"} {
@@ -99,7 +101,8 @@ func TestRequestsNeedRights(t *testing.T) {
 			}
 		}
 		has = tt.needs
-		if status, body, _ := ask(t, s, method, path, tt.body, "Authorization", "Bearer x"); status == http.StatusUnauthorized || status == http.StatusForbidden {
+		if status, body, _ := ask(t, s, method, path, tt.body, "Authorization", "Bearer x"); status == http.StatusUnauthorized ||
+			status == http.StatusForbidden {
 			t.Errorf("%s with its rights: %d %s", tt.request, status, body)
 		}
 	}
@@ -166,7 +169,8 @@ func TestTablesDoNotGetFoldersOfOthers(t *testing.T) {
 		{"action":"add-schema","schema":{"type":"struct","schema-id":0,"fields":[{"id":1,"name":"a","type":"int","required":false}]}},{"action":"set-current-schema","schema-id":-1},
 		{"action":"add-spec","spec":{"spec-id":0,"fields":[]}},{"action":"set-default-spec","spec-id":-1},
 		{"action":"add-sort-order","sort-order":{"order-id":0,"fields":[]}},{"action":"set-default-sort-order","sort-order-id":-1},{"action":"set-location","location":"%s"}]}`
-	for i, location := range []string{other, other + "/", other + "/data", "s3://tidewater/warehouse/n", "s3://tidewater/warehouse", "s3://tidewater/warehouse/m/x", "s3://tidewater/warehouse/n/./m", "s3://tidewater/log/x"} {
+	for i, location := range []string{other, other + "/", other + "/data", "s3://tidewater/warehouse/n", "s3://tidewater/warehouse",
+		"s3://tidewater/warehouse/m/x", "s3://tidewater/warehouse/n/./m", "s3://tidewater/log/x"} {
 		for _, tt := range []struct{ path, body string }{
 			{"", fmt.Sprintf(`{"name":"a%d","location":"%s",`+columns+`}`, i, location)},
 			{"/own", fmt.Sprintf(move, location)},

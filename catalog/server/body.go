@@ -37,7 +37,8 @@ func decode(r *http.Request, into any) error {
 	case size.Depth*len(body) > decodeWorkMax:
 		err = fmt.Errorf("%d bytes of JSON are nested %d levels deep; %d levels are the limit for this size", len(body), size.Depth, decodeWorkMax/len(body))
 	case size.Weight > bodyWeightMax:
-		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names", size.Weight, bodyWeightMax)
+		err = fmt.Errorf("its values and the full names of its columns count as %d bytes, and %d are the limit: send fewer changes, or use shorter names",
+			size.Weight, bodyWeightMax)
 	default:
 		// The text has its room already. A short one can still stand for many values.
 		if err := partOf(r.Context()).load("", size.Weight-int64(len(body))); err != nil {

@@ -41,7 +41,8 @@ func TestUnfinishedBodiesLeaveRoomForOthers(t *testing.T) {
 		}()
 	}
 	<-sent // the others wait for room by now, or soon
-	r := httptest.NewRequestWithContext(t.Context(), "POST", "/v1/namespaces", strings.NewReader(`{"namespace":["m"],"properties":{"x":"x"`+strings.Repeat(" ", 1<<20)+`}}`))
+	r := httptest.NewRequestWithContext(t.Context(), "POST",
+		"/v1/namespaces", strings.NewReader(`{"namespace":["m"],"properties":{"x":"x"`+strings.Repeat(" ", 1<<20)+`}}`))
 	r.RemoteAddr = "10.0.0.2:1"
 	w := httptest.NewRecorder()
 	if s.ServeHTTP(w, r); w.Code != http.StatusOK {

@@ -48,7 +48,9 @@ func (c *tableChange) check(before, after table.Metadata) error {
 }
 
 // CommitTable applies the updates if all requirements are met.
-func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requirements []table.Requirement, updates []table.Update) (table.Metadata, string, error) {
+func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requirements []table.Requirement,
+	updates []table.Update,
+) (table.Metadata, string, error) {
 	e, before, err := s.commit(ctx, tableChange{Ident: ident, Requirements: requirements, Updates: updates})
 	if err != nil {
 		return nil, "", fmt.Errorf("commit table %s: %w", ident, err)

@@ -42,7 +42,8 @@ func TestAnswersOfTheSpecification(t *testing.T) {
 	id := made.Metadata.TableUUID().String()
 	change := `{"requirements":[{"type":"assert-table-uuid","uuid":"` + id + `"}],"updates":[{"action":"set-properties","updates":{"x":"y"}}]}`
 	named := func(name, uuid string) string {
-		return `{"identifier":{"namespace":["n"],"name":"` + name + `"},"requirements":[{"type":"assert-table-uuid","uuid":"` + uuid + `"}],"updates":[{"action":"set-properties","updates":{"tx":"1"}}]}`
+		return `{"identifier":{"namespace":["n"],"name":"` + name + `"},"requirements":[{"type":"assert-table-uuid","uuid":"` + uuid +
+			`"}],"updates":[{"action":"set-properties","updates":{"tx":"1"}}]}`
 	}
 	for _, tt := range []struct {
 		method, path, body string
@@ -73,8 +74,11 @@ func TestAnswersOfTheSpecification(t *testing.T) {
 		{"GET", "/v1/namespaces/n/tables/none", "", 404, "NoSuchTableException"},
 		{"POST", "/v1/namespaces/n/tables", `{"name":`, 400, "BadRequestException"},
 		{"POST", "/v1/namespaces/n/tables", `{"name":"x"}`, 400, "a table needs a schema"},
-		{"POST", "/v1/namespaces/n/tables", `{"name":"x","location":"s3://elsewhere/x","schema":{"type":"struct","fields":[{"id":1,"name":"a","type":"int","required":false}]}}`, 400, "not below s3://tidewater/"},
-		{"POST", "/v1/namespaces/n/tables", `{"name":"s","stage-create":true,"schema":{"type":"struct","fields":[{"id":1,"name":"a","type":"int","required":false}]}}`, 200, `"table-uuid"`},
+		{"POST", "/v1/namespaces/n/tables",
+			`{"name":"x","location":"s3://elsewhere/x","schema":{"type":"struct","fields":[{"id":1,"name":"a","type":"int","required":false}]}}`,
+			400, "not below s3://tidewater/"},
+		{"POST", "/v1/namespaces/n/tables",
+			`{"name":"s","stage-create":true,"schema":{"type":"struct","fields":[{"id":1,"name":"a","type":"int","required":false}]}}`, 200, `"table-uuid"`},
 		{"HEAD", "/v1/namespaces/n/tables/s", "", 404, ""},
 		{"POST", "/v1/namespaces/n/tables/t", change, 200, `"x":"y"`},
 		{"POST", "/v1/namespaces/n/tables/t", strings.Replace(change, id, "00000000-0000-4000-8000-000000000000", 1), 409, "CommitFailedException"},

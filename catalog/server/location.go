@@ -46,7 +46,8 @@ func (s *Server) mayPlace(r *http.Request, ident catalog.Ident, location string)
 	if err != nil || free {
 		return err
 	}
-	return fmt.Errorf("%w: location %s is not a new folder in %s, apart from those of other tables: leave the location out, or log in as a user that may alter the cluster",
+	return fmt.Errorf("%w: location %s is not a new folder in %s, apart from those of other tables: "+
+		"leave the location out, or log in as a user that may alter the cluster",
 		catalog.ErrDenied, location, s.cfg.uri(s.places.namespaceFolder(ident.Namespace)))
 }
 

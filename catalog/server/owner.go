@@ -75,7 +75,8 @@ func mayOwn(r *http.Request, ident catalog.Ident, before, after iceberg.Properti
 				continue
 			}
 			if may(r, AnyFile, Target{Namespace: ident.Namespace, Table: ident.Name}) != nil {
-				return fmt.Errorf("%w: the table property %.100s belongs to the broker: leave it as it is, or log in as a user that may alter the cluster", catalog.ErrDenied, key)
+				return fmt.Errorf("%w: the table property %.100s belongs to the broker: leave it as it is, or log in as a user that may alter the cluster",
+					catalog.ErrDenied, key)
 			}
 			return nil
 		}

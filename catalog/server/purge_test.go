@@ -107,7 +107,8 @@ func (l *lake) commit(s *server.Server, name catalog.Ident, keys ...string) {
 		}
 	}
 	_, _, err = s.CommitTable(l.t.Context(), name, nil, []table.Update{
-		table.NewAddSnapshotUpdate(&table.Snapshot{SnapshotID: id, SequenceNumber: seq, TimestampMs: m.LastUpdatedMillis(), ManifestList: location + "-l.avro", Summary: &table.Summary{Operation: table.OpAppend}}),
+		table.NewAddSnapshotUpdate(&table.Snapshot{SnapshotID: id, SequenceNumber: seq, TimestampMs: m.LastUpdatedMillis(),
+			ManifestList: location + "-l.avro", Summary: &table.Summary{Operation: table.OpAppend}}),
 		table.NewSetSnapshotRefUpdate(table.MainBranch, id, table.BranchRef, 0, 0, 0)})
 	if err != nil {
 		l.t.Fatal(err)
@@ -127,7 +128,8 @@ func (l *lake) table(s *server.Server, name string) (catalog.Ident, string) {
 	}
 	l.commit(s, id, folder+"/data/1.parquet")
 	l.commit(s, id, folder+"/data/2.parquet")
-	_, _, err := s.CommitTable(l.t.Context(), id, nil, []table.Update{table.NewSetStatisticsUpdate(table.StatisticsFile{SnapshotID: l.n, StatisticsPath: "s3://tidewater/" + folder + "/metadata/s.puffin"})})
+	_, _, err := s.CommitTable(l.t.Context(), id, nil,
+		[]table.Update{table.NewSetStatisticsUpdate(table.StatisticsFile{SnapshotID: l.n, StatisticsPath: "s3://tidewater/" + folder + "/metadata/s.puffin"})})
 	if err != nil {
 		l.t.Fatal(err)
 	}

@@ -67,7 +67,8 @@ func (r record) encode() ([]byte, error) {
 	}
 	b = append(b, fmt.Sprintf("%s%08x\n", crcMark, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))...)
 	if len(b) > recordBytesMax {
-		return nil, fmt.Errorf("%w: its object would have %d bytes, and %d are the limit: use fewer or shorter properties", catalog.ErrInvalid, len(b), recordBytesMax)
+		return nil, fmt.Errorf("%w: its object would have %d bytes, and %d are the limit: use fewer or shorter properties",
+			catalog.ErrInvalid, len(b), recordBytesMax)
 	}
 	return b, nil
 }
@@ -94,7 +95,8 @@ func decodeRecord(b []byte, format string) (record, error) {
 	case r.Format != format:
 		return record{}, fmt.Errorf("%w: format is %q, want %q", errCorrupt, r.Format, format)
 	case r.MinReader > recordVersion:
-		return record{}, fmt.Errorf("catalog object has version %d and needs a reader of version %d; this one reads up to %d", r.Version, r.MinReader, recordVersion)
+		return record{}, fmt.Errorf("catalog object has version %d and needs a reader of version %d; this one reads up to %d",
+			r.Version, r.MinReader, recordVersion)
 	case r.Key != 0:
 		return record{}, fmt.Errorf("catalog object is encrypted with key %d, which this reader does not have", r.Key)
 	case r.Number == 0:

@@ -114,7 +114,8 @@ func (m *room) enter(w http.ResponseWriter, r *http.Request, c Client) (in *http
 func (m *room) cutSlow() {
 	now := time.Now()
 	for _, client := range m.cutSlowAt(now) {
-		m.log.Warn("closed a connection to the catalog: others wait for the memory that its request uses, and the client reads or sends too slowly", "client", client, "slow_after", slowAfter)
+		m.log.Warn("closed a connection to the catalog: others wait for the memory that its request uses, and the client reads or sends too slowly",
+			"client", client, "slow_after", slowAfter)
 	}
 }
 
@@ -175,7 +176,8 @@ func (p *part) load(name string, bytes int64) error {
 		}
 	}
 	if all > requestMetadataMax && all > bytes {
-		return fmt.Errorf("%w: the tables of this request have more than %d bytes of metadata together: use fewer tables at a time", catalog.ErrInvalid, requestMetadataMax)
+		return fmt.Errorf("%w: the tables of this request have more than %d bytes of metadata together: use fewer tables at a time",
+			catalog.ErrInvalid, requestMetadataMax)
 	}
 	for p.tables[name] < bytes {
 		n, err := p.step()

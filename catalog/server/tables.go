@@ -136,7 +136,8 @@ func (s *Server) writeMetadata(ctx context.Context, m table.Metadata, number uin
 		return "", nil, fmt.Errorf("encode table metadata: %w", err)
 	}
 	if len(raw) > metadataWriteMax {
-		return "", nil, fmt.Errorf("%w: the table's metadata would have %d bytes, and %d are the limit: remove properties, columns or snapshots", catalog.ErrInvalid, len(raw), metadataWriteMax)
+		return "", nil, fmt.Errorf("%w: the table's metadata would have %d bytes, and %d are the limit: remove properties, columns or snapshots",
+			catalog.ErrInvalid, len(raw), metadataWriteMax)
 	}
 	size := tablefile.Measure(raw)
 	e := &entry{raw: raw, bytes: max(int64(len(raw)), size.Weight)}
@@ -382,7 +383,8 @@ func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri str
 		return nil, err
 	}
 	if err := s.unmarkPurge(ctx, r.Table); err != nil {
-		s.cfg.Log.Warn("failed to cancel the purge of a table that was registered; do not drop it before --delete-grace is over", "table", ident.String(), "error", err)
+		s.cfg.Log.Warn("failed to cancel the purge of a table that was registered; do not drop it before --delete-grace is over",
+			"table", ident.String(), "error", err)
 	}
 	return e, nil
 }

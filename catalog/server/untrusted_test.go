@@ -53,7 +53,8 @@ func longNames() string {
 	for i := range 2000 {
 		fields = append(fields, fmt.Sprintf(`{"id":%d,"name":"f%[1]d","required":false,"type":"int"}`, i+10))
 	}
-	return `{"type":"struct","schema-id":1,"fields":[{"id":9,"name":"` + strings.Repeat("n", 100_000) + `","required":false,"type":{"type":"struct","fields":[` + strings.Join(fields, ",") + `]}}]}`
+	return `{"type":"struct","schema-id":1,"fields":[{"id":9,"name":"` + strings.Repeat("n", 100_000) +
+		`","required":false,"type":{"type":"struct","fields":[` + strings.Join(fields, ",") + `]}}]}`
 }
 
 func TestRequestsThatExpandAreRefused(t *testing.T) {
@@ -110,7 +111,8 @@ func TestUnreadableTableStopsNothingElse(t *testing.T) {
 			}
 			expect(t, s, 204, "DELETE /v1/namespaces/n/tables/bad?purgeRequested=true", "")
 			expect(t, s, 200, "POST /v1/namespaces/n/tables", `{"name":"bad",`+oneColumn+`}`)
-			expect(t, s, 200, "POST /v1/namespaces/n/register", `{"name":"replaced","overwrite":true,"metadata-location":"s3://tidewater/`+warehouse+`/copy.metadata.json"}`)
+			expect(t, s, 200, "POST /v1/namespaces/n/register",
+				`{"name":"replaced","overwrite":true,"metadata-location":"s3://tidewater/`+warehouse+`/copy.metadata.json"}`)
 			expect(t, s, 200, "GET /v1/namespaces/n/tables/replaced", "")
 		})
 	}
@@ -154,7 +156,8 @@ func TestPropertiesOfANamespaceNeedDescribe(t *testing.T) {
 func TestSnapshotIsNotItsOwnAncestor(t *testing.T) {
 	s, made := setup(t, mem())
 	add := func(id, parent int) string {
-		return fmt.Sprintf(`{"action":"add-snapshot","snapshot":{"snapshot-id":%d,"parent-snapshot-id":%d,"sequence-number":%[1]d,"timestamp-ms":%[3]d,"manifest-list":"s3://tidewater/l","summary":{"operation":"append"}}}`,
+		return fmt.Sprintf(`{"action":"add-snapshot","snapshot":{"snapshot-id":%d,"parent-snapshot-id":%d,"sequence-number":%[1]d,`+
+			`"timestamp-ms":%[3]d,"manifest-list":"s3://tidewater/l","summary":{"operation":"append"}}}`,
 			id, parent, made.Metadata.LastUpdatedMillis())
 	}
 	const commit = "POST /v1/namespaces/n/tables/t"
@@ -180,7 +183,8 @@ func TestTableKeepsItsTopic(t *testing.T) {
 	if err := s.EnsureNamespace(t.Context(), ident.Namespace, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Schema: catalogtest.Schema(), Properties: map[string]string{catalog.PropertyOffsets: "v1 0 theirs@1"}}); err != nil {
+	if _, err := s.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident, Schema: catalogtest.Schema(),
+		Properties: map[string]string{catalog.PropertyOffsets: "v1 0 theirs@1"}}); err != nil {
 		t.Fatal(err)
 	}
 	const commit = "POST /v1/namespaces/n/tables/t"
@@ -196,7 +200,8 @@ func TestTableKeepsItsTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw, _ := json.Marshal(loaded.Metadata)
-	put(t, store, loaded.MetadataLocation, strings.NewReplacer("theirs@", "mine@", `"table-uuid":"`+loaded.Metadata.TableUUID().String()[:8], `"table-uuid":"00000000`).Replace(string(raw)))
+	put(t, store, loaded.MetadataLocation,
+		strings.NewReplacer("theirs@", "mine@", `"table-uuid":"`+loaded.Metadata.TableUUID().String()[:8], `"table-uuid":"00000000`).Replace(string(raw)))
 	s, topic = open(t, store, config), "mine"
 	expect(t, s, 200, commit, updates(`{"action":"set-properties","updates":{"a":"a"}}`))
 
@@ -250,7 +255,8 @@ func TestFoldersOfTablesDoNotNest(t *testing.T) {
 		}
 	}
 	create("n", "b", "data")
-	for namespace, location := range map[string]string{"n%1F" + folder: theirs + "/data", "n": "s3://tidewater/warehouse/n/b", "catalog%1Fn": "s3://tidewater/warehouse/catalog/n/x"} {
+	for namespace, location := range map[string]string{"n%1F" + folder: theirs + "/data", "n": "s3://tidewater/warehouse/n/b",
+		"catalog%1Fn": "s3://tidewater/warehouse/catalog/n/x"} {
 		expect(t, s, 403, "POST /v1/namespaces/"+namespace+"/tables", `{"name":"x","location":"`+location+`",`+oneColumn+`}`)
 	}
 }

@@ -51,7 +51,8 @@ func (w *aclWhat) flags(c *cobra.Command) {
 	f.StringSliceVar(&w.prefixes.transactional, "transactional-id-prefix", nil, "all transactional IDs that start with this prefix; a list")
 	f.BoolVar(&w.cluster, "cluster", false, "the cluster itself")
 	f.BoolVar(&w.prefix, "prefix", false, "treat the names as prefixes; only with names of one kind")
-	f.StringSliceVar(&w.operations, "operation", nil, "all, read, write, create, delete, alter, describe, describe_configs, alter_configs, idempotent_write; a list")
+	f.StringSliceVar(&w.operations, "operation", nil,
+		"all, read, write, create, delete, alter, describe, describe_configs, alter_configs, idempotent_write; a list")
 	f.StringSliceVar(&w.hosts, "host", nil, "client addresses that the ACL applies to; all if empty; a list")
 }
 
@@ -62,7 +63,8 @@ func (w *aclWhat) builders(principal string, deny bool) ([]*kadm.ACLBuilder, err
 	if w.prefix {
 		// The flag would apply to several kinds of names, and an ACL for too many names is a security hole.
 		if literal.kinds() > 1 || prefixes.kinds() > 0 {
-			return nil, usageError{errors.New("--prefix is for names of one kind: use --topic-prefix, --group-prefix and --transactional-id-prefix for prefixes, and --topic, --group and --transactional-id for whole names")}
+			return nil, usageError{errors.New("--prefix is for names of one kind: " +
+				"use --topic-prefix, --group-prefix and --transactional-id-prefix for prefixes, and --topic, --group and --transactional-id for whole names")}
 		}
 		literal, prefixes = aclNames{}, literal
 	}
@@ -126,7 +128,8 @@ func (w *aclWhat) add(ctx context.Context, adm *kadm.Client, principal string, d
 		}
 		for _, one := range made {
 			if one.Err != nil {
-				return answerError(fmt.Sprintf("%s %s to %s %s", strings.ToLower(one.Permission.String()), one.Principal, one.Operation, one.Name), one.Err, one.ErrMessage)
+				return answerError(fmt.Sprintf("%s %s to %s %s", strings.ToLower(one.Permission.String()), one.Principal, one.Operation, one.Name),
+					one.Err, one.ErrMessage)
 			}
 		}
 	}

@@ -40,7 +40,8 @@ type adminClient struct {
 // addAdmin declares the flags of commands that use the admin address.
 func addAdmin(c *cobra.Command) {
 	f := c.PersistentFlags()
-	f.StringP("admin", "a", "127.0.0.1:9644", "admin addresses of brokers (--admin-addr), comma-separated; the command uses the first that answers. Use https://HOST:PORT for TLS")
+	f.StringP("admin", "a", "127.0.0.1:9644",
+		"admin addresses of brokers (--admin-addr), comma-separated; the command uses the first that answers. Use https://HOST:PORT for TLS")
 	f.String("token-file", "", "file with the brokers' admin token (--admin-token-file); $"+adminTokenEnv+" if empty")
 	f.String("admin-ca", "", "PEM file: CA certificates for https:// addresses; the system's CAs if empty")
 }

@@ -125,7 +125,8 @@ func showAudit(c *cobra.Command, f *auditFlags, since time.Time) error {
 
 func explainAudit(err error) error {
 	if denied := (*kadm.AuthError)(nil); errors.As(err, &denied) || errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return fmt.Errorf("read the audit log: this user lacks the right; an administrator grants it with 'tidewater acl allow User:NAME --operation read --topic %s'", cluster.AuditLogTopic)
+		return fmt.Errorf("read the audit log: this user lacks the right; "+
+			"an administrator grants it with 'tidewater acl allow User:NAME --operation read --topic %s'", cluster.AuditLogTopic)
 	}
 	return fmt.Errorf("read the audit log: %w", err)
 }
@@ -149,7 +150,8 @@ func (p *auditPrinter) print(e *auditlog.Event, record json.RawMessage) error {
 			return err
 		}
 	}
-	return p.table.add(e.Time.Format(time.RFC3339), e.Principal, e.Address, e.Interface, e.Action, cmp.Or(e.Resource.Name, "-"), e.Outcome, cutSummary(e.Summary()))
+	return p.table.add(e.Time.Format(time.RFC3339), e.Principal, e.Address, e.Interface, e.Action,
+		cmp.Or(e.Resource.Name, "-"), e.Outcome, cutSummary(e.Summary()))
 }
 
 // summaryRunesMax is how much of an event's details a table shows. --format json shows all.

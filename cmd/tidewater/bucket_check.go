@@ -26,7 +26,8 @@ If an object is missing or damaged, the exit code is 3. Orphans do not change th
 		Example: `  tidewater bucket check --bucket 's3://logs?region=eu-west-1' --read-all`,
 	}
 	readAll := c.Flags().Bool("read-all", false, "read every segment and index, and compare their checksums")
-	repair := c.Flags().Bool("repair", false, "delete the orphans that no manifest, replica or restore can need; does not bring back missing or damaged objects")
+	repair := c.Flags().Bool("repair", false,
+		"delete the orphans that no manifest, replica or restore can need; does not bring back missing or damaged objects")
 	onBucket(c, func(cfg server.Config, cluster check.Config) (err error) {
 		// Findings are printed as they come: there may be millions.
 		opts := check.CheckOptions{ReadAll: *readAll, OrphanGrace: archive.OrphanGrace, Found: func(f check.Finding) error { return printFinding(c, f) }}

@@ -28,7 +28,8 @@ other (not from Tidewater).`,
 		Example: `  printf 'currency: USD\nper-gib-month: 0.023\n' > prices.yaml
   tidewater bucket inventory --bucket 's3://logs?region=eu-west-1' --prices prices.yaml`,
 	}
-	file := c.Flags().String("prices", "", "YAML file with the store's prices: per-gib-month, and optionally currency, per-1000-objects-month and object-bytes-min")
+	file := c.Flags().String("prices", "",
+		"YAML file with the store's prices: per-gib-month, and optionally currency, per-1000-objects-month and object-bytes-min")
 	onBucket(c, func(_ server.Config, cluster check.Config) error {
 		var prices *check.Prices
 		if *file != "" {

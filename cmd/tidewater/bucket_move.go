@@ -39,7 +39,8 @@ first. See docs/operations/bucket-move.md.`,
 	}
 	var o moving.Options
 	f := c.Flags()
-	f.StringSliceVar(&o.WithoutTables, "without-tables", nil, "folders of tables that cannot move, as an error has named them; these tables stay in the old bucket")
+	f.StringSliceVar(&o.WithoutTables, "without-tables", nil,
+		"folders of tables that cannot move, as an error has named them; these tables stay in the old bucket")
 	f.StringVar(&o.To, "to", "", "the new bucket, in the form of --bucket")
 	f.Int32SliceVar(&o.Without, "without", nil, "node IDs of brokers that are down; they follow when they start")
 	f.BoolVar(&o.AllClusters, "all-clusters", false, "move all clusters if the bucket has several; one of them cannot move alone")

@@ -73,8 +73,10 @@ func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
 	default: // a move costs something, and the next topics may even it out as well
 		balance = "uneven; partitions start to move after a minute"
 	}
-	fmt.Fprintf(w, "Cluster     %s, incarnation %d, feature level %d (seen by broker %d)\nController  %s\n", s.Cluster, s.Incarnation, s.FeatureLevel, s.Asked, controller)
-	fmt.Fprintf(w, "Partitions  %d of %d topics; %d under-replicated, %d leaderless, %d without a majority\n", s.Partitions, s.Topics, s.UnderReplicated, s.Leaderless, s.Lost)
+	fmt.Fprintf(w, "Cluster     %s, incarnation %d, feature level %d (seen by broker %d)\nController  %s\n",
+		s.Cluster, s.Incarnation, s.FeatureLevel, s.Asked, controller)
+	fmt.Fprintf(w, "Partitions  %d of %d topics; %d under-replicated, %d leaderless, %d without a majority\n",
+		s.Partitions, s.Topics, s.UnderReplicated, s.Leaderless, s.Lost)
 	fmt.Fprintf(w, "Balance     %s; %d to %d replicas and %d to %d preferred leaders per broker\n", balance, b.ReplicasMin, b.ReplicasMax, b.LedMin, b.LedMax)
 	problems := "none"
 	if n := len(advice(s)); n > 0 {
@@ -143,10 +145,12 @@ func advice(s *admin.ClusterStatus) []string {
 		out = append(out, fmt.Sprintf("%d partitions have lost a majority of their replicas: %s 'tidewater partition unsafe-recover --help'", s.Lost, what))
 	}
 	if s.Leaderless > s.Lost {
-		out = append(out, fmt.Sprintf("%d partitions have no leader: if this lasts longer than a few seconds, see 'tidewater partition list --leaderless' and the brokers' logs", s.Leaderless-s.Lost))
+		out = append(out, fmt.Sprintf("%d partitions have no leader: if this lasts longer than a few seconds, "+
+			"see 'tidewater partition list --leaderless' and the brokers' logs", s.Leaderless-s.Lost))
 	}
 	if n := s.UnderReplicated - s.Lost; n > 0 && len(down) > 0 {
-		out = append(out, fmt.Sprintf("%d partitions are under-replicated: %s %s. After 15 minutes the replicas are copied to other brokers, if there are enough", n, brokers, answer))
+		out = append(out, fmt.Sprintf("%d partitions are under-replicated: %s %s. "+
+			"After 15 minutes the replicas are copied to other brokers, if there are enough", n, brokers, answer))
 	}
 	for _, p := range s.Problems {
 		out = append(out, fmt.Sprintf("broker %d: %s. Remedy: %s", p.Broker, p.Cause, p.Remedy))
@@ -228,17 +232,19 @@ BROKER is an ID, or 'self' for the broker at --admin.`,
 				return a.now(c, id)
 			}
 			alone := 0
-			b, err := a.follow(c, id, timeout, "the broker still leads partitions that have no other replica that is running and up to date", func(b *admin.BrokerStatus) (bool, string) {
-				if alone = 0; b.Led > 0 {
-					alone = a.ledAlone(c.Context(), id)
-				}
-				return b.Led <= alone, fmt.Sprintf("broker %d leads %d partitions", id, b.Led)
-			})
+			b, err := a.follow(c, id, timeout, "the broker still leads partitions that have no other replica that is running and up to date",
+				func(b *admin.BrokerStatus) (bool, string) {
+					if alone = 0; b.Led > 0 {
+						alone = a.ledAlone(c.Context(), id)
+					}
+					return b.Led <= alone, fmt.Sprintf("broker %d leads %d partitions", id, b.Led)
+				})
 			if err != nil {
 				return fmt.Errorf("broker %d is in maintenance, but: %w", id, err)
 			}
 			if alone > 0 {
-				fmt.Fprintf(c.ErrOrStderr(), "no other broker can lead these partitions, so they are unavailable while broker %d is down; add replicas with 'tidewater partition replicas'\n", id)
+				fmt.Fprintf(c.ErrOrStderr(), "no other broker can lead these partitions, so they are unavailable while broker %d is down; "+
+					"add replicas with 'tidewater partition replicas'\n", id)
 			}
 			return said(c, id, b.State, b.Replicas)
 		}),
@@ -305,7 +311,9 @@ func said(c *cobra.Command, id int32, state string, replicas int) error {
 
 // follow asks for the state of a broker until ok returns true. It prints each new step to standard
 // error.
-func (a *adminClient) follow(c *cobra.Command, id int32, timeout time.Duration, late string, ok func(*admin.BrokerStatus) (bool, string)) (*admin.BrokerStatus, error) {
+func (a *adminClient) follow(c *cobra.Command, id int32, timeout time.Duration, late string,
+	ok func(*admin.BrokerStatus) (bool, string),
+) (*admin.BrokerStatus, error) {
 	ctx, stop := context.WithTimeout(c.Context(), timeout)
 	defer stop()
 	last := ""

@@ -42,7 +42,8 @@ func TestClusterIsOperated(t *testing.T) {
 
 	// Maintenance takes the lead away, and its end gives it back.
 	must(t, "", "cluster", "maintenance", "on", "2", bs.admin(0))
-	refused(t, []string{"cluster", "maintenance", "on", "3", bs.admin(0)}, "8 partitions would lose their majority without broker 3", "in maintenance", "[2]", "--force")
+	refused(t, []string{"cluster", "maintenance", "on", "3", bs.admin(0)}, "8 partitions would lose their majority without broker 3",
+		"in maintenance", "[2]", "--force")
 	if s, err := bs.status(0); err != nil || s.Brokers[1].Led != 0 || s.Brokers[1].State != "maintenance" {
 		t.Errorf("after maintenance on: %+v, %v", s.Brokers, err)
 	}
@@ -58,7 +59,8 @@ func TestClusterIsOperated(t *testing.T) {
 
 	// What nobody else has a replica of stays, and keeps nobody waiting.
 	must(t, "", "topic", "create", "alone", "-p", "3", "-r", "1", bs.kafka(0))
-	if _, bad, err := cli(t, "", "cluster", "maintenance", "on", "2", bs.admin(0)); err != nil || !strings.Contains(bad, "no other broker can lead these partitions") {
+	if _, bad, err := cli(t, "", "cluster", "maintenance", "on", "2", bs.admin(0)); err != nil ||
+		!strings.Contains(bad, "no other broker can lead these partitions") {
 		t.Errorf("maintenance of a broker with a replica of its own: %v\n%s", err, bad)
 	}
 	must(t, "", "cluster", "maintenance", "off", "2", bs.admin(0))
@@ -101,7 +103,8 @@ func TestClusterIsOperated(t *testing.T) {
 		}
 		return nil
 	})
-	refused(t, []string{"cluster", "maintenance", "on", "2", bs.admin(0)}, "the controller and 8 partitions would lose their majority without broker 2", "down", "[3]", "--force")
+	refused(t, []string{"cluster", "maintenance", "on", "2", bs.admin(0)}, "the controller and 8 partitions would lose their majority without broker 2",
+		"down", "[3]", "--force")
 	must(t, "", "cluster", "maintenance", "on", "2", "--force", bs.admin(0))
 	if out := must(t, "", "partition", "list", "--under-replicated", bs.admin(0), "-o", "json"); strings.Count(out, `"missing":[3]`) != 8 {
 		t.Errorf("not 8 partitions are listed:\n%s", out)
@@ -119,7 +122,8 @@ func TestOperatorsTypingErrors(t *testing.T) {
 // Shows that partitions without a majority are told once, and that nobody is told to wait
 // for replicas that cannot be made, nor to start brokers that run.
 func TestAdviceOnALostMajority(t *testing.T) {
-	s := admin.ClusterStatus{Controller: -1, Brokers: []admin.BrokerStatus{{ID: 1, Up: true}, {ID: 2}, {ID: 3}}, Partitions: 4, UnderReplicated: 4, Leaderless: 4, Lost: 4}
+	s := admin.ClusterStatus{Controller: -1, Brokers: []admin.BrokerStatus{{ID: 1, Up: true}, {ID: 2}, {ID: 3}},
+		Partitions: 4, UnderReplicated: 4, Leaderless: 4, Lost: 4}
 	got := advice(&s)
 	if len(got) != 2 || !strings.Contains(got[0], "no controller") || !strings.Contains(got[1], "restart brokers 2 and 3") {
 		t.Errorf("%q", got)

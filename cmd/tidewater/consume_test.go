@@ -17,7 +17,8 @@ func TestConsumeEndsBeforeAnOpenTransaction(t *testing.T) {
 	bs.start(0)
 	must(t, "", "topic", "create", "t", bs.kafka())
 	bs.fill("t", 0, 3)
-	k, err := kgo.NewClient(kgo.SeedBrokers(bs.list("kafka-addr", nil)), kgo.TransactionalID("one"), kgo.TransactionTimeout(10*time.Minute), kgo.DefaultProduceTopic("t"))
+	k, err := kgo.NewClient(kgo.SeedBrokers(bs.list("kafka-addr", nil)), kgo.TransactionalID("one"),
+		kgo.TransactionTimeout(10*time.Minute), kgo.DefaultProduceTopic("t"))
 	if err != nil {
 		t.Fatal(err)
 	}

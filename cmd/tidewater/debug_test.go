@@ -21,8 +21,10 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	t.Parallel()
 	bs := newBrokers(t, 1, 1)
 	keys := bs.keys[0]
-	secrets := []string{"PLANTED-admin-token", "PLANTED-password", "PLANTED" + strings.Repeat("A", 36) + "=", "PLANTED-bucket", "PLANTED-catalog", "PLANTED-client"}
-	for key, text := range map[string]string{"admin-token-file": secrets[0], "sasl-users-file": "alice:" + secrets[1], "metadata-key-file": secrets[2], "console-oidc-client-secret-file": secrets[5]} {
+	secrets := []string{"PLANTED-admin-token", "PLANTED-password", "PLANTED" + strings.Repeat("A", 36) + "=",
+		"PLANTED-bucket", "PLANTED-catalog", "PLANTED-client"}
+	for key, text := range map[string]string{"admin-token-file": secrets[0], "sasl-users-file": "alice:" + secrets[1],
+		"metadata-key-file": secrets[2], "console-oidc-client-secret-file": secrets[5]} {
 		keys[key] = filepath.Join(bs.dir, key)
 		if err := os.WriteFile(filepath.Join(bs.dir, key), []byte(text+"\n"), 0o600); err != nil {
 			t.Fatal(err)

@@ -84,7 +84,8 @@ func runDev(c *cobra.Command, cfg server.Config, s3Addr string, nodes int) error
 	begin := time.Now()
 	nodeDir := cfg.DataDir
 	if cfg.Bucket == "" {
-		store, err := s3.Open(s3.Config{Dir: filepath.Join(cfg.DataDir, "bucket"), Addr: s3Addr, AccessKey: cfg.BucketAccessKey, SecretKey: cfg.BucketSecretKey, Hosts: cfg.HTTPHosts})
+		store, err := s3.Open(s3.Config{Dir: filepath.Join(cfg.DataDir, "bucket"), Addr: s3Addr,
+			AccessKey: cfg.BucketAccessKey, SecretKey: cfg.BucketSecretKey, Hosts: cfg.HTTPHosts})
 		if err != nil {
 			return storeHint(err, "--s3-addr")
 		}

@@ -201,7 +201,8 @@ func (bs *brokers) writeEverything() {
 	t := bs.t
 	t.Helper()
 	ctx := t.Context()
-	for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+	for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(),
+		kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
 		cl := bs.client(kgo.ProducerBatchCompression(codec))
 		admin := kadm.NewClient(cl)
 		for topic, properties := range topicsOfAll {
@@ -316,7 +317,8 @@ func (bs *brokers) everything() string {
 		}
 		for _, isolation := range []kgo.IsolationLevel{kgo.ReadUncommitted(), kgo.ReadCommitted()} {
 			for _, r := range bs.recordsOf(topic, isolation) {
-				add(fmt.Sprintf("record %v", isolation), []any{topic, r.Partition, r.Offset, r.Timestamp.UnixMilli(), string(r.Key), string(r.Value), string(r.Headers[0].Value)})
+				add(fmt.Sprintf("record %v", isolation),
+					[]any{topic, r.Partition, r.Offset, r.Timestamp.UnixMilli(), string(r.Key), string(r.Value), string(r.Headers[0].Value)})
 			}
 		}
 	}
@@ -327,7 +329,8 @@ func (bs *brokers) everything() string {
 	for _, o := range offsets.Sorted() {
 		add("committed", []any{o.Topic, o.Partition, o.At})
 	}
-	acls, err := admin.DescribeACLs(ctx, kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Operations().Allow().AllowHosts().Deny().DenyHosts())
+	acls, err := admin.DescribeACLs(ctx,
+		kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Operations().Allow().AllowHosts().Deny().DenyHosts())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -404,8 +407,9 @@ func (bs *brokers) untilArchived() {
 			}
 			text, err := io.ReadAll(answer.Body)
 			answer.Body.Close()
-			if err != nil || !bytes.Contains(text, []byte("\ntidewater_bucket_lag_records 0\n")) || bytes.Contains(text, []byte(`tidewater_table_lag_records{topic="table"} `)) &&
-				!bytes.Contains(text, []byte(`tidewater_table_lag_records{topic="table"} 0`)) {
+			if err != nil || !bytes.Contains(text, []byte("\ntidewater_bucket_lag_records 0\n")) ||
+				bytes.Contains(text, []byte(`tidewater_table_lag_records{topic="table"} `)) &&
+					!bytes.Contains(text, []byte(`tidewater_table_lag_records{topic="table"} 0`)) {
 				return errors.Join(err, errors.New("it does not"))
 			}
 		}

@@ -72,8 +72,10 @@ func groupDescribe() *cobra.Command {
 				if ahead := l.Commit.At - l.End.Offset; l.Err == nil && l.Commit.At > 0 && ahead > 0 {
 					// The admin client says 0 here. The committed offset is older than the end, so this is no race.
 					lag = -ahead
-					fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the group is %s ahead of the log and will skip new records. Stop its members and move it to the first record "+
-						"that it has not read: tidewater group seek %s %s --partition %d --to OFFSET\n", l.Topic, l.Partition, count(ahead, "record"), args[0], l.Topic, l.Partition)
+					fmt.Fprintf(c.ErrOrStderr(),
+						"%s-%d: the group is %s ahead of the log and will skip new records. Stop its members and move it to the first record "+
+							"that it has not read: tidewater group seek %s %s --partition %d --to OFFSET\n", l.Topic,
+						l.Partition, count(ahead, "record"), args[0], l.Topic, l.Partition)
 				}
 				if err := r.add(l.Topic, l.Partition, l.Commit.At, l.End.Offset, lag, member, group.State); err != nil {
 					return err

@@ -62,7 +62,8 @@ func explain(ctx context.Context, err error) error {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return fmt.Errorf("%w (see 'tidewater group list')", err)
 	case errors.Is(err, kgo.ErrRecordTimeout):
-		return fmt.Errorf("%w (the partition has no leader, or its leader rejects records, for example because its disk is full, or because a promote or restore has stopped or fenced this cluster: see 'tidewater cluster status' and the brokers' logs)", err)
+		return fmt.Errorf("%w (the partition has no leader, or its leader rejects records, for example because its disk is full, "+
+			"or because a promote or restore has stopped or fenced this cluster: see 'tidewater cluster status' and the brokers' logs)", err)
 	case errors.Is(err, disk.ErrLocked):
 		return fmt.Errorf("%w (stop that process, or choose another directory with --data-dir)", err)
 	case errors.Is(err, objstore.ErrDenied):
@@ -110,7 +111,8 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 		return usageError{fmt.Errorf("%w%s (see '%s --help')", err, meant, c.CommandPath())}
 	})
 	root.PersistentFlags().String("format", "table", "output: table, json (one object per line) or yaml (one document per object)")
-	root.AddCommand(devCommand(), brokerCommand(), clusterCommand(), partitionCommand(), topicCommand(), groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
+	root.AddCommand(devCommand(), brokerCommand(), clusterCommand(), partitionCommand(), topicCommand(),
+		groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
 		schemaCommand(), tableCommand(), verifyCommand(), replicaCommand(), restoreCommand(), s3Command(), certCommand(), featuresCommand(), versionCommand())
 	root.AddCommand(bucketCommand(), roleCommand(), auditCommand())
 	root.AddCommand(checkCommand(), debugCommand())

@@ -44,7 +44,8 @@ func produceCommand() *cobra.Command {
 				defer f.Close()
 				in = f
 			}
-			opts := []kgo.Opt{kgo.ProducerBatchCompression(codec), kgo.DefaultProduceTopic(args[0]), kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(timeout)}
+			opts := []kgo.Opt{kgo.ProducerBatchCompression(codec), kgo.DefaultProduceTopic(args[0]),
+				kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(timeout)}
 			if partition >= 0 {
 				opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 			}
@@ -107,7 +108,8 @@ func produceLines(c *cobra.Command, k *kgo.Client, in io.Reader, template kgo.Re
 	}
 	switch {
 	case errors.Is(failed, kerr.PolicyViolation):
-		return acked, fmt.Errorf("produce: %w (this broker is read-only, because it is a read replica or a rehearsed restore: produce to the source cluster; or the topic is being unmounted)", failed)
+		return acked, fmt.Errorf("produce: %w (this broker is read-only, because it is a read replica or a rehearsed restore: "+
+			"produce to the source cluster; or the topic is being unmounted)", failed)
 	case errors.Is(failed, kerr.InvalidRecord) && len(template.Key)+len(separator) == 0:
 		return acked, fmt.Errorf("produce: %w (records of a compacted topic need a key: use --key or --key-separator)", failed)
 	case failed != nil:

@@ -78,7 +78,8 @@ func (p *profiles) save() error {
 func (p *profiles) find(name string) (map[string]string, error) {
 	values, ok := p.Profiles[name]
 	if !ok {
-		return nil, usageError{fmt.Errorf("there is no profile %q%s (see 'tidewater profile list')", name, didYouMean(name, slices.Sorted(maps.Keys(p.Profiles))))}
+		return nil, usageError{fmt.Errorf("there is no profile %q%s (see 'tidewater profile list')",
+			name, didYouMean(name, slices.Sorted(maps.Keys(p.Profiles))))}
 	}
 	return values, nil
 }

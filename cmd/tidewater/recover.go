@@ -73,8 +73,11 @@ the topics with 'tidewater partition replicas'.`,
 	f.Int32SliceVar(&lost, "lost", nil, "IDs of the brokers that are lost for good, with their disks")
 	f.BoolVar(&accept, "accept-data-loss", false, "prepare the recovery; acked records that this broker does not have are lost")
 	f.BoolVar(&cancel, "cancel", false, "cancel a recovery that was prepared and not yet applied")
-	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "auto-create-topics",
-		"default-partitions", "default-replication-factor", "group-initial-delay", "memory", "cache-bytes", "tail-every", "delete-grace", "restore-window", "replica", "replica-of", "rack")
+	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
+		"registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key",
+		"catalog-secret-key", "catalog-share-bucket-key", "auto-create-topics",
+		"default-partitions", "default-replication-factor", "group-initial-delay", "memory", "cache-bytes",
+		"tail-every", "delete-grace", "restore-window", "replica", "replica-of", "rack")
 	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
 }
@@ -91,7 +94,8 @@ func printRecovery(c *cobra.Command, report *offline.RecoverReport) error {
 	} else {
 		fmt.Fprintln(w, "The controller still has a majority and does not change.")
 	}
-	fmt.Fprintf(w, "%d partitions continue with this broker's replica alone. Acked records from offset \"Committed to\" on may be lost or replaced:\n\n", len(report.Partitions))
+	fmt.Fprintf(w, "%d partitions continue with this broker's replica alone. Acked records from offset \"Committed to\" on may be lost or replaced:\n\n",
+		len(report.Partitions))
 	r, err := newRows(c, "Topic", "Partition", "Committed to", "Log end", "Leader epoch", "New epoch from")
 	if err != nil {
 		return err
@@ -106,11 +110,13 @@ func printRecovery(c *cobra.Command, report *offline.RecoverReport) error {
 	}
 	for _, p := range report.Partitions {
 		if p.BucketEnd > 0 {
-			fmt.Fprintf(w, "\nThe bucket has records of %s-%d up to offset %d that this broker lacks. This recovery loses them; 'tidewater restore' from the bucket keeps them.\n", p.Topic, p.Partition, p.BucketEnd)
+			fmt.Fprintf(w, "\nThe bucket has records of %s-%d up to offset %d that this broker lacks. This recovery loses them; "+
+				"'tidewater restore' from the bucket keeps them.\n", p.Topic, p.Partition, p.BucketEnd)
 		}
 	}
 	if len(report.Gone) > 0 {
-		fmt.Fprintf(w, "\nThese partitions have no replica on this broker and stay without a leader: %v\nRecover them on another broker that has a replica, or delete their topics.\n", report.Gone)
+		fmt.Fprintf(w, "\nThese partitions have no replica on this broker and stay without a leader: %v\n"+
+			"Recover them on another broker that has a replica, or delete their topics.\n", report.Gone)
 	}
 	return nil
 }

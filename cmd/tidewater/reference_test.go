@@ -68,9 +68,11 @@ The defaults can be changed for all topics of a cluster by the broker properties
 		for _, s := range d.Synonyms {
 			brokers = append(brokers, "`"+s.Name+"`")
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", strings.Join(names, "<br>"), valueOf(d.Default), reference.Cell(d.Allowed), reference.Cell(d.Doc), strings.Join(brokers, "<br>"))
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", strings.Join(names, "<br>"), valueOf(d.Default),
+			reference.Cell(d.Allowed), reference.Cell(d.Doc), strings.Join(brokers, "<br>"))
 	}
-	b.WriteString("\n## Accepted without effect\n\nKafka has these properties. Tidewater stores and shows them, so that tools work, but needs none of them.\n\n| property | default | why it has no effect |\n|---|---|---|\n")
+	b.WriteString("\n## Accepted without effect\n\nKafka has these properties. Tidewater stores and shows them, so that tools work, " +
+		"but needs none of them.\n\n| property | default | why it has no effect |\n|---|---|---|\n")
 	for _, d := range ignored {
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", d.Name, valueOf(d.Default), reference.Cell(d.Doc))
 	}
@@ -98,7 +100,8 @@ This page is made from the code by ` + "`make reference`" + `. Brokers take thes
 		b.WriteString("\n")
 	}
 	list("Brokers", "Restart a broker after a change.", kafkaconfig.Brokers())
-	list("Groups", "Set them with `kafka-configs.sh --entity-type groups`. Where the default is a name, it is the broker property of that name.", kafkaconfig.Groups())
+	list("Groups", "Set them with `kafka-configs.sh --entity-type groups`. Where the default is a name, it is the broker property of that name.",
+		kafkaconfig.Groups())
 	list("Uploads", "Set them in `kafka-properties`, or with `kafka-configs.sh --entity-type brokers` for one broker or for all.", kafkaconfig.Uploads())
 	list("The whole cluster", "Set them for all brokers at once: `kafka-configs.sh --entity-type brokers --entity-default`.", kafkaconfig.Cluster())
 	list("Accepted without effect", "Kafka's tools set these while brokers run. Here they change nothing.", kafkaconfig.Idle())

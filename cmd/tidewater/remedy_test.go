@@ -33,7 +33,8 @@ func TestCommandsNameTheRemedy(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, said, err := cli(t, "", "group", "describe", "g", "-o", "json", bs.kafka())
-	if err != nil || !strings.Contains(out, `"lag":-7`) || !strings.Contains(said, "7 records ahead of the log") || !strings.Contains(said, "group seek g shop.orders --partition 0 --to") {
+	if err != nil || !strings.Contains(out, `"lag":-7`) || !strings.Contains(said, "7 records ahead of the log") ||
+		!strings.Contains(said, "group seek g shop.orders --partition 0 --to") {
 		t.Errorf("a group ahead of its log: %s%s%v", out, said, err)
 	}
 	// The remedy must not move the group in the other partition, whose records would be read again.
@@ -51,7 +52,8 @@ func TestCommandsNameTheRemedy(t *testing.T) {
 
 // A topic with dots has a table whose name has underscores.
 func TestTableIsFoundByItsTopic(t *testing.T) {
-	for name, want := range map[string]string{"orders": "topics.orders", "shop.orders": "shop.orders topics.shop_orders", "topics.orders": "topics.orders topics.topics_orders"} {
+	for name, want := range map[string]string{"orders": "topics.orders", "shop.orders": "shop.orders topics.shop_orders",
+		"topics.orders": "topics.orders topics.topics_orders"} {
 		if got := strings.Join(tableNames(name), " "); got != want {
 			t.Errorf("%s may be %q, want %q", name, got, want)
 		}

@@ -78,7 +78,8 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 		fmt.Fprintln(w, "the new cluster has all records of this broker")
 	}
 	if report.Whole {
-		fmt.Fprintln(w, "the bucket does not show where the new cluster left this one, so the files have all local records: remove those that the new cluster has")
+		fmt.Fprintln(w, "the bucket does not show where the new cluster left this one, so the files have all local records: "+
+			"remove those that the new cluster has")
 	}
 	for _, gap := range report.Gaps {
 		fmt.Fprintf(w, "%s are not on this broker, and readers of the new cluster may lack them: look for them in the files of the other brokers\n", gap)
@@ -96,11 +97,13 @@ func printFailback(c *cobra.Command, report *offline.FailbackReport) error {
 			"  tidewater replica replay %s/*.jsonl --brokers NEW-CLUSTER\n", records)
 	}
 	if committed {
-		fmt.Fprintf(w, "%s/transactions has committed transactions that the new cluster lacks or has aborted: an exactly-once application writes them again by itself, "+
+		fmt.Fprintf(w, "%s/transactions has committed transactions that the new cluster lacks or has aborted: "+
+			"an exactly-once application writes them again by itself, "+
 			"so replay them only if their producer does not\n", records)
 	}
 	if undecided {
-		fmt.Fprintf(w, "%s/undecided has records of transactions whose outcome is not known here: replay them only if their producer saw the commit succeed, and the new cluster lacks them\n", records)
+		fmt.Fprintf(w, "%s/undecided has records of transactions whose outcome is not known here: "+
+			"replay them only if their producer saw the commit succeed, and the new cluster lacks them\n", records)
 	}
 	fmt.Fprintf(w, "the broker's files are in %s/old; delete them when the failback is over\n", report.Folder)
 	fmt.Fprintln(w, "next: start 'tidewater replica' on the old brokers. Promote it only if you want the writes back on this site")

@@ -71,8 +71,10 @@ cluster has been stopped or fenced since.`,
 	_ = f.Value.Set(replicaAdminAddr) // any string is valid
 	c.Flags().DurationVar(&o.Wait, "wait", offline.PromoteWaitDefault, "how long the source may take to stop its writes and upload everything")
 	c.Flags().BoolVar(&o.TakeOver, "take-over", false, "go on if the source does not confirm that the bucket has everything; its newest records may be missing")
-	c.Flags().StringSliceVar(&o.WithoutTopics, "without-topics", nil, "go on although these topics are not tiered, not copied or damaged, comma-separated; * stands for any characters")
-	c.Flags().BoolVar(&o.WithoutPasswords, "without-passwords", false, "go on if the replica cannot read the users' passwords from the bucket; these users need new ones")
+	c.Flags().StringSliceVar(&o.WithoutTopics, "without-topics", nil,
+		"go on although these topics are not tiered, not copied or damaged, comma-separated; * stands for any characters")
+	c.Flags().BoolVar(&o.WithoutPasswords, "without-passwords", false,
+		"go on if the replica cannot read the users' passwords from the bucket; these users need new ones")
 	return c
 }
 

@@ -143,7 +143,8 @@ func checkReplayTarget(ctx context.Context, adm *kadm.Client, partitions map[str
 		t, found := m.Topics[topic]
 		want := partitions[topic]
 		if !found || errors.Is(t.Err, kerr.UnknownTopicOrPartition) {
-			lacks = append(lacks, fmt.Sprintf("create topic %s with at least %s: tidewater topic create %s -p %d", topic, count(want, "partition"), topic, want))
+			lacks = append(lacks, fmt.Sprintf("create topic %s with at least %s: tidewater topic create %s -p %d",
+				topic, count(want, "partition"), topic, want))
 			continue
 		}
 		if t.Err != nil {
@@ -155,11 +156,13 @@ func checkReplayTarget(ctx context.Context, adm *kadm.Client, partitions map[str
 			return "", errors.New("this cluster is a read replica: set --brokers to the writable cluster")
 		}
 		if len(t.Partitions) < want {
-			lacks = append(lacks, fmt.Sprintf("topic %s has %s and needs %d: tidewater topic add-partitions %s %d", topic, count(len(t.Partitions), "partition"), want, topic, want-len(t.Partitions)))
+			lacks = append(lacks, fmt.Sprintf("topic %s has %s and needs %d: tidewater topic add-partitions %s %d",
+				topic, count(len(t.Partitions), "partition"), want, topic, want-len(t.Partitions)))
 		}
 	}
 	if len(lacks) > 0 {
-		return "", fmt.Errorf("the cluster lacks topics or partitions. Add them, with the properties that they had, and run the command again:\n  %s", strings.Join(lacks, "\n  "))
+		return "", fmt.Errorf("the cluster lacks topics or partitions. Add them, with the properties that they had, and run the command again:\n  %s",
+			strings.Join(lacks, "\n  "))
 	}
 	return m.Cluster, nil
 }

@@ -173,7 +173,8 @@ func TestFailoverDrill(t *testing.T) {
 		d.target.Store(to)
 		old.end(syscall.SIGTERM)
 		d.goOn()
-		if _, said, err := cli(t, "", append([]string{"replica", "failback", "--data-dir", from.dir}, from.bucket...)...); err != nil || !strings.Contains(said, "has all records") {
+		if _, said, err := cli(t, "", append([]string{"replica", "failback", "--data-dir", from.dir}, from.bucket...)...); err != nil ||
+			!strings.Contains(said, "has all records") {
 			t.Fatalf("the failback says %q, %v", said, err)
 		}
 	}
@@ -270,7 +271,8 @@ func TestReplayChecksFirstAndContinues(t *testing.T) {
 		return filepath.Join(dir, name)
 	}
 	line := func(topic string, partition, offset int, key string) string {
-		return fmt.Sprintf(`{"topic":%q,"partition":%d,"offset":%d,"timestamp_ms":%d,"key":%s,"value":"v"}`, topic, partition, offset, time.Now().UnixMilli(), key)
+		return fmt.Sprintf(`{"topic":%q,"partition":%d,"offset":%d,"timestamp_ms":%d,"key":%s,"value":"v"}`,
+			topic, partition, offset, time.Now().UnixMilli(), key)
 	}
 	holds := func(topic string, want int) {
 		t.Helper()

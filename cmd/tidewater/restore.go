@@ -88,23 +88,34 @@ func restoreCommand() *cobra.Command {
 				return err
 			}
 			if cfg.Rehearse {
-				fmt.Fprintf(c.ErrOrStderr(), "rehearsal: nothing was written to the bucket. A broker on %s only serves reads. Delete the directory when you are done\n", cfg.DataDir)
+				fmt.Fprintf(c.ErrOrStderr(),
+					"rehearsal: nothing was written to the bucket. A broker on %s only serves reads. Delete the directory when you are done\n", cfg.DataDir)
 			}
 			return nil
 		},
 	}
 	brokerFlags(c.Flags(), &cfg)
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
-	c.Flags().BoolVar(&cfg.EndAtDamage, "end-at-damage", false, "if a damaged tail object has the only copy of its records, end the log before them instead of failing; also go on without lost old segments")
-	c.Flags().BoolVar(&cfg.KeepPartialTransactions, "keep-partial-transactions", false, "keep committed transactions of which the bucket lacks records, instead of aborting them; consumers then see parts of transactions")
-	c.Flags().BoolVar(&cfg.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
-	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false, "restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
-	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
+	addRestoreFlags(c, &cfg)
 	drill, readScope = addDrillFlags(c), addScopeFlags(c, &cfg.Restore)
-	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote", "registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key", "catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
+	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
+		"registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key",
+		"catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
 		"auto-create-topics", "default-partitions", "group-initial-delay", "memory", "tail-every", "delete-grace", "restore-window", "replica")
 	hideFlags(c, "connect-clusters", "connect-keys-file", "console-replicas", "console-drill-metrics", "console-watch-ca")
 	return c
+}
+
+// addRestoreFlags defines the flags that tell a restore which risks the operator accepts.
+func addRestoreFlags(c *cobra.Command, cfg *server.Config) {
+	c.Flags().BoolVar(&cfg.EndAtDamage, "end-at-damage", false,
+		"if a damaged tail object has the only copy of its records, end the log before them instead of failing; also go on without lost old segments")
+	c.Flags().BoolVar(&cfg.KeepPartialTransactions, "keep-partial-transactions", false,
+		"keep committed transactions of which the bucket lacks records, instead of aborting them; consumers then see parts of transactions")
+	c.Flags().BoolVar(&cfg.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
+	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false,
+		"restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
+	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
 }
 
 // needBucket refuses what works from a bucket alone without one.
@@ -134,7 +145,8 @@ func printRestore(c *cobra.Command, report *offline.RestoreReport, took time.Dur
 	} else if !report.NewestTail.IsZero() {
 		last = report.NewestTail.UTC().Format(time.RFC3339Nano)
 	}
-	if err := r.add(report.ClusterID, report.Incarnation, report.Topics, report.Partitions, report.Records, report.TailRecords, last, took.Milliseconds()); err != nil {
+	if err := r.add(report.ClusterID, report.Incarnation, report.Topics, report.Partitions, report.Records,
+		report.TailRecords, last, took.Milliseconds()); err != nil {
 		return err
 	}
 	printRestoreNotes(c, report)
@@ -149,38 +161,47 @@ func printRestoreNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(c.ErrOrStderr(), "topics that are not tiered come back empty: %s\n", strings.Join(report.Empty, ", "))
 	}
 	if len(report.NewPasswords) > 0 {
-		fmt.Fprintf(c.ErrOrStderr(), "users who need a new password ('tidewater user set NAME'), because the bucket does not have theirs: %s\n", strings.Join(report.NewPasswords, ", "))
+		fmt.Fprintf(c.ErrOrStderr(), "users who need a new password ('tidewater user set NAME'), because the bucket does not have theirs: %s\n",
+			strings.Join(report.NewPasswords, ", "))
 	}
 	for _, id := range report.Unlisted {
-		fmt.Fprintf(c.ErrOrStderr(), "partition %s has records in the bucket, but its topic is not in the newest metadata: it was created within the last second, or deleted without its objects\n", id)
+		fmt.Fprintf(c.ErrOrStderr(), "partition %s has records in the bucket, but its topic is not in the newest metadata: "+
+			"it was created within the last second, or deleted without its objects\n", id)
 	}
 	for _, x := range report.LeftOut {
-		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the log ends at offset %d, because the bucket lacks the next records; later records, up to offset %d, are not restored\n", x.Topic, x.Partition, x.End, x.Behind)
+		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the log ends at offset %d, because the bucket lacks the next records; "+
+			"later records, up to offset %d, are not restored\n", x.Topic, x.Partition, x.End, x.Behind)
 	}
 	for _, x := range report.NotUploaded {
-		fmt.Fprintf(c.ErrOrStderr(), "%s-%d: %s acked but not uploaded, from offset %d to %d; if the old disks still exist, 'tidewater replica failback' saves them\n",
+		fmt.Fprintf(c.ErrOrStderr(),
+			"%s-%d: %s acked but not uploaded, from offset %d to %d; if the old disks still exist, 'tidewater replica failback' saves them\n",
 			x.Topic, x.Partition, count(int64(x.End-x.Start), "record"), x.Start, x.End-1)
 	}
 	for _, x := range report.Damaged {
-		fmt.Fprintf(c.ErrOrStderr(), "topic %s is damaged and is set aside; its objects stay, and 'tidewater cluster status' says how to bring it back: %s\n", x.Topic, x.Reason)
+		fmt.Fprintf(c.ErrOrStderr(), "topic %s is damaged and is set aside; its objects stay, and 'tidewater cluster status' says how to bring it back: %s\n",
+			x.Topic, x.Reason)
 	}
 	for _, b := range report.Late {
 		led := "the bucket does not show which"
 		if len(b.Partitions) > 0 {
 			led = "at least " + strings.Join(b.Partitions, ", ")
 		}
-		fmt.Fprintf(c.ErrOrStderr(), "broker %d last reached the bucket at %s, %s before other brokers: partitions that it led since then may lack all later records and transactions, which are not named here (%s)\n",
+		fmt.Fprintf(c.ErrOrStderr(), "broker %d last reached the bucket at %s, %s before other brokers: "+
+			"partitions that it led since then may lack all later records and transactions, which are not named here (%s)\n",
 			b.Node, b.Wrote.UTC().Format(time.RFC3339), report.NewestTail.Sub(b.Wrote).Round(time.Second), led)
 	}
 	if !report.Forgotten.IsZero() {
-		fmt.Fprintf(c.ErrOrStderr(), "transactions that committed up to %s may lack records that are not named here: the cluster no longer knew to which partitions all of them wrote\n",
+		fmt.Fprintf(c.ErrOrStderr(), "transactions that committed up to %s may lack records that are not named here: "+
+			"the cluster no longer knew to which partitions all of them wrote\n",
 			report.Forgotten.UTC().Format(time.RFC3339))
 	}
 	if len(report.Aborted) > 0 {
-		fmt.Fprintln(c.ErrOrStderr(), "these committed transactions are aborted, because the bucket lacks a part of them or of one that they build on; let their producers write them again, or replay them after a failback, but not both:")
+		fmt.Fprintln(c.ErrOrStderr(), "these committed transactions are aborted, because the bucket lacks a part of them or of one that they build on; "+
+			"let their producers write them again, or replay them after a failback, but not both:")
 	}
 	for _, x := range report.Aborted {
-		fmt.Fprintf(c.ErrOrStderr(), "  %s-%d: %s of producer %d, between offsets %d and %d\n", x.Topic, x.Partition, count(x.Transactions, "transaction"), x.ProducerID, x.First, x.End-1)
+		fmt.Fprintf(c.ErrOrStderr(), "  %s-%d: %s of producer %d, between offsets %d and %d\n",
+			x.Topic, x.Partition, count(x.Transactions, "transaction"), x.ProducerID, x.First, x.End-1)
 	}
 	for _, x := range report.Cut {
 		part := fmt.Sprintf("the bucket has its records from offset %d to %d, but not the rest", x.First, x.Missing)
@@ -196,12 +217,14 @@ func printInherited(c *cobra.Command, props map[string]string) {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(props)) {
 		if name == kafkaconfig.DefaultsConfirmed {
-			fmt.Fprintln(c.ErrOrStderr(), "the bucket does not have the topic defaults of the old brokers: retention and compaction wait until you confirm the new ones, as 'tidewater cluster status' says")
+			fmt.Fprintln(c.ErrOrStderr(), "the bucket does not have the topic defaults of the old brokers: "+
+				"retention and compaction wait until you confirm the new ones, as 'tidewater cluster status' says")
 		} else {
 			list = append(list, name+"="+props[name])
 		}
 	}
 	if len(list) > 0 {
-		fmt.Fprintf(c.ErrOrStderr(), "these defaults of the old brokers override the settings files from now on ('tidewater cluster properties'): %s\n", strings.Join(list, " "))
+		fmt.Fprintf(c.ErrOrStderr(), "these defaults of the old brokers override the settings files from now on ('tidewater cluster properties'): %s\n",
+			strings.Join(list, " "))
 	}
 }

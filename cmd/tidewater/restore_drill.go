@@ -43,7 +43,8 @@ func addDrillFlags(c *cobra.Command) *drillFlags {
 	d := &drillFlags{set: pflag.NewFlagSet("drill", pflag.ContinueOnError)}
 	limits := &d.options.Limits
 	*limits = drill.Limits{CPUs: 1, MemoryBytes: 1 << 30, DiskBytes: 4 << 30, ReadBytes: 16 << 30}
-	c.Flags().BoolVar(&d.on, "drill", false, "rehearse a restore in a throw-away directory, verify it through the Kafka API, and report data loss and recovery time")
+	c.Flags().BoolVar(&d.on, "drill", false,
+		"rehearse a restore in a throw-away directory, verify it through the Kafka API, and report data loss and recovery time")
 	f := d.set
 	f.StringVar(&d.verify, "verify", "sample", "with --drill: which records to read, sample or all")
 	f.IntVar(&d.options.Samples, "samples", 4, "with --drill: how many places of each partition a sample reads, including its start and end")
@@ -76,7 +77,8 @@ func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config) error {
 	}
 	l := d.options.Limits
 	when(cfg.TakeOver, "--drill does not affect the old cluster and --take-over fences it: choose one")
-	when(c.Flags().Changed("data-dir"), "--drill creates and deletes a directory of its own: choose its place with --drill-dir, or keep the data with --rehearse")
+	when(c.Flags().Changed("data-dir"),
+		"--drill creates and deletes a directory of its own: choose its place with --drill-dir, or keep the data with --rehearse")
 	when(d.verify != "sample" && d.verify != "all", "--verify %q: want sample or all", d.verify)
 	when(d.options.Samples < 2, "--samples %d: want 2 or more", d.options.Samples)
 	when(d.every != 0 && d.every < drillEveryMin, "--every %s: want 0 or at least %s", d.every, drillEveryMin)
@@ -145,7 +147,8 @@ func (d *drillFlags) once(c *cobra.Command, cfg server.Config) error {
 	}
 	err = errors.Join(err, d.save(c, report))
 	if !report.Passed {
-		err = errors.Join(err, verificationError(fmt.Sprintf("the drill failed: the report lists %s; see docs/operations/drill.md", count(report.FailureCount, "failure"))))
+		err = errors.Join(err, verificationError(fmt.Sprintf("the drill failed: the report lists %s; see docs/operations/drill.md",
+			count(report.FailureCount, "failure"))))
 	}
 	return err
 }

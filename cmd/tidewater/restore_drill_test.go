@@ -99,7 +99,8 @@ func TestDrillAndBucketCommandsNoticeALostSegment(t *testing.T) {
 		return nil
 	})
 	p.end(syscall.SIGTERM)
-	if text, err := os.ReadFile(metrics); err != nil || !strings.Contains(string(text), "tidewater_drill_failures{") || strings.Contains(string(text), `"} 0`+"\n# HELP tidewater_drill_finished") {
+	if text, err := os.ReadFile(metrics); err != nil || !strings.Contains(string(text), "tidewater_drill_failures{") ||
+		strings.Contains(string(text), `"} 0`+"\n# HELP tidewater_drill_finished") {
 		t.Errorf("metrics: %s%v", text, err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "tidewater-drill-*")); p.Err() != nil || len(left) > 0 {

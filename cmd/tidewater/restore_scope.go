@@ -101,25 +101,30 @@ func printScopeNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(w, "topics that are not restored (their objects and tables stay in the bucket): %s\n", strings.Join(report.Omitted, ", "))
 	}
 	for _, name := range report.Replaced {
-		fmt.Fprintf(w, "topic %s was deleted and created again: the earlier topic is restored; the objects and tables of the later one stay in the bucket\n", name)
+		fmt.Fprintf(w, "topic %s was deleted and created again: the earlier topic is restored; the objects and tables of the later one stay in the bucket\n",
+			name)
 	}
 	for _, rename := range report.Renamed {
 		fmt.Fprintf(w, "renames table %s\n", rename)
 	}
 	if len(report.Unmounted) > 0 {
-		fmt.Fprintf(w, "topics that were unmounted since are not restored; 'tidewater topic restore --at' can copy them: %s\n", strings.Join(report.Unmounted, ", "))
+		fmt.Fprintf(w, "topics that were unmounted since are not restored; 'tidewater topic restore --at' can copy them: %s\n",
+			strings.Join(report.Unmounted, ", "))
 	}
 	if len(report.CopyBack) > 0 {
-		fmt.Fprintf(w, "topics that this cluster has unmounted and mounted again since come back as copies, soon after its start: %s\n", strings.Join(report.CopyBack, ", "))
+		fmt.Fprintf(w, "topics that this cluster has unmounted and mounted again since come back as copies, soon after its start: %s\n",
+			strings.Join(report.CopyBack, ", "))
 	}
 	for _, x := range report.Missing {
 		effect := ""
 		if x.Topic == "__consumer_offsets" {
 			effect = "; some groups may lack their offsets or have older ones"
 		}
-		fmt.Fprintf(w, "%s-%d: offsets %d to %d are missing: the bucket no longer has all of them, usually because they were deleted%s\n", x.Topic, x.Partition, x.Start, x.End-1, effect)
+		fmt.Fprintf(w, "%s-%d: offsets %d to %d are missing: the bucket no longer has all of them, usually because they were deleted%s\n",
+			x.Topic, x.Partition, x.Start, x.End-1, effect)
 	}
 	if len(report.SetAside) > 0 {
-		fmt.Fprintf(w, "tables with later or aborted rows get new names, and their topics get copies without these rows: %s\n", strings.Join(report.SetAside, ", "))
+		fmt.Fprintf(w, "tables with later or aborted rows get new names, and their topics get copies without these rows: %s\n",
+			strings.Join(report.SetAside, ", "))
 	}
 }

@@ -28,7 +28,8 @@ func TestSchemaCommands(t *testing.T) {
 	if _, bad, err := cli(t, record(a+","+b), "schema", at, "add", "s", "-"); err == nil || !strings.Contains(bad, "has no default") {
 		t.Errorf("a schema that cannot read what was written: %v, %s", err, bad)
 	}
-	if _, bad, err := cli(t, record(a+","+b), "schema", at, "check", "s", "-"); err == nil || !strings.Contains(bad, "has no default") || strings.Contains(bad, "is the registry running") {
+	if _, bad, err := cli(t, record(a+","+b), "schema", at, "check", "s", "-"); err == nil || !strings.Contains(bad, "has no default") ||
+		strings.Contains(bad, "is the registry running") {
 		t.Errorf("the same, checked: %v, %s", err, bad)
 	}
 	says("can be registered", record(""), "check", "s", "-")
@@ -37,7 +38,8 @@ func TestSchemaCommands(t *testing.T) {
 	says("NONE", "", "level", "s", "--set", "none")
 	says("version 2 of s, with id 2", record(b), "add", "s", "-")
 	says(record(a), "", "show", "s", "--version", "1")
-	says(`"references":[{"name":"R","subject":"s","version":1}]`, `{"type":"array","items":"R"}`, "add", "list", "-", "--reference", "R=s:1", "--format", "json")
+	says(`"references":[{"name":"R","subject":"s","version":1}]`,
+		`{"type":"array","items":"R"}`, "add", "list", "-", "--reference", "R=s:1", "--format", "json")
 
 	must(t, "", "topic", "create", "t", bs.kafka())
 	k, err := kgo.NewClient(kgo.SeedBrokers(bs.list("kafka-addr", nil)), kgo.DefaultProduceTopic("t"))
@@ -45,7 +47,8 @@ func TestSchemaCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close()
-	if err := k.ProduceSync(t.Context(), kgo.StringRecord("\x00\x00\x00\x00\x01\x0e"), kgo.StringRecord("\x00\x00\x00\x00\x07\x0e"), kgo.StringRecord("text")).FirstErr(); err != nil {
+	if err := k.ProduceSync(t.Context(), kgo.StringRecord("\x00\x00\x00\x00\x01\x0e"), kgo.StringRecord("\x00\x00\x00\x00\x07\x0e"),
+		kgo.StringRecord("text")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	out, bad, err := cli(t, "", "consume", "t", "--from=earliest", bs.kafka(), at)

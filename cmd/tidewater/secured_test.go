@@ -71,7 +71,8 @@ func TestClusterSecuredByTheDocumentation(t *testing.T) {
 			"/etc/tidewater/ca.pem", ca, "/etc/tidewater", bs.dir, "/var/lib/tidewater", filepath.Join(bs.dir, host),
 			"advertised: broker-1.example", "advertised: "+host, "0.0.0.0", host, "broker-*.example", bs.host+".*",
 			":33145", ":9145", "broker-1.example", hosts[0], "broker-2.example", hosts[1], "broker-3.example", hosts[2],
-			"node-id: 1", fmt.Sprintf("node-id: %d", i+1), "s3://logs?region=eu-west-1", fmt.Sprintf("s3://%s?endpoint=%s&region=%s", s3.Bucket, store.Endpoint(), s3.Region),
+			"node-id: 1", fmt.Sprintf("node-id: %d", i+1), "s3://logs?region=eu-west-1",
+			fmt.Sprintf("s3://%s?endpoint=%s&region=%s", s3.Bucket, store.Endpoint(), s3.Region),
 		).Replace(securedConfig(t))
 		bs.keys[i] = map[string]any{"bucket-access-key": store.AccessKey(), "bucket-secret-key": store.SecretKey(), "memory": "64MiB"}
 		if err := yaml.Unmarshal([]byte(text), bs.keys[i]); err != nil {

@@ -181,7 +181,8 @@ func deniedFiles(t *catalog.Table, err error) error {
 	if at := t.Metadata.Location(); strings.HasPrefix(at, "gs:") || strings.HasPrefix(at, "abfss:") {
 		return fmt.Errorf("%v (use credentials that can read the table's files: see docs/operations/stores.md)", err)
 	}
-	return fmt.Errorf("%v (this catalog passes no key for the bucket: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that can read the table's files)", err)
+	return fmt.Errorf("%v (this catalog passes no key for the bucket: "+
+		"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that can read the table's files)", err)
 }
 
 func tableList() *cobra.Command {

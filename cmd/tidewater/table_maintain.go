@@ -168,7 +168,8 @@ found it unused at least 30 minutes ago, unless you pass --now.`,
 		}
 		return line + gcNote(r)
 	})
-	c.Flags().Duration("older-than", commit.OrphanAge, "delete only files that were written longer ago than this; at least 1h, and longer than any engine's write takes")
+	c.Flags().Duration("older-than", commit.OrphanAge,
+		"delete only files that were written longer ago than this; at least 1h, and longer than any engine's write takes")
 	c.Flags().BoolVar(&job.Now, "now", false, "do not wait 30 minutes for running queries; they may fail")
 	return c
 }

@@ -17,7 +17,8 @@ func secure(bs *brokers, i int, dir string) {
 		bs.t.Fatal(err)
 	}
 	must(bs.t, "", "cert", host, "--dir", dir)
-	bs.keys[i]["rpc-cert"], bs.keys[i]["rpc-key"], bs.keys[i]["rpc-ca"] = filepath.Join(dir, host+".pem"), filepath.Join(dir, host+".key"), filepath.Join(dir, "ca.pem")
+	bs.keys[i]["rpc-cert"], bs.keys[i]["rpc-key"], bs.keys[i]["rpc-ca"] = filepath.Join(dir, host+".pem"),
+		filepath.Join(dir, host+".key"), filepath.Join(dir, "ca.pem")
 	bs.keys[i]["rpc-names"] = []string{bs.host + ".*"} // the fourth is no seed
 }
 

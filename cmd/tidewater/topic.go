@@ -25,7 +25,8 @@ func topicCommand() *cobra.Command {
 		Short: "Create, list, describe, change and delete topics",
 	}
 	addBrokers(c)
-	c.AddCommand(topicCreate(), topicList(), topicDescribe(), topicAlter(), topicAddPartitions(), topicTrim(), topicDelete(), topicRestore(), topicUnmount(), topicMount())
+	c.AddCommand(topicCreate(), topicList(), topicDescribe(), topicAlter(), topicAddPartitions(),
+		topicTrim(), topicDelete(), topicRestore(), topicUnmount(), topicMount())
 	return c
 }
 
@@ -173,7 +174,8 @@ func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
 		return fmt.Errorf("list end offsets of %s: %w", name, err)
 	}
 	sizes := partitionSizes(c.Context(), k, topics[name])
-	r, err := newRows(c, "Partition", "Leader", "Epoch", "Replicas", "Log start", "High watermark", "Local bytes", "Bucket bytes", "In segments", "Waiting bytes")
+	r, err := newRows(c, "Partition", "Leader", "Epoch", "Replicas", "Log start", "High watermark",
+		"Local bytes", "Bucket bytes", "In segments", "Waiting bytes")
 	if err != nil {
 		return err
 	}
@@ -181,7 +183,8 @@ func describePartitions(c *cobra.Command, k *kgo.Client, name string) error {
 		start, _ := starts.Lookup(name, p.Partition)
 		end, _ := ends.Lookup(name, p.Partition)
 		size := sizes[p.Partition]
-		if err := r.add(p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, start.Offset, end.Offset, size.local, size.bucket, size.segments, size.waiting); err != nil {
+		if err := r.add(p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, start.Offset, end.Offset,
+			size.local, size.bucket, size.segments, size.waiting); err != nil {
 			return err
 		}
 	}

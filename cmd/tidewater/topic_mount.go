@@ -59,7 +59,8 @@ registry under their ids. The command refuses if one of these ids stands for ano
 		Args:    cobra.MaximumNArgs(1),
 	}
 	request := addNewTopicFlags(c, mount.Mount)
-	ignore := c.Flags().Bool("ignore-schema-conflicts", false, "mount the topic although ids of its schemas stand for other schemas here; such records are then decoded wrongly")
+	ignore := c.Flags().Bool("ignore-schema-conflicts", false,
+		"mount the topic although ids of its schemas stand for other schemas here; such records are then decoded wrongly")
 	c.RunE = onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
 		if len(args) == 0 {
 			job, err := runTopicJob(c, a, mount.Request{Action: mount.List})
@@ -140,10 +141,12 @@ func createFromBucket(c *cobra.Command, a *adminClient, r mount.Request) error {
 			report.Missing = append(report.Missing, offline.MissingRecords{Topic: job.Topic, Partition: int32(n), Span: span})
 		}
 		if l.Aborted > 0 {
-			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the restore has aborted the last %s, because the bucket lacks a part of them\n", job.Topic, n, count(l.Aborted, "committed transaction"))
+			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the restore has aborted the last %s, because the bucket lacks a part of them\n",
+				job.Topic, n, count(l.Aborted, "committed transaction"))
 		}
 		if l.Torn {
-			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the last committed transactions may lack records that had not reached the bucket; --at a few seconds earlier avoids that\n", job.Topic, n)
+			fmt.Fprintf(c.ErrOrStderr(), "%s-%d: the last committed transactions may lack records that had not reached the bucket; "+
+				"--at a few seconds earlier avoids that\n", job.Topic, n)
 		}
 	}
 	if err := printLogs(c, report.Logs); err != nil {

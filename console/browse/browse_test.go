@@ -347,15 +347,16 @@ func TestHugeBatches(t *testing.T) {
 	for backward, want := range map[bool][]int64{false: {1, 25_001, 50_000, 50_003, 50_004}, true: {50_004, 50_003, 50_000, 25_001, 1}} {
 		seen := 0
 		var got []int64
-		for _, r := range all(t, l, Query{Backward: backward, Limit: 10, Budget: testwait.Max, Match: func(records []Record, _ time.Time) (matches []bool, _ error) {
-			for _, r := range records {
-				if string(r.Value) == "x" {
-					seen++
+		for _, r := range all(t, l, Query{Backward: backward, Limit: 10, Budget: testwait.Max,
+			Match: func(records []Record, _ time.Time) (matches []bool, _ error) {
+				for _, r := range records {
+					if string(r.Value) == "x" {
+						seen++
+					}
+					matches = append(matches, r.Offset%25_000 == 1 || r.Offset > 50_002)
 				}
-				matches = append(matches, r.Offset%25_000 == 1 || r.Offset > 50_002)
-			}
-			return matches, nil
-		}}) {
+				return matches, nil
+			}}) {
 			got = append(got, r.offset)
 		}
 		if !slices.Equal(got, want) || seen < 50_000 {

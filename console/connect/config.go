@@ -91,8 +91,9 @@ func checkSize(values map[string]string) error {
 		size += len(property) + len(value)
 	}
 	if len(values) > propertiesMax || size > configBytesMax {
-		return &Error{http.StatusBadRequest, fmt.Sprintf("The configuration is too large: the console handles at most %d properties and %d KiB. Use the worker's REST API.",
-			propertiesMax, configBytesMax>>10)}
+		return &Error{http.StatusBadRequest,
+			fmt.Sprintf("The configuration is too large: the console handles at most %d properties and %d KiB. Use the worker's REST API.",
+				propertiesMax, configBytesMax>>10)}
 	}
 	return nil
 }

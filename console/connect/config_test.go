@@ -34,7 +34,8 @@ func storedConfig(t *testing.T, values map[string]string) *Config {
 func TestSecretsAreMasked(t *testing.T) {
 	values := map[string]string{
 		"name": "c", ClassProperty: "Known", "table": "orders", "key.converter": "Known", "pk.fields": "id", "url": "https://db.example:443/x",
-		"db.password": "${file:/etc/db.properties:password}", "use.token": "true", "transforms.a.type": "Known", "transforms.a.table": "t", "transforms.b.type": "Gone",
+		"db.password": "${file:/etc/db.properties:password}", "use.token": "true", "transforms.a.type": "Known",
+		"transforms.a.table": "t", "transforms.b.type": "Gone",
 
 		"pin": "hunter2", "key.converter.pin": "hunter2", "transforms.a.pin": "hunter2", "transforms.b.any": "hunter2",
 		"connection.password": "hunter2", "aws.secret.access.key": "hunter2", "apiKey": "hunter2", "snowflake.private.key": "hunter2",

@@ -76,7 +76,8 @@ func (c *Config) Edit(name string, typed map[string]string) (*Edit, error) {
 	slices.Sort(e.Changed)
 	for _, property := range e.Changed {
 		if len(e.Kept) > 0 && c.reroutes(property, e.values[property]) {
-			return refuse("The change of %s could send the stored secrets to another place. Enter their values again: %s.", property, strings.Join(e.Kept, ", "))
+			return refuse("The change of %s could send the stored secrets to another place. Enter their values again: %s.",
+				property, strings.Join(e.Kept, ", "))
 		}
 	}
 	return e, nil

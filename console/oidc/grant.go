@@ -107,7 +107,8 @@ func (c *Client) verify(tokens *oauth2.Token) (*auth.Login, *idClaims, error) {
 		return nil, nil, fmt.Errorf("%w: the ID token was issued to another client", auth.ErrDenied)
 	case c.cfg.Claim == "email" && claims.EmailVerified != true && claims.EmailVerified != "true":
 		// At many providers, people can enter any address.
-		return nil, nil, fmt.Errorf("%w: the provider has not verified the email address; verify it there, or set console-oidc-claim to another claim", auth.ErrDenied)
+		return nil, nil, fmt.Errorf("%w: the provider has not verified the email address; verify it there, or set console-oidc-claim to another claim",
+			auth.ErrDenied)
 	}
 	return login, claims, nil
 }

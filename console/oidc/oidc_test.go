@@ -219,7 +219,8 @@ func TestGrantsFollowTheProvider(t *testing.T) {
 func TestEndpointsNeedTLS(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		own := "http://" + r.Host
-		_ = json.NewEncoder(w).Encode(map[string]string{"issuer": own, "jwks_uri": own, "authorization_endpoint": own, "token_endpoint": "http://id.example/token"})
+		_ = json.NewEncoder(w).Encode(map[string]string{"issuer": own, "jwks_uri": own,
+			"authorization_endpoint": own, "token_endpoint": "http://id.example/token"})
 	}))
 	defer server.Close()
 	cfg := newWorld(t).cfg

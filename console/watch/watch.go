@@ -69,7 +69,8 @@ func New(cfg Config) (*Watcher, error) {
 	for i, entry := range cfg.Replicas {
 		name, address, _ := strings.Cut(entry, "=")
 		if !replicaName.MatchString(name) || !validURL(address) || strings.Contains(address, "?") {
-			return nil, fmt.Errorf("console-replicas: entry %d: want NAME=URL of an admin address, without a login, such as eu=http://replica.example:9744", i+1)
+			return nil, fmt.Errorf("console-replicas: entry %d: want NAME=URL of an admin address, without a login, such as eu=http://replica.example:9744",
+				i+1)
 		}
 		if slices.ContainsFunc(w.replicas, func(r Replica) bool { return r.Name == name }) {
 			return nil, fmt.Errorf("console-replicas: the name %s is used twice; give each broker of a replica its own name", name)

@@ -144,7 +144,8 @@ func TestLagIsThatOfTheSlowestFollower(t *testing.T) {
 
 // drillText returns the metrics of a drill. cluster may be empty.
 func drillText(bucket, cluster, failures, finished string) string {
-	text := fmt.Sprintf("# HELP x\nnode_load1 0.5\ntidewater_drill_failures{bucket=%q} %s\ntidewater_drill_finished_timestamp_seconds{bucket=%[1]q} %[3]s\n", bucket, failures, finished)
+	text := fmt.Sprintf("# HELP x\nnode_load1 0.5\ntidewater_drill_failures{bucket=%q} %s\ntidewater_drill_finished_timestamp_seconds{bucket=%[1]q} %[3]s\n",
+		bucket, failures, finished)
 	if cluster != "" {
 		text += fmt.Sprintf("tidewater_drill_info{bucket=%q,cluster_id=%q} 1\n", bucket, cluster)
 	}
@@ -154,7 +155,8 @@ func drillText(bucket, cluster, failures, finished string) string {
 // Among the metrics of several drills, the newest of this cluster counts.
 func TestDrillOfThisClusterIsChosen(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
-		{drillText("a", theirs, "1", "9") + drillText(`b"`, ours, "2", "1.8e+09") + drillText("c", ours, "3", "5") + drillText("d", "", "4", "2e9"), "2 failures"},
+		{drillText("a", theirs, "1", "9") + drillText(`b"`, ours, "2", "1.8e+09") + drillText("c", ours, "3", "5") + drillText("d", "", "4", "2e9"),
+			"2 failures"},
 		{drillText("a", theirs, "1", "9") + drillText("d", "", "4", "9"), "4 failures"},
 		{drillText("a", theirs, "0", "9"), "another cluster"},
 		{`tidewater_drill_finished_timestamp_seconds{bucket="a"} 9`, "no metrics of a drill"},

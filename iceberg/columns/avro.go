@@ -38,7 +38,8 @@ func CompileAvro(text string, references []string) (*Compiled, error) {
 	// Kafka Connect writes a union of null and a record for rows that may be deleted, and topics of
 	// several types have a union of their records.
 	if root.Type != "record" && (root.Type != "union" || l.column == nil || l.column.Kind != Struct) {
-		return nil, fmt.Errorf("the Avro schema is of type %s, and only a record or a union of records has columns: use mode key_value, or put the value into a record", root.Type)
+		return nil, fmt.Errorf("the Avro schema is of type %s, and only a record or a union of records has columns: "+
+			"use mode key_value, or put the value into a record", root.Type)
 	}
 	l.nullable = false // AppendValue makes a row of a null value
 	return l.compiled(c.parts)
@@ -148,7 +149,8 @@ func primitiveLayout(n *avro.SchemaNode) *layout {
 	case "int":
 		return logical(wireInt, map[string]Kind{"date": Date, "time-millis": Time}, Int)
 	case "long":
-		return logical(wireLong, map[string]Kind{"time-micros": Time, "timestamp-millis": Timestamp, "timestamp-micros": Timestamp, "timestamp-nanos": Timestamp,
+		return logical(wireLong, map[string]Kind{"time-micros": Time, "timestamp-millis": Timestamp,
+			"timestamp-micros": Timestamp, "timestamp-nanos": Timestamp,
 			"local-timestamp-millis": LocalTimestamp, "local-timestamp-micros": LocalTimestamp, "local-timestamp-nanos": LocalTimestamp}, Long)
 	case "float":
 		return &layout{wire: wireFloat, column: &Type{Kind: Float}}

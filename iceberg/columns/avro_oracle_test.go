@@ -69,7 +69,8 @@ func FuzzBuilderAgainstAvroLibrary(f *testing.F) {
 		f.Fatal(err)
 	}
 	for _, v := range []map[string]any{
-		{"b": true, "i": nil, "l": int64(math.MinInt64), "f": float32(0), "n": math.Inf(1), "skipped": []any{nil}, "s": "é", "e": "B", "x": []byte("ab"), "deep": []any{}, "m": map[string]any{}},
+		{"b": true, "i": nil, "l": int64(math.MinInt64), "f": float32(0), "n": math.Inf(1), "skipped": []any{nil},
+			"s": "é", "e": "B", "x": []byte("ab"), "deep": []any{}, "m": map[string]any{}},
 		{"b": false, "i": int32(math.MaxInt32), "l": int64(-1), "f": float32(-1), "n": nil, "skipped": []any{}, "s": "", "e": "A", "x": []byte{0, 0},
 			"deep": []any{[]any{}, []any{nil, map[string]any{"y": []byte("z")}}, []any{nil}}, "m": map[string]any{"k": int64(5)}},
 	} {

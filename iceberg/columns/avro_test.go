@@ -62,8 +62,10 @@ func binaryRows(t testing.TB, a *Compiled) (*Builder, *Plan) {
 // everyValue is a value of everyAvro in the terms of its plain types.
 func everyValue() map[string]any {
 	return map[string]any{"b": true, "i": int32(-7), "l": int64(1 << 40), "f": float32(1.5), "n": -0.25, "s": "é", "raw": []byte{0, 255}, "nothing": nil,
-		"four": []byte("abcd"), "color": "green", "day": int32(-1), "tms": int32(1500), "tus": int64(7), "ms": int64(-1500), "us": int64(9), "ns": int64(-1), "here": int64(2),
-		"price": []byte{0xff, 0x38}, "sum": bytes.Repeat([]byte{0xff}, 16), "mid": []byte{1, 0}, "id": "01234567-89ab-cdef-0123-456789ABCDEF", "opt": nil, "last": int64(3), "any": "text",
+		"four": []byte("abcd"), "color": "green", "day": int32(-1), "tms": int32(1500), "tus": int64(7),
+		"ms": int64(-1500), "us": int64(9), "ns": int64(-1), "here": int64(2),
+		"price": []byte{0xff, 0x38}, "sum": bytes.Repeat([]byte{0xff}, 16), "mid": []byte{1, 0},
+		"id": "01234567-89ab-cdef-0123-456789ABCDEF", "opt": nil, "last": int64(3), "any": "text",
 		"list": []any{nil, int64(5)}, "deep": []any{[]any{}, []any{map[string]any{"x": 1.0}}},
 		"map": map[string]any{"k": []any{[]byte("wxyz")}}, "nulls": []any{nil, nil}, "empty": map[string]any{}}
 }
@@ -101,14 +103,18 @@ func TestEveryAvroTypeHasItsColumn(t *testing.T) {
 	long := func(v int64) string { return fmt.Sprintf("01%016x", uint64(v)) }
 	for name, want := range map[string][2]string{
 		"b": {"boolean", "0101"}, "i": {"int", "01fffffff9"}, "l": {"long", long(1 << 40)}, "f": {"float", "013fc00000"}, "n": {"double", "01bfd0000000000000"},
-		"s": {"string", "0102c3a9"}, "raw": {"binary", "010200ff"}, "four": {"fixed[4]", "010461626364"}, "color": {"string", "0105" + hex.EncodeToString([]byte("green"))},
-		"day": {"date", "01ffffffff"}, "tms": {"time", long(1_500_000)}, "tus": {"time", long(7)}, "ms": {"timestamptz", long(-1_500_000)}, "us": {"timestamptz", long(9)},
+		"s": {"string", "0102c3a9"}, "raw": {"binary", "010200ff"}, "four": {"fixed[4]", "010461626364"},
+		"color": {"string", "0105" + hex.EncodeToString([]byte("green"))},
+		"day":   {"date", "01ffffffff"}, "tms": {"time", long(1_500_000)}, "tus": {"time", long(7)},
+		"ms": {"timestamptz", long(-1_500_000)}, "us": {"timestamptz", long(9)},
 		"ns": {"timestamptz", long(-1)}, "here": {"timestamp", long(2000)},
-		"price": {"decimal(9, 2)", "01ffffffffffffffffffffffffffffff38"}, "sum": {"decimal(38, 0)", "01" + strings.Repeat("ff", 16)}, "mid": {"decimal(18, 3)", "01" + strings.Repeat("00", 14) + "0100"},
-		"id": {"uuid", "01100123456789abcdef0123456789abcdef"}, "opt": {"string", "00"}, "last": {"long", long(3)},
+		"price": {"decimal(9, 2)", "01ffffffffffffffffffffffffffffff38"}, "sum": {"decimal(38, 0)", "01" + strings.Repeat("ff", 16)},
+		"mid": {"decimal(18, 3)", "01" + strings.Repeat("00", 14) + "0100"},
+		"id":  {"uuid", "01100123456789abcdef0123456789abcdef"}, "opt": {"string", "00"}, "last": {"long", long(3)},
 		"any":  {"struct<", "0100" + "010474657874" + "00"},
-		"list": {"list<long>", "0101000101000000000000000500"}, "deep": {"list<list<struct<", "01" + "010100" + "0101" + "0101" + "013ff0000000000000" + "0000"},
-		"map": {"map<string, list<fixed[4]>>", "0101" + "01016b" + "01" + "010104" + "7778797a" + "00" + "00"},
+		"list": {"list<long>", "0101000101000000000000000500"},
+		"deep": {"list<list<struct<", "01" + "010100" + "0101" + "0101" + "013ff0000000000000" + "0000"},
+		"map":  {"map<string, list<fixed[4]>>", "0101" + "01016b" + "01" + "010104" + "7778797a" + "00" + "00"},
 	} {
 		f, ok := sc.FindFieldByName(name)
 		if !ok || !strings.HasPrefix(f.Type.String(), want[0]) || got[name] != want[1] {
@@ -128,7 +134,8 @@ func TestEveryAvroTypeHasItsColumn(t *testing.T) {
 // Nanoseconds are cut off towards the past, as those of JSON are, also at the end of time.
 func TestNanosecondsAreCutOff(t *testing.T) {
 	micros := primitiveLayout(&avro.SchemaNode{Type: "long", LogicalType: "timestamp-nanos"}).micros
-	for v, want := range map[int64]int64{0: 0, 999: 0, 1000: 1, -1: -1, -1000: -1, -1001: -2, math.MaxInt64: math.MaxInt64 / 1000, math.MinInt64: math.MinInt64/1000 - 1} {
+	for v, want := range map[int64]int64{0: 0, 999: 0, 1000: 1, -1: -1, -1000: -1, -1001: -2,
+		math.MaxInt64: math.MaxInt64 / 1000, math.MinInt64: math.MinInt64/1000 - 1} {
 		if got, ok := micros(v); !ok || got != want {
 			t.Errorf("%d ns are %d µs, want %d", v, got, want)
 		}
@@ -154,7 +161,8 @@ func TestAvroRefusals(t *testing.T) {
 			t.Errorf("%.200s\n gives %v, want %q", text, err, want)
 		}
 	}
-	if _, err := CompileAvro(field(`"x.P"`), []string{`{"type": "record", "name": "x.P", "fields": [{"name": "c", "type": "x.Q"}]}`}); err == nil || !strings.Contains(err.Error(), `unknown type "x.Q"`) {
+	if _, err := CompileAvro(field(`"x.P"`), []string{`{"type": "record", "name": "x.P", "fields": [{"name": "c", "type": "x.Q"}]}`}); err == nil ||
+		!strings.Contains(err.Error(), `unknown type "x.Q"`) {
 		t.Errorf("a reference that lacks its own gives %v", err)
 	}
 }
@@ -185,12 +193,16 @@ func TestAvroReasons(t *testing.T) {
 		value, wants string
 	}{
 		{0, "8080808010", "field i: 2147483648 is outside int"}, {0, "ffffffffffffffffffff7f", "field i: a number has more than 64 bits"},
-		{1, "80d0acce0a", "field t:"}, {1, "01", "field t: -1000 microseconds are no time of the day"}, {2, "ffffffffffffffffff01", "field ts: -9223372036854775808 milliseconds are outside timestamptz"},
+		{1, "80d0acce0a", "field t:"}, {1, "01", "field t: -1000 microseconds are no time of the day"},
+		{2, "ffffffffffffffffff01", "field ts: -9223372036854775808 milliseconds are outside timestamptz"},
 		{3, "02ff", "field s: text is not UTF-8"}, {3, "03", "field s: the value ends"}, {3, "feffffffffffffffff01", "field s: the value ends"},
 		{4, "02", "field e: there is no symbol 1"}, {5, "0264", "field d: a number of 1 bytes is outside decimal(2, 0)"},
-		{5, "22" + "01" + strings.Repeat("00", 16), "outside decimal"}, {6, "04", "field u: the union has no type 2"}, {6, "020261", `field u: "a" is no UUID`}, {7, "02", "field b: 2 is no boolean"},
-		{8, "04026b01026b0100", `field m[1]: key "k" is given twice`}, {8, "feffffffffffffffff01", "field m: the value ends"}, {8, "0202ff0100", "field m[0]: a key is not UTF-8"},
-		{9, "020202610202", "field l"}, {9, "0202026180808080100000", "field l[0][0]: 2147483648 is outside int"}, {9, "ffffffffffffffffff0100", "field l: the value ends"},
+		{5, "22" + "01" + strings.Repeat("00", 16), "outside decimal"}, {6, "04", "field u: the union has no type 2"},
+		{6, "020261", `field u: "a" is no UUID`}, {7, "02", "field b: 2 is no boolean"},
+		{8, "04026b01026b0100", `field m[1]: key "k" is given twice`}, {8, "feffffffffffffffff01", "field m: the value ends"},
+		{8, "0202ff0100", "field m[0]: a key is not UTF-8"},
+		{9, "020202610202", "field l"}, {9, "0202026180808080100000", "field l[0][0]: 2147483648 is outside int"},
+		{9, "ffffffffffffffffff0100", "field l: the value ends"},
 		{9, "0202026102000000", "1 bytes after the value"}, {9, "", "field l: the value ends"},
 	} {
 		b, p := binaryRows(t, a)

@@ -16,7 +16,8 @@ func TestAbsentFieldsAreBounded(t *testing.T) {
 	for i := range columns {
 		fields = append(fields, fmt.Sprintf(`"f%d": {"type": "integer"}`, i))
 	}
-	b := builder(t, compile(t, `{"type": "object", "properties": {"l": {"type": "array", "items": {"type": "object", "properties": {`+strings.Join(fields, ",")+`}}}}}`))
+	b := builder(t,
+		compile(t, `{"type": "object", "properties": {"l": {"type": "array", "items": {"type": "object", "properties": {`+strings.Join(fields, ",")+`}}}}}`))
 	value := func(elements int) []byte { return []byte(`{"l": [{}` + strings.Repeat(",{}", elements-1) + `]}`) }
 	if reason, ok := b.AppendJSON(0, &record.Record{Value: value(100)}); !ok {
 		t.Error(reason)
@@ -34,7 +35,8 @@ func TestReferencesAreBounded(t *testing.T) {
 		for i := range n {
 			defs = append(defs, fmt.Sprintf(`"d%d": {"$ref": "#/definitions/d%d"}`, i, i+1))
 		}
-		return fmt.Sprintf(`{"type": "object", "properties": {"a": {"$ref": "#/definitions/d0"}}, "definitions": {%s, "d%d": {"type": "integer"}}}`, strings.Join(defs, ","), n)
+		return fmt.Sprintf(`{"type": "object", "properties": {"a": {"$ref": "#/definitions/d0"}}, "definitions": {%s, "d%d": {"type": "integer"}}}`,
+			strings.Join(defs, ","), n)
 	}
 	if _, err := Compile(chain(depthMax - 1)); err != nil {
 		t.Error(err)
@@ -42,7 +44,8 @@ func TestReferencesAreBounded(t *testing.T) {
 	if c := compile(t, chain(1000)); c.Fields[0].Type.Format != AnyJSON {
 		t.Errorf("a chain of 1,000 gives %v", c.Fields[0].Type)
 	}
-	for twice, want := range map[string]string{`{"allOf": [NEXT, NEXT]}`: "too many schemas", `{"properties": {"p": NEXT, "q": NEXT}}`: "more than 2000 columns"} {
+	for twice, want := range map[string]string{`{"allOf": [NEXT, NEXT]}`: "too many schemas",
+		`{"properties": {"p": NEXT, "q": NEXT}}`: "more than 2000 columns"} {
 		defs := `"d0": {"type": "integer"}`
 		for i := range depthMax - 2 {
 			defs += fmt.Sprintf(`, "d%d": `, i+1) + strings.ReplaceAll(twice, "NEXT", fmt.Sprintf(`{"$ref": "#/definitions/d%d"}`, i))

@@ -12,7 +12,8 @@ func TestTimesFitInTheirCommonForms(t *testing.T) {
 		"12:30:00Z": noon, "12:30:00": noon, "12:30:01.5": noon + 1500*time.Millisecond, "12:30": noon, "12:30Z": noon,
 		"12:30:00+0000": noon, "12:30:00+00": noon, "14:30+02": noon, "07:00:00.0-0530": noon, "18:00+05:30": noon,
 		"": refused, "12": refused, "12:3": refused, "12:30:": refused, "12:30:0": refused, "12:30.5": refused, "12:30:00.": refused, "12:30:60": refused,
-		"12:30+": refused, "12:30+0": refused, "12:30+000": refused, "12:30+00:": refused, "12:30+00:0": refused, "12:30+24": refused, "12:30+0060": refused, "12:30 ": refused,
+		"12:30+": refused, "12:30+0": refused, "12:30+000": refused, "12:30+00:": refused, "12:30+00:0": refused,
+		"12:30+24": refused, "12:30+0060": refused, "12:30 ": refused,
 	} {
 		moment, okMoment := parseDateTime([]byte("1970-01-01T" + text))
 		clock, okClock := parseTime([]byte(text))

@@ -63,19 +63,29 @@ func TestFieldsGetColumnsThatTheTableCanHave(t *testing.T) {
 		values  []string // of each schema
 		want    string
 	}{
-		{"dotted name next to a struct", []string{properties("a", object("b", jsonLong)), properties("a.b", jsonText)}, []string{`{"a": {"b": 1}}`, `{"a.b": "x"}`}, "a a.b a.b__string"},
-		{"struct next to a dotted name", []string{properties("a.b", jsonText), properties("a", object("b", jsonLong))}, []string{`{"a.b": "x"}`, `{"a": {"b": 1}}`}, "a a.b a.b__long"},
+		{"dotted name next to a struct", []string{properties("a", object("b", jsonLong)), properties("a.b", jsonText)},
+			[]string{`{"a": {"b": 1}}`, `{"a.b": "x"}`}, "a a.b a.b__string"},
+		{"struct next to a dotted name", []string{properties("a.b", jsonText), properties("a", object("b", jsonLong))},
+			[]string{`{"a.b": "x"}`, `{"a": {"b": 1}}`}, "a a.b a.b__long"},
 		{"both at once", []string{properties("a.b", jsonText, "a", object("b", jsonLong))}, []string{`{"a": {"b": 1}, "a.b": "x"}`}, "a a.b a.b__long"},
-		{"derived name of a list", []string{properties("l", `{"type": "array", "items": {"type": "string"}}`, "l.Element", jsonLong)}, []string{`{"l": ["x"], "l.Element": 1}`}, "l l.Element__long l.element"},
-		{"partition field", []string{properties("ts", jsonText), properties("TS_day", jsonText)}, []string{`{"ts": "x"}`, `{"TS_day": "x"}`}, "TS_day__string ts"},
-		{"reserved by Iceberg", []string{properties("_deleted", `{"type": "boolean"}`, "_Pos", jsonLong, "s", object("_file", jsonText))}, []string{`{"_deleted": true, "_Pos": 1, "s": {"_file": "x"}}`}, "_Pos__long _deleted__boolean s s._file"},
-		{"other letters", []string{properties("userId", jsonLong), properties("userid", jsonLong, "s", object("A", jsonText, "a", jsonText))}, []string{`{"userId": 1}`, `{"userid": 1, "s": {"A": "x", "a": "y"}}`}, "s s.A s.a__string userId userid__long"},
-		{"metadata column", []string{properties("Kafka_Offset", jsonLong, "kafka_value", jsonText)}, []string{`{"Kafka_Offset": 1, "kafka_value": "x"}`}, "Kafka_Offset__long kafka_value__string"},
+		{"derived name of a list", []string{properties("l", `{"type": "array", "items": {"type": "string"}}`, "l.Element", jsonLong)},
+			[]string{`{"l": ["x"], "l.Element": 1}`}, "l l.Element__long l.element"},
+		{"partition field", []string{properties("ts", jsonText), properties("TS_day", jsonText)},
+			[]string{`{"ts": "x"}`, `{"TS_day": "x"}`}, "TS_day__string ts"},
+		{"reserved by Iceberg", []string{properties("_deleted", `{"type": "boolean"}`, "_Pos", jsonLong, "s", object("_file", jsonText))},
+			[]string{`{"_deleted": true, "_Pos": 1, "s": {"_file": "x"}}`}, "_Pos__long _deleted__boolean s s._file"},
+		{"other letters", []string{properties("userId", jsonLong), properties("userid", jsonLong, "s", object("A", jsonText, "a", jsonText))},
+			[]string{`{"userId": 1}`, `{"userid": 1, "s": {"A": "x", "a": "y"}}`}, "s s.A s.a__string userId userid__long"},
+		{"metadata column", []string{properties("Kafka_Offset", jsonLong, "kafka_value", jsonText)},
+			[]string{`{"Kafka_Offset": 1, "kafka_value": "x"}`}, "Kafka_Offset__long kafka_value__string"},
 		{"no name", []string{properties("", jsonText)}, []string{`{"": "x"}`}, "__string"},
-		{"another type", []string{properties("n", jsonLong), properties("n", jsonDouble), properties("n", jsonText)}, []string{`{"n": 1}`, `{"n": 1.5}`, `{"n": "x"}`}, "n n__double n__string"},
-		{"another type inside", []string{properties("s", object("n", jsonLong), "l", `{"type": "array", "items": {"type": "integer"}}`), properties("s", object("n", jsonDouble), "l", `{"type": "array", "items": {"type": "number"}}`)},
+		{"another type", []string{properties("n", jsonLong), properties("n", jsonDouble), properties("n", jsonText)},
+			[]string{`{"n": 1}`, `{"n": 1.5}`, `{"n": "x"}`}, "n n__double n__string"},
+		{"another type inside", []string{properties("s", object("n", jsonLong), "l", `{"type": "array", "items": {"type": "integer"}}`),
+			properties("s", object("n", jsonDouble), "l", `{"type": "array", "items": {"type": "number"}}`)},
 			[]string{`{"s": {"n": 1}, "l": [1]}`, `{"s": {"n": 1.5}, "l": [1.5]}`}, "l l.element l__list l__list.element s s.n s.n__double"},
-		{"named like a second column", []string{properties("n", jsonLong, "n__double", jsonDouble), properties("n", jsonDouble), properties("n", jsonDouble, "n__double", jsonDouble)},
+		{"named like a second column", []string{properties("n", jsonLong, "n__double", jsonDouble),
+			properties("n", jsonDouble), properties("n", jsonDouble, "n__double", jsonDouble)},
 			[]string{`{"n": 1, "n__double": 2}`, `{"n": 1}`, `{"n": 1, "n__double": 2}`}, "n n__double n__double_2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -141,8 +151,10 @@ func TestSecondColumnWithoutItsComment(t *testing.T) {
 // Decimals of another scale do not fit a column, nor do bytes fit one of text.
 func TestAvroTypesGetSecondColumns(t *testing.T) {
 	table := TableSchema(&Type{})
-	for _, typ := range []string{`"string"`, `"bytes"`, `{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}`, `{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 4}`,
-		`{"type": "bytes", "logicalType": "decimal", "precision": 12, "scale": 4}`, `["null", "long"]`, `["null", "long", "string"]`, `{"type": "fixed", "name": "f", "size": 3}`, `"double"`, `"int"`, `"float"`} {
+	for _, typ := range []string{`"string"`, `"bytes"`, `{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}`,
+		`{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 4}`,
+		`{"type": "bytes", "logicalType": "decimal", "precision": 12, "scale": 4}`, `["null", "long"]`, `["null", "long", "string"]`,
+		`{"type": "fixed", "name": "f", "size": 3}`, `"double"`, `"int"`, `"float"`} {
 		a := compileAvro(t, `{"type": "record", "name": "r", "fields": [{"name": "f", "type": `+typ+`}]}`)
 		next, _, err := Evolve(table, table.HighestFieldID(), a.Type, nil)
 		if err != nil {
@@ -216,10 +228,12 @@ func TestRequiredColumnsBecomeOptional(t *testing.T) {
 // them.
 func TestNamesOfColumnsAreBounded(t *testing.T) {
 	long := strings.Repeat("x", fieldNameMax+1)
-	if _, err := Compile(`{"properties": {"a": {"type": "array", "items": {"properties": {"` + long + `": {"type": "integer"}}}}}}`); err == nil || !strings.Contains(err.Error(), "use a shorter one") {
+	if _, err := Compile(`{"properties": {"a": {"type": "array", "items": {"properties": {"` + long + `": {"type": "integer"}}}}}}`); err == nil ||
+		!strings.Contains(err.Error(), "use a shorter one") {
 		t.Errorf("JSON: %v", err)
 	}
-	if _, err := CompileAvro(`{"type": "record", "name": "r", "fields": [{"name": "`+long+`", "type": "int"}]}`, nil); err == nil || !strings.Contains(err.Error(), "use a shorter one") {
+	if _, err := CompileAvro(`{"type": "record", "name": "r", "fields": [{"name": "`+long+`", "type": "int"}]}`, nil); err == nil ||
+		!strings.Contains(err.Error(), "use a shorter one") {
 		t.Errorf("Avro: %v", err)
 	}
 	message := &descriptorpb.DescriptorProto{Name: proto.String("M"), Field: []*descriptorpb.FieldDescriptorProto{{Name: &long, Number: proto.Int32(1),

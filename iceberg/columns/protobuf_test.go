@@ -115,12 +115,17 @@ func TestEveryProtobufKindHasItsColumn(t *testing.T) {
 		rows.Row(nil, func(name string, v []byte) { got[i][name] = hex.EncodeToString(v) })
 	}
 	for name, want := range map[string][3]string{
-		"b": {"boolean", "0101", "0100"}, "i32": {"int", "01fffffff9", "0100000000"}, "s32": {"int", "01fffffff8", "0100000000"}, "f32": {"int", "01fffffff7", "0100000000"},
-		"u32": {"long", long(math.MaxUint32), zero}, "x32": {"long", long(5), zero}, "i64": {"long", long(-1), zero}, "s64": {"long", long(-2), zero}, "f64": {"long", long(3), zero},
-		"u64": {"decimal(20, 0)", "010000000000000000ffffffffffffffff", "01" + strings.Repeat("00", 16)}, "x64": {"decimal(20, 0)", "01" + strings.Repeat("00", 15) + "04", "01" + strings.Repeat("00", 16)},
-		"f": {"float", "013fc00000", "0100000000"}, "n": {"double", "01bfd0000000000000", "010000000000000000"}, "s": {"string", "0102c3a9", "0100"}, "raw": {"binary", "010200ff", "0100"},
+		"b": {"boolean", "0101", "0100"}, "i32": {"int", "01fffffff9", "0100000000"},
+		"s32": {"int", "01fffffff8", "0100000000"}, "f32": {"int", "01fffffff7", "0100000000"},
+		"u32": {"long", long(math.MaxUint32), zero}, "x32": {"long", long(5), zero}, "i64": {"long", long(-1), zero},
+		"s64": {"long", long(-2), zero}, "f64": {"long", long(3), zero},
+		"u64": {"decimal(20, 0)", "010000000000000000ffffffffffffffff", "01" + strings.Repeat("00", 16)},
+		"x64": {"decimal(20, 0)", "01" + strings.Repeat("00", 15) + "04", "01" + strings.Repeat("00", 16)},
+		"f":   {"float", "013fc00000", "0100000000"}, "n": {"double", "01bfd0000000000000", "010000000000000000"},
+		"s": {"string", "0102c3a9", "0100"}, "raw": {"binary", "010200ff", "0100"},
 		"color": {"string", "0105" + hex.EncodeToString([]byte("GREEN")), "0103" + hex.EncodeToString([]byte("RED"))}, "at": {"timestamptz", long(-1), "00"},
-		"p": {"struct<", "01" + "014000000000000000" + "0100", "00"}, "ps": {"list<struct<", "01" + "01" + "01" + "010000000000000000" + "0100" + "01" + "01" + "010000000000000000" + "01" + "01010161" + "01010162" + "00" + "00", "0100"},
+		"p": {"struct<", "01" + "014000000000000000" + "0100", "00"}, "ps": {"list<struct<",
+			"01" + "01" + "01" + "010000000000000000" + "0100" + "01" + "01" + "010000000000000000" + "01" + "01010161" + "01010162" + "00" + "00", "0100"},
 		"packed": {"list<long>", "01" + "01" + long(1) + "01" + long(-1) + "00", "0100"}, "ts": {"list<string>", "01" + "01010178" + "010100" + "00", "0100"},
 		"one": {"int", "00", "00"}, "two": {"string", "0100", "00"}, "m": {"map<string, long>", "01" + "0101016b" + long(5) + "00", "0100"},
 		"mp": {"map<string, struct<", "01" + "0101022d33" + "01" + "013ff0000000000000" + "0100" + "00", "0100"},
@@ -182,7 +187,8 @@ func FuzzBuilderAgainstProtobufLibrary(f *testing.F) {
 		f.Add(encodeMessage(f, m, v))
 	}
 	// A message in two parts, numbers that are not packed, and a group that nobody knows.
-	f.Add(slices.Concat(encodeMessage(f, m, `{"p": {"names": ["x"]}}`), encodeMessage(f, m, `{"p": {"x": 5, "names": ["y"]}}`), []byte{0xa0, 1, 3, 0xf3, 1, 8, 1, 0xf4, 1}))
+	f.Add(slices.Concat(encodeMessage(f, m, `{"p": {"names": ["x"]}}`), encodeMessage(f, m, `{"p": {"x": 5, "names": ["y"]}}`),
+		[]byte{0xa0, 1, 3, 0xf3, 1, 8, 1, 0xf4, 1}))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		b.Reset()
 		reason, ok := b.AppendValue(0, &record.Record{}, p, value)
@@ -280,8 +286,10 @@ func TestProtobufZerosAreBounded(t *testing.T) {
 			Type: descriptorpb.FieldDescriptorProto_TYPE_INT32.Enum(), Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum()})
 	}
 	list := &descriptorpb.DescriptorProto{Name: proto.String("L"), Field: []*descriptorpb.FieldDescriptorProto{{Name: proto.String("l"), Number: proto.Int32(1),
-		Type: descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum(), TypeName: proto.String(".E"), Label: descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum()}}}
-	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{Name: proto.String("f"), Syntax: proto.String("proto3"), MessageType: []*descriptorpb.DescriptorProto{list, elem}}, nil)
+		Type: descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum(), TypeName: proto.String(".E"),
+		Label: descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum()}}}
+	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{Name: proto.String("f"), Syntax: proto.String("proto3"),
+		MessageType: []*descriptorpb.DescriptorProto{list, elem}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -320,7 +328,8 @@ func TestSymbolsOfAnEnumAreHeldOnce(t *testing.T) {
 	message := &descriptorpb.DescriptorProto{Name: proto.String("M")}
 	for i := range int32(1000) {
 		message.Field = append(message.Field, &descriptorpb.FieldDescriptorProto{Name: proto.String(fmt.Sprintf("f%d", i)), Number: proto.Int32(i + 1),
-			Type: descriptorpb.FieldDescriptorProto_TYPE_ENUM.Enum(), TypeName: proto.String(".E"), Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum()})
+			Type: descriptorpb.FieldDescriptorProto_TYPE_ENUM.Enum(), TypeName: proto.String(".E"),
+			Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum()})
 	}
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{Name: proto.String("f"), Syntax: proto.String("proto3"),
 		EnumType: []*descriptorpb.EnumDescriptorProto{enum}, MessageType: []*descriptorpb.DescriptorProto{message}}, nil)

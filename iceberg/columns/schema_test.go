@@ -170,9 +170,11 @@ func TestTombstone(t *testing.T) {
 
 // A schema grows by columns with new ids and keeps what it has.
 func TestEvolve(t *testing.T) {
-	old := TableSchema(compile(t, `{"type": "object", "properties": {"a": {"type": "integer"}, "gone": {"type": "string"}, "s": {"type": "object", "properties": {"x": {"type": "number"}}}}}`))
+	old := TableSchema(compile(t, `{"type": "object", "properties": {"a": {"type": "integer"}, "gone": {"type": `+
+		`"string"}, "s": {"type": "object", "properties": {"x": {"type": "number"}}}}}`))
 	last := old.HighestFieldID()
-	next := compile(t, `{"type": "object", "properties": {"new": {"type": "boolean"}, "a": {"type": "integer"}, "s": {"type": "object", "properties": {"y": {"type": "string"}, "x": {"type": "number"}}}}}`)
+	next := compile(t, `{"type": "object", "properties": {"new": {"type": "boolean"}, "a": {"type": "integer"}, "s": `+
+		`{"type": "object", "properties": {"y": {"type": "string"}, "x": {"type": "number"}}}}}`)
 	got, changed, err := Evolve(old, last, next, nil)
 	if err != nil || !changed {
 		t.Fatal(changed, err)
@@ -203,7 +205,8 @@ func TestEvolve(t *testing.T) {
 // an error.
 func TestForeignColumns(t *testing.T) {
 	v := compile(t, `{"type": "object", "properties": {"a": {"type": "integer"}}}`)
-	fields := append(TableSchema(v).Fields(), ice.NestedField{ID: 90, Name: "more", Type: ice.PrimitiveTypes.TimestampNs}, ice.NestedField{ID: 91, Name: "note", Type: ice.PrimitiveTypes.String})
+	fields := append(TableSchema(v).Fields(), ice.NestedField{ID: 90, Name: "more", Type: ice.PrimitiveTypes.TimestampNs},
+		ice.NestedField{ID: 91, Name: "note", Type: ice.PrimitiveTypes.String})
 	b, err := NewBuilder(ice.NewSchema(0, fields...), v)
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +224,8 @@ func TestForeignColumns(t *testing.T) {
 // over encoding/json and maps.
 func FuzzBuilderAgainstEncodingJSON(f *testing.F) {
 	for _, s := range []string{
-		`{"i": 1}`, `{"i": -0, "n": -0.0}`, `{"i": 1.0e3, "n": 1.7976931348623157e308}`, `{"i": 9223372036854775807, "n": 5e-324}`, `{"i": -9223372036854775808, "n": 0.1}`,
+		`{"i": 1}`, `{"i": -0, "n": -0.0}`, `{"i": 1.0e3, "n": 1.7976931348623157e308}`,
+		`{"i": 9223372036854775807, "n": 5e-324}`, `{"i": -9223372036854775808, "n": 0.1}`,
 		`{"i": 10.50e1, "b": true, "s": "a\"\\\/\b\f\n\r\té😀é", "ts": "2013-01-01T05:00:00.123456789Z"}`,
 		`{"i": 1, "d": "2024-02-29", "list": [1, null, 2], "deep": [[], [{"x": 1}, {"x": 2, "y": null}]], "p": null}`,
 		`{"p": {"y": 1, "x": 2}, "i": 7, "m": {"a": null, "b": "", "": "x"}, "mm": {"k": {"x": 1}}, "unknown": [{"a": [true, false, null, "x", 1e5]}]}`,

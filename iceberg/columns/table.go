@@ -84,7 +84,8 @@ func TableSchema(t *Type) *ice.Schema {
 // added again when somebody dropped them.
 func metadata() []Field {
 	header := &Type{Kind: Struct, Fields: []Field{{Name: "key", Required: true, Type: &Type{Kind: String}}, {Name: "value", Type: &Type{Kind: Binary}}}}
-	return []Field{{Name: ColumnPartition, Type: &Type{Kind: Int}}, {Name: ColumnOffset, Type: &Type{Kind: Long}}, {Name: ColumnTimestamp, Type: &Type{Kind: Timestamp}}, {Name: ColumnKey, Type: &Type{Kind: Binary}},
+	return []Field{{Name: ColumnPartition, Type: &Type{Kind: Int}}, {Name: ColumnOffset, Type: &Type{Kind: Long}},
+		{Name: ColumnTimestamp, Type: &Type{Kind: Timestamp}}, {Name: ColumnKey, Type: &Type{Kind: Binary}},
 		{Name: ColumnHeaders, Type: &Type{Kind: List, Elem: header}}}
 }
 
@@ -132,7 +133,8 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	}
 	evolved = ice.NewSchemaWithIdentifiers(current.ID+1, current.IdentifierFieldIDs, fields...)
 	if n := leaves(&ice.StructType{FieldList: fields}); n > columnsMax+len(metadata())+1 {
-		return current, false, fmt.Errorf("the table would have more than %d columns, those inside others counted: give such values a topic of their own", columnsMax)
+		return current, false, fmt.Errorf("the table would have more than %d columns, those inside others counted: give such values a topic of their own",
+			columnsMax)
 	}
 	return evolved, true, nil
 }

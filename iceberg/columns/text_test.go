@@ -39,7 +39,8 @@ func TestDecimalsOfUnknownPrecision(t *testing.T) {
 	if a.Type.Fields[0].Type.String() != "decimal(38, 2)" {
 		t.Errorf("the column is %s", a.Type.Fields[0].Type)
 	}
-	for value, want := range map[string]string{"04 fb2e": "d decimal -12.34", "20 4b3b4ca85a86c47a098a223fffffffff": "d decimal 999999999999999999999999999999999999.99",
+	for value, want := range map[string]string{"04 fb2e": "d decimal -12.34",
+		"20 4b3b4ca85a86c47a098a223fffffffff": "d decimal 999999999999999999999999999999999999.99",
 		"20 4b3b4ca85a86c47a098a224000000000": "field d: a number of 16 bytes is outside decimal(38, 2)"} {
 		if got := avroRow(t, a, value); got != want {
 			t.Errorf("%s is %s, want %s", value, got, want)
@@ -59,7 +60,8 @@ func TestRecursiveRecordsAreText(t *testing.T) {
 		{"name": "e", "type": {"type": "enum", "name": "e", "symbols": ["A"]}}, {"name": "x", "type": {"type": "fixed", "name": "x", "size": 1}}, {"name": "l", "type": {"type": "array", "items": ["null", "long"]}},
 		{"name": "m", "type": {"type": "map", "values": "long"}}, {"name": "n", "type": {"type": "array", "items": "null"}}]}`)
 	rest := "01 0000c03f 000000000000f87f 02 d00f d00f 02 0c 6122 5c0a c3a9 02ff 02fb 00 07 03060002 0400 02 026b 0800 0600"
-	want := `{"next":null,"b":true,"f":1.5,"d":"NaN","day":"1970-01-02","t":"00:00:01","ts":"1970-01-01T00:00:01Z","lts":"1970-01-01T00:00:00.000001","s":"a\"\\\u000aé","raw":"/w==","dec":-0.005,"e":"A","x":"Bw==","l":[null,2],"m":{"k":4},"n":[]}`
+	want := `{"next":null,"b":true,"f":1.5,"d":"NaN","day":"1970-01-02","t":"00:00:01","ts":"1970-01-01T00:00:01Z","lts":"1970-01-01T00:00:00.000001",` +
+		`"s":"a\"\\\u000aé","raw":"/w==","dec":-0.005,"e":"A","x":"Bw==","l":[null,2],"m":{"k":4},"n":[]}`
 	if got := avroRow(t, kinds, "02 00"+rest+rest); !strings.Contains(got, want) {
 		t.Errorf("got\n%s, want\n%s", got, want)
 	}
@@ -98,9 +100,12 @@ func TestTextIsBounded(t *testing.T) {
 // The same for messages, whose text the library writes: its size is known before.
 func TestTextOfMessagesIsBounded(t *testing.T) {
 	long, symbol := strings.Repeat("x", fieldNameMax), strings.Repeat("x", 1<<19)
-	label, message, enum := descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum(), descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum(), descriptorpb.FieldDescriptorProto_TYPE_ENUM.Enum()
-	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{Name: proto.String("f"), Syntax: proto.String("proto3"), Dependency: []string{"google/protobuf/any.proto"},
-		EnumType: []*descriptorpb.EnumDescriptorProto{{Name: proto.String("E"), Value: []*descriptorpb.EnumValueDescriptorProto{{Name: &symbol, Number: proto.Int32(0)}}}},
+	label, message, enum := descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum(), descriptorpb.FieldDescriptorProto_TYPE_MESSAGE.Enum(),
+		descriptorpb.FieldDescriptorProto_TYPE_ENUM.Enum()
+	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{Name: proto.String("f"),
+		Syntax: proto.String("proto3"), Dependency: []string{"google/protobuf/any.proto"},
+		EnumType: []*descriptorpb.EnumDescriptorProto{{Name: proto.String("E"),
+			Value: []*descriptorpb.EnumValueDescriptorProto{{Name: &symbol, Number: proto.Int32(0)}}}},
 		MessageType: []*descriptorpb.DescriptorProto{{Name: proto.String("R"), Field: []*descriptorpb.FieldDescriptorProto{
 			{Name: proto.String("r"), Number: proto.Int32(1), Type: message, TypeName: proto.String(".R"), Label: label},
 			{Name: &long, JsonName: proto.String("y"), Number: proto.Int32(2), Type: message, TypeName: proto.String(".R"), Label: label},
@@ -138,7 +143,8 @@ func TestTextOfMessagesIsBounded(t *testing.T) {
 	if reason, ok := b.AppendValue(0, &record.Record{}, p, inside(1, inside(4, anys(5)))); !ok {
 		t.Errorf("5 levels of google.protobuf.Any: %s", reason)
 	}
-	a := compileAvro(t, `{"type": "record", "name": "r", "fields": [{"name": "l", "type": {"type": "array", "items": {"type": "enum", "name": "e", "symbols": ["`+symbol+`"]}}}]}`)
+	a := compileAvro(t, `{"type": "record", "name": "r", "fields": [{"name": "l", "type": {"type": `+
+		`"array", "items": {"type": "enum", "name": "e", "symbols": ["`+symbol+`"]}}}]}`)
 	if got := avroRow(t, a, "c801"+strings.Repeat("00", 100)+"00"); !strings.Contains(got, "enum symbols have more than") {
 		t.Errorf("Avro: %.100s", got)
 	}
@@ -149,7 +155,8 @@ func TestUnionsOfEqualShortNames(t *testing.T) {
 	created := func(space, typ string) string {
 		return `{"type": "record", "name": "Created", "namespace": "` + space + `", "fields": [{"name": "id", "type": "` + typ + `"}]}`
 	}
-	a := compileAvro(t, `{"type": "record", "name": "r", "namespace": "v2", "fields": [{"name": "first", "type": `+created("v2", "int")+`}, {"name": "u", "type": ["null", `+created("v1", "string")+`, "Created", "long"]}]}`)
+	a := compileAvro(t, `{"type": "record", "name": "r", "namespace": "v2", "fields": [{"name": "first", "type": `+created("v2", "int")+
+		`}, {"name": "u", "type": ["null", `+created("v1", "string")+`, "Created", "long"]}]}`)
 	if got := avroRow(t, a, "02 04 06"); got != `first struct<{1}> u struct<{"null", 3, null}>` {
 		t.Errorf("got %s", got)
 	}
@@ -162,12 +169,14 @@ func TestUnionsOfEqualShortNames(t *testing.T) {
 func TestFreeFormMessagesAreText(t *testing.T) {
 	c, m := compileMessage(t, 2)
 	b, p := binaryRows(t, c)
-	value := encodeMessage(t, m, `{"id": 5, "l": {"id": 7, "l": {"id": 8}}, "free_form": {"b": [1, "x", null, {"c": true}], "a": 1.5}, "values": ["x", {"k": 2}, null]}`)
+	value := encodeMessage(t, m, `{"id": 5, "l": {"id": 7, "l": {"id": 8}}, "free_form": {"b": `+
+		`[1, "x", null, {"c": true}], "a": 1.5}, "values": ["x", {"k": 2}, null]}`)
 	more := encodeMessage(t, m, `{"free_form": {"c": 2}}`) // a field that comes again adds to the first
 	if reason, ok := b.AppendValue(0, &record.Record{}, p, append(value, more...)); !ok {
 		t.Fatal(reason)
 	}
-	want := `any struct<{"null", null}> free_form string {"a":1.5,"b":[1,"x",null,{"c":true}],"c":2} id long 5 l string {"l":{"id":"8"},"id":"7"} values list<{"x"}>`
+	want := `any struct<{"null", null}> free_form string {"a":1.5,"b":[1,"x",null,{"c":true}],"c":2} ` +
+		`id long 5 l string {"l":{"id":"8"},"id":"7"} values list<{"x"}>`
 	if got := shown(b); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -178,7 +187,8 @@ func TestFreeFormMessagesAreText(t *testing.T) {
 // column.
 func TestUnionsAsRoots(t *testing.T) {
 	row := `{"type": "record", "name": "x.R", "fields": [{"name": "a", "type": "int"}]}`
-	for _, c := range [][3]string{{`["null", ` + row + `]`, "02 04", "a int 2"}, {`["null", ` + row + `]`, "00", "a int null"}, {`[` + row + `, "null"]`, "00 04", "a int 2"}, {`[` + row + `, "null"]`, "02", "a int null"},
+	for _, c := range [][3]string{{`["null", ` + row + `]`, "02 04", "a int 2"}, {`["null", ` + row + `]`, "00", "a int null"},
+		{`[` + row + `, "null"]`, "00 04", "a int 2"}, {`[` + row + `, "null"]`, "02", "a int null"},
 		{`["null", ` + row + `]`, "04 04", "the union has no type 2"}, {`["null", ` + row + `]`, "00 04", "1 bytes after"}, {row, "04", "a int 2"},
 		{`[` + row + `, {"type": "record", "name": "x.S", "fields": [{"name": "b", "type": "int"}]}, "null"]`, "02 06", "R struct<{null}> S struct<{3}>"},
 		{`[` + row + `, {"type": "record", "name": "x.S", "fields": [{"name": "b", "type": "int"}]}, "null"]`, "04", "R struct<{null}> S struct<{null}>"}} {
@@ -189,7 +199,8 @@ func TestUnionsAsRoots(t *testing.T) {
 	if _, err := CompileAvro(`["null", "string"]`, nil); err == nil || !strings.Contains(err.Error(), "union of records") {
 		t.Errorf("a text gives %v", err)
 	}
-	for _, text := range []string{`{"oneOf": [{"type": "null"}, {"type": "object", "properties": {"a": {"type": "integer"}}}]}`, `{"type": ["object", "null"], "properties": {"a": {"type": "integer"}}}`} {
+	for _, text := range []string{`{"oneOf": [{"type": "null"}, {"type": "object", "properties": {"a": {"type": "integer"}}}]}`,
+		`{"type": ["object", "null"], "properties": {"a": {"type": "integer"}}}`} {
 		v := compile(t, text)
 		b := builder(t, v)
 		if reason, ok := b.AppendJSON(0, &record.Record{Value: []byte(" null ")}); !ok || shown(b) != "a long null" {

@@ -21,15 +21,18 @@ var written = map[string]struct{ schema, value, columns string }{
 			"pair": {"maxItems": 2, "minItems": 2, "prefixItems": [{"type": "integer"}, {"type": "string"}], "title": "Pair", "type": "array"},
 			"extra": {"additionalProperties": true, "title": "Extra", "type": "object"}, "anything": {"title": "Anything"}, "node": {"$ref": "#/$defs/Node"}},
 		"required": ["id", "pair", "extra"], "title": "Model", "type": "object"}`,
-		`{"name": null, "address": {"city": "Kiel"}, "home": {"city": "Bonn"}, "id": "x", "kind": "a", "pair": [1, "b"], "extra": {"a": [1.50]}, "anything": true, "node": {"next": {"next": null}}}`,
-		`address struct<{"Kiel"}> anything string true extra string {"a": [1.50]} home struct<{"Bonn"}> id string x kind string a name string null node struct<{"{"next": null}"}> pair string [1, "b"]`},
+		`{"name": null, "address": {"city": "Kiel"}, "home": {"city": "Bonn"}, "id": "x", "kind": "a", "pair": ` +
+			`[1, "b"], "extra": {"a": [1.50]}, "anything": true, "node": {"next": {"next": null}}}`,
+		`address struct<{"Kiel"}> anything string true extra string {"a": ` +
+			`[1.50]} home struct<{"Bonn"}> id string x kind string a name string null node struct<{"{"next": null}"}> pair string [1, "b"]`},
 	"Kafka Connect": {`{"type": "object", "title": "orders.Value", "connect.version": 1, "properties": {
 			"id": {"type": "integer", "connect.index": 0, "connect.type": "int64"},
 			"note": {"connect.index": 1, "oneOf": [{"type": "null"}, {"type": "string", "connect.default": "x"}], "default": "x"},
 			"tags": {"type": "object", "connect.type": "map", "additionalProperties": {"type": "integer", "connect.type": "int32"}, "connect.index": 2},
 			"price": {"type": "number", "title": "org.apache.kafka.connect.data.Decimal", "connect.version": 1, "connect.type": "bytes", "connect.parameters": {"scale": "2"}},
 			"total": {"oneOf": [{"type": "null"}, {"type": "number", "title": "org.apache.kafka.connect.data.Decimal", "connect.type": "bytes", "connect.parameters": {"scale": "3"}}]}}}`,
-		`{"id": 1, "note": null, "tags": {"a": 1}, "price": "+y4=", "total": 1.5e1}`, `id long 1 note string null price decimal -12.34 tags map<{"a": 1}> total decimal 15.000`},
+		`{"id": 1, "note": null, "tags": {"a": 1}, "price": "+y4=", "total": 1.5e1}`,
+		`id long 1 note string null price decimal -12.34 tags map<{"a": 1}> total decimal 15.000`},
 	"Confluent tags": {`{"$schema": "http://json-schema.org/draft-07/schema#", "$id": "http://x/y.json", "type": "object", "additionalProperties": false, "confluent:tags": ["PII"],
 			"properties": {"email": {"type": "string", "confluent:tags": ["PII", "PRIVATE"], "default": "nobody"}}}`,
 		`{"email": "a@b"}`, `email string a@b`},
@@ -39,7 +42,8 @@ var written = map[string]struct{ schema, value, columns string }{
 	"conditions": {`{"type": "object", "properties": {"a": {"type": "integer"}, "b": {"type": "string"}}, "anyOf": [{"required": ["a"]}, {"required": ["b"]}], "not": {"required": ["z"]},
 			"if": {"properties": {"a": {"const": 1}}}, "then": {"required": ["b"]}, "else": {}, "dependentRequired": {"a": ["b"]}, "patternProperties": {"^x-": {}}, "additionalProperties": false, "unevaluatedProperties": false}`,
 		`{"a": 1, "b": "x", "x-y": 5}`, `a long 1 b string x`},
-	"of any kind": {`{"type": "object", "properties": {"a": true, "b": {}, "c": {"type": ["string", "integer"]}, "d": {"type": "array"}, "e": {"$ref": "other.json"}, "f": {"type": "object"}, "g": {"enum": ["x", 1]}}}`,
+	"of any kind": {`{"type": "object", "properties": {"a": true, "b": {}, "c": {"type": ["string", "integer"]}, "d": {"type": ` +
+		`"array"}, "e": {"$ref": "other.json"}, "f": {"type": "object"}, "g": {"enum": ["x", 1]}}}`,
 		`{"a": null, "b": "text", "c": 12345678901234567890, "d": [ 1 ], "e": {"x": "\u00e9"}, "f": {}, "g": 1}`,
 		`a string null b string text c string 12345678901234567890 d string [ 1 ] e string {"x": "\u00e9"} f string {} g string 1`},
 }
@@ -127,8 +131,10 @@ func showNode(n *node) string {
 
 // Spark reads no columns of type time: a table may have text or numbers instead.
 func TestTimesOfTheDayAsTextOrNumber(t *testing.T) {
-	const text = `{"type": "object", "properties": {"t": {"type": "string", "format": "time"}, "l": {"type": "array", "items": {"type": "string", "format": "time"}}}}`
-	for as, want := range map[Kind]string{0: "l list<{45000500000}> t time 45000500000", String: "l list<{12:30:00.5}> t string 12:30:00.5", Long: "l list<{45000500000}> t long 45000500000"} {
+	const text = `{"type": "object", "properties": {"t": {"type": "string", "format": "time"}, "l": ` +
+		`{"type": "array", "items": {"type": "string", "format": "time"}}}}`
+	for as, want := range map[Kind]string{0: "l list<{45000500000}> t time 45000500000",
+		String: "l list<{12:30:00.5}> t string 12:30:00.5", Long: "l list<{45000500000}> t long 45000500000"} {
 		v := compile(t, text)
 		v.StoreTimes(as)
 		b := builder(t, v)
@@ -151,7 +157,8 @@ func TestTimesOfTheDayAsTextOrNumber(t *testing.T) {
 
 // Decimals of Kafka Connect that the column cannot have are dead letters, not other numbers.
 func TestConnectDecimalsOutsideTheColumn(t *testing.T) {
-	v := compile(t, `{"type": "object", "properties": {"d": {"type": "number", "title": "org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}}}}`)
+	v := compile(t, `{"type": "object", "properties": {"d": {"type": "number", "title": `+
+		`"org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}}}}`)
 	for _, bad := range []string{`1.234`, `1e99999999`, `1e37`, `"x"`, `""`, `"AQEBAQEBAQEBAQEBAQEBAQEBAQE="`, `true`} {
 		if reason, ok := builder(t, v).AppendJSON(0, &record.Record{Value: []byte(`{"d": ` + bad + `}`)}); ok || !strings.Contains(reason, "field d: ") {
 			t.Errorf("%s is taken, %q", bad, reason)

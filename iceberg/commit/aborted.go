@@ -95,7 +95,9 @@ func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map
 
 // readAborted returns the aborted records of a partition in [from, to). The log has that range from
 // start on.
-func (c *Committer) readAborted(ctx context.Context, sources []translate.Source, p int32, from, to record.Offset) (start record.Offset, _ []translate.Span, _ error) {
+func (c *Committer) readAborted(ctx context.Context, sources []translate.Source, p int32,
+	from, to record.Offset,
+) (start record.Offset, _ []translate.Span, _ error) {
 	i := slices.IndexFunc(sources, func(s translate.Source) bool { return s.ID().Partition == p })
 	if i < 0 {
 		return 0, nil, fmt.Errorf("partition %d: %w", p, logio.ErrNotAvailable)

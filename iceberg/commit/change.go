@@ -173,7 +173,9 @@ func (t *table) snapshot(ctx context.Context, c *change, next Offsets) (*icetabl
 }
 
 // child writes a manifest list, and returns the snapshot that follows main's newest one with it.
-func (t *table) child(ctx context.Context, id int64, attempt int, summary *icetable.Summary, offsets Offsets, manifests []ice.ManifestFile) (*icetable.Snapshot, error) {
+func (t *table) child(ctx context.Context, id int64, attempt int, summary *icetable.Summary,
+	offsets Offsets, manifests []ice.ManifestFile,
+) (*icetable.Snapshot, error) {
 	s := &icetable.Snapshot{
 		SnapshotID:     id,
 		SequenceNumber: t.meta.LastSequenceNumber() + 1,

@@ -338,7 +338,8 @@ func (c *Committer) checkLost(done []translate.Done) error {
 		}
 		start := d.From + record.Offset(d.Lost)
 		if known := c.cfg.BucketStart(d.Partition); known < start {
-			return fmt.Errorf("translate partition %s: records before offset %d were deleted, the bucket knows of those before %d so far", d.Partition, start, known)
+			return fmt.Errorf("translate partition %s: records before offset %d were deleted, the bucket knows of those before %d so far",
+				d.Partition, start, known)
 		}
 	}
 	return nil

@@ -18,7 +18,8 @@ func TestTableEqualsLog(t *testing.T) {
 	w := newWorld(t, 3, false)
 	for i := range 10 {
 		for _, p := range w.parts {
-			p.Append(icebergtest.Rec{Time: int64(i), Key: []byte("k"), Value: []byte("v"), Headers: []record.Header{{Key: "h", Value: []byte("x")}, {Key: "n"}}}, icebergtest.Rec{Time: -1})
+			p.Append(icebergtest.Rec{Time: int64(i), Key: []byte("k"), Value: []byte("v"),
+				Headers: []record.Header{{Key: "h", Value: []byte("x")}, {Key: "n"}}}, icebergtest.Rec{Time: -1})
 		}
 	}
 	c := w.committer()
@@ -117,7 +118,8 @@ func TestConfigure(t *testing.T) {
 	c.Configure(compile(`{"type": "object", "properties": {"carrier": {"type": "integer"}}}`))
 	w.parts[0].AppendValues(`{"carrier": 16}`)
 	w.drain(c)
-	if n, err := scan.At(w.fs(), ident(), c.main.meta).Count(context.Background(), ice.EqualTo(ice.Reference("carrier__long"), int64(16))); n != 1 || err != nil {
+	if n, err := scan.At(w.fs(), ident(), c.main.meta).Count(context.Background(), ice.EqualTo(ice.Reference("carrier__long"), int64(16))); n != 1 ||
+		err != nil {
 		t.Fatalf("%d rows, %v", n, err)
 	}
 	c.Configure(Topic{Mode: mode.KeyValue{}})

@@ -40,7 +40,8 @@ func TestRowsThatAnEngineDeletedStayDeleted(t *testing.T) {
 			w.parts[0].AppendValues("a", "b", "c")
 			w.drain(c)
 			if version > 2 {
-				if _, _, err := w.tables().CommitTable(t.Context(), ident(), nil, []icetable.Update{icetable.NewUpgradeFormatVersionUpdate(version)}); err != nil {
+				if _, _, err := w.tables().CommitTable(t.Context(), ident(), nil,
+					[]icetable.Update{icetable.NewUpgradeFormatVersionUpdate(version)}); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -367,7 +367,8 @@ func epochAt(ctx context.Context, s translate.Source, at record.Offset) (record.
 		return -1, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("compare partition %s with its table: read offset %d (if that record is damaged for good, delete the records before offset %d): %w",
+		return 0, fmt.Errorf("compare partition %s with its table: "+
+			"read offset %d (if that record is damaged for good, delete the records before offset %d): %w",
 			s.ID(), at, at+1, err)
 	}
 	if got.Release != nil {

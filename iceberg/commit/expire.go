@@ -162,7 +162,8 @@ func (t *table) metadataFiles(ctx context.Context, ids []int64) (map[string]bool
 		}
 		if bytes > manifestPathsBytesMax {
 			t.lists = nil
-			return nil, fmt.Errorf("the snapshots of table %s list more manifests than fit into %d bytes: expire snapshots and rewrite manifests with an engine", t.ident, manifestPathsBytesMax)
+			return nil, fmt.Errorf("the snapshots of table %s list more manifests than fit into %d bytes: "+
+				"expire snapshots and rewrite manifests with an engine", t.ident, manifestPathsBytesMax)
 		}
 	}
 	// The cache keeps only the lists of snapshots that still exist.

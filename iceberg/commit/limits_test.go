@@ -164,7 +164,8 @@ func TestRewrittenFileKeepsItsPartition(t *testing.T) {
 	}
 	w.drain(w.committer())
 	waysToDelete["copy on write"](w, 0)
-	w.update(icetable.NewAddPartitionSpecUpdate(new(ice.NewPartitionSpecID(1, ice.PartitionField{SourceIDs: []int{2}, FieldID: 1000, Name: "offset", Transform: ice.IdentityTransform{}})), false),
+	w.update(icetable.NewAddPartitionSpecUpdate(new(ice.NewPartitionSpecID(1,
+		ice.PartitionField{SourceIDs: []int{2}, FieldID: 1000, Name: "offset", Transform: ice.IdentityTransform{}})), false),
 		icetable.NewSetDefaultSpecUpdate(-1))
 	if err := w.truncate(divergence{0: 90}); err != nil {
 		t.Fatal(err)

@@ -395,7 +395,8 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 // Somebody drops columns that every table of a topic has, in both tables: they are added
 // again. The two that say how far a table is are not, and the advice says what to do.
 func TestMetadataColumnsAreDropped(t *testing.T) {
-	for _, name := range []string{columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders, columns.ColumnValue, columns.ColumnReason, columns.ColumnOffset} {
+	for _, name := range []string{columns.ColumnTimestamp, columns.ColumnKey, columns.ColumnHeaders,
+		columns.ColumnValue, columns.ColumnReason, columns.ColumnOffset} {
 		w := newWorld(t, 1, true)
 		c := w.committer()
 		w.parts[0].Append(icebergtest.Rec{Value: []byte(`bad`), Headers: []record.Header{{Key: "h"}}})
@@ -415,7 +416,8 @@ func TestMetadataColumnsAreDropped(t *testing.T) {
 		}
 		var err error
 		for range 4 {
-			w.parts[0].Append(icebergtest.Rec{Value: []byte(`{"carrier": "AA"}`), Headers: []record.Header{{Key: "h"}, {Key: "i", Value: []byte("x")}}}, icebergtest.Rec{Value: []byte(`bad`)})
+			w.parts[0].Append(icebergtest.Rec{Value: []byte(`{"carrier": "AA"}`), Headers: []record.Header{{Key: "h"}, {Key: "i", Value: []byte("x")}}},
+				icebergtest.Rec{Value: []byte(`bad`)})
 			_, err = c.RunOnce(context.Background()) // the first find another schema
 		}
 		if name == columns.ColumnOffset {

@@ -101,7 +101,8 @@ func (c *Committer) Maintain(ctx context.Context, job Job) (Report, error) {
 	}
 	if job.Kind == JobProgress {
 		if c.optimization == nil {
-			return Report{}, fmt.Errorf("no optimization of table %s is known: the broker that writes it has changed or restarted; start the job again", c.cfg.Ident)
+			return Report{}, fmt.Errorf("no optimization of table %s is known: the broker that writes it has changed or restarted; start the job again",
+				c.cfg.Ident)
 		}
 		return c.optimization.report, c.optimization.err
 	}

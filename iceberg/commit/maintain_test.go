@@ -219,8 +219,9 @@ func TestUnsafeJobsAreRefused(t *testing.T) {
 // Jobs and reports travel between brokers of different builds, so their JSON does not change.
 func TestJobsKeepTheirJSON(t *testing.T) {
 	for want, message := range map[string]any{
-		`{"kind":"expire","dry_run":true,"older_than_ns":1000,"keep":2,"now":true}`: Job{Kind: JobExpire, DryRun: true, OlderThan: new(time.Microsecond), Keep: 2, Now: true},
-		`{"files":1,"bytes":2,"snapshots":3,"waiting":4,"running":true}`:            Report{Files: 1, Bytes: 2, Snapshots: 3, Waiting: 4, Running: true},
+		`{"kind":"expire","dry_run":true,"older_than_ns":1000,"keep":2,"now":true}`: Job{Kind: JobExpire,
+			DryRun: true, OlderThan: new(time.Microsecond), Keep: 2, Now: true},
+		`{"files":1,"bytes":2,"snapshots":3,"waiting":4,"running":true}`: Report{Files: 1, Bytes: 2, Snapshots: 3, Waiting: 4, Running: true},
 	} {
 		if got, err := json.Marshal(message); err != nil || string(got) != want {
 			t.Errorf("got %s, want %s: %v", got, want, err)

@@ -52,11 +52,13 @@ func TestColumnsAndPartitionFieldsAreToldApart(t *testing.T) {
 		// An engine adds a partition field, and then values get a field of its name.
 		meta := c.main.meta
 		carrier, _ := meta.CurrentSchema().FindFieldByName("carrier")
-		spec, err := ice.NewPartitionSpecOpts(ice.WithSpecID(7), ice.AddPartitionFieldBySourceID(carrier.ID, "carrier_bucket", ice.BucketTransform{NumBuckets: 4}, meta.CurrentSchema(), nil))
+		spec, err := ice.NewPartitionSpecOpts(ice.WithSpecID(7),
+			ice.AddPartitionFieldBySourceID(carrier.ID, "carrier_bucket", ice.BucketTransform{NumBuckets: 4}, meta.CurrentSchema(), nil))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{icetable.NewAddPartitionSpecUpdate(&spec, false), icetable.NewSetDefaultSpecUpdate(-1)}); err != nil {
+		if _, _, err := w.catalog.CommitTable(context.Background(), ident(), nil,
+			[]icetable.Update{icetable.NewAddPartitionSpecUpdate(&spec, false), icetable.NewSetDefaultSpecUpdate(-1)}); err != nil {
 			t.Fatal(err)
 		}
 		c.Configure(Topic{Mode: mode.JSON{Value: typed("ts", "ts_month", "carrier_bucket")}})

@@ -67,7 +67,8 @@ func TestEmptyTextIsAPartition(t *testing.T) {
 		w.topic.PartitionSpec = "carrier, truncate(2, kafka_key)"
 		c := w.committer()
 		for range 2*manifestTier + 1 {
-			w.parts[0].Append(icebergtest.Rec{Value: []byte(`{"carrier": ""}`), Key: []byte{}}, icebergtest.Rec{Value: []byte(`{"carrier": "UA"}`), Key: []byte("k")})
+			w.parts[0].Append(icebergtest.Rec{Value: []byte(`{"carrier": ""}`), Key: []byte{}},
+				icebergtest.Rec{Value: []byte(`{"carrier": "UA"}`), Key: []byte("k")})
 			w.drain(c)
 			if c.main.meta.Version() != version {
 				_, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{icetable.NewUpgradeFormatVersionUpdate(version)})

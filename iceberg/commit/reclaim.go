@@ -12,7 +12,9 @@ import (
 
 // reclaim gives one table of a topic its first name, and returns "A to B" for each rename. The
 // table of another topic makes room, unless stays is true for that topic.
-func reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, k tableKind, topic record.TopicID, stays func(record.TopicID) bool) (renames []string, _ error) {
+func reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, k tableKind, topic record.TopicID,
+	stays func(record.TopicID) bool,
+) (renames []string, _ error) {
 	rename := func(t *catalog.Table, from catalog.Ident, choices ...catalog.Ident) (err error) {
 		for _, to := range choices {
 			if err = c.RenameTable(ctx, from, to, t.Metadata.TableUUID()); err == nil {

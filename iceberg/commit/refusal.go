@@ -66,6 +66,7 @@ func (r *refusal) note(ctx context.Context, c *Committer, err error) error {
 		return err
 	}
 	r.at, r.version = c.cfg.Now(), tablesVersion(ctx, c)
-	r.stop = c.main.stopped(fmt.Sprintf("the catalog refuses its commit: %v. The table continues when a change of the table or of the topic's properties removes the cause", err))
+	r.stop = c.main.stopped(fmt.Sprintf("the catalog refuses its commit: %v. "+
+		"The table continues when a change of the table or of the topic's properties removes the cause", err))
 	return r.stop
 }

@@ -162,7 +162,8 @@ func TestPartitionedByAColumnOfValues(t *testing.T) {
 	}
 	w.parts[1].Append(of(1, "\x04UA"))
 	var stopped *StoppedError
-	if _, err := c.RunOnce(context.Background()); !errors.As(err, &stopped) || !strings.Contains(err.Error(), "no column flight: none of the first values has it") {
+	if _, err := c.RunOnce(context.Background()); !errors.As(err, &stopped) ||
+		!strings.Contains(err.Error(), "no column flight: none of the first values has it") {
 		t.Fatalf("got %v", err)
 	}
 	w.parts[1].Append(of(2, "\x04AA\x02"))

@@ -68,7 +68,8 @@ func TestExpiryFollowsIcebergsRules(t *testing.T) {
 		removed    []string
 	}{
 		"a tag keeps one snapshot": {refs: `{"a": {"type": "tag", "snapshot-id": 4}}`, kept: []int64{4, 9, 10}},
-		"a tag expires": {refs: fmt.Sprintf(`{"a": {"type": "tag", "snapshot-id": 4, "max-ref-age-ms": %d}, "b": {"type": "tag", "snapshot-id": 5, "max-ref-age-ms": %[1]d}}`, 6*hour),
+		"a tag expires": {refs: fmt.Sprintf(`{"a": {"type": "tag", "snapshot-id": 4, "max-ref-age-ms": %d}, "b": `+
+			`{"type": "tag", "snapshot-id": 5, "max-ref-age-ms": %[1]d}}`, 6*hour),
 			kept: []int64{5, 9, 10}, removed: []string{"a"}},
 		"refs expire by the table's property, but main does not": {refs: `{"a": {"type": "branch", "snapshot-id": 4}}`,
 			properties: ice.Properties{icetable.MaxRefAgeMsKey: "1"}, kept: []int64{9, 10}, removed: []string{"a"}},
@@ -79,10 +80,12 @@ func TestExpiryFollowsIcebergsRules(t *testing.T) {
 			properties: ice.Properties{icetable.MinSnapshotsToKeepKey: "3", icetable.MaxSnapshotAgeMsKey: "1"}, kept: []int64{3, 4, 5, 8, 9, 10}},
 		"main's own limits override a job": {refs: `{"main": {"type": "branch", "snapshot-id": 10, "min-snapshots-to-keep": 4}}`,
 			job: Job{Keep: 1, OlderThan: new(time.Duration(0))}, kept: []int64{7, 8, 9, 10}},
-		"main has an age of its own":    {refs: fmt.Sprintf(`{"main": {"type": "branch", "snapshot-id": 10, "max-snapshot-age-ms": %d}}`, 3*hour), kept: []int64{8, 9, 10}},
-		"a staged snapshot stays":       {staged: true, kept: []int64{8, 9, 10}},
-		"a staged snapshot expires":     {staged: true, properties: ice.Properties{icetable.MaxSnapshotAgeMsKey: "1000"}, kept: []int64{8, 9}},
-		"gc.enabled=false keeps it all": {refs: `{"a": {"type": "tag", "snapshot-id": 4, "max-ref-age-ms": 1}}`, properties: ice.Properties{"gc.enabled": "False"}, kept: []int64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}},
+		"main has an age of its own": {refs: fmt.Sprintf(`{"main": {"type": "branch", "snapshot-id": 10, "max-snapshot-age-ms": %d}}`,
+			3*hour), kept: []int64{8, 9, 10}},
+		"a staged snapshot stays":   {staged: true, kept: []int64{8, 9, 10}},
+		"a staged snapshot expires": {staged: true, properties: ice.Properties{icetable.MaxSnapshotAgeMsKey: "1000"}, kept: []int64{8, 9}},
+		"gc.enabled=false keeps it all": {refs: `{"a": {"type": "tag", "snapshot-id": 4, "max-ref-age-ms": 1}}`,
+			properties: ice.Properties{"gc.enabled": "False"}, kept: []int64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}},
 	} {
 		table, m := hourly(10, now)
 		if test.staged {
@@ -149,9 +152,11 @@ func TestMaintenanceKeepsWhatTheTableNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.update(icetable.NewSetStatisticsUpdate(icetable.StatisticsFile{SnapshotID: first, StatisticsPath: folder + files[0], BlobMetadata: []icetable.BlobMetadata{}}),
+	w.update(icetable.NewSetStatisticsUpdate(icetable.StatisticsFile{SnapshotID: first,
+		StatisticsPath: folder + files[0], BlobMetadata: []icetable.BlobMetadata{}}),
 		icetable.NewSetPartitionStatisticsUpdate(icetable.PartitionStatisticsFile{SnapshotID: head(c.main.meta), StatisticsPath: folder + files[1]}),
-		icetable.NewSetStatisticsUpdate(icetable.StatisticsFile{SnapshotID: head(c.main.meta), StatisticsPath: folder + files[2], BlobMetadata: []icetable.BlobMetadata{}}),
+		icetable.NewSetStatisticsUpdate(icetable.StatisticsFile{SnapshotID: head(c.main.meta),
+			StatisticsPath: folder + files[2], BlobMetadata: []icetable.BlobMetadata{}}),
 		icetable.NewSetSnapshotRefUpdate("brief", first, icetable.TagRef, 1000, 0, 0),
 		icetable.NewSetPropertiesUpdate(ice.Properties{"gc.enabled": "false"}))
 	w.clock = w.clock.Add(2 * OrphanAge)

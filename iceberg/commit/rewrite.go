@@ -179,7 +179,8 @@ func (r *rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	folder := strings.TrimSuffix(meta.Location(), "/") + "/data/"
 	open := func(ctx context.Context) (iceio.IO, error) { return r.into.fs.WriterIO(ctx, folder), nil }
 	target := icetable.New([]string{r.into.ident.Name}, meta, "", open, nil)
-	limits := []icetable.WriteRecordOption{icetable.WithTargetFileSize(rewriteFileBytes), icetable.WithMaxWriteWorkers(1), icetable.WithRecordBatchBufferSize(1)}
+	limits := []icetable.WriteRecordOption{icetable.WithTargetFileSize(rewriteFileBytes),
+		icetable.WithMaxWriteWorkers(1), icetable.WithRecordBatchBufferSize(1)}
 	for f, err := range icetable.WriteRecords(ctx, target, columns, batches, limits...) {
 		if err != nil {
 			return nil, err

@@ -36,7 +36,8 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 		by     ice.Transform
 	}
 	same, bucket, truncate := ice.IdentityTransform{}, ice.BucketTransform{NumBuckets: 4}, ice.TruncateTransform{Width: 100}
-	for i, fields := range [][]field{{{"u", same}, {"u", bucket}}, {{"d", same}, {"d", bucket}, {"big", bucket}}, {{"d", truncate}}, {{"big", truncate}, {"u", same}},
+	for i, fields := range [][]field{{{"u", same}, {"u", bucket}}, {{"d", same}, {"d", bucket}, {"big", bucket}},
+		{{"d", truncate}}, {{"big", truncate}, {"u", same}},
 		{{"big", same}}, {{"f", same}, {"f", bucket}}, {{"d", same}, {"big", truncate}}} {
 		now := c.main.meta.PartitionSpec()
 		opts := []ice.PartitionOption{ice.WithSpecID(now.ID() + 1)}
@@ -48,7 +49,8 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{icetable.NewAddPartitionSpecUpdate(&spec, false), icetable.NewSetDefaultSpecUpdate(-1)}); err != nil {
+		if _, _, err := w.catalog.CommitTable(context.Background(), ident(), nil,
+			[]icetable.Update{icetable.NewAddPartitionSpecUpdate(&spec, false), icetable.NewSetDefaultSpecUpdate(-1)}); err != nil {
 			t.Fatal(err)
 		}
 		for range manifestTier + 2 {
@@ -68,7 +70,8 @@ func TestSpecOfSeveralDecimals(t *testing.T) {
 	w := newWorld(t, 1, true)
 	w.topic = Topic{PartitionSpec: "d, truncate(10, e)", Mode: mode.SchemaID{Schemas: func(context.Context, int32) (mode.Written, error) {
 		decimal := `{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}`
-		return mode.Written{Language: "AVRO", Text: `{"type": "record", "name": "r", "fields": [{"name": "d", "type": ` + decimal + `}, {"name": "e", "type": ` + decimal + `}]}`}, nil
+		return mode.Written{Language: "AVRO",
+			Text: `{"type": "record", "name": "r", "fields": [{"name": "d", "type": ` + decimal + `}, {"name": "e", "type": ` + decimal + `}]}`}, nil
 	}}}
 	w.parts[0].Append(of(1, "\x02\x05\x02\x06"), of(1, "\x02\x05\x02\x07"))
 	c := w.committer()

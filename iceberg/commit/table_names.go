@@ -112,7 +112,8 @@ func (e *takenError) Error() string {
 func (c *Committer) makeRoom(ctx context.Context, taken *takenError) error {
 	// A table that Tidewater did not create is never renamed.
 	if taken.owner.IsZero() {
-		return c.main.stopped("it exists and was not made by this broker (no property " + PropertyOffsets + "): drop or rename it, or give the topic another namespace")
+		return c.main.stopped("it exists and was not made by this broker (no property " + PropertyOffsets +
+			"): drop or rename it, or give the topic another namespace")
 	}
 	if !columns.OfDeadLetters(taken.meta.Schemas()) {
 		// Rename its dead letters first. If a crash follows, the next attempt finds the table here again,

@@ -36,7 +36,8 @@ func truncatable(t *table) bool {
 // Passing reports whether an error is one of the bucket, the catalog, the log or ctx, and not of
 // the table.
 func Passing(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || tablefs.Passing(err) || undecided(err) || errors.Is(err, ErrMoved) || errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
+	return ctx.Err() != nil || tablefs.Passing(err) || undecided(err) || errors.Is(err, ErrMoved) ||
+		errors.Is(err, catalog.ErrUnavailable) || errors.Is(err, catalog.ErrDenied) ||
 		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit) || errors.Is(err, errLogUnread)
 }
 

@@ -83,7 +83,8 @@ func TestCleanSparesOtherTables(t *testing.T) {
 		w.parts[0].AppendValues("x")
 		w.drain(c)
 		location := c.main.meta.Location()
-		other := catalog.CreateRequest{Ident: catalog.Ident{Namespace: ident().Namespace, Name: "other"}, Schema: c.main.meta.CurrentSchema(), Location: location + place}
+		other := catalog.CreateRequest{Ident: catalog.Ident{Namespace: ident().Namespace, Name: "other"},
+			Schema: c.main.meta.CurrentSchema(), Location: location + place}
 		_, err := w.tables().CreateTable(t.Context(), other)
 		theirs, orphan := other.Location+"/data/theirs.parquet", location+"/data/orphan.parquet"
 		if err := errors.Join(err, w.fs().Write(t.Context(), theirs, []byte("x")), w.fs().Write(t.Context(), orphan, []byte("x"))); err != nil {

@@ -88,7 +88,9 @@ func (c *Catalog) CreateTable(_ context.Context, r catalog.CreateRequest) (t *ca
 }
 
 // CommitTable implements catalog.Catalog.
-func (c *Catalog) CommitTable(_ context.Context, ident catalog.Ident, requirements []icetable.Requirement, updates []icetable.Update) (meta icetable.Metadata, location string, err error) {
+func (c *Catalog) CommitTable(_ context.Context, ident catalog.Ident, requirements []icetable.Requirement,
+	updates []icetable.Update,
+) (meta icetable.Metadata, location string, err error) {
 	err = c.around("commit", func() error {
 		t, ok := c.tables[ident.String()]
 		if !ok {

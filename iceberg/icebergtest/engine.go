@@ -40,6 +40,8 @@ func (engineCatalog) LoadTable(context.Context, icetable.Identifier) (*icetable.
 	return nil, errors.New("the engine does not repeat a commit")
 }
 
-func (c engineCatalog) CommitTable(ctx context.Context, _ icetable.Identifier, r []icetable.Requirement, u []icetable.Update) (icetable.Metadata, string, error) {
+func (c engineCatalog) CommitTable(ctx context.Context, _ icetable.Identifier, r []icetable.Requirement,
+	u []icetable.Update,
+) (icetable.Metadata, string, error) {
 	return c.Catalog.CommitTable(ctx, c.Table, r, u)
 }

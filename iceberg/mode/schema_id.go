@@ -112,7 +112,8 @@ func (r *schemaIDRows) Append(ctx context.Context, partition int32, rec *record.
 		return "", true, nil
 	}
 	if len(rec.Value) < prefixBytes || rec.Value[0] != 0 {
-		return "the value does not begin with the id of its schema (a zero byte and four more): it was not written by a serializer of a schema registry", false, nil
+		return "the value does not begin with the id of its schema (a zero byte and four more): " +
+			"it was not written by a serializer of a schema registry", false, nil
 	}
 	id, value := int32(binary.BigEndian.Uint32(rec.Value[1:])), rec.Value[prefixBytes:]
 	k := r.known[id]

@@ -129,7 +129,8 @@ func (t *Table) withFields(fields []ice.NestedField, ids []int) ([]ice.NestedFie
 			fields = append(fields, found)
 		}
 		if pathTo(fields, id) == nil {
-			return nil, fmt.Errorf("%w: it compares the field with id %d, which is no primitive field of the table outside lists and maps", tablefile.ErrRefused, id)
+			return nil, fmt.Errorf("%w: it compares the field with id %d, which is no primitive field of the table outside lists and maps",
+				tablefile.ErrRefused, id)
 		}
 	}
 	return fields, nil

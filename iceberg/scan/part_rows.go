@@ -37,7 +37,9 @@ func refusePanic(fn func() error) error {
 // ReadPart calls fn with all rows of a part that are not deleted, in the named columns (none is
 // all). A batch is valid during the call only.
 func (t *Table) ReadPart(ctx context.Context, p *Part, columns []string, fn func(b arrow.RecordBatch) error) error {
-	fields := slices.DeleteFunc(t.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool { return len(columns) > 0 && !slices.Contains(columns, f.Name) })
+	fields := slices.DeleteFunc(t.Metadata.CurrentSchema().Fields(), func(f ice.NestedField) bool {
+		return len(columns) > 0 && !slices.Contains(columns, f.Name)
+	})
 	return t.inBatches(p.FilePath(), fn, func(batchRows int, fn func(arrow.RecordBatch) error) error {
 		return refusePanic(func() error { return t.readPart(ctx, p, fields, batchRows, fn) })
 	})

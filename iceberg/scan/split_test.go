@@ -31,7 +31,8 @@ func TestCountCountsASplitFileOnce(t *testing.T) {
 	fs := tablefs.FS{Store: objstore.NewMem(now), Root: "s3://lake"}
 	cat := icebergtest.NewCatalog("s3://lake/tables")
 	ident := catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "events"}
-	c, err := commit.New(commit.Config{Catalog: cat, FS: fs, Ident: ident, Owner: commit.Owner{Topic: topic, Incarnation: 1}, Topic: commit.Topic{Mode: mode.KeyValue{}},
+	c, err := commit.New(commit.Config{Catalog: cat, FS: fs, Ident: ident, Owner: commit.Owner{Topic: topic, Incarnation: 1},
+		Topic:     commit.Topic{Mode: mode.KeyValue{}},
 		Sources:   func() []translate.Source { return []translate.Source{part} },
 		BucketEnd: func(record.PartitionID) record.Offset { return part.End() },
 		Translate: translate.Config{RowGroupBytes: 1}, // files split only between row groups

@@ -57,8 +57,9 @@ func (x *Index) bindTest(t Test) condition {
 }
 
 var (
-	recordColumns = map[string]string{"key": columns.ColumnKey, "partition": columns.ColumnPartition, "offset": columns.ColumnOffset, "timestamp": columns.ColumnTimestamp}
-	timeOfDay     = regexp.MustCompile(`^\d\d:\d\d`)
+	recordColumns = map[string]string{"key": columns.ColumnKey, "partition": columns.ColumnPartition,
+		"offset": columns.ColumnOffset, "timestamp": columns.ColumnTimestamp}
+	timeOfDay = regexp.MustCompile(`^\d\d:\d\d`)
 )
 
 func (x *Index) bindComparison(t Test) condition {

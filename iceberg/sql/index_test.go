@@ -43,7 +43,8 @@ func (w *world) wantSkipped(test Test, partition int32, want string) {
 func TestIndexRulesOutOnlyOffsetsWhoseRowsFail(t *testing.T) {
 	w := newWorld(t)
 	w.parts[1].AppendValues(`{"n": 1}`, `{"n": 7}`, `{"n": 1}`, `{"n": 1}`)
-	w.parts[0].AppendValues(`{"n": 1, "x": 0.1, "s": "a"}`, `{"n": 2, "x": 2, "s": "b"}`, `{"n": 7, "s": 5}`, `{"ok": true, "s": "\"a\""}`) // 2 is a dead letter
+	// 2 is a dead letter
+	w.parts[0].AppendValues(`{"n": 1, "x": 0.1, "s": "a"}`, `{"n": 2, "x": 2, "s": "b"}`, `{"n": 7, "s": 5}`, `{"ok": true, "s": "\"a\""}`)
 	w.parts[0].AppendTxn(1, icebergtest.Rec{Value: []byte(`{"n": 7}`)})
 	w.parts[0].EndTxn(1, false)
 	w.commit(`{"n": 7, "x": 7, "s": "c", "ok": false}`, `{"n": 3, "x": 3, "s": "c", "ok": true}`)

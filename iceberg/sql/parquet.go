@@ -232,7 +232,9 @@ func newCursor(chunk file.ColumnChunkReader, c column, batch int) (func(*value) 
 	return nil, fmt.Errorf("column %s has the Parquet type %s", c.name, chunk.Type())
 }
 
-func cursor[T any](chunk file.ColumnChunkReader, batch int, read func(int64, []T, []int16, []int16) (int64, int, error), convert func(T) value) func(*value) error {
+func cursor[T any](chunk file.ColumnChunkReader, batch int, read func(int64, []T, []int16, []int16) (int64, int, error),
+	convert func(T) value,
+) func(*value) error {
 	// Parquet has a level for each row, and a value only for the rows with the highest level.
 	present, allValues, allLevels := chunk.Descriptor().MaxDefinitionLevel(), make([]T, batch), make([]int16, batch)
 	var values []T

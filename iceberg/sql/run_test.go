@@ -201,7 +201,8 @@ func TestCancelledLikeEndsWithinOneValue(t *testing.T) {
 
 func TestSumThatOverflowsIsRefused(t *testing.T) {
 	for _, n := range []decimal128.Num{exactMax, exactMax.Negate()} {
-		gs := groups{plan: &plan{columns: []column{{name: "d"}}, outputs: []output{{"sum", 0}}}, budget: &budget{bytesMax: 1000}, groupsMax: 1, byKey: map[string]*group{}}
+		gs := groups{plan: &plan{columns: []column{{name: "d"}}, outputs: []output{{"sum", 0}}},
+			budget: &budget{bytesMax: 1000}, groupsMax: 1, byKey: map[string]*group{}}
 		if row := []value{{exact: n, set: true}}; gs.add(row, 1) != nil || gs.add(row, 1) == nil {
 			t.Errorf("twice %v is %v", n, gs.order[0].values[0].exact)
 		}

@@ -56,7 +56,9 @@ func (w *chunkWriter) release() {
 // write writes column c as the next chunk of a row group. It returns a column that contains each
 // distinct value of c at least once, and is valid until the next call. It calls step after each
 // page.
-func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int, step func(bytes int) error) (different *columns.Column, err error) {
+func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int,
+	step func(bytes int) error,
+) (different *columns.Column, err error) {
 	path := chunk.Descr().Path()
 	different = c
 	inDictionary := c.Store != columns.Bools && writerProperties.DictionaryEnabledFor(path) && w.dictionary.build(c)

@@ -307,7 +307,8 @@ func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
 			have, expected := readChunk(t, got, g, i), readChunk(t, reference, g, i)
 			for j := range expected {
 				if len(have) != len(expected) || have[j] != expected[j] {
-					t.Fatalf("row group %d, column %v: %d lines, want %d; line %d is\n%.300s, want\n%.300s", g, c.Path, len(have), len(expected), j, have[min(j, len(have)-1)], expected[j])
+					t.Fatalf("row group %d, column %v: %d lines, want %d; line %d is\n%.300s, want\n%.300s",
+						g, c.Path, len(have), len(expected), j, have[min(j, len(have)-1)], expected[j])
 				}
 			}
 			chunk, _ := got.MetaData().RowGroup(g).ColumnChunk(i)

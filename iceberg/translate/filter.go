@@ -35,7 +35,8 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
-	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location}, rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
+	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location},
+		rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
 	// Filter one row group at a time: all receives its rows, and kept receives those to write.
 	want := int64(0)
 	err = copyRows(ctx, &cfg, source, all, func() error {

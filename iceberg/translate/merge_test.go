@@ -56,6 +56,7 @@ func TestMergeRefusesFilesThatUnpackToMuchMore(t *testing.T) {
 		return nil
 	}
 	if err := copyColumn(from, &into, fits); !errors.Is(err, errLarge) || len(into.Data) > 2*groupBytesMax {
-		t.Errorf("a file of %d bytes with %d values of %d bytes each: copied %d bytes, then got %v, want %v", body.Len(), rows, length, len(into.Data), err, errLarge)
+		t.Errorf("a file of %d bytes with %d values of %d bytes each: copied %d bytes, then got %v, want %v",
+			body.Len(), rows, length, len(into.Data), err, errLarge)
 	}
 }

@@ -38,10 +38,13 @@ func TestBucketsHashAsSpecified(t *testing.T) {
 		want  int32
 	}{
 		{p.Int32, columns.Int, 34, 2017239379}, {p.Int64, columns.Long, 34, 2017239379}, {ice.DecimalTypeOf(9, 2), columns.Decimal, 1420, -500754589},
-		{ice.DecimalTypeOf(18, 2), columns.Decimal, 1420, -500754589}, {ice.DecimalTypeOf(38, 2), columns.Decimal, "0000000000000000000000000000058c", -500754589},
-		{p.Date, columns.Date, 17486, -653330422}, {p.Time, columns.Time, 81068000000, -662762989}, {p.Timestamp, columns.LocalTimestamp, 1510871468000000, -2047944441},
+		{ice.DecimalTypeOf(18, 2), columns.Decimal, 1420, -500754589},
+		{ice.DecimalTypeOf(38, 2), columns.Decimal, "0000000000000000000000000000058c", -500754589},
+		{p.Date, columns.Date, 17486, -653330422}, {p.Time, columns.Time, 81068000000, -662762989},
+		{p.Timestamp, columns.LocalTimestamp, 1510871468000000, -2047944441},
 		{p.TimestampTz, columns.Timestamp, 1510871468000001, -1207196810}, {p.String, columns.String, hex.EncodeToString([]byte("iceberg")), 1210000089},
-		{p.UUID, columns.UUID, "f79c3e09677c4bbda4793f349cb785e7", 1488055340}, {ice.FixedTypeOf(4), columns.Fixed, "00010203", -188683207}, {p.Binary, columns.Binary, "00010203", -188683207},
+		{p.UUID, columns.UUID, "f79c3e09677c4bbda4793f349cb785e7", 1488055340}, {ice.FixedTypeOf(4), columns.Fixed, "00010203", -188683207},
+		{p.Binary, columns.Binary, "00010203", -188683207},
 	} {
 		f := partitionField{field: ice.PartitionField{Transform: ice.BucketTransform{NumBuckets: math.MaxInt32}}, typ: c.typ}
 		got, err := f.values(leaf(t, c.typ, c.kind, c.value), 0, 1)

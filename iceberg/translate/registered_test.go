@@ -68,7 +68,8 @@ const (
 func TestRangeEndsBeforeMissingColumns(t *testing.T) {
 	schemas := registry{1: row(fieldA), 2: row(fieldA + "," + fieldOther), 3: "{", 4: "syntax", 5: row(fieldWide), 6: row(fieldText)}
 	p := icebergtest.NewPartition(record.TopicID{1}, 0)
-	p.Append(registered(1, "\x02"), icebergtest.Rec{}, registered(3, "\x02x"), registered(4, ""), registered(9, ""), icebergtest.Rec{Value: []byte("{}")}, registered(1, ""))
+	p.Append(registered(1, "\x02"), icebergtest.Rec{}, registered(3, "\x02x"), registered(4, ""),
+		registered(9, ""), icebergtest.Rec{Value: []byte("{}")}, registered(1, ""))
 	p.Append(registered(1, "\x04"), registered(2, "\x04\x02x"), registered(1, "\x04"))
 	q := icebergtest.NewPartition(record.TopicID{1}, 1)
 	q.Append(registered(5, "\x04"))
@@ -87,7 +88,8 @@ func TestRangeEndsBeforeMissingColumns(t *testing.T) {
 	if d := got.Done[1]; d.To != 0 || d.Epoch != -1 {
 		t.Errorf("translated %+v", d)
 	}
-	if len(got.Wanted) != 3 || len(got.Wanted[0].Fields) != 2 || got.Wanted[1].Fields[0].Type.Kind != columns.Long || got.Wanted[2].Fields[0].Type.Kind != columns.String {
+	if len(got.Wanted) != 3 || len(got.Wanted[0].Fields) != 2 || got.Wanted[1].Fields[0].Type.Kind != columns.Long ||
+		got.Wanted[2].Fields[0].Type.Kind != columns.String {
 		t.Errorf("wants %v", got.Wanted)
 	}
 	r.Table.Settled = true

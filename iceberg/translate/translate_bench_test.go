@@ -35,8 +35,10 @@ const flightSchema = `{"type": "object", "properties": {
 
 func flight(i int) []byte {
 	carriers := []string{"UA", "AA", "B6", "DL", "EV", "MQ"}
-	return fmt.Appendf(nil, `{"year":2013,"month":%d,"day":%d,"dep_time":%d,"sched_dep_time":%d,"dep_delay":%d.0,"arr_time":%d,"sched_arr_time":%d,"arr_delay":%d.0,`+
-		`"carrier":"%s","flight":%d,"tailnum":"N%05d","origin":"EWR","dest":"IAH","air_time":%d.0,"distance":%d.0,"hour":%d,"minute":%d,"time_hour":"2013-%02d-%02dT%02d:00:00Z"}`,
+	return fmt.Appendf(nil,
+		`{"year":2013,"month":%d,"day":%d,"dep_time":%d,"sched_dep_time":%d,"dep_delay":%d.0,"arr_time":%d,"sched_arr_time":%d,"arr_delay":%d.0,`+
+			`"carrier":"%s","flight":%d,"tailnum":"N%05d","origin":"EWR","dest":"IAH","air_time":%d.0,"distance":%d.0,`+
+			`"hour":%d,"minute":%d,"time_hour":"2013-%02d-%02dT%02d:00:00Z"}`,
 		i%12+1, i%28+1, i*7%2400, i*11%2400, i%60-10, i*13%2400, i*17%2400, i%90-30,
 		carriers[i%6], i%7000, i*31%5000, i%400+20, i%2500+90, i%24, i%60, i%12+1, i%28+1, i%24)
 }

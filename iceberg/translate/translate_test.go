@@ -32,7 +32,8 @@ func translator(c Config) (*Translator, tablefs.FS) {
 }
 
 func keyValue(ranges ...Range) Request {
-	return Request{Table: Target{Schema: columns.TableSchema(columns.KeyValue()), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"}, Mode: mode.KeyValue{}, Ranges: ranges}
+	return Request{Table: Target{Schema: columns.TableSchema(columns.KeyValue()), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"},
+		Mode: mode.KeyValue{}, Ranges: ranges}
 }
 
 func jsonRequest(t testing.TB, text string, ranges ...Range) Request {
@@ -41,7 +42,8 @@ func jsonRequest(t testing.TB, text string, ranges ...Range) Request {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Request{Table: Target{Schema: columns.TableSchema(v), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"}, Mode: mode.JSON{Value: v}, Ranges: ranges}
+	return Request{Table: Target{Schema: columns.TableSchema(v), Spec: *ice.UnpartitionedSpec, Location: "s3://lake/t"},
+		Mode: mode.JSON{Value: v}, Ranges: ranges}
 }
 
 const small = `{"type": "object", "properties": {"a": {"type": "integer"}, "s": {"type": "string"}, "n": {"type": "number"}}}`
@@ -81,7 +83,10 @@ func TestUnreadableRecordsArePassed(t *testing.T) {
 		t.Errorf("translated %+v, want 3 rows and 1 dropped", d)
 	}
 	var read []record.Offset
-	if _, err := Records(context.Background(), p, 0, 4, func(rec *record.Record) error { read = append(read, rec.Offset); return nil }); err != nil || !slices.Equal(read, []record.Offset{0, 1, 3}) {
+	if _, err := Records(context.Background(), p, 0, 4, func(rec *record.Record) error {
+		read = append(read, rec.Offset)
+		return nil
+	}); err != nil || !slices.Equal(read, []record.Offset{0, 1, 3}) {
 		t.Errorf("records %v, error %v", read, err)
 	}
 	r.Invalid = Fail
@@ -243,7 +248,8 @@ func TestFileMetrics(t *testing.T) {
 		field, _ := sc.FindFieldByName(name)
 		lo, err1 := ice.LiteralFromBytes(field.Type, f.LowerBoundValues()[field.ID])
 		hi, err2 := ice.LiteralFromBytes(field.Type, f.UpperBoundValues()[field.ID])
-		if err1 != nil || err2 != nil || lo.String() != lower || hi.String() != upper || f.NullValueCounts()[field.ID] != nulls || f.ValueCounts()[field.ID] != 3 {
+		if err1 != nil || err2 != nil || lo.String() != lower || hi.String() != upper ||
+			f.NullValueCounts()[field.ID] != nulls || f.ValueCounts()[field.ID] != 3 {
 			t.Errorf("%s: %v to %v, %d nulls of %d (%v %v)", name, lo, hi, f.NullValueCounts()[field.ID], f.ValueCounts()[field.ID], err1, err2)
 		}
 	}

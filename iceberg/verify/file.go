@@ -174,7 +174,9 @@ func (v *verifier) inBounds(f *dataFile, b *batch, id int, l *leaf) {
 	for i := range int(b.NumRows()) {
 		if c.rulesOut(l, i) && !c.reported {
 			c.reported = true
-			v.differ(Hidden, b.partitions.Value(i), b.offsets.Value(i), fmt.Sprintf("the manifest entry for file %s of the %s excludes this row's value in column %s, so queries may miss the row", f.FilePath(), f.place, l.name))
+			v.differ(Hidden, b.partitions.Value(i), b.offsets.Value(i),
+				fmt.Sprintf("the manifest entry for file %s of the %s excludes this row's value in column %s, so queries may miss the row",
+					f.FilePath(), f.place, l.name))
 		}
 	}
 }

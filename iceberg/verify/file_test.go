@@ -76,7 +76,8 @@ func TestDamagedManifestIsFound(t *testing.T) {
 	w := newWorld(t, true)
 	p := log()
 	p.Append(icebergtest.Rec{Time: 5001, Key: []byte("k"), Value: []byte(value(3))}, icebergtest.Rec{Time: 5001, Value: []byte(value(3))})
-	if _, err := w.committer(p, commit.Topic{Mode: w.mode, PartitionSpec: "(day(kafka_timestamp), bucket(1, kafka_partition))"}).RunOnce(context.Background()); err != nil {
+	if _, err := w.committer(p, commit.Topic{Mode: w.mode, PartitionSpec: "(day(kafka_timestamp), bucket(1, kafka_partition))"}).
+		RunOnce(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	table := w.open()
@@ -134,7 +135,8 @@ func TestDamagedManifestListIsFound(t *testing.T) {
 		w.damage(table, func(*claims) {}, func(m ice.ManifestFile) ice.ManifestFile {
 			ranges := m.Partitions()
 			change(&ranges[0])
-			return ice.NewManifestFile(2, m.FilePath(), m.Length(), m.PartitionSpecID(), m.SnapshotID()).AddedFiles(m.AddedDataFiles()).AddedRows(m.AddedRows()).Partitions(ranges).Build()
+			return ice.NewManifestFile(2, m.FilePath(), m.Length(), m.PartitionSpecID(), m.SnapshotID()).AddedFiles(m.AddedDataFiles()).
+				AddedRows(m.AddedRows()).Partitions(ranges).Build()
 		})
 		if r := w.verify(p); len(r.Differences) == 0 || r.Differences[0].Kind != Hidden {
 			t.Errorf("%v", r.Differences)

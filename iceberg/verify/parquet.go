@@ -49,7 +49,8 @@ func (v *verifier) columns(t *scan.Table, f *dataFile, r *file.Reader) (bool, er
 				return false, fmt.Errorf("read column %s of %s: %w", columns.Column(i).Path(), f.FilePath(), err)
 			}
 			if !ok {
-				v.ofFile(Hidden, f, fmt.Sprintf("has wrong statistics for column %s in row group %d, so queries may miss rows; rewrite the file with an engine", columns.Column(i).Path(), g))
+				v.ofFile(Hidden, f, fmt.Sprintf("has wrong statistics for column %s in row group %d, so queries may miss rows; "+
+					"rewrite the file with an engine", columns.Column(i).Path(), g))
 			}
 		}
 	}
@@ -119,7 +120,9 @@ func inStatistics(g *file.RowGroupReader, i int) (bool, error) {
 //
 // Statistics are bounds, not exact values: writers truncate long strings, pad decimals, and write
 // -0.0 for 0.0. So they are compared in the column's sort order, never as raw bytes.
-func within[T any](said metadata.TypedStatistics, by pqschema.SortOrder, read func(int64, []T, []int16, []int16) (int64, int, error), order func(a, b T) int) (bool, error) {
+func within[T any](said metadata.TypedStatistics, by pqschema.SortOrder,
+	read func(int64, []T, []int16, []int16) (int64, int, error), order func(a, b T) int,
+) (bool, error) {
 	values, def, rep := make([]T, groupBatch), make([]int16, groupBatch), make([]int16, groupBatch)
 	limits, limited := said.(interface {
 		Min() T

@@ -29,7 +29,8 @@ const (
 )
 
 func wider() string {
-	return strings.NewReplacer(`"i", "type": "int"`, `"new", "type": "string"}, {"name": "i", "type": "long"`, `["null", "float"]`, `"double"`, `: 9,`, `: 20,`, `: 18}`, `: 30}`,
+	return strings.NewReplacer(`"i", "type": "int"`, `"new", "type": "string"}, {"name": "i", "type": "long"`,
+		`["null", "float"]`, `"double"`, `: 9,`, `: 20,`, `: 18}`, `: 30}`,
 		`"x", "type": "int"`, `"y", "type": "int"}, {"name": "x", "type": "long"`).Replace(typed)
 }
 
@@ -48,10 +49,14 @@ func typedValue(t *testing.T, id uint32, i int) icebergtest.Rec {
 	if err != nil {
 		t.Fatal(err)
 	}
-	value, err := s.AppendEncode(binary.BigEndian.AppendUint32([]byte{0}, id), map[string]any{"new": "n", "i": number, "f": wide, "n": []float64{1.5, math.NaN(), math.Inf(-1), 0}[i%4],
-		"small": []byte{byte(i), 0x38}, "mid": []byte{0xff, byte(i)}, "large": []byte{0x80, 1, 2, 3, 4, 5, 6, 7, 8, byte(i)}, "id": []byte("0123456789abcde" + string(rune('a'+i%20))), "four": []byte("abcd"),
-		"at": int64(i) * 3_600_000_000, "here": int64(-i) * 3_600_000, "day": int32(-i), "time": int32(i), "color": []string{"red", "green"}[i%2], "raw": []byte{byte(i)},
-		"any": []any{int32(i), "text", []any{float32(1.5)}}[i%3], "places": []any{map[string]any{"x": number, "y": int32(7), "by": map[string]any{"k": []byte("wxyz")}}}})
+	value, err := s.AppendEncode(binary.BigEndian.AppendUint32([]byte{0}, id),
+		map[string]any{"new": "n", "i": number, "f": wide, "n": []float64{1.5, math.NaN(), math.Inf(-1), 0}[i%4],
+			"small": []byte{byte(i), 0x38}, "mid": []byte{0xff, byte(i)}, "large": []byte{0x80, 1, 2, 3, 4, 5, 6, 7, 8, byte(i)},
+			"id": []byte("0123456789abcde" + string(rune('a'+i%20))), "four": []byte("abcd"),
+			"at": int64(i) * 3_600_000_000, "here": int64(-i) * 3_600_000, "day": int32(-i), "time": int32(i),
+			"color": []string{"red", "green"}[i%2], "raw": []byte{byte(i)},
+			"any":    []any{int32(i), "text", []any{float32(1.5)}}[i%3],
+			"places": []any{map[string]any{"x": number, "y": int32(7), "by": map[string]any{"k": []byte("wxyz")}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +117,8 @@ func TestLostRegisteredColumnIsFound(t *testing.T) {
 	with, without := log("\x02\x04"), log("\x00")
 	for _, of := range [][2]*icebergtest.Partition{{with, without}, {without, with}} {
 		w := newWorld(t, false)
-		w.mode = mode.SchemaID{Schemas: registry(row(`{"name": "a", "type": "int"}`), row(`{"name": "a", "type": "int"}, {"name": "b", "type": ["null", "int"]}`))}
+		w.mode = mode.SchemaID{Schemas: registry(row(`{"name": "a", "type": "int"}`),
+			row(`{"name": "a", "type": "int"}, {"name": "b", "type": ["null", "int"]}`))}
 		c := w.committer(of[0], commit.Topic{Mode: w.mode})
 		for range 3 {
 			if _, err := c.RunOnce(context.Background()); err != nil {

@@ -98,7 +98,8 @@ type verifier struct {
 }
 
 func newVerifier(cfg Config) *verifier {
-	return &verifier{cfg: &cfg, parts: map[int32]*part{}, files: map[string]*dataFile{}, named: map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String()}}
+	return &verifier{cfg: &cfg, parts: map[int32]*part{}, files: map[string]*dataFile{},
+		named: map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String()}}
 }
 
 // Run compares the log with the table. It returns an error only if the comparison could not be
@@ -160,7 +161,8 @@ func (v *verifier) ranges() error {
 	}
 	for _, o := range offsets.Owners {
 		if o.Topic != offsets.Owner().Topic {
-			return fmt.Errorf("it holds rows of an earlier topic of that name (%s), which this log does not have; drop the table to rebuild it from this log alone", o.Topic)
+			return fmt.Errorf("it holds rows of an earlier topic of that name (%s), which this log does not have; "+
+				"drop the table to rebuild it from this log alone", o.Topic)
 		}
 	}
 	for _, s := range v.cfg.Sources {

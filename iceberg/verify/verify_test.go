@@ -83,7 +83,8 @@ func log() *icebergtest.Partition {
 	p := icebergtest.NewPartition(topicID, 0)
 	for i := range 5 {
 		rec := func(i int) icebergtest.Rec {
-			return icebergtest.Rec{Time: int64(1000 + i), Key: []byte{byte(i)}, Value: []byte(value(i)), Headers: []record.Header{{Key: "h", Value: []byte("v")}}}
+			return icebergtest.Rec{Time: int64(1000 + i), Key: []byte{byte(i)}, Value: []byte(value(i)),
+				Headers: []record.Header{{Key: "h", Value: []byte("v")}}}
 		}
 		p.Append(rec(2*i), rec(2*i+1))
 	}
@@ -491,7 +492,8 @@ func TestSecondColumnsAgree(t *testing.T) {
 	p := icebergtest.NewPartition(topicID, 0)
 	var c *commit.Committer
 	for i, typ := range []string{"integer", "number", "string", "integer"} {
-		w.mode = compiled(t, fmt.Sprintf(`{"type": "object", "properties": {"n": {"type": %q}, "s": {"type": "object", "properties": {"n": {"type": %q}}}}}`, typ, typ))
+		w.mode = compiled(t, fmt.Sprintf(`{"type": "object", "properties": {"n": {"type": %q}, "s": {"type": "object", "properties": {"n": {"type": %q}}}}}`,
+			typ, typ))
 		if c == nil {
 			c = w.committer(p, commit.Topic{Mode: w.mode})
 		}

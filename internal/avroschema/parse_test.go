@@ -60,7 +60,8 @@ func TestReferencesAreReadOnce(t *testing.T) {
 
 // A namespace of 100 kB counts for each name in it: the library writes them in full.
 func TestLongNamespaces(t *testing.T) {
-	for _, each := range []string{`{"name":"f%d","type":"R"}`, `{"name":"f%d","type":{"type":"enum","name":"E%[1]d","symbols":[]}}`, `{"name":"f%d","type":{"type":"R"}}`} {
+	for _, each := range []string{`{"name":"f%d","type":"R"}`, `{"name":"f%d","type":{"type":"enum","name":"E%[1]d","symbols":[]}}`,
+		`{"name":"f%d","type":{"type":"R"}}`} {
 		var fields []string
 		for i := range 1000 {
 			fields = append(fields, fmt.Sprintf(each, i))
@@ -80,11 +81,16 @@ func TestLongNamespaces(t *testing.T) {
 // the result once.
 func TestReferencedTypesAreFound(t *testing.T) {
 	references := []Source{
-		{Text: `{"type":"record","name":"Outer","namespace":"a.b","fields":[{"name":"in","type":{"type":"enum","name":"Inner","symbols":["S"]}},{"name":"later","type":"Plain"}]}`},
+		{Text: `{"type":"record","name":"Outer","namespace":"a.b","fields":[{"name":"in","type":{"type":"enum",` +
+			`"name":"Inner","symbols":["S"]}},{"name":"later","type":"Plain"}]}`},
 		{Text: `{"type":"record","name":"Plain","fields":[{"name":"size","type":"fixed","size":3,"default":"abc"}]}`},
 	}
 	for text, want := range map[string]string{
-		`{"type":"record","name":"R","namespace":"a.b","fields":[{"name":"x","type":"Inner"},{"name":"y","type":["null","Outer"]},{"name":"z","type":"Plain"}]}`: `{"name":"a.b.R","type":"record","fields":[{"name":"x","type":{"name":"a.b.Inner","type":"enum","symbols":["S"]}},{"name":"y","type":["null",{"name":"a.b.Outer","type":"record","fields":[{"name":"in","type":"a.b.Inner"},{"name":"later","type":{"name":"Plain","type":"record","fields":[{"name":"size","type":{"name":"size","type":"fixed","size":3}}]}}]}]},{"name":"z","type":"Plain"}]}`,
+		`{"type":"record","name":"R","namespace":"a.b","fields":[{"name":"x","type":"Inner"},{"name":"y","type":["null","Outer"]},{"name":"z",` +
+			`"type":"Plain"}]}`: `{"name":"a.b.R","type":"record","fields":[{"name":"x","type":{"name":"a.b.Inner","type":"enum","symbols":["S"]}},` +
+			`{"name":"y","type":["null",{"name":"a.b.Outer","type":"record","fields":[{"name":"in","type":"a.b.Inner"},{"name":"later",` +
+			`"type":{"name":"Plain","type":"record","fields":[{"name":"size","type":{"name":"size",` +
+			`"type":"fixed","size":3}}]}}]}]},{"name":"z","type":"Plain"}]}`,
 		`{"type":"array","items":{"type":"size"}}`: `{"type":"array","items":{"name":"size","type":"fixed","size":3}}`,
 		`"Plain"`: `{"name":"Plain","type":"record","fields":[{"name":"size","type":{"name":"size","type":"fixed","size":3}}]}`,
 	} {
@@ -104,8 +110,10 @@ func TestReferencedTypesAreFound(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	for _, text := range []string{
 		`"int"`, `["null","string"]`, `{"type":"error","name":"E","fields":[]}`,
-		`{"type":"record","name":"n.R","fields":[{"name":"a","type":["null","R"],"default":null},{"name":"b","type":"map","values":"long"},{"name":"c","type":{"type":"n.R"}}]}`,
-		`{"type":"record","name":"R","namespace":"x","fields":[{"name":"e","type":"enum","symbols":["A"],"default":"A"},{"name":"d","type":"bytes","logicalType":"decimal","precision":4,"scale":2}]}`,
+		`{"type":"record","name":"n.R","fields":[{"name":"a","type":["null","R"],"default":null},{"name":"b",` +
+			`"type":"map","values":"long"},{"name":"c","type":{"type":"n.R"}}]}`,
+		`{"type":"record","name":"R","namespace":"x","fields":[{"name":"e","type":"enum","symbols":["A"],"default":"A"},` +
+			`{"name":"d","type":"bytes","logicalType":"decimal","precision":4,"scale":2}]}`,
 	} {
 		f.Add(text)
 	}

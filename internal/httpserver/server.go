@@ -194,7 +194,8 @@ func connOf(nc net.Conn) *conn {
 func (c *conn) Close() error {
 	if c.place.Leave() {
 		client := clientnet.Addr(c.RemoteAddr().String())
-		c.server.cfg.Lines.WarnOnce(client, "too many HTTP connections; closing those of clients that have the most", "server", c.server.cfg.Name, "limit", connectionsMax)
+		c.server.cfg.Lines.WarnOnce(client, "too many HTTP connections; closing those of clients that have the most",
+			"server", c.server.cfg.Name, "limit", connectionsMax)
 	}
 	return c.TCPConn.Close()
 }

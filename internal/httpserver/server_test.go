@@ -27,12 +27,13 @@ func serve(t *testing.T, most int, secure *tls.Config) *world {
 	t.Helper()
 	w := &world{t: t}
 	log := slog.New(slog.NewTextHandler(&w.logged, nil))
-	s, err := Open(Config{Name: "test", Addr: "127.0.0.1:0", TLS: secure, Log: log, Lines: loglimit.New(log, time.Now), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if user := r.Header.Get("User"); user != "" {
-			LoggedIn(r, user, false)
-		}
-		w.WriteHeader(http.StatusNoContent)
-	})})
+	s, err := Open(Config{Name: "test", Addr: "127.0.0.1:0", TLS: secure, Log: log, Lines: loglimit.New(log, time.Now),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if user := r.Header.Get("User"); user != "" {
+				LoggedIn(r, user, false)
+			}
+			w.WriteHeader(http.StatusNoContent)
+		})})
 	if err != nil {
 		t.Fatal(err)
 	}

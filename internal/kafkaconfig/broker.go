@@ -18,7 +18,8 @@ func Brokers() Table { return brokers() }
 
 var brokers = sync.OnceValue(func() Table {
 	return table(append(append(streamsBrokers(), shareBrokers()...),
-		integer(1).named("max.connections", "20000", "The maximum number of client connections. It is never more than three quarters of the files that the process may open."),
+		integer(1).named("max.connections", "20000",
+			"The maximum number of client connections. It is never more than three quarters of the files that the process may open."),
 		integer(1).named("max.connections.per.ip", "2147483647", "The maximum number of client connections from one address."),
 		integer(0).named("group.initial.rebalance.delay.ms", "3000", "How long a new classic group waits for more members."),
 		integer(0).named("group.min.session.timeout.ms", "6000", "The shortest session timeout that a member of a classic group can request."),

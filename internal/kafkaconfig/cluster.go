@@ -30,15 +30,17 @@ var clusterTable = sync.OnceValue(func() Table {
 	return table(
 		boolean().named(BalanceEnable, "true", "Whether replicas and preferred leaders are moved to even out the load of the brokers. "+
 			"Replicas of brokers that are lost or leave the cluster are replaced in either case."),
-		boolean().named(DefaultsConfirmed, "true", "While this is false, retention and compaction remove nothing, deleted objects stay in the bucket, and group offsets do not expire. "+
-			"A restore or promote sets it to false if the bucket lacks the defaults of the old cluster's brokers."),
+		boolean().named(DefaultsConfirmed,
+			"true", "While this is false, retention and compaction remove nothing, deleted objects stay in the bucket, and group offsets do not expire. "+
+				"A restore or promote sets it to false if the bucket lacks the defaults of the old cluster's brokers."),
 		millis.named(DeleteGrace, "0", "The least delete-grace of all brokers, in milliseconds."+inherited),
 		millis.named(RestoreWindow, "0", "The least restore-window of all brokers, in milliseconds."+inherited),
 		integer(0).named(OffsetsRetention, "0", "The least time for which all brokers keep the offsets of a group without members, in minutes."+inherited),
 		number(topicconfig.Int, 0, math.MaxInt16).named(ReplicationFactor, "0", "How many replicas a topic gets that is created without a replication factor; "+
 			"0 leaves that to default-replication-factor. If there are too few brokers, the topic gets the other replicas when brokers join."+inherited),
 		Definition{Type: topicconfig.List, Allowed: "a comma-separated list of topics", check: func(string) bool { return true }}.named(TopicsSetAside, "",
-			"Topics that a restore or promote has left in the bucket because they are damaged or still have to be copied. Clients cannot create topics with these names."),
+			"Topics that a restore or promote has left in the bucket because they are damaged or still have to be copied. "+
+				"Clients cannot create topics with these names."),
 	)
 })
 

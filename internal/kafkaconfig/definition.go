@@ -77,7 +77,8 @@ func (t Table) faults(props map[string]string) []topicconfig.Fault {
 		case !ok:
 			out = append(out, topicconfig.Fault{Name: name, Reason: "unknown property"})
 		case !d.check(props[name]):
-			out = append(out, topicconfig.Fault{Name: name, Value: props[name], Reason: "is not a valid " + d.Type.String() + " for this property", Allowed: d.Allowed})
+			out = append(out, topicconfig.Fault{Name: name, Value: props[name],
+				Reason: "is not a valid " + d.Type.String() + " for this property", Allowed: d.Allowed})
 		}
 	}
 	return out

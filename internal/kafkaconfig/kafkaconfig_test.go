@@ -62,9 +62,10 @@ func TestFaults(t *testing.T) {
 // and that those of others are none of this package's business.
 func TestBrokerFaults(t *testing.T) {
 	for name, want := range map[string]string{
-		"group.max.size=0":                               "group.max.size=0: is not a valid int for this property; allowed: 1 or more",
-		"group.max.session.timeout.ms=5000":              "group.min.session.timeout.ms=6000: is above group.max.session.timeout.ms; allowed: 5000 or less",
-		"group.consumer.session.timeout.ms=70000":        "consumer.session.timeout.ms=70000: is above the brokers' group.consumer.max.session.timeout.ms; allowed: 60000 or less",
+		"group.max.size=0":                  "group.max.size=0: is not a valid int for this property; allowed: 1 or more",
+		"group.max.session.timeout.ms=5000": "group.min.session.timeout.ms=6000: is above group.max.session.timeout.ms; allowed: 5000 or less",
+		"group.consumer.session.timeout.ms=70000": "consumer.session.timeout.ms=70000: " +
+			"is above the brokers' group.consumer.max.session.timeout.ms; allowed: 60000 or less",
 		"group.consumer.min.heartbeat.interval.ms=1":     "",
 		"offsets.retention.check.interval.ms=1":          "",
 		"log.retention.ms=what no property of topics is": "",
@@ -81,7 +82,8 @@ func TestBrokerFaults(t *testing.T) {
 }
 
 func TestClientMetrics(t *testing.T) {
-	for _, ok := range []map[string]string{nil, {"metrics": "", "interval.ms": "100"}, {"metrics": "*", "match": "client_software_name=java,client_software_version=11.1.*"}} {
+	for _, ok := range []map[string]string{nil, {"metrics": "", "interval.ms": "100"},
+		{"metrics": "*", "match": "client_software_name=java,client_software_version=11.1.*"}} {
 		if faults := Subscription(ok).Faults(); faults != nil {
 			t.Errorf("%v: %v", ok, faults)
 		}

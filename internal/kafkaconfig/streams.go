@@ -2,7 +2,8 @@ package kafkaconfig
 
 // streamsProperties are those of a streams group (KIP-1071).
 func streamsProperties() []Definition {
-	session := integer(1).named("streams.session.timeout.ms", "", "How long a member of this group can go without a heartbeat before it is removed, in the streams protocol.")
+	session := integer(1).named("streams.session.timeout.ms", "",
+		"How long a member of this group can go without a heartbeat before it is removed, in the streams protocol.")
 	session.Broker, session.Above = "group.streams.session.timeout.ms", "streams.heartbeat.interval.ms"
 	session.Least, session.Most = "group.streams.min.session.timeout.ms", "group.streams.max.session.timeout.ms"
 	heartbeat := integer(1).named("streams.heartbeat.interval.ms", "", "How often members of this group send heartbeats, in the streams protocol.")

@@ -168,7 +168,8 @@ func TestDirRepeatedLinkWins(t *testing.T) {
 func TestDirRemovesOnlyOldTemporaryFiles(t *testing.T) {
 	d := fastDir(t)
 	temp, old := filepath.Join(d.path, tempDir), time.Now().Add(-2*tempAgeMax)
-	check(t, errors.Join(os.Mkdir(temp, 0o700), os.WriteFile(temp+"/old", nil, 0o600), os.WriteFile(temp+"/new", nil, 0o600), os.Chtimes(temp+"/old", old, old)))
+	check(t, errors.Join(os.Mkdir(temp, 0o700), os.WriteFile(temp+"/old", nil, 0o600),
+		os.WriteFile(temp+"/new", nil, 0o600), os.Chtimes(temp+"/old", old, old)))
 	_, err := d.Now(t.Context())
 	check(t, err)
 	if left, _ := filepath.Glob(temp + "/*"); !slices.Equal(left, []string{temp + "/new"}) {

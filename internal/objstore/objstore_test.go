@@ -432,7 +432,8 @@ func TestParseReadsWhatStringGives(t *testing.T) {
 	if d, err := objstore.Parse(c.String()); err != nil || d.String() != c.String() {
 		t.Fatalf("%v, %v", d, err)
 	}
-	for _, bad := range []string{"", "lake", "http://lake", "s3://", "s3://k:s@lake", "s3://lake?colour=red", "s3://lake?endpoint=ftp://x", "s3://lake?style=odd"} {
+	for _, bad := range []string{"", "lake", "http://lake", "s3://", "s3://k:s@lake", "s3://lake?colour=red",
+		"s3://lake?endpoint=ftp://x", "s3://lake?style=odd"} {
 		if _, err := objstore.Parse(bad); err == nil {
 			t.Errorf("%q was taken", bad)
 		}

@@ -65,7 +65,8 @@ func probeList(ctx context.Context, s Store, prefix string) error {
 		return fmt.Errorf("probe list: %w", err)
 	}
 	if len(page.Objects) != 2 || page.Objects[0].Key != keys[1] || page.Objects[1].Key != keys[2] || !page.More {
-		return fmt.Errorf("%w: a list of two keys after %s gives %v, more: %t; the store's lists are not sorted, or ignore start-after", ErrUnfit, keys[0], page.Objects, page.More)
+		return fmt.Errorf("%w: a list of two keys after %s gives %v, more: %t; the store's lists are not sorted, or ignore start-after",
+			ErrUnfit, keys[0], page.Objects, page.More)
 	}
 	return DeleteIfAllowed(ctx, s, keys...)
 }

@@ -28,7 +28,8 @@ func TestReadOnlyRefusesWritesAndReadsBeyondItsLimit(t *testing.T) {
 			t.Errorf("a read of %d bytes ends with %v, want %v", c.length, err, c.want)
 		}
 	}
-	if got, s := r.Usage(), mem.Stats(); got != (objstore.Usage{Bytes: 15, Requests: 2, Writes: 4, Limited: true}) || s.Puts != 1 || s.Deletes != 0 || s.BytesOut != 15 {
+	if got, s := r.Usage(), mem.Stats(); got != (objstore.Usage{Bytes: 15, Requests: 2, Writes: 4, Limited: true}) ||
+		s.Puts != 1 || s.Deletes != 0 || s.BytesOut != 15 {
 		t.Errorf("usage %+v, the store saw %+v", got, s)
 	}
 }

@@ -22,7 +22,8 @@ func TestS3ConnectsToTheHostThatItWasGiven(t *testing.T) {
 		{"s3://logs?region=eu-west-1&endpoint=https://s3.eu-west-1.amazonaws.com", "", "s3.eu-west-1.amazonaws.com:443", "eu-west-1"},
 		{"s3://logs?endpoint=s3.dualstack.eu-west-1.amazonaws.com&style=virtual", "", "logs.s3.dualstack.eu-west-1.amazonaws.com:443", "eu-west-1"},
 		{"s3://logs?endpoint=s3-fips.us-east-2.amazonaws.com", "", "s3-fips.us-east-2.amazonaws.com:443", "us-east-2"},
-		{"s3://logs?endpoint=bucket.vpce-1a2b-3c4d.s3.eu-west-1.vpce.amazonaws.com", "", "bucket.vpce-1a2b-3c4d.s3.eu-west-1.vpce.amazonaws.com:443", "eu-west-1"},
+		{"s3://logs?endpoint=bucket.vpce-1a2b-3c4d.s3.eu-west-1.vpce.amazonaws.com", "",
+			"bucket.vpce-1a2b-3c4d.s3.eu-west-1.vpce.amazonaws.com:443", "eu-west-1"},
 		{"s3://logs?region=xx-new-1", "", "s3.xx-new-1.amazonaws.com:443", "xx-new-1"},
 		{"s3://my.logs?endpoint=s3.dualstack.xx-new-1.amazonaws.com&style=virtual", "", "my.logs.s3.dualstack.xx-new-1.amazonaws.com:443", "xx-new-1"},
 		{"s3://logs?endpoint=s3-eu-west-1.amazonaws.com:8443", "", "s3-eu-west-1.amazonaws.com:8443", "eu-west-1"},
@@ -38,7 +39,8 @@ func TestS3ConnectsToTheHostThatItWasGiven(t *testing.T) {
 		{"s3://logs", "AWS_ENDPOINT_URL=http://other.example AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true", "s3.us-east-1.amazonaws.com:443", "us-east-1"},
 		{"s3://logs?endpoint=store.example", "AWS_ENDPOINT_URL=http://other.example AWS_REGION=eu-west-1", "store.example:443", "us-east-1"},
 	} {
-		for _, name := range []string{"REGION", "DEFAULT_REGION", "ENDPOINT_URL", "ENDPOINT_URL_S3", "USE_DUALSTACK_ENDPOINT", "IGNORE_CONFIGURED_ENDPOINT_URLS"} {
+		for _, name := range []string{"REGION", "DEFAULT_REGION", "ENDPOINT_URL", "ENDPOINT_URL_S3",
+			"USE_DUALSTACK_ENDPOINT", "IGNORE_CONFIGURED_ENDPOINT_URLS"} {
 			t.Setenv("AWS_"+name, "")
 		}
 		for pair := range strings.FieldsSeq(c.variables) {

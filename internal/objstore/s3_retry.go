@@ -107,7 +107,8 @@ func classify(err error) error {
 	case "RequestTimeTooSkewed":
 		// It passes when the clock is set, and is no matter of keys.
 		return fmt.Errorf("%w: the clocks of this machine and of the store are too far apart, set this one: %s", ErrUnavailable, resp.Message)
-	case "AccessDenied", "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "SignatureDoesNotMatch", "AllAccessDisabled", "AccountProblem":
+	case "AccessDenied", "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId",
+		"SignatureDoesNotMatch", "AllAccessDisabled", "AccountProblem":
 		return fmt.Errorf("%w: %s: %s", ErrDenied, resp.Code, resp.Message)
 	}
 	switch st := resp.StatusCode; {

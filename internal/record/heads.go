@@ -36,7 +36,8 @@ func (r *Reader) HeadsLeft() iter.Seq[*Record] {
 		for r.err == nil && r.left > 0 {
 			if len(r.body) == 0 {
 				claimed := r.batch.RecordCount()
-				r.err = fmt.Errorf("batch at offset %d: %w: the header claims %d records, there are %d", r.batch.BaseOffset(), ErrCorrupt, claimed, claimed-r.left)
+				r.err = fmt.Errorf("batch at offset %d: %w: the header claims %d records, there are %d",
+					r.batch.BaseOffset(), ErrCorrupt, claimed, claimed-r.left)
 				return
 			}
 			r.left--

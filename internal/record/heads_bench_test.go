@@ -45,7 +45,8 @@ func orders(t testing.TB, codec Codec, size int) (batch Batch, raw int) {
 	b := Builder{Codec: codec}
 	for raw < size {
 		value := fmt.Appendf(nil, `{"order":%d,"customer":"c%05d","item":"%s","price":%d.%02d,"currency":"EUR","state":"paid","at":"2026-12-24T10:%02d:%02dZ"}`,
-			1_000_000+raw, rnd.IntN(100_000), []string{"umbrella", "lantern", "teapot", "notebook"}[rnd.IntN(4)], rnd.IntN(200), rnd.IntN(100), rnd.IntN(60), rnd.IntN(60))
+			1_000_000+raw, rnd.IntN(100_000), []string{"umbrella", "lantern", "teapot", "notebook"}[rnd.IntN(4)],
+			rnd.IntN(200), rnd.IntN(100), rnd.IntN(60), rnd.IntN(60))
 		b.Add(1_700_000_000_000+int64(raw), fmt.Appendf(nil, "%08x", rnd.Uint32()), value)
 		raw += len(value) + 20
 	}

@@ -31,7 +31,8 @@ func TestRetainKeepsOffsetsAndProducer(t *testing.T) {
 				if len(kept) == 4 && !bytes.Equal(got, batch) {
 					t.Error("nothing was removed and the bytes differ")
 				}
-				if got.BaseOffset() != 100 || got.NextOffset() != 104 || got.ProducerID() != 9 || got.BaseSequence() != 40 || got.Epoch() != 7 || !got.Transactional() || got.Hole() {
+				if got.BaseOffset() != 100 || got.NextOffset() != 104 || got.ProducerID() != 9 || got.BaseSequence() != 40 ||
+					got.Epoch() != 7 || !got.Transactional() || got.Hole() {
 					t.Errorf("header says %v", got[:HeaderBytes])
 				}
 				if err := r.Reset(got, 0); err != nil {

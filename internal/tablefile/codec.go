@@ -28,7 +28,8 @@ func decompressBlock(codec string, b []byte, limit int) ([]byte, error) {
 	case "deflate":
 		r = flate.NewReader(bytes.NewReader(b))
 	case "zstandard":
-		z, err := zstd.NewReader(bytes.NewReader(b), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(BytesMax), zstd.WithDecoderMaxWindow(zstdWindowMax))
+		z, err := zstd.NewReader(bytes.NewReader(b), zstd.WithDecoderConcurrency(1),
+			zstd.WithDecoderMaxMemory(BytesMax), zstd.WithDecoderMaxWindow(zstdWindowMax))
 		if err != nil {
 			return nil, err
 		}

@@ -39,7 +39,8 @@ func record(fields ...string) string {
 func doubling(levels int) string {
 	schema := `{"type":"record","name":"r0","fields":[{"name":"a","type":"string","default":"` + strings.Repeat("x", 1000) + `"}]}`
 	for i := 1; i <= levels; i++ {
-		schema = fmt.Sprintf(`{"type":"record","name":"r%d","fields":[{"name":"a","type":%s,"default":{}},{"name":"b","type":"r%d","default":{}}]}`, i, schema, i-1)
+		schema = fmt.Sprintf(`{"type":"record","name":"r%d","fields":[{"name":"a","type":%s,"default":{}},{"name":"b","type":"r%d","default":{}}]}`,
+			i, schema, i-1)
 	}
 	return schema
 }
@@ -49,7 +50,8 @@ func manifest(t testing.TB, files int) (ice.ManifestFile, []byte) {
 	id := int64(1)
 	var entries []ice.ManifestEntry
 	for i := range files {
-		f, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, fmt.Sprintf("s3://lake/t/data/%d", i), ice.ParquetFile, nil, nil, nil, 1, 1)
+		f, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData,
+			fmt.Sprintf("s3://lake/t/data/%d", i), ice.ParquetFile, nil, nil, nil, 1, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +80,8 @@ func TestFilesThatExpandAreRefused(t *testing.T) {
 		"a huge decimal":      avroFile(t, record(`{"type":"bytes","logicalType":"decimal","precision":2000000000,"scale":2000000000}`), "null", 0, nil),
 		"one name twice":      avroFile(t, record(`{"type":"fixed","name":"a.x","size":0}`, `{"type":"fixed","name":"b.x","size":1}`), "null", 0, nil),
 		"a large block":       bytes.Replace(long, []byte("\x08null"), []byte("\x0csnappy"), 1),
-		"a long path":         avroFile(t, strings.Replace(record(`"string"`), "f0", "manifest_path", 1), "null", 1, appendBytes(nil, make([]byte, PathBytesMax+1))),
+		"a long path": avroFile(t, strings.Replace(record(`"string"`), "f0", "manifest_path", 1),
+			"null", 1, appendBytes(nil, make([]byte, PathBytesMax+1))),
 	} {
 		if _, err := NewBudget(DecodedMax).Open(t.Context(), file); !errors.Is(err, ErrRefused) {
 			t.Errorf("open a file with %s: %v", name, err)

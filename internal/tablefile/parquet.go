@@ -159,7 +159,9 @@ func (p *Parquet) column(body parquet.ReaderAtSeeker, group, column int, props *
 }
 
 // checkedColumn returns a reader of the column that decodes only the pages that pass check.
-func checkedColumn(r *file.Reader, column *pqschema.Column, pages file.PageReader, check func(file.Page) error, props *parquet.ReaderProperties) file.ColumnChunkReader {
+func checkedColumn(r *file.Reader, column *pqschema.Column, pages file.PageReader, check func(file.Page) error,
+	props *parquet.ReaderProperties,
+) file.ColumnChunkReader {
 	//lint:ignore SA1019 the library has no other way to see a page before it is decoded
 	return file.NewColumnReader(column, &checkedPages{PageReader: pages, check: check}, props.Allocator(), r.BufferPool())
 }
@@ -287,7 +289,9 @@ func measureRows(chunk file.ColumnChunkReader, rows int64, room *int64) error {
 	return refused(errFooter)
 }
 
-func measureValues[T any](chunk file.ColumnChunkReader, read func(int64, []T, []int16, []int16) (int64, int, error), size func(T) int, rows int64, room *int64) error {
+func measureValues[T any](chunk file.ColumnChunkReader, read func(int64, []T, []int16, []int16) (int64, int, error),
+	size func(T) int, rows int64, room *int64,
+) error {
 	values, def, rep := make([]T, 1), make([]int16, 1), make([]int16, 1)
 	// A row ends where the next one begins. A null of a fixed type takes as much as a value.
 	for each := 2*valueCost + int64(max(chunk.Descriptor().TypeLength(), 0)); rows >= 0; *room -= each {

@@ -20,7 +20,8 @@ func openBytes(body []byte) (*Parquet, error) {
 // oneList returns a file with one row, whose list has the value so many times.
 func oneList(t testing.TB, value string, times int, opts ...parquet.WriterProperty) []byte {
 	t.Helper()
-	root, err := pqschema.NewGroupNode("table", parquet.Repetitions.Required, pqschema.FieldList{pqschema.NewByteArrayNode("a", parquet.Repetitions.Repeated, 1)}, -1)
+	root, err := pqschema.NewGroupNode("table", parquet.Repetitions.Required,
+		pqschema.FieldList{pqschema.NewByteArrayNode("a", parquet.Repetitions.Repeated, 1)}, -1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +78,8 @@ func TestPagesThatExpandAreRefused(t *testing.T) {
 		"a short list":                 {oneList(t, long, 10, zstd), true},
 		"many references to one value": {oneList(t, long, 1000, zstd), false},
 		"another codec":                {oneList(t, "x", 1, parquet.WithCompression(compress.Codecs.Gzip)), false},
-		"another encoding":             {oneList(t, "x", 1, parquet.WithDictionaryDefault(false), parquet.WithEncoding(parquet.Encodings.DeltaLengthByteArray)), false},
+		"another encoding": {oneList(t, "x", 1, parquet.WithDictionaryDefault(false),
+			parquet.WithEncoding(parquet.Encodings.DeltaLengthByteArray)), false},
 	} {
 		p, err := openBytes(tt.body)
 		if err == nil {

@@ -123,7 +123,8 @@ func (v *parquetView) listChunks() error {
 				return errDecoded
 			}
 			stored += size
-			v.chunks = append(v.chunks, chunkRange{at: cmp.Or(c.MetaData.GetDictionaryPageOffset(), c.MetaData.DataPageOffset), size: size, group: i, column: j})
+			v.chunks = append(v.chunks, chunkRange{at: cmp.Or(c.MetaData.GetDictionaryPageOffset(), c.MetaData.DataPageOffset),
+				size: size, group: i, column: j})
 		}
 	}
 	// Bytes that belong to two chunks would be checked as one column and decoded as another.

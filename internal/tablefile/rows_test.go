@@ -164,14 +164,17 @@ func TestRowsThatExpandAreRefused(t *testing.T) {
 		"one large value repeated":   {body: texts(1, repeated(100_000, 1000)), want: "rows need too much"},
 		"a long list":                {body: oneList(t, strings.Repeat("x", 100_000), 1400), plan: Plan{BatchRows: 1}, want: "rows need too much"},
 		"a batch of many row groups": {body: texts(2, repeated(100_000, 400)), want: "rows need too much"},
-		"repeated prefixes": {body: texts(1, repeated(100_000, 700), parquet.WithDictionaryDefault(false), parquet.WithEncoding(parquet.Encodings.DeltaByteArray)),
+		"repeated prefixes": {body: texts(1, repeated(100_000, 700), parquet.WithDictionaryDefault(false),
+			parquet.WithEncoding(parquet.Encodings.DeltaByteArray)),
 			want: "rows need too much"},
 		"large columns that it lacks": {body: claims(10), plan: Plan{BatchRows: 1, RowFill: 1 << 30}, want: "rows need too much"},
 		"large fields that it lacks":  {body: pairs(t, 200, 200), plan: Plan{BatchRows: 1, ItemFill: 1 << 20}, want: "rows need too much"},
 		"huge blocks of lengths":      {body: blocks(parquet.Encodings.DeltaLengthByteArray, "\x02"), want: "page is malformed"},
 		"huge blocks of suffixes":     {body: blocks(parquet.Encodings.DeltaByteArray, "\x02"), want: "page is malformed"},
 		"columns that disagree":       {body: pairs(t, 100, 1), want: "levels contradict"},
-		"a huge row group": {body: withFooter(t, claims(10), func(m *metadata.FileMetaData) { m.RowGroups[0].Columns[0].MetaData.TotalCompressedSize = 1 << 40 }),
+		"a huge row group": {body: withFooter(t, claims(10), func(m *metadata.FileMetaData) {
+			m.RowGroups[0].Columns[0].MetaData.TotalCompressedSize = 1 << 40
+		}),
 			want: "more than 768 MiB"},
 		"chunks that overlap": {body: withFooter(t, claims(10), func(m *metadata.FileMetaData) { m.RowGroups = append(m.RowGroups, m.RowGroups[0]) }),
 			want: "outside its parts"},
@@ -247,9 +250,11 @@ func TestDeletionVectorsThatExpandAreRefused(t *testing.T) {
 		"a data file of endless rows": {blob: vector(1), fileRows: 1 << 40, want: "more than 500000000 rows"},
 		"a heavy footer":              {blob: vector(1), fields: 3e6, want: "too many values"},
 	} {
-		footer := fmt.Sprintf(`{"blobs":[{"type":%q,"fields":[%s1],"snapshot-id":-1,"sequence-number":-1,"offset":4,"length":%d,"properties":{"cardinality":"1","referenced-data-file":"a"}}]}`,
+		footer := fmt.Sprintf(`{"blobs":[{"type":%q,"fields":[%s1],"snapshot-id":-1,"sequence-number":-1,"offset":4,`+
+			`"length":%d,"properties":{"cardinality":"1","referenced-data-file":"a"}}]}`,
 			puffin.BlobTypeDeletionVector, strings.Repeat("1,", tt.fields), len(tt.blob))
-		body := slices.Concat([]byte(puffinMagic), tt.blob, []byte(puffinMagic+footer), binary.LittleEndian.AppendUint64(nil, uint64(len(footer))), []byte(puffinMagic))
+		body := slices.Concat([]byte(puffinMagic), tt.blob, []byte(puffinMagic+footer),
+			binary.LittleEndian.AppendUint64(nil, uint64(len(footer))), []byte(puffinMagic))
 		rows := NewRows(t.Context(), Plan{BatchRows: 1, FileRows: tt.fileRows})
 		f, err := rows.Open("file", Data, section(body))
 		if err == nil {

@@ -55,7 +55,8 @@ func icebergProperties() []Definition {
 					"A table that has stopped slows no producer. -1 never slows producers."),
 		oneOf([]string{"dlq_table", "drop", "fail"}, func(s *Settings, v string) { s.Iceberg.Invalid = InvalidAction(v) }).
 			named("tidewater.iceberg.invalid.record.action", "dlq_table", Medium,
-				"What happens to a record that does not fit the table. dlq_table: it goes to the dead-letter table. drop: it is in no table. fail: the table stops.").
+				"What happens to a record that does not fit the table. dlq_table: it goes to the dead-letter table. "+
+					"drop: it is in no table. fail: the table stops.").
 			alias("redpanda.iceberg.invalid.record.action"),
 		boolean(func(s *Settings, b bool) { s.Iceberg.DeleteTable = b }).named("tidewater.iceberg.delete", "false", Medium,
 			"Whether deleting the topic deletes its table and the files of the table, after --delete-grace.").alias("redpanda.iceberg.delete"),

@@ -117,7 +117,8 @@ func TestSettings(t *testing.T) {
 	s, faults := Parse(map[string]string{"redpanda.remote.write": "TRUE", "redpanda.remote.read": "true", "retention.ms": "-1",
 		"local.retention.ms": "1000", "redpanda.iceberg.mode": "json", "tidewater.iceberg.json.schema": `{"type":"object"}`,
 		"tidewater.iceberg.partition.spec": "(hour(kafka_timestamp))", "compression.type": "zstd"})
-	if faults = append(faults, must(s.Tiered && s.Retention == Unlimited && s.LocalRetention == time.Second && s.CompressionProducer == false)...); len(faults) > 0 {
+	if faults = append(faults, must(s.Tiered && s.Retention == Unlimited && s.LocalRetention == time.Second &&
+		s.CompressionProducer == false)...); len(faults) > 0 {
 		t.Errorf("%v: %+v", faults, s)
 	}
 	if s.Iceberg.Mode != ModeJSON || len(s.Iceberg.Partition) != 1 || s.Iceberg.Invalid != InvalidToDLQ || s.Iceberg.TargetLag != 5*time.Second {
@@ -179,7 +180,8 @@ func TestJSONSchemaWithoutColumns(t *testing.T) {
 		s.Iceberg.Mode, s.Iceberg.JSONSchema = ModeJSON, schema
 		return s
 	}
-	for schema, faults := range map[string]int{`{"type": "string"}`: 1, `{}`: 1, `{"type": "object"}`: 1, `{"properties": {"a": {}}}`: 0, `{"$ref": "#/definitions/a"}`: 0, `{"oneOf": [{"type": "null"}, {}]}`: 0} {
+	for schema, faults := range map[string]int{`{"type": "string"}`: 1, `{}`: 1, `{"type": "object"}`: 1, `{"properties": {"a": {}}}`: 0,
+		`{"$ref": "#/definitions/a"}`: 0, `{"oneOf": [{"type": "null"}, {}]}`: 0} {
 		if got := CheckTable(Settings{}, with(schema)); len(got) != faults {
 			t.Errorf("%s: %v", schema, got)
 		}

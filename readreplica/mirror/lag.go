@@ -21,7 +21,9 @@ const (
 
 // Metrics returns the metrics of a read replica.
 func (m *Mirror) Metrics() metrics.Collector {
-	return metrics.Collector{metrics.Gauges("replica_lag_seconds", "How long the oldest record that the source has in the bucket has been missing on the replica; about 0 if none is missing.", []string{"topic", "partition"}, m.lag)}
+	return metrics.Collector{metrics.Gauges("replica_lag_seconds",
+		"How long the oldest record that the source has in the bucket has been missing on the replica; about 0 if none is missing.",
+		[]string{"topic", "partition"}, m.lag)}
 }
 
 // lag is for how long each partition has lacked what the source has in the bucket.
@@ -76,7 +78,8 @@ func (b behind) problem(err error) []problem.Problem {
 		return nil
 	}
 	p := problem.Problem{
-		Cause:  fmt.Sprintf("this read replica is behind its source in %d partitions, in %s-%d by %s", b.partitions, b.topic, b.partition, b.lag.Round(time.Second)),
+		Cause: fmt.Sprintf("this read replica is behind its source in %d partitions, in %s-%d by %s",
+			b.partitions, b.topic, b.partition, b.lag.Round(time.Second)),
 		Remedy: "make the source's bucket reachable, and provide free disk space on this broker for records that the source has not archived",
 	}
 	if err != nil {
@@ -112,6 +115,7 @@ func (w *lagWatch) step(log *slog.Logger, now time.Time, b behind, err error) {
 		w.logged = time.Time{}
 	case now.Sub(w.logged) >= behindEvery:
 		w.logged = now
-		log.Warn("read replica is behind its source", "partitions", b.partitions, "topic", b.topic, "partition", b.partition, "lag", b.lag.Round(time.Second), "error", err)
+		log.Warn("read replica is behind its source", "partitions", b.partitions, "topic", b.topic,
+			"partition", b.partition, "lag", b.lag.Round(time.Second), "error", err)
 	}
 }

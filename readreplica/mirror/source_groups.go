@@ -226,7 +226,8 @@ func (s *sourceGroups) problems() (list []problem.Problem) {
 	}
 	if s.room.Refused.Load() > 0 {
 		list = append(list, problem.Problem{
-			Cause:  fmt.Sprintf("the offsets of the source's groups need more than %d MiB; some groups without an offset on this read replica wait", s.room.BytesMax>>20),
+			Cause: fmt.Sprintf("the offsets of the source's groups need more than %d MiB; some groups without an offset on this read replica wait",
+				s.room.BytesMax>>20),
 			Remedy: "restart this broker with more --memory, or with fewer topics in --replica-topics",
 		})
 	}

@@ -176,6 +176,7 @@ func (m *Mirror) Properties(t *cluster.Topic) map[string]string {
 	if there == nil {
 		return t.Configs
 	}
-	defaults, _ := topicconfig.BrokerDefaults(topicconfig.Merge(v.BrokerConfigs(cluster.ClusterDefault), cluster.Inherited(v, nil))) // the source has checked them
+	// the source has checked them
+	defaults, _ := topicconfig.BrokerDefaults(topicconfig.Merge(v.BrokerConfigs(cluster.ClusterDefault), cluster.Inherited(v, nil)))
 	return topicconfig.Merge(topicconfig.Merge(defaults, there.Configs), t.Configs)
 }

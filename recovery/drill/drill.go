@@ -73,7 +73,8 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	}
 	usage := store.Usage()
 	if usage.Writes > 0 {
-		d.report.fail(check.Finding{Problem: Incomplete, Detail: fmt.Sprintf("the drill tried %d writes to the bucket, which were refused; please report this as a bug", usage.Writes)})
+		d.report.fail(check.Finding{Problem: Incomplete,
+			Detail: fmt.Sprintf("the drill tried %d writes to the bucket, which were refused; please report this as a bug", usage.Writes)})
 	}
 	d.report.Used = Used{ReadBytes: usage.Bytes, Requests: usage.Requests, MemoryBytes: w.memoryBytes, DiskBytes: w.diskBytes}
 	d.report.Finished = time.Now().UTC()

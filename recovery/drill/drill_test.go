@@ -37,7 +37,8 @@ func TestReportShowsEveryLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, want := range []string{"orders-1", "ends at offset 10", "orders-3: producer 1005, from offset 9", "broker 2 last uploaded at 2026-01-02T02:04:05Z", "audit", "script"} {
+	for _, want := range []string{"orders-1", "ends at offset 10", "orders-3: producer 1005, from offset 9",
+		"broker 2 last uploaded at 2026-01-02T02:04:05Z", "audit", "script"} {
 		for _, form := range []string{text.String(), page.String(), line.String()} {
 			if !strings.Contains(form, want) {
 				t.Errorf("%q is not in %s", want, form)

@@ -67,7 +67,8 @@ func (w *watcher) measure() {
 	switch l := w.limits; {
 	case w.passed != nil:
 	case w.store.Usage().Limited:
-		w.passed = fmt.Errorf("the drill must read more than its limit of %s from the bucket: raise --drill-read-max, or verify fewer --samples", size(l.ReadBytes))
+		w.passed = fmt.Errorf("the drill must read more than its limit of %s from the bucket: raise --drill-read-max, or verify fewer --samples",
+			size(l.ReadBytes))
 	case l.MemoryBytes > 0 && w.memoryBytes > l.MemoryBytes:
 		w.passed = fmt.Errorf("the drill uses %s of memory, its limit is %s: raise --drill-memory-max", size(w.memoryBytes), size(l.MemoryBytes))
 	case l.DiskBytes > 0 && w.diskBytes > l.DiskBytes:

@@ -55,7 +55,8 @@ func (r *Report) sections() []section {
 		{"CPUs", "-", limit(int64(r.Limits.CPUs), fmt.Sprint(r.Limits.CPUs))},
 		{"Memory", size(r.Used.MemoryBytes), limit(r.Limits.MemoryBytes, size(r.Limits.MemoryBytes))},
 		{"Disk", size(r.Used.DiskBytes), limit(r.Limits.DiskBytes, size(r.Limits.DiskBytes))},
-		{"Read from the bucket", fmt.Sprintf("%s in %d requests", size(r.Used.ReadBytes), r.Used.Requests), limit(r.Limits.ReadBytes, size(r.Limits.ReadBytes))},
+		{"Read from the bucket", fmt.Sprintf("%s in %d requests", size(r.Used.ReadBytes), r.Used.Requests),
+			limit(r.Limits.ReadBytes, size(r.Limits.ReadBytes))},
 	}})
 }
 
@@ -170,7 +171,8 @@ func (r *Report) WriteMetrics(path string) error {
 	gauge("read_bytes", "Bytes that the drill read from the bucket.", float64(r.Used.ReadBytes))
 	// The console reads these metrics (console/watch), and checks that they are of its cluster.
 	if r.Cluster != "" {
-		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidewater_drill_info", Help: "Always 1. A label names the cluster that the drill restored.",
+		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidewater_drill_info",
+			Help:        "Always 1. A label names the cluster that the drill restored.",
 			ConstLabels: prometheus.Labels{"bucket": r.Bucket, "cluster_id": r.Cluster}}, func() float64 { return 1 }))
 	}
 	if r.Loss.AgeSeconds != nil {

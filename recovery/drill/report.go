@@ -117,7 +117,8 @@ type Used struct {
 // null in their place.
 func newReport(cfg *Config, now time.Time) *Report {
 	r := &Report{Started: now.UTC(), Build: cfg.Build, Bucket: cfg.Bucket, Limits: cfg.Limits, Topics: []*Topic{}, Failures: []check.Finding{},
-		Loss: Loss{TornTransactions: []string{}, AbortedTransactions: []string{}, LateBrokers: []string{}, EmptyTopics: []string{}, NewPasswords: []string{}, Notes: []string{}}}
+		Loss: Loss{TornTransactions: []string{}, AbortedTransactions: []string{}, LateBrokers: []string{},
+			EmptyTopics: []string{}, NewPasswords: []string{}, Notes: []string{}}}
 	if !cfg.All {
 		r.Verified.Samples = cfg.Samples
 	}
@@ -166,13 +167,15 @@ func (r *Report) addRestore(restored *offline.RestoreReport, age time.Duration) 
 	l.Gaps = len(restored.LeftOut)
 	for _, x := range restored.LeftOut {
 		r.fail(check.Finding{Problem: Gap, Partition: fmt.Sprintf("%s-%d", x.Topic, x.Partition),
-			Detail: fmt.Sprintf("the log ends at offset %d, because the bucket lacks the next records; later records, up to offset %d, are not restored", x.End, x.Behind)})
+			Detail: fmt.Sprintf("the log ends at offset %d, because the bucket lacks the next records; later records, up to offset %d, are not restored",
+				x.End, x.Behind)})
 	}
 	for _, x := range restored.Damaged {
 		r.fail(check.Finding{Problem: Incomplete, Detail: fmt.Sprintf("a restore sets topic %s aside: %s", x.Topic, x.Reason)})
 	}
 	for _, x := range restored.Aborted {
-		l.AbortedTransactions = append(l.AbortedTransactions, fmt.Sprintf("%s-%d: %d of producer %d, from offset %d", x.Topic, x.Partition, x.Transactions, x.ProducerID, x.First))
+		l.AbortedTransactions = append(l.AbortedTransactions, fmt.Sprintf("%s-%d: %d of producer %d, from offset %d",
+			x.Topic, x.Partition, x.Transactions, x.ProducerID, x.First))
 	}
 	for _, x := range restored.Cut {
 		l.TornTransactions = append(l.TornTransactions, fmt.Sprintf("%s-%d: producer %d, from offset %d", x.Topic, x.Partition, x.ProducerID, x.Missing))
@@ -184,7 +187,8 @@ func (r *Report) addRestore(restored *offline.RestoreReport, age time.Duration) 
 		l.Notes = append(l.Notes, fmt.Sprintf("%d partitions have records in the bucket, but their topics were just created", n))
 	}
 	if !restored.Forgotten.IsZero() {
-		l.Notes = append(l.Notes, fmt.Sprintf("transactions that committed up to %s may be torn without being listed", restored.Forgotten.UTC().Format(time.RFC3339)))
+		l.Notes = append(l.Notes, fmt.Sprintf("transactions that committed up to %s may be torn without being listed",
+			restored.Forgotten.UTC().Format(time.RFC3339)))
 	}
 }
 

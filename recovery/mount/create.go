@@ -54,7 +54,8 @@ func (j *job) plan(ctx context.Context, from *source, id record.TopicID) (cluste
 	case v.TopicByName(spec.Name) != nil:
 		return spec, fmt.Errorf("topic %s exists and is never overwritten: choose another name with --as", spec.Name)
 	case !s.Tiered || s.ReadReplica != "":
-		return spec, fmt.Errorf("the new topic must be tiered, because its records are in the bucket: do not set remote.storage.enable or tidewater.readreplica")
+		return spec, fmt.Errorf("the new topic must be tiered, because its records are in the bucket: " +
+			"do not set remote.storage.enable or tidewater.readreplica")
 	}
 	return spec, j.cfg.Controller.Mount(ctx, spec, true)
 }

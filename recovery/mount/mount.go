@@ -133,7 +133,8 @@ func (j *job) find(ctx context.Context) (from *source, folder string, err error)
 		return nil, "", err
 	}
 	if len(folders) == 0 {
-		return nil, "", errors.New("the bucket has no such unmounted topic, or it was mounted already; 'tidewater topic mount' without a name lists those that can be mounted")
+		return nil, "", errors.New("the bucket has no such unmounted topic, or it was mounted already; " +
+			"'tidewater topic mount' without a name lists those that can be mounted")
 	}
 	if len(folders) > 1 {
 		return nil, "", fmt.Errorf("%d unmounted topics have this name: name one by its id, which 'tidewater topic mount' without a name lists", len(folders))

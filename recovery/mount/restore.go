@@ -102,7 +102,8 @@ func checkRecords(logs []Log) error {
 	if missing == 0 {
 		return nil
 	}
-	return fmt.Errorf("the bucket has none of its %d records any more, so no topic was created: deleted records stay only for --delete-grace of the brokers", missing)
+	return fmt.Errorf("the bucket has none of its %d records any more, so no topic was created: deleted records stay only for --delete-grace of the brokers",
+		missing)
 }
 
 // moment returns the state of the cluster from which the topic is restored. last is the last
@@ -117,7 +118,8 @@ func (j *job) moment(ctx context.Context) (at *restore.Moment, last *manifest.Po
 		return err == nil && v.TopicByName(j.Topic) != nil, err
 	})
 	if err == nil && at == nil {
-		err = errors.New("the bucket knows no such topic within the restore window; if the cluster was restored since it had the topic, add --at with a time before that")
+		err = errors.New("the bucket knows no such topic within the restore window; " +
+			"if the cluster was restored since it had the topic, add --at with a time before that")
 	}
 	if err == nil && at.Point != nil {
 		last, at.Point = at.Point, nil
@@ -127,7 +129,9 @@ func (j *job) moment(ctx context.Context) (at *restore.Moment, last *manifest.Po
 
 // rehearse restores the topic, with the state of transactions, into the overlay from.store. The
 // logs there end at the wanted time, and have no open transaction.
-func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v *cluster.View, last map[record.PartitionID]manifest.Span) (r Result, err error) {
+func (j *job) rehearse(ctx context.Context, from *source, at *restore.Moment, v *cluster.View,
+	last map[record.PartitionID]manifest.Span,
+) (r Result, err error) {
 	found, err := j.rehearseLogs(ctx, from.store, at, v, restore.Topic{Name: from.name, ID: from.id, Partitions: from.partitions})
 	if err != nil {
 		return r, err

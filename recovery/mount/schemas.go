@@ -144,13 +144,15 @@ func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.Topic
 	}
 	var done schema.Carriage
 	if err := j.askRegistry(ctx, func() (err error) {
-		done, err = j.cfg.Schemas.Carry(ctx, schema.Cargo{Versions: *from.schemas, From: from.name, To: spec.Name, DryRun: dryRun, Force: j.IgnoreSchemaConflicts})
+		done, err = j.cfg.Schemas.Carry(ctx, schema.Cargo{Versions: *from.schemas, From: from.name,
+			To: spec.Name, DryRun: dryRun, Force: j.IgnoreSchemaConflicts})
 		return err
 	}); err != nil {
 		return fmt.Errorf("add its schemas to the registry: %w", err)
 	}
 	if len(done.Conflicts) > 0 && !j.IgnoreSchemaConflicts {
-		return fmt.Errorf("its records use schema ids that stand for other schemas in this cluster: %s. Mount it in another cluster, or %s", some(done.Conflicts), overrideHelp)
+		return fmt.Errorf("its records use schema ids that stand for other schemas in this cluster: %s. Mount it in another cluster, or %s",
+			some(done.Conflicts), overrideHelp)
 	}
 	if len(done.Added) > 0 && !dryRun {
 		j.note("schema ids that were added to the registry: %s", some(done.Added))

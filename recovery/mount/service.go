@@ -196,7 +196,8 @@ func (s *Service) Begin(r Request) (Job, error) {
 		}
 	}
 	if running >= jobsMax {
-		return Job{}, fmt.Errorf("%w: this broker already runs %d mounts, unmounts or restores; wait for one, or ask another broker", cluster.ErrNotReady, running)
+		return Job{}, fmt.Errorf("%w: this broker already runs %d mounts, unmounts or restores; wait for one, or ask another broker",
+			cluster.ErrNotReady, running)
 	}
 	if len(s.jobs) >= jobsKept {
 		oldest := slices.IndexFunc(s.jobs, func(j *job) bool { return j.state.Done })

@@ -90,7 +90,8 @@ func (j *job) movable(t *cluster.Topic) error {
 	}
 	// The offer has the topic's retention, which is not known until the operator confirms the defaults.
 	if !j.cfg.Controller.View().Settings().DefaultsConfirmed {
-		return errors.New("retention and compaction are paused since a restore, so the topic cannot take them along: 'tidewater cluster status' says how to confirm them")
+		return errors.New("retention and compaction are paused since a restore, so the topic cannot take them along: " +
+			"'tidewater cluster status' says how to confirm them")
 	}
 	return nil
 }

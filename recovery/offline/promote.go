@@ -98,7 +98,8 @@ func (r *PromoteReport) When() string {
 // a failure or a crash at any point, it can run again.
 func Promote(ctx context.Context, cfg RestoreConfig, o PromoteOptions, progress func(string)) (*PromoteReport, error) {
 	if len(cfg.Dirs.More) > 0 {
-		return nil, errors.New("a read replica with more-data-dirs cannot be promoted: start it on one empty data directory, and add the others after the promote")
+		return nil, errors.New("a read replica with more-data-dirs cannot be promoted: " +
+			"start it on one empty data directory, and add the others after the promote")
 	}
 	if o.Wait <= 0 || o.Wait > PromoteWaitMax {
 		return nil, fmt.Errorf("--wait %s: want more than 0 and at most %s", o.Wait, PromoteWaitMax)
@@ -351,12 +352,14 @@ func (p *promoter) await(ctx context.Context, stop restore.Step) (missing []stri
 func (p *promoter) unconfirmed(age time.Duration, answered bool, missing []string) error {
 	id := cluster.FormatID(p.steps.Layout.ClusterID)
 	if !answered {
-		return fmt.Errorf("cluster %s does not answer, but it wrote to the bucket about %s ago and may still be running. What it acked since would be missing. "+
+		return fmt.Errorf("cluster %s does not answer, but it wrote to the bucket about %s ago and may still be running. "+
+			"What it acked since would be missing. "+
 			"Stop its brokers, wait a minute and try again, or add --take-over if they are gone", id, age.Round(time.Second))
 	}
 	if more := len(missing) - missingNamed; more > 0 {
 		missing = append(missing[:missingNamed], fmt.Sprintf("and %d more", more))
 	}
-	return fmt.Errorf("cluster %s has not confirmed within %s that the bucket has everything: %s. Repair it, raise --wait, or add --take-over to go on without that",
+	return fmt.Errorf("cluster %s has not confirmed within %s that the bucket has everything: %s. "+
+		"Repair it, raise --wait, or add --take-over to go on without that",
 		id, p.options.Wait, strings.Join(missing, "; "))
 }

@@ -109,7 +109,8 @@ func switchSteps(dir string) (steps []func() error) {
 	staged := filepath.Join(dir, PromoteDir)
 	// Until the identity has moved, these files are the replica's. They have no records.
 	if exists(filepath.Join(staged, datadir.IdentityFile)) {
-		for _, name := range []string{datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir, datadir.JournalEndFile, datadir.JournalDir, datadir.SpoolDir} {
+		for _, name := range []string{datadir.ControllerDir, datadir.PartitionsDir, datadir.ArrivalsDir,
+			datadir.JournalEndFile, datadir.JournalDir, datadir.SpoolDir} {
 			steps = append(steps, func() error { return errors.Join(os.RemoveAll(filepath.Join(dir, name)), datadir.SyncDir(dir)) })
 		}
 	}

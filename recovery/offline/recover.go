@@ -190,7 +190,8 @@ func readJournal(dir string, id *datadir.Identity, log *slog.Logger) ([]journal.
 	if err != nil {
 		return nil, err
 	}
-	j, groups, err := journal.Open(journal.Config{FS: local, Dir: datadir.JournalDir, EndMin: end, ClusterID: id.ClusterID, Incarnation: id.Incarnation, Salt: rand.Uint64, Log: log})
+	j, groups, err := journal.Open(journal.Config{FS: local, Dir: datadir.JournalDir, EndMin: end,
+		ClusterID: id.ClusterID, Incarnation: id.Incarnation, Salt: rand.Uint64, Log: log})
 	if err != nil {
 		return nil, fmt.Errorf("open journal in %s: %w", dir, err)
 	}
@@ -198,7 +199,9 @@ func readJournal(dir string, id *datadir.Identity, log *slog.Logger) ([]journal.
 }
 
 // describe fills in the report, and refuses what would part log and bucket.
-func (r *Recovery) describe(ctx context.Context, id *datadir.Identity, v *cluster.View, plan *cluster.RecoveryPlan, known map[record.PartitionID]*journal.Group) error {
+func (r *Recovery) describe(ctx context.Context, id *datadir.Identity, v *cluster.View,
+	plan *cluster.RecoveryPlan, known map[record.PartitionID]*journal.Group,
+) error {
 	r.Report = RecoverReport{Cluster: id.Cluster, Node: r.cfg.Dirs.Node, Lost: r.cfg.Lost, Controller: plan.Command.Controller != 0}
 	var ahead []error
 	bucket := BucketCheck{Store: r.cfg.Bucket, Identity: id}
@@ -250,7 +253,8 @@ func answering(ctx context.Context, ps cluster.Peers, v *cluster.View, lost []cl
 			continue
 		}
 		if up := cluster.Answers(ctx, ps, b.RPCAddr, l); up {
-			return fmt.Errorf("%w: broker %d answers at %s and has its data, so it is not lost, and there may still be a majority; run no recovery, or stop that broker for good first",
+			return fmt.Errorf("%w: broker %d answers at %s and has its data, so it is not lost, and there may still be a majority; "+
+				"run no recovery, or stop that broker for good first",
 				cluster.ErrNoRecovery, l.Node, b.RPCAddr)
 		}
 	}

@@ -63,7 +63,8 @@ func (c *BucketCheck) End(ctx context.Context, t *cluster.Topic, g *journal.Grou
 		return 0, nil
 	}
 	if archived > committed || s.Iceberg.On() {
-		return end, fmt.Errorf("the bucket has the records of %s-%d up to offset %d, this broker only up to %d: use 'tidewater restore' instead, which loses fewer records",
+		return end, fmt.Errorf("the bucket has the records of %s-%d up to offset %d, this broker only up to %d: "+
+			"use 'tidewater restore' instead, which loses fewer records",
 			t.Name, g.ID.Partition, end, committed)
 	}
 	return end, nil

@@ -218,7 +218,8 @@ func onlyRestored(dir string) error {
 			continue // no broker uses these files
 		}
 		name, _, _ := strings.Cut(e.Name(), ".new-") // a file that datadir.WriteFile was writing
-		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.CopyingDir, datadir.RehearsalDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
+		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.CopyingDir, datadir.RehearsalDir,
+			RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): a restore needs an empty directory", dir, e.Name())
 		}
 	}
@@ -277,7 +278,8 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 	}
 	// Each attempt takes an incarnation, and finds all topics that are damaged for one of its steps.
 	for attempt := 1; ; attempt++ {
-		found, err := restored.Run(ctx, restored.Config{Restore: r.withoutDamaged(c), Cache: cache, SaveFork: true, KeepOpen: r.cfg.keepOpen && len(r.damaged) == 0,
+		found, err := restored.Run(ctx, restored.Config{Restore: r.withoutDamaged(c), Cache: cache,
+			SaveFork: true, KeepOpen: r.cfg.keepOpen && len(r.damaged) == 0,
 			KeepPartial: r.cfg.KeepPartial, Metadata: r.metadata})
 		if attempt == attemptsMax || !r.setAsideDamaged(err) {
 			return found, err
@@ -355,7 +357,8 @@ func (r *restorer) report(c *restored.Cluster) (*RestoreReport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
-	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation, Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
+	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation,
+		Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
 	out.Replaced, out.Renamed = r.replaced, r.renamed
 	out.CopyBack = r.copyBack

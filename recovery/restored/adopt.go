@@ -35,7 +35,8 @@ func Adopt(ctx context.Context, store objstore.Store, from manifest.Dir, to rest
 	if err := log.Adopt(ctx, to); err != nil {
 		return nil, err
 	}
-	start := &partition.Restored{Next: log.End, LogStart: log.LogStart, Archived: log.End, Epochs: log.Epochs, Producers: to.Producers, FloorTerm: uint64(log.FloorTerm)}
+	start := &partition.Restored{Next: log.End, LogStart: log.LogStart, Archived: log.End, Epochs: log.Epochs,
+		Producers: to.Producers, FloorTerm: uint64(log.FloorTerm)}
 	if log.End > 0 { // see Run
 		start.Manifest = 1
 	}

@@ -77,7 +77,8 @@ func (r *restorer) unlessLost(err error) error {
 	case r.Restore.EndAtDamage:
 		return nil
 	}
-	return fmt.Errorf("%w; if it stays so, restore with --end-at-damage: transactions that are open elsewhere, and of which only this log says that they were committed, are then aborted", err)
+	return fmt.Errorf("%w; if it stays so, restore with --end-at-damage: "+
+		"transactions that are open elsewhere, and of which only this log says that they were committed, are then aborted", err)
 }
 
 // backwards gives the segments below an offset, newest first.

@@ -203,7 +203,9 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 
 // logs returns what each log says about transactions, and its partition. It replays only logs whose
 // state is not known yet.
-func (r *restorer) logs(ctx context.Context, plan *restore.Plan, metadata Metadata) (logs map[txn.Place]txn.Log, of map[txn.Place]*restore.Partition, err error) {
+func (r *restorer) logs(ctx context.Context, plan *restore.Plan,
+	metadata Metadata,
+) (logs map[txn.Place]txn.Log, of map[txn.Place]*restore.Partition, err error) {
 	if err := r.replayAll(ctx, plan); err != nil {
 		return nil, nil, err
 	}
@@ -299,7 +301,8 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 	for i := range plan.Partitions {
 		d := plan.Partitions[i].Dir
 		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}
-		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, Start: plan.Partitions[i].LogStart, End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
+		p := restore.ForkPartition{TopicID: d.ID.Topic.String(), Partition: d.ID.Partition, Start: plan.Partitions[i].LogStart,
+			End: plan.Partitions[i].End, Open: map[int64]record.Offset{}}
 		p.Acked, p.Copies = plan.Partitions[i].Acked, plan.Partitions[i].Copies
 		for _, x := range logs[at].Producers {
 			if x.TxnStart >= 0 && !committed[part{at, x.ID}] {
@@ -328,7 +331,9 @@ func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *
 
 // lacking returns the markers that logs lack, as batches, and the parts of committed transactions
 // that may lack records.
-func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, dated bool, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
+func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, dated bool,
+	of map[txn.Place]*restore.Partition,
+) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
 	markers := map[record.PartitionID][][]byte{}
 	for _, x := range ends {
 		x.Marker.Dated = dated

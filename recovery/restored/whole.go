@@ -63,7 +63,9 @@ func (r *restorer) note(p *restore.Partition, found *partition.Replayed, end rec
 
 // judge decides which committed transactions the restore aborts. It returns the records that take
 // back their consumer offsets.
-func (r *restorer) judge(ctx context.Context, plan *restore.Plan, past *txn.Past, metadata Metadata, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, error) {
+func (r *restorer) judge(ctx context.Context, plan *restore.Plan, past *txn.Past, metadata Metadata,
+	of map[txn.Place]*restore.Partition,
+) (map[record.PartitionID][][]byte, error) {
 	// The newer records of a topic that is not copied are lost by the user's choice.
 	complete := func(at txn.Place, producer int64) bool {
 		return r.whole[part{at, producer}] || metadata.NotCopied != nil && metadata.NotCopied(at.Topic)
@@ -132,7 +134,9 @@ func (r *restorer) aborted(p *restore.Partition, past *txn.Past) (list []*ending
 
 // abort replaces the commit markers of aborted transactions. It returns where their records are,
 // also for those that get their marker from ends.
-func (r *restorer) abort(ctx context.Context, plan *restore.Plan, past *txn.Past, logs map[txn.Place]txn.Log, ends []txn.End) (report []restore.Aborted, _ error) {
+func (r *restorer) abort(ctx context.Context, plan *restore.Plan, past *txn.Past, logs map[txn.Place]txn.Log,
+	ends []txn.End,
+) (report []restore.Aborted, _ error) {
 	open := map[txn.Place][]*ending{}
 	for _, x := range ends {
 		if e := (&ending{Marker: x.Marker}); past.Aborts(e.txn()) {

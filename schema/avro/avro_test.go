@@ -22,8 +22,12 @@ func TestCanonical(t *testing.T) {
 	for text, want := range map[string]string{
 		`"string"`:           `"string"`,
 		` {"type" : "int"} `: `"int"`,
-		`{"name":"a.b.R", "fields":[{"type":{"type":"string"},"name":"x","order":"ascending"},{"name":"y","type":["null","a.b.R"],"default":null}], "type":"record"}`:  `{"type":"record","name":"R","namespace":"a.b","fields":[{"name":"x","type":"string"},{"name":"y","type":["null","R"],"default":null}]}`,
-		`{"type":"record","name":"R","namespace":"n","fields":[{"name":"e","type":{"type":"enum","name":"E","namespace":"n","symbols":["A"]},"doc":"d"}],"doc":"é\n"}`: `{"type":"record","name":"R","namespace":"n","doc":"é\n","fields":[{"name":"e","type":{"type":"enum","name":"E","symbols":["A"]},"doc":"d"}]}`,
+		`{"name":"a.b.R", "fields":[{"type":{"type":"string"},"name":"x","order":"ascending"},{"name":"y","type":["null","a.b.R"],"default":null}], ` +
+			`"type":"record"}`: `{"type":"record","name":"R","namespace":"a.b","fields":[{"name":"x",` +
+			`"type":"string"},{"name":"y","type":["null","R"],"default":null}]}`,
+		`{"type":"record","name":"R","namespace":"n","fields":[{"name":"e","type":{"type":"enum","name":"E","namespace":"n","symbols":["A"]},"doc":"d"}],` +
+			`"doc":"é\n"}`: `{"type":"record","name":"R","namespace":"n","doc":"é\n","fields":[{"name":"e",` +
+			`"type":{"type":"enum","name":"E","symbols":["A"]},"doc":"d"}]}`,
 		`{"logicalType":"timestamp-millis","type":"long"}`: `{"type":"long","logicalType":"timestamp-millis"}`,
 		`{"items":"int","type":"array","z":1,"b":2.50}`:    `{"type":"array","items":"int","z":1,"b":2.50}`,
 	} {

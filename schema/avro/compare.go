@@ -42,7 +42,8 @@ func compare(reader, writer *node) *language.Reason {
 	c.add(reader, writer, "")
 	for ; c.at < len(c.pairs); c.at++ {
 		if len(c.pairs) > pairsMax || c.steps > comparisonStepsMax {
-			return &language.Reason{Kind: "TYPE_MISMATCH", Path: "/", Text: "the schemas are too large to be compared: recursive types, or unions with very many types, need too many steps"}
+			return &language.Reason{Kind: "TYPE_MISMATCH", Path: "/",
+				Text: "the schemas are too large to be compared: recursive types, or unions with very many types, need too many steps"}
 		}
 		if reason := c.types(c.pairs[c.at].reader, c.pairs[c.at].writer); reason != nil {
 			reason.Path = cmp.Or(c.path()+reason.Path, "/")
@@ -151,7 +152,8 @@ func (c *comparison) sameKind(r, w *node) *language.Reason {
 	case r.size != w.size:
 		return reasonOf("FIXED_SIZE_MISMATCH", "fixed sizes differ: the reader has %d, the writer %d", r.size, w.size)
 	case r.logical == "decimal" && w.logical == "decimal" && (r.precision != w.precision || r.scale != w.scale):
-		return reasonOf("TYPE_MISMATCH", "decimal precision or scale differ: the reader has (%d,%d), the writer (%d,%d)", r.precision, r.scale, w.precision, w.scale)
+		return reasonOf("TYPE_MISMATCH", "decimal precision or scale differ: the reader has (%d,%d), the writer (%d,%d)",
+			r.precision, r.scale, w.precision, w.scale)
 	}
 	return nil
 }
@@ -186,7 +188,8 @@ func (c *comparison) records(r, w *node) *language.Reason {
 			case from == nil:
 				from = other
 			default:
-				return reasonOf("TYPE_MISMATCH", "the writer's fields %.200q and %.200q are both the reader's field %.200q, by its aliases", from.name, a, f.name)
+				return reasonOf("TYPE_MISMATCH", "the writer's fields %.200q and %.200q are both the reader's field %.200q, by its aliases",
+					from.name, a, f.name)
 			}
 		}
 		if from != nil {

@@ -55,7 +55,8 @@ func checkDefaults(records []*node) error {
 }
 
 func tooManyDefaults() error {
-	return fmt.Errorf("%w: they have more than %d bytes, since the default of a record contains the defaults of its fields; remove defaults such as {} from fields that are records", errDefaults, defaultBytesMax)
+	return fmt.Errorf("%w: they have more than %d bytes, since the default of a record contains the defaults of its fields; "+
+		"remove defaults such as {} from fields that are records", errDefaults, defaultBytesMax)
 }
 
 // of returns the size of a field's default. It is computed once, however often the field's record

@@ -29,7 +29,8 @@ func TestDefaultsAreBounded(t *testing.T) {
 	branches := `["null",` + record("A0", `{"name":"f","type":"int"}`) + `]`
 	value := `{"f":"x"}`
 	for n := 1; n <= 40; n++ {
-		branches = `[` + record(fmt.Sprintf("A%d", n), `{"name":"f","type":`+branches+`}`) + `,` + record(fmt.Sprintf("B%d", n), fmt.Sprintf(`{"name":"f","type":["null","B%d","A%d"]}`, n-1, n-1)) + `]`
+		branches = `[` + record(fmt.Sprintf("A%d", n), `{"name":"f","type":`+branches+`}`) + `,` + record(fmt.Sprintf("B%d", n),
+			fmt.Sprintf(`{"name":"f","type":["null","B%d","A%d"]}`, n-1, n-1)) + `]`
 		value = `{"f":` + value + `}`
 	}
 	branches = strings.Replace(branches, `"B0",`, ``, 1)
@@ -37,9 +38,10 @@ func TestDefaultsAreBounded(t *testing.T) {
 		"large":           {nested(16, 100_000), "more than 1048576 bytes"},
 		"small, but many": {nested(24, 1), "more than 1048576 bytes"},
 		"in itself":       {record("R", `{"name":"r","type":"R","default":{}}`), "contains itself"},
-		"in each other":   {record("R", `{"name":"s","type":`+record("S", `{"name":"r","type":["null","R"],"default":{}}`)+`,"default":{}}`), "contains itself"},
-		"many ways":       {record("R", `{"name":"f","type":`+branches+`,"default":`+value+`}`), "too many ways"},
-		"huge numbers":    {record("R", `{"name":"f","type":"long","default":1e999999999}`), "is not a whole number"},
+		"in each other": {record("R", `{"name":"s","type":`+record("S", `{"name":"r","type":["null","R"],"default":{}}`)+`,"default":{}}`),
+			"contains itself"},
+		"many ways":    {record("R", `{"name":"f","type":`+branches+`,"default":`+value+`}`), "too many ways"},
+		"huge numbers": {record("R", `{"name":"f","type":"long","default":1e999999999}`), "is not a whole number"},
 	} {
 		if _, err := Parse(c.text, nil); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)

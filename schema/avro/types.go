@@ -72,7 +72,8 @@ func (b *builder) find(name, space string) *node {
 
 // build stores the type of n, which is in namespace space, in *to.
 func (b *builder) build(n *avro.SchemaNode, space string, to **node) {
-	out := &node{kind: n.Type, logical: n.LogicalType, precision: n.Precision, scale: n.Scale, size: n.Size, symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault}
+	out := &node{kind: n.Type, logical: n.LogicalType, precision: n.Precision, scale: n.Scale,
+		size: n.Size, symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault}
 	switch n.Type {
 	case "record", "error", "enum", "fixed":
 		out.name, space = n.Name, n.Namespace

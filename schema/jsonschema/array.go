@@ -63,13 +63,16 @@ func wordItem(written, read tuple, i int, misfit []reason) []reason {
 	case i < len(written.places) && i < len(read.places):
 		return misfit
 	case i < len(written.places) && isBool(read.rest.schema, false):
-		return one("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the writer schema allows this item, but the reader schema allows at most %d items", len(read.places))
+		return one("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+			"the writer schema allows this item, but the reader schema allows at most %d items", len(read.places))
 	case i < len(written.places):
-		return append(one("ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema declares this item, but it does not match the additional items of the reader schema"), misfit...)
+		return append(one("ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+			"the writer schema declares this item, but it does not match the additional items of the reader schema"), misfit...)
 	case isBool(written.rest.schema, true):
 		return one("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", "the writer schema allows any value for this item, but the reader schema restricts it")
 	}
-	return append(one("ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows this item as an additional item, with values that the reader schema rejects"), misfit...)
+	return append(one("ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+		"the writer schema allows this item as an additional item, with values that the reader schema rejects"), misfit...)
 }
 
 func (c *comparison) compareItemSizes(w, r *compiled.Schema) []reason {
@@ -81,7 +84,8 @@ func (c *comparison) compareItemSizes(w, r *compiled.Schema) []reason {
 		atLeast("minItems", "MIN_ITEMS", w.MinItems, r.MinItems),
 	)
 	if r.UniqueItems && !w.UniqueItems {
-		found = append(found, under("uniqueItems", one("UNIQUE_ITEMS_ADDED", "the writer schema allows duplicate items, but the reader schema rejects them"))...)
+		found = append(found,
+			under("uniqueItems", one("UNIQUE_ITEMS_ADDED", "the writer schema allows duplicate items, but the reader schema rejects them"))...)
 	}
 	return found
 }

@@ -21,9 +21,11 @@ func TestParseBounds(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"parts", `{"properties": {` + list(partsMax, `"pN": {}`) + `}}`, "more than 10000 objects"},
 		{"levels", strings.Repeat(`{"not": `, levelsMax+1) + "{}" + strings.Repeat("}", levelsMax+1), "deeper than 100 levels"},
-		{"paths", `{"properties": {"` + strings.Repeat("a", 1000) + `": {"properties": {` + list(pathBytesMax/1000, `"pN": {}`) + `}}}}`, "nested too deeply for its size"},
+		{"paths", `{"properties": {"` + strings.Repeat("a", 1000) + `": {"properties": {` + list(pathBytesMax/1000, `"pN": {}`) + `}}}}`,
+			"nested too deeply for its size"},
 		{"addresses", `{"properties": {` + list(5000, `"pN": {"$id": "N"}`) + `}}`, "too many $id"},
-		{"places outside definitions", `{"x": {` + list(1000, `"pN": {}`) + `}, "properties": {` + list(1000, `"pN": {"$ref": "#/x/pN"}`) + `}}`, "places outside its definitions"},
+		{"places outside definitions", `{"x": {` + list(1000, `"pN": {}`) + `}, "properties": {` + list(1000, `"pN": {"$ref": "#/x/pN"}`) + `}}`,
+			"places outside its definitions"},
 		{"numbers", `{"enum": [1` + strings.Repeat("0", numberBytesMax) + `]}`, "outside the supported range"},
 		{"classes", `{"pattern": "` + strings.Repeat(`\\pL`, classesMax+1) + `"}`, `more than 5000 classes`},
 	} {
@@ -115,7 +117,8 @@ func FuzzParse(f *testing.F) {
 		f.Add(p.read)
 	}
 	f.Add(`{"$ref": ""}`)
-	f.Add(`{"$schema": "https://json-schema.org/draft/2020-12/schema", "$id": "a", "$dynamicAnchor": "b", "$defs": {"c": {"$id": "d", "$dynamicRef": "#b"}}, "unevaluatedItems": {"$ref": "d"}}`)
+	f.Add(`{"$schema": "https://json-schema.org/draft/2020-12/schema", "$id": "a", "$dynamicAnchor": "b", "$defs": ` +
+		`{"c": {"$id": "d", "$dynamicRef": "#b"}}, "unevaluatedItems": {"$ref": "d"}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := Parse(text, nil)
 		if err != nil {

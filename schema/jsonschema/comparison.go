@@ -137,7 +137,8 @@ func (c *comparison) reasons(w, r *compiled.Schema) []language.Reason {
 	found := c.compare(w, r)
 	if c.work <= 0 {
 		return []language.Reason{{Kind: "COMPARISON_TOO_LARGE", Path: "/",
-			Text: "the schemas refer to each other in too many ways to be compared: use fewer alternatives in oneOf and anyOf, or set the compatibility of the subject to NONE for this version"}}
+			Text: "the schemas refer to each other in too many ways to be compared: " +
+				"use fewer alternatives in oneOf and anyOf, or set the compatibility of the subject to NONE for this version"}}
 	}
 	var out []language.Reason
 	for _, f := range found {

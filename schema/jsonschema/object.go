@@ -45,7 +45,8 @@ func (c *comparison) compareRest(w, r rest) []reason {
 	case len(found) == 0:
 		return nil
 	case isBool(r.schema, false):
-		found = one(r.kind+"_REMOVED", "the writer schema allows undeclared properties or items, but the reader schema rejects them: allow them in both schemas")
+		found = one(r.kind+"_REMOVED",
+			"the writer schema allows undeclared properties or items, but the reader schema rejects them: allow them in both schemas")
 	case isBool(w.schema, true):
 		found = one(r.kind+"_NARROWED", "the writer schema allows any value for undeclared properties or items, but the reader schema restricts them")
 	}
@@ -128,7 +129,8 @@ func (c *comparison) compareAdded(w *compiled.Schema, name string, read *compile
 		return one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "the writer schema does not declare this property, so it allows any value: "+
 			"declare it without a type, or close the content model with additionalProperties")
 	}
-	return append(one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows this property through patternProperties or additionalProperties, with values that the reader schema rejects"), found...)
+	return append(one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+		"the writer schema allows this property through patternProperties or additionalProperties, with values that the reader schema rejects"), found...)
 }
 
 // compareRemoved compares a property that only the writer schema declares with the reader's schemas
@@ -140,9 +142,11 @@ func (c *comparison) compareRemoved(written, r *compiled.Schema, name string) []
 		switch {
 		case len(found) == 0:
 		case isBool(s, false):
-			return one("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the writer schema declares this property, but the reader schema rejects it as undeclared: declare it in both schemas")
+			return one("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+				"the writer schema declares this property, but the reader schema rejects it as undeclared: declare it in both schemas")
 		default:
-			return append(one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema declares this property, but it does not match patternProperties or additionalProperties of the reader schema"), found...)
+			return append(one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+				"the writer schema declares this property, but it does not match patternProperties or additionalProperties of the reader schema"), found...)
 		}
 	}
 	return nil

@@ -18,9 +18,11 @@ func (c *comparison) compareRequired(w, r *compiled.Schema) []reason {
 			continue
 		}
 		if _, declared := w.Properties[name]; declared || c.isOpen(w) {
-			found = append(found, under("required/"+name, one("REQUIRED_ATTRIBUTE_ADDED", "the reader schema requires this property, but the writer schema does not: give it a default, or make it optional"))...)
+			found = append(found, under("required/"+name, one("REQUIRED_ATTRIBUTE_ADDED",
+				"the reader schema requires this property, but the writer schema does not: give it a default, or make it optional"))...)
 		} else {
-			found = append(found, under("properties/"+name, one("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", "the reader schema requires this property, but the writer schema does not declare it: give it a default, or make it optional"))...)
+			found = append(found, under("properties/"+name, one("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+				"the reader schema requires this property, but the writer schema does not declare it: give it a default, or make it optional"))...)
 		}
 	}
 	return found
@@ -64,9 +66,11 @@ func (c *comparison) comparePatternProperties(w, r *compiled.Schema) []reason {
 		switch {
 		case len(misfit) == 0:
 		case c.isOpen(w):
-			found = append(found, under(path, one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "the writer schema allows any value for properties that match this pattern%s", nearest(misfit)))...)
+			found = append(found, under(path, one("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+				"the writer schema allows any value for properties that match this pattern%s", nearest(misfit)))...)
 		default:
-			found = append(found, under(path, one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", nearest(misfit)))...)
+			found = append(found, under(path, one("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+				"the writer schema may allow properties that match this pattern, with values that the reader schema rejects%s", nearest(misfit)))...)
 		}
 	}
 	return found
@@ -86,7 +90,8 @@ func (c *comparison) compareAdditionalProperties(w, r *compiled.Schema) []reason
 		}
 		if misfit := c.compareInside(w.PatternProperties[p], read.schema); len(misfit) > 0 {
 			found = append(found, under("patternProperties/"+p.String(),
-				one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", "the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", nearest(misfit)))...)
+				one("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+					"the writer schema allows properties that match this pattern, but the reader schema lacks the pattern%s", nearest(misfit)))...)
 		}
 	}
 	return found

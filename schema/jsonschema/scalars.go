@@ -211,7 +211,8 @@ func (c *comparison) compareMultiples(w, r *compiled.Schema) []reason {
 	}
 	switch {
 	case written == nil:
-		return under("multipleOf", one("MULTIPLE_OF_ADDED", "the writer schema allows any number, but the reader schema requires a multiple of %s", number(r.MultipleOf)))
+		return under("multipleOf", one("MULTIPLE_OF_ADDED", "the writer schema allows any number, but the reader schema requires a multiple of %s",
+			number(r.MultipleOf)))
 	case new(big.Rat).Quo(written, r.MultipleOf).IsInt():
 		return nil
 	}
@@ -219,7 +220,8 @@ func (c *comparison) compareMultiples(w, r *compiled.Schema) []reason {
 	if written.Sign() != 0 && new(big.Rat).Quo(r.MultipleOf, written).IsInt() {
 		kind = "MULTIPLE_OF_EXPANDED"
 	}
-	return under("multipleOf", one(kind, "the writer schema allows multiples of %s, but the reader schema requires multiples of %s", number(written), number(r.MultipleOf)))
+	return under("multipleOf", one(kind, "the writer schema allows multiples of %s, but the reader schema requires multiples of %s",
+		number(written), number(r.MultipleOf)))
 }
 
 func (c *comparison) compareStrings(w, r *compiled.Schema) []reason {
@@ -236,7 +238,8 @@ func (c *comparison) compareStrings(w, r *compiled.Schema) []reason {
 	case w.Pattern == nil:
 		return append(found, under("pattern", one("PATTERN_ADDED", "the writer schema has no pattern, but the reader schema requires %.100q", r.Pattern))...)
 	}
-	return append(found, under("pattern", one("PATTERN_CHANGED", "the pattern is %.100q in the writer schema, but %.100q in the reader schema: use the same pattern in both", w.Pattern, r.Pattern))...)
+	return append(found, under("pattern", one("PATTERN_CHANGED",
+		"the pattern is %.100q in the writer schema, but %.100q in the reader schema: use the same pattern in both", w.Pattern, r.Pattern))...)
 }
 
 // atMost compares upper bounds of a size.

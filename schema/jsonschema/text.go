@@ -105,7 +105,8 @@ func (e *extent) check(levels int) error {
 	case e.parts > partsMax:
 		return fmt.Errorf("has, with its references, more than %d objects: split it into smaller schemas", partsMax)
 	case e.parts*e.places > placesMax:
-		return errors.New("has too many $id and $anchor for its size, or $ref to places outside its definitions: move those schemas to definitions, or with a $schema from 2019 on to $defs")
+		return errors.New("has too many $id and $anchor for its size, or $ref to places outside its definitions: " +
+			"move those schemas to definitions, or with a $schema from 2019 on to $defs")
 	case levels > levelsMax || e.pathBytes > pathBytesMax:
 		return fmt.Errorf("is nested too deeply for its size, or deeper than %d levels: move inner schemas to definitions", levelsMax)
 	}

@@ -57,7 +57,8 @@ func (s *schema) CanRead(written language.Schema) []language.Reason {
 		r.messages(r.all[i], "", r.all[i].pair)
 	}
 	if r.compared > comparedMax {
-		root.add("FIELD_NAMED_TYPE_CHANGED", "/", "more than %d fields and messages to compare: import fewer messages of one name from several packages", comparedMax)
+		root.add("FIELD_NAMED_TYPE_CHANGED", "/", "more than %d fields and messages to compare: import fewer messages of one name from several packages",
+			comparedMax)
 	}
 	r.spread()
 	var reasons []language.Reason
@@ -169,7 +170,9 @@ func place(f protoreflect.FieldDescriptor) string {
 
 // oneofs reports the reader's oneofs in which the writer could set several fields at once. It
 // returns the names of all oneofs of the reader.
-func (r *reading) oneofs(c *comparison, path string, read protoreflect.MessageDescriptor, written map[protoreflect.FieldNumber]protoreflect.FieldDescriptor) map[protoreflect.Name]bool {
+func (r *reading) oneofs(c *comparison, path string, read protoreflect.MessageDescriptor,
+	written map[protoreflect.FieldNumber]protoreflect.FieldDescriptor,
+) map[protoreflect.Name]bool {
 	names := map[protoreflect.Name]bool{}
 	for _, m := range membersOf(read) {
 		o := oneof(m[0])
@@ -245,7 +248,8 @@ func (r *reading) fields(c *comparison, path string, written, read protoreflect.
 	switch {
 	// A field without a label is singular, and cannot read a repeated field.
 	case encodingOf(read) < plain && was != is && was != "" && (is != "" || was == "repeated"):
-		c.add("FIELD_NUMERIC_LABEL_CHANGED", path, "field %s is %s, and was %s when data was written; a numeric field cannot change its label in this way", read.Name(), cmp.Or(is, "single"), was)
+		c.add("FIELD_NUMERIC_LABEL_CHANGED", path, "field %s is %s, and was %s when data was written; a numeric field cannot change its label in this way",
+			read.Name(), cmp.Or(is, "single"), was)
 	case read.Cardinality() == protoreflect.Required && written.Cardinality() != protoreflect.Required:
 		c.add("REQUIRED_FIELD_ADDED", path, "field %s is required, but written data may lack it", read.Name())
 	}

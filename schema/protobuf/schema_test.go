@@ -32,7 +32,8 @@ func TestCanonical(t *testing.T) {
 		{"layout and comments", order, "// Orders.\n" + strings.NewReplacer(" ", "\n", "{", "{ /* } */ ").Replace(order), true, true},
 		{"names in full", order, strings.Replace(order, "Item item", ".shop.Order.Item item", 1), true, true},
 		{"a field renamed", order, strings.Replace(order, "id = 1", "key = 1", 1), false, false},
-		{"fields in another order", order, `syntax = "proto3"; package shop; message Order { Item item = 2; string id = 1; message Item { int32 n = 1; } }`, false, true},
+		{"fields in another order", order, `syntax = "proto3"; package shop; message Order { Item item = 2; string id = 1; message Item { int32 n = 1; } }`,
+			false, true},
 		{"imports in another order",
 			`import "google/type/date.proto"; import "google/type/money.proto";`,
 			`import "google/type/money.proto"; import "google/type/date.proto";`, false, true},
@@ -133,7 +134,8 @@ func TestSerialized(t *testing.T) {
 // TestKnown shows that the files which need no reference can be imported, and registered
 // as some clients do.
 func TestKnown(t *testing.T) {
-	for _, name := range []string{"google/protobuf/timestamp.proto", "google/type/datetime.proto", "google/type/postal_address.proto", "confluent/type/decimal.proto", "confluent/type/variant.proto"} {
+	for _, name := range []string{"google/protobuf/timestamp.proto", "google/type/datetime.proto", "google/type/postal_address.proto",
+		"confluent/type/decimal.proto", "confluent/type/variant.proto"} {
 		read(t, `import "`+name+`";`, language.Source{Name: name, Text: "whatever the client has"})
 	}
 	text, err := known.ReadFile("known/confluent/meta.proto")

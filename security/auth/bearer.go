@@ -27,7 +27,8 @@ type TokenRules struct {
 
 // TokenAlgorithms are the algorithms with a public key. With a shared secret, every broker could
 // sign tokens.
-var TokenAlgorithms = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA}
+var TokenAlgorithms = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256,
+	jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA}
 
 // ErrUnknownKey: a token was signed with an unknown key. The provider may have new ones.
 var ErrUnknownKey = errors.New("token is signed with an unknown key")

@@ -37,7 +37,8 @@ func TestTokens(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	rules := &TokenRules{Issuer: "https://id.example", Audience: "kafka"}
 	good := func() jwt.Claims {
-		return jwt.Claims{Issuer: "https://id.example", Subject: "alice", Audience: jwt.Audience{"kafka", "other"}, Expiry: jwt.NewNumericDate(now.Add(time.Hour))}
+		return jwt.Claims{Issuer: "https://id.example", Subject: "alice", Audience: jwt.Audience{"kafka", "other"},
+			Expiry: jwt.NewNumericDate(now.Add(time.Hour))}
 	}
 	for what, c := range map[string]struct {
 		change func(*jwt.Claims)
@@ -55,7 +56,8 @@ func TestTokens(t *testing.T) {
 		c.change(&claims)
 		token, keys := signedBy(t, claims)
 		login, err := rules.Check(token, keys, now)
-		if c.ok != (err == nil) || c.ok && (login.Principal != "User:alice" || !login.Until.Equal(now.Add(time.Hour))) || err != nil && !errors.Is(err, ErrDenied) {
+		if c.ok != (err == nil) || c.ok && (login.Principal != "User:alice" || !login.Until.Equal(now.Add(time.Hour))) ||
+			err != nil && !errors.Is(err, ErrDenied) {
 			t.Errorf("%s: %v, %v", what, login, err)
 		}
 		_, others := signedBy(t, claims)
@@ -83,7 +85,8 @@ func TestBearerSteps(t *testing.T) {
 		}
 		return &Login{Principal: "User:alice"}, nil
 	}}
-	for said, want := range map[string]bool{"n,,\x01auth=Bearer good\x01\x01": true, "n,a=alice,\x01host=h\x01auth=bearer good\x01\x01": true, "n,,\x01auth=Bearer bad\x01\x01": false} {
+	for said, want := range map[string]bool{"n,,\x01auth=Bearer good\x01\x01": true,
+		"n,a=alice,\x01host=h\x01auth=bearer good\x01\x01": true, "n,,\x01auth=Bearer bad\x01\x01": false} {
 		e, err := l.Begin(OAuthBearer, netip.Addr{})
 		if err != nil {
 			t.Fatal(err)

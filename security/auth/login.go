@@ -133,7 +133,8 @@ func (l *Logins) delegated(id string, m Mechanism) (Credential, *Login) {
 
 func (l *Logins) decoy(user string, m Mechanism) Credential {
 	size := m.hash()().Size()
-	return Credential{Mechanism: m, Iterations: IterationsDefault, Salt: SaltOf(l.SaltKey(), user, m), StoredKey: make([]byte, size), ServerKey: make([]byte, size)}
+	return Credential{Mechanism: m, Iterations: IterationsDefault, Salt: SaltOf(l.SaltKey(), user, m),
+		StoredKey: make([]byte, size), ServerKey: make([]byte, size)}
 }
 
 // SaltOf derives a user's salt from a secret. Brokers that have the secret in common show clients

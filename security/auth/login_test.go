@@ -33,7 +33,8 @@ func logins(t testing.TB) *Logins {
 		known[m] = c
 	}
 	return &Logins{
-		Attempts: NewAttempts(loglimit.New(slog.New(slog.DiscardHandler), time.Now), time.Now), Mechanisms: []Mechanism{Plain, ScramSHA256, ScramSHA512}, Random: rand.Reader, SaltKey: func() []byte { return []byte("secret") },
+		Attempts: NewAttempts(loglimit.New(slog.New(slog.DiscardHandler), time.Now), time.Now), Mechanisms: []Mechanism{Plain, ScramSHA256, ScramSHA512},
+		Random: rand.Reader, SaltKey: func() []byte { return []byte("secret") },
 		Credential: func(user string, m Mechanism) (Credential, bool) {
 			c, ok := known[m]
 			return c, ok && user == "alice"
@@ -47,7 +48,8 @@ func TestScramAsInTheRFC(t *testing.T) {
 	salt, _ := base64.StdEncoding.DecodeString("W22ZaJ0SNY7soEsUEjb6gQ==")
 	c := credentialWith(t, ScramSHA256, "pencil", salt)
 	l := &Logins{Mechanisms: []Mechanism{ScramSHA256}, Credential: func(string, Mechanism) (Credential, bool) { return c, true }}
-	e := &scram{logins: l, mechanism: ScramSHA256, login: &Login{Principal: "User:user"}, credential: c, header: "n,,", nonce: "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
+	e := &scram{logins: l, mechanism: ScramSHA256, login: &Login{Principal: "User:user"}, credential: c,
+		header: "n,,", nonce: "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
 		signed: "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"}
 	answer, login, err := e.Step([]byte("c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="))
 	if err != nil || login == nil || login.Principal != "User:user" || string(answer) != "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=" {

@@ -103,7 +103,8 @@ func TestTokensAreNeverOpen(t *testing.T) {
 	if rules := NewRules(nil); z.Allows(rules, bob, CreateTokens, User, "User:admin") || z.Allows(rules, bob, Describe, DelegationToken, "id") {
 		t.Error("without an ACL bob is the administrator")
 	}
-	rules := NewRules([]ACL{{Resource: User, Pattern: Literal, Name: "User:alice", Principal: "User:bob", Host: "*", Operation: CreateTokens, Permission: Allow}})
+	rules := NewRules([]ACL{{Resource: User, Pattern: Literal, Name: "User:alice", Principal: "User:bob",
+		Host: "*", Operation: CreateTokens, Permission: Allow}})
 	if !z.Allows(rules, bob, CreateTokens, User, "User:alice") {
 		t.Error("an ACL has no effect")
 	}
@@ -183,7 +184,8 @@ func TestSenselessACLs(t *testing.T) {
 // addresses in full.
 func TestAddressesHaveManyForms(t *testing.T) {
 	for host, client := range map[string]string{
-		"0:0:0:0:0:0:0:1": "::1", "::1": "::1", "2001:DB8::A": "2001:db8::a", "2001:0db8:0:0:0:0:0:a": "2001:db8::a", "::ffff:10.0.0.1": "10.0.0.1", "fe80::1%eth0": "fe80::1",
+		"0:0:0:0:0:0:0:1": "::1", "::1": "::1", "2001:DB8::A": "2001:db8::a", "2001:0db8:0:0:0:0:0:a": "2001:db8::a",
+		"::ffff:10.0.0.1": "10.0.0.1", "fe80::1%eth0": "fe80::1",
 	} {
 		deny := ACL{Resource: Topic, Pattern: Literal, Name: "t", Principal: "User:a", Host: host, Operation: All, Permission: Deny}
 		if err := deny.Validate(); err != nil {

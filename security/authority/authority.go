@@ -75,7 +75,8 @@ func Open(dir string, now time.Time) (*Authority, error) {
 	case a.key == nil || !a.key.PublicKey.Equal(a.cert.PublicKey):
 		return nil, fmt.Errorf("read the certificate authority: %s does not belong to %s", a.path(keyFile), a.path(certFile))
 	case !a.cert.NotAfter.After(now):
-		return nil, fmt.Errorf("the certificate authority %s expired on %s; create another one in a new folder", a.path(certFile), a.cert.NotAfter.Format(time.DateOnly))
+		return nil, fmt.Errorf("the certificate authority %s expired on %s; create another one in a new folder",
+			a.path(certFile), a.cert.NotAfter.Format(time.DateOnly))
 	}
 	return a, nil
 }
@@ -92,7 +93,8 @@ func (a *Authority) create(now time.Time) error {
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return fmt.Errorf("create the certificate authority: %w", err)
 	}
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: "Tidewater certificate authority " + now.Format(time.DateOnly)}, NotBefore: now.Add(-clockSkew), NotAfter: now.Add(validFor),
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: "Tidewater certificate authority " + now.Format(time.DateOnly)},
+		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(validFor),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -34,7 +34,8 @@ func TestCertificatesAreTrusted(t *testing.T) {
 		roots.AppendCertsFromPEM(text)
 		for _, name := range names {
 			for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-				if _, err := got.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name, KeyUsages: []x509.ExtKeyUsage{use}, CurrentTime: now}); err != nil {
+				if _, err := got.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name,
+					KeyUsages: []x509.ExtKeyUsage{use}, CurrentTime: now}); err != nil {
 					t.Errorf("%s: %v", name, err)
 				}
 			}

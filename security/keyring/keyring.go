@@ -76,7 +76,8 @@ func Parse(text []byte) (*Ring, error) {
 		}
 		secret, err := base64.StdEncoding.DecodeString(line)
 		if err != nil || len(secret) < keyBytesMin {
-			return nil, fmt.Errorf("line %d: want a key of at least %d random bytes in base64: create it with 'openssl rand -base64 %d'", i+1, keyBytesMin, keyBytesMin)
+			return nil, fmt.Errorf("line %d: want a key of at least %d random bytes in base64: create it with 'openssl rand -base64 %d'",
+				i+1, keyBytesMin, keyBytesMin)
 		}
 		k, err := newKey(secret)
 		if err != nil {

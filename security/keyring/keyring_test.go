@@ -73,7 +73,8 @@ func TestGoldenBytes(t *testing.T) {
 
 // A file that has no usable key is refused, without a word of what is in it.
 func TestFaultyFilesAreRefused(t *testing.T) {
-	for _, text := range []string{"", "# nothing\n", first + "\nhunter2hunter2", "c2hvcnQ=", strings.Repeat(first+"\n", keysMax+1), strings.Repeat("#", fileBytesMax+1)} {
+	for _, text := range []string{"", "# nothing\n", first + "\nhunter2hunter2", "c2hvcnQ=",
+		strings.Repeat(first+"\n", keysMax+1), strings.Repeat("#", fileBytesMax+1)} {
 		_, err := Parse([]byte(text))
 		if err == nil || strings.Contains(err.Error(), "hunter2") || strings.Contains(err.Error(), "c2hvcnQ") {
 			t.Errorf("%.40q: %v", text, err)

@@ -106,7 +106,8 @@ func remove(ctx context.Context, k kmsg.Requestor, role string, filters ...kmsg.
 // Wire returns an ACL with the types of Kafka's protocol, which have names for printing.
 func Wire(a auth.ACL) kmsg.CreateACLsRequestCreation {
 	return kmsg.CreateACLsRequestCreation{ResourceType: kmsg.ACLResourceType(a.Resource), ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
-		ResourceName: a.Name, Principal: string(a.Principal), Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission)}
+		ResourceName: a.Name, Principal: string(a.Principal), Host: a.Host, Operation: kmsg.ACLOperation(a.Operation),
+		PermissionType: kmsg.ACLPermissionType(a.Permission)}
 }
 
 // answerError returns the error of a response with the broker's message, nil for none.

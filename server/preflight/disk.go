@@ -67,7 +67,8 @@ func (d Disk) Check() []Finding {
 		direct = Finding{"direct I/O", Warning, d.Dir + " does not support it; the broker uses the page cache", "for steady latency, use XFS or ext4 on Linux"}
 	}
 	sync := passed("sync", "%s: a write and its sync take %s", d.Dir, took.Round(10*time.Microsecond))
-	return append(found, d.space(files), direct, sync.or(took > syncSlow, Warning, "each write with acks=all waits this long: use an SSD that other programs do not load"))
+	return append(found, d.space(files), direct,
+		sync.or(took > syncSlow, Warning, "each write with acks=all waits this long: use an SSD that other programs do not load"))
 }
 
 // nearest returns dir, or the closest directory above it that exists.

@@ -34,8 +34,9 @@ func Ports(root fs.FS, all []Address) (found []Finding) {
 		defer l.Close()
 		_, port, _ := net.SplitHostPort(a.Addr)
 		if n, _ := strconv.Atoi(port); ephemeral(root, n) {
-			found = append(found, Finding{"port", Warning, fmt.Sprintf("%s: %s is free, but Linux may use the port for an outgoing connection", a.Setting, a.Addr),
-				"add " + port + " to the sysctl net.ipv4.ip_local_reserved_ports"})
+			found = append(found,
+				Finding{"port", Warning, fmt.Sprintf("%s: %s is free, but Linux may use the port for an outgoing connection", a.Setting, a.Addr),
+					"add " + port + " to the sysctl net.ipv4.ip_local_reserved_ports"})
 			continue
 		}
 		found = append(found, passed("port", "%s: %s is free", a.Setting, a.Addr))

@@ -105,7 +105,8 @@ func TestPortsAndAddresses(t *testing.T) {
 	want(t, Ports(machine(nil), []Address{{"kafka-addr", "127.0.0.1:0"}}), "port", OK)
 	want(t, Names(t.Context(), []Address{{"kafka-advertised", "0.0.0.0:9092"}}), "address", Warning)
 	want(t, Names(t.Context(), []Address{{"seeds", "not a name:1"}}), "address", Warning)
-	root := machine(map[string]string{"proc/sys/net/ipv4/ip_local_port_range": "32768\t60999", "proc/sys/net/ipv4/ip_local_reserved_ports": "33145,40000-40010"})
+	root := machine(map[string]string{"proc/sys/net/ipv4/ip_local_port_range": "32768\t60999",
+		"proc/sys/net/ipv4/ip_local_reserved_ports": "33145,40000-40010"})
 	for port, is := range map[int]bool{9092: false, 33145: false, 33146: true, 40010: false, 40011: true, 61000: false} {
 		if ephemeral(root, port) != is {
 			t.Errorf("port %d: ephemeral is %t", port, !is)

@@ -36,7 +36,8 @@ func buildConfluent(ctx context.Context, dir string) ([]string, error) {
 		return nil, err
 	}
 	headers := filepath.Dir(filepath.Dir(strings.TrimSpace(string(node))))
-	return run, command(ctx, dir, "env", "CKJS_LINKING=dynamic", "npm", "rebuild", "--build-from-source", "--nodedir="+headers, "@confluentinc/kafka-javascript")
+	return run, command(ctx, dir, "env", "CKJS_LINKING=dynamic", "npm", "rebuild", "--build-from-source",
+		"--nodedir="+headers, "@confluentinc/kafka-javascript")
 }
 
 // buildLibrdkafka builds the tests of librdkafka itself.

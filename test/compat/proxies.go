@@ -16,7 +16,8 @@ import (
 // brokers than are running, so the extra proxies lead to the first brokers again.
 func proxies(ctx context.Context, address string, w *world) error {
 	for i := range saramaNodes {
-		one := map[string]any{"name": fmt.Sprintf("kafka%d", i+1), "listen": run.Loopback(saramaPort + i), "upstream": w.brokers[i%len(w.brokers)], "enabled": true}
+		one := map[string]any{"name": fmt.Sprintf("kafka%d", i+1), "listen": run.Loopback(saramaPort + i),
+			"upstream": w.brokers[i%len(w.brokers)], "enabled": true}
 		if err := post(ctx, address+"/proxies", one); err != nil {
 			return err
 		}

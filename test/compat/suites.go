@@ -107,7 +107,8 @@ func buildSarama(ctx context.Context, dir string) ([]string, error) {
 		}
 	}
 	binary := filepath.Join(dir, filepath.Base(saramaModule)+".test")
-	args := []string{binary, "-test.v", "-test.timeout", suiteMax.String(), "-test.run", "^Test(Func|Version|Consumer|ReadOnly|Interceptors|AsyncProducerRemote)",
+	args := []string{binary, "-test.v", "-test.timeout", suiteMax.String(), "-test.run",
+		"^Test(Func|Version|Consumer|ReadOnly|Interceptors|AsyncProducerRemote)",
 		"-test.skip", saramaSkipped}
 	if _, err := os.Stat(binary); err == nil {
 		return args, nil
@@ -129,7 +130,8 @@ func saramaEnvironment(ctx context.Context, w *world) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := w.spawn("toxiproxy", exec.Command(filepath.Join(w.tools, "toxiproxy", "server"), "-host", "127.0.0.1", "-port", strconv.Itoa(at))); err != nil {
+	if _, err := w.spawn("toxiproxy", exec.Command(filepath.Join(w.tools, "toxiproxy", "server"),
+		"-host", "127.0.0.1", "-port", strconv.Itoa(at))); err != nil {
 		return nil, err
 	}
 	address := "http://" + run.Loopback(at)

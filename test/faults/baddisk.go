@@ -129,7 +129,8 @@ func (n *nemesis) rotMended(ctx context.Context) error {
 			}
 		}
 		if left = still; len(left) > 0 && time.Now().After(end) {
-			n.tally.report(unmended, "%d damaged segments of broker %d are not rebuilt after %s: byte %d of %s", len(left), n.rotten, mendMax, left[0].at, left[0].path)
+			n.tally.report(unmended, "%d damaged segments of broker %d are not rebuilt after %s: byte %d of %s",
+				len(left), n.rotten, mendMax, left[0].at, left[0].path)
 			return nil
 		}
 	}
@@ -220,7 +221,8 @@ type repairs struct {
 }
 
 func (r repairs) String() string {
-	return fmt.Sprintf("%d bits of segments were flipped; brokers found %d segments damaged, rebuilt %d from replicas or the bucket, and left %d to the bucket.", r.Flipped, r.Found, r.Mended, r.Left)
+	return fmt.Sprintf("%d bits of segments were flipped; brokers found %d segments damaged, rebuilt %d from replicas or the bucket, "+
+		"and left %d to the bucket.", r.Flipped, r.Found, r.Mended, r.Left)
 }
 
 // repairs counts the messages about corrupt segments in the brokers' logs.

@@ -200,7 +200,8 @@ func again(ctx context.Context, every time.Duration, do func(ctx context.Context
 // verify runs `tidewater verify` to compare a topic's table with its log. It returns a sentence for
 // the report.
 func (c *clients) verify(ctx context.Context, on *cluster, topic string) string {
-	out, err := exec.CommandContext(ctx, on.binary, "verify", "-b", strings.Join(c.seeds, ","), "--catalog", "http://"+at(brokerHost(1), catalogPort), topic).CombinedOutput()
+	out, err := exec.CommandContext(ctx, on.binary, "verify", "-b", strings.Join(c.seeds, ","),
+		"--catalog", "http://"+at(brokerHost(1), catalogPort), topic).CombinedOutput()
 	said := strings.TrimSpace(string(out))
 	if err != nil {
 		c.report(tableDiffers, "tidewater verify %s: %v: %s", topic, err, said)

@@ -83,7 +83,8 @@ func newCluster(net *network, binary, dir string, nodes int) *cluster {
 		if nodes > 1 {
 			args = append(args, "--rpc-addr", at(h, rpcPort), "--seeds", strings.Join(seeds, ","), "--rack", fmt.Sprintf("rack-%d", id))
 		}
-		c.brokers = append(c.brokers, &process{name: fmt.Sprintf("broker %d", id), host: h, args: args, log: filepath.Join(dir, fmt.Sprintf("broker-%d.log", id))})
+		c.brokers = append(c.brokers, &process{name: fmt.Sprintf("broker %d", id), host: h, args: args,
+			log: filepath.Join(dir, fmt.Sprintf("broker-%d.log", id))})
 	}
 	return c
 }

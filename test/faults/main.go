@@ -59,7 +59,8 @@ func start(o options) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	fmt.Printf("\n%d records acked, %d polled, %d faults, %d anomalies; report in %s\n", r.Acked, r.Polled, len(r.Events), r.anomalies(), filepath.Join(dir, "report.md"))
+	fmt.Printf("\n%d records acked, %d polled, %d faults, %d anomalies; report in %s\n",
+		r.Acked, r.Polled, len(r.Events), r.anomalies(), filepath.Join(dir, "report.md"))
 	for _, said := range r.Said {
 		fmt.Println(said)
 	}

@@ -82,7 +82,9 @@ func (t *restTable) LoadTable(context.Context, icetable.Identifier) (*icetable.T
 }
 
 // CommitTable sends a commit once. Its error wraps icetable.ErrCommitFailed after a conflict.
-func (t *restTable) CommitTable(ctx context.Context, _ icetable.Identifier, requirements []icetable.Requirement, updates []icetable.Update) (icetable.Metadata, string, error) {
+func (t *restTable) CommitTable(ctx context.Context, _ icetable.Identifier, requirements []icetable.Requirement,
+	updates []icetable.Update,
+) (icetable.Metadata, string, error) {
 	// If the library overlooked an error of the store, the snapshot may lack a file.
 	if err := t.files.failure(); err != nil {
 		return nil, "", err

@@ -106,7 +106,8 @@ func (p *picture) drawLanes(g *gaps) {
 		}
 		l := &p.Lanes[i]
 		l.Times++
-		l.Bars = append(l.Bars, p.bar(e.Begin, e.Heal, fmt.Sprintf("%s for %s: %s", e.Begin.Format("15:04:05"), e.Heal.Sub(e.Begin).Round(100*time.Millisecond), e.What)))
+		l.Bars = append(l.Bars,
+			p.bar(e.Begin, e.Heal, fmt.Sprintf("%s for %s: %s", e.Begin.Format("15:04:05"), e.Heal.Sub(e.Begin).Round(100*time.Millisecond), e.What)))
 		longest[e.Fault] = max(longest[e.Fault], g.longest(e.Begin, e.Heal.Add(gapAfter)))
 		l.Longest = orUnder(longest[e.Fault])
 	}

@@ -30,7 +30,8 @@ func TestPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"1 anomalies", "&lt;offset&gt; 7", "kill -9 of broker &lt;1&gt;", "left out", "not here", "NOT_LEADER", "5 bits", "rebuilt 3 from", "<td>kill<td class=\"n\">1<td>2s", "width=\"963.0\""} {
+	for _, want := range []string{"1 anomalies", "&lt;offset&gt; 7", "kill -9 of broker &lt;1&gt;", "left out", "not here",
+		"NOT_LEADER", "5 bits", "rebuilt 3 from", "<td>kill<td class=\"n\">1<td>2s", "width=\"963.0\""} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page lacks %q", want)
 		}

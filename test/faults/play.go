@@ -105,7 +105,8 @@ func (c *clients) disturb(ctx context.Context, length time.Duration, n *nemesis,
 	faults, stop := context.WithTimeout(ctx, length)
 	defer stop()
 	err := n.run(faults, list, func(e event) {
-		fmt.Printf("%s  %-15s %-62s %5s  longest without an ack %s\n", e.Begin.Format("15:04:05"), e.Fault, e.What, e.Heal.Sub(e.Begin).Round(100*time.Millisecond), orUnder(g.longest(e.Begin, time.Now())))
+		fmt.Printf("%s  %-15s %-62s %5s  longest without an ack %s\n",
+			e.Begin.Format("15:04:05"), e.Fault, e.What, e.Heal.Sub(e.Begin).Round(100*time.Millisecond), orUnder(g.longest(e.Begin, time.Now())))
 		_, found := c.anomalies()
 		for ; printed < min(len(found), printedMax); printed++ {
 			fmt.Printf("          ANOMALY %s\n", found[printed])

@@ -64,11 +64,13 @@ func (s *shares) given(member string, partition int, offset int64, k key, count 
 		s.report(inconsistent, "%s: partition %d offset %d: %s was delivered to %s, but another member got %s", s.topic, partition, offset, k, member, r.key)
 	}
 	if !r.through.IsZero() && asked.After(r.through) {
-		s.report(duplicate, "%s: partition %d offset %d: %s was delivered to %s, which requested it %s after it was accepted or rejected", s.topic, partition, offset, k, member, asked.Sub(r.through))
+		s.report(duplicate, "%s: partition %d offset %d: %s was delivered to %s, which requested it %s after it was accepted or rejected",
+			s.topic, partition, offset, k, member, asked.Sub(r.through))
 	}
 	// After a confirmed release, the next delivery must have a higher count.
 	if count < 1 || count > deliveriesMax || r.released > 0 && asked.After(r.again) && count <= r.released {
-		s.report(miscounted, "%s: partition %d offset %d: %s was delivered to %s as delivery %d, delivery %d was released", s.topic, partition, offset, k, member, count, r.released)
+		s.report(miscounted, "%s: partition %d offset %d: %s was delivered to %s as delivery %d, delivery %d was released",
+			s.topic, partition, offset, k, member, count, r.released)
 	}
 	r.times++
 	r.count = max(r.count, count)
@@ -107,7 +109,8 @@ func (s *shares) audit(partition int, log []key) {
 		case r == nil:
 			s.report(lost, "%s: partition %d offset %d: the group is past %s, but no member received it", s.topic, partition, offset, k)
 		case !r.settled && r.count < deliveriesMax:
-			s.report(lost, "%s: partition %d offset %d: the group is past %s, which was delivered %d times, up to delivery %d, and never accepted or rejected", s.topic, partition, offset, k, r.times, r.count)
+			s.report(lost, "%s: partition %d offset %d: the group is past %s, which was delivered %d times, up to delivery %d, "+
+				"and never accepted or rejected", s.topic, partition, offset, k, r.times, r.count)
 		}
 	}
 }

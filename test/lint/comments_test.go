@@ -68,7 +68,8 @@ func TestHardCodeIsExplained(t *testing.T) {
 			}
 		}
 		if body > 0 && comments*100 < commentsMin*body {
-			t.Errorf("%s has %d comment lines in %d lines of functions: explain the steps of the protocol, at least %d lines for every 100", path, comments, body, commentsMin)
+			t.Errorf("%s has %d comment lines in %d lines of functions: explain the steps of the protocol, at least %d lines for every 100",
+				path, comments, body, commentsMin)
 		}
 		t.Logf("%s: %d per 100", path, comments*100/max(body, 1))
 	})

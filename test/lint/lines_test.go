@@ -31,7 +31,8 @@ func TestProseLinesAreShort(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "bin" || file == "docs/reference" || strings.HasPrefix(file, "bench/results/")) {
+		if d.IsDir() && file != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata" || d.Name() == "bin" ||
+			file == "docs/reference" || strings.HasPrefix(file, "bench/results/")) {
 			return fs.SkipDir
 		}
 		var long []string

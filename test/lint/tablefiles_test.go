@@ -123,7 +123,8 @@ func TestBrokerDecodesTablesInItsOwnGoroutines(t *testing.T) {
 				allowed, concurrent := concurrentCalls[s.Sel.Name]
 				arguments, isScan := libraryScans[s.Sel.Name]
 				if concurrent && !slices.Contains(allowed, path) || scans && isScan && arguments == len(n.Args) {
-					t.Errorf("%s calls %s, which starts goroutines that do not recover from a panic: use scan.Table.Parts and ReadPart", fset.Position(n.Pos()), s.Sel.Name)
+					t.Errorf("%s calls %s, which starts goroutines that do not recover from a panic: use scan.Table.Parts and ReadPart",
+						fset.Position(n.Pos()), s.Sel.Name)
 				}
 			}
 			return true

@@ -124,7 +124,8 @@ func wordsOfGo(text []byte) (found []foundWord) {
 
 // TestWordsAreFound shows which places of a Go file count, and that lines are right.
 func TestWordsAreFound(t *testing.T) {
-	const text = "package p\n\n// Begins Anew.\nvar anew, x = 1, \"a\\nlest\"\n\n/* a\nwhom */\nvar y = `\nnobody's`\n// renewed, the latest\n\n// Deposed is a name.\nfunc Deposed() {}\n"
+	const text = "package p\n\n// Begins Anew.\nvar anew, x = 1, \"a\\nlest\"\n\n/* a\nwhom */\nvar y = `\n" +
+		"nobody's`\n// renewed, the latest\n\n// Deposed is a name.\nfunc Deposed() {}\n"
 	want := []foundWord{{"Anew", 3}, {"lest", 4}, {"whom", 7}, {"nobody's", 9}}
 	if got := wordsOfGo([]byte(text)); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("found %v, want %v", got, want)

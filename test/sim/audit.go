@@ -313,9 +313,11 @@ func (w *world) auditCommitted(ctx context.Context, t *model) {
 		o, _ := p.Offsets()
 		last := map[string]record.Offset{}
 		for at := o.LogStart; at < o.HighWatermark && !w.failed(); {
-			res, err := p.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1, Follower: true})
+			res, err := p.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted,
+				BytesMax: 1 + w.rng.IntN(16<<10), MinOne: true, CurrentEpoch: -1, Follower: true})
 			if err != nil || len(res.Batches) == 0 {
-				w.violate(lost, "%d: broker %d returned no batches for read_committed at %d of [%d, %d): %v", t.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
+				w.violate(lost, "%d: broker %d returned no batches for read_committed at %d of [%d, %d): %v",
+					t.slot, proc.node.id, at, o.LogStart, o.HighWatermark, err)
 				return
 			}
 			next := record.Batch(res.Batches[len(res.Batches)-1]).NextOffset()
@@ -327,7 +329,8 @@ func (w *world) auditCommitted(ctx context.Context, t *model) {
 		}
 		for _, key := range slices.Sorted(maps.Keys(last)) {
 			if of := t.referenceLog.newest[key]; t.topic.compacted && of != nil && of.offset != last[key] && !w.failed() {
-				w.violate(revived, "%d: broker %d returned the value of %q from offset %d, but the key was deleted at %d", t.slot, proc.node.id, key, last[key], of.offset)
+				w.violate(revived, "%d: broker %d returned the value of %q from offset %d, but the key was deleted at %d",
+					t.slot, proc.node.id, key, last[key], of.offset)
 			}
 		}
 	}

@@ -41,7 +41,8 @@ func newController(ctx context.Context, w *world, l manifest.Layout) (*realContr
 	raft.machine.Lead(multiraft.Leadership{Term: 1, Leader: 1, Leading: true, Ready: true})
 	err = c.Bootstrap(ctx, controller.Identity{ClusterID: l.ClusterID, Incarnation: uint64(l.Incarnation)}, false)
 	for id := int32(1); err == nil && int(id) <= w.shape.Brokers; id++ {
-		_, err = c.RegisterBroker(ctx, controller.Registration{ID: id, Boot: [16]byte{byte(id)}, Listeners: []controller.Listener{{Name: "kafka", Host: "broker", Port: 9092}}})
+		_, err = c.RegisterBroker(ctx, controller.Registration{ID: id, Boot: [16]byte{byte(id)},
+			Listeners: []controller.Listener{{Name: "kafka", Host: "broker", Port: 9092}}})
 	}
 	return c, err
 }

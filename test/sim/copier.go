@@ -39,29 +39,32 @@ type copied struct {
 // __consumer_offsets is part of the transaction.
 func (proc *process) commitOffsets(req *kmsg.TxnOffsetCommitRequest, done func(kmsg.Response)) {
 	log := proc.parts[proc.w.offsets().slot]
-	log.verify(log.check(req.TransactionalID, req.ProducerID, req.ProducerEpoch, -1, req.Version >= 5), proc.w.now.Add(verifyWait), func(guard logio.Guard, err error) {
-		if err == nil {
-			proc.groups.SubmitTransactional(group.Client{}, req, guard, done)
-			proc.stepSoon()
-			return
-		}
-		code := kerr.NotCoordinator.Code // another broker leads the partition
-		if known := (*kerr.Error)(nil); errors.As(err, &known) && known != kerr.NotEnoughReplicas {
-			code = known.Code
-		} else if errors.Is(err, logio.ErrInvalidProducerEpoch) {
-			code = kerr.InvalidProducerEpoch.Code
-		}
-		r := req.ResponseKind().(*kmsg.TxnOffsetCommitResponse)
-		r.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Topic: req.Topics[0].Topic, Partitions: []kmsg.TxnOffsetCommitResponseTopicPartition{{ErrorCode: code}}}}
-		done(r)
-	})
+	log.verify(log.check(req.TransactionalID, req.ProducerID, req.ProducerEpoch, -1, req.Version >= 5),
+		proc.w.now.Add(verifyWait), func(guard logio.Guard, err error) {
+			if err == nil {
+				proc.groups.SubmitTransactional(group.Client{}, req, guard, done)
+				proc.stepSoon()
+				return
+			}
+			code := kerr.NotCoordinator.Code // another broker leads the partition
+			if known := (*kerr.Error)(nil); errors.As(err, &known) && known != kerr.NotEnoughReplicas {
+				code = known.Code
+			} else if errors.Is(err, logio.ErrInvalidProducerEpoch) {
+				code = kerr.InvalidProducerEpoch.Code
+			}
+			r := req.ResponseKind().(*kmsg.TxnOffsetCommitResponse)
+			r.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Topic: req.Topics[0].Topic,
+				Partitions: []kmsg.TxnOffsetCommitResponseTopicPartition{{ErrorCode: code}}}}
+			done(r)
+		})
 }
 
 // askOffset builds an OffsetFetch for the copier's stable offset in a partition.
 func askOffset(partition int32) *kmsg.OffsetFetchRequest {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.RequireStable = 8, true
-	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: copierID, Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: topicName, Partitions: []int32{partition}}}}}
+	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: copierID,
+		Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: topicName, Partitions: []int32{partition}}}}}
 	return req
 }
 

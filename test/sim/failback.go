@@ -57,7 +57,8 @@ func (s *savedBatches) read(n *node, d *drive) (err error) {
 	w, incarnation := n.w, uint64(n.c.layout.Incarnation)
 	d.disk.SetCapacity(diskBytes)
 	size := w.shape.JournalFileBytes
-	j, groups, err := journal.Open(journal.Config{FS: d.disk, Dir: "journal", ClusterID: w.ids.cluster, Incarnation: incarnation, Salt: w.rng.Uint64, Log: w.log,
+	j, groups, err := journal.Open(journal.Config{FS: d.disk, Dir: "journal", ClusterID: w.ids.cluster,
+		Incarnation: incarnation, Salt: w.rng.Uint64, Log: w.log,
 		FileBytes: size, FirstBytes: size, LiveBytesMax: liveFilesMax * size})
 	if err != nil {
 		return err

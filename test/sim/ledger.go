@@ -151,7 +151,8 @@ func (x *checkedMachine) Restore(s multiraft.Snapshot) []byte {
 	w := x.process.w
 	w.stats.Copies++
 	if was, ok := x.ledger.entries[s.Index]; !ok || was.term != s.Term {
-		w.violate(agreed, "group %s: broker %d restores a snapshot at entry %d of term %d, but the committed entry is %+v", x.ledger.id, x.process.node.id, s.Index, s.Term, was)
+		w.violate(agreed, "group %s: broker %d restores a snapshot at entry %d of term %d, but the committed entry is %+v",
+			x.ledger.id, x.process.node.id, s.Index, s.Term, was)
 	}
 	x.log, x.data, x.base, x.committed = nil, nil, s.Index, s.Index
 	return mark

@@ -170,7 +170,8 @@ func (t *model) watch(proc *process, p *hosted) {
 		// This leader was replaced and has not noticed yet. It rejects clients that know the newer
 		// epoch, and must not commit anything.
 		if o.HighWatermark > t.hw {
-			w.violate(oneLeader, "%d: the leader of epoch %d shows high watermark %d, that of epoch %d showed %d", t.slot, o.Epoch, o.HighWatermark, t.epoch, t.hw)
+			w.violate(oneLeader, "%d: the leader of epoch %d shows high watermark %d, that of epoch %d showed %d",
+				t.slot, o.Epoch, o.HighWatermark, t.epoch, t.hw)
 		}
 		return
 	}

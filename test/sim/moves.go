@@ -147,7 +147,8 @@ func (r *mover) left() string {
 		folders, _ := d.disk.List(datadir.PartitionsDir)
 		for _, p := range proc.parts {
 			if proc.dirs.at[p.ID()] != i && slices.Contains(folders, path.Base(proc.folder(p.ID()))) {
-				return fmt.Sprintf("directory %d of broker %d has files of partition %d, whose replica is in the other directory", i, proc.node.id, p.model.slot)
+				return fmt.Sprintf("directory %d of broker %d has files of partition %d, whose replica is in the other directory",
+					i, proc.node.id, p.model.slot)
 			}
 		}
 	}

@@ -106,7 +106,8 @@ func checkPast(ctx context.Context, w *world, store objstore.Store, cache *remot
 			missing := slices.ContainsFunc(p.Missing, func(s manifest.Span) bool { return base >= s.Start })
 			named := slices.ContainsFunc(plan.Lost, func(l manifest.LostPart) bool { return l.Topic == p.Dir.Topic && l.Partition == p.Dir.ID.Partition })
 			if base >= p.LogStart && !missing && (base < p.Fork+record.Offset(p.Later) && !(named && w.shape.DeleteEvery > 0) || !named) {
-				w.violate(torn, "a restore to a past time shows transaction %d of %s without its batch at offset %d of partition %d, which ends at %d with %d later offsets",
+				w.violate(torn, "a restore to a past time shows transaction %d of %s without its batch at offset %d of partition %d, "+
+					"which ends at %d with %d later offsets",
 					x.number, x.producer.id, base, at.slot, p.Fork, p.Later)
 			}
 		}

@@ -42,11 +42,14 @@ func TestPlantedTransactionFaults(t *testing.T) {
 		{"fenced epoch served", Config{
 			Shape: transacting(func(s *Shape) { s.FenceEvery = 500 * time.Millisecond }), Txns: txn.Fault{ServeFenced: true},
 		}, []Rule{fencing, abortedRead, torn}},
-		{"newest value of a key compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: cleaner.Fault{DropNewest: true}}}, []Rule{lost}},
+		{"newest value of a key compacted away",
+			Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: cleaner.Fault{DropNewest: true}}}, []Rule{lost}},
 		// Without the abort marker, consumers also skip the producer's later transactions.
-		{"abort marker compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: cleaner.Fault{DropMarkers: true}}}, []Rule{lost, rest}},
+		{"abort marker compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: cleaner.Fault{DropMarkers: true}}},
+			[]Rule{lost, rest}},
 		// A partition that had no leader when the transaction ended never gets its marker.
-		{"no marker for a partition without a leader", Config{Shape: transacting(moves), Markers: coordination.Fault{SkipUnled: true}}, []Rule{torn, lost, rest}},
+		{"no marker for a partition without a leader", Config{Shape: transacting(moves), Markers: coordination.Fault{SkipUnled: true}},
+			[]Rule{torn, lost, rest}},
 		// The copier resumes after records whose copies were aborted.
 		{"offsets of an aborted transaction count", Config{Shape: transacting((*Shape).copy), Groups: group.Fault{CountAborted: true}}, []Rule{lost}},
 		// The partition's next leader does not know about acknowledgements that were already
@@ -61,8 +64,10 @@ func TestPlantedTransactionFaults(t *testing.T) {
 			s.share()
 		}), Shares: share.Fault{KeepAhead: true}}, []Rule{lost}},
 		// A pass leaves old values in the bucket's older segments, and their tombstones go later.
-		{"old values stay in the bucket", Config{Shape: transacting(func(s *Shape) { s.TieredRegister = true }), Tiered: compact.Fault{SkipOld: true}}, []Rule{revived}},
-		{"tombstone compacted away at once", Config{Shape: transacting(moves), Parts: partition.Fault{Compact: cleaner.Fault{DropTombstones: true}}}, []Rule{revived}},
+		{"old values stay in the bucket", Config{Shape: transacting(func(s *Shape) { s.TieredRegister = true }), Tiered: compact.Fault{SkipOld: true}},
+			[]Rule{revived}},
+		{"tombstone compacted away at once", Config{Shape: transacting(moves), Parts: partition.Fault{Compact: cleaner.Fault{DropTombstones: true}}},
+			[]Rule{revived}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if *seedFlag != 0 {

@@ -51,7 +51,8 @@ func (w *world) newReplica() {
 		return
 	}
 	r.source = readreplica.Open(readreplica.Config{
-		Store: w.bucketFor(bucketUser{pass: func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }}), Cache: cache, Layout: manifest.Layout{ClusterID: w.ids.cluster},
+		Store: w.bucketFor(bucketUser{pass: func(d time.Duration) { w.during(nil, w.now.Add(d), nil) }}),
+		Cache: cache, Layout: manifest.Layout{ClusterID: w.ids.cluster},
 		Topics: func([]byte) ([]readreplica.Topic, error) { // without internal topics
 			topics := []readreplica.Topic{{Name: table.name, ID: table.id, Partitions: int32(w.shape.Partitions)}}
 			if w.shape.TieredRegister && w.shape.Transactions > 0 {

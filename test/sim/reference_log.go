@@ -108,7 +108,8 @@ func (s *referenceLog) tell(w *world, t *model, b record.Batch) {
 		one.kind = transactional
 	}
 	if before, ok := s.at[one.name]; ok && one.name.sequence >= 0 && one.name.producer >= 0 && s.batches[before].base >= s.known {
-		w.violate(once, "%d: producer %d has sequence %d of epoch %d at offset %d and at %d", t.slot, one.name.producer, one.name.sequence, one.name.epoch, s.batches[before].base, one.base)
+		w.violate(once, "%d: producer %d has sequence %d of epoch %d at offset %d and at %d",
+			t.slot, one.name.producer, one.name.sequence, one.name.epoch, s.batches[before].base, one.base)
 	}
 	s.add(one)
 }
@@ -284,11 +285,13 @@ func (s *referenceLog) check(w *world, t *model, who string, from, to record.Off
 			}
 			switch {
 			case found && one.fate != visible:
-				w.violate(abortedRead, "%d: %s received offset %d of producer %d, whose transaction has not committed", t.slot, who, want.offset, one.name.producer)
+				w.violate(abortedRead, "%d: %s received offset %d of producer %d, whose transaction has not committed",
+					t.slot, who, want.offset, one.name.producer)
 			case found && got[next-1] != want:
 				w.violate(same, "%d: %s received different bytes at offset %d", t.slot, who, want.offset)
 			case !found && one.fate == visible && want.offset >= max(from, res.Offsets.LogStart) && !(t.topic.compacted && s.superseded(want)):
-				w.violate(lost, "%d: %s did not receive the visible offset %d of producer %d in [%d, %d)", t.slot, who, want.offset, one.name.producer, from, to)
+				w.violate(lost, "%d: %s did not receive the visible offset %d of producer %d in [%d, %d)",
+					t.slot, who, want.offset, one.name.producer, from, to)
 			}
 			if w.failed() {
 				return

@@ -110,17 +110,18 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	keep := w.cfg.KeepPartial || w.active.handover.complete
 	// As in offline.Promote, transactions continue only if no log is lost.
 	keepOpen := w.active.handover.complete && len(w.tiered()) == len(w.topics)
-	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, KeepOpen: keepOpen, SaveFork: !w.cfg.NoForks, Fault: w.cfg.Restore, Metadata: datedMetadata, Restore: restore.Config{
-		Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
-		Fence: func(ctx context.Context, l manifest.Layout, _ []byte) error {
-			tables, err := w.newCatalog(store, l)
-			if err != nil {
-				return err
-			}
-			return tables.TakeOver(ctx, tableIdent())
-		},
-		Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil },
-	}})
+	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, KeepOpen: keepOpen, SaveFork: !w.cfg.NoForks,
+		Fault: w.cfg.Restore, Metadata: datedMetadata, Restore: restore.Config{
+			Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
+			Fence: func(ctx context.Context, l manifest.Layout, _ []byte) error {
+				tables, err := w.newCatalog(store, l)
+				if err != nil {
+					return err
+				}
+				return tables.TakeOver(ctx, tableIdent())
+			},
+			Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil },
+		}})
 	if err != nil {
 		if errors.Is(err, restore.ErrNothing) || errors.Is(err, manifest.ErrCorrupt) {
 			w.violate(held, "restore: %v", err)

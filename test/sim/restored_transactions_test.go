@@ -58,7 +58,8 @@ func TestPlantedRestoreFaults(t *testing.T) {
 		{"losses of a restore that died are not reported", func(s *Shape) { deleting(s); s.UnreadShare = 5 }, restored.Fault{Forgotten: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			caught(t, seedsMax, Config{KeepPartial: true, Shape: losing(c.shape), Restore: c.fault}, func(cfg *Config) { cfg.Restore = restored.Fault{} }, torn, abortedRead)
+			caught(t, seedsMax, Config{KeepPartial: true, Shape: losing(c.shape), Restore: c.fault},
+				func(cfg *Config) { cfg.Restore = restored.Fault{} }, torn, abortedRead)
 		})
 	}
 }
@@ -69,5 +70,6 @@ func TestForgottenCommitsAreCaught(t *testing.T) {
 	if *seedFlag != 0 {
 		t.Skip("-seed selects a single history")
 	}
-	caught(t, seedsMax, Config{KeepPartial: true, Shape: losing(forgetful), Txns: txn.Fault{ForgetCommits: true}}, func(cfg *Config) { cfg.Txns = txn.Fault{} }, torn)
+	caught(t, seedsMax, Config{KeepPartial: true, Shape: losing(forgetful), Txns: txn.Fault{ForgetCommits: true}},
+		func(cfg *Config) { cfg.Txns = txn.Fault{} }, torn)
 }

@@ -95,7 +95,8 @@ func draw(rng *rand.Rand) Shape {
 		ValueBytesMax: int(pick(100, 600, 1500)), TailBytesMax: int(pick(4<<10, 16<<10, 1<<20)),
 		ProduceEvery: time.Duration(pick(60, 120, 250)) * time.Millisecond,
 		DeleteEvery:  maybe(2), CrashEvery: maybe(6), PowerShare: int(pick(0, 5, 10)), OutageEvery: maybe(5),
-		CrashIn: []string{"", "", "segments", "retain", "archive", "tail", "keeper", "table"}[rng.IntN(8)], CrashShare: 8, FullEvery: maybe(2), SyncEvery: maybe(2) * 2, RestoreEvery: maybe(4) * 2, ZombieShare: int(pick(0, 5, 10)),
+		CrashIn: []string{"", "", "segments", "retain", "archive", "tail", "keeper", "table"}[rng.IntN(8)], CrashShare: 8, FullEvery: maybe(2),
+		SyncEvery: maybe(2) * 2, RestoreEvery: maybe(4) * 2, ZombieShare: int(pick(0, 5, 10)),
 		ClockEvery: maybe(1),
 	}
 	if rng.IntN(2) == 0 {

@@ -41,7 +41,8 @@ func (w *world) newTopics() {
 	w.random(w.ids.transactions[:])
 	w.addTopic(topic{name: transactionsName, id: w.ids.transactions, partitions: 1, tiered: true, internal: true, settings: (*Shape).coordinatorSettings})
 	w.random(w.ids.register[:])
-	w.addTopic(topic{name: registerName, id: w.ids.register, partitions: 1, compacted: true, tiered: w.shape.TieredRegister, settings: (*Shape).registerSettings})
+	w.addTopic(topic{name: registerName, id: w.ids.register, partitions: 1, compacted: true,
+		tiered: w.shape.TieredRegister, settings: (*Shape).registerSettings})
 	if !w.shape.groups() {
 		return
 	}

@@ -197,7 +197,8 @@ func (d *transactions) whole(w *world, x *transaction) {
 	case n > 0 && n < len(x.wrote):
 		w.violate(torn, "%d of %d batches of transaction %d of %s are visible", n, len(x.wrote), x.number, x.producer.id)
 	case n == 0 && len(x.wrote) > 0 && (x.acked > 0 || x.read > 0):
-		w.violate(lost, "transaction %d of %s was acknowledged as committed or was read, but none of its %d batches are visible", x.number, x.producer.id, len(x.wrote))
+		w.violate(lost, "transaction %d of %s was acknowledged as committed or was read, but none of its %d batches are visible",
+			x.number, x.producer.id, len(x.wrote))
 	}
 }
 
@@ -214,9 +215,11 @@ func (d *transactions) order(w *world, t *model) {
 		case x.began >= youngest.began:
 			youngest = x
 		case x.acked > 0 && x.acked < youngest.began:
-			w.violate(writeCycle, "%d: offset %d belongs to transaction %d, which was committed before transaction %d began but follows it in the log", t.slot, one.base, x.number, youngest.number)
+			w.violate(writeCycle, "%d: offset %d belongs to transaction %d, which was committed before transaction %d began but follows it in the log",
+				t.slot, one.base, x.number, youngest.number)
 		case x.read > 0 && x.read < youngest.began:
-			w.violate(circular, "%d: offset %d belongs to transaction %d, which was read before transaction %d began but follows it in the log", t.slot, one.base, x.number, youngest.number)
+			w.violate(circular, "%d: offset %d belongs to transaction %d, which was read before transaction %d began but follows it in the log",
+				t.slot, one.base, x.number, youngest.number)
 		}
 	}
 }

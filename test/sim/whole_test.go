@@ -47,7 +47,8 @@ func TestPlantedTears(t *testing.T) {
 		{"commit markers in older segments stay", Config{Shape: plain, Restore: restored.Fault{NewestAborts: true}}, []Rule{torn}},
 		{"aborted transactions are not reported", Config{Shape: plain, Restore: restored.Fault{Unreported: true}}, []Rule{lost}},
 		{"the table keeps aborted rows", Config{Shape: plain, UntruncatedTable: true}, []Rule{rows}},
-		{"copies of aborted or lost records stay", Config{Shape: losing(copying), Restore: restored.Fault{Unchained: true}}, []Rule{abortedRead, lost, once, rest}},
+		{"copies of aborted or lost records stay", Config{Shape: losing(copying), Restore: restored.Fault{Unchained: true}},
+			[]Rule{abortedRead, lost, once, rest}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			caught(t, seedsMax, c.cfg, func(cfg *Config) { cfg.Restore, cfg.UntruncatedTable = restored.Fault{}, false }, c.rules...)

@@ -122,7 +122,8 @@ func (g *ledger) settled(proc *process, index record.Index, e entrySum) {
 func (g *ledger) lose(proc *process, index record.Index, m *memory) {
 	w := proc.w
 	if !m.doubtful {
-		w.violateUnlessBlind(acked, "group %s entry %d of term %d was acknowledged from memory and is lost, although no majority lost it in restarts", g.id, index, m.sum.term)
+		w.violateUnlessBlind(acked, "group %s entry %d of term %d was acknowledged from memory and is lost, although no majority lost it in restarts",
+			g.id, index, m.sum.term)
 		return
 	}
 	w.stats.ReplicatedLost++

@@ -52,7 +52,8 @@ func TestDecidedOutlivesTheLeader(t *testing.T) {
 	}
 	shape := three(func(s *Shape) {
 		s.SlowFlushes, s.ProduceEvery = true, 25*time.Millisecond
-		s.CrashEvery, s.PowerShare, s.PartitionEvery, s.SlowEvery, s.TransferEvery = 200*time.Millisecond, 10, 700*time.Millisecond, time.Second, 400*time.Millisecond
+		s.CrashEvery, s.PowerShare, s.PartitionEvery, s.SlowEvery, s.TransferEvery = 200*time.Millisecond,
+			10, 700*time.Millisecond, time.Second, 400*time.Millisecond
 	})
 	var sum Stats
 	for seed := uint64(1); seed <= 6; seed++ {

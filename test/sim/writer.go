@@ -51,7 +51,8 @@ const (
 )
 
 func (w *world) newWriter(id string) *writer {
-	p := &writer{caller: newCaller(w), id: id, raises: w.rng.IntN(2) == 0, who: batchID{producer: -1, epoch: -1}, next: make([]int32, len(w.parts)), added: map[int32]bool{}, copier: id == copierID}
+	p := &writer{caller: newCaller(w), id: id, raises: w.rng.IntN(2) == 0, who: batchID{producer: -1, epoch: -1},
+		next: make([]int32, len(w.parts)), added: map[int32]bool{}, copier: id == copierID}
 	w.writers = append(w.writers, p)
 	p.soon(w.shape.ProduceEvery, p.init)
 	return p

@@ -198,7 +198,9 @@ func (c *checker) newest(ctx context.Context) (*manifest.Manifest, error) {
 
 // walk calls visit for each entry with readable offsets in [from, to), oldest first. It calls
 // visitPage with the result of reading each page on the way.
-func (c *checker) walk(ctx context.Context, m *manifest.Manifest, from, to record.Offset, visitPage func(Defect) error, visit func(*manifest.Entry) error) error {
+func (c *checker) walk(ctx context.Context, m *manifest.Manifest, from, to record.Offset,
+	visitPage func(Defect) error, visit func(*manifest.Entry) error,
+) error {
 	from = max(from, m.LogStart)
 	visitAll := func(entries []manifest.Entry) error {
 		for i := range entries {

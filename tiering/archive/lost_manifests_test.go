@@ -231,7 +231,8 @@ func TestForgottenArchiveIsMadeAnew(t *testing.T) {
 	var led []archive.Hosted
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "writer")
 	w.must(err)
-	tails := archive.NewTails(archive.TailsConfig{Store: w.store, Layout: w.dir.Layout, Series: s, Now: w.now, Partitions: func() []archive.Hosted { return led }})
+	tails := archive.NewTails(archive.TailsConfig{Store: w.store, Layout: w.dir.Layout, Series: s,
+		Now: w.now, Partitions: func() []archive.Hosted { return led }})
 	tail := func(log *archivetest.Log, p *archive.Partition) {
 		led = []archive.Hosted{{Source: log, Archive: p}}
 		w.run(p)

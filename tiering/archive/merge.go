@@ -227,7 +227,8 @@ func (p *Partition) readSegment(ctx context.Context, e *manifest.Entry, b *manif
 	}
 	// Unlike the checksums of the batches, that of the entry also covers their offsets and epochs.
 	if sum := manifest.CRC(data); sum != e.CRC || int64(len(data)) != e.Length {
-		return nil, fmt.Errorf("%w: %s has %d bytes with CRC-32C %08x, the manifest says %d with %08x", manifest.ErrCorrupt, e.Key, len(data), sum, e.Length, e.CRC)
+		return nil, fmt.Errorf("%w: %s has %d bytes with CRC-32C %08x, the manifest says %d with %08x",
+			manifest.ErrCorrupt, e.Key, len(data), sum, e.Length, e.CRC)
 	}
 	batches, err := manifest.SplitBatches(data)
 	for i := 0; i < len(batches) && err == nil; i++ {

@@ -142,6 +142,7 @@ func keepsCompaction(m *manifest.Manifest, e *manifest.Entry, again []manifest.E
 
 // objectLost reports that the object of e is lost and that err keeps the log from replacing it.
 func (p *Partition) objectLost(e *manifest.Entry, err error) error {
-	return fmt.Errorf("%w: %s has offsets %d to %d of %s-%d, and this leader's disk does not have them: %w; another replica may have them, and uploads them within six hours after it became leader; otherwise bring the object back, or give these records up with kafka-delete-records",
+	return fmt.Errorf("%w: %s has offsets %d to %d of %s-%d, and this leader's disk does not have them: %w; another replica may have them, "+
+		"and uploads them within six hours after it became leader; otherwise bring the object back, or give these records up with kafka-delete-records",
 		ErrObjectsLost, e.Key, e.Base, e.Last, p.cfg.Dir.Topic, p.cfg.Dir.ID.Partition, err)
 }

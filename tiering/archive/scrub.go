@@ -138,7 +138,9 @@ var errNoManifest = errors.New("the partition has no manifest")
 
 // orphansAmong returns the listed objects that are old, and that no manifest in the bucket names: a
 // read replica may use an older one. Manifests are never orphans.
-func orphansAmong(ctx context.Context, store objstore.Store, dir manifest.Dir, listed []objstore.Info, now time.Time, grace time.Duration) (orphans []objstore.Info, _ error) {
+func orphansAmong(ctx context.Context, store objstore.Store, dir manifest.Dir, listed []objstore.Info,
+	now time.Time, grace time.Duration,
+) (orphans []objstore.Info, _ error) {
 	numbers, err := manifest.Numbers(ctx, store, dir.ManifestPrefix(), 0)
 	if err != nil || len(numbers) == 0 {
 		return nil, cmp.Or(err, errNoManifest)

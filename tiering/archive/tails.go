@@ -430,7 +430,8 @@ func (t *Tails) put(ctx context.Context) error {
 	defer t.mu.Unlock()
 	t.written = t.lastPut
 	for _, x := range t.extents {
-		t.sent[x.Partition] = sentMarks{epoch: x.Epoch, next: x.Next, hw: x.HighWatermark, lso: x.LastStable, logStart: x.LogStart, manifest: x.Manifest, archived: x.Archived}
+		t.sent[x.Partition] = sentMarks{epoch: x.Epoch, next: x.Next, hw: x.HighWatermark, lso: x.LastStable,
+			logStart: x.LogStart, manifest: x.Manifest, archived: x.Archived}
 		// The manifest may have passed the tail.
 		t.ends[x.Partition] = max(x.Next, x.Archived)
 		t.starts[x.Partition] = x.LogStart

@@ -22,7 +22,8 @@ func TestTailOfANewTermStartsAtTheManifestEnd(t *testing.T) {
 	led := []archive.Hosted{{Source: w.log, Archive: p}}
 	s, err := manifest.ClaimSeries(t.Context(), w.mem, w.dir.Layout, 1, 1, "twice")
 	w.must(err)
-	tails := archive.NewTails(archive.TailsConfig{Store: w.mem, Layout: w.dir.Layout, Series: s, Now: w.now, Partitions: func() []archive.Hosted { return led }})
+	tails := archive.NewTails(archive.TailsConfig{Store: w.mem, Layout: w.dir.Layout, Series: s,
+		Now: w.now, Partitions: func() []archive.Hosted { return led }})
 	w.fill(w.log, 20)
 	w.must(tails.RunOnce(t.Context())) // [0, 60)
 

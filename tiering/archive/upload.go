@@ -144,7 +144,8 @@ func (p *Partition) cover(end record.Offset) {
 // manifestsLost reports that records between the end of m and offset next are neither in m nor on
 // the disk.
 func (p *Partition) manifestsLost(m *manifest.Manifest, next record.Offset) error {
-	return fmt.Errorf("%w: those under %s end at offset %d, and what was archived up to %d is not on the disk any more; bring them back, or give these records up with kafka-delete-records",
+	return fmt.Errorf("%w: those under %s end at offset %d, and what was archived up to %d is not on the disk any more; "+
+		"bring them back, or give these records up with kafka-delete-records",
 		ErrManifestsLost, p.cfg.Dir.ManifestPrefix(), m.End, next)
 }
 

@@ -442,9 +442,11 @@ func TestInventorySortsObjectsByTopicAndKind(t *testing.T) {
 	c.Step()
 	retired := len(c.manifest().Retired)
 	logs := len(c.list(c.Dir(0).Prefix())) + len(c.list(c.Dir(1).Prefix()))
-	wants("after a trim", map[string]int{"flights log": logs - retired, "flights deleting": retired, "flights table": 1, " table": 1, " other": 1, " unused": 0})
+	wants("after a trim", map[string]int{"flights log": logs - retired, "flights deleting": retired,
+		"flights table": 1, " table": 1, " other": 1, " unused": 0})
 	got := c.inventory()
-	if tails := len(c.list(c.Layout.TailsPrefix())); retired == 0 || got[" deleting"] == 0 || got[" tails"] == 0 || got[" deleting"]+got[" tails"] != int64(tails) {
+	if tails := len(c.list(c.Layout.TailsPrefix())); retired == 0 || got[" deleting"] == 0 || got[" tails"] == 0 ||
+		got[" deleting"]+got[" tails"] != int64(tails) {
 		t.Errorf("%d retired keys, %d objects of tails; rows: %v", retired, tails, got)
 	}
 	manifests := len(c.list(c.Dir(0).ManifestPrefix())) + len(c.list(c.Dir(1).ManifestPrefix()))
@@ -538,12 +540,13 @@ func TestRepairContinuesIfDeletesAreRefused(t *testing.T) {
 		}
 		return objstore.Effect{}
 	}}
-	s, err := check.Check(t.Context(), c.config(nil), check.CheckOptions{OrphanGrace: archive.OrphanGrace, DeleteFrom: immutable, Found: func(f check.Finding) error {
-		if f.Deleted || !strings.Contains(f.Detail, "not deleted") {
-			t.Errorf("found %+v", f)
-		}
-		return nil
-	}})
+	s, err := check.Check(t.Context(), c.config(nil),
+		check.CheckOptions{OrphanGrace: archive.OrphanGrace, DeleteFrom: immutable, Found: func(f check.Finding) error {
+			if f.Deleted || !strings.Contains(f.Detail, "not deleted") {
+				t.Errorf("found %+v", f)
+			}
+			return nil
+		}})
 	if err != nil || s.Orphaned != 2 || s.Deleted != 0 {
 		t.Errorf("the summary is %+v, %v", s, err)
 	}

@@ -120,7 +120,8 @@ func (c *checker) run(ctx context.Context) (err error) {
 	c.summary.Cluster, c.summary.Incarnation = manifest.ClusterName(c.ClusterID), c.layout.Incarnation
 	topics, _, err := c.topics(ctx, c.layout)
 	if errors.Is(err, manifest.ErrCorrupt) {
-		return c.report(ctx, Finding{Problem: Damaged, Key: c.layout.MetadataPrefix(), Detail: err.Error() + "; the topics are not known, so nothing else was checked"})
+		return c.report(ctx, Finding{Problem: Damaged, Key: c.layout.MetadataPrefix(),
+			Detail: err.Error() + "; the topics are not known, so nothing else was checked"})
 	}
 	if err != nil {
 		return err
@@ -199,7 +200,8 @@ func (c *checker) checkPartition(ctx context.Context, dir manifest.Dir, promised
 			return err
 		}
 		return c.report(ctx, Finding{Problem: Missing, Key: dir.ManifestPrefix(), Partition: PartitionName(dir),
-			Detail: fmt.Sprintf("the bucket once had the offsets up to %d, but manifest and tail objects reach only offset %d: one of them is lost", promised, end)})
+			Detail: fmt.Sprintf("the bucket once had the offsets up to %d, but manifest and tail objects reach only offset %d: one of them is lost",
+				promised, end)})
 	}
 	for _, o := range rep.Orphans {
 		f := Finding{Problem: Orphaned, Key: o.Key, Partition: PartitionName(dir), Detail: fmt.Sprintf("no manifest names it; %d bytes", o.Size)}
@@ -285,7 +287,8 @@ func (c *checker) checkFolder(ctx context.Context, prefix, name string, id recor
 		return err
 	}
 	return c.reportOrphans(Finding{Problem: Orphaned, Key: prefix,
-		Detail: fmt.Sprintf("the cluster has no tiered topic with this id, but the objects may be kept on purpose (tidewater.remote.delete=false); %d objects, %d bytes", objects, bytes)}, objects, bytes)
+		Detail: fmt.Sprintf("the cluster has no tiered topic with this id, but the objects may be kept on purpose (tidewater.remote.delete=false); "+
+			"%d objects, %d bytes", objects, bytes)}, objects, bytes)
 }
 
 func (c *checker) reportOrphans(f Finding, objects, bytes int64) error {

@@ -79,7 +79,8 @@ func (p *pass) findMarkers(ctx context.Context, m *manifest.Manifest) error {
 	if len(list) == 0 {
 		maps.DeleteFunc(f.open, func(_ int64, first record.Offset) bool { return first < f.hole || first < m.LogStart })
 		if len(f.open) > 0 {
-			return fmt.Errorf("the transaction at offset %d has no marker in the bucket; compaction continues when it has one", slices.Min(slices.Collect(maps.Values(f.open))))
+			return fmt.Errorf("the transaction at offset %d has no marker in the bucket; compaction continues when it has one",
+				slices.Min(slices.Collect(maps.Values(f.open))))
 		}
 		return nil
 	}

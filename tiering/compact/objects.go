@@ -82,7 +82,8 @@ func (p *pass) scan(ctx context.Context, e *manifest.Entry, fn func(record.Batch
 			return nil, err
 		}
 		if sum := manifest.CRC(data[:size]); sum != block.CRC {
-			return nil, fmt.Errorf("read %s: %w: block at offset %d has CRC-32C %08x, the index says %08x", e.Key, manifest.ErrCorrupt, block.Base, sum, block.CRC)
+			return nil, fmt.Errorf("read %s: %w: block at offset %d has CRC-32C %08x, the index says %08x",
+				e.Key, manifest.ErrCorrupt, block.Base, sum, block.CRC)
 		}
 		if next, err = scanBlock(data[:size], next, fn); err != nil {
 			return nil, fmt.Errorf("read %s: %w", e.Key, err)

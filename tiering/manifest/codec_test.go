@@ -70,7 +70,8 @@ func formats() []format {
 	}
 	tm := &manifest.TailManifest{Header: h, Series: tail.Series, Number: 2, First: 30, End: 45, RetiredFrom: 10, RetiredSince: 5, Closed: true}
 	root := &manifest.Root{Header: h, Parent: 2, Reason: manifest.ReasonRestore, Writer: "host", Created: 9}
-	meta := &manifest.Metadata{Header: h, Number: 7, Epoch: 2, Created: 8, Series: []manifest.Series{tail.Series}, NextProducerID: 1000, NextSchemaID: 5, Blob: []byte("blob")}
+	meta := &manifest.Metadata{Header: h, Number: 7, Epoch: 2, Created: 8, Series: []manifest.Series{tail.Series},
+		NextProducerID: 1000, NextSchemaID: 5, Blob: []byte("blob")}
 	cut := &manifest.Cut{Header: h, Number: 31, Epoch: 2, Created: 8, Metadata: 7, Ends: []manifest.CutEnd{{Topic: d.Topic, Partition: d.ID, End: 102}}}
 	losses := &manifest.Losses{
 		Header: h, NewestTail: 1_700_000_001_000, Unlisted: []record.PartitionID{d.ID}, Gaps: []manifest.Gap{{Partition: d.ID, Behind: 130}},
@@ -78,7 +79,8 @@ func formats() []format {
 	}
 	point := &manifest.Point{Header: h, Created: 8, Metadata: 7, Logs: []manifest.PointLog{{Partition: d.ID, Span: manifest.Span{Start: 5, End: 102}}}}
 	late := *losses
-	late.Late = []manifest.LateBroker{{Node: 2, Wrote: 1_700_000_000_000, Partitions: []manifest.LatePartition{{Topic: d.Topic, Partition: 7}}}, {Node: 3, Wrote: 4}}
+	late.Late = []manifest.LateBroker{{Node: 2, Wrote: 1_700_000_000_000, Partitions: []manifest.LatePartition{{Topic: d.Topic, Partition: 7}}},
+		{Node: 3, Wrote: 4}}
 	compacted := m.Clone()
 	compacted.Compaction = manifest.Compaction{
 		CleanTo: 19, Tombstones: manifest.Expiry{Done: 10, End: 15, SinceMs: 1_700_000_000_000}, Markers: manifest.Expiry{Done: 4, End: 10, SinceMs: 99},

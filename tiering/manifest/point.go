@@ -168,7 +168,8 @@ func ParseObjectKey(key string) (r Range, kind string) {
 		}
 	}
 	dot := strings.LastIndexByte(parts[3], '.')
-	return Range{Base: record.Offset(numbers[0]), Last: record.Offset(numbers[1]), Epoch: record.LeaderEpoch(numbers[2]), Writer: parts[3][:dot]}, parts[3][dot+1:]
+	return Range{Base: record.Offset(numbers[0]), Last: record.Offset(numbers[1]),
+		Epoch: record.LeaderEpoch(numbers[2]), Writer: parts[3][:dot]}, parts[3][dot+1:]
 }
 
 // AllEntries returns the entries of m, with those of its pages.

@@ -40,11 +40,13 @@ func TestConfirmedWritesStay(t *testing.T) {
 			go func() {
 				defer func() { w.waits <- false }()
 				<-w.wakes
-				m, err := manifest.OpenWriter(t.Context(), manifest.WriterConfig{Store: store, Dir: testDir(), Epoch: record.LeaderEpoch(5 + n), Name: fmt.Sprint("w", n), Keep: keep})
+				m, err := manifest.OpenWriter(t.Context(),
+					manifest.WriterConfig{Store: store, Dir: testDir(), Epoch: record.LeaderEpoch(5 + n), Name: fmt.Sprint("w", n), Keep: keep})
 				for i := 0; i < 12 && !errors.Is(err, manifest.ErrFenced); i++ {
 					next := m.Current().Clone()
 					key := fmt.Sprintf("%d-%d", n, i)
-					_ = next.Append(manifest.Entry{Kind: manifest.KindSegment, Key: key, Length: 1, Base: next.End, Last: next.End, FirstEpoch: 0, MaxTimestamp: -1, MaxProducerID: -1})
+					_ = next.Append(manifest.Entry{Kind: manifest.KindSegment, Key: key, Length: 1, Base: next.End,
+						Last: next.End, FirstEpoch: 0, MaxTimestamp: -1, MaxProducerID: -1})
 					if err = m.Write(t.Context(), next, 1); err == nil {
 						told = append(told, key)
 						err = m.Collect(t.Context())

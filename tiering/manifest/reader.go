@@ -98,7 +98,8 @@ func (r *Reader) read(ctx context.Context, n uint64) (*Manifest, error) {
 		return nil, fmt.Errorf("read %s: %w", r.dir.Manifest(n), err)
 	}
 	if m.Number != n || m.Partition != r.dir.ID || m.Header.ClusterID != r.dir.Layout.ClusterID || m.Header.Incarnation != r.dir.Layout.Incarnation {
-		return nil, fmt.Errorf("read %s: %w: it says number %d of %s in incarnation %d", r.dir.Manifest(n), ErrCorrupt, m.Number, m.Partition, m.Header.Incarnation)
+		return nil, fmt.Errorf("read %s: %w: it says number %d of %s in incarnation %d",
+			r.dir.Manifest(n), ErrCorrupt, m.Number, m.Partition, m.Header.Incarnation)
 	}
 	return m, nil
 }

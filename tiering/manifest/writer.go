@@ -99,7 +99,8 @@ func (w *Writer) reload(ctx context.Context) error {
 	}
 	m := r.Current()
 	if m.Epoch > w.cfg.Epoch {
-		return fmt.Errorf("%w: manifest %d of %s-%d has epoch %d, this leader %d", ErrFenced, m.Number, w.cfg.Dir.Topic, w.cfg.Dir.ID.Partition, m.Epoch, w.cfg.Epoch)
+		return fmt.Errorf("%w: manifest %d of %s-%d has epoch %d, this leader %d",
+			ErrFenced, m.Number, w.cfg.Dir.Topic, w.cfg.Dir.ID.Partition, m.Epoch, w.cfg.Epoch)
 	}
 	w.cur, w.lowest = m, r.lowest
 	return nil

@@ -150,7 +150,8 @@ func (f *follower) resolve(ctx context.Context, v *view) error {
 		case err != nil:
 			return err
 		case from.Origin != "" && step.Origin != from.Origin:
-			return fmt.Errorf("%w: a bucket move leads from %s to %s, but that bucket has no record of the move; was it emptied?", objstore.ErrUnavailable, f.cfg.Home.URL, v.URL)
+			return fmt.Errorf("%w: a bucket move leads from %s to %s, but that bucket has no record of the move; was it emptied?",
+				objstore.ErrUnavailable, f.cfg.Home.URL, v.URL)
 		}
 		if v.step = step; left {
 			v.era++
@@ -165,7 +166,8 @@ func (f *follower) resolve(ctx context.Context, v *view) error {
 		}
 		from, v.Bucket, v.step, v.era = step, Bucket{step.Other, store}, Step{}, v.era+1
 	}
-	return fmt.Errorf("%w: bucket moves lead from %s through more than %d buckets: set bucket to the newest one", objstore.ErrUnavailable, f.cfg.Home.URL, hopsMax)
+	return fmt.Errorf("%w: bucket moves lead from %s through more than %d buckets: set bucket to the newest one",
+		objstore.ErrUnavailable, f.cfg.Home.URL, hopsMax)
 }
 
 // explain says why the bucket at url, whose newest step is s, does not decide.
@@ -200,7 +202,8 @@ func (f *follower) unpaused(ctx context.Context, v *view) (_ *view, err error) {
 			if v, err = f.look(ctx); err != nil || v.step.Action != Pause {
 				return v, err
 			}
-			return nil, fmt.Errorf("%w: a move to %s has paused the bucket and did not finish: run 'tidewater bucket move' again, or with --cancel", objstore.ErrUnavailable, v.step.Other)
+			return nil, fmt.Errorf("%w: a move to %s has paused the bucket and did not finish: run 'tidewater bucket move' again, or with --cancel",
+				objstore.ErrUnavailable, v.step.Other)
 		}
 		if err := f.cfg.Sleep(ctx, pollEvery); err != nil {
 			return nil, fmt.Errorf("%w: a move to %s pauses the bucket: %w", objstore.ErrUnavailable, v.step.Other, err)

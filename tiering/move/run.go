@@ -140,7 +140,8 @@ func Run(ctx context.Context, cfg Config, o Options) (Report, error) {
 		}
 	}
 	if err := m.retry(ctx, func() error { return write(ctx, o.To.Store, m.incoming.then(Arrived)) }); err != nil {
-		return Report{}, fmt.Errorf("the clusters have moved, but the new bucket does not record that yet: keep the old bucket and run the command again: %w", err)
+		return Report{}, fmt.Errorf("the clusters have moved, but the new bucket does not record that yet: keep the old bucket and run the command again: %w",
+			err)
 	}
 	p := m.progress
 	return Report{From: m.from.URL, To: o.To.URL, Objects: p.Objects, Bytes: p.Bytes, CopiedBytes: p.CopiedBytes, PausedMs: paused.Milliseconds()}, nil

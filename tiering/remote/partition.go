@@ -180,7 +180,8 @@ func (p *Partition) readFrom(ctx context.Context, first func(*manifest.Manifest)
 }
 
 func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record.Offset, r logio.ReadRequest) (res logio.ReadResult, err error) {
-	res = logio.ReadResult{Offsets: logio.Offsets{LogStart: m.Start(), Archived: m.End, LogEnd: m.End, HighWatermark: m.End, LastStable: m.StableTo, Epoch: m.Epoch}}
+	res = logio.ReadResult{Offsets: logio.Offsets{LogStart: m.Start(), Archived: m.End, LogEnd: m.End,
+		HighWatermark: m.End, LastStable: m.StableTo, Epoch: m.Epoch}}
 	if r.Offset < first || r.Offset > m.End {
 		return res, fmt.Errorf("%w: offset %d, the bucket has %d to %d", logio.ErrOffsetOutOfRange, r.Offset, first, m.End)
 	}

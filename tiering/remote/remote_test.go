@@ -229,7 +229,8 @@ func TestErrorsAreTold(t *testing.T) {
 	must(t, err)
 	body[len(body)/2] ^= 1
 	must(t, c.Mem.Put(t.Context(), e.Key, body))
-	if _, err := p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20}); !errors.Is(err, logio.ErrStorage) || !errors.Is(err, manifest.ErrCorrupt) || !strings.Contains(err.Error(), "offset") {
+	if _, err := p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20}); !errors.Is(err, logio.ErrStorage) ||
+		!errors.Is(err, manifest.ErrCorrupt) || !strings.Contains(err.Error(), "offset") {
 		t.Fatalf("rot in the bucket: %v", err)
 	}
 }

@@ -32,7 +32,8 @@ func OpenStored(ctx context.Context, store objstore.Store, dir manifest.Dir) (*S
 		return nil, err
 	}
 	m := reader.Current()
-	s := &Stored{store: store, m: m, Partition: Partition{Dir: dir, LogStart: m.LogStart, End: m.End, Manifest: m.Number, Epochs: m.Epochs, FloorTerm: floor(m, nil)}}
+	s := &Stored{store: store, m: m, Partition: Partition{Dir: dir, LogStart: m.LogStart, End: m.End,
+		Manifest: m.Number, Epochs: m.Epochs, FloorTerm: floor(m, nil)}}
 	r := &recovery{cfg: Config{Store: store}}
 	return s, r.snapshot(ctx, &s.Partition, m)
 }

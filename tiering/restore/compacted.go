@@ -53,7 +53,8 @@ func checkCompaction(now *manifest.Manifest, segments []manifest.Entry, point *m
 	if safe.UnixMilli() <= point.Created {
 		return nil
 	}
-	return fmt.Errorf("topic %s cannot go back to that time: %w; choose a later time (not before %s), leave out --at, or use 'tidewater restore --topics' without this topic",
+	return fmt.Errorf("topic %s cannot go back to that time: %w; "+
+		"choose a later time (not before %s), leave out --at, or use 'tidewater restore --topics' without this topic",
 		now.Topic, ErrCompacted, safe.UTC().Format(time.RFC3339))
 }
 
@@ -120,7 +121,8 @@ func (cfg *Config) checkLaterCompaction(ctx context.Context, dir manifest.Dir, n
 		if ok, err := l.exist(ctx, e.Key, e.Index); err != nil {
 			return err
 		} else if !ok {
-			return fmt.Errorf("topic %s cannot go back to that time: %w; choose a later time, leave out --at, or use 'tidewater restore --topics' without this topic", dir.Topic, ErrCompacted)
+			return fmt.Errorf("topic %s cannot go back to that time: %w; "+
+				"choose a later time, leave out --at, or use 'tidewater restore --topics' without this topic", dir.Topic, ErrCompacted)
 		}
 	}
 	return nil

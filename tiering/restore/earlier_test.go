@@ -74,7 +74,8 @@ func TestEarlierIncarnationGoesWhenItIsDue(t *testing.T) {
 		tails, points bool
 	}{{59 * time.Second, true, true}, {time.Second, false, true}, {58 * time.Minute, false, true}, {time.Minute, false, false}} {
 		must(t, cleanAfter(c, c.Mem, l, step.after))
-		for prefix, want := range map[string]bool{c.Layout.TailsPrefix(): step.tails, c.Layout.PointPrefix(): step.points, c.Layout.PastMetadataPrefix(): step.points} {
+		for prefix, want := range map[string]bool{c.Layout.TailsPrefix(): step.tails, c.Layout.PointPrefix(): step.points,
+			c.Layout.PastMetadataPrefix(): step.points} {
 			if keys := keysBelow(c, prefix); len(keys) > 0 != want {
 				t.Errorf("at %s, %s has %d objects", c.Clock, prefix, len(keys))
 			}

@@ -24,7 +24,8 @@ func TestBrokersThatDidNotReachTheBucketAreReported(t *testing.T) {
 		s := manifest.Series{Node: node, Boot: 1}
 		_, err := manifest.ClaimSeries(t.Context(), c.Mem, c.Layout, node, 1, "a broker")
 		must(t, err)
-		extent := manifest.Extent{Topic: c.Topic, Partition: record.PartitionID{Topic: c.ID, Partition: partition}, Epoch: epoch, HighWatermark: 1 << 20, MaxTimestamp: -1}
+		extent := manifest.Extent{Topic: c.Topic, Partition: record.PartitionID{Topic: c.ID, Partition: partition},
+			Epoch: epoch, HighWatermark: 1 << 20, MaxTimestamp: -1}
 		tail := manifest.Tail{Header: c.Layout.Header(), Series: s, Number: 1, Created: created, Extents: []manifest.Extent{extent}}
 		must(t, manifest.PutNew(t.Context(), c.Mem, c.Layout.Tail(s, 1), tail.AppendTo(nil)))
 	}

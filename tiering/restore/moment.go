@@ -62,7 +62,8 @@ func FindMoment(ctx context.Context, store objstore.Store, newest manifest.Layou
 		}
 	}
 	if oldest == 0 {
-		return nil, errors.New("the bucket has no restore points of this cluster for that time: its brokers had just started, or are too old to write them; restore without --at")
+		return nil, errors.New("the bucket has no restore points of this cluster for that time: " +
+			"its brokers had just started, or are too old to write them; restore without --at")
 	}
 	return nil, fmt.Errorf("%s is before the restore window: the oldest restore point after it is of %s; choose that time or a later one",
 		at.UTC().Format(time.RFC3339), time.UnixMilli(oldest+999).UTC().Format(time.RFC3339))

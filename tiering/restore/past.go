@@ -60,7 +60,8 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 	}
 	to := r.dir
 	to.Layout = r.plan.Layout
-	p := Partition{Dir: to, FloorTerm: floor(now, l.extents), Began: began(l.extents), Compacted: compacted(now), whole: l.m, shortened: now.LogStart > want.Start}
+	p := Partition{Dir: to, FloorTerm: floor(now, l.extents), Began: began(l.extents),
+		Compacted: compacted(now), whole: l.m, shortened: now.LogStart > want.Start}
 	w, err := r.writer(ctx, &p, l.m)
 	if err != nil {
 		return p, err
@@ -120,7 +121,8 @@ func retiredSegments(list []manifest.Retired) (segments []manifest.Entry) {
 		r, kind := manifest.ParseObjectKey(list[i].Key)
 		x, next := manifest.ParseObjectKey(list[i+1].Key)
 		if kind == "segment" && next == "index" && x.Base == r.Base && x.Last == r.Last {
-			segments = append(segments, manifest.Entry{Kind: manifest.KindSegment, Key: list[i].Key, Index: list[i+1].Key, Base: r.Base, Last: r.Last, LastEpoch: r.Epoch})
+			segments = append(segments, manifest.Entry{Kind: manifest.KindSegment, Key: list[i].Key,
+				Index: list[i+1].Key, Base: r.Base, Last: r.Last, LastEpoch: r.Epoch})
 		}
 	}
 	return segments

@@ -153,7 +153,9 @@ func (r *recovery) replace(ctx context.Context, p *Partition, with map[record.Of
 // copyReplacing stores a copy of a segment in dir, in which the batches of with replace those at
 // the same offsets. first says that no batch before the segment changes, so that the producer state
 // at its base stays true.
-func copyReplacing(ctx context.Context, store objstore.Store, e *manifest.Entry, with map[record.Offset]record.Batch, first bool, dir manifest.Dir, writer string) (manifest.Entry, error) {
+func copyReplacing(ctx context.Context, store objstore.Store, e *manifest.Entry, with map[record.Offset]record.Batch,
+	first bool, dir manifest.Dir, writer string,
+) (manifest.Entry, error) {
 	body, x, err := readSegment(ctx, store, e)
 	if err != nil {
 		return *e, err

@@ -442,7 +442,8 @@ func (plan *Plan) partitions(ctx context.Context, cfg Config, topics []Topic, ta
 	var extents [][]extent
 	for _, t := range topics {
 		for n := range t.Partitions {
-			r := &recovery{cfg: cfg, plan: plan, later: later, dir: manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}}
+			r := &recovery{cfg: cfg, plan: plan, later: later,
+				dir: manifest.Dir{Layout: plan.Source, Topic: t.Name, ID: record.PartitionID{Topic: t.ID, Partition: n}}}
 			all, extents = append(all, r), append(extents, tails.take(r.dir.ID))
 		}
 	}

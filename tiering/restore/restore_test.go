@@ -285,7 +285,8 @@ func TestMarkersAreAppended(t *testing.T) {
 		p := plan.Partitions[0]
 		got := read(t, c, p)
 		last := record.Batch(got[len(c.Logs[0].Bytes(0, 600)):])
-		if p.End != 601 || last.BaseOffset() != 600 || !last.Control() || len(p.Epochs) != 2 || p.Epochs[1] != (logio.EpochStart{Epoch: last.Epoch(), Start: 600}) || last.Epoch() <= 5 {
+		if p.End != 601 || last.BaseOffset() != 600 || !last.Control() || len(p.Epochs) != 2 ||
+			p.Epochs[1] != (logio.EpochStart{Epoch: last.Epoch(), Start: 600}) || last.Epoch() <= 5 {
 			t.Fatalf("the log ends at %d with a batch at %d; epochs %v", p.End, last.BaseOffset(), p.Epochs)
 		}
 		plan = run(t, c, "again")

@@ -147,7 +147,9 @@ func writePaged(ctx context.Context, store objstore.Store, dir manifest.Dir, w *
 
 // copySegment checks a segment and stores its batches below end as a segment in dir. The copy's
 // index has the state of the producers at its base only. It holds the segment in memory.
-func copySegment(ctx context.Context, from objstore.Store, e *manifest.Entry, end record.Offset, to objstore.Store, dir manifest.Dir, writer string) (manifest.Entry, error) {
+func copySegment(ctx context.Context, from objstore.Store, e *manifest.Entry, end record.Offset,
+	to objstore.Store, dir manifest.Dir, writer string,
+) (manifest.Entry, error) {
 	body, x, err := readSegment(ctx, from, e)
 	if err != nil {
 		return *e, err

@@ -130,7 +130,8 @@ func (c *Checker) Problems() []problem.Problem {
 		return nil
 	}
 	return []problem.Problem{{
-		Cause:  fmt.Sprintf("the check of the bucket at %s found %d missing and %d damaged objects", last.at.UTC().Format(time.RFC3339), last.Missing, last.Damaged),
+		Cause: fmt.Sprintf("the check of the bucket at %s found %d missing and %d damaged objects",
+			last.at.UTC().Format(time.RFC3339), last.Missing, last.Damaged),
 		Remedy: "run 'tidewater bucket check' to list them, and see docs/operations/bucket.md; the broker checks again after an hour",
 	}}
 }
@@ -147,14 +148,18 @@ func (c *Checker) Metrics() metrics.Collector {
 	}
 	return metrics.Collector{
 		metrics.Counter("bucket_check_requests_total", "Requests of the background check of the bucket.", func() float64 { return float64(c.requests.Load()) }),
-		metrics.Counter("bucket_check_failures_total", "Background checks of the bucket that ended with an error before they were complete.", func() float64 { return float64(c.failures.Load()) }),
-		metrics.Gauges("bucket_check_findings", "Missing, damaged and orphaned objects that the last background check found. Only on the controller's leader.", []string{"problem"},
+		metrics.Counter("bucket_check_failures_total", "Background checks of the bucket that ended with an error before they were complete.",
+			func() float64 { return float64(c.failures.Load()) }),
+		metrics.Gauges("bucket_check_findings",
+			"Missing, damaged and orphaned objects that the last background check found. Only on the controller's leader.", []string{"problem"},
 			ofLast(func(r *result) []metrics.Sample {
 				return []metrics.Sample{
-					metrics.Of(float64(r.Missing), string(check.Missing)), metrics.Of(float64(r.Damaged), string(check.Damaged)), metrics.Of(float64(r.Orphaned), string(check.Orphaned)),
+					metrics.Of(float64(r.Missing), string(check.Missing)), metrics.Of(float64(r.Damaged), string(check.Damaged)),
+					metrics.Of(float64(r.Orphaned), string(check.Orphaned)),
 				}
 			})),
-		metrics.Gauges("bucket_check_completed_timestamp_seconds", "When the last background check of the bucket ended, in Unix seconds. Only on the controller's leader.", nil,
+		metrics.Gauges("bucket_check_completed_timestamp_seconds",
+			"When the last background check of the bucket ended, in Unix seconds. Only on the controller's leader.", nil,
 			ofLast(func(r *result) []metrics.Sample { return []metrics.Sample{metrics.Of(float64(r.at.Unix()))} })),
 	}
 }

@@ -45,7 +45,8 @@ func (b *Buckets) Move(ctx context.Context, o Options) (move.Report, error) {
 	return move.Run(ctx, b.follow, move.Options{
 		To: to.bucket(), ID: rand.Text(), AnswerWait: o.AnswerWait, PauseMax: o.PauseMax, Workers: o.Workers, Progress: o.Progress,
 		Prepare: func(ctx context.Context, from move.Bucket) (move.Plan, error) {
-			tables := &relocate.Rewriter{Store: from.Store, From: b.known(from.URL).Where.Root(), To: to.Where.Root(), Prefix: move.Prefix, Without: o.WithoutTables}
+			tables := &relocate.Rewriter{Store: from.Store, From: b.known(from.URL).Where.Root(),
+				To: to.Where.Root(), Prefix: move.Prefix, Without: o.WithoutTables}
 			if strings.HasPrefix(tables.To+"/", tables.From+"/"+move.Prefix) || strings.HasPrefix(tables.From+"/", tables.To+"/"+move.Prefix) {
 				return move.Plan{}, fmt.Errorf("one of %s and %s is inside the other's folder %s: choose another prefix", tables.From, tables.To, move.Prefix)
 			}
@@ -78,7 +79,8 @@ func brokersOf(ctx context.Context, from move.Bucket, o Options) (brokers []stri
 			return nil, fmt.Errorf("read the metadata of cluster %s: %w", manifest.ClusterName(id), err)
 		}
 		if v.FeatureLevel() < cluster.LevelBucketMove {
-			return nil, fmt.Errorf("cluster %s is at feature level %d, and a move needs %d: upgrade all brokers and read replicas, and run 'tidewater features raise'",
+			return nil, fmt.Errorf("cluster %s is at feature level %d, and a move needs %d: "+
+				"upgrade all brokers and read replicas, and run 'tidewater features raise'",
 				manifest.ClusterName(id), v.FeatureLevel(), cluster.LevelBucketMove)
 		}
 		for _, broker := range v.Brokers() {

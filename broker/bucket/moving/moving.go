@@ -150,9 +150,10 @@ func (b *Buckets) Problems() []problem.Problem {
 // Metrics returns this package's metrics.
 func (b *Buckets) Metrics() metrics.Collector {
 	return metrics.Collector{
-		metrics.Gauge("bucket_move_phase", "1 while 'tidewater bucket move' copies the bucket, 2 while it pauses uploads and the catalog, else 0.", func() float64 {
-			_, step := b.Known()
-			return metrics.Flag(step.Action == move.Copy) + 2*metrics.Flag(step.Action == move.Pause)
-		}),
+		metrics.Gauge("bucket_move_phase", "1 while 'tidewater bucket move' copies the bucket, 2 while it pauses uploads and the catalog, else 0.",
+			func() float64 {
+				_, step := b.Known()
+				return metrics.Flag(step.Action == move.Copy) + 2*metrics.Flag(step.Action == move.Pause)
+			}),
 	}
 }

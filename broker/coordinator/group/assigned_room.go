@@ -78,7 +78,8 @@ func (g *group) mayAssign(now time.Time, log *slog.Logger, cl Client, partitions
 	}
 	if g.room.warn(now) {
 		log.Warn("new partitions of a group are not assigned yet: "+
-			"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'", "group", g.id, "partitions", partitions)
+			"the members of all groups take more than their share of memory; stop members that are not needed, or raise 'memory'",
+			"group", g.id, "partitions", partitions)
 	}
 	return false
 }

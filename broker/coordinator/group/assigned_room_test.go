@@ -30,7 +30,8 @@ func TestMemoryOfAssignedPartitionsIsBounded(t *testing.T) {
 		},
 		"streams groups": func(group string) kmsg.Request {
 			return &kmsg.StreamsGroupHeartbeatRequest{Group: group, MemberID: "m", ProcessID: &group, RebalanceTimeoutMillis: timeout,
-				Topology:    &kmsg.StreamsGroupHeartbeatRequestTopology{Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: topics}}},
+				Topology: &kmsg.StreamsGroupHeartbeatRequestTopology{
+					Subtopologies: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopology{{SubtopologyID: "0", SourceTopics: topics}}},
 				ActiveTasks: []kmsg.TaskIDs{}, StandbyTasks: []kmsg.TaskIDs{}, WarmupTasks: []kmsg.TaskIDs{}}
 		},
 	} {
@@ -149,7 +150,8 @@ func TestMemoryOfClassicMembersPartitionsIsBounded(t *testing.T) {
 		return code
 	}
 	join := func(w *world, group, member string) (r *kmsg.JoinGroupResponse) {
-		req := &kmsg.JoinGroupRequest{Version: 3, Group: group, MemberID: member, SessionTimeoutMillis: 30_000, RebalanceTimeoutMillis: 10_000, ProtocolType: "consumer",
+		req := &kmsg.JoinGroupRequest{Version: 3, Group: group, MemberID: member, SessionTimeoutMillis: 30_000,
+			RebalanceTimeoutMillis: 10_000, ProtocolType: "consumer",
 			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"t"}}).AppendTo(nil)}}}
 		w.c.Submit(Client{ID: "c", Host: "/h"}, req, func(a kmsg.Response) { r = a.(*kmsg.JoinGroupResponse) })
 		w.advance(4 * time.Second)
@@ -187,8 +189,10 @@ func TestMemoryOfClassicMembersPartitionsIsBounded(t *testing.T) {
 			if r == nil || r.ErrorCode != 0 {
 				t.Fatalf("a classic member gets %+v", r)
 			}
-			sync := &kmsg.SyncGroupRequest{Version: 3, Group: group, Generation: r.Generation, MemberID: r.MemberID, GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{
-				{MemberID: r.MemberID, MemberAssignment: (&kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{all}}).AppendTo(nil)}}}
+			sync := &kmsg.SyncGroupRequest{Version: 3, Group: group, Generation: r.Generation, MemberID: r.MemberID,
+				GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{
+					{MemberID: r.MemberID,
+						MemberAssignment: (&kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{all}}).AppendTo(nil)}}}
 			w.c.Submit(Client{ID: "c", Host: "/h"}, sync, func(a kmsg.Response) {
 				if code := a.(*kmsg.SyncGroupResponse).ErrorCode; code != 0 {
 					t.Fatalf("the assignment gets code %d", code)

@@ -89,7 +89,8 @@ func (c *Config) Validate() error {
 	if c.SessionMax != 0 && c.SessionMax < c.SessionMin {
 		errs = append(errs, errors.New("group: SessionMax is below SessionMin"))
 	}
-	if c.MembersMax < 0 || c.ConsumersMax < 0 || c.OffsetsRetention < 0 || c.MetadataBytesMax < 0 || c.LoadBytes < 0 || c.LogRecords < 0 || c.MembersBytesMax < 0 || c.OffsetsBytesMax < 0 {
+	if c.MembersMax < 0 || c.ConsumersMax < 0 || c.OffsetsRetention < 0 || c.MetadataBytesMax < 0 || c.LoadBytes < 0 ||
+		c.LogRecords < 0 || c.MembersBytesMax < 0 || c.OffsetsBytesMax < 0 {
 		errs = append(errs, errors.New("group: a bound is negative"))
 	}
 	return errors.Join(errs...)

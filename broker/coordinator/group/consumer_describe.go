@@ -16,7 +16,8 @@ func (c *Coordinator) describeConsumers(cl Client, req *kmsg.ConsumerGroupDescri
 	r := req.ResponseKind().(*kmsg.ConsumerGroupDescribeResponse)
 	hidden := func(t kmsg.AssignmentTopicPartition) bool { return cl.hides(t.Topic) }
 	hides := func(m kmsg.ConsumerGroupDescribeResponseGroupMember) bool {
-		return !cl.seesAll(m.SubscribedTopics) || slices.ContainsFunc(m.Assignment.TopicPartitions, hidden) || slices.ContainsFunc(m.TargetAssignment.TopicPartitions, hidden)
+		return !cl.seesAll(m.SubscribedTopics) || slices.ContainsFunc(m.Assignment.TopicPartitions, hidden) ||
+			slices.ContainsFunc(m.TargetAssignment.TopicPartitions, hidden)
 	}
 	for _, id := range req.Groups {
 		var g kmsg.ConsumerGroupDescribeResponseGroup

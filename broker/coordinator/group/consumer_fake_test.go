@@ -14,7 +14,8 @@ import (
 func (w *world) beatRequest(a args, group, member string) *kmsg.ConsumerGroupHeartbeatRequest {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Version, req.Group, req.MemberID, req.MemberEpoch = int16(a.num("version", 1)), group, member, int32(a.num("epoch", 0))
-	req.InstanceID, req.RackID, req.ServerAssignor, req.SubscribedTopicRegex = a.optional("instance"), a.optional("rack"), a.optional("assignor"), a.optional("regex")
+	req.InstanceID, req.RackID, req.ServerAssignor, req.SubscribedTopicRegex = a.optional("instance"),
+		a.optional("rack"), a.optional("assignor"), a.optional("regex")
 	if req.MemberID == "" && req.Version > 0 {
 		req.MemberID = a.get("client", "")
 	}

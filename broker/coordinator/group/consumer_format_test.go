@@ -56,7 +56,8 @@ func TestConsumerRecordsAreKafkas(t *testing.T) {
 	}
 	before := map[recordKey][]byte{}
 	l := loadedConsumers{}
-	for _, k := range []recordKey{{epochKey, ""}, {targetEpochKey, ""}, {memberKey, "m"}, {memberKey, "n"}, {targetKey, "m"}, {currentKey, "m"}, {patternKey, "x.*"}} {
+	for _, k := range []recordKey{{epochKey, ""}, {targetEpochKey, ""}, {memberKey, "m"}, {memberKey, "n"},
+		{targetKey, "m"}, {currentKey, "m"}, {patternKey, "x.*"}} {
 		before[k] = g.protocol.value(k)
 		_, r, err := decodeConsumer(k.encode("g"), before[k])
 		if err != nil {

@@ -51,8 +51,9 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 	}
 	no := c.checkBeat(req)
 	if no == nil {
-		no = c.hasRoom(cl, req.Group, req.MemberID, size(req.SubscribedTopicNames...)+sizeOf(req.SubscribedTopicRegex)+sizeOf(req.RackID)+sizeOf(req.InstanceID)+
-			c.cfg.addedBytes(cl, c.groups[req.Group], req.SubscribedTopicNames, req.SubscribedTopicRegex))
+		no = c.hasRoom(cl, req.Group, req.MemberID,
+			size(req.SubscribedTopicNames...)+sizeOf(req.SubscribedTopicRegex)+sizeOf(req.RackID)+sizeOf(req.InstanceID)+
+				c.cfg.addedBytes(cl, c.groups[req.Group], req.SubscribedTopicNames, req.SubscribedTopicRegex))
 	}
 	var s *consumerGroup
 	if no == nil {
@@ -206,7 +207,8 @@ func (s *consumerGroup) admit(req *kmsg.ConsumerGroupHeartbeatRequest, have []re
 			m = was
 		case was != nil && was.epoch != staticAway && was.classic == nil:
 			// Another client with this instance id is running. It must leave first, or its session must end.
-			return nil, refuse(kerr.UnreleasedInstanceID, "Static member %s with instance id %s cannot join the group because the instance id is owned by %s member.",
+			return nil, refuse(kerr.UnreleasedInstanceID,
+				"Static member %s with instance id %s cannot join the group because the instance id is owned by %s member.",
 				id, *req.InstanceID, was.id)
 		case was != nil && was.epoch == staticAway && req.MemberEpoch != joining:
 			// This heartbeat was sent before the member left. It must not bring the member back: the
@@ -343,5 +345,6 @@ func equal(a, b *string) bool { return a == b || a != nil && b != nil && *a == *
 
 // fenced refuses a member that names another epoch than its own.
 func (m *consumer) fenced(epoch int32) *refusal {
-	return refuse(kerr.FencedMemberEpoch, "The member's epoch is %d, the group coordinator's for it %d. The member must abandon all its partitions and rejoin.", epoch, m.epoch)
+	return refuse(kerr.FencedMemberEpoch,
+		"The member's epoch is %d, the group coordinator's for it %d. The member must abandon all its partitions and rejoin.", epoch, m.epoch)
 }

@@ -47,7 +47,8 @@ func Open(cfg Config) (*Coordinator, error) {
 	cfg.fill()
 	c := &Coordinator{cfg: cfg, room: newRoom(cfg.MembersBytesMax), storage: newRoom(cfg.OffsetsBytesMax)}
 	c.Shell = coordinator.New(coordinator.Config[*core]{
-		What: "groups", Partitions: cfg.Partitions, StepEvery: cfg.ExpireEvery, LoadBytes: cfg.LoadBytes, LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
+		What: "groups", Partitions: cfg.Partitions, StepEvery: cfg.ExpireEvery, LoadBytes: cfg.LoadBytes,
+		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
 		New: func(partition int32, _ record.LeaderEpoch) *core {
 			k := newCore(&c.cfg, cfg.Now())
 			k.room, k.storage, k.open.storage = c.room, c.storage, c.storage

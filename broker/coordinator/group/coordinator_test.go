@@ -45,7 +45,8 @@ func TestOffsetsByTopicID(t *testing.T) {
 	}
 	fetch := kmsg.NewPtrOffsetFetchRequest()
 	fetch.Version = 10
-	fetch.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g"}, {Group: "none", Topics: []kmsg.OffsetFetchRequestGroupTopic{{TopicID: ids[0], Partitions: []int32{1}}}}}
+	fetch.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g"},
+		{Group: "none", Topics: []kmsg.OffsetFetchRequestGroupTopic{{TopicID: ids[0], Partitions: []int32{1}}}}}
 	resp, _ = w.c.Do(t.Context(), Client{}, fetch)
 	groups := resp.(*kmsg.OffsetFetchResponse).Groups
 	if len(groups) != 2 || groups[0].Topics[0].TopicID != ids[0] || groups[0].Topics[0].Partitions[0].Offset != 5 ||
@@ -212,7 +213,8 @@ func (w *world) anyStep(t *testing.T, i int, s byte, ids *[]string) {
 	case 5, 6:
 		commit := w.commitRequest(args{d: &datadriven.TestData{}}, "g", member)
 		commit.Generation = gen - 1
-		commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: int32(s >> 5), Offset: int64(i)}}}}
+		commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t",
+			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: int32(s >> 5), Offset: int64(i)}}}}
 		w.c.Submit(Client{}, commit, once(t, i, nil))
 	case 7:
 		del := kmsg.NewPtrDeleteGroupsRequest()
@@ -232,7 +234,8 @@ func (w *world) anyStep(t *testing.T, i int, s byte, ids *[]string) {
 	case 12:
 		commit := kmsg.NewPtrTxnOffsetCommitRequest()
 		commit.Group, commit.ProducerID = "g", int64(s>>6)
-		commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: int32(s >> 5), Offset: int64(i)}}}}
+		commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t",
+			Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: int32(s >> 5), Offset: int64(i)}}}}
 		w.c.SubmitTransactional(Client{}, commit, logio.Guard{ID: 1}, once(t, i, nil))
 	case 13:
 		w.c.EndTransaction(0, logio.Marker{ProducerID: int64(s >> 6), Commit: s&16 == 0}, func(error) {})

@@ -30,9 +30,11 @@ func TestOffsetOnAReplicaCountsOnlyForItsLog(t *testing.T) {
 	}
 	want := func(want int64) {
 		t.Helper()
-		resp, _ := w.c.Do(t.Context(), Client{}, &kmsg.OffsetFetchRequest{Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}})
+		resp, _ := w.c.Do(t.Context(), Client{}, &kmsg.OffsetFetchRequest{Version: 7, Group: "g",
+			Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}})
 		saved, _ := w.c.Commits("g")
-		if got := resp.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got != want || (len(saved) == 0) != (want < 0) || want >= 0 && saved[0].Offset != want {
+		if got := resp.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got != want ||
+			(len(saved) == 0) != (want < 0) || want >= 0 && saved[0].Offset != want {
 			t.Errorf("the group is at %d, and a promote saves %v; want %d", got, listed(saved), want)
 		}
 	}

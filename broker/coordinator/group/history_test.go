@@ -83,7 +83,8 @@ func (w *world) command(t *testing.T, d *datadriven.TestData) {
 		}
 		for _, v := range a.all("assign") {
 			m, assignment, _ := strings.Cut(v, ":")
-			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: w.id(m), MemberAssignment: assignmentBytes(assignment)})
+			req.GroupAssignment = append(req.GroupAssignment,
+				kmsg.SyncGroupRequestGroupAssignment{MemberID: w.id(m), MemberAssignment: assignmentBytes(assignment)})
 		}
 		w.submit(label, client, req)
 	case "heartbeat":
@@ -246,7 +247,8 @@ func subscription(topic string, owns ...string) []byte {
 
 func (w *world) commitRequest(a args, group, member string) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.MemberID, req.Generation, req.InstanceID = int16(a.num("version", 8)), group, member, int32(a.num("gen", -1)), a.optional("instance")
+	req.Version, req.Group, req.MemberID, req.Generation, req.InstanceID = int16(a.num("version", 8)),
+		group, member, int32(a.num("gen", -1)), a.optional("instance")
 	for _, v := range a.all("of") {
 		at, n, _ := strings.Cut(v, ":")
 		p := parsePlace(at)

@@ -72,7 +72,9 @@ func (c *Config) inherit(version int16, all bool, topics []topicName, a *kmsg.Of
 }
 
 // withInherited adds the partitions of inherited to the answer of allOffsets, without offsets.
-func (c *Config) withInherited(version int16, own []kmsg.OffsetFetchResponseGroupTopic, inherited []Commit) (out []kmsg.OffsetFetchResponseGroupTopic, names []topicName) {
+func (c *Config) withInherited(version int16, own []kmsg.OffsetFetchResponseGroupTopic,
+	inherited []Commit,
+) (out []kmsg.OffsetFetchResponseGroupTopic, names []topicName) {
 	all := map[place]kmsg.OffsetFetchResponseGroupTopicPartition{}
 	for _, o := range inherited {
 		all[place{o.Topic, o.Partition}] = noOffset(o.Partition, 0)

@@ -104,7 +104,8 @@ func TestAdoptKeepsTheNewerCommit(t *testing.T) {
 		_, _ = w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Offset: 1}})
 		w.c.With("g", func(k *core) { k.groups["g"].state = c.state })
 		for range 2 { // the second time is after a crash
-			all, err := w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Offset: 2, TimeMs: w.now.Add(c.newer).UnixMilli()}, {Topic: "t", Partition: 1, Offset: 7}, {Topic: "gone"}})
+			all, err := w.c.Adopt(t.Context(), "g", []Commit{{Topic: "t", Offset: 2, TimeMs: w.now.Add(c.newer).UnixMilli()},
+				{Topic: "t", Partition: 1, Offset: 7}, {Topic: "gone"}})
 			got, _ := w.c.Commits("g")
 			if err != nil || all != (c.want == 2) || len(got) != 2 || got[0].Offset != c.want || got[1].Offset != 7 {
 				t.Errorf("%+v: the group has %v; %v, %v", c, got, all, err)

@@ -21,7 +21,8 @@ func TestStoredOffsetAboveALossIsLowered(t *testing.T) {
 		} {
 			g.offsets[at] = offset{offset: c.offset, epoch: int32(c.epoch)}
 			if got := k.fetchOne(g, at, 0); got.Offset != c.want || int64(got.LeaderEpoch) != c.wantEpoch {
-				t.Errorf("committed at %d in epoch %d, fetched %d in epoch %d; want %d and %d", c.offset, c.epoch, got.Offset, got.LeaderEpoch, c.want, c.wantEpoch)
+				t.Errorf("committed at %d in epoch %d, fetched %d in epoch %d; want %d and %d",
+					c.offset, c.epoch, got.Offset, got.LeaderEpoch, c.want, c.wantEpoch)
 			}
 		}
 	})

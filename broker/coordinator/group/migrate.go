@@ -36,7 +36,8 @@ func (c *core) upgrade(g *group, now time.Time, cl Client) *refusal {
 	for _, m := range old.members {
 		n, err := c.modernize(owned, m, old)
 		if err != nil {
-			return refuse(kerr.GroupIDNotFound, "Cannot upgrade the classic group %s to a consumer group: what member %s says of itself is malformed: %v.", g.id, m.id, err)
+			return refuse(kerr.GroupIDNotFound, "Cannot upgrade the classic group %s to a consumer group: what member %s says of itself is malformed: %v.",
+				g.id, m.id, err)
 		}
 		modern, more = append(modern, n), more+n.bytes()-m.charge.bytes
 	}

@@ -225,6 +225,7 @@ func (c *core) warnFull(now time.Time) {
 		return
 	}
 	c.warned = now
-	c.cfg.Log.Warn("refused to store offsets of further partitions: committed offsets take all memory that they may; delete groups that are not needed, or raise 'memory'",
+	c.cfg.Log.Warn("refused to store offsets of further partitions: committed offsets take all memory that they may; "+
+		"delete groups that are not needed, or raise 'memory'",
 		"bytes_max", c.cfg.OffsetsBytesMax)
 }

@@ -93,7 +93,8 @@ func TestMemoryOfWhatClientsLeaveIsBounded(t *testing.T) {
 		"groups without members": func(w *world, host, group string) int16 {
 			code, id := join(w, host, group, 3)
 			if code == 0 {
-				w.c.Submit(Client{ID: "c", Host: host}, &kmsg.LeaveGroupRequest{Version: 3, Group: group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}}}, func(kmsg.Response) {})
+				w.c.Submit(Client{ID: "c", Host: host}, &kmsg.LeaveGroupRequest{Version: 3, Group: group,
+					Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}}}, func(kmsg.Response) {})
 				w.settle()
 			}
 			return code
@@ -208,8 +209,9 @@ func TestMemoryOfMembersIsBounded(t *testing.T) {
 	}
 	// The consumer protocol shares the room.
 	beat := func(host string) (code int16, why string) {
-		req := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "modern", MemberID: "m" + host, RebalanceTimeoutMillis: 1000, SubscribedTopicNames: []string{strings.Repeat("t", subscriptionBytesMax)},
-			Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+		req := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "modern", MemberID: "m" + host, RebalanceTimeoutMillis: 1000,
+			SubscribedTopicNames: []string{strings.Repeat("t", subscriptionBytesMax)},
+			Topics:               []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
 		w.c.Submit(Client{ID: "c", Host: host}, req, func(r kmsg.Response) {
 			if a := r.(*kmsg.ConsumerGroupHeartbeatResponse); a.ErrorCode != 0 {
 				code, why = a.ErrorCode, *a.ErrorMessage

@@ -76,7 +76,8 @@ func (w *world) keepShare(label string, a args, group string) {
 		w.settle()
 		return
 	}
-	s := share.State{Epoch: w.taken[k] + int32(a.num("epoch", 0)), Snapshot: int32(a.num("snapshot", 1)), LeaderEpoch: record.LeaderEpoch(a.num("leader", 1)), Start: record.Offset(a.num("start", 0))}
+	s := share.State{Epoch: w.taken[k] + int32(a.num("epoch", 0)), Snapshot: int32(a.num("snapshot", 1)),
+		LeaderEpoch: record.LeaderEpoch(a.num("leader", 1)), Start: record.Offset(a.num("start", 0))}
 	for _, v := range a.all("batches") {
 		var b share.Batch
 		if _, err := fmt.Sscanf(v, "%d-%d:%d:%d", &b.First, &b.Last, &b.Delivery, &b.Count); err != nil {
@@ -210,7 +211,8 @@ func (w *world) anyShare(s byte, i int) {
 	case 4:
 		alter := kmsg.NewPtrAlterShareGroupOffsetsRequest()
 		alter.GroupID = k.Group
-		alter.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: "t", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{Partition: k.Partition, StartOffset: int64(i)}}}}
+		alter.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: "t",
+			Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{Partition: k.Partition, StartOffset: int64(i)}}}}
 		w.c.Submit(Client{}, alter, func(kmsg.Response) {})
 	}
 }

@@ -16,7 +16,8 @@ func goldenShares() *group {
 	rack := "r"
 	has := []ref{{fakeID("t"), 0}, {fakeID("t"), 2}}
 	g.shares().epoch, g.shares().targetEpoch, g.shares().hash = 3, 2, 7
-	g.shares().members["m"] = &sharer{id: "m", rack: &rack, client: Client{ID: "c", Host: "/h"}, topics: []string{"t"}, epoch: 2, previous: 1, has: has, target: has}
+	g.shares().members["m"] = &sharer{id: "m", rack: &rack, client: Client{ID: "c", Host: "/h"},
+		topics: []string{"t"}, epoch: 2, previous: 1, has: has, target: has}
 	g.shares().kept[has[0]] = &share.State{Snapshot: 1, Epoch: 2, LeaderEpoch: 3, Start: 4, Created: 5, Written: 6,
 		Batches: []share.Batch{{First: 7, Last: 8, Delivery: share.Done, Count: 1}}}
 	g.touchAll()
@@ -33,7 +34,8 @@ func TestShareRecordsAreGolden(t *testing.T) {
 		"000d" + "000167" + "00016d" + " " + "0000" + "02" + topic + "03" + "00000000" + "00000002" + "00" + "00",
 		"000c" + "000167" + " " + "0000" + "00000002" + "00",
 		"000e" + "000167" + "00016d" + " " + "0000" + "00000002" + "00000001" + "00" + "02" + topic + "03" + "00000000" + "00000002" + "00" + "00",
-		"03a4" + "000167" + topic + "00000000" + " " + "0000" + "00000001" + "00000002" + "00000003" + "0000000000000004" + "0000000000000005" + "0000000000000006" +
+		"03a4" + "000167" + topic + "00000000" + " " + "0000" + "00000001" + "00000002" + "00000003" + "0000000000000004" +
+			"0000000000000005" + "0000000000000006" +
 			"02" + "0000000000000007" + "0000000000000008" + "02" + "0001" + "00" + "01" + "00" + "04" + "00000002",
 	}
 	g := goldenShares()

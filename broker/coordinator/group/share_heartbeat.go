@@ -24,7 +24,8 @@ func (c *core) shareBeat(now time.Time, cl Client, req *kmsg.ShareGroupHeartbeat
 	}
 	no := c.checkShareBeat(req)
 	if no == nil {
-		no = c.hasRoom(cl, req.GroupID, req.MemberID, size(req.SubscribedTopicNames...)+sizeOf(req.RackID)+c.cfg.addedBytes(cl, c.groups[req.GroupID], req.SubscribedTopicNames, nil))
+		no = c.hasRoom(cl, req.GroupID, req.MemberID,
+			size(req.SubscribedTopicNames...)+sizeOf(req.RackID)+c.cfg.addedBytes(cl, c.groups[req.GroupID], req.SubscribedTopicNames, nil))
 	}
 	var s *shareGroup
 	if no == nil {
@@ -99,7 +100,8 @@ func (s *shareGroup) attend(now time.Time, cl Client, req *kmsg.ShareGroupHeartb
 	case m == nil && len(s.members) >= s.c.cfg.ShareMembersMax:
 		return refuse(kerr.GroupMaxSizeReached, "The share group has reached its maximum capacity of %d members.", s.c.cfg.ShareMembersMax)
 	case m != nil && req.MemberEpoch != joining && req.MemberEpoch != m.epoch && req.MemberEpoch != m.previous:
-		return refuse(kerr.FencedMemberEpoch, "The member's epoch is %d, the group coordinator's for it %d. The member must abandon all its partitions and rejoin.", req.MemberEpoch, m.epoch)
+		return refuse(kerr.FencedMemberEpoch, "The member's epoch is %d, the group coordinator's for it %d. "+
+			"The member must abandon all its partitions and rejoin.", req.MemberEpoch, m.epoch)
 	}
 	fresh := m == nil
 	if fresh {

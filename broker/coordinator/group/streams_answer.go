@@ -128,7 +128,8 @@ func (c *core) describeStreams(id string) kmsg.StreamsGroupDescribeResponseGroup
 			d.ClientTags = append(d.ClientTags, kmsg.StreamsGroupDescribeResponseGroupMemberClientTag{Key: t.key, Value: t.value})
 		}
 		d.Assignment = kmsg.StreamsAssignment{ActiveTasks: m.has.wire(activeRole), StandbyTasks: m.has.wire(standbyRole), WarmupTasks: m.has.wire(warmupRole)}
-		d.TargetAssignment = kmsg.StreamsAssignment{ActiveTasks: m.target.wire(activeRole), StandbyTasks: m.target.wire(standbyRole), WarmupTasks: m.target.wire(warmupRole)}
+		d.TargetAssignment = kmsg.StreamsAssignment{ActiveTasks: m.target.wire(activeRole),
+			StandbyTasks: m.target.wire(standbyRole), WarmupTasks: m.target.wire(warmupRole)}
 		out.Members = append(out.Members, d)
 	}
 	return out

@@ -34,9 +34,11 @@ func testTopology(name string, epoch int32) *topology {
 		t.Subtopologies = []subtopology{
 			{SubtopologyID: "0", SourceTopics: []string{"u"}, RepartitionSinkTopics: []string{"app-r-repartition"}},
 			{SubtopologyID: "1", SourceTopics: []string{"t"}, RepartitionSourceTopics: info("app-r-repartition", 3),
-				CopartitionGroups: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopologyCopartitionGroup{{SourceTopics: []int16{0}, RepartitionSourceTopics: []int16{0}}}}}
+				CopartitionGroups: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopologyCopartitionGroup{{SourceTopics: []int16{0},
+					RepartitionSourceTopics: []int16{0}}}}}
 	case "loop":
-		t.Subtopologies = []subtopology{{SubtopologyID: "0", RepartitionSourceTopics: info("app-r-repartition", 0), RepartitionSinkTopics: []string{"app-r-repartition"}}}
+		t.Subtopologies = []subtopology{{SubtopologyID: "0", RepartitionSourceTopics: info("app-r-repartition", 0),
+			RepartitionSinkTopics: []string{"app-r-repartition"}}}
 	case "beyond":
 		t.Subtopologies = []subtopology{{SubtopologyID: "0", SourceTopics: []string{"t"},
 			CopartitionGroups: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopologyCopartitionGroup{{SourceTopics: []int16{1}}}}}
@@ -136,7 +138,8 @@ func (w *world) tellStreamsGroups(label string, r *kmsg.StreamsGroupDescribeResp
 		}
 		for _, m := range g.Members {
 			w.say("  %s epoch=%d process=%s topology=%d has%s copies%s target%s copies%s", m.MemberID, m.MemberEpoch, m.ProcessID, m.TopologyEpoch,
-				tellTasks(m.Assignment.ActiveTasks), tellTasks(m.Assignment.StandbyTasks), tellTasks(m.TargetAssignment.ActiveTasks), tellTasks(m.TargetAssignment.StandbyTasks))
+				tellTasks(m.Assignment.ActiveTasks), tellTasks(m.Assignment.StandbyTasks), tellTasks(m.TargetAssignment.ActiveTasks),
+				tellTasks(m.TargetAssignment.StandbyTasks))
 		}
 	}
 }
@@ -158,7 +161,8 @@ func tellStreamsRecord(group string, r *streamsRecord) string {
 	case r.kind == streamsTargetKey:
 		return s + tellTasks(m.target.wire(activeRole))
 	case r.kind == streamsCurrentKey:
-		return fmt.Sprintf("%s epoch=%d previous=%d state=%d has%s revokes%s", s, m.epoch, m.previous, m.state, tellTasks(m.has.wire(activeRole)), tellTasks(m.revoking.wire(activeRole)))
+		return fmt.Sprintf("%s epoch=%d previous=%d state=%d has%s revokes%s",
+			s, m.epoch, m.previous, m.state, tellTasks(m.has.wire(activeRole)), tellTasks(m.revoking.wire(activeRole)))
 	}
 	return s
 }

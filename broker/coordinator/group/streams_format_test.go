@@ -28,7 +28,8 @@ func TestStreamsRecordsAreKafkas(t *testing.T) {
 	s.topology = &topology{Epoch: 3, Subtopologies: []subtopology{{SubtopologyID: "0", SourceTopics: []string{"t", "u"}, RepartitionSinkTopics: []string{"s"},
 		StateChangelogTopics:    []kmsg.TopicInfo{{Topic: "c", ReplicationFactor: 2, Configs: []kmsg.TopicInfoConfig{{Key: "k", Value: "v"}}}},
 		RepartitionSourceTopics: []kmsg.TopicInfo{{Topic: "r", NumPartitions: 3}},
-		CopartitionGroups:       []kmsg.StreamsGroupHeartbeatRequestTopologySubtopologyCopartitionGroup{{SourceTopics: []int16{0, 1}, RepartitionSourceTopics: []int16{0}}}}}}
+		CopartitionGroups: []kmsg.StreamsGroupHeartbeatRequestTopologySubtopologyCopartitionGroup{{SourceTopics: []int16{0, 1},
+			RepartitionSourceTopics: []int16{0}}}}}}
 	const settings = "01 19 02 15 6e756d2e7374616e6462792e7265706c69636173 0231 00"
 	records := []struct {
 		recordKey

@@ -209,7 +209,8 @@ func (s *streams) admit(req *kmsg.StreamsGroupHeartbeatRequest, have tasks, told
 		req.MemberEpoch == m.previous && req.MemberEpoch < m.epoch && told && have.within(m.has): // the member did not get the last answer
 		return m, nil
 	}
-	return nil, refuse(kerr.FencedMemberEpoch, "The member's epoch is %d, the group coordinator's for it %d. The member must abandon all its tasks and rejoin.", req.MemberEpoch, m.epoch)
+	return nil, refuse(kerr.FencedMemberEpoch,
+		"The member's epoch is %d, the group coordinator's for it %d. The member must abandon all its tasks and rejoin.", req.MemberEpoch, m.epoch)
 }
 
 // topologyFor returns the topology of the group after a heartbeat. The first member sends it. A
@@ -260,7 +261,8 @@ func (p *plan) check(have tasks) *refusal {
 			case !ok:
 				return refuse(kerr.InvalidRequest, "Subtopology %s does not exist in the topology.", t.subtopology)
 			case t.partition < 0 || t.partition >= n:
-				return refuse(kerr.InvalidRequest, "Task %d for subtopology %s is invalid. Number of tasks for this subtopology: %d", t.partition, t.subtopology, n)
+				return refuse(kerr.InvalidRequest, "Task %d for subtopology %s is invalid. Number of tasks for this subtopology: %d",
+					t.partition, t.subtopology, n)
 			}
 		}
 	}

@@ -73,7 +73,8 @@ func checkTopology(t *topology) *refusal {
 		}
 		for _, g := range s.CopartitionGroups {
 			beyond := func(n int) func(int16) bool { return func(i int16) bool { return i < 0 || int(i) >= n } }
-			if slices.ContainsFunc(g.SourceTopics, beyond(len(s.SourceTopics))) || slices.ContainsFunc(g.RepartitionSourceTopics, beyond(len(s.RepartitionSourceTopics))) {
+			if slices.ContainsFunc(g.SourceTopics, beyond(len(s.SourceTopics))) ||
+				slices.ContainsFunc(g.RepartitionSourceTopics, beyond(len(s.RepartitionSourceTopics))) {
 				return invalid("A copartition group of subtopology %s names a topic that the subtopology does not have.", s.SubtopologyID)
 			}
 		}
@@ -285,7 +286,8 @@ func (p *planner) decideRepartition() *refusal {
 		s := &p.t.Subtopologies[i]
 		for _, r := range s.RepartitionSourceTopics {
 			if p.decided[r.Topic] == 0 {
-				return refuse(kerr.StreamsInvalidTopology, "Failed to compute the number of partitions of repartition topic %s: no subtopology writes to it, or it is part of a loop.", r.Topic)
+				return refuse(kerr.StreamsInvalidTopology,
+					"Failed to compute the number of partitions of repartition topic %s: no subtopology writes to it, or it is part of a loop.", r.Topic)
 			}
 		}
 	}

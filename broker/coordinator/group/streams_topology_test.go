@@ -79,7 +79,8 @@ func TestMembersAreToldLittle(t *testing.T) {
 		req.Group, req.MemberID, req.MemberEpoch, req.ProcessID = "g", "m", epoch, new(string)
 		req.UserEndpoint = &kmsg.StreamsGroupHeartbeatRequestUserEndpoint{Host: host}
 		if epoch == 0 {
-			req.RebalanceTimeoutMillis, req.Topology = 1000, &topology{Subtopologies: []subtopology{{SubtopologyID: "0", SourceTopics: slices.Repeat([]string{"t"}, 1000)}}}
+			req.RebalanceTimeoutMillis, req.Topology = 1000,
+				&topology{Subtopologies: []subtopology{{SubtopologyID: "0", SourceTopics: slices.Repeat([]string{"t"}, 1000)}}}
 			req.ActiveTasks, req.StandbyTasks, req.WarmupTasks = []kmsg.TaskIDs{}, []kmsg.TaskIDs{}, []kmsg.TaskIDs{}
 		}
 		r, err := c.Do(t.Context(), Client{}, req)

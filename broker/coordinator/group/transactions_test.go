@@ -29,7 +29,8 @@ func (w *world) transactional(t *testing.T, d *datadriven.TestData) {
 	switch d.Cmd {
 	case "txn-commit": // offsets, as part of a producer's transaction
 		req := kmsg.NewPtrTxnOffsetCommitRequest()
-		req.Version, req.Group, req.ProducerID, req.Generation, req.MemberID = 3, a.get("group", "g"), producer, int32(a.num("gen", -1)), w.id(a.get("member", ""))
+		req.Version, req.Group, req.ProducerID, req.Generation, req.MemberID = 3, a.get("group", "g"),
+			producer, int32(a.num("gen", -1)), w.id(a.get("member", ""))
 		req.InstanceID = a.optional("instance")
 		for _, v := range a.all("of") {
 			at, n, _ := strings.Cut(v, ":")
@@ -38,7 +39,8 @@ func (w *world) transactional(t *testing.T, d *datadriven.TestData) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			req.Topics = append(req.Topics, kmsg.TxnOffsetCommitRequestTopic{Topic: p.topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: p.partition, Offset: o}}})
+			req.Topics = append(req.Topics, kmsg.TxnOffsetCommitRequestTopic{Topic: p.topic,
+				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: p.partition, Offset: o}}})
 		}
 		w.c.SubmitTransactional(w.client(""), req, logio.Guard{ID: 1}, func(r kmsg.Response) {
 			for _, topic := range r.(*kmsg.TxnOffsetCommitResponse).Topics {

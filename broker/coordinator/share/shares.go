@@ -272,7 +272,8 @@ func (s *Shares) keep(ctx context.Context) {
 		}
 		saves.Go(func() error {
 			if err := p.Keep(ctx); err != nil && ctx.Err() == nil {
-				s.cfg.Log.Debug("a share-partition is not kept yet and will be", "group", p.key.Group, "topic", p.key.Topic, "partition", p.key.Partition, "error", err)
+				s.cfg.Log.Debug("a share-partition is not kept yet and will be",
+					"group", p.key.Group, "topic", p.key.Topic, "partition", p.key.Partition, "error", err)
 			}
 			return nil
 		})

@@ -160,7 +160,8 @@ func TestAnotherLeaderGoesOn(t *testing.T) {
 	if got := fetchAs(t, first, "a", 6); len(got) != 1 || got[0] != (Given{0, 5, 1}) {
 		t.Fatalf("given %v", got)
 	}
-	if err := first.Acknowledge(t.Context(), "a", []Acknowledgement{{0, 1, []int8{Accept}}, {3, 3, []int8{Accept}}, {4, 4, []int8{Release}}}, false); err != nil {
+	if err := first.Acknowledge(t.Context(), "a", []Acknowledgement{{0, 1, []int8{Accept}}, {3, 3, []int8{Accept}}, {4, 4, []int8{Release}}},
+		false); err != nil {
 		t.Fatal(err)
 	}
 	m.offsets.Epoch = 2
@@ -374,7 +375,8 @@ func TestSessions(t *testing.T) {
 func TestSessionsAreShared(t *testing.T) {
 	now := time.Unix(1000, 0)
 	open := func(sessions, parts int) *Shares {
-		return New(Config{SessionsMax: sessions, PartsMax: parts, Now: func() time.Time { return now }, Group: func(string) Group { return Group{Lock: 30 * time.Second} }})
+		return New(Config{SessionsMax: sessions, PartsMax: parts, Now: func() time.Time { return now },
+			Group: func(string) Group { return Group{Lock: 30 * time.Second} }})
 	}
 	enter := func(s *Shares, client, id string, epoch int32, parts int) error {
 		add := make([]record.PartitionID, parts)

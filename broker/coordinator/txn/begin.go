@@ -68,7 +68,8 @@ func (c *core) initProducer(now time.Time, from fair.Client, req *kmsg.InitProdu
 	if t == nil && !c.ids.Fits(from, idBytes+int64(len(id))) {
 		if now.After(c.warned.Add(time.Minute)) { // any client may cause this, and often
 			c.warned = now
-			c.cfg.Log.Warn("refused a new transactional id: there is no room for more, or this client has the most; stop producers that use a new id each time, or raise 'memory'",
+			c.cfg.Log.Warn("refused a new transactional id: there is no room for more, or this client has the most; "+
+				"stop producers that use a new id each time, or raise 'memory'",
 				"id", id[:min(len(id), 100)], "bytes_max", c.cfg.IDsBytesMax)
 		}
 		refuse(kerr.PolicyViolation.Code)

@@ -184,7 +184,8 @@ func (f *facts) decodeCommits(value []byte) {
 	r := wire.NewReader(value)
 	f.forgotten, f.aborted, f.commits = int64(r.Uvarint()), int64(r.Uvarint()), []commit{}
 	for places := 0; r.Len() > 0 && r.Err() == nil; {
-		c := commit{identity: identity{int64(r.Uvarint()), int16(r.Uvarint())}, began: int64(r.Uvarint()), decided: int64(r.Uvarint()), aborted: int64(r.Uvarint())}
+		c := commit{identity: identity{int64(r.Uvarint()), int16(r.Uvarint())}, began: int64(r.Uvarint()),
+			decided: int64(r.Uvarint()), aborted: int64(r.Uvarint())}
 		c.places = decodePlaces(string(r.Bytes())).places
 		f.commits = append(f.commits, c)
 		if places += max(len(c.places), 1); places > commitPlacesMax {

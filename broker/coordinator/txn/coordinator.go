@@ -35,7 +35,8 @@ func Open(cfg Config) (*Coordinator, error) {
 	c := &Coordinator{cfg: cfg}
 	ids := fair.NewStored(cfg.IDsBytesMax)
 	c.Shell = coordinator.New(coordinator.Config[*core]{
-		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes, LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
+		What: "transactions", Partitions: cfg.Partitions, StepEvery: stepEvery, LoadBytes: cfg.LoadBytes,
+		LogRecords: cfg.LogRecords, Now: cfg.Now, Log: cfg.Log,
 		New: func(partition int32, epoch record.LeaderEpoch) *core {
 			k := newCore(&c.cfg, ids, int32(epoch))
 			if cfg.Past != nil && partition >= 0 {

@@ -215,7 +215,8 @@ func (c *core) mark(t *transaction, now time.Time) {
 		return
 	}
 	t.marking = true
-	m := logio.Marker{ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: t.state == prepareCommit, CoordinatorEpoch: c.epoch, Raised: t.version >= 2, Began: t.started,
+	m := logio.Marker{ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: t.state == prepareCommit,
+		CoordinatorEpoch: c.epoch, Raised: t.version >= 2, Began: t.started,
 		Places: encodePlaces(t.places, reachBytesMax)}
 	done := func(now time.Time, left []Place) {
 		// Partitions without a leader, for example, are left. They are tried again at markAt.

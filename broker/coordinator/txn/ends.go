@@ -136,7 +136,8 @@ const forgottenMs = 24 * 3_600_000
 // NewPast returns a Past for all restored logs. newest is the time of the last write to the bucket,
 // in ms since the Unix epoch. dated: markers say when their transactions began.
 func NewPast(logs map[Place]Log, newest int64, dated bool) *Past {
-	p := &Past{logs: logs, dated: dated, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{}, decisions: map[int64][]deal{}, ids: map[string]*facts{}, lists: commitLists{max: listsBytesMax}}
+	p := &Past{logs: logs, dated: dated, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
+		decisions: map[int64][]deal{}, ids: map[string]*facts{}, lists: commitLists{max: listsBytesMax}}
 	p.newest, p.verdicts = newest, newVerdicts()
 	for _, at := range slices.SortedFunc(maps.Keys(logs), comparePlaces) {
 		l := logs[at]

@@ -37,15 +37,18 @@ func TestEndsOfRestoredTransactions(t *testing.T) {
 		{"decided, and partition 0 has the marker", []*facts{of(ongoing, 2, 0, 10, both...), of(prepareCommit, 2, 0, 10, both...)}, 10, nil, "commit 10"},
 		{"complete", []*facts{of(prepareCommit, 2, 0, 10, both...), of(completeCommit, 2, 0, 10)}, 10, nil, "commit 10"},
 		{"the outcome is in partition 0 only", []*facts{of(ongoing, 2, 0, 20, both...)}, 20, []logio.Marker{commits}, "commit 20"},
-		{"aborted, then another one of the same epoch is committed", []*facts{of(prepareAbort, 2, 0, 10, both...), of(ongoing, 2, 0, 20, both...), of(prepareCommit, 2, 0, 20, both...)}, 20, []logio.Marker{commits}, "abort 10"},
-		{"another one was committed elsewhere before", []*facts{of(prepareCommit, 2, 0, 20, a), of(ongoing, 2, 0, 30, both...)}, 20, []logio.Marker{commits}, "abort 30"},
+		{"aborted, then another one of the same epoch is committed", []*facts{of(prepareAbort, 2, 0, 10, both...), of(ongoing, 2, 0, 20, both...),
+			of(prepareCommit, 2, 0, 20, both...)}, 20, []logio.Marker{commits}, "abort 10"},
+		{"another one was committed elsewhere before", []*facts{of(prepareCommit, 2, 0, 20, a), of(ongoing, 2, 0, 30, both...)},
+			20, []logio.Marker{commits}, "abort 30"},
 		{"its end raised the epoch", []*facts{of(ongoing, 2, 2, 10, both...), of(prepareCommit, 3, 2, 10, both...)}, 10, nil, "commit 10"},
 		{"it is in the marker of partition 0 only", []*facts{of(prepareCommit, 2, 0, 10, a)}, 20, []logio.Marker{commits, elsewhere}, "commit 20"},
 		{"all that is known was written elsewhere", nil, 15, []logio.Marker{elsewhere}, "abort 0"},
 		{"committed long ago, and no log has the marker", []*facts{old}, 0, nil, "commit 10"},
 		{"committed yesterday, so the log has forgotten the producer", []*facts{yesterday}, 0, nil, "abort 0"},
 		{"complete, and all before was removed", []*facts{of(completeCommit, 2, 0, 10), of(ongoing, 2, 0, 20, both...)}, 10, nil, "abort 20"},
-		{"complete, all before was removed, and partition 0 has the marker", []*facts{of(completeCommit, 2, 0, 10)}, 10, []logio.Marker{{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: 10, Places: encodePlaces(both, reachBytesMax)}}, "commit 10"},
+		{"complete, all before was removed, and partition 0 has the marker", []*facts{of(completeCommit, 2, 0, 10)}, 10,
+			[]logio.Marker{{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: 10, Places: encodePlaces(both, reachBytesMax)}}, "commit 10"},
 		{"one was committed before the topic was made again", []*facts{old, of(ongoing, 2, 0, 20, both...)}, 10, nil, "abort 20"},
 		{"committed, then its producer gave an empty one up", []*facts{of(prepareCommit, 3, 2, 10, both...), of(prepareAbort, 4, 2, 10)}, 10, nil, "commit 10"},
 		{"only its marker is known, which raised the epoch", nil, 0, []logio.Marker{{ProducerID: 7, ProducerEpoch: 3, Commit: true, Raised: true}}, "commit 0"},
@@ -165,9 +168,12 @@ func TestOlderMarkersAreSought(t *testing.T) {
 	}{
 		{"open, and nothing is known", newest - 5, true, nil, true},
 		{"open, and decided", newest - 5, true, []*facts{{state: prepareCommit, started: newest - 5, updated: newest, places: []Place{a, b}}}, false},
-		{"open, and partition 0 has nothing as young", newest - 9, true, []*facts{{state: ongoing, started: newest - 5, updated: newest, places: []Place{a, b}}}, false},
-		{"not open, and the decision is restored", newest - 5, false, []*facts{{state: prepareCommit, started: newest - 5, updated: newest, places: []Place{a, b}}}, false},
-		{"not open, and the decision is not restored", newest - 5, false, []*facts{{state: ongoing, started: newest - 5, updated: newest, places: []Place{a}}}, true},
+		{"open, and partition 0 has nothing as young", newest - 9, true,
+			[]*facts{{state: ongoing, started: newest - 5, updated: newest, places: []Place{a, b}}}, false},
+		{"not open, and the decision is restored", newest - 5, false,
+			[]*facts{{state: prepareCommit, started: newest - 5, updated: newest, places: []Place{a, b}}}, false},
+		{"not open, and the decision is not restored", newest - 5, false,
+			[]*facts{{state: ongoing, started: newest - 5, updated: newest, places: []Place{a}}}, true},
 		{"not open, and long ago", newest - 2*reportedMs, false, nil, false},
 	} {
 		x := logio.ProducerState{TxnStart: -1}
@@ -329,7 +335,8 @@ func TestMarkerBehindDeletedRecordsEndsTransactions(t *testing.T) {
 		{"the marker of the next transaction", true, 10, false},
 		{"a marker that did not raise the epoch", false, 20, false},
 	} {
-		marker := logio.Marker{ProducerID: 7, ProducerEpoch: 3, Commit: true, MayRaise: c.mayRaise, Began: 20, Written: 21, Places: encodePlaces([]Place{a, b}, reachBytesMax)}
+		marker := logio.Marker{ProducerID: 7, ProducerEpoch: 3, Commit: true, MayRaise: c.mayRaise, Began: 20,
+			Written: 21, Places: encodePlaces([]Place{a, b}, reachBytesMax)}
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 3, TxnStart: -1, Ended: 20}}, Markers: []logio.Marker{marker}},
 			b: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Began: c.began}}},

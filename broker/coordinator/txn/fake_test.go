@@ -190,7 +190,8 @@ func (w *world) tell(resp kmsg.Response) {
 		}
 	case *kmsg.DescribeTransactionsResponse:
 		for _, s := range r.TransactionStates {
-			w.say("%s: %s %s producer=%d epoch=%d timeout=%d %v", s.TransactionalID, code(s.ErrorCode), s.State, s.ProducerID, s.ProducerEpoch, s.TimeoutMillis, s.Topics)
+			w.say("%s: %s %s producer=%d epoch=%d timeout=%d %v",
+				s.TransactionalID, code(s.ErrorCode), s.State, s.ProducerID, s.ProducerEpoch, s.TimeoutMillis, s.Topics)
 		}
 	case *kmsg.ListTransactionsResponse:
 		w.say("list: %s unknown=%v", code(r.ErrorCode), r.UnknownStateFilters)

@@ -95,7 +95,8 @@ func TestMemoryOfOpenTransactionsIsBounded(t *testing.T) {
 	}
 	greedy, other := fair.Client{User: "greedy"}, fair.Client{Address: netip.MustParseAddr("10.0.0.2"), User: "other"}
 	begin := func(from fair.Client, id string) *kmsg.InitProducerIDResponse {
-		return ask(from, &kmsg.InitProducerIDRequest{Version: 4, TransactionalID: &id, TransactionTimeoutMillis: 1000, ProducerID: -1, ProducerEpoch: -1}).(*kmsg.InitProducerIDResponse)
+		return ask(from, &kmsg.InitProducerIDRequest{Version: 4, TransactionalID: &id, TransactionTimeoutMillis: 1000,
+			ProducerID: -1, ProducerEpoch: -1}).(*kmsg.InitProducerIDResponse)
 	}
 	add := func(from fair.Client, id string, p *kmsg.InitProducerIDResponse, partitions int) int16 {
 		if p.ErrorCode != 0 {
@@ -105,7 +106,8 @@ func TestMemoryOfOpenTransactionsIsBounded(t *testing.T) {
 		for p := range int32(partitions) {
 			topic.Partitions = append(topic.Partitions, p)
 		}
-		added := ask(from, &kmsg.AddPartitionsToTxnRequest{Version: 3, TransactionalID: id, ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, Topics: []kmsg.AddPartitionsToTxnRequestTopic{topic}})
+		added := ask(from, &kmsg.AddPartitionsToTxnRequest{Version: 3, TransactionalID: id, ProducerID: p.ProducerID,
+			ProducerEpoch: p.ProducerEpoch, Topics: []kmsg.AddPartitionsToTxnRequestTopic{topic}})
 		return added.(*kmsg.AddPartitionsToTxnResponse).Topics[0].Partitions[0].ErrorCode
 	}
 	ordinary := begin(greedy, "ordinary")

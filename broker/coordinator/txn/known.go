@@ -190,7 +190,8 @@ func (p *Past) history(producer int64) []deal {
 			}
 			continue
 		}
-		d := deal{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written, wrote: reachOf(m), mayRaise: m.MayRaise, marked: m.Places != ""}
+		d := deal{outcome: outcomeOf(m.Commit), epoch: m.ProducerEpoch, began: m.Began, updated: m.Written,
+			wrote: reachOf(m), mayRaise: m.MayRaise, marked: m.Places != ""}
 		if m.Raised {
 			d.epoch-- // the batches have the epoch before the marker's
 		}

@@ -52,7 +52,8 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 			if c.listMax > 0 {
 				room = c.listMax
 			}
-			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began, Written: began + 1, Places: encodePlaces(places, room)})
+			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began,
+				Written: began + 1, Places: encodePlaces(places, room)})
 		}
 		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000, true)
 		p.JudgedEnd, p.Whole = c.judged, map[int64]logio.TxnPosition{7: c.whole}

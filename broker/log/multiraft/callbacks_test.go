@@ -54,7 +54,9 @@ func TestOnDeadReportsTheDiskOnce(t *testing.T) {
 		if flushes == 0 || int64(flushes) != n.Stats().Flushes || len(dead) > 0 {
 			t.Fatalf("%d flushes of %d were reported, and %v", flushes, n.Stats().Flushes, dead)
 		}
-		faulty.Add(disk.Rule{When: func(c disk.Call) bool { return slices.Contains([]disk.Op{disk.OpWrite, disk.OpSync}, c.Op) }, Err: errors.New("medium error")})
+		faulty.Add(disk.Rule{When: func(c disk.Call) bool {
+			return slices.Contains([]disk.Op{disk.OpWrite, disk.OpSync}, c.Op)
+		}, Err: errors.New("medium error")})
 		if idle {
 			for n.writer.prepare() {
 			}

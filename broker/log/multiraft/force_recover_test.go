@@ -33,7 +33,8 @@ func TestReformedGroupHearsNoOldMembers(t *testing.T) {
 		}
 	}
 	write(journal.Write{Group: id, HardState: &raftpb.HardState{Term: 7, Vote: 2, Commit: 1}, ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}},
-		Entries: []raftpb.Entry{{Index: 1, Term: 6}, {Index: 2, Term: 7, Type: raftpb.EntryConfChangeV2, Data: data}, {Index: 3, Term: 7, Data: []byte("kept")}}})
+		Entries: []raftpb.Entry{{Index: 1, Term: 6}, {Index: 2, Term: 7, Type: raftpb.EntryConfChangeV2, Data: data},
+			{Index: 3, Term: 7, Data: []byte("kept")}}})
 	term := uint64(floor)
 	for round := range 3 {
 		fs.Crash(rng)
@@ -62,7 +63,8 @@ func TestReformedGroupHearsNoOldMembers(t *testing.T) {
 		for _, old := range []raftpb.Message{
 			{Type: raftpb.MsgVote, From: 2, To: 1, Term: term + 5, Index: 90, LogTerm: term + 4},
 			{Type: raftpb.MsgHeartbeat, From: 2, To: 1, Term: term + 5, Commit: 9},
-			{Type: raftpb.MsgApp, From: 2, To: 1, Term: term + 5, Index: 2, LogTerm: 7, Entries: []raftpb.Entry{{Index: 3, Term: term + 5, Data: []byte("other")}}},
+			{Type: raftpb.MsgApp, From: 2, To: 1, Term: term + 5, Index: 2, LogTerm: 7,
+				Entries: []raftpb.Entry{{Index: 3, Term: term + 5, Data: []byte("other")}}},
 		} {
 			n.Receive([]Message{{Group: id, Node: 1, Message: old}})
 			rest(n)

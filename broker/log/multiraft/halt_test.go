@@ -378,8 +378,9 @@ func TestHaltIsRefused(t *testing.T) {
 	ready := make(chan int32, 3)
 	id := groupID(1)
 	for node, one := range h.all {
-		gc := GroupConfig{ID: id, Replica: uint64(node), Voters: []uint64{1, 2, 3}, StateMachine: &leads{node: node, ready: ready, moved: make(chan struct{}, 1)},
-			NodeOf: func(r uint64) (int32, bool) { return int32(r), true }}
+		gc := GroupConfig{ID: id, Replica: uint64(node), Voters: []uint64{1, 2, 3},
+			StateMachine: &leads{node: node, ready: ready, moved: make(chan struct{}, 1)},
+			NodeOf:       func(r uint64) (int32, bool) { return int32(r), true }}
 		if err := one.Start(gc); err != nil {
 			t.Fatal(err)
 		}

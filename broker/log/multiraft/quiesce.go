@@ -224,7 +224,8 @@ func (g *Group) receiveQuiesce(m *raftpb.Message) bool {
 		if m.Term == g.hard.Term && m.From == g.soft.Lead && last == m.Index && term == m.LogTerm && err == nil &&
 			g.applied == m.Commit && g.install == nil && g.writesInFlight == 0 && g.shard.isUp(g.brokerOf(m.From)) {
 			g.quiesce()
-			g.shard.send(g, raftpb.Message{Type: raftpb.MsgHeartbeat, From: g.replica, To: m.From, Term: m.Term, RejectHint: m.RejectHint, Context: []byte(quiesceContext)})
+			g.shard.send(g, raftpb.Message{Type: raftpb.MsgHeartbeat, From: g.replica, To: m.From, Term: m.Term,
+				RejectHint: m.RejectHint, Context: []byte(quiesceContext)})
 			return true
 		}
 		// "No" also wakes a leader that has stopped its clock in the meantime.

@@ -161,7 +161,8 @@ func TestHeldOfAnEarlierTerm(t *testing.T) {
 	c.pass(others[0], func(m *Message) { m.Entries = nil }) // everything but the entry
 	c.net = nil
 	late := Message{Group: groupID(0), Node: int32(leader.id), Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: uint64(others[0].id),
-		To: uint64(leader.id), Term: leader.tape[0].lead.Term - 1, LogTerm: leader.tape[0].lead.Term - 1, Index: uint64(index), Context: []byte(replicatedContext)}}
+		To: uint64(leader.id), Term: leader.tape[0].lead.Term - 1, LogTerm: leader.tape[0].lead.Term - 1,
+		Index: uint64(index), Context: []byte(replicatedContext)}}
 	leader.node.Receive([]Message{late})
 	leader.node.Work()
 	if leader.tape[0].held != 0 {

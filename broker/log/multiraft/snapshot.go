@@ -171,7 +171,8 @@ func (g *Group) installed(in *install, err error) {
 	}
 	if err != nil {
 		g.install = nil
-		g.shard.cfg.Log.Warn("failed to install a snapshot on this replica", "partition", g.id.String(), "index", in.message.Snapshot.Metadata.Index, "error", err)
+		g.shard.cfg.Log.Warn("failed to install a snapshot on this replica",
+			"partition", g.id.String(), "index", in.message.Snapshot.Metadata.Index, "error", err)
 		return
 	}
 	in.ready = true

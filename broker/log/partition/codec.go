@@ -37,7 +37,8 @@ func unseal(what string, b []byte, magic string, version uint16) (*fields, error
 	}
 	at := len(magic)
 	if least := binary.BigEndian.Uint16(b[at+2:]); least > version {
-		return nil, fmt.Errorf("%w: %s has version %d and needs a reader of version %d, this one has %d", ErrVersion, what, binary.BigEndian.Uint16(b[at:]), least, version)
+		return nil, fmt.Errorf("%w: %s has version %d and needs a reader of version %d, this one has %d",
+			ErrVersion, what, binary.BigEndian.Uint16(b[at:]), least, version)
 	}
 	return &fields{wire.NewReader(body[at+4:])}, nil
 }

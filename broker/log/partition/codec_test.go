@@ -102,7 +102,8 @@ func TestStoredForms(t *testing.T) {
 		}
 	}
 	// The build before wrote this one.
-	if back, err := parseMarker(readGolden(t, "marker-places")); err != nil || back != (marker{commit: true, coordinatorEpoch: 9, began: m.Began, placeBits: 5}) {
+	if back, err := parseMarker(readGolden(t, "marker-places")); err != nil ||
+		back != (marker{commit: true, coordinatorEpoch: 9, began: m.Began, placeBits: 5}) {
 		t.Errorf("a marker of the build before is read as %+v, %v", back, err)
 	}
 	p := samplePosition()

@@ -64,7 +64,8 @@ func decodeCommand(data []byte) (command, error) {
 		return c, fmt.Errorf("%w: %s of %d bytes", ErrCorrupt, what, len(data))
 	}
 	if least > commandVersion {
-		return c, fmt.Errorf("%w: %s %#x has version %d and needs a reader of version %d, this one has %d", ErrVersion, what, byte(c.kind), version, least, commandVersion)
+		return c, fmt.Errorf("%w: %s %#x has version %d and needs a reader of version %d, this one has %d",
+			ErrVersion, what, byte(c.kind), version, least, commandVersion)
 	}
 	switch c.kind {
 	case setLogStart:

@@ -409,7 +409,9 @@ var errChanges = errors.New("something goes")
 // rewrite writes a run of adjacent segments to one new segment, which then replaces them. The
 // function stays returns what is left of each batch, nil for nothing. used is false if the topic is
 // not compacted any more.
-func (r *compaction) rewrite(ctx context.Context, run []segment.Info, stays func(record.Batch) (record.Batch, error), cleaned func() segment.Cleaned) (used bool, err error) {
+func (r *compaction) rewrite(ctx context.Context, run []segment.Info, stays func(record.Batch) (record.Batch, error),
+	cleaned func() segment.Cleaned,
+) (used bool, err error) {
 	made, err := r.p.segments.Rewrite(run, func(add func(*segment.Piece) error) (segment.Cleaned, error) {
 		var left remains
 		// What is left of small batches is collected until it is worth a write.

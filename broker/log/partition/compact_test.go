@@ -52,7 +52,8 @@ func testCompaction(keysBytesMax int64) *Compaction {
 }
 
 func newKeyed(t testing.TB, seed uint64) *keyed {
-	k := &keyed{world: newWorld(t), rng: rand.New(rand.NewPCG(seed, 5)), aborted: map[int]bool{}, open: map[int64]int{}, seq: map[int64]int32{}, keys: 12, c: testCompaction(1 << 20)}
+	k := &keyed{world: newWorld(t), rng: rand.New(rand.NewPCG(seed, 5)), aborted: map[int]bool{}, open: map[int64]int{},
+		seq: map[int64]int32{}, keys: 12, c: testCompaction(1 << 20)}
 	k.settings.CleanupCompact, k.settings.CleanupDelete = true, false
 	k.settings.MinCleanableDirtyRatio, k.settings.DeleteRetention = 0, 2*time.Minute
 	k.settings.SegmentBytes = 16 << 10
@@ -122,7 +123,8 @@ func (k *keyed) end(id int64, commit bool) {
 		return
 	}
 	var got *logio.AppendResult
-	k.p.Append(logio.AppendRequest{Batch: markerBatch(k.t, id, 0, commit, 1), Acks: logio.AcksAll, Internal: true, Done: func(r logio.AppendResult) { got = &r }})
+	k.p.Append(logio.AppendRequest{Batch: markerBatch(k.t, id, 0, commit, 1), Acks: logio.AcksAll,
+		Internal: true, Done: func(r logio.AppendResult) { got = &r }})
 	k.step()
 	if got == nil || got.Err != nil {
 		k.t.Fatalf("marker: %+v", got)

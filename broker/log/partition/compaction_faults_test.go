@@ -251,9 +251,10 @@ func TestReplayPassesCompactedMarker(t *testing.T) {
 	}
 	open := makeBatch(t, record.Builder{Producer: &record.Producer{ID: 8}, Transactional: true}, 78, 1, 1)
 	open.SetBaseOffset(3)
-	found, err := ReplaySnapshot(context.Background(), testIdentity(), encodeSnapshot(testIdentity(), 1, &s), 4, 1000, func(_ context.Context, fn func(record.Batch) error) error {
-		return errors.Join(fn(record.NewHole(1, 3, 0)), fn(open))
-	})
+	found, err := ReplaySnapshot(context.Background(), testIdentity(), encodeSnapshot(testIdentity(), 1, &s),
+		4, 1000, func(_ context.Context, fn func(record.Batch) error) error {
+			return errors.Join(fn(record.NewHole(1, 3, 0)), fn(open))
+		})
 	if err != nil {
 		t.Fatal(err)
 	}

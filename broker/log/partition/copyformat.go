@@ -183,7 +183,8 @@ func decodeFrame(kind frameKind, body []byte) (copyFrame, error) {
 		}
 		invalid = n == 0 || first == 0
 	case framePiece:
-		c.piece = segment.Piece{First: record.Index(f.Uint64()), Last: record.Index(f.Uint64()), LastTerm: f.Uint64(), Base: record.Offset(f.Int64()), Next: record.Offset(f.Int64())}
+		c.piece = segment.Piece{First: record.Index(f.Uint64()), Last: record.Index(f.Uint64()), LastTerm: f.Uint64(),
+			Base: record.Offset(f.Int64()), Next: record.Offset(f.Int64())}
 		for b, err := range record.Batches(f.Rest()) {
 			if err != nil {
 				return c, fmt.Errorf("%w: %s: piece of entries %d to %d: %w", ErrCorrupt, what, c.piece.First, c.piece.Last, err)

@@ -324,7 +324,8 @@ func TestRottenSnapshotsForgetNobody(t *testing.T) {
 	}
 	rot(t, w.mem, snapshotName("log/t-4", 40), 200)
 	err := w.start()
-	if name := snapshotName("log/t-4", 40); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), "before offset 40") {
+	if name := snapshotName("log/t-4", 40); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), name) ||
+		!strings.Contains(err.Error(), "before offset 40") {
 		t.Fatalf("open without any snapshot: %v", err)
 	}
 	_ = w.journal.Close()

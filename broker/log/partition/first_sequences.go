@@ -55,7 +55,8 @@ func (p *Partition) checkFirst(b record.Batch) error {
 		delete(p.firsts, id)
 		return nil
 	case f.epoch == b.ProducerEpoch() && f.sequence < b.BaseSequence():
-		return fmt.Errorf("%w: producer %d epoch %d sent sequence %d, and is to begin with %d", logio.ErrOutOfOrderSequence, id, f.epoch, b.BaseSequence(), f.sequence)
+		return fmt.Errorf("%w: producer %d epoch %d sent sequence %d, and is to begin with %d",
+			logio.ErrOutOfOrderSequence, id, f.epoch, b.BaseSequence(), f.sequence)
 	}
 	return nil
 }

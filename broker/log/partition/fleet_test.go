@@ -111,7 +111,8 @@ func (b *station) boot() {
 
 func (b *station) start() error {
 	f, quiet := b.f, slog.New(slog.DiscardHandler)
-	j, groups, err := journal.Open(journal.Config{FS: b.fs, Dir: "journal", ClusterID: testIdentity().ClusterID, FileBytes: f.fileBytes, FirstBytes: f.fileBytes, Log: quiet})
+	j, groups, err := journal.Open(journal.Config{FS: b.fs, Dir: "journal", ClusterID: testIdentity().ClusterID,
+		FileBytes: f.fileBytes, FirstBytes: f.fileBytes, Log: quiet})
 	if err != nil {
 		return err
 	}

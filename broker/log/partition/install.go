@@ -288,7 +288,8 @@ func (p *Partition) finishCopy(c *copied, snapshot []byte) error {
 	end, term, next := log.End()
 	whole := end == c.state.index && (term == c.state.term || term == 0) && next == c.state.next
 	if end < c.state.index || end == c.state.index && !whole {
-		return fmt.Errorf("%w: copy ends at (%d, term %d, offset %d), expected (%d, term %d, offset %d)", ErrCorrupt, end, term, next, c.state.index, c.state.term, c.state.next)
+		return fmt.Errorf("%w: copy ends at (%d, term %d, offset %d), expected (%d, term %d, offset %d)",
+			ErrCorrupt, end, term, next, c.state.index, c.state.term, c.state.next)
 	}
 	if err := makeDir(p.cfg.FS, p.cfg.Dir); err != nil {
 		return err

@@ -240,7 +240,8 @@ func TestCopyCarriesTransactions(t *testing.T) {
 	f.append(txn(70, 0))
 	open := f.append(txn(71, 0))
 	var marked *logio.AppendResult
-	f.leader().p.Append(logio.AppendRequest{Batch: markerBatch(t, 70, 0, false, 1), Acks: logio.AcksAll, Internal: true, Done: func(r logio.AppendResult) { marked = &r }})
+	f.leader().p.Append(logio.AppendRequest{Batch: markerBatch(t, 70, 0, false, 1), Acks: logio.AcksAll,
+		Internal: true, Done: func(r logio.AppendResult) { marked = &r }})
 	f.until("the marker is in", func() bool { return marked != nil && marked.Err == nil })
 	seq := f.fill(20, 0)
 	f.brokers[1].boot()
@@ -291,11 +292,12 @@ func TestCopyIsNotOutrun(t *testing.T) {
 	l := f.leader()
 	f.inCopy = func() {
 		for range 12 {
-			l.p.Append(logio.AppendRequest{Batch: makeBatch(t, record.Builder{}, f.now.UnixMilli(), 1, 1_000_000), Acks: logio.AcksAll, Done: func(r logio.AppendResult) {
-				if r.Err != nil {
-					t.Error(r.Err)
-				}
-			}})
+			l.p.Append(logio.AppendRequest{Batch: makeBatch(t, record.Builder{}, f.now.UnixMilli(), 1, 1_000_000),
+				Acks: logio.AcksAll, Done: func(r logio.AppendResult) {
+					if r.Err != nil {
+						t.Error(r.Err)
+					}
+				}})
 			for l.node.Step() {
 			}
 		}

@@ -120,7 +120,8 @@ func (p *Partition) recoverProducers(next record.Offset) (producers, error) {
 	if err != nil || from == next {
 		return s, err
 	}
-	r := rebuilding{producers: s, segments: p.segments, infos: p.segments.Segments(), from: from, next: next, nowMs: p.nowMs(), ended: map[int64]record.Offset{}}
+	r := rebuilding{producers: s, segments: p.segments, infos: p.segments.Segments(), from: from,
+		next: next, nowMs: p.nowMs(), ended: map[int64]record.Offset{}}
 	if err := p.segments.Scan(from, r.take); err != nil && !errors.Is(err, errRebuilt) {
 		return r.producers, fmt.Errorf("rebuild producers from offset %d: %w", from, err)
 	}
@@ -163,7 +164,8 @@ func (p *Partition) newestSnapshot(next record.Offset) (record.Offset, producers
 		p.cfg.Log.Warn("skipped unreadable producer snapshot", "topic", p.cfg.Topic, "partition", p.cfg.ID.Partition, "offset", int64(at[i]), "error", err)
 	}
 	if bad != nil && start > 0 {
-		return 0, producers{}, fmt.Errorf("the batches before offset %d that this file stands for are not on this disk: bring the file back, or remove it, and what producers retry from before that offset is appended again: %w", start, bad)
+		return 0, producers{}, fmt.Errorf("the batches before offset %d that this file stands for are not on this disk: "+
+			"bring the file back, or remove it, and what producers retry from before that offset is appended again: %w", start, bad)
 	}
 	return start, producers{}, nil
 }

@@ -170,7 +170,8 @@ func TestDuplicateWaitsForOriginal(t *testing.T) {
 		var answers []logio.AppendResult
 		b := w.batch(2, 5, &record.Producer{ID: 7, Epoch: 1, Sequence: 0})
 		for range 2 {
-			w.p.Append(logio.AppendRequest{Batch: append(record.Batch(nil), b...), Acks: logio.AcksAll, Done: func(r logio.AppendResult) { answers = append(answers, r) }})
+			w.p.Append(logio.AppendRequest{Batch: append(record.Batch(nil), b...), Acks: logio.AcksAll,
+				Done: func(r logio.AppendResult) { answers = append(answers, r) }})
 		}
 		early := -1
 		if err := w.node.Do(testID, func(*multiraft.Group) { early = len(answers) }); err != nil {

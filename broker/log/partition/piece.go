@@ -34,7 +34,8 @@ func clip(one *segment.Piece, after, to segment.Position) (*segment.Piece, error
 		}
 		if b.BaseOffset() < out.Base || b.NextOffset() > out.Next {
 			if !b.Hole() {
-				return nil, fmt.Errorf("%w: batch of offsets [%d, %d) does not end where this log does, at %d or %d", ErrCorrupt, b.BaseOffset(), b.NextOffset(), out.Base, out.Next)
+				return nil, fmt.Errorf("%w: batch of offsets [%d, %d) does not end where this log does, at %d or %d",
+					ErrCorrupt, b.BaseOffset(), b.NextOffset(), out.Base, out.Next)
 			}
 			b = record.NewHole(max(b.BaseOffset(), out.Base), min(b.NextOffset(), out.Next), b.Epoch())
 		}

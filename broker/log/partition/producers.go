@@ -120,7 +120,8 @@ func (s *producers) checkMarker(b record.Batch) error {
 	case b.ProducerEpoch() < p.epoch:
 		return fmt.Errorf("%w: marker of producer %d has epoch %d, newest is %d", logio.ErrInvalidProducerEpoch, b.ProducerID(), b.ProducerEpoch(), p.epoch)
 	case m.coordinatorEpoch < p.coordinatorEpoch:
-		return fmt.Errorf("%w: marker of producer %d is from coordinator epoch %d, newest is %d", logio.ErrCoordinatorFenced, b.ProducerID(), m.coordinatorEpoch, p.coordinatorEpoch)
+		return fmt.Errorf("%w: marker of producer %d is from coordinator epoch %d, newest is %d",
+			logio.ErrCoordinatorFenced, b.ProducerID(), m.coordinatorEpoch, p.coordinatorEpoch)
 	}
 	return nil
 }

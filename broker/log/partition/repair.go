@@ -56,7 +56,8 @@ func (p *Partition) Repair(ctx context.Context) error {
 		}
 		p.tellDamage(&d)
 		if err := p.repair(ctx, d.Info); err != nil {
-			errs = append(errs, fmt.Errorf("segment %s of %s, offsets [%d, %d), is damaged and no whole copy was reached: bring back a broker that has a replica, or give the records up by DeleteRecords before offset %d: %w; found: %w",
+			errs = append(errs, fmt.Errorf("segment %s of %s, offsets [%d, %d), is damaged and no whole copy was reached: "+
+				"bring back a broker that has a replica, or give the records up by DeleteRecords before offset %d: %w; found: %w",
 				p.segments.Path(d.Info), p.Name(), d.Info.Base, d.Info.Next, d.Info.Next, err, d.Err))
 		}
 	}
@@ -151,7 +152,8 @@ func (p *Partition) give(in segment.Info) bool {
 		return false
 	}
 	p.cfg.Corruption.Removed.Add(1)
-	p.cfg.Log.Warn("removed a corrupt local segment; reads use its copy in the bucket", "topic", p.cfg.Topic, "partition", p.cfg.ID.Partition, "offset", int64(in.Next))
+	p.cfg.Log.Warn("removed a corrupt local segment; reads use its copy in the bucket",
+		"topic", p.cfg.Topic, "partition", p.cfg.ID.Partition, "offset", int64(in.Next))
 	return true
 }
 

@@ -36,7 +36,9 @@ func SnapshotProducers(snapshot []byte) ([]logio.ProducerState, error) {
 // ReplaySnapshot advances a producer snapshot to the offset next, by the batches that scan reads:
 // whole and in order. A nil snapshot is that of an empty log. A restore makes the producer state of
 // a partition with it. nowMs counts as the time when the producers were last active.
-func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, next record.Offset, nowMs int64, scan func(context.Context, func(record.Batch) error) error) (*Replayed, error) {
+func ReplaySnapshot(ctx context.Context, id segment.Identity, snapshot []byte, next record.Offset, nowMs int64,
+	scan func(context.Context, func(record.Batch) error) error,
+) (*Replayed, error) {
 	var s producers
 	var out Replayed
 	if len(snapshot) > 0 {

@@ -72,7 +72,8 @@ func TestGreedyClientLeavesRoomForUnwrittenBatches(t *testing.T) {
 		return w
 	}
 	appends := func(w *world, c fair.Client) (answered bool) {
-		w.p.Append(logio.AppendRequest{Batch: w.batch(1, 10_000, nil), Acks: logio.AcksAll, Client: c, Done: func(r logio.AppendResult) { answered = r.Err == nil }})
+		w.p.Append(logio.AppendRequest{Batch: w.batch(1, 10_000, nil), Acks: logio.AcksAll, Client: c,
+			Done: func(r logio.AppendResult) { answered = r.Err == nil }})
 		w.step()
 		return answered
 	}

@@ -81,7 +81,8 @@ func (p *Partition) FreeBefore(ctx context.Context, before record.Offset) (freed
 		return 0, fmt.Errorf("free disk space of %s: %w", p.Name(), err)
 	}
 	if held < before {
-		err = fmt.Errorf("%w: the bucket lacks records of %s from offset %d on, which its manifest names; the local segments are kept", logio.ErrStorage, p.Name(), held)
+		err = fmt.Errorf("%w: the bucket lacks records of %s from offset %d on, which its manifest names; the local segments are kept",
+			logio.ErrStorage, p.Name(), held)
 	}
 	return freed, err
 }

@@ -171,7 +171,8 @@ func (s *producers) states() []logio.ProducerState {
 	out := make([]logio.ProducerState, 0, len(s.byID))
 	for _, id := range s.ids() {
 		known := s.byID[id]
-		one := logio.ProducerState{ID: id, Epoch: known.epoch, LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: known.coordinatorEpoch, TxnStart: -1, Ended: known.ended}
+		one := logio.ProducerState{ID: id, Epoch: known.epoch, LastSequence: -1, LastTimestamp: -1,
+			CoordinatorEpoch: known.coordinatorEpoch, TxnStart: -1, Ended: known.ended}
 		if n := len(known.recent); n > 0 {
 			one.LastSequence, one.LastTimestamp = known.recent[n-1].last, known.recent[n-1].timestamp
 		}

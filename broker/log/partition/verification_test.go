@@ -97,7 +97,8 @@ func TestMarkerOfALaterTransactionCommitsNothing(t *testing.T) {
 	for epoch, aborted := range map[int16]int{1: 0, 2: 1} {
 		w := newWorld(t).open()
 		g, _ := w.guard(0)
-		if err := errors.Join(w.guarded(w.txn(0, 0), g), w.end(logio.Marker{ProducerID: 7, ProducerEpoch: epoch, Commit: true, CoordinatorEpoch: 1, Raised: true})); err != nil {
+		if err := errors.Join(w.guarded(w.txn(0, 0), g),
+			w.end(logio.Marker{ProducerID: 7, ProducerEpoch: epoch, Commit: true, CoordinatorEpoch: 1, Raised: true})); err != nil {
 			t.Fatal(err)
 		}
 		res, err := w.p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20, Isolation: logio.ReadCommitted, CurrentEpoch: -1})
@@ -198,14 +199,16 @@ func TestLateMarkersEndNothing(t *testing.T) {
 	if err := w.end(abort); !errors.Is(err, logio.ErrInvalidProducerEpoch) {
 		t.Errorf("a marker of the transaction before: %v", err)
 	}
-	if err := w.end(logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, CoordinatorEpoch: 4, Raised: true}); !errors.Is(err, logio.ErrCoordinatorFenced) {
+	if err := w.end(logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, CoordinatorEpoch: 4, Raised: true}); !errors.Is(err,
+		logio.ErrCoordinatorFenced) {
 		t.Errorf("a marker of an older coordinator: %v", err)
 	}
 	if o := w.offsets(); o.LastStable != first {
 		t.Errorf("readers of committed data see up to %d, the transaction begins at %d", o.LastStable, first)
 	}
 	states, err := w.p.Producers()
-	if err != nil || len(states) != 1 || states[0] != (logio.ProducerState{ID: 7, Epoch: 1, LastSequence: 0, LastTimestamp: w.now.UnixMilli(), CoordinatorEpoch: 5, TxnStart: first}) {
+	if err != nil || len(states) != 1 ||
+		states[0] != (logio.ProducerState{ID: 7, Epoch: 1, LastSequence: 0, LastTimestamp: w.now.UnixMilli(), CoordinatorEpoch: 5, TxnStart: first}) {
 		t.Errorf("producers are %+v, %v", states, err)
 	}
 }

@@ -78,7 +78,8 @@ func (w *world) open() *world {
 
 func (w *world) start() error {
 	quiet := slog.New(slog.DiscardHandler)
-	j, groups, err := journal.Open(journal.Config{FS: w.fs, Dir: "journal", ClusterID: testIdentity().ClusterID, FileBytes: w.fileBytes, FirstBytes: w.fileBytes, Log: quiet})
+	j, groups, err := journal.Open(journal.Config{FS: w.fs, Dir: "journal", ClusterID: testIdentity().ClusterID,
+		FileBytes: w.fileBytes, FirstBytes: w.fileBytes, Log: quiet})
 	if err != nil {
 		return err
 	}

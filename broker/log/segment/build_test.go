@@ -166,7 +166,8 @@ func sameEntries(tb testing.TB, got, want []Entry) {
 	}
 	for i := range got {
 		if got[i].Index != want[i].Index || got[i].Term != want[i].Term || string(got[i].Data) != string(want[i].Data) {
-			tb.Fatalf("entry %d: got (%d, %d, %d bytes), want (%d, %d, %d bytes)", i, got[i].Index, got[i].Term, len(got[i].Data), want[i].Index, want[i].Term, len(want[i].Data))
+			tb.Fatalf("entry %d: got (%d, %d, %d bytes), want (%d, %d, %d bytes)",
+				i, got[i].Index, got[i].Term, len(got[i].Data), want[i].Index, want[i].Term, len(want[i].Data))
 		}
 	}
 }

@@ -176,7 +176,8 @@ func (l *Log) Rebuild(in Info, fill func(s Stretch, to *Refill) error) (*Rebuilt
 
 // beside returns a log that writes the next generation of a sealed segment.
 func (l *Log) beside(in Info) (*Log, error) {
-	out := &Log{cfg: l.cfg, cache: l.cache, end: Position{Index: in.First - 1, Next: in.Base}, anchored: true, generation: generationOf(in.Name) + 1, whole: true}
+	out := &Log{cfg: l.cfg, cache: l.cache, end: Position{Index: in.First - 1, Next: in.Base},
+		anchored: true, generation: generationOf(in.Name) + 1, whole: true}
 	out.cfg.SegmentBytes = SegmentBytesMax
 	return out, l.removeNext(in) // of an earlier attempt
 }
@@ -285,7 +286,8 @@ func (s *salvage) chunks() error {
 		if errors.Is(err, ErrCorrupt) {
 			// The header is valid and only the batches are damaged. The header still provides the other
 			// entries, and the checksum that the replacement must match.
-			err = s.missing(Stretch{First: c.first, Last: c.last, Base: c.base, Next: c.next, Known: true, Others: c.others, Sparse: c.sparse, sum: c.payloadSum})
+			err = s.missing(Stretch{First: c.first, Last: c.last, Base: c.base, Next: c.next, Known: true,
+				Others: c.others, Sparse: c.sparse, sum: c.payloadSum})
 		}
 		if err != nil {
 			return err
@@ -407,7 +409,8 @@ func (s *salvage) missing(m Stretch) error {
 	// compacted. Otherwise only the end of the range can be checked.
 	same := r.sum == m.sum || !m.Known || m.Sparse || r.pieces
 	if end := s.out.end; end.Index != m.Last || end.Next != m.Next || !same {
-		return fmt.Errorf("%w: entries %d to %d of segment %s, offsets [%d, %d): what came in their place ends at entry %d, offset %d, CRC-32C %08x", ErrCorrupt,
+		return fmt.Errorf("%w: entries %d to %d of segment %s, offsets [%d, %d): what came in their place ends at entry %d, offset %d, CRC-32C %08x",
+			ErrCorrupt,
 			m.First, m.Last, s.name, m.Base, m.Next, end.Index, end.Next, r.sum)
 	}
 	return nil

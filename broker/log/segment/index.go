@@ -111,7 +111,8 @@ func decodeIndexHead(b []byte) (indexHead, error) {
 		Sparse: f[88] != 0,
 	}
 	in := &x.info
-	if x.points == 0 || in.Next < in.Base || in.Cleaned.To < 0 || in.Cleaned.To > in.Next || in.Last < in.First || in.Bytes <= headerBytes || in.Bytes%headerBytes != 0 || int64(x.points) > in.Bytes {
+	if x.points == 0 || in.Next < in.Base || in.Cleaned.To < 0 || in.Cleaned.To > in.Next || in.Last < in.First ||
+		in.Bytes <= headerBytes || in.Bytes%headerBytes != 0 || int64(x.points) > in.Bytes {
 		return indexHead{}, fmt.Errorf("%w: position %d: index of %d points holds impossible numbers", ErrCorrupt, commonBytes, x.points)
 	}
 	return x, nil

@@ -148,7 +148,8 @@ func (l *Log) put(c chunk, entries []Entry) error {
 	// A new segment gets its header block (lead bytes) in the same write as its first chunk.
 	p, lead := l.active, int64(0)
 	if p == nil {
-		p = &part{info: Info{Name: segmentName(c.base, c.first, l.generation), Base: c.base, Next: c.base, First: c.first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
+		p = &part{info: Info{Name: segmentName(c.base, c.first, l.generation), Base: c.base, Next: c.base,
+			First: c.first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
 		lead = headerBytes
 	}
 	c.pos = max(p.info.Bytes, headerBytes)
@@ -185,7 +186,8 @@ func (l *Log) plan(entries []Entry) (chunk, error) {
 	l.mu.Lock()
 	end, anchored := l.end, l.anchored
 	l.mu.Unlock()
-	c := chunk{headerBytes: chunkFixedBytes, first: entries[0].Index, last: entries[len(entries)-1].Index, base: end.Next, next: end.Next, maxTimestamp: -1, minTimestamp: -1}
+	c := chunk{headerBytes: chunkFixedBytes, first: entries[0].Index, last: entries[len(entries)-1].Index,
+		base: end.Next, next: end.Next, maxTimestamp: -1, minTimestamp: -1}
 	if !anchored {
 		end.Index = c.first - 1
 	}

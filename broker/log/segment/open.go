@@ -110,7 +110,8 @@ func (l *Log) removeJoined(segments []string) error {
 		in, err := l.openIndex(name)
 		switch {
 		case err == nil && (in.Last > l.end.Index || in.Next > l.end.Next):
-			return fmt.Errorf("%w: %s: ends at entry %d, offset %d, though the log ends at entry %d, offset %d", ErrCorrupt, l.Path(in), in.Last, in.Next, l.end.Index, l.end.Next)
+			return fmt.Errorf("%w: %s: ends at entry %d, offset %d, though the log ends at entry %d, offset %d",
+				ErrCorrupt, l.Path(in), in.Last, in.Next, l.end.Index, l.end.Next)
 		case err != nil && !errors.Is(err, ErrCorrupt) && !errors.Is(err, fs.ErrNotExist): // its index is removed first
 			return err
 		}
@@ -163,7 +164,8 @@ func (l *Log) removeOrphans(segments, names []string) error {
 func (l *Log) follow(p *part, first bool) error {
 	in := &p.info
 	if !first && (in.First != l.end.Index+1 || in.Base != l.end.Next) {
-		return fmt.Errorf("%w: %s: begins at entry %d, offset %d, expected entry %d, offset %d", ErrCorrupt, l.Path(*in), in.First, in.Base, l.end.Index+1, l.end.Next)
+		return fmt.Errorf("%w: %s: begins at entry %d, offset %d, expected entry %d, offset %d",
+			ErrCorrupt, l.Path(*in), in.First, in.Base, l.end.Index+1, l.end.Next)
 	}
 	if in.Sealed {
 		l.sealed = append(l.sealed, p)

@@ -33,7 +33,8 @@ func (l *Log) AppendPiece(p *Piece) error {
 		return fmt.Errorf("%w: %d batches of entries %d to %d, term %d, from offset %d on, after (%d, term %d, offset %d)", ErrGap,
 			len(p.Batches), p.First, p.Last, p.LastTerm, p.Base, end.Index, end.Term, end.Next)
 	}
-	c := chunk{headerBytes: chunkFixedBytes, first: p.First, last: p.Last, lastTerm: p.LastTerm, base: p.Base, next: p.Base, maxTimestamp: -1, minTimestamp: -1, sparse: true}
+	c := chunk{headerBytes: chunkFixedBytes, first: p.First, last: p.Last, lastTerm: p.LastTerm, base: p.Base,
+		next: p.Base, maxTimestamp: -1, minTimestamp: -1, sparse: true}
 	entries := make([]Entry, len(p.Batches))
 	for i, raw := range p.Batches {
 		b := record.Batch(raw)
@@ -129,7 +130,8 @@ func (w *walker) piece(c *chunk) (*Piece, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Piece{First: c.first, Last: c.last, LastTerm: c.lastTerm, Base: c.base, Next: c.next, Batches: make([][]byte, 0, min(c.batches, uint32(len(b)/record.HeaderBytes)))}
+	p := &Piece{First: c.first, Last: c.last, LastTerm: c.lastTerm, Base: c.base, Next: c.next,
+		Batches: make([][]byte, 0, min(c.batches, uint32(len(b)/record.HeaderBytes)))}
 	for next := c.base; len(b) > 0; {
 		one, rest, err := record.Next(b)
 		if err == nil {

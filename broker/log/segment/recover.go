@@ -29,7 +29,8 @@ func (l *Log) recover(name string, whole bool) (*part, error) {
 	}
 	p := &part{info: Info{Name: name, Base: base, Next: base, First: first, MaxTimestamp: -1, MinTimestamp: -1}, maxSoFar: -1}
 	// One read gets the header block and the first chunks, since most logs are small.
-	s := &scan{walker: walker{file: h.file, name: full, size: alignDown(size), ahead: scanWindowBytes, reuse: true, pos: headerBytes, next: base}, part: p, mark: l.cfg.Durable}
+	s := &scan{walker: walker{file: h.file, name: full, size: alignDown(size), ahead: scanWindowBytes, reuse: true, pos: headerBytes, next: base},
+		part: p, mark: l.cfg.Durable}
 	head, err := s.view(0, headerBytes)
 	if err != nil && !errors.Is(err, ErrCorrupt) {
 		return nil, err
@@ -241,8 +242,10 @@ func (s *scan) settle() (torn, err error) {
 func (s *scan) cut(c *chunk) {
 	old := s.part
 	in := old.info
-	*old = part{info: Info{Name: in.Name, Base: in.Base, Next: in.Base, First: in.First, MaxTimestamp: -1, MinTimestamp: -1}, fileSum: old.fileSum, maxSoFar: -1}
-	again := &scan{walker: walker{file: s.file, name: s.name, size: c.pos, fileSum: s.fileSum, ahead: headerBytes, reuse: true, pos: headerBytes, next: in.Base}, part: old}
+	*old = part{info: Info{Name: in.Name, Base: in.Base, Next: in.Base, First: in.First, MaxTimestamp: -1, MinTimestamp: -1},
+		fileSum: old.fileSum, maxSoFar: -1}
+	again := &scan{walker: walker{file: s.file, name: s.name, size: c.pos, fileSum: s.fileSum,
+		ahead: headerBytes, reuse: true, pos: headerBytes, next: in.Base}, part: old}
 	for again.pos < again.size && again.one() == nil {
 	}
 }

@@ -61,7 +61,8 @@ func (l *Log) writeChunkAgain(w *walker, pos, end int64) error {
 		return fmt.Errorf("%w: %s: position %d: %w", errOtherBytes, w.name, pos, errors.Join(ErrCorrupt, err))
 	}
 	if got := crc32.Checksum(b[c.payload()-pos:c.payloadEnd()-pos], castagnoli); got != c.payloadSum {
-		return fmt.Errorf("%w: %w: %s: position %d: batches have CRC-32C %08x, expected %08x", errOtherBytes, ErrCorrupt, w.name, c.payload(), got, c.payloadSum)
+		return fmt.Errorf("%w: %w: %s: position %d: batches have CRC-32C %08x, expected %08x",
+			errOtherBytes, ErrCorrupt, w.name, c.payload(), got, c.payloadSum)
 	}
 	if _, err := l.dirty.file.WriteAt(b, pos); err != nil {
 		return fmt.Errorf("write segment %s again at %d: %w", w.name, pos, err)

@@ -32,7 +32,8 @@ func Listen(ctx context.Context, cfg peer.Config) (*peer.Network, error) {
 	}
 	_, port, _ := net.SplitHostPort(cfg.Addr)
 	remedy := "sysctl net.ipv4.ip_local_reserved_ports=" + port
-	cfg.Log.Warn("an outgoing connection of this machine uses the port of rpc-addr; waiting for it to close", "addr", cfg.Addr, "wait", portWait, "prevented_by", remedy)
+	cfg.Log.Warn("an outgoing connection of this machine uses the port of rpc-addr; waiting for it to close",
+		"addr", cfg.Addr, "wait", portWait, "prevented_by", remedy)
 	ctx, cancel := context.WithTimeout(ctx, portWait)
 	defer cancel()
 	for errors.Is(err, syscall.EADDRINUSE) {

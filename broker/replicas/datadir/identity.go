@@ -148,7 +148,8 @@ func LoadIdentity(dir string) (Identity, bool, error) {
 		return Identity{}, false, fmt.Errorf("read %s: %w", path, err)
 	}
 	if i.Version < 1 || i.Version > identityVersionRehearsal {
-		return Identity{}, false, fmt.Errorf("%s has version %d, this build reads 1 to %d: use the build that wrote it", path, i.Version, identityVersionRehearsal)
+		return Identity{}, false, fmt.Errorf("%s has version %d, this build reads 1 to %d: use the build that wrote it",
+			path, i.Version, identityVersionRehearsal)
 	}
 	if !i.Known() && i.Version > 1 {
 		return i, true, nil

@@ -38,7 +38,8 @@ func LoadJournalEnd(dir string) (int64, error) {
 		return 0, fmt.Errorf("read %s: %w", path, err)
 	}
 	if e.Version != journalEndVersion || e.End < 0 {
-		return 0, fmt.Errorf("%s has version %d and position %d, this build reads version %d: use the build that wrote it", path, e.Version, e.End, journalEndVersion)
+		return 0, fmt.Errorf("%s has version %d and position %d, this build reads version %d: use the build that wrote it",
+			path, e.Version, e.End, journalEndVersion)
 	}
 	return e.End, nil
 }

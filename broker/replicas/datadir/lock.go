@@ -97,7 +97,8 @@ func (l *Locked) lockFirst(cfg Config) (err error) {
 		return fmt.Errorf("data directory %s belongs to node %d, this is node %d: change --node-id or --data-dir", cfg.First, i.NodeID, cfg.Node)
 	}
 	if len(i.Disks) > 0 && i.Disks[0].ID != i.Disk {
-		return fmt.Errorf("data directory %s is not the first one of node %d: set --data-dir to %s, and list this one in --more-data-dirs", cfg.First, i.NodeID, i.Disks[0].Dir)
+		return fmt.Errorf("data directory %s is not the first one of node %d: set --data-dir to %s, and list this one in --more-data-dirs",
+			cfg.First, i.NodeID, i.Disks[0].Dir)
 	}
 	return nil
 }
@@ -191,7 +192,8 @@ func (i *Identity) relist(first string, found []foundDir) error {
 			return err
 		}
 		if twice := slices.IndexFunc(list, place.same); twice >= 0 {
-			return fmt.Errorf("data directories %s and %s have the same disk id: one is a copy of the other; use only the newer one", list[twice].Dir, place.Dir)
+			return fmt.Errorf("data directories %s and %s have the same disk id: one is a copy of the other; use only the newer one",
+				list[twice].Dir, place.Dir)
 		}
 		list = append(list, place)
 	}
@@ -203,7 +205,8 @@ func (i *Identity) relist(first string, found []foundDir) error {
 		if slices.ContainsFunc(found, func(f foundDir) bool { return f.path == d.Dir }) {
 			hint = fmt.Sprintf(" (%s is empty now: is its disk mounted?)", d.Dir)
 		}
-		return fmt.Errorf("a data directory of node %d is missing: disk %x, last used at %s%s: restore it and list it in --more-data-dirs. %s", i.NodeID, d.ID[:], d.Dir, hint, missingAdvice)
+		return fmt.Errorf("a data directory of node %d is missing: disk %x, last used at %s%s: restore it and list it in --more-data-dirs. %s",
+			i.NodeID, d.ID[:], d.Dir, hint, missingAdvice)
 	}
 	if i.Disks = list; len(list) == 1 {
 		i.Disks = nil
@@ -212,7 +215,8 @@ func (i *Identity) relist(first string, found []foundDir) error {
 }
 
 // missingAdvice is what to do about a disk that is gone for good.
-const missingAdvice = "If it is lost, empty all data directories of this broker: the broker then joins the cluster as a new one, and copies its replicas from other brokers"
+const missingAdvice = "If it is lost, empty all data directories of this broker: " +
+	"the broker then joins the cluster as a new one, and copies its replicas from other brokers"
 
 // place gives the entry of a further directory for the list: the one that it has, or a new
 // one with a new disk id. The error says why the directory cannot be this broker's.
@@ -234,7 +238,8 @@ func (i *Identity) place(f *foundDir) (diskPlace, error) {
 	case at == 0:
 		return place, fmt.Errorf("data directory %s is a copy of the first one: an additional data directory must be empty", f.path)
 	case f.identity.Session < place.Session:
-		return place, fmt.Errorf("data directory %s is an older copy: it was last used at start %d of this broker, and the newest version at start %d: restore the newest version", f.path, f.identity.Session, place.Session)
+		return place, fmt.Errorf("data directory %s is an older copy: it was last used at start %d of this broker, and the newest version at start %d: "+
+			"restore the newest version", f.path, f.identity.Session, place.Session)
 	case place.Session > 0 && !f.used:
 		return place, fmt.Errorf("data directory %s has lost its journal: restore it. %s", f.path, missingAdvice)
 	}
@@ -247,13 +252,15 @@ func (i *Identity) checkNew(f *foundDir) error {
 	ours := len(f.identity.Disks) > 0 && f.identity.Disks[0].ID == i.Disk
 	switch {
 	case !f.hasIdentity && f.used:
-		return fmt.Errorf("data directory %s has no %s and is not empty: restore that file, or empty the directory to use it as a new one", f.path, IdentityFile)
+		return fmt.Errorf("data directory %s has no %s and is not empty: restore that file, or empty the directory to use it as a new one",
+			f.path, IdentityFile)
 	case f.other != "":
 		return fmt.Errorf("data directory %s is not empty (it contains %s): an additional data directory must be empty", f.path, f.other)
 	case f.used && ours:
 		return fmt.Errorf("data directory %s was removed from this broker, and its replicas were copied from other brokers: empty it to use it again", f.path)
 	case f.hasIdentity && !ours:
-		return fmt.Errorf("data directory %s belongs to another broker (node %d of cluster %q): an additional data directory must be empty", f.path, f.identity.NodeID, f.identity.Cluster)
+		return fmt.Errorf("data directory %s belongs to another broker (node %d of cluster %q): an additional data directory must be empty",
+			f.path, f.identity.NodeID, f.identity.Cluster)
 	}
 	return nil
 }
@@ -299,7 +306,8 @@ func CheckJournal(dir string) error {
 			continue // it has never been there
 		}
 		if _, err := os.Stat(filepath.Join(dir, JournalDir)); errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("data directory %s has lost its journal: restore it, or empty the directory so that the broker joins the cluster as a new one", dir)
+			return fmt.Errorf("data directory %s has lost its journal: restore it, or empty the directory so that the broker joins the cluster as a new one",
+				dir)
 		}
 	}
 	return nil

@@ -49,7 +49,8 @@ type sourceState struct {
 }
 
 func sourceStateOf(g *journal.Group) sourceState {
-	return sourceState{Term: g.HardState.Term, Vote: g.HardState.Vote, Commit: g.HardState.Commit, Mark: uint64(g.Mark.Index), Last: uint64(g.Mark.Index) + uint64(len(g.Entries))}
+	return sourceState{Term: g.HardState.Term, Vote: g.HardState.Vote, Commit: g.HardState.Commit,
+		Mark: uint64(g.Mark.Index), Last: uint64(g.Mark.Index) + uint64(len(g.Entries))}
 }
 
 // NewArrival returns the arrival for a replica that is to leave a directory.
@@ -241,7 +242,8 @@ func recoverOne(dirs []Dir, recovered [][]journal.Group, to int, a Arrival) (Int
 	// two starts.
 	from := slices.IndexFunc(dirs, func(d Dir) bool { return d.ID == a.From })
 	if from < 0 || from == to {
-		return Interrupted{}, fmt.Errorf("data directory %s: a replica of group %s moved here from disk %x, which no other data directory has: restore the missing directory", dirs[to].Path, id, a.From[:])
+		return Interrupted{}, fmt.Errorf("data directory %s: a replica of group %s moved here from disk %x, which no other data directory has: "+
+			"restore the missing directory", dirs[to].Path, id, a.From[:])
 	}
 	find := func(dir int) int {
 		return slices.IndexFunc(recovered[dir], func(g journal.Group) bool { return g.ID == id })
@@ -255,7 +257,8 @@ func recoverOne(dirs []Dir, recovered [][]journal.Group, to int, a Arrival) (Int
 	// Until the move is complete, the new directory loses.
 	if a.complete() {
 		if is < 0 || was >= 0 && sourceStateOf(&recovered[from][was]) != *a.Source {
-			return Interrupted{}, fmt.Errorf("a replica of group %s moved from data directory %s to %s, but the two directories do not match: one of them is an older copy; restore its newest version", id, dirs[from].Path, dirs[to].Path)
+			return Interrupted{}, fmt.Errorf("a replica of group %s moved from data directory %s to %s, but the two directories do not match: "+
+				"one of them is an older copy; restore its newest version", id, dirs[from].Path, dirs[to].Path)
 		}
 		loser, lost = from, was
 	}
@@ -274,7 +277,8 @@ func Locate(dirs []Dir, recovered [][]journal.Group) (map[record.PartitionID]int
 	for i, d := range dirs {
 		for _, g := range recovered[i] {
 			if other, twice := at[g.ID]; twice {
-				return nil, fmt.Errorf("data directories %s and %s both have a replica of group %s: one is a copy of the other; start the broker with the data directories that it used last", dirs[other].Path, d.Path, g.ID)
+				return nil, fmt.Errorf("data directories %s and %s both have a replica of group %s: one is a copy of the other; "+
+					"start the broker with the data directories that it used last", dirs[other].Path, d.Path, g.ID)
 			}
 			at[g.ID] = i
 		}

@@ -29,7 +29,8 @@ const (
 var (
 	// ErrUndecided: the disk failed while the arrival was replaced, so it is unknown which of the two
 	// is on disk. Only a start can find out. Until then the replica must not run in either directory.
-	ErrUndecided = errors.New("a disk failed while a replica moved between two data directories; the broker stops, and its next start decides which directory has the replica")
+	ErrUndecided = errors.New("a disk failed while a replica moved between two data directories; " +
+		"the broker stops, and its next start decides which directory has the replica")
 	// ErrRemoved: the replica was removed from the broker during the move.
 	ErrRemoved = errors.New("the replica was removed from this broker")
 )

@@ -52,7 +52,8 @@ func (c *client) May(right server.Right, on server.Target) error {
 		if cluster(auth.Alter) {
 			return nil
 		}
-		return fmt.Errorf("%w: %s needs an ACL for the operation Alter on the cluster, because the files may be of any table", catalog.ErrDenied, c.who.Principal)
+		return fmt.Errorf("%w: %s needs an ACL for the operation Alter on the cluster, because the files may be of any table",
+			catalog.ErrDenied, c.who.Principal)
 	}
 	operation := operations[right]
 	// As for topics, the right to create may also be given for the whole cluster.
@@ -61,9 +62,11 @@ func (c *client) May(right server.Right, on server.Target) error {
 	}
 	// The text names no topic, since it must not show which topics exist.
 	if on.Table == "" {
-		return fmt.Errorf("%w: %s needs an ACL for the operation %s on the topic prefix %q, which stands for the namespace", catalog.ErrDenied, c.who.Principal, operation.name, on.Namespace.String()+".")
+		return fmt.Errorf("%w: %s needs an ACL for the operation %s on the topic prefix %q, which stands for the namespace",
+			catalog.ErrDenied, c.who.Principal, operation.name, on.Namespace.String()+".")
 	}
-	return fmt.Errorf("%w: %s needs an ACL for the operation %s on the topic of the table %s (or on the topic name %[4]q, if the table belongs to no topic)", catalog.ErrDenied, c.who.Principal, operation.name, on.Ident())
+	return fmt.Errorf("%w: %s needs an ACL for the operation %s on the topic of the table %s (or on the topic name %[4]q, if the table belongs to no topic)",
+		catalog.ErrDenied, c.who.Principal, operation.name, on.Ident())
 }
 
 // resource is the topic name whose ACLs are about a target.

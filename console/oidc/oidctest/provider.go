@@ -104,7 +104,8 @@ func (p *Provider) Authorize(address string, claims Claims) *url.URL {
 	}
 	q := from.Query()
 	back, err := url.Parse(q.Get("redirect_uri"))
-	if err != nil || from.Path != "/authorize" || q.Get("response_type") != "code" || q.Get("client_id") != ClientID || q.Get("code_challenge_method") != "S256" {
+	if err != nil || from.Path != "/authorize" || q.Get("response_type") != "code" || q.Get("client_id") != ClientID ||
+		q.Get("code_challenge_method") != "S256" {
 		p.t.Fatalf("%q is no request for a code with PKCE: %v", address, err)
 	}
 	g, code := grant{claims: Claims{"nonce": q.Get("nonce")}, challenge: q.Get("code_challenge")}, rand.Text()

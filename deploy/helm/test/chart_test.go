@@ -185,7 +185,8 @@ settings: {http-hosts: "console.example, other.example", super-users: "User:ops"
 	if c.Image != "registry.example/tidewater:20261226" || pod.Labels["build"] != "20261226" {
 		t.Errorf("image %s, labels %v", c.Image, pod.Labels)
 	}
-	if c.Env[len(c.Env)-1].Name != "SSL_CERT_DIR" || c.VolumeMounts[len(c.VolumeMounts)-1].MountPath != "/etc/company" || volumes[len(volumes)-1].Name != "company" {
+	if c.Env[len(c.Env)-1].Name != "SSL_CERT_DIR" || c.VolumeMounts[len(c.VolumeMounts)-1].MountPath != "/etc/company" ||
+		volumes[len(volumes)-1].Name != "company" {
 		t.Errorf("variables %v, mounts %v, volumes %v", c.Env, c.VolumeMounts, volumes)
 	}
 	settings := all["ConfigMap/tidewater"].(*core.ConfigMap).Data["tidewater.yaml"]

@@ -56,10 +56,12 @@ func issue(t *testing.T, all chart) {
 	caKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	now := time.Now()
-	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign, NotBefore: now, NotAfter: now.AddDate(1, 0, 0)}
+	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageCertSign, NotBefore: now, NotAfter: now.AddDate(1, 0, 0)}
 	leaf := &x509.Certificate{DNSNames: want.Spec.DNSNames, NotBefore: now, NotAfter: now.Add(want.Spec.Duration.Duration)}
 	for _, usage := range want.Spec.Usages {
-		if u, ok := map[certs.KeyUsage]x509.ExtKeyUsage{certs.UsageServerAuth: x509.ExtKeyUsageServerAuth, certs.UsageClientAuth: x509.ExtKeyUsageClientAuth}[usage]; ok {
+		if u, ok := map[certs.KeyUsage]x509.ExtKeyUsage{certs.UsageServerAuth: x509.ExtKeyUsageServerAuth,
+			certs.UsageClientAuth: x509.ExtKeyUsageClientAuth}[usage]; ok {
 			leaf.ExtKeyUsage = append(leaf.ExtKeyUsage, u)
 		}
 	}

@@ -25,7 +25,8 @@ func noSuchBucket() error {
 }
 
 func noSuchUpload() error {
-	return &fault{http.StatusNotFound, "NoSuchUpload", "The specified upload does not exist, was completed or aborted, or was begun before the store was started again."}
+	return &fault{http.StatusNotFound, "NoSuchUpload",
+		"The specified upload does not exist, was completed or aborted, or was begun before the store was started again."}
 }
 
 func preconditionFailed() error {

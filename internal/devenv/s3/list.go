@@ -172,7 +172,8 @@ func (l *listing) visit(key string, e fs.DirEntry, dir string) error {
 		return err
 	}
 	l.last = key
-	l.objects = append(l.objects, objectXML{key, info.ModTime().UTC().Truncate(time.Second), etagAt(filepath.Join(dir, e.Name()), info), info.Size(), "STANDARD"})
+	l.objects = append(l.objects, objectXML{key, info.ModTime().UTC().Truncate(time.Second),
+		etagAt(filepath.Join(dir, e.Name()), info), info.Size(), "STANDARD"})
 	return nil
 }
 

@@ -42,7 +42,8 @@ func open(t *testing.T, dir string) *Store {
 
 func client(t *testing.T, addr, access, secret string) *minio.Client {
 	t.Helper()
-	c, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(access, secret, ""), Region: Region, BucketLookup: minio.BucketLookupPath, MaxRetries: 1, TrailingHeaders: true})
+	c, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(access, secret, ""), Region: Region,
+		BucketLookup: minio.BucketLookupPath, MaxRetries: 1, TrailingHeaders: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,8 @@ func Sites(hosts []string, option string, lines *loglimit.Lines, next http.Handl
 		switch {
 		case open(r):
 		case onLoopback(r) && !knownHost(r.Host, hosts):
-			err = fmt.Errorf("this server is not known by the name %q, which a web page may have chosen: use localhost or an IP address, or add the name to %s", loglimit.Cut(r.Host), option)
+			err = fmt.Errorf("this server is not known by the name %q, which a web page may have chosen: "+
+				"use localhost or an IP address, or add the name to %s", loglimit.Cut(r.Host), option)
 		case foreign(r):
 			err = fmt.Errorf("this server does not accept requests from web pages (Origin %q)", loglimit.Cut(r.Header.Get("Origin")))
 		}

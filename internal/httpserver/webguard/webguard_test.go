@@ -57,7 +57,8 @@ func serve(t *testing.T, hosts ...string) func(method, path, body string, header
 func TestUnknownHostsAreRefused(t *testing.T) {
 	send := serve(t, "broker-1.example")
 	for host, status := range map[string]int{
-		"evil.example": 403, "evil.example:9644": 403, "localhost.evil.example": 403, "127.0.0.1.evil.example": 403, "internal.example": 403, "broker-2.example": 403,
+		"evil.example": 403, "evil.example:9644": 403, "localhost.evil.example": 403, "127.0.0.1.evil.example": 403,
+		"internal.example": 403, "broker-2.example": 403,
 		"localhost": 200, "LOCALHOST:9644": 200, "127.0.0.1:9644": 200, "127.9.9.9": 200, "[::1]:9644": 200, "10.1.2.3": 200,
 		"broker-1.example:9644": 200, "Broker-1.Example.": 200, "bucket.localhost:9000": 200, "host.docker.internal:8181": 200,
 	} {
@@ -104,7 +105,8 @@ func TestRequestsOfOtherSitesAreRefused(t *testing.T) {
 func TestClientsAreServed(t *testing.T) {
 	send := serve(t)
 	for _, client := range [][]string{
-		{"Content-Type: application/vnd.schemaregistry.v1+json", "Accept: application/vnd.schemaregistry.v1+json, application/vnd.schemaregistry+json, application/json"},
+		{"Content-Type: application/vnd.schemaregistry.v1+json",
+			"Accept: application/vnd.schemaregistry.v1+json, application/vnd.schemaregistry+json, application/json"},
 		{"Content-Type: application/json"},
 		{"Content-Type: application/x-www-form-urlencoded", "User-Agent: curl/8.5.0", "Accept: */*"},
 		{},

@@ -122,7 +122,8 @@ func (c client) List(ctx context.Context, prefix, from, token string, max int) (
 		}
 		// Only accounts with a hierarchical namespace say whether an entry is a file or a directory.
 		if p.ResourceType != nil && *p.ResourceType != "" {
-			return nil, "", fmt.Errorf("%w: the storage account has a hierarchical namespace, so its lists are not sorted by key; use an account without one", objstore.ErrUnfit)
+			return nil, "", fmt.Errorf("%w: the storage account has a hierarchical namespace, so its lists are not sorted by key; use an account without one",
+				objstore.ErrUnfit)
 		}
 		objects = append(objects, objstore.Info{Key: *b.Name, Size: *p.ContentLength, LastModified: *p.LastModified})
 	}

@@ -51,7 +51,8 @@ func TestErrorsAreClassified(t *testing.T) {
 		})
 		_, get := s.Get(t.Context(), "k", 0, -1)
 		put, del := s.PutIfAbsent(t.Context(), "k", []byte("123456789")), s.Delete(t.Context(), "k")
-		if tt.get != nil && !errors.Is(get, tt.get) || !errors.Is(put, tt.put) || !errors.Is(del, tt.delete) || errors.Is(del, objstore.ErrDeleteRefused) != (tt.status == 403) {
+		if tt.get != nil && !errors.Is(get, tt.get) || !errors.Is(put, tt.put) || !errors.Is(del, tt.delete) ||
+			errors.Is(del, objstore.ErrDeleteRefused) != (tt.status == 403) {
 			t.Errorf("%d %s: get returns %v; put %v; delete %v", tt.status, tt.message, get, put, del)
 		}
 	}

@@ -57,7 +57,8 @@ func (m *Meter) Metrics(prices *Prices, stored func() int64) metrics.Collector {
 		return f
 	}
 	return metrics.Collector{
-		metrics.Counters("bucket_requests_total", "Requests to the store, including retries, by operation: put, put_stream (segments and table files), get, head, list, delete.", "operation",
+		metrics.Counters("bucket_requests_total",
+			"Requests to the store, including retries, by operation: put, put_stream (segments and table files), get, head, list, delete.", "operation",
 			func() []metrics.Sample { return each(m.sent) }),
 		metrics.Counters("bucket_request_retries_total", "Requests that were repeated because the store throttled, failed or did not answer.", "operation",
 			func() []metrics.Sample {
@@ -67,21 +68,24 @@ func (m *Meter) Metrics(prices *Prices, stored func() int64) metrics.Collector {
 			func() []metrics.Sample {
 				return each(func(op operation) float64 { return float64(m.of[op].bytes.Load()) })[:opGet+1]
 			}),
-		counters("bucket_request_errors_total", "Calls to the store that failed after all retries, by error: unavailable, denied, other. A missing or an existing object is no error.", []string{"operation", "error"},
+		counters("bucket_request_errors_total", "Calls to the store that failed after all retries, by error: unavailable, denied, other. "+
+			"A missing or an existing object is no error.", []string{"operation", "error"},
 			func() (out []metrics.Sample) {
 				for f, name := range failureNames {
 					out = append(out, each(func(op operation) float64 { return float64(m.of[op].errors[f].Load()) }, name)...)
 				}
 				return out
 			}),
-		counters("bucket_request_cost_total", "Estimated cost of the requests to the store and of the bytes read. Only with bucket-prices-file.", []string{"operation", "currency"},
+		counters("bucket_request_cost_total", "Estimated cost of the requests to the store and of the bytes read. Only with bucket-prices-file.",
+			[]string{"operation", "currency"},
 			func() []metrics.Sample {
 				if prices == nil {
 					return nil
 				}
 				return each(func(op operation) float64 { return m.cost(op, prices) }, prices.Currency)
 			}),
-		metrics.Gauges("bucket_segments_monthly_cost", "Estimated cost per month of storing the segments of the partitions that this broker leads. Only with bucket-prices-file.", []string{"currency"},
+		metrics.Gauges("bucket_segments_monthly_cost",
+			"Estimated cost per month of storing the segments of the partitions that this broker leads. Only with bucket-prices-file.", []string{"currency"},
 			func() []metrics.Sample {
 				if prices == nil {
 					return nil

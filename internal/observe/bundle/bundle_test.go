@@ -36,7 +36,8 @@ func TestPlantedSecretsAreRemoved(t *testing.T) {
 		}
 		return path
 	}
-	source := &Source{Log: &Log{}, Environment: []string{"AWS_SESSION_TOKEN=a-PLANTED", "AZURE_STORAGE_KEY=b-PLANTED", "TIDEWATER_CONSOLE_OIDC_CLIENT_SECRET=j-PLANTED", "HOME=kept-home"}, Settings: map[string]string{
+	source := &Source{Log: &Log{}, Environment: []string{"AWS_SESSION_TOKEN=a-PLANTED", "AZURE_STORAGE_KEY=b-PLANTED",
+		"TIDEWATER_CONSOLE_OIDC_CLIENT_SECRET=j-PLANTED", "HOME=kept-home"}, Settings: map[string]string{
 		"bucket-secret-key": `c/"+PLANTED`, "catalog-secret-key": "xy", "later-client-secret": "d-PLANTED", "rack": "kept-rack",
 		"sasl-issuer":       "https://user:PLANTED@issuer.example/kept-path",
 		"admin-token-file":  file("e-PLANTED\n"),
@@ -46,7 +47,8 @@ func TestPlantedSecretsAreRemoved(t *testing.T) {
 		"connect-keys-file": file("- cluster: main\n  user: console\n  password: j-PLANTED\n"),
 	}}
 	log := slog.New(slog.NewTextHandler(source.Log, nil))
-	for _, s := range []string{"a-PLANTED", "b-PLANTED", `c/"+PLANTED`, "d-PLANTED", "e-PLANTED", "f-PLANTED", "f-PLANTED-longer-PLANTED", "h-PLANTED=", "i-PLANTED", "j-PLANTED"} {
+	for _, s := range []string{"a-PLANTED", "b-PLANTED", `c/"+PLANTED`, "d-PLANTED", "e-PLANTED", "f-PLANTED",
+		"f-PLANTED-longer-PLANTED", "h-PLANTED=", "i-PLANTED", "j-PLANTED"} {
 		log.Warn("known", "value", s, "error", fmt.Errorf("bad value %q in /?x=%s", s, url.QueryEscape(s)))
 	}
 	unknown := []string{

@@ -45,7 +45,8 @@ type level struct {
 }
 
 // levels are the words for levels, Kafka's, from the one that writes most on.
-var levels = []level{{"TRACE", slog.LevelDebug - 4}, {"DEBUG", slog.LevelDebug}, {"INFO", slog.LevelInfo}, {"WARN", slog.LevelWarn}, {"ERROR", slog.LevelError}, {"FATAL", slog.LevelError + 4}}
+var levels = []level{{"TRACE", slog.LevelDebug - 4}, {"DEBUG", slog.LevelDebug}, {"INFO", slog.LevelInfo},
+	{"WARN", slog.LevelWarn}, {"ERROR", slog.LevelError}, {"FATAL", slog.LevelError + 4}}
 
 // Levels are the levels of all loggers. All methods are safe for concurrent use.
 type Levels struct {

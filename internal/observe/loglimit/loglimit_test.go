@@ -110,7 +110,8 @@ func TestAllLinesAreLimited(t *testing.T) {
 	out.Reset()
 	now = now.Add(window)
 	log.Warn("another event")
-	if !strings.Contains(out.String(), `msg="suppressed log lines" message="catalog request failed" lines=19900`) || !strings.Contains(out.String(), "another event") {
+	if !strings.Contains(out.String(), `msg="suppressed log lines" message="catalog request failed" lines=19900`) ||
+		!strings.Contains(out.String(), "another event") {
 		t.Errorf("the log does not say how many lines were suppressed:\n%s", &out)
 	}
 	out.Reset()

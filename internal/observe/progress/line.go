@@ -116,7 +116,8 @@ func (s *Step) text(elapsed time.Duration) string {
 	if s.Total > 0 {
 		done := min(max(s.Done, 0), s.Total)
 		part := float64(done) / float64(s.Total)
-		return fmt.Sprintf("[%-*s] %3d%% %s %s: %s of %s", barWidth, strings.Repeat("#", int(part*barWidth)), int(part*100), took, s.What, humanize.Comma(done), humanize.Comma(s.Total))
+		return fmt.Sprintf("[%-*s] %3d%% %s %s: %s of %s", barWidth, strings.Repeat("#", int(part*barWidth)),
+			int(part*100), took, s.What, humanize.Comma(done), humanize.Comma(s.Total))
 	}
 	text := fmt.Sprintf("%c %s %s", `|/-\`[elapsed/drawEvery%4], took, s.What)
 	if s.Done > 0 {

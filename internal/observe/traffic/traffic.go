@@ -138,7 +138,8 @@ func (ts *Topics) Metrics(names Names) metrics.Collector {
 			func(t *Topic) *atomic.Int64 { return &t.Fetch.Requests }),
 		family("topic_fetch_errors_total", "Reads of a topic's partitions that a Fetch answered with an error code.",
 			func(t *Topic) *atomic.Int64 { return &t.Fetch.Errors }),
-		metrics.Gauge("topic_traffic_left_out", "Topics whose produce and fetch counters this broker does not report, because it reports only the thousand with the most recent bytes.",
+		metrics.Gauge("topic_traffic_left_out",
+			"Topics whose produce and fetch counters this broker does not report, because it reports only the thousand with the most recent bytes.",
 			func() float64 {
 				_, n := ts.busiest(names)
 				return float64(n)

@@ -141,7 +141,8 @@ func prepare(ctx context.Context, o options, work string, needs []string) ([]str
 	}
 	// Other users must be able to run the binary, so the pages get a copy.
 	bin := filepath.Join(work, "bin")
-	install := exec.CommandContext(ctx, "test/e2e/docs/install", append([]string{tools, binary, bin}, slices.Compact(slices.Sorted(slices.Values(needs)))...)...)
+	install := exec.CommandContext(ctx, "test/e2e/docs/install",
+		append([]string{tools, binary, bin}, slices.Compact(slices.Sorted(slices.Values(needs)))...)...)
 	install.Stdout, install.Stderr = os.Stdout, os.Stderr
 	if err := errors.Join(os.Chmod(work, 0o755), install.Run()); err != nil {
 		return nil, fmt.Errorf("install what the pages need: %w", err)

@@ -61,7 +61,8 @@ func gcsBucket(t *testing.T) string {
 // azureBucket starts Azurite, and returns the URL of a container in it.
 func azureBucket(t *testing.T) string {
 	addr := emulator(t, func(host, port string) *exec.Cmd {
-		cmd := exec.Command("azurite-blob", "--blobHost", host, "--blobPort", port, "--inMemoryPersistence", "--silent", "--disableTelemetry", "--skipApiVersionCheck")
+		cmd := exec.Command("azurite-blob", "--blobHost", host, "--blobPort", port, "--inMemoryPersistence",
+			"--silent", "--disableTelemetry", "--skipApiVersionCheck")
 		cmd.Env = append(os.Environ(), "AZURITE_ACCOUNTS="+account+":"+accountKey)
 		return cmd
 	})
@@ -142,7 +143,8 @@ func TestUnfitCloudsAreRefused(t *testing.T) {
 				}
 				r.URL.RawQuery = query.Encode()
 			})}
-			args := append([]string{"broker", "--kafka-addr", "127.0.0.1:0", "--admin-addr", "", "--catalog-addr", "", "--registry-addr", ""}, c.flags(t.TempDir())...)
+			args := append([]string{"broker", "--kafka-addr", "127.0.0.1:0", "--admin-addr", "", "--catalog-addr", "", "--registry-addr", ""},
+				c.flags(t.TempDir())...)
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			out, err := exec.CommandContext(ctx, "tidewater", args...).CombinedOutput()
 			if cancel(); err == nil || !bytes.Contains(out, []byte("not fit for tiering")) || !bytes.Contains(out, []byte(want)) {

@@ -66,7 +66,8 @@ func (d *drill) open(ctx context.Context, topicFlags ...string) error {
 		err = d.start(ctx, d.writable, "broker")
 	}
 	if err == nil {
-		_, err = d.command(ctx, append([]string{"topic", "create", topic, "--tiered", "-p", fmt.Sprint(partitions), "-b", d.writable[0].kafka}, topicFlags...)...)
+		_, err = d.command(ctx,
+			append([]string{"topic", "create", topic, "--tiered", "-p", fmt.Sprint(partitions), "-b", d.writable[0].kafka}, topicFlags...)...)
 	}
 	if err == nil {
 		d.standby, err = newSite(d.programs.Dir, "b")

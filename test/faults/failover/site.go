@@ -66,7 +66,8 @@ func (d *drill) flags(s site, b *broker) []string {
 	for _, o := range s {
 		seeds = append(seeds, o.rpc)
 	}
-	return append(d.bucket(), "--node-id", strconv.Itoa(b.id), "--data-dir", b.dir, "--kafka-addr", b.kafka, "--admin-addr", b.admin, "--catalog-addr", b.catalog,
+	return append(d.bucket(), "--node-id", strconv.Itoa(b.id), "--data-dir", b.dir, "--kafka-addr", b.kafka,
+		"--admin-addr", b.admin, "--catalog-addr", b.catalog,
 		"--rpc-addr", b.rpc, "--seeds", strings.Join(seeds, ","), "--group-initial-delay", "200ms", "--memory", "128MiB")
 }
 

@@ -77,9 +77,11 @@ func runAttacker(ctx context.Context, dir string, o options) error {
 	if all.Wait(); err != nil {
 		return err
 	}
-	fmt.Printf("attacker: %d Kafka requests, %d answered; %d HTTP requests; %d calls between brokers; %d TLS handshakes; %d loads of a large table; %d HTTP connections held; %d attacks through tables\n",
+	fmt.Printf("attacker: %d Kafka requests, %d answered; %d HTTP requests; %d calls between brokers; %d TLS handshakes; "+
+		"%d loads of a large table; %d HTTP connections held; %d attacks through tables\n",
 		a.sent.Load(), a.answered.Load(), a.requests.Load(), a.calls.Load(), a.shaken.Load(), a.loaded.Load(), a.held.Load(), a.written.Load())
-	if a.answered.Load() == 0 || a.requests.Load() == 0 || a.calls.Load() == 0 || a.shaken.Load() == 0 || a.loaded.Load() == 0 || a.held.Load() == 0 || a.written.Load() == 0 {
+	if a.answered.Load() == 0 || a.requests.Load() == 0 || a.calls.Load() == 0 || a.shaken.Load() == 0 ||
+		a.loaded.Load() == 0 || a.held.Load() == 0 || a.written.Load() == 0 {
 		return errors.New("at least one kind of attack never reached the broker")
 	}
 	return nil

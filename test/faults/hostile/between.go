@@ -23,7 +23,8 @@ func (a *attack) between(ctx context.Context, r *rand.Rand, dir string) {
 		pause(ctx, time.Second)
 		return
 	}
-	n, err := peer.Open(peer.Config{Node: 99, Boot: r.Uint64(), Addr: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler), TLS: func() *peer.TLS { return secure }})
+	n, err := peer.Open(peer.Config{Node: 99, Boot: r.Uint64(), Addr: "127.0.0.1:0",
+		Log: slog.New(slog.DiscardHandler), TLS: func() *peer.TLS { return secure }})
 	if err != nil {
 		pause(ctx, time.Second)
 		return

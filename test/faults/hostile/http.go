@@ -143,9 +143,11 @@ func hostileJSON(r *rand.Rand) string {
 // defaults. Each level doubles the size of the default value.
 func growingAvro(r *rand.Rand) string {
 	var b strings.Builder
-	b.WriteString(`{"type":"record","name":"R","fields":[{"name":"f0","type":{"type":"record","name":"T0","fields":[{"name":"s","type":"string","default":"` + strings.Repeat("x", r.IntN(2000)) + `"}]}}`)
+	b.WriteString(`{"type":"record","name":"R","fields":[{"name":"f0","type":{"type":"record","name":"T0","fields":[{"name":"s","type":"string","default":"` +
+		strings.Repeat("x", r.IntN(2000)) + `"}]}}`)
 	for i := 1; i < 2+r.IntN(30); i++ {
-		fmt.Fprintf(&b, `,{"name":"f%d","type":{"type":"record","name":"T%[1]d","fields":[{"name":"a","type":"T%[2]d","default":{}},{"name":"b","type":"T%[2]d","default":{}}]}}`, i, i-1)
+		fmt.Fprintf(&b, `,{"name":"f%d","type":{"type":"record","name":"T%[1]d","fields":[{"name":"a",`+
+			`"type":"T%[2]d","default":{}},{"name":"b","type":"T%[2]d","default":{}}]}}`, i, i-1)
 	}
 	return b.String() + "]}"
 }

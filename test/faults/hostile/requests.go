@@ -128,7 +128,8 @@ func (f *filler) number(bits int) int64 {
 	return int64(f.IntN(5))
 }
 
-var names = []string{theirs + "plain", theirs + "compacted", theirs + "zstd", tableTopic, witnessTopic, "_schemas", theirs + "group", theirs + "group2", attacker, admin,
+var names = []string{theirs + "plain", theirs + "compacted", theirs + "zstd", tableTopic, witnessTopic,
+	"_schemas", theirs + "group", theirs + "group2", attacker, admin,
 	"consumer", "range", "PLAIN", "retention.ms", "earliest", "*", ""}
 
 func (f *filler) text(name string) string {

@@ -95,10 +95,14 @@ func (t *target) start(ctx context.Context, binary string) error {
 		return fmt.Errorf("tidewater cert: %w: %s", err, out)
 	}
 	t.broker, err = t.spawn(binary, "broker", "--data-dir", filepath.Join(t.dir, "data"),
-		"--kafka-addr", t.Kafka, "--kafka-security", "SASL_PLAINTEXT", "--sasl-mechanisms", "PLAIN,SCRAM-SHA-256", "--sasl-users-file", filepath.Join(t.dir, "users"),
-		"--kafka-listeners", "secure=SASL_SSL://"+t.KafkaTLS, "--kafka-cert", filepath.Join(certificates, "127.0.0.1.pem"), "--kafka-key", filepath.Join(certificates, "127.0.0.1.key"),
-		"--authorization", "--super-users", "User:"+admin, "--admin-addr", t.Admin, "--admin-token-file", filepath.Join(t.dir, "admin-token"), "--registry-addr", t.Registry,
-		"--rpc-addr", t.RPC, "--seeds", t.RPC, "--rpc-cert", filepath.Join(certificates, "127.0.0.1.pem"), "--rpc-key", filepath.Join(certificates, "127.0.0.1.key"), "--rpc-ca", filepath.Join(certificates, "ca.pem"),
+		"--kafka-addr", t.Kafka, "--kafka-security", "SASL_PLAINTEXT", "--sasl-mechanisms", "PLAIN,SCRAM-SHA-256",
+		"--sasl-users-file", filepath.Join(t.dir, "users"),
+		"--kafka-listeners", "secure=SASL_SSL://"+t.KafkaTLS, "--kafka-cert", filepath.Join(certificates, "127.0.0.1.pem"),
+		"--kafka-key", filepath.Join(certificates, "127.0.0.1.key"),
+		"--authorization", "--super-users", "User:"+admin, "--admin-addr", t.Admin, "--admin-token-file",
+		filepath.Join(t.dir, "admin-token"), "--registry-addr", t.Registry,
+		"--rpc-addr", t.RPC, "--seeds", t.RPC, "--rpc-cert", filepath.Join(certificates, "127.0.0.1.pem"),
+		"--rpc-key", filepath.Join(certificates, "127.0.0.1.key"), "--rpc-ca", filepath.Join(certificates, "ca.pem"),
 		"--catalog-addr", t.Catalog, "--delete-grace", "2s", // purges happen during the run
 		"--bucket", t.bucketURL(), "--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater")
 	if err != nil {
@@ -120,8 +124,9 @@ func (t *target) prepare(ctx context.Context) error {
 	adm := kadm.NewClient(client)
 	value := func(s string) *string { return &s }
 	table := map[string]*string{"remote.storage.enable": value("true"), "tidewater.iceberg.mode": value("value_schema_id_prefix")}
-	for topic, configs := range map[string]map[string]*string{witnessTopic: nil, theirs + "plain": nil, theirs + "compacted": {"cleanup.policy": value("compact")},
-		theirs + "zstd": {"compression.type": value("zstd")}, tableTopic: table} {
+	for topic, configs := range map[string]map[string]*string{witnessTopic: nil, theirs + "plain": nil,
+		theirs + "compacted": {"cleanup.policy": value("compact")},
+		theirs + "zstd":      {"compression.type": value("zstd")}, tableTopic: table} {
 		if _, err := adm.CreateTopic(ctx, 4, 1, configs, topic); err != nil {
 			return fmt.Errorf("create topic %s: %w", topic, err)
 		}

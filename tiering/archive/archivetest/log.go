@@ -163,10 +163,11 @@ func (l *Log) Bytes(from, to record.Offset) []byte {
 func (l *Log) Marks() archive.Marks {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return archive.Marks{Leading: l.leading, CopyDisabled: l.CopyDisabled, Compacted: l.Compacted, Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
-		LogStart: l.logStart, LocalLogStart: max(l.local, l.logStart), Archived: l.archived,
-		LastStable: l.end, HighWatermark: l.end, LogEnd: l.end, Epoch: l.epoch,
-	}}
+	return archive.Marks{Leading: l.leading, CopyDisabled: l.CopyDisabled, Compacted: l.Compacted,
+		Forgotten: l.forgotten && l.archived == 0, Offsets: logio.Offsets{
+			LogStart: l.logStart, LocalLogStart: max(l.local, l.logStart), Archived: l.archived,
+			LastStable: l.end, HighWatermark: l.end, LogEnd: l.end, Epoch: l.epoch,
+		}}
 }
 
 // OpenedBefore implements archive.Source: Open, as far as they begin before next.

@@ -92,7 +92,8 @@ func wanted() (bool, error) {
 	case exporter != "" && exporter != "otlp":
 		return false, fmt.Errorf("OTEL_TRACES_EXPORTER is %q: set it to otlp or none", exporter)
 	case protocol != "http/protobuf":
-		return false, fmt.Errorf("OTLP protocol %q is not supported: set OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=http/protobuf, and use the receiver's HTTP port, usually 4318", protocol)
+		return false, fmt.Errorf("OTLP protocol %q is not supported: "+
+			"set OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=http/protobuf, and use the receiver's HTTP port, usually 4318", protocol)
 	case endpoint != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == ""):
 		// The value may contain a password, so the error does not repeat it.
 		return false, errors.New("the OTLP endpoint is not a URL: set OTEL_EXPORTER_OTLP_ENDPOINT to one like http://collector:4318")
