@@ -3,7 +3,9 @@ package partition
 import (
 	"context"
 	"fmt"
+	"math"
 
+	"tidewater/broker/log/segment"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -11,84 +13,114 @@ import (
 // findBytesMax is how much one step of a search by time reads.
 const findBytesMax = 1 << 20
 
+// search is one search for an offset by time. It has the marks of the log at its start, takes no
+// lock itself, and changes nothing.
+type search struct {
+	name     string // of the partition, for errors
+	marks    logio.Offsets
+	end      record.Offset // the searcher's isolation shows the records below it
+	segments *segment.Log
+	remote   Remote // nil without tiering
+	// gather reads batches from wherever they are.
+	gather func(context.Context, *gathering) error
+	// inMemory returns the batches in [from, end) that the tail has.
+	inMemory func(from, end record.Offset) [][]byte
+	// writtenEnd returns the offset below which all records are in segments.
+	writtenEnd func() record.Offset
+	epochAt    func(record.Offset) record.LeaderEpoch
+}
+
 // Find returns the first record that is not older than ts (ms since the Unix epoch), or the answer
 // for one of logio.Time….
 func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (logio.FoundOffset, error) {
-	none := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
 	p.mu.Lock()
-	o, err := p.offsets(), p.readable(true)
+	o, remote, err := p.offsets(), p.remote, p.readable(true)
 	p.mu.Unlock()
 	if err != nil {
-		return none, err
+		return logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, err
 	}
-	end := o.End(iso)
-	found, err := p.find(ctx, ts, &o, end)
+	s := search{name: p.Name(), marks: o, end: o.End(iso), segments: p.segments, remote: remote, gather: p.gather,
+		inMemory: func(from, end record.Offset) [][]byte {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.tail.collect(max(from, p.tail.start(p.live.next)), end, math.MaxInt, false)
+		},
+		writtenEnd: func() record.Offset {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.stable.next
+		},
+		epochAt: func(at record.Offset) record.LeaderEpoch {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.live.epochs.at(at)
+		},
+	}
+	found, err := s.find(ctx, ts)
 	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("search %s by time: %w", p.Name(), ctx.Err()) // no error of the disk or the bucket
+		err = fmt.Errorf("search %s by time: %w", s.name, ctx.Err()) // no error of the disk or the bucket
 	}
 	return found, err
 }
 
-func (p *Partition) find(ctx context.Context, ts int64, o *logio.Offsets, end record.Offset) (logio.FoundOffset, error) {
+func (s *search) find(ctx context.Context, ts int64) (logio.FoundOffset, error) {
+	o, end := &s.marks, s.end
 	none := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
 	switch ts {
 	case logio.TimeLatest:
-		return p.known(end, o.Epoch), nil
+		return s.known(end, o.Epoch), nil
 	case logio.TimeEarliest:
-		return p.known(o.LogStart, -1), nil
+		return s.known(o.LogStart, -1), nil
 	case logio.TimeEarliestLocal:
-		return p.known(o.LocalLogStart, -1), nil
+		return s.known(o.LocalLogStart, -1), nil
 	case logio.TimeLatestTiered:
 		if o.Archived <= o.LogStart {
 			return none, nil
 		}
-		return p.known(o.Archived-1, -1), nil
+		return s.known(o.Archived-1, -1), nil
 	case logio.TimeMaxTimestamp:
-		return p.findNewest(ctx, o, end)
+		return s.findNewest(ctx)
 	}
 	if ts < 0 {
 		return none, fmt.Errorf("%w: timestamp %d has no meaning", logio.ErrInvalidTimestamp, ts)
 	}
-	return p.findTime(ctx, ts, o, end)
+	return s.findTime(ctx, ts)
 }
 
 // known returns an offset with the epoch of its record, or with the argument epoch if that is not
 // negative.
-func (p *Partition) known(o record.Offset, epoch record.LeaderEpoch) logio.FoundOffset {
+func (s *search) known(o record.Offset, epoch record.LeaderEpoch) logio.FoundOffset {
 	if epoch < 0 {
-		p.mu.Lock()
-		epoch = p.live.epochs.at(o)
-		p.mu.Unlock()
+		epoch = s.epochAt(o)
 	}
 	return logio.FoundOffset{Offset: o, Timestamp: -1, Epoch: epoch}
 }
 
 // findTime finds the first record in [log start, end) that is not older than ts.
-func (p *Partition) findTime(ctx context.Context, ts int64, o *logio.Offsets, end record.Offset) (logio.FoundOffset, error) {
-	if remote := p.bucket(); remote != nil && o.LogStart < o.LocalLogStart {
-		f, err := remote.Find(ctx, o.LogStart, ts)
+func (s *search) findTime(ctx context.Context, ts int64) (logio.FoundOffset, error) {
+	o, end := &s.marks, s.end
+	if s.remote != nil && o.LogStart < o.LocalLogStart {
+		f, err := s.remote.Find(ctx, o.LogStart, ts)
 		if err != nil {
-			return f, fmt.Errorf("%w: find time %d in the bucket of %s: %w", logio.ErrStorage, ts, p.Name(), err)
+			return f, fmt.Errorf("%w: find time %d in the bucket of %s: %w", logio.ErrStorage, ts, s.name, err)
 		}
 		if f.Offset >= 0 && f.Offset < o.LocalLogStart && f.Offset < end {
 			return f, nil
 		}
 	}
-	p.mu.Lock()
-	younger := p.stable.next // read before the segments are searched: all records below it are in segments
-	p.mu.Unlock()
-	from, _, ok, err := p.segments.Find(ctx, ts)
+	younger := s.writtenEnd() // read before the segments are searched: all records below it are in segments
+	from, _, ok, err := s.segments.Find(ctx, ts)
 	if err != nil {
-		return logio.FoundOffset{Offset: -1}, fmt.Errorf("%w: find time %d in %s: %w", logio.ErrStorage, ts, p.Name(), err)
+		return logio.FoundOffset{Offset: -1}, fmt.Errorf("%w: find time %d in %s: %w", logio.ErrStorage, ts, s.name, err)
 	}
 	if !ok {
 		from = younger
 	}
-	return p.findFrom(ctx, max(from, o.LocalLogStart), end, func(r *record.Record) bool { return r.Timestamp >= ts })
+	return s.findFrom(ctx, max(from, o.LocalLogStart), end, func(r *record.Record) bool { return r.Timestamp >= ts })
 }
 
 // findFrom returns the first record in [from, end) for which wanted returns true.
-func (p *Partition) findFrom(ctx context.Context, from, end record.Offset, wanted func(*record.Record) bool) (logio.FoundOffset, error) {
+func (s *search) findFrom(ctx context.Context, from, end record.Offset, wanted func(*record.Record) bool) (logio.FoundOffset, error) {
 	none := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
 	var r record.Reader
 	for at := from; at < end; {
@@ -96,7 +128,7 @@ func (p *Partition) findFrom(ctx context.Context, from, end record.Offset, wante
 			return none, err
 		}
 		g := gathering{at: at, limit: end, left: findBytesMax, minOne: true}
-		if err := p.gather(ctx, &g); err != nil {
+		if err := s.gather(ctx, &g); err != nil {
 			return none, err
 		}
 		if g.at == at {

@@ -28,31 +28,31 @@ type first struct {
 // forgotten.
 const firstsMax = 10_000
 
-// expectFirst notes a batch of a producer that the log does not know, unless an earlier one is
-// noted. It needs mu.
-func (p *Partition) expectFirst(id int64, epoch int16, sequence int32) {
-	if id < 0 || sequence < 0 || p.live.producers.byID[id] != nil {
+// expect notes a batch of a producer that the log does not know, unless an earlier one is
+// noted.
+func (fs *firsts) expect(known *producers, id int64, epoch int16, sequence int32) {
+	if id < 0 || sequence < 0 || known.byID[id] != nil {
 		return
 	}
-	f, ok := p.firsts[id]
+	f, ok := (*fs)[id]
 	if ok && (f.epoch > epoch || f.epoch == epoch && f.sequence <= sequence) {
 		return
 	}
-	if p.firsts == nil || len(p.firsts) >= firstsMax {
-		p.firsts = firsts{}
+	if *fs == nil || len(*fs) >= firstsMax {
+		*fs = firsts{}
 	}
-	p.firsts[id] = first{epoch: epoch, sequence: sequence}
+	(*fs)[id] = first{epoch: epoch, sequence: sequence}
 }
 
-// checkFirst refuses a batch if its producer must begin with an earlier one. It needs mu.
-func (p *Partition) checkFirst(b record.Batch) error {
+// check refuses a batch if its producer must begin with an earlier one.
+func (fs firsts) check(known *producers, b record.Batch) error {
 	id := b.ProducerID()
-	f, ok := p.firsts[id]
+	f, ok := fs[id]
 	switch {
 	case !ok:
 		return nil
-	case p.live.producers.byID[id] != nil:
-		delete(p.firsts, id)
+	case known.byID[id] != nil:
+		delete(fs, id)
 		return nil
 	case f.epoch == b.ProducerEpoch() && f.sequence < b.BaseSequence():
 		return fmt.Errorf("%w: producer %d epoch %d sent sequence %d, and is to begin with %d",
@@ -61,10 +61,10 @@ func (p *Partition) checkFirst(b record.Batch) error {
 	return nil
 }
 
-// forgetFirsts removes the producers that the log knows. Call it before the log forgets producers
-// that were idle for long: these may continue with any sequence. It needs mu.
-func (p *Partition) forgetFirsts() {
-	maps.DeleteFunc(p.firsts, func(id int64, _ first) bool { return p.live.producers.byID[id] != nil })
+// forget removes the producers that the log knows. Call it before the log forgets producers
+// that were idle for long: these may continue with any sequence.
+func (fs firsts) forget(known *producers) {
+	maps.DeleteFunc(fs, func(id int64, _ first) bool { return known.byID[id] != nil })
 }
 
 // retried reports whether a producer sends a batch again after the error err.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"tidewater/internal/logio"
@@ -13,18 +12,18 @@ import (
 
 // findNewest finds the first record in [log start, end) with the greatest timestamp (KIP-734), on
 // this disk and in the bucket.
-func (p *Partition) findNewest(ctx context.Context, o *logio.Offsets, end record.Offset) (logio.FoundOffset, error) {
-	local, err := p.newestLocal(ctx, max(o.LogStart, o.LocalLogStart), end)
+func (s *search) findNewest(ctx context.Context) (logio.FoundOffset, error) {
+	o, end := &s.marks, s.end
+	local, err := s.newestLocal(ctx, max(o.LogStart, o.LocalLogStart), end)
 	if err != nil {
-		return local, fmt.Errorf("%w: find newest record of %s: %w", logio.ErrStorage, p.Name(), err)
+		return local, fmt.Errorf("%w: find newest record of %s: %w", logio.ErrStorage, s.name, err)
 	}
-	remote := p.bucket()
-	if remote == nil || o.LogStart >= o.LocalLogStart {
+	if s.remote == nil || o.LogStart >= o.LocalLogStart {
 		return local, nil
 	}
-	cold, err := remote.FindMax(ctx, o.LogStart, min(end, o.LocalLogStart), local.Timestamp)
+	cold, err := s.remote.FindMax(ctx, o.LogStart, min(end, o.LocalLogStart), local.Timestamp)
 	if err != nil {
-		return cold, fmt.Errorf("%w: find newest record in the bucket of %s: %w", logio.ErrStorage, p.Name(), err)
+		return cold, fmt.Errorf("%w: find newest record in the bucket of %s: %w", logio.ErrStorage, s.name, err)
 	}
 	if cold.Offset >= 0 && cold.Timestamp >= local.Timestamp { // if both are equal, the lower offset
 		return cold, nil
@@ -40,23 +39,21 @@ type stretch struct {
 
 // newestLocal is findNewest for segments and memory. It searches the segments by their greatest
 // timestamp, until the remaining ones cannot have a newer record.
-func (p *Partition) newestLocal(ctx context.Context, from, end record.Offset) (logio.FoundOffset, error) {
-	p.mu.Lock() // memory first: what is removed from it afterwards is in segments
-	held := p.tail.collect(max(from, p.tail.start(p.live.next)), end, math.MaxInt, false)
-	p.mu.Unlock()
+func (s *search) newestLocal(ctx context.Context, from, end record.Offset) (logio.FoundOffset, error) {
+	held := s.inMemory(from, end) // memory first: what is removed from it afterwards is in segments
 	best := newestOf(held, from, end)
 	var parts []stretch
-	for _, in := range p.segments.Segments() {
+	for _, in := range s.segments.Segments() {
 		if in.MaxTimestamp >= 0 && in.Next > from && in.Base < end {
 			parts = append(parts, stretch{in.Base, in.Next, in.MaxTimestamp})
 		}
 	}
 	slices.SortStableFunc(parts, func(a, b stretch) int { return cmp.Compare(b.top, a.top) })
-	for _, s := range parts {
-		if s.top < best.Timestamp {
+	for _, part := range parts {
+		if part.top < best.Timestamp {
 			break
 		}
-		one, err := p.newestIn(ctx, s, from, end)
+		one, err := s.newestIn(ctx, part, from, end)
 		if err != nil {
 			return best, err
 		}
@@ -67,9 +64,9 @@ func (p *Partition) newestLocal(ctx context.Context, from, end record.Offset) (l
 
 // newestIn searches one segment. The index leads to the record. If that record is outside [from,
 // end), all of the segment is read.
-func (p *Partition) newestIn(ctx context.Context, s stretch, from, end record.Offset) (logio.FoundOffset, error) {
-	at, _, ok, err := p.segments.Find(ctx, s.top)
-	lo, hi := max(s.base, from), min(s.next, end)
+func (s *search) newestIn(ctx context.Context, part stretch, from, end record.Offset) (logio.FoundOffset, error) {
+	at, _, ok, err := s.segments.Find(ctx, part.top)
+	lo, hi := max(part.base, from), min(part.next, end)
 	if err != nil {
 		return logio.FoundOffset{Offset: -1}, err
 	}
@@ -85,7 +82,7 @@ func (p *Partition) newestIn(ctx context.Context, s stretch, from, end record.Of
 		if hi == lo+1 {
 			g.left = 0 // the one batch
 		}
-		if err := p.gather(ctx, &g); err != nil {
+		if err := s.gather(ctx, &g); err != nil {
 			return best, err
 		}
 		if g.at == next {

@@ -24,7 +24,7 @@ func (p *Partition) Retain(ctx context.Context) error {
 	s, lead, local := p.settings, p.lead.Ready && p.stopped == nil, p.localStart
 	forgotten := p.marks.archived == 0 && p.marks.manifest > 0
 	before := p.nowMs() - p.cfg.ProducerExpiration.Milliseconds()
-	p.forgetFirsts()
+	p.firsts.forget(&p.live.producers)
 	p.live.producers.expire(before)
 	p.stable.producers.expire(before)
 	p.mu.Unlock()
