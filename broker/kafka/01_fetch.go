@@ -297,7 +297,7 @@ func (s *Server) readFetch(ctx context.Context, r *request, f *fetch, p *fetched
 	}
 	p.offsets = res.Offsets
 	if !res.Followed {
-		if p.preferred = s.preferred(f.rack, record.PartitionID{Topic: p.topic, Partition: p.want.partition}, &p.meta); p.preferred >= 0 {
+		if p.preferred = s.leaders.preferred(f.rack, record.PartitionID{Topic: p.topic, Partition: p.want.partition}, &p.meta); p.preferred >= 0 {
 			f.failed = true // the records exist, but not on this replica
 			return
 		}

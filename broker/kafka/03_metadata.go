@@ -191,7 +191,7 @@ func (s *Server) metadataBrokers(r *request) []kmsg.MetadataResponseBroker {
 	var out, up []kmsg.MetadataResponseBroker
 	for _, b := range all {
 		out = append(out, s.metadataBroker(r, b))
-		if s.alive(b.ID) {
+		if s.leaders.alive(b.ID) {
 			up = append(up, out[len(out)-1])
 		}
 	}
@@ -218,7 +218,7 @@ func (s *Server) metadataTopic(h *hints, r *request, t *cluster.Topic) kmsg.Meta
 	for i := range t.Partitions {
 		p := &t.Partitions[i]
 		rp := kmsg.NewMetadataResponseTopicPartition()
-		l := s.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: int32(i)}, p)
+		l := s.leaders.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: int32(i)}, p)
 		rp.Partition, rp.LeaderEpoch = int32(i), int32(l.epoch)
 		rp.Replicas = replicasOf(t, p, l)
 		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas, p.Adding())
@@ -235,7 +235,7 @@ func (s *Server) metadataTopic(h *hints, r *request, t *cluster.Topic) kmsg.Meta
 // replica do not count as up: they may lack most of the log.
 func (s *Server) upAndDown(nodes, adding []int32) (up, down []int32) {
 	for _, n := range nodes {
-		if !s.alive(n) {
+		if !s.leaders.alive(n) {
 			down = append(down, n)
 		} else if !slices.Contains(adding, n) {
 			up = append(up, n)

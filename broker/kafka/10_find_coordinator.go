@@ -91,7 +91,7 @@ func (s *Server) coordinatorBroker(h *hints, r *request, kind int8, key string) 
 		return nil, err
 	}
 	n := record.KeyedPartition(key, int32(len(t.Partitions)))
-	leader := s.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: n}, &t.Partitions[n]).node
+	leader := s.leaders.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: n}, &t.Partitions[n]).node
 	for _, b := range s.cfg.View().Brokers() {
 		if b.ID == leader {
 			return b, nil

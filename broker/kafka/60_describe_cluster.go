@@ -26,7 +26,7 @@ func (s *Server) describeCluster(_ context.Context, r *request, m *kmsg.Describe
 	resp.ClusterID = s.clusterID()
 	resp.ControllerID = s.controllerID()
 	for _, b := range s.cfg.View().Brokers() {
-		fenced := !s.alive(b.ID)
+		fenced := !s.leaders.alive(b.ID)
 		if fenced && !m.IncludeFencedBrokers {
 			continue
 		}

@@ -131,7 +131,7 @@ func (s *Server) describeTopic(h *hints, r *request, t *cluster.Topic, start, en
 	for i := start; i < end; i++ {
 		p := &t.Partitions[i]
 		rp := kmsg.NewDescribeTopicPartitionsResponseTopicPartition()
-		l := s.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: i}, p)
+		l := s.leaders.livingLeader(h, record.PartitionID{Topic: t.ID, Partition: i}, p)
 		rp.Partition, rp.LeaderID, rp.LeaderEpoch = i, l.node, int32(l.epoch)
 		rp.Replicas = replicasOf(t, p, l)
 		rp.ISR, rp.OfflineReplicas = s.upAndDown(rp.Replicas, p.Adding())

@@ -106,14 +106,14 @@ func (c *conn) setAnswerMemory(n int) {
 // closeStalled frees memory. Connections call it while they wait for some. It ends the waits of
 // Fetches that hold memory, and closes connections whose clients have stalled and which hold at
 // least as much as the others. If several connections call it at once, one does the work.
-func (s *Server) closeStalled(now time.Time) {
-	last := s.stalledChecked.Load()
-	if now.UnixNano()-last < int64(stalledEvery) || !s.stalledChecked.CompareAndSwap(last, now.UnixNano()) {
+func (cs *connections) closeStalled(now time.Time) {
+	last := cs.stalledChecked.Load()
+	if now.UnixNano()-last < int64(stalledEvery) || !cs.stalledChecked.CompareAndSwap(last, now.UnixNano()) {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns { // a set
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for c := range cs.all { // a set
 		// Requests behind the Fetch, which the broker has read already, hold memory as well as its records.
 		if wake := c.waiting.Load(); wake != nil && (c.inFlight.Load() > 1 || c.parts.fetched.Used() > 0) {
 			c.hurried.Store(true)
@@ -122,9 +122,9 @@ func (s *Server) closeStalled(now time.Time) {
 			default:
 			}
 		}
-		if why := c.stalled(now); why != "" && c.parts.keepOthers(&s.limits) {
-			s.counters.stalledClosed.Add(1)
-			s.lines.Warn(c.ip, "closed a connection that holds memory for which others wait", "user", c.counted.Load().who.Principal, "reason", why)
+		if why := c.stalled(now); why != "" && c.parts.keepOthers(cs.memory) {
+			cs.counters.stalledClosed.Add(1)
+			cs.lines.Warn(c.ip, "closed a connection that holds memory for which others wait", "user", c.counted.Load().who.Principal, "reason", why)
 			c.socket().Close() // without TLS's farewell, which could wait
 		}
 	}

@@ -30,8 +30,8 @@ func heapGrown() func() int64 {
 // suspendCloseStalled makes closeStalled do nothing until resume is called. Otherwise a wait for
 // memory can end after 100 ms, and a test that polls for the wait misses it on a busy machine.
 func (w *world) suspendCloseStalled() (resume func()) {
-	w.stalledChecked.Store(math.MaxInt64)
-	return func() { w.stalledChecked.Store(0) }
+	w.conns.stalledChecked.Store(math.MaxInt64)
+	return func() { w.conns.stalledChecked.Store(0) }
 }
 
 // Shows that a topic that a request names very often is described once.

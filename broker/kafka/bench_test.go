@@ -43,9 +43,9 @@ func (p nullPartitions) Leader(record.PartitionID) (int32, record.LeaderEpoch) {
 // entered is a connection without loops.
 func entered(s *Server, nc net.Conn) *conn {
 	c := newConn(s, nc, netip.Addr{})
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.enter(c)
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	s.conns.enter(c)
 	return c
 }
 

@@ -53,7 +53,7 @@ type conn struct {
 	muted atomic.Pointer[time.Time]
 
 	parts               holdings                // this connection's part of the memory limits
-	place, pendingPlace fair.Share              // of Server.places
+	place, pendingPlace fair.Share              // of connections
 	counted             atomic.Pointer[counted] // the client as the limits count it
 	loginEnd            *time.Timer             // closes the connection if it does not log in; nil if it need not
 
@@ -136,7 +136,7 @@ func (c *conn) leave() {
 // be used. patience ends earlier, when no further request will come, because the client closed its
 // side or the server drains. Requests that wait are then answered with what there is.
 func (c *conn) serve() {
-	defer c.s.forget(c)
+	defer c.s.conns.exit(c)
 	if c.s.cfg.Shares != nil {
 		defer c.s.cfg.Shares.LeaveAll(c)
 	}

@@ -3,17 +3,33 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"net/netip"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/observe/loglimit"
 )
 
-// places limits the connections of a server (Config.ConnectionsMax), by address and user. On
+// connections has the open connections of a server, and limits them by address and user. On
 // listeners that require a login, connections have a small limit of their own until they have
 // logged in. When that is reached, each new connection closes one that keeps the broker waiting.
-type places struct {
-	served  *fair.Limit // connections that have logged in, or need no login
-	pending *fair.Limit // connections that have not logged in yet
+type connections struct {
+	served   *fair.Limit // connections that have logged in, or need no login
+	pending  *fair.Limit // connections that have not logged in yet
+	perIPMax int
+	loginMax time.Duration // how long a login may take
+	memory   *limits       // each connection has a share of them
+	counters *counters
+	lines    *loglimit.Lines
+
+	stalledChecked atomic.Int64 // when closeStalled last ran, in nanoseconds
+
+	mu        sync.Mutex
+	all       map[*conn]struct{}
+	loggingIn map[*conn]struct{}
+	perIP     map[netip.Addr]int
 }
 
 const (
@@ -29,7 +45,7 @@ const (
 // errNoPlace: the client has logged in, and has too many connections.
 var errNoPlace = errors.New("too many connections")
 
-func newPlaces(cfg *Config) places {
+func newConnections(cfg *Config, memory *limits, counters *counters) *connections {
 	pending := 0
 	for i := range cfg.Listeners {
 		if cfg.Listeners[i].Logins != nil {
@@ -37,29 +53,32 @@ func newPlaces(cfg *Config) places {
 		}
 	}
 	served := max(cfg.ConnectionsMax-pending, 1)
-	return places{
-		served:  fair.New(fair.Config{Max: int64(served), Reserve: int64(served / reserveShare)}),
-		pending: fair.New(fair.Config{Max: int64(max(pending, 1))}),
+	return &connections{
+		served:   fair.New(fair.Config{Max: int64(served), Reserve: int64(served / reserveShare)}),
+		pending:  fair.New(fair.Config{Max: int64(max(pending, 1))}),
+		perIPMax: cfg.ConnectionsPerIPMax,
+		loginMax: loginHalves * cfg.HalfTimeout,
+		memory:   memory, counters: counters, lines: cfg.Lines,
+		all: map[*conn]struct{}{}, loggingIn: map[*conn]struct{}{}, perIP: map[netip.Addr]int{},
 	}
 }
 
-// enter counts a new connection. It returns false if the limits are reached. The caller holds
-// Server.mu.
-func (s *Server) enter(c *conn) bool {
-	if s.perIP[c.ip] >= s.cfg.ConnectionsPerIPMax {
+// enter counts a new connection. It returns false if the limits are reached. The caller holds mu.
+func (cs *connections) enter(c *conn) bool {
+	if cs.perIP[c.ip] >= cs.perIPMax {
 		return false
 	}
 	who := c.client()
 	c.counted.Store(&counted{c.who, who})
-	s.places.served.Join(&c.place, who)
-	s.places.pending.Join(&c.pendingPlace, who)
+	cs.served.Join(&c.place, who)
+	cs.pending.Join(&c.pendingPlace, who)
 	ok := false
 	switch {
 	case c.known():
 		ok = c.place.TryTake(1)
 	case c.pendingPlace.TryTake(1):
 		ok = true
-	case s.closeSilent(time.Now()):
+	case cs.closeSilent(time.Now()):
 		c.pendingPlace.Add(1) // the closed one leaves soon
 		ok = true
 	}
@@ -68,24 +87,24 @@ func (s *Server) enter(c *conn) bool {
 		c.pendingPlace.Leave()
 		return false
 	}
-	s.conns[c] = struct{}{}
-	s.perIP[c.ip]++
+	cs.all[c] = struct{}{}
+	cs.perIP[c.ip]++
 	if !c.known() {
-		s.pending[c] = struct{}{}
-		c.loginEnd = time.AfterFunc(loginHalves*s.cfg.HalfTimeout, c.loginTimedOut)
+		cs.loggingIn[c] = struct{}{}
+		c.loginEnd = time.AfterFunc(cs.loginMax, c.loginTimedOut)
 	}
-	c.parts.join(&s.limits, who)
+	c.parts.join(cs.memory, who)
 	return true
 }
 
 // closeSilent closes a connection without a login that keeps the broker waiting, from an address
-// that has many of them. The caller holds Server.mu.
-func (s *Server) closeSilent(now time.Time) bool {
-	for c := range s.pending { // order does not matter
+// that has many of them. The caller holds mu.
+func (cs *connections) closeSilent(now time.Time) bool {
+	for c := range cs.loggingIn { // order does not matter
 		if since := c.awaited.Load(); since != 0 && now.UnixNano()-since > int64(silentAfter) && c.pendingPlace.Excessive() {
-			delete(s.pending, c)
-			s.counters.refused.Add(1)
-			s.lines.WarnOnce(c.ip, "too many connections that have not logged in; closing the ones that send nothing", "limit", s.places.pending.Max())
+			delete(cs.loggingIn, c)
+			cs.counters.refused.Add(1)
+			cs.lines.WarnOnce(c.ip, "too many connections that have not logged in; closing the ones that send nothing", "limit", cs.pending.Max())
 			c.socket().Close() // without the end message of TLS, which could block
 			return true
 		}
@@ -117,23 +136,39 @@ func (c *conn) identify() error {
 	}
 	c.loginEnd.Stop() // if it is too late, the socket is closed
 	c.pendingPlace.Add(-1)
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
-	delete(c.s.pending, c)
+	c.s.conns.loggedIn(c)
 	return nil
 }
 
-// exit removes a connection from all limits. The caller holds Server.mu.
-func (s *Server) exit(c *conn) {
+func (cs *connections) loggedIn(c *conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.loggingIn, c)
+}
+
+// closeAll closes all sockets. The loops of the connections then end.
+func (cs *connections) closeAll() {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for c := range cs.all {
+		c.socket().Close() // without the end message of TLS, which could block
+	}
+}
+
+// exit removes a connection whose loops have ended from all limits.
+func (cs *connections) exit(c *conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 	if c.loginEnd != nil {
 		c.loginEnd.Stop()
 	}
-	delete(s.conns, c)
-	delete(s.pending, c)
-	if s.perIP[c.ip]--; s.perIP[c.ip] == 0 {
-		delete(s.perIP, c.ip)
+	delete(cs.all, c)
+	delete(cs.loggingIn, c)
+	if cs.perIP[c.ip]--; cs.perIP[c.ip] == 0 {
+		delete(cs.perIP, c.ip)
 	}
 	c.place.Leave()
 	c.pendingPlace.Leave()
-	c.parts.leave(&s.limits)
+	c.parts.leave(cs.memory)
+	cs.counters.connections.Add(-1)
 }

@@ -37,18 +37,18 @@
 // its writer until Partition.Notify wakes it. Logs report the results of appends on their own loops
 // through AppendRequest.Done, which takes the lock of the call for a moment.
 //
-// No lock (Server.mu, fair.Limit's, fetchSessions.mu, conn.mu, produceCall.mu, that of
-// quota.Ledger) is held while another one is taken, or during a wait. The one exception: Server.mu
-// is held while a connection is added to the limits or removed from them.
+// No lock (connections.mu, fair.Limit's, fetchSessions.mu, conn.mu, produceCall.mu, that of
+// quota.Ledger) is held while another one is taken, or during a wait. The one exception:
+// connections.mu is held while a connection is added to the limits or removed from them.
 //
 // # Limits
 //
-// Config limits: connections (places.go), requests that are read ahead, the size of a request, the
-// memory of all requests and of all answers, fetch sessions and their partitions, and the time that
-// a client may take to send a request, to read an answer, or to be idle. Connections and memory are
-// divided by connection, address and user (memory.go, internal/limit/fair), so that one client
-// cannot take them from the others. Before the login, one request is read at a time. If an address
-// sends something other than Kafka requests, the log names it once.
+// Config limits: connections (connections.go), requests that are read ahead, the size of a request,
+// the memory of all requests and of all answers, fetch sessions and their partitions, and the time
+// that a client may take to send a request, to read an answer, or to be idle. Connections and
+// memory are divided by connection, address and user (memory.go, internal/limit/fair), so that one
+// client cannot take them from the others. Before the login, one request is read at a time. If an
+// address sends something other than Kafka requests, the log names it once.
 //
 // # Crash
 //

@@ -103,9 +103,9 @@ func (w *world) dialNarrow(t *testing.T) rawConn {
 
 // standing says whether the broker waits for a client to take an answer.
 func (s *Server) standing(client rawConn) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	for c := range s.conns.all {
 		if c.nc.RemoteAddr().String() == client.LocalAddr().String() {
 			since := c.writing.Load()
 			return since != 0 && time.Now().UnixNano()-since > int64(2*time.Millisecond)
@@ -191,9 +191,9 @@ func TestChangesOfOneUserKeepNobodyOut(t *testing.T) {
 	change := func(user auth.Principal, handle handler) {
 		c := newConn(s, nil, netip.Addr{})
 		c.who = &auth.Client{Principal: user}
-		s.mu.Lock()
-		s.enter(c)
-		s.mu.Unlock()
+		s.conns.mu.Lock()
+		s.conns.enter(c)
+		s.conns.mu.Unlock()
 		x := &exchange{api: &api{changes: true, handle: handle}, request: request{from: c}}
 		x.finish(c, t.Context(), t.Context())
 	}
@@ -237,9 +237,9 @@ func TestConnectionsAreSharedOut(t *testing.T) {
 	enter := func(user auth.Principal, address byte) bool {
 		c := newConn(s, nil, netip.AddrFrom4([4]byte{10, 0, 0, address}))
 		c.who = &auth.Client{Principal: user}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.enter(c)
+		s.conns.mu.Lock()
+		defer s.conns.mu.Unlock()
+		return s.conns.enter(c)
 	}
 	fill := func(user auth.Principal, address func(int) byte) (n int) {
 		for enter(user, address(n)) {

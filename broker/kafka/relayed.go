@@ -41,13 +41,13 @@ func AnswerRelayed(ctx context.Context, s *Server, principal auth.Principal, gro
 	defer context.AfterFunc(ctx, func() { near.Close() })()
 	c := newConn(s, far, from)
 	c.via, c.who = relayed, &auth.Client{Principal: principal, Host: from.String(), Groups: groups}
-	s.mu.Lock()
-	entered := s.draining.Err() == nil && s.enter(c)
+	s.conns.mu.Lock()
+	entered := s.draining.Err() == nil && s.conns.enter(c)
 	if entered {
 		s.counters.connections.Add(1)
 		s.loops.Go(c.serve)
 	}
-	s.mu.Unlock()
+	s.conns.mu.Unlock()
 	if !entered {
 		return nil, errRelayedClosed
 	}

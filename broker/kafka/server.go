@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tidewater/internal/limit/fair"
@@ -18,19 +17,19 @@ import (
 
 // Server serves Kafka clients. Open starts it, and Close stops it.
 type Server struct {
-	cfg            Config
-	log            *slog.Logger
-	listening      []listening    // fixed after Open
-	apis           map[int16]*api // fixed after Open
-	limits         limits         // of memory
-	places         places         // the connections
-	stalledChecked atomic.Int64   // when closeStalled last ran, in nanoseconds
-	sessions       *fetchSessions
-	producerIDs    *producerIDs
-	ledger         quota.Ledger
-	throttled      throttledConsumers
-	counters       counters
-	lines          *loglimit.Lines
+	cfg         Config
+	log         *slog.Logger
+	listening   []listening    // fixed after Open
+	apis        map[int16]*api // fixed after Open
+	limits      limits         // of memory
+	conns       *connections
+	leaders     *leaders
+	sessions    *fetchSessions
+	producerIDs *producerIDs
+	ledger      quota.Ledger
+	throttled   throttledConsumers
+	counters    counters
+	lines       *loglimit.Lines
 
 	// searches limits how many requests search logs by time at once.
 	searches *fair.Limit
@@ -40,11 +39,6 @@ type Server struct {
 	cutting  context.Context // ended when the time of Close is up: all waits end
 	cut      context.CancelFunc
 	loops    sync.WaitGroup // the accept loops, and two for each connection
-
-	mu      sync.Mutex
-	conns   map[*conn]struct{}
-	pending map[*conn]struct{} // those that have not logged in yet
-	perIP   map[netip.Addr]int
 }
 
 // Open listens on all addresses, and serves until Close. If a port is in use, the error wraps
@@ -73,16 +67,14 @@ func Open(cfg Config) (*Server, error) {
 func newServer(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, log: cfg.Log,
-		places:      newPlaces(&cfg),
+		leaders:     newLeaders(&cfg),
 		searches:    fair.New(fair.Config{Max: searchesMax}),
 		sessions:    newFetchSessions(cfg.FetchSessionsMax, cfg.FetchSessionPartitionsMax),
 		producerIDs: newProducerIDs(),
-		conns:       map[*conn]struct{}{},
-		pending:     map[*conn]struct{}{},
-		perIP:       map[netip.Addr]int{},
 		lines:       cfg.Lines,
 	}
-	s.limits = newLimits(&s.cfg, func() { s.closeStalled(time.Now()) })
+	s.limits = newLimits(&s.cfg, func() { s.conns.closeStalled(time.Now()) })
+	s.conns = newConnections(&s.cfg, &s.limits, &s.counters)
 	s.apis = s.apiTable()
 	s.draining, s.drain = context.WithCancel(context.Background())
 	s.cutting, s.cut = context.WithCancel(context.Background())
@@ -108,11 +100,7 @@ func (s *Server) Close(ctx context.Context) error {
 // cutAll closes all connections, and ends their waits.
 func (s *Server) cutAll() {
 	s.cut()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
-		c.socket().Close() // without the end message of TLS, which could block
-	}
+	s.conns.closeAll()
 }
 
 // acceptLoop accepts connections. If that fails, for example because there are too many open files,
@@ -152,14 +140,14 @@ func (s *Server) admit(l *Listener, nc net.Conn) {
 	if wait := s.tooSoon(c); wait > 0 {
 		live = func() { c.turnAway(wait) }
 	}
-	s.mu.Lock()
+	s.conns.mu.Lock()
 	draining := s.draining.Err() != nil
-	full := !draining && !s.enter(c)
+	full := !draining && !s.conns.enter(c)
 	if !draining && !full {
 		s.counters.connections.Add(1)
 		s.loops.Go(live)
 	}
-	s.mu.Unlock()
+	s.conns.mu.Unlock()
 	if full {
 		s.counters.refused.Add(1)
 		s.lines.WarnOnce(ip, "connection limit reached; closing new connections of clients that have many",
@@ -171,14 +159,6 @@ func (s *Server) admit(l *Listener, nc net.Conn) {
 	case draining:
 		c.leave()
 	}
-}
-
-// forget removes a connection whose loops have ended.
-func (s *Server) forget(c *conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.exit(c)
-	s.counters.connections.Add(-1)
 }
 
 func clientIP(nc net.Conn) netip.Addr {

@@ -217,7 +217,7 @@ func (s *Server) tooSoon(c *conn) time.Duration {
 // turnAway closes a connection that came too soon. It keeps the connection open until the address
 // may have another one. This slows down clients that reconnect at once (KIP-612).
 func (c *conn) turnAway(wait time.Duration) {
-	defer c.s.forget(c)
+	defer c.s.conns.exit(c)
 	select {
 	case <-time.After(wait):
 	case <-c.s.draining.Done():
