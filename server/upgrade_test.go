@@ -158,7 +158,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 	if said, err := u.raise(cluster.FeatureLevelMax); err != kerr.InvalidUpdateVersion ||
-		!strings.Contains(said, fmt.Sprintf("broker 2's build works at 1 to %d", levelBefore)) {
+		!strings.Contains(said, fmt.Sprintf("broker 2's build works at %d to %d", cluster.FeatureLevelMin, levelBefore)) {
 		t.Errorf("raised while two brokers cannot: %v: %s", err, said)
 	}
 	for i := 1; i < 3; i++ {

@@ -41,7 +41,7 @@ type BrokerStatus struct {
 	RPC      string `json:"rpc"`
 	Rack     string `json:"rack"`
 	Disk     string `json:"disk_id"`
-	Build    string `json:"build"` // empty below feature level 2
+	Build    string `json:"build"`
 	State    string `json:"state"` // see stateOf
 	Up       bool   `json:"up"`
 	Replicas int    `json:"replicas"`

@@ -10,7 +10,7 @@ import (
 
 // ReadTopics returns the topics whose records are in the bucket, from the cluster metadata there.
 func ReadTopics(metadata []byte) ([]restore.Topic, error) {
-	v, err := cluster.DecodeView(metadata)
+	v, err := cluster.DecodeSupportedView(metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}
@@ -25,7 +25,7 @@ func Topics(v *cluster.View) []restore.Topic {
 
 // ReadDiscarded is restore.Config.Discarded.
 func ReadDiscarded(metadata []byte) ([]restore.Topic, error) {
-	v, err := cluster.DecodeView(metadata)
+	v, err := cluster.DecodeSupportedView(metadata)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

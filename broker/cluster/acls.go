@@ -60,7 +60,7 @@ func (c *Controller) AlterACLs(ctx context.Context, add, remove []auth.ACL) erro
 }
 
 func (p planner) alterACLs(add, remove []auth.ACL) (Command, error) {
-	if err := p.secured(levelSecurity, len(p.v.acls)+len(add), aclsMax, "ACLs"); err != nil {
+	if err := p.checkCount(len(p.v.acls)+len(add), aclsMax, "ACLs"); err != nil {
 		return nil, err
 	}
 	var canonical []auth.ACL
@@ -68,10 +68,9 @@ func (p planner) alterACLs(add, remove []auth.ACL) (Command, error) {
 		if err := a.Validate(); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrInvalidRequest, err)
 		}
-		if _, membership := a.MemberOf(); membership || a.NeedsRoles() {
-			if err := p.secured(levelRoles, 0, aclsMax, "roles"); err != nil {
-				return nil, err
-			}
+		if _, membership := a.MemberOf(); (membership || a.NeedsRoles()) && p.v.featureLevel < levelRoles {
+			return nil, fmt.Errorf("%w: roles need level %d, it works at %d: when all brokers have this build, run 'tidewater features raise'",
+				ErrLevelTooLow, levelRoles, p.v.featureLevel)
 		}
 		canonical = append(canonical, a.Canonical())
 	}

@@ -257,8 +257,8 @@ func (r *SetBrokerMode) apply(s *state) (any, error) {
 	if !r.KeepDraining {
 		b.Draining = r.Draining
 	}
-	// The view in which the sender checked the other brokers may be old. Builds below levelModes do not
-	// check here, and never get KeepMaintenance.
+	// The view in which the sender checked the other brokers may be old. Commands from below feature
+	// level 5 lack KeepMaintenance, and were applied without this check.
 	if r.KeepMaintenance && b.Draining && !old.Draining {
 		if err := s.v.drainable(r.Node); err != nil {
 			return nil, err

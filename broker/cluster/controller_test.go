@@ -581,6 +581,32 @@ func TestStoreOfAnotherLevelIsRefused(t *testing.T) {
 	}
 }
 
+// Shows that a data directory and a bucket below the lowest level are refused with a remedy, and
+// that those at this level are read.
+func TestLevelsBelowTheLowestAreRefused(t *testing.T) {
+	for level, refused := range map[uint32]bool{FeatureLevelMin - 1: true, FeatureLevelMin: false} {
+		fs, v := vfs.NewMem(), sampleView()
+		v.featureLevel = level
+		st, _, err := openStore(fs, "c", slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(st.replace(v), st.sync(), st.close()); err != nil {
+			t.Fatal(err)
+		}
+		st, _, onDisk := openStore(fs, "c", slog.New(slog.DiscardHandler))
+		if onDisk == nil {
+			onDisk = st.close()
+		}
+		_, inBucket := DecodeSupportedView(v.Export(ExportOptions{}))
+		for _, err := range []error{onDisk, inBucket} {
+			if (err != nil) != refused || refused && !strings.Contains(err.Error(), "an earlier build") {
+				t.Errorf("level %d: got %v, want refused: %t", level, err, refused)
+			}
+		}
+	}
+}
+
 // Shows that a feature level is raised when every registered broker can, never
 // lowered, and that what it brings is not said before.
 func TestFeatureLevelIsRaisedByAll(t *testing.T) {
@@ -647,16 +673,10 @@ func TestTimeTypeNeedsItsLevel(t *testing.T) {
 	}
 }
 
-// Below its feature level nothing is written that the build before could not read.
-func TestSecurityNeedsItsLevel(t *testing.T) {
+// ACLs are refused if there are too many, or if one makes no sense.
+func TestACLsAreCheckedAndLimited(t *testing.T) {
 	c, _, _ := cluster(t, 1)
-	v := *c.View()
-	v.featureLevel = levelSecurity - 1
-	if err := (planner{v: &v}).secured(levelSecurity, 1, 10, "ACLs"); !errors.Is(err, ErrLevelTooLow) ||
-		!strings.Contains(err.Error(), "tidewater features raise") {
-		t.Errorf("got %v", err)
-	}
-	if err := (planner{v: c.View()}).secured(levelSecurity, 11, 10, "ACLs"); !errors.Is(err, ErrPolicy) {
+	if err := (planner{v: c.View()}).checkCount(11, 10, "ACLs"); !errors.Is(err, ErrPolicy) {
 		t.Errorf("got %v", err)
 	}
 	if err := c.AlterACLs(context.Background(), []auth.ACL{{Name: "senseless"}}, nil); !errors.Is(err, ErrInvalidRequest) {

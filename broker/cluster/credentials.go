@@ -58,7 +58,7 @@ func (v *View) Credentials() []*UserCredential {
 // and mechanism count.
 func (c *Controller) AlterCredentials(ctx context.Context, set, remove []*UserCredential) error {
 	_, err := c.change(ctx, false, func(p planner) (Command, error) {
-		if err := p.secured(levelSecurity, len(p.v.credentials)+len(set), credentialsMax, "credentials"); err != nil {
+		if err := p.checkCount(len(p.v.credentials)+len(set), credentialsMax, "credentials"); err != nil {
 			return nil, err
 		}
 		for _, one := range set {

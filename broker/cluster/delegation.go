@@ -114,7 +114,7 @@ func (p planner) canDelegate(t *auth.Delegation) error {
 			}
 		}
 	}
-	if err := p.secured(levelDelegation, all, delegationsMax, "delegation tokens"); err != nil {
+	if err := p.checkCount(all, delegationsMax, "delegation tokens"); err != nil {
 		return err
 	}
 	if p.by.user && own > userDelegationsMax {

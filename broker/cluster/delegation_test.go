@@ -169,10 +169,6 @@ func TestDelegationsAreRefused(t *testing.T) {
 	if err := admin.canDelegate(&alice); err != nil {
 		t.Errorf("users have all tokens, and the administrator gets none: %v", err)
 	}
-	v.featureLevel = levelDelegation - 1
-	if err := p.canDelegate(&alice); !errors.Is(err, ErrLevelTooLow) {
-		t.Errorf("below the level: %v", err)
-	}
 	c.cfg.DelegationLifetime = 0
 	if _, err := c.Delegate(t.Context(), alice, 0); !errors.Is(err, ErrNoDelegation) {
 		t.Errorf("turned off: %v", err)

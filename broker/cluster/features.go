@@ -15,45 +15,15 @@ import (
 // once, and write it from the new level on. Also lower the numbers in features_old.go by as much:
 // tests take that build for the one before.
 const (
-	// FeatureLevelMin is the lowest level that this build supports.
-	FeatureLevelMin uint32 = 1
+	// FeatureLevelMin is the lowest level that this build supports. What it and the levels below
+	// it brought needs no check; docs/formats/README.md lists it.
+	FeatureLevelMin uint32 = 5
 	// FeatureLevelMax is the highest level, and that of a new cluster.
 	FeatureLevelMax uint32 = featureLevelMax
 
-	// levelBuilds: brokers report their build.
-	levelBuilds uint32 = 2
-	// levelSecurity: the controller has credentials and ACLs.
-	levelSecurity uint32 = 3
-	// LevelGroups: __consumer_offsets may have groups of the consumer protocol (KIP-848). Older
-	// coordinators cannot read them.
-	LevelGroups uint32 = 3
-	// LevelCompaction: compaction may leave segments with only some of their batches.
-	LevelCompaction uint32 = 3
-	// LevelJoining: several segments may be joined into one. After a crash, both forms may exist.
-	LevelJoining uint32 = 5
-	// LevelTransactions: transactional ids exist. Brokers ask each other about them, and write markers.
-	LevelTransactions uint32 = 3
-	// LevelStreams: __consumer_offsets may have streams groups (KIP-1071).
-	LevelStreams uint32 = 5
-	// LevelDatedMarkers: markers have the start time of their transaction, and producer snapshots store
-	// it.
-	LevelDatedMarkers uint32 = 5
-	// LevelForgottenArchive: a partition's log may say that what was archived no longer counts.
-	LevelForgottenArchive uint32 = 5
-	// levelQuotas: the controller has client quotas.
-	levelQuotas uint32 = 4
-	// LevelShares: __consumer_offsets may have share groups (KIP-932), and brokers
-	// ask each other's coordinators about share-partitions.
-	LevelShares uint32 = 5
-	// levelResources: the controller has properties of groups and client metrics.
-	levelResources uint32 = 5
-	// levelDelegation: the controller has delegation tokens.
-	levelDelegation uint32 = 5
-	// levelEpochs: the leader epochs of new partitions begin above those of deleted ones.
+	// levelEpochs: the leader epochs of new partitions begin above those of deleted ones. Every cluster
+	// has this level, but its log may begin below it, and a replay must compute what the others did.
 	levelEpochs uint32 = 5
-	// levelModes: maintenance and draining of a broker change independently, and only while the brokers
-	// that must be up are not in maintenance.
-	levelModes uint32 = 5
 	// levelLogCuts: partitions remember where restores and recoveries ended their logs.
 	levelLogCuts uint32 = 6
 	// levelTimeType: topics may have tidewater.iceberg.time.type.
@@ -83,7 +53,23 @@ func canWork(level, least, most uint32) error {
 	if level == 0 || most == 0 || least <= level && level <= most {
 		return nil
 	}
-	return fmt.Errorf("%w: the cluster works at feature level %d, this build at %d to %d: use a build that can", ErrFenced, level, least, most)
+	remedy := "use a newer build"
+	if level < least {
+		remedy = fmt.Sprintf("run the cluster with an earlier build that supports levels %d and %d, and raise the level with 'tidewater features raise'", level, least)
+	}
+	return fmt.Errorf("%w: the cluster works at feature level %d, this build at %d to %d: %s", ErrFenced, level, least, most, remedy)
+}
+
+// DecodeSupportedView is DecodeView for a caller that goes on to read the cluster's records from
+// the bucket. It refuses the snapshot of a cluster below FeatureLevelMin.
+func DecodeSupportedView(b []byte) (*View, error) {
+	v, err := DecodeView(b)
+	if err == nil && v.featureLevel != 0 && v.featureLevel < FeatureLevelMin {
+		return nil, fmt.Errorf("%w: the cluster in the bucket is at level %d, and this build reads levels from %d on: "+
+			"restore it with an earlier build, or raise the level of the running cluster with 'tidewater features raise'",
+			ErrLevelTooLow, v.featureLevel, FeatureLevelMin)
+	}
+	return v, err
 }
 
 // works returns an error if this build does not support the view's level.
@@ -111,5 +97,5 @@ func (v *View) canRaise(level uint32) error {
 // was not stored before. Then the broker has to register again.
 func (v *View) Lacks(r *Registration) bool {
 	b := v.brokers[r.ID]
-	return b != nil && (v.featureLevel >= levelBuilds && b.Build != r.Build || v.featureLevel >= LevelSuccession && !maps.Equal(b.Defaults, r.Defaults))
+	return b != nil && (b.Build != r.Build || v.featureLevel >= LevelSuccession && !maps.Equal(b.Defaults, r.Defaults))
 }

@@ -51,9 +51,6 @@ func (c *Controller) register(ctx context.Context, r Registration) (*Broker, err
 			return nil, err
 		}
 	}
-	if c.View().featureLevel < levelBuilds {
-		r.Build = ""
-	}
 	if c.View().featureLevel < LevelSuccession {
 		r.Defaults = nil
 	}

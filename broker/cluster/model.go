@@ -49,7 +49,7 @@ type Broker struct {
 	ReplicaFloor uint64
 	// FeatureMin and FeatureMax are the feature levels that its build supports.
 	FeatureMin, FeatureMax uint32
-	// Build is its version, empty below feature level 2.
+	// Build is its version.
 	Build string
 	// Defaults are the settings of its file that a successor of the cluster needs
 	// (kafkaconfig.FileDefaults); nil below LevelSuccession.

@@ -76,7 +76,7 @@ func (c *Controller) AlterQuotas(ctx context.Context, changes []QuotaChange, val
 				entities++
 			}
 		}
-		if err := p.secured(levelQuotas, entities, quotasMax, "entities with quotas"); err != nil {
+		if err := p.checkCount(entities, quotasMax, "entities with quotas"); err != nil {
 			return nil, err
 		}
 		return &AlterQuotas{Changes: changes}, nil

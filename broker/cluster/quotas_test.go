@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 
 	"tidewater/security/quota"
@@ -54,11 +53,5 @@ func TestQuotasAreRefused(t *testing.T) {
 		if err := c.AlterQuotas(context.Background(), []QuotaChange{q}, false); !errors.Is(err, ErrInvalidRequest) || !errors.Is(err, quota.ErrInvalid) {
 			t.Errorf("%+v: %v", q, err)
 		}
-	}
-	v := *c.View()
-	v.featureLevel = levelQuotas - 1
-	if err := (planner{v: &v}).secured(levelQuotas, 1, 10, "entities with quotas"); !errors.Is(err, ErrLevelTooLow) ||
-		!strings.Contains(err.Error(), "quotas need level 4") {
-		t.Errorf("below the level: %v", err)
 	}
 }

@@ -190,7 +190,7 @@ func (p planner) countOn(cmd *SetBrokerMode, quorum []QuorumReplica, up func(nod
 	for i := range quorum {
 		voters[i] = quorum[i].Node
 	}
-	if err := p.v.missed(cmd.Node, voters, up); err != nil || p.v.featureLevel < levelModes {
+	if err := p.v.missed(cmd.Node, voters, up); err != nil {
 		return err
 	}
 	for _, b := range p.v.Brokers() {
@@ -225,9 +225,6 @@ func (p planner) setMode(node int32, set func(*SetBrokerMode)) (*SetBrokerMode, 
 	}
 	cmd := &SetBrokerMode{Node: node, Maintenance: b.Maintenance, Draining: b.Draining}
 	set(cmd)
-	if p.v.featureLevel < levelModes {
-		cmd.KeepMaintenance, cmd.KeepDraining = false, false
-	}
 	return cmd, nil
 }
 

@@ -110,7 +110,7 @@ func (p planner) setResource(r Resource, props map[string]string) (*SetResourceC
 	if _, known := p.v.resources[r]; !known {
 		n = len(p.v.resources) + 1
 	}
-	if err := p.secured(levelResources, n, resourcesMax, "groups and client metrics with properties"); err != nil {
+	if err := p.checkCount(n, resourcesMax, "groups and client metrics with properties"); err != nil {
 		return nil, err
 	}
 	if r.Name == "" || r.Kind.properties() == nil {

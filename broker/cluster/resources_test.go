@@ -100,9 +100,4 @@ func TestResourceConfigsAreRefused(t *testing.T) {
 		[]ConfigOp{{ConfigAppend, "consumer.session.timeout.ms", "1"}}, false); !errors.Is(err, ErrInvalidConfig) {
 		t.Errorf("append to a number: %v", err)
 	}
-	v := *c.View()
-	v.featureLevel = levelResources - 1
-	if _, err := (planner{v: &v}).setResource(Resource{Group, "g"}, nil); !errors.Is(err, ErrLevelTooLow) {
-		t.Errorf("below the level: %v", err)
-	}
 }

@@ -9,15 +9,9 @@ import (
 // Answer UNSUPPORTED_VERSION.
 var ErrLevelTooLow = errors.New("the cluster's feature level is too low")
 
-// secured says whether the cluster can keep so many of something, from a feature
-// level on.
-func (p planner) secured(level uint32, n, most int, what string) error {
-	most = int(p.by.most(int64(most)))
-	switch {
-	case p.v.featureLevel < level:
-		return fmt.Errorf("%w: %s need level %d, it works at %d: when all brokers have this build, run 'tidewater features raise'",
-			ErrLevelTooLow, what, level, p.v.featureLevel)
-	case n > most:
+// checkCount returns an error if the cluster may not store n of something.
+func (p planner) checkCount(n, most int, what string) error {
+	if most = int(p.by.most(int64(most))); n > most {
 		return fmt.Errorf("%w: %d %s, at most %d are kept%s", ErrPolicy, n, what, most, p.by.reserveText())
 	}
 	return nil

@@ -23,9 +23,6 @@ func (c *Coordinators) groupConfig() group.Config {
 	own := kafkaconfig.Broker(c.cfg.Properties)
 	cfg := group.Config{
 		Partitions: func() int32 { return c.partitionsOf(cluster.ConsumerOffsetsTopic) }, Topics: topics{c.cfg.View}, Log: c.cfg.Log,
-		Modern:     func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelGroups },
-		Sharing:    func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelShares },
-		Streams:    func() bool { return c.cfg.View().FeatureLevel() >= cluster.LevelStreams },
 		Properties: c.groupProperties, LostFrom: c.lostFrom, Past: c.cfg.Past(cluster.ConsumerOffsetsTopic),
 
 		SessionMin: own.Millis("group.min.session.timeout.ms"), SessionMax: own.Millis("group.max.session.timeout.ms"),

@@ -7,7 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -17,11 +16,8 @@ import (
 
 // notServed says why this broker serves no transactions, "" if it does.
 func (s *Server) notServed() string {
-	switch {
-	case s.cfg.Transactions == nil:
+	if s.cfg.Transactions == nil {
 		return "transactions are not served here"
-	case s.cfg.View().FeatureLevel() < cluster.LevelTransactions:
-		return "transactions are served once all brokers are upgraded and the cluster's feature level is raised (tidewater features raise)"
 	}
 	return ""
 }

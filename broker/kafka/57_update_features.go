@@ -15,19 +15,17 @@ import (
 // may rely on of each other.
 const featureLevel = "tidewater.version"
 
-// following are Kafka's features that clients look for. They follow the
-// cluster's level and are not raised by themselves.
+// following are Kafka's features that clients look for. Every cluster has them.
 var following = []struct {
 	name string
 	max  int16
-	from uint32 // the level that brings it
 }{
-	{"group.version", 1, cluster.LevelGroups},    // the consumer protocol
-	{"streams.version", 1, cluster.LevelStreams}, // the streams protocol
-	{"share.version", 1, cluster.LevelShares},    // share groups
+	{"group.version", 1},   // the consumer protocol
+	{"streams.version", 1}, // the streams protocol
+	{"share.version", 1},   // share groups
 	// Leaders add partitions to transactions, and each end raises the producer's
 	// epoch (KIP-890).
-	{"transaction.version", 2, cluster.LevelTransactions},
+	{"transaction.version", 2},
 }
 
 // UpdateFeatures (key 57): v0-v2 (KIP-584, KIP-778).
@@ -94,9 +92,7 @@ func (s *Server) features(version int16, resp *kmsg.ApiVersionsResponse) {
 	resp.FinalizedFeaturesEpoch = int64(epoch)
 	resp.FinalizedFeatures = append(resp.FinalizedFeatures, finalized)
 	for _, f := range following {
-		if level >= f.from {
-			finalized.Name, finalized.MinVersionLevel, finalized.MaxVersionLevel = f.name, f.max, f.max
-			resp.FinalizedFeatures = append(resp.FinalizedFeatures, finalized)
-		}
+		finalized.Name, finalized.MinVersionLevel, finalized.MaxVersionLevel = f.name, f.max, f.max
+		resp.FinalizedFeatures = append(resp.FinalizedFeatures, finalized)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/share"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
@@ -86,11 +85,8 @@ const memberIDBytesMax = 36
 
 // sharing says why there are no share groups, nil if there are.
 func (s *Server) sharing() error {
-	switch {
-	case s.cfg.Shares == nil:
+	if s.cfg.Shares == nil {
 		return refuse(kerr.UnsupportedVersion, "this broker does not support share groups")
-	case s.cfg.View().FeatureLevel() < cluster.LevelShares:
-		return refuse(kerr.UnsupportedVersion, "the cluster's feature level is too low for share groups: raise it with 'tidewater features raise'")
 	}
 	return nil
 }

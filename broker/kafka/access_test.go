@@ -30,7 +30,6 @@ func TestEveryAPIAsks(t *testing.T) {
 	nothing := auth.NewRules(nil)
 	w := newWorld(newFakeCluster())
 	w.cluster.CreateTopic(t.Context(), cluster.TopicSpec{Name: "t", Partitions: 2}, false)
-	w.cluster.level = cluster.FeatureLevelMax
 	w.cluster.Delegate(t.Context(), auth.Delegation{Owner: "User:bob"}, time.Hour)
 	cfg := w.config().withDefaults()
 	cfg.Authorizer = &auth.Authorizer{Rules: func() *auth.Rules { asked++; return nothing }}

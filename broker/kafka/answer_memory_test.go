@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
 	"tidewater/internal/record"
 )
 
@@ -167,7 +166,6 @@ func TestSlowReadsLeaveMemory(t *testing.T) {
 // Shows the same of members of share groups, who take of the memory for all other answers.
 func TestSlowShareReadsLeaveMemory(t *testing.T) {
 	w := open(t, func(c *Config) { c.AnswerMemoryBytesMax = 16 << 20 })
-	w.cluster.level = cluster.FeatureLevelMax
 	slow := w.topic(t, "slow", 1)
 	locked, end, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go w.cluster.log("slow", 0).with(func(*fakeLog) { close(locked); <-end; close(ended) })

@@ -44,7 +44,6 @@ func TestEveryAPIIsAuditedOrListed(t *testing.T) {
 	for _, authorizer := range []*auth.Authorizer{nil, {Rules: func() *auth.Rules { return nothing }}} {
 		w := newWorld(newFakeCluster())
 		w.cluster.CreateTopic(t.Context(), cluster.TopicSpec{Name: "t", Partitions: 2}, false)
-		w.cluster.level = cluster.FeatureLevelMax
 		cfg := w.config().withDefaults()
 		cfg.Authorizer, cfg.Transactions, cfg.Groups = authorizer, fakeTransactions{}, coordinatorOf(t, w.cluster)
 		s := newServer(cfg)

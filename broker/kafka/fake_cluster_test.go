@@ -22,7 +22,6 @@ import (
 
 // fakeCluster is a controller, its view, and the logs of one broker, node 1.
 type fakeCluster struct {
-	level     uint32 // the feature level, 0 is 1
 	mu        sync.Mutex
 	listener  cluster.Listener
 	topics    map[record.TopicID]*cluster.Topic
@@ -288,7 +287,7 @@ func (c *fakeCluster) UnregisterBroker(_ context.Context, node int32) error {
 }
 
 // FeatureLevel is 1, Applied 7.
-func (c *fakeCluster) FeatureLevel() uint32 { return max(c.level, 1) }
+func (c *fakeCluster) FeatureLevel() uint32 { return 1 }
 
 func (c *fakeCluster) Applied() record.Index { return 7 }
 

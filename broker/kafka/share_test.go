@@ -13,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/share"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -83,7 +82,6 @@ func (m *sharer) acknowledge(first, last int64, types ...int8) *kmsg.ShareAcknow
 // to another member when the connection ends.
 func TestShareSession(t *testing.T) {
 	w := open(t, nil)
-	w.cluster.level = cluster.FeatureLevelMax
 	topic := w.topic(t, "t", 1)
 	c := w.dial(t)
 	produce := func(n int) {
@@ -131,7 +129,6 @@ func TestShareDenied(t *testing.T) {
 		c.Authorizer = rulesOf(auth.ACL{Resource: auth.Topic, Name: "mine", Operation: auth.Read},
 			auth.ACL{Resource: auth.Group, Name: "g", Operation: auth.Read})
 	})
-	w.cluster.level = cluster.FeatureLevelMax
 	w.topic(t, "mine", 1)
 	theirs := w.topic(t, "theirs", 1)
 	m := &sharer{c: w.dial(t), name: "m", topic: theirs.ID}
@@ -149,7 +146,6 @@ func TestShareDenied(t *testing.T) {
 func TestShareWithoutLeader(t *testing.T) {
 	w, topic := threeOf(t, func(cfg *Config) { cfg.Alive = func(int32) bool { return false } })
 	w.cluster.mu.Lock()
-	w.cluster.level = cluster.FeatureLevelMax
 	w.cluster.lookupErr, w.cluster.led = logio.ErrNotLeader, leading{-1, 7}
 	w.cluster.mu.Unlock()
 	m := &sharer{c: w.dial(t), name: "m", topic: topic.ID}
@@ -182,7 +178,6 @@ func TestAcknowledgedAgainAndAgain(t *testing.T) {
 	w := open(t, func(c *Config) {
 		c.Shares = share.New(share.Config{Persister: k, Group: func(string) share.Group { return share.Group{Lock: 30 * time.Second} }})
 	})
-	w.cluster.level = cluster.FeatureLevelMax
 	m := &sharer{c: w.dial(t), name: "m", topic: w.topic(t, "t", 1).ID}
 	m.fetch(1, func(r *kmsg.ShareFetchRequest) { r.MaxRecords = 0 })
 	req := kmsg.NewPtrShareAcknowledgeRequest()
@@ -201,7 +196,6 @@ func TestAcknowledgedAgainAndAgain(t *testing.T) {
 // Shows that an answer about very many topics, which need not exist, is soon made.
 func TestAcknowledgedTopicsAreMany(t *testing.T) {
 	w := open(t, nil)
-	w.cluster.level = cluster.FeatureLevelMax
 	m := &sharer{c: w.dial(t), name: "m", topic: w.topic(t, "t", 1).ID}
 	m.fetch(1, func(r *kmsg.ShareFetchRequest) { r.MaxRecords = 0 })
 	req := kmsg.NewPtrShareAcknowledgeRequest()

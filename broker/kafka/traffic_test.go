@@ -5,7 +5,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/traffic"
 	"tidewater/internal/record"
@@ -48,7 +47,6 @@ func TestFetchIsCountedByTopic(t *testing.T) {
 // Shows that what a share group acquires counts for its topic.
 func TestShareFetchIsCountedByTopic(t *testing.T) {
 	w := open(t, nil)
-	w.cluster.level = cluster.FeatureLevelMax
 	topic := w.topic(t, "t", 2)
 	producer := w.client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for p := range int32(2) {

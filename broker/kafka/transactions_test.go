@@ -12,7 +12,6 @@ import (
 // Shows that a client cannot have markers written into the coordinators' own logs.
 func TestInternalTopicsAreNotAddedToTransactions(t *testing.T) {
 	fake := newFakeCluster()
-	fake.level = cluster.FeatureLevelMax
 	w := openOver(t, fake, func(c *Config) { c.Transactions = fakeTransactions{} })
 	w.topic(t, cluster.TransactionStateTopic, 1)
 	w.topic(t, "t", 1)

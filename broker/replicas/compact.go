@@ -26,8 +26,7 @@ const (
 // compacted for itself, whether or not it leads.
 type compactor struct{ ps *Set }
 
-// run compacts until the context ends. Older builds cannot read compacted segments, so it waits
-// until the whole cluster can.
+// run compacts until the context ends.
 func (c *compactor) run(ctx context.Context) error {
 	cfg := &c.ps.cfg
 	if cfg.CompactionBytesPerSecond == 0 {
@@ -38,16 +37,10 @@ func (c *compactor) run(ctx context.Context) error {
 	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, c.settled
 	limits.Salt = keysSalt
 	return loop.Every(ctx, compactEvery, func() {
-		level := c.ps.view().FeatureLevel()
-		if level < cluster.LevelCompaction {
-			return
-		}
 		for _, h := range c.ps.All() {
-			if level >= cluster.LevelForgottenArchive {
-				h.ForgetArchive()
-			}
+			h.ForgetArchive()
 			err := guard.Call(func() error {
-				if err := h.Compact(ctx, limits); err != nil || level < cluster.LevelJoining {
+				if err := h.Compact(ctx, limits); err != nil {
 					return err
 				}
 				return h.Join(ctx, limits)

@@ -26,7 +26,7 @@ func (j *job) restore(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	v, err := cluster.DecodeView(at.Metadata.Blob)
+	v, err := cluster.DecodeSupportedView(at.Metadata.Blob)
 	if err != nil {
 		return Result{}, err
 	}
@@ -171,7 +171,7 @@ func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *rest
 		Restore: restore.Config{Store: overlay, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {
-			return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(string, int32) bool { return true }, Created: created}, nil
+			return restored.Metadata{Has: func(string, int32) bool { return true }, Created: created}, nil
 		},
 	})
 }

@@ -218,7 +218,7 @@ func (p *promoter) topics(ctx context.Context) ([]restore.Topic, error) {
 		return nil, fmt.Errorf("these topics are not tiered and would be empty after the promote: %s; "+
 			"set remote.storage.enable=true for them on the source, or name them in --without-topics", topicNames(untiered))
 	}
-	v, err := cluster.DecodeView(m.Blob)
+	v, err := cluster.DecodeSupportedView(m.Blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

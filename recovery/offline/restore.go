@@ -292,11 +292,11 @@ const attemptsMax = 4
 
 // metadata is restored.Config.Metadata.
 func (r *restorer) metadata(blob []byte) (restored.Metadata, error) {
-	v, err := cluster.DecodeView(blob)
+	v, err := cluster.DecodeSupportedView(blob)
 	if err != nil {
 		return restored.Metadata{}, err
 	}
-	return restored.Metadata{Dated: v.FeatureLevel() >= cluster.LevelDatedMarkers, Has: func(topic string, number int32) bool {
+	return restored.Metadata{Has: func(topic string, number int32) bool {
 		t := v.TopicByName(topic)
 		// What a restore leaves in the bucket is not lost.
 		return t != nil && int(number) < len(t.Partitions) || r.cfg.Scope.Partial() || slices.Contains(damagedNames(r.damaged), topic)

@@ -101,7 +101,7 @@ func topicNames(names []string) string {
 // untieredTopics reads the topics out of a metadata blob whose records are not in the bucket.
 // Internal topics count, too.
 func (r *restorer) untieredTopics(blob []byte) ([]string, error) {
-	v, err := cluster.DecodeView(blob)
+	v, err := cluster.DecodeSupportedView(blob)
 	if err != nil {
 		return nil, fmt.Errorf("read cluster metadata: %w", err)
 	}

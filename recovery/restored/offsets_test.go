@@ -45,7 +45,7 @@ func offsetsOf(t *testing.T, commits [][2]int64) (*offsetsLog, *txn.Past) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	return o, txn.NewPast(map[txn.Place]txn.Log{{}: {Markers: markers}}, 10, true)
+	return o, txn.NewPast(map[txn.Place]txn.Log{{}: {Markers: markers}}, 10)
 }
 
 // When the transaction of producer 1 is aborted, the group gets the offset from before it back.

@@ -34,8 +34,6 @@ type Config struct {
 
 // Metadata is what a restore of transactions asks the cluster's metadata.
 type Metadata struct {
-	// Dated: markers say when their transactions began.
-	Dated bool
 	// Has reports whether a partition exists.
 	Has func(topic string, number int32) bool
 	// NotCopied reports whether the newer records of a topic stay on the brokers. Nil: none do.
@@ -169,7 +167,7 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 		return nil, nil, err
 	}
 	var undo map[record.PartitionID][][]byte
-	if metadata.Dated && !r.KeepPartial && !plan.Settled && !r.Fault.Torn {
+	if !r.KeepPartial && !plan.Settled && !r.Fault.Torn {
 		if undo, err = r.judge(ctx, plan, past, metadata, of); err != nil {
 			return nil, nil, err
 		}
@@ -188,7 +186,7 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 	if err := r.saveFork(ctx, plan, logs, ends, aborted); err != nil {
 		return nil, nil, err
 	}
-	markers, lost, err := r.lacking(ends, cut, metadata.Dated, of)
+	markers, lost, err := r.lacking(ends, cut, of)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -240,7 +238,7 @@ func (r *restorer) past(ctx context.Context, plan *restore.Plan, logs map[txn.Pl
 // decisions is past without the markers in older parts of the logs.
 func (r *restorer) decisions(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, metadata Metadata) (*txn.Past, error) {
 	// A cluster that never ran has no tail.
-	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created), metadata.Dated)
+	past := txn.NewPast(logs, cmp.Or(plan.NewestTail, plan.Metadata.Created))
 	past.Metadata(plan.Metadata.Created, func(at txn.Place) bool { return metadata.Has(at.Topic, at.Partition) })
 	past.JudgedEnd = plan.JudgedProducerEnd
 	past.Whole = plan.WholeBefore
@@ -331,12 +329,10 @@ func (r *restorer) readDecisions(ctx context.Context, plan *restore.Plan, past *
 
 // lacking returns the markers that logs lack, as batches, and the parts of committed transactions
 // that may lack records.
-func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, dated bool,
-	of map[txn.Place]*restore.Partition,
-) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
+func (r *restorer) lacking(ends []txn.End, cut []txn.Cut, of map[txn.Place]*restore.Partition) (map[record.PartitionID][][]byte, []manifest.LostPart, error) {
 	markers := map[record.PartitionID][][]byte{}
 	for _, x := range ends {
-		x.Marker.Dated = dated
+		x.Marker.Dated = true
 		b, err := partition.EncodeMarker(x.Marker, r.Restore.Now().UnixMilli())
 		if err != nil {
 			return nil, nil, err

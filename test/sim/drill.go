@@ -34,7 +34,7 @@ func drill(ctx context.Context, t *task) {
 		w.violate(sane, "prepare a drill: %v", err)
 		return
 	}
-	found, err := restored.Run(ctx, restored.Config{Cache: cache, Metadata: datedMetadata,
+	found, err := restored.Run(ctx, restored.Config{Cache: cache, Metadata: fullMetadata,
 		Restore: restore.Config{Store: store, ClusterID: w.ids.cluster, Writer: "drill", Now: w.clock,
 			Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil }}})
 	for i := 0; err == nil && i < len(found.Plan.Partitions); i++ {

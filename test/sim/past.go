@@ -47,7 +47,7 @@ func restorePast(ctx context.Context, w *world) {
 	cache, err := remote.OpenCache(remote.CacheConfig{})
 	if err == nil {
 		found, err = restored.Run(ctx, restored.Config{Cache: cache, Fault: w.cfg.Restore,
-			Metadata: datedMetadata,
+			Metadata: fullMetadata,
 			Restore: restore.Config{Store: store, ClusterID: w.ids.cluster, Writer: "past", Now: w.clock, At: at,
 				Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil }}})
 	}

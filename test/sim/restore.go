@@ -111,7 +111,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 	// As in offline.Promote, transactions continue only if no log is lost.
 	keepOpen := w.active.handover.complete && len(w.tiered()) == len(w.topics)
 	found, err := restored.Run(ctx, restored.Config{Cache: cache, KeepPartial: keep, KeepOpen: keepOpen, SaveFork: !w.cfg.NoForks,
-		Fault: w.cfg.Restore, Metadata: datedMetadata, Restore: restore.Config{
+		Fault: w.cfg.Restore, Metadata: fullMetadata, Restore: restore.Config{
 			Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
 			Fence: func(ctx context.Context, l manifest.Layout, _ []byte) error {
 				tables, err := w.newCatalog(store, l)
@@ -147,9 +147,9 @@ func restoreTopics(w *world) (topics []restore.Topic) {
 	return topics
 }
 
-// datedMetadata implements restored.Config.Metadata.
-func datedMetadata([]byte) (restored.Metadata, error) {
-	return restored.Metadata{Dated: true, Has: func(string, int32) bool { return true }}, nil
+// fullMetadata implements restored.Config.Metadata.
+func fullMetadata([]byte) (restored.Metadata, error) {
+	return restored.Metadata{Has: func(string, int32) bool { return true }}, nil
 }
 
 // applyPlan checks the result of a restore against the models, and then cuts them back to it.

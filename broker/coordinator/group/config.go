@@ -24,13 +24,6 @@ type Config struct {
 	Partitions func() int32
 	// Topics describes the existing topics. With nil, every name exists.
 	Topics Topics
-	// Modern reports whether the consumer protocol (KIP-848) may be used. For that, every broker of the
-	// cluster must know its records. nil means yes.
-	Modern func() bool
-	// Sharing reports the same for share groups (KIP-932).
-	Sharing func() bool
-	// Streams reports the same for the streams protocol (KIP-1071).
-	Streams func() bool
 	// Properties returns the properties of a group, including those of its broker; nil is Kafka's
 	// defaults.
 	Properties func(group string) kafkaconfig.Group

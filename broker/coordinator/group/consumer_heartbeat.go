@@ -79,9 +79,6 @@ func (c *core) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHeartbeatRe
 // checkBeat checks the fields that do not depend on the group. The messages are Kafka's where Kafka
 // has the same check.
 func (c *core) checkBeat(req *kmsg.ConsumerGroupHeartbeatRequest) *refusal {
-	if c.cfg.Modern != nil && !c.cfg.Modern() {
-		return refuse(kerr.UnsupportedVersion, "the cluster's feature level is too low for the consumer protocol: raise it with 'tidewater features raise'")
-	}
 	if code := c.blocked(req.Group); code != 0 {
 		return refusalOf(code)
 	}

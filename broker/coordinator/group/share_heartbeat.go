@@ -68,9 +68,6 @@ func (c *core) checkShareBeat(req *kmsg.ShareGroupHeartbeatRequest) *refusal {
 
 // shareBlocked is blocked for requests about share groups.
 func (c *core) shareBlocked(id string) *refusal {
-	if c.cfg.Sharing != nil && !c.cfg.Sharing() {
-		return refuse(kerr.UnsupportedVersion, "the cluster's feature level is too low for share groups: raise it with 'tidewater features raise'")
-	}
 	return refusalOf(c.blocked(id))
 }
 

@@ -52,9 +52,6 @@ func (c *core) beatStreams(now time.Time, cl Client, req *kmsg.StreamsGroupHeart
 
 // checkStreams checks the fields that do not depend on the group.
 func (c *core) checkStreams(req *kmsg.StreamsGroupHeartbeatRequest) *refusal {
-	if c.cfg.Streams != nil && !c.cfg.Streams() {
-		return refuse(kerr.UnsupportedVersion, "the cluster's feature level is too low for streams groups: raise it with 'tidewater features raise'")
-	}
 	if code := c.blocked(req.Group); code != 0 {
 		return refusalOf(code)
 	}

@@ -30,7 +30,7 @@ func (w *world) restore(producer int64) (cut []Cut) {
 	p := NewPast(map[Place]Log{
 		whole: {End: 50, Producers: []logio.ProducerState{{ID: producer, TxnStart: -1, Ended: w.began}}},
 		empty: {End: 7},
-	}, w.now.UnixMilli(), true)
+	}, w.now.UnixMilli())
 	for _, b := range w.log.Batches {
 		if b.BaseOffset() >= w.log.Start {
 			if err := p.Take(b); err != nil {
@@ -144,7 +144,7 @@ func TestRemovedRecordsWithoutCommitsAreForgotten(t *testing.T) {
 		if f := l.byID["t"]; f.forgotten != c.forgotten {
 			t.Errorf("%s: forgotten up to %d, want %d", c.name, f.forgotten, c.forgotten)
 		}
-		p := NewPast(nil, 9, true)
+		p := NewPast(nil, 9)
 		var one record.Builder
 		one.Add(0, encodeKey("t"), encodeValue(&c.facts))
 		if b, err := one.Build(0); err != nil || p.Take(b) != nil || p.Forgotten() != c.forgotten {

@@ -38,7 +38,6 @@ type Past struct {
 	Whole map[int64]logio.TxnPosition
 
 	logs   map[Place]Log
-	dated  bool  // markers say when their transactions began
 	newest int64 // time of the last write to the bucket
 	// since is the time of the oldest decision whose missing records are reported, in ms since the Unix
 	// epoch. If a log lacks an older transaction, it has most likely forgotten the producer.
@@ -134,9 +133,9 @@ const oldMs = 60_000
 const forgottenMs = 24 * 3_600_000
 
 // NewPast returns a Past for all restored logs. newest is the time of the last write to the bucket,
-// in ms since the Unix epoch. dated: markers say when their transactions began.
-func NewPast(logs map[Place]Log, newest int64, dated bool) *Past {
-	p := &Past{logs: logs, dated: dated, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
+// in ms since the Unix epoch.
+func NewPast(logs map[Place]Log, newest int64) *Past {
+	p := &Past{logs: logs, since: newest - reportedMs, markers: map[int64][]logio.Marker{}, open: map[int64]bool{},
 		decisions: map[int64][]deal{}, ids: map[string]*facts{}, lists: commitLists{max: listsBytesMax}}
 	p.newest, p.verdicts = newest, newVerdicts()
 	for _, at := range slices.SortedFunc(maps.Keys(logs), comparePlaces) {
@@ -174,7 +173,7 @@ func (p *Past) Sought() (list []Sought) {
 			// In a new epoch without an end, the log does not say when the older ones ended. The state of
 			// transactions may have forgotten a producer that was idle for long. For such a producer the
 			// search would read the whole log, so it needs an open transaction, too.
-			earlier := x.Ended == 0 && x.CoordinatorEpoch >= 0 && x.Epoch > epoch && (known || p.dated && x.TxnStart >= 0)
+			earlier := x.Ended == 0 && x.CoordinatorEpoch >= 0 && x.Epoch > epoch && (known || x.TxnStart >= 0)
 			if x.Ended > to && x.Ended >= p.since || earlier {
 				list = append(list, Sought{Place: at, ProducerID: x.ID, epoch: epoch, began: max(to+1, p.since)})
 			}
@@ -249,8 +248,7 @@ func (p *Past) Forgotten() (last int64) {
 //
 // A log knows the open transaction by producer and epoch only, and several transactions of one
 // producer may share an epoch. The time at which it began tells them apart, if the bucket has it.
-// Otherwise the open transaction is the oldest one that has not ended in this log. Logs without
-// dated markers do not know which have ended: there the newest one is the most likely.
+// Otherwise the open transaction is the oldest one that has not ended in this log.
 func (p *Past) openIn(at Place, x *logio.ProducerState) (found *deal) {
 	var carriedOut *deal
 	list := p.history(x.ID)
@@ -287,9 +285,8 @@ func (p *Past) openIn(at Place, x *logio.ProducerState) (found *deal) {
 			}
 			continue
 		}
-		if found = d; p.dated {
-			break
-		}
+		found = d
+		break
 	}
 	if found == nil {
 		return carriedOut

@@ -56,7 +56,7 @@ func TestEndsOfRestoredTransactions(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: c.ended}}, Markers: c.markers},
 			b: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3}}},
-		}, newest, true)
+		}, newest)
 		for i, f := range c.states {
 			var one record.Builder
 			one.Add(0, encodeKey("id"), encodeValue(f))
@@ -86,19 +86,6 @@ func TestEndsOfRestoredTransactions(t *testing.T) {
 	}
 }
 
-// Shows that what a log without dated markers has open is not taken for a transaction
-// that was committed before.
-func TestEndsWithoutDates(t *testing.T) {
-	at := Place{"t", 0}
-	p := NewPast(map[Place]Log{at: {End: 5, Producers: []logio.ProducerState{{ID: 7, TxnStart: 3}}}}, 0, false)
-	for i, s := range []state{prepareCommit, ongoing} {
-		p.put(&facts{state: s, producer: 7, started: int64(i + 1), places: []Place{at}})
-	}
-	if ends, _ := p.Ends(); len(ends) != 1 || ends[0].Marker.Commit {
-		t.Errorf("it ends with %+v", ends)
-	}
-}
-
 // Shows that a marker decides nothing about a transaction in another partition, whichever that
 // is: the producer's next transaction there is still open, and nobody has decided it.
 func TestMarkerOfAnotherPartitionDecidesNothing(t *testing.T) {
@@ -108,7 +95,7 @@ func TestMarkerOfAnotherPartitionDecidesNothing(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			at:    {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: 15}}, Markers: []logio.Marker{commit}},
 			other: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3}}},
-		}, 100_000, true)
+		}, 100_000)
 		if ends, _ := p.Ends(); len(ends) != 1 || ends[0].Place != other || ends[0].Marker.Commit {
 			t.Errorf("%v: %+v, want an abort", other, ends)
 		}
@@ -127,7 +114,7 @@ func TestMissingPartsAreReported(t *testing.T) {
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: 17}}, Markers: []logio.Marker{commit, next}},
 			b: {End: 6},
 			c: {End: 7, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: 14}}},
-		}, 20, true)
+		}, 20)
 		if known {
 			p.put(&facts{state: prepareCommit, producer: 7, epoch: 2, started: 15, updated: 16, places: all})
 			p.put(&facts{state: prepareCommit, producer: 7, epoch: 2, started: 17, updated: 18, places: all[:1]})
@@ -145,7 +132,7 @@ func TestMissingPartBehindAnAbortIsReported(t *testing.T) {
 	p := NewPast(map[Place]Log{
 		a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: 20}}},
 		b: {End: 6, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Ended: 5}}},
-	}, 30, true)
+	}, 30)
 	p.put(&facts{state: prepareAbort, producer: 7, epoch: 2, started: 10, updated: 11, places: []Place{b}})
 	p.put(&facts{state: prepareCommit, producer: 7, epoch: 2, started: 20, updated: 21, places: []Place{a, b}})
 	if ends, cut := p.Ends(); len(ends) != 1 || ends[0].Marker.Commit || !slices.Equal(cut, []Cut{{b, 7, 6, 6}}) {
@@ -183,7 +170,7 @@ func TestOlderMarkersAreSought(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{TxnStart: -1, Ended: c.ended}}},
 			b: {End: 5, Producers: []logio.ProducerState{x}},
-		}, newest, true)
+		}, newest)
 		for _, f := range c.states {
 			p.put(f)
 		}
@@ -213,7 +200,7 @@ func TestMarkersOfEarlierEpochsAreSought(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: c.epoch, CoordinatorEpoch: c.coordinator, TxnStart: c.open}}},
 			b: {End: 5},
-		}, 10*reportedMs, true)
+		}, 10*reportedMs)
 		list := p.Sought()
 		if len(list) > 0 != c.want {
 			t.Errorf("%+v: sought %+v", c, list)
@@ -286,7 +273,7 @@ func TestPartsInTopicsWithoutMetadataAreReported(t *testing.T) {
 		marker := logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: 20, Written: 21, Places: encodePlaces([]Place{here, there}, reachBytesMax)}
 		p := NewPast(map[Place]Log{
 			here: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: 20}}, Markers: []logio.Marker{marker}},
-		}, 100_000, true)
+		}, 100_000)
 		p.Metadata(c.savedAt, func(at Place) bool { return at == here || c.listed })
 		if ends, cut := p.Ends(); len(ends) != 0 || len(cut) != c.reported || c.reported == 1 && cut[0] != (Cut{Place: there, ProducerID: 7}) {
 			t.Errorf("%s: %+v %+v", c.name, ends, cut)
@@ -303,7 +290,7 @@ func TestOpenTransactionIsKnownByItsBegin(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: -1, Ended: 20}}, Markers: []logio.Marker{next}},
 			b: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Began: began}}},
-		}, 100_000, true)
+		}, 100_000)
 		if ends, _ := p.Ends(); len(ends) != 1 || ends[0].Marker.Commit != want || ends[0].Marker.Began != began {
 			t.Errorf("open since %d: %+v", began, ends)
 		}
@@ -314,7 +301,7 @@ func TestOpenTransactionIsKnownByItsBegin(t *testing.T) {
 // writes must not say that it names all of them: a later restore would rely on it.
 func TestMarkerClaimsNoPartitionsOfRemovedRecords(t *testing.T) {
 	at := Place{"t", 0}
-	p := NewPast(map[Place]Log{at: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Began: 10}}}}, 20, true)
+	p := NewPast(map[Place]Log{at: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Began: 10}}}}, 20)
 	p.put(&facts{state: completeCommit, producer: 7, epoch: 2, started: 10, updated: 11})
 	if ends, _ := p.Ends(); len(ends) != 1 || !ends[0].Marker.Commit || reachOf(&ends[0].Marker).complete {
 		t.Errorf("%+v, want a commit that does not name all partitions", ends)
@@ -340,7 +327,7 @@ func TestMarkerBehindDeletedRecordsEndsTransactions(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 3, TxnStart: -1, Ended: 20}}, Markers: []logio.Marker{marker}},
 			b: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Began: c.began}}},
-		}, 100_000, true)
+		}, 100_000)
 		if ends, _ := p.Ends(); len(ends) != 1 || ends[0].Place != b || ends[0].Marker.Commit != c.commit {
 			t.Errorf("%s: %+v, want commit %t", c.name, ends, c.commit)
 		}
@@ -372,7 +359,7 @@ func TestTransactionIsCommittedWhereItsStartIsUnknown(t *testing.T) {
 		p := NewPast(map[Place]Log{
 			a: {End: 5, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 2, Began: 10, Ended: c.ended}}},
 			b: {End: 9, Producers: []logio.ProducerState{{ID: 7, Epoch: 2, TxnStart: 3, Ended: c.ended}}},
-		}, 100, true)
+		}, 100)
 		f := &facts{state: completeCommit, producer: 7, epoch: 2, started: 10, updated: 100, previous: -1, next: -1, aborted: c.aborted,
 			commits: []commit{{identity: identity{7, 2}, began: 10, decided: 99, aborted: c.aborted, places: []Place{a, b}}}}
 		var one record.Builder

@@ -80,9 +80,6 @@ func (p *Past) LookBack(to int64) {
 // log is known to have all committed records of a producer, even without their marker.
 // AbortUnproven reports whether that changed anything.
 func (p *Past) AbortUnproven(complete func(Place, int64) bool) (changed bool) {
-	if !p.dated {
-		return false // markers do not say which transaction they end
-	}
 	for _, producer := range p.producers() {
 		if p.verdicts.ended[producer] || producer < p.JudgedEnd {
 			continue

@@ -55,7 +55,7 @@ func TestUnprovenCommitsAreAborted(t *testing.T) {
 			markers = append(markers, logio.Marker{ProducerID: 7, ProducerEpoch: 2, Commit: true, Began: began,
 				Written: began + 1, Places: encodePlaces(places, room)})
 		}
-		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000, true)
+		p := NewPast(map[Place]Log{a: {Producers: state(3000), Markers: markers}, b: c.b}, 4000)
 		p.JudgedEnd, p.Whole = c.judged, map[int64]logio.TxnPosition{7: c.whole}
 		p.AbortUnproven(func(Place, int64) bool { return c.complete })
 		if c.keep > 0 {

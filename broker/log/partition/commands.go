@@ -121,7 +121,6 @@ func (p *Partition) SetArchived(ctx context.Context, end record.Offset, manifest
 // ForgetArchive is for a topic that was tiered before. It commits that the bucket has nothing of
 // the log, if the topic is compacted or wants its objects deleted. The log is archived again if the
 // topic is tiered again. Compaction waits for this commit, so call ForgetArchive before each pass.
-// Brokers below feature level 5 do not know the command.
 func (p *Partition) ForgetArchive() {
 	p.mu.Lock()
 	s := &p.settings

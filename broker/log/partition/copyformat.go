@@ -70,7 +70,7 @@ const (
 	// frameEnd: the copy is complete.
 	frameEnd frameKind = 4
 	// framePiece: what compaction has left of the next entries. It may begin before the entry that was
-	// asked for, and end after the last one. Requires feature level 3.
+	// asked for, and end after the last one.
 	framePiece frameKind = 5
 )
 
