@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/disk"
@@ -56,8 +57,8 @@ const (
 type Cache struct {
 	cfg     CacheConfig
 	fetches *semaphore.Weighted
-	indexes *lru[*index]
-	pages   *lru[*page]
+	indexes *lru.Cache[string, *index]
+	pages   *lru.Cache[string, *page]
 	memory  *memory
 
 	mu    sync.Mutex
@@ -99,9 +100,14 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 	if cfg.FreeBytesMin == 0 {
 		cfg.FreeBytesMin = defaultFreeBytes
 	}
+	indexes, err := lru.New[string, *index](cfg.IndexesMax)
+	if err != nil {
+		return nil, fmt.Errorf("cache of %d indexes: %w", cfg.IndexesMax, err)
+	}
+	pages, _ := lru.New[string, *page](pagesMax) // fails only for a size below 1
 	c := &Cache{
 		cfg: cfg, fetches: semaphore.NewWeighted(cfg.FetchBytesMax),
-		indexes: newLRU[*index](cfg.IndexesMax), pages: newLRU[*page](pagesMax), memory: newMemory(cfg),
+		indexes: indexes, pages: pages, memory: newMemory(cfg),
 		byKey: map[string]filed{}, order: list.New(),
 	}
 	if cfg.BytesMax <= 0 {

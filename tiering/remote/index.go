@@ -104,7 +104,7 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 	if e.Index == "" {
 		return newIndex([]manifest.Block{{Base: e.Base, MaxTimestamp: e.MaxTimestamp, CRC: e.CRC}}, e.Length, p.cfg.ChunkBytes), nil
 	}
-	if x, ok := p.cfg.Cache.indexes.get(e.Index); ok {
+	if x, ok := p.cfg.Cache.indexes.Get(e.Index); ok {
 		return x, nil
 	}
 	full, err := manifest.ReadIndex(ctx, p.cfg.Store, e)
@@ -112,7 +112,7 @@ func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, err
 		return nil, err
 	}
 	x := newIndex(full.Blocks, full.Length, p.cfg.ChunkBytes)
-	p.cfg.Cache.indexes.put(e.Index, x)
+	p.cfg.Cache.indexes.Add(e.Index, x)
 	return x, nil
 }
 
@@ -137,14 +137,14 @@ func (p *Partition) entryAt(ctx context.Context, m *manifest.Manifest, o record.
 }
 
 func (p *Partition) page(ctx context.Context, g manifest.Page) ([]manifest.Entry, error) {
-	if c, ok := p.cfg.Cache.pages.get(g.Key); ok {
+	if c, ok := p.cfg.Cache.pages.Get(g.Key); ok {
 		return c.entries, nil
 	}
 	entries, err := manifest.ReadPage(ctx, p.cfg.Store, g)
 	if err != nil {
 		return nil, err
 	}
-	p.cfg.Cache.pages.put(g.Key, &page{entries})
+	p.cfg.Cache.pages.Add(g.Key, &page{entries})
 	return entries, nil
 }
 
