@@ -460,9 +460,12 @@ func (b *Broker) openServers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var delay func(string, int) time.Duration
-	if b.tables != nil {
-		delay = b.tables.ProduceDelay
+	delay := func(topic string, id record.PartitionID, records, bytes int) time.Duration {
+		wait := b.dataDirs.ProduceDelay(id, bytes)
+		if b.tables != nil {
+			wait = max(wait, b.tables.ProduceDelay(topic, records))
+		}
+		return wait
 	}
 	var tieredSizes func() map[record.PartitionID]logio.TieredSize
 	if b.bucket != nil {
@@ -488,7 +491,7 @@ func (b *Broker) openServers(ctx context.Context) error {
 		OffsetsTopic:     b.coordinatorTopic(), TransactionsTopic: b.coordinatorTopic(), KeptTopic: schema.Topic,
 		LogDirs: b.parts.Moves.Describe, MoveReplica: b.parts.Moves.Move,
 		Transactions: b.transactions(), BrokerConfigs: b.settings, Took: b.took.Request, Traffic: &b.traffic, Tracer: b.cfg.Tracer,
-		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay, DiskDelay: b.dataDirs.ProduceDelay, TieredSizes: tieredSizes,
+		Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks, ProduceDelay: delay, TieredSizes: tieredSizes,
 		Lines: b.lines, Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(),
 		ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
 	})

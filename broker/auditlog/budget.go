@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"tidewater/internal/limit/rate"
 )
 
 // Every change gets an event, so the only way to limit the events is to limit the changes. Each
@@ -117,37 +119,29 @@ func (l *Log) Debt(a Actor) time.Duration {
 	return l.budgets.debt(clientOf(a), l.cfg.Now())
 }
 
-// budgets has the token bucket of each client, as the time at which it is full again.
+// budgets has the token bucket of each client. A budget is full when its bucket has no debt, and
+// negative when the debt is longer than burst.
 type budgets struct {
 	bytesPerDay int64
-	full        map[client]time.Time // a missing budget is full
+	of          map[client]rate.Bucket // a missing budget is full
 }
 
 // debt returns the time until a client's budget is no longer negative.
 func (b *budgets) debt(who client, now time.Time) time.Duration {
-	full, known := b.full[who]
-	if !known {
-		return 0
-	}
-	return max(full.Sub(now)-burst, 0)
+	return max(b.of[who].Debt(now)-burst, 0)
 }
 
 // charge takes bytes from a client's budget. A negative number returns them.
 func (b *budgets) charge(who client, bytes int, now time.Time) {
-	full, known := b.full[who]
-	if full.Before(now) {
-		full = now
-	}
-	cost := time.Duration(float64(bytes) / float64(b.bytesPerDay) * float64(24*time.Hour))
-	refill := min(full.Sub(now)+cost, debtMax)
-	if refill <= 0 {
-		delete(b.full, who)
+	bucket, known := b.of[who]
+	if bucket.Take(now, float64(bytes), rate.Limit{PerSecond: float64(b.bytesPerDay) / (24 * time.Hour).Seconds(), DebtMax: debtMax}) == 0 {
+		delete(b.of, who)
 		return
 	}
-	if !known && len(b.full) >= budgetsMax {
+	if !known && len(b.of) >= budgetsMax {
 		b.evict()
 	}
-	b.full[who] = now.Add(refill)
+	b.of[who] = bucket
 }
 
 // evict forgets a budget that is nearly full, so a crowd of new clients does not cancel a debt.
@@ -155,13 +149,13 @@ func (b *budgets) evict() {
 	var fullest client
 	seen := 0
 	// Go ranges over a map in random order, so the first budgets are a sample.
-	for who, full := range b.full {
-		if seen == 0 || full.Before(b.full[fullest]) {
+	for who, bucket := range b.of {
+		if seen == 0 || bucket.Fuller(b.of[fullest]) {
 			fullest = who
 		}
 		if seen++; seen == budgetsSampled {
 			break
 		}
 	}
-	delete(b.full, fullest)
+	delete(b.of, fullest)
 }

@@ -155,7 +155,7 @@ func TestCrowdOfClientsCancelsNoDebt(t *testing.T) {
 	for i := range 2 * budgetsMax {
 		l.budgets.charge(client{principal: fmt.Sprint(i)}, eventBytes, now)
 	}
-	if len(l.budgets.full) != budgetsMax || l.budgets.debt(eve, now) != 24*time.Hour-burst {
-		t.Errorf("%d budgets; debt %s", len(l.budgets.full), l.budgets.debt(eve, now))
+	if len(l.budgets.of) != budgetsMax || l.budgets.debt(eve, now) != 24*time.Hour-burst {
+		t.Errorf("%d budgets; debt %s", len(l.budgets.of), l.budgets.debt(eve, now))
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"

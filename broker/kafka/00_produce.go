@@ -63,7 +63,7 @@ type produceCall struct {
 	begun           time.Time
 	topics          []producedTopic
 	parts           []producedPartition // of all topics, in order
-	delay           time.Duration       // the longest of Config.ProduceDelay and DiskDelay; the reader's
+	delay           time.Duration       // the longest that Config.ProduceDelay returned; the reader's
 	counted         *traffic.Flow       // of the last topic for which the request was counted; the reader's
 	recorded        func()              // ends the admission to the audit log, nil without one; the reader's
 
@@ -171,10 +171,8 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 	p.log = nil // from now on, finish may change p at any time
 	s.counters.produceBytes.Add(int64(len(p.records)))
 	if s.cfg.ProduceDelay != nil {
-		call.delay = max(call.delay, s.cfg.ProduceDelay(p.topic, int(record.Batch(p.records).RecordCount())))
-	}
-	if s.cfg.DiskDelay != nil {
-		call.delay = max(call.delay, s.cfg.DiskDelay(record.PartitionID{Topic: p.topicID, Partition: p.partition}, len(p.records)))
+		id := record.PartitionID{Topic: p.topicID, Partition: p.partition}
+		call.delay = max(call.delay, s.cfg.ProduceDelay(p.topic, id, int(record.Batch(p.records).RecordCount()), len(p.records)))
 	}
 	flow, bytes, records := p.flow, int32(len(p.records)), record.Batch(p.records).RecordCount()
 	p.bytes, p.count = bytes, records

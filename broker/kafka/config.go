@@ -100,11 +100,9 @@ type Config struct {
 	Traffic *traffic.Topics
 	// Tracer records a span for each Produce and Fetch. nil records none.
 	Tracer *tracing.Tracer
-	// ProduceDelay gets the number of records of each batch that is appended to a topic, and returns
-	// how long the producer has to wait, as for a quota. It must not block. nil delays no producer.
-	ProduceDelay func(topic string, records int) time.Duration
-	// DiskDelay is like ProduceDelay, for the bytes of each batch that is appended to a partition.
-	DiskDelay func(id record.PartitionID, bytes int) time.Duration
+	// ProduceDelay gets the size of each batch that is appended to a partition, and returns how long
+	// the producer has to wait, as for a quota. It must not block. nil delays no producer.
+	ProduceDelay func(topic string, id record.PartitionID, records, bytes int) time.Duration
 	// TieredSizes returns the sizes of the tiered partitions that are led here; nil has none.
 	TieredSizes func() map[record.PartitionID]logio.TieredSize
 	// LogDirs returns the data directories for DescribeLogDirs; nil has none.

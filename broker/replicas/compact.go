@@ -8,6 +8,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/partition"
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/loop"
 )
 
@@ -78,19 +79,15 @@ func keysSalt() (salt [16]byte) {
 // pace limits the rate of one reader and writer.
 type pace struct {
 	bytesPerSecond int64
-	free           time.Time // when the bytes so far are within the rate
+	bucket         rate.Bucket
 }
 
 // wait blocks until the rate allows this many bytes more. For 0 it waits for inUsePause.
 func (p *pace) wait(ctx context.Context, bytes int64) error {
 	pause := inUsePause
 	if bytes > 0 {
-		now := time.Now()
-		if p.free.Before(now) {
-			p.free = now
-		}
-		p.free = p.free.Add(time.Duration(float64(bytes) / float64(p.bytesPerSecond) * float64(time.Second)))
-		if pause = p.free.Sub(now); pause < inUsePause {
+		pause = p.bucket.Take(time.Now(), float64(bytes), rate.Limit{PerSecond: float64(p.bytesPerSecond)})
+		if pause < inUsePause {
 			return ctx.Err() // many small ones together are worth a timer
 		}
 	}

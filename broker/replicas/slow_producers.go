@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/record"
 )
 
@@ -43,8 +44,8 @@ type brake struct {
 	limit   atomic.Int64 // bytes per second; 0 is no limit
 	delayed atomic.Int64 // for how long producers had to wait, in nanoseconds
 
-	mu   sync.Mutex
-	next time.Time // the bytes so far use up the limit until then
+	mu     sync.Mutex
+	bucket rate.Bucket
 }
 
 // delay counts produced bytes, and returns how long their producer waits.
@@ -56,11 +57,10 @@ func (b *brake) delay(now time.Time, bytes int) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// Unused time counts for a second, so producers below the limit never wait for a burst.
-	debt := max(b.next.Sub(now), -time.Second).Seconds() + float64(bytes)/float64(limit)
-	wait := time.Duration(min(debt, producerWaitMax.Seconds()) * float64(time.Second))
-	b.delayed.Add(int64(max(wait-max(b.next.Sub(now), 0), 0))) // waits that overlap count once
-	b.next = now.Add(wait)
-	return max(wait, 0)
+	before := b.bucket.Debt(now)
+	wait := b.bucket.Take(now, float64(bytes), rate.Limit{PerSecond: float64(limit), Burst: time.Second, DebtMax: producerWaitMax})
+	b.delayed.Add(int64(max(wait-before, 0))) // waits that overlap count once
+	return wait
 }
 
 // ProduceDelay counts bytes that were produced to a partition. It returns how long the producer has

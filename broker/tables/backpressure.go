@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/rate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -66,8 +67,8 @@ type topicLimit struct {
 	samples []sample // the oldest first
 	// limit is what producers may write, in records per second; 0 is no limit. Their records so far
 	// use it up until next.
-	limit float64
-	next  time.Time
+	limit  float64
+	bucket rate.Bucket
 	// logged is true once a producer has waited under the present limit. delayed adds up all waits.
 	logged  bool
 	delayed time.Duration
@@ -123,9 +124,9 @@ func (p *topicLimit) observe(now time.Time, one progress) {
 	if p.limit > 0 {
 		lagMax /= 2
 	}
-	rate := p.rate()
-	if p.limit = 0; one.lagMax >= 0 && float64(one.backlog) > rate*lagMax {
-		p.limit = rate * producerShare
+	speed := p.rate()
+	if p.limit = 0; one.lagMax >= 0 && float64(one.backlog) > speed*lagMax {
+		p.limit = speed * producerShare
 	}
 }
 
@@ -155,10 +156,7 @@ func (b *backpressure) delay(now time.Time, topic string, records int) time.Dura
 		return 0
 	}
 	// Unused time counts for a second, so producers below the limit never wait for a burst.
-	debt := max(p.next.Sub(now), -time.Second).Seconds() + float64(records)/p.limit
-	wait := time.Duration(min(debt, delayMax.Seconds()) * float64(time.Second))
-	p.next = now.Add(wait)
-	wait = max(wait, 0)
+	wait := p.bucket.Take(now, float64(records), rate.Limit{PerSecond: p.limit, Burst: time.Second, DebtMax: delayMax})
 	first, limit := wait > 0 && !p.logged, p.limit
 	p.logged, p.delayed = p.logged || first, p.delayed+wait
 	b.mu.Unlock()
