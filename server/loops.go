@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"time"
 
@@ -108,9 +109,12 @@ func (b *Broker) tellLeaders(ctx context.Context, v *cluster.View, leads map[rec
 
 // loop repeats a step until the broker closes.
 func (b *Broker) loop(name string, every time.Duration, step func(context.Context) error) {
-	l := archive.NewLoop(name, every, b.log, step)
-	b.loops.Go(func() error {
-		_ = l.Run(b.done) // ends only with the broker
-		return nil
-	})
+	b.loops.Go(func() error { return retrying(b.log, name, every, step).Run(b.done) })
+}
+
+// retrying returns a loop that logs the failures of its step.
+func retrying(log *slog.Logger, name string, every time.Duration, step func(context.Context) error) loop.Retry {
+	return loop.Retry{Every: every, Step: step, Outage: archive.Outage, Failed: func(err error, pause time.Duration) {
+		log.Warn("background step failed; retrying", "loop", name, "wait", pause, "error", err)
+	}}
 }

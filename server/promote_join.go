@@ -15,7 +15,6 @@ import (
 	"tidewater/readreplica/mirror"
 	"tidewater/recovery/failover"
 	"tidewater/recovery/offline"
-	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
 )
@@ -156,14 +155,13 @@ func gatherBrokers(b *Broker, p *offline.Promotion) {
 	b.run("promoted brokers", func(ctx context.Context) error {
 		ctx, done := context.WithCancel(ctx)
 		defer done()
-		_ = archive.NewLoop("promoted brokers", spreadEvery, b.log, func(ctx context.Context) error {
+		return retrying(b.log, "promoted brokers", spreadEvery, func(ctx context.Context) error {
 			ended, err := g.step(ctx)
 			if ended {
 				done()
 			}
 			return err
-		}).Run(ctx) // its error is that of the context
-		return nil
+		}).Run(ctx)
 	})
 }
 

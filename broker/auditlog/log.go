@@ -87,7 +87,7 @@ type entry struct {
 // New returns a log that queues events until Run writes them.
 func New(cfg Config) *Log {
 	return &Log{cfg: cfg, wait: answerWait, wake: make(chan struct{}, 1), parts: map[client]int{},
-		budgets: budgets{cmp.Or(cfg.BytesPerDay, BytesPerDayDefault), map[client]time.Time{}}}
+		budgets: budgets{cmp.Or(cfg.BytesPerDay, BytesPerDayDefault), map[client]rate.Bucket{}}}
 }
 
 // Record records an event. See RecordAll.

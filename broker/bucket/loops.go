@@ -155,11 +155,9 @@ func (b *Bucket) Loops() []func(context.Context) error {
 
 // loop returns a loop that does a step again and again.
 func (b *Bucket) loop(name string, every time.Duration, step func(context.Context) error) func(context.Context) error {
-	l := archive.NewLoop(name, every, b.cfg.Log, step)
-	return func(ctx context.Context) error {
-		_ = l.Run(ctx) // ends with the context, and for no other reason
-		return nil
-	}
+	return loop.Retry{Every: every, Step: step, Outage: archive.Outage, Failed: func(err error, pause time.Duration) {
+		b.cfg.Log.Warn("tiering step failed; retrying", "loop", name, "wait", pause, "error", err)
+	}}.Run
 }
 
 // keepHouse saves the cluster's metadata once, and a cut when it is due, if this broker leads the

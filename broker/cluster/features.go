@@ -55,7 +55,8 @@ func canWork(level, least, most uint32) error {
 	}
 	remedy := "use a newer build"
 	if level < least {
-		remedy = fmt.Sprintf("run the cluster with an earlier build that supports levels %d and %d, and raise the level with 'tidewater features raise'", level, least)
+		remedy = fmt.Sprintf("run the cluster with an earlier build that supports levels %d and %d, and raise the level with 'tidewater features raise'",
+			level, least)
 	}
 	return fmt.Errorf("%w: the cluster works at feature level %d, this build at %d to %d: %s", ErrFenced, level, least, most, remedy)
 }

@@ -65,8 +65,7 @@ type backpressure struct {
 type topicLimit struct {
 	ends    map[record.PartitionID]record.Offset
 	samples []sample // the oldest first
-	// limit is what producers may write, in records per second; 0 is no limit. Their records so far
-	// use it up until next.
+	// limit is what producers may write, in records per second; 0 is no limit.
 	limit  float64
 	bucket rate.Bucket
 	// logged is true once a producer has waited under the present limit. delayed adds up all waits.

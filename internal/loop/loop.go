@@ -1,5 +1,5 @@
-// Package loop has the helpers that most background loops need: a step at fixed intervals, a pause,
-// and a wake-up that never blocks the caller.
+// Package loop has the helpers that most background loops need: a step at fixed intervals, a step
+// that is retried, a pause, and a wake-up that never blocks the caller.
 package loop
 
 import (

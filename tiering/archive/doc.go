@@ -30,7 +30,8 @@
 //
 // Goroutines: Partition, Tails and Housekeeper have none. Each has a method RunOnce for one caller
 // at a time, and getters that other goroutines may call meanwhile. No mutex is held during a call
-// to another package. Loop repeats such a step. Set.RunWith starts workers and waits for them.
+// to another package. The broker repeats such a step.
+// Set.RunWith starts workers and waits for them.
 // Partition.PrepareMerge and the steps of a Rewrite may run next to RunOnce.
 // While RunOnce waits for an upload, the store may call Source.Borrow from another goroutine.
 //

@@ -4,72 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
-	"time"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
 
-// Loop is the thin shell around a core: it calls Step once per Every until its
-// context ends. A failing step waits longer,
-// twice as long each time up to WaitMax.
-type Loop struct {
-	Name  string
-	Every time.Duration
-	Step  func(ctx context.Context) error
-	Log   *slog.Logger
-	// Fenced is called once when a step meets a newer incarnation or leader of
-	// the whole loop's work; the loop goes on, since leadership may come back.
-	Fenced func(error)
-}
-
-// WaitMax is the longest pause of a failing loop.
-const WaitMax = 15 * time.Second
-
-// NewLoop makes a loop that is not running.
-func NewLoop(name string, every time.Duration, log *slog.Logger, step func(context.Context) error) *Loop {
-	return &Loop{Name: name, Every: every, Step: step, Log: log}
-}
-
-// Run runs the loop until ctx ends and returns its cause.
-func (l *Loop) Run(ctx context.Context) error {
-	wait := l.Every
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-timer.C:
-		}
-		err := l.Step(ctx)
-		switch {
-		case err == nil:
-			wait = l.Every
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		default:
-			wait = min(max(wait, 100*time.Millisecond)*2, longest(err, l.Every))
-			l.Log.Warn("tiering step failed; retrying", "loop", l.Name, "wait", wait, "error", err)
-			if errors.Is(err, manifest.ErrFenced) && l.Fenced != nil {
-				l.Fenced(err)
-			}
-		}
-		timer.Reset(wait)
-	}
-}
-
-// longest is how long a loop may pause after an error. The bucket's trouble is
-// everybody's; a partition's own (rot, say) must not keep the others waiting.
-func longest(err error, every time.Duration) time.Duration {
-	if errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, manifest.ErrFenced) {
-		return WaitMax
-	}
-	return max(2*every, 2*time.Second)
+// Outage reports whether an error is one of the whole bucket, so that a loop may pause for long
+// (loop.Retry). The error of one partition, such as a corrupt segment, must not delay the others.
+func Outage(err error) bool {
+	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, manifest.ErrFenced)
 }
 
 // RootWatch re-reads the cluster's root, so that a broker of an incarnation
