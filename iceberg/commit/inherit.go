@@ -13,7 +13,7 @@ import (
 )
 
 // A restored or mounted topic gets new tables with the history of the old ones, before its first
-// round (docs/decisions/0036). Each table takes these steps, the dead letters first:
+// round (docs/decisions/0036). Each table takes these steps:
 //
 //	create NAME__restoring_ID, empty            its existence says that the steps below are due
 //	rename NAME to NAME__before_restore_N       only if the old table is the topic's own
@@ -24,6 +24,10 @@ import (
 // The catalog shows which step is next, so a committer continues after a crash at any of them. No
 // step changes the rows or the refs of the old table, and the new one names only its own files.
 // Until the last step no table has the name, so no query gets a partial answer.
+//
+// The dead letters take all their steps before the last step of the topic's table. The old tables
+// may be in use, and their committer stores a dead letter before the rows pass it. So only dead
+// letters that are read after the rows reach as far as these.
 
 // errCopying: the tables are still getting their history. This is no fault; run the next round.
 var errCopying = errors.New("the table is getting the history of a restored topic")
@@ -59,10 +63,8 @@ func (h *inheritance) run(ctx context.Context) (err error) {
 	}
 	// Only a mount or a restore leaves a history.
 	if origin != nil || h.c.cfg.Owner.Incarnation > 1 {
-		for _, k := range []tableKind{deadTable, rowsTable} {
-			if err := h.inherit(ctx, k, origin); err != nil {
-				return err
-			}
+		if err := h.inherit(ctx, origin); err != nil {
+			return err
 		}
 	}
 	if origin != nil {
@@ -231,23 +233,31 @@ func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin)
 	return into, old, err
 }
 
-// inherit takes all steps for one table. origin is nil if the topic was not mounted or restored
+// inherit takes all steps for both tables. origin is nil if the topic was not mounted or restored
 // alone.
-func (h *inheritance) inherit(ctx context.Context, k tableKind, origin *Origin) error {
-	into, _, err := h.setAside(ctx, k, origin)
-	if into == nil || err != nil {
-		return err
-	}
-	if into.offsets.Seq == 0 {
-		if err := h.fill(ctx, k, into, origin); err != nil {
+func (h *inheritance) inherit(ctx context.Context, origin *Origin) error {
+	filled := map[tableKind]*table{}
+	for _, k := range []tableKind{rowsTable, deadTable} {
+		into, _, err := h.setAside(ctx, k, origin)
+		if err == nil && into != nil && into.offsets.Seq == 0 {
+			err = h.fill(ctx, k, into, origin)
+		}
+		if err != nil {
 			return err
 		}
+		filled[k] = into
 	}
-	if err := h.publish(ctx, k, into); err != nil {
-		return err
-	}
-	if into.restored() {
-		return errCopying // the cluster was restored again since the commit: compare the table once more
+	for _, k := range []tableKind{deadTable, rowsTable} {
+		into := filled[k]
+		if into == nil {
+			continue
+		}
+		if err := h.publish(ctx, k, into); err != nil {
+			return err
+		}
+		if into.restored() {
+			return errCopying // the cluster was restored again since the commit: compare the table once more
+		}
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
@@ -381,4 +382,38 @@ func TestHistoryCutsALargeFileOfAnEngine(t *testing.T) {
 	w.restoreTo(time.Now().Add(time.Second), 3000)
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, upTo(3000)[2:]...))
+}
+
+// The old table is in use, and behind the restored offsets. It passes further records before one of
+// the rounds of the copy. Each record ends up in exactly one of the two new tables.
+func TestHistoryOfAnAdvancingTableMissesNoDeadLetter(t *testing.T) {
+	full := withHistory(t)
+	for advanceAt, rounds := 0, 1; advanceAt < rounds; advanceAt++ {
+		w, pending := full.clone(), false
+		w.parts = []*icebergtest.Partition{icebergtest.NewPartition(w.owner.Topic, 0)}
+		log := w.parts[0]
+		log.Skip(6)
+		live := w.committer()
+		sources := []translate.Source{log}
+		live.cfg.Sources, live.cfg.BucketEnd = func() []translate.Source { return sources }, func(record.PartitionID) record.Offset { return log.End() }
+		log.AppendValues("bad", `{"carrier": "DL"}`)
+
+		c := w.mount(8, &pending)()
+		w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+		w.parts[0].Skip(6)
+		w.parts[0].AppendValues("bad", `{"carrier": "DL"}`)
+		c.cfg.Ident, c.main.ident, c.cfg.RoundBytes = named("copy"), named("copy"), 1 // a file in each round
+		for rounds = 0; pending; rounds++ {
+			if rounds == advanceAt {
+				w.drain(live)
+			}
+			if _, err := c.RunOnce(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.drain(c)
+		when := fmt.Sprintf("after an advance before round %d, ", advanceAt)
+		w.equal(when+"the table", w.rows(named("copy")), want(0, 0, 2, 4, 7))
+		w.equal(when+"the dead letters", w.rows(named("copy"+DeadSuffix)), want(0, 1, 3, 5, 6))
+	}
 }
