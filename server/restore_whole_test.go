@@ -167,15 +167,15 @@ func TestRestoreAbortsTransactionsThatLackRecords(t *testing.T) {
 		}
 	}
 	cfg.Bucket = w.config().Bucket
+	// No broker has run yet, so the restore itself has removed the aborted rows.
+	table, err := old.tables.Catalog().LoadTable(t.Context(), tables.Ident("t", "topics"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if rows := table.Metadata.CurrentSnapshot().Summary.Properties["total-records"]; rows != "2" {
+		t.Errorf("the table has %s rows when the restore has ended, want 2", rows)
+	}
 	n := openNode(t, cfg)
-	until(t, "the committer has removed the aborted rows", func() error {
-		table, err := n.tables.Catalog().LoadTable(t.Context(), tables.Ident("t", "topics"))
-		if err != nil {
-			return err
-		}
-		rows := table.Metadata.CurrentSnapshot().Summary.Properties["total-records"]
-		return unless(rows == "2", "the table has "+rows+" rows")
-	})
 	until(t, "the table has the first transaction and the plain record", func() error { return n.agrees("t", 2) })
 	for topic, want := range map[string]string{"t": `{"v":"a"}{"v":"plain"}`, "late": `{"v":"a"}`} {
 		n.epochOf(topic, 0)

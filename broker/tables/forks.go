@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -28,13 +29,25 @@ func ReadForks(ctx context.Context, store objstore.Store, l manifest.Layout, inc
 		if forks[id.Topic] == nil {
 			forks[id.Topic] = map[int32]commit.Fork{}
 		}
-		f := commit.Fork{End: s.End, Uncommitted: s.Uncommitted, Base: uint64(s.Base)}
+		f := commit.Fork{End: s.End, Uncommitted: s.Uncommitted, Aborted: abortedSpans(s.Aborted), Base: uint64(s.Base)}
 		for _, p := range s.Pasts {
 			f.Pasts = append(f.Pasts, commit.Past{Source: uint64(p.Source), At: time.UnixMilli(p.AtMs), Restored: time.UnixMilli(p.RestoredMs)})
 		}
 		forks[id.Topic][id.Partition] = f
 	}
 	return forks, nil
+}
+
+// abortedSpans returns commit.Fork.Aborted for the list of a restore.
+func abortedSpans(list manifest.AbortedRecords) map[record.Offset][]translate.Span {
+	all := map[record.Offset][]translate.Span{}
+	for first, spans := range list { // the order does not matter
+		all[first] = make([]translate.Span, len(spans))
+		for i, s := range spans {
+			all[first][i] = translate.Span{From: s.Start, To: s.End}
+		}
+	}
+	return all
 }
 
 func newForkCache(read func(ctx context.Context, incarnation uint64) (Forks, error)) forkCache {

@@ -48,7 +48,8 @@ func (o origins) read(ctx context.Context, topic record.TopicID) (found *origin,
 		if found != nil {
 			for p, log := range stored.Logs {
 				later := found.Logs[p]
-				stored.Logs[p] = manifest.OriginLog{End: min(log.End, later.End), Uncommitted: slices.Concat(log.Uncommitted, later.Uncommitted)}
+				stored.Logs[p] = manifest.OriginLog{End: min(log.End, later.End), Uncommitted: slices.Concat(log.Uncommitted, later.Uncommitted),
+					Aborted: log.Aborted.With(later.Aborted)}
 			}
 		}
 		l, topic = manifest.Layout{Tenant: l.Tenant, ClusterID: cluster, Incarnation: stored.Incarnation}, id
@@ -96,10 +97,13 @@ func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (m
 	}
 	forks := map[int32]commit.Fork{}
 	for p, log := range from.Logs {
-		f := commit.Fork{End: log.End, Uncommitted: log.Uncommitted, Base: min(incarnation, uint64(from.Incarnation))}
+		f := commit.Fork{End: log.End, Uncommitted: log.Uncommitted, Aborted: abortedSpans(log.Aborted), Base: min(incarnation, uint64(from.Incarnation))}
 		if between != nil {
 			other := between[from.topic][p]
 			f.End, f.Uncommitted = min(f.End, other.End), slices.Concat(f.Uncommitted, other.Uncommitted)
+			for first, spans := range other.Aborted { // the order does not matter
+				f.Aborted[first] = append(f.Aborted[first], spans...)
+			}
 			f.Base, f.Pasts = other.Base, other.Pasts
 		}
 		forks[p] = f

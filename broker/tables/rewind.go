@@ -54,19 +54,19 @@ func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) error {
 	return nil
 }
 
-// SetAside renames the tables that the restored cluster replaces by copies, and returns their new
-// names. The other tables get the names back that a later topic has taken; moved describes these
-// renames. No row or file is deleted.
+// Match removes the rows of aborted transactions from the tables. It renames those that the
+// restored cluster replaces by copies, and returns their new names. The other tables get the names
+// back that a later topic has taken; moved describes these renames. No file is deleted.
 //
 // The incarnation must be complete. Before that the restore may fail, and the next one may choose a
 // state that needs the tables as they are.
-func (r *Rewind) SetAside(ctx context.Context) (renamed, moved []string, err error) {
+func (r *Rewind) Match(ctx context.Context) (renamed, moved []string, err error) {
 	restored := map[record.TopicID]bool{}
 	for _, t := range r.Topics {
 		restored[t.ID] = true
 	}
 	err = r.each(ctx, func(cfg commit.Config) error {
-		names, renames, err := commit.SetAside(ctx, cfg, restored)
+		names, renames, err := commit.Match(ctx, cfg, restored)
 		renamed, moved = append(renamed, names...), append(moved, renames...)
 		return err
 	})

@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,18 +11,22 @@ import (
 
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/guard"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
-// A restore may abort transactions whose records are in a table already. The fork says where the
-// first one begins, and the restored log says which records are theirs:
+// A restore may abort transactions whose records are in a table already. The fork says which
+// records are theirs. If it only says where the first one begins, the restored log tells the rest:
 //
 //	log      ────────┬ aborted ┬ other records ┬ aborted ┬──────┤
 //	table    ────────┴ removed ┴───── stay ────┴ removed ┴──────┤ the offset stays
 //
 // Only those rows go. To translate the other records again would undo what engines have deleted or
 // changed.
+//
+// The restore removes the rows before a broker serves the table (Match). The committer does it for
+// a table that has lost records, and after a restore by an older build.
 
 // errLogUnread reports that the log could not say which records are aborted. It is no fault of a
 // table, and a later round tries again.
@@ -36,13 +41,44 @@ func (a abortedRows) has(partition int32, offset record.Offset) bool {
 	return i < len(spans) && spans[i].From <= offset
 }
 
-// firstUncommitted returns where the first transaction begins that a restore did not commit, for
-// the partitions in which marks have passed one.
-func firstUncommitted(marks map[int32]Mark, forks map[int32]Fork) divergence {
+// add adds the parts of spans that are below end. They may overlap those that a has.
+func (a abortedRows) add(partition int32, spans []translate.Span, end record.Offset) {
+	all := slices.Concat(a[partition], spans)
+	slices.SortFunc(all, func(x, y translate.Span) int { return cmp.Compare(x.From, y.From) })
+	var joined []translate.Span
+	for _, s := range all {
+		s.To = min(s.To, end)
+		if n := len(joined); n > 0 && s.From <= joined[n-1].To {
+			joined[n-1].To = max(joined[n-1].To, s.To)
+		} else if s.From < s.To {
+			joined = append(joined, s)
+		}
+	}
+	if len(joined) > 0 {
+		a[partition] = joined
+	}
+}
+
+// listedAborted returns the aborted rows below marks that the forks list.
+func listedAborted(marks map[int32]Mark, forks map[int32]Fork) abortedRows {
+	aborted := abortedRows{}
+	for p, m := range marks {
+		var spans []translate.Span
+		for _, first := range forks[p].Uncommitted {
+			spans = append(spans, forks[p].Aborted[first]...)
+		}
+		aborted.add(p, spans, min(m.End, forks[p].End))
+	}
+	return aborted
+}
+
+// firstUnlisted returns where the first transaction begins that a restore did not commit and whose
+// records the fork does not list, for the partitions in which marks have passed one.
+func firstUnlisted(marks map[int32]Mark, forks map[int32]Fork) divergence {
 	firsts := divergence{}
 	for p, m := range marks {
 		for _, first := range forks[p].Uncommitted {
-			if first < min(m.End, forks[p].End) {
+			if _, listed := forks[p].Aborted[first]; !listed && first < min(m.End, forks[p].End) {
 				firsts.add(p, first)
 			}
 		}
@@ -66,9 +102,10 @@ func firstUncommittedRow(ctx context.Context, rows *scan.Table, p int32, fork Fo
 	return end, nil
 }
 
-// findAborted reads from the restored logs which rows below marks belong to aborted transactions.
+// findAborted returns the rows below marks that belong to aborted transactions. It reads the
+// restored logs for those that the forks do not list.
 func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map[int32]Mark, forks map[int32]Fork) (abortedRows, error) {
-	aborted, firsts := abortedRows{}, firstUncommitted(marks, forks)
+	aborted, firsts := listedAborted(marks, forks), firstUnlisted(marks, forks)
 	for _, p := range slices.Sorted(maps.Keys(firsts)) {
 		end := min(marks[p].End, forks[p].End)
 		start, spans, err := c.readAborted(ctx, c.cfg.Sources(), p, firsts[p], end)
@@ -77,7 +114,8 @@ func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map
 		}
 		// A client may have deleted records since the restore. Nothing says which of them were aborted, so
 		// all their rows go from the first aborted one on.
-		first, err := firstUncommittedRow(ctx, rows, p, forks[p], start)
+		unlisted := slices.DeleteFunc(slices.Clone(forks[p].Uncommitted), func(first record.Offset) bool { return first < firsts[p] })
+		first, err := firstUncommittedRow(ctx, rows, p, Fork{Uncommitted: unlisted}, start)
 		if err != nil {
 			return nil, err
 		}
@@ -86,9 +124,7 @@ func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map
 				"table", c.cfg.Ident.String(), "partition", p, "from", first, "to", start)
 			spans = slices.Insert(spans, 0, translate.Span{From: first, To: start})
 		}
-		if len(spans) > 0 {
-			aborted[p] = spans
-		}
+		aborted.add(p, spans, end)
 	}
 	return aborted, nil
 }
@@ -128,7 +164,7 @@ func (c *Committer) settleAborted(ctx context.Context, found divergence) error {
 		if forks[t], _, err = c.cfg.Forks(ctx, t.offsets.Owner().Incarnation); err != nil {
 			return fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
 		}
-		for p, first := range firstUncommitted(t.offsets.Marks, forks[t]) {
+		for p, first := range firstUnlisted(t.offsets.Marks, forks[t]) {
 			uncommitted.add(p, first)
 		}
 	}
@@ -167,6 +203,30 @@ func divergeAtAborted(ctx context.Context, t *table, forks map[int32]Fork, found
 		}
 	}
 	return nil
+}
+
+// removeListed is removeAborted for a restore, which has no logs to read. It reports whether the
+// table may still have rows of aborted transactions, so that a copy has to replace it.
+func removeListed(ctx context.Context, t *table) (left bool, _ error) {
+	// The caller has replaced the other tables already, unless they have lost records and stop.
+	if !t.restored() || !truncatable(t) {
+		return false, nil
+	}
+	forks, _, err := t.cfg.Forks(ctx, t.offsets.Owner().Incarnation)
+	if err != nil {
+		return false, err
+	}
+	if aborted := listedAborted(t.offsets.Marks, forks); len(aborted) > 0 {
+		// The files of users can make Iceberg's library panic.
+		err = guard.Call(func() error { return t.remove(ctx, &rewriter{aborted: aborted}, t.offsets.clone()) })
+	}
+	if err != nil && Passing(ctx, err) {
+		return false, fmt.Errorf("remove the rows of aborted transactions from table %s: %w", t.ident, err)
+	}
+	// A copy would end where the log does. Only an operator may give up the rows of lost records.
+	lost := divergence{}
+	t.compareForks(forks, lost)
+	return len(lost) == 0 && (err != nil || len(firstUnlisted(t.offsets.Marks, forks)) > 0), nil
 }
 
 // removeAborted removes the rows of aborted transactions from one of the topic's tables. It moves

@@ -2,12 +2,15 @@ package commit
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -86,7 +89,8 @@ func TestAbortedTransactionGoesWithoutItsFirstRow(t *testing.T) {
 	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
 }
 
-// The log no longer says which of the first rows are aborted. None of them stays.
+// The fork of an older build does not list the records, and the log no longer says which of the
+// first rows are aborted. None of them stays.
 func TestAbortedTransactionGoesAfterItsRecords(t *testing.T) {
 	w := withAbortedTransaction(t, func(*world) {})
 	w.parts[0].Trim(3)
@@ -133,4 +137,92 @@ func TestAbortedTransactionLosesItsDeadLetters(t *testing.T) {
 		w.equal("the table", w.rows(ident()), want(0, 3))
 		w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 2))
 	}
+}
+
+// listAborted has the fork list the records of withAbortedTransaction.
+func (w *world) listAborted() {
+	f := w.forks[0]
+	f.Aborted = map[record.Offset][]translate.Span{1: {{From: 1, To: 2}, {From: 3, To: 4}}}
+	w.forks[0] = f
+}
+
+// match does what a restore does with the tables, and returns those that it has renamed.
+func (w *world) match() ([]string, error) {
+	cfg := w.config()
+	if err := cfg.Validate(); err != nil {
+		w.t.Fatal(err)
+	}
+	cfg.Sources = nil
+	replaced, _, err := Match(w.t.Context(), cfg, nil)
+	return replaced, err
+}
+
+// When a restore has ended, no table with the topic's name has aborted rows. Rows that an engine
+// has deleted stay deleted. No committed row is lost, although a client deletes all records before
+// the first round.
+func TestRestoreLeavesNoAbortedRowAndLosesNoOther(t *testing.T) {
+	for way, remove := range waysToDelete {
+		for _, past := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/past %v", way, past), func(t *testing.T) {
+				w := withAbortedTransaction(t, func(w *world) { remove(w, 4) })
+				if later := time.Now().Add(time.Second); past {
+					w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []Past{{Source: 1, At: later, Restored: later}}}
+				}
+				w.listAborted()
+				replaced, err := w.match()
+				if copied := past || way == "deletion vectors"; err != nil || copied != (len(replaced) > 0) {
+					t.Fatalf("the restore renames %v: %v", replaced, err)
+				}
+				if _, err := w.tables().LoadTable(t.Context(), ident()); !noTable(err) {
+					w.equal("the table after the restore", w.rows(ident()), want(0, 0, 2, 5, 7, 8))
+				}
+				w.parts[0].Trim(9)
+				w.drain(w.committer())
+				w.equal("the table", w.rows(ident()), want(0, 0, 2, 5, 7, 8))
+			})
+		}
+	}
+}
+
+// A restore cannot remove the aborted rows in place: a file is missing, or the fork does not list
+// them. The table loses its name, and the restore succeeds.
+func TestRestoreHidesAbortedRowsThatItCannotRemove(t *testing.T) {
+	for _, missing := range []bool{true, false} {
+		w := withAbortedTransaction(t, func(*world) {})
+		if key, _ := w.fs().Key(w.files()[0].FilePath()); missing {
+			w.listAborted()
+			_ = w.mem.Delete(t.Context(), key)
+		}
+		replaced, err := w.match()
+		if _, errLoad := w.tables().LoadTable(t.Context(), ident()); err != nil || len(replaced) != 1 || !noTable(errLoad) {
+			t.Fatalf("the restore renames %v: %v; a load returns %v", replaced, err, errLoad)
+		}
+		if missing {
+			w.wantStop(w.committer(), "cannot copy the history")
+			continue
+		}
+		w.drain(w.committer())
+		w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
+	}
+}
+
+// An outage of the bucket is no fault of the table. It fails the restore, and the next one removes
+// the rows.
+func TestRestoreFailsIfTheBucketKeepsAbortedRows(t *testing.T) {
+	w := withAbortedTransaction(t, func(*world) {})
+	w.listAborted()
+	w.store.Rule = func(call objstore.Call) (e objstore.Effect) {
+		if call.Write() {
+			e.Err = objstore.ErrUnavailable
+		}
+		return e
+	}
+	if replaced, err := w.match(); err == nil || !Passing(t.Context(), err) || len(replaced) > 0 {
+		t.Fatalf("the restore renames %v: %v", replaced, err)
+	}
+	w.store.Rule = nil
+	if _, err := w.match(); err != nil {
+		t.Fatal(err)
+	}
+	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
 }

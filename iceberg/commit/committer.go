@@ -46,7 +46,7 @@ type Committer struct {
 	turn    int             // which partition is the first in a round
 	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
 	compared map[int32]record.LeaderEpoch
-	// uncommitted has the offsets from which the tables may still have rows of aborted transactions.
+	// uncommitted has the offsets from which the log has to say which rows are aborted.
 	uncommitted divergence
 
 	letters, dropped int64 // records that got no row in the table since New

@@ -44,6 +44,9 @@ type Fork struct {
 	// Uncommitted has the first offsets of transactions below End that a restore did not commit. The
 	// earlier incarnation may have committed them.
 	Uncommitted []record.Offset
+	// Aborted has the records of these transactions, by the offsets in Uncommitted. For an offset that
+	// it lacks, only the log has them: older builds made no such list.
+	Aborted map[record.Offset][]translate.Span
 	// Base is the newest incarnation that both logs continue, or that one of them belongs to.
 	Base uint64
 	// Pasts has the restores to a past time that lead from Base to this log, the oldest first.

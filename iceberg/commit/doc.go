@@ -24,8 +24,8 @@
 //     offset. Offsets of dead letters above the table's are read back and
 //     neither judged nor written again.
 //   - No commit passes what BucketEnd gave before the log was read.
-//   - After a restore that aborts transactions, the table loses their rows and no others, before
-//     its first commit (aborted.go).
+//   - After a restore that aborts transactions, the table loses their rows and no others. The
+//     restore does that (Match), and the committer checks it before its first commit (aborted.go).
 //   - After a restore to a past time, a topic restore or a mount, the topic gets new tables with
 //     copies of the old ones' files. The old tables lose nothing (inherit.go).
 //   - A table that has rows of records which the log has lost stops, until an operator

@@ -179,34 +179,51 @@ func (h *inheritance) reclaim(ctx context.Context) error {
 	return nil
 }
 
-// SetAside takes the first two steps for a topic's tables, and gives them the names back that a
-// later topic has taken. A restore calls it once its incarnation is complete, so that no engine
-// finds an outdated table under the topic's name. The committer takes the steps that it misses.
+// Match makes sure that no engine finds later or aborted rows under a topic's name. It removes the
+// rows of aborted transactions in place if it can, and otherwise takes the first two steps. It also
+// gives the tables the names back that a later topic has taken.
+//
+// A restore calls it once its incarnation is complete. Before that, the next restore might abort
+// fewer transactions, and nothing would bring their rows back.
 //
 // Of cfg it uses Catalog, FS, Ident, Owner, Forks, Random and Log. restored has the ids of all
 // topics; their tables stay. It returns the new names of the outdated tables, and "A to B" for the
 // other renames.
-func SetAside(ctx context.Context, cfg Config, restored map[record.TopicID]bool) (replaced, renames []string, _ error) {
+func Match(ctx context.Context, cfg Config, restored map[record.TopicID]bool) (replaced, renames []string, _ error) {
 	h := inheritance{c: &Committer{cfg: cfg}}
+	var faults []error
 	for _, k := range []tableKind{rowsTable, deadTable} {
 		more, err := reclaim(ctx, cfg.Catalog, cfg.Ident, k, cfg.Owner.Topic, func(owner record.TopicID) bool { return restored[owner] })
-		if renames = append(renames, more...); err != nil {
+		renames = append(renames, more...)
+		var old *table
+		if err == nil {
+			_, old, err = h.setAside(ctx, k, nil, outdatedOrAborted)
+		}
+		if err != nil && Passing(ctx, err) {
 			return replaced, renames, err
 		}
-		_, old, err := h.setAside(ctx, k, nil)
-		if err != nil {
-			return replaced, renames, err
-		}
-		if old != nil {
+		// A fault of one table does not keep the other one from matching its log.
+		if faults = append(faults, err); err == nil && old != nil {
 			replaced = append(replaced, old.ident.String())
 		}
 	}
-	return replaced, renames, nil
+	return replaced, renames, errors.Join(faults...)
+}
+
+// outdatedOrAborted is outdated for a restore. It first tries to make the table fit in place.
+func outdatedOrAborted(ctx context.Context, t *table) (bool, error) {
+	if replace, err := outdated(ctx, t); replace || err != nil {
+		return replace, err
+	}
+	return removeListed(ctx, t)
 }
 
 // setAside takes the first two steps for one table. into is the table that gets the history, nil if
-// none is due. old is the topic's own table if this call has renamed it.
-func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin) (into, old *table, err error) {
+// none is due. old is the topic's own table if this call has renamed it. outdated decides whether
+// that table is replaced.
+func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin,
+	outdated func(context.Context, *table) (bool, error),
+) (into, old *table, err error) {
 	cfg := &h.c.cfg
 	if old, err = h.findOwn(ctx, k); err != nil {
 		return nil, nil, err
@@ -238,7 +255,7 @@ func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin)
 func (h *inheritance) inherit(ctx context.Context, origin *Origin) error {
 	filled := map[tableKind]*table{}
 	for _, k := range []tableKind{rowsTable, deadTable} {
-		into, _, err := h.setAside(ctx, k, origin)
+		into, _, err := h.setAside(ctx, k, origin, outdated)
 		if err == nil && into != nil && into.offsets.Seq == 0 {
 			err = h.fill(ctx, k, into, origin)
 		}

@@ -85,7 +85,7 @@ func (l lives) restoreEach(before *world, further int, path string) {
 		w.parts[0].Trim(want.end)
 		c := w.committer()
 		c.cfg.Forks = now.forks
-		if _, _, err := SetAside(w.t.Context(), c.cfg, nil); err != nil {
+		if _, _, err := Match(w.t.Context(), c.cfg, nil); err != nil {
 			w.t.Fatal(err)
 		}
 		if further > 0 {

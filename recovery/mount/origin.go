@@ -41,7 +41,7 @@ func (j *job) saveRestoredOrigin(ctx context.Context, from *source, at *restore.
 	o := j.origin(from, at.Source)
 	for id, s := range shared {
 		if id.Topic == from.id {
-			o.Logs[id.Partition] = manifest.OriginLog{End: s.End, Uncommitted: s.Uncommitted}
+			o.Logs[id.Partition] = manifest.OriginLog{End: s.End, Uncommitted: s.Uncommitted, Aborted: s.Aborted}
 			if len(s.Pasts) > 0 {
 				o.AtMs = s.Pasts[0].AtMs
 			}

@@ -171,7 +171,8 @@ func (j *job) rehearseLogs(ctx context.Context, overlay objstore.Store, at *rest
 		Restore: restore.Config{Store: overlay, Tenant: j.cfg.Layout.Tenant, ClusterID: j.cfg.Layout.ClusterID, Writer: j.id, At: at, Now: j.cfg.Now,
 			Topics: func([]byte) ([]restore.Topic, error) { return topics, nil }},
 		Metadata: func([]byte) (restored.Metadata, error) {
-			return restored.Metadata{Has: func(string, int32) bool { return true }, Created: created}, nil
+			return restored.Metadata{Has: func(string, int32) bool { return true }, Created: created,
+				HasTable: func(name string) bool { return v.TopicByName(name).OwnSettings().Iceberg.On() }}, nil
 		},
 	})
 }

@@ -202,7 +202,9 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("restore from %s: %w", cfg.Bucket, err)
 	}
-	r.setTablesAside(ctx, found.Plan)
+	if err := r.rewindTables(ctx, found.Plan); err != nil {
+		return nil, fmt.Errorf("restore from %s: %w", cfg.Bucket, err)
+	}
 	return r.save(ctx, found)
 }
 
@@ -303,6 +305,9 @@ func (r *restorer) metadata(blob []byte) (restored.Metadata, error) {
 	}, NotCopied: func(topic string) bool {
 		t := v.TopicByName(topic)
 		return t != nil && t.OwnSettings().CopyDisabled
+	}, HasTable: func(topic string) bool {
+		t := v.TopicByName(topic)
+		return t != nil && t.OwnSettings().Iceberg.On()
 	}, Created: func(topic string) int64 {
 		if t := v.TopicByName(topic); t != nil {
 			return t.CreatedMs

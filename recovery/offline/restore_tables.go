@@ -2,29 +2,31 @@ package offline
 
 import (
 	"context"
-	"log/slog"
+	"fmt"
 
 	"tidewater/tiering/restore"
 )
 
 // Tables are the tables of the topics that a restore brings back.
 type Tables interface {
-	// SetAside renames the tables that do not match their logs, and returns their new names. moved
-	// has the renames of tables whose names a later topic had taken.
-	SetAside(ctx context.Context) (renamed, moved []string, err error)
+	// Match removes the rows of aborted transactions. It renames the tables that do not match their
+	// logs even so, and returns their new names. moved has the renames of tables whose names a later
+	// topic had taken. A fault of one table is no error.
+	Match(ctx context.Context) (renamed, moved []string, err error)
 }
 
-// setTablesAside runs when the incarnation is complete. An error does not fail the restore, because
-// the restored cluster does the same for each table before it writes it.
-func (r *restorer) setTablesAside(ctx context.Context, plan *restore.Plan) {
+// rewindTables runs when the incarnation is complete, and before a broker can start on it. An error
+// fails the restore, because the broker's catalog would serve rows that the logs do not have.
+func (r *restorer) rewindTables(ctx context.Context, plan *restore.Plan) error {
 	if r.at.IsZero() && len(plan.Aborted) == 0 {
-		return
+		return nil
 	}
 	tables, err := r.cfg.Tables(r.store, plan)
 	if err == nil {
-		r.setAside, r.renamed, err = tables.SetAside(ctx)
+		r.setAside, r.renamed, err = tables.Match(ctx)
 	}
 	if err != nil {
-		slog.Warn("failed to rename tables that have later rows; the broker renames them after its start", "error", err)
+		return fmt.Errorf("take later and aborted rows out of the tables: %w; run the command again when the bucket answers", err)
 	}
+	return nil
 }

@@ -76,7 +76,7 @@ func restoreFrom(t *testing.T, c *archivetest.Cluster, store objstore.Store, wri
 	must(t, err)
 	found, err := Run(t.Context(), Config{Cache: cache, SaveFork: true,
 		Metadata: func([]byte) (Metadata, error) {
-			return Metadata{Has: func(string, int32) bool { return true }}, nil
+			return Metadata{Has: func(string, int32) bool { return true }, HasTable: func(string) bool { return true }}, nil
 		},
 		Restore: restore.Config{Store: store, Writer: writer, Now: c.Now, Topics: func([]byte) ([]restore.Topic, error) {
 			return []restore.Topic{{Name: c.Topic, ID: c.ID, Partitions: int32(len(c.Logs))}}, nil

@@ -15,7 +15,8 @@
 //
 // A committed transaction may lack records in a partition if the log ends before the transaction's
 // marker there. The restore aborts it in all partitions, with those that build on it (whole.go,
-// offsets.go). Plan.Aborted names them.
+// offsets.go). Plan.Aborted names them. The fork lists their records for tables
+// (aborted_records.go).
 //
 // If that is not possible or not wanted (Config.KeepPartial), Plan.Lost names each such part, if
 // the bucket proves the commit: by a marker in any log, or by the decision. Without proof, clients

@@ -38,6 +38,8 @@ type Metadata struct {
 	Has func(topic string, number int32) bool
 	// NotCopied reports whether the newer records of a topic stay on the brokers. Nil: none do.
 	NotCopied func(topic string) bool
+	// HasTable reports whether a topic has a table. Nil: none has.
+	HasTable func(topic string) bool
 	// Created returns when a topic was created, in ms since the Unix epoch. Nil: not known.
 	Created func(topic string) int64
 }
@@ -159,7 +161,7 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 			return nil, nil, err
 		}
 		plan.Whole = past.NewestCommits()
-		return nil, nil, r.saveFork(ctx, plan, logs, nil, nil)
+		return nil, nil, r.saveFork(ctx, plan, metadata, logs, nil, nil)
 	}
 	plan.EndsProducers = true
 	past, err := r.past(ctx, plan, logs, metadata)
@@ -183,7 +185,7 @@ func (r *restorer) markers(ctx context.Context, plan *restore.Plan) (map[record.
 	if !r.Fault.Unreported {
 		plan.Aborted = append(plan.Aborted, aborted...)
 	}
-	if err := r.saveFork(ctx, plan, logs, ends, aborted); err != nil {
+	if err := r.saveFork(ctx, plan, metadata, logs, ends, aborted); err != nil {
 		return nil, nil, err
 	}
 	markers, lost, err := r.lacking(ends, cut, of)
@@ -279,7 +281,9 @@ func (r *restorer) search(ctx context.Context, plan *restore.Plan, past *txn.Pas
 
 // saveFork stores where the restored logs end, before they get the markers in ends, and which
 // records readers of committed data no longer get.
-func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[txn.Place]txn.Log, ends []txn.End, aborted []restore.Aborted) error {
+func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, metadata Metadata, logs map[txn.Place]txn.Log,
+	ends []txn.End, aborted []restore.Aborted,
+) error {
 	if !r.SaveFork {
 		return nil
 	}
@@ -296,6 +300,7 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 	if at := r.Restore.At; at != nil && !at.Asked.IsZero() {
 		f.AtMs, f.RestoredMs = at.Asked.UnixMilli(), r.Restore.Now().UnixMilli()
 	}
+	room := abortedSpansMax
 	for i := range plan.Partitions {
 		d := plan.Partitions[i].Dir
 		at := txn.Place{Topic: d.Topic, Partition: d.ID.Partition}
@@ -309,6 +314,15 @@ func (r *restorer) saveFork(ctx context.Context, plan *restore.Plan, logs map[tx
 		}
 		for _, x := range undone[at] {
 			p.Open[x.ProducerID] = x.First
+		}
+		// A table passes only transactions whose markers are in the bucket. So it can have rows of an open
+		// one only if the restored log ends before the source's did.
+		mayHaveRows := len(undone[at]) > 0 || r.Restore.At != nil || plan.Partitions[i].Behind > 0
+		if mayHaveRows && !r.KeepOpen && metadata.HasTable != nil && metadata.HasTable(d.Topic) {
+			var err error
+			if p.Aborted, err = r.listAborted(ctx, &plan.Partitions[i], p.Open, &room); err != nil {
+				return fmt.Errorf("list the aborted records of %s-%d: %w", d.Topic, d.ID.Partition, err)
+			}
 		}
 		f.Partitions = append(f.Partitions, p)
 	}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -35,6 +37,24 @@ type OriginLog struct {
 	// aborted.
 	End         record.Offset   `json:"end"`
 	Uncommitted []record.Offset `json:"uncommitted,omitempty"`
+	Aborted     AbortedRecords  `json:"aborted,omitempty"`
+}
+
+// AbortedRecords has the offsets of the records that restores have aborted in one log. The key is
+// the offset at which a restore began to abort the transactions of one producer. A key is missing
+// if that restore has not listed the records.
+type AbortedRecords map[record.Offset][]Span
+
+// With returns the records of both lists. It changes neither.
+func (a AbortedRecords) With(b AbortedRecords) AbortedRecords {
+	if len(b) == 0 {
+		return a
+	}
+	all := maps.Clone(b)
+	for first, spans := range a { // the order does not matter
+		all[first] = slices.Concat(spans, all[first])
+	}
+	return all
 }
 
 // OriginPrefix returns the prefix of the cluster's origins, which the id of the new topic follows.

@@ -41,6 +41,8 @@ type ForkPartition struct {
 	// not commit, by producer id. The source may have committed them later. If the restore aborted
 	// earlier transactions of the producer, too, the offset is that of the first one.
 	Open map[int64]record.Offset `json:"open,omitempty"`
+	// Aborted has the records of the transactions in Open. It has only those that a table may have.
+	Aborted manifest.AbortedRecords `json:"aborted,omitempty"`
 	// Acked and Copies are as in Partition.
 	Acked  record.Offset `json:"acked,omitempty"`
 	Copies []string      `json:"copies,omitempty"`
@@ -93,6 +95,8 @@ type Shared struct {
 	// Uncommitted has the first offsets of transactions that the restores in between did not commit,
 	// sorted. The older incarnation may have committed them.
 	Uncommitted []record.Offset
+	// Aborted has the records of those for which the restores have listed them.
+	Aborted manifest.AbortedRecords
 	// Base is the newest incarnation that both continue, or that one of them is.
 	Base uint32
 	// Pasts has the restores to a past time that lead from Base to the newer incarnation, the oldest
@@ -166,6 +170,9 @@ func (f *Fork) narrow(shared map[record.PartitionID]Shared, ours bool) map[recor
 			} else if first >= p.Start {
 				s.Uncommitted = append(s.Uncommitted, first)
 			}
+		}
+		if ours {
+			s.Aborted = s.Aborted.With(p.Aborted)
 		}
 		slices.Sort(s.Uncommitted)
 		rest[id] = s
