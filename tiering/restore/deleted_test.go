@@ -178,3 +178,66 @@ func TestDiscardedObjectsGoAlthoughTheTopicIsTieredAgain(t *testing.T) {
 		})
 	}
 }
+
+// The tiering of a topic is switched off, and a partial restore follows before the objects are
+// gone. The successor deletes them. It keeps the folder if the source has used it again after the
+// restore point, also after a further restore.
+func TestPartialRestoreFinishesTheDeletionOfDiscardedObjects(t *testing.T) {
+	stays := map[string]bool{"chosen": false, "left out": false, "past time": false, "tiered again": true, "unmounted": true}
+	for name, stay := range stays {
+		t.Run(name, func(t *testing.T) {
+			c := withWindow(t, time.Hour)
+			c.Fill(0, 9)
+			c.Logs[0].Roll()
+			c.Step()
+			// The metadata is "off" for a topic whose tiering is off, "none" without it, or else its name.
+			topic := []restore.Topic{{Name: c.Topic, ID: c.ID, Partitions: 1}}
+			cfg := config(c, "partial")
+			cfg.Topics = func(blob []byte) ([]restore.Topic, error) {
+				return map[string][]restore.Topic{c.Topic: topic}[string(blob)], nil
+			}
+			cfg.Discarded = func(blob []byte) ([]restore.Topic, error) {
+				return map[string][]restore.Topic{"off": topic}[string(blob)], nil
+			}
+			whole := cfg
+			save := func(blob string) *manifest.Metadata {
+				m, err := manifest.NewestMetadata(t.Context(), c.Mem, c.Layout)
+				must(t, err)
+				m.Number, m.Blob = m.Number+1, []byte(blob)
+				must(t, manifest.PutNew(t.Context(), c.Mem, c.Layout.Metadata(m.Number), m.AppendTo(nil)))
+				return m
+			}
+			past := &restore.Moment{Source: c.Layout, Metadata: save("off")}
+			switch name {
+			case "chosen":
+				cfg.Edit = func(blob []byte) ([]byte, error) { return blob, nil }
+			case "left out":
+				cfg.Edit = func([]byte) ([]byte, error) { return []byte("none"), nil }
+			case "past time":
+				cfg.At = past
+			case "tiered again":
+				cfg.At = past
+				save(c.Topic)
+			case "unmounted":
+				cfg.At = past
+				save("none")
+				must(t, c.Mem.Put(t.Context(), c.Layout.Offer(c.Topic, c.ID), []byte("{}")))
+			}
+			for _, cfg := range []restore.Config{cfg, whole} {
+				plan, err := restore.Run(t.Context(), cfg)
+				must(t, err)
+				// Nothing goes within the grace period.
+				for _, grace := range []time.Duration{time.Hour, time.Minute} {
+					c.Clock = c.Clock.Add(2 * time.Minute)
+					_, err = (&archive.Reaper{Store: c.Mem, Layout: plan.Layout}).Run(t.Context(), grace)
+					must(t, err)
+					left, err := manifest.HasTopic(t.Context(), c.Mem, c.Layout, manifest.TopicFolder(c.Topic, c.ID))
+					must(t, err)
+					if first := plan.Layout.Incarnation == 2; left != (stay || first && grace == time.Hour) {
+						t.Fatalf("incarnation %d, grace %v: the first incarnation has objects of the topic: %v", plan.Layout.Incarnation, grace, left)
+					}
+				}
+			}
+		})
+	}
+}

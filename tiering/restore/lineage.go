@@ -144,15 +144,49 @@ func (plan *Plan) markTopics(ctx context.Context, cfg Config, restored []Topic) 
 	if err != nil {
 		return err
 	}
+	// The topic may be tiered again. Its new objects must not look like those of a restored topic,
+	// which would keep the old ones for good.
+	if err := cfg.Each(ctx, len(discarded), func(ctx context.Context, i int) error {
+		return manifest.Mark(ctx, cfg.Store, plan.Layout.BeginsEmpty(manifest.TopicFolder(discarded[i].Name, discarded[i].ID)), discarded[i].Name)
+	}); err != nil {
+		return err
+	}
+	return plan.markDiscarded(ctx, cfg)
+}
+
+// markDiscarded orders the deletion that the source may not have finished for the topics whose
+// tiering is off at the restore point, also for those that are left out. The new incarnation has no
+// manifests for them, so their objects go the way of a deleted topic's.
+func (plan *Plan) markDiscarded(ctx context.Context, cfg Config) error {
+	discarded, err := cfg.Discarded(plan.Metadata.Blob)
+	if err != nil || len(discarded) == 0 {
+		return err
+	}
+	// The source may have tiered a topic again after the restore point. A restore to a later time needs
+	// those objects, and they are in the same folder.
+	last, err := manifest.NewestMetadata(ctx, cfg.Store, plan.Source)
+	if err != nil {
+		return err
+	}
+	tiered, err := cfg.Topics(last.Blob)
+	if err != nil {
+		return err
+	}
+	for _, t := range tiered {
+		discarded = slices.DeleteFunc(discarded, func(d Topic) bool { return d.ID == t.ID })
+	}
 	return cfg.Each(ctx, len(discarded), func(ctx context.Context, i int) error {
-		name, folder := discarded[i].Name, manifest.TopicFolder(discarded[i].Name, discarded[i].ID)
-		// The topic may be tiered again. Its new objects must not look like those of a restored topic,
-		// which would keep the old ones for good.
-		if err := manifest.Mark(ctx, cfg.Store, plan.Layout.BeginsEmpty(folder), name); err != nil || cfg.partial() {
+		t, folder := discarded[i], manifest.TopicFolder(discarded[i].Name, discarded[i].ID)
+		// If it has also unmounted the topic, the objects belong to the offer.
+		if _, err := cfg.Store.Head(ctx, plan.Source.Offer(t.Name, t.ID)); !errors.Is(err, objstore.ErrNotFound) {
 			return err
 		}
-		// The source may not have deleted all objects of a topic whose tiering was switched off. The new
-		// incarnation has no manifests for it, so these objects go the way of a deleted topic's.
-		return manifest.Mark(ctx, cfg.Store, plan.Source.DeletedPrefix()+folder, name)
+		// A source that began without objects and has written none has ordered no deletion. The restore
+		// that made it has decided about the earlier folders.
+		page, err := cfg.Store.List(ctx, plan.Source.Prefix()+folder+"/", "", 2)
+		if err != nil || len(page.Objects) == 1 && page.Objects[0].Key == plan.Source.BeginsEmpty(folder) {
+			return err
+		}
+		return manifest.Mark(ctx, cfg.Store, plan.Source.DeletedPrefix()+folder, t.Name)
 	})
 }
