@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// ask sends a request to a broker's admin address, at 127.0.0.1, and gives the
+// ask sends a request to a broker's admin address, at 127.0.0.1, and returns the
 // status and what was said.
 func (n *node) ask(method, path, token string) (int, string) {
 	n.t.Helper()

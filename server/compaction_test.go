@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// newest consumes a partition up to a record with the key "end", and gives the
+// newest consumes a partition up to a record with the key "end", and returns the
 // newest value of each key that has one, and how many records came.
 func newest(t *testing.T, client *kgo.Client) (values map[string]string, records int) {
 	t.Helper()

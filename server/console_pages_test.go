@@ -16,7 +16,7 @@ import (
 	"tidewater/recovery/mount"
 )
 
-// The check gives the registry's answer for a pasted schema, and registers nothing.
+// The check returns the registry's answer for a pasted schema, and registers nothing.
 func TestConsoleChecksASchema(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())

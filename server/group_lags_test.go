@@ -10,7 +10,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// values gives a metric's values as a scrape has them, by their labels.
+// values returns a metric's values as a scrape has them, by their labels.
 func (n *node) values(name string) map[string]float64 {
 	n.t.Helper()
 	families, err := n.registry.Gather()

@@ -22,7 +22,7 @@ func (n *node) setGroup(group, name, value string) {
 	}
 }
 
-// heartbeat has a member join a group of the consumer protocol and leave, and gives
+// heartbeat has a member join a group of the consumer protocol and leave, and returns
 // how often it was told to be heard.
 func (n *node) heartbeat(group string) (everyMs int32) {
 	n.t.Helper()

@@ -20,7 +20,7 @@ import (
 )
 
 // moveReplicas asks a broker to move its replicas of a topic's partitions, and
-// gives the first code that is not 0.
+// returns the first code that is not 0.
 func (n *node) moveReplicas(topic, dir string, partitions ...int32) error {
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{Dir: dir, Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: topic, Partitions: partitions}}}}

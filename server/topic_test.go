@@ -79,7 +79,7 @@ func TestGroupOffsetsSurviveReopening(t *testing.T) {
 	until(t, "the offset is back", func() error { return n.committed("g", "t", 7) })
 }
 
-// objects gives the keys in the store that have text in them.
+// objects returns the keys in the store that have text in them.
 func (w *world) objects(text string) []string {
 	w.t.Helper()
 	var found []string
@@ -98,7 +98,7 @@ func (w *world) objects(text string) []string {
 	return found
 }
 
-// files gives the partition folders of a topic on the broker's disk.
+// files returns the partition folders of a topic on the broker's disk.
 func (n *node) files(topic string) []string {
 	found, err := filepath.Glob(filepath.Join(n.cfg.DataDir, datadir.PartitionsDir, topic+"-*"))
 	if err != nil {

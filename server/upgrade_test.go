@@ -84,7 +84,7 @@ func (u *upgrade) features() (levels, most []int16) {
 	return levels, most
 }
 
-// raise asks for a feature level and gives what the answer says.
+// raise asks for a feature level and returns what the answer says.
 func (u *upgrade) raise(level uint32) (string, error) {
 	u.t.Helper()
 	req := kmsg.NewPtrUpdateFeaturesRequest()
@@ -102,7 +102,7 @@ func (u *upgrade) raise(level uint32) (string, error) {
 	return text, kerr.ErrorForCode(said.ErrorCode)
 }
 
-// refusal starts a broker that must end by itself, and gives what it says.
+// refusal starts a broker that must end by itself, and returns what it says.
 func (u *upgrade) refusal(i int, build string) string {
 	u.t.Helper()
 	u.kids[i].stop(u.t)

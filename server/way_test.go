@@ -123,7 +123,7 @@ func newWay(t *testing.T, endpoint string) *way {
 	return w
 }
 
-// strike gives what befalls a request, and when that is over.
+// strike returns what befalls a request, and when that is over.
 func (w *way) strike(r *http.Request) (mishap, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -188,7 +188,7 @@ func (l *logged) tail() string {
 
 func (l *logged) count(text string) int { return strings.Count(l.String(), text) }
 
-// until polls until ok gives nil.
+// until polls until ok returns nil.
 func until(t *testing.T, what string, ok func() error) {
 	t.Helper()
 	end := time.Now().Add(patience)
@@ -284,7 +284,7 @@ func (n *node) fill(topic string, partition int32, from, to int) {
 	}
 }
 
-// read gives the values of a partition from an offset up to its high
+// read returns the values of a partition from an offset up to its high
 // watermark, by raw fetches that tell every error.
 func (n *node) read(topic string, partition int32, from record.Offset) ([]string, error) {
 	return readLog(n.t.Context(), n.client, topic, partition, from)
@@ -379,7 +379,7 @@ func batchOf(t *testing.T, p *record.Producer, value []byte) record.Batch {
 	return out
 }
 
-// produce sends one batch as it is and gives the answer as it is, without the
+// produce sends one batch as it is and returns the answer as it is, without the
 // client's retries.
 func (n *node) produce(topic string, partition int32, batch []byte) kmsg.ProduceResponseTopicPartition {
 	n.t.Helper()

@@ -69,7 +69,7 @@ func TestJoinGrowsTheGroup(t *testing.T) {
 
 // foundingWithCrash founds a cluster of three and crashes the broker to which
 // event number at happens, once; wiped says that its disk is lost as well. It
-// gives the number of events.
+// returns the number of events.
 func foundingWithCrash(t *testing.T, at int, wiped bool) (events int) {
 	inWorld(t, 3, func(w *world) {
 		var mu sync.Mutex

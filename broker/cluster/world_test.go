@@ -79,7 +79,7 @@ func newWorld(t *testing.T, n int) *world {
 
 func (w *world) addr(id int32) string { return fmt.Sprintf("host%d:33145", id) }
 
-// node gives the broker with an id, made when it is new.
+// node returns the broker with an id, made when it is new.
 func (w *world) node(id int32) *node {
 	addr := w.addr(id)
 	w.mu.Lock()
@@ -221,7 +221,7 @@ func (w *world) all() []*node {
 	return out
 }
 
-// reach gives the broker at an address, if the way there is open.
+// reach returns the broker at an address, if the way there is open.
 func (n *node) reach(addr string) *node {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
@@ -400,7 +400,7 @@ func (w *world) until(what string, ok func() bool) {
 	w.t.Fatalf("never: %s:%s", what, w.state())
 }
 
-// members gives the controller's group as its leader has it.
+// members returns the controller's group as its leader has it.
 func (w *world) members() (m Members) {
 	l := w.leader()
 	done := make(chan Members, 1)

@@ -66,7 +66,7 @@ type producerIDs struct {
 	left, nextID int64         // of the block
 }
 
-// ProducerIDs gives a function that hands out ids of blocks of its own.
+// ProducerIDs returns a function that hands out ids of blocks of its own.
 func ProducerIDs(from TopicAdmin) func(context.Context) (int64, error) {
 	p := newProducerIDs()
 	return func(ctx context.Context) (int64, error) { return p.next(ctx, from) }

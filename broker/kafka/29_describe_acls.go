@@ -41,7 +41,7 @@ func (s *Server) describeACLs(_ context.Context, r *request, m *kmsg.DescribeACL
 	return resp
 }
 
-// filterOf gives the request's filter as DeleteAcls has it.
+// filterOf returns the request's filter as DeleteAcls has it.
 func filterOf(m *kmsg.DescribeACLsRequest) kmsg.DeleteACLsRequestFilter {
 	return kmsg.DeleteACLsRequestFilter{ResourceType: m.ResourceType, ResourceName: m.ResourceName, ResourcePatternType: m.ResourcePatternType,
 		Principal: m.Principal, Host: m.Host, Operation: m.Operation, PermissionType: m.PermissionType}

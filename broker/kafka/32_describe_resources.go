@@ -24,7 +24,7 @@ func resourceOf(t kmsg.ConfigResourceType, name string) (cluster.Resource, error
 	return r, nil
 }
 
-// describeResource gives the properties of a group or a subscription. As in Kafka,
+// describeResource returns the properties of a group or a subscription. As in Kafka,
 // what is not set has the default's source also where a broker's property gives it,
 // and a value of a group is its own only synonym.
 func (s *Server) describeResource(m *kmsg.DescribeConfigsRequest,

@@ -25,7 +25,7 @@ func (s *Server) ownLoggers(name string) (*loglevel.Levels, error) {
 	return s.cfg.Loggers, nil
 }
 
-// describeLoggers gives the level that holds for each logger.
+// describeLoggers returns the level that holds for each logger.
 func (s *Server) describeLoggers(m *kmsg.DescribeConfigsRequest,
 	res kmsg.DescribeConfigsRequestResource,
 ) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {

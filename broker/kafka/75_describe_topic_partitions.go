@@ -123,7 +123,7 @@ func (s *Server) describedError(r *request, name string, err error) kmsg.Describ
 	return rt
 }
 
-// describeTopic gives the partitions from start up to end.
+// describeTopic returns the partitions from start up to end.
 func (s *Server) describeTopic(h *hints, r *request, t *cluster.Topic, start, end int32) kmsg.DescribeTopicPartitionsResponseTopic {
 	rt := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	rt.Topic, rt.TopicID, rt.IsInternal = &t.Name, t.ID, t.Internal

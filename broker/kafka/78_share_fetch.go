@@ -201,7 +201,7 @@ func (f *shareFetch) run(ctx context.Context) {
 	r.from.fetch.answered.reset()
 }
 
-// round reads each partition once, and gives those that may have more later.
+// round reads each partition once, and returns those that may have more later.
 func (f *shareFetch) round(ctx context.Context) (open []*share.Partition) {
 	for _, id := range f.parts {
 		if f.records >= int(f.m.MaxRecords) || f.size >= f.max {

@@ -14,7 +14,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// heapGrown gives how many bytes more the heap has than when it was called.
+// heapGrown returns how many bytes more the heap has than when it was called.
 func heapGrown() func() int64 {
 	heap := func() int64 {
 		var m runtime.MemStats

@@ -17,7 +17,7 @@ import (
 
 // fetchSessions remembers what clients fetch, so that they send only changes (KIP-227). The number
 // of sessions and of their partitions is limited, and divided fairly among clients
-// (fetch_session_room.go).
+// (fetch_session_limit.go).
 type fetchSessions struct {
 	sessionsMax, partitionsMax int
 

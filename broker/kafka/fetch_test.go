@@ -104,7 +104,7 @@ func TestFetchWaitsForMinBytes(t *testing.T) {
 	}
 }
 
-// Shows that a Fetch which waits gives nothing to who lost its right meanwhile,
+// Shows that a Fetch which waits returns nothing to who lost its right meanwhile,
 // whether it was read before or after, and everything to who keeps it.
 func TestRevokedRightEndsAWaitingFetch(t *testing.T) {
 	mayRead := func() *auth.Rules {

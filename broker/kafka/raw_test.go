@@ -91,7 +91,7 @@ func (c rawConn) closed() {
 	}
 }
 
-// errTimeout gives err back if it is a timeout.
+// errTimeout returns err if it is a timeout.
 func errTimeout(err error) error {
 	var ne net.Error
 	if errors.As(err, &ne) && ne.Timeout() {
@@ -275,7 +275,7 @@ func TestBadRecordsAreRefused(t *testing.T) {
 }
 
 // Shows that a producer learns which records its batch was refused for, so that the
-// others need not share their fate.
+// others need not fail with them.
 func TestRecordsAtFaultAreNamed(t *testing.T) {
 	w := open(t, nil)
 	w.topic(t, "t", 1)

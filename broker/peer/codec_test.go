@@ -39,7 +39,7 @@ func sampleMessages() []multiraft.Message {
 	}
 }
 
-// bytesOf gives what a connection writes for a batch.
+// bytesOf returns what a connection writes for a batch.
 func bytesOf(b *batch) []byte {
 	b.closeFrame()
 	var out []byte

@@ -33,7 +33,7 @@ func proxied(t testing.TB, change func(*Config)) (a, b *member, p *proxy) {
 	return a, b, p
 }
 
-// last gives the last event, holding the inbox.
+// last returns the last event, holding the inbox.
 func (i *inboxOf) last(event string) func() bool {
 	return func() bool { return len(i.events) > 0 && i.events[len(i.events)-1] == event }
 }

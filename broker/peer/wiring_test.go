@@ -261,7 +261,7 @@ func (b *wired) startGroups(keep bool) {
 	}
 }
 
-// leader gives the broker that leads a group and may be asked, nil for none.
+// leader returns the broker that leads a group and may be asked, nil for none.
 func (w *wiring) leader(id record.PartitionID) *wired {
 	var best *wired
 	term := uint64(0)
@@ -314,7 +314,7 @@ func (w *wiring) agree() {
 	}
 }
 
-// log gives a replica's log if all of it is committed.
+// log returns a replica's log if all of it is committed.
 func (w *wiring) log(i int, id record.PartitionID) string {
 	m := w.brokers[i].machines[id]
 	m.mu.Lock()

@@ -139,7 +139,7 @@ func (w *twoDisks) before(i int, c disk.Call) {
 		acked: len(w.acked), call: fmt.Sprintf("disk %d, %s of %s", i, c.Op, c.Name)})
 }
 
-// send appends the record number n of an idempotent producer and gives its offset.
+// send appends the record number n of an idempotent producer and returns its offset.
 func (w *twoDisks) send(n int) (record.Offset, error) {
 	done := make(chan logio.AppendResult, 1)
 	batch := record.Builder{Producer: &record.Producer{ID: 9, Sequence: int32(n)}}

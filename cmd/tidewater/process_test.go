@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 // takes on a machine that is busy with other tests.
 const patience = testwait.Max
 
-// until polls until ok gives nil.
+// until polls until ok returns nil.
 func until(t *testing.T, what string, ok func() error) {
 	t.Helper()
 	end := time.Now().Add(patience)
@@ -287,7 +287,7 @@ func (bs *brokers) whole(i, brokers int) admin.ClusterStatus {
 	return s
 }
 
-// lines gives the values of a topic as the CLI consumes them.
+// lines returns the values of a topic as the CLI consumes them.
 func (bs *brokers) lines(topic string, which ...int) ([]string, error) {
 	bs.t.Helper()
 	out, bad, err := cli(bs.t, "", "consume", topic, "--from", "earliest", "--format", "json", bs.kafka(which...))

@@ -7,7 +7,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
 )
 
-// Canonical walks a builder's rows one by one and gives each column's value as
+// Canonical walks a builder's rows one by one and returns each column's value as
 // canonical bytes, for comparison with the same rows read from elsewhere:
 //
 //	null         00

@@ -29,7 +29,7 @@ const (
 	jsonText   = `{"type": "string"}`
 )
 
-// valueNames gives the columns and fields of structs that are not metadata, by their full names.
+// valueNames returns the columns and fields of structs that are not metadata, by their full names.
 func valueNames(t *testing.T, sc *ice.Schema) []string {
 	t.Helper()
 	if _, err := ice.IndexByName(sc); err != nil {

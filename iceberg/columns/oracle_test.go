@@ -73,7 +73,7 @@ func (o *oracle) decode(d *json.Decoder, depth int) (any, error) {
 	return t, nil
 }
 
-// row gives the canonical bytes of each field of t, in order.
+// row returns the canonical bytes of each field of t, in order.
 func (o *oracle) row(t *Type, text []byte) (fields [][]byte, ok bool) {
 	if !json.Valid(text) {
 		return nil, false
@@ -247,7 +247,7 @@ func parseAnyForm(text string) (t time.Time, err error) {
 
 func floorMicros(t time.Time) int64 { return t.Unix()*1_000_000 + int64(t.Nanosecond()/1000) }
 
-// builderRow gives the builder's value of each field of t, in t's order.
+// builderRow returns the builder's value of each field of t, in t's order.
 func builderRow(b *Builder, t *Type) [][]byte {
 	got := map[string][]byte{}
 	NewCanonical(b).Row(nil, func(name string, p []byte) { got[name] = bytes.Clone(p) })

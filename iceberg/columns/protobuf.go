@@ -118,7 +118,7 @@ func (c *protobufCompiler) symbols(e protoreflect.EnumDescriptor) map[int32]stri
 	return symbols
 }
 
-// scalarType gives the column of a kind. Iceberg has no unsigned numbers.
+// scalarType returns the column of a kind. Iceberg has no unsigned numbers.
 func scalarType(k protoreflect.Kind) *Type {
 	switch k {
 	case protoreflect.BoolKind:
@@ -139,7 +139,7 @@ func scalarType(k protoreflect.Kind) *Type {
 	return &Type{Kind: Long}
 }
 
-// MessageAt gives the message that a value names: indexes lead to it from the file's messages,
+// MessageAt returns the message that a value names: indexes lead to it from the file's messages,
 // each within the one before. It is nil when there is none.
 func MessageAt(file protoreflect.FileDescriptor, indexes []int64) protoreflect.MessageDescriptor {
 	var at protoreflect.MessageDescriptor

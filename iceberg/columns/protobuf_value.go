@@ -201,7 +201,7 @@ func number(k protoreflect.Kind, b []byte) (v uint64, n int) {
 	return protowire.ConsumeVarint(b)
 }
 
-// whole gives the number that v stands for, but for unsigned ones of 64 bits.
+// whole returns the number that v stands for, but for unsigned ones of 64 bits.
 func whole(k protoreflect.Kind, v uint64) int64 {
 	switch k {
 	case protoreflect.Int32Kind, protoreflect.Sfixed32Kind, protoreflect.EnumKind:

@@ -240,7 +240,7 @@ func (p *parser) decimal(n *node, rep int16, encoded bool) bool {
 	return true
 }
 
-// scaled gives the number without its point, which stands before that many digits. False when it
+// scaled returns the number without its point, which stands before that many digits. False when it
 // has more.
 func (d *decimal) scaled(scale int) (decimal128.Num, bool) {
 	if d.exponent > 2*decimalDigitsMax || d.exponent < -2*decimalDigitsMax || len(d.text) > textShortMax {
@@ -281,7 +281,7 @@ func (d *decimal) float() (float64, error) {
 	return strconv.ParseFloat(unsafe.String(unsafe.SliceData(d.text), len(d.text)), 64)
 }
 
-// integer gives the number when it is one and fits a long; 1.0 and 1e3 are
+// integer returns the number when it is one and fits a long; 1.0 and 1e3 are
 // integers.
 func (d *decimal) integer() (int64, string) {
 	const overflow, fraction = "is outside long", "is not an integer"

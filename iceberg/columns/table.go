@@ -99,7 +99,7 @@ func DeadLetterValue() *Type {
 	return &Type{Kind: Struct, Own: true, Fields: []Field{{Name: ColumnValue, Type: &Type{Kind: Binary}}, {Name: ColumnReason, Type: &Type{Kind: String}}}}
 }
 
-// Evolve gives the schema that a table of schema current needs for values of type t, with new
+// Evolve returns the schema that a table of schema current needs for values of type t, with new
 // columns (and new fields of structs) at the end under ids above lastColumnID. changed is false
 // when current has them all. partitions are the names of the fields of all partition specs that the
 // table has or had.

@@ -203,7 +203,7 @@ func primitive(t *Type) ice.Type {
 	panic(fmt.Sprintf("kind %s is not primitive", t.Kind))
 }
 
-// widened gives the type of a column that holds what one of type have does, and values of
+// widened returns the type of a column that holds what one of type have does, and values of
 // type want; false when there is none that Iceberg lets a column change to.
 func widened(have ice.Type, want *Type) (ice.Type, bool) {
 	k, _ := KindOf(have)

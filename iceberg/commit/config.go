@@ -53,12 +53,12 @@ type Config struct {
 	Owner   Owner
 	Topic   Topic
 
-	// Sources gives the partitions, each on its leader, sorted by partition.
+	// Sources returns the partitions, each on its leader, sorted by partition.
 	Sources func() []translate.Source
-	// BucketEnd gives the offset up to which the bucket holds the partition
+	// BucketEnd returns the offset up to which the bucket holds the partition
 	// for sure (exclusive); after a restore and for transactions, the cut.
 	BucketEnd func(record.PartitionID) record.Offset
-	// BucketStart gives the log start that the bucket was told of; a table does
+	// BucketStart returns the log start that the bucket was told of; a table does
 	// not pass deleted records that a restore would bring back. Nil: they stay
 	// deleted.
 	BucketStart func(record.PartitionID) record.Offset
@@ -84,7 +84,7 @@ type Config struct {
 	OtherFolders func(ctx context.Context, except catalog.Ident) ([]string, error)
 
 	Now func() time.Time
-	// Random gives 64 random bits; for snapshot ids and names.
+	// Random returns 64 random bits; for snapshot ids and names.
 	Random func() uint64
 	Log    *slog.Logger
 

@@ -34,7 +34,7 @@ func until(fn func()) (crashed bool) {
 }
 
 // scenario appends to a log with letters dead and alive, in two steps with
-// rounds in between, and gives the rows that must come out.
+// rounds in between, and returns the rows that must come out.
 func scenario(w *world) (steps []func(), rows, dead [][]string) {
 	p, q := w.parts[0], w.parts[1]
 	steps = []func(){

@@ -33,7 +33,7 @@ func (t *table) widen(ctx context.Context, types []*columns.Type) error {
 	})
 }
 
-// partitionNames gives the names of the fields of all partition specs that the table has or had.
+// partitionNames returns the names of the fields of all partition specs that the table has or had.
 // Iceberg refuses a column of such a name, unless the field is that column itself.
 func (t *table) partitionNames() []string {
 	var names []string
@@ -45,7 +45,7 @@ func (t *table) partitionNames() []string {
 	return names
 }
 
-// reshape commits the schema that evolved gives for the table's, if that is another.
+// reshape commits the schema that evolved returns for the table's, if that is another.
 func (t *table) reshape(ctx context.Context, evolved func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error)) error {
 	want, changed, err := evolved(t.meta.CurrentSchema(), t.meta.LastColumnID())
 	if err != nil {

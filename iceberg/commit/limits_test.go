@@ -110,7 +110,7 @@ func TestFileAboveTheLimitsFailsNoRestore(t *testing.T) {
 			w.forks[0] = Fork{End: 3, Uncommitted: []record.Offset{2}}
 			c := w.committer()
 			_, err := c.RunOnce(t.Context())
-			if !needsHands(err) || !strings.Contains(err.Error(), "drop") {
+			if !needsOperator(err) || !strings.Contains(err.Error(), "drop") {
 				t.Fatalf("the round names no remedy: %v", err)
 			}
 			if !errors.Is(err, tablefile.ErrRefused) || !strings.Contains(err.Error(), location) {

@@ -178,15 +178,15 @@ func (l *Loop) Run(ctx context.Context) {
 
 // pause is how long to wait after err.
 func (l *Loop) pause(err error, backoff time.Duration) time.Duration {
-	if needsHands(err) {
+	if needsOperator(err) {
 		return backoffMax
 	}
 	return backoff
 }
 
-// needsHands says whether trying again is of no use until somebody changed
+// needsOperator reports whether trying again is of no use until somebody changed
 // something: the table, the topic's properties, a record.
-func needsHands(err error) bool {
+func needsOperator(err error) bool {
 	var stopped *StoppedError
 	var invalid *translate.InvalidRecordError
 	return errors.As(err, &stopped) || errors.As(err, &invalid) || errors.Is(err, tablefile.ErrRefused)
@@ -221,7 +221,7 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	if err != nil && !again && ctx.Err() == nil {
 		if fault := (*guard.PanicError)(nil); errors.As(err, &fault) {
 			l.cfg.Log.Error("table commit failed; retrying", "table", l.c.cfg.Ident.String(), "err", err, "stack", string(fault.Stack))
-		} else if needsHands(err) {
+		} else if needsOperator(err) {
 			l.cfg.Log.Error("table stopped; it resumes when the cause is fixed", "table", l.c.cfg.Ident.String(), "err", err)
 		} else {
 			l.cfg.Log.Warn("table commit failed; retrying", "table", l.c.cfg.Ident.String(), "err", err)

@@ -17,10 +17,10 @@ import (
 // it, manifests would grow beyond what tablefile lets a reader decode.
 const mergedFilesMax = 2048
 
-// name gives a unique name for an object.
+// name returns a unique name for an object.
 func name(random func() uint64) string { return fmt.Sprintf("%016x%016x", random(), random()) }
 
-// manifests gives the manifests of the next snapshot: the present ones, small
+// manifests returns the manifests of the next snapshot: the present ones, small
 // ones merged, and the change's own.
 func (t *table) manifests(ctx context.Context, c *change) ([]ice.ManifestFile, error) {
 	var have []ice.ManifestFile
@@ -119,7 +119,7 @@ func (t *table) writeManifest(ctx context.Context, snapshot int64, spec ice.Part
 	return m, nil
 }
 
-// avroNames gives a spec whose fields have names that Avro takes, made as Iceberg's Java
+// avroNames returns a spec whose fields have names that Avro takes, made as Iceberg's Java
 // library makes them: s.x is s_x2Ex. Readers go by the fields' ids.
 func avroNames(spec ice.PartitionSpec) ice.PartitionSpec {
 	var fields []ice.PartitionField
@@ -167,7 +167,7 @@ func (t *table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Off
 	return t.fs.Write(ctx, s.ManifestList, withOffsets(body.Bytes(), offsets))
 }
 
-// withEmptyText gives m with the ranges of its partition values as they must be listed:
+// withEmptyText returns m with the ranges of its partition values as they must be listed:
 // iceberg-go 0.7.0 takes an empty text for none, and where a range has no bounds engines
 // pass the manifest over.
 func (t *table) withEmptyText(m ice.ManifestFile) ice.ManifestFile {

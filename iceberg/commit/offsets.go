@@ -71,7 +71,7 @@ func (o Offsets) clone() Offsets {
 	return Offsets{Seq: o.Seq, Owners: slices.Clone(o.Owners), Marks: maps.Clone(o.Marks)}
 }
 
-// String gives the property's text:
+// String returns the property's text:
 //
 //	v1 <seq> <topic>@<incarnation>[,…] [<partition>:<start>-<end>@<epoch> …]
 func (o Offsets) String() string {
@@ -96,7 +96,7 @@ func (o Offsets) Hash() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// ParseOffsets reads what String gives; an unknown version is an error.
+// ParseOffsets reads what String returns; an unknown version is an error.
 func ParseOffsets(s string) (Offsets, error) {
 	words := strings.Fields(s)
 	if len(words) == 0 || words[0] != offsetsVersion {

@@ -50,7 +50,7 @@ func registeredScenario(w *world) (steps []func(), rows, dead [][]string) {
 	return steps, [][]string{want(0, 0, 2, 3, 4, 5), want(1, 0, 2)}, [][]string{want(0, 1), want(1, 1)}
 }
 
-// columns gives the names and types of the table's columns behind the metadata.
+// columns returns the names and types of the table's columns behind the metadata.
 func columnNames(c *Committer) []string {
 	var out []string
 	for _, f := range c.main.meta.CurrentSchema().Fields()[5:] {

@@ -176,7 +176,7 @@ func (w *world) drain(c *Committer) {
 	w.t.Fatal("twenty rounds and no end")
 }
 
-// rows gives partition/offset of every row of a table, sorted, doubles kept.
+// rows returns partition/offset of every row of a table, sorted, doubles kept.
 func (w *world) rows(id catalog.Ident) []string {
 	w.t.Helper()
 	t, err := scan.Open(context.Background(), w.tables(), w.fs(), id)
@@ -223,7 +223,7 @@ func (w *world) equal(name string, got []string, wants ...[]string) {
 	}
 }
 
-// ends gives the table's offsets by partition.
+// ends returns the table's offsets by partition.
 func ends(c *Committer) map[int32]record.Offset {
 	out := map[int32]record.Offset{}
 	for p, m := range maps.All(c.Offsets().Marks) {

@@ -65,7 +65,7 @@ type Rec struct {
 	Headers    []record.Header
 }
 
-// Append adds a batch and gives its base offset.
+// Append adds a batch and returns its base offset.
 func (p *Partition) Append(recs ...Rec) record.Offset {
 	p.mu.Lock()
 	defer p.mu.Unlock()

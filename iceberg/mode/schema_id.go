@@ -27,7 +27,7 @@ type Written struct {
 	File protoreflect.FileDescriptor
 }
 
-// Schemas gives the schema that is registered under an id. ErrNoSchema makes dead letters of
+// Schemas returns the schema that is registered under an id. ErrNoSchema makes dead letters of
 // its values: it must not be said before all is known that was registered until the call. After
 // any other error the round is tried again. A round asks once for most ids, since its records
 // are older than itself.

@@ -25,7 +25,7 @@ type groups struct {
 	budget    *budget
 	groupsMax int
 	byKey     map[string]*group
-	order     []*group // as first seen, so that the same query gives the same rows
+	order     []*group // as first seen, so that the same query returns the same rows
 	key       []byte
 }
 

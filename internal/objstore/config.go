@@ -47,7 +47,7 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Attempts is how often a request is tried in all. 0 is 4.
 	Attempts int
-	// Jitter gives numbers in [0,1) for the waits between attempts; nil draws
+	// Jitter returns numbers in [0,1) for the waits between attempts; nil draws
 	// from math/rand/v2.
 	Jitter func() float64
 }

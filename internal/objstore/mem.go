@@ -40,7 +40,7 @@ func NewMem(now func() time.Time) *Mem {
 	return &Mem{now: now, objects: map[string]memObject{}}
 }
 
-// Stats gives the counts so far.
+// Stats returns the counts so far.
 func (m *Mem) Stats() Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -195,7 +195,7 @@ func unavailable(verb, key string, err error) error {
 	return fmt.Errorf("%s object %s: %w: %w", verb, key, ErrUnavailable, err)
 }
 
-// pageKeysMax is the most keys that S3 gives in one page.
+// pageKeysMax is the most keys that S3 returns in one page.
 const pageKeysMax = 1000
 
 func pageSize(max int) int {

@@ -54,11 +54,11 @@ type Store interface {
 	// is created. After ErrUnavailable the object may exist, and is then complete.
 	PutStreamIfAbsent(ctx context.Context, key string, body Stream) error
 	// Get reads length bytes from offset; length -1 reads to the end. A range
-	// that starts at or past the end gives no bytes and no error.
+	// that starts at or past the end returns no bytes and no error.
 	Get(ctx context.Context, key string, offset, length int64) ([]byte, error)
-	// Head gives size and age.
+	// Head returns size and age.
 	Head(ctx context.Context, key string) (Info, error)
-	// List gives up to max (at most 1000) objects whose keys begin with prefix
+	// List returns up to max (at most 1000) objects whose keys begin with prefix
 	// and are greater than after.
 	List(ctx context.Context, prefix, after string, max int) (Page, error)
 	// Delete removes objects; missing ones are no error. It works in the order of keys and stops at

@@ -23,7 +23,7 @@ const (
 // retrier repeats the requests of S3 and Cloud.
 type retrier struct{ cfg Config }
 
-// retry calls once until it gives anything but ErrUnavailable, the attempts
+// retry calls once until it returns anything but ErrUnavailable, the attempts
 // are used up, or ctx ends. again tells once that an earlier attempt may have
 // been carried out.
 func (s *retrier) retry(ctx context.Context, verb, key string, size int, once func(ctx context.Context, again bool) error) error {

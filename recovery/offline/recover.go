@@ -177,7 +177,7 @@ func (r *Recovery) journals(id *datadir.Identity) ([]journal.Group, error) {
 	return all, nil
 }
 
-// readJournal gives the groups in a directory's journal, none if it never had one.
+// readJournal returns the groups in a directory's journal, none if it never had one.
 func readJournal(dir string, id *datadir.Identity, log *slog.Logger) ([]journal.Group, error) {
 	if _, err := os.Stat(filepath.Join(dir, datadir.JournalDir)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -81,7 +81,7 @@ func (r *restorer) unlessLost(err error) error {
 		"transactions that are open elsewhere, and of which only this log says that they were committed, are then aborted", err)
 }
 
-// backwards gives the segments below an offset, newest first.
+// backwards returns the segments below an offset, newest first.
 func backwards(ctx context.Context, store objstore.Store, m *manifest.Manifest, below record.Offset) func(yield func(manifest.Entry, error) bool) {
 	return func(yield func(manifest.Entry, error) bool) {
 		list := m.Entries

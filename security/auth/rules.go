@@ -112,7 +112,7 @@ func (a *ACL) speaksOf(o Operation) bool {
 
 // Authorizer decides what clients may do.
 type Authorizer struct {
-	// Rules gives the newest rules; it must be cheap.
+	// Rules returns the newest rules; it must be cheap.
 	Rules func() *Rules
 	// SuperUsers may do everything, whatever the rules say.
 	SuperUsers map[Principal]bool

@@ -28,7 +28,7 @@ var explained = []string{
 	"broker/log/multiraft/relocate.go",
 	"broker/log/multiraft/replicated.go",
 	"broker/log/partition/append.go",
-	"broker/log/partition/room.go",
+	"broker/log/partition/append_queue.go",
 	"broker/log/partition/statemachine.go",
 	"broker/log/partition/verification.go",
 	"broker/replicas/dirmove/move.go",

@@ -236,7 +236,7 @@ func (w *world) auditCopies() {
 // counted returns all visible records, in offset order.
 func (s *referenceLog) counted() (records []loggedRecord) {
 	for i := range s.batches {
-		if s.batches[i].fate == visible {
+		if s.batches[i].visibility == visible {
 			records = append(records, s.batches[i].records...)
 		}
 	}

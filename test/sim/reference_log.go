@@ -41,7 +41,7 @@ type loggedBatch struct {
 	base, next record.Offset
 	name       batchID
 	kind       kind
-	fate       fate
+	visibility visibility
 	records    []loggedRecord
 }
 
@@ -49,19 +49,19 @@ type kind uint8
 
 const (
 	plain         kind = iota
-	transactional      // the producer's next marker decides its fate
+	transactional      // the producer's next marker decides its visibility
 	forgotten          // the restored log does not know its transaction; see forget
 	commits            // commit marker
 	aborts             // abort marker
 )
 
-// fate says whether read_committed consumers receive the records of a batch.
-type fate uint8
+// visibility says whether read_committed consumers receive the records of a batch.
+type visibility uint8
 
 const (
-	undecided fate = iota // its transaction has no marker, or it is a marker itself
-	visible               // not transactional, or committed
-	dropped               // aborted
+	undecided visibility = iota // its transaction has no marker, or it is a marker itself
+	visible                     // not transactional, or committed
+	dropped                     // aborted
 )
 
 // loggedRecord is one record of a reference log.
@@ -118,7 +118,7 @@ func recordOf(r *record.Record) loggedRecord {
 	return loggedRecord{r.Offset, string(r.Key), crc32.Update(crc32.ChecksumIEEE(r.Key), crc32.IEEETable, r.Value), r.Value == nil}
 }
 
-// add appends a batch. A marker also decides the fate of its producer's open batches.
+// add appends a batch. A marker also decides the visibility of its producer's open batches.
 func (s *referenceLog) add(one loggedBatch) {
 	at := len(s.batches)
 	s.batches, s.next = append(s.batches, one), one.next
@@ -165,9 +165,9 @@ func (s *referenceLog) has(b record.Batch, base record.Offset) bool {
 	return i < len(s.batches) && s.batches[i].base == base
 }
 
-func (s *referenceLog) settle(i int, f fate) {
+func (s *referenceLog) settle(i int, f visibility) {
 	one := &s.batches[i]
-	one.fate = f
+	one.visibility = f
 	if f != visible {
 		return
 	}
@@ -190,7 +190,7 @@ func (s *referenceLog) cut(end record.Offset) {
 		if one.next > end {
 			break
 		}
-		one.fate = undecided
+		one.visibility = undecided
 		s.add(one)
 	}
 	s.next = end
@@ -284,12 +284,12 @@ func (s *referenceLog) check(w *world, t *model, who string, from, to record.Off
 				next++
 			}
 			switch {
-			case found && one.fate != visible:
+			case found && one.visibility != visible:
 				w.violate(abortedRead, "%d: %s received offset %d of producer %d, whose transaction has not committed",
 					t.slot, who, want.offset, one.name.producer)
 			case found && got[next-1] != want:
 				w.violate(same, "%d: %s received different bytes at offset %d", t.slot, who, want.offset)
-			case !found && one.fate == visible && want.offset >= max(from, res.Offsets.LogStart) && !(t.topic.compacted && s.superseded(want)):
+			case !found && one.visibility == visible && want.offset >= max(from, res.Offsets.LogStart) && !(t.topic.compacted && s.superseded(want)):
 				w.violate(lost, "%d: %s did not receive the visible offset %d of producer %d in [%d, %d)",
 					t.slot, who, want.offset, one.name.producer, from, to)
 			}

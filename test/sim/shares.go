@@ -173,7 +173,7 @@ func (w *world) checkGiven(t *model, o record.Offset, count int16, asked int, go
 	one := &t.referenceLog.batches[t.referenceLog.find(o)]
 	want := one.records[o-one.base]
 	switch {
-	case one.fate != visible:
+	case one.visibility != visible:
 		w.violate(abortedRead, "%d: a share group received offset %d of producer %d, whose transaction has not committed", t.slot, o, one.name.producer)
 	case got != want:
 		w.violate(same, "%d: a share group received different bytes at offset %d", t.slot, o)

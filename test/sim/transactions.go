@@ -133,9 +133,9 @@ func (d *transactions) restored(w *world) {
 			t := w.parts[at.slot]
 			i, ok := t.referenceLog.at[at.name]
 			switch {
-			case !ok || t.referenceLog.batches[i].fate == dropped:
+			case !ok || t.referenceLog.batches[i].visibility == dropped:
 				missing = true
-			case t.referenceLog.batches[i].fate == visible:
+			case t.referenceLog.batches[i].visibility == visible:
 				kept = true
 				proven = proven || t.referenceLog.endOf(i) >= t.first
 			}
@@ -165,20 +165,20 @@ func (d *transactions) audit(w *world) {
 func (d *transactions) whole(w *world, x *transaction) {
 	// No transaction is open after the cluster has settled, so undecided counts the missing
 	// batches.
-	var fates [dropped + 1]int
+	var counts [dropped + 1]int
 	var secret []place // missing batches that no restore reported
 	for _, at := range x.wrote {
 		s := w.parts[at.slot].referenceLog
 		if i, ok := s.at[at.name]; ok {
-			fates[s.batches[i].fate]++
+			counts[s.batches[i].visibility]++
 		} else {
-			fates[undecided]++
+			counts[undecided]++
 			if !d.cut[part{at.slot, at.name.producer}] {
 				secret = append(secret, at)
 			}
 		}
 	}
-	n := fates[visible]
+	n := counts[visible]
 	switch {
 	case n > 0 && (x.asked == 0 || x.aborted > 0):
 		w.violate(abortedRead, "%d batches of transaction %d of %s are visible, but it was aborted or no commit was requested", n, x.number, x.producer.id)
@@ -187,8 +187,8 @@ func (d *transactions) whole(w *world, x *transaction) {
 		// them, so a restore may abort a transaction even after the cluster has settled.
 	case x.unproven:
 		// The restore could not have detected the loss; see restored.
-	case n > 0 && fates[dropped] > 0:
-		w.violate(torn, "%d batches of transaction %d of %s are visible, %d are aborted", n, x.number, x.producer.id, fates[dropped])
+	case n > 0 && counts[dropped] > 0:
+		w.violate(torn, "%d batches of transaction %d of %s are visible, %d are aborted", n, x.number, x.producer.id, counts[dropped])
 	case (n > 0 || x.partial) && len(secret) > 0 && x.atRisk:
 		w.violate(torn, "%d of %d batches of transaction %d of %s are visible, and no restore reported that partition %d lacks one of producer %d",
 			n, len(x.wrote), x.number, x.producer.id, secret[0].slot, secret[0].name.producer)
@@ -211,7 +211,7 @@ func (d *transactions) order(w *world, t *model) {
 		one := &t.referenceLog.batches[i]
 		x := d.by[place{t.slot, one.name}]
 		switch {
-		case x == nil || one.fate != visible:
+		case x == nil || one.visibility != visible:
 		case x.began >= youngest.began:
 			youngest = x
 		case x.acked > 0 && x.acked < youngest.began:

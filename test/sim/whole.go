@@ -60,9 +60,9 @@ func (d *transactions) checkAtomic(w *world) {
 		for _, at := range x.wrote {
 			t := w.parts[at.slot]
 			i, ok := t.referenceLog.at[at.name]
-			if !ok || t.referenceLog.batches[i].fate == dropped {
+			if !ok || t.referenceLog.batches[i].visibility == dropped {
 				gone, named, byClock = gone+1, named && d.cut[part{at.slot, at.name.producer}], byClock && t.forgot
-			} else if one := &t.referenceLog.batches[i]; one.fate == visible && one.next > t.logStart {
+			} else if one := &t.referenceLog.batches[i]; one.visibility == visible && one.next > t.logStart {
 				shown++
 			}
 		}

@@ -65,7 +65,7 @@ func TestTailRefusesGapsAndUncommittedBatches(t *testing.T) {
 // archived: readers of the bucket would not find the records, and local retention would delete
 // them.
 func TestManifestIsReadBackBeforeItCounts(t *testing.T) {
-	for name, spoil := range map[string]func(store *objstore.Mem, key string) error{
+	for name, corrupt := range map[string]func(store *objstore.Mem, key string) error{
 		"lost":    func(store *objstore.Mem, key string) error { return store.Delete(t.Context(), key) },
 		"damaged": func(store *objstore.Mem, key string) error { return store.Put(t.Context(), key, []byte("damaged")) },
 		"replaced": func(store *objstore.Mem, key string) error {
@@ -91,7 +91,7 @@ func TestManifestIsReadBackBeforeItCounts(t *testing.T) {
 					written = c.Key
 				}
 				if written != "" && c.Op == objstore.OpGet && c.Key == written { // it is read back
-					if err := spoil(w.mem, written); err != nil && !errors.Is(err, objstore.ErrNotFound) {
+					if err := corrupt(w.mem, written); err != nil && !errors.Is(err, objstore.ErrNotFound) {
 						t.Error(err)
 					}
 					written = ""

@@ -71,7 +71,7 @@ func (s *Set) Remove(id record.PartitionID) {
 
 func compareHosted(p Hosted, id record.PartitionID) int { return p.Archive.Dir().ID.Compare(id) }
 
-// List gives the partitions sorted by id; nobody changes the slice. It serves
+// List returns the partitions sorted by id; nobody changes the slice. It serves
 // as TailsConfig.Partitions.
 func (s *Set) List() []Hosted {
 	s.mu.Lock()

@@ -43,10 +43,10 @@ type Source interface {
 	// end. The batches are read-only, in buffers that the Source uses again: unless Borrow fails, the
 	// caller calls release once, and does not use them afterwards.
 	Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error)
-	// OpenedBefore gives the transactions that are open in the log up to next, as far as it is
+	// OpenedBefore returns the transactions that are open in the log up to next, as far as it is
 	// known when they began.
 	OpenedBefore(next record.Offset) []logio.OpenTransaction
-	// History gives what stands beside a segment that ends at end: the
+	// History returns what stands beside a segment that ends at end: the
 	// producer state before base and before end (nil when the partition does
 	// not keep a snapshot there; it is then rebuilt from batches) and the
 	// leader-epoch history up to end.

@@ -33,7 +33,7 @@ func (w *world) tails(node int32, faults archive.Faults, parts ...archive.Hosted
 	})
 }
 
-// readAll gives every tail object of every series.
+// readAll returns every tail object of every series.
 func (w *world) readAll() []*manifest.Tail {
 	w.t.Helper()
 	series, err := manifest.ListSeries(w.t.Context(), w.mem, w.dir.Layout)

@@ -22,7 +22,7 @@ type seriesTrim struct {
 	cur    manifest.TailManifest // Number 0: none written yet
 	// live are the objects from cur.First on whose extents are known.
 	live []liveTail
-	// pending was sent and its fate is not known: it is sent again as it is.
+	// pending was sent and its outcome is not known: it is sent again as it is.
 	pending *manifest.TailManifest
 	// oldest is the oldest tail manifest that may still exist.
 	oldest uint64
@@ -134,7 +134,7 @@ func (t *seriesTrim) covered(ctx context.Context, archived func(record.Partition
 	return max(limit, 0), nil
 }
 
-// old gives the partitions with batches in live objects before the newest ones, and
+// old returns the partitions with batches in live objects before the newest ones, and
 // where these end.
 func (t *seriesTrim) old(newest int) map[record.PartitionID]record.Offset {
 	ends := map[record.PartitionID]record.Offset{} // looked up by key only

@@ -94,7 +94,7 @@ func (s slowly) Get(ctx context.Context, key string, offset, length int64) ([]by
 	return body, nil
 }
 
-// asks sets what GETs do from now on, and gives the lengths of those before.
+// asks sets what GETs do from now on, and returns the lengths of those before.
 func (b *beside) asks(get func(context.Context, []byte) ([]byte, error)) []int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,7 +108,7 @@ func (b *beside) do(w remote.Work) {
 	}
 }
 
-// read reads and compares with the log; it gives the offset after.
+// read reads and compares with the log; it returns the offset after.
 func (b *beside) read(ctx context.Context, at record.Offset, bytesMax int) (record.Offset, error) {
 	res, err := b.p.Read(ctx, logio.ReadRequest{Offset: at, BytesMax: bytesMax, MinOne: true})
 	if err != nil {
@@ -124,7 +124,7 @@ func (b *beside) read(ctx context.Context, at record.Offset, bytesMax int) (reco
 	return at, nil
 }
 
-// audit checks memory and disk, and gives the bytes read ahead and not read.
+// audit checks memory and disk, and returns the bytes read ahead and not read.
 func (b *beside) audit(budget int64) int64 {
 	b.Helper()
 	unread, err := b.cache.Audit()

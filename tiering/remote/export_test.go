@@ -3,7 +3,7 @@ package remote
 import "fmt"
 
 // Audit checks what memory must be at any moment: within its budget, and
-// counted right. It gives the bytes read ahead and not read.
+// counted right. It returns the bytes read ahead and not read.
 func (c *Cache) Audit() (unread int64, err error) {
 	m := c.memory
 	m.mu.Lock()

@@ -53,7 +53,7 @@ func open(c *archivetest.Cluster, store objstore.Store, cache *remote.Cache) *re
 	return remote.New(remote.Config{Store: store, Dir: c.Dir(0), Cache: cache, ChunkBytes: 1})
 }
 
-// From every batch on, with any bound, a cold read gives the log's bytes; with
+// From every batch on, with any bound, a cold read returns the log's bytes; with
 // a cache smaller than one segment it never holds more than its budget.
 func TestColdReadsEqualTheLog(t *testing.T) {
 	c := archived(t, 300)
@@ -128,7 +128,7 @@ func TestReadsSayWhereTheirBytesCameFrom(t *testing.T) {
 }
 
 // What was read last stays in memory: with the cache's files gone, the next
-// read in the same chunk gives the same bytes and asks the bucket nothing.
+// read in the same chunk returns the same bytes and asks the bucket nothing.
 func TestChunkReadLastIsInMemory(t *testing.T) {
 	c := archived(t, 50)
 	fs := disk.NewMem(1 << 30)

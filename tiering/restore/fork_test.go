@@ -11,7 +11,7 @@ import (
 )
 
 // Shows that all forks between two incarnations count, also if one does not descend from the other,
-// and that a missing or damaged fork gives no answer instead of a wrong one.
+// and that a missing or damaged fork returns no answer instead of a wrong one.
 func TestSharedLogsFollowAllForks(t *testing.T) {
 	store, l, topic := objstore.NewMem(time.Now), manifest.Layout{}, record.TopicID{1}
 	log := func(partition int32, end record.Offset, open map[int64]record.Offset) ForkPartition {

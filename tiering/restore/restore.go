@@ -55,7 +55,7 @@ type Config struct {
 	// broker that still runs must not move it past what is restored. blob is
 	// the cluster's metadata.
 	Fence func(ctx context.Context, l manifest.Layout, blob []byte) error
-	// Markers, if not nil, gives for each partition the control batches that its log
+	// Markers, if not nil, returns for each partition the control batches that its log
 	// lacks; they are appended to it. It is called when all logs can be read in the new
 	// incarnation, and before that is complete: what is restored later has them. lost are parts of
 	// committed transactions that may lack records.
@@ -312,7 +312,7 @@ func (plan *Plan) end(ctx context.Context, cfg Config) error {
 	})
 }
 
-// Find gives the newest complete incarnation of a cluster, or of the only
+// Find returns the newest complete incarnation of a cluster, or of the only
 // cluster of the tenant. Where there are several the error says what they are; topics is
 // Config.Topics.
 func Find(ctx context.Context, store objstore.Store, tenant string, id [16]byte, topics func(blob []byte) ([]Topic, error)) (manifest.Layout, error) {
@@ -340,7 +340,7 @@ func Find(ctx context.Context, store objstore.Store, tenant string, id [16]byte,
 	return newestComplete(ctx, store, l)
 }
 
-// newestComplete gives the newest incarnation of a cluster that has metadata.
+// newestComplete returns the newest incarnation of a cluster that has metadata.
 func newestComplete(ctx context.Context, store objstore.Store, l manifest.Layout) (manifest.Layout, error) {
 	newest, err := manifest.NewestIncarnation(ctx, store, l)
 	if err != nil {

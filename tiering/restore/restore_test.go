@@ -41,7 +41,7 @@ func run(t *testing.T, c *archivetest.Cluster, writer string) *restore.Plan {
 	return plan
 }
 
-// read gives what the new incarnation reads of a partition.
+// read returns what the new incarnation reads of a partition.
 func read(t *testing.T, c *archivetest.Cluster, p restore.Partition) []byte {
 	t.Helper()
 	cache, err := remote.OpenCache(remote.CacheConfig{})

@@ -29,7 +29,7 @@ type holding struct {
 
 func (h holding) compareRef(r ref) int { return h.ref.compare(r) }
 
-// find gives a member's holding of a partition. Holdings are sorted.
+// find returns a member's holding of a partition. Holdings are sorted.
 func find(held []holding, r ref) (holding, bool) {
 	i, ok := slices.BinarySearchFunc(held, r, holding.compareRef)
 	if !ok {

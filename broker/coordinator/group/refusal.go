@@ -25,7 +25,7 @@ func (r *refusal) message() *string {
 	return &r.why
 }
 
-// refusalOf gives a code that needs no words, nil for 0.
+// refusalOf returns a code that needs no words, nil for 0.
 func refusalOf(code int16) *refusal {
 	switch code {
 	case 0:

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// testTopology gives topologies by name. "count" reads t, hands records on by
+// testTopology returns topologies by name. "count" reads t, hands records on by
 // app-by-repartition, and counts them in a state of its own; "join" joins t and u, with
 // a state; "plain" reads t and keeps nothing; "repartitioned" joins t with what it hands
 // on to itself, in a number of partitions of its own.

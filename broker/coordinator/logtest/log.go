@@ -40,7 +40,7 @@ func (l *Log) Append(r logio.AppendRequest) {
 	}
 }
 
-// commit gives the answer that is due then.
+// commit returns the answer that is due then.
 func (l *Log) commit(r logio.AppendRequest, err error) (answer func()) {
 	l.Add(r.Batch)
 	return func() { r.Done(logio.AppendResult{BaseOffset: r.Batch.BaseOffset(), Err: err}) }
@@ -111,7 +111,7 @@ func (l *Log) Shorten(before, kept record.Offset) (done bool, err error) {
 	return done, nil
 }
 
-// Read implements coordinator.Log. It gives one batch at a time, so that loads take
+// Read implements coordinator.Log. It returns one batch at a time, so that loads take
 // several pieces.
 func (l *Log) Read(_ context.Context, r logio.ReadRequest) (res logio.ReadResult, err error) {
 	if r.Offset < l.Start {

@@ -104,7 +104,7 @@ func (w *window) acknowledge(now time.Time, l limits, member string, acks []Ackn
 			for len(left) > 0 && left[0].next <= at {
 				left = left[1:]
 			}
-			upto, f := end, r.fate
+			upto, f := end, r.recordState
 			switch {
 			case len(left) == 0:
 			case left[0].first > at:
@@ -114,9 +114,9 @@ func (w *window) acknowledge(now time.Time, l limits, member string, acks []Ackn
 			case left[0].what == Renew && l.noRenewal:
 				return ErrRenewal
 			default:
-				upto, f = min(end, left[0].next), l.after(now, r.fate, left[0].what)
+				upto, f = min(end, left[0].next), l.after(now, r.recordState, left[0].what)
 			}
-			if n := len(next.runs); n == 0 || next.runs[n-1].fate != f {
+			if n := len(next.runs); n == 0 || next.runs[n-1].recordState != f {
 				if n >= max(runsMax, len(w.runs)) {
 					return errRuns
 				}
@@ -131,15 +131,15 @@ func (w *window) acknowledge(now time.Time, l limits, member string, acks []Ackn
 }
 
 // after returns the state of an acquired record after an acknowledgement.
-func (l limits) after(now time.Time, f fate, said int8) fate {
+func (l limits) after(now time.Time, f recordState, said int8) recordState {
 	switch said {
 	case Accept:
-		return fate{delivery: Done, count: f.count}
+		return recordState{delivery: Done, count: f.count}
 	case Release:
 		return l.release(f)
 	case Renew:
 		f.until = now.Add(l.lock)
 		return f
 	}
-	return fate{delivery: Archived, count: f.count}
+	return recordState{delivery: Archived, count: f.count}
 }

@@ -81,10 +81,10 @@ type acquisition struct {
 
 // skip archives available offsets that have nothing to deliver.
 func (a *acquisition) skip(from, next record.Offset) {
-	a.extend(next, fate{delivery: Archived})
+	a.extend(next, recordState{delivery: Archived})
 	a.each(from, next, func(r *run, _ record.Offset) {
 		if r.delivery == Available {
-			r.fate = fate{delivery: Archived, count: r.count}
+			r.recordState = recordState{delivery: Archived, count: r.count}
 		}
 	})
 }
@@ -98,7 +98,7 @@ func (a *acquisition) take(first, next record.Offset) (more bool) {
 			next, behind = a.end, true
 		} else {
 			a.room -= int(next - max(first, a.end))
-			a.extend(next, fate{})
+			a.extend(next, recordState{})
 		}
 	}
 	for at := max(first, a.start()); at < next && !a.full(); {
@@ -144,7 +144,7 @@ func (a *acquisition) allowed(count int16) int {
 
 func (a *acquisition) give(first, next record.Offset, count int16) {
 	a.each(first, next, func(r *run, _ record.Offset) {
-		r.fate = fate{delivery: Acquired, count: count + 1, member: a.want.Member, until: a.until}
+		r.recordState = recordState{delivery: Acquired, count: count + 1, member: a.want.Member, until: a.until}
 	})
 	a.taken += int(next - first)
 	if n := len(a.given); n > 0 {
@@ -158,18 +158,18 @@ func (a *acquisition) give(first, next record.Offset, count int16) {
 }
 
 // release makes records available again, or archives those that were delivered too often.
-func (l limits) release(f fate) fate {
+func (l limits) release(f recordState) recordState {
 	if f.count >= l.deliveries {
-		return fate{delivery: Archived, count: f.count}
+		return recordState{delivery: Archived, count: f.count}
 	}
-	return fate{count: f.count}
+	return recordState{count: f.count}
 }
 
 // expire releases records whose lock has expired.
 func (w *window) expire(now time.Time, l limits) (changed bool) {
 	for i := range w.runs {
 		if r := &w.runs[i]; r.delivery == Acquired && !r.until.After(now) {
-			r.fate, changed = l.release(r.fate), true
+			r.recordState, changed = l.release(r.recordState), true
 		}
 	}
 	if changed {
@@ -183,7 +183,7 @@ func (w *window) expire(now time.Time, l limits) (changed bool) {
 func (w *window) leave(member string) (changed bool) {
 	for i := range w.runs {
 		if r := &w.runs[i]; r.delivery == Acquired && r.member == member {
-			r.fate, changed = fate{count: r.count - 1}, true
+			r.recordState, changed = recordState{count: r.count - 1}, true
 		}
 	}
 	if changed {

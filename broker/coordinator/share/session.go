@@ -19,7 +19,7 @@ type Owner struct {
 }
 
 // session is what a member reads from this broker. It ends with the connection that opened it, or
-// earlier if another session needs its place (room.go).
+// earlier if another session needs its place (session_limit.go).
 type session struct {
 	epoch int32 // of the next request
 	owner Owner

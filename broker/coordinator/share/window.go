@@ -18,17 +18,17 @@ type window struct {
 // run is a range of records with the same state, up to the next run.
 type run struct {
 	first record.Offset
-	fate
+	recordState
 }
 
-type fate struct {
+type recordState struct {
 	delivery Delivery
 	count    int16     // deliveries, with the current one
 	member   string    // the member that has acquired them
 	until    time.Time // when that lock expires
 }
 
-func (f fate) terminal() bool { return f.delivery == Done || f.delivery == Archived }
+func (f recordState) terminal() bool { return f.delivery == Done || f.delivery == Archived }
 
 func (w *window) start() record.Offset {
 	if len(w.runs) == 0 {
@@ -72,7 +72,7 @@ func (w *window) cut(at record.Offset) int {
 	if found || at >= w.end || i == 0 {
 		return i
 	}
-	w.runs = slices.Insert(w.runs, i, run{at, w.runs[i-1].fate})
+	w.runs = slices.Insert(w.runs, i, run{at, w.runs[i-1].recordState})
 	return i
 }
 
@@ -88,7 +88,7 @@ func (w *window) each(first, next record.Offset, fn func(r *run, next record.Off
 }
 
 // extend moves end forward. The new records get the given state.
-func (w *window) extend(end record.Offset, f fate) {
+func (w *window) extend(end record.Offset, f recordState) {
 	if end > w.end {
 		w.runs = append(w.runs, run{w.end, f})
 		w.end = end
@@ -98,7 +98,7 @@ func (w *window) extend(end record.Offset, f fate) {
 // settle joins adjacent runs with the same state, and those that are done: after a record that
 // takes long there may be any number of them. It removes what is done at the start.
 func (w *window) settle() {
-	w.runs = slices.CompactFunc(w.runs, func(a, b run) bool { return a.fate == b.fate || a.terminal() && b.terminal() })
+	w.runs = slices.CompactFunc(w.runs, func(a, b run) bool { return a.recordState == b.recordState || a.terminal() && b.terminal() })
 	through := 0
 	for through < len(w.runs) && w.runs[through].terminal() {
 		through++
@@ -123,8 +123,8 @@ func (w *window) trim(start, end record.Offset) {
 func windowOf(s *State) window {
 	w := window{end: s.Start}
 	for _, b := range s.Batches {
-		w.extend(b.First, fate{})
-		w.extend(b.Last+1, fate{delivery: b.Delivery, count: b.Count})
+		w.extend(b.First, recordState{})
+		w.extend(b.Last+1, recordState{delivery: b.Delivery, count: b.Count})
 	}
 	w.settle()
 	return w

@@ -10,10 +10,10 @@ import (
 	"tidewater/internal/record"
 )
 
-// truth is a window as a child would keep it: the fate of each offset by itself.
+// truth is a window as a child would keep it: the state of each offset by itself.
 type truth struct {
-	fates map[record.Offset]fate
-	end   record.Offset
+	states map[record.Offset]recordState
+	end    record.Offset
 }
 
 // Shows that a window is what its operations would make of single offsets: whatever
@@ -25,7 +25,7 @@ func TestWindowIsTrue(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		l := limits{lock: 10 * time.Second, deliveries: int16(2 + rnd.IntN(4)), inFlight: 20 + rnd.IntN(40)}
 		w, now := window{}, time.UnixMilli(0)
-		told := truth{fates: map[record.Offset]fate{}}
+		told := truth{states: map[record.Offset]recordState{}}
 		for range 150 {
 			member := string(rune('a' + rnd.IntN(3)))
 			switch rnd.IntN(6) {
@@ -36,7 +36,7 @@ func TestWindowIsTrue(t *testing.T) {
 			case 4:
 				now = now.Add(time.Duration(rnd.IntN(6)) * time.Second)
 				w.expire(now, l)
-				told.each(func(f fate) fate {
+				told.each(func(f recordState) recordState {
 					if f.delivery == Acquired && !f.until.After(now) {
 						return l.release(f)
 					}
@@ -45,9 +45,9 @@ func TestWindowIsTrue(t *testing.T) {
 			case 5:
 				if rnd.IntN(4) == 0 {
 					w.leave(member)
-					told.each(func(f fate) fate {
+					told.each(func(f recordState) recordState {
 						if f.delivery == Acquired && f.member == member {
-							return fate{count: f.count - 1}
+							return recordState{count: f.count - 1}
 						}
 						return f
 					})
@@ -61,12 +61,12 @@ func TestWindowIsTrue(t *testing.T) {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 			other := windowOf(again)
-			for o, f := range told.fates {
-				have := fate{}
+			for o, f := range told.states {
+				have := recordState{}
 				if o < other.start() {
 					have.delivery = Done
 				} else if o < other.end {
-					have = other.runs[other.cut(o)].fate
+					have = other.runs[other.cut(o)].recordState
 				}
 				if f.terminal() != have.terminal() {
 					t.Fatalf("seed %d: the next leader has offset %d as %+v, it is %+v", seed, o, have, f)
@@ -76,9 +76,9 @@ func TestWindowIsTrue(t *testing.T) {
 	}
 }
 
-func (m *truth) each(fn func(fate) fate) {
-	for o, f := range m.fates { // each by itself
-		m.fates[o] = fn(f)
+func (m *truth) each(fn func(recordState) recordState) {
+	for o, f := range m.states { // each by itself
+		m.states[o] = fn(f)
 	}
 }
 
@@ -87,7 +87,7 @@ func (m *truth) compare(t *testing.T, seed uint64, w *window) {
 	if w.end != m.end && len(w.runs) > 0 {
 		t.Fatalf("seed %d: the window ends at %d, want %d", seed, w.end, m.end)
 	}
-	for o, f := range m.fates {
+	for o, f := range m.states {
 		switch {
 		case o < w.start():
 			if !f.terminal() {
@@ -96,13 +96,13 @@ func (m *truth) compare(t *testing.T, seed uint64, w *window) {
 		default:
 			got := *w
 			got.runs = append([]run(nil), w.runs...)
-			if have := got.runs[got.cut(o)].fate; have != f && !(have.terminal() && f.terminal()) {
+			if have := got.runs[got.cut(o)].recordState; have != f && !(have.terminal() && f.terminal()) {
 				t.Fatalf("seed %d: offset %d is %+v, want %+v", seed, o, have, f)
 			}
 		}
 	}
 	for i := 1; i < len(w.runs); i++ { // there are no more than twice as many as records in flight
-		if w.runs[i].fate == w.runs[i-1].fate || w.runs[i].terminal() && w.runs[i-1].terminal() || w.runs[i].first <= w.runs[i-1].first {
+		if w.runs[i].recordState == w.runs[i-1].recordState || w.runs[i].terminal() && w.runs[i-1].terminal() || w.runs[i].first <= w.runs[i-1].first {
 			t.Fatalf("seed %d: runs %+v", seed, w.runs)
 		}
 	}
@@ -120,17 +120,17 @@ func acquireSome(t *testing.T, rnd *rand.Rand, w *window, told *truth, l limits,
 	want := Want{Member: member, Records: 1 + rnd.IntN(10), Exact: rnd.IntN(2) == 0, BatchSize: 1 + rnd.IntN(5)}
 	given := w.acquire(now, l, want, from, read)
 	for o := told.end; o < w.end; o++ {
-		told.fates[o] = fate{}
+		told.states[o] = recordState{}
 	}
 	told.end = max(told.end, w.end)
 	taken := 0
 	for _, g := range given {
 		for o := g.First; o <= g.Last; o++ {
-			f := told.fates[o]
+			f := told.states[o]
 			if f.delivery != Available || f.count+1 != g.Count || g.Count > l.deliveries {
 				t.Fatalf("offset %d is given as %+v, it is %+v", o, g, f)
 			}
-			told.fates[o] = fate{delivery: Acquired, count: g.Count, member: member, until: now.Add(l.lock)}
+			told.states[o] = recordState{delivery: Acquired, count: g.Count, member: member, until: now.Add(l.lock)}
 			taken++
 		}
 	}
@@ -138,7 +138,7 @@ func acquireSome(t *testing.T, rnd *rand.Rand, w *window, told *truth, l limits,
 		t.Fatalf("%d records are given, at most %d are wanted", taken, want.Records)
 	}
 	open := 0
-	for _, f := range told.fates {
+	for _, f := range told.states {
 		if !f.terminal() {
 			open++
 		}
@@ -163,7 +163,7 @@ func acknowledgeSome(t *testing.T, rnd *rand.Rand, w *window, told *truth, l lim
 	}
 	good := true
 	for o := max(first, w.start()); o <= last; o++ {
-		f := told.fates[o]
+		f := told.states[o]
 		good = good && f.delivery == Acquired && f.member == member
 	}
 	start, end := w.start(), w.end
@@ -182,7 +182,7 @@ func acknowledgeSome(t *testing.T, rnd *rand.Rand, w *window, told *truth, l lim
 		if len(a.Types) > 1 {
 			said = a.Types[o-first]
 		}
-		told.fates[o] = l.after(now, told.fates[o], said)
+		told.states[o] = l.after(now, told.states[o], said)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestEachRecordByItself(t *testing.T) {
 		return []Acknowledgement{a}
 	}
 	acquired := func(n record.Offset) window {
-		return window{end: n, runs: []run{{0, fate{delivery: Acquired, count: 1, member: "m"}}}}
+		return window{end: n, runs: []run{{0, recordState{delivery: Acquired, count: 1, member: "m"}}}}
 	}
 	w := acquired(2 * half)
 	for _, first := range []record.Offset{half, 0} {

@@ -129,7 +129,7 @@ func (w *world) say(format string, args ...any) {
 	w.lines = append(w.lines, fmt.Sprintf(format, args...))
 }
 
-// told gives the lines since the last call.
+// told returns the lines since the last call.
 func (w *world) told() string {
 	out := strings.Join(w.lines, "\n")
 	w.lines = nil

@@ -13,7 +13,7 @@ import (
 //
 //	caller      Append          check what needs no state: bounds, timestamps, compression
 //	              ▼
-//	shard loop  appendInTurn    behind the batches that wait for room (room.go)
+//	shard loop  appendInTurn    behind the batches that wait for room (append_queue.go)
 //	              ▼
 //	            appendBatch     check ▸ stamp offset and epoch ▸ Propose, which moves the end of the log
 //	              ▼

@@ -38,7 +38,7 @@ func golden(t *testing.T, name string, data []byte) {
 	}
 }
 
-// readGolden gives the bytes of a hex dump in testdata.
+// readGolden returns the bytes of a hex dump in testdata.
 func readGolden(t *testing.T, name string) []byte {
 	t.Helper()
 	dump, err := os.ReadFile(filepath.Join("testdata", name+".hex"))

@@ -62,7 +62,7 @@ func (b *station) compact() (segments int64) {
 	return c.Segments.Load()
 }
 
-// says reads a replica's disk from its beginning to an end, and gives the newest
+// says reads a replica's disk from its beginning to an end, and returns the newest
 // value of each key.
 func (b *station) says(end record.Offset) map[string]string {
 	b.f.t.Helper()

@@ -469,7 +469,7 @@ func TestCompactionSurvivesCrashAtAnyWrite(t *testing.T) {
 }
 
 // compactionCrash cuts the power at one changing call (-1: none) of a pass and what
-// follows it, and gives their number.
+// follows it, and returns their number.
 func compactionCrash(t *testing.T, at int) (calls int) {
 	k := newKeyed(t, 7)
 	k.world.open()

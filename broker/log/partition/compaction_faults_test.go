@@ -32,7 +32,7 @@ func (k *keyed) seal(n int) {
 	}
 }
 
-// pieces gives what a sealed segment holds.
+// pieces returns what a sealed segment holds.
 func (k *keyed) pieces(in segment.Info) (out []*segment.Piece) {
 	k.t.Helper()
 	err := k.p.segments.Pieces(in, func(one *segment.Piece) error {

@@ -52,7 +52,7 @@ type Config struct {
 	// Budget is shared by all partitions of the broker.
 	Budget *Budget
 	// PendingBytesMax limits this partition's bytes that are in no segment yet (0:
-	// PendingBytesMaxDefault). Above it appends wait (room.go).
+	// PendingBytesMaxDefault). Above it appends wait (append_queue.go).
 	PendingBytesMax int64
 	// ProducerExpiration is how long an idle producer is remembered
 	// (0: ProducerExpirationDefault).

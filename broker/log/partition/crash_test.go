@@ -50,7 +50,7 @@ func TestAckedSurvivesKillThenPowerCut(t *testing.T) {
 
 // crashRun plays one history and stops it at the given changing call (-1:
 // never), by a power cut, or with kill by the end of the process, another life
-// and a power cut; it gives the number of calls.
+// and a power cut; it returns the number of calls.
 func crashRun(t *testing.T, seed uint64, at int, kill bool) int {
 	t.Helper()
 	w := newWorld(t)

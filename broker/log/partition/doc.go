@@ -15,7 +15,7 @@
 //   - One task of the shard loop checks a batch, stamps it, proposes it and moves the end of the
 //     log. If Raft drops the proposal, nothing has to be taken back.
 //   - If a client's batch cannot be appended yet, because there is no room or the leader's term is
-//     not confirmed, it waits, and later batches wait behind it (room.go).
+//     not confirmed, it waits, and later batches wait behind it (append_queue.go).
 //   - An entry is accepted only if its base offset is the end of the replica's log and its leader
 //     epoch is the entry's term. Any other entry stops the replica.
 //   - Producer state moves with each append, and a truncation rolls it back. A duplicate is

@@ -232,7 +232,7 @@ func (f *fleet) leader() *station {
 	return nil
 }
 
-// append wants success on the leader and gives the base offset.
+// append wants success on the leader and returns the base offset.
 func (f *fleet) append(batch record.Batch) record.Offset {
 	f.t.Helper()
 	var got *logio.AppendResult

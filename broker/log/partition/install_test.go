@@ -115,7 +115,7 @@ func TestCopySurvivesCrashAtAnyWrite(t *testing.T) {
 	}
 }
 
-// copyRun cuts the copier's power at one of its changing calls and gives their
+// copyRun cuts the copier's power at one of its changing calls and returns their
 // number.
 func copyRun(t *testing.T, kind string, at int) int {
 	cryptotest.SetGlobalRandom(t, uint64(at+2))

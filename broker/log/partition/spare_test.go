@@ -27,7 +27,7 @@ func spareWorld(t *testing.T) (*world, *bucket) {
 	return w, b
 }
 
-// free frees as much as it may, and gives the first offset that is left on the disk.
+// free frees as much as it may, and returns the first offset that is left on the disk.
 func (w *world) free() (record.Offset, error) {
 	w.t.Helper()
 	all := bytes.Join(w.readAll(0), nil)

@@ -9,7 +9,7 @@ import (
 	"tidewater/internal/record"
 )
 
-// end ends a producer's transaction and gives the answer.
+// end ends a producer's transaction and returns the answer.
 func (w *world) end(m logio.Marker) error {
 	w.t.Helper()
 	answered, result := false, error(nil)

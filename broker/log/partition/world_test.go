@@ -175,7 +175,7 @@ func (w *world) send(b record.Batch, acks logio.Acks) *logio.AppendResult {
 	return got
 }
 
-// append wants success and gives the base offset.
+// append wants success and returns the base offset.
 func (w *world) append(b record.Batch) record.Offset {
 	w.t.Helper()
 	r := w.send(b, logio.AcksAll)
@@ -221,7 +221,7 @@ func (w *world) read(r logio.ReadRequest) logio.ReadResult {
 	return res
 }
 
-// readAll gives everything from an offset on.
+// readAll returns everything from an offset on.
 func (w *world) readAll(from record.Offset) [][]byte {
 	w.t.Helper()
 	var out [][]byte

@@ -23,7 +23,7 @@ type story struct {
 
 func newStory(bytes int) *story { return &story{term: 1, bytes: bytes} }
 
-// add makes n entries and gives them.
+// add makes n entries and returns them.
 func (s *story) add(tb testing.TB, n int) []Entry {
 	tb.Helper()
 	from := len(s.all)
@@ -72,7 +72,7 @@ func (s *story) timestamp(record int64) int64 {
 	return ms
 }
 
-// batches gives the batches of the story that hold offsets in [from, to).
+// batches returns the batches of the story that hold offsets in [from, to).
 func (s *story) batches(from, to record.Offset) []record.Batch {
 	var out []record.Batch
 	for _, e := range s.all {

@@ -38,12 +38,12 @@ func (l *Log) Damaged() []Damage {
 // Suspect records damage that the caller found in the data of an offset.
 func (l *Log) Suspect(offset record.Offset, err error) {
 	if v := l.look(func(in *Info) bool { return in.Next > offset }); len(v.parts) > 0 {
-		_ = l.spoilt(&v.parts[0], err)
+		_ = l.noteDamage(&v.parts[0], err)
 	}
 }
 
-// spoilt returns err. If err is corruption, it also records p as damaged.
-func (l *Log) spoilt(p *part, err error) error {
+// noteDamage returns err. If err is corruption, it also records p as damaged.
+func (l *Log) noteDamage(p *part, err error) error {
 	if !errors.Is(err, ErrCorrupt) {
 		return err
 	}
@@ -84,7 +84,7 @@ func (l *Log) Check(in Info, pos, bytesMax int64) (next int64, err error) {
 	}
 	p := &v.parts[0]
 	next, err = l.check(p, pos, bytesMax)
-	if errors.Is(l.spoilt(p, err), ErrCorrupt) || errors.Is(err, errReplaced) {
+	if errors.Is(l.noteDamage(p, err), ErrCorrupt) || errors.Is(err, errReplaced) {
 		return 0, nil
 	}
 	return next, err

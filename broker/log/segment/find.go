@@ -35,7 +35,7 @@ func (l *Log) Find(ctx context.Context, ts int64) (record.Offset, int64, bool, e
 				break
 			}
 			if ok || err != nil {
-				return offset, at, ok, l.spoilt(p, err)
+				return offset, at, ok, l.noteDamage(p, err)
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func (l *Log) entries(g *gatherer) error {
 	}
 	for i := range v.parts {
 		if err := l.gather(&v.parts[i], g); err != nil && err != errFound {
-			return l.spoilt(&v.parts[i], err)
+			return l.noteDamage(&v.parts[i], err)
 		}
 		if g.done {
 			break

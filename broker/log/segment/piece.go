@@ -66,7 +66,7 @@ func (l *Log) Piece(index record.Index) (*Piece, error) {
 		return errFound
 	})
 	if err != errFound {
-		return nil, l.spoilt(&v.parts[0], err)
+		return nil, l.noteDamage(&v.parts[0], err)
 	}
 	return found, nil
 }
@@ -78,7 +78,7 @@ func (l *Log) Pieces(in Info, fn func(*Piece) error) error {
 	if len(v.parts) == 0 || v.parts[0].info.Name != in.Name {
 		return fmt.Errorf("%w: %s", errReplaced, l.Path(in))
 	}
-	return l.spoilt(&v.parts[0], l.pieces(&v.parts[0], in.First, 0, fn))
+	return l.noteDamage(&v.parts[0], l.pieces(&v.parts[0], in.First, 0, fn))
 }
 
 // pieces calls fn with each chunk of a segment, starting with the chunk that contains index. If
@@ -190,7 +190,7 @@ func (l *Log) SetCleaned(in Info, cleaned Cleaned) error {
 	p := v.parts[0]
 	points, err := l.points(&p)
 	if err != nil {
-		return l.spoilt(&p, err)
+		return l.noteDamage(&p, err)
 	}
 	p.info.Cleaned, p.points = cleaned, points
 	if err := l.writeIndex(&p); err != nil {

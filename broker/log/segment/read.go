@@ -73,7 +73,7 @@ func (l *Log) read(r *collector) error {
 	}
 	for i := range v.parts {
 		if err := l.readPart(&v.parts[i], r); err != nil || r.done {
-			return l.spoilt(&v.parts[i], err)
+			return l.noteDamage(&v.parts[i], err)
 		}
 	}
 	return nil
@@ -238,7 +238,7 @@ func (l *Log) Scan(from record.Offset, fn func(header record.Batch) error) error
 				break // fn has seen nothing of it yet
 			}
 			if err != nil {
-				return l.spoilt(&v.parts[i], err)
+				return l.noteDamage(&v.parts[i], err)
 			}
 			from = v.parts[i].info.Next
 		}

@@ -67,7 +67,7 @@ func TestRotIsNeverGiven(t *testing.T) {
 	}
 }
 
-// rotSeen reads all of a log in every way and gives how often rot was seen.
+// rotSeen reads all of a log in every way and returns how often rot was seen.
 func rotSeen(t *testing.T, l *Log, s *story) (seen int) {
 	t.Helper()
 	_, _, end := l.End()

@@ -60,7 +60,7 @@ func TestWhatIsSyncedAfterAFailedSyncLasts(t *testing.T) {
 	}
 }
 
-// failingSync appends until the n-th sync, which fails, and gives the last
+// failingSync appends until the n-th sync, which fails, and returns the last
 // entry that a sync covered.
 func failingSync(t *testing.T, mem *disk.Mem, s *story, n int) (synced record.Index) {
 	t.Helper()

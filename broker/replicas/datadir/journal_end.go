@@ -23,7 +23,7 @@ type journalEnd struct {
 
 const journalEndVersion = 1
 
-// LoadJournalEnd gives the position, 0 where none was noted.
+// LoadJournalEnd returns the position, 0 where none was noted.
 func LoadJournalEnd(dir string) (int64, error) {
 	path := filepath.Join(dir, JournalEndFile)
 	text, err := os.ReadFile(path)

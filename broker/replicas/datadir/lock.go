@@ -146,7 +146,7 @@ func findDirs(cfg Config) ([]foundDir, error) {
 	return found, nil
 }
 
-// sameDir gives the one of others that is the directory path, however written.
+// sameDir returns the one of others that is the directory path, however written.
 func sameDir(path string, others []string) string {
 	info, err := os.Stat(path)
 	for _, o := range others {
@@ -218,7 +218,7 @@ func (i *Identity) relist(first string, found []foundDir) error {
 const missingAdvice = "If it is lost, empty all data directories of this broker: " +
 	"the broker then joins the cluster as a new one, and copies its replicas from other brokers"
 
-// place gives the entry of a further directory for the list: the one that it has, or a new
+// place returns the entry of a further directory for the list: the one that it has, or a new
 // one with a new disk id. The error says why the directory cannot be this broker's.
 func (i *Identity) place(f *foundDir) (diskPlace, error) {
 	at := -1

@@ -16,7 +16,7 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// Run tests the store that open gives; each subtest works under a prefix of
+// Run tests the store that open returns; each subtest works under a prefix of
 // its own, so one bucket serves all.
 func Run(t *testing.T, open func(t *testing.T) objstore.Store) {
 	t.Helper()
