@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/url"
@@ -27,16 +26,16 @@ func (b *Broker) openAdmin(context.Context) error {
 	if b.cfg.AdminAddr == "" {
 		return nil
 	}
-	secure, err := b.cfg.adminTLS(b.log)
+	secure, err := b.cfg.AdminTLS(b.log)
 	if err != nil {
 		return err
 	}
 	loopback := clientnet.IsLoopback(b.cfg.AdminAddr)
 	switch {
 	case b.cfg.AdminTokenFile != "" || loopback:
-	case b.cfg.loginOption() != "":
-		b.log.Warn("admin-addr is open to other machines and has no token; "+
-			"it serves health, metrics and the console, and the admin API when admin-token-file is set", "address", b.cfg.AdminAddr)
+	case b.cfg.LoginOption() != "":
+		b.log.Warn("admin-addr is open to other machines and has no token; it serves health, metrics and the console, "+
+			"and the admin API when admin-token-file is set", "address", b.cfg.AdminAddr)
 	case b.cfg.ConsoleAllowRemote:
 		b.log.Warn("the console has no login; everybody who reaches admin-addr can read and delete all data",
 			"address", b.cfg.AdminAddr, "option", "console-allow-remote")
@@ -105,8 +104,9 @@ func (b *Broker) observer() cluster.Observer {
 // address: those that it is configured with, and the machine's.
 func (c *Config) httpHosts() []string {
 	hosts := slices.Clone(c.HTTPHosts)
-	addrs := []string{c.KafkaAddr, c.KafkaAdvertised, rpcAddress(c.RPCAddr), rpcAddress(c.RPCAdvertised), c.AdminAddr, c.RegistryAddr, c.CatalogAddr}
-	listeners, _ := c.listeners() // Validate reports the error
+	rpcAddr, rpcAdvertised := c.RPCAddrs()
+	addrs := []string{c.KafkaAddr, c.KafkaAdvertised, rpcAddr, rpcAdvertised, c.AdminAddr, c.RegistryAddr, c.CatalogAddr}
+	listeners, _ := c.Listeners() // Validate reports the error
 	for _, l := range listeners {
 		addrs = append(addrs, l.Addr, l.Advertised)
 	}
@@ -122,28 +122,6 @@ func (c *Config) httpHosts() []string {
 		hosts = append(hosts, name)
 	}
 	return hosts
-}
-
-// validateAdmin adds the faults of what guards the admin address.
-func (c *Config) validateAdmin(f *faults) {
-	f.when((c.AdminCert == "") != (c.AdminKey == ""), "admin-cert, admin-key: TLS at the admin address needs both")
-	if c.AdminTokenFile != "" {
-		_, err := admin.ReadToken(c.AdminTokenFile)
-		f.when(err != nil, "admin-token-file: %w", err)
-	}
-}
-
-// adminTLS reads the files, and again when they change; nil without TLS at the
-// admin address.
-func (c *Config) adminTLS(log *slog.Logger) (*tls.Config, error) {
-	if c.AdminCert == "" {
-		return nil, nil
-	}
-	files, err := certfile.Open(certfile.Config{Cert: c.AdminCert, Key: c.AdminKey, Options: "admin-cert, admin-key", Log: log})
-	if err != nil {
-		return nil, err
-	}
-	return files.Server(), nil
 }
 
 // watchCertificates reads the certificates of the configuration, to know when they end. Their
@@ -175,7 +153,7 @@ func (b *Broker) openPorts() (open []string) {
 			open = append(open, setting+" "+addr)
 		}
 	}
-	listeners, _ := c.listeners() // Validate reports the error
+	listeners, _ := c.Listeners() // Validate reports the error
 	for i, l := range listeners {
 		if l.Login(c.KafkaCA != "") {
 			continue
@@ -193,12 +171,12 @@ func (b *Broker) openPorts() (open []string) {
 			add("catalog-addr", c.CatalogAddr)
 		}
 	}
-	if listen, _ := c.rpc(); c.RPCCert == "" || c.RPCAllowPlaintext {
+	if listen, _ := c.RPCAddrs(); c.RPCCert == "" || c.RPCAllowPlaintext {
 		add("rpc-addr", listen)
 	}
 	// Without a token, admin-addr serves other machines health and metrics only, unless the console is
 	// opened to them.
-	if c.ConsoleAllowRemote && c.AdminTokenFile == "" && c.loginOption() == "" {
+	if c.ConsoleAllowRemote && c.AdminTokenFile == "" && c.LoginOption() == "" {
 		add("admin-addr", c.AdminAddr)
 	}
 	return open

@@ -17,10 +17,8 @@ import (
 // Audit returns what package check needs to examine the cluster in the bucket of cfg. It makes no
 // request. The store refuses writes.
 func Audit(cfg Config) (a check.Config, err error) {
-	if cfg.ReplicaOf != "" {
-		if a.ClusterID, err = cluster.ParseID(cfg.ReplicaOf); err != nil {
-			return a, fmt.Errorf("replica-of: %w", err)
-		}
+	if a.ClusterID, err = cfg.SourceID(); err != nil {
+		return a, fmt.Errorf("replica-of: %w", err)
 	}
 	buckets, err := OpenBuckets(cfg, slog.Default())
 	if err != nil {

@@ -13,24 +13,12 @@ import (
 	"tidewater/internal/record"
 )
 
-// The values of Config.AuditLog.
-const (
-	auditAuto = "auto"
-	auditOn   = "on"
-	auditOff  = "off"
-)
-
-// audits reports whether the broker records changes in the audit log.
-func (c *Config) audits() bool {
-	return c.AuditLog == auditOn || c.AuditLog != auditOff && c.loginOption() != ""
-}
-
 // newAuditLog creates the audit log, unless it is off. It comes before the first server, and queues
 // events until openAuditTopic. log is the broker's log without its limits and levels, so that
 // nothing hides an event there.
 func newAuditLog(b *Broker, log *slog.Logger) func(context.Context) error {
 	return func(context.Context) error {
-		if !b.cfg.audits() {
+		if !b.cfg.Audits(b.cfg.LoginOption() != "") {
 			return nil
 		}
 		// A promote replaces the topics of a read replica by those of its source.
@@ -45,25 +33,10 @@ func newAuditLog(b *Broker, log *slog.Logger) func(context.Context) error {
 		}
 		b.audit = auditlog.New(cfg)
 		b.attempts.OnFailure = func(listener, user string, from netip.Addr, reason error) {
-			b.audit.LoginFailed(interfaceOf(listener), user, from, reason)
+			b.audit.LoginFailed(auditlog.InterfaceOf(listener), user, from, reason)
 		}
 		return nil
 	}
-}
-
-// interfaceOf returns the interface of an HTTP server or a Kafka listener, by its name.
-func interfaceOf(listener string) auditlog.Interface {
-	switch listener {
-	case "admin":
-		return auditlog.Admin
-	case "console":
-		return auditlog.Console
-	case "catalog":
-		return auditlog.Catalog
-	case "registry":
-		return auditlog.SchemaRegistry
-	}
-	return auditlog.Kafka
 }
 
 // openAuditTopic starts to write events. A broker whose audit log is off still appends the events

@@ -143,7 +143,7 @@ func TestSpentAuditBudgetRefusesHTTPChanges(t *testing.T) {
 func checkSpentAuditBudget(t *testing.T, principal, login string) {
 	var n *node
 	change := func(cfg Config) Config {
-		cfg.CatalogAddr, cfg.RegistryAddr, cfg.AuditLog, cfg.AuditLogBytesPerDay = "127.0.0.1:0", "127.0.0.1:0", auditOn, auditlog.BytesPerDayMin
+		cfg.CatalogAddr, cfg.RegistryAddr, cfg.AuditLog, cfg.AuditLogBytesPerDay = "127.0.0.1:0", "127.0.0.1:0", auditlog.On, auditlog.BytesPerDayMin
 		return cfg
 	}
 	if login == "" {
@@ -227,7 +227,7 @@ func TestAuditLogIsProtected(t *testing.T) {
 func TestAuditLogSurvivesAPromote(t *testing.T) {
 	w := newWorld(t)
 	sourceCfg, replicaCfg := w.config(), w.replicaConfig()
-	sourceCfg.AuditLog, replicaCfg.AuditLog = auditOn, auditOn
+	sourceCfg.AuditLog, replicaCfg.AuditLog = auditlog.On, auditlog.On
 	source := openNode(t, sourceCfg)
 	source.topic("before", 1, tiered())
 	awaitEvents(t, source.client, "User:ANONYMOUS kafka topic.create topic before")
@@ -266,7 +266,7 @@ func TestAuditLogFollowsItsLeader(t *testing.T) {
 	t.Parallel()
 	cfgs := threeOf(t, testConfig)
 	for i := range cfgs {
-		cfgs[i].AuditLog = auditOn
+		cfgs[i].AuditLog = auditlog.On
 	}
 	ns := openNodes(t, cfgs)
 	var want []string
@@ -297,7 +297,7 @@ func TestAuditLogFollowsItsLeader(t *testing.T) {
 func TestKilledBrokerKeepsAuditEvents(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())
-	cfg.AuditLog = auditOn
+	cfg.AuditLog = auditlog.On
 	child := startChild(t, cfg)
 	_, admin := openClient(t, child.addr)
 	const topics = 5

@@ -175,7 +175,7 @@ func Open(ctx context.Context, cfg Config, log *slog.Logger) (*Broker, error) {
 	b.attempts = auth.NewAttempts(b.lines, time.Now)
 	b.keys = &access.Keys{File: cfg.MetadataKeyFile, Log: b.log}
 	if cfg.Replica {
-		b.source = &access.Source{Keys: b.keys, Open: cfg.openToAll(), Log: b.log}
+		b.source = &access.Source{Keys: b.keys, Open: cfg.OpenToAll(), Log: b.log}
 	}
 	b.Promotion = failover.NewPromotion(promoteFunc(b), joinFunc(b), b.log)
 	if promoted != nil {
@@ -252,7 +252,7 @@ func randomUint64() uint64 {
 func (b *Broker) openController(ctx context.Context) error {
 	cfg := cluster.Config{
 		Node: b.cfg.NodeID, Raft: cluster.HostedBy(b.dataDirs), Dir: b.cfg.DataDir + "/" + datadir.ControllerDir,
-		Membership: b.member, Session: b.identity.Session, Seeds: b.cfg.seeds(),
+		Membership: b.member, Session: b.identity.Session, Seeds: b.cfg.SeedAddrs(),
 		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter,
@@ -540,7 +540,7 @@ func (b *Broker) InStep(id record.PartitionID, node int32) bool {
 // serve starts an HTTP server, with a loop of its own.
 func (b *Broker) serve(name, key, addr string, secure *tls.Config, h httpHandler) error {
 	h = webguard.Sites(b.cfg.httpHosts(), "http-hosts", b.lines, webguard.Types(h))
-	h = b.audit.Handler(interfaceOf(name), h)
+	h = b.audit.Handler(auditlog.InterfaceOf(name), h)
 	if name == "admin" {
 		b.console = newConsole(b)
 		h = b.console.Before(h) // it serves browsers, so it has checks of its own

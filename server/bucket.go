@@ -67,7 +67,7 @@ func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
 	if err != nil {
 		return cfg, fmt.Errorf("open chunk cache: %w", err)
 	}
-	e := &access.Exporter{Keys: b.keys, Login: b.cfg.loginOption() != "", Log: b.log}
+	e := &access.Exporter{Keys: b.keys, Login: b.cfg.LoginOption() != "", Log: b.log}
 	cfg = bucket.Config{
 		URL: b.cfg.Bucket, Node: b.cfg.NodeID, Boot: b.identity.Boot,
 		Layout: manifest.Layout{ClusterID: b.identity.ClusterID, Incarnation: uint32(b.identity.Incarnation)},

@@ -10,10 +10,6 @@ import (
 	"tidewater/tiering/check"
 )
 
-// bucketCheckRateMin is the lowest rate of the background check, in requests per hour. With longer
-// pauses, a busy partition deletes its manifests between the list and the read.
-const bucketCheckRateMin = 1000
-
 // checkBucket runs the background check of the bucket.
 func checkBucket(b *Broker) {
 	if b.cfg.BucketCheckRequestsPerHour == 0 {

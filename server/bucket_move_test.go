@@ -255,11 +255,10 @@ func TestBucketMovesWhileABrokerIsDown(t *testing.T) {
 		n.close()
 	}
 	cfg := w.configIn(t.TempDir())
-	cfg.TakeOver = true
-	_, err := Restore(t.Context(), cfg, nil)
+	_, err := Restore(t.Context(), cfg, takeOver, nil)
 	wantRefusal(t, err, "outdated copy", w.to)
 	cfg.Bucket, cfg.BucketAccessKey, cfg.BucketSecretKey = w.to, "", ""
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	sameLog(t, openNode(t, cfg).client, "t", 3, l)

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"tidewater/broker/access"
+	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
 )
 
@@ -145,8 +146,8 @@ func TestBucketHasNoPasswords(t *testing.T) {
 		t.Fatalf("the test does not find readable passwords: %v", found)
 	}
 	restored := w.config(w.keys(firstKey))
-	restored.TakeOver, restored.DeleteGrace = true, 1
-	if report, err := Restore(t.Context(), restored, nil); err != nil || len(report.NewPasswords) > 0 {
+	restored.DeleteGrace = 1
+	if report, err := Restore(t.Context(), restored, takeOver, nil); err != nil || len(report.NewPasswords) > 0 {
 		t.Fatalf("restore from an older build's metadata: %+v, %v", report, err)
 	}
 	n = openNode(t, restored)
@@ -169,14 +170,12 @@ func TestRestoredUsersNeedTheKey(t *testing.T) {
 	w.source(w.config(w.keys(firstKey))).close()
 
 	wrong := w.config(w.keys(secondKey))
-	wrong.TakeOver = true
-	if _, err := Restore(t.Context(), wrong, nil); err == nil || !strings.Contains(err.Error(), "metadata-key-file") ||
+	if _, err := Restore(t.Context(), wrong, takeOver, nil); err == nil || !strings.Contains(err.Error(), "metadata-key-file") ||
 		!strings.Contains(err.Error(), "billing") {
 		t.Fatalf("restore with another key: %v", err)
 	}
 	right := w.config(w.keys(secondKey, firstKey)) // the key is being changed
-	right.TakeOver = true
-	report, err := Restore(t.Context(), right, nil)
+	report, err := Restore(t.Context(), right, takeOver, nil)
 	if err != nil || len(report.NewPasswords) > 0 || report.Incarnation != 2 {
 		t.Fatalf("restore with the key: %+v, %v", report, err)
 	}
@@ -186,9 +185,9 @@ func TestRestoredUsersNeedTheKey(t *testing.T) {
 	}
 	n.close()
 
-	wrong.WithoutPasswords = true
+	without := offline.RestoreOptions{TakeOver: true, WithoutPasswords: true}
 	wrong.MetadataKeyFile = ""
-	if report, err = Restore(t.Context(), wrong, nil); err != nil || !slices.Equal(report.NewPasswords, []string{"billing"}) {
+	if report, err = Restore(t.Context(), wrong, without, nil); err != nil || !slices.Equal(report.NewPasswords, []string{"billing"}) {
 		t.Fatalf("restore without the key: %+v, %v", report, err)
 	}
 	n = openNode(t, wrong)

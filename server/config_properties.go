@@ -47,7 +47,7 @@ func (b *Broker) settings() []kafka.BrokerConfig {
 	s := kafka.BrokerSettings{
 		Node: c.NodeID, Rack: c.Rack, DataDirs: append([]string{c.DataDir}, c.MoreDataDirs...), AutoCreateTopics: c.AutoCreateTopics,
 		Partitions: c.DefaultPartitions, PartitionsSet: c.DefaultPartitions != Default().DefaultPartitions,
-		ReplicationFactor:    cluster.DefaultReplicas(b.controller.View(), c.DefaultReplicationFactor, len(c.seeds())),
+		ReplicationFactor:    cluster.DefaultReplicas(b.controller.View(), c.DefaultReplicationFactor, len(c.SeedAddrs())),
 		ReplicationFactorSet: c.DefaultReplicationFactor != 0,
 		Properties:           map[string]string{},
 	}

@@ -49,8 +49,8 @@ func TestConfigurationBetweenBrokers(t *testing.T) {
 	if err := c.Validate(); err != nil {
 		t.Error(err)
 	}
-	if listen, _ := c.rpc(); listen != "a:33145" || strings.Join(c.seeds(), " ") != "a:33145 b:1 c:33145" {
-		t.Errorf("%s, %v", listen, c.seeds())
+	if listen, _ := c.RPCAddrs(); listen != "a:33145" || strings.Join(c.SeedAddrs(), " ") != "a:33145 b:1 c:33145" {
+		t.Errorf("%s, %v", listen, c.SeedAddrs())
 	}
 }
 

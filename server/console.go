@@ -29,11 +29,11 @@ func newConsole(b *Broker) *console.Console {
 	cfg := console.Config{
 		Node: b.cfg.NodeID, Build: b.cfg.Build, Hosts: b.cfg.httpHosts(), TokenFile: b.cfg.AdminTokenFile,
 		Private: clientnet.IsLoopback(b.cfg.AdminAddr) || b.cfg.ConsoleAllowRemote, Log: b.log, Lines: b.lines,
-		URL: b.cfg.consoleURL(), Provider: consoleProvider(b),
+		URL: b.cfg.BrowserURL(), Provider: b.cfg.OIDCClient(b.log),
 		Audited: b.audit != nil,
 	}
 	switch {
-	case b.cfg.loginOption() != "":
+	case b.cfg.LoginOption() != "":
 		cfg.Login = console.PasswordLogin
 	case b.cfg.AdminTokenFile != "":
 		cfg.Login = console.TokenLogin
@@ -106,18 +106,6 @@ func openConsole(b *Broker) func(context.Context) error {
 		b.console.Attach(c)
 		return nil
 	}
-}
-
-// validateConnect checks the options for Kafka Connect, and the files that they name.
-func (c *Config) validateConnect(f *faults) {
-	_, err := connect.Clients(c.ConnectClusters, c.ConnectKeysFile)
-	f.when(err != nil, "%w", err)
-}
-
-// validateWatch checks the options for the read replicas and the drill that the console shows.
-func (c *Config) validateWatch(f *faults) {
-	_, err := watch.New(c.ConsoleWatch)
-	f.when(err != nil, "%w", err)
 }
 
 // reportedPartitions reads a broker's partitions for its reports.

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tidewater/broker/auditlog"
+
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
@@ -152,7 +154,7 @@ func TestAuditLogHasConnectActions(t *testing.T) {
 	}))
 	t.Cleanup(worker.Close)
 	cfg := testConfig(t.TempDir())
-	cfg.AuditLog, cfg.ConnectClusters = auditOn, []string{"main=" + worker.URL}
+	cfg.AuditLog, cfg.ConnectClusters = auditlog.On, []string{"main=" + worker.URL}
 	n := openNode(t, cfg)
 	b := newBrowser(n)
 	b.want("/create-topic", "", http.StatusOK) // for the form token

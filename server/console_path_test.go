@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"tidewater/broker/auditlog"
 )
 
 // Below a path of a proxy, every address in a page and every redirect has that path, whether the
@@ -13,7 +15,7 @@ import (
 func TestConsoleWorksBelowAPath(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t.TempDir())
-	cfg.ConsoleURL, cfg.AuditLog = "https://tools.example/kafka/", auditOn
+	cfg.ConsoleURL, cfg.AuditLog = "https://tools.example/kafka/", auditlog.On
 	n := openNode(t, cfg)
 	n.topic("t", 1, nil)
 	n.fill("t", 0, 0, 1)

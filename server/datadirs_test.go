@@ -376,13 +376,12 @@ func TestRestoreIntoSeveralDirectories(t *testing.T) {
 	old.untilInBucket()
 	old.close()
 	cfg := w.config()
-	cfg.TakeOver = true
 	cfg.MoreDataDirs = []string{old.cfg.DataDir}
-	if _, err := Restore(t.Context(), cfg, nil); err == nil || !strings.Contains(err.Error(), old.cfg.DataDir) {
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err == nil || !strings.Contains(err.Error(), old.cfg.DataDir) {
 		t.Errorf("restored beside another broker's directory: %v", err)
 	}
 	cfg.MoreDataDirs = []string{t.TempDir()}
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	n := openNode(t, cfg)

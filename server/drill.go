@@ -27,7 +27,7 @@ func Drill(ctx context.Context, live Config, opts drill.Options, log *slog.Logge
 	return drill.Run(ctx, drill.Config{
 		Options: opts, Bucket: live.Bucket, Build: live.Build, Audit: source,
 		Restore: func(ctx context.Context, store objstore.Store, dir string) (*offline.RestoreReport, error) {
-			return Restore(ctx, live.forDrill(store, dir), nil)
+			return Restore(ctx, live.forDrill(store, dir), opts.Rehearsal(), nil)
 		},
 		Start: func(ctx context.Context, store objstore.Store, dir string) (drill.Broker, error) {
 			return startDrill(ctx, live.forDrill(store, dir), log)
@@ -42,11 +42,9 @@ const drillMemory = 128 << 20
 // live broker, so they begin with the defaults: none of its directories and addresses is used.
 func (c *Config) forDrill(store objstore.Store, dir string) Config {
 	d := Default()
-	d.DataDir, d.Rehearse = dir, true
+	d.DataDir, d.MetadataKeyFile = dir, c.MetadataKeyFile
 	d.store, d.storeFollows = func(objstore.Store) objstore.Store { return store }, true
 	d.Bucket, d.BucketAccessKey, d.BucketSecretKey, d.ReplicaOf = c.Bucket, c.BucketAccessKey, c.BucketSecretKey, c.ReplicaOf
-	d.MetadataKeyFile, d.WithoutPasswords, d.EndAtDamage = c.MetadataKeyFile, c.WithoutPasswords, c.EndAtDamage
-	d.KeepPartialTransactions = c.KeepPartialTransactions
 	d.KafkaProperties, d.Build = c.KafkaProperties, c.Build // they have the default retention
 	d.KafkaAddr, d.AdminAddr, d.CatalogAddr = "127.0.0.1:0", "", ""
 	// A drill reads each record once, so a cache on disk would not help.

@@ -223,7 +223,7 @@ func TestDrillEndsAtItsLimits(t *testing.T) {
 func TestDrillBrokerRequiresItsLogin(t *testing.T) {
 	d := newDrilled(t)
 	cfg := d.cfg.forDrill(objstore.NewReadOnly(d.bucket.Store(), 0), t.TempDir()+"/data")
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, new(drill.Options).Rehearsal(), nil); err != nil {
 		t.Fatal(err)
 	}
 	b, err := startDrill(t.Context(), cfg, slogOf(&logged{}))

@@ -177,8 +177,7 @@ func TestBrokersOnlyJoinAfterAFailback(t *testing.T) {
 		wantRefusal(t, <-ended, "join a cluster")
 	}
 
-	cfgs[1].TakeOver = true
-	if _, err := Restore(t.Context(), cfgs[1], nil); err != nil {
+	if _, err := Restore(t.Context(), cfgs[1], takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	openNode(t, cfgs[1]).mustHold("t", 0, 3)

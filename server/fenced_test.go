@@ -18,8 +18,8 @@ func TestFencedClusterReportsOnlyTheFence(t *testing.T) {
 	w.way.all(cut)
 	old.fill("t", 0, 3, 5)
 	next := w.replicaConfig()
-	next.Replica, next.TakeOver = false, true
-	if _, err := Restore(t.Context(), next, nil); err != nil {
+	next.Replica = false
+	if _, err := Restore(t.Context(), next, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	w.way.all(pass)

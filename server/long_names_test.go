@@ -38,10 +38,8 @@ func TestLongestTopicNamesWorkOnDiskAndInTheBucket(t *testing.T) {
 	n.close()
 
 	cfg = w.config()
-	cfg.TakeOver = true
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
-	cfg.TakeOver = false
 	openNode(t, cfg).mustHold(a, 0, 3)
 }

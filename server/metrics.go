@@ -1,18 +1,13 @@
 package server
 
 import (
-	"bytes"
 	"context"
-	"fmt"
-	"os"
 
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
-	"tidewater/internal/objstore/storemeter"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/traffic"
 	"tidewater/internal/record"
-	"tidewater/tiering/check"
 )
 
 // topicNames returns the names of the cluster's topics, as labels of metrics.
@@ -33,22 +28,6 @@ func rankTopics(b *Broker) func(context.Context) error {
 	return func(ctx context.Context) error {
 		return loop.Every(ctx, traffic.UpdateEvery, func() { b.traffic.Update(topicNames(b)) })
 	}
-}
-
-// prices reads the price file. Without one, it returns nil.
-func (c *Config) prices() (*storemeter.Prices, error) {
-	if c.BucketPricesFile == "" {
-		return nil, nil
-	}
-	text, err := os.ReadFile(c.BucketPricesFile)
-	if err != nil {
-		return nil, fmt.Errorf("%w; name a file with the store's prices, or remove the setting", err)
-	}
-	p, err := check.ReadPrices(bytes.NewReader(text))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.BucketPricesFile, err)
-	}
-	return &storemeter.Prices{RequestPrices: p.RequestPrices, Currency: p.Currency, PerGiBMonth: p.PerGiBMonth}, nil
 }
 
 // metered returns the broker's settings with a meter around each client of a bucket.

@@ -150,8 +150,9 @@ func TestTopicMovesBetweenClusters(t *testing.T) {
 	})
 
 	cfg := w.config()
-	cfg.ReplicaOf, cfg.Restore = source.ClusterID(), offline.Scope{At: before, DryRun: true}
-	if plan, err := Restore(t.Context(), cfg, nil); err != nil || plan.Topics != 0 || len(plan.Unmounted) != 1 {
+	cfg.ReplicaOf = source.ClusterID()
+	dryRun := offline.RestoreOptions{Scope: offline.Scope{At: before, DryRun: true}}
+	if plan, err := Restore(t.Context(), cfg, dryRun, nil); err != nil || plan.Topics != 0 || len(plan.Unmounted) != 1 {
 		t.Errorf("restore of the source: %+v, %v", plan, err)
 	}
 }
@@ -187,8 +188,8 @@ func TestMountKeepsTransactionsAndForgetsProducers(t *testing.T) {
 	target.untilInBucket()
 	target.close()
 	cfg := w.config()
-	cfg.TakeOver, cfg.ReplicaOf = true, target.ClusterID()
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	cfg.ReplicaOf = target.ClusterID()
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	cfg.ReplicaOf = ""

@@ -22,7 +22,7 @@ import (
 
 // openNetwork listens for other brokers. A cluster of one broker has no network.
 func (b *Broker) openNetwork(ctx context.Context) error {
-	listen, _ := b.cfg.rpc()
+	listen, _ := b.cfg.RPCAddrs()
 	if listen == "" {
 		if m := b.identity.Controller; m != nil && len(m.Members) > 1 {
 			return fmt.Errorf("data directory %s belongs to a cluster of %d brokers: set --rpc-addr to the address where they reach this broker",
@@ -30,11 +30,11 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 		}
 		return nil
 	}
-	cfg, err := b.cfg.betweenBrokers(&b.identity, b.log)
+	cfg, err := b.cfg.PeerConfig(b.cfg.NodeID, &b.identity, b.log)
 	if err != nil {
 		return err
 	}
-	cfg.Addr = listen
+	cfg.Addr, cfg.HeartbeatEvery = listen, b.cfg.heartbeatEvery
 	if j := b.cfg.join; j != nil && !b.identity.Known() {
 		// Brokers that still belong to the read replica must not connect: their Raft messages would reach
 		// the groups of the promoted cluster.
@@ -60,7 +60,7 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 
 // rpcAdvertised returns the address at which other brokers reach this one.
 func (b *Broker) rpcAdvertised() string {
-	listen, advertised := b.cfg.rpc()
+	listen, advertised := b.cfg.RPCAddrs()
 	switch {
 	case b.network == nil:
 		return ""
@@ -90,7 +90,7 @@ func (b *Broker) openMembership(ctx context.Context) error {
 		}
 	}
 	m := b.identity.Membership()
-	seeds := b.cfg.seeds()
+	seeds := b.cfg.SeedAddrs()
 	if b.cfg.join != nil && m == nil {
 		seeds = []string{b.cfg.join.Addr} // the other seeds may still belong to the read replica
 	}
@@ -162,7 +162,7 @@ func (b *Broker) registration() cluster.Registration {
 // register registers this broker, with its addresses for clients: the configured ones, or else
 // those at which it listens.
 func (b *Broker) register(ctx context.Context, listens []net.Addr) error {
-	configured, err := b.cfg.listeners()
+	configured, err := b.cfg.Listeners()
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,8 @@ import (
 
 // Restore makes an empty data directory continue a cluster from its bucket; see offline.Restore.
 // report may be nil; see offline.RestoreConfig.Report.
-func Restore(ctx context.Context, cfg Config, report func(*offline.RestoreReport) error) (*offline.RestoreReport, error) {
+func Restore(ctx context.Context, cfg Config, opts offline.RestoreOptions,
+	report func(*offline.RestoreReport) error) (*offline.RestoreReport, error) {
 	if cfg.Bucket == "" {
 		return nil, errors.New("bucket is not set: a restore reads the cluster from its bucket")
 	}
@@ -45,14 +46,12 @@ func Restore(ctx context.Context, cfg Config, report func(*offline.RestoreReport
 			return nil, fmt.Errorf("restore from %s: %w", cfg.Bucket, err)
 		}
 	}
-	var id [16]byte // of the only cluster
-	if cfg.ReplicaOf != "" {
-		if id, err = cluster.ParseID(cfg.ReplicaOf); err != nil {
-			return nil, err
-		}
+	id, err := cfg.SourceID()
+	if err != nil {
+		return nil, err
 	}
 	r := cfg.restoreConfig(store, id, slog.Default())
-	r.Report, r.Scope, r.KeepPartial = report, cfg.Restore, cfg.KeepPartialTransactions
+	r.RestoreOptions, r.Report = opts, report
 	return offline.Restore(ctx, r)
 }
 
@@ -62,7 +61,6 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
 		Tables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded, Defaults: c.fileDefaults(),
-		EndAtDamage: c.EndAtDamage, TakeOver: c.TakeOver, WithoutPasswords: c.WithoutPasswords, Rehearse: c.Rehearse,
 	}
 }
 
@@ -117,7 +115,7 @@ func PlanRecovery(ctx context.Context, cfg Config, lost []int32, log *slog.Logge
 		}
 	}
 	recover.Connect = func(id *datadir.Identity) (cluster.Peers, func() error, error) {
-		between, err := cfg.betweenBrokers(id, log)
+		between, err := cfg.PeerConfig(cfg.NodeID, id, log)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -164,7 +162,7 @@ func (b *Broker) finishRestore(ctx context.Context) error {
 	if len(locked) > 0 {
 		b.log.Warn("restored users need a new password ('tidewater user set NAME')", "users", strings.Join(locked, ", "))
 	}
-	if from.RequiresLogin() && b.cfg.openToAll() {
+	if from.RequiresLogin() && b.cfg.OpenToAll() {
 		b.log.Warn("the lost cluster required a login, but this broker accepts clients without one; " +
 			"set kafka-security, sasl-users-file and authorization as they were")
 	}
@@ -260,7 +258,7 @@ func (b *Broker) stillPlaced(ctx context.Context, m *cluster.Membership) error {
 	if b.network == nil || b.recovery != nil {
 		return nil
 	}
-	addrs := b.cfg.seeds()
+	addrs := b.cfg.SeedAddrs()
 	for _, o := range m.Members {
 		if o.Addr != "" && !slices.Contains(addrs, o.Addr) {
 			addrs = append(addrs, o.Addr)

@@ -45,7 +45,8 @@ func TestOpenPorts(t *testing.T) {
 		{func(c *Config) { c.KafkaAddr, c.RPCAddr = "localhost:9092", "127.0.0.5" }, nil},
 		{func(c *Config) { c.KafkaAddr, c.RPCAddr = ":9092", "" }, []string{"kafka-addr :9092"}},
 	} {
-		b := &Broker{cfg: Config{KafkaAddr: "0.0.0.0:9092", RPCAddr: "0.0.0.0", AdminAddr: "0.0.0.0:9644"}}
+		b := &Broker{}
+		b.cfg.KafkaAddr, b.cfg.RPCAddr, b.cfg.AdminAddr = "0.0.0.0:9092", "0.0.0.0", "0.0.0.0:9644"
 		c.change(&b.cfg)
 		if got := b.openPorts(); !slices.Equal(got, c.want) {
 			t.Errorf("%v, want %v", got, c.want)

@@ -96,7 +96,7 @@ func preflightAddresses(cfg *Config) (listen, connect []preflight.Address) {
 			*to = append(*to, preflight.Address{Setting: setting, Addr: addr})
 		}
 	}
-	listeners, _ := cfg.listeners() // Validate reports the error
+	listeners, _ := cfg.Listeners() // Validate reports the error
 	for i, l := range listeners {
 		addr, advertised := "kafka-addr", "kafka-advertised"
 		if i > 0 {
@@ -105,7 +105,7 @@ func preflightAddresses(cfg *Config) (listen, connect []preflight.Address) {
 		add(&listen, addr, l.Addr)
 		add(&connect, advertised, cmp.Or(l.Advertised, l.Addr))
 	}
-	rpcAddr, rpcAdvertised := cfg.rpc()
+	rpcAddr, rpcAdvertised := cfg.RPCAddrs()
 	add(&listen, "rpc-addr", rpcAddr)
 	add(&listen, "admin-addr", cfg.AdminAddr)
 	if cfg.Bucket != "" && !cfg.Replica {
@@ -115,7 +115,7 @@ func preflightAddresses(cfg *Config) (listen, connect []preflight.Address) {
 		add(&listen, "registry-addr", cfg.RegistryAddr)
 	}
 	add(&connect, "rpc-advertised", rpcAdvertised)
-	for _, seed := range cfg.seeds() {
+	for _, seed := range cfg.SeedAddrs() {
 		add(&connect, "seeds", seed)
 	}
 	return listen, connect

@@ -205,7 +205,7 @@ func checkFounding(cfg *Config) error {
 	if err != nil {
 		return err
 	}
-	if !id.Known() && len(cfg.seeds()) == 0 {
+	if !id.Known() && len(cfg.SeedAddrs()) == 0 {
 		return refusal
 	}
 	// A read replica has founded a cluster of its own, which a writable broker would put into the

@@ -27,11 +27,13 @@ const (
 	spreadFor = 24 * time.Hour
 	// joinEvery is how often a starting broker checks whether its read replica was promoted.
 	joinEvery = 2 * time.Second
+	// replicationDefault is how many replicas a topic has when nothing says.
+	replicationDefault = 3
 )
 
 // otherAddrs returns the addresses of the other brokers, as far as this one knows them.
 func otherAddrs(b *Broker) []string {
-	addrs := b.cfg.seeds()
+	addrs := b.cfg.SeedAddrs()
 	if m := b.identity.Membership(); m != nil {
 		for _, o := range m.Members {
 			addrs = append(addrs, o.Addr)

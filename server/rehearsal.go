@@ -44,7 +44,7 @@ func (b *Broker) beginRehearsal() {
 
 // bucketStore is the bucket as this broker may use it.
 func (b *Broker) bucketStore() (_ objstore.Store, err error) {
-	if b.prices, err = b.cfg.prices(); err != nil {
+	if b.prices, err = b.cfg.Prices(); err != nil {
 		return nil, err
 	}
 	if b.buckets, err = OpenBuckets(metered(b), b.log); err != nil {

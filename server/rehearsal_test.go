@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/broker/replicas/datadir"
+	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
 )
 
@@ -35,8 +36,7 @@ func TestRehearsalLeavesTheBucketAlone(t *testing.T) {
 	})
 	cfg := w.config()
 	cfg.Bucket = strings.Replace(cfg.Bucket, w.way.URL, reading.URL, 1)
-	cfg.Rehearse = true
-	report, err := Restore(t.Context(), cfg, nil)
+	report, err := Restore(t.Context(), cfg, offline.RestoreOptions{Rehearse: true}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestRehearsalLeavesTheBucketAlone(t *testing.T) {
 	}
 	privateFrom(t, cfg.DataDir)
 	// A configuration file may have the other brokers of the cluster.
-	cfg.Rehearse, cfg.RPCAddr, cfg.Seeds = false, "127.0.0.1:1", []string{"127.0.0.1:1", "127.0.0.1:2"}
+	cfg.RPCAddr, cfg.Seeds = "127.0.0.1:1", []string{"127.0.0.1:1", "127.0.0.1:2"}
 	serves := func() {
 		t.Helper()
 		r := openNode(t, cfg)

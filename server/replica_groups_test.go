@@ -135,8 +135,7 @@ func TestGroupsOnAReplicaSkipNothingAfterTheSourceWentBack(t *testing.T) {
 	source.close()
 
 	cfg := w.config()
-	cfg.TakeOver, cfg.Restore = true, offline.Scope{At: past, Confirmed: true}
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, takeOverAt(offline.Scope{At: past, Confirmed: true}), nil); err != nil {
 		t.Fatal(err)
 	}
 	source = openNode(t, cfg)

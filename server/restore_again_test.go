@@ -111,8 +111,7 @@ func TestSecondRestoreKeepsWhatTheFirstKept(t *testing.T) {
 	old.close()
 
 	cfg := w.config()
-	cfg.TakeOver, cfg.KeepPartialTransactions = true, true
-	first, err := Restore(t.Context(), cfg, nil)
+	first, err := Restore(t.Context(), cfg, offline.RestoreOptions{TakeOver: true, KeepPartial: true}, nil)
 	if err != nil || len(first.Cut) == 0 {
 		t.Fatalf("the first restore reports %+v, %v", first, err)
 	}

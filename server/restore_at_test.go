@@ -74,14 +74,14 @@ func TestRestoreToAPastTime(t *testing.T) {
 	old.close()
 
 	cfg := w.config()
-	cfg.TakeOver, cfg.Restore = true, offline.Scope{At: first, DryRun: true}
+	opts := takeOverAt(offline.Scope{At: first, DryRun: true})
 	w.way.set(func(r *http.Request) mishap {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			t.Errorf("%s %s before the confirmation", r.Method, r.URL)
 		}
 		return pass
 	})
-	plan, err := Restore(t.Context(), cfg, nil)
+	plan, err := Restore(t.Context(), cfg, opts, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,16 +89,15 @@ func TestRestoreToAPastTime(t *testing.T) {
 		!slices.Equal(plan.Omitted, []string{"later"}) || !slices.Contains(plan.SetAside, "topics.t__before_restore_2") {
 		t.Errorf("plan %+v", plan)
 	}
-	cfg.Restore.DryRun = false
-	_, err = Restore(t.Context(), cfg, nil)
+	opts.Scope.DryRun = false
+	_, err = Restore(t.Context(), cfg, opts, nil)
 	if files, _ := os.ReadDir(cfg.DataDir); !errors.Is(err, offline.ErrUnconfirmed) || len(files) > 0 {
 		t.Fatalf("without a confirmation: %v, files %v", err, files)
 	}
 	w.way.all(pass)
 	restoreTo := func(scope offline.Scope) *node {
 		cfg := w.config()
-		cfg.TakeOver, cfg.Restore = true, scope
-		if _, err := Restore(t.Context(), cfg, nil); err != nil {
+		if _, err := Restore(t.Context(), cfg, takeOverAt(scope), nil); err != nil {
 			t.Fatal(err)
 		}
 		return openNode(t, cfg)

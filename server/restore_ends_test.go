@@ -184,16 +184,15 @@ func TestRestoreGoesOnWithoutLostSegment(t *testing.T) {
 	}
 
 	cfg := w.config()
-	cfg.TakeOver = true
-	if _, err := Restore(t.Context(), cfg, nil); err == nil || !strings.Contains(err.Error(), "--end-at-damage") {
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err == nil || !strings.Contains(err.Error(), "--end-at-damage") {
 		t.Fatalf("restore without a segment: %v", err)
 	}
 	// The restore ends while it reports. It can be repeated, and reports the same.
-	cfg.EndAtDamage = true
+	opts := offline.RestoreOptions{TakeOver: true, EndAtDamage: true}
 	var reports []offline.RestoreReport
 	killed := errors.New("killed")
 	for _, end := range []error{killed, nil} {
-		if _, err := Restore(t.Context(), cfg, func(r *offline.RestoreReport) error {
+		if _, err := Restore(t.Context(), cfg, opts, func(r *offline.RestoreReport) error {
 			reports = append(reports, *r)
 			return end
 		}); !errors.Is(err, end) {

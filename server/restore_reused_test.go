@@ -31,14 +31,12 @@ func TestRestoredTopicGetsItsTableNamesBack(t *testing.T) {
 	old.close()
 
 	cfg := w.config()
-	cfg.TakeOver = true
 	var want []string
 	for _, name := range []string{"topics.t", "topics.t__dlq"} {
 		want = append(want, name+" to "+aside(name, second), aside(name, first)+" to "+name)
 	}
 	for _, dry := range []bool{true, false} {
-		cfg.Restore = offline.Scope{At: at, DryRun: dry, Confirmed: true}
-		report, err := Restore(t.Context(), cfg, nil)
+		report, err := Restore(t.Context(), cfg, takeOverAt(offline.Scope{At: at, DryRun: dry, Confirmed: true}), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,8 +73,7 @@ func TestRestoredTopicWithALongNameKeepsItsTablesApart(t *testing.T) {
 	old.close()
 
 	cfg := w.config()
-	cfg.TakeOver, cfg.Restore = true, offline.Scope{At: at, Confirmed: true}
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, takeOverAt(offline.Scope{At: at, Confirmed: true}), nil); err != nil {
 		t.Fatal(err)
 	}
 	n := openNode(t, cfg)

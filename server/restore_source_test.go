@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/internal/objstore"
+	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
 )
 
@@ -18,7 +19,7 @@ func TestRestoreSparesARunningCluster(t *testing.T) {
 	n.topic("plain", 1, nil)
 	n.fill("t", 0, 0, 5)
 	n.untilInBucket()
-	_, err := Restore(t.Context(), w.config(), nil)
+	_, err := Restore(t.Context(), w.config(), offline.RestoreOptions{}, nil)
 	for _, want := range []string{n.ClusterID(), "may still be running", "--take-over", "not tiered come back empty: plain"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)
@@ -49,8 +50,7 @@ func TestStoreWithoutConditionsIsRefused(t *testing.T) {
 	w.way.all(blind)
 	refused(t, cfg, objstore.ErrUnfit, "If-None-Match")
 	restored := w.config()
-	restored.TakeOver = true
-	if _, err := Restore(t.Context(), restored, nil); !errors.Is(err, objstore.ErrUnfit) {
+	if _, err := Restore(t.Context(), restored, takeOver, nil); !errors.Is(err, objstore.ErrUnfit) {
 		t.Errorf("restore from a store that ignores conditions: %v", err)
 	}
 	w.way.set(nil)

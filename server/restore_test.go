@@ -58,12 +58,19 @@ func (n *node) untilInBucket() {
 	})
 }
 
+// takeOver has the options of a restore that does not wait until the old cluster is quiet.
+var takeOver = offline.RestoreOptions{TakeOver: true}
+
+// takeOverAt is takeOver for a part of the cluster, or a past time.
+func takeOverAt(scope offline.Scope) offline.RestoreOptions {
+	return offline.RestoreOptions{TakeOver: true, Scope: scope}
+}
+
 // restore brings the bucket's cluster into a new directory.
 func (w *world) restore() (Config, *offline.RestoreReport) {
 	w.t.Helper()
 	cfg := w.config()
-	cfg.TakeOver = true
-	report, err := Restore(w.t.Context(), cfg, nil)
+	report, err := Restore(w.t.Context(), cfg, takeOver, nil)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -174,13 +181,13 @@ func TestEmptyPartitionIsRestoredAsNew(t *testing.T) {
 func TestRestoreIsRefusedByName(t *testing.T) {
 	w := newWorld(t)
 	empty := w.config()
-	_, err := Restore(t.Context(), empty, nil)
+	_, err := Restore(t.Context(), empty, offline.RestoreOptions{}, nil)
 	if err == nil || !strings.Contains(err.Error(), "holds nothing to restore") {
 		t.Errorf("restore from an empty bucket: %v", err)
 	}
 	cfg := w.config()
 	openNode(t, cfg).close()
-	_, err = Restore(t.Context(), cfg, nil)
+	_, err = Restore(t.Context(), cfg, offline.RestoreOptions{}, nil)
 	if err == nil || !strings.Contains(err.Error(), cfg.DataDir) || !strings.Contains(err.Error(), "empty") {
 		t.Errorf("restore into a directory in use: %v", err)
 	}
@@ -201,7 +208,7 @@ func TestClustersShareABucket(t *testing.T) {
 	}
 	b.topic("u", 1, coldOnly())
 	until(t, "who does not name one of the clusters is told what they are", func() error {
-		_, err := Restore(t.Context(), w.config(), nil)
+		_, err := Restore(t.Context(), w.config(), offline.RestoreOptions{}, nil)
 		for _, want := range []string{a.ClusterID() + ": written last 20", "topics (1): t", b.ClusterID() + ": written last 20", "topics (2): t, u"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				return fmt.Errorf("no %q in: %w", want, err)

@@ -25,8 +25,7 @@ import (
 func (w *world) restorePartial() Config {
 	w.t.Helper()
 	cfg := w.config()
-	cfg.TakeOver, cfg.KeepPartialTransactions = true, true
-	if _, err := Restore(w.t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(w.t.Context(), cfg, offline.RestoreOptions{TakeOver: true, KeepPartial: true}, nil); err != nil {
 		w.t.Fatal(err)
 	}
 	return cfg
@@ -37,8 +36,7 @@ func (w *world) restorePartial() Config {
 func (w *world) rehearseAborts(want ...int32) {
 	w.t.Helper()
 	cfg := w.config()
-	cfg.Rehearse = true
-	r, err := Restore(w.t.Context(), cfg, nil)
+	r, err := Restore(w.t.Context(), cfg, offline.RestoreOptions{Rehearse: true}, nil)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -96,7 +94,7 @@ func (w *world) configGuarding(text string) Config {
 		return pass
 	})
 	cfg := w.config()
-	cfg.Bucket, cfg.TakeOver = strings.Replace(cfg.Bucket, w.way.URL, way.URL, 1), true
+	cfg.Bucket = strings.Replace(cfg.Bucket, w.way.URL, way.URL, 1)
 	return cfg
 }
 
@@ -143,15 +141,14 @@ func TestRestoreAbortsTransactionsThatLackRecords(t *testing.T) {
 
 	// A rehearsal aborts them in its own directory only.
 	rehearsal := w.configGuarding("")
-	rehearsal.Rehearse = true
-	if r, err := Restore(t.Context(), rehearsal, nil); err != nil || len(r.Aborted) == 0 {
+	if r, err := Restore(t.Context(), rehearsal, offline.RestoreOptions{TakeOver: true, Rehearse: true}, nil); err != nil || len(r.Aborted) == 0 {
 		t.Errorf("the rehearsal reports %+v, %v", r, err)
 	}
 
 	// The first restore dies while it reports. The second one reports the same.
 	cfg, killed := w.configGuarding(old.bucket.Layout().Prefix()), errors.New("killed")
 	for _, end := range []error{killed, nil} {
-		if _, err := Restore(t.Context(), cfg, func(r *offline.RestoreReport) error {
+		if _, err := Restore(t.Context(), cfg, takeOver, func(r *offline.RestoreReport) error {
 			var got []string
 			for _, x := range r.Aborted {
 				if x.Topic == "t" {

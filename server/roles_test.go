@@ -198,8 +198,7 @@ func TestRolesSurvive(t *testing.T) {
 	promoted.close()
 
 	restored := w.config(keys)
-	restored.TakeOver = true
-	if _, err := Restore(t.Context(), restored, nil); err != nil {
+	if _, err := Restore(t.Context(), restored, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	check("after a restore", openNode(t, restored))

@@ -10,12 +10,11 @@ import (
 	"tidewater/broker/kafka"
 	"tidewater/security/auth"
 	"tidewater/security/certfile"
-	"tidewater/security/keyring"
 )
 
 // kafkaListeners are where clients are served, with what secures them.
 func (b *Broker) kafkaListeners() ([]kafka.Listener, error) {
-	configured, err := b.cfg.listeners()
+	configured, err := b.cfg.Listeners()
 	if err != nil {
 		return nil, err
 	}
@@ -84,22 +83,4 @@ func (b *Broker) authorizer() *auth.Authorizer {
 		z.SuperUsers[auth.Principal(p)] = true
 	}
 	return z
-}
-
-// openToAll reports whether clients of kafka-addr may do everything without a login.
-func (c *Config) openToAll() bool {
-	main := *c
-	main.KafkaListeners = nil
-	return main.loginOption() == ""
-}
-
-func (c *Config) validateMetadataKeys(f *faults) {
-	if c.MetadataKeyFile == "" {
-		return
-	}
-	_, err := keyring.Read(c.MetadataKeyFile)
-	f.when(err != nil, "metadata-key-file: %w", err)
-	f.when(c.Replica && !c.Authorization,
-		"metadata-key-file: with it a read replica lets in the users of its source, so it also needs their ACLs: "+
-			"set authorization to true, or leave metadata-key-file out")
 }

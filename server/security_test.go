@@ -246,7 +246,7 @@ func TestSecuritySettingsAreJudged(t *testing.T) {
 	}
 	c := Default()
 	c.KafkaListeners = []string{"out=sasl_plaintext://0.0.0.0:9093?advertised=b1.example.com:9093"}
-	if all, err := c.listeners(); err != nil || len(all) != 2 ||
+	if all, err := c.Listeners(); err != nil || len(all) != 2 ||
 		all[1] != (access.Listener{Name: "out", Protocol: access.SASLPlaintext, Addr: "0.0.0.0:9093", Advertised: "b1.example.com:9093"}) {
 		t.Errorf("%+v, %v", all, err)
 	}

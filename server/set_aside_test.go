@@ -87,8 +87,7 @@ func TestRestoredPartitionThatIsSetAsideKeepsItsRecords(t *testing.T) {
 	old.flush()
 	old.close()
 	cfg := w.config()
-	cfg.TakeOver = true
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	blocked := cfg

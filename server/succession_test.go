@@ -28,10 +28,16 @@ import (
 // restoreWith restores the bucket's cluster into a new directory, with changed settings.
 func (w *world) restoreWith(change func(*Config)) (*node, *offline.RestoreReport) {
 	w.t.Helper()
+	return w.restoreScope(offline.Scope{}, change)
+}
+
+// restoreScope is restoreWith for a part of the cluster, or a past time.
+func (w *world) restoreScope(scope offline.Scope, change func(*Config)) (*node, *offline.RestoreReport) {
+	w.t.Helper()
 	cfg := w.config()
-	cfg.TakeOver, cfg.Restore.Confirmed = true, true
+	scope.Confirmed = true
 	change(&cfg)
-	report, err := Restore(w.t.Context(), cfg, nil)
+	report, err := Restore(w.t.Context(), cfg, takeOverAt(scope), nil)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -181,7 +187,7 @@ func TestEpochsAndIDsNeverGoBack(t *testing.T) {
 	var highest int32
 	for _, id := range []string{"100002", "200002"} {
 		n.close()
-		n, _ = w.restoreWith(func(c *Config) { withRegistry(c); c.Restore.At = at })
+		n, _ = w.restoreScope(offline.Scope{At: at}, withRegistry)
 		a.want("http://"+n.RegistryAddr()+"/subjects/s/versions", longSchema, `200 {"id":`+id+`}`)
 		for range 2 {
 			n.leaderOf(n.idOf("t"))
@@ -281,7 +287,7 @@ func TestSuccessorFinishesDeletions(t *testing.T) {
 	if err := archive.MarkDeleted(t.Context(), n.bucket.Store(), n.bucket.Layout(), "left", n.idOf("left").Topic); err != nil {
 		t.Fatal(err)
 	}
-	n, _ = w.restoreWith(func(c *Config) { brief(c); c.Restore.At, c.Restore.Topics = at, []string{"kept"} })
+	n, _ = w.restoreScope(offline.Scope{At: at, Topics: []string{"kept"}}, brief)
 	until(t, "the old marks and tail objects are gone", func() error {
 		left := slices.Concat(w.objects("/00000002/deleted/"), w.objects("/00000002/tail/"))
 		return unless(len(left) == 0, fmt.Sprint(left))
@@ -393,9 +399,7 @@ func TestRestoredClusterGetsItsReplicasBack(t *testing.T) {
 	old.topic(0, "t", 2, tiered())
 	old.all[0].fill("t", 0, 0, 5)
 	until(t, "the bucket has the records", func() error {
-		cfg := w.config()
-		cfg.Restore.DryRun = true
-		report, err := Restore(t.Context(), cfg, nil)
+		report, err := Restore(t.Context(), w.config(), offline.RestoreOptions{Scope: offline.Scope{DryRun: true}}, nil)
 		return unless(err == nil && report.Records == 5, fmt.Sprint(report, err))
 	})
 	for _, n := range old.all {
@@ -469,7 +473,7 @@ func TestRenamedTopicComesBack(t *testing.T) {
 	old.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
 	old.mustJob(mount.Request{Action: mount.Mount, Topic: "t", As: "renamed"})
 	old.close()
-	n, report := w.restoreWith(func(c *Config) { c.Restore.At = at })
+	n, report := w.restoreScope(offline.Scope{At: at}, func(*Config) {})
 	if !slices.Equal(report.CopyBack, []string{"t"}) || len(report.Unmounted) > 0 {
 		t.Errorf("the report is %+v", report)
 	}
@@ -495,7 +499,7 @@ func TestPastOfRevivedAndLeftOutTopicsStays(t *testing.T) {
 	old.delete("revived")
 	old.flush()
 	old.close()
-	n, _ := w.restoreWith(func(c *Config) { brief(c); c.Restore.At = at })
+	n, _ := w.restoreScope(offline.Scope{At: at}, brief)
 	until(t, "the old tail objects are gone", func() error { return unless(len(w.objects("/00000001/tail/")) == 0, "not yet") })
 	n.mustJob(mount.Request{Action: mount.Restore, Topic: "revived", As: "copy", At: later})
 	n.mustHold("copy", 0, 7)
@@ -504,7 +508,7 @@ func TestPastOfRevivedAndLeftOutTopicsStays(t *testing.T) {
 	at = time.Now()
 	n.close()
 	w.restore()
-	n, _ = w.restoreWith(func(c *Config) { brief(c); c.Restore.Topics = []string{"revived"} })
+	n, _ = w.restoreScope(offline.Scope{Topics: []string{"revived"}}, brief)
 	until(t, "the old tail objects are gone", func() error { return unless(len(w.objects("/00000002/tail/")) == 0, "not yet") })
 	n.mustJob(mount.Request{Action: mount.Restore, Topic: "left", At: at})
 	n.mustHold("left", 0, 5)

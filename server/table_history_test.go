@@ -74,8 +74,7 @@ func TestOnlyACompleteRestoreReplacesATable(t *testing.T) {
 
 	restore := func(scope offline.Scope) (Config, error) {
 		cfg := w.config()
-		cfg.TakeOver, cfg.Restore = true, scope
-		_, err := Restore(t.Context(), cfg, nil)
+		_, err := Restore(t.Context(), cfg, takeOverAt(scope), nil)
 		return cfg, err
 	}
 	w.way.set(func(r *http.Request) mishap {

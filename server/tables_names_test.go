@@ -42,8 +42,8 @@ func TestTableThatCannotStartBlocksNothing(t *testing.T) {
 	old.close()
 
 	cfg := w.config()
-	cfg.TakeOver, cfg.DeleteGrace = true, 1
-	if _, err := Restore(t.Context(), cfg, nil); err != nil {
+	cfg.DeleteGrace = 1
+	if _, err := Restore(t.Context(), cfg, takeOver, nil); err != nil {
 		t.Fatal(err)
 	}
 	n := openNode(t, cfg)

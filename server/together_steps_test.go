@@ -312,8 +312,7 @@ func (r *together) replaceSource(at time.Time) {
 		r.source.close()
 	}
 	cfg := r.config(r.t.TempDir())
-	cfg.TakeOver, cfg.Restore = true, offline.Scope{At: at, Confirmed: true}
-	report, err := Restore(r.t.Context(), cfg, nil)
+	report, err := Restore(r.t.Context(), cfg, takeOverAt(offline.Scope{At: at, Confirmed: true}), nil)
 	r.must(err)
 	r.source.close()
 	r.source = openNode(r.t, cfg)

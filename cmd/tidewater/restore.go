@@ -41,6 +41,7 @@ fails, the exit code is 3.`
 
 func restoreCommand() *cobra.Command {
 	cfg := server.Default()
+	var opts offline.RestoreOptions
 	var file string
 	var drill *drillFlags
 	var readScope func(drill bool) error
@@ -62,32 +63,32 @@ func restoreCommand() *cobra.Command {
 			if err := fillConfig(c, file); err != nil {
 				return err
 			}
-			if err := drill.validate(c, &cfg); err != nil {
+			if err := drill.validate(c, &cfg, opts); err != nil {
 				return usageError{err}
 			}
 			if err := readScope(drill.on); err != nil {
 				return err
 			}
 			if drill.on {
-				return drill.run(c, cfg)
+				return drill.run(c, cfg, opts)
 			}
-			if cfg.Rehearse && cfg.TakeOver {
+			if opts.Rehearse && opts.TakeOver {
 				return usageError{errors.New("--rehearse does not affect the old cluster and --take-over fences it: choose one")}
 			}
 			if err := errors.Join(needBucket(cfg), cfg.Validate()); err != nil {
 				return usageError{err}
 			}
-			if s := &cfg.Restore; s.DryRun || s.Partial() && !s.Confirmed && !cfg.Rehearse {
-				return printPlan(c, cfg)
+			if s := &opts.Scope; s.DryRun || s.Partial() && !s.Confirmed && !opts.Rehearse {
+				return printPlan(c, cfg, opts)
 			}
 			begin := time.Now()
-			_, err := server.Restore(c.Context(), cfg, func(report *offline.RestoreReport) error {
+			_, err := server.Restore(c.Context(), cfg, opts, func(report *offline.RestoreReport) error {
 				return printRestore(c, report, time.Since(begin))
 			})
 			if err != nil {
 				return err
 			}
-			if cfg.Rehearse {
+			if opts.Rehearse {
 				fmt.Fprintf(c.ErrOrStderr(),
 					"rehearsal: nothing was written to the bucket. A broker on %s only serves reads. Delete the directory when you are done\n", cfg.DataDir)
 			}
@@ -96,8 +97,8 @@ func restoreCommand() *cobra.Command {
 	}
 	brokerFlags(c.Flags(), &cfg)
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
-	addRestoreFlags(c, &cfg)
-	drill, readScope = addDrillFlags(c), addScopeFlags(c, &cfg.Restore)
+	addRestoreFlags(c, &opts)
+	drill, readScope = addDrillFlags(c), addScopeFlags(c, &opts.Scope)
 	hideFlags(c, "audit-log", "kafka-addr", "kafka-advertised", "admin-addr", "admin-token-file", "admin-cert", "admin-key", "console-allow-remote",
 		"registry-addr", "registry-if-free", "http-hosts", "catalog-addr", "catalog-access-key",
 		"catalog-secret-key", "catalog-share-bucket-key", "catalog-s3-endpoint",
@@ -107,15 +108,15 @@ func restoreCommand() *cobra.Command {
 }
 
 // addRestoreFlags defines the flags that tell a restore which risks the operator accepts.
-func addRestoreFlags(c *cobra.Command, cfg *server.Config) {
-	c.Flags().BoolVar(&cfg.EndAtDamage, "end-at-damage", false,
+func addRestoreFlags(c *cobra.Command, opts *offline.RestoreOptions) {
+	c.Flags().BoolVar(&opts.EndAtDamage, "end-at-damage", false,
 		"if a damaged tail object has the only copy of its records, end the log before them instead of failing; also go on without lost old segments")
-	c.Flags().BoolVar(&cfg.KeepPartialTransactions, "keep-partial-transactions", false,
+	c.Flags().BoolVar(&opts.KeepPartial, "keep-partial-transactions", false,
 		"keep committed transactions of which the bucket lacks records, instead of aborting them; consumers then see parts of transactions")
-	c.Flags().BoolVar(&cfg.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
-	c.Flags().BoolVar(&cfg.WithoutPasswords, "without-passwords", false,
+	c.Flags().BoolVar(&opts.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
+	c.Flags().BoolVar(&opts.WithoutPasswords, "without-passwords", false,
 		"restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
-	c.Flags().BoolVar(&cfg.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
+	c.Flags().BoolVar(&opts.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")
 }
 
 // needBucket refuses what works from a bucket alone without one.

@@ -17,6 +17,7 @@ import (
 
 	"tidewater/broker/replicas/datadir"
 	"tidewater/recovery/drill"
+	"tidewater/recovery/offline"
 	"tidewater/server"
 )
 
@@ -61,7 +62,7 @@ func addDrillFlags(c *cobra.Command) *drillFlags {
 }
 
 // validate checks the flags, also of a restore that is no drill.
-func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config) error {
+func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config, opts offline.RestoreOptions) error {
 	var faults []error
 	when := func(bad bool, format string, args ...any) {
 		if bad {
@@ -76,7 +77,7 @@ func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config) error {
 		return errors.Join(faults...)
 	}
 	l := d.options.Limits
-	when(cfg.TakeOver, "--drill does not affect the old cluster and --take-over fences it: choose one")
+	when(opts.TakeOver, "--drill does not affect the old cluster and --take-over fences it: choose one")
 	when(c.Flags().Changed("data-dir"),
 		"--drill creates and deletes a directory of its own: choose its place with --drill-dir, or keep the data with --rehearse")
 	when(d.verify != "sample" && d.verify != "all", "--verify %q: want sample or all", d.verify)
@@ -88,7 +89,8 @@ func (d *drillFlags) validate(c *cobra.Command, cfg *server.Config) error {
 }
 
 // run runs one drill, or with --every one after the other until the process is told to end.
-func (d *drillFlags) run(c *cobra.Command, cfg server.Config) error {
+func (d *drillFlags) run(c *cobra.Command, cfg server.Config, opts offline.RestoreOptions) error {
+	d.options.EndAtDamage, d.options.KeepPartial, d.options.WithoutPasswords = opts.EndAtDamage, opts.KeepPartial, opts.WithoutPasswords
 	cfg.Build, d.options.All = buildName(), d.verify == "all"
 	if d.options.Dir == "" {
 		d.options.Dir = os.TempDir()

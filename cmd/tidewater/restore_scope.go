@@ -54,10 +54,10 @@ func addScopeFlags(c *cobra.Command, s *offline.Scope) func(drill bool) error {
 }
 
 // printPlan prints what a restore would do. It fails unless the operator has asked for a dry run.
-func printPlan(c *cobra.Command, cfg server.Config) error {
-	asked := cfg.Restore.DryRun
-	cfg.Restore.DryRun = true
-	report, err := server.Restore(c.Context(), cfg, nil)
+func printPlan(c *cobra.Command, cfg server.Config, opts offline.RestoreOptions) error {
+	asked := opts.Scope.DryRun
+	opts.Scope.DryRun = true
+	report, err := server.Restore(c.Context(), cfg, opts, nil)
 	if err != nil {
 		return err
 	}

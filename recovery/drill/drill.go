@@ -25,6 +25,13 @@ type Options struct {
 	All     bool
 	Samples int
 	Limits  Limits
+	// EndAtDamage, KeepPartial and WithoutPasswords are those of offline.RestoreOptions.
+	EndAtDamage, KeepPartial, WithoutPasswords bool
+}
+
+// Rehearsal returns the options of the drill's restore.
+func (o *Options) Rehearsal() offline.RestoreOptions {
+	return offline.RestoreOptions{Rehearse: true, EndAtDamage: o.EndAtDamage, KeepPartial: o.KeepPartial, WithoutPasswords: o.WithoutPasswords}
 }
 
 // Config is what a drill needs.

@@ -109,8 +109,26 @@ type CutTransaction struct {
 	First, Missing record.Offset
 }
 
+// RestoreOptions are what the operator chooses for one restore.
+type RestoreOptions struct {
+	// Scope says which time and topics, and whether the restore only plans.
+	Scope Scope
+	// EndAtDamage ends a log before records that are damaged in the bucket, instead of failing.
+	EndAtDamage bool
+	// KeepPartial keeps the commits of transactions that may lack records.
+	KeepPartial bool
+	// TakeOver restores although the old cluster wrote to the bucket a moment ago.
+	TakeOver bool
+	// WithoutPasswords goes on if the keys cannot decrypt the users' passwords.
+	WithoutPasswords bool
+	// Rehearse writes nothing to the bucket. What a restore would write there goes to
+	// datadir.RehearsalDir, and a broker on the directory only serves reads.
+	Rehearse bool
+}
+
 // RestoreConfig says what to restore, from where, and into which data directory.
 type RestoreConfig struct {
+	RestoreOptions
 	Dirs   datadir.Config
 	Store  objstore.Store // the bucket
 	Bucket string         // its address, for errors
@@ -128,27 +146,14 @@ type RestoreConfig struct {
 	FenceTables func(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error
 	// Tables returns the tables of the restored topics.
 	Tables func(store objstore.Store, plan *restore.Plan) (Tables, error)
-	Scope  Scope
 	// CacheBytes bounds the disk cache of chunks that the restore reads.
 	CacheBytes int64
 	// Report gets the report before the data directory is complete; nil is allowed. A restore that is
 	// killed before that can be repeated, and reports the same. Once the directory is complete, nobody
 	// can ask again what the bucket lacked.
 	Report func(*RestoreReport) error
-
-	// EndAtDamage ends a log before records that are damaged in the bucket, instead of failing.
-	EndAtDamage bool
-	// KeepPartial keeps the commits of transactions that may lack records.
-	KeepPartial bool
-	// TakeOver restores although the old cluster wrote to the bucket a moment ago.
-	TakeOver bool
-	// WithoutPasswords goes on if Keys cannot decrypt the users' passwords.
-	WithoutPasswords bool
 	// Authorization says that the broker will enforce ACLs. Only a promote checks it.
 	Authorization bool
-	// Rehearse writes nothing to the bucket. What a restore would write there goes to
-	// datadir.RehearsalDir, and a broker on the directory only serves reads.
-	Rehearse bool
 
 	// promoted is the incarnation that a promote continues; 0 for a restore.
 	promoted uint32

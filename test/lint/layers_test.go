@@ -17,7 +17,7 @@ import (
 var layers = map[string][]string{
 	"": {"cmd", "test", "bench", "demo", "server", "recovery", "readreplica", "console", "broker", "schema", "iceberg", "tiering", "catalog",
 		"security", "internal"},
-	"broker": {"admin loopback coordination", "kafka topics tables registry bucket access", "auditlog replicas", "cluster", "peer coordinator",
+	"broker": {"admin loopback coordination membership", "kafka topics tables registry bucket access", "auditlog replicas", "cluster", "peer coordinator",
 		"log"},
 	"broker/log":         {"partition", "multiraft", "journal segment"},
 	"broker/coordinator": {"group txn", "share", "."},

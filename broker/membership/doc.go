@@ -1,0 +1,2 @@
+// Package membership says how a broker reaches the others of its cluster.
+package membership

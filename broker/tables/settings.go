@@ -1,0 +1,33 @@
+package tables
+
+import "tidewater/internal/setting"
+
+// Settings say where the Iceberg catalog listens, and what it tells query engines about the bucket.
+type Settings struct {
+	// CatalogAddr serves the Iceberg REST catalog; empty disables it.
+	CatalogAddr string
+	// CatalogAccessKey and CatalogSecretKey are the keys that the catalog passes to query engines for
+	// the bucket. If empty, engines need keys of their own.
+	CatalogAccessKey string
+	CatalogSecretKey string
+	// CatalogShareBucketKey lets the catalog pass on that key even if clients log in or need ACLs. Then
+	// all users who log in can read what the key can read, whatever the ACLs say.
+	CatalogShareBucketKey bool
+	// CatalogS3Endpoint is the bucket's endpoint for engines, http://host:port; if empty, it is that of
+	// the broker. The two differ if engines are outside the network of brokers and store.
+	CatalogS3Endpoint string
+}
+
+// DefaultSettings returns the defaults.
+func DefaultSettings() Settings { return Settings{CatalogAddr: "127.0.0.1:8181"} }
+
+// Validate returns all faults of the settings.
+func (s *Settings) Validate() error {
+	var f setting.Faults
+	f.Address("catalog-addr", s.CatalogAddr)
+	f.When(s.CatalogShareBucketKey && s.CatalogAccessKey == "",
+		"catalog-share-bucket-key: there is no key to share: set catalog-access-key and catalog-secret-key")
+	f.When(s.CatalogS3Endpoint != "" && !setting.IsURL(s.CatalogS3Endpoint, "http", "https"),
+		"catalog-s3-endpoint: %q: want http://HOST:PORT or https://HOST", s.CatalogS3Endpoint)
+	return f.Err()
+}

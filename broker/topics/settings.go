@@ -1,0 +1,32 @@
+package topics
+
+import (
+	"time"
+
+	"tidewater/internal/setting"
+)
+
+// Settings say how topics are created and placed.
+type Settings struct {
+	// AutoCreateTopics creates a topic when a client first uses it.
+	AutoCreateTopics bool
+	// DefaultPartitions and DefaultReplicationFactor are for topics that do not specify them. 0
+	// replicas are 3, or as many as there are seeds if that is fewer.
+	DefaultPartitions        int32
+	DefaultReplicationFactor int16
+	// BalanceAfter is how long the load of the brokers must be uneven before partitions move to balance
+	// it.
+	BalanceAfter time.Duration
+}
+
+// DefaultSettings returns the defaults.
+func DefaultSettings() Settings { return Settings{DefaultPartitions: 1, BalanceAfter: time.Minute} }
+
+// Validate returns all faults of the settings.
+func (s *Settings) Validate() error {
+	var f setting.Faults
+	f.When(s.DefaultPartitions < 1, "default-partitions: %d: want 1 or more", s.DefaultPartitions)
+	f.When(s.DefaultReplicationFactor < 0, "default-replication-factor: %d: want 1 or more, or 0 for the default", s.DefaultReplicationFactor)
+	f.When(s.BalanceAfter < 0, "balance-after: %s: want 0 or more", s.BalanceAfter)
+	return f.Err()
+}
