@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"cmp"
@@ -23,8 +23,8 @@ import (
 //	2. produce it                     a run that is killed here or before 3. leaves the batch;
 //	3. save that its lines are acked  the next run sends the same bytes, which a partition takes once
 
-// replayAgain is the pause before a batch is sent again.
-const replayAgain = 100 * time.Millisecond
+// sendAgain is the pause before a batch is sent again.
+const sendAgain = 100 * time.Millisecond
 
 // sentBatch is a batch that a cluster may have, and the position behind its last line.
 type sentBatch struct {
@@ -40,14 +40,14 @@ type pendingRecord struct {
 	at savedPosition
 }
 
-// replayedPartition is the key of a sequence.
-type replayedPartition struct {
+// topicPartition is the key of a sequence.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
 
 // send produces records of one partition as one batch.
-func (r *replayer) send(ctx context.Context, f *savedFile, pending []pendingRecord) error {
+func (r *Replay) send(ctx context.Context, f *savedFile, pending []pendingRecord) error {
 	if err := r.stage(ctx, f, pending); err != nil {
 		return err
 	}
@@ -56,17 +56,17 @@ func (r *replayer) send(ctx context.Context, f *savedFile, pending []pendingReco
 		return fmt.Errorf("produce line %d of %s to %s-%d: %w; remove the cause and run the same command again, which continues at this line",
 			first.at.Lines, f.path, first.Topic, first.Partition, err)
 	}
-	r.acked += int64(len(pending))
+	r.Acked += int64(len(pending))
 	return nil
 }
 
 // stage makes a batch of the records, and saves it as the one under way.
-func (r *replayer) stage(ctx context.Context, f *savedFile, pending []pendingRecord) error {
-	id, epoch, err := r.client.ProducerID(ctx)
+func (r *Replay) stage(ctx context.Context, f *savedFile, pending []pendingRecord) error {
+	id, epoch, err := r.cfg.Client.ProducerID(ctx)
 	if err != nil {
 		return fmt.Errorf("get a producer id: %w", err)
 	}
-	to := replayedPartition{pending[0].Topic, pending[0].Partition}
+	to := topicPartition{pending[0].Topic, pending[0].Partition}
 	b := record.Builder{Codec: record.Snappy, Producer: &record.Producer{ID: id, Epoch: epoch, Sequence: r.sequences[to]}}
 	r.sequences[to] = (r.sequences[to] + int32(len(pending))) & math.MaxInt32
 	for _, p := range pending {
@@ -85,7 +85,7 @@ func (r *replayer) stage(ctx context.Context, f *savedFile, pending []pendingRec
 }
 
 // finish produces the batch under way of a file, and saves the outcome if it is known.
-func (r *replayer) finish(ctx context.Context, f *savedFile) error {
+func (r *Replay) finish(ctx context.Context, f *savedFile) error {
 	sent, acked := f.progress.Sent, f.progress.savedPosition
 	err := r.deliver(ctx, sent)
 	if err == nil {
@@ -105,8 +105,8 @@ func isRejected(err error) bool {
 }
 
 // deliver sends a batch until it is acked, it fails for good, or the timeout is over.
-func (r *replayer) deliver(ctx context.Context, sent *sentBatch) error {
-	ctx, stop := context.WithTimeout(ctx, r.timeout)
+func (r *Replay) deliver(ctx context.Context, sent *sentBatch) error {
+	ctx, stop := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer stop()
 	for {
 		err := r.attempt(ctx, sent)
@@ -117,16 +117,16 @@ func (r *replayer) deliver(ctx context.Context, sent *sentBatch) error {
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(replayAgain):
+		case <-time.After(sendAgain):
 		}
 	}
 }
 
 // attempt sends a batch to the leader of its partition once.
-func (r *replayer) attempt(ctx context.Context, sent *sentBatch) error {
+func (r *Replay) attempt(ctx context.Context, sent *sentBatch) error {
 	ask := kmsg.NewPtrMetadataRequest()
 	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &sent.Topic}}
-	m, err := ask.RequestWith(ctx, r.client)
+	m, err := ask.RequestWith(ctx, r.cfg.Client)
 	if err != nil || len(m.Topics) != 1 {
 		return cmp.Or(err, error(kerr.UnknownTopicOrPartition))
 	}
@@ -138,10 +138,10 @@ func (r *replayer) attempt(ctx context.Context, sent *sentBatch) error {
 		return cmp.Or(kerr.ErrorForCode(t.ErrorCode), error(kerr.LeaderNotAvailable))
 	}
 	req := kmsg.NewPtrProduceRequest()
-	req.Acks, req.TimeoutMillis = -1, int32(min(r.timeout.Milliseconds(), math.MaxInt32))
+	req.Acks, req.TimeoutMillis = -1, int32(min(r.cfg.Timeout.Milliseconds(), math.MaxInt32))
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: sent.Topic, TopicID: t.TopicID,
 		Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: sent.Partition, Records: sent.Batch}}}}
-	resp, err := req.RequestWith(ctx, r.client.Broker(int(t.Partitions[i].Leader)))
+	resp, err := req.RequestWith(ctx, r.cfg.Client.Broker(int(t.Partitions[i].Leader)))
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1) {
 		err = errors.New("the broker's answer is not about the batch")
 	}
@@ -156,13 +156,13 @@ func (r *replayer) attempt(ctx context.Context, sent *sentBatch) error {
 
 // finishEarlier ends the batches that an earlier run has left under way, and reports whether there
 // were any.
-func (r *replayer) finishEarlier(ctx context.Context, files []*savedFile) (found bool, err error) {
+func (r *Replay) finishEarlier(ctx context.Context, files []*savedFile) (found bool, err error) {
 	for _, f := range files {
 		if f.progress.Sent == nil {
 			continue
 		}
 		found = true
-		m, err := kadm.NewClient(r.client).BrokerMetadata(ctx)
+		m, err := kadm.NewClient(r.cfg.Client).BrokerMetadata(ctx)
 		if err == nil {
 			err = f.checkCluster(m.Cluster)
 		}

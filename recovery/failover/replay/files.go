@@ -1,4 +1,4 @@
-package main
+package replay
 
 import (
 	"encoding/json"
@@ -23,12 +23,12 @@ const (
 // savedFile is a file with records that a failback has saved.
 type savedFile struct {
 	path     string
-	progress replayProgress
+	progress fileProgress
 }
 
-// replayProgress says which lines of a savedFile a cluster has acked; see
+// fileProgress says which lines of a savedFile a cluster has acked; see
 // docs/formats/data-directory.md.
-type replayProgress struct {
+type fileProgress struct {
 	Version int    `json:"version"`
 	Cluster string `json:"cluster_id"`
 	savedPosition
