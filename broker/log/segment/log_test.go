@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -400,6 +401,40 @@ func TestReadersBesideAppender(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
+}
+
+// A sync of the directory fails while segments are removed. Later removals leave no hole in the
+// log, also not after a crash between two of their steps.
+func TestFailedSyncOfARemovalLeavesNoHole(t *testing.T) {
+	mem := disk.NewMem(0)
+	fs := disk.NewFault(mem)
+	l, s := openLog(t, fs, nil), newStory(100)
+	for range 5 {
+		appendAll(t, l, s.add(t, 20))
+		if err := l.Roll(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	infos := l.Segments()
+	fs.Add(disk.Rule{When: func(c disk.Call) bool { return c.Op == disk.OpSyncDir }, Times: 1, Err: errors.New("input/output error")})
+	if err := l.RemoveBefore(infos[1].Next); err == nil {
+		t.Fatal("the failed sync is not reported")
+	}
+	rng := rand.New(rand.NewPCG(1, 1))
+	fs.Before(func(disk.Call) {
+		for range 8 {
+			left := openLog(t, mem.CrashClone(rng), nil).Segments()
+			if n := len(left); n < 2 || !slices.Equal(left, infos[len(infos)-n:]) {
+				t.Fatalf("a crash leaves the segments %+v", left)
+			}
+		}
+	})
+	if err := l.RemoveBefore(infos[2].Next); err != nil {
+		t.Fatal(err)
+	}
+	if names, _ := mem.List("topic/5"); len(names) != 4 {
+		t.Errorf("files left: %v", names)
+	}
 }
 
 // A directory of something else is refused by name.

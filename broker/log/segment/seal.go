@@ -104,21 +104,25 @@ func (l *Log) RemoveBefore(next record.Offset) error {
 	}
 	l.mu.Unlock()
 	for i, p := range gone {
-		if err := l.removeFiles(p.info); err != nil {
+		// Remove one at a time. If a crash could bring back an older segment than one that stays removed,
+		// there would be a hole. The sync of an earlier call may have failed, so the first one syncs, too.
+		err := l.syncDir()
+		if err == nil {
+			l.dirDirty = true
+			err = l.removeFiles(p.info)
+		}
+		if err != nil {
 			// List the remaining segments again, so that the next call retries the oldest one first.
 			l.mu.Lock()
 			l.sealed = append(gone[i:n:n], l.sealed...)
 			l.mu.Unlock()
 			return err
 		}
-		// Remove one at a time. If a crash could bring back an older segment than one that stays removed,
-		// there would be a hole.
-		l.dirDirty = true
-		if err := l.syncDir(); err != nil {
-			return err
-		}
 	}
-	return nil
+	if n == 0 {
+		return nil
+	}
+	return l.syncDir()
 }
 
 // removeFiles removes a segment and any next generation of it. The caller syncs the directory.
