@@ -34,11 +34,9 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	case logio.TimeMaxTimestamp:
 		return p.findMax(ctx, o, iso)
 	}
-	// Search in offset order: the segments first, and the tails only if the segments have no match.
-	found, err := p.src.Find(ctx, o.LogStart, ts)
-	if err != nil {
-		return logio.FoundOffset{}, err
-	}
+	// Search the tails first. A new manifest moves records from there into segments at any moment, so
+	// the opposite order could miss them in both.
+	found := logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}
 	err = p.eachTail(func(c *chunk) bool { return found.Offset < 0 && c.maxTimestamp >= ts }, func(batches []record.Batch) error {
 		for _, b := range batches {
 			if found.Offset >= 0 {
@@ -53,6 +51,12 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	})
 	if err != nil {
 		return logio.FoundOffset{}, err
+	}
+	// The segments have the lower offsets, so their match comes first.
+	if first, err := p.src.Find(ctx, o.LogStart, ts); err != nil {
+		return logio.FoundOffset{}, err
+	} else if first.Offset >= 0 {
+		found = first
 	}
 	// The first match is not visible at this isolation level yet.
 	if found.Offset >= o.End(iso) {
@@ -76,7 +80,8 @@ func (p *Partition) findMax(ctx context.Context, o logio.Offsets, iso logio.Isol
 		return logio.FoundOffset{}, err
 	}
 	// Pass the best timestamp of the tails, so that segments with only older records are not read.
-	found, err := p.src.FindMax(ctx, o.LogStart, end, ms)
+	// The tails had all that follows the known segments, so the search needs no newer manifest.
+	found, err := p.src.FindMax(ctx, o.LogStart, min(end, p.src.End()), ms)
 	if err != nil {
 		return found, err
 	}

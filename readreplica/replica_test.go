@@ -368,3 +368,41 @@ func TestReplicaStopsAtAGap(t *testing.T) {
 		t.Fatalf("high watermark %d, %v, want 12", o.HighWatermark, err)
 	}
 }
+
+// A new manifest replaces the tail while a search by time reads an older segment. The search finds
+// the record in one of the two.
+func TestSearchFindsARecordThatLeavesTheTail(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	add := func(ms int64) {
+		var b record.Builder
+		b.Add(ms, nil, nil)
+		batch, err := b.Build(0)
+		must(t, err)
+		c.Logs[0].AppendBatch(batch)
+	}
+	// The search has to read the first segment, because of a deleted record.
+	add(9)
+	add(1)
+	c.Logs[0].Roll()
+	c.Step()
+	c.Logs[0].Trim(1)
+	add(5)
+	c.Step()
+	store := readOnly(c.Mem)
+	r := follow(t, c, store)
+	must(t, r.RunOnce(t.Context()))
+	p := r.Partition(c.Dir(0).ID)
+	store.Before = func(objstore.Call) {
+		store.Before = nil
+		c.Logs[0].Roll()
+		c.Step()
+		c.Step()
+		must(t, r.RunOnce(t.Context()))
+		if o, err := p.Offsets(); err != nil || o.Archived != 3 {
+			t.Fatalf("the replica has not taken the new manifest: %+v, %v", o, err)
+		}
+	}
+	if found, err := p.Find(t.Context(), 5, logio.ReadUncommitted); err != nil || found.Offset != 2 {
+		t.Errorf("the search returns %+v, %v", found, err)
+	}
+}

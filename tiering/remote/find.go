@@ -18,24 +18,27 @@ func none() logio.FoundOffset { return logio.FoundOffset{Offset: -1, Timestamp: 
 // Unix epoch), according to the newest manifest; offset -1 if there is none. The log may begin
 // later than the manifest says.
 func (p *Partition) Find(ctx context.Context, from record.Offset, ts int64) (logio.FoundOffset, error) {
-	found, err := p.find(ctx, from, ts)
+	m, err := p.known(ctx, 0)
+	if err != nil {
+		return none(), err
+	}
+	found, err := p.find(ctx, m, from, ts)
 	// The object may have been deleted, and newer ones added, since this manifest.
 	if errors.Is(err, objstore.ErrNotFound) || err == nil && found.Offset < 0 {
-		var news bool
-		if news, err = p.Refresh(ctx); err == nil && news {
-			found, err = p.find(ctx, from, ts)
+		if _, err := p.Refresh(ctx); err != nil {
+			return none(), err
+		}
+		// Another caller may have loaded the newer manifest. Without one, the first result stands.
+		if newest := p.Manifest(); newest != nil && newest != m {
+			found, err = p.find(ctx, newest, from, ts)
 		}
 	}
 	return found, storageError(err)
 }
 
-func (p *Partition) find(ctx context.Context, from record.Offset, ts int64) (logio.FoundOffset, error) {
-	m, err := p.known(ctx, 0)
-	if err != nil {
-		return none(), err
-	}
+func (p *Partition) find(ctx context.Context, m *manifest.Manifest, from record.Offset, ts int64) (found logio.FoundOffset, err error) {
 	from = max(from, m.Start())
-	found := none()
+	found = none()
 	err = p.walk(ctx, m, func(g manifest.Page) bool { return g.MaxTimestamp < ts }, func(e *manifest.Entry) (bool, error) {
 		if e.MaxTimestamp < ts || e.Next() <= from {
 			return true, nil

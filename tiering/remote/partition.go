@@ -113,11 +113,12 @@ func (p *Partition) known(ctx context.Context, o record.Offset) (*manifest.Manif
 	}
 	m := p.Manifest()
 	if m == nil || o >= m.End {
-		// If the reload fails, continue with the old manifest if there is one.
-		if _, err := p.Refresh(ctx); err != nil && m == nil {
+		// If the reload fails, the old manifest must not answer: it would put o outside the log. Another
+		// caller may have loaded a newer one meanwhile.
+		_, err := p.Refresh(ctx)
+		if m = p.Manifest(); err != nil && (m == nil || o >= m.End) {
 			return nil, err
 		}
-		m = p.Manifest()
 	}
 	if m == nil {
 		return &manifest.Manifest{MaxProducerID: -1}, nil

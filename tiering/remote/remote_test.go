@@ -378,3 +378,63 @@ func TestTailReaderLooksAgainAtOnce(t *testing.T) {
 		t.Fatalf("without a pause it reads %+v, want number 4", next)
 	}
 }
+
+// The bucket has more than the last manifest that was read, and does not answer. That is no reason
+// to tell a consumer that its offset is out of range: it would reset, and skip records.
+func TestOutageIsNotOutOfRange(t *testing.T) {
+	c := archived(t, 5)
+	var effect objstore.Effect
+	cache, _ := openCache(t, 1<<20)
+	p := open(c, &objstore.Fault{Store: c.Mem, Rule: func(objstore.Call) objstore.Effect { return effect }}, cache)
+	_, err := p.FindMax(t.Context(), 0, 15, 0)
+	must(t, err)
+	c.Fill(0, 5)
+	c.Logs[0].Roll()
+	c.Step()
+	effect.Err = objstore.ErrUnavailable
+	for _, offset := range []record.Offset{15, 18} {
+		if _, err := p.Read(t.Context(), logio.ReadRequest{Offset: offset, BytesMax: 1, MinOne: true}); !errors.Is(err, logio.ErrStorage) {
+			t.Errorf("a read at offset %d returns %v", offset, err)
+		}
+	}
+	if found, err := p.FindMax(t.Context(), 0, 30, 0); !errors.Is(err, logio.ErrStorage) {
+		t.Errorf("the search for the newest record returns %+v, %v", found, err)
+	}
+}
+
+// A segment that the newest manifest names is missing. A search must not answer that no record is
+// that new: the consumer would begin at the end.
+func TestSearchReportsAMissingSegment(t *testing.T) {
+	c := archived(t, 5)
+	cache, _ := openCache(t, 0)
+	p := open(c, c.Mem, cache)
+	_, err := p.Refresh(t.Context())
+	must(t, err)
+	must(t, c.Mem.Delete(t.Context(), p.Manifest().Entries[0].Key))
+	if found, err := p.Find(t.Context(), 0, 0); !errors.Is(err, logio.ErrStorage) {
+		t.Errorf("the search returns %+v, %v", found, err)
+	}
+}
+
+// A reader has fallen behind the deletions, and the oldest object that is left cannot be read. Next
+// returns that error, and not the one of the deleted object.
+func TestTailReaderReportsTheErrorOfTheOldestObject(t *testing.T) {
+	c := archivetest.NewCluster(t, 1)
+	for range 3 {
+		c.Fill(0, 1)
+		c.Step()
+	}
+	s := manifest.Series{Node: 1, Boot: 1}
+	r := remote.NewTailReader(&objstore.Fault{Store: c.Mem, Rule: func(call objstore.Call) (e objstore.Effect) {
+		if call.Key == c.Layout.Tail(s, 2) {
+			e.Err = objstore.ErrUnavailable
+		}
+		return e
+	}}, c.Layout, s, c.Now)
+	key, err := r.Listed(t.Context())
+	must(t, err)
+	must(t, c.Mem.Delete(t.Context(), key))
+	if _, err := r.Next(t.Context()); !errors.Is(err, objstore.ErrUnavailable) {
+		t.Errorf("Next returns %v", err)
+	}
+}

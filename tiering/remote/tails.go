@@ -66,8 +66,7 @@ func (r *TailReader) Next(ctx context.Context) (*manifest.Tail, error) {
 	if errors.Is(err, objstore.ErrNotFound) {
 		// The object is either not written yet or already deleted. silent distinguishes the two.
 		r.bad = 0
-		found, err := r.silent(ctx)
-		if err != nil || !found {
+		if found, err := r.silent(ctx); err != nil || !found {
 			return nil, err
 		}
 		// The next object was deleted before it was read, and there are newer ones. So this is not the end.
