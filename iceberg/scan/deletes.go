@@ -70,7 +70,7 @@ func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *de
 // readValues adds the rows of an equality delete file.
 func (r *partReader) readValues(ctx context.Context, f *entry, d *deleted) error {
 	ids := slices.Compact(slices.Sorted(slices.Values(f.EqualityFieldIDs())))
-	fields, err := r.t.withFields(nil, ids)
+	fields, err := r.t.keyFields(ids)
 	if err != nil {
 		return err
 	}
@@ -78,12 +78,8 @@ func (r *partReader) readValues(ctx context.Context, f *entry, d *deleted) error
 	if at < 0 {
 		at, d.values = len(d.values), append(d.values, &deletedValues{ids: ids, keys: map[string]struct{}{}})
 	}
-	// The file need not have the other fields of a struct.
-	for i := range fields {
-		fields[i] = onlyFields(fields[i], ids)
-	}
-	return r.project(ctx, f, fields, ids, func(b arrow.RecordBatch) error {
-		eachKey(b, fields, ids, func(_ int, key []byte) { d.values[at].keys[string(key)] = struct{}{} })
+	return r.project(ctx, f, [][]ice.NestedField{fields}, ids, func(b []arrow.RecordBatch) error {
+		eachKey(b[0], fields, ids, func(_ int, key []byte) { d.values[at].keys[string(key)] = struct{}{} })
 		return nil
 	})
 }
@@ -105,9 +101,9 @@ func (d *deleted) in(b arrow.RecordBatch, fields []ice.NestedField, position int
 	return gone
 }
 
-// withFields appends to fields the columns that contain the given field ids. It also searches
-// earlier schemas, because a delete still applies after its column was dropped.
-func (t *Table) withFields(fields []ice.NestedField, ids []int) ([]ice.NestedField, error) {
+// keyFields returns columns that have the fields with the ids, and no others. A delete still
+// applies after its field was dropped, so each field has the type of the last schema that had it.
+func (t *Table) keyFields(ids []int) (fields []ice.NestedField, _ error) {
 	if len(ids) == 0 {
 		return nil, fmt.Errorf("%w: its manifest lists no columns to compare", tablefile.ErrRefused)
 	}
@@ -115,18 +111,9 @@ func (t *Table) withFields(fields []ice.NestedField, ids []int) ([]ice.NestedFie
 	for _, id := range ids {
 		for i := len(schemas) - 1; i >= 0 && pathTo(fields, id) == nil; i-- {
 			columns := schemas[i].Fields()
-			path := pathTo(columns, id)
-			if path == nil {
-				continue
+			if path := pathTo(columns, id); path != nil {
+				fields = withPath(fields, columns, path)
 			}
-			found := columns[path[0]]
-			if slices.ContainsFunc(fields, func(f ice.NestedField) bool { return f.ID == found.ID }) {
-				break // the field was dropped from a struct that is read
-			}
-			if i < len(schemas)-1 { // another column may have its name
-				found.Name, found.Required = fmt.Sprintf("dropped %d", found.ID), false
-			}
-			fields = append(fields, found)
 		}
 		if pathTo(fields, id) == nil {
 			return nil, fmt.Errorf("%w: it compares the field with id %d, which is no primitive field of the table outside lists and maps",
@@ -134,6 +121,25 @@ func (t *Table) withFields(fields []ice.NestedField, ids []int) ([]ice.NestedFie
 		}
 	}
 	return fields, nil
+}
+
+// withPath adds the field at a path of columns to fields, with the structs around it.
+func withPath(fields, columns []ice.NestedField, path []int) []ice.NestedField {
+	from := columns[path[0]]
+	at := slices.IndexFunc(fields, func(f ice.NestedField) bool { return f.ID == from.ID })
+	if at < 0 {
+		// Fields of different schemas may have the same name, and a file may lack a dropped one.
+		f := from
+		f.Name, f.Required = fmt.Sprintf("field %d", f.ID), false
+		if len(path) > 1 {
+			f.Type = &ice.StructType{}
+		}
+		at, fields = len(fields), append(fields, f)
+	}
+	if inner, ok := fields[at].Type.(*ice.StructType); ok && len(path) > 1 {
+		inner.FieldList = withPath(inner.FieldList, from.Type.(*ice.StructType).FieldList, path[1:])
+	}
+	return fields
 }
 
 // pathTo returns the indexes that lead through structs to the primitive field with an id, or nil.
@@ -149,20 +155,6 @@ func pathTo(fields []ice.NestedField, id int) []int {
 		}
 	}
 	return nil
-}
-
-// onlyFields returns a field without the parts that lead to none of the ids.
-func onlyFields(f ice.NestedField, ids []int) ice.NestedField {
-	if inner, ok := f.Type.(*ice.StructType); ok {
-		pruned := &ice.StructType{}
-		for _, child := range inner.FieldList {
-			if slices.ContainsFunc(ids, func(id int) bool { return pathTo([]ice.NestedField{child}, id) != nil }) {
-				pruned.FieldList = append(pruned.FieldList, onlyFields(child, ids))
-			}
-		}
-		f.Type = pruned
-	}
-	return f
 }
 
 // eachKey calls fn with a key for each row of a batch. Two keys are equal if the fields with the

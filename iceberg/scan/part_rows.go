@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -81,20 +82,29 @@ type partReader struct {
 
 // readPart reads a part once.
 func (t *Table) readPart(ctx context.Context, p *Part, wanted []ice.NestedField, batchRows int, fn func(arrow.RecordBatch) error) (err error) {
-	// Equality deletes may need further columns. They follow the wanted ones.
-	fields, roles := slices.Clone(wanted), map[string]tablefile.Role{}
+	roles, compared := map[string]tablefile.Role{}, map[int]bool{}
 	for _, d := range p.deletes {
 		if d.ContentType() == ice.EntryContentEqDeletes {
 			roles[d.FilePath()] = tablefile.EqualityDeletes
-			if fields, err = t.withFields(fields, d.EqualityFieldIDs()); err != nil {
-				return fmt.Errorf("delete file %s: %w", d.FilePath(), err)
+			for _, id := range d.EqualityFieldIDs() {
+				compared[id] = true
 			}
 		} else if !d.vector() {
 			roles[d.FilePath()] = max(roles[d.FilePath()], tablefile.PositionDeletes)
 		}
 	}
+	// Equality deletes may compare fields that are not wanted, or that the table no longer has. So
+	// these get a batch of their own.
+	views := [][]ice.NestedField{wanted}
+	if len(compared) > 0 {
+		keys, err := t.keyFields(slices.Sorted(maps.Keys(compared)))
+		if err != nil {
+			return fmt.Errorf("one of its delete files: %w", err)
+		}
+		views = append(views, keys)
+	}
 	var fill reader
-	for _, f := range fields {
+	for _, f := range slices.Concat(views...) {
 		fill.addFill(f, false)
 	}
 	rows := tablefile.NewRows(ctx, tablefile.Plan{BatchRows: batchRows, FileRows: p.Count(), RowFill: fill.rowFill, ItemFill: fill.itemFill})
@@ -104,13 +114,11 @@ func (t *Table) readPart(ctx context.Context, p *Part, wanted []ice.NestedField,
 	if err != nil {
 		return err
 	}
-	position := int64(0)
-	return r.project(ctx, p, fields, nil, func(b arrow.RecordBatch) error {
-		gone := deleted.in(b, fields, position)
-		position += b.NumRows()
-		narrowed := array.NewRecordBatch(arrow.NewSchema(b.Schema().Fields()[:len(wanted)], nil), b.Columns()[:len(wanted)], b.NumRows())
-		defer narrowed.Release()
-		kept, err := Without(narrowed, gone)
+	position, last := int64(0), len(views)-1
+	return r.project(ctx, p, views, nil, func(b []arrow.RecordBatch) error {
+		gone := deleted.in(b[last], views[last], position)
+		position += b[0].NumRows()
+		kept, err := Without(b[0], gone)
 		if err != nil {
 			return err
 		}
@@ -119,10 +127,14 @@ func (t *Table) readPart(ctx context.Context, p *Part, wanted []ice.NestedField,
 	})
 }
 
-// project calls fn with the rows of a file, as the given columns of the table. The file must have
-// the fields with the ids in needed.
-func (r *partReader) project(ctx context.Context, f ice.DataFile, fields []ice.NestedField, needed []int, fn func(arrow.RecordBatch) error) error {
-	meta, requested := r.t.Metadata, ice.NewSchema(0, fields...)
+// project calls fn with the rows of a file: a batch for each view, which is a list of columns. The
+// file must have the fields with the ids in needed.
+func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.NestedField, needed []int, fn func([]arrow.RecordBatch) error) error {
+	meta, fields := r.t.Metadata, slices.Concat(views...)
+	var schemas []*ice.Schema
+	for _, view := range views {
+		schemas = append(schemas, ice.NewSchema(0, view...))
+	}
 	mapping := meta.NameMapping()
 	wanted := func(column arrow.Field) bool {
 		text, _ := column.Metadata.GetValue(icetable.ArrowParquetFieldIDKey)
@@ -146,12 +158,14 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, fields []ice.N
 				}
 			}
 		}
-		projected, err := icetable.ToRequestedSchema(ctx, requested, stored, b, icetable.SchemaOptions{TableProperties: meta.Properties()})
-		if err != nil {
-			return err
+		batches := make([]arrow.RecordBatch, len(schemas))
+		for i, requested := range schemas {
+			if batches[i], err = icetable.ToRequestedSchema(ctx, requested, stored, b, icetable.SchemaOptions{TableProperties: meta.Properties()}); err != nil {
+				return err
+			}
+			defer batches[i].Release()
 		}
-		defer projected.Release()
-		return fn(projected)
+		return fn(batches)
 	})
 }
 
