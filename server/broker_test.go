@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"tidewater/console/filter"
+	"tidewater/internal/devenv/run"
 	"tidewater/internal/disk"
 )
 
@@ -95,7 +96,14 @@ func TestPortOfAConnectionIsWaitedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	holder, err := net.Dial("tcp", l.Addr().String())
+	// Linux gives a port of its own choice to several connections at once, also to those of other
+	// tests. So this connection takes a port that Linux never chooses.
+	port, err := run.FreePorts(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}}
+	holder, err := dialer.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
