@@ -2,6 +2,8 @@ package console
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -11,9 +13,11 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/loop"
 	"tidewater/internal/topicconfig"
 )
 
@@ -219,6 +223,13 @@ func deleteTopic(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
 	return "/topics?done=deleted", nil
 }
 
+// A trim repeats its request after trimPause, up to trimAttempts times in all. That is longer than
+// an election takes, and half of pageTimeout.
+const (
+	trimPause    = 250 * time.Millisecond
+	trimAttempts = 40
+)
+
 // trimTopic deletes the records below an offset, in one partition or in all.
 func trimTopic(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
 	partition, partitionErr := formNumber(v.r.PostForm, "partition", 32)
@@ -238,13 +249,7 @@ func trimTopic(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
 			offsets.AddOffset(t.Name, n, before, -1)
 		}
 	}
-	results, err := adm.DeleteRecords(v.ctx, offsets)
-	done := 0
-	for _, r := range results.Sorted() {
-		if err = cmp.Or(err, r.Err); r.Err == nil {
-			done++
-		}
-	}
+	done, err := deleteRecords(v.ctx, adm.DeleteRecords, offsets)
 	if done > 0 {
 		v.changed("delete records", "topic", t.Name, "partition", partition, "before", before, "partitions", done)
 	}
@@ -253,4 +258,32 @@ func trimTopic(v *visit, adm *kadm.Client, t *cluster.Topic) (string, error) {
 		return "", &refusal{r.status, fmt.Sprintf("Records were deleted in %d of %s. %s", done, plural(int64(len(offsets[t.Name])), "partition"), r.text)}
 	}
 	return topicURL(t.Name, "partitions") + "?done=trimmed", nil
+}
+
+// deleteRecords deletes the records below the offsets with send, and returns the number of
+// partitions in which that worked. It waits for partitions that are between two leaders, which the
+// client does not do.
+func deleteRecords(
+	ctx context.Context, send func(context.Context, kadm.Offsets) (kadm.DeleteRecordsResponses, error), offsets kadm.Offsets,
+) (done int, err error) {
+	left := kadm.Offsets{}
+	offsets.Each(left.Add)
+	for attempt := 1; ; attempt++ {
+		results, err := send(ctx, left)
+		for _, r := range results.Sorted() {
+			if err = cmp.Or(err, r.Err); r.Err == nil {
+				// Never ask this partition again: the high watermark may have moved by then.
+				left.Delete(r.Topic, r.Partition)
+				done++
+			}
+		}
+		var failed *kadm.ShardErrors
+		if errors.As(err, &failed) && len(failed.Errs) > 0 {
+			err = failed.Errs[0].Err
+		}
+		leaderless := errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition)
+		if !leaderless || attempt == trimAttempts || loop.Sleep(ctx, trimPause) != nil {
+			return done, err
+		}
+	}
 }
