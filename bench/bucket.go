@@ -16,7 +16,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidewater/bench/history"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/s3"
 	"tidewater/internal/record"
 )
 
@@ -152,7 +154,7 @@ func (w *world) createForHistory(ctx context.Context, t *history.Topic) error {
 	if err = errors.Join(err, meta.Topics.Error()); err != nil {
 		return fmt.Errorf("look up topic %s: %w", t.Name, err)
 	}
-	t.Bucket, t.ID = filepath.Join(w.bucketDir, bucketName), record.TopicID(meta.Topics[t.Name].ID)
+	t.Bucket, t.ID = filepath.Join(w.bucketDir, s3.Bucket), record.TopicID(meta.Topics[t.Name].ID)
 	if t.ClusterID, err = record.ParseTopicID(meta.Cluster); err != nil { // both ids have the same form
 		return err
 	}
@@ -197,7 +199,7 @@ func (w *world) command(ctx context.Context, args ...string) (output []byte, pea
 
 // onBucket returns the flags for a data directory and the bucket.
 func (w *world) onBucket(dir string) []string {
-	return []string{"--data-dir", filepath.Join(w.dir, dir), "--bucket", w.bucketURL(), "--bucket-access-key", accessKey, "--bucket-secret-key", secretKey}
+	return append([]string{"--data-dir", filepath.Join(w.dir, dir)}, launch.BucketFlags(w.bucketURL())...)
 }
 
 // restoreTo restores the cluster into a new data directory. The results are those of command.

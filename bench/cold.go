@@ -8,7 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/s3"
 	"tidewater/internal/objstore"
 )
 
@@ -150,8 +152,8 @@ func getAll(ctx context.Context, s objstore.Store, o objstore.Info, size int64) 
 
 // openBucket returns the broker's own S3 client, with credentials that may only read.
 func (w *world) openBucket() (*objstore.S3, error) {
-	return objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.endpoint, Region: bucketRegion,
-		Bucket: bucketName, AccessKey: readOnlyAccessKey, SecretKey: readOnlySecretKey})
+	return objstore.OpenS3(objstore.Config{Endpoint: "http://" + w.endpoint, Region: s3.Region,
+		Bucket: s3.Bucket, AccessKey: launch.ReadOnlyKey, SecretKey: launch.SecretKey})
 }
 
 // segmentObjects lists a topic's segments under a prefix in the order of their keys, which is the

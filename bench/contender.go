@@ -17,6 +17,7 @@ import (
 
 	"tidewater/bench/generator"
 	"tidewater/bench/peer"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -77,12 +78,12 @@ const readyAfter = 2 * time.Minute
 // startTidewater runs `tidewater dev`, as a user would.
 func startTidewater(ctx context.Context, v *versus, w *world, nodes int) (*running, error) {
 	r := &running{pids: map[int32]int{}, data: []string{filepath.Join(w.dir, "data")}, drained: func(context.Context) error { return nil }}
-	args := []string{"dev", "--data-dir", r.data[0], "--s3-addr", w.ports.s3, "--kafka-addr", w.ports.kafka,
-		"--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog}
+	b := w.dev("data").With("--s3-addr", w.ports.s3)
 	if nodes > 1 {
-		args = append(args, "--nodes", strconv.Itoa(nodes), "--rpc-addr", w.ports.rpc)
+		b.RPC = w.ports.rpc
+		b = b.With("--nodes", strconv.Itoa(nodes))
 	}
-	p, err := w.start("tidewater", v.pinned(exec.Command(v.binary, args...)))
+	p, err := w.processes.Start("tidewater", v.pinned(exec.Command(v.binary, b.Args()...)))
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +151,7 @@ func startKafka(ctx context.Context, v *versus, w *world, nodes int, durable boo
 	r := &running{pids: map[int32]int{}, drained: func(context.Context) error { return nil }}
 	var last *run.Process
 	for _, n := range c.Nodes {
-		if last, err = w.start(fmt.Sprintf("kafka-%d", n.ID), v.pinned(v.kafka.Broker(n))); err != nil {
+		if last, err = w.processes.Start(fmt.Sprintf("kafka-%d", n.ID), v.pinned(v.kafka.Broker(n))); err != nil {
 			return nil, err
 		}
 		r.pids[int32(n.ID)] = last.PID()
@@ -176,29 +177,7 @@ func (r *running) kill() {
 
 // awaitBrokers waits until every broker lists all brokers in its metadata.
 func awaitBrokers(ctx context.Context, p *run.Process, brokers []string) error {
-	return p.Wait(ctx, readyAfter, "to serve", func() bool {
-		for _, addr := range brokers {
-			if !run.Listens(addr) || metadataBrokers(ctx, addr) != len(brokers) {
-				return false
-			}
-		}
-		return true
-	})
-}
-
-func metadataBrokers(ctx context.Context, addr string) int {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	k, err := kgo.NewClient(kgo.SeedBrokers(addr))
-	if err != nil {
-		return 0
-	}
-	defer k.Close()
-	meta, err := kadm.NewClient(k).BrokerMetadata(ctx)
-	if err != nil {
-		return 0 // the broker is not ready yet
-	}
-	return len(meta.Brokers)
+	return p.Wait(ctx, readyAfter, "to serve", func() bool { return launch.AllServe(ctx, brokers) })
 }
 
 // withTopic creates a topic, calls work and deletes the topic. Then it waits until the topic's

@@ -99,7 +99,7 @@ func (w *world) brokerOnSmallDisk(ctx context.Context) (string, error) {
 	}
 	const script = `mount -t tmpfs -o size="$1" tmpfs "$2" && shift 2 && exec "$@"`
 	args := []string{"--user", "--map-root-user", "--mount", "sh", "-c", script, "sh", strconv.Itoa(smallDiskBytes), dir, w.b.binary}
-	p, err := w.start("broker", exec.Command("unshare", append(args, w.brokerArgs("small/node")...)...))
+	p, err := w.processes.Start("broker", exec.Command("unshare", append(args, w.devOnBucket("small/node").Args()...)...))
 	if err == nil {
 		err = p.Ready(ctx, w.ports.admin, readyTimeout)
 	}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -27,7 +28,7 @@ type site struct {
 type drill struct {
 	w    *world
 	a, b *site
-	l    ledger
+	l    *promises
 }
 
 // failover runs the figure failover: the writes move from site a to b and back, under load. The
@@ -41,7 +42,7 @@ func failover(ctx context.Context, b *bench) (err error) {
 	if _, err := w.slowStore(ctx); err != nil {
 		return err
 	}
-	d := &drill{w: w, a: &site{name: "a", kafka: w.ports.kafka, admin: w.ports.admin},
+	d := &drill{w: w, l: newPromises(), a: &site{name: "a", kafka: w.ports.kafka, admin: w.ports.admin},
 		b: &site{name: "b", kafka: w.ports.replicaKafka, admin: w.ports.replicaAdmin}}
 	if err := d.start(ctx, d.a, "broker"); err != nil {
 		return err
@@ -68,20 +69,18 @@ func failover(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	r := newResult("failover", "%d promotes under load, source reachable, %d acked records", len(promote), a.acked)
+	r := newResult("failover", "%d promotes under load, source reachable, %d acked records", len(promote), a.Acked)
 	r.addSpread("promote to first ack", "s", promote).addSpread("old source to read replica", "s", standby)
-	r.addSpread("whole failback to first ack", "s", failback).add("lost", "records", float64(a.lost))
+	r.addSpread("whole failback to first ack", "s", failback).add("lost", "records", float64(a.Lost))
 	err = errors.Join(b.results.sample("failover", "promote", "s", promote), b.results.sample("failover", "failback", "s", failback), b.results.add(r))
 	return errors.Join(err, d.takeOver(ctx))
 }
 
 // start runs `tidewater broker` or `tidewater replica` on a site.
 func (d *drill) start(ctx context.Context, s *site, command string) (err error) {
-	args := []string{command, "--kafka-addr", s.kafka, "--admin-addr", s.admin, "--catalog-addr", ""}
-	if s.process, err = d.w.spawn("site-"+s.name, append(args, d.w.onBucket(s.name)...)...); err != nil {
-		return err
-	}
-	return s.process.Ready(ctx, s.admin, readyTimeout)
+	s.process, err = d.w.processes.StartBroker(ctx, "site-"+s.name, launch.Broker{Command: command, DataDir: filepath.Join(d.w.dir, s.name),
+		Kafka: s.kafka, Admin: s.admin, Flags: launch.BucketFlags(d.w.bucketURL())})
+	return err
 }
 
 // loadOn starts the load on a site, and lets it run for a while.
@@ -123,8 +122,8 @@ func (d *drill) move(ctx context.Context, from, to *site) (promote, standby floa
 		return 0, 0, err
 	}
 	a, err := d.l.check(ctx, to.kafka)
-	if err == nil && a.lost > 0 {
-		err = fmt.Errorf("site %s lacks %d of %d acked records, although its source was reachable", to.name, a.lost, a.acked)
+	if err == nil && a.Lost > 0 {
+		err = fmt.Errorf("site %s lacks %d of %d acked records, although its source was reachable", to.name, a.Lost, a.Acked)
 	}
 	if err != nil {
 		return 0, 0, err
@@ -160,17 +159,17 @@ func (d *drill) takeOver(ctx context.Context) error {
 	if err := errors.Join(d.failback(ctx, d.a), d.replay(ctx)); err != nil {
 		return err
 	}
-	d.l.forgetOffsets()
+	d.l.ForgetOffsets()
 	after, err := d.l.check(ctx, d.b.kafka)
 	if err != nil {
 		return err
 	}
 	r := newResult("failover", "one promote with --take-over, source killed under load").add("promote to first ack", "s", promote)
-	r.add("acks lost", "s", before.lostSeconds(killed)).add("lost", "records", float64(before.lost))
-	if err := d.w.b.results.add(r.add("after failback and replay", "records", float64(after.lost))); err != nil || after.lost == 0 {
+	r.add("acks lost", "s", before.LostSeconds(killed)).add("lost", "records", float64(before.Lost))
+	if err := d.w.b.results.add(r.add("after failback and replay", "records", float64(after.Lost))); err != nil || after.Lost == 0 {
 		return err
 	}
-	return fmt.Errorf("%d acked records are missing after the failback and its replay", after.lost)
+	return fmt.Errorf("%d acked records are missing after the failback and its replay", after.Lost)
 }
 
 // replay produces to site b what the last failback of site a has saved.

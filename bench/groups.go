@@ -45,12 +45,9 @@ func groupsOf(ctx context.Context, b *bench, protocol string) (err error) {
 		return err
 	}
 	defer w.close(&err)
-	p, err := w.spawn("broker", "broker", "--data-dir", w.dir+"/groups", "--kafka-addr", w.ports.kafka, "--admin-addr", w.ports.admin, "--catalog-addr", "",
-		"--kafka-properties", "group.consumer.min.heartbeat.interval.ms=500,group.consumer.heartbeat.interval.ms="+fmt.Sprint(groupsBeat.Milliseconds()))
+	p, err := w.processes.StartBroker(ctx, "broker", w.withoutBucket("groups").With(
+		"--kafka-properties", "group.consumer.min.heartbeat.interval.ms=500,group.consumer.heartbeat.interval.ms="+fmt.Sprint(groupsBeat.Milliseconds())))
 	if err != nil {
-		return err
-	}
-	if err := p.Ready(ctx, w.ports.admin, readyTimeout); err != nil {
 		return err
 	}
 	k, err := w.client()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -60,13 +61,9 @@ func lag(ctx context.Context, b *bench) (err error) {
 
 // replica starts the read replica and a consumer on it.
 func (w *world) replica(ctx context.Context) (*run.Process, *kgo.Client, error) {
-	p, err := w.spawn("replica", "replica", "--data-dir", filepath.Join(w.dir, "replica"), "--bucket", w.bucketURL(),
-		"--bucket-access-key", readOnlyAccessKey, "--bucket-secret-key", readOnlySecretKey,
-		"--kafka-addr", w.ports.replicaKafka, "--admin-addr", w.ports.replicaAdmin)
+	p, err := w.processes.StartBroker(ctx, "replica", launch.Broker{Command: "replica", DataDir: filepath.Join(w.dir, "replica"),
+		Kafka: w.ports.replicaKafka, Admin: w.ports.replicaAdmin, Flags: launch.BucketFlagsAs(w.bucketURL(), launch.ReadOnlyKey)})
 	if err != nil {
-		return nil, nil, err
-	}
-	if err := p.Ready(ctx, w.ports.replicaAdmin, readyTimeout); err != nil {
 		return nil, nil, err
 	}
 	k, err := kgo.NewClient(kgo.SeedBrokers(w.ports.replicaKafka), kgo.ConsumeTopics(lagTopic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))

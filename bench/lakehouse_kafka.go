@@ -18,6 +18,7 @@ import (
 	"tidewater/bench/generator"
 	"tidewater/bench/peer"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/s3"
 )
 
 const (
@@ -124,7 +125,7 @@ func (r *lakeRun) startConnect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p, err := r.w.start("connect", cmd)
+	p, err := r.w.processes.Start("connect", cmd)
 	if err != nil {
 		return err
 	}
@@ -162,7 +163,7 @@ func (r *lakeRun) sinkProperties(tasks int) []string {
 		"iceberg.catalog.type=rest",
 		"iceberg.catalog.uri=http://" + r.w.ports.catalog,
 		"iceberg.catalog.io-impl=org.apache.iceberg.aws.s3.S3FileIO",
-		"iceberg.catalog.client.region=" + bucketRegion,
+		"iceberg.catalog.client.region=" + s3.Region,
 		// Large fetches save CPU time in the broker and in the worker.
 		"consumer.override.fetch.min.bytes=1048576",
 	}

@@ -15,6 +15,7 @@ import (
 
 	"tidewater/bench/generator"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/s3"
 )
 
 const (
@@ -109,7 +110,7 @@ func (r *lakeRun) close(failed *error) {
 }
 
 func (r *lakeRun) storeDir() string  { return filepath.Join(r.w.dir, "bucket") }
-func (r *lakeRun) bucketDir() string { return filepath.Join(r.storeDir(), bucketName) }
+func (r *lakeRun) bucketDir() string { return filepath.Join(r.storeDir(), s3.Bucket) }
 
 // startStore starts the store and the relay. All later processes get the relay's address.
 func (r *lakeRun) startStore(ctx context.Context) (err error) {
@@ -149,11 +150,8 @@ func (r *lakeRun) linkStoreToMemory() error {
 // startDev starts `tidewater dev` on the store's bucket. It returns the URL of the registry.
 func (r *lakeRun) startDev(ctx context.Context, name string) (*run.Process, string, error) {
 	registry := r.w.ports.replicaAdmin // a free port, because this world has no read replica
-	p, err := r.w.spawn(name, append(r.w.brokerArgs(name), "--registry-addr", registry)...)
-	if err != nil {
-		return nil, "", err
-	}
-	return p, "http://" + registry, p.Ready(ctx, r.w.ports.admin, readyTimeout)
+	p, err := r.w.processes.StartBroker(ctx, name, r.w.devOnBucket(name).With("--registry-addr", registry))
+	return p, "http://" + registry, err
 }
 
 // startLakeBroker starts a Tidewater broker and creates the row's topic.

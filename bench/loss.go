@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
+	"tidewater/internal/devenv/launch"
+	"tidewater/internal/devenv/ledger"
 	"tidewater/internal/devenv/run"
 )
 
@@ -25,7 +26,7 @@ const (
 
 // lossRound is the result of one kill.
 type lossRound struct {
-	audit
+	ledger.Audit
 	lostSeconds, recoverSeconds float64
 	commits                     int
 	// unnamed counts the torn transactions that the restore did not report.
@@ -44,10 +45,10 @@ func loss(ctx context.Context, b *bench) error {
 			return fmt.Errorf("round %d: %w", i+1, err)
 		}
 		say("loss: round %d: %d of %d acked records lost (%.2f s), %d of %d transactions torn, recovered in %.1f s",
-			i+1, one.lost, one.acked, one.lostSeconds, len(one.torn), one.commits, one.recoverSeconds)
+			i+1, one.Lost, one.Acked, one.lostSeconds, len(one.Torn), one.commits, one.recoverSeconds)
 		lost, recovered = append(lost, one.lostSeconds), append(recovered, one.recoverSeconds)
-		records, commits, torn, unnamed = records+one.lost, commits+one.commits, torn+len(one.torn), unnamed+one.unnamed
-		tornRounds += min(1, len(one.torn))
+		records, commits, torn, unnamed = records+one.Lost, commits+one.commits, torn+len(one.Torn), unnamed+one.unnamed
+		tornRounds += min(1, len(one.Torn))
 	}
 	r := newResult("loss", "%d brokers killed under load %d times, %d committed transactions", lossBrokers, rounds, commits)
 	r.addSpread("acks lost", "s", lost).add("per kill", "records", float64(records)/float64(rounds)).addSpread("to recover", "s", recovered)
@@ -77,7 +78,7 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 	if err := createLedgerTopic(ctx, brokers); err != nil {
 		return out, err
 	}
-	l := &ledger{}
+	l := newPromises()
 	stop, err := l.load(ctx, brokers, lossTransactional)
 	if err != nil {
 		return out, err
@@ -109,12 +110,12 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 		return out, err
 	}
 	out.recoverSeconds = time.Since(begin).Seconds()
-	if out.audit, err = l.check(ctx, w.ports.kafka); err != nil {
+	if out.Audit, err = l.check(ctx, w.ports.kafka); err != nil {
 		return out, err
 	}
-	out.lostSeconds, out.commits = out.audit.lostSeconds(killed), l.commits
-	for _, t := range out.torn {
-		if !t.namedIn(report) {
+	out.lostSeconds, out.commits = out.Audit.LostSeconds(killed), l.Commits()
+	for _, t := range out.Torn {
+		if !namedIn(report, t) {
 			out.unnamed++
 		}
 	}
@@ -123,9 +124,9 @@ func loseCluster(ctx context.Context, b *bench, loadFor time.Duration) (out loss
 
 // namedIn reports whether the output of a restore has the producer for each partition that lacks a
 // record.
-func (t tornTransaction) namedIn(report []byte) bool {
-	return !slices.ContainsFunc(t.lacking, func(partition int32) bool {
-		return !bytes.Contains(report, fmt.Appendf(nil, "%s-%d: a committed transaction of producer %d may lack", ledgerTopic, partition, t.producerID))
+func namedIn(report []byte, t ledger.Torn) bool {
+	return !slices.ContainsFunc(t.Lacking, func(partition int32) bool {
+		return !bytes.Contains(report, fmt.Appendf(nil, "%s-%d: a committed transaction of producer %d may lack", ledgerTopic, partition, t.ProducerID))
 	})
 }
 
@@ -140,8 +141,8 @@ func (w *world) startCluster(ctx context.Context, n int) ([]*run.Process, []stri
 	var all []*run.Process
 	for i := range n {
 		name := fmt.Sprintf("node-%d", i+1)
-		p, err := w.spawn(name, append([]string{"broker", "--node-id", strconv.Itoa(i + 1), "--kafka-addr", kafka[i], "--admin-addr", admin[i],
-			"--catalog-addr", "", "--rpc-addr", rpc[i], "--seeds", strings.Join(rpc, ",")}, w.onBucket(name)...)...)
+		p, err := w.processes.Spawn(name, launch.Broker{Command: "broker", ID: i + 1, DataDir: filepath.Join(w.dir, name),
+			Kafka: kafka[i], Admin: admin[i], RPC: rpc[i], Seeds: rpc, Flags: launch.BucketFlags(w.bucketURL())})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -59,12 +59,7 @@ func manyTopics(ctx context.Context, b *bench) (err error) {
 
 // plain starts a broker without a bucket.
 func (w *world) plain(ctx context.Context) (*run.Process, error) {
-	p, err := w.spawn("broker", "broker", "--data-dir", w.dir+"/many", "--kafka-addr", w.ports.kafka,
-		"--admin-addr", w.ports.admin, "--catalog-addr", "")
-	if err != nil {
-		return nil, err
-	}
-	return p, p.Ready(ctx, w.ports.admin, readyTimeout)
+	return w.processes.StartBroker(ctx, "broker", w.withoutBucket("many"))
 }
 
 // makeMany creates the topic and measures the time until each partition has a leader.

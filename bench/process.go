@@ -3,9 +3,7 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -29,7 +28,7 @@ type world struct {
 	b         *bench
 	dir       string
 	ports     ports
-	processes run.Group
+	processes *launch.Launcher
 	// bucketDir has the files of the store. endpoint is the address at which brokers reach the store,
 	// and relay, if not nil, listens there.
 	bucketDir, endpoint string
@@ -46,7 +45,8 @@ func (b *bench) newWorld() (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &world{b: b, dir: dir, processes: run.Group{Dir: dir}}
+	w := &world{b: b, dir: dir, processes: launch.New(b.binary, dir, readyTimeout)}
+	w.processes.WorkDir = dir
 	all := []*string{&w.ports.s3, &w.ports.kafka, &w.ports.admin, &w.ports.catalog, &w.ports.rpc, &w.ports.replicaKafka, &w.ports.replicaAdmin}
 	first, err := run.FreePorts(portsEach * len(all))
 	if err != nil {
@@ -75,24 +75,9 @@ func (w *world) close(failed *error) {
 	*failed = errors.Join(*failed, os.RemoveAll(w.bucketDir), os.RemoveAll(w.dir))
 }
 
-// spawn starts the binary with its output in the world's directory.
-func (w *world) spawn(name string, args ...string) (*run.Process, error) {
-	return w.start(name, exec.Command(w.b.binary, args...))
-}
-
-// start starts a command with its output in the world's directory.
-func (w *world) start(name string, cmd *exec.Cmd) (*run.Process, error) {
-	cmd.Dir = w.dir
-	return w.processes.Start(name, cmd)
-}
-
 // store starts the development store as a separate process.
 func (w *world) store(ctx context.Context) (*run.Process, error) {
-	p, err := w.spawn("store", "s3", "--data-dir", w.bucketDir, "--addr", w.ports.s3)
-	if err != nil {
-		return nil, err
-	}
-	return p, p.Listening(ctx, w.ports.s3, readyTimeout)
+	return w.processes.StartStore(ctx, w.bucketDir, w.ports.s3)
 }
 
 // tiered starts a store, a broker on its bucket, and a client of that broker.
@@ -109,27 +94,29 @@ func (w *world) tiered(ctx context.Context, opts ...kgo.Opt) (store, node *run.P
 
 // broker runs `tidewater dev` on the store's bucket and waits until it serves.
 func (w *world) broker(ctx context.Context, dir string) (*run.Process, error) {
-	p, err := w.spawn("broker", w.brokerArgs(dir)...)
-	if err != nil {
-		return nil, err
-	}
-	return p, p.Ready(ctx, w.ports.admin, readyTimeout)
+	return w.processes.StartBroker(ctx, "broker", w.devOnBucket(dir))
 }
 
-func (w *world) brokerArgs(dir string) []string {
-	return []string{"dev", "--data-dir", filepath.Join(w.dir, dir), "--bucket", w.bucketURL(),
-		"--kafka-addr", w.ports.kafka, "--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog}
+// dev returns `tidewater dev` on the world's ports.
+func (w *world) dev(dir string) launch.Broker {
+	return launch.Broker{Command: "dev", DataDir: filepath.Join(w.dir, dir), Kafka: w.ports.kafka, Admin: w.ports.admin, Catalog: w.ports.catalog}
+}
+
+func (w *world) devOnBucket(dir string) launch.Broker {
+	return w.dev(dir).With("--bucket", w.bucketURL())
+}
+
+// withoutBucket returns `tidewater broker` on the world's ports.
+func (w *world) withoutBucket(dir string) launch.Broker {
+	return launch.Broker{Command: "broker", DataDir: filepath.Join(w.dir, dir), Kafka: w.ports.kafka, Admin: w.ports.admin}
 }
 
 // alone starts `tidewater dev` with the store in the same process as the broker.
 func (w *world) alone(dir string) (*run.Process, error) {
-	return w.spawn("broker", "dev", "--data-dir", filepath.Join(w.dir, dir), "--s3-addr", w.ports.s3,
-		"--kafka-addr", w.ports.kafka, "--admin-addr", w.ports.admin, "--catalog-addr", w.ports.catalog)
+	return w.processes.Spawn("broker", w.dev(dir).With("--s3-addr", w.ports.s3))
 }
 
-func (w *world) bucketURL() string {
-	return fmt.Sprintf("s3://%s?endpoint=http://%s&region=%s", bucketName, w.endpoint, bucketRegion)
-}
+func (w *world) bucketURL() string { return launch.BucketURL(w.endpoint, "") }
 
 func (w *world) client(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(w.ports.kafka), kgo.ClientID("bench")}, opts...)...)

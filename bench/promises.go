@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
@@ -13,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/ledger"
 	"tidewater/internal/devenv/run"
 )
 
@@ -29,70 +28,17 @@ const (
 	ledgerReadMax = time.Minute
 )
 
-// ledger produces numbered records and notes what clients were promised, so that a restored or
-// promoted cluster can be compared with it. It is safe for concurrent use.
-type ledger struct {
-	mu      sync.Mutex
-	entries []ledgerEntry // by number
-	commits int
-	failed  error // the first error of a producer
+// promises produces the records of a ledger, so that a restored or promoted cluster can be compared
+// with it. It is safe for concurrent use.
+type promises struct {
+	*ledger.Ledger
+
+	mu     sync.Mutex
+	failed error // the first error of a producer
 }
 
-// ledgerEntry is one record that was sent.
-type ledgerEntry struct {
-	// transaction is the number of the transaction's first record; -1 for a plain record.
-	transaction int
-	aborted     bool
-	// acked is when the record or its commit was acked; zero if it was not.
-	acked     time.Time
-	partition int32
-	offset    int64 // -1 until the record is acked
-}
-
-func ledgerValue(n int) []byte {
-	return bytes.Repeat(binary.BigEndian.AppendUint64(nil, uint64(n)), recordBytes/8)
-}
-
-// add returns count new records, which go to the partitions in turn.
-func (l *ledger) add(count int, transactional, aborted bool) []*kgo.Record {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	e := ledgerEntry{transaction: -1, aborted: aborted, offset: -1}
-	if transactional {
-		e.transaction = len(l.entries)
-	}
-	out := make([]*kgo.Record, count)
-	for i := range out {
-		n := len(l.entries)
-		e.partition = int32(n % ledgerPartitions)
-		l.entries = append(l.entries, e)
-		out[i] = &kgo.Record{Topic: ledgerTopic, Partition: e.partition, Value: ledgerValue(n)}
-	}
-	return out
-}
-
-// ack notes that a client may rely on records.
-func (l *ledger) ack(records ...*kgo.Record) {
-	now := time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, r := range records {
-		n := int(binary.BigEndian.Uint64(r.Value))
-		e := &l.entries[n]
-		e.acked, e.offset = now, r.Offset
-		if e.transaction == n {
-			l.commits++
-		}
-	}
-}
-
-// forgetOffsets allows records to be at other offsets than those of their acks, as after a replay.
-func (l *ledger) forgetOffsets() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for i := range l.entries {
-		l.entries[i].offset = -1
-	}
+func newPromises() *promises {
+	return &promises{Ledger: ledger.New(ledgerTopic, ledgerPartitions, recordBytes)}
 }
 
 func ledgerClient(brokers []string, opts ...kgo.Opt) (*kgo.Client, error) {
@@ -103,7 +49,7 @@ func ledgerClient(brokers []string, opts ...kgo.Opt) (*kgo.Client, error) {
 
 // load starts a plain producer and some transactional ones. It returns when the cluster has acked
 // records and commits. stop ends the producers without waiting for further acks.
-func (l *ledger) load(ctx context.Context, brokers []string, transactional int) (stop func(), err error) {
+func (l *promises) load(ctx context.Context, brokers []string, transactional int) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var clients []*kgo.Client
 	var producers sync.WaitGroup
@@ -138,13 +84,13 @@ func (l *ledger) load(ctx context.Context, brokers []string, transactional int) 
 }
 
 // err returns the first error of a producer. While the cluster is healthy, there must be none.
-func (l *ledger) err() error {
+func (l *promises) err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.failed
 }
 
-func (l *ledger) fail(ctx context.Context, err error) {
+func (l *promises) fail(ctx context.Context, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.failed == nil && ctx.Err() == nil {
@@ -152,25 +98,25 @@ func (l *ledger) fail(ctx context.Context, err error) {
 	}
 }
 
-func (l *ledger) producePlain(ctx context.Context, k *kgo.Client, started *atomic.Bool) {
+func (l *promises) producePlain(ctx context.Context, k *kgo.Client, started *atomic.Bool) {
 	for pause(ctx, ledgerEvery) == nil {
-		for _, r := range l.add(ledgerBurst, false, false) {
+		for _, r := range l.Add(ledgerBurst) {
 			k.Produce(ctx, r, func(r *kgo.Record, err error) {
 				if err != nil {
 					l.fail(ctx, err)
 					return
 				}
-				l.ack(r)
+				l.Ack(r)
 				started.Store(true)
 			})
 		}
 	}
 }
 
-func (l *ledger) produceTransactions(ctx context.Context, k *kgo.Client, started *atomic.Bool) {
+func (l *promises) produceTransactions(ctx context.Context, k *kgo.Client, started *atomic.Bool) {
 	for n := 1; pause(ctx, ledgerEvery) == nil; n++ {
 		abort := n%ledgerAbortEvery == 0
-		records := l.add(ledgerPartitions, true, abort)
+		records := l.AddTransaction(abort)
 		err := k.BeginTransaction()
 		if err == nil {
 			err = k.ProduceSync(ctx, records...).FirstErr()
@@ -183,14 +129,14 @@ func (l *ledger) produceTransactions(ctx context.Context, k *kgo.Client, started
 			return
 		}
 		if !abort {
-			l.ack(records...)
+			l.Ack(records...)
 			started.Store(true)
 		}
 	}
 }
 
 // produceOne waits until a new client gets an ack. The topic must have leaders for that.
-func (l *ledger) produceOne(ctx context.Context, broker string) error {
+func (l *promises) produceOne(ctx context.Context, broker string) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	k, err := ledgerClient([]string{broker})
@@ -200,11 +146,11 @@ func (l *ledger) produceOne(ctx context.Context, broker string) error {
 	defer k.Close()
 	// A client keeps retrying a record that may have arrived, even after ctx has ended.
 	defer context.AfterFunc(ctx, k.Close)()
-	records := l.add(ledgerPartitions, false, false)
+	records := l.Add(ledgerPartitions)
 	if err := k.ProduceSync(ctx, records...).FirstErr(); err != nil {
 		return fmt.Errorf("produce to %s: %w", broker, err)
 	}
-	l.ack(records...)
+	l.Ack(records...)
 	return nil
 }
 
@@ -245,93 +191,13 @@ func readCommitted(ctx context.Context, broker string) ([]*kgo.Record, error) {
 	return out, nil
 }
 
-// audit is what a cluster lacks of a ledger.
-type audit struct {
-	acked, lost int
-	// firstLost is the earliest ack of a lost record; zero if none is lost.
-	firstLost time.Time
-	// torn are the transactions of which readers get some records, but not all.
-	torn []tornTransaction
-}
-
-// tornTransaction names the partitions in which a transaction lacks its record.
-type tornTransaction struct {
-	producerID int64
-	lacking    []int32
-}
-
-// lostSeconds returns for how long before a failure acks are affected.
-func (a audit) lostSeconds(failure time.Time) float64 {
-	if a.lost == 0 {
-		return 0
-	}
-	return max(0, failure.Sub(a.firstLost).Seconds())
-}
-
 // check reads the topic from a broker and compares it with the ledger.
-func (l *ledger) check(ctx context.Context, broker string) (audit, error) {
+func (l *promises) check(ctx context.Context, broker string) (ledger.Audit, error) {
 	records, err := readCommitted(ctx, broker)
 	if err != nil {
-		return audit{}, err
+		return ledger.Audit{}, err
 	}
-	return l.compare(records)
-}
-
-// compare counts what records lacks. A changed, moved, doubled or aborted record is an error.
-func (l *ledger) compare(records []*kgo.Record) (a audit, _ error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	found := make([]*kgo.Record, len(l.entries))
-	for _, r := range records {
-		n := len(found)
-		if len(r.Value) == recordBytes {
-			n = int(min(binary.BigEndian.Uint64(r.Value), uint64(n)))
-		}
-		var fault string
-		switch {
-		case n == len(found) || !bytes.Equal(r.Value, ledgerValue(n)):
-			fault = "was never sent"
-		case found[n] != nil:
-			fault = "is doubled"
-		case l.entries[n].aborted:
-			fault = "belongs to an aborted transaction"
-		case r.Partition != l.entries[n].partition || l.entries[n].offset >= 0 && r.Offset != l.entries[n].offset:
-			fault = fmt.Sprintf("was acked at offset %d of partition %d", l.entries[n].offset, l.entries[n].partition)
-		default:
-			found[n] = r
-			continue
-		}
-		return a, fmt.Errorf("the record at offset %d of partition %d %s", r.Offset, r.Partition, fault)
-	}
-	for n, e := range l.entries {
-		if e.transaction == n {
-			if t := l.lacks(n, found); len(t.lacking) > 0 && len(t.lacking) < ledgerPartitions {
-				a.torn = append(a.torn, t)
-			}
-		}
-		if e.acked.IsZero() {
-			continue
-		}
-		if a.acked++; found[n] != nil {
-			continue
-		}
-		if a.lost++; a.lost == 1 || e.acked.Before(a.firstLost) {
-			a.firstLost = e.acked
-		}
-	}
-	return a, nil
-}
-
-// lacks returns what is missing of the transaction that begins with record first.
-func (l *ledger) lacks(first int, found []*kgo.Record) (t tornTransaction) {
-	for n := first; n < first+ledgerPartitions; n++ {
-		if found[n] == nil {
-			t.lacking = append(t.lacking, l.entries[n].partition)
-		} else {
-			t.producerID = found[n].ProducerID
-		}
-	}
-	return t
+	return l.Compare(records, time.Now())
 }
 
 // createLedgerTopic creates the topic with as many replicas as there are brokers.

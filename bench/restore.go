@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -26,7 +27,7 @@ func (w *world) restore(ctx context.Context, p *run.Process) error {
 	}
 	begin := time.Now()
 	out, err := exec.CommandContext(ctx, w.b.binary, "restore", "--take-over", "--data-dir", filepath.Join(w.dir, "restored"), "--bucket", w.bucketURL(),
-		"--bucket-access-key", accessKey, "--bucket-secret-key", secretKey).Output()
+		"--bucket-access-key", launch.AccessKey, "--bucket-secret-key", launch.SecretKey).Output()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
 		err = fmt.Errorf("tidewater restore: %s", exit.Stderr)

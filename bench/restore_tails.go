@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/s3"
 )
 
 // liveTails is a little less than the 1,000 tail objects that a broker keeps before it seals the
@@ -26,7 +27,7 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	w.limitStore(false)
-	l := &ledger{}
+	l := newPromises()
 	objects, stored, err := w.leaveTails(ctx, l, b.scaled(liveTails))
 	if err != nil {
 		return err
@@ -51,8 +52,8 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 	}
 	took := time.Since(begin)
 	a, err := l.check(ctx, w.ports.kafka)
-	if err == nil && a.lost > 0 && a.firstLost.Before(stored) {
-		err = fmt.Errorf("the restore lacks %d of %d acked records, among them some that were in the bucket", a.lost, a.acked)
+	if err == nil && a.Lost > 0 && a.FirstLost.Before(stored) {
+		err = fmt.Errorf("the restore lacks %d of %d acked records, among them some that were in the bucket", a.Lost, a.Acked)
 	}
 	if err != nil {
 		return err
@@ -62,8 +63,8 @@ func restoreTails(ctx context.Context, b *bench) (err error) {
 
 // leaveTails runs a broker under load until it has written at least n tail objects, and kills it.
 // It returns their number, and a time before which all acked records are in the bucket.
-func (w *world) leaveTails(ctx context.Context, l *ledger, n int) (objects int, stored time.Time, err error) {
-	p, err := w.spawn("broker", append(w.brokerArgs("node"), "--tail-every", "100ms")...)
+func (w *world) leaveTails(ctx context.Context, l *promises, n int) (objects int, stored time.Time, err error) {
+	p, err := w.processes.Spawn("broker", w.devOnBucket("node").With("--tail-every", "100ms"))
 	if err != nil {
 		return 0, stored, err
 	}
@@ -74,7 +75,7 @@ func (w *world) leaveTails(ctx context.Context, l *ledger, n int) (objects int, 
 	}
 	await := func(n int) error {
 		return run.Wait(ctx, commandMax, fmt.Sprintf("%d tail objects", n), func() (bool, error) {
-			files, err := filepath.Glob(filepath.Join(w.bucketDir, bucketName, "*", "*", "*", "tail", "*", "0*"))
+			files, err := filepath.Glob(filepath.Join(w.bucketDir, s3.Bucket, "*", "*", "*", "tail", "*", "0*"))
 			objects = len(files)
 			return objects >= n, errors.Join(err, l.err())
 		})

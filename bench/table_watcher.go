@@ -18,6 +18,7 @@ import (
 
 	"tidewater/bench/generator"
 	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/s3"
 )
 
 const (
@@ -108,7 +109,7 @@ func (t *tableWatcher) rowsAt(pointer []byte) (int64, error) {
 	if err := json.Unmarshal(line, &p); err != nil || p.Metadata == "" {
 		return 0, err
 	}
-	text, err := os.ReadFile(filepath.Join(t.bucketDir, strings.TrimPrefix(p.Metadata, "s3://"+bucketName)))
+	text, err := os.ReadFile(filepath.Join(t.bucketDir, strings.TrimPrefix(p.Metadata, "s3://"+s3.Bucket)))
 	if err != nil {
 		return 0, err
 	}

@@ -15,16 +15,6 @@ import (
 	"tidewater/internal/record"
 )
 
-// The development store's bucket and its two credentials.
-const (
-	bucketName        = "tidewater"
-	bucketRegion      = "us-east-1"
-	accessKey         = "tidewater"
-	secretKey         = "tidewater"
-	readOnlyAccessKey = "tidewater-readonly"
-	readOnlySecretKey = "tidewater"
-)
-
 // createTopic creates a topic. props alternates config names and values.
 func createTopic(ctx context.Context, k *kgo.Client, topic string, partitions int32, props ...string) error {
 	configs := map[string]*string{}

@@ -20,6 +20,7 @@ import (
 	"syscall"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -37,9 +38,8 @@ func main() {
 
 // demo is the world that the steps share.
 type demo struct {
-	binary    string
 	dir       string
-	processes run.Group
+	processes *launch.Launcher
 	broker    *run.Process // the newest
 	replica   *run.Process
 	ports     ports
@@ -62,7 +62,7 @@ func play(ctx context.Context, binary string, keep bool) error {
 	if err != nil {
 		return err
 	}
-	d := &demo{binary: binary, dir: dir, processes: run.Group{Dir: dir}}
+	d := &demo{dir: dir, processes: launch.New(binary, dir, readyTimeout)}
 	if d.ports, err = freePorts(); err != nil {
 		return err
 	}

@@ -22,14 +22,9 @@ const (
 	logLines = 15
 )
 
-// spawn starts the binary with output to a file in the demo's directory.
-func (d *demo) spawn(name string, args ...string) (*run.Process, error) {
-	return d.processes.Start(name, exec.Command(d.binary, args...))
-}
-
 // cli runs a tidewater command to its end and returns what it printed.
 func (d *demo) cli(ctx context.Context, args ...string) (string, error) {
-	out, err := exec.CommandContext(ctx, d.binary, args...).Output()
+	out, err := exec.CommandContext(ctx, d.processes.Binary, args...).Output()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
 		return string(out), fmt.Errorf("tidewater %s: %s", strings.Join(args, " "), strings.TrimSpace(string(exit.Stderr)))

@@ -9,6 +9,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -20,7 +21,7 @@ const archiveTimeout = 90 * time.Second
 // store opens the bucket as anybody with read-only credentials could.
 func (d *demo) store() (*minio.Client, error) {
 	return minio.New(d.ports.s3, &minio.Options{
-		Creds: credentials.NewStaticV4(readOnlyAccessKey, readOnlySecretKey, ""), Region: "us-east-1",
+		Creds: credentials.NewStaticV4(launch.ReadOnlyKey, launch.SecretKey, ""), Region: "us-east-1",
 	})
 }
 

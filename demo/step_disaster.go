@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/demo/flights"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/record"
 )
 
@@ -36,7 +37,7 @@ func disaster(ctx context.Context, d *demo) error {
 	}
 	say("kill -9 with %d more records acked; data directory deleted", acks.count())
 	out, err := d.cli(ctx, "restore", "--take-over", "--data-dir", filepath.Join(d.dir, "node2"), "--bucket", d.bucketURL(),
-		"--bucket-access-key", accessKey, "--bucket-secret-key", secretKey)
+		"--bucket-access-key", launch.AccessKey, "--bucket-secret-key", launch.SecretKey)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/demo/flights"
+	"tidewater/internal/devenv/launch"
 )
 
 // beforePromote is how many flights the source acks right before the promote.
@@ -22,8 +23,8 @@ func promote(ctx context.Context, d *demo) error {
 	if err := d.replica.Stop(syscall.SIGTERM, stopTimeout); err != nil {
 		return err
 	}
-	if err := d.startReplica(ctx, accessKey, secretKey, "--catalog-addr", d.ports.replicaCatalog,
-		"--catalog-access-key", accessKey, "--catalog-secret-key", secretKey); err != nil {
+	if err := d.startReplica(ctx, launch.AccessKey, d.ports.replicaCatalog,
+		"--catalog-access-key", launch.AccessKey, "--catalog-secret-key", launch.SecretKey); err != nil {
 		return err
 	}
 	say("the replica runs with a key that may write")
@@ -45,7 +46,7 @@ func promote(ctx context.Context, d *demo) error {
 	}
 	say("%d more records acked by the source, and at once: tidewater replica promote", len(batch))
 	at := time.Now()
-	out, err := exec.CommandContext(ctx, d.binary, "replica", "promote", "--admin", d.ports.replicaAdmin).CombinedOutput()
+	out, err := exec.CommandContext(ctx, d.processes.Binary, "replica", "promote", "--admin", d.ports.replicaAdmin).CombinedOutput()
 	took := time.Since(at)
 	for line := range strings.Lines(string(out)) {
 		say("  %s", strings.TrimSpace(line))

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/fetch"
 	"tidewater/internal/record"
 )
@@ -21,7 +22,7 @@ const followTimeout = 90 * time.Second
 
 // replica starts a second broker that knows only the bucket, and may not write it.
 func replica(ctx context.Context, d *demo) error {
-	if err := d.startReplica(ctx, readOnlyAccessKey, readOnlySecretKey); err != nil {
+	if err := d.startReplica(ctx, launch.ReadOnlyKey, ""); err != nil {
 		return err
 	}
 	if err := d.consumeReplica(ctx); err != nil {
@@ -48,14 +49,13 @@ func replica(ctx context.Context, d *demo) error {
 	return d.replicaCannotWrite(ctx)
 }
 
-// startReplica runs `tidewater replica` with a key of the bucket.
-func (d *demo) startReplica(ctx context.Context, key, secret string, more ...string) (err error) {
-	args := []string{"replica", "--data-dir", filepath.Join(d.dir, "replica"), "--bucket", d.bucketURL(), "--bucket-access-key", key,
-		"--bucket-secret-key", secret, "--kafka-addr", d.ports.replicaKafka, "--admin-addr", d.ports.replicaAdmin}
-	if d.replica, err = d.spawn("replica", append(args, more...)...); err != nil {
-		return err
-	}
-	return d.replica.Ready(ctx, d.ports.replicaAdmin, readyTimeout)
+// startReplica runs `tidewater replica` with a key of the bucket. It serves the catalog on that
+// address once it is promoted.
+func (d *demo) startReplica(ctx context.Context, key, catalog string, more ...string) (err error) {
+	b := launch.Broker{Command: "replica", DataDir: filepath.Join(d.dir, "replica"), Kafka: d.ports.replicaKafka, Admin: d.ports.replicaAdmin,
+		Catalog: catalog, Flags: launch.BucketFlagsAs(d.bucketURL(), key)}
+	d.replica, err = d.processes.StartBroker(ctx, "replica", b.With(more...))
+	return err
 }
 
 // refusedProduce shows the error that a producer receives, including the message that most clients

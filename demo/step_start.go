@@ -5,27 +5,16 @@ import (
 	"fmt"
 	"path/filepath"
 	"time"
+
+	"tidewater/internal/devenv/launch"
 )
 
-const (
-	accessKey         = "tidewater"
-	secretKey         = "tidewater"
-	readOnlyAccessKey = "tidewater-readonly"
-	readOnlySecretKey = "tidewater"
-)
-
-func (d *demo) bucketURL() string {
-	return fmt.Sprintf("s3://tidewater?endpoint=http://%s&region=us-east-1", d.ports.s3)
-}
+func (d *demo) bucketURL() string { return launch.BucketURL(d.ports.s3, "") }
 
 // start brings up the store as a process of its own (the bucket is somebody
 // else's machine: it survives everything below), then the broker on it.
 func start(ctx context.Context, d *demo) error {
-	p, err := d.spawn("store", "s3", "--data-dir", filepath.Join(d.dir, "bucket"), "--addr", d.ports.s3)
-	if err != nil {
-		return err
-	}
-	if err := p.Listening(ctx, d.ports.s3, readyTimeout); err != nil {
+	if _, err := d.processes.StartStore(ctx, filepath.Join(d.dir, "bucket"), d.ports.s3); err != nil {
 		return err
 	}
 	say("development store   http://%s  (a process of its own)", d.ports.s3)
@@ -41,12 +30,9 @@ func start(ctx context.Context, d *demo) error {
 
 // startBroker runs `tidewater dev` on a data directory of the given name.
 func (d *demo) startBroker(ctx context.Context, name string) (err error) {
-	d.broker, err = d.spawn(name, "dev", "--data-dir", filepath.Join(d.dir, name),
-		"--bucket", d.bucketURL(), "--kafka-addr", d.ports.kafka, "--admin-addr", d.ports.admin, "--catalog-addr", d.ports.catalog)
-	if err != nil {
-		return err
-	}
-	return d.broker.Ready(ctx, d.ports.admin, readyTimeout)
+	d.broker, err = d.processes.StartBroker(ctx, name, launch.Broker{Command: "dev", DataDir: filepath.Join(d.dir, name),
+		Kafka: d.ports.kafka, Admin: d.ports.admin, Catalog: d.ports.catalog, Flags: []string{"--bucket", d.bucketURL()}})
+	return err
 }
 
 // hints prints what to paste to go on by hand.
@@ -81,5 +67,5 @@ func (d *demo) engineHints() {
               --conf spark.sql.catalog.tidewater.type=rest
               --conf spark.sql.catalog.tidewater.uri=http://%[1]s
               --conf spark.sql.catalog.tidewater.io-impl=org.apache.iceberg.aws.s3.S3FileIO
-`, d.ports.catalog, d.ports.s3, readOnlyAccessKey, readOnlySecretKey)
+`, d.ports.catalog, d.ports.s3, launch.ReadOnlyKey, launch.SecretKey)
 }

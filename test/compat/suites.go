@@ -130,7 +130,7 @@ func saramaEnvironment(ctx context.Context, w *world) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := w.spawn("toxiproxy", exec.Command(filepath.Join(w.tools, "toxiproxy", "server"),
+	if _, err := w.processes.Start("toxiproxy", exec.Command(filepath.Join(w.tools, "toxiproxy", "server"),
 		"-host", "127.0.0.1", "-port", strconv.Itoa(at))); err != nil {
 		return nil, err
 	}

@@ -5,17 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"tidewater/bench/peer"
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -28,7 +25,7 @@ type world struct {
 	// brokers is where they listen, advertised what they tell clients.
 	brokers, advertised []string
 	second              *world // another cluster, if the suite wants one
-	processes           run.Group
+	processes           *launch.Launcher
 }
 
 // contender is a kind of cluster.
@@ -50,7 +47,8 @@ func newWorld(r *plan, s suite, kind contender) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &world{binary: r.binary, tools: r.tools, dir: dir, nodes: kind.nodes, settings: s.settings, processes: run.Group{Dir: dir}}
+	w := &world{binary: r.binary, tools: r.tools, dir: dir, nodes: kind.nodes, settings: s.settings, processes: launch.New(r.binary, dir, readyMax)}
+	w.processes.WorkDir = dir
 	first, err := run.FreePorts(kind.nodes)
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
@@ -64,12 +62,6 @@ func newWorld(r *plan, s suite, kind contender) (*world, error) {
 		w.advertised = append(w.advertised, run.Loopback(told+i))
 	}
 	return w, nil
-}
-
-// spawn starts a process that close ends.
-func (w *world) spawn(name string, cmd *exec.Cmd) (*run.Process, error) {
-	cmd.Dir = w.dir
-	return w.processes.Start(name, cmd)
 }
 
 // endMax limits the end of a process.
@@ -89,16 +81,16 @@ func startTidewater(ctx context.Context, w *world) error {
 	if err != nil {
 		return err
 	}
-	args := []string{"dev", "--nodes", strconv.Itoa(w.nodes), "--data-dir", filepath.Join(w.dir, "data"),
-		"--kafka-addr", w.brokers[0], "--kafka-advertised", w.advertised[0], "--s3-addr", run.Loopback(others),
-		"--admin-addr", run.Loopback(others + 1), "--catalog-addr", run.Loopback(others + 1 + w.nodes)}
+	b := launch.Broker{Command: "dev", DataDir: filepath.Join(w.dir, "data"),
+		Kafka: w.brokers[0], Admin: run.Loopback(others + 1), Catalog: run.Loopback(others + 1 + w.nodes),
+		Flags: []string{"--nodes", strconv.Itoa(w.nodes), "--kafka-advertised", w.advertised[0], "--s3-addr", run.Loopback(others)}}
 	for _, s := range w.settings {
-		args = append(args, s.tidewater)
+		b = b.With(s.tidewater)
 	}
 	if w.nodes > 1 {
-		args = append(args, "--rpc-addr", run.Loopback(others+1+2*w.nodes))
+		b.RPC = run.Loopback(others + 1 + 2*w.nodes)
 	}
-	if _, err := w.spawn("tidewater", exec.Command(w.binary, args...)); err != nil {
+	if _, err := w.processes.Spawn("tidewater", b); err != nil {
 		return err
 	}
 	return w.ready(ctx)
@@ -125,7 +117,7 @@ func startKafka(ctx context.Context, w *world) error {
 		if err := k.Prepare(c, n); err != nil {
 			return err
 		}
-		if _, err := w.spawn(fmt.Sprintf("kafka-%d", n.ID), k.Broker(n)); err != nil {
+		if _, err := w.processes.Start(fmt.Sprintf("kafka-%d", n.ID), k.Broker(n)); err != nil {
 			return err
 		}
 	}
@@ -146,33 +138,12 @@ func (w *world) ready(ctx context.Context) error {
 				return false, fmt.Errorf("%s has ended", p.Name)
 			}
 		}
-		for _, addr := range w.brokers {
-			if knows(ctx, addr) < w.nodes {
-				return false, nil
-			}
-		}
-		return true, nil
+		return launch.AllServe(ctx, w.brokers), nil
 	})
 	if err != nil {
 		w.processes.PrintLogs(os.Stderr, logLines)
 	}
 	return err
-}
-
-// knows asks a broker how many there are.
-func knows(ctx context.Context, addr string) int {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	k, err := kgo.NewClient(kgo.SeedBrokers(addr))
-	if err != nil {
-		return 0
-	}
-	defer k.Close()
-	meta, err := kadm.NewClient(k).BrokerMetadata(ctx)
-	if err != nil {
-		return 0 // not yet
-	}
-	return len(meta.Brokers)
 }
 
 func (w *world) list() string { return strings.Join(w.advertised, ",") }

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -67,23 +67,22 @@ func (c *cluster) prepare(ctx context.Context) {
 func newCluster(net *network, binary, dir string, nodes int) *cluster {
 	c := &cluster{net: net, binary: binary, dir: dir}
 	c.store = &process{name: "store", host: storeHost, log: filepath.Join(dir, "store.log"),
-		args: []string{binary, "s3", "--data-dir", filepath.Join(dir, "bucket"), "--addr", at(storeHost, storePort)}}
+		args: append([]string{binary}, launch.StoreArgs(filepath.Join(dir, "bucket"), at(storeHost, storePort))...)}
 	var seeds []string
 	for id := 1; id <= nodes; id++ {
 		seeds = append(seeds, at(brokerHost(id), rpcPort))
 	}
 	for id := 1; id <= nodes; id++ {
 		h := brokerHost(id)
-		args := []string{binary, "broker", "--node-id", fmt.Sprint(id), "--data-dir", c.dataDir(id),
-			"--kafka-addr", at(h, kafkaPort), "--admin-addr", at(h, adminPort), "--catalog-addr", at(h, catalogPort),
-			"--bucket", fmt.Sprintf("s3://%s?endpoint=http://%s&region=us-east-1", bucketName, at(storeHost, storePort)),
-			"--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater",
-			"--catalog-access-key", "tidewater", "--catalog-secret-key", "tidewater",
-			"--group-initial-delay", "200ms", "--memory", fmt.Sprint(256 << 20), "--admin-token-file", c.tokenFile()}
+		b := launch.Broker{Command: "broker", ID: id, DataDir: c.dataDir(id), Kafka: at(h, kafkaPort), Admin: at(h, adminPort), Catalog: at(h, catalogPort),
+			Flags: launch.BucketFlags(launch.BucketURL(at(storeHost, storePort), ""))}
+		b = b.With("--catalog-access-key", launch.AccessKey, "--catalog-secret-key", launch.SecretKey,
+			"--group-initial-delay", "200ms", "--memory", fmt.Sprint(256<<20), "--admin-token-file", c.tokenFile())
 		if nodes > 1 {
-			args = append(args, "--rpc-addr", at(h, rpcPort), "--seeds", strings.Join(seeds, ","), "--rack", fmt.Sprintf("rack-%d", id))
+			b.RPC, b.Seeds = at(h, rpcPort), seeds
+			b = b.With("--rack", fmt.Sprintf("rack-%d", id))
 		}
-		c.brokers = append(c.brokers, &process{name: fmt.Sprintf("broker %d", id), host: h, args: args,
+		c.brokers = append(c.brokers, &process{name: fmt.Sprintf("broker %d", id), host: h, args: append([]string{binary}, b.Args()...),
 			log: filepath.Join(dir, fmt.Sprintf("broker-%d.log", id))})
 	}
 	return c

@@ -23,7 +23,7 @@ import (
 	"syscall"
 	"time"
 
-	"tidewater/internal/devenv/run"
+	"tidewater/internal/devenv/launch"
 )
 
 // limit bounds each wait. It is far longer than any step takes.
@@ -51,11 +51,14 @@ func main() {
 
 // play runs a scenario. It keeps the directory with logs and data if that fails.
 func play(binary string, seed uint64, scenario func(*drill) error) (err error) {
+	if binary, err = filepath.Abs(binary); err != nil {
+		return err
+	}
 	dir, err := os.MkdirTemp("", "tidewater-failover-")
 	if err != nil {
 		return err
 	}
-	d := &drill{programs: &run.Group{Dir: dir}, rng: rand.New(rand.NewPCG(seed, 0)), ledger: newLedger()}
+	d := &drill{programs: launch.New(binary, dir, limit), rng: rand.New(rand.NewPCG(seed, 0)), ledger: newRecords()}
 	defer func() {
 		_ = d.programs.Stop(syscall.SIGKILL, limit) // killed programs report an error
 		if err != nil {
@@ -64,8 +67,5 @@ func play(binary string, seed uint64, scenario func(*drill) error) (err error) {
 			err = os.RemoveAll(dir)
 		}
 	}()
-	if d.binary, err = filepath.Abs(binary); err != nil {
-		return err
-	}
 	return scenario(d)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 	"tidewater/internal/objstore"
 )
@@ -79,7 +80,7 @@ func (d *drill) moves(ctx context.Context, first, rounds int) error {
 			return fmt.Errorf("round %d: %w", n+1, err)
 		}
 	}
-	fmt.Printf("%d bucket moves, unmounts and mounts, %d records acked, none lost or doubled; log and table agree\n", rounds, d.ledger.count())
+	fmt.Printf("%d bucket moves, unmounts and mounts, %d records acked, none lost or doubled; log and table agree\n", rounds, d.ledger.Acked())
 	return nil
 }
 
@@ -121,7 +122,7 @@ func (d *drill) moveRound(ctx context.Context, f moveFault, prefix string) error
 // moveBucket moves both clusters, and then follows the docs until the old bucket is gone.
 func (d *drill) moveBucket(ctx context.Context, f moveFault, prefix string) error {
 	args := append([]string{"bucket", "move", "--all-clusters", "--to", d.bucketURL(prefix)}, d.bucket()...)
-	acked := d.ledger.count()
+	acked := d.ledger.Acked()
 	out, outcome, err := d.interrupt(ctx, f, d.writable, d.rng.IntN(brokersPerSite), f.stage, stageKillMax, args)
 	if err != nil {
 		return err
@@ -143,7 +144,7 @@ func (d *drill) moveBucket(ctx context.Context, f moveFault, prefix string) erro
 		return fmt.Errorf("the move does not name the new bucket: %s", out)
 	}
 	fmt.Printf("  move:    %s in %q; %s; %d records acked meanwhile\n", outcome, f.stage,
-		strings.Replace(lines[result], d.bucketURL(prefix), prefix, 1), d.ledger.count()-acked)
+		strings.Replace(lines[result], d.bucketURL(prefix), prefix, 1), d.ledger.Acked()-acked)
 	// Brokers follow without a restart.
 	if err := d.checkTopic(ctx); err != nil {
 		return fmt.Errorf("after the switch: %w", err)
@@ -167,7 +168,7 @@ func (d *drill) emptyBucket(ctx context.Context, prefix string) error {
 	if err != nil {
 		return err
 	}
-	cfg.AccessKey, cfg.SecretKey = storeKey, storeKey
+	cfg.AccessKey, cfg.SecretKey = launch.AccessKey, launch.SecretKey
 	store, err := objstore.Open(cfg)
 	if err != nil {
 		return err
@@ -263,8 +264,8 @@ func (d *drill) interrupt(ctx context.Context, f moveFault, s site, chosen int, 
 // checkTopic waits for more acks. Then the log must have each acked record once, and the table must
 // catch up with these records and match the log.
 func (d *drill) checkTopic(ctx context.Context) error {
-	goal := d.ledger.count() + moreAcks
-	if err := run.Wait(ctx, limit, "more acks", func() (bool, error) { return d.ledger.count() >= goal, nil }); err != nil {
+	goal := d.ledger.Acked() + moreAcks
+	if err := run.Wait(ctx, limit, "more acks", func() (bool, error) { return d.ledger.Acked() >= goal, nil }); err != nil {
 		return err
 	}
 	if err := d.ledger.check(ctx, d.writable.kafka()); err != nil {

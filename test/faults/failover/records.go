@@ -4,15 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/ledger"
 	"tidewater/internal/devenv/run"
 )
 
@@ -24,25 +22,22 @@ const (
 	moreAcks     = 200
 )
 
-// ledger has the records that were acked. A record's value is a number that no other one has.
-type ledger struct {
-	sent int // only the producer uses it
+// records produces and reads the records of a ledger.
+type records struct {
+	*ledger.Ledger
 
-	mu    sync.Mutex // guards what follows
-	acked map[string]bool
-	ends  [partitions]int64 // behind the newest acked record of the current producer
+	mu   sync.Mutex
+	ends [partitions]int64 // behind the newest acked record of the current producer
 }
 
-func newLedger() *ledger { return &ledger{acked: map[string]bool{}} }
-
-func (l *ledger) count() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.acked)
+func newRecords() *records {
+	l := ledger.New(topic, partitions, 8)
+	l.AnyOffset = true // a failback replays records
+	return &records{Ledger: l}
 }
 
 // produce writes records until stop is called, which may happen more than once.
-func (l *ledger) produce(ctx context.Context, seeds []string) (stop func(), err error) {
+func (l *records) produce(ctx context.Context, seeds []string) (stop func(), err error) {
 	k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 	if err != nil {
 		return nil, err
@@ -54,26 +49,26 @@ func (l *ledger) produce(ctx context.Context, seeds []string) (stop func(), err 
 	var running sync.WaitGroup
 	running.Go(func() {
 		for tick := time.Tick(produceEvery); ctx.Err() == nil; <-tick {
-			l.sent++
-			k.TryProduce(context.WithoutCancel(ctx), &kgo.Record{Partition: int32(l.sent % partitions), Value: []byte(strconv.Itoa(l.sent))}, l.answered)
+			k.TryProduce(context.WithoutCancel(ctx), l.Add(1)[0], l.answered)
 		}
 	})
 	return sync.OnceFunc(func() { cancel(); running.Wait(); k.Close() }), nil
 }
 
-func (l *ledger) answered(r *kgo.Record, err error) {
+func (l *records) answered(r *kgo.Record, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.acked[string(r.Value)], l.ends[r.Partition] = true, r.Offset+1
+		l.Ack(r)
+		l.ends[r.Partition] = r.Offset + 1
 	}
 }
 
 // follow waits for more acks, and lets a group read up to them. It returns what the group has
 // committed.
-func (l *ledger) follow(ctx context.Context, seeds []string, group string) (kadm.Offsets, error) {
-	goal := l.count() + moreAcks
-	if err := run.Wait(ctx, limit, "more acks", func() (bool, error) { return l.count() >= goal, nil }); err != nil {
+func (l *records) follow(ctx context.Context, seeds []string, group string) (kadm.Offsets, error) {
+	goal := l.Acked() + moreAcks
+	if err := run.Wait(ctx, limit, "more acks", func() (bool, error) { return l.Acked() >= goal, nil }); err != nil {
 		return nil, err
 	}
 	l.mu.Lock()
@@ -120,12 +115,10 @@ func readTo(ctx context.Context, k *kgo.Client, ends [partitions]int64, fn func(
 	return err
 }
 
-// check reads the whole topic. It must have each record that was acked before the call, and no
-// record twice.
-func (l *ledger) check(ctx context.Context, seeds []string) error {
-	l.mu.Lock()
-	acked := slices.Collect(maps.Keys(l.acked))
-	l.mu.Unlock()
+// check reads the whole topic. It must have each record that was acked before the call, no
+// record twice, and none that was not sent to its partition.
+func (l *records) check(ctx context.Context, seeds []string) error {
+	began := time.Now()
 	k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.ConsumeTopics(topic), kgo.MetadataMinAge(100*time.Millisecond))
 	if err != nil {
 		return err
@@ -142,19 +135,13 @@ func (l *ledger) check(ctx context.Context, seeds []string) error {
 		listed.Each(func(o kadm.ListedOffset) { ends[o.Partition] = o.Offset })
 		return true, nil
 	})
-	seen := map[string]int{}
-	if err := errors.Join(err, readTo(ctx, k, ends, func(r *kgo.Record) { seen[string(r.Value)]++ })); err != nil {
+	var read []*kgo.Record
+	if err := errors.Join(err, readTo(ctx, k, ends, func(r *kgo.Record) { read = append(read, r) })); err != nil {
 		return err
 	}
-	lost, doubled := 0, 0
-	for _, value := range acked { // counts: the order does not matter
-		lost += 1 - min(seen[value], 1)
+	a, err := l.Compare(read, began)
+	if err == nil && a.Lost > 0 {
+		err = fmt.Errorf("%d of %d acked records are lost", a.Lost, a.Acked)
 	}
-	for _, n := range seen {
-		doubled += n - 1
-	}
-	if lost+doubled > 0 {
-		return fmt.Errorf("%d acked records are lost, and %d records are doubled", lost, doubled)
-	}
-	return nil
+	return err
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -41,11 +41,11 @@ const duringMax = 1500 * time.Millisecond
 
 // drill is the two sites and the store.
 type drill struct {
-	binary, store     string
+	store             string
 	prefix            string // of the bucket that brokers start with; see bucketURL
-	programs          *run.Group
+	programs          *launch.Launcher
 	rng               *rand.Rand
-	ledger            *ledger
+	ledger            *records
 	writable, standby site
 	incarnation       int // counts the promotes; it names the round's consumer group
 }
@@ -55,10 +55,7 @@ func (d *drill) open(ctx context.Context, topicFlags ...string) error {
 	if err := run.FreeAddrs(&d.store); err != nil {
 		return err
 	}
-	store, err := d.programs.Start("store", exec.Command(d.binary, "s3", "--data-dir", filepath.Join(d.programs.Dir, "bucket"), "--addr", d.store))
-	if err == nil {
-		err = store.Listening(ctx, d.store, limit)
-	}
+	_, err := d.programs.StartStore(ctx, filepath.Join(d.programs.Dir, "bucket"), d.store)
 	if err == nil {
 		d.writable, err = newSite(d.programs.Dir, "a")
 	}
@@ -95,7 +92,7 @@ func (d *drill) promotes(ctx context.Context, first, rounds int) error {
 		}
 		fmt.Printf("round %d: %-24s %s\n", n+1, f.name, summary)
 	}
-	fmt.Printf("%d promotes and failbacks, %d records acked, none lost or doubled\n", rounds, d.ledger.count())
+	fmt.Printf("%d promotes and failbacks, %d records acked, none lost or doubled\n", rounds, d.ledger.Acked())
 	return nil
 }
 
@@ -206,7 +203,7 @@ func (d *drill) failBack(ctx context.Context) (summary string, err error) {
 	for _, b := range d.standby {
 		pattern := filepath.Join(b.dir, "failback-*", "records", "*.jsonl")
 		earlier, _ := filepath.Glob(pattern) // the pattern is valid
-		if _, err := d.command(ctx, append([]string{"replica", "failback"}, d.flags(d.standby, b)...)...); err != nil {
+		if _, err := d.command(ctx, append([]string{"replica", "failback"}, d.settings(d.standby, b, "").Settings()...)...); err != nil {
 			return "", err
 		}
 		all, _ := filepath.Glob(pattern)

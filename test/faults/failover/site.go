@@ -6,18 +6,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
-const (
-	brokersPerSite = 3
-	// storeKey is both the access key and the secret key of the development store.
-	storeKey = "tidewater"
-)
+const brokersPerSite = 3
 
 // broker is one machine of a site. Its data directory and addresses stay through all its roles.
 type broker struct {
@@ -60,25 +56,19 @@ func (b *broker) kill() {
 	}
 }
 
-// flags returns the settings of a broker, which are the same for every command.
-func (d *drill) flags(s site, b *broker) []string {
-	var seeds []string
+// settings returns those of a broker, which are the same for every command.
+func (d *drill) settings(s site, b *broker, command string) launch.Broker {
+	all := launch.Broker{Command: command, ID: b.id, DataDir: b.dir, Kafka: b.kafka, Admin: b.admin, Catalog: b.catalog, RPC: b.rpc, Flags: d.bucket()}
 	for _, o := range s {
-		seeds = append(seeds, o.rpc)
+		all.Seeds = append(all.Seeds, o.rpc)
 	}
-	return append(d.bucket(), "--node-id", strconv.Itoa(b.id), "--data-dir", b.dir, "--kafka-addr", b.kafka,
-		"--admin-addr", b.admin, "--catalog-addr", b.catalog,
-		"--rpc-addr", b.rpc, "--seeds", strings.Join(seeds, ","), "--group-initial-delay", "200ms", "--memory", "128MiB")
+	return all.With("--group-initial-delay", "200ms", "--memory", "128MiB")
 }
 
-func (d *drill) bucket() []string {
-	return []string{"--bucket", d.bucketURL(d.prefix), "--bucket-access-key", storeKey, "--bucket-secret-key", storeKey}
-}
+func (d *drill) bucket() []string { return launch.BucketFlags(d.bucketURL(d.prefix)) }
 
 // bucketURL returns the address of a prefix in the store. prefix is empty or begins with a slash.
-func (d *drill) bucketURL(prefix string) string {
-	return "s3://tidewater" + prefix + "?endpoint=http://" + d.store + "&region=us-east-1"
-}
+func (d *drill) bucketURL(prefix string) string { return launch.BucketURL(d.store, prefix) }
 
 // start starts the brokers of a site that are down, and waits until all are ready.
 func (d *drill) start(ctx context.Context, s site, command string) (err error) {
@@ -86,7 +76,7 @@ func (d *drill) start(ctx context.Context, s site, command string) (err error) {
 		if b.process != nil {
 			continue
 		}
-		if b.process, err = d.programs.Start(b.name, exec.Command(d.binary, append([]string{command}, d.flags(s, b)...)...)); err != nil {
+		if b.process, err = d.programs.Spawn(b.name, d.settings(s, b, command)); err != nil {
 			return err
 		}
 	}
@@ -116,7 +106,7 @@ func (d *drill) commandWithin(ctx context.Context, within time.Duration, args ..
 
 // newCommand prepares a run of the binary, which is killed when ctx ends.
 func (d *drill) newCommand(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, d.binary, args...)
-	cmd.Env = append(os.Environ(), "AWS_ACCESS_KEY_ID="+storeKey, "AWS_SECRET_ACCESS_KEY="+storeKey) // verify reads the table's files
+	cmd := exec.CommandContext(ctx, d.programs.Binary, args...)
+	cmd.Env = append(os.Environ(), "AWS_ACCESS_KEY_ID="+launch.AccessKey, "AWS_SECRET_ACCESS_KEY="+launch.SecretKey) // verify reads the table's files
 	return cmd
 }

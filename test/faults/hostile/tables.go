@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/objstore"
 )
 
@@ -64,16 +65,12 @@ func tablePath(namespace, topic string) string {
 }
 
 func (a *addresses) bucket() (objstore.Store, error) {
-	cfg, err := objstore.Parse(a.bucketURL())
+	cfg, err := objstore.Parse(launch.BucketURL(a.S3, ""))
 	if err != nil {
 		return nil, err
 	}
-	cfg.AccessKey, cfg.SecretKey = "tidewater", "tidewater"
+	cfg.AccessKey, cfg.SecretKey = launch.AccessKey, launch.SecretKey
 	return objstore.Open(cfg)
-}
-
-func (a *addresses) bucketURL() string {
-	return "s3://tidewater?endpoint=http://" + a.S3 + "&region=us-east-1"
 }
 
 // askCatalog sends a request as a user, and decodes the answer into answer unless that is nil.

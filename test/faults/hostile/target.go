@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
 )
 
@@ -45,7 +46,7 @@ type addresses struct{ S3, Kafka, KafkaTLS, Admin, RPC, Registry, Catalog string
 type target struct {
 	addresses
 	dir       string
-	processes run.Group
+	processes *launch.Launcher
 	broker    *run.Process
 	// The uuid and the data files of the table of victimTopic, before the attack.
 	victimID    string
@@ -62,11 +63,11 @@ const (
 )
 
 func startTarget(ctx context.Context, binary, dir string) (*target, error) {
-	t := &target{dir: dir, processes: run.Group{Dir: dir}}
+	t := &target{dir: dir, processes: launch.New(binary, dir, startTimeout)}
 	if err := run.FreeAddrs(&t.S3, &t.Kafka, &t.KafkaTLS, &t.Admin, &t.RPC, &t.Registry, &t.Catalog); err != nil {
 		return t, err
 	}
-	return t, errors.Join(t.writeFiles(), t.start(ctx, binary))
+	return t, errors.Join(t.writeFiles(), t.start(ctx))
 }
 
 func (t *target) writeFiles() error {
@@ -82,33 +83,25 @@ func (t *target) writeFiles() error {
 		os.WriteFile(filepath.Join(t.dir, "admin-token"), []byte(password(admin)), 0o600))
 }
 
-func (t *target) start(ctx context.Context, binary string) error {
-	store, err := t.spawn(binary, "s3", "--data-dir", filepath.Join(t.dir, "bucket"), "--addr", t.S3)
+func (t *target) start(ctx context.Context) error {
+	_, err := t.processes.StartStore(ctx, filepath.Join(t.dir, "bucket"), t.S3)
 	if err != nil {
-		return err
-	}
-	if err := store.Listening(ctx, t.S3, startTimeout); err != nil {
 		return err
 	}
 	certificates := filepath.Join(t.dir, certificateDir)
-	if out, err := exec.CommandContext(ctx, binary, "cert", "127.0.0.1", "--dir", certificates).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, t.processes.Binary, "cert", "127.0.0.1", "--dir", certificates).CombinedOutput(); err != nil {
 		return fmt.Errorf("tidewater cert: %w: %s", err, out)
 	}
-	t.broker, err = t.spawn(binary, "broker", "--data-dir", filepath.Join(t.dir, "data"),
-		"--kafka-addr", t.Kafka, "--kafka-security", "SASL_PLAINTEXT", "--sasl-mechanisms", "PLAIN,SCRAM-SHA-256",
-		"--sasl-users-file", filepath.Join(t.dir, "users"),
-		"--kafka-listeners", "secure=SASL_SSL://"+t.KafkaTLS, "--kafka-cert", filepath.Join(certificates, "127.0.0.1.pem"),
-		"--kafka-key", filepath.Join(certificates, "127.0.0.1.key"),
-		"--authorization", "--super-users", "User:"+admin, "--admin-addr", t.Admin, "--admin-token-file",
-		filepath.Join(t.dir, "admin-token"), "--registry-addr", t.Registry,
-		"--rpc-addr", t.RPC, "--seeds", t.RPC, "--rpc-cert", filepath.Join(certificates, "127.0.0.1.pem"),
-		"--rpc-key", filepath.Join(certificates, "127.0.0.1.key"), "--rpc-ca", filepath.Join(certificates, "ca.pem"),
-		"--catalog-addr", t.Catalog, "--delete-grace", "2s", // purges happen during the run
-		"--bucket", t.bucketURL(), "--bucket-access-key", "tidewater", "--bucket-secret-key", "tidewater")
+	cert, key := filepath.Join(certificates, "127.0.0.1.pem"), filepath.Join(certificates, "127.0.0.1.key")
+	b := launch.Broker{Command: "broker", DataDir: filepath.Join(t.dir, "data"), Kafka: t.Kafka, Admin: t.Admin, Catalog: t.Catalog,
+		RPC: t.RPC, Seeds: []string{t.RPC}, Flags: launch.BucketFlags(launch.BucketURL(t.S3, ""))}
+	t.broker, err = t.processes.StartBroker(ctx, "broker", b.With(
+		"--kafka-security", "SASL_PLAINTEXT", "--sasl-mechanisms", "PLAIN,SCRAM-SHA-256", "--sasl-users-file", filepath.Join(t.dir, "users"),
+		"--kafka-listeners", "secure=SASL_SSL://"+t.KafkaTLS, "--kafka-cert", cert, "--kafka-key", key,
+		"--authorization", "--super-users", "User:"+admin, "--admin-token-file", filepath.Join(t.dir, "admin-token"), "--registry-addr", t.Registry,
+		"--rpc-cert", cert, "--rpc-key", key, "--rpc-ca", filepath.Join(certificates, "ca.pem"),
+		"--delete-grace", "2s")) // purges happen during the run
 	if err != nil {
-		return err
-	}
-	if err := t.broker.Ready(ctx, t.Admin, startTimeout); err != nil {
 		return err
 	}
 	return t.prepare(ctx)
@@ -163,10 +156,6 @@ func (t *target) prepare(ctx context.Context) error {
 // client returns a client that logs in as user and otherwise has the default settings.
 func (a *addresses) client(user string, opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(a.Kafka), kgo.SASL(plain.Auth{User: user, Pass: password(user)}.AsMechanism())}, opts...)...)
-}
-
-func (t *target) spawn(binary string, args ...string) (*run.Process, error) {
-	return t.processes.Start(args[0], exec.Command(binary, args...))
 }
 
 // memory returns the broker's resident memory in MiB.
