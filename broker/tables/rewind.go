@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -17,8 +18,8 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Rewind is the part of a restore that concerns tables. A fault of one table fails no restore: its
-// committer reports it.
+// Rewind is the part of a restore that concerns tables. A fault of one table fails no restore: the
+// restore names the table, and its committer tries again.
 type Rewind struct {
 	Bucket *objstore.Config
 	Store  objstore.Store
@@ -27,11 +28,12 @@ type Rewind struct {
 	Topics []*cluster.Topic
 }
 
-// each calls fn for the topics that have a table. It returns only errors of the store.
-func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) error {
+// each calls fn for the topics that have a table. Only an outage of the store is an error. Other
+// errors of fn become faults, each with the name of its table.
+func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults []string, _ error) {
 	tables, err := server.New(catalogConfig(r.Bucket, r.Store, r.Layout))
 	if err != nil {
-		return fmt.Errorf("open catalog: %w", err)
+		return nil, fmt.Errorf("open catalog: %w", err)
 	}
 	forks := newForkCache(func(ctx context.Context, incarnation uint64) (Forks, error) {
 		return ReadForks(ctx, r.Store, r.Layout, incarnation)
@@ -47,28 +49,33 @@ func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) error {
 				return forks.of(ctx, t.ID, incarnation)
 			}}
 		// The files of users can make Iceberg's library panic.
-		if err := guard.Call(func() error { return fn(cfg) }); err != nil && commit.Passing(ctx, err) {
-			return fmt.Errorf("tables of topic %s: %w", t.Name, err)
+		err = guard.Call(func() error { return fn(cfg) })
+		if err != nil && commit.Outage(ctx, err) {
+			return nil, fmt.Errorf("tables of topic %s: %w", t.Name, err)
+		}
+		if err != nil {
+			faults = append(faults, fmt.Sprintf("%s: %s", ident, strings.ReplaceAll(err.Error(), "\n", "; ")))
 		}
 	}
-	return nil
+	return faults, nil
 }
 
 // Match removes the rows of aborted transactions from the tables. It renames those that the
 // restored cluster replaces by copies, and returns their new names. The other tables get the names
-// back that a later topic has taken; moved describes these renames. No file is deleted.
+// back that a later topic has taken; moved describes these renames. faults has "TABLE: cause" for
+// each topic whose tables may still not match. No file is deleted.
 //
 // The incarnation must be complete. Before that the restore may fail, and the next one may choose a
 // state that needs the tables as they are.
-func (r *Rewind) Match(ctx context.Context) (renamed, moved []string, err error) {
+func (r *Rewind) Match(ctx context.Context) (renamed, moved, faults []string, err error) {
 	restored := map[record.TopicID]bool{}
 	for _, t := range r.Topics {
 		restored[t.ID] = true
 	}
-	err = r.each(ctx, func(cfg commit.Config) error {
+	faults, err = r.each(ctx, func(cfg commit.Config) error {
 		names, renames, err := commit.Match(ctx, cfg, restored)
 		renamed, moved = append(renamed, names...), append(moved, renames...)
 		return err
 	})
-	return renamed, moved, err
+	return renamed, moved, faults, err
 }

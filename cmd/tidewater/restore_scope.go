@@ -127,4 +127,7 @@ func printScopeNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(w, "tables with later or aborted rows get new names, and their topics get copies without these rows: %s\n",
 			strings.Join(report.SetAside, ", "))
 	}
+	for _, fault := range report.TableFaults {
+		fmt.Fprintf(w, "a table may keep later or aborted rows until its fault is repaired; the broker then tries again: %s\n", fault)
+	}
 }

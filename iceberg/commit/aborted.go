@@ -113,8 +113,11 @@ func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map
 			return nil, fmt.Errorf("%w: %w", errLogUnread, err)
 		}
 		// A client may have deleted records since the restore. Nothing says which of them were aborted, so
-		// all their rows go from the first aborted one on.
-		unlisted := slices.DeleteFunc(slices.Clone(forks[p].Uncommitted), func(first record.Offset) bool { return first < firsts[p] })
+		// all their rows go from the first aborted one on that the fork does not list.
+		unlisted := slices.DeleteFunc(slices.Clone(forks[p].Uncommitted), func(first record.Offset) bool {
+			_, listed := forks[p].Aborted[first]
+			return listed
+		})
 		first, err := firstUncommittedRow(ctx, rows, p, Fork{Uncommitted: unlisted}, start)
 		if err != nil {
 			return nil, err
@@ -216,25 +219,44 @@ func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	if aborted := listedAborted(t.offsets.Marks, forks); len(aborted) > 0 {
-		// The files of users can make Iceberg's library panic.
-		err = guard.Call(func() error { return t.remove(ctx, &rewriter{aborted: aborted}, t.offsets.clone()) })
-	}
-	if err != nil && Passing(ctx, err) {
-		return false, fmt.Errorf("remove the rows of aborted transactions from table %s: %w", t.ident, err)
-	}
 	// A copy would end where the log does. Only an operator may give up the rows of lost records.
 	lost := divergence{}
-	t.compareForks(forks, lost)
-	return len(lost) == 0 && (err != nil || len(firstUnlisted(t.offsets.Marks, forks)) > 0), nil
+	if t.compareForks(forks, lost); len(lost) > 0 {
+		return false, nil
+	}
+	// The table that a copy replaces keeps all its rows: a later restore may need them.
+	if len(firstUnlisted(t.offsets.Marks, forks)) > 0 {
+		return true, nil
+	}
+	// The files of users can make Iceberg's library panic.
+	err = guard.Call(func() error { return removeAbortedRows(ctx, t, listedAborted(t.offsets.Marks, forks)) })
+	if err != nil && Outage(ctx, err) {
+		return false, fmt.Errorf("remove the rows of aborted transactions from table %s: %w", t.ident, err)
+	}
+	return err != nil, nil
 }
 
-// removeAborted removes the rows of aborted transactions from one of the topic's tables. It moves
-// no offset and does not change their owner, so after a crash the next committer repeats it.
+// removeAbortedRows commits the table without the rows. These must be all its aborted rows, and it
+// must have none of lost records: the commit makes this incarnation the owner of the offsets, so no
+// fork applies to the table afterwards.
+//
+// With the old owner, the table would claim to match the old log. A later restore that goes back to
+// that log and keeps the transactions would not notice that their rows are missing.
+func removeAbortedRows(ctx context.Context, t *table, aborted abortedRows) error {
+	if len(aborted) == 0 {
+		return nil
+	}
+	next := t.offsets.clone()
+	next.claim(t.cfg.Owner)
+	return t.remove(ctx, &rewriter{aborted: aborted}, next)
+}
+
+// removeAborted removes the rows of aborted transactions from one of the topic's tables, in one
+// commit that moves no offset.
 func (c *Committer) removeAborted(ctx context.Context, t *table, forks map[int32]Fork) error {
 	aborted, err := c.findAborted(ctx, scan.At(t.fs, t.ident, t.meta), t.offsets.Marks, forks)
-	if err == nil && len(aborted) > 0 {
-		err = t.remove(ctx, &rewriter{aborted: aborted}, t.offsets.clone())
+	if err == nil {
+		err = removeAbortedRows(ctx, t, aborted)
 	}
 	if err != nil && !Passing(ctx, err) {
 		return fmt.Errorf("%w: %w", t.stopped("cannot remove the rows of transactions that a restore has aborted. "+

@@ -1,8 +1,11 @@
 package commit
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -217,12 +220,128 @@ func TestRestoreFailsIfTheBucketKeepsAbortedRows(t *testing.T) {
 		}
 		return e
 	}
-	if replaced, err := w.match(); err == nil || !Passing(t.Context(), err) || len(replaced) > 0 {
+	if replaced, err := w.match(); err == nil || !Outage(t.Context(), err) || len(replaced) > 0 {
 		t.Fatalf("the restore renames %v: %v", replaced, err)
 	}
 	w.store.Rule = nil
 	if _, err := w.match(); err != nil {
 		t.Fatal(err)
 	}
+	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
+}
+
+// useUpSequence stores a snapshot with the highest sequence number, as a user can.
+func (w *world) useUpSequence() {
+	got, err := w.tables().LoadTable(w.t.Context(), ident())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	parent := got.Metadata.CurrentSnapshot()
+	w.update(icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, ParentSnapshotID: &parent.SnapshotID, SequenceNumber: math.MaxInt64,
+		TimestampMs: got.Metadata.LastUpdatedMillis(), ManifestList: parent.ManifestList, Summary: &icetable.Summary{Operation: icetable.OpAppend}}))
+}
+
+// No attempt can remove the aborted rows from the table. The restore succeeds, and a copy replaces
+// the table.
+func TestRestoreReplacesTableThatRefusesEveryCommit(t *testing.T) {
+	for name, spoil := range map[string]func(*world){
+		"no sequence number is left": (*world).useUpSequence,
+		"the bucket denies its files": func(w *world) {
+			w.store.Rule = func(call objstore.Call) (e objstore.Effect) {
+				if strings.HasSuffix(call.Key, ".parquet") {
+					e.Err = objstore.ErrDenied
+				}
+				return e
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := withAbortedTransaction(t, spoil)
+			w.listAborted()
+			if replaced, err := w.match(); err != nil || len(replaced) != 1 {
+				t.Fatalf("the restore renames %v: %v", replaced, err)
+			}
+			w.store.Rule = nil
+			w.drain(w.committer())
+			w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
+		})
+	}
+}
+
+// A table that can take no further snapshot stops, and says why.
+func TestTableWithoutSequenceNumbersStops(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real, w.clock = true, time.Now()
+	w.parts[0].AppendValues("a")
+	w.drain(w.committer())
+	w.useUpSequence()
+	w.parts[0].AppendValues("b")
+	var stopped *StoppedError
+	if _, err := w.committer().RunOnce(t.Context()); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, "sequence number") {
+		t.Fatalf("the round returns %v", err)
+	}
+}
+
+// Incarnation 2 aborts a transaction and commits no new row. Incarnation 3 goes back to the log of
+// incarnation 1 and keeps the transaction, so its table has the rows again.
+func TestAbortedRowsComeBackWithTheirTransaction(t *testing.T) {
+	match := func(w *world) {
+		if _, err := w.match(); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	for name, remove := range map[string]func(*world){
+		"the restore removes them":   func(w *world) { w.listAborted(); match(w) },
+		"the committer removes them": func(w *world) { w.drain(w.committer()) },
+		"the fork lists only some": func(w *world) {
+			w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1, 3}, Aborted: map[record.Offset][]translate.Span{1: {{From: 1, To: 2}}}}
+			match(w)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var committed *icebergtest.Partition
+			w := withAbortedTransaction(t, func(w *world) { committed = w.parts[0] })
+			remove(w)
+			w.parts[0], w.owner.Incarnation = committed, 3
+			cfg, later := w.config(), time.Now().Add(time.Second)
+			cfg.Forks = func(_ context.Context, incarnation uint64) (map[int32]Fork, bool, error) {
+				// The log of incarnation 2 differs from the transaction's first record on.
+				end := map[uint64]record.Offset{1: 9, 2: 1}[incarnation]
+				return map[int32]Fork{0: {End: end, Base: 1, Pasts: []Past{{Source: 1, At: later, Restored: later}}}}, true, nil
+			}
+			c, err := New(cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.drain(c)
+			w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3, 4, 5, 7, 8))
+		})
+	}
+}
+
+// The table has the row of a lost record. It keeps its name and all rows until an operator decides.
+func TestRestoreLeavesTableWithLostRecordsAlone(t *testing.T) {
+	w := withAbortedTransaction(t, func(*world) {})
+	w.parts[0].Cut(8)
+	w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{1}}
+	w.listAborted()
+	if replaced, err := w.match(); err != nil || len(replaced) > 0 {
+		t.Fatalf("the restore renames %v: %v", replaced, err)
+	}
+	w.equal("the table after the restore", w.rows(ident()), want(0, 0, 1, 2, 3, 4, 5, 7, 8))
+	c := w.committer()
+	w.wantStop(c, "the log has lost records")
+	w.accept(c)
+	w.drain(c)
+	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7))
+}
+
+// A client has deleted the records of two transactions. The first one has no rows, and the fork
+// lists the second one. So no committed row has to go.
+func TestListedTransactionCostsNoRowsBehindAnUnlistedOne(t *testing.T) {
+	w := withAbortedTransaction(t, func(w *world) { w.delete(offsetIs(1)) })
+	w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1, 3}, Aborted: map[record.Offset][]translate.Span{3: {{From: 3, To: 4}}}}
+	w.parts[0].Trim(9)
+	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
 }

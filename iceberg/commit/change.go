@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"strconv"
 	"time"
 
@@ -176,6 +177,11 @@ func (t *table) snapshot(ctx context.Context, c *change, next Offsets) (*icetabl
 func (t *table) child(ctx context.Context, id int64, attempt int, summary *icetable.Summary,
 	offsets Offsets, manifests []ice.ManifestFile,
 ) (*icetable.Snapshot, error) {
+	// A user can store any number. The catalog would report an overflow as a conflict.
+	if t.meta.LastSequenceNumber() == math.MaxInt64 {
+		return nil, t.stopped("another writer has used the highest sequence number, so no snapshot can follow. " +
+			"Rename or drop the table, and the topic gets a new one from its log")
+	}
 	s := &icetable.Snapshot{
 		SnapshotID:     id,
 		SequenceNumber: t.meta.LastSequenceNumber() + 1,

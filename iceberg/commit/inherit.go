@@ -188,7 +188,7 @@ func (h *inheritance) reclaim(ctx context.Context) error {
 //
 // Of cfg it uses Catalog, FS, Ident, Owner, Forks, Random and Log. restored has the ids of all
 // topics; their tables stay. It returns the new names of the outdated tables, and "A to B" for the
-// other renames.
+// other renames. An error that is no Outage is a fault of these tables.
 func Match(ctx context.Context, cfg Config, restored map[record.TopicID]bool) (replaced, renames []string, _ error) {
 	h := inheritance{c: &Committer{cfg: cfg}}
 	var faults []error
@@ -199,7 +199,7 @@ func Match(ctx context.Context, cfg Config, restored map[record.TopicID]bool) (r
 		if err == nil {
 			_, old, err = h.setAside(ctx, k, nil, outdatedOrAborted)
 		}
-		if err != nil && Passing(ctx, err) {
+		if err != nil && Outage(ctx, err) {
 			return replaced, renames, err
 		}
 		// A fault of one table does not keep the other one from matching its log.

@@ -41,6 +41,14 @@ func Passing(ctx context.Context, err error) bool {
 		errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, objstore.ErrDenied) || errors.Is(err, objstore.ErrReadLimit) || errors.Is(err, errLogUnread)
 }
 
+// Outage reports whether an error says that the bucket cannot be used now, or that ctx has ended.
+// Only such an error fails a restore. Unlike Passing, it does not cover denied access and
+// conflicts: these may concern one table alone, and come back with every attempt.
+func Outage(ctx context.Context, err error) bool {
+	kinds := []error{context.Canceled, context.DeadlineExceeded, catalog.ErrUnavailable, catalog.ErrUnknown, objstore.ErrUnavailable, objstore.ErrReadLimit}
+	return ctx.Err() != nil || slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
+}
+
 // truncate removes the rows from ends on, and moves the offsets back to there.
 func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) error {
 	next, cut := t.offsets.clone(), map[int32]record.Offset{}

@@ -173,6 +173,9 @@ func (r *Report) addRestore(restored *offline.RestoreReport, age time.Duration) 
 	for _, x := range restored.Damaged {
 		r.fail(check.Finding{Problem: Incomplete, Detail: fmt.Sprintf("a restore sets topic %s aside: %s", x.Topic, x.Reason)})
 	}
+	for _, fault := range restored.TableFaults {
+		r.fail(check.Finding{Problem: Incomplete, Detail: "a restore cannot take later or aborted rows out of table " + fault})
+	}
 	for _, x := range restored.Aborted {
 		l.AbortedTransactions = append(l.AbortedTransactions, fmt.Sprintf("%s-%d: %d of producer %d, from offset %d",
 			x.Topic, x.Partition, x.Transactions, x.ProducerID, x.First))

@@ -77,6 +77,8 @@ type RestoreReport struct {
 	Replaced []string `json:",omitempty"`
 	// Renamed has "A to B" for each table that was renamed for such an earlier topic.
 	Renamed []string `json:",omitempty"`
+	// TableFaults has "TABLE: cause" for each table that may still have later or aborted rows.
+	TableFaults []string `json:",omitempty"`
 	// Unmounted are topics that the cluster had at that time, and has unmounted since.
 	Unmounted []string
 	// CopyBack are further ones, which the cluster has mounted again. The restored cluster copies them.
@@ -248,7 +250,7 @@ type restorer struct {
 	at                           time.Time
 	setAside, omitted, unmounted []string
 	replaced, renamed            []string
-	copyBack                     []string
+	copyBack, tableFaults        []string
 	damaged                      []DamagedTopic
 }
 
@@ -370,7 +372,7 @@ func (r *restorer) report(c *restored.Cluster) (*RestoreReport, error) {
 	out := &RestoreReport{ClusterID: cluster.FormatID(found.Layout.ClusterID), Incarnation: found.Layout.Incarnation,
 		Source: found.Source.Incarnation, Empty: r.empty, NewPasswords: r.locked}
 	out.At, out.SetAside, out.Omitted, out.Unmounted = r.at, r.setAside, r.omitted, r.unmounted
-	out.Replaced, out.Renamed = r.replaced, r.renamed
+	out.Replaced, out.Renamed, out.TableFaults = r.replaced, r.renamed, r.tableFaults
 	out.CopyBack = r.copyBack
 	out.Aborted, out.Damaged, out.Inherited = found.Aborted, r.damaged, cluster.Inherited(v, r.cfg.Defaults)
 	for _, p := range found.Partitions {

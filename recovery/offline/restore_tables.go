@@ -11,8 +11,8 @@ import (
 type Tables interface {
 	// Match removes the rows of aborted transactions. It renames the tables that do not match their
 	// logs even so, and returns their new names. moved has the renames of tables whose names a later
-	// topic had taken. A fault of one table is no error.
-	Match(ctx context.Context) (renamed, moved []string, err error)
+	// topic had taken. A fault of one table is no error: faults names the table and the cause.
+	Match(ctx context.Context) (renamed, moved, faults []string, err error)
 }
 
 // rewindTables runs when the incarnation is complete, and before a broker can start on it. An error
@@ -23,7 +23,7 @@ func (r *restorer) rewindTables(ctx context.Context, plan *restore.Plan) error {
 	}
 	tables, err := r.cfg.Tables(r.store, plan)
 	if err == nil {
-		r.setAside, r.renamed, err = tables.Match(ctx)
+		r.setAside, r.renamed, r.tableFaults, err = tables.Match(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("take later and aborted rows out of the tables: %w; run the command again when the bucket answers", err)
