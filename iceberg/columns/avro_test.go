@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/avro"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 const everyAvro = `{"type": "record", "name": "all", "namespace": "x", "fields": [
@@ -229,6 +230,7 @@ func TestAvroReasons(t *testing.T) {
 // A few bytes can say that an array has any number of elements, or leave out any number of
 // fields in them.
 func TestAvroElementsAreBounded(t *testing.T) {
+	testrace.SkipSlow(t)
 	a := compileAvro(t, `{"type": "record", "name": "r", "fields": [{"name": "n", "type": {"type": "array", "items": "null"}},
 		{"name": "l", "type": {"type": "array", "items": ["null", {"type": "record", "name": "e", "fields": [`+manyFields(1900)+`]}]}}]}`)
 	b, p := binaryRows(t, a)

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // A value of 20 kB can leave out ten million fields in its list, each of which takes room in
 // the table's columns: it does not fit.
 func TestAbsentFieldsAreBounded(t *testing.T) {
+	testrace.SkipSlow(t)
 	const columns = 1900
 	var fields []string
 	for i := range columns {

@@ -26,6 +26,7 @@ import (
 	_ "google.golang.org/protobuf/types/known/timestamppb"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // everyMessage has each kind of field, as the descriptor of a .proto file.
@@ -279,6 +280,7 @@ func protobufValue(f protoreflect.FieldDescriptor, v protoreflect.Value) []byte 
 
 // A few bytes make an element of a list, all fields of which are zero then.
 func TestProtobufZerosAreBounded(t *testing.T) {
+	testrace.SkipSlow(t)
 	const fields = 1900
 	elem := &descriptorpb.DescriptorProto{Name: proto.String("E")}
 	for i := range int32(fields) {

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // withAbortedTransaction returns a world after a restore that has aborted a transaction which the
@@ -49,6 +50,7 @@ func withAbortedTransaction(t *testing.T, change func(*world)) *world {
 // However a topic is restored, its table loses the rows of an aborted transaction and no others.
 // The rows behind it that an engine has deleted stay deleted.
 func TestAbortedTransactionBringsNoDeletedRowBack(t *testing.T) {
+	testrace.SkipSlow(t)
 	restores := map[string]func(w *world) *Committer{
 		"newest state": func(w *world) *Committer { return w.committer() },
 		"past time": func(w *world) *Committer {

@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/internal/objstore"
+	"tidewater/internal/testrace"
 )
 
 // crash is the value a simulated crash panics with.
@@ -58,6 +59,7 @@ func TestCrashAtEveryCall(t *testing.T) { crashEverywhere(t, 1, scenario) }
 // The same with our own catalog: calls to the store inside it count too. Every
 // second call is taken, for time.
 func TestCrashInsideOwnCatalog(t *testing.T) {
+	testrace.SkipSlow(t)
 	crashEverywhere(t, 2, func(w *world) ([]func(), [][]string, [][]string) {
 		w.real = true
 		return scenario(w)
@@ -111,6 +113,7 @@ func crashEverywhere(t *testing.T, step int, scenario func(*world) (steps []func
 // Any one call of the catalog answers 409, 503 or loses its reply: the same
 // committer, run again, ends with the table equal to the log.
 func TestCatalogFaults(t *testing.T) {
+	testrace.SkipSlow(t)
 	catalogFaults(t, 1, scenario)
 	catalogFaults(t, 3, registeredScenario)
 }

@@ -18,18 +18,20 @@ import (
 	"tidewater/iceberg/verify"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // minutes is how long the topic is written. A whole day takes ten minutes or more:
 //
 //	go test -run StaysSmall -timeout 60m ./iceberg/commit -minutes 1440
-var minutes = flag.Int("minutes", dayMinutes, "how many minutes of commits TestTableStaysSmall makes")
+var minutes = flag.Int("minutes", 15, "how many minutes of commits TestTableStaysSmall makes")
 
 // A topic is written all day. Each commit adds a file, and at the end the table still has few
 // files, few snapshots and little metadata, and every row once.
 //
 // Files are a thousandth as large as in production, and so are merged ones.
 func TestTableStaysSmall(t *testing.T) {
+	testrace.SkipSlow(t)
 	const commitsPerMinute = 21
 	clock := time.Unix(1_700_000_000, 0)
 	now := func() time.Time { return clock }

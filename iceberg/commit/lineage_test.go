@@ -10,6 +10,7 @@ import (
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // tableState is what a topic and its table had at a time.
@@ -103,6 +104,7 @@ func (l lives) restoreEach(before *world, further int, path string) {
 // Three restores follow each other, each to the newest state or to a time in any incarnation, and
 // each cluster may never start. Shows that the table always has the rows of the chosen time.
 func TestEverySequenceOfRestoresGetsItsTable(t *testing.T) {
+	testrace.SkipSlow(t)
 	w := newWorld(t, 1, false)
 	w.real, w.clock = true, time.Now()
 	first := make(lives, 2)

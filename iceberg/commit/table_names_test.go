@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 func named(name string) catalog.Ident {
@@ -42,6 +43,7 @@ func TestTopicMadeAgainBeginsWithAnEmptyTable(t *testing.T) {
 // The process ends at any call of the store while old tables make room for a new topic's:
 // the next committer finishes it, and no table is lost.
 func TestCrashWhileOldTablesMakeRoom(t *testing.T) {
+	testrace.SkipSlow(t)
 	for n := 1; ; n++ {
 		w := newWorld(t, 1, true)
 		w.real = true

@@ -14,6 +14,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // allTypes is a table with a column of each type that is written, required, optional and in a list.
@@ -243,6 +244,7 @@ func readValues[T any](t *testing.T, read func(int64, []T, []int16, []int16) (in
 // A file holds the same values, levels and statistics as one that Arrow's own column writers make
 // of the same rows: for each type, with and without a dictionary, with nulls and in lists.
 func TestFilesHoldWhatArrowWouldWrite(t *testing.T) {
+	testrace.SkipSlow(t)
 	sc := allTypes()
 	root, err := parquetSchema(sc)
 	if err != nil {

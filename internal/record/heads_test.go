@@ -4,6 +4,8 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+
+	"tidewater/internal/testrace"
 )
 
 // A small batch may hold a record of nearly 200 MB. Its times and keys are looked at by
@@ -34,7 +36,8 @@ func TestHeadsOfALargeBody(t *testing.T) {
 		if want := []head{{7, 1000, true}, {8, 1005, false}, {9, 1003, true}}; r.Err() != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: %v, %v, want %v", codec, got, r.Err(), want)
 		}
-		if took := after.TotalAlloc - before.TotalAlloc; took > 48<<20 && !poolsForget {
+		// Under the race detector, pools drop some of what is put into them.
+		if took := after.TotalAlloc - before.TotalAlloc; took > 48<<20 && !testrace.Enabled {
 			t.Errorf("%s: took %d MiB", codec, took>>20)
 		}
 	}

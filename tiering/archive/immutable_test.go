@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/internal/objstore"
+	"tidewater/internal/testrace"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -66,6 +67,7 @@ func TestRetentionInAnImmutableBucket(t *testing.T) {
 // Readers get the same tail objects from a bucket that refuses deletes as from one that deletes,
 // and a restore does not list the whole history.
 func TestReadersSkipTheTailsThatAnImmutableBucketKeeps(t *testing.T) {
+	testrace.SkipSlow(t)
 	var read [2][]*manifest.Tail
 	for i := range read {
 		w := newWorld(t)

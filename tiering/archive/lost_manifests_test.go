@@ -11,6 +11,7 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/archive/archivetest"
 	"tidewater/tiering/manifest"
@@ -96,6 +97,7 @@ func TestEveryPartitionHasItsTurnInTheTail(t *testing.T) {
 // A partition that gets a little and then nothing seals no segment for days. It does not
 // keep all tail objects of its broker so long: a restore reads every one of them.
 func TestQuietPartitionDoesNotKeepTails(t *testing.T) {
+	testrace.SkipSlow(t)
 	c := archivetest.NewCluster(t, 2)
 	c.Fill(0, 1)
 	for range 1500 {

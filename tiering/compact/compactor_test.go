@@ -11,6 +11,7 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/compact"
 	"tidewater/tiering/manifest"
@@ -342,6 +343,7 @@ func TestCacheDoesNotOutliveTombstones(t *testing.T) {
 // entries, the expiry of tombstones and markers, joins, and the deletion of old objects. The bucket
 // has the newest values at that moment, and the next life finishes the work.
 func TestCompactionSurvivesAFaultAtEveryCall(t *testing.T) {
+	testrace.SkipSlow(t)
 	for _, fault := range []string{"crash before", "crash after", "lost reply"} {
 		call := 1
 		for compactWithFault(t, fault, call) {

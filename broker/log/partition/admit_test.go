@@ -16,6 +16,7 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 var codecs = []record.Codec{record.None, record.Gzip, record.Snappy, record.LZ4, record.Zstd}
@@ -96,6 +97,7 @@ func TestUnreadableBatchesAreRefused(t *testing.T) {
 
 // Compressed records can be smaller than a byte. The broker counts them.
 func TestManyRecordsInFewBytesAreAccepted(t *testing.T) {
+	testrace.SkipSlow(t)
 	const most = 200_000
 	w := newWorld(t).open()
 	for i, codec := range codecs {
@@ -181,7 +183,7 @@ func zeros(n int) []byte {
 // A batch of 6 kB can hold 190 MB, and ask for a window of 128 MiB. Many clients send such batches
 // at the same time, to topics with and without a codec. They take about as much memory as one.
 func TestManyLargeBodiesTakeTheMemoryOfOne(t *testing.T) {
-	if raceDetector {
+	if testrace.Enabled {
 		t.Skip("decompresses gigabytes, and measures memory")
 	}
 	budget := NewBudget(1, 1)

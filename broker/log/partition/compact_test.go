@@ -12,6 +12,7 @@ import (
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // told is one record as a producer sent it.
@@ -266,6 +267,7 @@ func (k *keyed) check(when string) {
 // value of each key, nothing of an aborted transaction, all that is not compacted
 // yet, and offsets that rise.
 func TestCompactedLogSaysTheSame(t *testing.T) {
+	testrace.SkipSlow(t)
 	for seed := range uint64(8) {
 		k := newKeyed(t, seed)
 		if seed%3 == 0 {
@@ -309,6 +311,7 @@ func TestCompactedLogSaysTheSame(t *testing.T) {
 
 // Shows that what compaction removed from the segments is not read from memory.
 func TestCompactedIsGoneFromMemory(t *testing.T) {
+	testrace.SkipSlow(t)
 	k := newKeyed(t, 1)
 	k.budget = NewBudget(1<<30, 1<<20)
 	k.world.open()
@@ -389,6 +392,7 @@ func TestTombstonesGoInTime(t *testing.T) {
 // compacted away and the broker has started again, also when its snapshot rots
 // and the state is made of the batches that are left.
 func TestCompactionKeepsSequences(t *testing.T) {
+	testrace.SkipSlow(t)
 	for _, rotten := range []bool{false, true} {
 		k := newKeyed(t, 1)
 		k.world.open()
@@ -461,6 +465,7 @@ func TestCompactedSegmentIsNotWrittenOn(t *testing.T) {
 // The power fails at any write, sync, rename or removal of a pass: the log says
 // the same, and the next pass ends what this one began.
 func TestCompactionSurvivesCrashAtAnyWrite(t *testing.T) {
+	testrace.SkipSlow(t)
 	calls := compactionCrash(t, -1)
 	step := max(calls/25, 1)
 	for at := 0; at < calls; at += step {

@@ -11,6 +11,7 @@ import (
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // compactAll runs passes until none is due.
@@ -54,6 +55,7 @@ func (k *keyed) pieces(in segment.Info) (out []*segment.Piece) {
 // values back. Passes whose memory holds few keys compare them with all that
 // follows, not only with what fits first: else a tombstone goes before them.
 func TestMendedSegmentMeetsAllKeys(t *testing.T) {
+	testrace.SkipSlow(t)
 	k := newKeyed(t, 5)
 	k.keys, k.settings.SegmentBytes = 3000, 64<<10
 	k.world.open()
@@ -95,6 +97,7 @@ func TestMendedSegmentMeetsAllKeys(t *testing.T) {
 // replica that had not compacted: what was aborted is in the log again, and readers are
 // told so all the same.
 func TestAbortedRecordsDoNotComeBack(t *testing.T) {
+	testrace.SkipSlow(t)
 	for seed := range uint64(4) {
 		k := newKeyed(t, 20+seed)
 		k.world.open()
@@ -177,6 +180,7 @@ func (k *keyed) trimTo(at record.Offset) {
 // Retention removes segments while one of them is rewritten, and the power fails:
 // what is left is a log.
 func TestRetentionAndCompactionSurviveCrash(t *testing.T) {
+	testrace.SkipSlow(t)
 	calls := retentionCrash(t, -1)
 	for at := range calls {
 		retentionCrash(t, at)

@@ -9,6 +9,7 @@ import (
 
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // powerCut is what a disk call panics with when the power goes.
@@ -121,6 +122,7 @@ func (s *story) cut(index record.Index) {
 // The power goes at every disk call of a run in turn, and again while the
 // log is being opened; each time everything synced is there.
 func TestPowerCutAtEveryWrite(t *testing.T) {
+	testrace.SkipSlow(t)
 	for _, value := range []int{20, 9000} {
 		for fuse := range 60 {
 			t.Run(fmt.Sprint(value, " bytes, call ", fuse), func(t *testing.T) {

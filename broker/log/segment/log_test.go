@@ -13,6 +13,7 @@ import (
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // checkAgainst compares every way of reading the log with the story.
@@ -78,6 +79,7 @@ func storyFind(s *story, ts int64) (record.Offset, int64, bool) {
 // sealed segments, large and small, before and after opening again, with
 // indexes from files and without.
 func TestReadsGiveWhatWasAppended(t *testing.T) {
+	testrace.SkipSlow(t)
 	for _, size := range []struct{ value, chunk, chunks int }{{10, 3, 60}, {900, 40, 30}, {30_000, 9, 12}, {300_000, 2, 8}} {
 		t.Run(fmt.Sprint(size.value, " bytes"), func(t *testing.T) {
 			fs := disk.NewMem(0)

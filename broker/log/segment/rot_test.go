@@ -9,6 +9,7 @@ import (
 
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // rotLog is a log of a few segments, the last of them active.
@@ -41,6 +42,7 @@ func rotLog(t *testing.T, fs disk.FS, bytes int) (*Log, *story) {
 // appended, or ErrCorrupt, and never other ones or fewer. A batch's leader
 // epoch is outside its CRC; who knows the epochs looks at it.
 func TestRotIsNeverGiven(t *testing.T) {
+	testrace.SkipSlow(t)
 	for _, size := range []int{40, 9000} {
 		mem := disk.NewMem(0)
 		l, s := rotLog(t, mem, size)

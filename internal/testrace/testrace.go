@@ -1,0 +1,15 @@
+// Package testrace tells tests whether the race detector is on. With it, code takes about ten times
+// the time and the memory.
+package testrace
+
+import "testing"
+
+// SkipSlow skips a test under the race detector; `make test` still runs it. It is for a test that
+// computes for seconds and shows the detector nothing new: it has one goroutine, or it repeats the
+// scenario of another test at many crash points.
+func SkipSlow(t testing.TB) {
+	t.Helper()
+	if Enabled {
+		t.Skip("slow under the race detector, which would find nothing in it")
+	}
+}
