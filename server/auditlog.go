@@ -6,61 +6,68 @@ import (
 	"net/netip"
 	"time"
 
+	"tidewater/broker/admin"
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
+	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
 
-// newAuditLog creates the audit log, unless it is off. It comes before the first server, and queues
-// events until openAuditTopic. log is the broker's log without its limits and levels, so that
-// nothing hides an event there.
-func newAuditLog(b *Broker, log *slog.Logger) func(context.Context) error {
-	return func(context.Context) error {
-		if !b.cfg.Audits(b.cfg.LoginOption() != "") {
-			return nil
-		}
-		// A promote replaces the topics of a read replica by those of its source.
-		cfg := auditlog.Config{Node: b.cfg.NodeID, Copy: b.readsOnly(), BytesPerDay: b.cfg.AuditLogBytesPerDay, Now: time.Now}
-		cfg.Fallback = func(event string) {
+// auditLogPart records changes, unless the audit log is off. It comes before the first server, and
+// queues events until auditTopicPart writes them.
+func (b *Broker) auditLogPart() Part {
+	return Part{
+		Name: "audit log", Open: b.openAuditLog,
+		Metrics:  func() metrics.Collector { return b.audit.Metrics() },
+		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemAuditLog, Find: b.audit.Problems}} },
+	}
+}
+
+func (b *Broker) openAuditLog(context.Context) error {
+	if !b.cfg.Audits(b.cfg.LoginOption() != "") {
+		return nil
+	}
+	b.audit = auditlog.New(auditlog.Config{
+		Node: b.cfg.NodeID, BytesPerDay: b.cfg.AuditLogBytesPerDay, Now: time.Now, Write: b.role.writeAudit,
+		Copy: b.role.readOnly, // a promote replaces the topics of a read replica by those of its source
+		Fallback: func(event string) {
 			line := slog.NewRecord(time.Now(), slog.LevelInfo, "audit event", 0)
 			line.AddAttrs(slog.String("event", event))
-			_ = log.Handler().Handle(context.Background(), line) // there is no third place for it
-		}
-		if !b.identity.Rehearsal { // which accepts no records
-			cfg.Write = func(ctx context.Context, events []string) error { return auditTopic(b).Write(ctx, events) }
-		}
-		b.audit = auditlog.New(cfg)
-		b.attempts.OnFailure = func(listener, user string, from netip.Addr, reason error) {
-			b.audit.LoginFailed(auditlog.InterfaceOf(listener), user, from, reason)
-		}
-		return nil
-	}
-}
-
-// openAuditTopic starts to write events. A broker whose audit log is off still appends the events
-// of others, because it may lead the topic.
-func openAuditTopic(b *Broker) func(context.Context) error {
-	return func(context.Context) error {
-		if b.network != nil {
-			b.network.Handle(rpc.Audit.Answer(auditTopic(b).Answer))
-		}
-		if b.audit != nil {
-			b.run("audit log", b.audit.Run)
-		}
-		return nil
-	}
-}
-
-func auditTopic(b *Broker) *auditlog.Topic {
-	t := &auditlog.Topic{
-		Node: b.cfg.NodeID, Tiered: b.bucket != nil && !b.cfg.Replica, View: b.controller.View,
-		Leader: func(t *cluster.Topic) int32 { return b.coordinators.LeaderOf(t, 0) },
-		Create: func(ctx context.Context, spec cluster.TopicSpec) error {
-			_, err := b.topics.CreateTopic(ctx, spec, false)
-			return err
+			_ = b.rawLog.Handle(context.Background(), line) // no limit or level hides it, and there is no third place for it
 		},
+	})
+	b.attempts.OnFailure = func(listener, user string, from netip.Addr, reason error) {
+		b.audit.LoginFailed(auditlog.InterfaceOf(listener), user, from, reason)
+	}
+	return nil
+}
+
+// auditTopicPart writes the events. A broker whose audit log is off still appends the events of
+// others, because it may lead the topic.
+func (b *Broker) auditTopicPart() Part {
+	return Part{
+		Name:  "audit topic",
+		Calls: func(n *peer.Network) { n.Handle(rpc.Audit.Answer(b.auditTopic().Answer)) },
+		Loops: func() []Loop {
+			if b.audit == nil {
+				return nil
+			}
+			return []Loop{{"audit log", b.audit.Run}}
+		},
+	}
+}
+
+func (b *Broker) writeAudit(ctx context.Context, events []string) error {
+	return b.auditTopic().Write(ctx, events)
+}
+
+func (b *Broker) auditTopic() *auditlog.Topic {
+	return &auditlog.Topic{
+		Node: b.cfg.NodeID, Tiered: b.role.tiered, View: b.controller.View, Network: b.member.Calls(), Create: b.createTopic,
+		Leader: func(t *cluster.Topic) int32 { return b.coordinators.LeaderOf(t, 0) },
 		Append: func(id record.PartitionID, r logio.AppendRequest) error {
 			p, err := b.Partition(id)
 			if err == nil {
@@ -69,8 +76,4 @@ func auditTopic(b *Broker) *auditlog.Topic {
 			return err
 		},
 	}
-	if b.network != nil {
-		t.Network = b.network
-	}
-	return t
 }

@@ -26,7 +26,7 @@ func TestCatchingUpWithDeletedPartitions(t *testing.T) {
 		}
 		return nil
 	})
-	if behind, unknown := n.parts.Behind(t.Context(), open); len(behind)+len(unknown) > 0 {
+	if behind, unknown := n.partitions.Behind(t.Context(), open); len(behind)+len(unknown) > 0 {
 		t.Errorf("%d behind, %d unknown", len(behind), len(unknown))
 	}
 }

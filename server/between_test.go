@@ -135,7 +135,7 @@ func TestClusterChangesToTLS(t *testing.T) {
 	}
 	until(t, "all connections use TLS", func() error {
 		for i, n := range ns.all {
-			if s := n.network.Stats(); len(s.Plaintext) > 0 || s.Accepted < 6 {
+			if s := n.member.Network.Stats(); len(s.Plaintext) > 0 || s.Accepted < 6 {
 				return fmt.Errorf("broker %d has %d connections, and some without TLS from %v", i+1, s.Accepted, s.Plaintext)
 			}
 		}

@@ -58,8 +58,8 @@ func TestClosingAfterSlowClients(t *testing.T) {
 	n.fill("t", 0, 0, 10)
 	late, stop := context.WithTimeout(t.Context(), 0)
 	defer stop()
-	n.parts.WriteAll(late)
-	for _, h := range n.parts.All() {
+	n.partitions.WriteAll(late)
+	for _, h := range n.partitions.All() {
 		if bytes := h.Pending().Bytes; bytes > 0 {
 			t.Errorf("%s has %d bytes that are in no segment", h.Name(), bytes)
 		}

@@ -2,108 +2,145 @@ package server
 
 import (
 	"context"
-	"errors"
+	"crypto/rand"
+	"encoding/binary"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
 	"tidewater/broker/access"
+	"tidewater/broker/admin"
 	"tidewater/broker/bucket"
+	"tidewater/broker/bucket/checker"
+	"tidewater/broker/bucket/moving"
+	"tidewater/broker/kafka"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/console"
+	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
+	"tidewater/internal/objstore/storemeter"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"
+	"tidewater/recovery/failover"
 	"tidewater/tiering/archive"
+	"tidewater/tiering/check"
 	"tidewater/tiering/manifest"
 )
 
-const (
-	// connectTimeout bounds the first try to take the bucket into use.
-	connectTimeout = 5 * time.Second
-	// cacheFreeBytesMin is the least disk space that the cache of bucket objects leaves alone.
-	cacheFreeBytesMin = 256 << 20
-)
+// cacheFreeBytesMin is the least disk space that the cache of bucket objects leaves alone.
+const cacheFreeBytesMin = 256 << 20
 
-// openBucket makes the client and tries the bucket once. If the bucket does not answer, a loop goes
-// on trying.
-func (b *Broker) openBucket(ctx context.Context) error {
+// bucketPart is the client of the bucket, and the cache for reads from it.
+func (b *Broker) bucketPart() Part {
 	if b.cfg.Bucket == "" {
-		if b.identity.InBucket {
-			return fmt.Errorf("cluster %s of data directory %s stores records in a bucket: set --bucket", b.identity.Cluster, b.cfg.DataDir)
-		}
-		return nil
+		return Part{Name: "no bucket", Open: func(context.Context) error {
+			if b.identity.InBucket {
+				return fmt.Errorf("cluster %s of data directory %s stores records in a bucket: set --bucket", b.identity.Cluster, b.cfg.DataDir)
+			}
+			return nil
+		}}
 	}
-	cfg, err := b.bucketConfig()
+	var prices *storemeter.Prices
+	stored := func() (bytes int64) {
+		for _, size := range b.bucket.TieredSizes() {
+			bytes += max(size.BucketBytes, 0)
+		}
+		return bytes
+	}
+	return Part{
+		Name: "bucket",
+		Open: func(ctx context.Context) (err error) {
+			if prices, err = b.cfg.Prices(); err != nil {
+				return err
+			}
+			return b.openBucket(ctx)
+		},
+		Metrics: func() metrics.Collector {
+			return slices.Concat(b.bucket.Metrics(), b.pacer.Metrics(), b.buckets.Metrics(), b.checker.Metrics(),
+				bucket.DeleteMetrics(b.deletes), b.meter.Metrics(prices, stored))
+		},
+		Kafka: func(cfg *kafka.Config) { cfg.TieredSizes = b.bucket.TieredSizes },
+		Console: func(c *console.Cluster) {
+			c.Bucket = func() string {
+				pinned, _ := b.buckets.Pinned()
+				return pinned.Where.Root()
+			}
+			length := max(b.cfg.RestoreWindow, b.cfg.DeleteGrace, b.controller.View().Settings().RestoreWindow)
+			c.RestoreWindow = console.RestoreWindowOf(length, func(ctx context.Context) (int64, error) {
+				return manifest.OldestPoint(ctx, b.bucket.Store(), b.bucket.Layout())
+			})
+		},
+	}
+}
+
+func (b *Broker) openBucket(ctx context.Context) error {
+	disk := b.dirs[0].Disk
+	total, err := disk.Total()
 	if err != nil {
+		return fmt.Errorf("open chunk cache: %w", err)
+	}
+	exporter := &access.Exporter{Keys: b.keys, Login: b.cfg.LoginOption() != "", Log: b.log}
+	cfg := bucket.Config{
+		URL: b.cfg.Bucket, Node: b.cfg.NodeID, Boot: b.identity.Boot, Pinned: b.pinnedStore,
+		Layout: manifest.Layout{ClusterID: b.identity.ClusterID, Incarnation: uint32(b.identity.Incarnation)},
+		InUse:  b.identity.InBucket, SaveInUse: b.saveInBucket,
+		Properties: b.cfg.KafkaProperties, TailEvery: b.cfg.TailEvery, DeleteGrace: b.cfg.DeleteGrace, RestoreWindow: b.cfg.RestoreWindow,
+		Disk: disk, CacheDir: datadir.CacheDir, CacheBytes: b.cfg.CacheBytes, FreeBytesMin: max(cacheFreeBytesMin, replicas.TightBytes(total)),
+		Controller: func() bucket.Controller { return b.controller }, Network: b.member.Calls(), Others: b.member.Others,
+		State: func() (archive.ClusterState, error) {
+			v := b.controller.View()
+			return archive.ClusterState{Blob: exporter.Export(v), NextProducerID: v.NextProducerID()}, nil
+		},
+		Memory: b.cfg.Memory, Pacer: &b.pacer, Tracer: b.cfg.Tracer, Now: time.Now, Random: randomUint64, Log: b.log,
+	}
+	if cfg.Stop, cfg.SaveStop, err = failover.SavedStop(b.cfg.DataDir, b.identity); err != nil {
+		return err
+	}
+	if cfg.Store, err = b.openBucketStore(); err != nil {
 		return err
 	}
 	if b.bucket, err = bucket.Open(cfg); err != nil {
 		return err
 	}
-	b.run("bucket cache", b.bucket.RunCache)
-	if b.readsOnly() {
+	b.run(Loop{"bucket cache", b.bucket.RunCache})
+	if b.role.connect == nil {
 		return nil
 	}
-	try, stop := context.WithTimeout(ctx, connectTimeout)
-	defer stop()
-	err = b.bucket.Connect(try)
-	// Later steps of the start save the identity again.
-	b.identity.InBucket = b.identity.InBucket || b.bucket.Connected()
-	if errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-		b.log.Warn("cannot reach the bucket; tiered topics wait for it", "bucket", b.cfg.Bucket, "error", err)
-		return nil
-	}
-	if errors.Is(err, objstore.ErrDenied) && b.identity.InBucket {
-		// Its credentials were right once and have ended: what is on the disks is served.
-		b.log.Error("the bucket denies access to this broker; tiered topics wait for it", "bucket", b.cfg.Bucket, "error", err)
-		return nil
-	}
-	return err
+	return b.role.connect(ctx)
 }
 
-func (b *Broker) bucketConfig() (cfg bucket.Config, err error) {
-	total, err := b.disk.Total()
-	if err != nil {
-		return cfg, fmt.Errorf("open chunk cache: %w", err)
-	}
-	e := &access.Exporter{Keys: b.keys, Login: b.cfg.LoginOption() != "", Log: b.log}
-	cfg = bucket.Config{
-		URL: b.cfg.Bucket, Node: b.cfg.NodeID, Boot: b.identity.Boot,
-		Layout: manifest.Layout{ClusterID: b.identity.ClusterID, Incarnation: uint32(b.identity.Incarnation)},
-		InUse:  b.identity.InBucket, SaveInUse: b.saveInBucket,
-		Properties: b.cfg.KafkaProperties, TailEvery: b.cfg.TailEvery, DeleteGrace: b.cfg.DeleteGrace, RestoreWindow: b.cfg.RestoreWindow,
-		Disk: b.disk, CacheDir: datadir.CacheDir, CacheBytes: b.cfg.CacheBytes,
-		FreeBytesMin: max(cacheFreeBytesMin, replicas.TightBytes(total)), Memory: b.cfg.Memory,
-		Controller: func() bucket.Controller { return b.controller }, Others: b.others,
-		State: func() (archive.ClusterState, error) {
-			v := b.controller.View()
-			return archive.ClusterState{Blob: e.Export(v), NextProducerID: v.NextProducerID()}, nil
-		},
-		Now: time.Now, Random: randomUint64, Log: b.log,
-	}
-	if b.network != nil {
-		cfg.Network = b.network
-	}
-	cfg.Pacer, cfg.Tracer = &b.pacer, b.cfg.Tracer
-	if cfg.Stop, cfg.SaveStop, err = promoteStop(b.cfg.DataDir, b.identity); err != nil {
-		return cfg, err
-	}
-	store, err := b.bucketStore()
-	b.deletes = &objstore.DeleteGate{Store: store, Clock: time.Now, Changed: logDeletes(b.log, b.cfg.Bucket)}
-	cfg.Store, cfg.Pinned = b.deletes, func() objstore.Store { return pinnedStore(b) }
-	return cfg, err
-}
-
-// logDeletes returns a function that logs when the bucket begins or ceases to refuse deletes.
-func logDeletes(log *slog.Logger, url string) func(refusal error) {
-	return func(refusal error) {
-		if refusal == nil {
-			log.Info("the bucket allows deletes again", "bucket", url)
-			return
+// openBucketStore returns the bucket as this broker uses it. A call passes the gate for deletes,
+// the wrapper of the role, the store that follows moves, and the meter, in this order.
+func (b *Broker) openBucketStore() (_ objstore.Store, err error) {
+	metered := b.cfg
+	metered.store = func(s objstore.Store) objstore.Store {
+		if b.cfg.store != nil {
+			s = b.cfg.store(s)
 		}
-		log.Info("the bucket refuses deletes; unused objects stay; unless it is meant to be immutable, allow s3:DeleteObject", "bucket", url, "answer", refusal)
+		return b.meter.Around(s)
 	}
+	if b.buckets, err = OpenBuckets(metered, b.log); err != nil {
+		return nil, err
+	}
+	store := b.cfg.storeOf(b.buckets)
+	if b.role.wrapStore != nil {
+		if store, err = b.role.wrapStore(store); err != nil {
+			return nil, err
+		}
+	}
+	b.deletes = bucket.GateDeletes(store, b.cfg.Bucket, b.log)
+	return b.deletes, nil
+}
+
+// connectBucket is role.connect of a writable broker.
+func (b *Broker) connectBucket(ctx context.Context) error {
+	b.written = b.bucket
+	err := b.bucket.ConnectAtStart(ctx)
+	b.identity.InBucket = b.identity.InBucket || b.bucket.Connected() // later steps of the start save the identity again
+	return err
 }
 
 // saveInBucket stores in the data directory that the cluster uses a bucket. It may run while others
@@ -114,69 +151,86 @@ func (b *Broker) saveInBucket() error {
 	return next.Save(b.cfg.DataDir)
 }
 
-// tryNewBucket refuses a bucket that cannot be used, before the broker founds or joins a cluster.
-// Afterwards the data directory would belong to that cluster, and a start with the right bucket
-// would go on with it. A bucket that does not answer now may answer later, as after any start.
-func (b *Broker) tryNewBucket(ctx context.Context) error {
-	if b.cfg.Bucket == "" {
-		return nil
-	}
-	store, err := openStore(b.cfg)
-	if err != nil {
-		return err
-	}
-	ctx, stop := context.WithTimeout(ctx, connectTimeout)
-	defer stop()
-	_, err = store.List(ctx, manifest.Layout{}.RootPrefix(), "", 1)
-	if errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("list the bucket: %w", err)
-	}
-	return nil
+// pinnedStore returns the broker's bucket for work that must fail rather than continue in another
+// one.
+func (b *Broker) pinnedStore() objstore.Store {
+	pinned, _ := b.buckets.Pin()
+	return b.deletes.Around(pinned.Store)
 }
 
-// openStore makes a client that follows the configured bucket's moves; it asks the store nothing.
-func openStore(cfg Config) (objstore.Store, error) {
-	buckets, err := OpenBuckets(cfg, slog.Default())
-	if err != nil {
-		return nil, err
-	}
-	return cfg.storeOf(buckets), nil
+func randomUint64() uint64 {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return binary.LittleEndian.Uint64(b[:])
 }
 
-// bucketProblems returns what is wrong with the broker's bucket.
-func bucketProblems(b *Broker, now time.Time) []problem.Problem {
-	if b.readsOnly() {
-		return b.buckets.Problems()
+// tieringPart uploads records and metadata, and frees the disk of what the bucket has.
+func (b *Broker) tieringPart() Part {
+	return Part{
+		Name: "tiering", Absent: b.cfg.Bucket == "",
+		Calls: func(n *peer.Network) {
+			n.Handle(rpc.Ends.Answer(b.bucket.AnswerEnds))
+			n.Handle(rpc.Table.Answer(b.bucket.AnswerEnds))
+			n.Handle(rpc.Reach.Answer(b.bucket.AnswerReach))
+			n.Handle(rpc.Hurry.Answer(replicas.EarlySealing{Set: b.partitions}.Hurry))
+		},
+		Loops: func() []Loop {
+			all := []Loop{{"freeing", b.partitions.FreeSpace}, {"pacer", b.pacer.Run}, {"early sealing", replicas.EarlySealing{Set: b.partitions}.Run}}
+			for _, run := range b.bucket.Loops() {
+				all = append(all, Loop{"bucket", run})
+			}
+			return all
+		},
+		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemBucket, Find: b.bucket.Problems}} },
 	}
-	if b.bucket.Fenced() {
-		return b.bucket.Problems(now)
-	}
-	return slices.Concat(b.bucket.Problems(now), b.buckets.Problems(), b.checker.Problems())
 }
 
-// tableProblems returns none for a fenced cluster. Its tables stop because the new cluster has
-// taken them over, and the bucket's problem says what to do about that.
-func tableProblems(b *Broker) []problem.Problem {
-	if b.bucket != nil && b.bucket.Fenced() {
-		return nil
+// bucketMovesPart follows the cluster to another bucket.
+func (b *Broker) bucketMovesPart() Part {
+	return Part{
+		Name: "bucket moves", Absent: b.cfg.Bucket == "",
+		Loops: func() []Loop {
+			if b.cfg.storeFollows {
+				return nil
+			}
+			name := "" // a move waits only for the brokers that write
+			if b.written != nil {
+				name = moving.BrokerName(b.identity.ClusterID, b.cfg.NodeID)
+			}
+			// After a switch, the follower restarts the committers of tables.
+			return []Loop{{"bucket move", func(ctx context.Context) error { return b.buckets.RunAttending(ctx, name, b.topicFollower.Wake) }}}
+		},
+		Problems: func() []admin.Source { return b.unlessFenced(admin.ProblemBucket, b.buckets.Problems) },
 	}
-	return b.tables.Problems()
 }
 
-// runBucket runs the loops of the bucket.
-func (b *Broker) runBucket() {
-	attendMoves(b)
-	if b.bucket == nil || b.readsOnly() {
-		return
+// bucketCheckPart looks for missing and damaged objects in the background.
+func (b *Broker) bucketCheckPart() Part {
+	run := func(ctx context.Context) error {
+		cfg := checker.Config{
+			Audit:           check.Config{Store: b.bucket.Store(), ClusterID: b.identity.ClusterID, Topics: bucket.CheckedTopics},
+			RequestsPerHour: b.cfg.BucketCheckRequestsPerHour, Sleep: loop.Sleep, Now: time.Now, Log: b.log,
+			Leading: func() bool { return b.controller.Leadership().Leading && b.bucket.Connected() && !b.bucket.Fenced() },
+		}
+		if b.cfg.checkSleep != nil {
+			cfg.Sleep = b.cfg.checkSleep
+		}
+		return b.checker.Run(ctx, cfg)
 	}
-	for _, run := range b.bucket.Loops() {
-		b.run("bucket", run)
+	return Part{
+		Name: "bucket check", Absent: b.cfg.Bucket == "" || b.cfg.BucketCheckRequestsPerHour == 0,
+		Loops:    func() []Loop { return []Loop{{"bucket check", run}} },
+		Problems: func() []admin.Source { return b.unlessFenced(admin.ProblemBucket, b.checker.Problems) },
 	}
-	checkBucket(b)
-	b.run("freeing", b.parts.FreeSpace)
-	b.run("pacer", b.pacer.Run)
-	b.run("early sealing", replicas.EarlySealing{Set: b.parts}.Run)
+}
+
+// unlessFenced returns a source of problems that is silent in a fenced cluster. There they follow
+// from the fence, and its problem says what to do.
+func (b *Broker) unlessFenced(kind admin.ProblemKind, find func() []problem.Problem) []admin.Source {
+	return []admin.Source{admin.Timeless(kind, func() []problem.Problem {
+		if b.bucket.Fenced() {
+			return nil
+		}
+		return find()
+	})}
 }

@@ -240,7 +240,7 @@ func TestBucketMovesWhileABrokerIsDown(t *testing.T) {
 	until(t, "the bucket has all records", func() error {
 		stored := 0
 		for _, n := range ns.all {
-			for _, h := range n.parts.All() {
+			for _, h := range n.partitions.All() {
 				if _, leads := h.Marks(); leads && h.Topic == "t" {
 					stored += int(n.bucket.End(h.ID()))
 				}

@@ -19,7 +19,7 @@ import (
 
 // seal has all segments written and sealed now.
 func (n *node) seal() error {
-	for _, h := range n.parts.All() {
+	for _, h := range n.partitions.All() {
 		if err := h.WriteSegments(n.t.Context(), true); err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ func TestCertificatesThatEndSoonAreProblems(t *testing.T) {
 	cfg.AdminCert, cfg.AdminKey = s.path("broker.pem"), s.path("broker.key")
 	b := &Broker{cfg: cfg}
 	var err error
-	if b.certificates, err = cfg.watchCertificates(); err != nil || len(b.certificates) != 1 {
+	if b.certificates, err = cfg.WatchCertificates(); err != nil || len(b.certificates) != 1 {
 		t.Fatal(b.certificates, err)
 	}
 	for days, want := range map[int]string{0: "", 9: "", 11: "in 28 days", 41: "expired on"} {
@@ -31,7 +31,7 @@ func TestCertificatesThatEndSoonAreProblems(t *testing.T) {
 	}
 	// Between brokers the authority counts: this one lasts an hour.
 	cfg.AdminCert, cfg.AdminKey, cfg.RPCCert, cfg.RPCKey, cfg.RPCCA = "", "", s.path("broker.pem"), s.path("broker.key"), s.path("ca.pem")
-	if b.certificates, err = cfg.watchCertificates(); err != nil {
+	if b.certificates, err = cfg.WatchCertificates(); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.certificates.Problems(now); len(got) != 1 || !strings.Contains(got[0].Cause, "rpc-cert") {

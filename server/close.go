@@ -3,10 +3,14 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"tidewater/broker/log/multiraft"
 )
+
+// closeTimeout limits how long Close waits for current requests.
+const closeTimeout = 5 * time.Second
 
 // farewell is how long the broker still answers clients after it has transferred its partitions.
 // The answers name the new leaders. If a connection is closed instead, the client has to ask for
@@ -16,7 +20,7 @@ const farewell = 500 * time.Millisecond
 // handOver transfers the leadership of all groups to other brokers. It reports whether this broker
 // led any partition.
 func (b *Broker) handOver() bool {
-	return b.parts != nil && b.parts.HandOver(b.member.Replica)
+	return b.partitions != nil && b.partitions.HandOver(b.member.Place.Replica)
 }
 
 // lastUploadTimeout bounds the upload of Shutdown, so that a bucket that is down delays no restart
@@ -39,7 +43,7 @@ func shutdown(b *Broker, uploadTimeout time.Duration) error {
 	return b.Close()
 }
 
-// Close stops serving, ends the loops, and closes everything in reverse order. Acked records are on
+// Close stops serving, ends the loops, and closes everything. Acked records are on
 // disk already, so nothing is lost if the process is killed meanwhile.
 func (b *Broker) Close() error {
 	b.ready.Store(false)
@@ -61,11 +65,16 @@ func (b *Broker) Close() error {
 	b.audit.Flush()
 	b.cancel(errClosing)
 	errs = append(errs, b.loops.Wait())
-	if b.tables != nil {
-		b.tables.Close()
+	for _, p := range slices.Backward(b.opened) {
+		if p.Close != nil {
+			p.Close()
+		}
 	}
-	if b.parts != nil {
-		b.parts.WriteAll(ctx)
+	b.opened = nil
+	// The order of the rest is written by hand. The partitions and the controller save their state
+	// while the Raft groups run, and they close, like the coordinators, when no group calls them.
+	if b.partitions != nil {
+		b.partitions.WriteAll(ctx)
 	}
 	if b.controller != nil && b.dataDirs != nil {
 		errs = append(errs, b.checkpoint())
@@ -73,14 +82,14 @@ func (b *Broker) Close() error {
 	if b.dataDirs != nil {
 		errs = append(errs, b.dataDirs.Close())
 	}
-	if b.network != nil {
-		errs = append(errs, b.network.Close())
+	if b.member != nil {
+		errs = append(errs, b.member.Close())
 	}
 	if b.coordinators != nil {
 		b.coordinators.Close()
 	}
-	if b.parts != nil {
-		b.parts.Close()
+	if b.partitions != nil {
+		b.partitions.Close()
 	}
 	if b.controller != nil {
 		errs = append(errs, b.controller.Close())

@@ -73,7 +73,7 @@ func TestTopicIsCompacted(t *testing.T) {
 	}
 	compacted := func(i int) func() error {
 		return func() error {
-			if ns.all[i].parts.Compaction.Segments.Load() == 0 {
+			if ns.all[i].partitions.Compaction.Segments.Load() == 0 {
 				return errors.New("it has compacted no segment")
 			}
 			return nil

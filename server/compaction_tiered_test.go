@@ -38,7 +38,7 @@ func TestCompactedTopicBecomesTiered(t *testing.T) {
 		put(fmt.Sprint("k", i%3), fmt.Appendf(nil, "%08d", i))
 	}
 	until(t, "an upload can begin inside a hole", func() error {
-		h, err := ns.all[0].parts.Get(id)
+		h, err := ns.all[0].partitions.Get(id)
 		if err != nil {
 			return err
 		}

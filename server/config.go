@@ -24,7 +24,6 @@ import (
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/setting"
 	"tidewater/readreplica/mirror"
-	"tidewater/recovery/offline"
 )
 
 // The settings of the features. Each package has their defaults and their checks.
@@ -87,11 +86,6 @@ type Config struct {
 	// Tracer records spans; nil records none. It has no key: the command makes it from the OTEL_
 	// variables.
 	Tracer *tracing.Tracer
-
-	// join is set if this broker belonged to a read replica of which another broker was promoted.
-	// watchesJoin is set by openOrJoin.
-	join        *offline.Join
-	watchesJoin bool
 
 	// disk wraps the file system of each data directory, for tests with a bad disk; nil wraps nothing.
 	disk func(disk.FS) disk.FS

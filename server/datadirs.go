@@ -4,37 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
+	"tidewater/broker/admin"
 	"tidewater/broker/replicas"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
+	"tidewater/recovery/offline"
 )
 
-// saveSession notes in all directories, the first one last, that this start has opened
-// their journals. A copy that was made of a directory before has a lower session: a later
-// start refuses it.
-func (b *Broker) saveSession() error {
-	if len(b.dirs) == 1 {
-		return nil
-	}
-	next := b.identity
-	next.Disks = slices.Clone(next.Disks)
-	for i, d := range b.dirs[1:] {
-		if err := next.SaveFurther(d.Path, d.ID); err != nil {
-			return err
-		}
-		next.Disks[i+1].Session = next.Session
-	}
-	if err := next.Save(b.cfg.DataDir); err != nil {
-		return err
-	}
-	b.identity = next
-	return nil
-}
-
-func (b *Broker) openDisk(context.Context) error {
+// openDisk locks the data directories, and reads what they say about the broker.
+func (b *Broker) openDisk() error {
 	locked, err := datadir.Lock(b.cfg.dataDirs())
 	if err != nil {
 		return err
@@ -53,22 +33,26 @@ func (b *Broker) openDisk(context.Context) error {
 			d.Disk = b.cfg.disk(local)
 		}
 	}
-	b.disk = b.dirs[0].Disk
-	if err := b.loadPlans(locked.Identity.Known()); err != nil {
+	if b.plans, err = offline.LoadPlans(b.cfg.DataDir, locked.Identity.Known(), b.log); err != nil {
 		return err
 	}
 	if err := locked.Begin(time.Now()); err != nil {
 		return err
 	}
 	b.identity = locked.Identity
-	b.clusterID.Store(&locked.Identity.ClusterID)
-	b.beginRehearsal()
 	return nil
 }
 
-// openRaft reads the journals and starts the loops of their Raft groups. The groups themselves
+// journalsPart reads the journals and starts the loops of their Raft groups. The groups themselves
 // start later, with their replicas.
-func (b *Broker) openRaft(context.Context) error {
+func (b *Broker) journalsPart() Part {
+	return Part{
+		Name: "journals", Open: b.openJournals,
+		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemDisk, Find: b.dataDirs.Problems}} },
+	}
+}
+
+func (b *Broker) openJournals(context.Context) error {
 	cfg := replicas.DirsConfig{
 		Node: b.cfg.NodeID, ClusterID: b.identity.ClusterID, Incarnation: b.identity.Incarnation,
 		Memory: b.cfg.Memory, TickEvery: b.cfg.tickEvery, Log: b.log,
@@ -77,24 +61,24 @@ func (b *Broker) openRaft(context.Context) error {
 			b.pacer.Flushed(took)
 		},
 	}
-	if b.network != nil {
-		cfg.Transport, cfg.Answers, cfg.RoundTrip = b.network, b.network.Answers, b.roundTrip
+	if n := b.member.Network; n != nil {
+		cfg.Transport, cfg.Answers, cfg.RoundTrip = n, n.Answers, b.member.RoundTrip
 	}
 	var err error
 	if b.dataDirs, err = replicas.OpenDirs(cfg, b.dirs); err != nil {
 		return err
 	}
-	if err := reform(b.recovery, b.dataDirs, b.log); err != nil {
+	if err := b.plans.Reform(b.dataDirs); err != nil {
 		return err
 	}
-	if err := b.saveSession(); err != nil {
+	if err := b.identity.SaveSession(b.locked.Dirs); err != nil {
 		return err
 	}
 	if err := b.dataDirs.Start(); err != nil {
 		return err
 	}
 	b.loops.Go(func() error { return b.watchJournals(b.done) })
-	b.meetPeers()
+	b.member.MeetPeers(b.dataDirs)
 	return nil
 }
 
@@ -106,7 +90,7 @@ func (b *Broker) watchJournals(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case err := <-b.dataDirs.Dead():
-		if b.network == nil && len(b.dirs) == 1 {
+		if b.member.Alone() && len(b.dirs) == 1 {
 			b.log.Error("journal failed: all writes are rejected until restart", "error", err)
 			return nil
 		}

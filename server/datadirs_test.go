@@ -28,7 +28,7 @@ func twoDirs(t *testing.T) Config {
 func (n *node) lie(topic string) []int {
 	out := make([]int, len(n.dirs))
 	for i, d := range n.dirs {
-		for _, h := range n.parts.In(d) {
+		for _, h := range n.partitions.In(d) {
 			if h.Topic == topic {
 				out[i]++
 			}
@@ -343,7 +343,7 @@ func TestFullDiskOfSeveralRefusesItsOwn(t *testing.T) {
 	n.fillAll("t", partitions, 0, 3)
 	var tries atomic.Int64
 	fill(second, &tries)
-	for _, h := range n.parts.In(n.dirs[1]) {
+	for _, h := range n.partitions.In(n.dirs[1]) {
 		until(t, "the full disk refuses produce", func() error {
 			if n.produce("t", h.ID().Partition, batchOf(t, nil, []byte("more"))).ErrorCode == 0 {
 				return fmt.Errorf("partition %d takes records", h.ID().Partition)
@@ -351,11 +351,11 @@ func TestFullDiskOfSeveralRefusesItsOwn(t *testing.T) {
 			return nil
 		})
 	}
-	for _, h := range n.parts.In(n.dirs[0]) {
+	for _, h := range n.partitions.In(n.dirs[0]) {
 		n.fill("t", h.ID().Partition, 3, 6)
 	}
 	second.Clear()
-	for _, h := range n.parts.In(n.dirs[1]) {
+	for _, h := range n.partitions.In(n.dirs[1]) {
 		until(t, "produce is taken again", func() error {
 			return code(n.produce("t", h.ID().Partition, batchOf(t, nil, []byte("more"))).ErrorCode)
 		})

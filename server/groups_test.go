@@ -31,7 +31,7 @@ func TestLogOfCommitsIsShortened(t *testing.T) {
 	offsets := n.controller.View().TopicByName(cluster.ConsumerOffsetsTopic)
 	id := record.PartitionID{Topic: offsets.ID, Partition: record.KeyedPartition("g", int32(len(offsets.Partitions)))}
 	until(t, "the log is shortened", func() error {
-		h, err := n.parts.Get(id)
+		h, err := n.partitions.Get(id)
 		if err != nil {
 			return err
 		}

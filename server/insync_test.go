@@ -40,7 +40,7 @@ func TestJoiningReplicaIsNotInSync(t *testing.T) {
 	want := func(what string, replicas int) {
 		t.Helper()
 		until(t, what, func() error {
-			if up, all := n.parts.InSync(id); up != replicas || all != replicas {
+			if up, all := n.partitions.InSync(id); up != replicas || all != replicas {
 				return fmt.Errorf("%d of %d replicas are in sync, want %d", up, all, replicas)
 			}
 			return nil

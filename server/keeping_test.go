@@ -59,7 +59,7 @@ func TestMetadataReachTheBucketThroughAnotherBroker(t *testing.T) {
 
 // bucketKnows returns an error unless the newest metadata of a node's cluster have a topic.
 func (w *world) bucketKnows(n *node, topic string) error {
-	store, err := openStore(w.config())
+	store, err := OpenStore(w.config())
 	if err != nil {
 		return err
 	}

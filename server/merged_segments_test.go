@@ -14,7 +14,7 @@ import (
 func (n *node) untilSealed(id record.PartitionID, offset record.Offset) {
 	n.t.Helper()
 	until(n.t, "the record is in a sealed segment", func() error {
-		h, err := n.parts.Get(id)
+		h, err := n.partitions.Get(id)
 		if err != nil {
 			return err
 		}

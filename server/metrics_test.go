@@ -91,7 +91,7 @@ func TestCacheHitsAndUnstableRecordsAreMeasured(t *testing.T) {
 		return func() error { return errors.Join(n.holds("t", 0, 10), n.positive(counter, "bucket")()) }
 	}
 	until(t, "the records leave the disk", func() error {
-		if h, err := n.parts.Get(id); err == nil {
+		if h, err := n.partitions.Get(id); err == nil {
 			if o, _ := h.Marks(); o.LocalLogStart == 10 {
 				return nil
 			}

@@ -219,7 +219,7 @@ func (n *node) dyingJob(t *testing.T, r mount.Request, step int64) (ended bool) 
 		Store: &objstore.Fault{Store: n.bucket.Store(), Before: count, After: count,
 			Rule: func(objstore.Call) objstore.Effect { return objstore.Effect{Err: ctx.Err()} }},
 		Replica: func(id record.PartitionID) *partition.Partition {
-			if h, err := n.parts.Get(id); err == nil {
+			if h, err := n.partitions.Get(id); err == nil {
 				return h.Partition
 			}
 			return nil

@@ -46,7 +46,7 @@ func (n *node) liesIn(topic string, at, partitions int) {
 		if where := n.lie(topic); where[at] != partitions {
 			return fmt.Errorf("they lie %v", where)
 		}
-		if left := n.parts.Moves.Unfinished(); left > 0 {
+		if left := n.partitions.Moves.Unfinished(); left > 0 {
 			return fmt.Errorf("%d moves are under way", left)
 		}
 		return nil
@@ -107,7 +107,7 @@ func TestReplicasMoveUnderLoad(t *testing.T) {
 		n.liesIn("t", to, partitions)
 	}
 	offsets := int32(len(n.controller.View().TopicByName("__consumer_offsets").Partitions))
-	for _, h := range n.parts.All() {
+	for _, h := range n.partitions.All() {
 		if h.Topic != "__consumer_offsets" || h.ID().Partition != 'g'%offsets { // the group's own
 			continue
 		}
@@ -172,7 +172,7 @@ func TestMovesAreAskedForAndCalledOff(t *testing.T) {
 		}
 	}
 	future := func() error {
-		for _, d := range n.parts.Moves.Describe() {
+		for _, d := range n.partitions.Moves.Describe() {
 			if len(d.Future) > 0 && d.Path == second {
 				return nil
 			}

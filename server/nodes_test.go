@@ -138,14 +138,14 @@ func (ns *nodes) ready(i int) {
 	ns.t.Helper()
 	committed := map[record.PartitionID]record.Offset{}
 	for _, n := range ns.all {
-		for _, h := range n.parts.All() {
+		for _, h := range n.partitions.All() {
 			if m, leads := h.Marks(); leads {
 				committed[h.ID()] = m.HighWatermark
 			}
 		}
 	}
 	until(ns.t, "the broker is ready", ns.all[i].readiness)
-	for _, h := range ns.all[i].parts.All() {
+	for _, h := range ns.all[i].partitions.All() {
 		if m, _ := h.Marks(); m.LogEnd+replicas.StepEntries < committed[h.ID()] {
 			ns.t.Errorf("%s is called ready: it ends at %d, and %d was committed", h.Name(), m.LogEnd, committed[h.ID()])
 		}
@@ -157,11 +157,11 @@ func (ns *nodes) ready(i int) {
 func (ns *nodes) whole() {
 	ns.t.Helper()
 	until(ns.t, "all replicas are up to date", func() error {
-		for _, h := range ns.all[0].parts.All() {
+		for _, h := range ns.all[0].partitions.All() {
 			ends := map[record.Offset]bool{}
 			leaders := 0
 			for _, n := range ns.all {
-				o, err := n.parts.Get(h.ID())
+				o, err := n.partitions.Get(h.ID())
 				if err != nil {
 					return err
 				}
@@ -513,7 +513,7 @@ func TestTableAndBucketOverLeaderChanges(t *testing.T) {
 	for p := range int32(partitions) {
 		until(t, "the log is in the bucket alone", func() error {
 			n := ns.leader(0, record.PartitionID{Topic: id, Partition: p})
-			h, err := n.parts.Get(record.PartitionID{Topic: id, Partition: p})
+			h, err := n.partitions.Get(record.PartitionID{Topic: id, Partition: p})
 			if err != nil {
 				return err
 			}
@@ -550,7 +550,7 @@ func TestWipedBrokerComesBack(t *testing.T) {
 		l.more(t, 50)
 	})
 	until(t, "it is ready", func() error { return ns.all[2].readiness() })
-	if lost := ns.all[2].parts.Lost(); len(lost) > 0 {
+	if lost := ns.all[2].partitions.Lost(); len(lost) > 0 {
 		t.Errorf("it is called ready while %v count on replicas of the lost disk: if the next broker is emptied now, their majority is gone", lost)
 	}
 	until(t, "the replicas are rebuilt", func() error {
@@ -561,7 +561,7 @@ func TestWipedBrokerComesBack(t *testing.T) {
 			if !ok || part.Move != nil || len(part.Replicas) != 3 {
 				return fmt.Errorf("partition %d has replicas %+v, move %+v", p, part.Replicas, part.Move)
 			}
-			if h, err := ns.all[2].parts.Get(record.PartitionID{Topic: v.TopicByName("t").ID, Partition: int32(p)}); err != nil || h.ReplicaID != r.ID {
+			if h, err := ns.all[2].partitions.Get(record.PartitionID{Topic: v.TopicByName("t").ID, Partition: int32(p)}); err != nil || h.ReplicaID != r.ID {
 				return fmt.Errorf("partition %d does not run on the new disk: %v", p, err)
 			}
 		}

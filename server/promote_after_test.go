@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"tidewater/recovery/failover"
 	"tidewater/recovery/offline"
 	"tidewater/tiering/restore"
 )
@@ -54,8 +55,8 @@ func TestPromotedBrokerStopsAddingReplicas(t *testing.T) {
 	n := openNode(t, cfg)
 	n.topic("t", 1, tiered())
 	n.commitAt("g", "t", 0)
-	gatherBrokers(n.Broker, &offline.Promotion{Replica: n.ClusterID(),
-		Report: offline.PromoteReport{Brokers: 3, Promoted: time.Now().Add(-spreadFor - time.Minute), Restore: &offline.RestoreReport{}}})
+	n.gatherBrokers(&offline.Promotion{Replica: n.ClusterID(),
+		Report: offline.PromoteReport{Brokers: 3, Promoted: time.Now().Add(-failover.SpreadFor - time.Minute), Restore: &offline.RestoreReport{}}})
 	until(t, "the broker gives up for good", func() error {
 		saved, err := os.ReadFile(filepath.Join(cfg.DataDir, offline.PromoteFile))
 		return errors.Join(err, unless(strings.Contains(string(saved), `"spread"`), fmt.Sprintf("the file has %s", saved)))

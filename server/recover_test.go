@@ -25,7 +25,7 @@ func TestRecoveryIsRefusedBehindBucket(t *testing.T) {
 	id := record.PartitionID{Topic: n.topic("t", 1, tiered())}
 	n.fill("t", 0, 0, 40)
 	until(t, "it is archived", func() error {
-		h, err := n.parts.Get(id)
+		h, err := n.partitions.Get(id)
 		if err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func TestRecoveryReportsWhatTailObjectsHave(t *testing.T) {
 	r := &offline.BucketCheck{Store: n.bucket.Store(), Identity: &who}
 	for name, id := range ids {
 		topic := n.controller.View().Topic(id.Topic)
-		h, err := n.parts.Get(id)
+		h, err := n.partitions.Get(id)
 		if err != nil {
 			t.Fatal(err)
 		}

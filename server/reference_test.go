@@ -11,7 +11,9 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/bucket"
+	"tidewater/broker/bucket/moving"
 	"tidewater/broker/coordination"
+	"tidewater/broker/membership"
 	"tidewater/broker/peer"
 	"tidewater/broker/replicas"
 	"tidewater/broker/tables"
@@ -23,9 +25,10 @@ import (
 // Shows that the reference page lists every metric.
 func TestReferenceOfMetrics(t *testing.T) {
 	// This broker has everything that has metrics. Nobody reads their values, so nothing has to run.
-	b := &Broker{network: &peer.Network{}, dataDirs: &replicas.Dirs{}, parts: &replicas.Set{},
-		coordinators: &coordination.Coordinators{}, bucket: &bucket.Bucket{},
-		tables: &tables.Tables{}, replica: &mirror.Mirror{}, took: admin.NewDurations(), meter: storemeter.New()}
+	b := &Broker{member: &membership.Member{Network: &peer.Network{}}, dataDirs: &replicas.Dirs{}, partitions: &replicas.Set{},
+		coordinators: &coordination.Coordinators{}, bucket: &bucket.Bucket{}, buckets: &moving.Buckets{}, tables: &tables.Tables{}, replica: &mirror.Mirror{},
+		took: admin.NewDurations(), meter: storemeter.New(), cfg: Default()}
+	b.cfg.Bucket = "s3://any"
 	described := regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", (?:unit: "", )?constLabels: {}, variableLabels: {([^}]*)}`)
 	type row struct{ name, kind, labels, help string }
 	var rows []row
@@ -40,8 +43,11 @@ func TestReferenceOfMetrics(t *testing.T) {
 		}
 		rows = append(rows, row{m[1], kind, labels, m[2]})
 	}
-	for _, f := range b.metrics() {
-		add(map[prometheus.ValueType]string{prometheus.CounterValue: "counter", prometheus.GaugeValue: "gauge"}[f.Kind], f.Desc)
+	for _, b.role = range []role{b.writable(), b.readReplica(), b.rehearsal()} {
+		b.parts = slices.Concat(b.listParts())
+		for _, f := range b.metrics() {
+			add(map[prometheus.ValueType]string{prometheus.CounterValue: "counter", prometheus.GaugeValue: "gauge"}[f.Kind], f.Desc)
+		}
 	}
 	for _, h := range []*prometheus.HistogramVec{b.took.Requests, b.took.Flushes, b.meter.Seconds} {
 		descs := make(chan *prometheus.Desc, 1)
@@ -58,7 +64,7 @@ This page is made from the code by ` + "`make reference`" + `. Every broker serv
 | metric | type | labels | meaning |
 |---|---|---|---|
 `)
-	for _, r := range rows {
+	for _, r := range slices.Compact(rows) {
 		fmt.Fprintf(&page, "| `%s` | %s | %s | %s |\n", r.name, r.kind, r.labels, reference.Cell(r.help))
 	}
 	reference.Check(t, "metrics.md", page.String())

@@ -5,53 +5,82 @@ import (
 	"fmt"
 	"time"
 
+	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordination"
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/kafka"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/tables"
-	"tidewater/internal/loop"
+	"tidewater/console"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/readreplica"
 	"tidewater/readreplica/mirror"
 	"tidewater/recovery/failover"
+	"tidewater/recovery/offline"
 )
 
 // followEvery is how often a read replica looks for news.
 const followEvery = 250 * time.Millisecond
 
-// openReplica finds the cluster that a read replica follows, and reads it once.
-func (b *Broker) openReplica(ctx context.Context) error {
-	if !b.cfg.Replica {
-		return nil
+// following is the wiring that only a read replica has. Its methods but the parts and sourceGroups
+// need an open mirror.
+type following struct{ *Broker }
+
+// mirrorPart follows the source's bucket, and runs promotes.
+func (b following) mirrorPart() Part {
+	return Part{
+		Name: "mirror", Open: b.openMirror,
+		Calls: func(n *peer.Network) { n.Handle(rpc.GroupOffsets.Answer(b.failover().Groups.Answer)) },
+		Loops: func() []Loop {
+			return []Loop{
+				retrying(b.log, "follow", followEvery, b.replica.Step),
+				retrying(b.log, "followed topics", followEvery, b.replica.Sync),
+				retrying(b.log, "followed groups", followEvery, b.replica.FollowGroups),
+				periodic("followed leaders", mirror.LeadersEvery, b.replica.Leaders.Update),
+				{"promotion", b.Promotion.Run},
+			}
+		},
+		Metrics:  func() metrics.Collector { return b.replica.Metrics() },
+		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemReplica, Find: b.replica.Problems}} },
+		Kafka: func(cfg *kafka.Config) {
+			cfg.Followed = kafka.Followed{Leader: b.replica.Leaders.Of, Properties: b.replica.Properties}
+		},
+		Console: func(c *console.Cluster) { c.ReadReplica, c.Source = true, cluster.FormatID(b.replica.SourceID()) },
 	}
+}
+
+// openMirror finds the cluster that a read replica follows, and reads it once.
+func (b following) openMirror(ctx context.Context) error {
 	layout, err := mirror.Find(ctx, b.bucket.Store(), b.cfg.Bucket, b.cfg.ReplicaOf)
 	if err != nil {
 		return err
 	}
-	if b.network == nil {
-		err = b.register(ctx, nil) // topics are placed on brokers that are known
+	if b.member.Alone() {
+		err = b.member.Register(ctx, nil) // topics are placed on brokers that are known
 	} else {
 		b.roles.SetSource(cluster.FormatID(layout.ClusterID))
-		err = checkRoles(ctx, b)
+		err = b.roles.Check(ctx, b.member.OtherAddrs())
 	}
 	if err != nil {
 		return err
 	}
-	spool, err := readreplica.OpenSpool(b.disk, datadir.SpoolDir)
+	spool, err := readreplica.OpenSpool(b.dirs[0].Disk, datadir.SpoolDir)
 	if err != nil {
 		return err
 	}
 	b.replica, err = mirror.Open(ctx, mirror.Config{
-		Node: b.cfg.NodeID, Bucket: b.cfg.Bucket, Topics: b.cfg.ReplicaTopics, Users: b.source, Controller: b.controller, Stop: b.cancel, Log: b.log,
-		GroupsBytesMax: b.cfg.Memory / 8,
-		Source:         readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), MemoryMax: b.cfg.Memory / 4, Spool: spool},
+		Node: b.cfg.NodeID, Bucket: b.cfg.Bucket, Topics: b.cfg.ReplicaTopics, Users: b.role.sourceUsers, Controller: b.controller,
+		Stop: b.cancel, Log: b.log, GroupsBytesMax: b.cfg.Memory / 8,
+		Source: readreplica.Config{Store: b.bucket.Store(), Layout: layout, Cache: b.bucket.Cache(), MemoryMax: b.cfg.Memory / 4, Spool: spool},
 		Session: func(node int32) (uint64, bool) {
-			if node == b.cfg.NodeID || b.network == nil {
+			if node == b.cfg.NodeID || b.member.Alone() {
 				return b.identity.Session, node == b.cfg.NodeID
 			}
-			return b.network.Up(node)
+			return b.member.Network.Up(node)
 		},
 	})
 	if err != nil {
@@ -59,51 +88,39 @@ func (b *Broker) openReplica(ctx context.Context) error {
 	}
 	// The topics are there when clients come. With other brokers, the controller may have no leader
 	// yet: the loop tries again then.
-	if err := b.replica.Sync(ctx); err != nil && b.network == nil {
+	if err := b.replica.Sync(ctx); err != nil && b.member.Alone() {
 		return fmt.Errorf("follow cluster %s: %w", cluster.FormatID(layout.ClusterID), err)
 	}
-	return serveSourceTables(b)
+	return nil
 }
 
-// runReplica starts the loops of a read replica.
-func runReplica(b *Broker) {
-	b.loop("follow", followEvery, b.replica.Step)
-	b.loop("followed topics", followEvery, b.replica.Sync)
-	b.loop("followed groups", followEvery, b.replica.FollowGroups)
-	b.run("followed leaders", func(ctx context.Context) error { return loop.Every(ctx, mirror.LeadersEvery, b.replica.Leaders.Update) })
-	b.run("promotion", b.Promotion.Run)
+// catalogPart serves the source's tables, read-only.
+func (b following) catalogPart() Part {
+	return Part{Name: "source catalog", Absent: b.cfg.CatalogAddr == "", Open: func(context.Context) error {
+		cfg, door, err := b.catalogConfig(b.replica.Layout(), b.replica.SourceView)
+		if err != nil {
+			return err
+		}
+		catalog, err := tables.ReadOnlyCatalog(cfg)
+		if err != nil {
+			return err
+		}
+		return b.serve("catalog", b.cfg.CatalogAddr, door.TLS, catalog)
+	}}
 }
 
-// serveSourceTables serves the source's tables at catalog-addr, read-only.
-func serveSourceTables(b *Broker) error {
-	if b.cfg.CatalogAddr == "" {
-		return nil
-	}
-	doors, err := b.kafkaListeners()
-	if err != nil {
-		return err
-	}
-	catalog, err := tables.ReadOnlyCatalog(tables.Config{
-		Node: b.cfg.NodeID, Log: b.log, Layout: b.replica.Layout(), Security: b.catalogSecurity(&doors[0]),
-		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await,
-		View: b.replica.SourceView, Settings: b.controller.Settings,
-	})
-	if err != nil {
-		return err
-	}
-	return b.serve("catalog", "catalog-addr", b.cfg.CatalogAddr, doors[0].TLS, catalog)
+func (b following) describe() *admin.Role {
+	r := describeRole(admin.RoleReadReplica, b.replica.SourceView())
+	r.LagSeconds, r.Promoting = b.replica.Lag().Seconds(), b.Promotion.Status().State == failover.PromotionRunning
+	return r
 }
 
-// followedTopics returns what the Kafka API needs to know of the topics that a broker follows.
-func followedTopics(b *Broker) kafka.Followed {
-	if b.replica == nil {
-		return kafka.Followed{}
+// served returns a followed partition only if this broker leads it.
+func (b following) served(id record.PartitionID) (kafka.Partition, error) {
+	p := b.replica.Partition(id)
+	if p == nil {
+		return b.hosted(id)
 	}
-	return kafka.Followed{Leader: b.replica.Leaders.Of, Properties: b.replica.Properties}
-}
-
-// ledPartition returns a followed partition if this broker leads it.
-func ledPartition(b *Broker, id record.PartitionID, p *readreplica.Partition) (kafka.Partition, error) {
 	log, err := b.replica.Leaders.Log(id, p)
 	if err != nil {
 		return nil, err
@@ -111,22 +128,23 @@ func ledPartition(b *Broker, id record.PartitionID, p *readreplica.Partition) (k
 	return log, nil
 }
 
-// anyPartition is Broker.Partition for the broker's own use: it also returns a followed partition
-// that another broker leads.
-func anyPartition(b *Broker, id record.PartitionID) (kafka.Partition, error) {
-	if b.replica != nil {
-		if p := b.replica.Partition(id); p != nil {
-			return p, nil
-		}
+// readable also returns a followed partition that another broker leads.
+func (b following) readable(id record.PartitionID) (kafka.Partition, error) {
+	if p := b.replica.Partition(id); p != nil {
+		return p, nil
 	}
-	return b.Partition(id)
+	return b.hosted(id)
 }
 
-// sourceOfGroups returns coordination.Config.Source. Clients come after openReplica.
-func sourceOfGroups(b *Broker) *coordination.Source {
-	if !b.cfg.Replica {
-		return nil
+func (b following) leader(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
+	if node, epoch, ok := b.replica.Leaders.Of(id); ok {
+		return node, epoch, true
 	}
+	return b.hostedLeader(id)
+}
+
+// sourceGroups returns coordination.Config.Source. Clients come after openMirror.
+func (b following) sourceGroups() *coordination.Source {
 	return &coordination.Source{
 		Inherited: func(name string) group.Inheritance { return b.replica.Inherited(name) },
 		Followed: func(topic string, partition int32) (group.FollowedLog, bool) {
@@ -138,11 +156,26 @@ func sourceOfGroups(b *Broker) *coordination.Source {
 	}
 }
 
-// replicaGroups returns the groups of a read replica.
-func replicaGroups(b *Broker) *failover.Groups {
-	g := &failover.Groups{Node: b.cfg.NodeID, Here: b.coordinators.Groups, View: b.controller.View, Leader: b.coordinators.LeaderOf}
-	if b.network != nil {
-		g.Network = b.network
+// failover returns the broker as a promote needs it.
+func (b following) failover() *failover.Replica {
+	return &failover.Replica{
+		DataDir: b.cfg.DataDir, Cluster: b.identity.Cluster, Topics: b.cfg.ReplicaTopics, Member: b.member, Roles: b.roles,
+		Groups: &failover.Groups{
+			Node: b.cfg.NodeID, Here: b.coordinators.Groups, View: b.controller.View, Leader: b.coordinators.LeaderOf, Network: b.member.Calls(),
+		},
 	}
-	return g
+}
+
+func (b following) promote(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error) {
+	return b.failover().Promote(ctx, b.cfg.restoreConfig(b.pinnedStore(), b.replica.SourceID(), b.log), o, progress)
+}
+
+func (b following) findJoin(ctx context.Context) (*offline.Join, error) {
+	return offline.FindJoin(ctx, b.bucket.Store(), b.replica.Layout(), b.identity.Cluster)
+}
+
+// stage ends the service of a promoted read replica, and prepares its next start.
+func (b following) stage(ctx context.Context) error {
+	b.ready.Store(false)
+	return b.failover().Stage(ctx, b.Promotion, b.kafka.Close)
 }

@@ -26,7 +26,7 @@ func (ns *nodes) assign(topic string, id record.PartitionID, to *node) {
 			if nodes := p.Nodes(); len(nodes) != 1 || nodes[0] != to.cfg.NodeID {
 				return fmt.Errorf("replicas are on %v", nodes)
 			}
-			if _, err := n.parts.Get(id); (err == nil) != (n == to) {
+			if _, err := n.partitions.Get(id); (err == nil) != (n == to) {
 				return fmt.Errorf("broker %d: %v", n.cfg.NodeID, err)
 			}
 		}
@@ -76,7 +76,7 @@ func TestReplicaComesBackWhereItsOldOneIsCopied(t *testing.T) {
 	n, other := ns.all[0], ns.all[1]
 	ns.assign("t", id, n)
 	n.fill("t", 0, 0, 20)
-	h, err := n.parts.Get(id)
+	h, err := n.partitions.Get(id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestReplicaComesBackWhereItsOldOneIsCopied(t *testing.T) {
 	}
 	ns.askAssign("t", 0, n)
 	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if now, err := n.parts.Get(id); err == nil && now.Leadership().Ready {
+		if now, err := n.partitions.Get(id); err == nil && now.Leadership().Ready {
 			if err := now.WriteSegments(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
@@ -110,7 +110,7 @@ func TestReplicaComesBackWhereItsOldOneIsCopied(t *testing.T) {
 	release()
 	ns.assign("t", id, n)
 	until(t, "the old replica's move is over", func() error {
-		if left := n.parts.Moves.Unfinished(); left > 0 {
+		if left := n.partitions.Moves.Unfinished(); left > 0 {
 			return fmt.Errorf("%d moves", left)
 		}
 		return nil

@@ -40,7 +40,7 @@ func TestKilledBeforeRemovalIsDurable(t *testing.T) {
 	until(t, "the replica moves", func() error { return n.moveReplicas("t", cfgs[0].MoreDataDirs[0], 0) })
 	n.liesIn("t", 1, 1)
 	until(t, "another broker leads", func() error {
-		h, err := n.parts.Get(id)
+		h, err := n.partitions.Get(id)
 		if err != nil {
 			return err
 		}
@@ -50,17 +50,17 @@ func TestKilledBeforeRemovalIsDurable(t *testing.T) {
 		case leader == 1:
 			// The replica was placed in the second directory from the start, so no move made it
 			// hand over.
-			n.parts.TransferLeadership(h)
+			n.partitions.TransferLeadership(h)
 		}
 		return errors.New("this broker still leads, or nobody does")
 	})
 	stands.Store(true)
 	ns.assign("t", id, ns.all[1])
 	ns.all[1].fill("t", 0, 0, 20)
-	_ = n.parts.Moves.Move(id, n.cfg.DataDir) // it is placed there when it comes
+	_ = n.partitions.Moves.Move(id, n.cfg.DataDir) // it is placed there when it comes
 	ns.askAssign("t", 0, n)
 	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if h, err := n.parts.Get(id); err == nil && h.Leadership().Ready {
+		if h, err := n.partitions.Get(id); err == nil && h.Leadership().Ready {
 			break
 		}
 	}

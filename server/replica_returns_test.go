@@ -41,7 +41,7 @@ func TestReplicaComesBackWhereItsOldOneIsWritten(t *testing.T) {
 	id := record.PartitionID{Topic: ns.topic(0, "t", 1, nil)}
 	n, other := ns.all[0], ns.all[1]
 	n.fill("t", 0, 0, 20)
-	old, err := n.parts.Get(id)
+	old, err := n.partitions.Get(id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestReplicaComesBackWhereItsOldOneIsWritten(t *testing.T) {
 	n.fill("t", 0, 20, 40)
 	ns.askAssign("t", 0, n)
 	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if now, err := n.parts.Get(id); err == nil && now != old && now.Leadership().Ready {
+		if now, err := n.partitions.Get(id); err == nil && now != old && now.Leadership().Ready {
 			break
 		}
 	}

@@ -29,7 +29,7 @@ func commitTo(t *testing.T, k *kgo.Client, value string, topics ...string) {
 // lost before its first upload. Its clients may have read everything.
 func loseAtOnce(old *node, r *offline.RestoreReport) {
 	old.t.Helper()
-	store, err := openStore(old.cfg)
+	store, err := OpenStore(old.cfg)
 	if err == nil {
 		_, err = manifest.ClaimSeries(old.t.Context(), store, old.bucket.Layout().At(r.Incarnation), 1, 1, "lost")
 	}

@@ -34,7 +34,7 @@ func (n *node) point() (p *manifest.Point, at time.Time) {
 			return err
 		}
 		saved, err := cluster.DecodeView(m.Blob)
-		for _, h := range n.parts.All() {
+		for _, h := range n.partitions.All() {
 			o, _ := h.Marks()
 			if got := p.Spans()[h.ID()]; err == nil && (saved.Topic(h.ID().Topic) == nil ||
 				h.Tiered() && got != manifest.Span{Start: o.LogStart, End: o.HighWatermark}) {

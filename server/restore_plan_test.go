@@ -21,7 +21,7 @@ func TestPlanOfACutOffRestoreIsNoPast(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := openNode(t, cfg)
-	if topic := n.controller.View().TopicByName("past"); topic != nil || n.restored != nil {
+	if topic := n.controller.View().TopicByName("past"); topic != nil || n.plans.Restore != nil {
 		t.Fatalf("a new cluster has topic %+v of a restore that did not happen", topic)
 	}
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, offline.RestoreFile)); !os.IsNotExist(err) {

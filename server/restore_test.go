@@ -32,7 +32,7 @@ func (n *node) untilInBucket() {
 		for _, e := range cut.Ends {
 			ends[e.Partition] = e.End
 		}
-		for _, h := range n.parts.All() {
+		for _, h := range n.partitions.All() {
 			o, err := h.Offsets()
 			if err != nil {
 				return err
@@ -167,7 +167,7 @@ func TestEmptyPartitionIsRestoredAsNew(t *testing.T) {
 	old.close()
 	cfg, _ := w.restore()
 	n := openNode(t, cfg)
-	h, err := n.parts.Get(record.PartitionID{Topic: n.controller.View().TopicByName("t").ID})
+	h, err := n.partitions.Get(record.PartitionID{Topic: n.controller.View().TopicByName("t").ID})
 	if err != nil {
 		t.Fatal(err)
 	}

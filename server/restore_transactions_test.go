@@ -73,7 +73,7 @@ func TestRestoreEndsTransactions(t *testing.T) {
 	n := openNode(t, cfg)
 	until(t, "nothing of before is open", func() error {
 		for p := range int32(3) {
-			h, err := n.parts.Get(record.PartitionID{Topic: n.controller.View().TopicByName("t").ID, Partition: p})
+			h, err := n.partitions.Get(record.PartitionID{Topic: n.controller.View().TopicByName("t").ID, Partition: p})
 			if err != nil {
 				return err
 			}
@@ -117,7 +117,7 @@ func TestRestoreEndsTransactions(t *testing.T) {
 func (n *node) write(topic string, partition int32, b record.Builder) {
 	n.t.Helper()
 	n.epochOf(topic, partition) // waits until this broker leads it
-	h, err := n.parts.Get(record.PartitionID{Topic: n.controller.View().TopicByName(topic).ID, Partition: partition})
+	h, err := n.partitions.Get(record.PartitionID{Topic: n.controller.View().TopicByName(topic).ID, Partition: partition})
 	if err != nil {
 		n.t.Fatal(err)
 	}

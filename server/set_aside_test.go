@@ -52,12 +52,12 @@ func TestPartitionThatCannotBeOpenedIsSetAside(t *testing.T) {
 	n = openNode(t, cfg)
 	n.fill("healthy", 0, 3, 5)
 	wantCode(t, "produce", n.produce("repaired", 0, batchOf(t, nil, []byte("refused"))).ErrorCode, kerr.KafkaStorageError)
-	if found := n.parts.Aside.Problems(); len(found) != 2 || !strings.Contains(found[0].Cause+found[1].Cause, "repaired-0 is set aside") {
+	if found := n.partitions.Aside.Problems(); len(found) != 2 || !strings.Contains(found[0].Cause+found[1].Cause, "repaired-0 is set aside") {
 		t.Errorf("problems: %v", found)
 	}
 	repair()
 	n.delete("deleted")
-	until(t, "no replica is set aside", func() error { return unless(len(n.parts.Aside.Problems()) == 0, "one is") })
+	until(t, "no replica is set aside", func() error { return unless(len(n.partitions.Aside.Problems()) == 0, "one is") })
 	n.mustHold("repaired", 0, 3)
 	if left := n.dirs[0].Host.Unstarted(); len(left) > 0 || exists(filepath.Join(cfg.DataDir, datadir.PartitionFolder("deleted", ids["deleted"]))) {
 		t.Errorf("the deleted topic has left its folder, or the groups %v", left)

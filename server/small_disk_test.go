@@ -71,7 +71,7 @@ func TestOpenSegmentsLeaveAShortDisk(t *testing.T) {
 	each := func(n *node, what string, ok func(partition.Usage, logio.Offsets) bool) {
 		until(t, what, func() error {
 			for p := range int32(partitions) {
-				h, err := n.parts.Get(record.PartitionID{Topic: id, Partition: p})
+				h, err := n.partitions.Get(record.PartitionID{Topic: id, Partition: p})
 				if err == nil {
 					err = h.WriteSegments(t.Context(), false)
 				}
@@ -172,12 +172,12 @@ func TestSegmentsThatATableNeedsAreFreedLast(t *testing.T) {
 		})
 	}
 	// A busy partition is passed over, so the order in which segments go is not always this one.
-	if first := replicas.NextToFree(n.parts, n.dirs[0]); first == nil || first.ID() != n.part("plain").ID() {
+	if first := replicas.NextToFree(n.partitions, n.dirs[0]); first == nil || first.ID() != n.part("plain").ID() {
 		t.Error("the table's segments would go first")
 	}
 	for _, topic := range []string{"plain", "older"} {
 		until(t, topic+" is freed", func() error {
-			_, err := n.parts.FreeSegments(t.Context(), n.dirs[0], 1)
+			_, err := n.partitions.FreeSegments(t.Context(), n.dirs[0], 1)
 			o, _ := n.part(topic).Marks()
 			return errors.Join(err, unless(o.LocalLogStart == 5, "it is not"))
 		})

@@ -101,7 +101,7 @@ func TestShortSpaceFreesWhatBucketHas(t *testing.T) {
 	if start, err := n.localStart("t", 0); start != 0 || err != nil {
 		t.Fatalf("with enough space the disk has the log from %d on, %v", start, err)
 	}
-	total, err := n.disk.Total()
+	total, err := n.dirs[0].Disk.Total()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func TestOldestSegmentsAreFreedFirst(t *testing.T) {
 	})
 	spares := n.part("a").Spares()
 	need := spares[0].Bytes + n.part("b").Spares()[0].Bytes + 1 // two are not enough
-	if freed, err := n.parts.FreeSegments(t.Context(), n.dirs[0], need); err != nil || freed < need {
+	if freed, err := n.partitions.FreeSegments(t.Context(), n.dirs[0], need); err != nil || freed < need {
 		t.Errorf("%d of %d bytes are freed, %v", freed, need, err)
 	}
 	for topic, want := range map[string]record.Offset{"a": 10, "b": 5} {
@@ -164,7 +164,7 @@ func TestOldestSegmentsAreFreedFirst(t *testing.T) {
 // part is the replica of a topic's first partition.
 func (n *node) part(topic string) *replicas.Replica {
 	n.t.Helper()
-	h, err := n.parts.Get(record.PartitionID{Topic: n.controller.View().TopicByName(topic).ID})
+	h, err := n.partitions.Get(record.PartitionID{Topic: n.controller.View().TopicByName(topic).ID})
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func TestStatusNamesStuckReplica(t *testing.T) {
 	l.more(t, 20)
 	until(t, "the status names it", func() error {
 		for _, n := range ns.all {
-			for _, p := range n.parts.Problems(time.Now().Add(time.Minute)) {
+			for _, p := range n.partitions.Problems(time.Now().Add(time.Minute)) {
 				if strings.Contains(p.Cause, "replicas on broker 3") && strings.Contains(p.Cause, "t-0") {
 					return nil
 				}

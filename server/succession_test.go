@@ -142,9 +142,9 @@ func TestSuccessorsKeepTheDefaultsOfTheirSource(t *testing.T) {
 func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
 	w := newWorld(t)
 	old := openNode(t, w.config())
-	r := *old.registered.Load()
+	r := *old.member.Registered.Load()
 	r.Defaults = nil
-	old.registered.Store(&r)
+	old.member.Registered.Store(&r)
 	if _, err := old.controller.RegisterBroker(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
 	n, report := w.restoreWith(func(c *Config) { c.KafkaProperties = map[string]string{"log.retention.ms": "1"} })
 	n.wantRestoreProblem("retention and compaction are paused")
 	n.mustHold("t", 0, 5)
-	if err := n.parts.All()[0].Retain(t.Context()); err != nil || !n.settingsOf("t").CompactionPaused ||
+	if err := n.partitions.All()[0].Retain(t.Context()); err != nil || !n.settingsOf("t").CompactionPaused ||
 		report.Inherited[kafkaconfig.DefaultsConfirmed] != "false" {
 		t.Fatalf("%v, report %+v", err, report)
 	}
@@ -168,7 +168,7 @@ func TestRetentionWaitsForUnknownDefaults(t *testing.T) {
 	n.setProperty(kafkaconfig.DefaultsConfirmed, "true")
 	n.wantRestoreProblem("")
 	until(t, "retention runs", func() error {
-		o, err := n.parts.All()[0].Offsets()
+		o, err := n.partitions.All()[0].Offsets()
 		return errors.Join(err, unless(o.LogStart >= 5, "not yet"))
 	})
 }
@@ -314,7 +314,7 @@ func TestSwitchingTieringOffDeletesObjects(t *testing.T) {
 		n.fill(topic, 0, 0, 5)
 	}
 	until(t, "the topics are archived", func() error {
-		return errors.Join(n.seal(), unless(!slices.ContainsFunc(n.parts.All(), notArchived), "not yet"))
+		return errors.Join(n.seal(), unless(!slices.ContainsFunc(n.partitions.All(), notArchived), "not yet"))
 	})
 	n.setProps("t", off)
 	n.setProps("deleted", off)

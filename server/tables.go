@@ -4,75 +4,109 @@ import (
 	"context"
 	"time"
 
+	"tidewater/broker/access"
+	"tidewater/broker/admin"
+	"tidewater/broker/bucket"
+	"tidewater/broker/cluster"
 	"tidewater/broker/kafka"
+	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/tables"
 	"tidewater/broker/tables/catalogauth"
-	"tidewater/internal/logio"
+	"tidewater/console"
+	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 	"tidewater/schema"
+	"tidewater/tiering/manifest"
 )
 
 // catalogTokens is the purpose of the key that signs the catalog's tokens.
 const catalogTokens = "iceberg catalog: login tokens"
 
-// openTables opens the catalog in the bucket and serves it. The topics' loop starts the committers.
+// tablesPart writes the Iceberg tables of topics. The loop of topicsPart starts their committers.
+func (b *Broker) tablesPart() Part {
+	return Part{
+		Name: "tables", Absent: b.cfg.Bucket == "", Open: b.openTables, Close: func() { b.tables.Close() },
+		Calls: func(n *peer.Network) {
+			n.Handle(rpc.Freshen.Answer(b.tables.AnswerFreshen))
+			n.Handle(rpc.Resolve.Answer(b.tables.AnswerResolve))
+			n.Handle(rpc.Maintain.Answer(b.tables.AnswerMaintain))
+		},
+		Loops: func() []Loop {
+			return []Loop{
+				retrying(b.log, "purge", bucket.CleanupEvery(b.cfg.DeleteGrace), b.topicFollower.Purge),
+				periodic("table lags", tables.WatchEvery, b.tables.Watch),
+			}
+		},
+		Metrics:  func() metrics.Collector { return b.tables.Metrics() },
+		Problems: func() []admin.Source { return b.unlessFenced(admin.ProblemTable, b.tables.Problems) },
+		Kafka: func(cfg *kafka.Config) {
+			others := cfg.ProduceDelay
+			cfg.ProduceDelay = func(topic string, id record.PartitionID, records, bytes int) time.Duration {
+				return max(others(topic, id, records, bytes), b.tables.ProduceDelay(topic, records))
+			}
+		},
+		Admin:   func(c *admin.Cluster) { c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain },
+		Console: func(c *console.Cluster) { c.Table = b.tables.Inspect },
+	}
+}
+
+// openTables opens the catalog in the bucket, and serves it with the security of kafka-addr.
 func (b *Broker) openTables(context.Context) error {
-	if b.bucket == nil || b.readsOnly() {
-		return nil
-	}
-	doors, err := b.kafkaListeners()
+	cfg, door, err := b.catalogConfig(b.bucket.Layout(), b.controller.View)
 	if err != nil {
 		return err
 	}
-	door := doors[0] // kafka-addr, whose security the catalog has
+	cfg.Running, cfg.DeleteGrace, cfg.Pacer, cfg.Tracer = b.done, b.cfg.DeleteGrace, &b.pacer, b.cfg.Tracer
+	cfg.Network, cfg.Fresh, cfg.Fenced = b.member.Calls(), b.controller.Fresh, b.bucket.Fenced
+	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
+		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
+	}
+	cfg.Schemas = tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) })
+	cfg.Replica = func(id record.PartitionID) (tables.Replica, bool) {
+		h, err := b.partitions.Get(id)
+		return h, err == nil
+	}
+	cfg.Ends = tables.Ends{
+		Bucket: b.bucket.End, BucketStart: b.bucket.Start, OfLeader: b.bucket.EndOfLeader, OfTable: b.bucket.TableEnd,
+		Upload: b.bucket.UploadTopic, Exchange: b.bucket.Exchange,
+	}
+	if b.tables, err = tables.Open(cfg); err != nil || b.cfg.CatalogAddr == "" {
+		return err
+	}
+	if err = b.serve("catalog", b.cfg.CatalogAddr, door.TLS, b.tables); err != nil {
+		b.tables.Close()
+	}
+	return err
+}
+
+// catalogConfig returns what the catalog of the cluster at layout needs, and the door of
+// kafka-addr. The catalog has the logins of that door, and the cluster's ACLs.
+func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View) (tables.Config, access.Door, error) {
+	doors, err := b.gate.Doors()
+	if err != nil {
+		return tables.Config{}, access.Door{}, err
+	}
+	door := doors[0]
 	cfg := tables.Config{
-		Node: b.cfg.NodeID, Running: b.done, Log: b.log, DeleteGrace: b.cfg.DeleteGrace, Pacer: &b.pacer, Tracer: b.cfg.Tracer,
-		Place: func() tables.Place { return tablePlace(b) }, AwaitMove: b.buckets.Await, Layout: b.bucket.Layout(), Security: b.catalogSecurity(&door),
-		Fenced: b.bucket.Fenced,
-		Forks: func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
-			return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
-		},
-		View: b.controller.View, Fresh: b.controller.Fresh, Settings: b.controller.Settings,
-		Schemas: tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) }),
-		Replica: func(id record.PartitionID) (tables.Replica, bool) {
-			h, err := b.parts.Get(id)
-			return h, err == nil
-		},
-		Ends: tables.Ends{
-			Bucket: b.bucket.End, BucketStart: b.bucket.Start, OfLeader: b.bucket.EndOfLeader, OfTable: b.bucket.TableEnd,
-			Upload: b.bucket.UploadTopic, Exchange: b.bucket.Exchange,
-		},
+		Node: b.cfg.NodeID, Log: b.log, Layout: layout, Place: b.tablePlace, AwaitMove: b.buckets.Await, View: view, Settings: b.controller.Settings,
 	}
-	if b.network != nil {
-		cfg.Network = b.network
+	if door.Logins != nil || door.CertificateName != nil || b.cfg.Authorization {
+		cfg.Security = &catalogauth.Config{
+			Logins: door.Logins, CertificateName: door.CertificateName, Key: func() []byte { return b.controller.DeriveKey(catalogTokens) },
+			Stamp: b.gate.Users().Stamp, Authorizer: b.gate.Authorizer(), Now: time.Now,
+		}
 	}
-	if b.tables, err = tables.Open(cfg); err != nil {
-		return err
-	}
-	if b.cfg.CatalogAddr == "" {
-		return nil
-	}
-	return b.serve("catalog", "catalog-addr", b.cfg.CatalogAddr, door.TLS, b.tables)
+	return cfg, door, nil
 }
 
-// catalogSecurity returns the logins of kafka-addr and the cluster's ACLs, for the catalog. It is
-// nil for a cluster with neither.
-func (b *Broker) catalogSecurity(door *kafka.Listener) *catalogauth.Config {
-	if door.Logins == nil && door.CertificateName == nil && !b.cfg.Authorization {
-		return nil
+// tablePlace returns the bucket in use, for the tables.
+func (b *Broker) tablePlace() tables.Place {
+	o, left := b.buckets.Pinned()
+	_, step := b.buckets.Known()
+	return tables.Place{
+		Bucket: o.Where, Store: b.deletes.Around(o.Store), Moved: step.Number > 0, Left: left,
+		Engines: tables.Engines{Endpoint: o.CatalogEndpoint, AccessKey: o.CatalogAccessKey,
+			SecretKey: o.CatalogSecretKey, ShareKey: b.cfg.CatalogShareBucketKey},
 	}
-	return &catalogauth.Config{
-		Logins: door.Logins, CertificateName: door.CertificateName, Key: func() []byte { return b.controller.DeriveKey(catalogTokens) },
-		Stamp: b.users().Stamp, Authorizer: b.authorizer(), Now: time.Now,
-	}
-}
-
-// answerRead answers rpc.Read.
-func (b *Broker) answerRead(ctx context.Context, _ int32, r rpc.ReadRequest) (logio.ReadResult, error) {
-	h, err := b.parts.Get(r.ID)
-	if err != nil {
-		return logio.ReadResult{}, err
-	}
-	return tables.AnswerRead(ctx, h, r)
 }

@@ -219,7 +219,7 @@ func (r *together) expire() bool {
 		return errors.Join(log.Load(r.t.Context()), unless(int(log.Current().LogStart) == t.start, "not yet"))
 	})
 	r.must(r.source.topics.AlterTopicConfigs(r.t.Context(), t.id, []cluster.ConfigOp{{Kind: cluster.ConfigDelete, Name: "retention.ms"}}, false))
-	r.eventually("the replicas have the old retention", func() error { return r.source.parts.Sync(r.source.controller.View()) })
+	r.eventually("the replicas have the old retention", func() error { return r.source.partitions.Sync(r.source.controller.View()) })
 	return true
 }
 
@@ -431,7 +431,7 @@ func (r *together) moveBucket() bool {
 	r.must(err)
 	r.bucket = to
 	r.eventually("the replica follows the move", func() error {
-		_, err := manifest.NewestIncarnation(r.t.Context(), pinnedStore(r.replica.Broker), r.source.bucket.Layout())
+		_, err := manifest.NewestIncarnation(r.t.Context(), r.replica.pinnedStore(), r.source.bucket.Layout())
 		return err
 	})
 	return true

@@ -55,7 +55,7 @@ func TestDroppingADeletedTopicsTableSparesTheNext(t *testing.T) {
 	n.fill("t", 0, 0, 5)
 	ident := tables.Ident("t", "topics")
 	until(t, "the table has rows", func() error {
-		if pin, _ := n.tables.Pin(n.parts.All()[0].ID()); pin == 5 {
+		if pin, _ := n.tables.Pin(n.partitions.All()[0].ID()); pin == 5 {
 			return nil
 		}
 		if table, err := n.tables.Catalog().LoadTable(t.Context(), ident); err == nil && table.Metadata.CurrentSnapshot() != nil {

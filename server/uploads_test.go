@@ -38,7 +38,7 @@ func (n *node) mustKeep(topic string, from, end record.Offset) {
 		t.Fatal(err)
 	}
 	until(t, "what the bucket has is freed", func() error {
-		_, err := n.parts.FreeSegments(t.Context(), n.dirs[0], 1<<40)
+		_, err := n.partitions.FreeSegments(t.Context(), n.dirs[0], 1<<40)
 		o, _ := h.Marks()
 		return errors.Join(err, h.Retain(t.Context()), unless(o.LocalLogStart >= from, "it is not"))
 	})

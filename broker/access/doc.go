@@ -1,6 +1,8 @@
 // Package access finds what a broker needs to know before it lets a client in. Package auth decides
 // with it, and has no files and no network.
 //
+//	Settings  the keys for listeners, logins and ACLs
+//	Gate      makes the logins and the authorizer of a broker from them
 //	Listener  the addresses for Kafka clients, and how each is secured
 //	Users     passwords: of sasl-users-file, of the cluster, and of a read replica's source
 //	Provider  the keys and endpoints of an OpenID provider, for OAUTHBEARER and the console

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"log/slog"
 	"time"
 
 	"tidewater/internal/observe/metrics"
@@ -67,4 +68,26 @@ func (cs Certificates) Metrics() metrics.Family {
 			}
 			return out
 		})
+}
+
+// CertificateSetting names the files of a Certificate. Keys lists their options, for errors.
+type CertificateSetting struct {
+	Option, Keys, Who string
+	Cert, Key, CA     string
+}
+
+// WatchCertificates reads the certificates that are set, to know when they end. Their listeners
+// read them on their own, and log what is wrong with the files.
+func WatchCertificates(settings []CertificateSetting) (all Certificates, _ error) {
+	for _, s := range settings {
+		if s.Cert == "" {
+			continue
+		}
+		files, err := certfile.Open(certfile.Config{Cert: s.Cert, Key: s.Key, CA: s.CA, Options: s.Keys, Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, Certificate{Option: s.Option, Who: s.Who, Files: files})
+	}
+	return all, nil
 }

@@ -13,7 +13,7 @@
 // To add a metric, add it to the Metrics function of the package that counts it. Those of the
 // journal, Raft, segments and data directories are in broker/replicas/metrics.go, those of the
 // Kafka protocol and of the state of the cluster in metrics.go. To add a kind of problem, add its
-// constant in problems.go and its source in server/admin.go.
+// constant in problems.go and its Source to the Problems of a Part in package server.
 //
 // There are no goroutines but those of net/http. The address opens before the broker has found its
 // cluster: Config.Cluster returns nil until then.

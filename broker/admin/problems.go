@@ -26,7 +26,7 @@ type Problem struct {
 // ProblemKind is what a problem is about: the label of tidewater_problems.
 type ProblemKind string
 
-// The kinds of problems. A new one also needs a Source.
+// The kinds of problems. A new one that a Source reports also needs its place in sourceKinds.
 const (
 	ProblemDisk   ProblemKind = "disk"
 	ProblemBucket ProblemKind = "bucket"
@@ -48,6 +48,11 @@ const (
 	problemOpenPort ProblemKind = "open-port"
 )
 
+// sourceKinds are the kinds that sources report, in the order in which a status lists them.
+var sourceKinds = []ProblemKind{
+	ProblemDisk, ProblemBucket, ProblemTable, ProblemReplica, ProblemCertificate, ProblemSecurity, ProblemRestore, ProblemAuditLog,
+}
+
 // OpenPort is an address that other machines can use without a login. An operator may want that, on
 // a private network. So it is no problem for an alert, and the cluster's status has its own list of
 // them.
@@ -56,18 +61,17 @@ type OpenPort struct {
 	Setting string `json:"setting"` // the setting with the address, such as "kafka-addr 0.0.0.0:9092"
 }
 
-// Source finds the problems of one kind on this broker. Every status and every scrape calls Find,
-// so it only looks at what is known: it does not wait for a disk, the network or the bucket.
+// Source finds problems of one kind on this broker. A kind may have any number of sources. Every
+// status and every scrape calls Find, so it only looks at what is known: it does not wait for a
+// disk, the network or the bucket.
 type Source struct {
 	Kind ProblemKind
-	Find func(now time.Time) []problem.Problem // nil if this broker cannot have such problems
+	Find func(now time.Time) []problem.Problem
 }
 
-func (s *Source) find(now time.Time) []problem.Problem {
-	if s.Find == nil {
-		return nil
-	}
-	return s.Find(now)
+// Timeless returns a Source whose problems do not depend on the time.
+func Timeless(kind ProblemKind, find func() []problem.Problem) Source {
+	return Source{Kind: kind, Find: func(time.Time) []problem.Problem { return find() }}
 }
 
 // PlaintextAllowed finds the problem of a broker with rpc-allow-plaintext. stats are those of its
@@ -153,14 +157,25 @@ func (ps *Problems) Answer() (out []rpc.Problem) {
 
 // own are this broker's problems and open ports.
 func (ps *Problems) own(now time.Time) (all []Problem) {
-	for _, s := range ps.Sources {
-		all = append(all, ps.bounded(s.Kind, s.find(now))...)
+	for _, kind := range sourceKinds {
+		all = append(all, ps.find(kind, now)...)
 	}
 	var open []problem.Problem
 	for _, setting := range ps.OpenPorts() {
 		open = append(open, problem.Problem{Cause: setting, Remedy: fmt.Sprintf("%s is open to other machines without a login; see docs/security.md", setting)})
 	}
 	return append(all, ps.bounded(problemOpenPort, open)...)
+}
+
+// find returns this broker's problems of one kind.
+func (ps *Problems) find(kind ProblemKind, now time.Time) []Problem {
+	var found []problem.Problem
+	for _, s := range ps.Sources {
+		if s.Kind == kind {
+			found = append(found, s.Find(now)...)
+		}
+	}
+	return ps.bounded(kind, found)
 }
 
 // bounded returns the first problemsMax of this broker's problems of one kind, with texts of
@@ -189,9 +204,9 @@ func (ps *Problems) Metrics() metrics.Family {
 	return metrics.Gauges("problems", "Problems of this broker that stop users or will soon; 'tidewater cluster status' says what they are and what to do.",
 		[]string{"kind"}, func() []metrics.Sample {
 			now := time.Now()
-			out := make([]metrics.Sample, len(ps.Sources))
-			for i, s := range ps.Sources {
-				out[i] = metrics.Of(float64(len(ps.bounded(s.Kind, s.find(now)))), string(s.Kind))
+			out := make([]metrics.Sample, len(sourceKinds))
+			for i, kind := range sourceKinds {
+				out[i] = metrics.Of(float64(len(ps.find(kind, now))), string(kind))
 			}
 			return out
 		})

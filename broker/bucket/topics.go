@@ -5,6 +5,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/internal/topicconfig"
+	"tidewater/tiering/check"
 	"tidewater/tiering/restore"
 )
 
@@ -40,4 +41,17 @@ func topicsWith(v *cluster.View, match func(topicconfig.Settings) bool) (out []r
 		}
 	}
 	return out
+}
+
+// CheckedTopics is check.Config.Topics.
+func CheckedTopics(metadata []byte) (check.Topics, error) {
+	v, err := cluster.DecodeView(metadata)
+	if err != nil {
+		return check.Topics{}, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	topics := check.Topics{Tiered: Topics(v)}
+	for _, d := range v.Deletions() {
+		topics.Deleting = append(topics.Deleting, d.Topic)
+	}
+	return topics, nil
 }

@@ -144,12 +144,14 @@ func (g *Groups) read(ctx context.Context, partition int32) (found partitionOffs
 	return found, nil
 }
 
-// RestoreOffsets commits the offsets of a promotion that are newer than the source's, and moves all
-// groups from its offsets to its report. It can run again after a crash.
-func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.Promotion) {
+// RestoreOffsets commits the offsets of a promotion that are newer than the source's, moves all
+// groups from its offsets to its report, and saves it in dataDir. It can run again after a crash.
+func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.Promotion, dataDir string) error {
+	committing, stop := context.WithTimeout(ctx, groupsTimeout)
+	defer stop()
 	r := &p.Report
 	for _, g := range p.Offsets {
-		switch all, err := adopt(ctx, groups, g); {
+		switch all, err := adopt(committing, groups, g); {
 		case err != nil:
 			r.LostGroups = append(r.LostGroups, fmt.Sprintf("%s (%v)", g.Group, err))
 		case all:
@@ -162,6 +164,10 @@ func RestoreOffsets(ctx context.Context, groups *group.Coordinator, p *offline.P
 	for _, names := range [][]string{r.Groups, r.SourceGroups, r.LostGroups} {
 		slices.Sort(names)
 	}
+	if err := ctx.Err(); err != nil {
+		return err // the next start tries again
+	}
+	return p.Save(dataDir)
 }
 
 // adopt calls Coordinator.Adopt until its error is not retriable, or the context ends.

@@ -1,15 +1,83 @@
 package failover
 
 import (
+	"context"
+	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
+	"tidewater/broker/bucket"
 	"tidewater/broker/cluster"
+	"tidewater/broker/membership"
 	"tidewater/internal/record"
+	"tidewater/recovery/offline"
 )
 
-// spreadMovesMax limits the moves under way. They copy almost nothing: the bucket has the logs.
-const spreadMovesMax = 256
+const (
+	// SpreadEvery is the pause between two checks whether a promoted cluster can get more replicas.
+	SpreadEvery = 250 * time.Millisecond
+	// SpreadFor is for how long after the promote that is checked. Later moves would surprise an
+	// operator, and undo the replication factors that were set since.
+	SpreadFor = 24 * time.Hour
+	// spreadMovesMax limits the moves under way. They copy almost nothing: the bucket has the logs.
+	spreadMovesMax = 256
+	// replicasDefault is how many replicas a topic has if no setting says.
+	replicasDefault = 3
+)
+
+// Gathering lets the other brokers of a promoted read replica join the promoted one, and gives them
+// replicas. It ends after SpreadFor at the latest. After a crash, the next start continues.
+type Gathering struct {
+	Promotion *offline.Promotion // as it is in DataDir
+	DataDir   string
+	Member    *membership.Member
+	Bucket    *bucket.Bucket
+	// ReplicationFactor is the default of the broker's settings, 0 for none.
+	ReplicationFactor int16
+	Log               *slog.Logger
+
+	published bool          // the bucket tells the other brokers where to join
+	idle      *cluster.View // the newest view in which no move could begin
+}
+
+// Step begins the moves that are possible, and reports whether it need not be called again.
+func (g *Gathering) Step(ctx context.Context) (ended bool, _ error) {
+	p, controller := g.Promotion, g.Member.Controller
+	if !g.published {
+		join := offline.Join{Replica: p.Replica, Addr: g.Member.Addr(), Report: p.Report}
+		if err := join.Publish(ctx, g.Bucket.Store(), g.Bucket.Layout()); err != nil {
+			return false, err
+		}
+		g.published = true
+	}
+	v, late := controller.View(), time.Since(p.Report.Promoted) > SpreadFor
+	if p.Spread || v == g.idle && !late {
+		return p.Spread, nil
+	}
+	internal := min(p.Report.Brokers, replicasDefault)
+	want := internal
+	if g.ReplicationFactor > 0 {
+		want = min(p.Report.Brokers, int(g.ReplicationFactor))
+	}
+	switch moves, done := PlanSpread(v, want, internal, p.Report.Promoted); {
+	case done:
+		g.Log.Info("the brokers of the promoted read replica have joined", "replicas", want)
+	case late:
+		g.Log.Warn("some partitions still lack replicas after the promote; when all brokers have joined, run 'tidewater partition replicas N --all'",
+			"replicas", want, "brokers", len(v.Brokers()), "promoted", p.Report.Promoted)
+	case len(moves) == 0:
+		g.idle = v
+		return false, nil
+	default:
+		errs, err := controller.AlterReassignments(ctx, moves)
+		return false, errors.Join(append(errs, err)...)
+	}
+	saved := *p
+	saved.Spread = true
+	err := saved.Save(g.DataDir)
+	return err == nil, err
+}
 
 // PlanSpread returns the next moves that give the partitions of a promoted cluster their replicas,
 // as far as brokers have joined: internal for internal topics, and replicas for others. done

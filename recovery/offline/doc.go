@@ -5,7 +5,8 @@
 //   - PlanRecovery makes one broker continue alone after a majority of the replicas is lost
 //     ('tidewater partition unsafe-recover').
 //
-// Neither runs a Raft group. Each leaves a plan in the data directory, and the broker applies it:
+// Neither runs a Raft group. Each leaves a plan in the data directory, and the broker applies it
+// with Plans:
 //
 //	command                          plan           start of the broker
 //	Restore       ─ reads bucket ──► restore.json ─► RestorePlan: each partition begins where the

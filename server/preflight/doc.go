@@ -6,7 +6,7 @@
 // directory and take no lock. They write only to a temporary folder in each data directory, and
 // below a random name in the bucket's probe/. They remove both.
 //
-// To add a check, write a function here, and call it in server/preflight.go.
+// To add a check, write a function here, and call it in Run.
 package preflight
 
 import "fmt"

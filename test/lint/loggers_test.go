@@ -12,7 +12,8 @@ import (
 func TestLoggers(t *testing.T) {
 	for _, p := range packages(t) {
 		name := strings.TrimPrefix(p.ImportPath, "tidewater/")
-		if name == "internal/observe/loglevel" || name == "internal/observe/loglimit" || strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "test/") {
+		if slices.Contains([]string{"internal/observe/loglevel", "internal/observe/loglimit", "server/preflight"}, name) ||
+			strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "test/") {
 			continue // they make logs for others, or want none
 		}
 		if writes := slices.Contains(p.Imports, "log/slog"); writes != slices.Contains(loglevel.Names(), strings.ReplaceAll(name, "/", ".")) {

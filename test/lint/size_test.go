@@ -86,6 +86,22 @@ func TestTree(t *testing.T) {
 	}
 }
 
+// wiringLinesMax limits package server, with its comments and without its tests.
+const wiringLinesMax = 3000
+
+// TestWiringStaysSmall shows that the logic of features is in their own packages.
+func TestWiringStaysSmall(t *testing.T) {
+	lines := 0
+	walk(t, func(path string, f *ast.File, fset *token.FileSet) {
+		if filepath.Dir(path) == "server" {
+			lines += fset.File(f.Pos()).LineCount()
+		}
+	})
+	if lines == 0 || lines > wiringLinesMax {
+		t.Errorf("package server has %d lines, and may have %d: move logic to the package of its feature", lines, wiringLinesMax)
+	}
+}
+
 // commentLines returns how many lines of a range have nothing but a comment.
 func commentLines(f *ast.File, fset *token.FileSet) func(from, to int) int {
 	code := map[int]bool{} // lines on which a node begins or ends

@@ -5,7 +5,7 @@
 // Keys come from the configuration or from bucket-keys-file, which is read whenever a move names a
 // bucket. They are never written anywhere.
 //
-// There are no goroutines. A mutex guards the clients that were opened.
+// RunAttending is a loop of the broker. A mutex guards the clients that were opened.
 package moving
 
 import (

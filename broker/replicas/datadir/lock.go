@@ -312,3 +312,25 @@ func CheckJournal(dir string) error {
 	}
 	return nil
 }
+
+// SaveSession notes in all directories, the first one last, that this start has opened their
+// journals. A copy that was made of a directory before has a lower session: a later start refuses
+// it.
+func (i *Identity) SaveSession(dirs []*Dir) error {
+	if len(dirs) == 1 {
+		return nil
+	}
+	next := *i
+	next.Disks = slices.Clone(next.Disks)
+	for n, d := range dirs[1:] {
+		if err := next.SaveFurther(d.Path, d.ID); err != nil {
+			return err
+		}
+		next.Disks[n+1].Session = next.Session
+	}
+	if err := next.Save(dirs[0].Path); err != nil {
+		return err
+	}
+	*i = next
+	return nil
+}

@@ -1,4 +1,4 @@
-package server
+package preflight
 
 import (
 	"cmp"
@@ -12,71 +12,71 @@ import (
 	"tidewater/broker/replicas"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
-	"tidewater/server/preflight"
+	"tidewater/server"
 	"tidewater/tiering/manifest"
 )
 
-// Preflight checks whether a broker with cfg can start and work on this machine. It changes no
+// Run checks whether a broker with cfg can start and work on this machine. It changes no
 // existing data. memoryBytes is what the whole process may need.
-func Preflight(ctx context.Context, cfg Config, memoryBytes int64) (found []preflight.Finding) {
+func Run(ctx context.Context, cfg server.Config, memoryBytes int64) (found []Finding) {
 	if err := cfg.Validate(); err != nil {
 		// The other checks would test values that are about to change.
 		for line := range strings.SplitSeq(err.Error(), "\n") {
-			found = append(found, preflight.Finding{Check: "settings", Status: preflight.Failed, Detail: line, Remedy: "correct the setting, and check again"})
+			found = append(found, Finding{Check: "settings", Status: Failed, Detail: line, Remedy: "correct the setting, and check again"})
 		}
 		return found
 	}
-	found = append(found, preflight.Finding{Check: "settings", Status: preflight.OK, Detail: "all are valid"})
-	found = append(found, preflightCertificates(&cfg)...)
+	found = append(found, Finding{Check: "settings", Status: OK, Detail: "all are valid"})
+	found = append(found, checkCertificates(&cfg)...)
 	id, known, err := datadir.LoadIdentity(cfg.DataDir)
-	if f, bad := preflightIdentity(&cfg, id, known, err); bad {
+	if f, bad := checkIdentity(&cfg, id, known, err); bad {
 		found = append(found, f)
 	}
 	quiet := slog.New(slog.DiscardHandler)
 	open := func(dir string) (disk.FS, error) { return disk.NewOS(dir, quiet) }
 	for _, dir := range append([]string{cfg.DataDir}, cfg.MoreDataDirs...) {
-		found = append(found, preflight.Disk{Dir: dir, Open: open, TightBytes: replicas.TightBytes}.Check()...)
+		found = append(found, Disk{Dir: dir, Open: open, TightBytes: replicas.TightBytes}.Check()...)
 	}
 	root := os.DirFS("/")
-	found = append(found, preflight.OpenFiles(), preflight.Memory(root, memoryBytes), preflight.Clock())
-	listen, connect := preflightAddresses(&cfg)
-	found = append(found, preflight.Ports(root, listen)...)
-	found = append(found, preflight.Names(ctx, connect)...)
+	found = append(found, OpenFiles(), Memory(root, memoryBytes), Clock())
+	listen, connect := addresses(&cfg)
+	found = append(found, Ports(root, listen)...)
+	found = append(found, Names(ctx, connect)...)
 	if cfg.Bucket == "" {
-		return append(found, preflight.Finding{Check: "bucket", Status: preflight.Skipped, Detail: "none is set: no tiering, tables or restore"})
+		return append(found, Finding{Check: "bucket", Status: Skipped, Detail: "none is set: no tiering, tables or restore"})
 	}
-	buckets, err := OpenBuckets(cfg, quiet)
+	buckets, err := server.OpenBuckets(cfg, quiet)
 	if err != nil {
-		return append(found, preflight.Finding{Check: "bucket", Status: preflight.Failed, Detail: err.Error(),
+		return append(found, Finding{Check: "bucket", Status: Failed, Detail: err.Error(),
 			Remedy: "correct the setting bucket, or its keys"})
 	}
-	bucket := preflight.Bucket{Store: cfg.storeOf(buckets), Prefix: manifest.Layout{}.RootPrefix(), ReadOnly: cfg.Replica || id.Rehearsal, Now: time.Now}
+	bucket := Bucket{Store: buckets.Store, Prefix: manifest.Layout{}.RootPrefix(), ReadOnly: cfg.Replica || id.Rehearsal, Now: time.Now}
 	return append(found, bucket.Check(ctx)...)
 }
 
-func preflightCertificates(cfg *Config) (found []preflight.Finding) {
-	all, err := cfg.watchCertificates()
+func checkCertificates(cfg *server.Config) (found []Finding) {
+	all, err := cfg.WatchCertificates()
 	if err != nil {
-		return []preflight.Finding{{Check: "certificate", Status: preflight.Failed, Detail: err.Error(),
+		return []Finding{{Check: "certificate", Status: Failed, Detail: err.Error(),
 			Remedy: "provide a certificate and its key as PEM files that the broker's user can read"}}
 	}
 	now := time.Now()
 	for i, c := range all {
-		f := preflight.Finding{Check: "certificate", Status: preflight.OK, Detail: c.Option + " is valid until " + c.Files.End().UTC().Format(time.DateOnly)}
+		f := Finding{Check: "certificate", Status: OK, Detail: c.Option + " is valid until " + c.Files.End().UTC().Format(time.DateOnly)}
 		for _, p := range all[i : i+1].Problems(now) {
-			f.Status, f.Detail, f.Remedy = preflight.Warning, p.Cause, p.Remedy
+			f.Status, f.Detail, f.Remedy = Warning, p.Cause, p.Remedy
 		}
 		if c.Files.End().Before(now) {
-			f.Status = preflight.Failed
+			f.Status = Failed
 		}
 		found = append(found, f)
 	}
 	return found
 }
 
-// preflightIdentity compares the settings with what the data directory says about its broker.
-func preflightIdentity(cfg *Config, id datadir.Identity, known bool, err error) (_ preflight.Finding, bad bool) {
-	f := preflight.Finding{Check: "identity", Status: preflight.Failed}
+// checkIdentity compares the settings with what the data directory says about its broker.
+func checkIdentity(cfg *server.Config, id datadir.Identity, known bool, err error) (_ Finding, bad bool) {
+	f := Finding{Check: "identity", Status: Failed}
 	switch {
 	case err != nil:
 		f.Detail, f.Remedy = err.Error(), "check data-dir, and run this check as the broker's user"
@@ -88,12 +88,12 @@ func preflightIdentity(cfg *Config, id datadir.Identity, known bool, err error) 
 	return f, f.Detail != ""
 }
 
-// preflightAddresses returns the addresses at which the broker listens, and those to which clients
+// addresses returns the addresses at which the broker listens, and those to which clients
 // and brokers connect.
-func preflightAddresses(cfg *Config) (listen, connect []preflight.Address) {
-	add := func(to *[]preflight.Address, setting, addr string) {
+func addresses(cfg *server.Config) (listen, connect []Address) {
+	add := func(to *[]Address, setting, addr string) {
 		if addr != "" {
-			*to = append(*to, preflight.Address{Setting: setting, Addr: addr})
+			*to = append(*to, Address{Setting: setting, Addr: addr})
 		}
 	}
 	listeners, _ := cfg.Listeners() // Validate reports the error

@@ -1,0 +1,125 @@
+package server
+
+import (
+	"crypto/tls"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/auditlog"
+	"tidewater/internal/clientnet"
+	"tidewater/internal/httpserver"
+	"tidewater/internal/httpserver/webguard"
+)
+
+// KafkaAddr, AdminAddr, CatalogAddr and RegistryAddr return the addresses at which the broker
+// listens, "" for none.
+func (b *Broker) KafkaAddr() string    { return b.kafka.Addr().String() }
+func (b *Broker) AdminAddr() string    { return b.httpAddr("admin") }
+func (b *Broker) CatalogAddr() string  { return b.httpAddr("catalog") }
+func (b *Broker) RegistryAddr() string { return b.httpAddr("registry") }
+
+func (b *Broker) httpAddr(name string) string {
+	for _, s := range b.http {
+		if s.Name() == name {
+			return s.Addr().String()
+		}
+	}
+	return ""
+}
+
+// serve starts the HTTP server of the setting NAME-addr, behind the checks of guard.
+func (b *Broker) serve(name, addr string, secure *tls.Config, h http.Handler) error {
+	return b.listen(name, addr, secure, b.guard(name, h))
+}
+
+// guard refuses the requests of web pages, and records changes in the audit log.
+func (b *Broker) guard(name string, h http.Handler) http.Handler {
+	return b.audit.Handler(auditlog.InterfaceOf(name), webguard.Sites(b.cfg.httpHosts(), "http-hosts", b.lines, webguard.Types(h)))
+}
+
+// listen starts an HTTP server without such checks, with a loop of its own.
+func (b *Broker) listen(name, addr string, secure *tls.Config, h http.Handler) error {
+	s, err := httpserver.Open(httpserver.Config{
+		Name: name, Setting: name + "-addr", Addr: addr, TLS: secure, Handler: h, Log: b.log, Lines: b.lines, Handshakes: b.handshakes,
+	})
+	if err != nil {
+		return err
+	}
+	b.http = append(b.http, s)
+	b.loops.Go(s.Run)
+	return nil
+}
+
+// httpHosts are the names by which clients may reach this broker's HTTP servers on a loopback
+// address: those that it is configured with, and the machine's.
+func (c *Config) httpHosts() []string {
+	hosts := slices.Clone(c.HTTPHosts)
+	rpcAddr, rpcAdvertised := c.RPCAddrs()
+	addrs := []string{c.KafkaAddr, c.KafkaAdvertised, rpcAddr, rpcAdvertised, c.AdminAddr, c.RegistryAddr, c.CatalogAddr}
+	listeners, _ := c.Listeners() // Validate reports the error
+	for _, l := range listeners {
+		addrs = append(addrs, l.Addr, l.Advertised)
+	}
+	for _, addr := range addrs {
+		if host, _, err := net.SplitHostPort(addr); err == nil && host != "" {
+			hosts = append(hosts, host)
+		}
+	}
+	if u, err := url.Parse(c.ConsoleURL); err == nil && u.Host != "" {
+		hosts = append(hosts, u.Hostname())
+	}
+	if name, err := os.Hostname(); err == nil {
+		hosts = append(hosts, name)
+	}
+	return hosts
+}
+
+// WatchCertificates reads the certificates that the broker shows to clients and other brokers.
+func (c *Config) WatchCertificates() (admin.Certificates, error) {
+	return admin.WatchCertificates([]admin.CertificateSetting{
+		{Option: "kafka-cert", Keys: "kafka-cert, kafka-key", Who: "Kafka clients", Cert: c.KafkaCert, Key: c.KafkaKey},
+		{Option: "admin-cert", Keys: "admin-cert, admin-key", Who: "tidewater commands, probes and scrapers", Cert: c.AdminCert, Key: c.AdminKey},
+		{Option: "rpc-cert", Keys: "rpc-cert, rpc-key, rpc-ca", Who: "other brokers", Cert: c.RPCCert, Key: c.RPCKey, CA: c.RPCCA},
+	})
+}
+
+// openPorts lists the settings of this broker's open ports.
+func (b *Broker) openPorts() (open []string) {
+	c := &b.cfg
+	add := func(setting, addr string) {
+		if addr != "" && !clientnet.IsLoopback(addr) {
+			open = append(open, setting+" "+addr)
+		}
+	}
+	listeners, _ := c.Listeners() // Validate reports the error
+	for i, l := range listeners {
+		if l.Login(c.KafkaCA != "") {
+			continue
+		}
+		if i > 0 {
+			add("kafka-listeners "+l.Name, l.Addr)
+			continue
+		}
+		add("kafka-addr", l.Addr)
+		// These have the security of kafka-addr, and may be off whatever the settings say.
+		if b.httpAddr("registry") != "" {
+			add("registry-addr", c.RegistryAddr)
+		}
+		if b.httpAddr("catalog") != "" {
+			add("catalog-addr", c.CatalogAddr)
+		}
+	}
+	if listen, _ := c.RPCAddrs(); c.RPCCert == "" || c.RPCAllowPlaintext {
+		add("rpc-addr", listen)
+	}
+	// Without a token, admin-addr serves other machines health and metrics only, unless the console is
+	// opened to them.
+	if c.ConsoleAllowRemote && c.AdminTokenFile == "" && c.LoginOption() == "" {
+		add("admin-addr", c.AdminAddr)
+	}
+	return open
+}

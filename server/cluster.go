@@ -1,0 +1,224 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidewater/broker/access"
+	"tidewater/broker/admin"
+	"tidewater/broker/bucket"
+	"tidewater/broker/cluster"
+	"tidewater/broker/log/multiraft"
+	"tidewater/broker/membership"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
+	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/loop"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/observe/problem"
+	"tidewater/internal/record"
+	"tidewater/recovery/failover"
+	"tidewater/recovery/offline"
+)
+
+const (
+	// againAfter is the pause before the changes of a view that failed are tried again.
+	againAfter = time.Second
+	// restoreAgain is the pause between two checks whether a step after a restore can go on.
+	restoreAgain = 100 * time.Millisecond
+)
+
+// networkPart listens for other brokers. A cluster of one broker has no network.
+func (b *Broker) networkPart() Part {
+	return Part{
+		Name: "network", Open: b.openNetwork,
+		Calls: func(n *peer.Network) { n.Handle(rpc.Sign.Answer(membership.AnswerSign)) },
+		Metrics: func() metrics.Collector {
+			if b.member.Alone() {
+				return nil
+			}
+			return admin.PeerMetrics(b.member.Network.Stats)
+		},
+		Problems: func() []admin.Source {
+			if b.member.Alone() || !b.cfg.RPCAllowPlaintext {
+				return nil
+			}
+			return []admin.Source{{Kind: admin.ProblemSecurity, Find: admin.PlaintextAllowed(b.member.Network.Stats)}}
+		},
+	}
+}
+
+func (b *Broker) openNetwork(ctx context.Context) error {
+	listeners, err := b.cfg.Listeners()
+	if err != nil {
+		return err
+	}
+	b.member = membership.New(membership.Config{
+		Settings: b.cfg.RPCSettings, Node: b.cfg.NodeID, Rack: b.cfg.Rack, Build: b.cfg.Build, Listeners: listeners, Defaults: b.cfg.fileDefaults(),
+		Identity: &b.identity, DataDir: b.cfg.DataDir, Promoted: b.origin.Joins, Started: b.began, HeartbeatEvery: b.cfg.heartbeatEvery, Log: b.log,
+	})
+	if err := b.member.Listen(ctx); err != nil || b.member.Alone() {
+		return err
+	}
+	// Read replicas and writable brokers must not mix in one cluster. A writable broker asks the others
+	// only until it is sure of its cluster.
+	b.roles = failover.ServeRoles(b.member.Network, failover.Role{Replica: b.role.follows, Topics: b.cfg.ReplicaTopics}, b.Promotion)
+	if sure := b.identity.InBucket || b.identity.Known() && b.cfg.Bucket == "" || b.origin.Joins != nil; sure && !b.role.follows {
+		return nil
+	}
+	return b.roles.Check(ctx, b.member.OtherAddrs())
+}
+
+// membershipPart finds the broker's cluster, and reports to its controller from then on.
+func (b *Broker) membershipPart() Part {
+	return Part{
+		Name: "membership",
+		Open: func(ctx context.Context) error {
+			if !b.identity.Known() && b.cfg.Bucket != "" {
+				store, err := OpenStore(b.cfg)
+				if err != nil {
+					return err
+				}
+				if err := bucket.CheckNew(ctx, store); err != nil {
+					return err
+				}
+			}
+			past := b.plans.Past()
+			past.JoinOnly = b.origin.JoinOnly
+			return b.member.Find(ctx, past)
+		},
+		Loops: func() []Loop { return []Loop{{"leaders", b.member.Report}} },
+	}
+}
+
+// controllerPart is this broker's replica of the controller's group.
+func (b *Broker) controllerPart() Part {
+	succession := func() []problem.Problem {
+		if !b.controller.Leadership().Leading {
+			return nil // all brokers would report the same
+		}
+		return cluster.SuccessionProblems(b.controller.View())
+	}
+	return Part{
+		Name: "controller", Open: b.openController,
+		Loops:    func() []Loop { return []Loop{{"controller", b.followController}} },
+		Metrics:  func() metrics.Collector { return admin.ClusterMetrics(b.controller, b.observer()) },
+		Problems: func() []admin.Source { return []admin.Source{admin.Timeless(admin.ProblemRestore, succession)} },
+	}
+}
+
+// openController starts the controller, waits until it knows the cluster, and gives it what a
+// recovery or a restore has planned.
+func (b *Broker) openController(ctx context.Context) (err error) {
+	if b.controller, err = cluster.Open(b.controllerConfig()); err != nil {
+		return fmt.Errorf("open controller: %w", err)
+	}
+	b.member.Controller = b.controller
+	b.gate = &access.Gate{
+		Settings: &b.cfg.ClientSettings, Controller: b.controller, Source: b.role.sourceUsers, Attempts: b.attempts, Log: b.log, Lines: b.lines,
+	}
+	err = b.dirs[0].Host.Start(b.controller.GroupConfig())
+	if errors.Is(err, multiraft.ErrMissing) {
+		return fmt.Errorf("this broker was removed from its cluster, or lost its journal; to add it again, empty its data directory: %w", err)
+	}
+	if err != nil {
+		return fmt.Errorf("start controller: %w", err)
+	}
+	if err := b.member.AwaitIdentity(ctx); err != nil {
+		return err
+	}
+	if err := b.plans.CommitRecovery(ctx, b.member); err != nil {
+		return err
+	}
+	successor := offline.Successor{Keys: b.keys, OpenToAll: b.cfg.OpenToAll(), Defaults: b.cfg.fileDefaults()}
+	if err := b.plans.ImportMetadata(ctx, b.member, successor); err != nil {
+		return err
+	}
+	if !b.member.Alone() {
+		b.controller.Handle(b.member.Network.Handle)
+	}
+	b.controller.Subscribe(func(_, now *cluster.View) {
+		b.member.FollowLevel(now)
+		b.wakeController()
+	})
+	b.member.FollowLevel(b.controller.View())
+	b.run(Loop{"controller checkpoints", b.controller.Run})
+	return nil
+}
+
+func (b *Broker) controllerConfig() cluster.Config {
+	cfg := cluster.Config{
+		Node: b.cfg.NodeID, Raft: cluster.HostedBy(b.dataDirs), Dir: b.cfg.DataDir + "/" + datadir.ControllerDir,
+		Membership: b.member.Place, Session: b.identity.Session, Seeds: b.cfg.SeedAddrs(),
+		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
+		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
+		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter,
+	}
+	if !b.member.Alone() {
+		cfg.Peers, cfg.Groups, cfg.Space = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space
+		cfg.Sizes = func() map[record.PartitionID]int64 {
+			if !b.ready.Load() {
+				return nil
+			}
+			return b.partitions.LedBytes()
+		}
+		if b.bucket != nil {
+			cfg.ReachBucket = b.bucket.Reaching
+		}
+	}
+	if b.bucket != nil {
+		cfg.Stopped, cfg.Replaced = b.bucket.Stopped, b.bucket.Replaced
+	}
+	return cfg
+}
+
+// observer is what this broker sees itself.
+func (b *Broker) observer() cluster.Observer {
+	return cluster.Observer{Up: b.member.Up, Leader: b.role.leader}
+}
+
+// wakeController makes the controller's loop check the view again. It does not block.
+func (b *Broker) wakeController() { loop.Wake(b.change) }
+
+// followController opens and removes partitions when the view changes. It reports new leaders to
+// the controller and the group coordinator.
+func (b *Broker) followController(ctx context.Context) error {
+	applied := record.Index(0)
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-b.change:
+		case <-b.partitions.Leads.Wake:
+		}
+		v := b.controller.View()
+		if b.partitions.Again() || v.Applied() != applied {
+			applied = v.Applied()
+			if err := b.partitions.Sync(v); err != nil {
+				b.log.Error("failed to open or remove partitions; retrying", "error", err)
+				applied = 0
+				time.AfterFunc(againAfter, b.wakeController)
+			}
+			b.topicFollower.Wake()
+			b.member.CheckRegistration(v)
+		}
+		for id, l := range b.partitions.Leads.Take() {
+			if t := v.Topic(id.Topic); t != nil {
+				b.coordinators.Follow(t.Name, id, l)
+			}
+			if id.Partition == 0 {
+				b.topicFollower.Wake() // this broker may have to start or stop writing its table
+			}
+			b.member.LeadershipChanged(id, l)
+		}
+		switch waits, err := b.plans.ForgetRestore(b.cfg.NodeID, b.controller.View, b.partitions, b.coordinators); {
+		case waits:
+			time.AfterFunc(restoreAgain, b.wakeController)
+		case err != nil:
+			b.log.Error("failed to clean up after the restore; retrying", "error", err)
+			time.AfterFunc(againAfter, b.wakeController)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package server
+
+import (
+	"context"
+
+	"tidewater/broker/coordination"
+	"tidewater/broker/kafka"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
+	"tidewater/internal/logio"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/record"
+)
+
+// coordinatorsPart coordinates groups, share groups and transactions.
+func (b *Broker) coordinatorsPart() Part {
+	return Part{
+		Name: "coordinators", Open: b.openCoordinators,
+		Calls: func(n *peer.Network) {
+			n.Handle(rpc.Forget.Answer(b.coordinators.AnswerForget))
+			n.Handle(rpc.VerifyPartitions.Answer(b.coordinators.AnswerVerifyPartitions))
+			n.Handle(rpc.Mark.Answer(b.coordinators.AnswerMark))
+			n.Handle(rpc.TakeShare.Answer(b.coordinators.AnswerTakeShare))
+			n.Handle(rpc.SaveShare.Answer(b.coordinators.AnswerSaveShare))
+			n.Handle(rpc.Watermarks.Answer(b.coordinators.AnswerWatermarks))
+		},
+		Loops: func() []Loop {
+			c := b.coordinators
+			return []Loop{
+				{"groups", c.Groups.Run}, {"shares", c.Shares.Run}, {"transactions", c.Transactions.Run},
+				periodic("group lags", coordination.LagsEvery, func() { c.UpdateLags(b.done) }),
+			}
+		},
+		Metrics: func() metrics.Collector { return b.coordinators.Metrics() },
+	}
+}
+
+func (b *Broker) openCoordinators(context.Context) (err error) {
+	b.coordinators, err = coordination.Open(coordination.Config{
+		Node: b.cfg.NodeID, Running: b.done, Log: b.log, Properties: b.cfg.KafkaProperties, Memory: b.cfg.Memory, GroupDelay: b.cfg.groupDelay(),
+		View: b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: b.role.sourceGroups,
+		Network: b.member.Calls(),
+		Past: func(topic string) func(int32) record.Offset {
+			return b.plans.Restore.PastEnds(topic, b.controller.View)
+		},
+		Replica: func(id record.PartitionID) (coordination.Replica, error) { return b.partitions.Get(id) },
+		Offsets: func(id record.PartitionID) (logio.Offsets, error) {
+			p, err := b.role.readable(id)
+			if err != nil {
+				return logio.Offsets{}, err
+			}
+			return p.Offsets()
+		},
+	})
+	return err
+}
+
+// transactionsPart lets clients use transactions.
+func (b *Broker) transactionsPart() Part {
+	return Part{Name: "transactions", Kafka: func(cfg *kafka.Config) { cfg.Transactions = b.coordinators.ForClients() }}
+}

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/kafka"
+	"tidewater/broker/topics"
+	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/record"
+	"tidewater/schema"
+)
+
+// kafkaPart serves Kafka clients, and those of the schema registry with the same security.
+func (b *Broker) kafkaPart() Part {
+	return Part{Name: "kafka", Open: b.openKafka, Metrics: func() metrics.Collector { return admin.KafkaMetrics(b.kafka.Stats) }}
+}
+
+func (b *Broker) openKafka(ctx context.Context) error {
+	doors, err := b.gate.Doors()
+	if err != nil {
+		return err
+	}
+	cfg := b.kafkaConfig()
+	for _, d := range doors {
+		cfg.Listeners = append(cfg.Listeners, kafka.Listener{Name: d.Name, Addr: d.Addr, TLS: d.TLS, CertificateName: d.CertificateName, Logins: d.Logins})
+	}
+	// The broker registers with the controller before it accepts the first client. Otherwise an early
+	// client would find a cluster without brokers, which cannot create topics.
+	var unregistered error
+	cfg.Listening = func(at []net.Addr) error {
+		if unregistered = b.member.Register(ctx, at); unregistered == nil {
+			b.sweep()
+		}
+		return unregistered
+	}
+	b.kafka, err = kafka.Open(cfg)
+	if unregistered != nil {
+		return unregistered
+	}
+	if err != nil {
+		return fmt.Errorf("%w (choose another with --kafka-addr or --kafka-listeners)", err)
+	}
+	return b.serveRegistry(doors[0])
+}
+
+// kafkaConfig connects the Kafka API with the parts of the broker.
+func (b *Broker) kafkaConfig() kafka.Config {
+	cfg := kafka.Config{
+		NodeID: b.cfg.NodeID, Authorizer: b.gate.Authorizer(), BrokerConfigs: b.settings,
+
+		View: func() kafka.View { return b.controller.View() }, ControllerID: func() int32 { return b.controller.Leadership().Leader },
+		Alive: b.member.Alive, Answers: b.member.Answers,
+
+		Cluster: b.topics, AutoCreateTopics: func() bool { return b.cfg.AutoCreateTopics }, KeptTopic: schema.Topic,
+		OffsetsTopic: topics.ForCoordinators(b.role.tiered), TransactionsTopic: topics.ForCoordinators(b.role.tiered),
+
+		Partitions: b, LogDirs: b.partitions.Moves.Describe, MoveReplica: b.partitions.Moves.Move,
+		ProduceDelay: func(_ string, id record.PartitionID, _, bytes int) time.Duration {
+			return b.dataDirs.ProduceDelay(id, bytes)
+		},
+
+		Groups: b.coordinators.Groups, Shares: b.coordinators.Shares, Ends: b.coordinators.HighWatermarks,
+
+		MemoryBytesMax: b.cfg.Memory / 4, FetchMemoryBytesMax: b.cfg.Memory / 2, AnswerMemoryBytesMax: b.cfg.Memory / 8,
+		Handshakes: b.handshakes, ConnectionsMax: b.cfg.connectionsMax(),
+		ConnectionsPerIPMax: int(kafkaconfig.Broker(b.cfg.KafkaProperties).Int("max.connections.per.ip")),
+
+		Log: b.log, Loggers: b.levels, Lines: b.lines, Audit: b.audit, Took: b.took.Request, Traffic: &b.traffic, Tracer: b.cfg.Tracer,
+	}
+	for _, p := range b.parts {
+		if p.Kafka != nil {
+			p.Kafka(&cfg)
+		}
+	}
+	return cfg
+}

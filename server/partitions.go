@@ -1,0 +1,143 @@
+package server
+
+import (
+	"context"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/cluster"
+	"tidewater/broker/kafka"
+	"tidewater/broker/log/segment"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
+	"tidewater/broker/replicas"
+	"tidewater/broker/tables"
+	"tidewater/internal/logio"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/record"
+	"tidewater/schema"
+)
+
+// partitionsPart opens the replicas on this broker, and maintains them.
+func (b *Broker) partitionsPart() Part {
+	return Part{
+		Name: "partitions", Open: b.openPartitions,
+		Calls: func(n *peer.Network) {
+			n.Handle(rpc.Read.Answer(b.answerRead))
+			n.Handle(rpc.InStep.Answer(b.partitions.InStep))
+			n.Handle(rpc.Settled.Answer(b.partitions.Settled))
+			n.Handle(rpc.Trimmed.Answer(replicas.AnswerTrimmed(b.partitions)))
+			n.HandleStream(rpc.AnswerSegments(b.partitions.ServeSegments))
+		},
+		Loops: func() (all []Loop) {
+			for _, job := range b.partitions.Jobs() {
+				all = append(all, Loop{job.Name, job.Run})
+			}
+			return append(all, Loop{"catching up", b.partitions.CatchUp})
+		},
+		Metrics: func() metrics.Collector { return b.partitions.Metrics() },
+		Problems: func() []admin.Source {
+			return []admin.Source{admin.Timeless(admin.ProblemReplica, b.partitions.Aside.Problems)}
+		},
+	}
+}
+
+// followersPart reports the followers that are stuck in partitions that this broker leads.
+func (b *Broker) followersPart() Part {
+	return Part{
+		Name: "followers",
+		Problems: func() []admin.Source {
+			return []admin.Source{{Kind: admin.ProblemReplica, Find: b.partitions.Problems}}
+		},
+	}
+}
+
+func (b *Broker) openPartitions(context.Context) error {
+	cfg := replicas.Config{
+		Node: b.cfg.NodeID, Identity: segment.Identity{ClusterID: b.identity.ClusterID, Incarnation: b.identity.Incarnation},
+		Dirs: b.dataDirs, Controller: b.controller, Memory: b.cfg.Memory,
+		ScrubBytesPerSecond: b.cfg.ScrubBytesPerSecond, CompactionBytesPerSecond: b.cfg.CompactionBytesPerSecond,
+		Pin: b.pin, Restored: b.plans.Restore.Partition, Look: b.wakeController, Started: b.began, LeaderlessFor: b.cfg.leaderlessFor, Done: b.done, Log: b.log,
+		Mounted: b.mountedStarts(),
+	}
+	if !b.member.Alone() {
+		cfg.Network, cfg.Source = b.member.Network, b.member
+	}
+	if b.role.tiered {
+		cfg.Bucket = b.bucket
+	}
+	b.partitions = replicas.New(cfg)
+	// Without a leader of the controller, this view may be old. A replica that was removed since stops
+	// when its group tells it. One that was added is opened with the newer view.
+	if err := b.partitions.Sync(b.controller.View()); err != nil {
+		b.log.Info("some partitions will open later", "reason", err) // the controller's loop tries them again
+	}
+	// Any other partition is set aside. Without these, groups, transactions or schemas would be
+	// missing.
+	return b.partitions.Aside.CheckOpened(func(topic string) bool { return cluster.InternalTopic(topic) || topic == schema.Topic })
+}
+
+// pin returns how far retention and compaction may go in a partition, and false if there is no
+// limit. They remove nothing from the schema registry's topic, whatever its properties say: a
+// client may have created it with the defaults, by which all schemas end after a week.
+func (b *Broker) pin(id record.PartitionID) (record.Offset, bool) {
+	if t := b.controller.View().TopicByName(schema.Topic); t != nil && t.ID == id.Topic {
+		return 0, true
+	}
+	if b.tables == nil {
+		return 0, false
+	}
+	return b.tables.Pin(id)
+}
+
+// sweep deletes the files and journal entries of replicas that this broker no longer has. The
+// controller's view must be the newest.
+func (b *Broker) sweep() {
+	if b.member.New {
+		return // the view may be that of a new cluster: sweep would delete everything
+	}
+	if err := b.partitions.Sweep(b.controller.View()); err != nil {
+		b.log.Warn("failed to delete files of removed replicas; the next start retries", "error", err)
+	}
+}
+
+// hosted returns a log of which this broker has a replica.
+func (b *Broker) hosted(id record.PartitionID) (kafka.Partition, error) {
+	h, err := b.partitions.Get(id)
+	if err != nil {
+		return nil, b.partitions.Aside.WhyNotOpen(id)
+	}
+	return h.Partition, nil
+}
+
+// hostedLeader returns the leader of such a log, and false for any other.
+func (b *Broker) hostedLeader(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
+	h, err := b.partitions.Get(id)
+	if err != nil {
+		return 0, 0, false
+	}
+	l := h.Leadership()
+	return l.Leader, record.LeaderEpoch(l.Term), true
+}
+
+// answerRead answers rpc.Read.
+func (b *Broker) answerRead(ctx context.Context, _ int32, r rpc.ReadRequest) (logio.ReadResult, error) {
+	h, err := b.partitions.Get(r.ID)
+	if err != nil {
+		return logio.ReadResult{}, err
+	}
+	return tables.AnswerRead(ctx, h, r)
+}
+
+// Partition implements kafka.Partitions. It returns a log of this cluster, or one that a read
+// replica follows.
+func (b *Broker) Partition(id record.PartitionID) (kafka.Partition, error) { return b.role.served(id) }
+
+// Leader implements kafka.Partitions.
+func (b *Broker) Leader(id record.PartitionID) (int32, record.LeaderEpoch) {
+	return b.partitions.Leader(id)
+}
+
+// InStep implements kafka.Partitions.
+func (b *Broker) InStep(id record.PartitionID, node int32) bool {
+	return b.partitions.Follows(id, node)
+}

@@ -1,0 +1,74 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/topics"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/observe/traffic"
+	"tidewater/internal/record"
+	"tidewater/schema"
+)
+
+// topicsPart creates, changes and deletes topics.
+func (b *Broker) topicsPart() Part {
+	return Part{Name: "topics", Open: b.openTopics, Loops: func() []Loop { return []Loop{{"topics", b.topicFollower.Run}} }}
+}
+
+func (b *Broker) openTopics(context.Context) error {
+	b.topics = &topics.Admin{Controller: b.controller, Groups: b.coordinators, ReadReplica: b.role.follows, ReadOnly: b.role.topicsRefusal}
+	cfg := topics.Config{Controller: b.controller, Groups: b.coordinators, ReadOnly: b.role.readOnly, Log: b.log,
+		Coordinators: []string{cluster.ConsumerOffsetsTopic, cluster.TransactionStateTopic, cluster.AuditLogTopic, schema.Topic}}
+	if b.bucket != nil {
+		cfg.Bucket = b.bucket
+	}
+	if b.tables != nil {
+		cfg.Tables = b.tables
+	}
+	b.topicFollower = topics.NewFollower(cfg)
+	return nil
+}
+
+// coordinatorTopic returns the settings of a topic in which brokers store what they coordinate.
+func (b *Broker) coordinatorTopic(name string) cluster.TopicSpec {
+	spec := topics.ForCoordinators(b.role.tiered)
+	spec.Name = name
+	return spec
+}
+
+// createTopic creates a topic of the broker's own.
+func (b *Broker) createTopic(ctx context.Context, spec cluster.TopicSpec) error {
+	_, err := b.topics.CreateTopic(ctx, spec, false)
+	return err
+}
+
+// ensureTopic is createTopic for a topic that may exist.
+func (b *Broker) ensureTopic(ctx context.Context, spec cluster.TopicSpec) error {
+	if err := b.createTopic(ctx, spec); err != nil && !errors.Is(err, cluster.ErrTopicExists) {
+		return fmt.Errorf("create %s: %w", spec.Name, err)
+	}
+	return nil
+}
+
+// trafficPart finds the busiest topics, for the metrics.
+func (b *Broker) trafficPart() Part {
+	names := func() func(record.TopicID) string {
+		v := b.controller.View()
+		return func(id record.TopicID) string {
+			if t := v.Topic(id); t != nil {
+				return t.Name
+			}
+			return ""
+		}
+	}
+	return Part{
+		Name: "traffic",
+		Loops: func() []Loop {
+			return []Loop{periodic("topic traffic", traffic.UpdateEvery, func() { b.traffic.Update(names) })}
+		},
+		Metrics: func() metrics.Collector { return b.traffic.Metrics(names) },
+	}
+}
