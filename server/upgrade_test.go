@@ -26,7 +26,7 @@ const featureLevel = "tidewater.version"
 func buildBefore(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "before")
-	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "tidewater_before", "-o", path, ".")
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-tags", "tidewater_before", "-o", path, ".")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the build before: %v\n%s", err, out)
@@ -179,7 +179,7 @@ func TestRollingUpgrade(t *testing.T) {
 		return nil
 	})
 	if said := u.refusal(2, before); !strings.Contains(said,
-		fmt.Sprintf("the cluster works at feature level %d, this build at 1 to %d", levelBefore+1, levelBefore)) {
+		fmt.Sprintf("the cluster works at feature level %d, this build at %d to %d", levelBefore+1, cluster.FeatureLevelMin, levelBefore)) {
 		t.Errorf("a build that is too old says:\n%s", said)
 	}
 	l.more(t, 30) // two of three go on
