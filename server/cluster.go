@@ -57,7 +57,7 @@ func (b *Broker) openNetwork(ctx context.Context) error {
 	}
 	b.member = membership.New(membership.Config{
 		Settings: b.cfg.RPCSettings, Node: b.cfg.NodeID, Rack: b.cfg.Rack, Build: b.cfg.Build, Listeners: listeners, Defaults: b.cfg.fileDefaults(),
-		Identity: &b.identity, DataDir: b.cfg.DataDir, Promoted: b.origin.Joins, Started: b.began, HeartbeatEvery: b.cfg.heartbeatEvery, Log: b.log,
+		Identity: &b.identity, DataDir: b.cfg.DataDir, Promoted: b.origin.Joins, Started: b.began, DownAfter: b.cfg.downAfter, Log: b.log,
 	})
 	if err := b.member.Listen(ctx); err != nil || b.member.Alone() {
 		return err

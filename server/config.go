@@ -97,9 +97,8 @@ type Config struct {
 	moveLease time.Duration
 	// checkSleep replaces the pauses of the bucket's background check in tests.
 	checkSleep func(context.Context, time.Duration) error
-	// tickEvery and heartbeatEvery are the intervals of Raft's clock and of heartbeats between brokers;
-	// 0 is the default. Tests with several brokers change them.
-	tickEvery, heartbeatEvery time.Duration
+	// downAfter replaces peer.DownAfterDefault in tests on slow machines.
+	downAfter int
 	// leaderlessFor replaces the constant of this name in tests on slow machines.
 	leaderlessFor time.Duration
 }

@@ -39,6 +39,9 @@ func threeOf(t *testing.T, config func(dir string) Config) []Config {
 		cfgs[i].KafkaAddr = fmt.Sprintf("%s.%d:0", net, i+1) // free for the broker's next start, too
 		cfgs[i].RPCAddr = fmt.Sprintf("%s.%d:9145", net, i+1)
 		cfgs[i].AdminAddr = ""
+		// Twelve tests share the process. On busy cores it can stall for seconds, and its brokers would
+		// take each other for dead. A broker that closes its connections is still down at once.
+		cfgs[i].downAfter = 100
 	}
 	for i := range cfgs {
 		for j := range cfgs {

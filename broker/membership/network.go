@@ -34,10 +34,10 @@ type Config struct {
 	DataDir  string
 	// Promoted is set if the broker belonged to a read replica of which another broker was promoted.
 	Promoted *Promoted
-	// Started is when the broker began to start. HeartbeatEvery is for tests; 0 is the default.
-	Started        time.Time
-	HeartbeatEvery time.Duration
-	Log            *slog.Logger
+	// Started is when the broker began to start. DownAfter is for tests; 0 is the default.
+	Started   time.Time
+	DownAfter int
+	Log       *slog.Logger
 }
 
 // Promoted is the cluster that a promote has made: its id, and the address of its first broker.
@@ -94,7 +94,7 @@ func (m *Member) Listen(ctx context.Context) error {
 		}
 		m.clusterID.Store(&id)
 	}
-	cfg.Addr, cfg.HeartbeatEvery = listen, m.cfg.HeartbeatEvery
+	cfg.Addr, cfg.DownAfter = listen, m.cfg.DownAfter
 	cfg.ClusterID = func() [16]byte { return *m.clusterID.Load() }
 	cfg.Receive = func(messages []multiraft.Message) {
 		if dirs := m.receiver.Load(); dirs != nil {

@@ -24,8 +24,7 @@ type DirsConfig struct {
 	Incarnation uint64
 	// Memory is the broker's budget. Half of it is for the Raft entries of all directories that are
 	// in no segment yet.
-	Memory    int64
-	TickEvery time.Duration // see multiraft.Config
+	Memory int64
 	// Flushed is called after each flush of a journal.
 	Flushed func(dir string, took time.Duration)
 	// Transport, Answers and RoundTrip are those of multiraft.Config.
@@ -180,7 +179,7 @@ func (ds *Dirs) openHost(d *Dir, recovered []journal.Group) (err error) {
 	n := len(ds.all)
 	cfg := multiraft.Config{
 		Node: ds.cfg.Node, Shards: max(runtime.GOMAXPROCS(0)/n, 1), Journal: d.journal, Recovered: recovered, Log: ds.cfg.Log,
-		Memory: ds.memory, TickEvery: ds.cfg.TickEvery,
+		Memory: ds.memory,
 		// More than spillShare of pendingShare, so that the segments loop writes such entries early.
 		UnwrittenBytesMax: pendingMax(ds.cfg.Memory) / 4 * 3,
 		InstallsMax:       max(multiraft.InstallsMaxDefault/n, 1),
