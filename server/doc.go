@@ -3,7 +3,7 @@
 //
 // A feature is a Part, with its loops, calls, metrics and problems. To add one, write a function
 // that returns its Part, and name that function in a list of roles.go. Its package declares its
-// settings, and Config embeds them. Read these files first:
+// settings, Config embeds them, and cmd/tidewater/config.go gives them flags. Read these first:
 //
 //	part.go      what a part is
 //	roles.go     the parts of a writable broker, of a read replica, and of a rehearsal
