@@ -70,7 +70,7 @@ func (r *recovery) past(ctx context.Context, extents []extent, want manifest.Spa
 		return p, err
 	}
 	r.maxProducer = l.m.MaxProducerID
-	p.LogStart, p.newest, l.m.StableTo = l.m.LogStart, l.m.End, min(now.StableTo, l.m.End)
+	p.LogStart, p.newest, l.m.StableTo = l.m.LogStart, l.m.End, stableTo(now, l.extents, l.m.End)
 	for _, x := range l.extents {
 		p.newest = max(p.newest, x.Next)
 	}

@@ -69,6 +69,7 @@ func (r *recovery) run(ctx context.Context, extents []extent) (Partition, error)
 		}
 	}
 	archived := len(m.Entries)
+	m.StableTo = stableTo(m, extents, end)
 	if err := r.write(ctx, &p, m, batches); err != nil {
 		return p, err
 	}
@@ -105,6 +106,18 @@ func floor(m *manifest.Manifest, extents []extent) record.LeaderEpoch {
 		top = max(top, x.Epoch)
 	}
 	return top + termGap
+}
+
+// stableTo returns Manifest.StableTo for a log that continues m up to end. The last stable offset
+// of an extent counts only if the log has all that was acked by then, and so all the markers.
+func stableTo(m *manifest.Manifest, extents []extent, end record.Offset) record.Offset {
+	stable := m.StableTo
+	for _, x := range extents {
+		if x.HighWatermark <= end {
+			stable = max(stable, x.LastStable)
+		}
+	}
+	return min(stable, end)
 }
 
 // resume returns the offset at which the tail continues. That is the manifest's end, unless records

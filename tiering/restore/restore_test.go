@@ -110,6 +110,31 @@ func TestRestoreEqualsTheSource(t *testing.T) {
 	}
 }
 
+// A read replica serves the restored manifests before a broker writes any. They have the last
+// stable offset that the source has reported, as far as the restored log has the markers.
+func TestRestoredManifestHasTheLastStableOffset(t *testing.T) {
+	stableTo := func(c *archivetest.Cluster, p restore.Partition) record.Offset {
+		r := manifest.NewReader(c.Mem, p.Dir)
+		must(t, r.Load(t.Context()))
+		return r.Current().StableTo
+	}
+	c := withWindow(t, time.Hour)
+	c.Fill(0, 3)
+	c.Step()
+	then := c.Clock
+	c.Fill(0, 2)
+	c.Step()
+	past, err := restoreAt(t, c, c.Mem, then.Add(999*time.Millisecond))
+	must(t, err)
+	if got := stableTo(c, past); got != 9 {
+		t.Errorf("a past log that ends at %d is stable up to %d", past.End, got)
+	}
+	c = grown(t)
+	if p := run(t, c, "first").Partitions[0]; stableTo(c, p) != 600 {
+		t.Errorf("a log that ends at %d is stable up to %d", p.End, stableTo(c, p))
+	}
+}
+
 // Records were deleted past what the manifest covers, and only a tail object
 // says so: the restored log starts there, and its producers are replayed from
 // the last snapshot on, over what nobody reads any more. Deleted to its end, the
