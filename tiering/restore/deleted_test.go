@@ -183,7 +183,7 @@ func TestDiscardedObjectsGoAlthoughTheTopicIsTieredAgain(t *testing.T) {
 // gone. The successor deletes them. It keeps the folder if the source has used it again after the
 // restore point, also after a further restore.
 func TestPartialRestoreFinishesTheDeletionOfDiscardedObjects(t *testing.T) {
-	stays := map[string]bool{"chosen": false, "left out": false, "past time": false, "tiered again": true, "unmounted": true}
+	stays := map[string]bool{"chosen": false, "left out": false, "past time": false, "tiered again": true, "unmounted": true, "kept": true}
 	for name, stay := range stays {
 		t.Run(name, func(t *testing.T) {
 			c := withWindow(t, time.Hour)
@@ -218,6 +218,10 @@ func TestPartialRestoreFinishesTheDeletionOfDiscardedObjects(t *testing.T) {
 			case "tiered again":
 				cfg.At = past
 				save(c.Topic)
+			case "kept": // tiered again, and then deleted without its objects
+				cfg.At = past
+				save(c.Topic)
+				save("none")
 			case "unmounted":
 				cfg.At = past
 				save("none")

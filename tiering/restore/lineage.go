@@ -162,19 +162,21 @@ func (plan *Plan) markDiscarded(ctx context.Context, cfg Config) error {
 	if err != nil || len(discarded) == 0 {
 		return err
 	}
-	// The source may have tiered a topic again after the restore point. A restore to a later time needs
-	// those objects, and they are in the same folder.
+	// The source may have tiered a topic again after the restore point, and may have kept those objects
+	// when it deleted the topic. They are in the same folder. So the order must still hold at the end.
 	last, err := manifest.NewestMetadata(ctx, cfg.Store, plan.Source)
 	if err != nil {
 		return err
 	}
-	tiered, err := cfg.Topics(last.Blob)
+	ordered, err := cfg.Discarded(last.Blob)
 	if err != nil {
 		return err
 	}
-	for _, t := range tiered {
-		discarded = slices.DeleteFunc(discarded, func(d Topic) bool { return d.ID == t.ID })
+	still := map[record.TopicID]bool{}
+	for _, t := range ordered {
+		still[t.ID] = true
 	}
+	discarded = slices.DeleteFunc(discarded, func(t Topic) bool { return !still[t.ID] })
 	return cfg.Each(ctx, len(discarded), func(ctx context.Context, i int) error {
 		t, folder := discarded[i], manifest.TopicFolder(discarded[i].Name, discarded[i].ID)
 		// If it has also unmounted the topic, the objects belong to the offer.
