@@ -461,20 +461,24 @@ func (n *node) idOf(topic string) record.PartitionID {
 }
 
 // Shows that a restore to a time before a rename has the topic under its old name, with its
-// offsets.
+// offsets. A topic that was not tiered then has nothing to copy, so its name stays free.
 func TestRenamedTopicComesBack(t *testing.T) {
 	w := newWorld(t)
 	old := openNode(t, w.config())
 	old.topic("t", 1, tiered())
+	old.topic("local", 1, nil)
 	old.fill("t", 0, 0, 5)
 	old.commitAt("g", "t", 3)
 	_, at := old.point()
 	old.fill("t", 0, 5, 7)
-	old.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
-	old.mustJob(mount.Request{Action: mount.Mount, Topic: "t", As: "renamed"})
+	old.setProps("local", map[string]string{"remote.storage.enable": "true"})
+	for _, name := range []string{"t", "local"} {
+		old.mustJob(mount.Request{Action: mount.Unmount, Topic: name})
+		old.mustJob(mount.Request{Action: mount.Mount, Topic: name, As: name + "-renamed"})
+	}
 	old.close()
 	n, report := w.restoreScope(offline.Scope{At: at}, func(*Config) {})
-	if !slices.Equal(report.CopyBack, []string{"t"}) || len(report.Unmounted) > 0 {
+	if !slices.Equal(report.CopyBack, []string{"t"}) || !slices.Equal(report.Unmounted, []string{"local"}) {
 		t.Errorf("the report is %+v", report)
 	}
 	n.wantRestoreProblem("")

@@ -108,7 +108,7 @@ func printScopeNotes(c *cobra.Command, report *offline.RestoreReport) {
 		fmt.Fprintf(w, "renames table %s\n", rename)
 	}
 	if len(report.Unmounted) > 0 {
-		fmt.Fprintf(w, "topics that were unmounted since are not restored; 'tidewater topic restore --at' can copy them: %s\n",
+		fmt.Fprintf(w, "topics that were unmounted since are not restored; 'tidewater topic restore --at' can copy those that were tiered: %s\n",
 			strings.Join(report.Unmounted, ", "))
 	}
 	if len(report.CopyBack) > 0 {

@@ -130,7 +130,8 @@ func (r *restorer) edit(ctx context.Context, l manifest.Layout, blob []byte) ([]
 		if err != nil {
 			return nil, err
 		}
-		if unmounted[t.ID] = true; owner == manifest.ClusterName(l.ClusterID) && !left(t) && !r.at.IsZero() {
+		// A topic that was not tiered at that time has no records to copy.
+		if unmounted[t.ID] = true; owner == manifest.ClusterName(l.ClusterID) && !left(t) && !r.at.IsZero() && t.OwnSettings().Tiered {
 			r.copyBack = append(r.copyBack, t.Name)
 		} else {
 			r.unmounted = append(r.unmounted, t.Name)
