@@ -109,14 +109,8 @@ func DeadLetterValue() *Type {
 // any other type, or with a name that the table cannot have, gets a column of another name (see
 // names.go): no schema of values is refused for its names or types.
 func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string) (evolved *ice.Schema, changed bool, err error) {
-	for i, name := range []string{ColumnPartition, ColumnOffset} {
-		// Rows without them would say nothing of how far the table is.
-		kind := []Kind{Int, Long}[i]
-		f, ok := current.FindFieldByName(name)
-		if k, _ := KindOf(f.Type); !ok || k != kind {
-			return current, false, fmt.Errorf("somebody dropped, renamed or changed its column %s %s, which it cannot do without: "+
-				"rename the column back, or drop the table to rebuild it from the log", name, kind)
-		}
+	if err := CheckOffsets(current); err != nil {
+		return current, false, err
 	}
 	e := evolution{next: counter(lastColumnID + 1), names: namesOf(current.Fields(), partitions)}
 	own, values := metadata(), t.Fields
@@ -137,6 +131,20 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 			columnsMax)
 	}
 	return evolved, true, nil
+}
+
+// CheckOffsets returns an error unless a schema has the columns for partition and offset.
+func CheckOffsets(current *ice.Schema) error {
+	for i, name := range []string{ColumnPartition, ColumnOffset} {
+		// Rows without them would say nothing of how far the table is.
+		kind := []Kind{Int, Long}[i]
+		f, ok := current.FindFieldByName(name)
+		if k, _ := KindOf(f.Type); !ok || k != kind {
+			return fmt.Errorf("somebody dropped, renamed or changed its column %s %s, which it cannot do without: "+
+				"rename the column back, or drop the table to rebuild it from the log", name, kind)
+		}
+	}
+	return nil
 }
 
 // leaves counts the columns of type t that have values themselves.

@@ -74,17 +74,25 @@ type historyCopy struct {
 	planned bool
 	history *history
 	// left are the files that have yet to be copied.
-	left  []*scan.Part
+	left  []layerPart
 	files []ice.DataFile
 	// skipped: a file was left out since the plan.
 	skipped bool
-	// done has the results by scan.Part.Key, so that a second plan repeats no work.
+	// done has the results by layerPart.key, so that a second plan repeats no work.
 	done map[string][]ice.DataFile
 	// refused is the error of the part with the key refusedKey, which passes a limit. To find that out
 	// again would take much time and memory in each round.
 	refused    error
 	refusedKey string
 }
+
+// layerPart is a file of the old table, of which the new one gets the rows in one layer.
+type layerPart struct {
+	*scan.Part
+	layer *layer
+}
+
+func (p layerPart) key() string { return p.layer.key + "\x00" + p.Key() }
 
 func newHistoryCopy(into *table) *historyCopy {
 	return &historyCopy{table: into.meta.TableUUID(), done: map[string][]ice.DataFile{}}
@@ -113,36 +121,55 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 	if err := into.send(ctx, into.requirements(), shapeUpdates(from.meta)); err != nil {
 		return err
 	}
-	if x.history, err = origin.history(ctx, from); err != nil {
+	var limits divergence
+	if k == rowsTable {
+		dead, err := origin.table(ctx, into.cfg, deadTable)
+		if err == nil {
+			limits, err = origin.missingLetters(ctx, dead)
+		}
+		// A fault of the dead letters stops their own copy, and must not cost the topic its rows.
+		if err != nil && Passing(ctx, err) {
+			return err
+		}
+	}
+	if x.history, err = origin.history(ctx, from, limits); err != nil {
 		return err
 	}
-	if x.history.aborted, err = c.findAborted(ctx, x.history.rows, x.history.marks, x.history.forks); err != nil {
-		return err
-	}
-	if x.left, err = x.history.rows.Parts(ctx); err != nil {
-		return err
+	for _, l := range x.history.layers {
+		if l.aborted, err = c.findAborted(ctx, l.rows, l.marks, l.forks); err != nil {
+			return err
+		}
+		parts, err := l.rows.Parts(ctx)
+		if err != nil {
+			return err
+		}
+		for _, part := range parts {
+			if l.mayHave(part) {
+				x.left = append(x.left, layerPart{part, l})
+			}
+		}
 	}
 	x.planned = true
 	into.cfg.Log.Info("copying the history of a restored topic's table", "table", into.ident.String(), "from", from.ident.String(), "files", len(x.left))
 	return nil
 }
 
-func (x *historyCopy) rewriter(into *table) *rewriter {
-	return &rewriter{from: x.history.rows, into: into, ends: x.history.cut, aborted: x.history.aborted}
+func (l *layer) rewriter(into *table) *rewriter {
+	return &rewriter{from: l.rows, into: into, starts: l.starts, ends: l.cut, aborted: l.aborted}
 }
 
 // step copies the next files. It returns errCopying if more are left.
 func (x *historyCopy) step(ctx context.Context, into *table, skipFaults bool) error {
 	for files, bytes := 0, int64(0); len(x.left) > 0; x.left = x.left[1:] {
 		part := x.left[0]
-		copies, done := x.done[part.Key()]
+		copies, done := x.done[part.key()]
 		if !done {
 			if files >= copyFilesMax || bytes >= into.cfg.RoundBytes {
 				return errCopying
 			}
 			err := x.refused
 			if part.Key() != x.refusedKey {
-				copies, err = x.copyPart(ctx, into, part)
+				copies, err = part.layer.copyPart(ctx, into, part.Part)
 			}
 			if errors.Is(err, tablefile.ErrRefused) {
 				x.refused, x.refusedKey = err, part.Key()
@@ -153,7 +180,7 @@ func (x *historyCopy) step(ctx context.Context, into *table, skipFaults bool) er
 				into.cfg.Log.Warn("left a file out of a restored topic's table", "table", into.cfg.Ident.String(), "file", part.FilePath(), "err", err)
 				x.skipped = true
 			}
-			x.done[part.Key()], files, bytes = copies, files+1, bytes+part.FileSizeBytes()
+			x.done[part.key()], files, bytes = copies, files+1, bytes+part.FileSizeBytes()
 		}
 		x.files = append(x.files, copies...)
 	}
@@ -167,16 +194,16 @@ func (x *historyCopy) step(ctx context.Context, into *table, skipFaults bool) er
 }
 
 // copyPart returns the new table's files for one file of the old table.
-func (x *historyCopy) copyPart(ctx context.Context, into *table, part *scan.Part) ([]ice.DataFile, error) {
-	from := x.history.rows.Metadata
-	key, err := ownKey(ctx, x.history.rows, part.FilePath())
+func (l *layer) copyPart(ctx context.Context, into *table, part *scan.Part) ([]ice.DataFile, error) {
+	from := l.rows.Metadata
+	key, err := ownKey(ctx, l.rows, part.FilePath())
 	if err != nil {
 		return nil, err
 	}
 	spec, ours := sameSpec(into.meta, from.PartitionSpecByID(int(part.SpecID()))), Wrote(from.Location(), part.FilePath())
 	// From format version 3 on an engine's file may have row ids, which the new table assigns again.
 	whole := spec != nil && (ours || from.Version() < 3)
-	if r := x.rewriter(into); !whole || part.Deletes() || r.mayCut(part) {
+	if r := l.rewriter(into); !whole || part.Deletes() || r.mayCut(part) {
 		stay, err := r.staying(ctx, part)
 		if err != nil {
 			return nil, err

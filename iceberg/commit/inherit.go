@@ -229,7 +229,11 @@ func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin,
 		return nil, nil, err
 	}
 	if old != nil {
-		if replace, err := outdated(ctx, old); err != nil || !replace {
+		replace, err := outdated(ctx, old)
+		if err == nil && !replace && k == rowsTable {
+			replace, err = h.passesMissingLetters(ctx, old)
+		}
+		if err != nil || !replace {
 			return nil, nil, err
 		}
 		origin = nil
@@ -248,6 +252,28 @@ func (h *inheritance) setAside(ctx context.Context, k tableKind, origin *Origin,
 		err = h.rename(ctx, old, k.beforeNames(cfg.Ident, cfg.Owner.Topic, cfg.Owner.Incarnation))
 	}
 	return into, old, err
+}
+
+// passesMissingLetters reports whether the topic's table has passed dead letters that a later
+// incarnation has removed, and that no snapshot has any more.
+func (h *inheritance) passesMissingLetters(ctx context.Context, rows *table) (bool, error) {
+	if !rows.restored() || rows.cfg.Forks == nil {
+		return false, nil
+	}
+	var missing divergence
+	dead, err := h.findOwn(ctx, deadTable)
+	if err == nil && dead != nil && dead.restored() && dead.offsets.Owner().Incarnation > rows.offsets.Owner().Incarnation {
+		missing, err = h.own().missingLetters(ctx, dead)
+	}
+	if err != nil && Passing(ctx, err) { // the steps of the dead letters report their other faults
+		return false, err
+	}
+	for p, at := range missing {
+		if rows.offsets.Marks[p].End > at {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // inherit takes all steps for both tables. origin is nil if the topic was not mounted or restored
@@ -297,7 +323,7 @@ func (h *inheritance) begin(ctx context.Context, k tableKind, into, like *table,
 	if err := h.mayWrite(ctx, into.ident); err != nil {
 		return fmt.Errorf("create table %s: %w", into.ident, err)
 	}
-	return createLike(ctx, into, like.meta)
+	return createLike(ctx, into, withOffsetColumns(like.meta))
 }
 
 // fill copies the next files into the table, and commits all of them after the last one.

@@ -8,15 +8,13 @@ import (
 	"slices"
 	"time"
 
-	icetable "github.com/apache/iceberg-go/table"
-
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/scan"
 	"tidewater/internal/record"
 )
 
-// Which table has the history of a restored log, and how much of it. inherit.go has the steps.
+// Which table has the history of a restored log. layers.go says how much of it, and inherit.go has
+// the steps.
 
 // Past describes a restore to a past time. The zero value stands for none.
 type Past struct {
@@ -154,6 +152,7 @@ func (o *Origin) table(ctx context.Context, cfg *Config, k tableKind) (found *ta
 		}
 		// If an ancestor wrote the table last, the later ancestors have used it without a commit.
 		if base, _ := descent(forks); base >= nearest || base == writer {
+			t.meta = withOffsetColumns(t.meta)
 			found, nearest = t, max(nearest, base)
 		}
 	}
@@ -168,109 +167,6 @@ func descent(forks map[int32]Fork) (base uint64, pasts []Past) {
 		}
 	}
 	return 0, nil
-}
-
-// snapshotAfter is snapshotAt for several restores in a row. The first one that goes back before an
-// engine's change decides: it has replaced the table, so the later ones concern its copy.
-func snapshotAfter(ctx context.Context, t *table, pasts []Past) (*icetable.Snapshot, error) {
-	for _, past := range pasts {
-		if s, err := snapshotAt(ctx, t, past); err != nil || s != nil && s.SnapshotID != head(t.meta) {
-			return s, err
-		}
-	}
-	return t.meta.CurrentSnapshot(), nil
-}
-
-// snapshotAt returns the snapshot of a table whose rows a restored topic gets. That is the newest
-// one, unless an engine has changed rows after the time of the restore and the table still has the
-// snapshot from before. The result is nil for an empty table.
-//
-// The times of our own snapshots do not matter: their later rows are left out by offset.
-func snapshotAt(ctx context.Context, t *table, past Past) (*icetable.Snapshot, error) {
-	newest := t.meta.CurrentSnapshot()
-	// Dead letters must reach as far as the topic's table, or the letters in between would be lost.
-	if past.At.IsZero() || columns.OfDeadLetters(t.meta.Schemas()) {
-		return newest, nil
-	}
-	before, ancestry := newest, t.ancestry(head(t.meta))
-	for i, s := range ancestry {
-		_, ours := property(&s, SummarySeq)
-		if ours && s.Summary.Operation == icetable.OpOverwrite {
-			break // a truncation: earlier snapshots have rows that the log does not have
-		}
-		if ours || s.Summary != nil && s.Summary.Operation == icetable.OpReplace {
-			continue
-		}
-		// A change since the restore was meant for the restored topic's table.
-		if !past.Restored.IsZero() && s.TimestampMs > past.Restored.UnixMilli() {
-			return newest, nil
-		}
-		if s.TimestampMs <= past.At.UnixMilli() || i+1 == len(ancestry) {
-			break
-		}
-		before = &ancestry[i+1]
-	}
-	if before == newest {
-		return newest, nil
-	}
-	if _, known, err := offsetsAt(ctx, t, before.SnapshotID); !known {
-		return newest, err
-	}
-	return before, nil
-}
-
-// history is the part of a table that a restored topic gets.
-type history struct {
-	rows *scan.Table
-	// marks say how far the rows reach. cut has the partitions in which the table has further rows,
-	// with the first offset of those.
-	marks map[int32]Mark
-	cut   map[int32]record.Offset
-	// forks say where the new log may have aborted transactions. aborted has their rows.
-	forks   map[int32]Fork
-	aborted abortedRows
-}
-
-// history returns the part of the origin's table t that matches the new log.
-func (o *Origin) history(ctx context.Context, t *table) (*history, error) {
-	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
-	if err != nil {
-		return nil, err
-	}
-	_, pasts := descent(forks)
-	s, err := snapshotAfter(ctx, t, append(slices.Clone(pasts), o.Past))
-	if err != nil {
-		return nil, err
-	}
-	h := &history{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: maps.Clone(t.offsets.Marks), cut: map[int32]record.Offset{}, forks: forks}
-	// The table's property does not describe an earlier snapshot, or a main that was rolled back.
-	then := &table{cfg: t.cfg, ident: t.ident, fs: t.fs, meta: h.rows.Metadata, offsets: t.offsets}
-	if then.checkAncestry() != nil {
-		ends, err := endsAt(ctx, then)
-		if err == nil && ends == nil {
-			ends, err = reached(ctx, then)
-		}
-		if err != nil {
-			return nil, err
-		}
-		for p, m := range h.marks {
-			h.marks[p] = m.backTo(min(max(ends[p], m.Start), m.End))
-			h.cut[p] = h.marks[p].End
-		}
-	}
-	found, err := t.storedDivergence()
-	if err != nil {
-		return nil, err
-	}
-	then.compareForks(forks, found)
-	for p, m := range h.marks {
-		if at, ok := found[p]; ok && at < m.End {
-			h.cut[p], m = at, m.backTo(at)
-		}
-		// The epochs of a mounted log say nothing about those of its origin.
-		h.marks[p] = Mark{Start: m.Start, End: m.End, Epoch: -1}
-	}
-	return h, nil
 }
 
 // outdated reports whether a restore requires a new table in place of the topic's table t.
@@ -297,8 +193,8 @@ func outdated(ctx context.Context, t *table) (bool, error) {
 	if lost || aborted || t.offsets.Owner().Incarnation > pasts[0].Source {
 		return true, nil
 	}
-	s, err := snapshotAfter(ctx, t, pasts)
-	return s != nil && s.SnapshotID != head(t.meta), err
+	u, err := undoAll(ctx, t, pasts)
+	return len(u.before) > 0, err
 }
 
 // noTable reports whether a table does not exist, or cannot.

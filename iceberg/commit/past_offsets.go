@@ -61,9 +61,9 @@ func listedOffsets(list []byte) (_ Offsets, found bool) {
 // offsetsAt returns the offsets that the table had in a snapshot: those of the newest snapshot of
 // ours among it and its ancestors. known is false if that has expired, or is of an older build.
 func offsetsAt(ctx context.Context, t *table, id int64) (_ Offsets, known bool, _ error) {
-	for _, s := range t.ancestry(id) {
-		if hash, ours := property(&s, SummaryHash); ours {
-			offsets, found, err := readListedOffsets(ctx, t.fs, &s)
+	for s := range historyFrom(t, t.meta.SnapshotByID(id)) {
+		if hash, ours := property(s, SummaryHash); ours {
+			offsets, found, err := readListedOffsets(ctx, t.fs, s)
 			return offsets, found && offsets.Hash() == hash, err
 		}
 	}

@@ -53,14 +53,19 @@ type rewriter struct {
 	// ends are the first offsets to leave out. Other partitions keep all rows.
 	ends    map[int32]record.Offset
 	aborted abortedRows
+	// starts, if not nil, are the first offsets to keep. Other partitions then keep no row.
+	starts map[int32]record.Offset
 }
 
 func (r *rewriter) keeps(partition int32, offset int64) bool {
+	if start, ok := r.starts[partition]; r.starts != nil && (!ok || record.Offset(offset) < start) {
+		return false
+	}
 	end, ok := r.ends[partition]
 	return (!ok || record.Offset(offset) < end) && !r.aborted.has(partition, record.Offset(offset))
 }
 
-// mayCut reports whether a file may have rows from ends on, or aborted ones.
+// mayCut reports whether a file may have rows to leave out.
 func (r *rewriter) mayCut(part *scan.Part) bool {
 	for p, end := range r.ends {
 		if part.MayHave(p, int64(end), math.MaxInt64) {
@@ -72,7 +77,7 @@ func (r *rewriter) mayCut(part *scan.Part) bool {
 			return true
 		}
 	}
-	return false
+	return r.starts != nil
 }
 
 // rowSet is the rows of one file that stay.

@@ -117,9 +117,14 @@ func property(s *icetable.Snapshot, key string) (string, bool) {
 // history yields main's snapshots, the newest first. Users write the parents, so the walk ends
 // before a snapshot that it has seen.
 func (t *table) history() iter.Seq[*icetable.Snapshot] {
+	return historyFrom(t, t.meta.CurrentSnapshot())
+}
+
+// historyFrom is history for a snapshot and its parents.
+func historyFrom(t *table, first *icetable.Snapshot) iter.Seq[*icetable.Snapshot] {
 	return func(yield func(*icetable.Snapshot) bool) {
 		seen := map[int64]bool{}
-		for s := t.meta.CurrentSnapshot(); s != nil && !seen[s.SnapshotID]; s = t.meta.SnapshotByID(*s.ParentSnapshotID) {
+		for s := first; s != nil && !seen[s.SnapshotID]; s = t.meta.SnapshotByID(*s.ParentSnapshotID) {
 			if seen[s.SnapshotID] = true; !yield(s) || s.ParentSnapshotID == nil {
 				return
 			}

@@ -1,0 +1,343 @@
+package commit
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/scan"
+	"tidewater/internal/record"
+)
+
+// Which rows of the old table a restored topic gets. A restore to a past time undoes what came
+// later: the changes of engines, rollbacks, and the removal of rows by a later incarnation. So each
+// row comes from the last snapshot before the first such change that could affect it:
+//
+//	main     ── A ── T ── delete ── B ── rollback ── C
+//	offsets  ├─ from A ─┼─── from B ───┼─── from C ───┤
+//
+// Each of these parts is a layer. Without such a change, the newest snapshot is the only one.
+//
+// The topic's table takes the first layer alone, and the log has the records behind it. The dead
+// letters take all layers: they must reach as far as the topic's table, because no record below
+// that is translated again.
+
+const (
+	// undoneMax bounds the snapshots from before changes that become layers. Letters that were added
+	// after so many changes keep the later ones.
+	undoneMax = 16
+	// stepsMax bounds the walk back through the states of main. Users write the snapshot log.
+	stepsMax = 2 * snapshotsMax
+)
+
+// step is one change of main's head.
+type step struct {
+	// from is nil if main was empty, or if the snapshot has expired.
+	from, to *icetable.Snapshot
+	atMs     int64
+	// jump: from is not the parent of to, as after a rollback.
+	jump bool
+}
+
+// stepsOf yields the changes of main, the newest first. It follows the snapshot log, because no
+// parent leads to a snapshot that was rolled back. Where that log ends, it follows the parents.
+func stepsOf(t *table) iter.Seq[step] {
+	return func(yield func(step) bool) {
+		// A change of main's retention repeats an entry.
+		log := slices.CompactFunc(slices.Collect(t.meta.SnapshotLogs()), func(a, b icetable.SnapshotLogEntry) bool { return a.SnapshotID == b.SnapshotID })
+		for n, to := 0, t.meta.CurrentSnapshot(); to != nil && n < stepsMax; n++ {
+			s, from := step{to: to, atMs: to.TimestampMs}, to.ParentSnapshotID
+			if last := len(log) - 1; last >= 0 && log[last].SnapshotID == to.SnapshotID {
+				s.atMs, log = log[last].TimestampMs, log[:last]
+				if last > 0 {
+					s.jump = from == nil || *from != log[last-1].SnapshotID
+					from = &log[last-1].SnapshotID
+				}
+			}
+			if from != nil {
+				s.from = t.meta.SnapshotByID(*from)
+			}
+			if to = s.from; !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+// undo says what a restore to a past time takes back in a table.
+type undo struct {
+	// before has the snapshots from before the changes, the oldest first.
+	before []*icetable.Snapshot
+	// foreign: an incarnation after the restored one has written the table, and the table no longer
+	// has the snapshot from before that.
+	foreign bool
+}
+
+// undoAll is undoAt for several restores in a row. The first one that goes back before a change
+// decides: it has replaced the table, so the later ones concern its copy.
+func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) {
+	for i, past := range pasts {
+		u, err := undoAt(ctx, t, past)
+		if i == 0 {
+			first = u
+		}
+		if err != nil || len(u.before) > 0 {
+			return undo{before: u.before, foreign: first.foreign}, err
+		}
+	}
+	return first, nil
+}
+
+// undoAt finds the changes that a restore takes back, as far as the table has their snapshots.
+// The times of our own snapshots do not matter: their later rows are left out by offset.
+func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
+	later := t.offsets.Owner().Incarnation > past.Source
+	none := undo{foreign: later}
+	if past.At.IsZero() {
+		return none, nil
+	}
+	u := none
+	// handover is the last state before a later incarnation wrote the table.
+	var changed []*icetable.Snapshot
+	var handover *icetable.Snapshot
+	for s := range stepsOf(t) {
+		_, ours := property(s.to, SummarySeq)
+		if ours = ours && !s.jump; !ours && (s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace) {
+			// A change since the restore was meant for the restored topic's table.
+			if !past.Restored.IsZero() && s.atMs > past.Restored.UnixMilli() {
+				return none, nil
+			}
+			if s.atMs <= past.At.UnixMilli() || s.from == nil {
+				break
+			}
+			changed = append(changed, s.from)
+		}
+		if !ours {
+			continue
+		}
+		// The snapshots before a removal have rows that the log does not have, unless the removal was for
+		// the log of a later incarnation.
+		if s.to.Summary.Operation == icetable.OpOverwrite {
+			if !later {
+				break
+			}
+			if writer, err := writerAt(ctx, t, s.to); err != nil {
+				return none, err
+			} else if writer <= past.Source {
+				break
+			}
+		}
+		if u.foreign && s.from == nil {
+			u.foreign = s.to.ParentSnapshotID != nil // otherwise the table was empty before
+		} else if u.foreign {
+			writer, err := writerAt(ctx, t, s.from)
+			if err != nil {
+				return none, err
+			}
+			if writer != 0 && writer <= past.Source {
+				changed, handover, u.foreign = append(changed, s.from), s.from, false
+			}
+		}
+	}
+	letters := columns.OfDeadLetters(t.meta.Schemas())
+	for i, s := range slices.Backward(changed) {
+		if len(u.before) > 0 && !letters {
+			break
+		}
+		if len(changed)-i > undoneMax && s != handover {
+			continue
+		}
+		if writer, err := writerAt(ctx, t, s); err != nil {
+			return none, err
+		} else if writer != 0 {
+			u.before = append(u.before, s)
+		}
+	}
+	return u, nil
+}
+
+// writerAt returns the incarnation that owned the table's offsets in a snapshot, or 0 if these are
+// not known.
+func writerAt(ctx context.Context, t *table, s *icetable.Snapshot) (uint64, error) {
+	offsets, known, err := offsetsAt(ctx, t, s.SnapshotID)
+	if !known {
+		return 0, err
+	}
+	return offsets.Owner().Incarnation, nil
+}
+
+// layer is the part of one snapshot that a restored topic gets.
+type layer struct {
+	rows *scan.Table
+	// starts has the partitions that the layer adds to, with their first offsets. It is nil for the
+	// first layer, which has all rows below cut. key names starts.
+	starts map[int32]record.Offset
+	key    string
+	// marks say how far the rows reach. cut has the partitions in which the snapshot has further rows,
+	// with the first offset of those.
+	marks map[int32]Mark
+	cut   map[int32]record.Offset
+	// forks say where the new log may have aborted transactions. aborted has their rows.
+	forks   map[int32]Fork
+	aborted abortedRows
+}
+
+// mayHave reports whether a file of the snapshot may have rows of the layer.
+func (l *layer) mayHave(part *scan.Part) bool {
+	for p, start := range l.starts {
+		if part.MayHave(p, int64(start), int64(l.marks[p].End)) {
+			return true
+		}
+	}
+	return l.starts == nil
+}
+
+// history is the part of a table that a restored topic gets.
+type history struct {
+	layers []*layer
+	// marks say how far all layers reach.
+	marks map[int32]Mark
+}
+
+// add puts a layer on top of the others. It gets only the offsets that they do not reach.
+func (h *history) add(l *layer) {
+	if len(h.layers) == 0 {
+		h.layers, h.marks = []*layer{l}, maps.Clone(l.marks)
+		return
+	}
+	l.starts = map[int32]record.Offset{}
+	for p, m := range l.marks {
+		if below := h.marks[p].End; m.End > below {
+			l.starts[p], l.cut[p], h.marks[p] = below, m.End, m
+		}
+	}
+	if len(l.starts) > 0 {
+		l.key = fmt.Sprintf("%x", sha256.Sum256([]byte(divergence(l.starts).String())))
+		h.layers = append(h.layers, l)
+	}
+}
+
+// undo returns what the new log takes back in the origin's table t, the forks of that table, and
+// the newest incarnation that the first restore continues.
+func (o *Origin) undo(ctx context.Context, t *table) (_ undo, _ map[int32]Fork, source uint64, _ error) {
+	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
+	if err != nil {
+		return undo{}, nil, 0, err
+	}
+	_, pasts := descent(forks)
+	pasts = append(slices.Clone(pasts), o.Past)
+	u, err := undoAll(ctx, t, pasts)
+	return u, forks, pasts[0].Source, err
+}
+
+// missingLetters returns from where on the origin's dead letters may lack records of the new log.
+// Only translation makes dead letters, so the topic's table must not get rows from there on.
+func (o *Origin) missingLetters(ctx context.Context, dead *table) (divergence, error) {
+	missing := divergence{}
+	if dead == nil || dead.offsets.Owner().Incarnation <= 1 {
+		return missing, nil
+	}
+	u, forks, _, err := o.undo(ctx, dead)
+	if err == nil && u.foreign {
+		dead.compareForks(forks, missing)
+	}
+	return missing, err
+}
+
+// history returns the part of the origin's table t that matches the new log, and is below limits.
+func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*history, error) {
+	u, newest, source, err := o.undo(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	diverged, err := t.storedDivergence()
+	if err != nil {
+		return nil, err
+	}
+	for p, at := range limits {
+		diverged.add(p, at)
+	}
+	h, snapshots := &history{}, u.before
+	if len(snapshots) == 0 || columns.OfDeadLetters(t.meta.Schemas()) {
+		snapshots = append(snapshots, t.meta.CurrentSnapshot())
+	}
+	for i, s := range snapshots {
+		forks := newest
+		// The forks of a later incarnation end where its log differs. An earlier snapshot has the rows of
+		// the earlier log.
+		if i < len(u.before) && t.offsets.Owner().Incarnation > source {
+			writer, err := writerAt(ctx, t, s)
+			if err == nil && writer != 0 && writer <= source {
+				forks, err = o.Forks(ctx, writer)
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+		l, err := layerOf(ctx, t, s, forks, maps.Clone(diverged))
+		if err != nil {
+			return nil, err
+		}
+		h.add(l)
+	}
+	return h, nil
+}
+
+// layerOf returns the rows of a snapshot that are below its forks and below found. s is nil for an
+// empty table.
+func layerOf(ctx context.Context, t *table, s *icetable.Snapshot, forks map[int32]Fork, found divergence) (*layer, error) {
+	l := &layer{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: maps.Clone(t.offsets.Marks), cut: map[int32]record.Offset{}, forks: forks}
+	// The table's property does not describe an earlier snapshot, or a main that was rolled back.
+	then := &table{cfg: t.cfg, ident: t.ident, fs: t.fs, meta: l.rows.Metadata, offsets: t.offsets}
+	if then.checkAncestry() != nil {
+		ends, err := endsAt(ctx, then)
+		if err == nil && ends == nil {
+			ends, err = reached(ctx, then)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for p, m := range l.marks {
+			l.marks[p] = m.backTo(min(max(ends[p], m.Start), m.End))
+			l.cut[p] = l.marks[p].End
+		}
+	}
+	then.compareForks(forks, found)
+	for p, m := range l.marks {
+		if at, ok := found[p]; ok && at < m.End {
+			l.cut[p], m = at, m.backTo(at)
+		}
+		// The epochs of a mounted log say nothing about those of its origin.
+		l.marks[p] = Mark{Start: m.Start, End: m.End, Epoch: -1}
+	}
+	return l, nil
+}
+
+// withSchema is a table's metadata with another schema as the current one.
+type withSchema struct {
+	icetable.Metadata
+	schema *ice.Schema
+}
+
+func (w withSchema) CurrentSchema() *ice.Schema { return w.schema }
+
+// withOffsetColumns returns meta with its newest schema that has the columns for partition and
+// offset. Without them no row can be cut, and the copy would stop as the old table has.
+func withOffsetColumns(meta icetable.Metadata) icetable.Metadata {
+	if columns.CheckOffsets(meta.CurrentSchema()) == nil {
+		return meta
+	}
+	for _, s := range slices.Backward(meta.Schemas()) {
+		if columns.CheckOffsets(s) == nil {
+			return withSchema{meta, s}
+		}
+	}
+	return meta
+}
