@@ -1,7 +1,9 @@
 package tables
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -26,12 +28,17 @@ type Rewind struct {
 	// Layout is the new incarnation.
 	Layout manifest.Layout
 	Topics []*cluster.Topic
+
+	largeMetadataBytes int64 // 0 is largeMetadataBytesMax
 }
 
 // each calls fn for the topics that have a table. Only an outage of the store is an error. Other
 // errors of fn become faults, each with the name of its table.
 func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults []string, _ error) {
-	tables, err := server.New(catalogConfig(r.Bucket, r.Store, r.Layout))
+	metadata, removals := &metadataStore{Store: r.Store}, &removalClock{}
+	config := catalogConfig(r.Bucket, metadata, r.Layout)
+	config.KeepOldMetadata = true
+	tables, err := server.New(config)
 	if err != nil {
 		return nil, fmt.Errorf("open catalog: %w", err)
 	}
@@ -45,11 +52,16 @@ func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults
 		}
 		cfg := commit.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root()}, Ident: ident,
 			Owner: commit.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64, Log: slog.New(slog.DiscardHandler),
+			RemovalTime: removals.start,
 			Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
 				return forks.of(ctx, t.ID, incarnation)
 			}}
+		metadata.smallOnly = metadata.read.Load() >= cmp.Or(r.largeMetadataBytes, largeMetadataBytesMax)
 		// The files of users can make Iceberg's library panic.
 		err = guard.Call(func() error { return fn(cfg) })
+		if errors.Is(err, errLargeMetadata) {
+			err = errLargeMetadata
+		}
 		if err != nil && commit.Outage(ctx, err) {
 			return nil, fmt.Errorf("tables of topic %s: %w", t.Name, err)
 		}

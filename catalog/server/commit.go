@@ -55,7 +55,7 @@ func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requireme
 	if err != nil {
 		return nil, "", fmt.Errorf("commit table %s: %w", ident, err)
 	}
-	if before != nil {
+	if before != nil && !s.cfg.KeepOldMetadata {
 		s.dropOldMetadata(ctx, ident, before, e.metadata)
 	}
 	return e.metadata, e.record.Metadata, nil

@@ -57,6 +57,9 @@ type Config struct {
 	// Moved says that the warehouse may have been in another bucket. The server then checks that the
 	// snapshots of HTTP clients are in this one.
 	Moved bool
+	// KeepOldMetadata makes commits delete no metadata file, whatever the table's properties say. To
+	// delete one, the server has to load all other tables.
+	KeepOldMetadata bool
 	// Access checks the rights of HTTP clients. nil allows everything.
 	Access Access
 	// TopicOf returns the name of the topic that a table's metadata name as their owner, and "" if

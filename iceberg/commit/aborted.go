@@ -228,35 +228,36 @@ func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 	if len(firstUnlisted(t.offsets.Marks, forks)) > 0 {
 		return true, nil
 	}
+	aborted := listedAborted(t.offsets.Marks, forks)
+	if len(aborted) == 0 {
+		return false, nil
+	}
 	// The files of users can make Iceberg's library panic.
-	err = guard.Call(func() error { return removeAbortedRows(ctx, t, listedAborted(t.offsets.Marks, forks)) })
+	err = guard.Call(func() error { return removeInTime(ctx, t, &rewriter{aborted: aborted}, offsetsWithoutAborted(t)) })
 	if err != nil && Outage(ctx, err) {
 		return false, fmt.Errorf("remove the rows of aborted transactions from table %s: %w", t.ident, err)
 	}
 	return err != nil, nil
 }
 
-// removeAbortedRows commits the table without the rows. These must be all its aborted rows, and it
-// must have none of lost records: the commit makes this incarnation the owner of the offsets, so no
-// fork applies to the table afterwards.
+// offsetsWithoutAborted returns the offsets for the commit that removes aborted rows. It must
+// remove all of them, and the table must have none of lost records: this incarnation owns the new
+// offsets, so no fork applies to the table afterwards.
 //
 // With the old owner, the table would claim to match the old log. A later restore that goes back to
 // that log and keeps the transactions would not notice that their rows are missing.
-func removeAbortedRows(ctx context.Context, t *table, aborted abortedRows) error {
-	if len(aborted) == 0 {
-		return nil
-	}
+func offsetsWithoutAborted(t *table) Offsets {
 	next := t.offsets.clone()
 	next.claim(t.cfg.Owner)
-	return t.remove(ctx, &rewriter{aborted: aborted}, next)
+	return next
 }
 
 // removeAborted removes the rows of aborted transactions from one of the topic's tables, in one
 // commit that moves no offset.
 func (c *Committer) removeAborted(ctx context.Context, t *table, forks map[int32]Fork) error {
 	aborted, err := c.findAborted(ctx, scan.At(t.fs, t.ident, t.meta), t.offsets.Marks, forks)
-	if err == nil {
-		err = removeAbortedRows(ctx, t, aborted)
+	if err == nil && len(aborted) > 0 {
+		err = t.remove(ctx, &rewriter{aborted: aborted}, offsetsWithoutAborted(t))
 	}
 	if err != nil && !Passing(ctx, err) {
 		return fmt.Errorf("%w: %w", t.stopped("cannot remove the rows of transactions that a restore has aborted. "+

@@ -83,6 +83,10 @@ type Config struct {
 	// folder.
 	OtherFolders func(ctx context.Context, except catalog.Ident) ([]string, error)
 
+	// RemovalTime returns a context that ends when Match has had enough time to remove rows from one
+	// table. Match then renames the table instead. Nil: the time has no limit.
+	RemovalTime func(context.Context) (context.Context, context.CancelFunc)
+
 	Now func() time.Time
 	// Random returns 64 random bits; for snapshot ids and names.
 	Random func() uint64

@@ -66,34 +66,71 @@ func (t *table) truncate(ctx context.Context, ends map[int32]record.Offset) erro
 // remove commits the table without the rows that w leaves out, and with the offsets next. It
 // commits nothing if that changes neither rows nor offsets.
 func (t *table) remove(ctx context.Context, w *rewriter, next Offsets) error {
-	if err := t.checkAncestry(); err != nil {
+	updates, err := prepareRemoval(ctx, t, w, next, func([]*scan.Part) error { return nil })
+	if err != nil || updates == nil {
 		return err
 	}
+	return t.send(ctx, t.requirements(), updates)
+}
+
+// prepareRemoval writes the files for remove, and returns the updates to commit, or nil. admit gets
+// the data files that have to be read, before any of them is.
+func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, admit func([]*scan.Part) error) ([]icetable.Update, error) {
+	if err := t.checkAncestry(); err != nil {
+		return nil, err
+	}
 	if !truncatable(t) {
-		return ErrChanged
+		return nil, ErrChanged
 	}
 	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
 	w.from, w.into = scan.At(t.fs, t.ident, t.meta), t
-	if err := r.copyRows(ctx, w); err != nil {
-		return err
+	parts, err := partsToRead(ctx, w)
+	if err == nil {
+		err = admit(parts)
 	}
-	if len(r.files) == 0 && maps.Equal(next.Marks, t.offsets.Marks) {
-		return nil
+	if err == nil {
+		err = r.copyRows(ctx, w, parts)
+	}
+	if err != nil || len(r.files) == 0 && maps.Equal(next.Marks, t.offsets.Marks) {
+		return nil, err
 	}
 	manifests, err := r.manifests(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	next.Seq++
 	s, err := t.child(ctx, r.snapshot, 0, r.summary(next), next, manifests)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return t.send(ctx, t.requirements(), []icetable.Update{
+	return []icetable.Update{
 		icetable.NewAddSnapshotUpdate(s),
 		moveMain(t.meta, s.SnapshotID),
 		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()}),
-	})
+	}, nil
+}
+
+// partsToRead returns the data files that may have rows to remove, by their manifests. It refuses a
+// table that lists one of them twice.
+func partsToRead(ctx context.Context, w *rewriter) (parts []*scan.Part, _ error) {
+	all, err := w.from.Parts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i, part := range all {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if !w.mayCut(part) {
+			continue
+		}
+		// The files are sorted by path. The other entry may have other bounds, so look at both sides.
+		if path := part.FilePath(); i > 0 && all[i-1].FilePath() == path || i+1 < len(all) && all[i+1].FilePath() == path {
+			return nil, fmt.Errorf("%w: it lists file %s twice", ErrChanged, path)
+		}
+		parts = append(parts, part)
+	}
+	return parts, nil
 }
 
 // removal replaces the files that have rows to remove by copies without these rows.
@@ -105,15 +142,8 @@ type removal struct {
 }
 
 // copyRows finds the files that have rows to remove, and writes their other rows into new files.
-func (r *removal) copyRows(ctx context.Context, w *rewriter) error {
-	parts, err := w.from.Parts(ctx)
-	if err != nil {
-		return err
-	}
+func (r *removal) copyRows(ctx context.Context, w *rewriter, parts []*scan.Part) error {
 	for _, part := range parts {
-		if !w.mayCut(part) {
-			continue
-		}
 		stay, err := w.staying(ctx, part)
 		if err != nil {
 			return err
@@ -156,7 +186,7 @@ func (r *removal) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 		out = append(out, m)
 	}
 	if len(r.removed) != len(r.files) {
-		return nil, ErrChanged // it lists a file twice
+		return nil, ErrChanged // a manifest was overwritten since partsToRead
 	}
 	return out, nil
 }

@@ -202,8 +202,9 @@ func (r *partReader) decode(ctx context.Context, f ice.DataFile, wanted func(arr
 	}
 	defer batches.Release()
 	for batches.Next() {
-		// A batch may be incomplete if a read has failed.
-		if err := r.rows.Err(); err != nil {
+		// A batch may be incomplete if a read has failed. A file in memory makes no request that would
+		// notice the end of ctx.
+		if err := cmp.Or(r.rows.Err(), ctx.Err()); err != nil {
 			return err
 		}
 		// Casts and the library's writer run in goroutines, so they get only consistent arrays.

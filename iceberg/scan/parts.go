@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 
@@ -49,6 +50,17 @@ func (e *entry) vector() bool {
 // Deletes reports whether a delete file may remove rows of the file.
 func (p *Part) Deletes() bool { return len(p.deletes) > 0 }
 
+// Sizes yields the size in bytes of each file that a read of the part opens, as its manifest lists
+// it.
+func (p *Part) Sizes() iter.Seq[int64] {
+	return func(yield func(int64) bool) {
+		more := yield(p.FileSizeBytes())
+		for i := 0; more && i < len(p.deletes); i++ {
+			more = yield(p.deletes[i].FileSizeBytes())
+		}
+	}
+}
+
 // Key returns a string that is equal for two parts only if they have the same rows.
 func (p *Part) Key() string {
 	key := []byte(p.FilePath())
@@ -68,7 +80,7 @@ func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
 	err := refusePanic(func() error {
 		data, deletes, err := t.entries(ctx)
 		if err == nil {
-			parts, err = t.match(data, deletes)
+			parts, err = t.match(ctx, data, deletes)
 		}
 		return err
 	})
@@ -95,7 +107,7 @@ func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
 			return nil, nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
 		}
 		for listed, err := range m.Entries(io, true) {
-			if err != nil {
+			if err := cmp.Or(err, ctx.Err()); err != nil {
 				return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 			}
 			e := &entry{DataFile: listed.DataFile(), sequence: listed.SequenceNum()}
@@ -136,7 +148,7 @@ func valueText(value any) string {
 
 // match finds the delete files of each data file, by the scan planning rules of the Iceberg
 // specification.
-func (t *Table) match(data, deletes []*entry) (parts []*Part, _ error) {
+func (t *Table) match(ctx context.Context, data, deletes []*entry) (parts []*Part, _ error) {
 	byPath, byScope := map[string][]*entry{}, map[string][]*entry{}
 	for _, e := range deletes {
 		switch {
@@ -153,6 +165,9 @@ func (t *Table) match(data, deletes []*entry) (parts []*Part, _ error) {
 	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnOffset)
 	pairs, matches := 0, 0
 	for _, e := range data {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		p := &Part{entry: e, partitions: e.bounds(partition.ID), offsets: e.bounds(offset.ID)}
 		groups := [][]*entry{byPath[e.FilePath()], byScope[e.scope]}
 		if e.scope != "" { // unpartitioned deletes apply to all partitions

@@ -1,0 +1,134 @@
+package tables
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/broker/cluster"
+	"tidewater/catalog"
+	"tidewater/catalog/server"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+)
+
+// rewindOf returns a restore of topics whose tables are at offset 2, and the catalog before it.
+func rewindOf(t *testing.T, store objstore.Store, names ...string) (*Rewind, *server.Server) {
+	r := &Rewind{Bucket: &objstore.Config{Bucket: "lake"}, Store: store, Layout: manifest.Layout{ClusterID: [16]byte{1}, Incarnation: 2}}
+	tables, err := server.New(catalogConfig(r.Bucket, store, r.Layout.At(1)))
+	if err == nil {
+		err = tables.EnsureNamespace(t.Context(), catalog.Namespace{"topics"}, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, name := range names {
+		id := record.TopicID{byte(i + 1)}
+		offsets := commit.Offsets{Owners: []commit.Owner{{Topic: id, Incarnation: 1}}, Marks: map[int32]commit.Mark{0: {End: 2}}}
+		_, err := tables.CreateTable(t.Context(), catalog.CreateRequest{Ident: Ident(name, "topics"),
+			Schema:     ice.NewSchema(0, ice.NestedField{ID: 1, Name: "v", Type: ice.PrimitiveTypes.String}),
+			Properties: ice.Properties{"format-version": "2", commit.PropertyOffsets: offsets.String()}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		props := map[string]string{"tidewater.iceberg.mode": "key_value", "remote.storage.enable": "true"}
+		r.Topics = append(r.Topics, &cluster.Topic{ID: id, Name: name, Configs: props})
+	}
+	return r, tables
+}
+
+func update(t *testing.T, tables catalog.Catalog, name string, updates ...icetable.Update) {
+	if _, _, err := tables.CommitTable(t.Context(), Ident(name, "topics"), nil, updates); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// abortFirstRows is Rewind.Match for a restore that has aborted the first record of each topic.
+func abortFirstRows(t *testing.T, r *Rewind) (renamed, faults []string) {
+	fork := commit.Fork{End: 2, Uncommitted: []record.Offset{0}, Aborted: map[record.Offset][]translate.Span{0: {{From: 0, To: 1}}}}
+	faults, err := r.each(t.Context(), func(cfg commit.Config) error {
+		cfg.Forks = func(context.Context, uint64) (map[int32]commit.Fork, bool, error) {
+			return map[int32]commit.Fork{0: fork}, true, nil
+		}
+		names, _, err := commit.Match(t.Context(), cfg, nil)
+		renamed = append(renamed, names...)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return renamed, faults
+}
+
+// The manifests of all tables take an hour to read. The restore gives 10 s to each of the first
+// six, and none to the others. It renames them all.
+func TestRewindBoundsItsTimeForEachTableAndForAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &objstore.Fault{Store: objstore.NewMem(time.Now)}
+		r, tables := rewindOf(t, store, strings.Fields("a b c d e f g h")...)
+		for _, topic := range r.Topics {
+			s := &icetable.Snapshot{SnapshotID: 7, SequenceNumber: 1, TimestampMs: time.Now().UnixMilli(), ManifestList: r.Bucket.Root() + "/slow.avro"}
+			main := icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, 7, icetable.BranchRef, 0, 0, 0)
+			update(t, tables, topic.Name, icetable.NewAddSnapshotUpdate(s), main)
+		}
+		var waits []time.Duration
+		store.Rule = func(call objstore.Call) (e objstore.Effect) {
+			if call.Key == "slow.avro" {
+				e.Delay = func(ctx context.Context) {
+					began := time.Now()
+					select {
+					case <-ctx.Done():
+					case <-time.After(time.Hour):
+					}
+					waits = append(waits, time.Since(began))
+				}
+			}
+			return e
+		}
+		renamed, faults := abortFirstRows(t, r)
+		if fmt.Sprint(waits) != "[10s 10s 10s 10s 10s 10s 0s 0s]" || len(faults) > 0 || len(renamed) != len(r.Topics) {
+			t.Errorf("the restore waits %v, renames %v, and has the faults %q", waits, renamed, faults)
+		}
+	})
+}
+
+// Large metadata files share a budget. A table beyond it is a fault. Small tables are not affected.
+func TestRewindBoundsTheLargeMetadataThatItReads(t *testing.T) {
+	r, tables := rewindOf(t, objstore.NewMem(time.Now), "large1", "large2", "small")
+	for _, name := range []string{"large1", "large2"} {
+		update(t, tables, name, icetable.NewSetPropertiesUpdate(ice.Properties{"text": strings.Repeat("x", 1<<20)}))
+	}
+	r.largeMetadataBytes = 1 << 20
+	if renamed, faults := abortFirstRows(t, r); len(renamed) > 0 || len(faults) != 1 || !strings.HasPrefix(faults[0], "topics.large2: ") {
+		t.Errorf("the restore renames %v, and has the faults %q", renamed, faults)
+	}
+}
+
+// To delete an old metadata file, the catalog would load all other tables. A restore deletes none.
+func TestRewindDeletesNoMetadataFile(t *testing.T) {
+	store := &objstore.Fault{Store: objstore.NewMem(time.Now)}
+	r, tables := rewindOf(t, store, "t")
+	keepOne := ice.Properties{"write.metadata.previous-versions-max": "1", "write.metadata.delete-after-commit.enabled": "true"}
+	update(t, tables, "t", icetable.NewSetPropertiesUpdate(keepOne))
+	store.Before = func(call objstore.Call) {
+		if call.Op == objstore.OpDelete && strings.HasSuffix(call.Key, ".json") {
+			t.Errorf("the restore deletes %s", call.Key)
+		}
+	}
+	faults, err := r.each(t.Context(), func(cfg commit.Config) error {
+		update(t, cfg.Catalog, "t", icetable.NewSetPropertiesUpdate(ice.Properties{"a": "b"}))
+		return nil
+	})
+	if err != nil || len(faults) > 0 {
+		t.Errorf("the restore has the faults %q: %v", faults, err)
+	}
+}
