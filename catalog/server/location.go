@@ -121,3 +121,31 @@ func (p places) folderOf(r record) string {
 	}
 	return folder + "/"
 }
+
+// The values of record.MetadataIn.
+const (
+	inLocation = "location"  // the file is in metadata/ of the table's location
+	elsewhere  = "elsewhere" // it is not, which only a registered file can be
+)
+
+// metadataIn returns record.MetadataIn for the metadata file at uri.
+func (p places) metadataIn(uri, location string) string {
+	key, err := p.cfg.key(uri)
+	own, ownErr := p.cfg.key(strings.TrimSuffix(location, "/") + "/metadata/" + path.Base(uri))
+	if err == nil && ownErr == nil && key == own {
+		return inLocation
+	}
+	return elsewhere
+}
+
+// checkUnmoved returns errBadMetadata if the file that r names has another location than it had.
+// A writer of the table can overwrite that file, and the location decides which objects the broker
+// reads, copies and deletes for the table.
+func (p places) checkUnmoved(r record, location string) error {
+	// The pointers of earlier builds do not say where the file was. A topic's table never moves.
+	pinned := r.MetadataIn == inLocation || r.MetadataIn == "" && r.Topic != ""
+	if pinned && p.metadataIn(r.Metadata, location) != inLocation {
+		return fmt.Errorf("%w %s was overwritten: it is not in the location that it names, %.200s", errBadMetadata, r.Metadata, location)
+	}
+	return nil
+}

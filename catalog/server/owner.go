@@ -55,7 +55,8 @@ func StoreTopic(ctx context.Context, s *Server, ident catalog.Ident) error {
 		return nil
 	}
 	r := s.newRecord(tableFormat, old.record.Number+1)
-	r.Metadata, r.Table, r.Topic = old.record.Metadata, old.record.Table, s.cfg.TopicOf(old.metadata)
+	r.pointLike(old.record)
+	r.Topic = s.cfg.TopicOf(old.metadata)
 	if r.Topic == "" {
 		return nil
 	}

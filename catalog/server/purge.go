@@ -41,7 +41,8 @@ func (s *Server) purgeKey(commit string) string { return s.cfg.Prefix + "/" + pu
 // markPurge records that the table which drop will drop has to be purged.
 func (s *Server) markPurge(ctx context.Context, drop record, atOnce bool) error {
 	r := s.newRecord(purgeFormat, drop.Number)
-	r.Commit, r.Metadata, r.Table, r.AtOnce = drop.Commit, drop.Metadata, drop.Table, atOnce
+	r.pointLike(drop)
+	r.Commit, r.AtOnce = drop.Commit, atOnce
 	body, err := r.encode()
 	if err != nil {
 		return err
@@ -228,6 +229,9 @@ func (s *Server) purge(ctx context.Context, r record, all *living) error {
 		return nil // it goes last: all is done
 	}
 	e, err := s.readMetadata(ctx, r.Metadata, r.Metadata)
+	if err == nil {
+		err = s.places.checkUnmoved(r, e.metadata.Location())
+	}
 	if errors.Is(err, errBadMetadata) {
 		s.cfg.Log.Warn("the metadata of a dropped table cannot be read; its files stay", "error", err)
 		return nil

@@ -42,6 +42,9 @@ type record struct {
 	// Of a table: where its metadata is, and its uuid.
 	Metadata string `json:"metadata,omitempty"`
 	Table    string `json:"table-uuid,omitempty"`
+	// MetadataIn says where the metadata file was when it got its first pointer: inLocation or
+	// elsewhere (location.go). Earlier builds omit it.
+	MetadataIn string `json:"metadata-in,omitempty"`
 	// Topic is the name of the topic whose ACLs apply to the table (owner.go).
 	Topic string `json:"topic,omitempty"`
 	// RenamedTo is set together with Dropped if the table has a new name: the levels of the namespace,
@@ -58,6 +61,11 @@ type record struct {
 
 	// corrupt says why the object could not be decoded. Then only Number is known.
 	corrupt error
+}
+
+// pointLike makes r name the metadata that another record names.
+func (r *record) pointLike(other record) {
+	r.Metadata, r.Table, r.MetadataIn = other.Metadata, other.Table, other.MetadataIn
 }
 
 func (r record) encode() ([]byte, error) {

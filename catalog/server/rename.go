@@ -54,7 +54,8 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, id uuid.UUI
 		return err
 	}
 	gone := s.newRecord(tableFormat, old.record.Number+1)
-	gone.Dropped, gone.RenamedTo, gone.Metadata, gone.Table = true, target, old.record.Metadata, old.record.Table
+	gone.pointLike(old.record)
+	gone.Dropped, gone.RenamedTo = true, target
 	gone.Rename, gone.Topic = s.cfg.UUID().String(), s.topicAfter(old, old.metadata)
 	if err := s.point(ctx, from, &entry{record: gone}); err != nil {
 		return err
@@ -99,13 +100,15 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 			return err
 		}
 		r := s.newRecord(tableFormat, free.record.Number+1)
-		r.Metadata, r.Table, r.Rename, r.Topic = gone.Metadata, gone.Table, gone.Rename, gone.Topic
+		r.pointLike(gone)
+		r.Rename, r.Topic = gone.Rename, gone.Topic
 		if err := s.point(ctx, to, e.under(r)); err != nil {
 			return err
 		}
 	}
 	r := s.newRecord(tableFormat, gone.Number+1)
-	r.Dropped, r.Metadata, r.Table = true, gone.Metadata, gone.Table
+	r.pointLike(gone)
+	r.Dropped = true
 	if err := s.point(ctx, from, &entry{record: r}); err != nil && !errors.Is(err, catalog.ErrConflict) { // in a conflict another table has it
 		s.cfg.Log.Warn("failed to finish a table rename; the old name still redirects to the new one", "table", from.String(), "error", err)
 	}

@@ -52,7 +52,10 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 	}
 	e, fault := &entry{}, r.corrupt
 	if r.Number != 0 && !r.Dropped && fault == nil {
-		if e, err = s.readMetadata(ctx, series.dir, r.Metadata); errors.Is(err, errBadMetadata) {
+		if e, err = s.readMetadata(ctx, series.dir, r.Metadata); err == nil {
+			err = s.places.checkUnmoved(r, e.metadata.Location())
+		}
+		if errors.Is(err, errBadMetadata) {
 			fault = err
 		} else if err != nil {
 			return nil, err
@@ -180,6 +183,7 @@ func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata) (*entr
 	}
 	r := s.newRecord(tableFormat, old.record.Number+1)
 	r.Metadata, r.Table, r.Topic = uri, m.TableUUID().String(), s.topicAfter(old, m)
+	r.MetadataIn = inLocation
 	return e.under(r), nil
 }
 
@@ -328,7 +332,8 @@ func (s *Server) dropTable(ctx context.Context, ident catalog.Ident, id uuid.UUI
 			return fmt.Errorf("drop table %s: %w", ident, err)
 		}
 		r := s.newRecord(tableFormat, e.record.Number+1)
-		r.Dropped, r.Metadata, r.Table, r.Topic = true, e.record.Metadata, e.record.Table, e.record.Topic
+		r.pointLike(e.record)
+		r.Dropped, r.Topic = true, e.record.Topic
 		if purge && e.fault == nil { // else nothing says which files the table has
 			// Before the pointer, so that a crash in between leaves no table without a purge. If
 			// the pointer is not written, the purge finds the table alive and does nothing.
@@ -375,6 +380,7 @@ func (s *Server) registerTable(ctx context.Context, ident catalog.Ident, uri str
 	}
 	r := s.newRecord(tableFormat, before.Number+1)
 	r.Metadata, r.Table, r.Topic = uri, e.metadata.TableUUID().String(), s.topicAfter(old, e.metadata)
+	r.MetadataIn = s.places.metadataIn(uri, e.metadata.Location())
 	if r.Topic == "" && r.Table == old.record.Table && ownerOf(e.metadata) != "" {
 		r.Topic = old.record.Topic // the table was dropped or unreadable, and its topic is gone
 	}

@@ -77,7 +77,8 @@ func (s *Server) takeOver(ctx context.Context, of series) error {
 			return err
 		}
 		next := s.newRecord(tableFormat, old.Number+1)
-		next.Dropped, next.Metadata, next.Table = old.Dropped || old.Number == 0, old.Metadata, old.Table
+		next.pointLike(old)
+		next.Dropped = old.Dropped || old.Number == 0
 		next.RenamedTo, next.Rename, next.Topic = old.RenamedTo, old.Rename, old.Topic
 		if last = of.put(ctx, next); !errors.Is(last, catalog.ErrConflict) {
 			return last

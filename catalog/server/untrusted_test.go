@@ -73,7 +73,7 @@ func TestRequestsThatExpandAreRefused(t *testing.T) {
 // A table whose metadata or pointer cannot be read fails only its own requests. It stops no list,
 // restore or purge, and it can be dropped or replaced.
 func TestUnreadableTableStopsNothingElse(t *testing.T) {
-	for _, fault := range []string{"metadata that expand", "missing metadata", "a corrupt pointer"} {
+	for _, fault := range []string{"metadata that expand", "missing metadata", "another location", "a corrupt pointer"} {
 		t.Run(fault, func(t *testing.T) {
 			l := newLake(t)
 			first := l.open()
@@ -86,6 +86,8 @@ func TestUnreadableTableStopsNothingElse(t *testing.T) {
 				switch fault {
 				case "metadata that expand":
 					put(t, l.store, key, strings.Replace(string(raw), `"schemas":[`, `"schemas":[`+longNames()+",", 1))
+				case "another location":
+					put(t, l.store, key, strings.Replace(string(raw), made.Metadata.Location(), "s3://tidewater/"+folder, 1))
 				case "missing metadata":
 					_ = l.store.Delete(t.Context(), key)
 				default:
@@ -115,6 +117,38 @@ func TestUnreadableTableStopsNothingElse(t *testing.T) {
 				`{"name":"replaced","overwrite":true,"metadata-location":"s3://tidewater/`+warehouse+`/copy.metadata.json"}`)
 			expect(t, s, 200, "GET /v1/namespaces/n/tables/replaced", "")
 		})
+	}
+}
+
+// A writer overwrites the newest metadata file with another table's location. The catalog notices
+// that after a rename and a restore, too, and a purge deletes nothing there.
+func TestOverwrittenMetadataMoveNoTable(t *testing.T) {
+	l := newLake(t)
+	first := l.open()
+	theirs, folder := l.table(first, "theirs")
+	victim, err := first.LoadTable(t.Context(), theirs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	forged, _ := l.store.Get(t.Context(), strings.TrimPrefix(victim.MetadataLocation, "s3://tidewater/"), 0, -1)
+	name := func(n string) catalog.Ident { return catalog.Ident{Namespace: ident.Namespace, Name: n} }
+	mine, purged := catalogtest.Create(t, first, name("mine")), catalogtest.Create(t, first, name("purged"))
+	if err := errors.Join(first.RenameTable(t.Context(), name("mine"), name("renamed"), mine.Metadata.TableUUID()),
+		first.DropTable(t.Context(), theirs, false), first.DropTable(t.Context(), name("purged"), true)); err != nil {
+		t.Fatal(err)
+	}
+	put(t, l.store, mine.MetadataLocation, string(forged))
+	put(t, l.store, purged.MetadataLocation, string(forged))
+	s := open(t, l.store, func(c *server.Config) { c.Prefix, c.Incarnation = warehouse, 2 })
+	if err := s.TakeOver(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.LoadTable(t.Context(), name("renamed")); !errors.Is(err, catalog.ErrUnreadable) || !strings.Contains(err.Error(), "overwritten") {
+		t.Errorf("load: %v", err)
+	}
+	l.clock = l.clock.Add(hour)
+	if l.purge(s, 1); !slices.Contains(l.keys(), folder+"/data/1.parquet") {
+		t.Error("the purge has deleted a file of the other table")
 	}
 }
 
