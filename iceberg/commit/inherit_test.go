@@ -371,6 +371,28 @@ func TestHistoryCopiesNoForeignFile(t *testing.T) {
 	w.wantStop(w.mount(1, &pending)(), "outside the folder")
 }
 
+// A writer of the old table has listed another table's file as an equality delete. The rows that
+// the copy lacks would tell the writer what that file has.
+func TestHistoryAppliesNoForeignDeleteFile(t *testing.T) {
+	w, pending := newWorld(t, 1, false), false
+	w.real, w.clock = true, time.Now()
+	w.commits(w.committer(), 1)
+	const foreign = "s3://lake/warehouse/topics/theirs-1234/data/1.parquet"
+	body, err := w.fs().Read(t.Context(), w.files()[0].FilePath())
+	if err := errors.Join(err, w.fs().Write(t.Context(), foreign, body)); err != nil {
+		t.Fatal(err)
+	}
+	w.engine(func(tx *icetable.Transaction) error {
+		b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentEqDeletes, foreign, ice.ParquetFile, nil, nil, nil,
+			w.files()[0].Count(), int64(len(body)))
+		if err != nil {
+			return err
+		}
+		return tx.NewRowDelta(nil).AddDeletes(b.EqualityFieldIDs([]int{1}).Build()).Commit(t.Context())
+	})
+	w.wantStop(w.mount(1, &pending)(), "outside the folder")
+}
+
 // An engine's file with more rows than one batch is cut in the middle.
 func TestHistoryCutsALargeFileOfAnEngine(t *testing.T) {
 	w := newWorld(t, 1, false)

@@ -94,6 +94,12 @@ func (s *rowSet) has(partition int32, offset int64) bool {
 
 // staying reads which rows of a file stay.
 func (r *rewriter) staying(ctx context.Context, part *scan.Part) (*rowSet, error) {
+	// The rows that a delete file removes tell what that file has, so it must be the table's own, too.
+	for path := range part.DeletePaths() {
+		if _, err := ownKey(ctx, r.from, path); err != nil {
+			return nil, err
+		}
+	}
 	// Only the rows of our own files are copied by the bits. Their offsets are dense, so the set is
 	// small. But any writer can name a file like ours.
 	s, ours := &rowSet{bits: map[[2]int64]uint64{}}, Wrote(r.from.Metadata.Location(), part.FilePath())

@@ -3,8 +3,10 @@ package scan
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"iter"
 	"math"
 	"slices"
@@ -37,10 +39,17 @@ type Part struct {
 type entry struct {
 	ice.DataFile
 	sequence int64
-	// scope is the same for the files of one partition of one spec.
+	// digest stands for the path in Part.Key.
+	digest [sha256.Size]byte
+	// scope is the same for the files of one partition of one spec. It is empty for an unpartitioned
+	// spec.
 	scope string
 	// paths bounds the data files that a position delete file names, inclusive. Empty is no bound.
 	paths [2]string
+}
+
+func newEntry(f ice.DataFile, sequence int64) *entry {
+	return &entry{DataFile: f, sequence: sequence, digest: sha256.Sum256([]byte(f.FilePath()))}
 }
 
 func (e *entry) vector() bool {
@@ -61,13 +70,25 @@ func (p *Part) Sizes() iter.Seq[int64] {
 	}
 }
 
-// Key returns a string that is equal for two parts only if they have the same rows.
-func (p *Part) Key() string {
-	key := []byte(p.FilePath())
-	for _, f := range p.deletes {
-		key = append(append(key, 0), f.FilePath()...)
+// DeletePaths yields the paths of the delete files that may remove rows of the file.
+func (p *Part) DeletePaths() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, f := range p.deletes {
+			if !yield(f.FilePath()) {
+				return
+			}
+		}
 	}
-	return string(key)
+}
+
+// Key returns 32 bytes that are equal for two parts only if they have the same rows.
+func (p *Part) Key() string {
+	h := sha256.New()
+	h.Write(p.digest[:])
+	for _, f := range p.deletes {
+		h.Write(f.digest[:])
+	}
+	return string(h.Sum(nil))
 }
 
 // MayHave reports whether the file may have rows of a partition with offsets in [from, to).
@@ -110,13 +131,13 @@ func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
 			if err := cmp.Or(err, ctx.Err()); err != nil {
 				return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 			}
-			e := &entry{DataFile: listed.DataFile(), sequence: listed.SequenceNum()}
-			// The scope is empty for an unpartitioned spec.
+			e := newEntry(listed.DataFile(), listed.SequenceNum())
 			if !spec.IsUnpartitioned() {
-				e.scope = fmt.Sprint(spec.ID())
-				for i, values := 0, e.Partition(); i < spec.NumFields(); i++ {
-					e.scope += " " + valueText(values[spec.Field(i).FieldID])
+				byField, values := e.Partition(), make([]any, spec.NumFields())
+				for i := range values {
+					values[i] = byField[spec.Field(i).FieldID]
 				}
+				e.scope = scopeOf(spec.ID(), values)
 			}
 			if e.ContentType() == ice.EntryContentData {
 				data = append(data, e)
@@ -134,16 +155,31 @@ func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
 	return data, deletes, nil
 }
 
-// valueText returns the same text for equal partition values. Writers choose different Avro types
-// for them, such as int or date.
-func valueText(value any) string {
-	switch v := value.(type) {
-	case uuid.UUID:
-		value = v[:]
-	case [16]byte:
-		value = v[:]
+// scopeOf returns the same 32 bytes for equal partition values of one spec. It is a hash, because a
+// value may have megabytes.
+func scopeOf(spec int, values []any) string {
+	h := sha256.New()
+	fmt.Fprint(h, spec)
+	for _, value := range values {
+		// Writers choose different Avro types for equal values, such as int or date.
+		switch v := value.(type) {
+		case uuid.UUID:
+			value = v[:]
+		case [16]byte:
+			value = v[:]
+		}
+		switch v := value.(type) {
+		case []byte:
+			fmt.Fprintf(h, " %d bytes ", len(v))
+			h.Write(v)
+		case string:
+			fmt.Fprintf(h, " %d letters ", len(v))
+			_, _ = io.WriteString(h, v) // a hash never fails
+		default:
+			fmt.Fprintf(h, " %#v", v)
+		}
 	}
-	return fmt.Sprintf("%#v", value)
+	return string(h.Sum(nil))
 }
 
 // match finds the delete files of each data file, by the scan planning rules of the Iceberg
