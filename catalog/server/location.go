@@ -138,6 +138,15 @@ func (p places) metadataIn(uri, location string) string {
 	return elsewhere
 }
 
+// completed returns the record of a table, with MetadataIn also if an earlier build wrote it.
+func (p places) completed(e *entry) record {
+	r := e.record
+	if r.MetadataIn == "" {
+		r.MetadataIn = p.metadataIn(r.Metadata, e.metadata.Location())
+	}
+	return r
+}
+
 // checkUnmoved returns errBadMetadata if the file that r names has another location than it had.
 // A writer of the table can overwrite that file, and the location decides which objects the broker
 // reads, copies and deletes for the table.

@@ -55,7 +55,7 @@ func StoreTopic(ctx context.Context, s *Server, ident catalog.Ident) error {
 		return nil
 	}
 	r := s.newRecord(tableFormat, old.record.Number+1)
-	r.pointLike(old.record)
+	r.pointLike(s.places.completed(old))
 	r.Topic = s.cfg.TopicOf(old.metadata)
 	if r.Topic == "" {
 		return nil

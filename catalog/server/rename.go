@@ -54,7 +54,7 @@ func (s *Server) rename(ctx context.Context, from, to catalog.Ident, id uuid.UUI
 		return err
 	}
 	gone := s.newRecord(tableFormat, old.record.Number+1)
-	gone.pointLike(old.record)
+	gone.pointLike(s.places.completed(old))
 	gone.Dropped, gone.RenamedTo = true, target
 	gone.Rename, gone.Topic = s.cfg.UUID().String(), s.topicAfter(old, old.metadata)
 	if err := s.point(ctx, from, &entry{record: gone}); err != nil {
@@ -102,7 +102,10 @@ func (s *Server) completeRename(ctx context.Context, from catalog.Ident, gone re
 		r := s.newRecord(tableFormat, free.record.Number+1)
 		r.pointLike(gone)
 		r.Rename, r.Topic = gone.Rename, gone.Topic
-		if err := s.point(ctx, to, e.under(r)); err != nil {
+		// A table whose file was overwritten gets its new name all the same, so that it can be dropped.
+		e = e.under(r)
+		e.fault = s.places.checkUnmoved(r, e.metadata.Location())
+		if err := s.point(ctx, to, e); err != nil {
 			return err
 		}
 	}

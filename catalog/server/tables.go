@@ -192,7 +192,9 @@ func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error
 	if err := series.put(ctx, e.record); err != nil {
 		return err
 	}
-	s.keep(series.dir, e)
+	if e.fault == nil { // else the next load finds the fault itself
+		s.keep(series.dir, e)
+	}
 	s.known.update(series.dir, s.places.folderOf(e.record), e.record.Dropped)
 	s.clean(ctx, series, e.record.Number)
 	return nil

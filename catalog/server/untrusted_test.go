@@ -152,6 +152,24 @@ func TestOverwrittenMetadataMoveNoTable(t *testing.T) {
 	}
 }
 
+// The server has a table in its cache, so it does not see that the metadata file is overwritten.
+// A rename reads that file again, and must not bring it into the cache.
+func TestRenameTrustsNoOverwrittenMetadata(t *testing.T) {
+	l := newLake(t)
+	s := l.open()
+	from, to := catalog.Ident{Namespace: ident.Namespace, Name: "from"}, catalog.Ident{Namespace: ident.Namespace, Name: "to"}
+	l.table(s, "other") // makes the namespace
+	made := catalogtest.Create(t, s, from)
+	raw, _ := l.store.Get(t.Context(), strings.TrimPrefix(made.MetadataLocation, "s3://tidewater/"), 0, -1)
+	put(t, l.store, made.MetadataLocation, strings.Replace(string(raw), made.Metadata.Location(), "s3://tidewater/default", 1))
+	if err := s.RenameTable(t.Context(), from, to, made.Metadata.TableUUID()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.LoadTable(t.Context(), to); !errors.Is(err, catalog.ErrUnreadable) {
+		t.Errorf("load: %v", err)
+	}
+}
+
 // The catalog writes no namespace that it cannot read. One that an earlier build wrote exists
 // without properties.
 func TestLargeNamespaceBlocksNothing(t *testing.T) {
