@@ -139,6 +139,7 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 		if l.aborted, err = c.findAborted(ctx, l.rows, l.marks, l.forks); err != nil {
 			return err
 		}
+		l.seal()
 		parts, err := l.rows.Parts(ctx)
 		if err != nil {
 			return err

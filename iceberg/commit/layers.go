@@ -55,11 +55,13 @@ func stepsOf(t *table) iter.Seq[step] {
 		for n, to := 0, t.meta.CurrentSnapshot(); to != nil && n < stepsMax; n++ {
 			s, from := step{to: to, atMs: to.TimestampMs}, to.ParentSnapshotID
 			if last := len(log) - 1; last >= 0 && log[last].SnapshotID == to.SnapshotID {
-				s.atMs, log = log[last].TimestampMs, log[:last]
+				// The first entry may be a rollback from a snapshot that has expired. Its time is then not that
+				// of the step from the parent.
 				if last > 0 {
-					s.jump = from == nil || *from != log[last-1].SnapshotID
+					s.atMs, s.jump = log[last].TimestampMs, from == nil || *from != log[last-1].SnapshotID
 					from = &log[last-1].SnapshotID
 				}
+				log = log[:last]
 			}
 			if from != nil {
 				s.from = t.meta.SnapshotByID(*from)
@@ -177,9 +179,10 @@ func writerAt(ctx context.Context, t *table, s *icetable.Snapshot) (uint64, erro
 type layer struct {
 	rows *scan.Table
 	// starts has the partitions that the layer adds to, with their first offsets. It is nil for the
-	// first layer, which has all rows below cut. key names starts.
+	// first layer, which has all rows below cut.
 	starts map[int32]record.Offset
-	key    string
+	// key is the same for two layers that take the same rows of a file.
+	key string
 	// marks say how far the rows reach. cut has the partitions in which the snapshot has further rows,
 	// with the first offset of those.
 	marks map[int32]Mark
@@ -187,6 +190,11 @@ type layer struct {
 	// forks say where the new log may have aborted transactions. aborted has their rows.
 	forks   map[int32]Fork
 	aborted abortedRows
+}
+
+// seal sets key. The other fields do not change afterwards.
+func (l *layer) seal() {
+	l.key = fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, l.starts, l.cut, l.aborted))) // fmt sorts maps
 }
 
 // mayHave reports whether a file of the snapshot may have rows of the layer.
@@ -219,7 +227,6 @@ func (h *history) add(l *layer) {
 		}
 	}
 	if len(l.starts) > 0 {
-		l.key = fmt.Sprintf("%x", sha256.Sum256([]byte(divergence(l.starts).String())))
 		h.layers = append(h.layers, l)
 	}
 }

@@ -151,6 +151,68 @@ func TestTableGoesBackForMissingLetters(t *testing.T) {
 	w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 1))
 }
 
+// Incarnation 2 has lost records, and an operator has accepted that. It has added rows since, but
+// no dead letter. Incarnation 3 goes back to the log with these records, and has their letter.
+func TestLetterOfALostRecordComesBack(t *testing.T) {
+	for _, expired := range []bool{false, true} {
+		w := inPast(t)
+		write := func() {
+			w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+			appendEach(w.parts[0], 1, "bad", goodValue, "bad", goodValue, "bad")
+		}
+		write()
+		w.drain(w.committer())
+		at := w.moment()
+		w.restore(2)
+		c := w.committer()
+		w.wantStop(c, "")
+		w.accept(c)
+		appendEach(w.parts[0], 70, goodValue, goodValue, goodValue, goodValue)
+		w.drain(c)
+		if expired {
+			w.keepHeadOnly(w.deadIdent())
+		}
+		write()
+		w.parts[0].Cut(4)
+		w.drain(w.backToFirst(at, 4, 2))
+		w.equal("the table", w.rows(ident()), want(0, 1, 3))
+		w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 0, 2))
+	}
+}
+
+// A rollback after the restored time goes to an engine's delete from before it. The snapshot in
+// between has expired, so the rollback cannot be undone. The delete stays all the same.
+func TestRollbackDoesNotRedateADelete(t *testing.T) {
+	w := inPast(t)
+	w.parts[0].AppendValues(goodValue, goodValue)
+	w.drain(w.committer())
+	w.delete(offsetIs(0))
+	deleted := head(w.load(ident()))
+	w.parts[0].AppendValues(goodValue)
+	w.drain(w.committer())
+	between, at := head(w.load(ident())), w.moment()
+	w.clock = time.Now()
+	w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, deleted, icetable.BranchRef, 0, 0, 0))
+	w.update(icetable.NewRemoveSnapshotsUpdate([]int64{between}, false))
+	w.restoreTo(at, 2)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 1))
+}
+
+// A second plan reuses no copy of a file if other rows of it have to be left out now.
+func TestLayerKeyCoversWhatIsLeftOut(t *testing.T) {
+	keys := map[string]bool{}
+	for _, l := range []*layer{
+		{}, {cut: map[int32]record.Offset{0: 5}}, {cut: map[int32]record.Offset{0: 4}}, {starts: map[int32]record.Offset{0: 5}},
+		{aborted: abortedRows{0: {{From: 1, To: 2}}}},
+	} {
+		if l.seal(); keys[l.key] {
+			t.Errorf("%+v has the key of another layer", l)
+		}
+		keys[l.key] = true
+	}
+}
+
 // A restore undoes a rollback after its time, also one past a snapshot of the broker. It keeps an
 // earlier rollback.
 func TestRestoreUndoesALaterRollback(t *testing.T) {
