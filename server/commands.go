@@ -137,7 +137,7 @@ func (c *Config) rewindTables(store objstore.Store, plan *restore.Plan) (offline
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
-	return &tables.Rewind{Bucket: &bucket, Store: store, Layout: plan.Layout, Topics: v.Topics()}, nil
+	return &tables.Rewind{Bucket: &bucket, Store: store, Layout: plan.Layout, Topics: v.Topics(), RemovalTime: c.removalTime}, nil
 }
 
 // Failback frees the data directories of a stopped broker whose cluster was replaced; see

@@ -97,6 +97,8 @@ type Config struct {
 	moveLease time.Duration
 	// checkSleep replaces the pauses of the bucket's background check in tests.
 	checkSleep func(context.Context, time.Duration) error
+	// removalTime is tables.Rewind.RemovalTime.
+	removalTime time.Duration
 	// downAfter replaces peer.DownAfterDefault in tests on slow machines.
 	downAfter int
 	// leaderlessFor replaces the constant of this name in tests on slow machines.

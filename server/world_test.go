@@ -81,6 +81,7 @@ func testConfig(dir string) Config {
 	c.GroupInitialDelay = 0
 	c.Memory = memoryMin
 	c.TailEvery = 100 * time.Millisecond
+	c.removalTime = 5 * time.Minute
 	c.disk = func(below disk.FS) disk.FS { return emptyDisk{below} }
 	return c
 }

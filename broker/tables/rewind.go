@@ -28,6 +28,9 @@ type Rewind struct {
 	// Layout is the new incarnation.
 	Layout manifest.Layout
 	Topics []*cluster.Topic
+	// RemovalTime, if not 0, replaces the time limits for each removal of rows, in tests on slow
+	// machines.
+	RemovalTime time.Duration
 
 	largeMetadataBytes int64 // 0 is largeMetadataBytesMax
 }
@@ -35,7 +38,7 @@ type Rewind struct {
 // each calls fn for the topics that have a table. Only an outage of the store is an error. Other
 // errors of fn become faults, each with the name of its table.
 func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults []string, _ error) {
-	metadata, removals := &metadataStore{Store: r.Store}, &removalClock{}
+	metadata, removals := &metadataStore{Store: r.Store}, &removalClock{limit: r.RemovalTime}
 	config := catalogConfig(r.Bucket, metadata, r.Layout)
 	config.KeepOldMetadata = true
 	tables, err := server.New(config)

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -23,12 +24,15 @@ const (
 )
 
 // removalClock hands out the time for removals, which run one after the other.
-type removalClock struct{ used time.Duration }
+type removalClock struct {
+	limit time.Duration // Rewind.RemovalTime
+	used  time.Duration
+}
 
 // start is commit.Config.RemovalTime.
 func (c *removalClock) start(ctx context.Context) (context.Context, context.CancelFunc) {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, min(removalTimeMax, removalsTimeMax-c.used))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.limit, min(removalTimeMax, removalsTimeMax-c.used)))
 	return ctx, func() {
 		cancel()
 		c.used += time.Since(began)
