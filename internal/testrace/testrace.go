@@ -10,6 +10,6 @@ import "testing"
 func SkipSlow(t testing.TB) {
 	t.Helper()
 	if Enabled {
-		t.Skip("slow under the race detector, which would find nothing in it")
+		t.Skip("too slow under the race detector; make test runs it without")
 	}
 }
