@@ -94,8 +94,9 @@ func (r *Rewriter) pointer(ctx context.Context, key string, body []byte) ([]byte
 	if p == nil || p.Metadata == "" {
 		return body, err
 	}
-	var ok bool
-	if _, p.Metadata, ok = r.moved(p.Metadata); ok {
+	// Outside the warehouse, rewrite leaves a table's metadata as they are.
+	if file, to, _ := r.moved(p.Metadata); strings.Contains(file, warehouse) {
+		p.Metadata = to
 		return p.Encode()
 	}
 	if old, _ := objstore.KeyOf(r.From, p.Metadata); p.Next == "" || r.leftBehind(old) {
@@ -103,7 +104,7 @@ func (r *Rewriter) pointer(ctx context.Context, key string, body []byte) ([]byte
 	}
 	// The catalog could not load the table after the move, unless a later pointer replaces this one.
 	if _, err = r.Store.Head(ctx, p.Next); errors.Is(err, objstore.ErrNotFound) {
-		return nil, fmt.Errorf("the table at %s is outside the folder %s, which is all that moves: drop it from the catalog first", p.Metadata, r.Prefix)
+		return nil, fmt.Errorf("the table at %s is outside the warehouse, so it cannot move: drop it from the catalog first", p.Metadata)
 	}
 	return body, err
 }

@@ -115,8 +115,14 @@ func TestPositionDeletesAreRefused(t *testing.T) {
 }
 
 // Shows that a catalog loads a table from its rewritten objects, and that a table outside the
-// moving folder is refused for as long as it is in the catalog.
+// warehouse is refused for as long as it is in the catalog.
 func TestCatalogLoadsRewrittenTable(t *testing.T) {
+	for _, folder := range []string{"/elsewhere", "/default/c/elsewhere"} {
+		t.Run(folder, func(t *testing.T) { catalogLoadsRewrittenTable(t, from+folder) })
+	}
+}
+
+func catalogLoadsRewrittenTable(t *testing.T, elsewhere string) {
 	r, ctx := rewriter(), t.Context()
 	old, err := server.New(server.Config{Store: r.Store, Root: from, Prefix: "default/c/warehouse"})
 	must(t, err)
@@ -124,7 +130,7 @@ func TestCatalogLoadsRewrittenTable(t *testing.T) {
 	must(t, old.EnsureNamespace(ctx, inside.Namespace, nil))
 	_, err = old.CreateTable(ctx, catalog.CreateRequest{Ident: inside, Schema: schema()})
 	must(t, err)
-	_, err = old.CreateTable(ctx, catalog.CreateRequest{Ident: outside, Schema: schema(), Location: from + "/elsewhere"})
+	_, err = old.CreateTable(ctx, catalog.CreateRequest{Ident: outside, Schema: schema(), Location: elsewhere})
 	must(t, err)
 	target := objstore.NewMem(time.Now)
 	copyAll := func() error {
@@ -140,7 +146,7 @@ func TestCatalogLoadsRewrittenTable(t *testing.T) {
 		}
 		return nil
 	}
-	if err := copyAll(); err == nil || !strings.Contains(err.Error(), "outside the folder") {
+	if err := copyAll(); err == nil || !strings.Contains(err.Error(), "outside the warehouse") {
 		t.Errorf("error is %v", err)
 	}
 	must(t, old.DropTable(ctx, outside, false))
