@@ -187,11 +187,14 @@ class Reader(Application):
 
 def read(brokers, topic):
     """Returns the committed records of each partition."""
-    c = Consumer({"bootstrap.servers": brokers, "group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, **QUIET})
+    # The client reports the end only after an empty fetch, so a fetch must wait less than the producer pauses.
+    c = Consumer({"bootstrap.servers": brokers, "group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True,
+                  "fetch.wait.max.ms": 20, **QUIET})
     records = [[] for _ in c.list_topics(timeout=60).topics[topic].partitions]
     c.assign([TopicPartition(topic, p, -2) for p in range(len(records))])
-    ended = set()
+    ended, deadline = set(), time.monotonic() + PATIENCE
     while len(ended) < len(records):
+        assert time.monotonic() < deadline, "no end of " + topic
         m = c.poll(PATIENCE)
         assert m is not None, "no answer from " + topic
         if not m.error():
