@@ -75,7 +75,7 @@ func runPage(ctx context.Context, p *plan, dir string, env []string, isolated bo
 	}()
 	sh := &shell{dir: dir, code: code, exits: bufio.NewScanner(exits), kill: cancel}
 
-	if err := sh.script("setup", `source "$REPO/e2e/docs/fixtures.sh"`+"\n"+begin+p.setup); err != nil {
+	if err := sh.script("setup", `source "$REPO/test/e2e/docs/fixtures.sh"`+"\n"+begin+p.setup); err != nil {
 		return fmt.Errorf("%s: the scenario's setup: %w", p.page.Path, err)
 	}
 	for _, s := range p.steps {
