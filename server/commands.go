@@ -137,7 +137,8 @@ func (c *Config) rewindTables(store objstore.Store, plan *restore.Plan) (offline
 	if err != nil {
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
-	return &tables.Rewind{Bucket: &bucket, Store: store, Layout: plan.Layout, Topics: v.Topics(), RemovalTime: c.removalTime}, nil
+	window := max(tables.RestoreWindow(v), c.RestoreWindow, c.DeleteGrace)
+	return &tables.Rewind{Bucket: &bucket, Store: store, Layout: plan.Layout, Topics: v.Topics(), RestoreWindow: window, RemovalTime: c.removalTime}, nil
 }
 
 // Failback frees the data directories of a stopped broker whose cluster was replaced; see

@@ -15,6 +15,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/guard"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -28,11 +29,20 @@ type Rewind struct {
 	// Layout is the new incarnation.
 	Layout manifest.Layout
 	Topics []*cluster.Topic
+	// RestoreWindow is how far back a later restore can go.
+	RestoreWindow time.Duration
 	// RemovalTime, if not 0, replaces the time limits for each removal of rows, in tests on slow
 	// machines.
 	RemovalTime time.Duration
 
 	largeMetadataBytes int64 // 0 is largeMetadataBytesMax
+}
+
+// RestoreWindow returns how far back a restore can go, by the cluster's settings and those of all
+// its brokers. It is at least the default of delete-grace.
+func RestoreWindow(v *cluster.View) time.Duration {
+	set, files := v.Settings(), kafkaconfig.ParseCluster(cluster.Inherited(v, nil))
+	return max(set.RestoreWindow, set.DeleteGrace, files.RestoreWindow, files.DeleteGrace, kafkaconfig.DeleteGraceDefault)
 }
 
 // each calls fn for the topics that have a table. Only an outage of the store is an error. Other
@@ -55,7 +65,7 @@ func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults
 		}
 		cfg := commit.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root()}, Ident: ident,
 			Owner: commit.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64, Log: slog.New(slog.DiscardHandler),
-			RemovalTime: removals.start,
+			RemovalTime: removals.start, RestoreWindow: func() time.Duration { return r.RestoreWindow },
 			Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
 				return forks.of(ctx, t.ID, incarnation)
 			}}

@@ -244,6 +244,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 			return t.forks.of(ctx, topic.ID, incarnation)
 		},
 		Origin:        func(ctx context.Context) (*commit.Origin, error) { return origins{p, t.cfg.Layout}.of(ctx, topic.ID) },
+		RestoreWindow: func() time.Duration { return RestoreWindow(t.cfg.View()) },
 		LeaderOffsets: t.logs.LeaderOffsets, OtherFolders: p.catalog.OtherFolders,
 		BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
 	})

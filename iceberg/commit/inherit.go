@@ -186,9 +186,10 @@ func (h *inheritance) reclaim(ctx context.Context) error {
 // A restore calls it once its incarnation is complete. Before that, the next restore might abort
 // fewer transactions, and nothing would bring their rows back.
 //
-// Of cfg it uses Catalog, FS, Ident, Owner, Forks, RemovalTime, Random and Log. restored has the
-// ids of all topics; their tables stay. It returns the new names of the outdated tables, and "A to
-// B" for the other renames. An error that is no Outage is a fault of these tables.
+// Of cfg it uses Catalog, FS, Ident, Owner, Forks, RestoreWindow, RemovalTime, Now, Random and Log.
+// restored has the ids of all topics; their tables stay. It returns the new names of the outdated
+// tables, and "A to B" for the other renames. An error that is no Outage is a fault of these
+// tables.
 func Match(ctx context.Context, cfg Config, restored map[record.TopicID]bool) (replaced, renames []string, _ error) {
 	h := inheritance{c: &Committer{cfg: cfg}}
 	var faults []error

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -46,22 +47,23 @@ type step struct {
 	jump bool
 }
 
-// stepsOf yields the changes of main, the newest first. It follows the snapshot log, because no
-// parent leads to a snapshot that was rolled back. Where that log ends, it follows the parents.
-func stepsOf(t *table) iter.Seq[step] {
+// stepsOf yields the changes of main up to the snapshot last, the newest first. It follows the
+// snapshot log, because no parent leads to a snapshot that was rolled back. Where that log does not
+// have a snapshot, it follows the parents.
+func stepsOf(t *table, last *icetable.Snapshot) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		// A change of main's retention repeats an entry.
 		log := slices.CompactFunc(slices.Collect(t.meta.SnapshotLogs()), func(a, b icetable.SnapshotLogEntry) bool { return a.SnapshotID == b.SnapshotID })
-		for n, to := 0, t.meta.CurrentSnapshot(); to != nil && n < stepsMax; n++ {
+		for n, to := 0, last; to != nil && n < stepsMax; n++ {
 			s, from := step{to: to, atMs: to.TimestampMs}, to.ParentSnapshotID
-			if last := len(log) - 1; last >= 0 && log[last].SnapshotID == to.SnapshotID {
+			if end := len(log) - 1; end >= 0 && log[end].SnapshotID == to.SnapshotID {
 				// The first entry may be a rollback from a snapshot that has expired. Its time is then not that
 				// of the step from the parent.
-				if last > 0 {
-					s.atMs, s.jump = log[last].TimestampMs, from == nil || *from != log[last-1].SnapshotID
-					from = &log[last-1].SnapshotID
+				if end > 0 {
+					s.atMs, s.jump = log[end].TimestampMs, from == nil || *from != log[end-1].SnapshotID
+					from = &log[end-1].SnapshotID
 				}
-				log = log[:last]
+				log = log[:end]
 			}
 			if from != nil {
 				s.from = t.meta.SnapshotByID(*from)
@@ -80,6 +82,8 @@ type undo struct {
 	// foreign: an incarnation after the restored one has written the table, and the table no longer
 	// has the snapshot from before that.
 	foreign bool
+	// handedOver: before begins with snapshots from before a later incarnation wrote the table.
+	handedOver bool
 }
 
 // undoAll is undoAt for several restores in a row. The first one that goes back before a change
@@ -91,7 +95,7 @@ func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) 
 			first = u
 		}
 		if err != nil || len(u.before) > 0 {
-			return undo{before: u.before, foreign: first.foreign}, err
+			return undo{before: u.before, foreign: first.foreign, handedOver: i == 0 && u.handedOver}, err
 		}
 	}
 	return first, nil
@@ -100,60 +104,24 @@ func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) 
 // undoAt finds the changes that a restore takes back, as far as the table has their snapshots.
 // The times of our own snapshots do not matter: their later rows are left out by offset.
 func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
-	later := t.offsets.Owner().Incarnation > past.Source
-	none := undo{foreign: later}
+	r := rewind{t: t, past: past, foreign: t.offsets.Owner().Incarnation > past.Source}
+	none := undo{foreign: r.foreign}
 	if past.At.IsZero() {
 		return none, nil
 	}
-	u := none
-	// handover is the last state before a later incarnation wrote the table.
-	var changed []*icetable.Snapshot
-	var handover *icetable.Snapshot
-	for s := range stepsOf(t) {
-		_, ours := property(s.to, SummarySeq)
-		if ours = ours && !s.jump; !ours && (s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace) {
-			// A change since the restore was meant for the restored topic's table.
-			if !past.Restored.IsZero() && s.atMs > past.Restored.UnixMilli() {
-				return none, nil
-			}
-			if s.atMs <= past.At.UnixMilli() || s.from == nil {
-				break
-			}
-			changed = append(changed, s.from)
-		}
-		if !ours {
-			continue
-		}
-		// The snapshots before a removal have rows that the log does not have, unless the removal was for
-		// the log of a later incarnation.
-		if s.to.Summary.Operation == icetable.OpOverwrite {
-			if !later {
-				break
-			}
-			if writer, err := writerAt(ctx, t, s.to); err != nil {
-				return none, err
-			} else if writer <= past.Source {
-				break
-			}
-		}
-		if u.foreign && s.from == nil {
-			u.foreign = s.to.ParentSnapshotID != nil // otherwise the table was empty before
-		} else if u.foreign {
-			writer, err := writerAt(ctx, t, s.from)
-			if err != nil {
-				return none, err
-			}
-			if writer != 0 && writer <= past.Source {
-				changed, handover, u.foreign = append(changed, s.from), s.from, false
-			}
-		}
+	err := r.walk(ctx, t.meta.CurrentSnapshot())
+	if err == nil && !r.tooLate && r.handover == nil {
+		err = r.walkFromRemoval(ctx)
 	}
-	letters := columns.OfDeadLetters(t.meta.Schemas())
-	for i, s := range slices.Backward(changed) {
+	if err != nil || r.tooLate {
+		return none, err
+	}
+	u, letters := undo{foreign: r.foreign, handedOver: r.handover != nil}, columns.OfDeadLetters(t.meta.Schemas())
+	for i, s := range slices.Backward(r.changed) {
 		if len(u.before) > 0 && !letters {
 			break
 		}
-		if len(changed)-i > undoneMax && s != handover {
+		if len(r.changed)-i > undoneMax && s != r.handover {
 			continue
 		}
 		if writer, err := writerAt(ctx, t, s); err != nil {
@@ -163,6 +131,83 @@ func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
 		}
 	}
 	return u, nil
+}
+
+// rewind is a walk back through a table to a past time.
+type rewind struct {
+	t    *table
+	past Past
+	// changed has the snapshots from before the changes, the newest first. handover is the one among
+	// them from before a later incarnation wrote the table. foreign: it has yet to be found.
+	changed  []*icetable.Snapshot
+	handover *icetable.Snapshot
+	foreign  bool
+	// tooLate: somebody has changed the table since the restore. That change was meant for the restored
+	// topic's table, so nothing is taken back.
+	tooLate bool
+}
+
+// walk goes back from a snapshot, until the past time or an expired snapshot.
+func (r *rewind) walk(ctx context.Context, from *icetable.Snapshot) error {
+	t, past := r.t, r.past
+	for s := range stepsOf(t, from) {
+		_, ours := property(s.to, SummarySeq)
+		if ours = ours && !s.jump; !ours && (s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace) {
+			r.tooLate = !past.Restored.IsZero() && s.atMs > past.Restored.UnixMilli()
+			if r.tooLate || s.atMs <= past.At.UnixMilli() || s.from == nil {
+				return nil
+			}
+			r.changed = append(r.changed, s.from)
+		}
+		if !ours {
+			continue
+		}
+		// The snapshots before a removal have rows that the log does not have, unless the removal was for
+		// the log of a later incarnation.
+		if s.to.Summary.Operation == icetable.OpOverwrite {
+			if writer, err := writerAt(ctx, t, s.to); err != nil || writer <= past.Source {
+				return err
+			}
+		}
+		if r.foreign && s.from == nil {
+			r.foreign = s.to.ParentSnapshotID != nil // otherwise the table was empty before
+		} else if r.foreign {
+			if err := r.tryHandover(ctx, s.from); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// tryHandover makes a snapshot the handover, unless a later incarnation has written it.
+func (r *rewind) tryHandover(ctx context.Context, s *icetable.Snapshot) error {
+	writer, err := writerAt(ctx, r.t, s)
+	if writer != 0 && writer <= r.past.Source {
+		r.changed, r.handover, r.foreign = append(r.changed, s), s, false
+	}
+	return err
+}
+
+// walkFromRemoval continues before a later incarnation's removal, which walk has not reached.
+func (r *rewind) walkFromRemoval(ctx context.Context) error {
+	s := beforeRemoval(r.t, r.past.Source)
+	if s == nil {
+		return nil
+	}
+	if err := r.tryHandover(ctx, s); err != nil || r.handover == nil {
+		return err
+	}
+	return r.walk(ctx, s)
+}
+
+// reaches reports whether the snapshot log says which snapshot main had at a time.
+func reaches(t *table, at time.Time) bool {
+	for first := range t.meta.SnapshotLogs() {
+		s := t.meta.SnapshotByID(first.SnapshotID)
+		return first.TimestampMs <= at.UnixMilli() || s != nil && s.ParentSnapshotID == nil && s.TimestampMs == first.TimestampMs
+	}
+	return true
 }
 
 // writerAt returns the incarnation that owned the table's offsets in a snapshot, or 0 if these are
@@ -232,16 +277,16 @@ func (h *history) add(l *layer) {
 }
 
 // undo returns what the new log takes back in the origin's table t, the forks of that table, and
-// the newest incarnation that the first restore continues.
-func (o *Origin) undo(ctx context.Context, t *table) (_ undo, _ map[int32]Fork, source uint64, _ error) {
+// the first of the restores.
+func (o *Origin) undo(ctx context.Context, t *table) (_ undo, _ map[int32]Fork, first Past, _ error) {
 	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
 	if err != nil {
-		return undo{}, nil, 0, err
+		return undo{}, nil, Past{}, err
 	}
 	_, pasts := descent(forks)
 	pasts = append(slices.Clone(pasts), o.Past)
 	u, err := undoAll(ctx, t, pasts)
-	return u, forks, pasts[0].Source, err
+	return u, forks, pasts[0], err
 }
 
 // missingLetters returns from where on the origin's dead letters may lack records of the new log.
@@ -260,9 +305,14 @@ func (o *Origin) missingLetters(ctx context.Context, dead *table) (divergence, e
 
 // history returns the part of the origin's table t that matches the new log, and is below limits.
 func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*history, error) {
-	u, newest, source, err := o.undo(ctx, t)
+	u, newest, first, err := o.undo(ctx, t)
 	if err != nil {
 		return nil, err
+	}
+	source := first.Source
+	if !first.At.IsZero() && !reaches(t, first.At) {
+		t.cfg.Log.Warn("the old table's snapshot of the restored time has expired, so the new table may keep later deletes and rollbacks of engines",
+			"table", t.ident.String(), "time", first.At)
 	}
 	diverged, err := t.storedDivergence()
 	if err != nil {
@@ -276,19 +326,21 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 		snapshots = append(snapshots, t.meta.CurrentSnapshot())
 	}
 	for i, s := range snapshots {
-		forks := newest
+		forks, marks := newest, maps.Clone(t.offsets.Marks)
 		// The forks of a later incarnation end where its log differs. An earlier snapshot has the rows of
 		// the earlier log.
-		if i < len(u.before) && t.offsets.Owner().Incarnation > source {
-			writer, err := writerAt(ctx, t, s)
-			if err == nil && writer != 0 && writer <= source {
-				forks, err = o.Forks(ctx, writer)
+		if i < len(u.before) && (u.handedOver || t.offsets.Owner().Incarnation > source) {
+			then, known, err := offsetsAt(ctx, t, s.SnapshotID)
+			if err == nil && known && then.Owner().Incarnation <= source {
+				forks, err = o.Forks(ctx, then.Owner().Incarnation)
+				// It reaches further than the table does now, if the later incarnation has lost records.
+				maps.Copy(marks, then.Marks)
 			}
 			if err != nil {
 				return nil, err
 			}
 		}
-		l, err := layerOf(ctx, t, s, forks, maps.Clone(diverged))
+		l, err := layerOf(ctx, t, s, marks, forks, maps.Clone(diverged))
 		if err != nil {
 			return nil, err
 		}
@@ -297,10 +349,10 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 	return h, nil
 }
 
-// layerOf returns the rows of a snapshot that are below its forks and below found. s is nil for an
+// layerOf returns the rows of a snapshot that are below marks, its forks and found. s is nil for an
 // empty table.
-func layerOf(ctx context.Context, t *table, s *icetable.Snapshot, forks map[int32]Fork, found divergence) (*layer, error) {
-	l := &layer{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: maps.Clone(t.offsets.Marks), cut: map[int32]record.Offset{}, forks: forks}
+func layerOf(ctx context.Context, t *table, s *icetable.Snapshot, marks map[int32]Mark, forks map[int32]Fork, found divergence) (*layer, error) {
+	l := &layer{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: marks, cut: map[int32]record.Offset{}, forks: forks}
 	// The table's property does not describe an earlier snapshot, or a main that was rolled back.
 	then := &table{cfg: t.cfg, ident: t.ident, fs: t.fs, meta: l.rows.Metadata, offsets: t.offsets}
 	if then.checkAncestry() != nil {
@@ -316,8 +368,10 @@ func layerOf(ctx context.Context, t *table, s *icetable.Snapshot, forks map[int3
 			l.cut[p] = l.marks[p].End
 		}
 	}
-	then.compareForks(forks, found)
 	for p, m := range l.marks {
+		if m.End > forks[p].End {
+			found.add(p, forks[p].End)
+		}
 		if at, ok := found[p]; ok && at < m.End {
 			l.cut[p], m = at, m.backTo(at)
 		}

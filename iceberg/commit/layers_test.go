@@ -42,19 +42,39 @@ func (w *world) deleteLetter(offset int64) {
 	}
 }
 
-// keepHeadOnly expires all other snapshots of a table.
-func (w *world) keepHeadOnly(id catalog.Ident) {
+// expireAll expires the snapshots of a table that its head, its tags and its branches do not keep.
+func (w *world) expireAll(id catalog.Ident) {
 	w.t.Helper()
-	meta := w.load(id)
+	meta, named := w.load(id), map[int64]bool{}
+	for _, ref := range meta.Refs() {
+		all := icetable.AncestorsOf(ref.SnapshotID, meta.SnapshotByID)
+		for _, s := range all[:min(len(all), max(orZero(ref.MinSnapshotsToKeep), 1))] {
+			named[s.SnapshotID] = true
+		}
+	}
 	var old []int64
 	for _, s := range meta.Snapshots() {
-		if s.SnapshotID != head(meta) {
+		if !named[s.SnapshotID] {
 			old = append(old, s.SnapshotID)
 		}
 	}
 	if _, _, err := w.tables().CommitTable(w.t.Context(), id, nil, []icetable.Update{icetable.NewRemoveSnapshotsUpdate(old, false)}); err != nil {
 		w.t.Fatal(err)
 	}
+}
+
+// keepHeadOnly drops the other branches of a table, and expires all snapshots but its head.
+func (w *world) keepHeadOnly(id catalog.Ident) {
+	w.t.Helper()
+	for name := range w.load(id).Refs() {
+		if name == icetable.MainBranch {
+			continue
+		}
+		if _, _, err := w.tables().CommitTable(w.t.Context(), id, nil, []icetable.Update{icetable.NewRemoveSnapshotRefUpdate(name)}); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	w.expireAll(id)
 }
 
 // Incarnation 2 aborts a transaction and removes its rows in place. Incarnation 3 goes back to
@@ -71,10 +91,13 @@ func TestKeptTransactionHasItsRowsAndLetters(t *testing.T) {
 		// Only the old tables have the records. The delete before the restored time stays.
 		"the snapshots are there": {values: [2]string{goodValue, "bad"}, rows: []int{0, 2, 7}, dead: []int{1, 3, 5}},
 		"only rows were removed":  {values: [2]string{goodValue, goodValue}, rows: []int{0, 2, 3, 7}, dead: []int{1, 5}},
-		// The log has the records from the transaction on.
-		"the letters' snapshot has expired": {values: [2]string{goodValue, "bad"}, then: func(w *world) { w.keepHeadOnly(w.deadIdent()) },
+		// Branches keep the snapshots from before the removal.
+		"all other snapshots have expired": {values: [2]string{goodValue, "bad"},
+			then: func(w *world) { w.expireAll(ident()); w.expireAll(w.deadIdent()); w.parts[0].Trim(8) }, rows: []int{0, 2, 7}, dead: []int{1, 3, 5}},
+		// Only the log has the records from the transaction on, and it knows of no delete.
+		"a user has dropped the letters' branch": {values: [2]string{goodValue, "bad"}, then: func(w *world) { w.keepHeadOnly(w.deadIdent()) },
 			rows: []int{0, 2, 4, 7}, dead: []int{1, 3, 5}},
-		"the rows' snapshot has expired": {values: [2]string{goodValue, "bad"}, then: func(w *world) { w.keepHeadOnly(ident()) },
+		"a user has dropped the rows' branch": {values: [2]string{goodValue, "bad"}, then: func(w *world) { w.keepHeadOnly(ident()) },
 			rows: []int{2, 4, 7}, dead: []int{1, 3, 5}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,6 +200,54 @@ func TestLetterOfALostRecordComesBack(t *testing.T) {
 		w.drain(w.backToFirst(at, 4, 2))
 		w.equal("the table", w.rows(ident()), want(0, 1, 3))
 		w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 0, 2))
+	}
+}
+
+// Incarnation 2 has lost records, and an operator has accepted that. Incarnation 3 goes back to the
+// log with these records. An engine had deleted the row of one.
+func TestDeletedRowOfALostRecordStaysDeleted(t *testing.T) {
+	for _, since := range [][]string{nil, {goodValue}} {
+		w := inPast(t)
+		write := func() {
+			w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+			appendEach(w.parts[0], 1, goodValue, goodValue, goodValue, goodValue)
+		}
+		write()
+		w.drain(w.committer())
+		w.delete(offsetIs(2))
+		at := w.moment()
+		w.restore(1)
+		c := w.committer()
+		w.wantStop(c, "")
+		w.accept(c)
+		appendEach(w.parts[0], 70, since...)
+		w.drain(c)
+		w.expireAll(ident())
+		write()
+		w.drain(w.backToFirst(at, 4, 1))
+		w.equal("the table", w.rows(ident()), want(0, 0, 1, 3))
+	}
+}
+
+// The snapshot before a removal stays for the restore window, however old it was at the removal.
+func TestBranchOfARemovalExpiresWithTheRestoreWindow(t *testing.T) {
+	w := newWorld(t, 1, true)
+	w.parts[0].AppendValues(goodValue, goodValue)
+	w.drain(w.committer())
+	before := head(w.load(ident()))
+	removed, c := time.Now().Add(3*testWindow), w.committer()
+	w.drain(c)
+	c.cfg.Now, c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = func() time.Time { return removed }, 1, 1
+	w.update(keepHead(&c.main)[0])
+	w.parts[0].AppendValues(goodValue)
+	w.drain(w.committer())
+	if err := c.main.load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for after, expires := range map[time.Duration]bool{testWindow - time.Minute: false, testWindow + time.Minute: true} {
+		if x := c.main.due(removed.Add(after), Job{}); slices.Contains(x.snapshots, before) != expires || (len(x.refs) == 1) != expires {
+			t.Errorf("%s after the removal, this expires: %+v", after, x)
+		}
 	}
 }
 

@@ -103,11 +103,11 @@ func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, ad
 	if err != nil {
 		return nil, err
 	}
-	return []icetable.Update{
+	return append(keepHead(t),
 		icetable.NewAddSnapshotUpdate(s),
 		moveMain(t.meta, s.SnapshotID),
 		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()}),
-	}, nil
+	), nil
 }
 
 // partsToRead returns the data files that may have rows to remove, by their manifests. It refuses a

@@ -89,6 +89,8 @@ func (w *world) tables() catalog.Catalog {
 	return s
 }
 
+const testWindow = 24 * time.Hour
+
 func (w *world) config() Config {
 	owner := w.owner.Topic
 	return Config{
@@ -106,6 +108,7 @@ func (w *world) config() Config {
 			}
 			return w.bucket[id.Partition]
 		},
+		RestoreWindow: func() time.Duration { return testWindow },
 		Forks:         func(context.Context, uint64) (map[int32]Fork, bool, error) { return w.forks, w.forks != nil, nil },
 		LeaderOffsets: func(id record.PartitionID) (logio.Offsets, error) { return w.parts[id.Partition].Offsets() },
 		MayHave: func(_ context.Context, _ catalog.Ident, other record.TopicID) error {
