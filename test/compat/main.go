@@ -23,6 +23,7 @@ type plan struct {
 	suites []suite
 	kinds  []contender
 	kept   bool     // results that are in out already are not made again
+	brief  bool     // Apache Kafka runs only the suites that have failed on Tidewater
 	tests  []string // arguments for the suites: which of their tests
 }
 
@@ -49,6 +50,7 @@ func compat(ctx context.Context, args []string) error {
 	f.StringVar(&brokers, "brokers", "", "brokers to run them on; all if empty: "+strings.Join(names(contenders()), ", "))
 	f.StringVar(&r.tools, "tools", filepath.Join(cache, "tidewater-compat"), "where clients and suites are kept")
 	f.BoolVar(&r.kept, "kept", false, "take what earlier runs left in the logs, run only what is missing")
+	f.BoolVar(&r.brief, "brief", false, "run a suite on Apache Kafka only if it has failed on Tidewater; a skipped test then goes unnoticed")
 	f.StringVar(&r.out, "out", filepath.Join(os.TempDir(), "tidewater-compat"), "where logs go")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -87,7 +89,7 @@ func (r *plan) suite(ctx context.Context, s suite, t *table) error {
 	row := row{suite: s.name, results: make([]results, len(r.kinds))}
 	var cmd []string
 	for i, kind := range r.kinds {
-		if kind.nodes < s.nodesMin {
+		if kind.nodes < s.nodesMin || r.brief && kind.name == reference && r.passedOn(s, r.kinds[:i]) {
 			continue
 		}
 		var err error
@@ -109,6 +111,24 @@ func (r *plan) suite(ctx context.Context, s suite, t *table) error {
 	}
 	t.rows = append(t.rows, row)
 	return ctx.Err()
+}
+
+// endedBadly is in the log of a suite whose exit code was not 0.
+const endedBadly = "the suite ended:"
+
+// passedOn reports whether a suite has run to its end without a failed test, on at least one of the
+// brokers and on all that it fits.
+func (r *plan) passedOn(s suite, kinds []contender) (passed bool) {
+	for _, kind := range kinds {
+		if kind.nodes < s.nodesMin {
+			continue
+		}
+		text, err := os.ReadFile(r.log(s, kind))
+		if passed = err == nil && !strings.Contains(string(text), "--- FAIL") && !strings.Contains(string(text), endedBadly); !passed {
+			return false
+		}
+	}
+	return passed
 }
 
 func (r *plan) log(s suite, kind contender) string {
@@ -150,7 +170,7 @@ func (r *plan) one(ctx context.Context, s suite, kind contender, command []strin
 	cmd := exec.CommandContext(limit, command[0], slices.Concat(command[1:], r.tests)...)
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), w.dir, log, log
 	if err := cmd.Run(); err != nil && ctx.Err() == nil {
-		fmt.Fprintln(log, "the suite ended:", err) // its tests say what failed
+		fmt.Fprintln(log, endedBadly, err) // its tests say what failed
 	}
 	return readResults(log.Name())
 }
