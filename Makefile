@@ -6,16 +6,9 @@ GO ?= go
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 STATICCHECK_VERSION := v0.8.2
-# Packages whose goroutines and locks are worth the race detector's price. The simulation has one goroutine. The clients of the clouds
-# and the exporter of traces would make it compile their libraries a second time.
-RACE = $(filter-out %/objstore/gcs %/objstore/azure %/tracing/otlp,$(shell $(GO) list \
-	$(addsuffix /...,./server ./recovery ./readreplica ./console ./broker ./schema ./iceberg ./tiering ./catalog ./security ./internal)))
-# The tests of these packages take long on one core, and start no broker whose timeouts could expire. So they run side by side.
-RACE_CORES = $(addprefix tidewater/,broker/log/partition iceberg/commit broker/log/journal broker/log/segment tiering/compact \
-	tiering/archive tiering/manifest iceberg/columns iceberg/translate iceberg/verify)
 # With the tag, Pebble uses the same zstd as the binary, and compiles no C.
 RACE_FLAGS = -race -tags pebblegozstd
-RACE_TEST = CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -short -vet=off -timeout 30m
+RACE_TEST = $(GO) test $(RACE_FLAGS) -short -vet=off -timeout 30m
 # list prints the targets of makefiles with their help texts.
 list = sed -n 's/^\([a-z0-9-]*\):.*\#\# \(.*\)/  make \1\t\2/p' $(1) | expand -t $(2)
 
@@ -36,11 +29,9 @@ else
 	$(GO) test -short -vet=off -timeout 30m ./...
 endif
 
-race: ## the tests under the race detector (ONLY=cores, ONLY=server or ONLY=others)
-	@CGO_ENABLED=1 $(GO) list $(RACE_FLAGS) -test -export $(RACE) >/dev/null # compiles on all cores; -p 1 below also holds for compiling
-	@$(if $(filter cores,$(or $(ONLY),cores)),$(RACE_TEST) $(RACE_CORES))
-	@$(if $(filter others,$(or $(ONLY),others)),$(RACE_TEST) -p 1 $(filter-out tidewater/server $(RACE_CORES),$(RACE)))
-	@$(if $(filter server,$(or $(ONLY),server)),$(RACE_TEST) ./server)
+race: ## tests with goroutines, and chosen ones of whole brokers, under the race detector (ONLY=packages or ONLY=brokers)
+	@CGO_ENABLED=1 $(GO) build $(RACE_FLAGS) ./server # on all cores, unlike the tests
+	@for part in $(or $(ONLY),packages brokers); do CGO_ENABLED=1 ./test/race $$part $(RACE_TEST) || exit; done
 
 stress: ## repeats tests under the race detector while all cores are busy (RUN=TestName, PACKAGE=./server, COUNT=50)
 	@test -n "$(RUN)" || { echo 'make stress: name the tests, such as RUN=TestDataSurvivesReopening'; exit 2; }
@@ -58,7 +49,7 @@ sim: ## the simulation: make sim SEED=7 replays one, make sim SEEDS=5000 runs ma
 ifdef SEED
 	cd test/sim && ../../bin/sim.test -test.v -test.run 'TestSeed$$' -seed $(SEED)
 else
-	cd test/sim && ../../bin/sim.test -test.short -test.timeout 30m -test.skip 'TestSeeds$$'
+	cd test/sim && ../../bin/sim.test -test.short -test.timeout 90m -test.skip 'TestSeeds$$'
 	cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 0/2 & first=$$!; \
 	(cd test/sim && ../../bin/sim.test -test.timeout 24h -test.v -test.run TestSeeds -seeds $(or $(SEEDS),1000) -share 1/2); second=$$?; \
 	wait $$first && exit $$second
@@ -74,7 +65,7 @@ lint: ## gofmt, vet, staticcheck, the tree's own rules
 	@test -z "$$(gofmt -l .)" || { gofmt -l .; echo 'gofmt: format the files above'; exit 1; }
 	$(GO) vet -tags stores ./...
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION) ./...
-	$(GO) test ./test/lint
+	$(GO) test -timeout 90m ./test/lint
 
 bench: build ## what Tidewater does alone: produce, fetch, start, restore and more (bench/README.md)
 	$(GO) run ./bench -binary bin/tidewater

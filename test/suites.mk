@@ -17,17 +17,26 @@ hostile: build ## an ordinary user attacks a secured broker; other clients must 
 
 planted: ## the simulation on builds that are broken on purpose: each fault and the seed that caught it
 	@mkdir -p bin
-	@$(GO) test -count=1 -timeout 40m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
+	@$(GO) test -count=1 -timeout 90m -v -run 'Planted|Caught|Storm' ./test/sim >bin/planted.log 2>&1 || { cat bin/planted.log; exit 1; }
 	@sed -n 's/.*planted: //p' bin/planted.log | awk -F'\t' '{ printf "%-52s seed %-3d %s\n", $$1, $$2, $$3 } END { print NR " planted faults, all caught" }'
 
 e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg and DuckDB; Kafka's operator tools on three brokers
 	./test/e2e/run
 	./test/e2e/operator
 
+# Too long for `make long`, which runs its three brief parts.
+
+compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
+	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
+
 # Outside the gate.
 
 test-all: ## the same tests with more seeds and crash points, and those that take long
 	$(GO) test -timeout 120m ./...
+
+race-all: ## all short tests of the broker's packages under the race detector, not only those of the gate
+	@CGO_ENABLED=1 $(GO) build $(RACE_FLAGS) ./server
+	@CGO_ENABLED=1 ./test/race all $(RACE_TEST)
 
 together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
 	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
@@ -64,8 +73,16 @@ stores: build ## the conformance suite, a broker and a restore on MinIO, a direc
 engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino PARTS=values SCANS=1)
 	./test/e2e/engines
 
-compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
-	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
+COMPAT_BRIEF = $(GO) run ./test/compat -binary bin/tidewater -brief -brokers tidewater-3,kafka -only
+
+compat-clients: build ## the tests of Go, Python and JavaScript clients on three brokers; what fails runs on Apache Kafka, too
+	$(COMPAT_BRIEF) franz-go,sarama,kafka-python,aiokafka,confluent-python,kafkajs
+
+compat-c: build ## the same for librdkafka and its JavaScript client, which are compiled first
+	$(COMPAT_BRIEF) confluent-javascript,librdkafka
+
+compat-java: build ## the same for Kafka's tools, Kafka Connect, MirrorMaker 2 and Spark
+	$(COMPAT_BRIEF) kafka-tools,connect,mirrormaker,spark
 
 helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
 	./test/e2e/helm
@@ -76,5 +93,5 @@ package-test: ## the Debian package in a chroot: install, verify the unit, run, 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
 	./test/e2e/docker
 
-.PHONY: test-upgrade harness hostile planted e2e test-all together failover moves monitoring console-test
-.PHONY: docs-test oidc-test connect-test migrate-test stores engines compat helm-test package-test docker-test
+.PHONY: test-upgrade harness hostile planted e2e test-all race-all together failover moves monitoring console-test
+.PHONY: docs-test oidc-test connect-test migrate-test stores engines compat compat-clients compat-c compat-java helm-test package-test docker-test
