@@ -127,6 +127,9 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 		if err == nil {
 			limits, err = origin.missingLetters(ctx, dead)
 		}
+		if err == nil {
+			err = origin.acceptedLetters(ctx, from, dead, limits)
+		}
 		// A fault of the dead letters stops their own copy, and must not cost the topic its rows.
 		if err != nil && Passing(ctx, err) {
 			return err

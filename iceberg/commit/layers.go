@@ -48,12 +48,12 @@ type step struct {
 }
 
 // stepsOf yields the changes of main up to the snapshot last, the newest first. It follows the
-// snapshot log, because no parent leads to a snapshot that was rolled back. Where that log does not
-// have a snapshot, it follows the parents.
-func stepsOf(t *table, last *icetable.Snapshot) iter.Seq[step] {
+// snapshot log, because no parent leads to a snapshot that was rolled back. Where that log ends, it
+// follows the parents.
+func stepsOf(t *table, last *icetable.Snapshot, entries []icetable.SnapshotLogEntry) iter.Seq[step] {
 	return func(yield func(step) bool) {
 		// A change of main's retention repeats an entry.
-		log := slices.CompactFunc(slices.Collect(t.meta.SnapshotLogs()), func(a, b icetable.SnapshotLogEntry) bool { return a.SnapshotID == b.SnapshotID })
+		log := slices.CompactFunc(slices.Clone(entries), func(a, b icetable.SnapshotLogEntry) bool { return a.SnapshotID == b.SnapshotID })
 		for n, to := 0, last; to != nil && n < stepsMax; n++ {
 			s, from := step{to: to, atMs: to.TimestampMs}, to.ParentSnapshotID
 			if end := len(log) - 1; end >= 0 && log[end].SnapshotID == to.SnapshotID {
@@ -109,9 +109,10 @@ func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
 	if past.At.IsZero() {
 		return none, nil
 	}
-	err := r.walk(ctx, t.meta.CurrentSnapshot())
-	if err == nil && !r.tooLate && r.handover == nil {
-		err = r.walkFromRemoval(ctx)
+	r.kept, _ = beforeRemoval(t, past.Source, abortBranch, acceptBranch)
+	err := r.walk(ctx, stepsOf(t, t.meta.CurrentSnapshot(), slices.Collect(t.meta.SnapshotLogs())))
+	if err == nil && !r.tooLate {
+		err = r.walkFromKept(ctx)
 	}
 	if err != nil || r.tooLate {
 		return none, err
@@ -137,6 +138,8 @@ func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
 type rewind struct {
 	t    *table
 	past Past
+	// kept is the snapshot before the first removal of rows by a later incarnation, or nil.
+	kept *icetable.Snapshot
 	// changed has the snapshots from before the changes, the newest first. handover is the one among
 	// them from before a later incarnation wrote the table. foreign: it has yet to be found.
 	changed  []*icetable.Snapshot
@@ -147,10 +150,10 @@ type rewind struct {
 	tooLate bool
 }
 
-// walk goes back from a snapshot, until the past time or an expired snapshot.
-func (r *rewind) walk(ctx context.Context, from *icetable.Snapshot) error {
+// walk takes steps until the past time or an expired snapshot.
+func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 	t, past := r.t, r.past
-	for s := range stepsOf(t, from) {
+	for s := range steps {
 		_, ours := property(s.to, SummarySeq)
 		if ours = ours && !s.jump; !ours && (s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace) {
 			r.tooLate = !past.Restored.IsZero() && s.atMs > past.Restored.UnixMilli()
@@ -164,14 +167,15 @@ func (r *rewind) walk(ctx context.Context, from *icetable.Snapshot) error {
 		}
 		// The snapshots before a removal have rows that the log does not have, unless the removal was for
 		// the log of a later incarnation.
-		if s.to.Summary.Operation == icetable.OpOverwrite {
+		toKept := r.kept != nil && s.from != nil && s.from.SnapshotID == r.kept.SnapshotID
+		if s.to.Summary.Operation == icetable.OpOverwrite && !toKept {
 			if writer, err := writerAt(ctx, t, s.to); err != nil || writer <= past.Source {
 				return err
 			}
 		}
 		if r.foreign && s.from == nil {
 			r.foreign = s.to.ParentSnapshotID != nil // otherwise the table was empty before
-		} else if r.foreign {
+		} else if r.foreign || toKept {
 			if err := r.tryHandover(ctx, s.from); err != nil {
 				return err
 			}
@@ -189,16 +193,15 @@ func (r *rewind) tryHandover(ctx context.Context, s *icetable.Snapshot) error {
 	return err
 }
 
-// walkFromRemoval continues before a later incarnation's removal, which walk has not reached.
-func (r *rewind) walkFromRemoval(ctx context.Context) error {
-	s := beforeRemoval(r.t, r.past.Source)
-	if s == nil {
+// walkFromKept continues at kept, if expired snapshots have ended the walk before it.
+func (r *rewind) walkFromKept(ctx context.Context) error {
+	if r.kept == nil || r.handover != nil && r.handover.SequenceNumber <= r.kept.SequenceNumber {
 		return nil
 	}
-	if err := r.tryHandover(ctx, s); err != nil || r.handover == nil {
+	if err := r.tryHandover(ctx, r.kept); err != nil || r.handover != r.kept {
 		return err
 	}
-	return r.walk(ctx, s)
+	return r.walk(ctx, stepsOf(r.t, r.kept, nil)) // expiry has removed this part of the snapshot log
 }
 
 // reaches reports whether the snapshot log says which snapshot main had at a time.
@@ -333,7 +336,7 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 			then, known, err := offsetsAt(ctx, t, s.SnapshotID)
 			if err == nil && known && then.Owner().Incarnation <= source {
 				forks, err = o.Forks(ctx, then.Owner().Incarnation)
-				// It reaches further than the table does now, if the later incarnation has lost records.
+				// The snapshot reaches further than the table, if the later incarnation has lost records.
 				maps.Copy(marks, then.Marks)
 			}
 			if err != nil {

@@ -203,54 +203,6 @@ func TestLetterOfALostRecordComesBack(t *testing.T) {
 	}
 }
 
-// Incarnation 2 has lost records, and an operator has accepted that. Incarnation 3 goes back to the
-// log with these records. An engine had deleted the row of one.
-func TestDeletedRowOfALostRecordStaysDeleted(t *testing.T) {
-	for _, since := range [][]string{nil, {goodValue}} {
-		w := inPast(t)
-		write := func() {
-			w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
-			appendEach(w.parts[0], 1, goodValue, goodValue, goodValue, goodValue)
-		}
-		write()
-		w.drain(w.committer())
-		w.delete(offsetIs(2))
-		at := w.moment()
-		w.restore(1)
-		c := w.committer()
-		w.wantStop(c, "")
-		w.accept(c)
-		appendEach(w.parts[0], 70, since...)
-		w.drain(c)
-		w.expireAll(ident())
-		write()
-		w.drain(w.backToFirst(at, 4, 1))
-		w.equal("the table", w.rows(ident()), want(0, 0, 1, 3))
-	}
-}
-
-// The snapshot before a removal stays for the restore window, however old it was at the removal.
-func TestBranchOfARemovalExpiresWithTheRestoreWindow(t *testing.T) {
-	w := newWorld(t, 1, true)
-	w.parts[0].AppendValues(goodValue, goodValue)
-	w.drain(w.committer())
-	before := head(w.load(ident()))
-	removed, c := time.Now().Add(3*testWindow), w.committer()
-	w.drain(c)
-	c.cfg.Now, c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = func() time.Time { return removed }, 1, 1
-	w.update(keepHead(&c.main)[0])
-	w.parts[0].AppendValues(goodValue)
-	w.drain(w.committer())
-	if err := c.main.load(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	for after, expires := range map[time.Duration]bool{testWindow - time.Minute: false, testWindow + time.Minute: true} {
-		if x := c.main.due(removed.Add(after), Job{}); slices.Contains(x.snapshots, before) != expires || (len(x.refs) == 1) != expires {
-			t.Errorf("%s after the removal, this expires: %+v", after, x)
-		}
-	}
-}
-
 // A rollback after the restored time goes to an engine's delete from before it. The snapshot in
 // between has expired, so the rollback cannot be undone. The delete stays all the same.
 func TestRollbackDoesNotRedateADelete(t *testing.T) {

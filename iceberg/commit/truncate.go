@@ -103,7 +103,11 @@ func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, ad
 	if err != nil {
 		return nil, err
 	}
-	return append(keepHead(t),
+	var updates []icetable.Update
+	if len(w.aborted) > 0 {
+		updates = keepHead(t, abortBranch)
+	}
+	return append(updates,
 		icetable.NewAddSnapshotUpdate(s),
 		moveMain(t.meta, s.SnapshotID),
 		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()}),
