@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/broker/access"
 	"tidewater/console/connect"
 	"tidewater/console/oidc"
@@ -48,9 +50,38 @@ type OIDCSettings struct {
 	GroupsClaim string
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings {
-	return Settings{ConsoleOIDC: OIDCSettings{Scopes: []string{"email", "profile"}, Claim: "email", GroupsClaim: "groups"}}
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() {
+	*s = Settings{ConsoleOIDC: OIDCSettings{Scopes: []string{"email", "profile"}, Claim: "email", GroupsClaim: "groups"}}
+}
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	o, w := &s.ConsoleOIDC, &s.ConsoleWatch
+	f.BoolVar(&s.ConsoleAllowRemote, "console-allow-remote", s.ConsoleAllowRemote,
+		"serve the console without a login although admin-addr is not a loopback address; for containers whose port is published on 127.0.0.1 only")
+	f.StringVar(&s.ConsoleURL, "console-url", s.ConsoleURL, "URL at which browsers reach the console, https://HOST:PORT, "+
+		"with a path if a reverse proxy serves it below one; the OpenID provider sends them back to /login/oidc/callback below it")
+	f.StringVar(&o.Issuer, "console-oidc-issuer", o.Issuer,
+		"URL or discovery URL of the OpenID provider at which people log in to the console, https://...; empty disables this login")
+	f.StringVar(&o.ClientID, "console-oidc-client-id", o.ClientID, "client ID of the console at the OpenID provider")
+	f.StringVar(&o.ClientSecret, "console-oidc-client-secret", o.ClientSecret,
+		"client secret of the console; set it in the environment, since other users of the machine can read a command line")
+	f.StringVar(&o.ClientSecretFile, "console-oidc-client-secret-file", o.ClientSecretFile, "file with the client secret of the console; reread at each login")
+	f.StringSliceVar(&o.Scopes, "console-oidc-scopes", o.Scopes, "scopes that the console requests in addition to openid; a list")
+	f.StringVar(&o.Claim, "console-oidc-claim", o.Claim,
+		"ID token claim that contains the user name; people must not be able to choose its value; email requires email_verified")
+	f.StringVar(&o.GroupsClaim, "console-oidc-groups-claim", o.GroupsClaim,
+		"ID token claim that lists the user's groups, which can be members of roles; empty ignores groups")
+	f.StringSliceVar(&s.ConnectClusters, "connect-clusters", s.ConnectClusters,
+		"Kafka Connect clusters that the console manages, NAME=URL of a worker's REST API; repeat a name for more workers; a list")
+	f.StringVar(&s.ConnectKeysFile, "connect-keys-file", s.ConnectKeysFile,
+		"YAML file with the logins and certificates for connect-clusters; reread at each request")
+	f.StringSliceVar(&w.Replicas, "console-replicas", w.Replicas, "read replicas that the console shows, NAME=URL of a broker's admin address; a list")
+	f.StringVar(&w.DrillMetrics, "console-drill-metrics", w.DrillMetrics,
+		"path or URL of the --metrics-file of a restore drill, whose result the console shows")
+	f.StringVar(&w.CA, "console-watch-ca", w.CA,
+		"PEM file with the certificate authorities for https in console-replicas and console-drill-metrics; empty uses those of the system")
 }
 
 // Validate returns all faults of the settings, and of the files that they name.

@@ -2,9 +2,12 @@ package server
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"tidewater/broker/access"
 	"tidewater/broker/admin"
@@ -26,7 +29,7 @@ import (
 	"tidewater/readreplica/mirror"
 )
 
-// The settings of the features. Each package has their defaults and their checks.
+// The settings of the features, under names that Config can embed.
 type (
 	RPCSettings      = membership.Settings
 	ClientSettings   = access.Settings
@@ -42,8 +45,7 @@ type (
 )
 
 // Config has the settings of a broker: those that several features share, and those of each
-// feature. Each setting is a key of tidewater.yaml, a flag and an environment variable, which
-// cmd/tidewater binds.
+// feature. A field that is a setting.Feature brings its own defaults, flags and checks.
 type Config struct {
 	// DataDir has the journal, segments, controller state and chunk cache. MoreDataDirs are additional
 	// directories, each on a disk of its own, with its own journal and a part of the partitions. A
@@ -105,21 +107,44 @@ type Config struct {
 	leaderlessFor time.Duration
 }
 
+// features returns the fields of c that are the settings of a feature.
+func (c *Config) features() (all []setting.Feature) {
+	for field, value := range reflect.ValueOf(c).Elem().Fields() {
+		if field.IsExported() {
+			if feature, ok := value.Addr().Interface().(setting.Feature); ok {
+				all = append(all, feature)
+			}
+		}
+	}
+	return all
+}
+
 // Default returns the default settings.
 func Default() Config {
-	return Config{
-		DataDir:           "data",
-		NodeID:            1,
-		Memory:            512 << 20,
-		GroupInitialDelay: 3 * time.Second, // as in Kafka
-		ClientSettings:    access.DefaultSettings(),
-		AuditSettings:     auditlog.DefaultSettings(),
-		AdminSettings:     admin.DefaultSettings(),
-		ConsoleSettings:   console.DefaultSettings(),
-		BucketSettings:    bucket.DefaultSettings(),
-		CatalogSettings:   tables.DefaultSettings(),
-		TopicSettings:     topics.DefaultSettings(),
-		DiskSettings:      replicas.DefaultSettings(),
+	c := Config{DataDir: "data", NodeID: 1, Memory: 512 << 20, GroupInitialDelay: 3 * time.Second} // the delay is Kafka's
+	for _, feature := range c.features() {
+		feature.SetDefaults()
+	}
+	return c
+}
+
+// Flags declares a flag for each setting, with its present value as the default. The same names are
+// the keys of tidewater.yaml, and with TIDEWATER_ in front those of the environment.
+func (c *Config) Flags(f *pflag.FlagSet) {
+	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "directory for the journal, segments and cache")
+	f.StringSliceVar(&c.MoreDataDirs, "more-data-dirs", c.MoreDataDirs,
+		"additional data directories, each on its own disk; partitions are spread over all directories; a list")
+	f.Int32Var(&c.NodeID, "node-id", c.NodeID, "ID of this broker, unique in the cluster")
+	f.StringVar(&c.Rack, "rack", c.Rack, "rack or zone of this broker: replicas are spread over racks, and consumers read from their own rack")
+	f.DurationVar(&c.GroupInitialDelay, "group-initial-delay", c.GroupInitialDelay,
+		"how long a new consumer group waits for more members before the first rebalance")
+	f.StringToStringVar(&c.KafkaProperties, "kafka-properties", c.KafkaProperties,
+		"Kafka broker properties for groups, offsets and topic defaults, by their Kafka names, such as group.max.size=200,log.retention.hours=24")
+	f.Var((*setting.Bytes)(&c.Memory), "memory", "memory budget for requests, recent records and table writing, such as 512MiB")
+	f.StringSliceVar(&c.HTTPHosts, "http-hosts", c.HTTPHosts, "additional host names by which HTTP clients reach this broker on loopback addresses, "+
+		"and its console on any address, such as the name that a proxy forwards; a list")
+	for _, feature := range c.features() {
+		feature.Flags(f)
 	}
 }
 
@@ -138,10 +163,7 @@ func (c *Config) Validate() error {
 	}
 	f.When(slices.ContainsFunc(c.HTTPHosts, func(host string) bool { return host == "" || strings.ContainsAny(host, ":/*") }),
 		"http-hosts: %q: want host names without scheme and port", c.HTTPHosts)
-	for _, feature := range []interface{ Validate() error }{
-		&c.RPCSettings, &c.ClientSettings, &c.AuditSettings, &c.AdminSettings, &c.ConsoleSettings, &c.BucketSettings,
-		&c.CatalogSettings, &c.RegistrySettings, &c.MirrorSettings, &c.TopicSettings, &c.DiskSettings,
-	} {
+	for _, feature := range c.features() {
 		f.Add(feature.Validate())
 	}
 	c.validateTogether(&f)

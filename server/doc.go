@@ -2,8 +2,8 @@
 // loops, and closes them. The logic of a feature is in the feature's package.
 //
 // A feature is a Part, with its loops, calls, metrics and problems. To add one, write a function
-// that returns its Part, and name that function in a list of roles.go. Its package declares its
-// settings, Config embeds them, and cmd/tidewater/config.go gives them flags. Read these first:
+// that returns its Part, and name that function in a list of roles.go. If it has settings, its
+// package declares them with their flags, and Config gets a field for them. Read these first:
 //
 //	part.go      what a part is
 //	roles.go     the parts of a writable broker, of a read replica, and of a rehearsal

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/internal/setting"
 	"tidewater/security/auth"
 	"tidewater/security/keyring"
@@ -58,9 +60,9 @@ type Settings struct {
 	MetadataKeyFile string
 }
 
-// DefaultSettings returns the defaults. Those of delegation tokens are Kafka's.
-func DefaultSettings() Settings {
-	return Settings{
+// SetDefaults implements setting.Feature. The defaults of delegation tokens are Kafka's.
+func (s *Settings) SetDefaults() {
+	*s = Settings{
 		KafkaAddr:                  "127.0.0.1:9092",
 		KafkaSecurity:              string(Plaintext),
 		SASLMechanisms:             []string{string(auth.ScramSHA256), string(auth.ScramSHA512)},
@@ -72,6 +74,42 @@ func DefaultSettings() Settings {
 
 // mechanisms are those that a broker can serve.
 var mechanisms = []auth.Mechanism{auth.ScramSHA256, auth.ScramSHA512, auth.Plain, auth.OAuthBearer}
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.KafkaAddr, "kafka-addr", s.KafkaAddr, "listen address for Kafka clients, host:port")
+	f.StringVar(&s.KafkaAdvertised, "kafka-advertised", s.KafkaAdvertised, "host:port that clients connect to; kafka-addr if empty")
+	f.StringVar(&s.KafkaSecurity, "kafka-security", s.KafkaSecurity, "security protocol of kafka-addr: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+	f.StringSliceVar(&s.KafkaListeners, "kafka-listeners", s.KafkaListeners,
+		"additional listeners for Kafka clients, NAME=PROTOCOL://HOST:PORT; add ?advertised=HOST:PORT if clients connect to another address; a list")
+	f.StringVar(&s.KafkaCert, "kafka-cert", s.KafkaCert, "PEM file: TLS certificate for Kafka clients; reloaded when it changes")
+	f.StringVar(&s.KafkaKey, "kafka-key", s.KafkaKey, "PEM file: private key of kafka-cert")
+	f.StringVar(&s.KafkaCA, "kafka-ca", s.KafkaCA,
+		"PEM file: CA certificates that sign client certificates; if set, SSL listeners require a client certificate")
+	f.StringVar(&s.KafkaPrincipalRules, "kafka-principal-rules", s.KafkaPrincipalRules,
+		"rules that map a client certificate's name to a principal, as in Kafka's ssl.principal.mapping.rules; empty uses the whole name")
+	f.DurationVar(&s.DelegationTokenMaxLifetime, "delegation-token-max-lifetime",
+		s.DelegationTokenMaxLifetime, "maximum lifetime of a delegation token, including renewals; 0 disables delegation tokens")
+	f.DurationVar(&s.DelegationTokenExpiryTime, "delegation-token-expiry-time", s.DelegationTokenExpiryTime,
+		"maximum time until a delegation token expires if it is not renewed")
+	f.BoolVar(&s.Authorization, "authorization", s.Authorization, "check ACLs: clients may do only what ACLs allow")
+	f.StringSliceVar(&s.SuperUsers, "super-users", s.SuperUsers, "principals that may do everything without ACLs, such as User:admin; a list")
+	f.BoolVar(&s.AllowWithoutACL, "allow-without-acl", s.AllowWithoutACL, "with authorization: allow access to resources without ACLs")
+	f.StringVar(&s.MetadataKeyFile, "metadata-key-file", s.MetadataKeyFile,
+		"file with the keys that encrypt users' passwords in the bucket, the same on all brokers, restores and read replicas; "+
+			"the first line encrypts, all lines decrypt; reread when it changes; without it the bucket has no passwords")
+	f.StringSliceVar(&s.SASLMechanisms, "sasl-mechanisms", s.SASLMechanisms,
+		"enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER; a list")
+	f.StringVar(&s.SASLUsersFile, "sasl-users-file", s.SASLUsersFile,
+		"file with additional users of this broker, such as the first administrator, one NAME:PASSWORD per line; reread at each login")
+	f.StringVar(&s.SASLIssuer, "sasl-issuer", s.SASLIssuer, "URL of the OpenID provider that issues OAUTHBEARER tokens, https://...")
+	f.StringVar(&s.SASLAudience, "sasl-audience", s.SASLAudience, "expected token audience; empty disables the check")
+	f.StringVar(&s.SASLClaim, "sasl-claim", s.SASLClaim, "token claim that contains the user name")
+	f.StringVar(&s.SASLGroupsClaim, "sasl-groups-claim", s.SASLGroupsClaim,
+		"token claim that lists the user's groups, which can be members of roles, such as groups or realm_access.roles; empty ignores groups")
+	f.DurationVar(&s.SASLSession, "sasl-session", s.SASLSession,
+		"how long a login is valid before the client must authenticate again; 0 means until the connection closes")
+}
 
 // Validate returns all faults of the settings, and of the files with users and keys.
 func (s *Settings) Validate() error {

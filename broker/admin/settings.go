@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"log/slog"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/internal/setting"
 	"tidewater/security/certfile"
 )
@@ -21,8 +23,18 @@ type Settings struct {
 	AdminKey       string
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings { return Settings{AdminAddr: "127.0.0.1:9644"} }
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() { *s = Settings{AdminAddr: "127.0.0.1:9644"} }
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.AdminAddr, "admin-addr", s.AdminAddr,
+		"listen address for the console, health, metrics and cluster administration, host:port; empty disables it")
+	f.StringVar(&s.AdminTokenFile, "admin-token-file", s.AdminTokenFile,
+		"file with the bearer token that admin-addr requires, except for health and metrics; reread at each request")
+	f.StringVar(&s.AdminCert, "admin-cert", s.AdminCert, "PEM file: TLS certificate of admin-addr")
+	f.StringVar(&s.AdminKey, "admin-key", s.AdminKey, "PEM file: private key of admin-cert")
+}
 
 // Validate returns all faults of the settings, and of the token's file.
 func (s *Settings) Validate() error {

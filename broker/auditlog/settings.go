@@ -3,6 +3,8 @@ package auditlog
 import (
 	"slices"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/internal/setting"
 )
 
@@ -23,9 +25,17 @@ type Settings struct {
 	AuditLogBytesPerDay int64
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings {
-	return Settings{AuditLog: Auto, AuditLogBytesPerDay: BytesPerDayDefault}
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() {
+	*s = Settings{AuditLog: Auto, AuditLogBytesPerDay: BytesPerDayDefault}
+}
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.AuditLog, "audit-log", s.AuditLog,
+		"record who changes what in the topic __audit_log: on, off, or auto for on if Kafka clients log in or need ACLs")
+	f.Var((*setting.Bytes)(&s.AuditLogBytesPerDay), "audit-log-bytes-per-day",
+		"bytes of audit events that one principal may cause on this broker in a day, a quarter of them at once; further changes are slowed down")
 }
 
 // Validate returns all faults of the settings.

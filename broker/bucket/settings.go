@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/storemeter"
 	"tidewater/internal/setting"
 	"tidewater/tiering/check"
@@ -37,9 +40,9 @@ type Settings struct {
 	RestoreWindow time.Duration
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings {
-	return Settings{
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() {
+	*s = Settings{
 		BucketKeysFile: "bucket-keys.yaml",
 		// At the prices of S3, that is between half a cent and five cents for each hour of checking.
 		BucketCheckRequestsPerHour: 10_000,
@@ -52,6 +55,24 @@ func DefaultSettings() Settings {
 // checkRateMin is the lowest rate of the background check, in requests per hour. With longer
 // pauses, a busy partition deletes its manifests between the list and the read.
 const checkRateMin = 1000
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.Bucket, "bucket", s.Bucket, "object store, "+objstore.Forms+"; empty stores everything on local disks only")
+	f.StringVar(&s.BucketAccessKey, "bucket-access-key", s.BucketAccessKey, "access key of the bucket; on Azure, the name of the storage account")
+	f.StringVar(&s.BucketSecretKey, "bucket-secret-key", s.BucketSecretKey, "secret key of the bucket; on Azure, an account key or a SAS token")
+	f.StringVar(&s.BucketKeysFile, "bucket-keys-file", s.BucketKeysFile,
+		"YAML file that lists the buckets to which 'tidewater bucket move' may lead, with their keys; read when a move names one, and need not exist before")
+	f.StringVar(&s.BucketPricesFile, "bucket-prices-file", s.BucketPricesFile,
+		"YAML file with the store's prices, as for 'tidewater bucket inventory --prices'; adds cost estimates to the metrics; read at the start")
+	f.IntVar(&s.BucketCheckRequestsPerHour, "bucket-check-requests-per-hour", s.BucketCheckRequestsPerHour,
+		"maximum request rate of the background check for missing and damaged objects, which one broker runs; 0 disables the check")
+	f.Var((*setting.Bytes)(&s.CacheBytes), "cache-bytes", "maximum size of the disk cache for data read from the bucket")
+	f.DurationVar(&s.TailEvery, "tail-every", s.TailEvery, "interval between uploads of the newest records to the bucket; a restore can lose this much")
+	f.DurationVar(&s.RestoreWindow, "restore-window", s.RestoreWindow,
+		"how far back 'restore --at' can go; segments that retention removes stay in the bucket this long; 0 uses delete-grace")
+	f.DurationVar(&s.DeleteGrace, "delete-grace", s.DeleteGrace, "how long unreferenced objects stay in the bucket before they are deleted")
+}
 
 // Validate returns all faults of the settings, and of the price file.
 func (s *Settings) Validate() error {

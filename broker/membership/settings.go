@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/broker/peer"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/setting"
@@ -65,6 +67,24 @@ func (s *Settings) SeedAddrs() []string {
 
 // LacksRPCTLS reports whether no file for TLS between brokers is set.
 func (s *Settings) LacksRPCTLS() bool { return s.RPCCert+s.RPCKey+s.RPCCA == "" }
+
+// SetDefaults implements setting.Feature. The defaults are the zero values.
+func (s *Settings) SetDefaults() { *s = Settings{} }
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.RPCAddr, "rpc-addr", s.RPCAddr,
+		"listen address for other brokers, host or host:port (default port 33145); empty runs a single-broker cluster")
+	f.StringVar(&s.RPCAdvertised, "rpc-advertised", s.RPCAdvertised, "host:port that other brokers connect to; rpc-addr if empty")
+	f.StringSliceVar(&s.Seeds, "seeds", s.Seeds, "rpc addresses of the brokers that form a new cluster, including this one; a list, the same on every broker")
+	f.StringVar(&s.RPCCert, "rpc-cert", s.RPCCert, "PEM file: certificate for connections between brokers; reloaded when it changes")
+	f.StringVar(&s.RPCKey, "rpc-key", s.RPCKey, "PEM file: private key of rpc-cert")
+	f.StringVar(&s.RPCCA, "rpc-ca", s.RPCCA, "PEM file: CA certificates that sign the brokers' certificates")
+	f.StringSliceVar(&s.RPCNames, "rpc-names", s.RPCNames,
+		"names in the brokers' certificates, such as broker-*.example; others are refused; empty: the hosts of seeds and of all brokers' addresses; a list")
+	f.BoolVar(&s.RPCAllowPlaintext, "rpc-allow-plaintext", s.RPCAllowPlaintext,
+		"also connect to other brokers without TLS, only while you change a running cluster to TLS")
+}
 
 // Validate returns all faults of the settings.
 func (s *Settings) Validate() error {

@@ -1,6 +1,10 @@
 package registry
 
-import "tidewater/internal/setting"
+import (
+	"github.com/spf13/pflag"
+
+	"tidewater/internal/setting"
+)
 
 // Settings say where the schema registry listens.
 type Settings struct {
@@ -8,6 +12,16 @@ type Settings struct {
 	// RegistryIfFree, the broker starts without the registry if the address is in use.
 	RegistryAddr   string
 	RegistryIfFree bool
+}
+
+// SetDefaults implements setting.Feature. The defaults are the zero values.
+func (s *Settings) SetDefaults() { *s = Settings{} }
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.RegistryAddr, "registry-addr", s.RegistryAddr,
+		"listen address of the schema registry, host:port (usually port 8081), with the security of kafka-addr; empty disables it")
+	f.BoolVar(&s.RegistryIfFree, "registry-if-free", s.RegistryIfFree, "start without the schema registry if registry-addr is in use")
 }
 
 // Validate returns all faults of the settings.

@@ -1,6 +1,10 @@
 package replicas
 
-import "tidewater/internal/setting"
+import (
+	"github.com/spf13/pflag"
+
+	"tidewater/internal/setting"
+)
 
 // Settings limit the background work on a broker's replicas.
 type Settings struct {
@@ -11,14 +15,21 @@ type Settings struct {
 	CompactionBytesPerSecond int64
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings {
-	return Settings{
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() {
+	*s = Settings{
 		// 20 MB/s are 1.7 TB a day, and two percent of a slow SSD's rate.
 		ScrubBytesPerSecond: 20 << 20,
 		// A core could do several times as much, but clients come first.
 		CompactionBytesPerSecond: 32 << 20,
 	}
+}
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.Var((*setting.Bytes)(&s.ScrubBytesPerSecond), "scrub-bytes-per-second",
+		"maximum read rate of the daily check that finds and repairs corrupt segments; 0 disables the check")
+	f.Var((*setting.Bytes)(&s.CompactionBytesPerSecond), "compaction-bytes-per-second", "maximum read and write rate of log compaction; 0 disables compaction")
 }
 
 // Validate returns all faults of the settings.

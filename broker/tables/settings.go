@@ -1,6 +1,10 @@
 package tables
 
-import "tidewater/internal/setting"
+import (
+	"github.com/spf13/pflag"
+
+	"tidewater/internal/setting"
+)
 
 // Settings say where the Iceberg catalog listens, and what it tells query engines about the bucket.
 type Settings struct {
@@ -18,8 +22,21 @@ type Settings struct {
 	CatalogS3Endpoint string
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings { return Settings{CatalogAddr: "127.0.0.1:8181"} }
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() { *s = Settings{CatalogAddr: "127.0.0.1:8181"} }
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.StringVar(&s.CatalogAddr, "catalog-addr", s.CatalogAddr,
+		"listen address of the Iceberg REST catalog, host:port, with the security of kafka-addr; empty disables it")
+	f.StringVar(&s.CatalogAccessKey, "catalog-access-key", s.CatalogAccessKey,
+		"access key that the catalog passes to query engines; not on a cluster with logins or ACLs, see catalog-share-bucket-key")
+	f.StringVar(&s.CatalogSecretKey, "catalog-secret-key", s.CatalogSecretKey, "secret key that the catalog passes to query engines")
+	f.BoolVar(&s.CatalogShareBucketKey, "catalog-share-bucket-key", s.CatalogShareBucketKey,
+		"pass catalog-access-key to engines even if the cluster has logins or ACLs; every user who logs in can then read all tables")
+	f.StringVar(&s.CatalogS3Endpoint, "catalog-s3-endpoint", s.CatalogS3Endpoint,
+		"endpoint of the store that the catalog passes to query engines, http://HOST:PORT; empty uses the endpoint in bucket")
+}
 
 // Validate returns all faults of the settings.
 func (s *Settings) Validate() error {

@@ -3,6 +3,8 @@ package topics
 import (
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"tidewater/internal/setting"
 )
 
@@ -19,8 +21,18 @@ type Settings struct {
 	BalanceAfter time.Duration
 }
 
-// DefaultSettings returns the defaults.
-func DefaultSettings() Settings { return Settings{DefaultPartitions: 1, BalanceAfter: time.Minute} }
+// SetDefaults implements setting.Feature.
+func (s *Settings) SetDefaults() { *s = Settings{DefaultPartitions: 1, BalanceAfter: time.Minute} }
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.BoolVar(&s.AutoCreateTopics, "auto-create-topics", s.AutoCreateTopics, "create a topic when a client first uses it")
+	f.Int32Var(&s.DefaultPartitions, "default-partitions", s.DefaultPartitions, "number of partitions if a new topic does not specify it")
+	f.Int16Var(&s.DefaultReplicationFactor, "default-replication-factor", s.DefaultReplicationFactor,
+		"replication factor if a new topic does not specify it; 0 means 3, or the number of seeds if that is smaller")
+	f.DurationVar(&s.BalanceAfter, "balance-after", s.BalanceAfter, "how long the load must be uneven before partitions move to even it out")
+	_ = f.MarkHidden("balance-after") // only tests are in such a hurry
+}
 
 // Validate returns all faults of the settings.
 func (s *Settings) Validate() error {

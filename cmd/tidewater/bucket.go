@@ -25,7 +25,7 @@ func bucketCommand() *cobra.Command {
 func onBucket(c *cobra.Command, do func(server.Config, check.Config) error) {
 	cfg := server.Default()
 	all := pflag.NewFlagSet("broker", pflag.ContinueOnError)
-	brokerFlags(all, &cfg)
+	cfg.Flags(all)
 	all.VisitAll(func(f *pflag.Flag) {
 		f.Hidden = !slices.Contains([]string{"bucket", "bucket-access-key", "bucket-secret-key", "replica-of"}, f.Name)
 	})

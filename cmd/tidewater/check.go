@@ -35,7 +35,7 @@ The exit code is 3 if a check fails. Warnings do not change it.`,
 			return printPreflight(c, found)
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	c.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "data-dir" && f.Name != "bucket" })
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	return c

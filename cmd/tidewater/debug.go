@@ -74,7 +74,7 @@ func saveBundle(c *cobra.Command, collector *bundle.Collector, path string) erro
 func bundleSource(cfg server.Config) *bundle.Source {
 	s := &bundle.Source{Log: &bundle.Log{}, Settings: map[string]string{}, Environment: os.Environ()}
 	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
-	brokerFlags(flags, &cfg)
+	cfg.Flags(flags)
 	flags.VisitAll(func(f *pflag.Flag) { s.Settings[f.Name] = f.Value.String() })
 	return s
 }

@@ -64,7 +64,7 @@ do not see the topics of a 'tidewater dev' without --nodes, which keeps its data
 			return runDev(c, cfg, s3Addr, nodes)
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	c.Flags().IntVar(&nodes, "nodes", nodes, "number of broker processes: 1, 3 or 5; ports count up from the first broker's")
 	c.Flags().StringVar(&s3Addr, "s3-addr", "127.0.0.1:9000", "listen address of the development object store, host:port; unused with --bucket")
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
@@ -221,7 +221,7 @@ func brokerCommand() *cobra.Command {
 			})
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	return c
 }

@@ -171,7 +171,7 @@ func (d *devNodes) run(ctx context.Context, started func()) error {
 func (d *devNodes) write(cfg *server.Config) (string, error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	written := *cfg // declaring the flags writes defaults into it
-	brokerFlags(flags, &written)
+	written.Flags(flags)
 	keys := map[string]any{}
 	flags.VisitAll(func(f *pflag.Flag) {
 		switch list, ok := f.Value.(pflag.SliceValue); {

@@ -37,7 +37,7 @@ func TestNodesAreToldEverything(t *testing.T) {
 			t.Fatal(err)
 		}
 		c, got := &cobra.Command{}, server.Config{}
-		brokerFlags(c.Flags(), &got)
+		got.Flags(c.Flags())
 		if err := fillConfig(c, path); err != nil {
 			t.Fatalf("with properties %v: %v", properties, err)
 		}

@@ -67,7 +67,7 @@ the topics with 'tidewater partition replicas'.`,
 			return nil
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	f := c.Flags()
 	f.StringVar(&file, "config", "", "configuration file of the broker; "+configFile+" if there is one")
 	f.Int32SliceVar(&lost, "lost", nil, "IDs of the brokers that are lost for good, with their disks")

@@ -49,7 +49,7 @@ cluster from then on; the settings for writing take effect then.`,
 			})
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	hideFlags(c, "replica")
 	c.AddCommand(promoteCommand(), cancelPromoteCommand(), failbackCommand(), replayCommand())

@@ -44,7 +44,7 @@ cluster on these directories: it only joins a running one through its seeds.`,
 			return printFailback(c, report)
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	c.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true }) // the broker's file may have all of them
 	for _, name := range []string{"data-dir", "more-data-dirs", "node-id", "bucket", "bucket-access-key", "bucket-secret-key"} {
 		c.Flags().Lookup(name).Hidden = false

@@ -95,7 +95,7 @@ func restoreCommand() *cobra.Command {
 			return nil
 		},
 	}
-	brokerFlags(c.Flags(), &cfg)
+	cfg.Flags(c.Flags())
 	c.Flags().StringVar(&file, "config", "", "configuration file; "+configFile+" if there is one")
 	addRestoreFlags(c, &opts)
 	drill, readScope = addDrillFlags(c), addScopeFlags(c, &opts.Scope)

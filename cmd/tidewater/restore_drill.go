@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/setting"
 	"tidewater/recovery/drill"
 	"tidewater/recovery/offline"
 	"tidewater/server"
@@ -54,9 +55,9 @@ func addDrillFlags(c *cobra.Command) *drillFlags {
 	f.StringVar(&d.metricsFile, "metrics-file", "", "with --drill: file that each drill replaces with its results, in Prometheus's text format")
 	f.StringVar(&d.options.Dir, "drill-dir", "", "with --drill: where to create the throw-away directory; empty uses the system's temporary directory")
 	f.IntVar(&limits.CPUs, "drill-cpus", limits.CPUs, "with --drill: how many CPUs the drill may use; 0 is no limit")
-	f.Var((*byteCount)(&limits.MemoryBytes), "drill-memory-max", "with --drill: the drill fails if it needs more memory; 0 is no limit")
-	f.Var((*byteCount)(&limits.DiskBytes), "drill-disk-max", "with --drill: the drill fails if it needs more disk space; 0 is no limit")
-	f.Var((*byteCount)(&limits.ReadBytes), "drill-read-max", "with --drill: the drill fails if it must read more from the bucket; 0 is no limit")
+	f.Var((*setting.Bytes)(&limits.MemoryBytes), "drill-memory-max", "with --drill: the drill fails if it needs more memory; 0 is no limit")
+	f.Var((*setting.Bytes)(&limits.DiskBytes), "drill-disk-max", "with --drill: the drill fails if it needs more disk space; 0 is no limit")
+	f.Var((*setting.Bytes)(&limits.ReadBytes), "drill-read-max", "with --drill: the drill fails if it must read more from the bucket; 0 is no limit")
 	c.Flags().AddFlagSet(f)
 	return d
 }

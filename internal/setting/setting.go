@@ -1,5 +1,5 @@
-// Package setting has what the checks of a broker's settings share. Each feature declares its
-// settings in a type Settings of its own package, and server.Config embeds them all.
+// Package setting has what the settings of a broker's features share. Each feature declares its
+// settings in a type Settings of its own package, which is a field of server.Config.
 package setting
 
 import (
@@ -8,7 +8,19 @@ import (
 	"net"
 	"net/url"
 	"slices"
+
+	"github.com/spf13/pflag"
 )
+
+// Feature is the settings of one feature.
+type Feature interface {
+	// SetDefaults gives each setting its default.
+	SetDefaults()
+	// Flags declares a flag for each setting, with its present value as the default.
+	Flags(*pflag.FlagSet)
+	// Validate returns all faults at once, each with its key.
+	Validate() error
+}
 
 // Faults collects what is wrong with settings, so that an operator sees all of it at once. Each
 // fault begins with the keys that it is about.

@@ -1,6 +1,8 @@
 package mirror
 
 import (
+	"github.com/spf13/pflag"
+
 	"tidewater/broker/cluster"
 	"tidewater/internal/setting"
 )
@@ -13,6 +15,17 @@ type Settings struct {
 	ReplicaOf string
 	// ReplicaTopics are the topics that a read replica follows, as names or patterns; empty is all.
 	ReplicaTopics []string
+}
+
+// SetDefaults implements setting.Feature. The defaults are the zero values.
+func (s *Settings) SetDefaults() { *s = Settings{} }
+
+// Flags implements setting.Feature.
+func (s *Settings) Flags(f *pflag.FlagSet) {
+	f.BoolVar(&s.Replica, "replica", s.Replica, "run as a read replica: serve a cluster from its bucket, read-only")
+	f.StringVar(&s.ReplicaOf, "replica-of", s.ReplicaOf, "ID of the cluster that a read replica serves; optional if the bucket holds only one")
+	f.StringSliceVar(&s.ReplicaTopics, "replica-topics", s.ReplicaTopics,
+		"topics that a read replica follows, as names or patterns such as orders-*, the same on all its brokers; empty follows all; a list")
 }
 
 // Validate returns all faults of the settings.

@@ -1,4 +1,4 @@
-package main
+package setting
 
 import (
 	"fmt"
@@ -6,12 +6,13 @@ import (
 	"strings"
 )
 
-// byteCount is a flag that takes a number of bytes, also as 512MiB.
-type byteCount int64
+// Bytes is a flag that takes a number of bytes, also as 512MiB.
+type Bytes int64
 
 var byteUnits = []string{"KiB", "MiB", "GiB", "TiB"} // each 1024 of the one before
 
-func (b *byteCount) Set(text string) error {
+// Set implements pflag.Value.
+func (b *Bytes) Set(text string) error {
 	number, shift := text, 0
 	for i, unit := range byteUnits {
 		if n, ok := strings.CutSuffix(text, unit); ok {
@@ -22,12 +23,12 @@ func (b *byteCount) Set(text string) error {
 	if err != nil || n<<shift>>shift != n {
 		return fmt.Errorf("%q: want a number of bytes, such as 536870912 or 512MiB", text)
 	}
-	*b = byteCount(n << shift)
+	*b = Bytes(n << shift)
 	return nil
 }
 
-// String has the largest unit that leaves a whole number.
-func (b *byteCount) String() string {
+// String returns the number in the largest unit that leaves a whole number.
+func (b *Bytes) String() string {
 	n, unit := int64(*b), ""
 	for i := 0; i < len(byteUnits) && n != 0 && n%1024 == 0; i++ {
 		n, unit = n/1024, byteUnits[i]
@@ -35,4 +36,5 @@ func (b *byteCount) String() string {
 	return strconv.FormatInt(n, 10) + unit
 }
 
-func (b *byteCount) Type() string { return "bytes" }
+// Type implements pflag.Value.
+func (b *Bytes) Type() string { return "bytes" }
