@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/broker/tables"
 	"tidewater/iceberg/commit"
@@ -60,4 +63,20 @@ func TestTableAheadOfItsRestoredLogWaitsForTheOperator(t *testing.T) {
 	until(t, "the table matches the log", func() error {
 		return errors.Join(n.agrees("t", 8), unless(len(n.tables.Problems()) == 0, "it still fails"))
 	})
+	table, err := n.tables.Catalog().LoadTable(t.Context(), tables.Ident("t", "topics"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustKeepBefore(t, table.Metadata, "accept")
+}
+
+// mustKeepBefore fails unless a branch keeps the table before a removal for an hour or more.
+func mustKeepBefore(t *testing.T, table icetable.Metadata, removal string) {
+	t.Helper()
+	for name, ref := range table.Refs() {
+		if strings.HasPrefix(name, "tidewater-before-"+removal+"-2-") && ref.MaxRefAgeMs != nil && *ref.MaxRefAgeMs >= time.Hour.Milliseconds() {
+			return
+		}
+	}
+	t.Errorf("no branch keeps the table before the %s: %v", removal, maps.Collect(table.Refs()))
 }

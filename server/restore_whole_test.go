@@ -172,6 +172,7 @@ func TestRestoreAbortsTransactionsThatLackRecords(t *testing.T) {
 	if rows := table.Metadata.CurrentSnapshot().Summary.Properties["total-records"]; rows != "2" {
 		t.Errorf("the table has %s rows when the restore has ended, want 2", rows)
 	}
+	mustKeepBefore(t, table.Metadata, "abort")
 	n := openNode(t, cfg)
 	until(t, "the table has the first transaction and the plain record", func() error { return n.agrees("t", 2) })
 	for topic, want := range map[string]string{"t": `{"v":"a"}{"v":"plain"}`, "late": `{"v":"a"}`} {
