@@ -135,11 +135,7 @@ func (t *table) attempt(ctx context.Context, c *change) error {
 			properties[key] = value
 		}
 	}
-	err = t.send(ctx, t.requirements(), []icetable.Update{
-		icetable.NewAddSnapshotUpdate(snapshot),
-		moveMain(t.meta, snapshot.SnapshotID),
-		icetable.NewSetPropertiesUpdate(properties),
-	})
+	err = t.send(ctx, t.requirements(), append(advance(t, snapshot), icetable.NewSetPropertiesUpdate(properties)))
 	t.added += len(c.files) // also if the commit is undecided: it only makes the next plan come earlier
 	return err
 }

@@ -66,7 +66,7 @@ type Config struct {
 	// is false, or Forks is nil, if the bucket does not say.
 	Forks func(ctx context.Context, incarnation uint64) (forks map[int32]Fork, known bool, err error)
 	// RestoreWindow returns how far back a restore can go. A table keeps the snapshot before a
-	// removal of rows for that long. Nil: that snapshot expires like any other.
+	// user's change or a removal of rows for that long. Nil: that snapshot expires like any other.
 	RestoreWindow func() time.Duration
 	// Origin returns the topic whose history the tables of a mounted or restored topic have yet to get,
 	// or nil. It may be nil.

@@ -391,7 +391,7 @@ func epochAt(ctx context.Context, s translate.Source, at record.Offset) (record.
 // removeDiverged moves both tables back to where they diverge. After an error it can run again:
 // PropertyDiverged stays until the next round finds that both have gone back.
 func (c *Committer) removeDiverged(ctx context.Context, d divergence) error {
-	if err := c.keepBeforeAccept(ctx, d); err != nil {
+	if err := c.keepBeforeAccept(ctx); err != nil {
 		return fmt.Errorf("keep the snapshots of table %s for a later restore: %w", c.main.ident, err)
 	}
 	for _, t := range c.tables() {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -47,6 +48,17 @@ type step struct {
 	jump bool
 }
 
+// ours reports whether the step is a commit of the broker.
+func (s step) ours() bool {
+	_, ours := property(s.to, SummarySeq)
+	return ours && !s.jump
+}
+
+// changesRows is false if an engine has only rewritten files.
+func (s step) changesRows() bool {
+	return s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace
+}
+
 // stepsOf yields the changes of main up to the snapshot last, the newest first. It follows the
 // snapshot log, because no parent leads to a snapshot that was rolled back. Where that log ends, it
 // follows the parents.
@@ -82,8 +94,6 @@ type undo struct {
 	// foreign: an incarnation after the restored one has written the table, and the table no longer
 	// has the snapshot from before that.
 	foreign bool
-	// handedOver: before begins with snapshots from before a later incarnation wrote the table.
-	handedOver bool
 }
 
 // undoAll is undoAt for several restores in a row. The first one that goes back before a change
@@ -95,7 +105,7 @@ func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) 
 			first = u
 		}
 		if err != nil || len(u.before) > 0 {
-			return undo{before: u.before, foreign: first.foreign, handedOver: i == 0 && u.handedOver}, err
+			return undo{before: u.before, foreign: first.foreign}, err
 		}
 	}
 	return first, nil
@@ -104,20 +114,23 @@ func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) 
 // undoAt finds the changes that a restore takes back, as far as the table has their snapshots.
 // The times of our own snapshots do not matter: their later rows are left out by offset.
 func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
-	r := rewind{t: t, past: past, foreign: t.offsets.Owner().Incarnation > past.Source}
+	r := rewind{t: t, past: past, foreign: t.offsets.Owner().Incarnation > past.Source, undoneMs: math.MaxInt64}
 	none := undo{foreign: r.foreign}
 	if past.At.IsZero() {
 		return none, nil
 	}
-	r.kept, _ = beforeRemoval(t, past.Source, abortBranch, acceptBranch)
+	r.kept, _ = beforeRemoval(t, past.Source, beforeAbort, beforeAccept)
 	err := r.walk(ctx, stepsOf(t, t.meta.CurrentSnapshot(), slices.Collect(t.meta.SnapshotLogs())))
 	if err == nil && !r.tooLate {
 		err = r.walkFromKept(ctx)
 	}
+	if err == nil {
+		err = r.walkFromBranches(ctx)
+	}
 	if err != nil || r.tooLate {
 		return none, err
 	}
-	u, letters := undo{foreign: r.foreign, handedOver: r.handover != nil}, columns.OfDeadLetters(t.meta.Schemas())
+	u, letters := undo{foreign: r.foreign}, columns.OfDeadLetters(t.meta.Schemas())
 	for i, s := range slices.Backward(r.changed) {
 		if len(u.before) > 0 && !letters {
 			break
@@ -145,6 +158,8 @@ type rewind struct {
 	changed  []*icetable.Snapshot
 	handover *icetable.Snapshot
 	foreign  bool
+	// undoneMs is the time of the last change that the walk has taken back.
+	undoneMs int64
 	// tooLate: somebody has changed the table since the restore. That change was meant for the restored
 	// topic's table, so nothing is taken back.
 	tooLate bool
@@ -154,16 +169,14 @@ type rewind struct {
 func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 	t, past := r.t, r.past
 	for s := range steps {
-		_, ours := property(s.to, SummarySeq)
-		if ours = ours && !s.jump; !ours && (s.jump || s.to.Summary == nil || s.to.Summary.Operation != icetable.OpReplace) {
-			r.tooLate = !past.Restored.IsZero() && s.atMs > past.Restored.UnixMilli()
-			if r.tooLate || s.atMs <= past.At.UnixMilli() || s.from == nil {
-				return nil
+		if !s.ours() {
+			if more, err := r.takeBack(ctx, s); !more {
+				return err
 			}
-			r.changed = append(r.changed, s.from)
-		}
-		if !ours {
 			continue
+		}
+		if _, recovered := property(s.to, SummaryRecovered); recovered {
+			return nil
 		}
 		// The snapshots before a removal have rows that the log does not have, unless the removal was for
 		// the log of a later incarnation.
@@ -179,9 +192,36 @@ func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 			if err := r.tryHandover(ctx, s.from); err != nil {
 				return err
 			}
+			if r.handover == s.from {
+				r.undoneMs = s.atMs
+			}
 		}
 	}
 	return nil
+}
+
+// takeBack undoes a user's step, unless it is from before the past time. more reports that the walk
+// continues.
+func (r *rewind) takeBack(ctx context.Context, s step) (more bool, _ error) {
+	if !s.changesRows() {
+		return true, nil
+	}
+	r.tooLate = !r.past.Restored.IsZero() && s.atMs > r.past.Restored.UnixMilli()
+	if r.tooLate || s.atMs <= r.past.At.UnixMilli() || s.from == nil {
+		return false, nil
+	}
+	r.changed, r.undoneMs = append(r.changed, s.from), s.atMs
+	if !s.jump {
+		return true, nil
+	}
+	// A rollback may have gone back across the handover. The real one is then further on.
+	writer, err := writerAt(ctx, r.t, s.from)
+	if writer > r.past.Source {
+		r.handover, r.foreign = nil, true
+	} else if writer != 0 && r.foreign {
+		r.handover, r.foreign = s.from, false
+	}
+	return err == nil, err
 }
 
 // tryHandover makes a snapshot the handover, unless a later incarnation has written it.
@@ -202,6 +242,31 @@ func (r *rewind) walkFromKept(ctx context.Context) error {
 		return err
 	}
 	return r.walk(ctx, stepsOf(r.t, r.kept, nil)) // expiry has removed this part of the snapshot log
+}
+
+// walkFromBranches takes back the changes of users that have left the snapshot log.
+func (r *rewind) walkFromBranches(ctx context.Context) error {
+	for _, k := range changesAfter(r.t, r.past.At) {
+		if r.tooLate || k.atMs > r.undoneMs || k.atMs == r.undoneMs && len(r.changed) > 0 && r.changed[len(r.changed)-1].SnapshotID == k.head.SnapshotID {
+			continue // the walk has passed it
+		}
+		writer, err := writerAt(ctx, r.t, k.head)
+		if err != nil {
+			return err
+		}
+		// The time of a removal is not in undoneMs, but it came before the commits of later incarnations.
+		if writer == 0 || writer > r.past.Source && r.kept != nil && r.handover == r.kept {
+			continue
+		}
+		more, err := r.takeBack(ctx, step{from: k.head, atMs: k.atMs, jump: true})
+		if more {
+			err = r.walk(ctx, stepsOf(r.t, k.head, nil))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reaches reports whether the snapshot log says which snapshot main had at a time.
@@ -314,7 +379,7 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 	}
 	source := first.Source
 	if !first.At.IsZero() && !reaches(t, first.At) {
-		t.cfg.Log.Warn("the old table's snapshot of the restored time has expired, so the new table may keep later deletes and rollbacks of engines",
+		t.cfg.Log.Warn("the old table's snapshot of the restored time has expired, so only those later changes of engines are undone that still have a branch",
 			"table", t.ident.String(), "time", first.At)
 	}
 	diverged, err := t.storedDivergence()
@@ -332,11 +397,11 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 		forks, marks := newest, maps.Clone(t.offsets.Marks)
 		// The forks of a later incarnation end where its log differs. An earlier snapshot has the rows of
 		// the earlier log.
-		if i < len(u.before) && (u.handedOver || t.offsets.Owner().Incarnation > source) {
+		if i < len(u.before) {
 			then, known, err := offsetsAt(ctx, t, s.SnapshotID)
 			if err == nil && known && then.Owner().Incarnation <= source {
 				forks, err = o.Forks(ctx, then.Owner().Incarnation)
-				// The snapshot reaches further than the table, if the later incarnation has lost records.
+				// The snapshot reaches further than the table, after a rollback or a loss of records.
 				maps.Copy(marks, then.Marks)
 			}
 			if err != nil {

@@ -132,6 +132,12 @@ func (c *Committer) Maintain(ctx context.Context, job Job) (Report, error) {
 // expireNow does JobExpire.
 func (c *Committer) expireNow(ctx context.Context, job Job) (r Report, err error) {
 	for _, t := range c.tables() {
+		// An expiry may cut a user's change out of the snapshot log. A commit without files makes its branch.
+		if !job.DryRun && len(usersChanges(t)) > 0 {
+			if err := t.attempt(ctx, &change{snapshot: int64(c.cfg.Random() >> 1)}); err != nil {
+				return r, err
+			}
+		}
 		x := t.due(c.cfg.Now(), job)
 		if !job.DryRun && len(x.snapshots)+len(x.refs) > 0 {
 			if err := c.remove(ctx, t, x); err != nil {

@@ -17,11 +17,12 @@ import (
 // The table property that holds Offsets, and the keys of a snapshot's summary.
 // docs/formats/table.md describes them.
 const (
-	PropertyOffsets = catalog.PropertyOffsets
-	SummarySeq      = "tidewater.seq"
-	SummaryHash     = "tidewater.offsets-hash"
-	SummaryLost     = "tidewater.lost-offsets"
-	SummaryDropped  = "tidewater.dropped-records"
+	PropertyOffsets  = catalog.PropertyOffsets
+	SummarySeq       = "tidewater.seq"
+	SummaryHash      = "tidewater.offsets-hash"
+	SummaryLost      = "tidewater.lost-offsets"
+	SummaryDropped   = "tidewater.dropped-records"
+	SummaryRecovered = "tidewater.recovered"
 )
 
 // PropertyDiverged is set while a table has rows of records that the log has lost (diverged.go).

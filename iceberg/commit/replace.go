@@ -72,10 +72,7 @@ func (t *table) replace(ctx context.Context, m *Merge) error {
 		if age := t.cfg.Now().Sub(m.began); age > mergeAgeMax {
 			return fmt.Errorf("the merge began %s ago, so its files may have been deleted as orphans", age.Round(time.Second))
 		}
-		last = t.send(ctx, t.requirements(), []icetable.Update{
-			icetable.NewAddSnapshotUpdate(s),
-			moveMain(t.meta, s.SnapshotID),
-		})
+		last = t.send(ctx, t.requirements(), advance(t, s))
 		if last == nil || !undecided(last) {
 			return last
 		}

@@ -68,6 +68,14 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 	if err != nil {
 		return err
 	}
+	if len(diverged) > 0 {
+		byRestore, err := c.lostByRestore(ctx, diverged)
+		if err != nil {
+			return err
+		}
+		c.setRecovering(!byRestore)
+		defer c.setRecovering(false)
+	}
 	// A rollback is resolved first. The table then stops again, so that no rows are removed before the
 	// operator has read why.
 	rolledBack := slices.ContainsFunc(c.tables(), func(t *table) bool { return t.checkAncestry() != nil })
@@ -83,6 +91,12 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 		}
 	}
 	return nil
+}
+
+func (c *Committer) setRecovering(on bool) {
+	for _, t := range c.tables() {
+		t.recovering = on
+	}
 }
 
 // findDivergence compares the tables with all logs, and stores and returns where they diverge.

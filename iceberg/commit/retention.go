@@ -96,22 +96,26 @@ func (t *table) due(now time.Time, job Job) (x expiry) {
 		return x
 	}
 	p, all, refs := policyOf(t.meta, now, job), t.meta.Snapshots(), maps.Collect(t.meta.Refs())
-	byID := make(map[int64]*icetable.Snapshot, len(all))
-	for i := range all {
-		byID[all[i].SnapshotID] = &all[i]
-	}
-	keep, heads := map[int64]bool{}, map[int64]limits{}
+	byID, keep, heads := snapshotsByID(all), map[int64]bool{}, map[int64]limits{}
 	for _, name := range slices.Sorted(maps.Keys(refs)) {
 		ref := refs[name]
 		switch s := byID[ref.SnapshotID]; {
 		case s == nil || name == icetable.MainBranch:
-		case p.tooOld(ref, s) && len(x.refs) < refsExpiredMax:
+		case (p.tooOld(ref, s) || keptTooLong(t.cfg, name, ref, now, job)) && len(x.refs) < refsExpiredMax:
 			x.refs = append(x.refs, name)
 		case ref.SnapshotRefType == icetable.TagRef:
 			keep[s.SnapshotID] = true // without its ancestors
 		default:
 			l, _ := p.limits(ref, icetable.MinSnapshotsToKeepDefault, icetable.MaxSnapshotAgeMsDefault)
 			widen(heads, s.SnapshotID, l)
+		}
+	}
+	// The next commit makes these branches.
+	planned, _ := planKept(t)
+	for _, k := range planned {
+		if ref := k.ref(t); !keptTooLong(t.cfg, k.String(), ref, now, job) {
+			l, _ := p.limits(ref, 1, 1)
+			widen(heads, ref.SnapshotID, l)
 		}
 	}
 	onBranch := keepBranches(all, heads, keep)
@@ -137,6 +141,14 @@ func (t *table) due(now time.Time, job Job) (x expiry) {
 	}
 	slices.Sort(x.snapshots)
 	return x
+}
+
+func snapshotsByID(all []icetable.Snapshot) map[int64]*icetable.Snapshot {
+	byID := make(map[int64]*icetable.Snapshot, len(all))
+	for i := range all {
+		byID[all[i].SnapshotID] = &all[i]
+	}
+	return byID
 }
 
 // widen adds the limits of one more branch to those that reach a snapshot.

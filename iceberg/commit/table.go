@@ -28,6 +28,8 @@ type table struct {
 	offsets   Offsets
 	forked    bool                               // the offsets were compared with the forks of a restore
 	lists     map[string][]unique.Handle[string] // the manifests of lists that were read
+	// recovering is set while Resolve runs for a table that has rows of records that a recovery lost.
+	recovering bool
 
 	// What merge.go remembers: the small files of manifests that were read, and the schema ids of
 	// files that were opened, as of schema shapesFor. settled: the last plan found nothing to merge,

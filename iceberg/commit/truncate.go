@@ -105,13 +105,10 @@ func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, ad
 	}
 	var updates []icetable.Update
 	if len(w.aborted) > 0 {
-		updates = keepHead(t, abortBranch)
+		updates = keepHead(t, beforeAbort)
 	}
-	return append(updates,
-		icetable.NewAddSnapshotUpdate(s),
-		moveMain(t.meta, s.SnapshotID),
-		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()}),
-	), nil
+	updates = append(updates, advance(t, s)...)
+	return append(updates, icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()})), nil
 }
 
 // partsToRead returns the data files that may have rows to remove, by their manifests. It refuses a

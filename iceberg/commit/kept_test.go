@@ -1,0 +1,337 @@
+package commit
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/iceberg/icebergtest"
+)
+
+// Incarnation 2 has lost the records from offset 2 on, and an operator has accepted that.
+// Incarnation 3 goes back to the log with these records. No dead letter is missing, whatever has
+// expired. A deleted row stays deleted, unless a user has dropped a branch.
+//
+//	offset  0    1    2    3        4    5
+//	        bad  row  row  deleted  bad  row
+func TestRestoreGoesBackBeforeAnAccept(t *testing.T) {
+	expiries := map[string]func(*world, catalog.Ident){"kept": func(*world, catalog.Ident) {}, "expired": (*world).expireAll, "dropped": (*world).keepHeadOnly}
+	for _, since := range [][]string{nil, slices.Repeat([]string{goodValue}, 6), {"bad", goodValue}} {
+		for rows, expireRows := range expiries {
+			for letters, expireLetters := range expiries {
+				t.Run(fmt.Sprintf("%d records since, rows %s, letters %s", len(since), rows, letters), func(t *testing.T) {
+					w := inPast(t)
+					write := func() {
+						w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+						appendEach(w.parts[0], 1, "bad", goodValue, goodValue, goodValue, "bad", goodValue)
+					}
+					write()
+					w.drain(w.committer())
+					w.delete(offsetIs(3))
+					at := w.moment()
+					w.restore(2)
+					c := w.committer()
+					w.wantStop(c, "")
+					w.accept(c)
+					appendEach(w.parts[0], 70, since...)
+					w.drain(c)
+					expireRows(w, ident())
+					expireLetters(w, w.deadIdent())
+					write()
+					w.drain(w.backToFirst(at, 6, 2))
+					offsets := []int{1, 2, 5}
+					if rows == "dropped" || letters == "dropped" {
+						offsets = []int{1, 2, 3, 5}
+					}
+					w.equal("the table", w.rows(ident()), want(0, offsets...))
+					w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 0, 4))
+				})
+			}
+		}
+	}
+}
+
+// A recovery has lost records, and the log has others at their offsets. The operator accepts that
+// only after a restore. No later restore may get the rows of the lost records.
+func TestRowsThatARecoveryHasLostGetNoBranch(t *testing.T) {
+	w := inPast(t)
+	w.parts[0].AppendValues(goodValue, goodValue, goodValue)
+	w.drain(w.committer())
+	w.restore(3)
+	c := w.committer()
+	w.update(icetable.NewSetPropertiesUpdate(ice.Properties{PropertyDiverged: "0:1"}))
+	w.accept(c)
+	w.equal("the table", w.rows(ident()), want(0, 0))
+	for name := range w.load(ident()).Refs() {
+		if strings.HasPrefix(name, "tidewater") {
+			t.Errorf("the table has the branch %s", name)
+		}
+	}
+}
+
+// The snapshot before a removal stays for the restore window, however old it was at the removal.
+// The window at the time of the expiry counts.
+func TestBranchOfARemovalExpiresWithTheRestoreWindow(t *testing.T) {
+	w := newWorld(t, 1, true)
+	w.parts[0].AppendValues(goodValue, goodValue)
+	w.drain(w.committer())
+	before := head(w.load(ident()))
+	removed, c := time.Now().Add(3*testWindow), w.committer()
+	w.drain(c)
+	c.cfg.Now, c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = func() time.Time { return removed }, 1, 1
+	w.update(keepHead(&c.main, beforeAbort)[0])
+	w.parts[0].AppendValues(goodValue)
+	w.drain(w.committer())
+	if err := c.main.load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, window := range []time.Duration{testWindow, 7 * testWindow, time.Hour} {
+		c.cfg.RestoreWindow = func() time.Duration { return window }
+		for after, expires := range map[time.Duration]bool{window - time.Minute: false, window + time.Minute: true} {
+			if x := c.main.due(removed.Add(after), Job{}); slices.Contains(x.snapshots, before) != expires || (len(x.refs) == 1) != expires {
+				t.Errorf("%s after the removal, with a window of %s, this expires: %+v", after, window, x)
+			}
+		}
+	}
+}
+
+func TestNamesOfKeptBranches(t *testing.T) {
+	for name, want := range map[string]keptBranch{
+		"tidewater-before-rollback-2-17-1700000000000": {beforeRollback, 2, 17, 1_700_000_000_000},
+		"tidewater-before-abort-2-17":                  {beforeAbort, 2, 17, 0}, // of an earlier build
+		"tidewater-before-abort-2":                     {},
+		"tidewater-before-abort-2-17-x":                {},
+		"tidewater-before-abort-2-17-5-5":              {},
+		"tidewater-before-abort-02-17":                 {},
+		"tidewater-before-lunch-2-17":                  {},
+		"abort-2-17":                                   {},
+	} {
+		if got, ok := parseKept(name); ok != (want != keptBranch{}) || ok && got != want {
+			t.Errorf("%s is %+v (%t), want %+v", name, got, ok, want)
+		}
+	}
+}
+
+// rollBack has a user make a snapshot the head of main, now.
+func (w *world) rollBack(id catalog.Ident, to int64) {
+	w.t.Helper()
+	w.clock = w.moment().Add(time.Millisecond)
+	if _, _, err := w.tables().CommitTable(w.t.Context(), id, nil,
+		[]icetable.Update{icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, to, icetable.BranchRef, 0, 0, 0)}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// resolve applies a choice with a new committer, and lets that catch up.
+func (w *world) resolve(choice Choice) {
+	w.t.Helper()
+	c := w.committer()
+	if err := c.Resolve(w.t.Context(), choice); err != nil {
+		w.t.Fatal(err)
+	}
+	w.drain(c)
+}
+
+func (w *world) keptNames() (names []string) {
+	for name := range w.load(ident()).Refs() {
+		if strings.HasPrefix(name, keptPrefix) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// A user deletes the row at offset 1, and rolls the table back after the restored time. All
+// snapshots expire that no branch keeps. The row stays deleted.
+func TestRestoreUndoesARollbackWhoseSnapshotsHaveExpired(t *testing.T) {
+	add := func(w *world) { w.parts[0].AppendValues(goodValue); w.drain(w.committer()) }
+	for name, test := range map[string]struct {
+		then func(w *world, first int64)
+		rows []int
+	}{
+		"only the delete is rolled back": {rows: []int{0, 2, 3}, then: func(w *world, first int64) { w.rollBack(ident(), first); add(w) }},
+		"retranslate": {rows: []int{0, 2, 3}, then: func(w *world, first int64) {
+			add(w)
+			w.rollBack(ident(), first)
+			w.resolve(Retranslate)
+		}},
+		"accept": {rows: []int{0, 2, 3}, then: func(w *world, first int64) { add(w); w.rollBack(ident(), first); w.resolve(Accept) }},
+		"twice": {rows: []int{0, 2, 3}, then: func(w *world, first int64) {
+			w.rollBack(ident(), first)
+			add(w)
+			w.rollBack(ident(), first)
+			w.resolve(Retranslate)
+		}},
+		"an operator expires an idle table": {rows: []int{0, 2}, then: func(w *world, first int64) {
+			w.rollBack(ident(), first)
+			c := w.committer()
+			w.drain(c)
+			if _, err := c.Maintain(w.t.Context(), Job{Kind: JobExpire, Keep: 1, OlderThan: new(time.Duration)}); err != nil {
+				w.t.Fatal(err)
+			}
+		}},
+		"in a later incarnation": {rows: []int{0, 2, 3}, then: func(w *world, first int64) {
+			w.restore(3)
+			add(w)
+			w.rollBack(ident(), first)
+			w.resolve(Retranslate)
+			w.parts[0].Cut(3)
+			w.parts[0].AppendValues(goodValue)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := inPast(t)
+			w.parts[0].AppendValues(goodValue, goodValue, goodValue)
+			w.drain(w.committer())
+			first := head(w.load(ident()))
+			w.delete(offsetIs(1))
+			at := w.moment()
+			test.then(w, first)
+			w.expireAll(ident())
+			w.drain(w.backToFirst(at, w.parts[0].End(), 3))
+			w.equal("the table", w.rows(ident()), want(0, test.rows...))
+		})
+	}
+}
+
+// A restore keeps a rollback from before its time, although the branch is still there.
+func TestRestoreKeepsAnEarlierRollbackWithABranch(t *testing.T) {
+	w := inPast(t)
+	w.parts[0].AppendValues(goodValue, goodValue)
+	w.drain(w.committer())
+	first := head(w.load(ident()))
+	w.delete(offsetIs(1))
+	w.rollBack(ident(), first)
+	w.parts[0].AppendValues(goodValue)
+	w.drain(w.committer())
+	w.expireAll(ident())
+	w.restoreTo(w.clock.Add(time.Millisecond), 3)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2))
+}
+
+// A user drops the branch to erase its rows. It does not come back.
+func TestDroppedBranchOfARollbackStaysAway(t *testing.T) {
+	w := inPast(t)
+	add := func() { w.parts[0].AppendValues(goodValue); w.drain(w.committer()) }
+	add()
+	first := head(w.load(ident()))
+	add()
+	w.rollBack(ident(), first)
+	w.resolve(Retranslate)
+	names := w.keptNames()
+	if len(names) != 1 {
+		t.Fatalf("the table has the branches %v, want one", names)
+	}
+	w.update(icetable.NewRemoveSnapshotRefUpdate(names[0]))
+	if add(); len(w.keptNames()) > 0 {
+		t.Errorf("the table has the branches %v", w.keptNames())
+	}
+}
+
+// Main goes back and forth without end. Each step forward is a commit, as when an engine publishes
+// a branch.
+func TestBranchesOfUsersChangesAreBounded(t *testing.T) {
+	w := newWorld(t, 1, true)
+	w.real = true
+	add := func() int64 { w.parts[0].AppendValues(goodValue); w.drain(w.committer()); return head(w.load(ident())) }
+	first, _, third := add(), add(), add()
+	for range 2 {
+		for range keptMax/2 + 5 {
+			for _, to := range []int64{first, third} {
+				w.clock = w.clock.Add(time.Second)
+				w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, to, icetable.BranchRef, 0, 0, 0))
+			}
+		}
+		third = add()
+	}
+	for _, change := range []string{beforeCommit, beforeRollback} {
+		if n := len(keptOf(&table{meta: w.load(ident())}, change)); n == 0 || n > keptMax {
+			t.Errorf("the table has %d branches for the change %q, want 1 to %d", n, change, keptMax)
+		}
+	}
+}
+
+// The branches that stay cover the whole window.
+func TestThinningDropsTheBranchesOfABurst(t *testing.T) {
+	var all, want []keptSnapshot
+	for hour := range int64(keptMax) {
+		for ms := range int64(20) {
+			all = append(all, keptSnapshot{keptBranch: keptBranch{atMs: hour*3_600_000 + ms}})
+		}
+		want = append(want, all[len(all)-20])
+	}
+	if got := thin(all); !slices.Equal(got, want) {
+		t.Errorf("these stay: %v", got)
+	}
+}
+
+// Users delete rows and dead letters before and after the restored time. All snapshots expire that
+// no branch keeps, and the log has no record left.
+func TestRestoreUndoesDeletesWhoseSnapshotsHaveExpired(t *testing.T) {
+	w := inPast(t)
+	add := func(values ...string) { w.parts[0].AppendValues(values...); w.drain(w.committer()) }
+	add(goodValue, goodValue, "bad", "bad")
+	w.delete(offsetIs(0))
+	w.deleteLetter(2)
+	add(goodValue, "bad")
+	at := w.moment()
+	w.delete(offsetIs(1))
+	w.deleteLetter(3)
+	add(goodValue, "bad")
+	w.delete(offsetIs(4))
+	w.deleteLetter(5)
+	add(goodValue, "bad")
+	add(goodValue, "bad")
+	w.expireAll(ident())
+	w.expireAll(w.deadIdent())
+	w.restoreTo(at, 6)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 1, 4))
+	w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 3, 5))
+}
+
+// An operator erases deleted rows before the restore window has passed.
+func TestExpiryWithAnAgeDropsTheBranchOfADelete(t *testing.T) {
+	w := inPast(t)
+	w.parts[0].AppendValues(goodValue, goodValue)
+	c := w.committer()
+	w.drain(c)
+	before := head(w.load(ident()))
+	w.delete(offsetIs(0))
+	w.clock = w.moment().Add(time.Millisecond)
+	for _, age := range []*time.Duration{nil, new(time.Hour), new(time.Duration)} {
+		c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
+		if _, err := c.Maintain(t.Context(), Job{Kind: JobExpire, Keep: 1, OlderThan: age}); err != nil {
+			t.Fatal(err)
+		}
+		if erased := age != nil && *age == 0; (w.load(ident()).SnapshotByID(before) == nil) != erased || (len(w.keptNames()) == 0) != erased {
+			t.Errorf("after an expiry with the age %v, the table has the branches %v", age, w.keptNames())
+		}
+	}
+}
+
+// A recovery has lost the records from offset 1 on, and a user removes their rows by a rollback. A
+// restore to before the rollback has the log's other records at these offsets, and their rows.
+func TestRollbackAfterARecoveryIsNotUndone(t *testing.T) {
+	w := inPast(t)
+	appendEach(w.parts[0], 1, goodValue)
+	w.drain(w.committer())
+	first := head(w.load(ident()))
+	w.parts[0].AppendValues(`{"carrier": "lost"}`)
+	w.drain(w.committer())
+	w.parts[0].Cut(1)
+	appendEach(w.parts[0], 70, goodValue, goodValue)
+	w.wantStop(w.committer(), "")
+	at := w.moment()
+	w.rollBack(ident(), first)
+	w.resolve(Retranslate)
+	w.drain(w.backToFirst(at, 3, 3))
+	w.wantMatch()
+}
