@@ -214,7 +214,7 @@ func (c *conn) serve(k kind, req request) {
 	}
 	call, stream := c.n.handlerOf(req.method)
 	if k == kindCall && call == nil || k == kindOpen && stream == nil {
-		c.finish(answer, req.id, nil, &Error{CodeUnknownMethod, fmt.Sprintf("node %d has no handler for method %d", c.n.cfg.Node, req.method)})
+		c.finish(answer, req.id, nil, &Error{CodeUnknownMethod, fmt.Sprintf("node %d has no handler for method %d", c.n.cfg.Node, req.method)}, func() {})
 		return
 	}
 	ctx, cancel := withTimeout(c.ctx, req.timeout)
@@ -227,12 +227,15 @@ func (c *conn) serve(k kind, req request) {
 	// that a following cancel frame finds them.
 	if !c.serving.add(req.id, r, c.n.cfg.CallsMax) {
 		cancel()
-		c.finish(answer, req.id, nil, ErrBusy)
+		c.finish(answer, req.id, nil, ErrBusy, func() {})
 		return
 	}
 	c.n.loops.Go(func() {
 		defer cancel()
-		defer c.serving.remove(req.id)
+		// The caller may send its next request as soon as it has the answer, so the slot is freed first.
+		// It stays taken while the answer waits for space in the queue.
+		free := sync.OnceFunc(func() { c.serving.remove(req.id) })
+		defer free()
 		var body []byte
 		var err error
 		if k == kindCall {
@@ -240,13 +243,13 @@ func (c *conn) serve(k kind, req request) {
 		} else {
 			err = stream(ctx, c.theirs.node, req.body, r.stream)
 		}
-		c.finish(answer, req.id, body, err)
+		c.finish(answer, req.id, body, err, free)
 	})
 }
 
 // finish sends the result of a handler. It waits until there is space in the queue, except for an
-// error.
-func (c *conn) finish(k kind, id uint64, body []byte, err error) {
+// error, and calls queued before the result can leave.
+func (c *conn) finish(k kind, id uint64, body []byte, err error, queued func()) {
 	if err == nil && replyFixed+len(body) > c.n.cfg.FrameBytesMax {
 		err = fmt.Errorf("%w: answer of %d bytes", ErrTooLarge, len(body))
 	}
@@ -256,7 +259,10 @@ func (c *conn) finish(k kind, id uint64, body []byte, err error) {
 		r.code, r.body = e.Code, []byte(e.Text[:min(len(e.Text), errorTextMax)])
 	}
 	// If the caller is gone, nobody needs the answer.
-	_ = c.out.put(c.ctx, err != nil, func(b []byte) []byte { return r.appendTo(b, k) })
+	_ = c.out.put(c.ctx, err != nil, func(b []byte) []byte {
+		queued()
+		return r.appendTo(b, k)
+	})
 }
 
 // errorTextMax limits the text of an error that is sent.

@@ -238,3 +238,16 @@ func TestWindowIsChecked(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+// A caller that keeps the limit is never refused: its slot is free when the answer arrives.
+func TestSlotIsFreeBeforeTheAnswer(t *testing.T) {
+	a, b := open(t, 1, nil), open(t, 2, func(c *Config) { c.CallsMax = 1 })
+	join(a, b)
+	a.linksUp(t)
+	b.Handle(1, func(context.Context, int32, []byte) ([]byte, error) { return nil, nil })
+	for i := range 5000 {
+		if _, err := a.Call(t.Context(), 2, 1, nil); err != nil {
+			t.Fatalf("call %d: %v", i, err)
+		}
+	}
+}
