@@ -221,7 +221,7 @@ func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 	}
 	// A copy would end where the log does. Only an operator may give up the rows of lost records.
 	lost := divergence{}
-	if t.compareForks(forks, lost); len(lost) > 0 {
+	if compareForks(t.offsets.Marks, forks, lost); len(lost) > 0 {
 		return false, nil
 	}
 	// The table that a copy replaces keeps all its rows: a later restore may need them.

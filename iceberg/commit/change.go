@@ -60,6 +60,8 @@ type change struct {
 	from     map[int32]record.Offset // where the partitions' marks must end
 	to       map[int32]Mark
 	summary  ice.Properties // more properties of the snapshot
+	// sameOwner: this incarnation does not become the owner of the offsets.
+	sameOwner bool
 
 	manifest ice.ManifestFile // of files; written once, used by every attempt
 	attempt  int
@@ -117,7 +119,9 @@ func (t *table) apply(ctx context.Context, c *change) error {
 // (requirements).
 func (t *table) attempt(ctx context.Context, c *change) error {
 	next := t.offsets.clone()
-	next.claim(t.cfg.Owner)
+	if !c.sameOwner {
+		next.claim(t.cfg.Owner)
+	}
 	next.Seq++
 	maps.Copy(next.Marks, c.to)
 	snapshot, err := t.snapshot(ctx, c, next)

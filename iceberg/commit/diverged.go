@@ -187,7 +187,7 @@ func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
 			}
 		}
 		if t.forked {
-			t.compareForks(forks, found)
+			compareForks(t.offsets.Marks, forks, found)
 		} else if err := c.compareWithoutForks(ctx, t, found); err != nil {
 			return nil, err
 		}
@@ -213,9 +213,9 @@ func (c *Committer) fitsIncarnation(t *table) uint64 {
 // restored reports whether the table's offsets are from an earlier incarnation.
 func (t *table) restored() bool { return t.offsets.Owner().Incarnation < t.cfg.Owner.Incarnation }
 
-// compareForks adds the partitions in which the table has passed its fork to found.
-func (t *table) compareForks(forks map[int32]Fork, found divergence) {
-	for p, m := range t.offsets.Marks {
+// compareForks adds the partitions in which a table's marks have passed the fork to found.
+func compareForks(marks map[int32]Mark, forks map[int32]Fork, found divergence) {
+	for p, m := range marks {
 		// A partition that the restore did not bring back has the zero Fork: all its records are lost.
 		if m.End > forks[p].End {
 			found.add(p, forks[p].End)

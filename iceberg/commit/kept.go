@@ -10,10 +10,12 @@ import (
 	"time"
 
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/internal/record"
 )
 
 // A later restore may go back to before a user's commit, a rollback or a removal of rows. The log
-// cannot replace the snapshot from then: it may be shorter than the table, and it knows nothing of
+// cannot replace the snapshot from then: it may be shorter than the table, and it does not show
 // what engines have deleted or changed. So a branch keeps that snapshot for the restore window.
 //
 // The window can grow. Therefore the branch's name has the time of the change, and the committer
@@ -30,11 +32,15 @@ const (
 
 const (
 	keptPrefix = "tidewater-before-"
-	// keptAgeMs is the max-ref-age-ms of these branches: 100 years. If a user sets another, that counts.
+	// keptAgeMs is the max-ref-age-ms of these branches: 100 years. A user can set another age,
+	// and Iceberg's rule then applies.
 	keptAgeMs = 100 * 365 * 24 * 3600 * 1000
 	// keptMax bounds the branches for rollbacks, and those for commits. keptDepthMax bounds the
 	// snapshots of each. Every commit writes all snapshots again.
 	keptMax, keptDepthMax = 50, 100
+	// droppedMax bounds the branches that one commit removes. Users can make any number with these
+	// names.
+	droppedMax = 4 * keptMax
 )
 
 // keptBranch is the name of a branch that keeps the snapshot before a change.
@@ -43,7 +49,8 @@ type keptBranch struct {
 	// by is the incarnation that made the branch, and seq the sequence number of its head.
 	by  uint64
 	seq int64
-	// atMs is the time of the change. It is 0 in names of an earlier build, whose max-ref-age-ms counts.
+	// atMs is the time of the change. It is 0 in names of an earlier build, whose max-ref-age-ms
+	// counts.
 	atMs int64
 }
 
@@ -118,7 +125,7 @@ func (k keptSnapshot) create(t *table) icetable.Update {
 // drop returns the update that removes the branch.
 func (b keptBranch) drop() icetable.Update { return icetable.NewRemoveSnapshotRefUpdate(b.String()) }
 
-// keptTooLong reports whether a ref is one of these branches, and expires.
+// keptTooLong reports whether a branch of ours has expired. It is false for all other refs.
 func keptTooLong(cfg *Config, name string, ref icetable.SnapshotRef, now time.Time, job Job) bool {
 	if cfg.RestoreWindow == nil || orZero(ref.MaxRefAgeMs) != keptAgeMs {
 		return false
@@ -142,22 +149,23 @@ func keepHead(t *table, change string) (updates []icetable.Update) {
 	k := keptSnapshot{keptBranch{change, t.cfg.Owner.Incarnation, head.SequenceNumber, t.cfg.Now().UnixMilli()}, head}
 	// The new branch replaces that of an attempt that has failed.
 	for _, old := range keptOf(t, change) {
-		if old.by == k.by && old.seq == k.seq {
+		if old.by == k.by && old.seq == k.seq && len(updates) < droppedMax {
 			updates = append(updates, old.drop())
 		}
 	}
 	return append(updates, k.create(t))
 }
 
-// lostByRestore reports whether a restore has lost all records from d on. Otherwise a recovery has
-// lost some. Their rows match the log of no incarnation, and no restore may bring them back.
+// lostByRestore reports whether the forks of a restore explain all of d. If not, a recovery may
+// have lost records. Their rows match the log of no incarnation, and no restore may bring them
+// back.
 func (c *Committer) lostByRestore(ctx context.Context, d divergence) (bool, error) {
 	if !c.main.restored() || c.cfg.Forks == nil {
 		return false, nil
 	}
 	forks, known, err := c.cfg.Forks(ctx, c.main.offsets.Owner().Incarnation)
 	for p, at := range d {
-		known = known && at >= forks[p].End
+		known = known && at >= slices.Min(append([]record.Offset{forks[p].End}, forks[p].Uncommitted...))
 	}
 	return known, err
 }
@@ -175,18 +183,18 @@ func (c *Committer) keepBeforeAccept(ctx context.Context) error {
 	return nil
 }
 
-// beforeRemoval returns the snapshot before the first removal by an incarnation after source, and
-// that incarnation. It looks at the branches for the given changes, and returns nil if there is none.
-func beforeRemoval(t *table, source uint64, changes ...string) (_ *icetable.Snapshot, remover uint64) {
+// beforeRemoval returns the branch of the first removal by an incarnation after source. It looks at
+// the branches for the given changes, and returns the zero value if there is none.
+func beforeRemoval(t *table, source uint64, changes ...string) keptSnapshot {
 	later := slices.DeleteFunc(keptOf(t, changes...), func(k keptSnapshot) bool { return k.by <= source })
 	if len(later) == 0 {
-		return nil, 0
+		return keptSnapshot{}
 	}
 	first := slices.MinFunc(later, func(a, b keptSnapshot) int { return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(a.by, b.by)) })
 	if first.head == nil {
-		return nil, 0
+		return keptSnapshot{}
 	}
-	return first.head, first.by
+	return first
 }
 
 // acceptedLetters adds to missing from where on an accept may have removed dead letters whose
@@ -199,11 +207,11 @@ func (o *Origin) acceptedLetters(ctx context.Context, rows, dead *table, missing
 	if err != nil {
 		return err
 	}
-	s, remover := beforeRemoval(rows, first.Source, beforeAccept)
-	if _, same := beforeRemoval(dead, first.Source, beforeAccept); s == nil || same == remover {
+	accept := beforeRemoval(rows, first.Source, beforeAccept)
+	if accept.head == nil || beforeRemoval(dead, first.Source, beforeAccept).by == accept.by {
 		return nil
 	}
-	forks, err := o.Forks(ctx, remover)
+	forks, err := o.Forks(ctx, accept.by)
 	if err != nil {
 		return err
 	}

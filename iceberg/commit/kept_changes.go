@@ -8,17 +8,18 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 )
 
-// The branches for users' commits and rollbacks (kept.go). Our next commit makes them, so they exist
-// before the committer expires anything.
+// The branches for users' commits and rollbacks (kept.go). Our next commit makes them, so they
+// exist before the committer expires anything.
 
 // advance returns the updates that make a new snapshot of ours the head of main, and that keep the
 // snapshots before the changes of users.
 func advance(t *table, s *icetable.Snapshot) (updates []icetable.Update) {
 	var add, drop []keptSnapshot
-	if t.recovering {
+	if t = indexed(t); t.recovering {
 		// Earlier snapshots may have rows that match the log of no incarnation, so no restore may use them.
 		s.Summary.Properties[SummaryRecovered] = "true"
 		drop = keptOf(t, beforeCommit, beforeRollback)
+		drop = drop[:min(len(drop), droppedMax)]
 	} else {
 		add, drop = planKept(t)
 	}
@@ -39,10 +40,10 @@ func planKept(t *table) (add, drop []keptSnapshot) {
 		if len(fresh) == 0 {
 			continue
 		}
-		// Users can make any number of branches with such names. Only so many count in one commit.
+		// Users can make any number of branches with such names. One commit looks at the newest only.
 		old := keptOf(t, change)
 		slices.SortFunc(old, inOrder)
-		old = old[max(len(old)-2*keptMax, 0):]
+		old = old[max(len(old)-droppedMax/2, 0):]
 		stay := thin(slices.Concat(old, fresh))
 		for _, k := range stay {
 			if slices.Contains(fresh, k) {
@@ -80,13 +81,13 @@ func thin(all []keptSnapshot) []keptSnapshot {
 	return all
 }
 
-// usersChanges returns a branch for each change of main since our last commit. Earlier changes have
-// got theirs with that commit, and a user may have dropped them since.
+// usersChanges returns a branch for each change of main since our last commit. That commit made the
+// branches of earlier changes, and a user may have dropped them since.
 func usersChanges(t *table) (found []keptSnapshot) {
 	if t.cfg.RestoreWindow == nil {
 		return nil
 	}
-	jumps := 0
+	t, jumps := indexed(t), 0
 	for s := range stepsOf(t, t.meta.CurrentSnapshot(), slices.Collect(t.meta.SnapshotLogs())) {
 		if s.ours() {
 			break
@@ -105,8 +106,8 @@ func usersChanges(t *table) (found []keptSnapshot) {
 	return found
 }
 
-// descends reports whether a snapshot has an ancestor. A jump from there is no rollback: an engine
-// has published the commits of a branch.
+// descends reports whether ancestor is an ancestor of s. A jump from there to s is no rollback: an
+// engine has published the commits of a branch.
 func descends(t *table, s, ancestor *icetable.Snapshot) bool {
 	n := 0
 	for s := range historyFrom(t, s) {

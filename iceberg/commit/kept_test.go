@@ -121,7 +121,7 @@ func TestNamesOfKeptBranches(t *testing.T) {
 // rollBack has a user make a snapshot the head of main, now.
 func (w *world) rollBack(id catalog.Ident, to int64) {
 	w.t.Helper()
-	w.clock = w.moment().Add(time.Millisecond)
+	w.clock = w.moment()
 	if _, _, err := w.tables().CommitTable(w.t.Context(), id, nil,
 		[]icetable.Update{icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, to, icetable.BranchRef, 0, 0, 0)}); err != nil {
 		w.t.Fatal(err)
@@ -211,7 +211,7 @@ func TestRestoreKeepsAnEarlierRollbackWithABranch(t *testing.T) {
 	w.parts[0].AppendValues(goodValue)
 	w.drain(w.committer())
 	w.expireAll(ident())
-	w.restoreTo(w.clock.Add(time.Millisecond), 3)
+	w.restoreTo(w.moment(), 3)
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2))
 }
@@ -334,4 +334,103 @@ func TestRollbackAfterARecoveryIsNotUndone(t *testing.T) {
 	w.resolve(Retranslate)
 	w.drain(w.backToFirst(at, 3, 3))
 	w.wantMatch()
+}
+
+// A user deletes a row after the restored time, and rolls back. Then a restore loses a record, and
+// the operator accepts both. That is no recovery, so a later restore undoes the delete.
+func TestRollbackDoesNotMakeARestoreARecovery(t *testing.T) {
+	w := inPast(t)
+	write := func(n int) {
+		w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
+		appendEach(w.parts[0], 1, slices.Repeat([]string{goodValue}, n)...)
+		w.drain(w.committer())
+	}
+	write(3)
+	w.delete(offsetIs(0))
+	at := w.moment()
+	w.delete(offsetIs(1))
+	deleted := head(w.load(ident()))
+	write(4)
+	w.rollBack(ident(), deleted)
+	w.restore(2)
+	c := w.committer()
+	w.wantStop(c, "rolled the table back")
+	w.accept(c)
+	w.wantStop(c, "from offset 2")
+	w.accept(c)
+	w.expireAll(ident())
+	w.parts[0].AppendValues(goodValue)
+	w.drain(w.backToFirst(at, 3, 2))
+	w.equal("the table", w.rows(ident()), want(0, 1, 2))
+}
+
+// A merge and a user's delete follow an accept, while the first incarnation still owns the offsets.
+// The branch of that delete lacks the rows that the accept has removed.
+func TestBranchAfterAnAcceptDoesNotHideItsBranch(t *testing.T) {
+	w := inPast(t)
+	for range 5 {
+		appendEach(w.parts[0], 1, goodValue)
+		w.drain(w.committer())
+	}
+	w.delete(offsetIs(4))
+	at := w.moment()
+	w.clock = at.Add(time.Millisecond)
+	w.restore(3)
+	c := merging(w.committer(), 2)
+	w.wantStop(c, "")
+	w.accept(c)
+	if w.drain(c); w.merge(c) == 0 {
+		t.Fatal("nothing was merged")
+	}
+	for time.Now().Before(w.clock) {
+		w.moment()
+	}
+	w.delete(offsetIs(0))
+	if _, err := c.Maintain(t.Context(), Job{Kind: JobExpire}); err != nil {
+		t.Fatal(err)
+	}
+	w.expireAll(ident())
+	appendEach(w.parts[0], 1, goodValue, goodValue)
+	w.drain(w.backToFirst(at, 5, 3))
+	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3))
+}
+
+// A user moves main back and forth between two snapshots, which may be large. The committer holds
+// each of them once.
+func TestStepsShareTheirSnapshots(t *testing.T) {
+	w := inPast(t)
+	add := func() int64 { w.parts[0].AppendValues(goodValue); w.drain(w.committer()); return head(w.load(ident())) }
+	ids := []int64{add(), add()}
+	for i := range 9 {
+		w.rollBack(ident(), ids[i%2])
+	}
+	copies := map[*icetable.Snapshot]bool{}
+	for _, k := range usersChanges(&table{cfg: new(w.config()), meta: w.load(ident())}) {
+		copies[k.head] = true
+	}
+	if len(copies) != 2 {
+		t.Errorf("the changes hold %d snapshots, want 2", len(copies))
+	}
+}
+
+// A user makes more branches with our names than a commit can remove.
+func TestForgedBranchesDoNotGrowACommit(t *testing.T) {
+	s := icetable.Snapshot{SnapshotID: 1, SequenceNumber: 1, Summary: &icetable.Summary{Properties: ice.Properties{}}}
+	meta := &linked{Metadata: newTableMetadata(t), snapshots: []icetable.Snapshot{s}, refs: map[string]icetable.SnapshotRef{}}
+	meta.refs[icetable.MainBranch] = icetable.SnapshotRef{SnapshotID: 1}
+	for i := range int64(1000) {
+		for _, change := range []string{beforeCommit, beforeAccept} {
+			meta.refs[keptBranch{change, 1, 1, i + 1}.String()] = icetable.SnapshotRef{SnapshotID: 1}
+		}
+	}
+	forged := &table{cfg: new(newWorld(t, 1, true).config()), meta: meta, recovering: true}
+	if n, m := len(advance(forged, &s)), len(keepHead(forged, beforeAccept)); max(n, m) > droppedMax+2 {
+		t.Errorf("the commits have %d and %d updates", n, m)
+	}
+}
+
+func newTableMetadata(t *testing.T) icetable.Metadata {
+	w := newWorld(t, 1, true)
+	w.drain(w.committer())
+	return w.load(ident())
 }

@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -44,7 +45,7 @@ type step struct {
 	// from is nil if main was empty, or if the snapshot has expired.
 	from, to *icetable.Snapshot
 	atMs     int64
-	// jump: from is not the parent of to, as after a rollback.
+	// jump: from is not the parent of to, or main has had to before, as after a rollback.
 	jump bool
 }
 
@@ -66,13 +67,17 @@ func stepsOf(t *table, last *icetable.Snapshot, entries []icetable.SnapshotLogEn
 	return func(yield func(step) bool) {
 		// A change of main's retention repeats an entry.
 		log := slices.CompactFunc(slices.Clone(entries), func(a, b icetable.SnapshotLogEntry) bool { return a.SnapshotID == b.SnapshotID })
+		first := map[int64]int{}
+		for i, entry := range slices.Backward(log) {
+			first[entry.SnapshotID] = i
+		}
 		for n, to := 0, last; to != nil && n < stepsMax; n++ {
 			s, from := step{to: to, atMs: to.TimestampMs}, to.ParentSnapshotID
 			if end := len(log) - 1; end >= 0 && log[end].SnapshotID == to.SnapshotID {
 				// The first entry may be a rollback from a snapshot that has expired. Its time is then not that
 				// of the step from the parent.
 				if end > 0 {
-					s.atMs, s.jump = log[end].TimestampMs, from == nil || *from != log[end-1].SnapshotID
+					s.atMs, s.jump = log[end].TimestampMs, from == nil || *from != log[end-1].SnapshotID || first[to.SnapshotID] < end
 					from = &log[end-1].SnapshotID
 				}
 				log = log[:end]
@@ -114,12 +119,12 @@ func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) 
 // undoAt finds the changes that a restore takes back, as far as the table has their snapshots.
 // The times of our own snapshots do not matter: their later rows are left out by offset.
 func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
-	r := rewind{t: t, past: past, foreign: t.offsets.Owner().Incarnation > past.Source, undoneMs: math.MaxInt64}
-	none := undo{foreign: r.foreign}
+	none := undo{foreign: t.offsets.Owner().Incarnation > past.Source}
 	if past.At.IsZero() {
 		return none, nil
 	}
-	r.kept, _ = beforeRemoval(t, past.Source, beforeAbort, beforeAccept)
+	t = indexed(t)
+	r := rewind{t: t, past: past, kept: beforeRemoval(t, past.Source, beforeAbort, beforeAccept), foreign: none.foreign, undoneMs: math.MaxInt64}
 	err := r.walk(ctx, stepsOf(t, t.meta.CurrentSnapshot(), slices.Collect(t.meta.SnapshotLogs())))
 	if err == nil && !r.tooLate {
 		err = r.walkFromKept(ctx)
@@ -130,7 +135,7 @@ func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
 	if err != nil || r.tooLate {
 		return none, err
 	}
-	u, letters := undo{foreign: r.foreign}, columns.OfDeadLetters(t.meta.Schemas())
+	u, letters := undo{foreign: r.foreign || r.missed}, columns.OfDeadLetters(t.meta.Schemas())
 	for i, s := range slices.Backward(r.changed) {
 		if len(u.before) > 0 && !letters {
 			break
@@ -151,15 +156,18 @@ func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
 type rewind struct {
 	t    *table
 	past Past
-	// kept is the snapshot before the first removal of rows by a later incarnation, or nil.
-	kept *icetable.Snapshot
+	// kept is the snapshot before the first removal of rows by a later incarnation, if there is one.
+	kept keptSnapshot
 	// changed has the snapshots from before the changes, the newest first. handover is the one among
 	// them from before a later incarnation wrote the table. foreign: it has yet to be found.
-	changed  []*icetable.Snapshot
-	handover *icetable.Snapshot
-	foreign  bool
-	// undoneMs is the time of the last change that the walk has taken back.
+	// missed: the walk has passed it without finding it.
+	changed         []*icetable.Snapshot
+	handover        *icetable.Snapshot
+	foreign, missed bool
+	// undoneMs is the time of the oldest change or handover that the walk has taken back.
 	undoneMs int64
+	// steps counts the steps of all walks. Each may cost a request.
+	steps int
 	// tooLate: somebody has changed the table since the restore. That change was meant for the restored
 	// topic's table, so nothing is taken back.
 	tooLate bool
@@ -169,6 +177,9 @@ type rewind struct {
 func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 	t, past := r.t, r.past
 	for s := range steps {
+		if r.steps++; r.steps > 2*stepsMax {
+			return nil
+		}
 		if !s.ours() {
 			if more, err := r.takeBack(ctx, s); !more {
 				return err
@@ -180,7 +191,7 @@ func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 		}
 		// The snapshots before a removal have rows that the log does not have, unless the removal was for
 		// the log of a later incarnation.
-		toKept := r.kept != nil && s.from != nil && s.from.SnapshotID == r.kept.SnapshotID
+		toKept := r.kept.head != nil && s.from != nil && s.from.SnapshotID == r.kept.head.SnapshotID
 		if s.to.Summary.Operation == icetable.OpOverwrite && !toKept {
 			if writer, err := writerAt(ctx, t, s.to); err != nil || writer <= past.Source {
 				return err
@@ -217,9 +228,9 @@ func (r *rewind) takeBack(ctx context.Context, s step) (more bool, _ error) {
 	// A rollback may have gone back across the handover. The real one is then further on.
 	writer, err := writerAt(ctx, r.t, s.from)
 	if writer > r.past.Source {
-		r.handover, r.foreign = nil, true
+		r.handover, r.foreign, r.missed = nil, true, false
 	} else if writer != 0 && r.foreign {
-		r.handover, r.foreign = s.from, false
+		r.foreign, r.missed = false, true
 	}
 	return err == nil, err
 }
@@ -235,13 +246,15 @@ func (r *rewind) tryHandover(ctx context.Context, s *icetable.Snapshot) error {
 
 // walkFromKept continues at kept, if expired snapshots have ended the walk before it.
 func (r *rewind) walkFromKept(ctx context.Context) error {
-	if r.kept == nil || r.handover != nil && r.handover.SequenceNumber <= r.kept.SequenceNumber {
+	kept := r.kept.head
+	if kept == nil || r.handover != nil && r.handover.SequenceNumber <= kept.SequenceNumber {
 		return nil
 	}
-	if err := r.tryHandover(ctx, r.kept); err != nil || r.handover != r.kept {
+	if err := r.tryHandover(ctx, kept); err != nil || r.handover != kept {
 		return err
 	}
-	return r.walk(ctx, stepsOf(r.t, r.kept, nil)) // expiry has removed this part of the snapshot log
+	r.undoneMs, r.missed = cmp.Or(r.kept.atMs, math.MaxInt64), false
+	return r.walk(ctx, stepsOf(r.t, kept, nil)) // expiry has removed this part of the snapshot log
 }
 
 // walkFromBranches takes back the changes of users that have left the snapshot log.
@@ -254,8 +267,8 @@ func (r *rewind) walkFromBranches(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The time of a removal is not in undoneMs, but it came before the commits of later incarnations.
-		if writer == 0 || writer > r.past.Source && r.kept != nil && r.handover == r.kept {
+		// The commits of later incarnations followed the removal, also if its branch has no time.
+		if writer == 0 || writer > r.past.Source && r.kept.head != nil && r.handover == r.kept.head {
 			continue
 		}
 		more, err := r.takeBack(ctx, step{from: k.head, atMs: k.atMs, jump: true})
@@ -366,7 +379,7 @@ func (o *Origin) missingLetters(ctx context.Context, dead *table) (divergence, e
 	}
 	u, forks, _, err := o.undo(ctx, dead)
 	if err == nil && u.foreign {
-		dead.compareForks(forks, missing)
+		compareForks(dead.offsets.Marks, forks, missing)
 	}
 	return missing, err
 }
@@ -379,7 +392,7 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 	}
 	source := first.Source
 	if !first.At.IsZero() && !reaches(t, first.At) {
-		t.cfg.Log.Warn("the old table's snapshot of the restored time has expired, so only those later changes of engines are undone that still have a branch",
+		t.cfg.Log.Warn("the old table's snapshot of the restored time has expired; the restore undoes only changes of engines that have a branch",
 			"table", t.ident.String(), "time", first.At)
 	}
 	diverged, err := t.storedDivergence()
@@ -436,10 +449,8 @@ func layerOf(ctx context.Context, t *table, s *icetable.Snapshot, marks map[int3
 			l.cut[p] = l.marks[p].End
 		}
 	}
+	compareForks(l.marks, forks, found)
 	for p, m := range l.marks {
-		if m.End > forks[p].End {
-			found.add(p, forks[p].End)
-		}
 		if at, ok := found[p]; ok && at < m.End {
 			l.cut[p], m = at, m.backTo(at)
 		}

@@ -62,8 +62,7 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 	if err != nil {
 		return err
 	}
-	// The commits below replace the owner and the epochs, by which a divergence is found. Store it
-	// first.
+	// The commits below replace the epochs, by which a divergence is found. Store it first.
 	diverged, err := c.findDivergence(ctx)
 	if err != nil {
 		return err
@@ -86,7 +85,8 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 		return c.removeDiverged(ctx, diverged)
 	}
 	for _, t := range c.tables() {
-		if err := t.resolve(ctx, choice, c.cfg.Random()>>1); err != nil {
+		// Only the old owner shows the next Resolve that a restore has caused the divergence.
+		if err := t.resolve(ctx, choice, &change{snapshot: int64(c.cfg.Random() >> 1), sameOwner: len(diverged) > 0}); err != nil {
 			return err
 		}
 	}
@@ -111,14 +111,14 @@ func (c *Committer) findDivergence(ctx context.Context) (divergence, error) {
 	return c.storeDivergence(ctx, found)
 }
 
-// resolve commits the offsets that choice means for one table, in a snapshot without files.
-func (t *table) resolve(ctx context.Context, choice Choice, snapshot uint64) error {
+// resolve commits the offsets that choice means for one table. c is a change without files.
+func (t *table) resolve(ctx context.Context, choice Choice, c *change) error {
 	// Only the other one of the two tables was changed. The rows of this one are complete: do not write
 	// them again.
 	if t.checkAncestry() == nil && choice == Retranslate {
 		return nil // this one never stopped
 	}
-	c := &change{snapshot: int64(snapshot), to: map[int32]Mark{}}
+	c.to = map[int32]Mark{}
 	switch choice {
 	case Accept:
 		// The offsets are right, whatever rows the table has.

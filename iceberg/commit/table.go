@@ -134,6 +134,27 @@ func historyFrom(t *table, first *icetable.Snapshot) iter.Seq[*icetable.Snapshot
 	}
 }
 
+// withIndex is metadata whose snapshots are shared, and must not be changed.
+type withIndex struct {
+	icetable.Metadata
+	all  []icetable.Snapshot
+	byID map[int64]*icetable.Snapshot
+}
+
+func (w *withIndex) Snapshots() []icetable.Snapshot           { return w.all }
+func (w *withIndex) SnapshotByID(id int64) *icetable.Snapshot { return w.byID[id] }
+
+// indexed returns a copy of a table for long walks. Without it, each lookup searches all snapshots
+// and copies one, whose size a user decides.
+func indexed(t *table) *table {
+	if _, done := t.meta.(*withIndex); done {
+		return t
+	}
+	view, all := *t, t.meta.Snapshots()
+	view.meta = &withIndex{Metadata: t.meta, all: all, byID: snapshotsByID(all)}
+	return &view
+}
+
 // has reports whether snapshot id is in main's ancestry.
 func (t *table) has(id int64) bool {
 	for s := range t.history() {
