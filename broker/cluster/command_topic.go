@@ -98,6 +98,20 @@ func (s *state) firstEpoch(configs map[string]string) record.LeaderEpoch {
 	return record.LeaderEpoch(min(record.Index(s.v.epochFloor)+s.v.applied, firstEpochMax))
 }
 
+// rememberEpochs raises firstEpoch to the epochs of a topic that is deleted. A mount or a recovery
+// makes them jump without entries in the controller's log.
+func (s *state) rememberEpochs(t *Topic) {
+	if s.v.featureLevel < levelEpochJumps {
+		return
+	}
+	for i := range t.Partitions {
+		if gap := min(t.Partitions[i].LeaderEpoch, firstEpochMax) - s.firstEpoch(nil); gap > 0 {
+			s.v.epochFloor += gap
+			epochFloorValue.changed(s)
+		}
+	}
+}
+
 // assign gives each replica its Raft id.
 func (s *state) assign(assignment [][]int32, first record.LeaderEpoch) []Partition {
 	out := make([]Partition, len(assignment))
@@ -132,6 +146,7 @@ func (d *DeleteTopic) apply(s *state) (any, error) {
 	}
 	gone := d.Deletion
 	gone.Name, gone.Partitions = t.Name, int32(len(t.Partitions))
+	s.rememberEpochs(t)
 	s.putTopic(t.ID, nil)
 	deletionTable.put(s, t.ID, &gone)
 	if s.v.mounts[t.ID] != nil {

@@ -45,6 +45,8 @@ const (
 	// LevelSuccession: the metadata has what a restored or promoted cluster needs to keep the promises
 	// of this one. docs/formats/README.md lists all that this level brings.
 	LevelSuccession uint32 = 10
+	// levelEpochJumps: levelEpochs also holds for a deleted topic that was mounted or recovered.
+	levelEpochJumps uint32 = 11
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

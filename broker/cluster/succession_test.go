@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/record"
 )
 
 // Only a broker that is new to a restored cluster causes overrides, and only by defaults that the
@@ -34,6 +35,23 @@ func TestOnlyNewBrokersAreOverridden(t *testing.T) {
 		}
 		if got := overridesFor(&v, &Registration{ID: c.id, Defaults: file("compact")}); !slices.Equal(got, c.want) {
 			t.Errorf("%s: overrides %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A mount or a recovery has made the epochs of a topic jump. The topic is deleted and created
+// again. Below the level, a replay must compute what older builds did.
+func TestEpochsOfARecreatedTopicAreAboveAJump(t *testing.T) {
+	for level, want := range map[uint32]record.LeaderEpoch{levelEpochJumps - 1: 20, levelEpochJumps: 5000} {
+		v, id := emptyView(), record.TopicID{1}
+		v.featureLevel, v.applied = level, 20
+		s := stateOf(v)
+		s.putTopic(id, &Topic{ID: id, Name: "t", Partitions: []Partition{{LeaderEpoch: 5000}, {LeaderEpoch: 7}}})
+		if _, err := (&DeleteTopic{Deletion{Topic: id}}).apply(s); err != nil {
+			t.Fatal(err)
+		}
+		if got := s.firstEpoch(nil); got != want {
+			t.Errorf("level %d: the epochs begin above %d, want %d", level, got, want)
 		}
 	}
 }

@@ -27,7 +27,8 @@ type View struct {
 
 	nextProducerID int64
 	nextReplicaID  uint64
-	// epochFloor is above the leader epochs of all earlier incarnations; 0 in the first one.
+	// epochFloor is above the leader epochs of all earlier incarnations. With applied added, it also
+	// reaches those of deleted topics.
 	epochFloor record.LeaderEpoch
 	// loads, partitions and moves are derived from topics, and not stored.
 	loads      map[int32]Load

@@ -27,7 +27,7 @@ import (
 // earlierCommit is a build of long ago. What it wrote stays readable.
 const earlierCommit = "05221628209a"
 
-// lastCommit is a recent build, at the feature level before this one's.
+// lastCommit is a recent build, at feature level 9.
 const lastCommit = "bbb4669c"
 
 // withEarlierBuilds runs a test with each of the two builds.
