@@ -229,8 +229,8 @@ func (r *together) compareTable(name string, t *topicModel) error {
 		return err
 	}
 	rows, err := r.rowsOf(table.Ident, table.Metadata)
-	if sure := slices.DeleteFunc(slices.Clone(rows), func(o int) bool { return slices.Contains(t.either, o) }); err != nil || !slices.Equal(sure, t.rows) {
-		return fmt.Errorf("it has the rows %v, want %v and perhaps %v: %w", rows, t.rows, t.either, err)
+	if err != nil || !slices.Equal(rows, t.rows) {
+		return fmt.Errorf("it has the rows %v, want %v: %w", rows, t.rows, err)
 	}
 	if len(t.rows) < len(t.values) {
 		return nil // the comparison of values would report the deleted rows

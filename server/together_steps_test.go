@@ -11,15 +11,11 @@ import (
 	"strings"
 	"time"
 
-	icetable "github.com/apache/iceberg-go/table"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/bucket/moving"
 	"tidewater/broker/cluster"
-	"tidewater/broker/tables"
-	"tidewater/iceberg/icebergtest"
-	"tidewater/iceberg/scan"
 	"tidewater/recovery/drill"
 	"tidewater/recovery/mount"
 	"tidewater/recovery/offline"
@@ -32,7 +28,7 @@ import (
 var togetherActions = []func(*together) bool{
 	(*together).createTopic, (*together).createTopic, (*together).produce, (*together).produce, (*together).register,
 	(*together).deleteTopic, (*together).switchTiering, (*together).expire, (*together).compact,
-	(*together).tag, (*together).deleteRows,
+	(*together).tag, (*together).deleteRows, (*together).rollBack, (*together).expireSnapshots,
 	(*together).kill, (*together).restore, (*together).restoreAt, (*together).restoreAt, (*together).promote, (*together).promote,
 	(*together).restoreTopic, (*together).remount, (*together).moveBucket, (*together).drill,
 }
@@ -231,52 +227,6 @@ func (r *together) compact() bool {
 		t.compacted = true
 	}
 	return t != nil
-}
-
-func (r *together) engine(name string, t *topicModel) icebergtest.Engine {
-	return icebergtest.Engine{Catalog: r.source.tables.Catalog(), FS: r.source.tableFiles(), Table: tables.Ident(name, t.namespace)}
-}
-
-func (r *together) tag() bool {
-	name, t := r.pick(func(t *topicModel) bool { return hasRows(t) && len(t.either) == 0 })
-	if t == nil {
-		return false
-	}
-	e, tag := r.engine(name, t), r.name("tag")
-	r.say("tag the table of %s as %s", name, tag)
-	table, err := e.Catalog.LoadTable(r.t.Context(), e.Table)
-	r.must(err)
-	r.eventually("the catalog accepts the tag", func() error {
-		update := icetable.NewSetSnapshotRefUpdate(tag, table.Metadata.CurrentSnapshot().SnapshotID, icetable.TagRef, 0, 0, 0)
-		_, _, err := e.Catalog.CommitTable(r.t.Context(), e.Table, nil, []icetable.Update{update})
-		return err
-	})
-	r.tags = append(r.tags, tagged{t.namespace, table.Metadata.TableUUID().String(), tag, slices.Clone(t.rows)})
-	return true
-}
-
-// deleteRows lets an engine delete a row.
-func (r *together) deleteRows() bool {
-	name, t := r.pick(hasRows)
-	if t == nil {
-		return false
-	}
-	offset := oneOf(r, t.rows...)
-	r.say("delete row %d of %s", offset, name)
-	r.eventually("the catalog accepts the delete", func() error {
-		return r.engine(name, t).Change(r.t.Context(), func(tx *icetable.Transaction) error {
-			return tx.Delete(r.t.Context(), scan.Between(0, int64(offset), int64(offset+1)), nil)
-		})
-	})
-	without := func(rows []int) []int { return slices.DeleteFunc(rows, func(o int) bool { return o == offset }) }
-	t.rows, r.engineDeleted = without(t.rows), true
-	// A restore to an earlier time may keep the table as it is, or go back to before the delete.
-	r.inPast(t.id, func(m *moment, name string) {
-		if then := m.topics[name]; slices.Contains(then.rows, offset) {
-			then.rows, then.either = without(then.rows), append(then.either, offset)
-		}
-	})
-	return true
 }
 
 // kill stops a broker without its last upload, and starts it again.

@@ -20,6 +20,7 @@ import (
 //
 //	together_test.go         the model, and the choice of steps
 //	together_steps_test.go   the steps: each changes the cluster and the model
+//	together_tables_test.go  the steps of engines
 //	together_check_test.go   the comparison
 //
 // A new feature adds its steps to the list in together_steps_test.go, and its state to the model.
@@ -71,9 +72,8 @@ type topicModel struct {
 	// offset is that of the group sourceGroup, -1 for none.
 	offset int
 	// namespace is that of the table, empty for none. The table has a row for each offset in rows.
-	// It may have one for an offset in either.
-	namespace    string
-	rows, either []int
+	namespace string
+	rows      []int
 	// shared says that another topic has or had the same values.
 	shared bool
 }
@@ -87,7 +87,7 @@ func (m model) clone() model {
 }
 
 func (t topicModel) clone() *topicModel {
-	t.values, t.rows, t.either = slices.Clone(t.values), slices.Clone(t.rows), slices.Clone(t.either)
+	t.values, t.rows = slices.Clone(t.values), slices.Clone(t.rows)
 	return &t
 }
 
@@ -189,12 +189,17 @@ func (r *together) run(steps int) {
 	r.createTopic()
 	for len(r.done) <= steps {
 		if s := togetherActions[r.rng.IntN(len(togetherActions))]; s(r) {
-			r.source.flush()
-			r.check()
-			r.source.point()
-			r.past = append(r.past, moment{time.Now(), r.clone()})
+			r.remember()
 		}
 	}
+}
+
+// remember compares the clusters with the model, and adds a moment for later restores.
+func (r *together) remember() {
+	r.source.flush()
+	r.check()
+	r.source.point()
+	r.past = append(r.past, moment{time.Now(), r.clone()})
 }
 
 // say records a step before it runs.
