@@ -40,9 +40,23 @@ func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
 		security.TopicOf = t.topicNameOf
 		cfg.Access = catalogauth.New(security)
 	}
-	cfg.TopicOf = t.ownerNameOf
+	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Freshen, cfg.Log = auditlog.AdmitHTTP, t.freshen, t.cfg.Log
 	return server.New(cfg)
+}
+
+// keepForRestore returns the updates that keep a topic's table as it was before a user's commit.
+func (t *Tables) keepForRestore(ident catalog.Ident, before, after icetable.Metadata) []icetable.Update {
+	id, _ := commit.OwnerOf(after)
+	topic := t.cfg.View().Topic(id)
+	if topic == nil {
+		return nil
+	}
+	s := t.cfg.Settings(topic)
+	if !s.Iceberg.On() {
+		return nil
+	}
+	return commit.KeepBeforeChange(ident, Ident(topic.Name, s.Iceberg.Namespace), before, after, uint64(t.cfg.Layout.Incarnation), time.Now())
 }
 
 // catalogConfig configures the catalog of a cluster's incarnation.

@@ -131,6 +131,12 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
+	if err == nil && next != nil && s.cfg.Amend != nil {
+		if more := s.cfg.Amend(c.Ident, old.metadata, next); len(more) > 0 {
+			c.Updates = slices.Concat(c.Updates, more)
+			next, err = s.apply(old, c)
+		}
+	}
 	return old, next, err
 }
 

@@ -138,7 +138,7 @@ snapshots had.`,
 	}, job, func(table string, r commit.Report) string {
 		line := fmt.Sprintf("%s %s of table %s", did(job, "remove"), count(r.Snapshots, "snapshot"), table)
 		if r.Refs > 0 {
-			line += fmt.Sprintf("\ntags and branches that are older than their max-ref-age-ms: %s %d", did(job, "remove"), r.Refs)
+			line += fmt.Sprintf("\ntags and branches that have expired: %s %d", did(job, "remove"), r.Refs)
 		}
 		return line + gcNote(r)
 	})

@@ -20,6 +20,13 @@ import (
 //
 // The window can grow. Therefore the branch's name has the time of the change, and the committer
 // compares that with the current window. Engines leave the branch alone.
+//
+// Only our own snapshots say how far the table was. If the kept snapshot is a user's, a second
+// branch keeps the newest of ours before it. Some engines expire all but the heads of branches:
+//
+//	main ── ours ── user's ── user's ── the change
+//	         ▲                 ▲
+//	         offsets-of-ID     before-…
 
 // The changes for which a snapshot is kept: a removal of the rows of aborted transactions or of
 // lost records, a rollback, and any other commit of a user.
@@ -32,12 +39,14 @@ const (
 
 const (
 	keptPrefix = "tidewater-before-"
+	// offsetsPrefix and the id of a kept snapshot are the name of the branch that has its offsets.
+	offsetsPrefix = "tidewater-offsets-of-"
 	// keptAgeMs is the max-ref-age-ms of these branches: 100 years. A user can set another age,
 	// and Iceberg's rule then applies.
 	keptAgeMs = 100 * 365 * 24 * 3600 * 1000
-	// keptMax bounds the branches for rollbacks, and those for commits. keptDepthMax bounds the
-	// snapshots of each. Every commit writes all snapshots again.
-	keptMax, keptDepthMax = 50, 100
+	// keptMax bounds the branches for rollbacks, and those for commits. Every commit writes all
+	// snapshots again. The newest keptNewest of each kind never have to make room.
+	keptMax, keptNewest = 100, 10
 	// droppedMax bounds the branches that one commit removes. Users can make any number with these
 	// names.
 	droppedMax = 4 * keptMax
@@ -52,6 +61,8 @@ type keptBranch struct {
 	// atMs is the time of the change. It is 0 in names of an earlier build, whose max-ref-age-ms
 	// counts.
 	atMs int64
+	// nextSeq is the sequence number of main's head after a user's change, and otherwise 0.
+	nextSeq int64
 }
 
 func (b keptBranch) String() string {
@@ -59,18 +70,22 @@ func (b keptBranch) String() string {
 	if b.atMs > 0 {
 		name += fmt.Sprintf("-%d", b.atMs)
 	}
+	if b.atMs > 0 && b.nextSeq > 0 {
+		name += fmt.Sprintf("-%d", b.nextSeq)
+	}
 	return name
 }
 
 // parseKept is the reverse of String. ok is false for any other name.
 func parseKept(name string) (b keptBranch, ok bool) {
 	rest, ok := strings.CutPrefix(name, keptPrefix)
-	words := append(strings.SplitN(rest, "-", 4), "", "", "")
+	words := append(strings.SplitN(rest, "-", 5), "", "", "", "")
 	// A word that is no number makes String differ from the name.
 	b.change = words[0]
 	b.by, _ = strconv.ParseUint(words[1], 10, 64)
 	b.seq, _ = strconv.ParseInt(words[2], 10, 64)
 	b.atMs, _ = strconv.ParseInt(words[3], 10, 64)
+	b.nextSeq, _ = strconv.ParseInt(words[4], 10, 64)
 	return b, ok && b.String() == name && slices.Contains([]string{beforeAbort, beforeAccept, beforeRollback, beforeCommit}, b.change)
 }
 
@@ -83,16 +98,13 @@ type keptSnapshot struct {
 // keptOf returns a table's branches for the given changes. head is nil if an engine has written to
 // the branch.
 func keptOf(t *table, changes ...string) (all []keptSnapshot) {
-	var heads map[int64]*icetable.Snapshot // users can make any number of branches
+	t = indexed(t)
 	for name, ref := range t.meta.Refs() {
 		b, ok := parseKept(name)
 		if !ok || !slices.Contains(changes, b.change) {
 			continue
 		}
-		if heads == nil {
-			heads = snapshotsByID(t.meta.Snapshots())
-		}
-		head := heads[ref.SnapshotID]
+		head := t.meta.SnapshotByID(ref.SnapshotID)
 		if head != nil && head.SequenceNumber != b.seq {
 			head = nil
 		}
@@ -101,43 +113,44 @@ func keptOf(t *table, changes ...string) (all []keptSnapshot) {
 	return all
 }
 
-// ref returns the branch for the table's metadata.
-func (k keptSnapshot) ref(t *table) icetable.SnapshotRef {
-	// Only our own snapshots say how far the table was. A tag would keep only the head, which may be an
-	// engine's.
-	keep := 0
-	for s := range historyFrom(t, k.head) {
-		keep++
-		if _, ours := property(s, SummaryHash); ours || keep == keptDepthMax {
-			break
-		}
+// offsetsBranch returns the name of the branch that has the offsets of a kept snapshot.
+func offsetsBranch(kept int64) string { return offsetsPrefix + strconv.FormatInt(kept, 10) }
+
+// create returns the updates that make the branch, and the one for its offsets.
+func (k keptSnapshot) create(t *table) []icetable.Update {
+	branch := func(name string, s *icetable.Snapshot) icetable.Update {
+		return icetable.NewSetSnapshotRefUpdate(name, s.SnapshotID, icetable.BranchRef, keptAgeMs, 1, 1)
 	}
-	return icetable.SnapshotRef{SnapshotID: k.head.SnapshotID, SnapshotRefType: icetable.BranchRef,
-		MaxRefAgeMs: new(int64(keptAgeMs)), MaxSnapshotAgeMs: new(int64(1)), MinSnapshotsToKeep: &keep}
+	updates := []icetable.Update{branch(k.String(), k.head)}
+	if ours := newestOfOurs(indexed(t), k.head.SnapshotID); ours != nil && ours.SnapshotID != k.head.SnapshotID {
+		updates = append(updates, branch(offsetsBranch(k.head.SnapshotID), ours))
+	}
+	return updates
 }
 
-// create returns the update that makes the branch.
-func (k keptSnapshot) create(t *table) icetable.Update {
-	ref := k.ref(t)
-	return icetable.NewSetSnapshotRefUpdate(k.String(), ref.SnapshotID, ref.SnapshotRefType, *ref.MaxRefAgeMs, *ref.MaxSnapshotAgeMs, *ref.MinSnapshotsToKeep)
-}
-
-// drop returns the update that removes the branch.
+// drop returns the update that removes the branch. The next expiry removes the one for its offsets.
 func (b keptBranch) drop() icetable.Update { return icetable.NewRemoveSnapshotRefUpdate(b.String()) }
 
-// keptTooLong reports whether a branch of ours has expired. It is false for all other refs.
-func keptTooLong(cfg *Config, name string, ref icetable.SnapshotRef, now time.Time, job Job) bool {
-	if cfg.RestoreWindow == nil || orZero(ref.MaxRefAgeMs) != keptAgeMs {
-		return false
+// expiredKept returns the names of our branches that no restore needs any more.
+func expiredKept(cfg *Config, refs map[string]icetable.SnapshotRef, now time.Time) map[string]bool {
+	expired, needed := map[string]bool{}, map[string]bool{}
+	for name, ref := range refs { // the results are sets, so the order does not matter
+		b, ok := parseKept(name)
+		if !ok {
+			continue
+		}
+		if cfg.RestoreWindow != nil && orZero(ref.MaxRefAgeMs) == keptAgeMs && b.atMs < now.Add(-cfg.RestoreWindow()).UnixMilli() {
+			expired[name] = true
+		} else {
+			needed[offsetsBranch(ref.SnapshotID)] = true
+		}
 	}
-	b, ok := parseKept(name)
-	age := cfg.RestoreWindow()
-	// An operator who names an age wants deleted rows to be erased. The other branches stay, because a
-	// restore without them would bring deleted rows back.
-	if b.change == beforeCommit && job.OlderThan != nil {
-		age = min(age, *job.OlderThan)
+	for name, ref := range refs { // the same
+		if strings.HasPrefix(name, offsetsPrefix) && orZero(ref.MaxRefAgeMs) == keptAgeMs && !needed[name] {
+			expired[name] = true
+		}
 	}
-	return ok && b.atMs <= now.Add(-age).UnixMilli()
+	return expired
 }
 
 // keepHead returns the updates that keep main's head. change is beforeAbort or beforeAccept.
@@ -146,14 +159,14 @@ func keepHead(t *table, change string) (updates []icetable.Update) {
 	if head == nil || t.cfg.RestoreWindow == nil {
 		return nil
 	}
-	k := keptSnapshot{keptBranch{change, t.cfg.Owner.Incarnation, head.SequenceNumber, t.cfg.Now().UnixMilli()}, head}
+	k := keptSnapshot{keptBranch{change: change, by: t.cfg.Owner.Incarnation, seq: head.SequenceNumber, atMs: t.cfg.Now().UnixMilli()}, head}
 	// The new branch replaces that of an attempt that has failed.
 	for _, old := range keptOf(t, change) {
 		if old.by == k.by && old.seq == k.seq && len(updates) < droppedMax {
 			updates = append(updates, old.drop())
 		}
 	}
-	return append(updates, k.create(t))
+	return append(updates, k.create(t)...)
 }
 
 // lostByRestore reports whether the forks of a restore explain all of d. If not, a recovery may

@@ -2,127 +2,144 @@ package commit
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
 )
 
-// The branches for users' commits and rollbacks (kept.go). Our next commit makes them, so they
-// exist before the committer expires anything.
+// The branches for users' commits and rollbacks (kept.go). The catalog makes each in the user's own
+// commit. So no expiry can come first, and the time is not that of an engine's clock.
 
-// advance returns the updates that make a new snapshot of ours the head of main, and that keep the
-// snapshots before the changes of users.
-func advance(t *table, s *icetable.Snapshot) (updates []icetable.Update) {
-	var add, drop []keptSnapshot
-	if t = indexed(t); t.recovering {
-		// Earlier snapshots may have rows that match the log of no incarnation, so no restore may use them.
-		s.Summary.Properties[SummaryRecovered] = "true"
-		drop = keptOf(t, beforeCommit, beforeRollback)
-		drop = drop[:min(len(drop), droppedMax)]
-	} else {
-		add, drop = planKept(t)
+// KeepBeforeChange returns the updates that keep main's head of before, if a user's commit makes
+// after of it and may change rows. ident is the table of the commit, and live the one that the
+// table's topic writes. incarnation and now are those of the broker.
+func KeepBeforeChange(ident, live catalog.Ident, before, after icetable.Metadata, incarnation uint64, now time.Time) []icetable.Update {
+	if head(before) == head(after) || ownCommit(before, after) {
+		return nil
 	}
-	for _, k := range drop {
-		updates = append(updates, k.drop())
+	// Nobody would remove the branches of a table that no topic writes.
+	topic, _ := OwnerOf(after)
+	if !slices.ContainsFunc(append(deadNames(live, topic), live), func(name catalog.Ident) bool { return name.String() == ident.String() }) {
+		return nil
 	}
-	for _, k := range add {
-		updates = append(updates, k.create(t))
+	k := keptSnapshot{keptBranch{change: beforeRollback, by: incarnation, atMs: now.UnixMilli()}, after.SnapshotByID(head(before))}
+	if k.head == nil {
+		return nil
 	}
-	return append(updates, icetable.NewAddSnapshotUpdate(s), moveMain(t.meta, s.SnapshotID))
+	k.seq = k.head.SequenceNumber
+	if next := after.CurrentSnapshot(); next != nil {
+		k.nextSeq = next.SequenceNumber
+	}
+	// It is no rollback if the new head descends from the old one.
+	t, changed := indexed(&table{meta: after}), false
+	for s := range t.history() {
+		if s.SnapshotID == k.head.SnapshotID {
+			if k.change = beforeCommit; !changed {
+				return nil
+			}
+			break
+		}
+		changed = changed || step{to: s}.changesRows()
+	}
+	return append(makeRoomFor(t, k), k.create(t)...)
 }
 
-// planKept returns the branches that our next commit makes, and those that it drops to make room.
-func planKept(t *table) (add, drop []keptSnapshot) {
-	found := usersChanges(t)
-	for _, change := range []string{beforeCommit, beforeRollback} {
-		fresh := slices.DeleteFunc(slices.Clone(found), func(k keptSnapshot) bool { return k.change != change })
-		if len(fresh) == 0 {
-			continue
-		}
-		// Users can make any number of branches with such names. One commit looks at the newest only.
-		old := keptOf(t, change)
-		slices.SortFunc(old, inOrder)
-		old = old[max(len(old)-droppedMax/2, 0):]
-		stay := thin(slices.Concat(old, fresh))
-		for _, k := range stay {
-			if slices.Contains(fresh, k) {
-				add = append(add, k)
-			}
-		}
-		for _, k := range old {
-			if !slices.ContainsFunc(stay, func(other keptSnapshot) bool { return other.keptBranch == k.keptBranch }) {
-				drop = append(drop, k)
-			}
+// ownCommit reports whether main's head of after is a new snapshot of ours.
+func ownCommit(before, after icetable.Metadata) bool {
+	s := after.CurrentSnapshot()
+	return s != nil && s.SequenceNumber > before.LastSequenceNumber() && step{to: s}.ours()
+}
+
+// makeRoomFor returns the updates that remove branches, so that a new one fits in.
+func makeRoomFor(t *table, fresh keptSnapshot) (updates []icetable.Update) {
+	all := keptOf(t, fresh.change)
+	slices.SortFunc(all, inOrder)
+	// Users can make any number of branches with such names. One commit looks at the newest only.
+	_, dropped := thin(append(all[max(len(all)-droppedMax, 0):], fresh))
+	// Without a commit of ours no expiry may follow, so the branches for the offsets go, too.
+	users := map[int64]int{fresh.head.SnapshotID: 1}
+	for _, k := range keptOf(t, beforeAbort, beforeAccept, beforeCommit, beforeRollback) {
+		if k.head != nil {
+			users[k.head.SnapshotID]++
 		}
 	}
-	return add, drop
+	for _, k := range dropped {
+		if updates = append(updates, k.drop()); k.head == nil {
+			continue
+		}
+		name := offsetsBranch(k.head.SnapshotID)
+		if users[k.head.SnapshotID]--; users[k.head.SnapshotID] == 0 && t.meta.SnapshotByName(name) != nil {
+			updates = append(updates, icetable.NewRemoveSnapshotRefUpdate(name))
+		}
+	}
+	return updates
+}
+
+// advance returns the updates that make a new snapshot of ours the head of main.
+func advance(t *table, s *icetable.Snapshot) (updates []icetable.Update) {
+	if t.recovering {
+		// Earlier snapshots may have rows that match the log of no incarnation, so no restore may use them.
+		s.Summary.Properties[SummaryRecovered] = "true"
+		all := keptOf(t, beforeCommit, beforeRollback)
+		for _, k := range all[:min(len(all), droppedMax)] {
+			updates = append(updates, k.drop())
+		}
+	}
+	return append(updates, icetable.NewAddSnapshotUpdate(s), moveMain(t.meta, s.SnapshotID))
 }
 
 func inOrder(a, b keptSnapshot) int {
 	return cmp.Or(cmp.Compare(a.atMs, b.atMs), cmp.Compare(a.seq, b.seq), cmp.Compare(a.by, b.by))
 }
 
-// thin returns at most keptMax of the branches, the oldest first.
+// thin splits sorted branches into at most keptMax that stay, and the others.
 //
 // A branch serves the restores to a time between the change before it and its own. So the one that
 // follows its predecessor most closely serves the fewest, and goes first.
-func thin(all []keptSnapshot) []keptSnapshot {
-	slices.SortFunc(all, inOrder)
+func thin(all []keptSnapshot) (stay, dropped []keptSnapshot) {
 	for len(all) > keptMax {
 		closest := 1
-		for i := 2; i < len(all); i++ {
+		for i := 2; i < len(all)-keptNewest; i++ {
 			if all[i].atMs-all[i-1].atMs < all[closest].atMs-all[closest-1].atMs {
 				closest = i
 			}
 		}
+		dropped = append(dropped, all[closest])
 		all = slices.Delete(all, closest, closest+1)
 	}
+	return all, dropped
+}
+
+// changeLog has the branches for users' changes, the oldest first.
+type changeLog []keptSnapshot
+
+func changeLogOf(t *table) changeLog {
+	all := keptOf(t, beforeCommit, beforeRollback)
+	slices.SortFunc(all, inOrder)
 	return all
 }
 
-// usersChanges returns a branch for each change of main since our last commit. That commit made the
-// branches of earlier changes, and a user may have dropped them since.
-func usersChanges(t *table) (found []keptSnapshot) {
-	if t.cfg.RestoreWindow == nil {
-		return nil
-	}
-	t, jumps := indexed(t), 0
-	for s := range stepsOf(t, t.meta.CurrentSnapshot(), slices.Collect(t.meta.SnapshotLogs())) {
-		if s.ours() {
-			break
-		}
-		if s.from == nil || !s.changesRows() {
-			continue
-		}
-		k := keptSnapshot{keptBranch{beforeCommit, t.cfg.Owner.Incarnation, s.from.SequenceNumber, max(s.atMs, 1)}, s.from}
-		if s.jump {
-			if jumps++; jumps > keptMax || !descends(t, s.to, s.from) {
-				k.change = beforeRollback
-			}
-		}
-		found = append(found, k)
-	}
-	return found
+// after returns the first undoneMax changes after a time whose snapshots are there.
+func (l changeLog) after(at time.Time) changeLog {
+	later := slices.DeleteFunc(slices.Clone(l), func(k keptSnapshot) bool { return k.head == nil || k.atMs <= at.UnixMilli() })
+	return later[:min(len(later), undoneMax)]
 }
 
-// descends reports whether ancestor is an ancestor of s. A jump from there to s is no rollback: an
-// engine has published the commits of a branch.
-func descends(t *table, s, ancestor *icetable.Snapshot) bool {
-	n := 0
-	for s := range historyFrom(t, s) {
-		if n++; s.SequenceNumber <= ancestor.SequenceNumber || n > keptDepthMax {
-			return s.SnapshotID == ancestor.SnapshotID
+// timeOf returns when the catalog took a user's step. The time of a snapshot is that of an engine,
+// which may have prepared its commit long before. A commit can have several snapshots.
+func (l changeLog) timeOf(s step) int64 {
+	if s.atMs != s.to.TimestampMs {
+		return s.atMs // the catalog has put its own time into the snapshot log
+	}
+	atMs, closest := s.atMs, int64(math.MaxInt64)
+	for _, k := range l {
+		if k.seq < s.to.SequenceNumber && s.to.SequenceNumber <= k.nextSeq && k.nextSeq < closest {
+			atMs, closest = k.atMs, k.nextSeq
 		}
 	}
-	return false
-}
-
-// changesAfter returns the branches for the first undoneMax changes after a time, the newest first.
-func changesAfter(t *table, at time.Time) []keptSnapshot {
-	later := slices.DeleteFunc(keptOf(t, beforeCommit, beforeRollback), func(k keptSnapshot) bool { return k.head == nil || k.atMs <= at.UnixMilli() })
-	slices.SortFunc(later, inOrder)
-	later = later[:min(len(later), undoneMax)]
-	slices.Reverse(later)
-	return later
+	return atMs
 }

@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -103,14 +104,14 @@ func TestBranchOfARemovalExpiresWithTheRestoreWindow(t *testing.T) {
 
 func TestNamesOfKeptBranches(t *testing.T) {
 	for name, want := range map[string]keptBranch{
-		"tidewater-before-rollback-2-17-1700000000000": {beforeRollback, 2, 17, 1_700_000_000_000},
-		"tidewater-before-abort-2-17":                  {beforeAbort, 2, 17, 0}, // of an earlier build
-		"tidewater-before-abort-2":                     {},
-		"tidewater-before-abort-2-17-x":                {},
-		"tidewater-before-abort-2-17-5-5":              {},
-		"tidewater-before-abort-02-17":                 {},
-		"tidewater-before-lunch-2-17":                  {},
-		"abort-2-17":                                   {},
+		"tidewater-before-rollback-2-17-1700000000000-9": {beforeRollback, 2, 17, 1_700_000_000_000, 9},
+		"tidewater-before-abort-2-17":                    {beforeAbort, 2, 17, 0, 0}, // of an earlier build
+		"tidewater-before-abort-2":                       {},
+		"tidewater-before-abort-2-17-x":                  {},
+		"tidewater-before-abort-2-17-5-5-5":              {},
+		"tidewater-before-abort-02-17":                   {},
+		"tidewater-before-lunch-2-17":                    {},
+		"abort-2-17":                                     {},
 	} {
 		if got, ok := parseKept(name); ok != (want != keptBranch{}) || ok && got != want {
 			t.Errorf("%s is %+v (%t), want %+v", name, got, ok, want)
@@ -238,36 +239,35 @@ func TestDroppedBranchOfARollbackStaysAway(t *testing.T) {
 // Main goes back and forth without end. Each step forward is a commit, as when an engine publishes
 // a branch.
 func TestBranchesOfUsersChangesAreBounded(t *testing.T) {
-	w := newWorld(t, 1, true)
-	w.real = true
+	w := inPast(t)
 	add := func() int64 { w.parts[0].AppendValues(goodValue); w.drain(w.committer()); return head(w.load(ident())) }
 	first, _, third := add(), add(), add()
-	for range 2 {
-		for range keptMax/2 + 5 {
-			for _, to := range []int64{first, third} {
-				w.clock = w.clock.Add(time.Second)
-				w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, to, icetable.BranchRef, 0, 0, 0))
-			}
+	for range keptMax + 5 {
+		for _, to := range []int64{first, third} {
+			w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, to, icetable.BranchRef, 0, 0, 0))
 		}
-		third = add()
+		for began := time.Now(); time.Since(began) < time.Millisecond; { // the names have milliseconds
+			w.load(ident())
+		}
 	}
 	for _, change := range []string{beforeCommit, beforeRollback} {
-		if n := len(keptOf(&table{meta: w.load(ident())}, change)); n == 0 || n > keptMax {
-			t.Errorf("the table has %d branches for the change %q, want 1 to %d", n, change, keptMax)
+		if n := len(keptOf(&table{meta: w.load(ident())}, change)); n != keptMax {
+			t.Errorf("the table has %d branches for the change %q, want %d", n, change, keptMax)
 		}
 	}
 }
 
-// The branches that stay cover the whole window.
+// The branches that stay cover the whole window, and the newest changes.
 func TestThinningDropsTheBranchesOfABurst(t *testing.T) {
 	var all, want []keptSnapshot
-	for hour := range int64(keptMax) {
+	for hour := range int64(keptMax - keptNewest) {
 		for ms := range int64(20) {
 			all = append(all, keptSnapshot{keptBranch: keptBranch{atMs: hour*3_600_000 + ms}})
 		}
 		want = append(want, all[len(all)-20])
 	}
-	if got := thin(all); !slices.Equal(got, want) {
+	want = append(want, all[len(all)-keptNewest:]...)
+	if got, _ := thin(all); !slices.Equal(got, want) {
 		t.Errorf("these stay: %v", got)
 	}
 }
@@ -297,23 +297,73 @@ func TestRestoreUndoesDeletesWhoseSnapshotsHaveExpired(t *testing.T) {
 	w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 3, 5))
 }
 
-// An operator erases deleted rows before the restore window has passed.
-func TestExpiryWithAnAgeDropsTheBranchOfADelete(t *testing.T) {
+// An engine changes an idle table several times before the restored time and once after it. It
+// then expires all that it can. An operator's expiry does not remove the branches either.
+func TestRestoreUndoesADeleteInAnIdleTable(t *testing.T) {
 	w := inPast(t)
-	w.parts[0].AppendValues(goodValue, goodValue)
+	w.parts[0].AppendValues(goodValue, goodValue, goodValue, goodValue, goodValue)
 	c := w.committer()
 	w.drain(c)
-	before := head(w.load(ident()))
+	w.engine(func(tx *icetable.Transaction) error {
+		return errors.Join(tx.Delete(t.Context(), offsetIs(0), nil), tx.Delete(t.Context(), offsetIs(1), nil))
+	})
+	at := w.moment()
+	w.delete(offsetIs(2))
+	w.parts[0].AppendValues(goodValue)
+	w.drain(c)
+	w.expireAll(ident())
+	if _, err := c.Maintain(t.Context(), Job{Kind: JobExpire, Keep: 1, OlderThan: new(time.Duration)}); err != nil {
+		t.Fatal(err)
+	}
+	w.restore(6)
+	w.drain(w.backToFirst(at, 6, 6))
+	w.equal("the table", w.rows(ident()), want(0, 2, 3, 4, 5))
+
+	if x := c.main.due(time.Now().Add(testWindow+time.Hour), Job{}); len(x.refs) != 3 {
+		t.Errorf("after the window, these branches expire: %v; want two, and one for the offsets", x.refs)
+	}
+}
+
+// The time of a change is that of its commit, whatever the time of its snapshot is.
+func TestRestoreGoesByTheTimeOfACommit(t *testing.T) {
+	for _, expired := range []bool{false, true} {
+		w := inPast(t)
+		w.parts[0].AppendValues(goodValue, goodValue, goodValue)
+		w.drain(w.committer())
+		var at time.Time
+		w.engine(func(tx *icetable.Transaction) error {
+			err := errors.Join(tx.Delete(t.Context(), offsetIs(0), nil), tx.Delete(t.Context(), offsetIs(1), nil))
+			at = w.moment()
+			return err
+		})
+		if expired {
+			w.expireAll(ident())
+		}
+		w.restoreTo(at, 3)
+		w.drain(w.committer())
+		w.equal("the table", w.rows(ident()), want(0, 0, 1, 2))
+	}
+}
+
+// Only a change of the rows of a table in use gets a branch.
+func TestWhichCommitsGetABranch(t *testing.T) {
+	w := inPast(t)
+	for range 3 {
+		w.parts[0].AppendValues(goodValue)
+		w.drain(w.committer())
+	}
+	c := merging(w.committer(), 2)
+	w.drain(c)
+	w.merge(c)
+	w.update(icetable.NewSetPropertiesUpdate(ice.Properties{"a": "b"}))
+	if names := w.keptNames(); len(names) > 0 {
+		t.Errorf("commits of the broker and a new property have the branches %v", names)
+	}
+	before := w.load(ident())
 	w.delete(offsetIs(0))
-	w.clock = w.moment().Add(time.Millisecond)
-	for _, age := range []*time.Duration{nil, new(time.Hour), new(time.Duration)} {
-		c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-		if _, err := c.Maintain(t.Context(), Job{Kind: JobExpire, Keep: 1, OlderThan: age}); err != nil {
-			t.Fatal(err)
-		}
-		if erased := age != nil && *age == 0; (w.load(ident()).SnapshotByID(before) == nil) != erased || (len(w.keptNames()) == 0) != erased {
-			t.Errorf("after an expiry with the age %v, the table has the branches %v", age, w.keptNames())
-		}
+	old := catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + "__before_restore_2"}
+	if updates := KeepBeforeChange(old, ident(), before, w.load(ident()), 1, time.Now()); len(updates) > 0 || len(w.keptNames()) != 1 {
+		t.Errorf("a delete has the branches %v, and %d updates in an old table", w.keptNames(), len(updates))
 	}
 }
 
@@ -395,8 +445,8 @@ func TestBranchAfterAnAcceptDoesNotHideItsBranch(t *testing.T) {
 	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3))
 }
 
-// A user moves main back and forth between two snapshots, which may be large. The committer holds
-// each of them once.
+// A user moves main back and forth between two snapshots, which may be large. A walk holds each of
+// them once.
 func TestStepsShareTheirSnapshots(t *testing.T) {
 	w := inPast(t)
 	add := func() int64 { w.parts[0].AppendValues(goodValue); w.drain(w.committer()); return head(w.load(ident())) }
@@ -404,12 +454,12 @@ func TestStepsShareTheirSnapshots(t *testing.T) {
 	for i := range 9 {
 		w.rollBack(ident(), ids[i%2])
 	}
-	copies := map[*icetable.Snapshot]bool{}
-	for _, k := range usersChanges(&table{cfg: new(w.config()), meta: w.load(ident())}) {
-		copies[k.head] = true
+	all, copies := indexed(&table{meta: w.load(ident())}), map[*icetable.Snapshot]bool{}
+	for s := range stepsOf(all, all.meta.SnapshotByID(ids[0]), slices.Collect(all.meta.SnapshotLogs())) {
+		copies[s.to] = true
 	}
 	if len(copies) != 2 {
-		t.Errorf("the changes hold %d snapshots, want 2", len(copies))
+		t.Errorf("the steps hold %d snapshots, want 2", len(copies))
 	}
 }
 
@@ -420,7 +470,7 @@ func TestForgedBranchesDoNotGrowACommit(t *testing.T) {
 	meta.refs[icetable.MainBranch] = icetable.SnapshotRef{SnapshotID: 1}
 	for i := range int64(1000) {
 		for _, change := range []string{beforeCommit, beforeAccept} {
-			meta.refs[keptBranch{change, 1, 1, i + 1}.String()] = icetable.SnapshotRef{SnapshotID: 1}
+			meta.refs[keptBranch{change, 1, 1, i + 1, 0}.String()] = icetable.SnapshotRef{SnapshotID: 1}
 		}
 	}
 	forged := &table{cfg: new(newWorld(t, 1, true).config()), meta: meta, recovering: true}

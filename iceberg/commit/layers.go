@@ -124,7 +124,8 @@ func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
 		return none, nil
 	}
 	t = indexed(t)
-	r := rewind{t: t, past: past, kept: beforeRemoval(t, past.Source, beforeAbort, beforeAccept), foreign: none.foreign, undoneMs: math.MaxInt64}
+	r := rewind{t: t, past: past, kept: beforeRemoval(t, past.Source, beforeAbort, beforeAccept), foreign: none.foreign,
+		changes: changeLogOf(t), undoneMs: math.MaxInt64}
 	err := r.walk(ctx, stepsOf(t, t.meta.CurrentSnapshot(), slices.Collect(t.meta.SnapshotLogs())))
 	if err == nil && !r.tooLate {
 		err = r.walkFromKept(ctx)
@@ -157,15 +158,17 @@ type rewind struct {
 	t    *table
 	past Past
 	// kept is the snapshot before the first removal of rows by a later incarnation, if there is one.
-	kept keptSnapshot
+	kept    keptSnapshot
+	changes changeLog
 	// changed has the snapshots from before the changes, the newest first. handover is the one among
 	// them from before a later incarnation wrote the table. foreign: it has yet to be found.
 	// missed: the walk has passed it without finding it.
 	changed         []*icetable.Snapshot
 	handover        *icetable.Snapshot
 	foreign, missed bool
-	// undoneMs is the time of the oldest change or handover that the walk has taken back.
-	undoneMs int64
+	// undoneMs is the time of the oldest change or removal that the walk has taken back, and handoverMs
+	// that of the commit after the handover.
+	undoneMs, handoverMs int64
 	// steps counts the steps of all walks. Each may cost a request.
 	steps int
 	// tooLate: somebody has changed the table since the restore. That change was meant for the restored
@@ -181,6 +184,7 @@ func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 			return nil
 		}
 		if !s.ours() {
+			s.atMs = r.changes.timeOf(s)
 			if more, err := r.takeBack(ctx, s); !more {
 				return err
 			}
@@ -200,11 +204,8 @@ func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 		if r.foreign && s.from == nil {
 			r.foreign = s.to.ParentSnapshotID != nil // otherwise the table was empty before
 		} else if r.foreign || toKept {
-			if err := r.tryHandover(ctx, s.from); err != nil {
+			if err := r.tryHandover(ctx, s.from, s.atMs); err != nil {
 				return err
-			}
-			if r.handover == s.from {
-				r.undoneMs = s.atMs
 			}
 		}
 	}
@@ -235,13 +236,18 @@ func (r *rewind) takeBack(ctx context.Context, s step) (more bool, _ error) {
 	return err == nil, err
 }
 
-// tryHandover makes a snapshot the handover, unless a later incarnation has written it.
-func (r *rewind) tryHandover(ctx context.Context, s *icetable.Snapshot) error {
+// tryHandover makes a snapshot the handover, unless a later incarnation has written it. atMs is the
+// time of the commit after it.
+func (r *rewind) tryHandover(ctx context.Context, s *icetable.Snapshot, atMs int64) error {
 	writer, err := writerAt(ctx, r.t, s)
-	if writer != 0 && writer <= r.past.Source {
-		r.changed, r.handover, r.foreign = append(r.changed, s), s, false
+	if writer == 0 || writer > r.past.Source {
+		return err
 	}
-	return err
+	r.changed, r.handover, r.handoverMs, r.foreign, r.missed = append(r.changed, s), s, atMs, false, false
+	if r.kept.head != nil && r.kept.head.SnapshotID == s.SnapshotID {
+		r.undoneMs = cmp.Or(r.kept.atMs, math.MaxInt64)
+	}
+	return nil
 }
 
 // walkFromKept continues at kept, if expired snapshots have ended the walk before it.
@@ -250,16 +256,15 @@ func (r *rewind) walkFromKept(ctx context.Context) error {
 	if kept == nil || r.handover != nil && r.handover.SequenceNumber <= kept.SequenceNumber {
 		return nil
 	}
-	if err := r.tryHandover(ctx, kept); err != nil || r.handover != kept {
+	if err := r.tryHandover(ctx, kept, 0); err != nil || r.handover != kept {
 		return err
 	}
-	r.undoneMs, r.missed = cmp.Or(r.kept.atMs, math.MaxInt64), false
 	return r.walk(ctx, stepsOf(r.t, kept, nil)) // expiry has removed this part of the snapshot log
 }
 
 // walkFromBranches takes back the changes of users that have left the snapshot log.
 func (r *rewind) walkFromBranches(ctx context.Context) error {
-	for _, k := range changesAfter(r.t, r.past.At) {
+	for _, k := range slices.Backward(r.changes.after(r.past.At)) {
 		if r.tooLate || k.atMs > r.undoneMs || k.atMs == r.undoneMs && len(r.changed) > 0 && r.changed[len(r.changed)-1].SnapshotID == k.head.SnapshotID {
 			continue // the walk has passed it
 		}
@@ -267,8 +272,9 @@ func (r *rewind) walkFromBranches(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// The commits of later incarnations followed the removal, also if its branch has no time.
-		if writer == 0 || writer > r.past.Source && r.kept.head != nil && r.handover == r.kept.head {
+		// A change to the rows of a later incarnation follows the handover, unless it is a rollback to
+		// the snapshot that the walk has taken for the handover.
+		if writer == 0 || writer > r.past.Source && r.handover != nil && (k.change == beforeCommit || k.atMs > r.handoverMs) {
 			continue
 		}
 		more, err := r.takeBack(ctx, step{from: k.head, atMs: k.atMs, jump: true})
@@ -436,7 +442,11 @@ func layerOf(ctx context.Context, t *table, s *icetable.Snapshot, marks map[int3
 	l := &layer{rows: scan.At(t.fs, t.ident, t.meta).AsOf(s), marks: marks, cut: map[int32]record.Offset{}, forks: forks}
 	// The table's property does not describe an earlier snapshot, or a main that was rolled back.
 	then := &table{cfg: t.cfg, ident: t.ident, fs: t.fs, meta: l.rows.Metadata, offsets: t.offsets}
-	if then.checkAncestry() != nil {
+	offsets, known, err := offsetsAt(ctx, then, head(then.meta))
+	if err != nil {
+		return nil, err
+	}
+	if known && offsets.Hash() != t.offsets.Hash() || then.checkAncestry() != nil {
 		ends, err := endsAt(ctx, then)
 		if err == nil && ends == nil {
 			ends, err = reached(ctx, then)

@@ -42,15 +42,13 @@ func (w *world) deleteLetter(offset int64) {
 	}
 }
 
-// expireAll expires the snapshots of a table that its head, its tags and its branches do not keep.
+// expireAll expires the snapshots of a table that are not the head of a branch or tag, as
+// PyIceberg does.
 func (w *world) expireAll(id catalog.Ident) {
 	w.t.Helper()
 	meta, named := w.load(id), map[int64]bool{}
 	for _, ref := range meta.Refs() {
-		all := icetable.AncestorsOf(ref.SnapshotID, meta.SnapshotByID)
-		for _, s := range all[:min(len(all), max(orZero(ref.MinSnapshotsToKeep), 1))] {
-			named[s.SnapshotID] = true
-		}
+		named[ref.SnapshotID] = true
 	}
 	var old []int64
 	for _, s := range meta.Snapshots() {
@@ -204,7 +202,8 @@ func TestLetterOfALostRecordComesBack(t *testing.T) {
 }
 
 // A rollback after the restored time goes to an engine's delete from before it. The snapshot in
-// between has expired, so the rollback cannot be undone. The delete stays all the same.
+// between has lost its branch and expired, so the rollback cannot be undone. The delete stays all
+// the same.
 func TestRollbackDoesNotRedateADelete(t *testing.T) {
 	w := inPast(t)
 	w.parts[0].AppendValues(goodValue, goodValue)
@@ -216,6 +215,9 @@ func TestRollbackDoesNotRedateADelete(t *testing.T) {
 	between, at := head(w.load(ident())), w.moment()
 	w.clock = time.Now()
 	w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, deleted, icetable.BranchRef, 0, 0, 0))
+	for _, name := range w.keptNames() {
+		w.update(icetable.NewRemoveSnapshotRefUpdate(name))
+	}
 	w.update(icetable.NewRemoveSnapshotsUpdate([]int64{between}, false))
 	w.restoreTo(at, 2)
 	w.drain(w.committer())

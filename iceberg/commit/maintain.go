@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"tidewater/catalog"
 )
 
 // JobKind is a kind of table maintenance. A committer does all of them by itself; a Job does one
@@ -134,13 +132,6 @@ func (c *Committer) Maintain(ctx context.Context, job Job) (Report, error) {
 // expireNow does JobExpire.
 func (c *Committer) expireNow(ctx context.Context, job Job) (r Report, err error) {
 	for _, t := range c.tables() {
-		// An expiry may cut a user's change out of the snapshot log. A commit without files makes its
-		// branch. If the catalog refuses that, the table may be too large, and the expiry is what helps.
-		if !job.DryRun && len(usersChanges(t)) > 0 {
-			if err := t.attempt(ctx, &change{snapshot: int64(c.cfg.Random() >> 1)}); err != nil && !errors.Is(err, catalog.ErrInvalid) {
-				return r, err
-			}
-		}
 		x := t.due(c.cfg.Now(), job)
 		if !job.DryRun && len(x.snapshots)+len(x.refs) > 0 {
 			if err := c.remove(ctx, t, x); err != nil {

@@ -61,13 +61,27 @@ func listedOffsets(list []byte) (_ Offsets, found bool) {
 // offsetsAt returns the offsets that the table had in a snapshot: those of the newest snapshot of
 // ours among it and its ancestors. known is false if that has expired, or is of an older build.
 func offsetsAt(ctx context.Context, t *table, id int64) (_ Offsets, known bool, _ error) {
+	s := newestOfOurs(t, id)
+	if s == nil {
+		return Offsets{}, false, nil
+	}
+	hash, _ := property(s, SummaryHash)
+	offsets, found, err := readListedOffsets(ctx, t.fs, s)
+	return offsets, found && offsets.Hash() == hash, err
+}
+
+// newestOfOurs returns the newest snapshot of ours among a snapshot and its ancestors, or nil.
+func newestOfOurs(t *table, id int64) *icetable.Snapshot {
 	for s := range historyFrom(t, t.meta.SnapshotByID(id)) {
-		if hash, ours := property(s, SummaryHash); ours {
-			offsets, found, err := readListedOffsets(ctx, t.fs, s)
-			return offsets, found && offsets.Hash() == hash, err
+		if _, ours := property(s, SummaryHash); ours {
+			return s
+		}
+		// The snapshots in between may have expired (kept.go).
+		if ours := t.meta.SnapshotByName(offsetsBranch(s.SnapshotID)); ours != nil {
+			return ours
 		}
 	}
-	return Offsets{}, false, nil
+	return nil
 }
 
 func readListedOffsets(ctx context.Context, fs tablefs.FS, s *icetable.Snapshot) (_ Offsets, found bool, _ error) {

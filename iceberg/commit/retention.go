@@ -95,28 +95,20 @@ func (t *table) due(now time.Time, job Job) (x expiry) {
 	if !gcEnabled(t.meta) {
 		return x
 	}
-	t = indexed(t)
 	p, all, refs := policyOf(t.meta, now, job), t.meta.Snapshots(), maps.Collect(t.meta.Refs())
 	byID, keep, heads := snapshotsByID(all), map[int64]bool{}, map[int64]limits{}
+	unneeded := expiredKept(t.cfg, refs, now)
 	for _, name := range slices.Sorted(maps.Keys(refs)) {
 		ref := refs[name]
 		switch s := byID[ref.SnapshotID]; {
 		case s == nil || name == icetable.MainBranch:
-		case (p.tooOld(ref, s) || keptTooLong(t.cfg, name, ref, now, job)) && len(x.refs) < refsExpiredMax:
+		case (p.tooOld(ref, s) || unneeded[name]) && len(x.refs) < refsExpiredMax:
 			x.refs = append(x.refs, name)
 		case ref.SnapshotRefType == icetable.TagRef:
 			keep[s.SnapshotID] = true // without its ancestors
 		default:
 			l, _ := p.limits(ref, icetable.MinSnapshotsToKeepDefault, icetable.MaxSnapshotAgeMsDefault)
 			widen(heads, s.SnapshotID, l)
-		}
-	}
-	// The next commit makes these branches.
-	planned, _ := planKept(t)
-	for _, k := range planned {
-		if ref := k.ref(t); !keptTooLong(t.cfg, k.String(), ref, now, job) {
-			l, _ := p.limits(ref, 1, 1)
-			widen(heads, ref.SnapshotID, l)
 		}
 	}
 	onBranch := keepBranches(all, heads, keep)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"unique"
 
 	ice "github.com/apache/iceberg-go"
@@ -139,10 +140,18 @@ type withIndex struct {
 	icetable.Metadata
 	all  []icetable.Snapshot
 	byID map[int64]*icetable.Snapshot
+	refs map[string]icetable.SnapshotRef
 }
 
 func (w *withIndex) Snapshots() []icetable.Snapshot           { return w.all }
 func (w *withIndex) SnapshotByID(id int64) *icetable.Snapshot { return w.byID[id] }
+
+func (w *withIndex) SnapshotByName(name string) *icetable.Snapshot {
+	if ref, ok := w.refs[name]; ok {
+		return w.byID[ref.SnapshotID]
+	}
+	return nil
+}
 
 // indexed returns a copy of a table for long walks. Without it, each lookup searches all snapshots
 // and copies one, whose size a user decides.
@@ -151,7 +160,7 @@ func indexed(t *table) *table {
 		return t
 	}
 	view, all := *t, t.meta.Snapshots()
-	view.meta = &withIndex{Metadata: t.meta, all: all, byID: snapshotsByID(all)}
+	view.meta = &withIndex{Metadata: t.meta, all: all, byID: snapshotsByID(all), refs: maps.Collect(t.meta.Refs())}
 	return &view
 }
 

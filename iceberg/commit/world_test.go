@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	icetable "github.com/apache/iceberg-go/table"
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
@@ -78,6 +79,9 @@ func (w *world) tables() catalog.Catalog {
 		return w.catalog
 	}
 	s, err := server.New(server.Config{Store: w.store, Root: "s3://lake", ClusterID: "c", Now: func() time.Time { return w.clock },
+		Amend: func(id catalog.Ident, before, after icetable.Metadata) []icetable.Update {
+			return KeepBeforeChange(id, ident(), before, after, w.owner.Incarnation, time.Now())
+		},
 		UUID: func() (u uuid.UUID) {
 			w.random++
 			binary.BigEndian.PutUint64(u[:], w.random)
