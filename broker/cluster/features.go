@@ -12,7 +12,7 @@ import (
 // never gets data that it cannot read, neither from the network nor from its disks.
 //
 // To add data that other brokers or builds must understand: raise featureLevelMax, read the data at
-// once, and write it from the new level on. Also lower the numbers in features_old.go by as much:
+// once, and write it from the new level on. Also raise the numbers in features_old.go by as much:
 // tests take that build for the one before.
 const (
 	// FeatureLevelMin is the lowest level that this build supports. What it and the levels below

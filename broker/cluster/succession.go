@@ -61,7 +61,8 @@ func overridesFor(v *View, r *Registration) (ops []ConfigOp) {
 	return ops
 }
 
-// epochFloorValue is above the leader epochs of all earlier incarnations of the cluster.
+// epochFloorValue is above the leader epochs of all earlier incarnations of the cluster. The
+// deletion of a topic may raise it (rememberEpochs).
 var epochFloorValue = single{
 	about: about{letter: 'e', title: "the lowest leader epoch"},
 	clear: func(v *View) { v.epochFloor = 0 },

@@ -65,8 +65,8 @@ type Config struct {
 	// TopicOf returns the name of the topic that a table's metadata name as their owner, and "" if
 	// they name none that exists. It may be nil.
 	TopicOf func(table.Metadata) string
-	// Amend returns more updates for a commit that makes after of the table before. They become part of
-	// that commit. It may be nil.
+	// Amend returns more updates for a commit that turns the table before into after. They become part
+	// of that commit. It may be nil.
 	Amend func(ident catalog.Ident, before, after table.Metadata) []table.Update
 	// Admit is called after the login of each HTTP request. Its error refuses the request with status
 	// 429. nil admits all.

@@ -118,14 +118,20 @@ func offsetsBranch(kept int64) string { return offsetsPrefix + strconv.FormatInt
 
 // create returns the updates that make the branch, and the one for its offsets.
 func (k keptSnapshot) create(t *table) []icetable.Update {
-	branch := func(name string, s *icetable.Snapshot) icetable.Update {
-		return icetable.NewSetSnapshotRefUpdate(name, s.SnapshotID, icetable.BranchRef, keptAgeMs, 1, 1)
+	return append(keepOffsets(t, k.head.SnapshotID), keepIn(k.String(), k.head))
+}
+
+// keepOffsets returns the update that makes the branch for the offsets of a user's snapshot, or
+// none.
+func keepOffsets(t *table, id int64) []icetable.Update {
+	if ours := newestOfOurs(indexed(t), id); ours != nil && ours.SnapshotID != id {
+		return []icetable.Update{keepIn(offsetsBranch(id), ours)}
 	}
-	updates := []icetable.Update{branch(k.String(), k.head)}
-	if ours := newestOfOurs(indexed(t), k.head.SnapshotID); ours != nil && ours.SnapshotID != k.head.SnapshotID {
-		updates = append(updates, branch(offsetsBranch(k.head.SnapshotID), ours))
-	}
-	return updates
+	return nil
+}
+
+func keepIn(branch string, s *icetable.Snapshot) icetable.Update {
+	return icetable.NewSetSnapshotRefUpdate(branch, s.SnapshotID, icetable.BranchRef, keptAgeMs, 1, 1)
 }
 
 // drop returns the update that removes the branch. The next expiry removes the one for its offsets.
@@ -133,7 +139,7 @@ func (b keptBranch) drop() icetable.Update { return icetable.NewRemoveSnapshotRe
 
 // expiredKept returns the names of our branches that no restore needs any more.
 func expiredKept(cfg *Config, refs map[string]icetable.SnapshotRef, now time.Time) map[string]bool {
-	expired, needed := map[string]bool{}, map[string]bool{}
+	expired, needed := map[string]bool{}, map[string]bool{offsetsBranch(refs[icetable.MainBranch].SnapshotID): true}
 	for name, ref := range refs { // the results are sets, so the order does not matter
 		b, ok := parseKept(name)
 		if !ok {
@@ -210,8 +216,8 @@ func beforeRemoval(t *table, source uint64, changes ...string) keptSnapshot {
 	return first
 }
 
-// acceptedLetters adds to missing from where on an accept may have removed dead letters whose
-// branch is gone, while the branch of the rows is still there.
+// acceptedLetters handles an accept whose branch is gone from the dead letters, but not from the
+// rows. It adds the offsets from which that accept may have removed letters to missing.
 func (o *Origin) acceptedLetters(ctx context.Context, rows, dead *table, missing divergence) error {
 	if dead == nil || dead.meta.CurrentSnapshot() == nil {
 		return nil

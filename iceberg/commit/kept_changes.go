@@ -14,9 +14,9 @@ import (
 // The branches for users' commits and rollbacks (kept.go). The catalog makes each in the user's own
 // commit. So no expiry can come first, and the time is not that of an engine's clock.
 
-// KeepBeforeChange returns the updates that keep main's head of before, if a user's commit makes
-// after of it and may change rows. ident is the table of the commit, and live the one that the
-// table's topic writes. incarnation and now are those of the broker.
+// KeepBeforeChange returns the updates that keep main's head of before, for a commit that turns
+// before into after. It returns none for a commit of the broker. ident is the table of the commit,
+// and live the one that the table's topic writes. incarnation and now are those of the broker.
 func KeepBeforeChange(ident, live catalog.Ident, before, after icetable.Metadata, incarnation uint64, now time.Time) []icetable.Update {
 	if head(before) == head(after) || ownCommit(before, after) {
 		return nil
@@ -26,26 +26,32 @@ func KeepBeforeChange(ident, live catalog.Ident, before, after icetable.Metadata
 	if !slices.ContainsFunc(append(deadNames(live, topic), live), func(name catalog.Ident) bool { return name.String() == ident.String() }) {
 		return nil
 	}
-	k := keptSnapshot{keptBranch{change: beforeRollback, by: incarnation, atMs: now.UnixMilli()}, after.SnapshotByID(head(before))}
-	if k.head == nil {
-		return nil
+	t := indexed(&table{meta: after})
+	// The next change may come after an expiry, so the new head gets the branch for its offsets now.
+	updates := keepOffsets(t, head(after))
+	k := keptSnapshot{keptBranch{by: incarnation, atMs: now.UnixMilli()}, t.meta.SnapshotByID(head(before))}
+	if k.change = changeSince(t, head(before)); k.head == nil || k.change == "" {
+		return append(updates, dropUnusedOffsets(t, []int64{head(before)}, nil)...)
 	}
 	k.seq = k.head.SequenceNumber
 	if next := after.CurrentSnapshot(); next != nil {
 		k.nextSeq = next.SequenceNumber
 	}
-	// It is no rollback if the new head descends from the old one.
-	t, changed := indexed(&table{meta: after}), false
+	return slices.Concat(makeRoomFor(t, k), k.create(t), updates)
+}
+
+// changeSince returns how main has changed since its head was old: beforeCommit, beforeRollback, or
+// "" if an engine has only rewritten files.
+func changeSince(t *table, old int64) (change string) {
 	for s := range t.history() {
-		if s.SnapshotID == k.head.SnapshotID {
-			if k.change = beforeCommit; !changed {
-				return nil
-			}
-			break
+		if s.SnapshotID == old {
+			return change
 		}
-		changed = changed || step{to: s}.changesRows()
+		if (step{to: s}).changesRows() {
+			change = beforeCommit
+		}
 	}
-	return append(makeRoomFor(t, k), k.create(t)...)
+	return beforeRollback
 }
 
 // ownCommit reports whether main's head of after is a new snapshot of ours.
@@ -60,20 +66,27 @@ func makeRoomFor(t *table, fresh keptSnapshot) (updates []icetable.Update) {
 	slices.SortFunc(all, inOrder)
 	// Users can make any number of branches with such names. One commit looks at the newest only.
 	_, dropped := thin(append(all[max(len(all)-droppedMax, 0):], fresh))
-	// Without a commit of ours no expiry may follow, so the branches for the offsets go, too.
-	users := map[int64]int{fresh.head.SnapshotID: 1}
-	for _, k := range keptOf(t, beforeAbort, beforeAccept, beforeCommit, beforeRollback) {
-		if k.head != nil {
-			users[k.head.SnapshotID]++
+	var heads []int64
+	for _, k := range dropped {
+		if updates = append(updates, k.drop()); k.head != nil && k.head.SnapshotID != fresh.head.SnapshotID {
+			heads = append(heads, k.head.SnapshotID)
 		}
 	}
-	for _, k := range dropped {
-		if updates = append(updates, k.drop()); k.head == nil {
-			continue
+	return append(updates, dropUnusedOffsets(t, heads, dropped)...)
+}
+
+// dropUnusedOffsets returns the updates that remove the branches for the offsets of some snapshots.
+// It leaves those that main or a branch still needs, unless that branch is among dropped.
+func dropUnusedOffsets(t *table, snapshots []int64, dropped []keptSnapshot) (updates []icetable.Update) {
+	stays := map[int64]bool{head(t.meta): true}
+	for _, k := range keptOf(t, beforeAbort, beforeAccept, beforeCommit, beforeRollback) {
+		if k.head != nil && !slices.Contains(dropped, k) {
+			stays[k.head.SnapshotID] = true
 		}
-		name := offsetsBranch(k.head.SnapshotID)
-		if users[k.head.SnapshotID]--; users[k.head.SnapshotID] == 0 && t.meta.SnapshotByName(name) != nil {
-			updates = append(updates, icetable.NewRemoveSnapshotRefUpdate(name))
+	}
+	for _, id := range snapshots {
+		if !stays[id] && t.meta.SnapshotByName(offsetsBranch(id)) != nil {
+			updates, stays[id] = append(updates, icetable.NewRemoveSnapshotRefUpdate(offsetsBranch(id))), true // only once
 		}
 	}
 	return updates
@@ -129,15 +142,16 @@ func (l changeLog) after(at time.Time) changeLog {
 	return later[:min(len(later), undoneMax)]
 }
 
-// timeOf returns when the catalog took a user's step. The time of a snapshot is that of an engine,
-// which may have prepared its commit long before. A commit can have several snapshots.
-func (l changeLog) timeOf(s step) int64 {
+// timeOf returns when the catalog applied a user's step. The time of a snapshot is that of an
+// engine, which may have prepared its commit long before. A commit can have several snapshots.
+// nextMs is the time of a later step.
+func (l changeLog) timeOf(s step, nextMs int64) int64 {
 	if s.atMs != s.to.TimestampMs {
 		return s.atMs // the catalog has put its own time into the snapshot log
 	}
 	atMs, closest := s.atMs, int64(math.MaxInt64)
 	for _, k := range l {
-		if k.seq < s.to.SequenceNumber && s.to.SequenceNumber <= k.nextSeq && k.nextSeq < closest {
+		if k.seq < s.to.SequenceNumber && s.to.SequenceNumber <= k.nextSeq && k.nextSeq < closest && k.atMs <= nextMs {
 			atMs, closest = k.atMs, k.nextSeq
 		}
 	}

@@ -484,3 +484,37 @@ func newTableMetadata(t *testing.T) icetable.Metadata {
 	w.drain(w.committer())
 	return w.load(ident())
 }
+
+// An engine changes an idle table in a commit of two snapshots, and expires all that it can. The
+// table still says how far it was when a later delete came.
+func TestRestoreUndoesADeleteThatFollowsAnExpiry(t *testing.T) {
+	w := inPast(t)
+	w.parts[0].AppendValues(goodValue, goodValue, goodValue, goodValue)
+	w.drain(w.committer())
+	w.engine(func(tx *icetable.Transaction) error {
+		return errors.Join(tx.Delete(t.Context(), offsetIs(0), nil), tx.Delete(t.Context(), offsetIs(3), nil))
+	})
+	w.expireAll(ident())
+	at := w.moment()
+	w.delete(offsetIs(1))
+	w.restore(4)
+	w.drain(w.backToFirst(at, 4, 4))
+	w.equal("the table", w.rows(ident()), want(0, 1, 2))
+}
+
+// A delete before the restored time has lost its branch. A later branch spans its sequence number.
+func TestLaterBranchDoesNotRedateADelete(t *testing.T) {
+	w := inPast(t)
+	w.parts[0].AppendValues(goodValue, goodValue, goodValue)
+	w.drain(w.committer())
+	first := head(w.load(ident()))
+	w.delete(offsetIs(0))
+	w.update(icetable.NewRemoveSnapshotRefUpdate(w.keptNames()[0]))
+	at := w.moment()
+	w.rollBack(ident(), first)
+	w.moment()
+	w.delete(offsetIs(1))
+	w.restoreTo(at, 3)
+	w.drain(w.committer())
+	w.equal("the table", w.rows(ident()), want(0, 1, 2))
+}

@@ -184,7 +184,7 @@ func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 			return nil
 		}
 		if !s.ours() {
-			s.atMs = r.changes.timeOf(s)
+			s.atMs = r.changes.timeOf(s, r.undoneMs)
 			if more, err := r.takeBack(ctx, s); !more {
 				return err
 			}
