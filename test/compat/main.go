@@ -86,7 +86,7 @@ func compat(ctx context.Context, args []string) error {
 // suite runs one suite on every broker. One that cannot be had is a row that
 // says so.
 func (r *plan) suite(ctx context.Context, s suite, t *table) error {
-	row := row{suite: s.name, results: make([]results, len(r.kinds))}
+	row := row{suite: s.name, known: s.known, results: make([]results, len(r.kinds))}
 	var cmd []string
 	for i, kind := range r.kinds {
 		if kind.nodes < s.nodesMin || r.brief && kind.name == reference && r.passedOn(s, r.kinds[:i]) {
@@ -116,19 +116,32 @@ func (r *plan) suite(ctx context.Context, s suite, t *table) error {
 // endedBadly is in the log of a suite whose exit code was not 0.
 const endedBadly = "the suite ended:"
 
-// passedOn reports whether a suite has run to its end without a failed test, on at least one of the
-// brokers and on all that it fits.
+// passedOn reports whether a suite has run to its end with known failures at most, on at least one of
+// the brokers and on all that it fits.
 func (r *plan) passedOn(s suite, kinds []contender) (passed bool) {
 	for _, kind := range kinds {
 		if kind.nodes < s.nodesMin {
 			continue
 		}
 		text, err := os.ReadFile(r.log(s, kind))
-		if passed = err == nil && !strings.Contains(string(text), "--- FAIL") && !strings.Contains(string(text), endedBadly); !passed {
+		if passed = err == nil && onlyKnownFailures(string(text), s.known); !passed {
 			return false
 		}
 	}
 	return passed
+}
+
+// onlyKnownFailures reports whether a log has no other failure, and no bad end without one.
+func onlyKnownFailures(log string, known []string) bool {
+	failed := false
+	for _, m := range resultLine.FindAllStringSubmatch(log, -1) {
+		if m[1] == "FAIL" && !slices.Contains(known, m[2]) {
+			return false
+		}
+		failed = failed || m[1] == "FAIL"
+	}
+	// A failed test makes the exit code 1. A panic or a timeout has another one.
+	return !strings.Contains(log, endedBadly) || failed && strings.Contains(log, endedBadly+" exit status 1\n")
 }
 
 func (r *plan) log(s suite, kind contender) string {

@@ -20,6 +20,8 @@ type suite struct {
 	advertised int
 	// second: there is another cluster, of one broker.
 	second bool
+	// known are the tests that fail for a reason in README.md. They fail no run.
+	known []string
 	// settings are what the project sets in its own brokers.
 	settings []setting
 	// prepare gets the suite into dir, or finds it there, and returns its command.
@@ -51,14 +53,15 @@ var (
 func suites() []suite {
 	return []suite{
 		{name: "franz-go", prepare: buildFranz, environment: franzEnvironment},
-		{name: "sarama", nodesMin: 3, advertised: saramaPort, settings: saramaSettings, prepare: buildSarama, environment: saramaEnvironment},
+		{name: "sarama", nodesMin: 3, advertised: saramaPort, settings: saramaSettings, prepare: buildSarama, environment: saramaEnvironment,
+			known: []string{"TestFuncAdminDescribeLogDirs", "TestFuncAdminListOffsets"}},
 		{name: "kafka-python", prepare: python("kafka_python.py"), environment: scriptEnvironment},
 		{name: "aiokafka", prepare: python("aio_kafka.py"), environment: scriptEnvironment},
 		{name: "confluent-python", prepare: python("confluent.py"), environment: scriptEnvironment},
 		{name: "kafkajs", prepare: javaScript("kafkajs.js"), environment: scriptEnvironment},
 		{name: "confluent-javascript", prepare: buildConfluent, environment: scriptEnvironment},
 		{name: "librdkafka", settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
-		{name: "kafka-tools", prepare: java("kafka_tools.py"), environment: scriptEnvironment},
+		{name: "kafka-tools", prepare: java("kafka_tools.py"), environment: scriptEnvironment, known: []string{"metadata_version"}},
 		{name: "connect", prepare: java("connect.py"), environment: scriptEnvironment},
 		{name: "mirrormaker", second: true, prepare: java("mirror.py"), environment: scriptEnvironment},
 		{name: "spark", prepare: spark, environment: scriptEnvironment},

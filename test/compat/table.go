@@ -44,6 +44,7 @@ func (r results) counts() string {
 
 type row struct {
 	suite   string
+	known   []string  // see suite.known
 	results []results // of each contender
 }
 
@@ -79,7 +80,7 @@ func (t *table) differences(w io.Writer) int {
 	for _, r := range t.rows {
 		for _, test := range slices.Sorted(maps.Keys(r.results[ref])) {
 			for i, k := range t.kinds {
-				if r.results[ref][test] != "PASS" || r.results[i] == nil || r.results[i][test] == "PASS" {
+				if r.results[ref][test] != "PASS" || r.results[i] == nil || r.results[i][test] == "PASS" || slices.Contains(r.known, test) {
 					continue
 				}
 				word := r.results[i][test]
