@@ -54,6 +54,20 @@ func TestFeaturesTogether(t *testing.T) {
 	}
 }
 
+// A replica drops a topic while it is not tiered, and follows it again under the same id.
+func TestReplicaFollowsATopicThatComesBackTwice(t *testing.T) {
+	r := newTogether(newMoveWorld(t), 1)
+	topic := &topicModel{id: r.source.topic("t", 1, tiered()), tiered: true, offset: -1}
+	r.topics["t"] = topic
+	for range 5 {
+		r.source.flush()
+		r.eventually("the replica has the topic if it is tiered", func() error {
+			return unless((r.replica.controller.View().Topic(topic.id) != nil) == topic.tiered, "not yet")
+		})
+		r.switchTiering()
+	}
+}
+
 // model is what a cluster must have. Each topic has one partition.
 type model struct {
 	topics  map[string]*topicModel

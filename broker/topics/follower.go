@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"time"
 
 	"tidewater/broker/cluster"
@@ -54,15 +55,16 @@ type Follower struct {
 	cfg  Config
 	wake chan struct{} // holds one
 	// waiting are deleted topics of which only the tables are left, for a grace period. done are those
-	// that have nothing left. Only Run uses both.
-	waiting, done map[record.TopicID]bool
+	// that have nothing left. Only Run uses both. The id alone is no key: a read replica drops a topic
+	// each time that its tiering is switched off.
+	waiting, done map[cluster.Deletion]bool
 	// refused are the internal topics that cannot be tiered.
 	refused map[record.TopicID]bool
 }
 
 // NewFollower returns a Follower that does not run yet.
 func NewFollower(cfg Config) *Follower {
-	return &Follower{cfg: cfg, wake: make(chan struct{}, 1), waiting: map[record.TopicID]bool{}, done: map[record.TopicID]bool{},
+	return &Follower{cfg: cfg, wake: make(chan struct{}, 1), waiting: map[cluster.Deletion]bool{}, done: map[cluster.Deletion]bool{},
 		refused: map[record.TopicID]bool{}}
 }
 
@@ -101,13 +103,14 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 	if l := f.cfg.Controller.Leadership(); l.Leading && l.Ready && f.cfg.Bucket != nil && !f.cfg.ReadOnly {
 		f.tierCoordinators(ctx, v)
 	}
-	failed := false
+	failed, current := false, map[cluster.Deletion]bool{}
 	for _, d := range v.Deletions() {
+		current[*d] = true
 		if f.cfg.Bucket != nil {
 			f.cfg.Bucket.Forget(d.Topic)
 		}
 		waits := f.cfg.Tables != nil && f.cfg.Tables.Waits(d)
-		if l := f.cfg.Controller.Leadership(); f.done[d.Topic] || waits && f.waiting[d.Topic] || !l.Leading || !l.Ready {
+		if l := f.cfg.Controller.Leadership(); f.done[*d] || waits && f.waiting[*d] || !l.Leading || !l.Ready {
 			continue // the controller's leader does it
 		}
 		if err := f.cleanUp(ctx, d, waits); err != nil {
@@ -121,11 +124,14 @@ func (f *Follower) follow(ctx context.Context, v *cluster.View) {
 			failed = true
 			continue
 		}
-		if f.waiting[d.Topic] = true; !waits {
-			f.done[d.Topic] = true
-			delete(f.waiting, d.Topic)
+		if f.waiting[*d] = true; !waits {
+			f.done[*d] = true
+			delete(f.waiting, *d)
 		}
 	}
+	gone := func(d cluster.Deletion, _ bool) bool { return !current[d] }
+	maps.DeleteFunc(f.waiting, gone)
+	maps.DeleteFunc(f.done, gone)
 }
 
 // tierCoordinators tiers the topics of groups, transactions and schemas if they are older than the

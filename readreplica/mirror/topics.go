@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,12 +93,17 @@ func (m *Mirror) syncTopics(ctx context.Context) error {
 	if err := m.dropOthers(ctx, before, topics); err != nil { // first: their names may have been given again
 		return err
 	}
+	var first error
 	for _, t := range topics {
 		if err := m.follow(ctx, t); err != nil && !hasTopic(m.cfg.Controller.View(), t) {
-			return fmt.Errorf("follow topic %s: %w", t.Name, err)
+			first = cmp.Or(first, fmt.Errorf("follow topic %s: %w", t.Name, err))
+			// A name or an id that is taken here concerns this topic alone.
+			if !errors.Is(err, cluster.ErrTopicExists) && !errors.Is(err, cluster.ErrInvalidRequest) && !errors.Is(err, cluster.ErrInvalidTopicName) {
+				break
+			}
 		}
 	}
-	return nil
+	return first
 }
 
 // newestTopics reads the chosen topics from the bucket.
