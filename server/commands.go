@@ -109,7 +109,8 @@ func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logg
 	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: c.fenceTables,
-		Tables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded, Defaults: c.fileDefaults(),
+		Tables: c.rewindTables, CacheBytes: c.CacheBytes, Authorization: c.Authorization, Discarded: bucket.ReadDiscarded,
+		Deleted: bucket.ReadDeleted, Defaults: c.fileDefaults(),
 	}
 }
 

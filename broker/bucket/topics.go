@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/tiering/check"
 	"tidewater/tiering/restore"
@@ -22,6 +23,18 @@ func ReadTopics(metadata []byte) ([]restore.Topic, error) {
 // settings of this broker's own cluster do not matter.
 func Topics(v *cluster.View) []restore.Topic {
 	return topicsWith(v, func(s topicconfig.Settings) bool { return s.Tiered })
+}
+
+// ReadDeleted is restore.Config.Deleted.
+func ReadDeleted(metadata []byte) (ids []record.TopicID, _ error) {
+	v, err := cluster.DecodeSupportedView(metadata)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	for _, d := range v.Deletions() {
+		ids = append(ids, d.Topic)
+	}
+	return ids, nil
 }
 
 // ReadDiscarded is restore.Config.Discarded.

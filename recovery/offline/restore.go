@@ -140,8 +140,9 @@ type RestoreConfig struct {
 	Keys func() *keyring.Ring
 	// Topics reads from cluster metadata which topics have their records in the bucket.
 	Topics func(metadata []byte) ([]restore.Topic, error)
-	// Discarded is restore.Config.Discarded.
+	// Discarded and Deleted are those of restore.Config.
 	Discarded func(metadata []byte) ([]restore.Topic, error)
+	Deleted   func(metadata []byte) ([]record.TopicID, error)
 	// Defaults are those of the broker that will start on the directory (cluster.Broker.Defaults).
 	Defaults map[string]string
 	// FenceTables stops the old cluster from committing to its tables.
@@ -265,7 +266,8 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		return nil, fmt.Errorf("open chunk cache: %w", err)
 	}
 	c := restore.Config{
-		Store: r.store, ClusterID: source.ClusterID, Topics: r.cfg.Topics, Discarded: r.cfg.Discarded, Writer: fmt.Sprintf("%016x", rand.Uint64()),
+		Store: r.store, ClusterID: source.ClusterID, Topics: r.cfg.Topics, Discarded: r.cfg.Discarded, Deleted: r.cfg.Deleted,
+		Writer: fmt.Sprintf("%016x", rand.Uint64()),
 		Fence: func(ctx context.Context, l manifest.Layout, metadata []byte) error {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},

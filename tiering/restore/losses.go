@@ -104,6 +104,15 @@ func (plan *Plan) findUnlisted(ctx context.Context, cfg Config, t *tails) error 
 			givenUp[topic.ID] = true
 		}
 	}
+	if len(left) > 0 && cfg.Deleted != nil {
+		deleted, err := cfg.Deleted(plan.Blob)
+		if err != nil {
+			return err
+		}
+		for _, id := range deleted {
+			givenUp[id] = true
+		}
+	}
 	plan.UnlistedNames = map[record.TopicID]string{}
 	for _, id := range left {
 		name := t.byID[id][0].Topic

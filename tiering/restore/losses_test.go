@@ -60,3 +60,18 @@ func TestRestoreAfterOneThatDiedReportsTheSameLosses(t *testing.T) {
 		t.Errorf("a restore of a cluster that has run repeats older losses: %+v", got)
 	}
 }
+
+// The metadata says that a topic was deleted, and the bucket has no mark yet. Its records in tail
+// objects are no loss.
+func TestRecordsOfAJustDeletedTopicAreNoLoss(t *testing.T) {
+	c := archivetest.NewCluster(t, 3)
+	c.Fill(2, 3)
+	c.Step()
+	c.Logs = c.Logs[:2]
+	cfg := config(c, "restore")
+	cfg.Deleted = func([]byte) ([]record.TopicID, error) { return []record.TopicID{c.ID}, nil }
+	plan, err := restore.Run(t.Context(), cfg)
+	if must(t, err); len(plan.Unlisted) > 0 {
+		t.Errorf("the restore reports the records of %v as lost", plan.Unlisted)
+	}
+}

@@ -42,6 +42,9 @@ type Config struct {
 	// Discarded, if not nil, is Topics for those that are not tiered, and whose objects are to be
 	// deleted (remote.log.delete.on.disable).
 	Discarded func(blob []byte) ([]Topic, error)
+	// Deleted, if not nil, returns the deleted topics of the metadata blob. The bucket may not have
+	// their marks yet.
+	Deleted func(blob []byte) ([]record.TopicID, error)
 	// Writer is unique to this restore.
 	Writer string
 	// Source, if not 0, is the incarnation to continue. Run fails with ErrOtherSource if the
