@@ -34,9 +34,11 @@ compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ON
 test-all: ## the same tests with more seeds and crash points, and those that take long
 	$(GO) test -timeout 120m ./...
 
-race-all: ## all short tests of the broker's packages under the race detector, not only those of the gate
-	@CGO_ENABLED=1 $(GO) build $(RACE_FLAGS) ./server
-	@CGO_ENABLED=1 ./test/race all $(RACE_TEST)
+race-packages: ## under the race detector: the short tests of packages that the gate runs without it
+	@CGO_ENABLED=1 ./test/race other-packages $(RACE_TEST)
+
+race-brokers: ## under the race detector: all short tests of whole brokers, not only those of the gate
+	@CGO_ENABLED=1 ./test/race all-brokers $(RACE_TEST)
 
 together: ## random steps of all features on a source and a replica, against a model (SEED=7, or SEEDS=50; STEPS=14)
 	$(GO) test -count=1 -vet=off -timeout 24h -v ./server -run TestFeaturesTogether -together $(or $(SEED),1-$(or $(SEEDS),50)) -together-steps $(or $(STEPS),14)
@@ -93,5 +95,5 @@ package-test: ## the Debian package in a chroot: install, verify the unit, run, 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
 	./test/e2e/docker
 
-.PHONY: test-upgrade harness hostile planted e2e test-all race-all together failover moves monitoring console-test
+.PHONY: test-upgrade harness hostile planted e2e test-all race-packages race-brokers together failover moves monitoring console-test
 .PHONY: docs-test oidc-test connect-test migrate-test stores engines compat compat-clients compat-c compat-java helm-test package-test docker-test
