@@ -116,8 +116,8 @@ func (r *plan) suite(ctx context.Context, s suite, t *table) error {
 // endedBadly is in the log of a suite whose exit code was not 0.
 const endedBadly = "the suite ended:"
 
-// passedOn reports whether a suite has run to its end with known failures at most, on at least one of
-// the brokers and on all that it fits.
+// passedOn reports whether a suite has run to its end with known failures at most, on at least one
+// of the brokers and on all that it fits.
 func (r *plan) passedOn(s suite, kinds []contender) (passed bool) {
 	for _, kind := range kinds {
 		if kind.nodes < s.nodesMin {
