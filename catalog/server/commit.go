@@ -124,7 +124,7 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 			return nil, nil, fmt.Errorf("%w: %s: %w", catalog.ErrConflict, r.GetType(), err)
 		}
 	}
-	next, err = s.apply(old, c)
+	next, err = apply(&s.cfg, old, c)
 	if err == nil && next != nil {
 		err = c.check(old.metadata, next)
 	}
@@ -132,15 +132,29 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
 	if err == nil && next != nil && s.cfg.Amend != nil {
-		if more := s.cfg.Amend(c.Ident, old.metadata, next); len(more) > 0 {
-			c.Updates = slices.Concat(c.Updates, more)
-			next, err = s.apply(old, c)
-		}
+		next = amended(&s.cfg, old, c, next)
 	}
 	return old, next, err
 }
 
-func (s *Server) apply(old *entry, c tableChange) (table.Metadata, error) {
+// amended returns the result of a change together with the updates of Config.Amend. If these are
+// refused, it returns next, which is the result without them: the client's commit is valid.
+func amended(cfg *Config, old *entry, c tableChange, next table.Metadata) table.Metadata {
+	more := cfg.Amend(c.Ident, old.metadata, next)
+	if len(more) == 0 {
+		return next
+	}
+	c.Updates = slices.Concat(c.Updates, more)
+	both, err := apply(cfg, old, c)
+	if err != nil || both == nil {
+		cfg.Log.Warn("failed to add the broker's branches to a commit; a restore may not undo it", "table", c.Ident.String(), "error", err)
+		return next
+	}
+	return both
+}
+
+// apply returns the table after a change, or nil if that changes nothing.
+func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	builder, err := table.MetadataBuilderFromBase(old.metadata, old.record.Metadata)
 	if err != nil {
 		return nil, fmt.Errorf("build on metadata of %s: %w", c.Ident, err)
@@ -155,7 +169,7 @@ func (s *Server) apply(old *entry, c tableChange) (table.Metadata, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 	}
-	if _, err := s.cfg.key(next.Location()); err != nil {
+	if _, err := cfg.key(next.Location()); err != nil {
 		return nil, err
 	}
 	if next.LastUpdatedMillis() < old.metadata.LastUpdatedMillis() {

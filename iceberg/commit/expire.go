@@ -10,6 +10,7 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/catalog"
 	"tidewater/internal/objstore"
 )
 
@@ -49,6 +50,11 @@ func (c *Committer) expire(ctx context.Context) error {
 		err := c.remove(ctx, t, x)
 		if undecided(err) {
 			err = t.load(ctx) // the next round tries again
+		}
+		// An engine's clock is ahead. Until ours has caught up, the catalog refuses each commit without a
+		// new snapshot. The table must not stop for that.
+		if s := t.meta.CurrentSnapshot(); errors.Is(err, catalog.ErrInvalid) && s != nil && s.TimestampMs > c.cfg.Now().UnixMilli() {
+			continue
 		}
 		errs = append(errs, err)
 	}

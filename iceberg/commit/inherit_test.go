@@ -179,10 +179,7 @@ func TestRestoreGoesBackBeforeADelete(t *testing.T) {
 	w.real, w.clock = true, time.Now()
 	w.commits(w.committer(), 4)
 	w.delete(offsetIs(0))
-	at := time.UnixMilli(w.load(ident()).CurrentSnapshot().TimestampMs)
-	for time.Since(at) < 2*time.Millisecond { // the engine's clock is the real one
-		w.load(ident())
-	}
+	at := w.moment()
 	w.delete(offsetIs(2))
 	w.restoreTo(at, 4)
 	other := w.clone()
