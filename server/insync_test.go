@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
@@ -45,7 +46,17 @@ func TestJoiningReplicaIsNotInSync(t *testing.T) {
 			}
 			return nil
 		})
-		if err := code(n.produce("t", 0, batchOf(t, nil, []byte("v"))).ErrorCode); err != nil {
+		// On a busy machine, a new voter may cause an election. No other error is tried again.
+		var err error
+		until(t, "a broker leads the partition", func() error {
+			for _, leader := range ns.all[:2] {
+				if err = code(leader.produce("t", 0, batchOf(t, nil, []byte("v"))).ErrorCode); !errors.Is(err, kerr.NotLeaderForPartition) {
+					return nil
+				}
+			}
+			return err
+		})
+		if err != nil {
 			t.Errorf("%s: produce with acks=all: %v", what, err)
 		}
 	}
