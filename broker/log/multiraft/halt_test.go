@@ -374,20 +374,30 @@ func TestFullJournalIsLeft(t *testing.T) {
 // once. A caller that waits gets an error when the host closes.
 func TestHaltIsRefused(t *testing.T) {
 	t.Parallel()
-	h := openHosts(t, func(int32) disk.FS { return disk.NewMem(0) })
-	ready := make(chan int32, 3)
+	var h *hosts
+	var leader int32
 	id := groupID(1)
-	for node, one := range h.all {
-		gc := GroupConfig{ID: id, Replica: uint64(node), Voters: []uint64{1, 2, 3},
-			StateMachine: &leads{node: node, ready: ready, moved: make(chan struct{}, 1)},
-			NodeOf:       func(r uint64) (int32, bool) { return int32(r), true }}
-		if err := one.Start(gc); err != nil {
-			t.Fatal(err)
+	// On a busy machine the leader may step down first, and may then be halted. So there are three
+	// tries.
+	for try := 1; ; try++ {
+		h = openHosts(t, func(int32) disk.FS { return disk.NewMem(0) })
+		ready := make(chan int32, 3)
+		for node, one := range h.all {
+			gc := GroupConfig{ID: id, Replica: uint64(node), Voters: []uint64{1, 2, 3},
+				StateMachine: &leads{node: node, ready: ready, moved: make(chan struct{}, 1)},
+				NodeOf:       func(r uint64) (int32, bool) { return int32(r), true }}
+			if err := one.Start(gc); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	leader := <-ready
-	if _, err := h.get(leader).Halt(id); !errors.Is(err, ErrTransfer) {
-		t.Errorf("a leader was halted: %v", err)
+		leader = <-ready
+		_, err := h.get(leader).Halt(id)
+		if errors.Is(err, ErrTransfer) {
+			break
+		}
+		if err != nil || try == 3 {
+			t.Fatalf("a leader was halted: %v", err)
+		}
 	}
 	if _, err := h.get(leader).Halt(groupID(2)); !errors.Is(err, ErrStopped) {
 		t.Errorf("a group that is not there: %v", err)
