@@ -24,15 +24,18 @@ e2e: build ## the same road with kcat, librdkafka, the Java client, PyIceberg an
 	./test/e2e/run
 	./test/e2e/operator
 
-# Too long for `make long`, which runs its three brief parts.
+# Too long for `make long`. The gate and sim-restores run every test of the first, and three brief suites those of the second.
+
+test-all: ## the tests of all packages, with all seeds and crash points
+	$(GO) test -timeout 120m ./...
 
 compat: build ## what others wrote against Kafka, beside Apache Kafka itself (ONLY=franz-go,connect)
 	$(GO) run ./test/compat -binary bin/tidewater $(if $(ONLY),-only $(ONLY))
 
 # Outside the gate.
 
-test-all: ## the same tests with more seeds and crash points, and those that take long
-	$(GO) test -timeout 120m ./...
+sim-restores: ## the simulation's tests of restores, with more seeds than in the gate
+	$(GO) test -count=1 -vet=off -timeout 30m -skip 'TestSeeds$$|Planted|Caught|Storm' ./test/sim
 
 race-packages: ## under the race detector: the short tests of packages that the gate runs without it
 	@CGO_ENABLED=1 ./test/race other-packages $(RACE_TEST)
@@ -95,5 +98,5 @@ package-test: ## the Debian package in a chroot: install, verify the unit, run, 
 docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, log and table agree; needs Docker
 	./test/e2e/docker
 
-.PHONY: test-upgrade harness hostile planted e2e test-all race-packages race-brokers together failover moves monitoring console-test
+.PHONY: test-upgrade harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
 .PHONY: docs-test oidc-test connect-test migrate-test stores engines compat compat-clients compat-c compat-java helm-test package-test docker-test

@@ -11,7 +11,7 @@ from case import BROKERS
 from java import command
 
 TESTS, only = sys.argv[1], sys.argv[2:]
-AT_ONCE = 3
+AT_ONCE = 6  # The tests wait for most of their time.
 
 # Some tests call Kafka's scripts.
 os.mkdir("bin")
