@@ -93,6 +93,32 @@ func openContainer(file []byte) (*container, error) {
 	return c, nil
 }
 
+// AvroSchema returns the schema in the header of an Avro file, as text. The error wraps ErrRefused.
+func AvroSchema(file []byte) (string, error) {
+	c, err := openContainer(file)
+	if err != nil {
+		return "", err
+	}
+	return c.header["avro.schema"], nil
+}
+
+// PlainAvro returns an Avro file that is not compressed, with one block of encoded records. The
+// header must have the property avro.schema.
+func PlainAvro(header [][2]string, records int, block []byte) []byte {
+	// Readers search for the marker only to split a file between blocks, so it need not be random.
+	c := container{sync: []byte("tidewater.avro.1")}
+	return c.appendBlock(c.plainHeader(header), int64(records), block)
+}
+
+// plainHeader returns the start of a file with these properties, whose blocks are not compressed.
+func (c *container) plainHeader(properties [][2]string) []byte {
+	out := binary.AppendVarint([]byte(avroMagic), int64(len(properties)+1))
+	for _, property := range slices.Concat([][2]string{{"avro.codec", "null"}}, properties) {
+		out = appendBytes(appendBytes(out, []byte(property[0])), []byte(property[1]))
+	}
+	return append(append(out, 0), c.sync...)
+}
+
 func (c *container) appendBlock(out []byte, records int64, block []byte) []byte {
 	out = slices.Grow(out, len(block)+2*binary.MaxVarintLen64+syncBytes)
 	return append(appendBytes(binary.AppendVarint(out, records), block), c.sync...)

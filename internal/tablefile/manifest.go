@@ -3,7 +3,6 @@ package tablefile
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -88,7 +87,7 @@ func (b *Budget) Open(ctx context.Context, file []byte) (*Manifest, error) {
 
 func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 	costMax := b.left.Load()
-	header := [][2]string{{"avro.codec", "null"}}
+	var header [][2]string
 	keys := []string{"format-version", "content", "partition-spec", "partition-spec-id", "schema-id"}
 	if !c.schema.hasRecord("data_file", "partition") {
 		// This is a list at best, but a list may name it as a manifest. The library then panics over the
@@ -107,12 +106,7 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 	if err != nil {
 		return nil, refused(err)
 	}
-	header = append(header, [2]string{"avro.schema", string(text)})
-	out := binary.AppendVarint([]byte(avroMagic), int64(len(header)))
-	for _, property := range header {
-		out = appendBytes(appendBytes(out, []byte(property[0])), []byte(property[1]))
-	}
-	out = append(append(out, 0), c.sync...)
+	out := c.plainHeader(append(header, [2]string{"avro.schema", string(text)}))
 	cost, err := c.walk(Edits{Text: upperCaseFormat}, bytesMax, costMax, func(records int64, block []byte) error {
 		if records > 0 {
 			out = c.appendBlock(out, records, block)

@@ -1,0 +1,176 @@
+package manifestfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strconv"
+
+	ice "github.com/apache/iceberg-go"
+
+	"tidewater/internal/tablefile"
+)
+
+const (
+	// smallVersion is the format version of the files that this package writes itself.
+	smallVersion = 2
+	// smallBytesMax is the size of the entries from which compression is worth its time.
+	smallBytesMax = 32 << 10
+	// unassigned stands for a sequence number that the manifest list will assign.
+	unassigned = -1
+)
+
+// Manifest is a manifest of data files that a snapshot adds to a table.
+type Manifest struct {
+	// Location is where the file will be stored.
+	Location string
+	// Version is the table's format version, 1 to 3.
+	Version    int
+	Spec       ice.PartitionSpec
+	Schema     *ice.Schema
+	SnapshotID int64
+	// Entries must not be empty, and must be of files that were written with Spec.
+	Entries []ice.ManifestEntry
+}
+
+// Encode returns the file, and its entry for the manifest list.
+func (m Manifest) Encode() ([]byte, ice.ManifestFile, error) {
+	if body, listed, ok := m.encodeSmall(); ok {
+		return body, listed, nil
+	}
+	var body bytes.Buffer
+	listed, err := ice.WriteManifest(m.Location, &body, m.Version, m.Spec, m.Schema, m.SnapshotID, m.Entries)
+	return body.Bytes(), listed, err
+}
+
+// encodeSmall encodes a small manifest whose partition values are integers, dates or times. ok is
+// false for any other, also for an invalid one: the library then reports what is wrong.
+func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) {
+	if m.Version != smallVersion || len(m.Entries) == 0 {
+		return nil, nil, false
+	}
+	partitions, ok := m.partitionRanges()
+	if !ok {
+		return nil, nil, false
+	}
+	var block []byte
+	var files [3]int32 // by status, like rows
+	var rows [3]int64
+	sequenceMin := int64(unassigned)
+	for _, e := range m.Entries {
+		if block, ok = m.appendEntry(block, e); !ok || len(block) > smallBytesMax {
+			return nil, nil, false
+		}
+		files[e.Status()]++
+		rows[e.Status()] += e.DataFile().Count()
+		if n := e.SequenceNum(); n >= 0 && (sequenceMin == unassigned || n < sequenceMin) {
+			sequenceMin = n
+		}
+	}
+	header, err := m.header()
+	if err != nil {
+		return nil, nil, false
+	}
+	body = tablefile.PlainAvro(header, len(m.Entries), block)
+	listed = ice.NewManifestFile(m.Version, m.Location, int64(len(body)), int32(m.Spec.ID()), m.SnapshotID).
+		SequenceNum(unassigned, sequenceMin).Partitions(partitions).
+		AddedFiles(files[ice.EntryStatusADDED]).ExistingFiles(files[ice.EntryStatusEXISTING]).
+		AddedRows(rows[ice.EntryStatusADDED]).ExistingRows(rows[ice.EntryStatusEXISTING]).Build()
+	return body, listed, true
+}
+
+// addedPrefix begins each entry that the library encodes alone: the status ADDED, and null for the
+// snapshot id and both sequence numbers.
+const addedPrefix = "\x02\x00\x00\x00"
+
+// appendEntry encodes an entry that adds a data file in this snapshot, or that keeps one.
+func (m Manifest) appendEntry(block []byte, e ice.ManifestEntry) (_ []byte, ok bool) {
+	added := e.Status() == ice.EntryStatusADDED && e.SnapshotID() == m.SnapshotID && e.SequenceNum() == unassigned
+	kept := e.Status() == ice.EntryStatusEXISTING && e.SnapshotID() >= 0 && e.SequenceNum() >= 0
+	file, ok := e.DataFile().(ice.AvroEntryMarshaler)
+	if !ok || !added && !kept || e.DataFile().ContentType() != ice.EntryContentData {
+		return nil, false
+	}
+	alone, err := file.MarshalAvroEntry(m.Spec, m.Schema, m.Version)
+	dataFile, ok := bytes.CutPrefix(alone, []byte(addedPrefix))
+	if err != nil || !ok {
+		return nil, false
+	}
+	var sequence *int64
+	if kept {
+		sequence = new(e.SequenceNum())
+	}
+	block = binary.AppendVarint(block, int64(e.Status()))
+	for _, number := range []*int64{new(e.SnapshotID()), sequence, e.FileSequenceNum()} {
+		block = appendOptional(block, number)
+	}
+	return append(block, dataFile...), true
+}
+
+// appendOptional encodes the Avro union of null and long: the number of the branch, then the value.
+func appendOptional(block []byte, number *int64) []byte {
+	if number == nil {
+		return binary.AppendVarint(block, 0)
+	}
+	return binary.AppendVarint(binary.AppendVarint(block, 1), *number)
+}
+
+// partitionRanges returns the range of each partition field, by which readers skip the manifest.
+func (m Manifest) partitionRanges() (ranges []ice.FieldSummary, ok bool) {
+	ranges = []ice.FieldSummary{}
+	for _, field := range m.Spec.PartitionType(m.Schema).FieldList {
+		// A bound is a little-endian integer (specification, "Binary single-value serialization").
+		var width int
+		switch field.Type.(type) {
+		case ice.Int32Type, ice.DateType:
+			width = 4
+		case ice.Int64Type, ice.TimeType, ice.TimestampType, ice.TimestampTzType:
+			width = 8
+		default:
+			return nil, false
+		}
+		summary := ice.FieldSummary{ContainsNaN: new(false)}
+		var values []int64
+		for _, e := range m.Entries {
+			switch value := reflect.ValueOf(e.DataFile().Partition()[field.ID]); {
+			case !value.IsValid():
+				summary.ContainsNull = true
+			case value.CanInt() && (width == 8 || value.Int() == int64(int32(value.Int()))):
+				values = append(values, value.Int())
+			default:
+				return nil, false
+			}
+		}
+		if len(values) > 0 {
+			summary.LowerBound = new(binary.LittleEndian.AppendUint64(nil, uint64(slices.Min(values)))[:width])
+			summary.UpperBound = new(binary.LittleEndian.AppendUint64(nil, uint64(slices.Max(values)))[:width])
+		}
+		ranges = append(ranges, summary)
+	}
+	return ranges, true
+}
+
+// header returns the properties that the specification requires of a manifest.
+func (m Manifest) header() ([][2]string, error) {
+	entrySchema, err := entrySchemas.of(m.Spec, m.Schema)
+	if err != nil {
+		return nil, err
+	}
+	tableSchema, err := json.Marshal(m.Schema)
+	if err != nil {
+		return nil, err
+	}
+	fields := []ice.PartitionField{}
+	for _, field := range m.Spec.Fields() {
+		fields = append(fields, field)
+	}
+	spec, err := json.Marshal(fields)
+	return [][2]string{
+		{"avro.schema", entrySchema},
+		{"schema", string(tableSchema)}, {"schema-id", strconv.Itoa(m.Schema.ID)},
+		{"partition-spec", string(spec)}, {"partition-spec-id", strconv.Itoa(m.Spec.ID())},
+		{"format-version", strconv.Itoa(m.Version)}, {"content", ice.ManifestContentData.String()},
+	}, err
+}
