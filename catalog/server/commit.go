@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,7 +13,6 @@ import (
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
-	"tidewater/internal/tablefile"
 )
 
 // tableChange is a commit to one table.
@@ -64,24 +62,56 @@ func (s *Server) CommitTable(ctx context.Context, ident catalog.Ident, requireme
 // commit returns the table's newest metadata, and the one that it replaced, nil if there was none.
 func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before table.Metadata, err error) {
 	var last error
-	for range attemptsMax {
-		old, next, err := s.prepare(ctx, c)
-		if err != nil {
-			return nil, nil, err
+	for attempt := range attemptsMax {
+		old, next := s.prepareUnread(c, attempt)
+		if next == nil {
+			if old, next, err = s.prepare(ctx, c); err != nil {
+				return nil, nil, err
+			}
 		}
 		if next == nil {
 			return old, nil, nil // nothing changed
 		}
-		e, err := s.publish(ctx, c.Ident, old, next)
-		if err == nil {
-			return e, old.metadata, nil
-		}
-		if !errors.Is(err, catalog.ErrConflict) {
+		e, err := s.stage(ctx, old, next, c.routine())
+		if err != nil {
 			return nil, nil, err
 		}
-		last = err
+		if last = s.point(ctx, c.Ident, e); last == nil {
+			return e, old.metadata, nil
+		}
+		if !errors.Is(last, catalog.ErrConflict) {
+			return nil, nil, last
+		}
+		// If another commit has the number, no pointer will ever name this metadata file. A file that
+		// cannot be deleted only takes space.
+		if key, err := s.cfg.key(e.record.Metadata); err == nil && errors.Is(last, errTaken) {
+			_, _ = s.places.files().Folder(next.Location()).Delete(ctx, key)
+		}
 	}
 	return nil, nil, last
+}
+
+// prepareUnread is prepare on the cached metadata, without asking the store for a newer pointer. It
+// saves two requests for the first attempt of a routine change. If there is a newer pointer, the
+// commit fails to write its own, and the next attempt reads it.
+//
+// next is nil if prepare has to decide. The cache may be out of date, so it decides no refusal.
+func (s *Server) prepareUnread(c tableChange, attempt int) (old *entry, next table.Metadata) {
+	if attempt > 0 || !c.routine() || len(c.Updates) > updatesMax {
+		return nil, nil
+	}
+	old = s.cachedEntry(s.tableSeries(c.Ident).dir)
+	if old == nil || old.metadata == nil || !old.successorRemains(s.cfg.Now()) {
+		return nil, nil
+	}
+	next, err := applyChecked(&s.cfg, old, c)
+	if err != nil || next == nil {
+		return nil, nil
+	}
+	if s.cfg.Amend != nil {
+		next = amended(&s.cfg, old, c, next)
+	}
+	return old, next
 }
 
 // prepare checks the requirements against the newest metadata, and applies the updates to it. next
@@ -119,15 +149,7 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		}
 		return &entry{record: free}, next, err
 	}
-	for _, r := range c.Requirements {
-		if err := r.Validate(old.metadata); err != nil {
-			return nil, nil, fmt.Errorf("%w: %s: %w", catalog.ErrConflict, r.GetType(), err)
-		}
-	}
-	next, err = apply(&s.cfg, old, c)
-	if err == nil && next != nil {
-		err = c.check(old.metadata, next)
-	}
+	next, err = applyChecked(&s.cfg, old, c)
 	if err == nil && next != nil && c.Accepted != nil && s.cfg.Moved {
 		err = checkArrived(ctx, &s.cfg, old.metadata, next)
 	}
@@ -135,6 +157,20 @@ func (s *Server) prepare(ctx context.Context, c tableChange) (old *entry, next t
 		next = amended(&s.cfg, old, c, next)
 	}
 	return old, next, err
+}
+
+// applyChecked is apply for a change whose requirements are met, and whose result is accepted.
+func applyChecked(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
+	for _, r := range c.Requirements {
+		if err := r.Validate(old.metadata); err != nil {
+			return nil, fmt.Errorf("%w: %s: %w", catalog.ErrConflict, r.GetType(), err)
+		}
+	}
+	next, err := apply(cfg, old, c)
+	if err != nil || next == nil {
+		return nil, err
+	}
+	return next, c.check(old.metadata, next)
 }
 
 // amended returns the result of a change together with the updates of Config.Amend. If these are
@@ -165,6 +201,9 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	if !builder.HasChanges() {
 		return nil, nil
 	}
+	if c.routine() {
+		shortenMetadataLog(builder, old.metadata)
+	}
 	next, err := builder.Build()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
@@ -173,33 +212,28 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 		return nil, err
 	}
 	if next.LastUpdatedMillis() < old.metadata.LastUpdatedMillis() {
-		if next, err = updatedAt(next, old.metadata.LastUpdatedMillis()); err != nil {
-			return nil, err
-		}
+		setUpdatedAt(next, old.metadata.LastUpdatedMillis())
 	}
 	return next, keepsRefs(old.metadata, next, c.Updates)
 }
 
-// updatedAt returns m with another time of its last change. The library takes the snapshot's time,
-// which may lie before a change of columns or properties: by the clock of an engine, or because
-// snapshots of topics are dated back (iceberg/commit). A table's time must not run backwards.
-func updatedAt(m table.Metadata, ms int64) (table.Metadata, error) {
-	raw, err := json.Marshal(m)
-	if err != nil {
-		return nil, fmt.Errorf("encode table metadata: %w", err)
+// setUpdatedAt sets the time of the last change of metadata that have just been built. The library
+// takes the snapshot's time, which may lie before a change of columns or properties: by the clock of
+// an engine, or because snapshots of topics are dated back (iceberg/commit). A table's time must not
+// run backwards.
+func setUpdatedAt(m table.Metadata, ms int64) {
+	// The library exports the field, but not its type.
+	reflect.ValueOf(m).Elem().FieldByName("LastUpdatedMS").SetInt(ms)
+}
+
+// shortenMetadataLog removes metadataDeletedTogether files from a full metadata log, so that one
+// request deletes them all. It does nothing to a log of metadataKeptMin files or fewer.
+func shortenMetadataLog(builder *table.MetadataBuilder, old table.Metadata) {
+	properties := old.Properties()
+	limit := properties.GetInt(table.MetadataPreviousVersionsMaxKey, table.MetadataPreviousVersionsMaxDefault)
+	if on, _ := strconv.ParseBool(properties[deleteAfterCommit]); on && len(slices.Collect(old.PreviousFiles())) >= limit {
+		builder.TrimMetadataLogs(max(limit-metadataDeletedTogether, metadataKeptMin))
 	}
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(raw, &fields); err != nil {
-		return nil, fmt.Errorf("read table metadata: %w", err)
-	}
-	fields["last-updated-ms"] = strconv.AppendInt(nil, ms, 10)
-	if raw, err = json.Marshal(fields); err != nil {
-		return nil, fmt.Errorf("encode table metadata: %w", err)
-	}
-	if m, err = tablefile.Metadata(raw); err != nil {
-		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
-	}
-	return m, nil
 }
 
 // keepsRefs returns an error if the updates remove a snapshot with a branch or tag that they do not
@@ -304,7 +338,7 @@ func (s *Server) commitAll(ctx context.Context, changes []tableChange) error {
 		if next == nil {
 			continue
 		}
-		e, err := s.stage(ctx, old, next)
+		e, err := s.stage(ctx, old, next, false)
 		if err != nil {
 			return fmt.Errorf("commit table %s: %w", c.Ident, err)
 		}

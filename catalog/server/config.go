@@ -30,6 +30,10 @@ const (
 	// Without the latter, many commits could make a table that no broker can load.
 	metadataBytesMax = 256 << 20
 	metadataWriteMax = 32 << 20
+	// metadataDeletedTogether earlier metadata files are deleted by one request, if metadataKeptMin are
+	// left then. A reader may open a file some commits after it has loaded the table.
+	metadataDeletedTogether = 10
+	metadataKeptMin         = 20
 	// loadsMax is how many metadata files the committers of this broker read and decode at a time.
 	loadsMax = 4
 

@@ -27,6 +27,9 @@ const (
 	putTries = 3
 )
 
+// errTaken is the kind of catalog.ErrConflict in which an object was never written.
+var errTaken = errors.New("was written by another commit")
+
 // series is the numbered objects under one folder; the highest counts. Numbers
 // begin at 1, have no gap above the cleaned part, and are never used again: a
 // dropped name keeps its last object.
@@ -207,7 +210,7 @@ func (s series) put(ctx context.Context, r record) error {
 			return s.counts(ctx, r)
 		}
 		if err == nil {
-			return fmt.Errorf("%w: %s was written by another commit", catalog.ErrConflict, key)
+			return fmt.Errorf("%w: %s %w", catalog.ErrConflict, key, errTaken)
 		}
 		if ctx.Err() != nil {
 			break

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/apache/iceberg-go/table"
 	"golang.org/x/sync/semaphore"
@@ -43,6 +44,11 @@ type entry struct {
 	record   record
 	metadata table.Metadata
 	raw      []byte // the metadata file
+	// snapshots has the parts of raw that the next commit can copy. It is nil unless a routine change
+	// of this server wrote the file.
+	snapshots snapshotTexts
+	// writtenAt is when this server began to write the pointer. It is zero if the server read it.
+	writtenAt time.Time
 	// bytes is the size of raw, or its weight (tablefile.Size) if that is more.
 	bytes int64
 	// fault wraps catalog.ErrUnreadable if the table exists, and metadata is nil nevertheless.
@@ -52,7 +58,17 @@ type entry struct {
 
 // under returns the same metadata under another pointer.
 func (e *entry) under(r record) *entry {
-	return &entry{record: r, metadata: e.metadata, raw: e.raw, bytes: e.bytes}
+	return &entry{record: r, metadata: e.metadata, raw: e.raw, snapshots: e.snapshots, bytes: e.bytes}
+}
+
+// successorRemains reports whether the pointer after e, if another server has written one, cannot
+// have been cleaned away yet. Then a write of that number fails, as it must.
+//
+// That pointer is younger than e, and lives for recordsGrace. Half of this time is left for the
+// commit. A host that was suspended has lost time on its monotonic clock, so both clocks must agree.
+func (e *entry) successorRemains(now time.Time) bool {
+	age := max(now.Sub(e.writtenAt), now.Round(0).Sub(e.writtenAt).Abs())
+	return age < recordsGrace/2
 }
 
 // New makes a server; it does not touch the store.

@@ -131,53 +131,60 @@ func (s *Server) readMetadata(ctx context.Context, name, uri string) (*entry, er
 	return e, nil
 }
 
-// writeMetadata writes a metadata file under a name of its own. It returns the file's URI, and an
-// entry without a pointer.
-func (s *Server) writeMetadata(ctx context.Context, m table.Metadata, number uint64) (string, *entry, error) {
-	raw, err := json.Marshal(m)
+// encodeMetadata returns an entry for m without a pointer. routine says that m is the result of a
+// routine change of old (encode.go).
+func encodeMetadata(old *entry, m table.Metadata, routine bool) (e *entry, err error) {
+	e = &entry{}
+	if routine && m.Version() == 2 {
+		e.metadata = m
+		e.raw, e.snapshots, err = encodeV2(m, old.snapshots)
+	} else {
+		e.raw, err = json.Marshal(m)
+	}
 	if err != nil {
-		return "", nil, fmt.Errorf("encode table metadata: %w", err)
+		return nil, fmt.Errorf("encode table metadata: %w", err)
 	}
-	if len(raw) > metadataWriteMax {
-		return "", nil, fmt.Errorf("%w: the table's metadata would have %d bytes, and %d are the limit: remove properties, columns or snapshots",
-			catalog.ErrInvalid, len(raw), metadataWriteMax)
+	if len(e.raw) > metadataWriteMax {
+		return nil, fmt.Errorf("%w: the table's metadata would have %d bytes, and %d are the limit: remove properties, columns or snapshots",
+			catalog.ErrInvalid, len(e.raw), metadataWriteMax)
 	}
-	size := tablefile.Measure(raw)
-	e := &entry{raw: raw, bytes: max(int64(len(raw)), size.Weight)}
+	size := tablefile.Measure(e.raw)
+	e.bytes = max(int64(len(e.raw)), size.Weight)
 	// What the file says is what clients get; parsing it again also proves it.
-	if err = size.CheckWritten(); err == nil {
-		e.metadata, err = tablefile.Metadata(raw)
+	if err = size.CheckWritten(); err == nil && e.metadata == nil {
+		e.metadata, err = tablefile.Metadata(e.raw)
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("%w: the table's metadata would not be readable: %w", catalog.ErrInvalid, err)
+		return nil, fmt.Errorf("%w: the table's metadata would not be readable: %w", catalog.ErrInvalid, err)
 	}
-	uri := fmt.Sprintf("%s/metadata/%05d-%s.metadata.json", strings.TrimSuffix(m.Location(), "/"), number-1, s.cfg.UUID())
+	return e, nil
+}
+
+// writeMetadata writes the metadata file of e under a name of its own, and returns its URI.
+func (s *Server) writeMetadata(ctx context.Context, e *entry, number uint64) (string, error) {
+	uri := fmt.Sprintf("%s/metadata/%05d-%s.metadata.json", strings.TrimSuffix(e.metadata.Location(), "/"), number-1, s.cfg.UUID())
 	key, err := s.cfg.key(uri)
 	if err != nil {
-		return "", nil, err
+		return "", err
 	}
 	// The name is unique, so an object found there is this one, whose reply was lost.
-	if err := s.cfg.Store.PutIfAbsent(ctx, key, raw); err != nil && !errors.Is(err, objstore.ErrExists) {
-		return "", nil, storeError("write metadata", key, err)
+	if err := s.cfg.Store.PutIfAbsent(ctx, key, e.raw); err != nil && !errors.Is(err, objstore.ErrExists) {
+		return "", storeError("write metadata", key, err)
 	}
-	return uri, e, nil
+	return uri, nil
 }
 
-// publish makes m the table's metadata: the file, then the pointer after old.
-func (s *Server) publish(ctx context.Context, ident catalog.Ident, old *entry, m table.Metadata) (*entry, error) {
-	e, err := s.stage(ctx, old, m)
-	if err != nil {
-		return nil, err
-	}
-	return e, s.point(ctx, ident, e)
-}
-
-// stage writes the metadata file and prepares the pointer after old.
-func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata) (*entry, error) {
+// stage writes the metadata file and prepares the pointer after old. For routine, see
+// encodeMetadata.
+func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata, routine bool) (*entry, error) {
 	if err := s.fenced(old.record); err != nil {
 		return nil, err
 	}
-	uri, e, err := s.writeMetadata(ctx, m, old.record.Number+1)
+	e, err := encodeMetadata(old, m, routine)
+	if err != nil {
+		return nil, err
+	}
+	uri, err := s.writeMetadata(ctx, e, old.record.Number+1)
 	if err != nil {
 		return nil, err
 	}
@@ -189,6 +196,7 @@ func (s *Server) stage(ctx context.Context, old *entry, m table.Metadata) (*entr
 
 func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error {
 	series := s.tableSeries(ident)
+	e.writtenAt = s.cfg.Now()
 	if err := series.put(ctx, e.record); err != nil {
 		return err
 	}
@@ -245,7 +253,10 @@ func (s *Server) create(ctx context.Context, request catalog.CreateRequest, stag
 	if staged {
 		return &entry{metadata: m}, nil
 	}
-	e, err := s.publish(ctx, ident, &entry{record: old}, m)
+	e, err := s.stage(ctx, &entry{record: old}, m, false)
+	if err == nil {
+		err = s.point(ctx, ident, e)
+	}
 	if errors.Is(err, catalog.ErrConflict) {
 		return nil, fmt.Errorf("%w: table %s", catalog.ErrExists, ident)
 	}
