@@ -271,7 +271,7 @@ func (t *table) create(ctx context.Context, sc *ice.Schema, spec specText) error
 		"write.format.default":                       "parquet",
 		"write.parquet.compression-codec":            "zstd",
 		"write.metadata.delete-after-commit.enabled": "true",
-		"write.metadata.previous-versions-max":       "20",
+		"write.metadata.previous-versions-max":       "30",
 		PropertyOffsets:                              Offsets{Owners: []Owner{t.cfg.Owner}}.String(),
 	}
 	maps.Copy(properties, liveTable)

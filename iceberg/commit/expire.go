@@ -8,6 +8,7 @@ import (
 	"slices"
 	"unique"
 
+	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
@@ -183,10 +184,15 @@ func (t *table) manifestsOf(ctx context.Context, s *icetable.Snapshot) ([]unique
 	if known, ok := t.lists[s.ManifestList]; ok {
 		return known, nil
 	}
-	manifests, err := s.Manifests(t.fs.IO(ctx))
+	manifests, err := t.own.manifestsOf(ctx, t.fs, s)
 	if err != nil {
-		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		return nil, err
 	}
+	return t.keepList(s, manifests), nil
+}
+
+// keepList keeps the locations of a snapshot's manifests, and returns them.
+func (t *table) keepList(s *icetable.Snapshot, manifests []ice.ManifestFile) []unique.Handle[string] {
 	locations := make([]unique.Handle[string], len(manifests))
 	for i, m := range manifests {
 		locations[i] = unique.Make(m.FilePath())
@@ -195,5 +201,5 @@ func (t *table) manifestsOf(ctx context.Context, s *icetable.Snapshot) ([]unique
 		t.lists = map[string][]unique.Handle[string]{}
 	}
 	t.lists[s.ManifestList] = locations
-	return locations, nil
+	return locations
 }

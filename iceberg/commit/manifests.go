@@ -1,9 +1,7 @@
 package commit
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -11,11 +9,17 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/manifestfile"
 )
 
 // mergedFilesMax is the number of files from which on a manifest is not merged with others. Without
 // it, manifests would grow beyond what tablefile lets a reader decode.
 const mergedFilesMax = 2048
+
+// listsKeptMax limits the manifest lists that commits keep for the expiry of snapshots. A table whose
+// snapshots never expire would gather them without end.
+const listsKeptMax = 256
 
 // name returns a unique name for an object.
 func name(random func() uint64) string { return fmt.Sprintf("%016x%016x", random(), random()) }
@@ -26,8 +30,13 @@ func (t *table) manifests(ctx context.Context, c *change) ([]ice.ManifestFile, e
 	var have []ice.ManifestFile
 	if s := t.meta.CurrentSnapshot(); s != nil {
 		var err error
-		if have, err = s.Manifests(t.fs.IO(ctx)); err != nil {
-			return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		if have, err = t.own.manifestsOf(ctx, t.fs, s); err != nil {
+			return nil, err
+		}
+		// The snapshot's expiry needs the same list. If the list is large, the expiry reads it again, and
+		// counts its memory.
+		if t.own.list == s.ManifestList && t.own.manifests != nil && len(t.lists) < listsKeptMax {
+			t.keepList(s, have)
 		}
 		// Manifests that only say which files were removed belong to the snapshot that removed them.
 		have = slices.DeleteFunc(have, empty)
@@ -51,6 +60,7 @@ func (t *table) manifests(ctx context.Context, c *change) ([]ice.ManifestFile, e
 		if c.manifest, err = t.writeManifest(ctx, c.snapshot, *spec, entries); err != nil {
 			return nil, err
 		}
+		t.own.wroteManifest(c.manifest, c.files)
 	}
 	return append([]ice.ManifestFile{c.manifest}, have...), nil
 }
@@ -91,6 +101,10 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 			rest = append(rest, m)
 			continue
 		}
+		if kept := t.own.keptEntries(m); kept != nil {
+			entries = append(entries, kept...)
+			continue
+		}
 		for e, err := range m.Entries(io, true) {
 			if err != nil {
 				return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
@@ -108,10 +122,11 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 
 func (t *table) writeManifest(ctx context.Context, snapshot int64, spec ice.PartitionSpec, entries []ice.ManifestEntry) (ice.ManifestFile, error) {
 	location := fmt.Sprintf("%s/metadata/%s-m.avro", t.meta.Location(), name(t.cfg.Random))
-	var body bytes.Buffer
-	m, err := ice.WriteManifest(location, &body, t.meta.Version(), avroNames(spec), t.meta.CurrentSchema(), snapshot, entries)
+	body, m, err := manifestfile.Manifest{
+		Location: location, Version: t.meta.Version(), Spec: avroNames(spec), Schema: t.meta.CurrentSchema(), SnapshotID: snapshot, Entries: entries,
+	}.Encode()
 	if err == nil {
-		err = t.fs.Write(ctx, location, body.Bytes())
+		err = t.fs.Write(ctx, location, body)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("write manifest %s: %w", location, err)
@@ -147,24 +162,15 @@ func (t *table) writeList(ctx context.Context, s *icetable.Snapshot, offsets Off
 	for i, m := range manifests {
 		manifests[i] = t.withEmptyText(m)
 	}
-	var body bytes.Buffer
-	if t.meta.Version() < 3 {
-		if err := ice.WriteManifestList(t.meta.Version(), &body, s.SnapshotID, s.ParentSnapshotID, &s.SequenceNumber, 0, manifests); err != nil {
-			return err
-		}
-		return t.fs.Write(ctx, s.ManifestList, withOffsets(body.Bytes(), offsets))
-	}
-	first := t.meta.NextRowID()
-	w, err := ice.NewManifestListWriterV3(&body, s.SnapshotID, s.SequenceNumber, first, s.ParentSnapshotID)
+	list, err := manifestfile.EncodeList(t.meta, s, manifests)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(w.AddManifests(manifests), w.Close()); err != nil {
+	if err := t.fs.Write(ctx, s.ManifestList, withOffsets(list.Body, offsets)); err != nil {
 		return err
 	}
-	added := *w.NextRowID() - first
-	s.FirstRowID, s.AddedRows = &first, &added
-	return t.fs.Write(ctx, s.ManifestList, withOffsets(body.Bytes(), offsets))
+	t.own.wroteList(s.ManifestList, list.Manifests)
+	return nil
 }
 
 // withEmptyText returns m with the ranges of its partition values as they must be listed:

@@ -202,9 +202,9 @@ func (t *table) candidates(ctx context.Context) ([][]smallFile, error) {
 	if id := t.meta.CurrentSchema().ID; id != t.shapesFor {
 		t.shapes, t.shapesFor = nil, id // the same columns may have a newer id now
 	}
-	manifests, err := s.Manifests(t.fs.IO(ctx))
+	manifests, err := t.own.manifestsOf(ctx, t.fs, s)
 	if err != nil {
-		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		return nil, err
 	}
 	deletes, err := t.deleteFiles(ctx, manifests)
 	if err != nil {

@@ -29,6 +29,7 @@ type table struct {
 	offsets   Offsets
 	forked    bool                               // the offsets were compared with the forks of a restore
 	lists     map[string][]unique.Handle[string] // the manifests of lists that were read
+	own       ownFiles
 	// recovering is set while Resolve runs for a table that has rows of records that a recovery lost.
 	recovering bool
 
