@@ -64,7 +64,8 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 	var last error
 	for attempt := range attemptsMax {
 		old, next := s.prepareUnread(c, attempt)
-		if next == nil {
+		unread := next != nil
+		if !unread {
 			if old, next, err = s.prepare(ctx, c); err != nil {
 				return nil, nil, err
 			}
@@ -73,6 +74,9 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 			return old, nil, nil // nothing changed
 		}
 		e, err := s.stage(ctx, old, next, c.routine())
+		if unread && errors.Is(err, catalog.ErrInvalid) {
+			continue // the newest metadata may be smaller
+		}
 		if err != nil {
 			return nil, nil, err
 		}
@@ -84,7 +88,7 @@ func (s *Server) commit(ctx context.Context, c tableChange) (now *entry, before 
 		}
 		// If another commit has the number, no pointer will ever name this metadata file. A file that
 		// cannot be deleted only takes space.
-		if key, err := s.cfg.key(e.record.Metadata); err == nil && errors.Is(last, errTaken) {
+		if key, err := s.cfg.key(e.record.Metadata); err == nil && errors.Is(last, errTaken) && c.routine() && !s.cfg.KeepOldMetadata {
 			_, _ = s.places.files().Folder(next.Location()).Delete(ctx, key)
 		}
 	}
@@ -210,6 +214,11 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 	}
 	if _, err := cfg.key(next.Location()); err != nil {
 		return nil, err
+	}
+	// The library accepts any sequence number for a snapshot without a parent, but does not read a file
+	// whose last number is below that of a snapshot. Nothing parses the file of a routine change.
+	if c.routine() && next.LastSequenceNumber() < old.metadata.LastSequenceNumber() {
+		return nil, fmt.Errorf("%w: another commit took the sequence number %d", catalog.ErrConflict, next.LastSequenceNumber())
 	}
 	if next.LastUpdatedMillis() < old.metadata.LastUpdatedMillis() {
 		setUpdatedAt(next, old.metadata.LastUpdatedMillis())

@@ -24,22 +24,22 @@ import (
 type snapshotTexts map[int64][]byte
 
 // routine reports whether a change comes from this process, and does what committers do all the
-// time: it adds or removes snapshots, moves branches, and sets properties.
+// time: it adds one snapshot or removes some, moves branches, and sets properties.
 func (c *tableChange) routine() bool {
-	adds, removes := false, false
+	adds, removals := 0, 0
 	for _, u := range c.Updates {
 		switch u.Action() {
 		case table.UpdateAddSnapshot:
-			adds = true
+			adds++
 		case table.UpdateRemoveSnapshots:
-			removes = true
+			removals++
 		case table.UpdateSetSnapshotRef, table.UpdateRemoveSnapshotRef, table.UpdateSetProperties:
 		default:
 			return false
 		}
 	}
 	// A change that does both could give the id of one snapshot to another.
-	return c.Allowed == nil && c.Accepted == nil && adds != removes
+	return c.Allowed == nil && c.Accepted == nil && adds+removals == 1
 }
 
 // fieldsV2 is a metadata file of format version 2 without its snapshots (table specification,

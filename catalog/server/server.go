@@ -38,8 +38,8 @@ var (
 	_ http.Handler    = (*Server)(nil)
 )
 
-// entry is a table's newest metadata as read from the store. Once it is in the cache, only the
-// field used changes.
+// entry is a table's newest metadata as the store has it. Once it is in the cache, only the field
+// used changes.
 type entry struct {
 	record   record
 	metadata table.Metadata

@@ -150,7 +150,7 @@ func encodeMetadata(old *entry, m table.Metadata, routine bool) (e *entry, err e
 	}
 	size := tablefile.Measure(e.raw)
 	e.bytes = max(int64(len(e.raw)), size.Weight)
-	// What the file says is what clients get; parsing it again also proves it.
+	// Other changes can be of any kind, so only parsing their file proves that it can be read.
 	if err = size.CheckWritten(); err == nil && e.metadata == nil {
 		e.metadata, err = tablefile.Metadata(e.raw)
 	}

@@ -101,7 +101,7 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 			rest = append(rest, m)
 			continue
 		}
-		if kept := t.own.keptEntries(m); kept != nil {
+		if kept := t.own.takeEntries(m); kept != nil {
 			entries = append(entries, kept...)
 			continue
 		}

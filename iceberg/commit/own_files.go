@@ -60,9 +60,10 @@ func (o *ownFiles) manifestsOf(ctx context.Context, fs tablefs.FS, s *icetable.S
 	return manifests, nil
 }
 
-// keptEntries returns the entries with which a later manifest keeps the files of m, or nil if m has
-// to be read.
-func (o *ownFiles) keptEntries(m ice.ManifestFile) (entries []ice.ManifestEntry) {
+// takeEntries returns the entries with which a later manifest keeps the files of m, or nil if m has
+// to be read. It forgets m: a user's list may name m many times, and only reading has a limit.
+func (o *ownFiles) takeEntries(m ice.ManifestFile) (entries []ice.ManifestEntry) {
+	defer delete(o.added, m.FilePath())
 	for _, f := range o.added[m.FilePath()] {
 		// A file that a manifest adds inherits the snapshot and both sequence numbers from the list.
 		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusEXISTING, new(m.SnapshotID()), new(m.SequenceNum()), new(m.SequenceNum()), f))

@@ -3,15 +3,18 @@ package commit
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
+	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
 
@@ -123,4 +126,41 @@ func TestConfigureDoesNotWaitForARound(t *testing.T) {
 			t.Errorf("busy: %v; the round with the new properties: %v", busy, err)
 		}
 	})
+}
+
+// An engine commits to a branch of an empty table, which leaves main as the committer knows it. The
+// committer's first snapshot must get a higher sequence number, or no broker could read the table.
+func TestFirstSnapshotFollowsThoseOfBranches(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real = true
+	c := w.committer()
+	w.drain(c)
+	if _, _, err := w.tables().CommitTable(t.Context(), ident(), nil, []icetable.Update{
+		icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, SequenceNumber: 1000, TimestampMs: c.main.meta.LastUpdatedMillis(),
+			ManifestList: c.main.meta.Location() + "/metadata/audit.avro", Summary: &icetable.Summary{Operation: icetable.OpAppend}}),
+		icetable.NewSetSnapshotRefUpdate("audit", 7, icetable.BranchRef, 0, 0, 0),
+	}); err != nil {
+		t.Fatal(err)
+	}
+	w.parts[0].AppendValues("x")
+	w.drain(c)
+	w.equal("the table", w.rows(ident()), want(0, 0))
+}
+
+// A user's manifest list can name a manifest of the committer any number of times. Only one of
+// them comes from memory, so that the others count against the limit of what is read.
+func TestRepeatedManifestIsRead(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	w.parts[0].AppendValues("x")
+	w.drain(c)
+	own, reads := c.main.own.manifests[0], 0
+	w.store.Before = func(call objstore.Call) {
+		if call.Op == objstore.OpGet {
+			reads++
+		}
+	}
+	if _, err := c.main.merged(t.Context(), &change{snapshot: 7}, slices.Repeat([]ice.ManifestFile{own}, 20)); err != nil || reads != 19 {
+		t.Fatalf("the merge read %d of 20 manifests: %v", reads, err)
+	}
 }
