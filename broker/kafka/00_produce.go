@@ -116,7 +116,7 @@ func (s *Server) beginProduce(r *request, call *produceCall) {
 			} else {
 				// The log reads the records again. Right after their check they are still in the processor's
 				// cache. After the check of all partitions they would not be.
-				s.appendPart(call, client, next)
+				s.appendPart(call, client, r.from.backlog, next)
 			}
 			next++
 		}
@@ -129,7 +129,7 @@ func (s *Server) beginProduce(r *request, call *produceCall) {
 	s.verifyProduced(r, call)
 	r.use.start()
 	for i := range call.parts {
-		s.appendPart(call, client, i)
+		s.appendPart(call, client, r.from.backlog, i)
 	}
 }
 
@@ -162,7 +162,7 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 }
 
 // appendPart passes a partition's records to its log, unless they were refused or it has them.
-func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
+func (s *Server) appendPart(call *produceCall, client fair.Client, backlog *backlog, i int) {
 	p := &call.parts[i]
 	if p.log == nil {
 		return
@@ -181,6 +181,7 @@ func (s *Server) appendPart(call *produceCall, client fair.Client, i int) {
 		Acks:   call.acks,
 		Client: client,
 		Guard:  p.guard,
+		Waits:  backlog.count,
 		Done: func(res logio.AppendResult) {
 			s.counters.countAppend(flow, bytes, records, res.Err)
 			call.finish(i, res)

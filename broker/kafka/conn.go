@@ -36,6 +36,8 @@ type conn struct {
 	// inFlight counts requests that were read and not yet answered. A connection that has one is not
 	// idle.
 	inFlight atomic.Int32
+	// backlog pauses the reader while the connection's batches wait for room.
+	backlog *backlog
 	// commits finds the offset resets for the audit log. Only the writer uses it.
 	commits auditlog.Commits
 
@@ -104,6 +106,7 @@ func newConn(s *Server, nc net.Conn, ip netip.Addr) *conn {
 	return &conn{
 		s: s, via: &s.cfg.Listeners[0], nc: nc, ip: ip, host: "/" + ip.String(),
 		queue:      make(chan *exchange, s.cfg.PipelineMax),
+		backlog:    newBacklog(),
 		br:         bufio.NewReaderSize(nc, readBufferBytes),
 		trustBytes: trustBytesMin,
 		who:        &auth.Client{Principal: auth.Anonymous, Host: ip.String()},

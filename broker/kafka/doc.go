@@ -33,9 +33,10 @@
 //
 // There is one loop that accepts connections, and each connection has a reader and a writer.
 // Partitions have none. The reader passes requests to the writer through conn.queue
-// (Config.PipelineMax), and stops reading when it is full. A Fetch that waits for records sleeps in
-// its writer until Partition.Notify wakes it. Logs report the results of appends on their own loops
-// through AppendRequest.Done, which takes the lock of the call for a moment.
+// (Config.PipelineMax), and stops reading when it is full, or while too many of its batches wait
+// for room in their logs (backlog.go). A Fetch that waits for records sleeps in its writer until
+// Partition.Notify wakes it. Logs report the results of appends on their own loops through
+// AppendRequest.Done, which takes the lock of the call for a moment.
 //
 // No lock (connections.mu, fair.Limit's, fetchSessions.mu, conn.mu, produceCall.mu, that of
 // quota.Ledger) is held while another one is taken, or during a wait. The one exception:

@@ -24,6 +24,7 @@ type fakeLog struct {
 	readErr     error
 	held        []func() // answers of appends, while holding
 	holding     bool
+	full        bool // while holding, appends say that they wait for room
 	reads       int
 	unavailable int                       // so many reads fail at first
 	bytesMax    int                       // max.message.bytes, 0 for none
@@ -52,6 +53,10 @@ func (l *fakeLog) Append(r logio.AppendRequest) {
 	defer l.mu.Unlock()
 	res := l.append(r.Batch)
 	answer := func() { r.Done(res) }
+	if l.holding && l.full {
+		r.Waits(len(r.Batch))
+		answer = func() { r.Waits(-len(r.Batch)); r.Done(res) }
+	}
 	if l.holding {
 		l.held = append(l.held, answer)
 	} else {

@@ -71,6 +71,9 @@ func (c *conn) readFrame(ctx context.Context) (frame, error) {
 	if err := c.awaitQuota(ctx); err != nil {
 		return frame{}, err
 	}
+	if err := c.backlog.await(ctx, c.s.draining); err != nil {
+		return frame{}, err
+	}
 	if c.br.Buffered() < 4+4 {
 		c.setReadDeadline(c.s.cfg.HalfTimeout)
 	}

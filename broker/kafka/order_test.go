@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -78,6 +79,42 @@ func TestReadAheadIsBounded(t *testing.T) {
 	log.release()
 	for i := range int32(20) {
 		c.answer(i, req)
+	}
+}
+
+// A connection whose batches wait for room sends no more to the log, which would have to refuse
+// them. The reader continues as the log makes room.
+func TestReaderPausesWhileBatchesWaitForRoom(t *testing.T) {
+	const requests, waitingMax = 40, 4
+	w := open(t, nil)
+	w.topic(t, "t", 1)
+	log := w.cluster.log("t", 0)
+	log.full = true
+	log.setHolding()
+	var b record.Builder
+	b.Add(1, nil, make([]byte, backlogBytesMax/waitingMax))
+	batch, err := b.Build(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, req := w.dial(t), produceOf(9, "t", record.TopicID{}, 0, -1, batch)
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	sender.Go(func() {
+		for i := range int32(requests) {
+			c.send(frameOf(i, req))
+		}
+	})
+	for i := range requests {
+		until(t, "the reader has caught up", func() bool { return log.heldCount() >= min(waitingMax, requests-i) })
+		log.mu.Lock()
+		if len(log.held) > waitingMax {
+			t.Errorf("%d batches wait", len(log.held))
+		}
+		log.held[0]()
+		log.held = log.held[1:]
+		log.mu.Unlock()
+		c.answer(int32(i), req)
 	}
 }
 

@@ -119,6 +119,9 @@ func (p *Partition) appendInTurn(g Group, r logio.AppendRequest) {
 		r.Done(p.refusedBatch(r.Batch, errRoom))
 		return
 	}
+	if r.Waits != nil {
+		r.Waits(len(r.Batch))
+	}
 	p.mu.Lock()
 	first := len(p.queues) == 0
 	q := p.queues.of(client)

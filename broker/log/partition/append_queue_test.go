@@ -18,12 +18,14 @@ func TestOneClientLeavesRoomToWait(t *testing.T) {
 	greedy := fair.Client{Address: netip.MustParseAddr("10.0.0.1"), User: "greedy"}
 	stuck := fullWorld(t, budget)
 	waiting, refused := 0, 0
+	reported := 0 // the bytes that wait, by what the sender was told
+	waits := func(bytes int) { reported += bytes }
 	for refused == 0 {
 		waiting++
 		if waiting > pendingMax/1000 {
 			t.Fatal("there is no limit")
 		}
-		stuck.p.Append(logio.AppendRequest{Batch: stuck.batch(1, 1000, nil), Client: greedy, Done: func(r logio.AppendResult) {
+		stuck.p.Append(logio.AppendRequest{Batch: stuck.batch(1, 1000, nil), Client: greedy, Waits: waits, Done: func(r logio.AppendResult) {
 			if refused++; !errors.Is(r.Err, logio.ErrBusy) {
 				t.Error(r.Err)
 			}
@@ -32,6 +34,9 @@ func TestOneClientLeavesRoomToWait(t *testing.T) {
 	}
 	if waiting < pendingMax/4/1100/2 {
 		t.Errorf("a client alone has room for %d batches", waiting)
+	}
+	if int64(reported) != budget.waiting.Used() {
+		t.Errorf("%d bytes wait, and the sender has counted %d", budget.waiting.Used(), reported)
 	}
 
 	for name, c := range map[string]fair.Client{
@@ -55,7 +60,7 @@ func TestOneClientLeavesRoomToWait(t *testing.T) {
 		})
 	}
 	stuck.wait(roomMax)
-	if refused != waiting || budget.waiting.Used() != 0 || len(budget.queues) != 0 {
+	if refused != waiting || budget.waiting.Used() != 0 || reported != 0 || len(budget.queues) != 0 {
 		t.Errorf("%d of %d were refused in the end, %d bytes still count", refused, waiting, budget.waiting.Used())
 	}
 }

@@ -201,7 +201,7 @@ func (b *Budget) remove(owner *Partition, n int64) {
 
 // wait reserves memory for a client's append that waits for room in a partition. It returns false
 // if too many bytes wait already, or if too many of them are the client's. waited releases the
-// memory.
+// memory, and reports the end of the wait to the append's sender.
 func (b *Budget) wait(owner *Partition, r *logio.AppendRequest) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -222,6 +222,9 @@ func (b *Budget) wait(owner *Partition, r *logio.AppendRequest) bool {
 }
 
 func (b *Budget) waited(owner *Partition, r *logio.AppendRequest) {
+	if r.Waits != nil {
+		r.Waits(-len(r.Batch))
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := queueOf{owner, r.Client}
