@@ -23,7 +23,7 @@ type plan struct {
 	suites []suite
 	kinds  []contender
 	kept   bool     // results that are in out already are not made again
-	brief  bool     // Apache Kafka runs only the suites that have failed on Tidewater
+	brief  bool     // Apache Kafka runs only what has failed on Tidewater
 	tests  []string // arguments for the suites: which of their tests
 }
 
@@ -50,7 +50,7 @@ func compat(ctx context.Context, args []string) error {
 	f.StringVar(&brokers, "brokers", "", "brokers to run them on; all if empty: "+strings.Join(names(contenders()), ", "))
 	f.StringVar(&r.tools, "tools", filepath.Join(cache, "tidewater-compat"), "where clients and suites are kept")
 	f.BoolVar(&r.kept, "kept", false, "take what earlier runs left in the logs, run only what is missing")
-	f.BoolVar(&r.brief, "brief", false, "run a suite on Apache Kafka only if it has failed on Tidewater; a skipped test then goes unnoticed")
+	f.BoolVar(&r.brief, "brief", false, "run on Apache Kafka only what has failed on Tidewater; a skipped test then goes unnoticed")
 	f.StringVar(&r.out, "out", filepath.Join(os.TempDir(), "tidewater-compat"), "where logs go")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -104,7 +104,11 @@ func (r *plan) suite(ctx context.Context, s suite, t *table) error {
 				return fmt.Errorf("prepare %s: %w", s.name, err)
 			}
 		}
-		if row.results[i], err = r.one(ctx, s, kind, cmd); err != nil {
+		args := cmd
+		if failed := row.failed(); r.brief && kind.name == reference && s.only != nil && len(failed) > 0 {
+			args = slices.Concat(cmd, s.only(failed))
+		}
+		if row.results[i], err = r.one(ctx, s, kind, args); err != nil {
 			return fmt.Errorf("%s on %s: %w", s.name, kind.name, err)
 		}
 		say("%s on %s: %s", s.name, kind.name, row.results[i].counts())

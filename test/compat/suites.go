@@ -22,6 +22,8 @@ type suite struct {
 	second bool
 	// known are the tests that fail for a reason in README.md. They fail no run.
 	known []string
+	// only returns the arguments that run some of the tests. It is nil if they depend on each other.
+	only func(tests []string) []string
 	// settings are what the project sets in its own brokers.
 	settings []setting
 	// prepare gets the suite into dir, or finds it there, and returns its command.
@@ -46,26 +48,42 @@ var (
 		// So are the tests' clients, which Kafka refuses nothing then.
 		{"--super-users=User:admin", "super.users=User:admin;User:ANONYMOUS"},
 		{"--group-initial-delay=3s", "group.initial.rebalance.delay.ms=3000"},
+		// Kafka never moves a replica by itself, and some tests do not retry after a change of leader.
+		{"--kafka-properties=tidewater.balance.enable=false", "auto.leader.rebalance.enable=true"},
 		{"--kafka-properties=group.share.min.record.lock.duration.ms=1000", "group.share.min.record.lock.duration.ms=1000"},
 	}
 )
 
 func suites() []suite {
 	return []suite{
-		{name: "franz-go", prepare: buildFranz, environment: franzEnvironment},
+		{name: "franz-go", only: goTests, prepare: buildFranz, environment: franzEnvironment},
 		{name: "sarama", nodesMin: 3, advertised: saramaPort, settings: saramaSettings, prepare: buildSarama, environment: saramaEnvironment,
-			known: []string{"TestFuncAdminDescribeLogDirs", "TestFuncAdminListOffsets"}},
+			only: goTests, known: []string{"TestFuncAdminDescribeLogDirs", "TestFuncAdminListOffsets"}},
 		{name: "kafka-python", prepare: python("kafka_python.py"), environment: scriptEnvironment},
 		{name: "aiokafka", prepare: python("aio_kafka.py"), environment: scriptEnvironment},
 		{name: "confluent-python", prepare: python("confluent.py"), environment: scriptEnvironment},
 		{name: "kafkajs", prepare: javaScript("kafkajs.js"), environment: scriptEnvironment},
 		{name: "confluent-javascript", prepare: buildConfluent, environment: scriptEnvironment},
-		{name: "librdkafka", settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
+		{name: "librdkafka", only: librdkafkaTests, settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
 		{name: "kafka-tools", prepare: java("kafka_tools.py"), environment: scriptEnvironment, known: []string{"metadata_version"}},
 		{name: "connect", prepare: java("connect.py"), environment: scriptEnvironment},
 		{name: "mirrormaker", second: true, prepare: java("mirror.py"), environment: scriptEnvironment},
 		{name: "spark", prepare: spark, environment: scriptEnvironment},
 	}
+}
+
+// goTests selects tests of a Go binary. Its flag comes last, so it replaces an earlier one.
+func goTests(tests []string) []string {
+	return []string{"-test.run", "^(" + strings.Join(tests, "|") + ")$"}
+}
+
+// librdkafkaTests selects tests by the numbers with which their names begin.
+func librdkafkaTests(tests []string) (numbers []string) {
+	for _, name := range tests {
+		number, _, _ := strings.Cut(name, "_")
+		numbers = append(numbers, number)
+	}
+	return numbers
 }
 
 // franzTests are those of franz-go's client that need a broker; the others pass

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"text/tabwriter"
 )
 
@@ -46,6 +47,19 @@ type row struct {
 	suite   string
 	known   []string  // see suite.known
 	results []results // of each contender
+}
+
+// failed returns the tests that have failed on any broker, sorted, without their subtests.
+func (r *row) failed() []string {
+	tests := map[string]bool{}
+	for _, one := range r.results {
+		for name, word := range one {
+			if test, _, _ := strings.Cut(name, "/"); word == "FAIL" {
+				tests[test] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(tests))
 }
 
 type table struct {
