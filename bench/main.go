@@ -19,6 +19,7 @@
 //	connections What do 10,000 connections cost, and do they slow down a new client?
 //	groups     How long do 1,000 groups of 10 members take to rebalance, all at once?
 //	translate  How many MB/s and records/s become table rows, per core?
+//	tables     What do 100 and 1,000 quiet tables cost, next to the same topics without tables?
 //	cold       How fast is a Fetch of bytes that are only in the bucket, against a
 //	           loop of ranged GETs on the same bytes?
 //	lag        How long after its ack does a consumer on a read replica see a record?
@@ -45,6 +46,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -79,13 +81,22 @@ func main() {
 }
 
 func figuresCommand(ctx context.Context) error {
-	b := &bench{figures: figures()}
+	b := &bench{figures: figures(), tableCounts: []int{100, 1000}}
 	var only string
 	flag.StringVar(&b.binary, "binary", "bin/tidewater", "the tidewater binary")
 	flag.StringVar(&only, "only", "", "comma-separated benchmarks to run; empty runs all")
 	flag.IntVar(&b.seconds, "seconds", 60, "duration of each produce run and of the lag run; below 60 is for debugging only")
 	flag.StringVar(&b.out, "out", filepath.Join("bench", "results", time.Now().UTC().Format("2006-01-02")), "directory for the results")
 	flag.StringVar(&b.dir, "dir", os.TempDir(), "directory for the data, on the disk to measure")
+	flag.StringVar(&b.memoryDir, "memory-dir", "/dev/shm", "directory in memory for the store's files in the figure tables")
+	flag.Func("tables", "number of topics in the figure tables (default 100, then 1000)", func(text string) error {
+		count, err := strconv.Atoi(text)
+		if err != nil || count < 1 {
+			return errors.New("want 1 or more")
+		}
+		b.tableCounts = []int{count}
+		return nil
+	})
 	flag.Parse()
 	return b.run(ctx, only)
 }
@@ -96,10 +107,10 @@ type bench struct {
 	seconds          int
 	only             []string
 	figures          []figure // those that -only selects from
-	// quick and memoryDir are flags of the command bucket.
-	quick     bool
-	memoryDir string
-	results   *results
+	tableCounts      []int    // the numbers of topics in the figure tables
+	quick            bool     // a flag of the command bucket
+	memoryDir        string   // a directory in memory, for the store's files
+	results          *results
 }
 
 // figure is one benchmark. Any of its names selects it in -only.
@@ -117,6 +128,7 @@ func figures() []figure {
 		{[]string{"groups"}, groups},
 		{[]string{"produce", "fetch"}, produceAndFetch},
 		{[]string{"translate"}, translate},
+		{[]string{"tables"}, manyTables},
 		{[]string{"cold", "restore"}, coldAndRestore},
 		{[]string{"lag"}, lag},
 		{[]string{"endless"}, endless},

@@ -91,7 +91,7 @@ func translateBacklog(ctx context.Context, b *bench, mode string) (err error) {
 	if err := alterTopic(ctx, k, flightsTopic, props...); err != nil {
 		return err
 	}
-	if err := w.waitTable(ctx, count); err != nil {
+	if err := w.waitTable(ctx, flightsTopic, count); err != nil {
 		return err
 	}
 	return addTranslate(b, mode, count, bytes, m.stop())
@@ -144,12 +144,12 @@ func produceFlights(ctx context.Context, k *kgo.Client) (count, bytes int64, err
 }
 
 // waitTable waits until the table's committed offsets cover want records.
-func (w *world) waitTable(ctx context.Context, want int64) error {
+func (w *world) waitTable(ctx context.Context, topic string, want int64) error {
 	var have int64
 	deadline := time.Now().Add(tableTimeout)
 	for {
 		var err error
-		if have, err = w.tableRecords(ctx); err != nil || have == want {
+		if have, err = w.tableRecords(ctx, topic); err != nil || have == want {
 			return err
 		}
 		if have > want || time.Now().After(deadline) {
@@ -163,8 +163,8 @@ func (w *world) waitTable(ctx context.Context, want int64) error {
 
 // tableRecords returns the number of records in the table. It reads the table property
 // tidewater.offsets (docs/formats/table.md), which is committed together with the data.
-func (w *world) tableRecords(ctx context.Context) (int64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+flightsTopic, nil)
+func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+topic, nil)
 	if err != nil {
 		return 0, err
 	}

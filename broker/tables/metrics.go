@@ -18,6 +18,8 @@ func (t *Tables) Metrics() metrics.Collector {
 			"Checked every five seconds.", []string{"topic"}, t.ages.read),
 		metrics.Counters("table_producer_delay_seconds_total",
 			"How long producers had to wait because the topic's table was further behind than tidewater.iceberg.max.lag.ms.", "topic", t.delays),
+		metrics.Counters("table_commits_total", "Commits that added records to a topic's table, since this broker writes the table.", "topic",
+			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Commits }) }),
 		metrics.Counters("table_dead_letters_total",
 			"Records of a topic that did not fit its table and became dead letters, since this broker writes the table.", "topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.DeadLetters }) }),

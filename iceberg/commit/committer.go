@@ -50,6 +50,7 @@ type Committer struct {
 	uncommitted divergence
 
 	letters, dropped int64 // records that got no row in the table since New
+	commits          int64 // rounds that were committed since New
 	merged           Merges
 	lettersFirst     bool  // the last planned merge was of the topic's table
 	expired, deleted int64 // snapshots and orphans that were removed since New
@@ -457,6 +458,7 @@ func (c *Committer) finish(ctx context.Context) (Round, error) {
 		return Round{}, err
 	}
 	c.pending = nil
+	c.commits++
 	c.letters += p.letters
 	c.dropped += p.dropped
 	if err := c.expire(ctx); err != nil {
@@ -486,6 +488,8 @@ type Status struct {
 	// keeps the records from there.
 	Offsets Offsets
 	Pending bool
+	// Commits counts the commits that moved the table's offsets since the committer was created.
+	Commits int64
 	// DeadLetters and Dropped count the records that got no row in the table since the committer was
 	// created.
 	DeadLetters, Dropped int64
@@ -500,7 +504,7 @@ type Status struct {
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
-		Expired: c.expired, Deleted: c.deleted}
+		Commits: c.commits, Expired: c.expired, Deleted: c.deleted}
 	diverged, _ := c.main.storedDivergence() // a round reports the error
 	for _, d := range []divergence{diverged, c.uncommitted} {
 		for p, at := range d {
