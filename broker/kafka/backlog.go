@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// backlogBytesMax is how many bytes of a connection's batches may wait for room in their logs before
-// its reader pauses. It is four requests of the size that clients send by default.
+// backlogBytesMax is how many bytes of a connection's batches may wait for room in their logs
+// before its reader pauses. It is four requests of the size that clients send by default.
 const backlogBytesMax = 4 << 20
 
 // backlog counts the batches of a connection that wait for room in their logs.

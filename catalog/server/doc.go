@@ -25,9 +25,10 @@
 // than the first is lost to a racing commit or the store, the answer is
 // ErrUnknown and names the tables that were committed.
 //
-// The newest metadata of a bounded number of tables is kept in memory. A load uses it only after the
-// store said that no newer pointer exists. A committer's commit builds on it without asking, if this
-// server wrote it recently: the write of the next pointer then shows whether it was the newest.
+// The newest metadata of a bounded number of tables is kept in memory. A load uses it only after
+// the store said that no newer pointer exists. A committer's commit builds on it without asking, if
+// this server wrote it recently: the write of the next pointer then shows whether it was the
+// newest.
 //
 // Users write tables, so the server limits what it decodes (body.go, internal/tablefile), where a
 // table may be (location.go) and who may say whose it is (owner.go). A table that cannot be read

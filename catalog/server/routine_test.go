@@ -114,7 +114,8 @@ func TestRoutineCommitsWriteWhatTheLibraryWrites(t *testing.T) {
 	r.checkFile(r.add(s, 5))
 	// Another snapshot gets the id of one that the server has encoded.
 	commit(table.NewRemoveSnapshotsUpdate([]int64{3}, false),
-		table.NewAddSnapshotUpdate(&table.Snapshot{SnapshotID: 3, SequenceNumber: 6, TimestampMs: time.Now().UnixMilli(), ManifestList: "s3://tidewater/3.avro"}))
+		table.NewAddSnapshotUpdate(&table.Snapshot{SnapshotID: 3, SequenceNumber: 6, TimestampMs: time.Now().UnixMilli(),
+			ManifestList: "s3://tidewater/3.avro"}))
 	commit(table.NewRemoveSnapshotsUpdate([]int64{4}, false))
 }
 
@@ -148,8 +149,8 @@ func TestCommitOnAnOutdatedCache(t *testing.T) {
 	}
 }
 
-// Earlier metadata files are deleted ten at a time. The table keeps at least 20, and never more than
-// its property allows.
+// Earlier metadata files are deleted ten at a time. The table keeps at least 20, and never more
+// than its property allows.
 func TestOldMetadataFilesAreDeletedTogether(t *testing.T) {
 	r, s := newRoutineTable(t, ice.Properties{"write.metadata.delete-after-commit.enabled": "true", "write.metadata.previous-versions-max": "30"})
 	r.addAll(s, 1, 30)

@@ -65,7 +65,8 @@ func (e *entry) under(r record) *entry {
 // have been cleaned away yet. Then a write of that number fails, as it must.
 //
 // That pointer is younger than e, and lives for recordsGrace. Half of this time is left for the
-// commit. A host that was suspended has lost time on its monotonic clock, so both clocks must agree.
+// commit. A host that was suspended has lost time on its monotonic clock, so both clocks must
+// agree.
 func (e *entry) successorRemains(now time.Time) bool {
 	age := max(now.Sub(e.writtenAt), now.Round(0).Sub(e.writtenAt).Abs())
 	return age < recordsGrace/2

@@ -17,8 +17,8 @@ import (
 // it, manifests would grow beyond what tablefile lets a reader decode.
 const mergedFilesMax = 2048
 
-// listsKeptMax limits the manifest lists that commits keep for the expiry of snapshots. A table whose
-// snapshots never expire would gather them without end.
+// listsKeptMax limits the manifest lists that commits keep for the expiry of snapshots. A table
+// whose snapshots never expire would gather them without end.
 const listsKeptMax = 256
 
 // name returns a unique name for an object.

@@ -48,7 +48,7 @@ func (m Manifest) Encode() ([]byte, ice.ManifestFile, error) {
 // encodeSmall encodes a small manifest whose partition values are integers, dates or times. ok is
 // false for any other, also for an invalid one: the library then reports what is wrong.
 func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) {
-	if m.Version != smallVersion || len(m.Entries) == 0 {
+	if m.Version != smallVersion || len(m.Entries) == 0 || limitLibraryCache() != nil {
 		return nil, nil, false
 	}
 	partitions, ok := m.partitionRanges()

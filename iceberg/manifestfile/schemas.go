@@ -14,13 +14,9 @@ import (
 // same names and types share one.
 const schemasMax = 64
 
-// The library has a cache of its own for the schemas with which it encodes single entries. Users
-// choose the partition fields, so that cache gets the same limit.
-func init() {
-	if err := ice.SetSchemaCacheSize(schemasMax); err != nil {
-		panic(err) // only for a size below 1
-	}
-}
+// limitLibraryCache limits the library's own cache of the schemas with which it encodes single
+// entries. Users choose the partition fields, so its default of thousands could take much memory.
+var limitLibraryCache = sync.OnceValue(func() error { return ice.SetSchemaCacheSize(schemasMax) })
 
 // entrySchemas is shared by all tables of the process.
 var entrySchemas = schemaCache{byPartition: map[string]string{}}
