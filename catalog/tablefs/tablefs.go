@@ -25,6 +25,10 @@ import (
 // data files. A larger one is read by range.
 const wholeBytesMax = 4 << 20
 
+// firstReadBytes is how much of an object is read before its size is known. It is enough for the
+// manifests and data files of small commits.
+const firstReadBytes = 64 << 10
+
 // FS is a bucket and the location prefix of its keys.
 type FS struct {
 	Store objstore.Store
@@ -181,6 +185,14 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	// Most objects are small. One request reads such an object, and shows that nothing follows.
+	start, err := b.fs.Store.Get(b.ctx, key, 0, firstReadBytes)
+	if err != nil {
+		return nil, nil, storeError{err}
+	}
+	if len(start) < firstReadBytes {
+		return wholeFile(objstore.Info{Key: key}, start), start, nil
+	}
 	info, err := b.fs.Store.Head(b.ctx, key)
 	if err != nil {
 		return nil, nil, storeError{err}
@@ -196,8 +208,13 @@ func (b bucketIO) object(name string, whole bool) (*file, []byte, error) {
 	if err != nil {
 		return nil, nil, storeError{err}
 	}
+	return wholeFile(info, body), body, nil
+}
+
+// wholeFile returns an object that has been read.
+func wholeFile(info objstore.Info, body []byte) *file {
 	info.Size = int64(len(body))
-	return &file{SectionReader: io.NewSectionReader(bytes.NewReader(body), 0, info.Size), info: info}, body, nil
+	return &file{SectionReader: io.NewSectionReader(bytes.NewReader(body), 0, info.Size), info: info}
 }
 
 // Remove always fails, because the library cannot determine which files belong to a table.
@@ -208,7 +225,7 @@ func (b bucketIO) Remove(name string) error {
 // file is an open object.
 type file struct {
 	*io.SectionReader
-	info  objstore.Info // of the object as it is stored
+	info  objstore.Info // of the object as it is stored; without the time if it is small
 	close func() error  // may be nil
 }
 
