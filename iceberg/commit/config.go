@@ -101,7 +101,7 @@ type Config struct {
 	RoundBytes int64
 	// SnapshotsMin snapshots of main are kept whatever their age (default 20),
 	// SnapshotsMax are kept at most (default 100), SnapshotAge is how long in
-	// between (default 1 h), for tables whose properties do not say it.
+	// between (default 24 h), for tables whose properties do not say it.
 	SnapshotsMin, SnapshotsMax int
 	SnapshotAge                time.Duration
 	// MergeFiles small files of about the same size are merged into one (default 32). MergeBytes is
@@ -146,7 +146,7 @@ func (c *Config) Validate() error {
 		c.MergeBytes = 128 << 20
 	}
 	if c.SnapshotAge == 0 {
-		c.SnapshotAge = time.Hour
+		c.SnapshotAge = 24 * time.Hour
 	}
 	if c.RoundBytes == 0 {
 		c.RoundBytes = 256 << 20

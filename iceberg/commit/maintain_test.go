@@ -178,7 +178,7 @@ func TestCleanWaitsForSnapshotsCommitsAndQueries(t *testing.T) {
 	w.clock = w.clock.Add(2 * time.Hour)
 	hour := new(time.Hour)
 	clean("old snapshots have the files", Job{OlderThan: hour, Now: true}, 0, 0)
-	w.maintain(c, Job{Kind: JobExpire, Keep: 1})
+	w.maintain(c, Job{Kind: JobExpire, Keep: 1, OlderThan: hour})
 	clean("the files are not a day old", Job{Now: true}, 0, 0)
 	clean("a dry run", Job{OlderThan: hour, Now: true, DryRun: true}, 4, 0)
 	clean("the first search", Job{OlderThan: hour}, 0, 4)

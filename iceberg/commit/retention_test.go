@@ -194,3 +194,20 @@ func TestRetranslateLeavesDeletedRowsOut(t *testing.T) {
 	w.drain(c)
 	w.equal("table", w.rows(ident()), want(0, 0, 1, 4, 5))
 }
+
+// By default main keeps the snapshots of a day, and the newest 20 after that.
+func TestSnapshotsAreKeptForADay(t *testing.T) {
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	const all = 30
+	for range all {
+		w.parts[0].AppendValues("a")
+		w.drain(c)
+	}
+	for age, kept := range map[time.Duration]int{23 * time.Hour: all, 25 * time.Hour: 20} {
+		// The library gives tables the true time.
+		if got := all - len(c.main.due(time.Now().Add(age), Job{}).snapshots); got != kept {
+			t.Errorf("after %v, %d snapshots are kept, want %d", age, got, kept)
+		}
+	}
+}
