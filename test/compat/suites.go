@@ -20,6 +20,9 @@ type suite struct {
 	advertised int
 	// second: there is another cluster, of one broker.
 	second bool
+	// unbalanced turns Tidewater's balancer off. Kafka never moves a replica by itself, and some tests
+	// do not retry after a change of leader.
+	unbalanced bool
 	// known are the tests that fail for a reason in README.md. They fail no run.
 	known []string
 	// only returns the arguments that run some of the tests. It is nil if they depend on each other.
@@ -48,8 +51,6 @@ var (
 		// So are the tests' clients, which Kafka refuses nothing then.
 		{"--super-users=User:admin", "super.users=User:admin;User:ANONYMOUS"},
 		{"--group-initial-delay=3s", "group.initial.rebalance.delay.ms=3000"},
-		// Kafka never moves a replica by itself, and some tests do not retry after a change of leader.
-		{"--kafka-properties=tidewater.balance.enable=false", "auto.leader.rebalance.enable=true"},
 		{"--kafka-properties=group.share.min.record.lock.duration.ms=1000", "group.share.min.record.lock.duration.ms=1000"},
 	}
 )
@@ -64,7 +65,7 @@ func suites() []suite {
 		{name: "confluent-python", prepare: python("confluent.py"), environment: scriptEnvironment},
 		{name: "kafkajs", prepare: javaScript("kafkajs.js"), environment: scriptEnvironment},
 		{name: "confluent-javascript", prepare: buildConfluent, environment: scriptEnvironment},
-		{name: "librdkafka", only: librdkafkaTests, settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
+		{name: "librdkafka", unbalanced: true, only: librdkafkaTests, settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
 		{name: "kafka-tools", prepare: java("kafka_tools.py"), environment: scriptEnvironment, known: []string{"metadata_version"}},
 		{name: "connect", prepare: java("connect.py"), environment: scriptEnvironment},
 		{name: "mirrormaker", second: true, prepare: java("mirror.py"), environment: scriptEnvironment},

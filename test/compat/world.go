@@ -11,6 +11,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"tidewater/bench/peer"
 	"tidewater/internal/devenv/launch"
 	"tidewater/internal/devenv/run"
@@ -22,6 +25,7 @@ type world struct {
 	dir           string
 	nodes         int
 	settings      []setting
+	unbalanced    bool // see suite.unbalanced
 	// brokers is where they listen, advertised what they tell clients.
 	brokers, advertised []string
 	second              *world // another cluster, if the suite wants one
@@ -47,7 +51,8 @@ func newWorld(r *plan, s suite, kind contender) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &world{binary: r.binary, tools: r.tools, dir: dir, nodes: kind.nodes, settings: s.settings, processes: launch.New(r.binary, dir, readyMax)}
+	w := &world{binary: r.binary, tools: r.tools, dir: dir, nodes: kind.nodes, settings: s.settings, unbalanced: s.unbalanced,
+		processes: launch.New(r.binary, dir, readyMax)}
 	w.processes.WorkDir = dir
 	first, err := run.FreePorts(kind.nodes)
 	if err != nil {
@@ -93,7 +98,23 @@ func startTidewater(ctx context.Context, w *world) error {
 	if _, err := w.processes.Spawn("tidewater", b); err != nil {
 		return err
 	}
-	return w.ready(ctx)
+	if err := w.ready(ctx); err != nil || !w.unbalanced {
+		return err
+	}
+	return stopBalancer(ctx, w.brokers)
+}
+
+func stopBalancer(ctx context.Context, brokers []string) error {
+	k, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
+	if err != nil {
+		return err
+	}
+	defer k.Close()
+	answers, err := kadm.NewClient(k).AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "tidewater.balance.enable", Value: new("false")}})
+	for _, a := range answers {
+		err = errors.Join(err, a.Err)
+	}
+	return err
 }
 
 // startKafka runs Apache Kafka as the reference. It uses the default settings, except for those
