@@ -30,7 +30,7 @@ func TestBrokerTellsItsProperties(t *testing.T) {
 	got := told()
 	for name, want := range map[string]string{"node.id": "1", "num.partitions": "4", "default.replication.factor": "1", "auto.create.topics.enable": "true",
 		"delete.topic.enable": "true", "log.dirs": cfg.DataDir, "advertised.listeners": "KAFKA://" + n.KafkaAddr(),
-		"min.insync.replicas": "1", "message.max.bytes": "1048588"} {
+		"min.insync.replicas": "1", "message.max.bytes": "1048588", "log.cleaner.backoff.ms": "15000", "leader.replication.throttled.rate": ""} {
 		if c := got[name]; c.MaybeValue() != want {
 			t.Errorf("%s is %q, want %q", name, c.MaybeValue(), want)
 		}

@@ -85,6 +85,12 @@ func (s *BrokerSettings) known() []BrokerConfig {
 		text := kafkaconfig.UploadText(d.Name, s.Properties)
 		out = append(out, BrokerConfig{Name: d.Name, Value: text, Default: text == d.Default, Dynamic: true, Type: d.Type, Doc: d.Doc})
 	}
+	// Tools read a property before they change it. Kafka lists a throttle only while it is set.
+	for _, d := range kafkaconfig.Idle() {
+		if !kafkaconfig.IsThrottle(&d) {
+			out = append(out, BrokerConfig{Name: d.Name, Value: d.Default, Default: true, Dynamic: true, Type: d.Type, Doc: d.Doc})
+		}
+	}
 	return out
 }
 

@@ -14,11 +14,16 @@ import (
 // kafka-reassign-partitions --throttle sets three of them on every broker.
 func Idle() Table { return idle() }
 
+// throttle describes the limits for copying replicas.
+const throttle = "Accepted without effect: only a few replicas are copied at a time."
+
+// IsThrottle reports whether a property of Idle limits the copying of replicas.
+func IsThrottle(d *Definition) bool { return d.Doc == throttle }
+
 var idle = sync.OnceValue(func() Table {
 	const (
-		threads  = "Accepted without effect: the Go runtime manages threads."
-		cleaner  = "Accepted without effect: see compaction-bytes-per-second."
-		throttle = "Accepted without effect: only a few replicas are copied at a time."
+		threads = "Accepted without effect: the Go runtime manages threads."
+		cleaner = "Accepted without effect: see compaction-bytes-per-second."
 	)
 	rate := number(topicconfig.Long, 0, math.MaxInt64)
 	return table(
