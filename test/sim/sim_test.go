@@ -7,6 +7,7 @@ import (
 	"os"
 	"reflect"
 	"runtime/debug"
+	"sync"
 	"testing"
 	"testing/cryptotest"
 )
@@ -33,9 +34,18 @@ const twiceEvery = 10
 
 // play runs one history. It also seeds crypto/rand, because etcd/raft draws from it.
 func play(t *testing.T, cfg Config) *Report {
+	// The first table commit of a process fills the caches of iceberg/manifestfile, and draws random
+	// bytes for that. A run before the first seed fills them, so that a seed has the same history
+	// whether it runs first or later.
+	warmUp.Do(func() {
+		cryptotest.SetGlobalRandom(t, 1)
+		Run(context.Background(), Config{Seed: 1})
+	})
 	cryptotest.SetGlobalRandom(t, cfg.Seed)
 	return Run(context.Background(), cfg)
 }
+
+var warmUp sync.Once
 
 func report(t *testing.T, r *Report) {
 	t.Helper()
