@@ -1,0 +1,170 @@
+// Package scheduler runs the work that no producer or consumer waits for, on a bounded number of
+// workers. However many jobs wait, only a few of them compete with requests for the processors.
+//
+//	Serial.Submit ─► queue of the job's Class ─► a worker of that Class
+//
+// Invariants:
+//   - The jobs of one Serial, such as those of one table, never run at the same time. A job that
+//     waits for another one waits in the queue, and holds no worker.
+//   - Each Class has workers of its own. The first Class starts first, but no Class starves.
+//   - Within a Class, users take turns, and each user's jobs start in the order of their arrival.
+//
+// Most jobs compute for some milliseconds, and wait for the bucket for much longer. So workers
+// alone are no useful limit: enough of them for a distant bucket would fill all processors when the
+// bucket is near. A job therefore counts against Config.Processors during its first Slice. A job
+// that computes for longer must pace itself (package pace).
+//
+// A worker is a goroutine that ends with its job, so an idle Scheduler has none. All methods are
+// safe for concurrent use.
+package scheduler
+
+import (
+	"container/list"
+	"sync"
+	"time"
+
+	"tidewater/internal/observe/metrics"
+)
+
+// Class is a kind of job. The classes are in the order of their priority.
+type Class int
+
+// The classes of jobs.
+const (
+	// Reader is work for which a query or an operator waits.
+	Reader Class = iota
+	// Commit keeps a table within its target lag.
+	Commit
+	// Merge rewrites files, and takes much memory.
+	Merge
+	// Upkeep removes what is no longer needed.
+	Upkeep
+	classes
+)
+
+var (
+	classNames = [classes]string{"reader", "commit", "merge", "upkeep"}
+	// workersMax limits the jobs of each class that run. A commit to a cloud store waits for a quarter
+	// of a second, so 32 workers answer loads of a thousand tables in eight seconds.
+	workersMax = [classes]int{Reader: 32, Commit: 16, Merge: 1, Upkeep: 2}
+)
+
+const (
+	// Slice is how long a job counts as using a processor. A small commit to a near store ends sooner.
+	Slice = 20 * time.Millisecond
+	// passedMax is how many jobs of higher classes may start while a job of a lower one could.
+	passedMax = 8
+)
+
+// Config configures a Scheduler.
+type Config struct {
+	// Processors is how many jobs may be in their first Slice; at least 1 is used.
+	Processors int
+}
+
+// Scheduler has the queues and the workers of one broker.
+type Scheduler struct {
+	mu     sync.Mutex // guards what follows, and the fields of each Serial
+	free   int        // processors
+	queues [classes]queue
+}
+
+// New returns a Scheduler without jobs.
+func New(cfg Config) *Scheduler { return &Scheduler{free: max(cfg.Processors, 1)} }
+
+// Serial is a series of jobs that run one at a time. What a job writes is visible to the next one.
+type Serial struct {
+	scheduler       *Scheduler
+	running, closed bool
+	worker          sync.WaitGroup
+}
+
+// Serial returns a new Serial.
+func (s *Scheduler) Serial() *Serial { return &Serial{scheduler: s} }
+
+// Submit queues a job for a user, who may be empty. It does not wait. The caller must bound the
+// number of its jobs. A job must not wait for another job.
+func (r *Serial) Submit(class Class, user string, run func()) {
+	s := r.scheduler
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queues[class].push(user, job{r, run})
+	s.dispatch()
+}
+
+// Close waits for the job that runs. Queued jobs and later ones never run.
+func (r *Serial) Close() {
+	r.scheduler.mu.Lock()
+	r.closed = true
+	r.scheduler.mu.Unlock()
+	r.worker.Wait()
+}
+
+// dispatch starts all jobs that may start. The caller holds mu.
+func (s *Scheduler) dispatch() {
+	for s.free > 0 {
+		var chosen *queue
+		var user, first *list.Element
+		for class := range s.queues {
+			q := &s.queues[class]
+			if q.running == workersMax[class] {
+				continue
+			}
+			u, j := q.next()
+			if j == nil {
+				continue
+			}
+			if q.passed++; chosen == nil || q.passed > passedMax {
+				chosen, user, first = q, u, j
+			}
+		}
+		if chosen == nil {
+			return
+		}
+		chosen.passed = 0
+		s.start(chosen, chosen.remove(user, first))
+	}
+}
+
+// start runs a job of q on a new worker. The caller holds mu.
+func (s *Scheduler) start(q *queue, j job) {
+	s.free--
+	q.running++
+	j.serial.running = true
+	slice := time.AfterFunc(Slice, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.free++
+		s.dispatch()
+	})
+	j.serial.worker.Go(func() {
+		j.run()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if slice.Stop() { // else the timer releases the processor
+			s.free++
+		}
+		q.running--
+		j.serial.running = false
+		s.dispatch()
+	})
+}
+
+// Metrics returns this package's metrics.
+func (s *Scheduler) Metrics() metrics.Collector {
+	each := func(count func(*queue) int) func() []metrics.Sample {
+		return func() (out []metrics.Sample) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			for class, name := range classNames {
+				out = append(out, metrics.Of(float64(count(&s.queues[class])), name))
+			}
+			return out
+		}
+	}
+	return metrics.Collector{
+		metrics.Gauges("background_jobs_waiting", "Jobs of tables that wait for a worker: reader, commit, merge or upkeep.", []string{"class"},
+			each(func(q *queue) int { return q.waiting })),
+		metrics.Gauges("background_jobs_running", "Jobs of tables that run.", []string{"class"}, each(func(q *queue) int { return q.running })),
+	}
+}

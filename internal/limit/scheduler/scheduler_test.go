@@ -1,0 +1,93 @@
+package scheduler
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// order queues jobs while the only processor is taken, and returns their names as they ran.
+func order(t *testing.T, fill func(submit func(class Class, name string, jobs int))) (ran string) {
+	synctest.Test(t, func(*testing.T) {
+		s, begin := New(Config{}), make(chan struct{})
+		s.Serial().Submit(Commit, "", func() { <-begin })
+		fill(func(class Class, name string, jobs int) {
+			for range jobs {
+				s.Serial().Submit(class, name, func() { ran += name })
+			}
+		})
+		close(begin)
+		synctest.Wait()
+	})
+	return ran
+}
+
+func TestUsersTakeTurns(t *testing.T) {
+	got := order(t, func(submit func(Class, string, int)) {
+		submit(Reader, "a", 5)
+		submit(Reader, "b", 2)
+	})
+	if got != "ababaaa" {
+		t.Errorf("the order is %s", got)
+	}
+}
+
+func TestReadersGoFirstAndNoClassStarves(t *testing.T) {
+	got := order(t, func(submit func(Class, string, int)) {
+		submit(Upkeep, "u", 1)
+		submit(Commit, "c", 1)
+		submit(Reader, "r", passedMax+2)
+	})
+	if want := strings.Repeat("r", passedMax) + "ucrr"; got != want {
+		t.Errorf("the order is %s, want %s", got, want)
+	}
+}
+
+// Jobs that wait for the bucket start one Slice apart, until their class has no worker left.
+// Another class still has its own.
+func TestSlowJobsOverlapUpToTheirWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, end := New(Config{Processors: 2}), make(chan struct{})
+		defer close(end)
+		var started atomic.Int32
+		hang := func() { started.Add(1); <-end }
+		after := func(d time.Duration, want int) {
+			t.Helper()
+			time.Sleep(d)
+			if synctest.Wait(); int(started.Load()) != want {
+				t.Errorf("%d jobs run, want %d", started.Load(), want)
+			}
+		}
+		for range 1000 {
+			s.Serial().Submit(Commit, "", hang)
+		}
+		after(0, 2)
+		after(Slice, 4)
+		after(time.Hour, workersMax[Commit])
+		s.Serial().Submit(Reader, "", hang)
+		after(0, workersMax[Commit]+1)
+	})
+}
+
+// The jobs that wait for their Serial hold no worker. Close waits for the one that runs, and drops
+// the others.
+func TestSerialRunsOneJobAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := New(Config{}), time.Now()
+		busy := s.Serial()
+		var ran, others atomic.Int32
+		for range 100 {
+			busy.Submit(Reader, "", func() { ran.Add(1); time.Sleep(time.Minute) })
+		}
+		s.Serial().Submit(Reader, "", func() { others.Add(1) })
+		if time.Sleep(90 * time.Second); others.Load() != 1 {
+			t.Error("the job of another Serial has not run")
+		}
+		busy.Close()
+		if took := time.Since(began); took != 2*time.Minute || ran.Load() != 2 || s.queues[Reader].waiting != 0 {
+			t.Errorf("closed after %v and %d jobs, and %d wait", took, ran.Load(), s.queues[Reader].waiting)
+		}
+	})
+}
