@@ -98,6 +98,8 @@ type Cluster struct {
 	RestoreWindow func(context.Context) RestoreWindow
 	// Table loads a topic's table and its dead letters; it is nil if the cluster writes no tables.
 	Table func(context.Context, *cluster.Topic) (rows, dead *scan.Table, err error)
+	// FreshenTable commits the records that wait for these tables. It is set if Table is.
+	FreshenTable func(ctx context.Context, topic *cluster.Topic, user string) error
 	// Catalog returns the URL at which this broker's Iceberg catalog listens; nil if it has none.
 	Catalog func() string
 	// Schemas answers a GET request to the schema registry.

@@ -125,6 +125,7 @@ func tableQueryPage(v *visit) error {
 // fill runs the query that the URL has, if any.
 func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
 	began := time.Now()
+	stale := v.freshenTable(t)
 	ctx, stop := context.WithTimeout(v.ctx, queryTimeout)
 	defer stop()
 	tables, err := v.loadTables(t)
@@ -140,6 +141,10 @@ func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
 	}
 	if text != "" && v.fromOtherSite() { // nor does the page offer that site's text as a command
 		return refuse(http.StatusForbidden, "This query comes from a link on another site, so it has not started. Check it, then press Run.")
+	}
+	if stale != nil && snapshot == nil {
+		return refuse(http.StatusServiceUnavailable,
+			"The table did not get the topic's newest records in time: %v. Run the query again, or choose a snapshot.", stale)
 	}
 	var names []string
 	for _, table := range tables {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -24,6 +25,8 @@ import (
 const (
 	// tableReadsMax limits the pages that read a table's files at the same time.
 	tableReadsMax = 2
+	// freshenWait limits the wait for a table's newest records.
+	freshenWait = 5 * time.Second
 	// snapshotsShown is how many snapshots a table's page lists.
 	snapshotsShown = 8
 	// columnsMax limits the columns that it lists.
@@ -92,6 +95,11 @@ func (v *visit) timeTables(rows []*tableRow) {
 		lags = append(lags, &t.Lag)
 	}
 	v.timeLags(lags)
+	for _, l := range lags {
+		if l.Records > 0 && l.Behind.Tone == "ok" && l.Behind != behindByMarkers && l.allowed >= lateAfter {
+			l.Behind.Text = "waiting for a reader"
+		}
+	}
 }
 
 // problems returns the cluster's problems of some kinds, if the visitor may see them.
@@ -166,9 +174,18 @@ func (v *visit) awaitTableRead() error {
 	return nil
 }
 
+// freshenTable commits the records that wait for a topic's table, as a load through the catalog
+// does.
+func (v *visit) freshenTable(t *cluster.Topic) error {
+	ctx, stop := context.WithTimeout(v.ctx, freshenWait)
+	defer stop()
+	return v.cluster.FreshenTable(ctx, t, string(v.who.Principal))
+}
+
 func tablePage(v *visit) error {
 	p, t, err := v.tableFrame()
 	if err == nil {
+		_ = v.freshenTable(t) // the page shows how far the table is behind
 		err = v.awaitTableRead()
 	}
 	if err != nil {
@@ -195,7 +212,7 @@ func tablePage(v *visit) error {
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
 		"Health": verdict{Tone: tone, Headline: headline,
-			Detail: fmt.Sprintf("Records that wait: %s. The broker aims to keep it within %s of the topic.",
+			Detail: fmt.Sprintf("Records that wait: %s. A query commits them at once. Without one, they wait up to %s.",
 				formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
 			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),

@@ -40,7 +40,7 @@ func (b *Broker) openMounts(context.Context) error {
 	}
 	b.mounts = mount.New(mount.Config{
 		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: cluster.Mounts{Controller: b.controller},
-		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log,
+		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log, GuardRelease: b.tables.Final.Unmount,
 		Groups:  &mount.Groups{Read: offsets.Read, Add: offsets.Add, CreateTopic: createOffsetsTopic},
 		Schemas: &mount.Schemas{Export: b.schemas.Export, Carry: b.schemas.Carry},
 		Replica: func(id record.PartitionID) *partition.Partition {

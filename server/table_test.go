@@ -21,7 +21,6 @@ import (
 	"tidewater/iceberg/verify"
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -307,15 +306,12 @@ func TestReaderOfANewTopicGetsItsFirstRecord(t *testing.T) {
 	}
 }
 
-// freshen does what the catalog does for a query. It repeats that if a busy machine runs into the
-// time limit of the upload.
+// freshen does what the catalog does for a query, with the patience of a test.
 func (n *node) freshen(topic string) {
-	until(n.t, "the broker has reached the bucket", func() error { return unless(n.bucket == nil || n.bucket.Connected(), "not yet") })
-	until(n.t, "the upload ends within its time limit", func() error {
-		_, err := n.tables.AnswerFreshen(n.t.Context(), 0, []string{"topics", topic})
-		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, objstore.ErrUnavailable) {
-			n.t.Fatal(err)
-		}
-		return err
-	})
+	n.t.Helper()
+	ctx, stop := context.WithTimeout(n.t.Context(), patience)
+	defer stop()
+	if err := n.tables.Freshen(ctx, n.controller.View().TopicByName(topic), ""); err != nil {
+		n.t.Fatal(err)
+	}
 }

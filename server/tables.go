@@ -10,7 +10,6 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer"
-	"tidewater/broker/peer/rpc"
 	"tidewater/broker/tables"
 	"tidewater/broker/tables/catalogauth"
 	"tidewater/console"
@@ -27,27 +26,24 @@ const catalogTokens = "iceberg catalog: login tokens"
 func (b *Broker) tablesPart() Part {
 	return Part{
 		Name: "tables", Absent: b.cfg.Bucket == "", Open: b.openTables, Close: func() { b.tables.Close() },
-		Calls: func(n *peer.Network) {
-			n.Handle(rpc.Freshen.Answer(b.tables.AnswerFreshen))
-			n.Handle(rpc.Resolve.Answer(b.tables.AnswerResolve))
-			n.Handle(rpc.Maintain.Answer(b.tables.AnswerMaintain))
-		},
+		Calls: func(n *peer.Network) { b.tables.Handle(n) },
 		Loops: func() []Loop {
 			return []Loop{
 				retrying(b.log, "purge", bucket.CleanupEvery(b.cfg.DeleteGrace), b.topicFollower.Purge),
-				periodic("table lags", tables.WatchEvery, b.tables.Watch),
+				{"tables", b.tables.Run},
 			}
 		},
 		Metrics:  func() metrics.Collector { return b.tables.Metrics() },
 		Problems: func() []admin.Source { return b.unlessFenced(admin.ProblemTable, b.tables.Problems) },
 		Kafka: func(cfg *kafka.Config) {
+			cfg.GuardTrim = b.tables.Final.Trim
 			others := cfg.ProduceDelay
 			cfg.ProduceDelay = func(topic string, id record.PartitionID, records, bytes int) time.Duration {
 				return max(others(topic, id, records, bytes), b.tables.ProduceDelay(topic, records))
 			}
 		},
 		Admin:   func(c *admin.Cluster) { c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain },
-		Console: func(c *console.Cluster) { c.Table = b.tables.Inspect },
+		Console: func(c *console.Cluster) { c.Table, c.FreshenTable = b.tables.Inspect, b.tables.Freshen },
 	}
 }
 

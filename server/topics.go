@@ -26,7 +26,7 @@ func (b *Broker) openTopics(context.Context) error {
 		cfg.Bucket = b.bucket
 	}
 	if b.tables != nil {
-		cfg.Tables = b.tables
+		cfg.Tables, b.topics.Final = b.tables, &b.tables.Final
 	}
 	b.topicFollower = topics.NewFollower(cfg)
 	return nil

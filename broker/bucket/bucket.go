@@ -212,39 +212,6 @@ func (b *Bucket) untiered(id record.PartitionID) bool {
 	return t == nil || !c.Settings(t).Tiered
 }
 
-// UploadTopic brings everything to the bucket that is committed now in the partitions of a topic
-// that are led here. A tail object has a bounded size, which all partitions share, so it may take
-// several.
-func (b *Bucket) UploadTopic(ctx context.Context, topic record.TopicID) error {
-	want := map[record.PartitionID]record.Offset{}
-	var archives []*archive.Partition
-	for _, led := range b.archives.List() {
-		if id, marks := led.Archive.Dir().ID, led.Source.Marks(); id.Topic == topic && marks.Leading {
-			want[id], archives = marks.HighWatermark, append(archives, led.Archive)
-		}
-	}
-	if err := b.awaitManifests(ctx, archives); err != nil {
-		return err
-	}
-	var before record.Offset
-	for {
-		if err := b.UploadTail(ctx, 0); err != nil {
-			return err
-		}
-		var stored, missing record.Offset
-		for id, end := range want { // sums: the order does not matter
-			have := b.ownEnd(id)
-			stored, missing = stored+have, missing+max(0, end-have)
-		}
-		// Without progress there is nothing to wait for: this broker no longer leads, or cannot read
-		// the manifest.
-		if missing == 0 || stored <= before {
-			return nil
-		}
-		before = stored
-	}
-}
-
 // awaitManifests waits until the archive loop has read the manifests of partitions, or has tried
 // to. Until then no tail object has their records, which is so for a moment after a topic was
 // created or its leader changed.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tidewater/broker/peer/rpc"
@@ -25,14 +26,16 @@ func (b *Bucket) AnswerEnds(ctx context.Context, _ int32, r rpc.EndsRequest) (rp
 	return b.Answer(r.Topic, b.archives.List()), nil
 }
 
-// Exchange tells other brokers how far a table is, and stores how far they say that the bucket is.
-// Brokers that are down lead nothing and are not asked. The error is that of a broker that is up
-// and did not answer.
-func (b *Bucket) Exchange(ctx context.Context, nodes []int32, r rpc.EndsRequest) error {
-	return b.ask(ctx, &rpc.Table, nodes, r)
+// Exchange tells other brokers how far tables are, and stores how far they say that the bucket
+// holds the wanted topics. Brokers that are down lead nothing and are not asked. The error is that
+// of a broker that is up and did not answer.
+func (b *Bucket) Exchange(ctx context.Context, nodes []int32, r rpc.EndsRequest, wanted func(record.TopicID) bool) error {
+	return b.ask(ctx, &rpc.Table, nodes, r, wanted)
 }
 
-func (b *Bucket) ask(ctx context.Context, call *rpc.Call[rpc.EndsRequest, rpc.EndsAnswer], nodes []int32, request rpc.EndsRequest) error {
+func (b *Bucket) ask(ctx context.Context, call *rpc.Call[rpc.EndsRequest, rpc.EndsAnswer], nodes []int32, request rpc.EndsRequest,
+	wanted func(record.TopicID) bool,
+) error {
 	ctx, stop := context.WithTimeout(ctx, askTimeout)
 	defer stop()
 	var errs []error
@@ -41,6 +44,7 @@ func (b *Bucket) ask(ctx context.Context, call *rpc.Call[rpc.EndsRequest, rpc.En
 			errs = append(errs, fmt.Errorf("ask broker %d: %w", r.Node, r.Err))
 			continue
 		}
+		r.Answer.Ends = slices.DeleteFunc(r.Answer.Ends, func(m rpc.PartitionMark) bool { return !wanted(m.ID.Topic) })
 		b.Add(r.Node, &r.Answer)
 	}
 	return errors.Join(errs...)
@@ -48,7 +52,7 @@ func (b *Bucket) ask(ctx context.Context, call *rpc.Call[rpc.EndsRequest, rpc.En
 
 // cutEnds returns the ends of a class of topics for a cut. All leaders are asked first.
 func (b *Bucket) cutEnds(ctx context.Context, class manifest.Class) ([]manifest.CutEnd, error) {
-	if err := b.ask(ctx, &rpc.Ends, b.cfg.Others(), rpc.EndsRequest{}); err != nil {
+	if err := b.ask(ctx, &rpc.Ends, b.cfg.Others(), rpc.EndsRequest{}, func(record.TopicID) bool { return true }); err != nil {
 		return nil, err
 	}
 	c := b.cfg.Controller()

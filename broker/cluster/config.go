@@ -82,6 +82,8 @@ type Config struct {
 	PartitionsMax int
 	// BrokerConfigs are the static broker properties. Some of them are defaults for topic properties.
 	BrokerConfigs map[string]string
+	// NoCatalog means that this broker serves no Iceberg catalog, which shortens the lag of tables.
+	NoCatalog bool
 	// DelegationLifetime is how long a delegation token can be renewed; with 0 there are no tokens.
 	// DelegationExpiry is how long each renewal lasts.
 	DelegationLifetime, DelegationExpiry time.Duration

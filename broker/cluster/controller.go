@@ -168,6 +168,7 @@ func (c *Controller) Settings(t *Topic) topicconfig.Settings {
 	if !t.Internal && !c.View().Settings().DefaultsConfirmed {
 		s.CleanupDelete, s.CompactionPaused = false, true
 	}
+	s.Iceberg.TargetLag = targetLag(&s.Iceberg, c.View().featureLevel, c.cfg.NoCatalog)
 	return s
 }
 

@@ -47,6 +47,9 @@ const (
 	LevelSuccession uint32 = 10
 	// levelEpochJumps: levelEpochs also holds for a deleted topic that was mounted or recovered.
 	levelEpochJumps uint32 = 11
+	// LevelTablesOnDemand: tables wait for their readers. Every broker fails a load that lacks records,
+	// and has a table committed before it removes records.
+	LevelTablesOnDemand uint32 = 12
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

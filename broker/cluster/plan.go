@@ -33,6 +33,7 @@ func (p planner) props(own map[string]string) map[string]string {
 func (p planner) checked(own map[string]string) (map[string]string, topicconfig.Settings, error) {
 	canonical, faults := topicconfig.Normalize(own)
 	settings, more := topicconfig.Parse(p.props(canonical))
+	more = append(more, onDemandFaults(p.v.featureLevel, canonical, topicconfig.LoadLag, topicconfig.AllowIncomplete)...)
 	if faults = append(faults, more...); len(faults) > 0 {
 		return nil, settings, &ConfigError{Faults: faults}
 	}
@@ -315,6 +316,7 @@ func (p planner) brokerFaults(node int32, props map[string]string) []topicconfig
 	faults = append(faults, kafkaconfig.IdleFaults(props)...)
 	faults = append(faults, kafkaconfig.ClusterFaults(props)...)
 	faults = append(faults, kafkaconfig.UploadFaults(props)...)
+	faults = append(faults, onDemandFaults(p.v.featureLevel, props, topicconfig.TargetLag, topicconfig.LoadLag)...)
 	known := map[string]bool{}
 	for _, d := range slices.Concat(kafkaconfig.Idle(), kafkaconfig.Uploads()) {
 		known[d.Name] = true

@@ -2,11 +2,13 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -16,6 +18,7 @@ import (
 // Behaviour decided:
 //   - The log start moves by an entry in the partition's own log; the answer
 //     waits for its commit. Offset -1 is the high watermark.
+//   - The topic's table commits the records first. If it cannot: REQUEST_TIMED_OUT.
 //   - Internal topics are refused with POLICY_VIOLATION, as are read replicas and the
 //     schema registry's topic.
 //
@@ -60,5 +63,26 @@ func (s *Server) trim(ctx context.Context, r *request, topic string, p kmsg.Dele
 	if err != nil {
 		return -1, err
 	}
-	return log.Trim(ctx, record.Offset(p.Offset))
+	before := record.Offset(p.Offset)
+	if s.cfg.GuardTrim == nil {
+		return log.Trim(ctx, before)
+	}
+	o, err := log.Offsets()
+	if errors.Is(err, logio.ErrNotAvailable) {
+		return -1, refuse(kerr.NotLeaderForPartition, err.Error())
+	} else if err != nil {
+		return -1, err
+	}
+	// Fix the offset now. The table's commit does not have the records that arrive during it.
+	if before == -1 {
+		before = o.HighWatermark
+	} else if before > o.HighWatermark {
+		return -1, refuse(kerr.OffsetOutOfRange, "offset is above the high watermark")
+	}
+	var start record.Offset
+	err = s.cfg.GuardTrim(ctx, record.PartitionID{Topic: t.id, Partition: p.Partition}, before, func() (err error) {
+		start, err = log.Trim(ctx, before)
+		return err
+	})
+	return start, err
 }

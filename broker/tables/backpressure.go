@@ -22,16 +22,16 @@ import (
 //
 // Each broker decides for the partitions that it leads. A table that does not advance slows nobody:
 // it has stopped or cannot reach the bucket, slower producers would not help, and the log must stay
-// available.
+// available. Neither does a table whose records wait for a reader, however many they are.
 
 const (
-	// WatchEvery is how often Tables.Watch is to be called. The table's rate is measured over the last
-	// rateSamples calls, which is three minutes: a table advances in commits that are seconds apart.
-	WatchEvery  = 5 * time.Second
-	rateSamples = 36
-	// steadySamples is how many calls in a row a working table may go without a commit, which is a
-	// minute. A round that writes to a thousand table partitions takes half of that.
-	steadySamples = 12
+	// watchEvery is how often the tables are compared with their logs.
+	watchEvery = 5 * time.Second
+	// rateSpan is the time over which a table's rate is measured.
+	rateSpan = 3 * time.Minute
+	// roundMax is how long a round may take. A table with a backlog runs one after the other, so it has
+	// stalled if it makes no commit for longer. A round for a thousand table partitions takes half.
+	roundMax = time.Minute
 	// producerShare is the part of the table's rate that slowed producers get. With the rest the table
 	// catches up.
 	producerShare = 0.9
@@ -73,7 +73,8 @@ type topicLimit struct {
 	delayed time.Duration
 }
 
-// sample is how many records the table had gained by a time, and its backlog then.
+// sample is a look at which the table had advanced: how many records it had gained by then, and
+// its backlog.
 type sample struct {
 	at               time.Time
 	records, backlog record.Offset
@@ -104,46 +105,56 @@ func (b *backpressure) observe(now time.Time, all []progress) {
 }
 
 func (p *topicLimit) observe(now time.Time, one progress) {
-	next := sample{at: now, backlog: one.backlog}
-	if n := len(p.samples); n > 0 {
-		next.records = p.samples[n-1].records
-	}
 	// Compare partition by partition, since this broker may lead other ones than last time.
+	gained := record.Offset(0)
 	for id, end := range one.ends {
 		if before, ok := p.ends[id]; ok {
-			next.records += max(end-before, 0)
+			gained += max(end-before, 0)
 		}
 	}
 	p.ends = one.ends
-	if p.samples = append(p.samples, next); len(p.samples) > rateSamples+1 {
-		p.samples = slices.Delete(p.samples, 0, 1)
+	if gained > 0 {
+		p.advanced(now, gained, one.backlog)
 	}
 	// A limit stays until half of the lag is gone, so that it does not come and go with each commit.
 	lagMax := one.lagMax.Seconds()
 	if p.limit > 0 {
 		lagMax /= 2
 	}
-	speed := p.rate()
+	speed := p.rate(now)
 	if p.limit = 0; one.lagMax >= 0 && float64(one.backlog) > speed*lagMax {
 		p.limit = speed * producerShare
 	}
 }
 
+// advanced adds a sample, and drops those that do not show the table's rate.
+func (p *topicLimit) advanced(now time.Time, gained, backlog record.Offset) {
+	next := sample{at: now, backlog: backlog}
+	// A table that has taken all of its last backlog may have waited since: for records, for a reader
+	// or for its target lag. Only one that keeps leaving records behind works at full speed.
+	if n := len(p.samples); n > 0 && gained < p.samples[n-1].backlog && now.Sub(p.samples[n-1].at) <= roundMax {
+		next.records = p.samples[n-1].records + gained
+	} else {
+		p.samples = nil
+	}
+	p.samples = append(p.samples, next)
+	for len(p.samples) > 1 && now.Sub(p.samples[1].at) >= rateSpan {
+		p.samples = slices.Delete(p.samples, 0, 1)
+	}
+}
+
 // rate returns how many records per second the table can take, or 0 if the samples do not show
 // that.
-func (p *topicLimit) rate() float64 {
-	if len(p.samples) <= rateSamples {
+func (p *topicLimit) rate(now time.Time) float64 {
+	if len(p.samples) == 0 {
 		return 0
 	}
-	// In each minute the table must have worked at full speed. If it gained nothing, it was out of
-	// order. If it gained more than its backlog, it may have waited for records.
-	for i, s := range p.samples[:rateSamples+1-steadySamples] {
-		if gained := p.samples[i+steadySamples].records - s.records; gained == 0 || gained > s.backlog {
-			return 0
-		}
+	first, last := p.samples[0], p.samples[len(p.samples)-1]
+	span := last.at.Sub(first.at)
+	if span < rateSpan || now.Sub(last.at) > roundMax {
+		return 0
 	}
-	first, last := p.samples[0], p.samples[rateSamples]
-	return float64(last.records-first.records) / last.at.Sub(first.at).Seconds()
+	return float64(last.records-first.records) / span.Seconds()
 }
 
 // delay counts records that were produced to a topic, and returns how long their producer waits.
@@ -175,9 +186,9 @@ func (b *backpressure) each(fn func(topic string, p *topicLimit)) {
 	}
 }
 
-// Watch compares tables with their logs, and decides which producers to slow down. It has one
+// watch compares tables with their logs, and decides which producers to slow down. It has one
 // caller.
-func (t *Tables) Watch() {
+func (t *Tables) watch() {
 	t.backpressure.observe(time.Now(), t.progress())
 	t.ages.observe(time.Now(), func(fn func(string, []ledPartition)) {
 		t.eachLed(func(topic string, _ *topicconfig.Iceberg, led []ledPartition) { fn(topic, led) })
@@ -197,7 +208,7 @@ func (t *Tables) ProduceDelay(topic string, records int) time.Duration {
 func (t *Tables) progress() (all []progress) {
 	t.eachLed(func(topic string, s *topicconfig.Iceberg, led []ledPartition) {
 		one := progress{topic: topic, ends: map[record.PartitionID]record.Offset{}, lagMax: s.MaxLag}
-		if s.MaxLag >= 0 {
+		if s.MaxLag >= 0 && s.TargetLagSet {
 			one.lagMax = max(s.MaxLag, s.TargetLag) // up to its target a table is behind on purpose
 		}
 		for _, p := range led {

@@ -33,7 +33,7 @@ func (r *race) run(d time.Duration, producerRate, tableRate int) {
 		if r.now.UnixMilli()%3000 == 0 {
 			r.table = min(r.log, r.table+record.Offset(3*tableRate))
 		}
-		if r.now.UnixMilli()%WatchEvery.Milliseconds() == 0 {
+		if r.now.UnixMilli()%watchEvery.Milliseconds() == 0 {
 			r.b.observe(r.now, []progress{{topic: "t", ends: map[record.PartitionID]record.Offset{{}: r.table}, backlog: r.log - r.table, lagMax: r.lagMax}})
 		}
 	}
@@ -73,6 +73,15 @@ func TestWhenProducersAreNotSlowed(t *testing.T) {
 		"the limit is off":      func(r *race) { r.lagMax = -1; r.run(time.Hour, 3000, 1000) },
 		"the table has stopped": func(r *race) { r.run(time.Hour, 3000, 0) },
 		"after a long outage":   func(r *race) { r.run(time.Hour, 500, 1000); r.run(time.Hour, 500, 0); r.run(time.Hour, 500, 1000) },
+		"the table waits for readers": func(r *race) {
+			r.lagMax = time.Second
+			for _, wait := range []time.Duration{30 * time.Second, 15 * time.Minute} {
+				for range 20 {
+					r.run(wait, 500, 0)
+					r.table = r.log - 500
+				}
+			}
+		},
 		"a commit now and then": func(r *race) {
 			for range 100 {
 				r.run(3*time.Second, 500, 1000)

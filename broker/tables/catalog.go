@@ -41,7 +41,10 @@ func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
 		cfg.Access = catalogauth.New(security)
 	}
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
-	cfg.Admit, cfg.Freshen, cfg.Log = auditlog.AdmitHTTP, t.freshen, t.cfg.Log
+	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
+	if !t.readOnly {
+		cfg.Freshen = t.freshenLoaded
+	}
 	return server.New(cfg)
 }
 
@@ -142,6 +145,11 @@ func (t *Tables) topicNameOf(on server.Target) string {
 	if on.Metadata != nil {
 		return t.ownerNameOf(on.Metadata) // an earlier build has written the pointer
 	}
+	return t.topicNamed(on.Ident())
+}
+
+// topicNamed returns the name of the topic whose tables have or may get a name, or "".
+func (t *Tables) topicNamed(ident catalog.Ident) string {
 	v := t.cfg.View()
 	t.names.mu.Lock()
 	defer t.names.mu.Unlock()
@@ -161,7 +169,7 @@ func (t *Tables) topicNameOf(on server.Target) string {
 			}
 		}
 	}
-	return t.names.topics[on.Ident().String()]
+	return t.names.topics[ident.String()]
 }
 
 // TakeOver takes the tables of all topics over from an older incarnation of the cluster, which may

@@ -15,6 +15,8 @@
 //     them fails and reads the table again.
 //   - A leader keeps the records that the table lacks (Pin), also while it does not know how far
 //     the table is.
+//   - A reader gets all records that were stable when it came, or an error (readers.go).
+//   - A table commits before an operation takes its records away (final_commit.go).
 //   - A leader slows the producers of a topic whose table works but is too far behind
 //     (backpressure.go). It never slows them for a table that has stopped.
 //   - A table that cannot start, fails or hangs is a problem (problems.go). Its topic takes
@@ -22,11 +24,10 @@
 //   - A table belongs to a topic's id, not to its name. A topic that is created again under the
 //     same name gets a table of its own.
 //
-// Each table that is written here has four goroutines: the committer's rounds, its merges, the
-// search for orphan files, and the exchange with the leaders of its partitions. Follow never waits
-// for them, and Close only for a limited time. Follow and Watch have one caller each; all other
-// methods are safe for concurrent use. No lock is held during I/O, except that committers take
-// turns in reading forks (forks.go).
+// A table has no goroutine or timer. One sweep (sweep.go) finds the work that is due, and one
+// scheduler runs it. Follow never waits for that work, and Close only for a limited time. Follow
+// and Run have one caller each; all other methods are safe for concurrent use. No lock is held
+// during I/O, except that committers take turns in reading forks (forks.go).
 //
 // Nothing here survives a crash, and nothing has to: the table's own metadata say how far it is.
 package tables

@@ -12,9 +12,9 @@ import (
 )
 
 // Inspect loads a topic's table, and that of its dead letters, which may be nil. The error is
-// catalog.ErrNoTable if the topic has no table yet. It checks no ACL.
+// catalog.ErrNoTable if the topic has no table yet. It checks no ACL, and causes no commit.
 func (t *Tables) Inspect(ctx context.Context, topic *cluster.Topic) (rows, dead *scan.Table, err error) {
-	p, ident := t.place(), Ident(topic.Name, t.cfg.Settings(topic).Iceberg.Namespace)
+	p, ident := t.place(), t.tableOf(topic)
 	if rows, err = scan.Open(ctx, p.catalog, p.files, ident); err != nil {
 		return nil, nil, err
 	}

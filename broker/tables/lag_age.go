@@ -13,7 +13,7 @@ import (
 const marksMax = 16
 
 // ages measures for how long tables have lacked records. The timestamps of records cannot show
-// that, since producers choose them. So each Watch notes the ends of the logs, and the oldest end
+// that, since producers choose them. So each watch notes the ends of the logs, and the oldest end
 // that a table has not reached says how far behind it is.
 type ages struct {
 	marks map[record.PartitionID][]mark // the oldest first; owned by observe's caller

@@ -11,11 +11,17 @@ import (
 
 // Metrics say whether tables keep up with their topics.
 func (t *Tables) Metrics() metrics.Collector {
-	return metrics.Collector{
+	return append(t.scheduler.Metrics(),
+		metrics.Gauges("table_behind_seconds", "Time for which a commit of a topic's table has been due and not done. "+
+			"0 while its records only wait for a reader or for the target lag.", []string{"topic"}, t.behind),
+		metrics.Counter("table_failed_loads_total", "Loads of tables that failed because the table did not catch up with its topic in time.",
+			func() float64 { return float64(t.loads.failed.Load()) }),
+		metrics.Counter("table_stale_loads_total", "Loads that got a table as it was, because it is stopped, keeps failing, or its uploads are paused.",
+			func() float64 { return float64(t.loads.stale.Load()) }),
 		metrics.Gauges("table_lag_records", "Committed offsets, in the partitions that this broker leads, that are not in the topic's table yet.",
 			[]string{"topic"}, t.lag),
 		metrics.Gauges("table_lag_seconds", "Time for which a topic's table has lacked its oldest missing record, since this broker leads its partition. "+
-			"Checked every five seconds.", []string{"topic"}, t.ages.read),
+			"Without readers it grows up to the target lag. Checked every five seconds.", []string{"topic"}, t.ages.read),
 		metrics.Counters("table_producer_delay_seconds_total",
 			"How long producers had to wait because the topic's table was further behind than tidewater.iceberg.max.lag.ms.", "topic", t.delays),
 		metrics.Counters("table_commits_total", "Commits that added records to a topic's table, since this broker writes the table.", "topic",
@@ -51,7 +57,15 @@ func (t *Tables) Metrics() metrics.Collector {
 				}
 				return float64(len(t.failing(time.Now())))
 			}),
+	)
+}
+
+func (t *Tables) behind() (out []metrics.Sample) {
+	now := time.Now()
+	for _, one := range t.all() {
+		out = append(out, metrics.Of(one.loop.Behind(now).Seconds(), one.name))
 	}
+	return out
 }
 
 func (t *Tables) lag() (out []metrics.Sample) {

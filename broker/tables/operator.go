@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
@@ -28,8 +29,8 @@ func (t *Tables) Resolve(ctx context.Context, ident catalog.Ident, choice commit
 	return err
 }
 
-// AnswerResolve answers rpc.Resolve.
-func (t *Tables) AnswerResolve(ctx context.Context, _ int32, names []string) (rpc.None, error) {
+// answerResolve answers rpc.Resolve.
+func (t *Tables) answerResolve(ctx context.Context, _ int32, names []string) (rpc.None, error) {
 	loop, choice, err := t.addressee(names)
 	if err != nil {
 		return rpc.None{}, err
@@ -61,8 +62,8 @@ func (t *Tables) Maintain(ctx context.Context, ident catalog.Ident, job commit.J
 	return report, err
 }
 
-// AnswerMaintain answers rpc.Maintain.
-func (t *Tables) AnswerMaintain(ctx context.Context, _ int32, names []string) ([]byte, error) {
+// answerMaintain answers rpc.Maintain.
+func (t *Tables) answerMaintain(ctx context.Context, _ int32, names []string) ([]byte, error) {
 	loop, request, err := t.addressee(names)
 	if err != nil {
 		return nil, err
@@ -80,12 +81,13 @@ func (t *Tables) AnswerMaintain(ctx context.Context, _ int32, names []string) ([
 
 // otherWriter returns the broker that writes a table for which this broker has no committer.
 func (t *Tables) otherWriter(ident catalog.Ident) (int32, error) {
-	topic, writer := t.topicOf(ident)
-	switch {
-	case topic == nil:
+	topic := t.topicOf(ident)
+	if topic == nil {
 		return 0, fmt.Errorf("%w: no topic has the table %s (see 'tidewater table list'; for dead letters, name the topic's table)",
 			cluster.ErrUnknownTopic, ident)
-	case writer == cluster.NoLeader || writer == t.cfg.Node:
+	}
+	writer := t.leader(topic, 0)
+	if writer == cluster.NoLeader || writer == t.cfg.Node {
 		return 0, fmt.Errorf("%w: no broker writes table %s at this moment; try again", cluster.ErrNotReady, ident)
 	}
 	return writer, nil
@@ -101,4 +103,35 @@ func (t *Tables) addressee(names []string) (loop *commit.Loop, last string, err 
 		return nil, "", fmt.Errorf("%w: broker %d no longer writes table %s; try again", cluster.ErrNotReady, t.cfg.Node, ident)
 	}
 	return loop, names[len(names)-1], nil
+}
+
+// topicOf returns the topic whose rows a table has, or nil.
+func (t *Tables) topicOf(ident catalog.Ident) *cluster.Topic {
+	if topic := t.cfg.View().TopicByName(t.topicNamed(ident)); topic != nil && t.tableOf(topic).String() == ident.String() {
+		return topic
+	}
+	return nil
+}
+
+// tableOf returns the name of a topic's table.
+func (t *Tables) tableOf(topic *cluster.Topic) catalog.Ident {
+	return Ident(topic.Name, t.cfg.Settings(topic).Iceberg.Namespace)
+}
+
+// loopOf returns the committer of a table that is written here, and nil for other tables.
+func (t *Tables) loopOf(ident catalog.Ident) *commit.Loop {
+	for _, one := range t.all() {
+		if one.ident.Name == ident.Name && slices.Equal(one.ident.Namespace, ident.Namespace) {
+			return one.loop
+		}
+	}
+	return nil
+}
+
+// namesOf returns the names of a table's namespace, then its own. identOf is the reverse.
+func namesOf(ident catalog.Ident) []string { return append(slices.Clone(ident.Namespace), ident.Name) }
+
+func identOf(names []string) catalog.Ident {
+	last := len(names) - 1
+	return catalog.Ident{Namespace: names[:last], Name: names[last]}
 }

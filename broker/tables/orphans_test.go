@@ -1,15 +1,12 @@
 package tables
 
 import (
-	"context"
 	"errors"
-	"log/slog"
 	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
@@ -39,13 +36,12 @@ func TestOrphansGoAlthoughTheBrokerIsOftenStarted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, stop := context.WithCancel(t.Context())
-		one := &table{ident: catalog.Ident{Name: "t"}, loop: commit.NewLoop(c, commit.LoopConfig{})}
-		one.done.Go(func() { one.loop.Run(ctx) })
-		one.done.Go(func() { one.collect(ctx, slog.New(slog.DiscardHandler)) })
-		time.Sleep(time.Hour)
-		stop()
-		one.done.Wait()
+		l := testLoop(t, c)
+		for range 60 {
+			l.Tick(time.Now())
+			time.Sleep(time.Minute)
+		}
+		l.Close()
 		if _, err := store.Head(t.Context(), orphan); !errors.Is(err, objstore.ErrNotFound) {
 			t.Fatalf("the orphan is there: %v", err)
 		}

@@ -17,13 +17,17 @@ import (
 // takes seconds.
 const busyMax = 10 * time.Minute
 
+// A table is late if work has been due for as long as its target lag, within these bounds.
+const lateMin, lateMax = 15 * time.Second, time.Minute
+
 // keepsRecords ends the remedy for a table that is not written.
 const keepsRecords = "Until then, the topic takes records, and retention keeps those that the table lacks"
 
-// Problems returns the tables of this broker that do not start, fail or hang, and those for which
-// it slows producers, by name.
+// Problems returns the tables of this broker that do not start, fail, hang, are behind or lack
+// records, and those for which it slows producers.
 func (t *Tables) Problems() []problem.Problem {
-	out := t.failing(time.Now())
+	now := time.Now()
+	out := slices.Concat(t.failing(now), t.overloaded(now), t.loads.problems(now), t.Final.problems(now))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -32,6 +36,23 @@ func (t *Tables) Problems() []problem.Problem {
 	})
 	slices.SortFunc(out, func(x, y problem.Problem) int { return cmp.Compare(x.Cause, y.Cause) })
 	return out
+}
+
+// overloaded returns one problem for all tables that work, and are late.
+func (t *Tables) overloaded(now time.Time) []problem.Problem {
+	var late []string
+	for _, one := range t.all() {
+		behind, topic := one.loop.Behind(now), t.cfg.View().Topic(one.id)
+		if _, err := one.loop.Status(); err == nil && topic != nil && behind > lateMin && behind > min(t.cfg.Settings(topic).Iceberg.TargetLag, lateMax) {
+			late = append(late, one.name)
+		}
+	}
+	if len(late) == 0 {
+		return nil
+	}
+	return []problem.Problem{{Cause: "tables are behind, because the broker has more work for them than it can do: " + someTopics(late),
+		Remedy: "wait, if a table is reading a long log for the first time. Otherwise raise or remove tidewater.iceberg.target.lag.ms " +
+			"(queries through the catalog get the newest records without it), or add cores or brokers"}}
 }
 
 func (t *Tables) failing(now time.Time) (out []problem.Problem) {
@@ -44,7 +65,7 @@ func (t *Tables) failing(now time.Time) (out []problem.Problem) {
 		if since, busy := one.loop.BusySince(); busy && now.Sub(since) > busyMax {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
 				Remedy: "check that the bucket answers, and what engines have committed to the table; " +
-					"to end the work, set tidewater.iceberg.mode=disabled and set it back. " + keepsRecords})
+					"to end the work, set tidewater.iceberg.mode=disabled with tidewater.iceberg.allow.incomplete=true, and set both back. " + keepsRecords})
 		} else if _, err := one.loop.Status(); err != nil {
 			out = append(out, failure(one.ident, err))
 		}

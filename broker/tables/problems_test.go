@@ -13,9 +13,14 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
+
+func testLoop(t *testing.T, c *commit.Committer) *commit.Loop {
+	return commit.NewLoop(t.Context(), c, commit.LoopConfig{Scheduler: scheduler.New(scheduler.Config{}), TargetLag: time.Hour})
+}
 
 // hangingCatalog ignores the context, as an endless loop does.
 type hangingCatalog struct {
@@ -39,9 +44,8 @@ func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithCancel(t.Context())
-		one := &table{ident: Ident("orders", "topics"), loop: commit.NewLoop(c, commit.LoopConfig{}), cancel: cancel, release: func() {}}
-		one.done.Go(func() { one.loop.Run(ctx) })
+		one := &table{id: id, ident: Ident("orders", "topics"), loop: testLoop(t, c), release: func() {}}
+		one.loop.Tick(time.Now())
 		tables := &Tables{cfg: Config{Log: slog.New(slog.DiscardHandler)}, topics: map[record.TopicID]*table{id: one},
 			ending: map[chan struct{}]catalog.Ident{}}
 		synctest.Wait()

@@ -21,7 +21,7 @@ func ReadOnlyCatalog(cfg Config) (http.Handler, error) {
 		p.Store = objstore.NewReadOnly(p.Store, 0)
 		return p
 	}
-	t := &Tables{cfg: cfg} // without committers and network, so no table is freshened
+	t := &Tables{cfg: cfg, readOnly: true}
 	p, err := t.openPlace()
 	if err != nil {
 		return nil, err

@@ -2,11 +2,12 @@ package tables
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/tables/catalogauth"
 	"tidewater/catalog"
@@ -23,6 +25,7 @@ import (
 	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/pace"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
@@ -31,21 +34,15 @@ import (
 )
 
 const (
-	// orphanEvery is how often files that no snapshot refers to are looked for. The first search is
-	// between orphanFirst and twice that after a start. The second is orphanSecond later, when the
-	// files that the first one found may be deleted. So a broker which is restarted more often than
-	// every six hours still deletes them.
-	orphanEvery  = 6 * time.Hour
-	orphanFirst  = 10 * time.Minute
-	orphanSecond = commit.UnusedFor + time.Minute
+	// upkeepPerTable is each table's part of the period over which their first cleaning is spread.
+	upkeepPerTable = 20 * time.Second
 	// endWait is how long Close and Drop wait for committers to end. One ends at its next request to
 	// the bucket.
 	endWait = 10 * time.Second
 )
 
 // pacing spreads a round over two thirds of the time until the next one. All tables share it.
-// A byte counts three times: when it is read, encoded and uploaded. So at 10 MB/s a round takes
-// about half a second, and its rows stay within the default target lag.
+// A byte counts three times: when it is read, encoded and uploaded.
 var pacing = pace.LaneConfig{Speedup: 1.5, Allowed: 128 << 20, Budget: time.Second}
 
 // Config is what tables need of their broker. The functions must be safe for concurrent use.
@@ -106,25 +103,35 @@ type Ends struct {
 	OfTable func(record.PartitionID) record.Offset
 	// Upload uploads all that is committed in the partitions of a topic that this broker leads.
 	Upload func(ctx context.Context, topic record.TopicID) error
-	// Exchange tells brokers how far a table is, and stores how far they say that the bucket is.
-	Exchange func(ctx context.Context, nodes []int32, r rpc.EndsRequest) error
+	// Exchange tells brokers how far tables are, and stores how far they say that the bucket holds
+	// the wanted topics.
+	Exchange func(ctx context.Context, nodes []int32, r rpc.EndsRequest, wanted func(record.TopicID) bool) error
 }
 
 // Tables keeps a committer for each topic whose table this broker writes, and serves the catalog.
 type Tables struct {
-	cfg     Config
-	placed  atomic.Pointer[place]
-	logs    Logs
-	large   *semaphore.Weighted // translate.Config.Large of all tables
-	merging *semaphore.Weighted // commit.LoopConfig.Merging of all tables
-	lane    *pace.Lane          // of the rounds and merges of all tables
-	names   tableNames
-	forks   forkCache
+	// Final guards the operations that take records from a table.
+	Final FinalCommit
+
+	scheduler *scheduler.Scheduler
+	leaders   leaders
+	cfg       Config
+	placed    atomic.Pointer[place]
+	logs      Logs
+	large     *semaphore.Weighted // translate.Config.Large of all tables
+	lane      *pace.Lane          // of the rounds and merges of all tables
+	names     tableNames
+	forks     forkCache
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
+	// writerCalls is for the loads that wait for other brokers.
+	writerCalls *fair.Limit
+	// readOnly is set on a read replica, which has only the catalog.
+	readOnly bool
 
 	backpressure backpressure
 	ages         ages
+	loads        loads
 	// purgeRefused is when the bucket refused to delete the files of a dropped table, in Unix seconds.
 	purgeRefused atomic.Int64
 
@@ -136,26 +143,28 @@ type Tables struct {
 	ending map[chan struct{}]catalog.Ident
 }
 
-// table is one topic's committer and its goroutines.
+// table is one topic's committer.
 type table struct {
-	place  *place
-	topic  *cluster.Topic
-	name   string // of the topic
-	ident  catalog.Ident
-	loop   *commit.Loop
-	lane   *pace.Lane
-	cancel context.CancelFunc
-	done   sync.WaitGroup
+	place *place
+	id    record.TopicID
+	topic *cluster.Topic // only Follow uses it
+	name  string         // of the topic
+	ident catalog.Ident
+	loop  *commit.Loop
+	lane  *pace.Lane
 	// release gives the memory of the table's metadata back, when done.
 	release func()
 }
 
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
-	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), merging: semaphore.NewWeighted(1),
+	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), writerCalls: fair.New(fair.Config{Max: callsMax}),
 		topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
+	// Half of the processors stay free for requests, however many tables have work.
+	t.scheduler = scheduler.New(scheduler.Config{Processors: runtime.GOMAXPROCS(0) / 2})
+	t.Final.t, t.leaders = t, leaders{t, semaphore.NewWeighted(callsMax)}
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	p, err := t.openPlace()
@@ -164,6 +173,14 @@ func Open(cfg Config) (*Tables, error) {
 	}
 	t.placed.Store(p)
 	return t, nil
+}
+
+// Handle registers the calls that other brokers make about tables.
+func (t *Tables) Handle(n *peer.Network) {
+	n.Handle(rpc.CatchUp.Answer(t.answerCatchUp))
+	n.Handle(rpc.Freshen.Answer(t.answerFreshen))
+	n.Handle(rpc.Resolve.Answer(t.answerResolve))
+	n.Handle(rpc.Maintain.Answer(t.answerMaintain))
 }
 
 // Catalog returns the catalog in the bucket that is in use.
@@ -189,21 +206,18 @@ func (t *Tables) Follow(_ context.Context, v *cluster.View) {
 	t.mu.Lock()
 	t.unstarted = unstarted
 	t.mu.Unlock()
-	for _, id := range t.ids() {
-		if v.Topic(id) == nil {
-			t.stop(id)
+	for _, one := range t.all() {
+		if v.Topic(one.id) == nil {
+			t.stop(one.id)
 		}
 	}
 }
 
-func (t *Tables) ids() []record.TopicID {
+// all returns the tables that are written here.
+func (t *Tables) all() []*table {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	ids := make([]record.TopicID, 0, len(t.topics))
-	for id := range t.topics {
-		ids = append(ids, id)
-	}
-	return ids
+	return slices.Collect(maps.Values(t.topics))
 }
 
 func (t *Tables) get(id record.TopicID) *table {
@@ -223,15 +237,17 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	if running := t.get(topic.ID); running != nil && (running.place != p || running.ident.String() != ident.String()) {
 		t.stop(topic.ID) // the bucket has moved, or the topic has another namespace
 	} else if running != nil {
+		running.loop.SetTargetLag(s.Iceberg.TargetLag) // the cluster's default may have changed
 		if running.topic.ConfigVersion == topic.ConfigVersion {
 			return nil
 		}
 		running.topic = topic
-		running.loop.Configure(want, s.Iceberg.TargetLag)
+		running.loop.Configure(want)
+		running.loop.Tick(time.Now())
 		return nil
 	}
 	limited := limitCatalog(p.catalog, t.metadata, topic.ID.String())
-	started := &table{place: p, topic: topic, name: topic.Name, ident: ident, lane: t.lane, release: limited.release}
+	started := &table{place: p, id: topic.ID, topic: topic, name: topic.Name, ident: ident, lane: t.lane, release: limited.release}
 	c, err := commit.New(commit.Config{
 		Catalog: limited, FS: p.files, Ident: ident, Topic: want,
 		Owner:     commit.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)},
@@ -252,17 +268,16 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 		limited.release()
 		return fmt.Errorf("open table %s: %w", ident, err)
 	}
-	run, cancel := context.WithCancel(t.cfg.Running)
-	started.cancel = cancel
-	started.loop = commit.NewLoop(c, commit.LoopConfig{TargetLag: s.Iceberg.TargetLag, Merging: t.merging, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
-		Upload: func(ctx context.Context) error { return t.upload(ctx, topic.ID) }})
-	started.done.Go(func() { started.loop.Run(run) })
-	started.done.Go(func() { started.loop.RunMerges(run) })
-	started.done.Go(func() { started.collect(run, t.cfg.Log) })
-	started.done.Go(func() { t.exchange(run, topic.ID) })
 	t.mu.Lock()
+	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
+		Scheduler: t.scheduler, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
+		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
+		Goal:         func(ctx context.Context) (commit.Goal, error) { return t.leaders.goal(ctx, topic.ID) },
+		Upload:       func(ctx context.Context) error { return t.leaders.upload(ctx, topic.ID) },
+	})
 	t.topics[topic.ID] = started
 	t.mu.Unlock()
+	started.loop.Tick(time.Now())
 	return nil
 }
 
@@ -283,28 +298,6 @@ func (t *table) step(ctx context.Context, bytes int) error {
 	return t.lane.Step(ctx, bytes)
 }
 
-// collect removes old snapshots and deletes orphan files now and then.
-func (t *table) collect(ctx context.Context, log *slog.Logger) {
-	next := time.NewTimer(orphanFirst + rand.N(orphanFirst))
-	defer next.Stop()
-	for wait := orphanSecond; ; wait = orphanEvery {
-		select {
-		case <-ctx.Done():
-			return
-		case <-next.C:
-			// A table that is not ready has no files yet, or its rounds have logged why they fail.
-			_, err := t.loop.Maintain(ctx, commit.Job{Kind: commit.JobExpire}) // an idle table has no commits that do it
-			if err == nil {
-				_, err = t.loop.Maintain(ctx, commit.Job{Kind: commit.JobClean})
-			}
-			if err != nil && !errors.Is(err, commit.ErrNotReady) && ctx.Err() == nil {
-				log.Warn("failed to delete orphan files of a table", "table", t.ident.String(), "error", err)
-			}
-			next.Reset(wait)
-		}
-	}
-}
-
 // stop tells a topic's committer to end, and returns a channel that is closed when it has. The
 // table stays. The next committer may start before: to the table, they are like those of two
 // brokers.
@@ -318,9 +311,9 @@ func (t *Tables) stop(id record.TopicID) <-chan struct{} {
 	}
 	delete(t.topics, id)
 	t.ending[ended] = running.ident
-	running.cancel()
+	running.loop.Stop()
 	go func() {
-		running.done.Wait()
+		running.loop.Close()
 		running.release()
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -333,8 +326,8 @@ func (t *Tables) stop(id record.TopicID) <-chan struct{} {
 // Close stops all committers and waits for them, endWait at most. A committer that is cut
 // off leaves what a crash leaves.
 func (t *Tables) Close() {
-	for _, id := range t.ids() {
-		t.stop(id)
+	for _, one := range t.all() {
+		t.stop(one.id)
 	}
 	t.mu.Lock()
 	ending := maps.Clone(t.ending)
@@ -350,18 +343,6 @@ func (t *Tables) Close() {
 	}
 }
 
-// loopOf returns the committer of a table that is written here, and nil for other tables.
-func (t *Tables) loopOf(ident catalog.Ident) *commit.Loop {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, one := range t.topics {
-		if one.ident.String() == ident.String() {
-			return one.loop
-		}
-	}
-	return nil
-}
-
 // Pin returns the offset of a partition that retention must not pass, because the table lacks what
 // follows, and false if the topic has no table.
 func (t *Tables) Pin(id record.PartitionID) (record.Offset, bool) {
@@ -372,14 +353,14 @@ func (t *Tables) Pin(id record.PartitionID) (record.Offset, bool) {
 		topic := t.cfg.View().Topic(id.Topic)
 		return t.cfg.Ends.OfTable(id), topic != nil && t.cfg.Settings(topic).Iceberg.On()
 	}
-	return running.ends(id.Topic)[id.Partition].End, true
+	return running.ends()[id.Partition].End, true
 }
 
 // ends returns how far the table is with each partition of its topic, and nil while that is
 // unknown.
-func (t *table) ends(topic record.TopicID) map[int32]commit.Mark {
+func (t *table) ends() map[int32]commit.Mark {
 	status, _ := t.loop.Status() // the offsets hold, whatever the last round's error was
-	return EndsOf(&status.Offsets, topic)
+	return EndsOf(&status.Offsets, t.id)
 }
 
 // EndsOf returns how far a table is with each partition of a topic, by the offsets that the table

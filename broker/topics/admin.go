@@ -10,6 +10,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/group"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 const tieredProperty = "remote.storage.enable"
@@ -23,6 +24,7 @@ const leaderTimeout = 5 * time.Second
 type Admin struct {
 	*cluster.Controller
 	Groups Groups
+	Final  FinalCommit // nil without tables
 	// ReadReplica is set on a read replica: clients may not change the topics that it follows.
 	ReadReplica bool
 	// ReadOnly is why clients may not change any topic of this cluster, nil if they may.
@@ -36,6 +38,12 @@ type Groups interface {
 	TopicDeleted(ctx context.Context, topic string)
 	// ForgetOffsets does the same, and fails if something is left.
 	ForgetOffsets(ctx context.Context, topics []string) error
+}
+
+// FinalCommit runs a change of a topic after its table has committed the records that wait.
+type FinalCommit interface {
+	Delete(ctx context.Context, topic *cluster.Topic, do func() error) error
+	Alter(ctx context.Context, topic *cluster.Topic, next *topicconfig.Settings, do func() error) error
 }
 
 // ForCoordinators returns the settings of __consumer_offsets, __transaction_state and _schemas.
@@ -58,11 +66,17 @@ func (a *Admin) DeleteTopic(ctx context.Context, id record.TopicID) error {
 		return err
 	}
 	t := a.View().Topic(id)
-	err := a.Controller.DeleteTopic(ctx, id)
-	if err == nil && t != nil {
-		a.Groups.TopicDeleted(ctx, t.Name)
+	remove := func() error {
+		err := a.Controller.DeleteTopic(ctx, id)
+		if err == nil && t != nil {
+			a.Groups.TopicDeleted(ctx, t.Name)
+		}
+		return err
 	}
-	return err
+	if t == nil || a.Final == nil {
+		return remove()
+	}
+	return a.Final.Delete(ctx, t, remove)
 }
 
 // CreateTopic creates a topic and waits, for a bounded time, for its leaders.
@@ -109,7 +123,44 @@ func (a *Admin) AlterTopicConfigs(ctx context.Context, id record.TopicID, ops []
 			return err
 		}
 	}
-	return a.Controller.AlterTopicConfigs(ctx, id, ops, validateOnly)
+	return a.alter(ctx, id, validateOnly, func(own map[string]string) map[string]string { return applied(own, ops) },
+		func(validateOnly bool) error { return a.Controller.AlterTopicConfigs(ctx, id, ops, validateOnly) })
+}
+
+// applied returns a topic's own properties after valid ops. It leaves out changes of lists, because
+// no property of a table is one.
+func applied(own map[string]string, ops []cluster.ConfigOp) map[string]string {
+	next := topicconfig.Merge(nil, own)
+	for _, op := range ops {
+		switch d, _ := topicconfig.Lookup(op.Name); op.Kind {
+		case cluster.ConfigSet:
+			next[d.Name] = op.Value
+		case cluster.ConfigDelete:
+			delete(next, d.Name)
+		}
+	}
+	return next
+}
+
+// alter runs a change of a topic's properties, for which its table may have to commit first. next
+// returns the topic's own properties after the change.
+func (a *Admin) alter(ctx context.Context, id record.TopicID, validateOnly bool,
+	next func(own map[string]string) map[string]string, change func(validateOnly bool) error,
+) error {
+	if validateOnly || a.Final == nil {
+		return change(validateOnly)
+	}
+	// An invalid change causes no commit. The check also brings this broker's view up to date.
+	if err := change(true); err != nil {
+		return err
+	}
+	t := a.View().Topic(id)
+	if t == nil {
+		return change(false)
+	}
+	own, _ := topicconfig.Normalize(next(t.Configs))
+	settings, _ := topicconfig.Parse(a.TopicProperties(own))
+	return a.Final.Alter(ctx, t, &settings, func() error { return change(false) })
 }
 
 // ReplaceTopicConfigs is AlterTopicConfigs for the older request.
@@ -120,7 +171,8 @@ func (a *Admin) ReplaceTopicConfigs(ctx context.Context, id record.TopicID, prop
 	if a.isAuditLog(id) { // the properties that the request omits would get their defaults
 		return auditlog.ErrProtected
 	}
-	return a.Controller.ReplaceTopicConfigs(ctx, id, props, validateOnly)
+	return a.alter(ctx, id, validateOnly, func(map[string]string) map[string]string { return props },
+		func(validateOnly bool) error { return a.Controller.ReplaceTopicConfigs(ctx, id, props, validateOnly) })
 }
 
 func (a *Admin) isAuditLog(id record.TopicID) bool {

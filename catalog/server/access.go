@@ -147,9 +147,13 @@ func (s *Server) allowed(r *http.Request, ident catalog.Ident, rights ...Right) 
 // mayOnTable is may for a table whose newest metadata are in e; e is nil, or has none, if there is
 // no such table.
 func mayOnTable(r *http.Request, right Right, ident catalog.Ident, e *entry) error {
+	return may(r, right, targetOf(ident, e))
+}
+
+func targetOf(ident catalog.Ident, e *entry) Target {
 	on := Target{Namespace: ident.Namespace, Table: ident.Name}
 	if e != nil && !e.record.Dropped {
 		on.Topic, on.Metadata = e.record.Topic, e.metadata
 	}
-	return may(r, right, on)
+	return on
 }

@@ -77,9 +77,9 @@ type Config struct {
 	Admit func(*http.Request) error
 
 	// Freshen brings a table up to date. It is called when a client loads the table over HTTP, with a
-	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. It
-	// may be nil.
-	Freshen     func(ctx context.Context, ident catalog.Ident) error
+	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. Its
+	// error fails the load with status 503. It may be nil.
+	Freshen     func(ctx context.Context, table Target, user string) error
 	FreshenWait time.Duration
 
 	Now  func() time.Time

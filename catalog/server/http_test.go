@@ -145,13 +145,14 @@ func TestLoadWithETagAndRefs(t *testing.T) {
 	}
 }
 
-// A load returns what was acked before it. If that takes too long, it returns the table as it is.
+// A load returns what was acked before it. If that takes too long, it fails, and may be retried.
 func TestLoadFreshensWithinABoundedWait(t *testing.T) {
 	var calls atomic.Int64
 	var s *server.Server
 	s = open(t, mem(), func(c *server.Config) {
 		c.FreshenWait = time.Millisecond
-		c.Freshen = func(ctx context.Context, i catalog.Ident) error {
+		c.Freshen = func(ctx context.Context, on server.Target, _ string) error {
+			i := on.Ident()
 			if calls.Add(1) > 1 {
 				<-ctx.Done()
 				return ctx.Err()
@@ -170,10 +171,11 @@ func TestLoadFreshensWithinABoundedWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	catalogtest.Create(t, s, ident)
-	for range 2 {
-		if status, body, _ := ask(t, s, "GET", "/v1/namespaces/n/tables/t", ""); status != 200 || !strings.Contains(body, "fresh") {
-			t.Fatalf("%d %s", status, body)
-		}
+	if status, body, _ := ask(t, s, "GET", "/v1/namespaces/n/tables/t", ""); status != 200 || !strings.Contains(body, "fresh") {
+		t.Fatalf("%d %s", status, body)
+	}
+	if status, body, _ := ask(t, s, "GET", "/v1/namespaces/n/tables/t", ""); status != 503 || !strings.Contains(body, "newest records") {
+		t.Fatalf("%d %s", status, body)
 	}
 	if calls.Load() != 2 {
 		t.Errorf("two loads freshened the table %d times", calls.Load())

@@ -9,39 +9,49 @@ import (
 	"tidewater/catalog"
 )
 
-// knownFoldersFor is how long OtherFolders uses one reading of the catalog. A reading takes three
-// requests for each table, and the tables of a broker are all cleaned at about the same time.
+// knownFoldersFor is how long OtherFolders uses one reading of the catalog. A reading lists the
+// pointers, and reads those that other servers have written since the last one.
 const knownFoldersFor = time.Minute
 
-// knownFolders is the last such reading. Its maps have the folder of each table's files, by the
-// folder of its pointers. A dropped table has "".
+// knownFolder is the folder of a table's files by its pointer of some number. A dropped table has
+// "".
+type knownFolder struct {
+	number uint64
+	folder string
+}
+
+// folderMap has the folders of tables, by the folder of their pointers.
+type folderMap map[string]knownFolder
+
+// knownFolders is the last such reading.
 type knownFolders struct {
 	mu      sync.Mutex
 	read    time.Time // when the last reading ended
-	folders map[string]string
+	folders folderMap
 	// reading is closed when the running reading ends, and nil without one. written has the pointers
 	// that this server has written since that reading began.
 	reading chan struct{}
-	written map[string]string
+	written folderMap
 }
 
 // update applies a pointer that this server has written.
-func (k *knownFolders) update(dir, folder string, dropped bool) {
-	if dropped {
-		folder = ""
+func (k *knownFolders) update(dir string, r record, folder string) {
+	known := knownFolder{r.Number, folder}
+	if r.Dropped {
+		known = knownFolder{} // the next reading checks whether the table is being renamed
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, folders := range []map[string]string{k.folders, k.written} {
+	for _, folders := range []folderMap{k.folders, k.written} {
 		if folders != nil {
-			folders[dir] = folder
+			folders[dir] = known
 		}
 	}
 }
 
 // refresh reads the folders if they are too old. One caller reads. The others use the last reading
 // meanwhile, and wait only if there is none.
-func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read func(context.Context) (*living, error)) error {
+func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read func(last folderMap) (folderMap, error)) error {
 	k.mu.Lock()
 	for k.folders == nil && k.reading != nil {
 		ended := k.reading
@@ -57,16 +67,17 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 		k.mu.Unlock()
 		return nil
 	}
-	k.reading, k.written = make(chan struct{}), map[string]string{}
+	k.reading, k.written = make(chan struct{}), folderMap{}
+	last := maps.Clone(k.folders)
 	k.mu.Unlock()
 
-	all, err := read(ctx)
+	all, err := read(last)
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err == nil {
-		maps.Copy(all.folders, k.written) // the reading may have passed these tables before
-		k.read, k.folders = now(), all.folders
+		maps.Copy(all, k.written) // the reading may have passed these tables before
+		k.read, k.folders = now(), all
 	}
 	close(k.reading)
 	k.reading, k.written = nil, nil
@@ -75,17 +86,29 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 
 // OtherFolders returns the folders of all tables but one, for tablefs.Folder. It may lack what
 // other servers have changed in the last minute, and during the reading before that.
-func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) (folders []string, _ error) {
+func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]string, error) {
 	k, own := &s.known, s.tableSeries(except).dir
-	if err := k.refresh(ctx, s.cfg.Now, s.living); err != nil {
+	read := func(last folderMap) (folderMap, error) {
+		all, err := s.living(ctx, last)
+		if err != nil {
+			return nil, err
+		}
+		return all.folders, nil
+	}
+	if err := k.refresh(ctx, s.cfg.Now, read); err != nil {
 		return nil, err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for dir, folder := range k.folders {
-		if dir != own && folder != "" {
-			folders = append(folders, folder)
+	return k.folders.except(own), nil
+}
+
+// except returns the folders of all tables but the one with its pointers in dir.
+func (m folderMap) except(dir string) (folders []string) {
+	for other, known := range m {
+		if other != dir && known.folder != "" {
+			folders = append(folders, known.folder)
 		}
 	}
-	return folders, nil
+	return folders
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -40,18 +41,16 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 		right = Describe
 	}
 	e, err := s.allowed(r, ident, right)
+	// A new topic may have records, and no table yet.
+	if right == Read && s.cfg.Freshen != nil && (err == nil || errors.Is(err, catalog.ErrNoTable)) {
+		e, err = s.freshened(r, ident, e)
+	}
 	if err != nil {
 		s.fail(w, r, fmt.Errorf("load table %s: %w", ident, err))
 		return
 	}
 	if r.Method == http.MethodHead {
 		w.WriteHeader(http.StatusNoContent)
-		return
-	}
-	e = s.freshened(r.Context(), ident, e)
-	// Meanwhile another table may have been given the name.
-	if err := mayOnTable(r, Read, ident, e); err != nil {
-		s.fail(w, r, fmt.Errorf("load table %s: %w", ident, err))
 		return
 	}
 	refsOnly := r.URL.Query().Get("snapshots") == "refs"
@@ -69,21 +68,19 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, r, http.StatusOK, s.loaded(e, raw))
 }
 
-// freshened has acked records brought into the table and returns the newest metadata. If that
-// takes longer than FreshenWait or fails, the table is returned as it is.
-func (s *Server) freshened(ctx context.Context, ident catalog.Ident, e *entry) *entry {
-	if s.cfg.Freshen == nil {
-		return e
-	}
-	bounded, cancel := context.WithTimeout(ctx, s.cfg.FreshenWait)
+// freshened has acked records brought into the table, and returns its newest metadata. e is the
+// table as it was, or nil if there was none.
+func (s *Server) freshened(r *http.Request, ident catalog.Ident, e *entry) (*entry, error) {
+	bounded, cancel := context.WithTimeout(r.Context(), s.cfg.FreshenWait)
 	defer cancel()
-	if err := s.cfg.Freshen(bounded, ident); err != nil {
-		s.cfg.Log.Debug("freshen table", "table", ident.String(), "error", err)
+	user, _ := r.Context().Value(clientKey{}).(Client).User() // allowed has found the client
+	if err := s.cfg.Freshen(bounded, targetOf(ident, e), user); err != nil {
+		// The cause is only text, because its kind must not decide the status.
+		return nil, fmt.Errorf("%w: the table did not get its topic's newest records within %s; try again: %s",
+			catalog.ErrUnavailable, s.cfg.FreshenWait, err.Error())
 	}
-	if fresh, err := s.existing(ctx, ident); err == nil {
-		return fresh
-	}
-	return e
+	// Another table may have got the name meanwhile, so check the right again.
+	return s.allowed(r, ident, Read)
 }
 
 // forReaders is the metadata file as a load returns it.

@@ -64,7 +64,7 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 		return 0, err
 	}
 	faults := []error{err}
-	all, err := s.living(ctx)
+	all, err := s.living(ctx, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -182,32 +182,41 @@ type tableIn struct{ uuid, folder string }
 // living has the ids of the tables in the catalog, and the folders of their files.
 type living struct {
 	tables  map[tableIn]bool
-	folders map[string]string // by the folder of the table's pointers
+	folders folderMap
 }
 
-func (s *Server) living(ctx context.Context) (*living, error) {
-	dirs, err := s.tableDirs(ctx)
+// living reads the pointers of all tables. It skips those that are unchanged since the reading
+// last, and then has only their folders. last may be nil.
+func (s *Server) living(ctx context.Context, last folderMap) (*living, error) {
+	newest, err := s.tableDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := &living{tables: map[tableIn]bool{}, folders: map[string]string{}}
-	for _, dir := range dirs {
-		r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
+	all := &living{tables: map[tableIn]bool{}, folders: folderMap{}}
+	for _, dir := range slices.Sorted(maps.Keys(newest)) {
+		if known := last[dir]; known.number != 0 && known.number == newest[dir] {
+			all.folders[dir] = known
+			continue
+		}
+		r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, newest[dir])
 		if err != nil {
 			return nil, err
 		}
 		if r.Number == 0 || r.corrupt != nil {
 			continue
 		}
+		known := knownFolder{r.Number, s.places.folderOf(r)}
 		if r.Dropped {
 			if moving, err := s.moving(ctx, r); err != nil {
 				return nil, err
 			} else if !moving {
+				all.folders[dir] = knownFolder{number: r.Number}
 				continue
 			}
+			known.number = 0 // the rename ends without another pointer here
 		}
-		all.folders[dir] = s.places.folderOf(r)
-		all.tables[tableIn{r.Table, all.folders[dir]}] = true
+		all.folders[dir] = known
+		all.tables[tableIn{r.Table, known.folder}] = true
 	}
 	return all, nil
 }
@@ -246,7 +255,7 @@ func (s *Server) purge(ctx context.Context, r record, all *living) error {
 		return nil
 	}
 	p := &purge{s: s, folder: s.places.files().Folder(m.Location())}
-	p.folder.Others = slices.Collect(maps.Values(all.folders))
+	p.folder.Others = all.folders.except("")
 	if err := p.snapshots(ctx, m); err != nil {
 		return err
 	}

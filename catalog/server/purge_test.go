@@ -347,6 +347,22 @@ func TestCommittersShareOneReadingOfTheFolders(t *testing.T) {
 	}
 }
 
+// A later reading lists the catalog once, however many tables it has, and finds those that another
+// server has created.
+func TestReadingOfTheFoldersSkipsUnchangedTables(t *testing.T) {
+	l := newLake(t)
+	var lists atomic.Int64
+	now := l.clock
+	s := open(t, countedLists{l.store, &lists}, func(c *server.Config) { c.Prefix, c.Now = warehouse, func() time.Time { return now } })
+	for n := 1; n <= 5; n++ {
+		l.table(l.open(), fmt.Sprint("t", n))
+		now = now.Add(time.Hour)
+		if folders, err := s.OtherFolders(t.Context(), ident); err != nil || len(folders) != n || lists.Load() != int64(n) {
+			t.Fatalf("%d lists in %d readings found %v: %v", lists.Load(), n, folders, err)
+		}
+	}
+}
+
 type countedLists struct {
 	objstore.Store
 	n *atomic.Int64

@@ -113,6 +113,17 @@ func (s series) latest(ctx context.Context, known record) (record, error) {
 	return newest, nil
 }
 
+// latestFrom is latest for a caller that has just listed the series, and saves another list. listed
+// is the highest number there, or 0.
+func (s series) latestFrom(ctx context.Context, listed uint64) (known record, err error) {
+	if listed != 0 {
+		if known, _, err = s.get(ctx, listed); err != nil {
+			return record{}, err
+		}
+	}
+	return s.latest(ctx, known)
+}
+
 // has reports whether the record of a number is there.
 func (s series) has(ctx context.Context, number uint64) (bool, error) {
 	_, err := s.store.Head(ctx, s.key(number))

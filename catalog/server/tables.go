@@ -203,7 +203,7 @@ func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error
 	if e.fault == nil { // else the next load finds the fault itself
 		s.keep(series.dir, e)
 	}
-	s.known.update(series.dir, s.places.folderOf(e.record), e.record.Dropped)
+	s.known.update(series.dir, e.record, s.places.folderOf(e.record))
 	s.clean(ctx, series, e.record.Number)
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -30,7 +31,7 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	if err != nil {
 		return err
 	}
-	dirs = append(dirs, made...)
+	dirs = slices.AppendSeq(dirs, maps.Keys(made))
 	slices.Sort(dirs)
 	for _, dir := range slices.Compact(dirs) {
 		if err := s.takeOver(ctx, series{store: s.cfg.Store, dir: dir, format: tableFormat}); err != nil {
@@ -40,21 +41,27 @@ func (s *Server) TakeOver(ctx context.Context, names ...catalog.Ident) error {
 	return nil
 }
 
-// tableDirs returns the folders of the series of all names that tables have or had.
-func (s *Server) tableDirs(ctx context.Context) (dirs []string, err error) {
+// tableDirs returns the folders of the series of all names that tables have or had. Each has the
+// highest number of its series, or 0 if the list has skipped that.
+func (s *Server) tableDirs(ctx context.Context) (map[string]uint64, error) {
+	dirs := map[string]uint64{}
 	for after := ""; ; {
 		page, err := s.cfg.Store.List(ctx, s.root(), after, 1000)
 		if err != nil {
 			return nil, storeError("list", s.root(), err)
 		}
+		var dir string
 		for _, o := range page.Objects {
 			after = pastSeries(o.Key)
-			if i := strings.LastIndexByte(o.Key, '/'); strings.HasSuffix(o.Key[:i+1], tableSuffix) {
-				dirs = append(dirs, o.Key[:i+1])
+			if dir = o.Key[:strings.LastIndexByte(o.Key, '/')+1]; strings.HasSuffix(dir, tableSuffix) {
+				dirs[dir], _ = numberOf(o.Key, dir)
 			}
 		}
 		if !page.More {
-			return slices.Compact(dirs), nil
+			return dirs, nil
+		}
+		if _, cut := dirs[dir]; cut {
+			dirs[dir] = 0 // the next page begins after this series
 		}
 	}
 }

@@ -48,6 +48,9 @@ type Committer struct {
 	compared map[int32]record.LeaderEpoch
 	// uncommitted has the offsets from which the log has to say which rows are aborted.
 	uncommitted divergence
+	// uploaded has, by partition, an earlier last stable offset whose high watermark is in the bucket.
+	// A Loop sets it for one round.
+	uploaded map[int32]record.Offset
 
 	letters, dropped int64 // records that got no row in the table since New
 	commits          int64 // rounds that were committed since New
@@ -385,6 +388,10 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		// Shared: earlier builds let topics of the same name share that table, so an offset in it
 		// may be that of an older topic's record.
 		r := translate.Range{Source: s, From: from, To: to, Shared: c.dead != nil && len(c.dead.offsets.Owners) > 1}
+		// The markers of all stable transactions are below the high watermark of the same moment.
+		if r.Marked = c.uploaded[id.Partition]; end >= o.HighWatermark {
+			r.Marked = o.LastStable
+		}
 		if r.Decided, err = c.decided(ctx, id.Partition, from); err != nil {
 			return nil, nil, err
 		}

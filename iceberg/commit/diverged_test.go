@@ -164,11 +164,7 @@ func TestAcceptRemovesOnlyReportedRows(t *testing.T) {
 		"committer": func(c *Committer) func(context.Context, Choice) error { return c.Resolve },
 		"loop": func(c *Committer) func(context.Context, Choice) error {
 			// Only the task runs, so that no round reports the loss before it.
-			l := NewLoop(c, LoopConfig{})
-			return func(ctx context.Context, choice Choice) error {
-				go func() { (<-l.wake)(ctx) }()
-				return l.Resolve(ctx, choice)
-			}
+			return newLoop(t, c, LoopConfig{}).Resolve
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -38,9 +38,8 @@
 //     snapshot id until it is known to be in or out.
 //
 // Loops and locks: Committer is a core for one caller at a time, without
-// goroutine or clock of its own. Loop is its shell: one goroutine (Run) owns
-// the Committer, and another (RunMerges) writes merged files; Freshen and Status
-// may be called from any.
+// goroutine or clock of its own. Loop is its shell. It runs the Committer in jobs of
+// the broker's scheduler, one at a time, and has no goroutine or timer either.
 //
 // After a crash all is read back from the catalog; files that no commit took
 // are orphans, which JobClean finds by their age (clean.go).

@@ -317,7 +317,7 @@ func TestTargetLagIsChanged(t *testing.T) {
 		w := newWorld(t, 1, false)
 		l := start(t, w, LoopConfig{TargetLag: time.Hour})
 		synctest.Wait()
-		l.Configure(w.topic, 4*time.Second)
+		l.SetTargetLag(4 * time.Second)
 		synctest.Wait()
 		for n := range record.Offset(3) {
 			offset(w)

@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/scheduler"
 )
 
-// Small files are merged beside the rounds, so that fresh rows do not wait:
+// Small files are merged next to the rounds, so that fresh rows do not wait:
 //
-//	Run          round   plan   round  round  round   replace   round
+//	serial       round   plan   round  round  round   replace   round
 //	                      │                             ▲
-//	RunMerges             └──► write the merged file ───┘
+//	merges                └──► write the merged file ───┘
 
 const (
 	// mergeRetry is the pause after a merge that failed. An optimization does not pause.
@@ -22,30 +23,19 @@ const (
 	mergePauseMax = 5 * time.Second
 )
 
-// written is a merge of which RunMerges wrote the file, or failed to.
-type written struct {
-	merge *Merge
-	err   error
-}
-
-// RunMerges writes merged files until ctx ends.
-func (l *Loop) RunMerges(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case m := <-l.planned:
-			// There is one merge at a time, so written has room.
-			l.written <- written{merge: m, err: l.write(ctx, m)}
+// runMerge is the job that writes the files of a merge. It leaves their commit to another job.
+func (l *Loop) runMerge(m *Merge) {
+	err := l.write(l.ctx, m)
+	l.serial.Submit(scheduler.Commit, "", func() {
+		l.replace(l.ctx, m, err)
+		l.publish()
+		if l.keepsUp() || l.c.optimization.running() {
+			l.planMerge(l.ctx)
 		}
-	}
+	})
 }
 
 func (l *Loop) write(ctx context.Context, m *Merge) error {
-	if err := l.cfg.Merging.Acquire(ctx, 1); err != nil {
-		return err
-	}
-	defer l.cfg.Merging.Release(1)
 	began := l.c.cfg.Now()
 	pace := func(ctx context.Context) error {
 		pause := time.NewTimer(min(l.c.cfg.Now().Sub(began), mergePauseMax))
@@ -62,10 +52,10 @@ func (l *Loop) write(ctx context.Context, m *Merge) error {
 	return guard.Call(func() error { return m.Write(ctx, pace) })
 }
 
-// planMerge gives RunMerges the next merge, if there is one and none is being written.
+// planMerge queues the next merge, if there is one and none is being written.
 func (l *Loop) planMerge(ctx context.Context) {
 	paused := l.c.cfg.Now().Before(l.mergeAfter) && !l.c.optimization.running()
-	if l.cfg.Merging == nil || l.merging || paused {
+	if l.merging || paused {
 		return
 	}
 	var m *Merge
@@ -78,24 +68,24 @@ func (l *Loop) planMerge(ctx context.Context) {
 	}
 	if m != nil {
 		l.merging = true
-		l.planned <- m // it has room, see merging
+		l.merges.Submit(scheduler.Merge, "", func() { l.runMerge(m) })
 	}
 }
 
-// replace commits a written merge.
-func (l *Loop) replace(ctx context.Context, w written) {
+// replace commits a merge, unless writing it has failed with err.
+func (l *Loop) replace(ctx context.Context, m *Merge, err error) {
 	l.merging = false
 	if l.c.cfg.Topic.KeepFiles && !l.c.optimization.running() {
 		return // the property was changed meanwhile
 	}
-	if w.err != nil && ctx.Err() == nil {
-		w.merge.giveUp(w.err)
+	if err != nil && ctx.Err() == nil {
+		m.giveUp(err)
 	}
-	if w.err == nil {
-		w.err = l.guarded(func() error { return l.c.CommitMerge(ctx, w.merge) })
+	if err == nil {
+		err = l.guarded(func() error { return l.c.CommitMerge(ctx, m) })
 	}
-	if w.err != nil {
-		l.mergeFailed(ctx, w.err)
+	if err != nil {
+		l.mergeFailed(ctx, err)
 	}
 }
 

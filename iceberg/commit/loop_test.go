@@ -1,8 +1,10 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,19 +15,53 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
+	"tidewater/internal/loop"
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/internal/testwait"
 )
 
 // start runs a loop in a bubble and stops it at the end.
 func start(t *testing.T, w *world, cfg LoopConfig) *Loop {
 	c := w.committer()
 	c.cfg.Now = time.Now
-	l := NewLoop(c, cfg)
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan struct{})
-	go func() { defer close(done); l.Run(ctx) }()
-	t.Cleanup(func() { cancel(); <-done })
+	return sweep(t, c, cfg)
+}
+
+// newLoop returns a loop that works only for its callers.
+func newLoop(t *testing.T, c *Committer, cfg LoopConfig) *Loop {
+	cfg.Scheduler, cfg.TargetLag = scheduler.New(scheduler.Config{}), cmp.Or(cfg.TargetLag, 5*time.Second)
+	if cfg.Goal == nil {
+		cfg.Goal = goalOf(c.cfg.Sources)
+	}
+	l := NewLoop(t.Context(), c, cfg)
+	t.Cleanup(l.Close)
+	return l
+}
+
+func goalOf(leaders func() []translate.Source) func(context.Context) (Goal, error) {
+	return func(context.Context) (goal Goal, err error) {
+		goal = Goal{}
+		for _, s := range leaders() {
+			if goal[s.ID()], err = s.Offsets(); err != nil {
+				return nil, err
+			}
+		}
+		return goal, nil
+	}
+}
+
+const tickEvery = 100 * time.Millisecond
+
+// sweep returns a loop that gets its ticks until the test ends.
+func sweep(t *testing.T, c *Committer, cfg LoopConfig) *Loop {
+	l := newLoop(t, c, cfg)
+	var ticks sync.WaitGroup
+	t.Cleanup(ticks.Wait)
+	l.Tick(c.cfg.Now())
+	ticks.Go(func() { _ = loop.Every(t.Context(), tickEvery, func() { l.Tick(c.cfg.Now()) }) })
 	return l
 }
 
@@ -57,26 +93,25 @@ func TestLoopKeepsTheTargetLag(t *testing.T) {
 func TestSlowRoundsKeepTheirInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, false)
-		l := start(t, w, LoopConfig{TargetLag: 4 * time.Second})
 		var rounds, forReaders atomic.Int32
-		end := l.c.cfg.BucketEnd
-		if err := l.do(t.Context(), func(context.Context) error {
-			l.c.cfg.BucketEnd = func(id record.PartitionID) record.Offset {
+		var running atomic.Pointer[Loop]
+		l := startWith(t, w, LoopConfig{TargetLag: 4 * time.Second}, func() error {
+			if l := running.Load(); l != nil {
 				if rounds.Add(1); l.ReadersWait() {
 					forReaders.Add(1)
 				}
 				time.Sleep(time.Second)
-				return end(id)
 			}
 			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		synctest.Wait()
+		running.Store(l)
 		time.Sleep(time.Minute + time.Second/2)
 		if n := rounds.Load(); n < 30 || n > 31 || forReaders.Load() != 0 {
 			t.Errorf("%d rounds in a minute, %d of them for readers; want 30 and none", n, forReaders.Load())
 		}
-		if err := l.Freshen(t.Context()); err != nil || forReaders.Load() == 0 || l.ReadersWait() {
+		offset(w)
+		if err := l.Freshen(t.Context(), Demand{}); err != nil || forReaders.Load() == 0 || l.ReadersWait() {
 			t.Errorf("%d rounds for a reader: %v", forReaders.Load(), err)
 		}
 	})
@@ -87,28 +122,21 @@ func TestSlowRoundsKeepTheirInterval(t *testing.T) {
 func TestLoopOutlivesAPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, false)
-		l := start(t, w, LoopConfig{TargetLag: time.Second})
-		synctest.Wait()
 		var broken atomic.Bool
-		end := l.c.cfg.BucketEnd
-		if err := l.do(t.Context(), func(context.Context) error {
-			l.c.cfg.BucketEnd = func(id record.PartitionID) record.Offset {
-				if broken.Load() {
-					panic("oh")
-				}
-				return end(id)
+		l := startWith(t, w, LoopConfig{TargetLag: time.Second}, func() error {
+			if broken.Load() {
+				panic("oh")
 			}
 			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		synctest.Wait()
 		broken.Store(true)
 		offset(w)
 		time.Sleep(time.Second)
 		if _, err := l.Status(); err == nil || !strings.Contains(err.Error(), "panic: oh") {
 			t.Errorf("the status is %v", err)
 		}
-		if err := l.do(t.Context(), func(context.Context) error { panic("ah") }); err == nil || !strings.Contains(err.Error(), "panic: ah") {
+		if err := l.do(t.Context(), operator, func(context.Context) error { panic("ah") }); err == nil || !strings.Contains(err.Error(), "panic: ah") {
 			t.Errorf("a task that panics gives %v", err)
 		}
 		broken.Store(false)
@@ -124,17 +152,15 @@ func TestLoopOutlivesAPanic(t *testing.T) {
 func TestReadersGetWhatWasAppendedBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, false)
-		var uploads atomic.Int32
-		l := start(t, w, LoopConfig{TargetLag: time.Hour, FreshenEvery: time.Second,
-			Upload: func(context.Context) error { uploads.Add(1); return nil }})
+		l := start(t, w, LoopConfig{TargetLag: 1e6 * time.Hour, FreshenEvery: time.Second})
 		synctest.Wait()
 		for i := range 5 {
 			offset(w)
-			began, before := time.Now(), uploads.Load()
+			began := time.Now()
 			var readers sync.WaitGroup
 			for range 10 {
 				readers.Go(func() {
-					if err := l.Freshen(t.Context()); err != nil {
+					if err := l.Freshen(t.Context(), Demand{}); err != nil {
 						t.Error(err)
 					}
 					if s, _ := l.Status(); s.Offsets.Marks[0].End != record.Offset(2*i+2) {
@@ -146,24 +172,39 @@ func TestReadersGetWhatWasAppendedBefore(t *testing.T) {
 			if took := time.Since(began); i > 0 && took != time.Second {
 				t.Errorf("the next commit on demand came after %v, want 1 s", took)
 			}
-			if n := uploads.Load() - before; n > 2 {
-				t.Errorf("%d uploads for 10 readers at once", n)
+			if s, _ := l.Status(); s.Commits != int64(i+1) {
+				t.Errorf("%d commits for %d times 10 readers", s.Commits, i+1)
 			}
 		}
 	})
 }
 
-// lagging is a replica that does not know yet what its leader has committed.
-type lagging struct {
+// hooked is a replica that calls a function before it returns its offsets.
+type hooked struct {
 	translate.Source
-	left *atomic.Int32
+	before func() error
 }
 
-func (s lagging) Offsets() (logio.Offsets, error) {
-	if s.left.Add(-1) >= 0 {
-		return logio.Offsets{}, logio.ErrNotAvailable
+func (s hooked) Offsets() (logio.Offsets, error) {
+	if err := s.before(); err != nil {
+		return logio.Offsets{}, err
 	}
 	return s.Source.Offsets()
+}
+
+// startWith is start for one partition whose replica is hooked. Its leader is not.
+func startWith(t *testing.T, w *world, cfg LoopConfig, before func() error) *Loop {
+	c := w.committer()
+	c.cfg.Now, cfg.Goal = time.Now, goalOf(c.cfg.Sources)
+	c.cfg.Sources = func() []translate.Source { return []translate.Source{hooked{w.parts[0], before}} }
+	return sweep(t, c, cfg)
+}
+
+// freshen is Freshen with the time limit of a load.
+func freshen(t *testing.T, l *Loop, d Demand) error {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	return l.Freshen(ctx, d)
 }
 
 // A reader waits for a replica that is behind its leader for a moment, and not for ever.
@@ -171,14 +212,17 @@ func TestReadersWaitForAReplica(t *testing.T) {
 	for tries, wants := range map[int32]record.Offset{5: 2, 1000: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1, false)
-			l := start(t, w, LoopConfig{TargetLag: time.Hour})
-			synctest.Wait()
 			var left atomic.Int32
-			sources := l.c.cfg.Sources
-			l.c.cfg.Sources = func() []translate.Source { return []translate.Source{lagging{sources()[0], &left}} }
+			l := startWith(t, w, LoopConfig{TargetLag: time.Hour}, func() error {
+				if left.Add(-1) >= 0 {
+					return logio.ErrNotAvailable
+				}
+				return nil
+			})
+			synctest.Wait()
 			left.Store(tries)
 			offset(w)
-			err := l.Freshen(t.Context())
+			err := freshen(t, l, Demand{})
 			if s, _ := l.Status(); s.Offsets.Marks[0].End != wants || (err == nil) != (wants > 0) {
 				t.Errorf("behind %d times: the table ends at %d, %v", tries, s.Offsets.Marks[0].End, err)
 			}
@@ -186,21 +230,119 @@ func TestReadersWaitForAReplica(t *testing.T) {
 	}
 }
 
-// A reader leaves when its time is over, and so does the upload that it waits for.
-func TestReadersDoNotWaitForEver(t *testing.T) {
+// A reader gets an error, not an old table, if the bucket lacks its records. It leaves when its
+// time is over, or at once if uploads are held back.
+func TestReadersFailWithoutTheUpload(t *testing.T) {
+	for name, test := range map[string]struct {
+		upload func(context.Context) error
+		want   error
+		took   time.Duration
+	}{
+		"hangs":        {func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, context.DeadlineExceeded, 10 * time.Second},
+		"does nothing": {func(context.Context) error { return nil }, context.DeadlineExceeded, 10 * time.Second},
+		"is paused":    {func(context.Context) error { return ErrHeld }, ErrHeld, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, false)
+			c := w.committer()
+			c.cfg.Now, c.cfg.BucketEnd = time.Now, func(record.PartitionID) record.Offset { return 0 }
+			l := sweep(t, c, LoopConfig{TargetLag: time.Hour, Upload: test.upload})
+			offset(w)
+			began := time.Now()
+			if err := freshen(t, l, Demand{}); !errors.Is(err, test.want) || time.Since(began) != test.took {
+				t.Errorf("the upload %s: %v after %v", name, err, time.Since(began))
+			}
+		})
+	}
+}
+
+// Readers of a table that keeps failing get it as it is after a while, so that an engine can repair
+// it. An outage of the bucket never has that effect.
+func TestReadersOfAFailingTable(t *testing.T) {
+	for fault, want := range map[error]error{objstore.ErrNotFound: ErrFailing, objstore.ErrUnavailable: context.DeadlineExceeded} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, false)
+			offset(w)
+			l := startWith(t, w, LoopConfig{TargetLag: time.Hour}, func() error { return fault })
+			if err := freshen(t, l, Demand{}); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, fault) {
+				t.Errorf("at first: %v", err)
+			}
+			time.Sleep(failingMax)
+			if err := freshen(t, l, Demand{}); !errors.Is(err, want) || l.Behind(time.Now()) < failingMax {
+				t.Errorf("later: %v, and %v behind; want %v", err, l.Behind(time.Now()), want)
+			}
+		})
+	}
+}
+
+// Without readers a table commits its first records at once, and then once in its target lag. It
+// is not behind meanwhile. A reader that accepts some age causes one commit in that time.
+func TestCommitsOfAQuietTable(t *testing.T) {
+	for ageMax, want := range map[time.Duration][2]int64{-1: {5, 6}, 10 * time.Minute: {7, 12}, 0: {120, 126}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, false)
+			l := start(t, w, LoopConfig{TargetLag: 15 * time.Minute})
+			for n := range record.Offset(120) {
+				offset(w)
+				if ageMax >= 0 {
+					if err := freshen(t, l, Demand{AgeMax: ageMax}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				time.Sleep(30 * time.Second)
+				synctest.Wait()
+				if s, _ := l.Status(); s.Offsets.Marks[0].End < max(2, 2*(n-28)) || l.Behind(time.Now()) > 0 {
+					t.Fatalf("after %d steps the table ends at %d, and is %v behind", n, s.Offsets.Marks[0].End, l.Behind(time.Now()))
+				}
+			}
+			if s, _ := l.Status(); s.Commits < want[0] || s.Commits > want[1] {
+				t.Errorf("readers accept an age of %v: %d commits in an hour, want %v", ageMax, s.Commits, want)
+			}
+		})
+	}
+}
+
+// A table commits before its time when enough bytes wait, also if its records were small before.
+func TestGatheredBytesCauseACommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, false)
-		l := start(t, w, LoopConfig{TargetLag: time.Hour, Upload: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }})
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		began := time.Now()
-		if err := l.Freshen(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 2*time.Second {
-			t.Errorf("a slow upload: %v after %v", err, time.Since(began))
-		}
-		if err := l.Freshen(t.Context()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > time.Minute {
-			t.Errorf("an upload without end: %v after %v", err, time.Since(began))
+		offset(w)
+		l := start(t, w, LoopConfig{TargetLag: 1e6 * time.Hour, GatherBytes: 1 << 20})
+		synctest.Wait()
+		for _, step := range []struct{ bytes, commits int64 }{{10, 1}, {6000, 1}, {6000, 2}} {
+			w.parts[0].AppendTxn(1, slices.Repeat([]icebergtest.Rec{{Value: make([]byte, step.bytes)}}, 100)...)
+			w.parts[0].EndTxn(1, false)
+			time.Sleep(4 * lookEvery)
+			if s, _ := l.Status(); s.Commits != step.commits {
+				t.Fatalf("%d commits after records of %d bytes, want %d", s.Commits, step.bytes, step.commits)
+			}
 		}
 	})
+}
+
+// A consumer reads a committed transaction although its marker lies behind an open one. So does a
+// reader of the table, also while the log grows past the bucket.
+func TestReaderGetsATransactionThatEndsBehindAnOpenOne(t *testing.T) {
+	w := newWorld(t, 1, false)
+	p := w.parts[0]
+	p.AppendTxn(1, icebergtest.Rec{Value: []byte("committed")})
+	p.AppendTxn(2, icebergtest.Rec{Value: []byte("open")})
+	p.EndTxn(1, true)
+	var bucket atomic.Int64
+	bucket.Store(2) // without the marker
+	c := w.committer()
+	c.cfg.BucketEnd = func(record.PartitionID) record.Offset { return record.Offset(bucket.Load()) }
+	if round, err := c.RunOnce(t.Context()); err != nil || round.Moved {
+		t.Fatalf("before the bucket has the marker: %+v, %v", round, err)
+	}
+	c.cfg.Now = time.Now
+	l := newLoop(t, c, LoopConfig{Upload: func(context.Context) error { bucket.Store(3); p.AppendValues("later"); return nil }})
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Max)
+	defer cancel()
+	err := l.Freshen(ctx, Demand{})
+	if s, _ := l.Status(); err != nil || s.Offsets.Marks[0].End != 1 {
+		t.Errorf("the table ends at %d: %v", s.Offsets.Marks[0].End, err)
+	}
 }
 
 // A catalog that is down is retried with pauses, not hammered, and the table

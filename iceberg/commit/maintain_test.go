@@ -5,12 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	icetable "github.com/apache/iceberg-go/table"
-	"golang.org/x/sync/semaphore"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/testwait"
@@ -97,13 +95,7 @@ func TestLoopOptimizes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.cfg.Now = time.Now
-	l := NewLoop(c, LoopConfig{TargetLag: 2 * time.Hour, Merging: semaphore.NewWeighted(1)})
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() { l.Run(ctx) })
-	running.Go(func() { l.RunMerges(ctx) })
-	defer running.Wait()
-	defer cancel()
+	l, ctx := sweep(t, c, LoopConfig{TargetLag: 2 * time.Hour}), t.Context()
 	optimize := func() (Report, error) {
 		r, err := l.Maintain(ctx, Job{Kind: JobOptimize})
 		for end := time.Now().Add(testwait.Max); err == nil && r.Running && time.Now().Before(end); time.Sleep(time.Millisecond) {

@@ -11,7 +11,6 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
-	"golang.org/x/sync/semaphore"
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
@@ -369,23 +368,17 @@ func TestLoopMergesFiles(t *testing.T) {
 	w.store.Store = w.mem
 	c := merging(w.committer(), 2)
 	c.cfg.Now = now
-	l := NewLoop(c, LoopConfig{TargetLag: 20 * time.Millisecond, Merging: semaphore.NewWeighted(1)})
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() { l.Run(ctx) })
-	running.Go(func() { l.RunMerges(ctx) })
-	defer running.Wait()
-	defer cancel()
+	l, ctx := sweep(t, c, LoopConfig{TargetLag: 20 * time.Millisecond}), t.Context()
 	// until appends records until the newest snapshots are as wanted.
 	until := func(what string, wanted func(operations []icetable.Operation) bool) {
 		t.Helper()
 		var last []icetable.Operation
 		for began := time.Now(); time.Since(began) < testwait.Max; {
 			w.parts[0].AppendValues("x")
-			if err := l.Freshen(ctx); err != nil {
+			if err := l.Freshen(ctx, Demand{}); err != nil {
 				t.Fatal(err)
 			}
-			if err := l.do(ctx, func(context.Context) error {
+			if err := l.do(ctx, operator, func(context.Context) error {
 				last = nil
 				for _, s := range c.main.ancestry(head(c.main.meta)) {
 					last = append(last, s.Summary.Operation)
@@ -403,7 +396,7 @@ func TestLoopMergesFiles(t *testing.T) {
 	until("compaction is on", func(o []icetable.Operation) bool { return slices.Contains(o, icetable.OpReplace) })
 	topic := w.topic
 	topic.KeepFiles = true
-	l.Configure(topic, 0)
+	l.Configure(topic)
 	until("compaction is off", func(o []icetable.Operation) bool { return len(o) > 10 && !slices.Contains(o[:10], icetable.OpReplace) })
 }
 

@@ -138,11 +138,11 @@ func TestFreshenAddsColumns(t *testing.T) {
 	w := newWorld(t, 1, true)
 	w.topic = byRegistry()
 	l := start(t, w, LoopConfig{TargetLag: time.Hour, FreshenEvery: time.Nanosecond})
-	if err := l.Freshen(t.Context()); err != nil {
+	if err := l.Freshen(t.Context(), Demand{}); err != nil {
 		t.Fatal(err)
 	}
 	w.parts[0].Append(of(1, "\x04UA"), of(2, "\x04AA\x02"))
-	if err := l.Freshen(t.Context()); err != nil {
+	if err := l.Freshen(t.Context(), Demand{}); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 2 {

@@ -111,15 +111,16 @@ func TestConfigureDoesNotWaitForARound(t *testing.T) {
 		l := start(t, w, LoopConfig{})
 		synctest.Wait()
 		hang, began := make(chan struct{}), time.Now()
-		go func() { _ = l.do(t.Context(), func(context.Context) error { <-hang; return nil }) }()
+		go func() { _ = l.do(t.Context(), operator, func(context.Context) error { <-hang; return nil }) }()
 		synctest.Wait()
 		topic := w.topic
 		topic.PartitionSpec = "("
-		l.Configure(topic, 0)
+		l.Configure(topic)
 		if since, busy := l.BusySince(); !busy || !since.Equal(began) {
 			t.Errorf("busy: %v, since %v", busy, since)
 		}
 		close(hang)
+		time.Sleep(tickEvery)
 		synctest.Wait()
 		_, err := l.Status()
 		if _, busy := l.BusySince(); busy || err == nil || !strings.Contains(err.Error(), "stopped") {

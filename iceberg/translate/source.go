@@ -62,6 +62,9 @@ type Target struct {
 type Range struct {
 	Source   Source
 	From, To record.Offset
+	// Marked is an offset below which the bucket has the marker of every transaction's batch. Such a
+	// marker may be above To, behind the beginning of a transaction that is still open.
+	Marked record.Offset
 	// Decided holds the offsets, starting at From, that are already in the dead-letter table because of
 	// a crash between its commit and the table's commit. These records are not translated or validated
 	// again.

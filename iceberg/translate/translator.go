@@ -148,7 +148,7 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 			continue // before the requested offset
 		}
 		// End the range before a committed transaction whose marker is outside it (see markers).
-		if b.Transactional() && !b.Control() && !isAborted(b, got.Aborted) {
+		if b.Transactional() && !b.Control() && b.BaseOffset() >= a.Marked && !isAborted(b, got.Aborted) {
 			within, err := r.markers.within(ctx, a, b, r.cfg.ReadBytes)
 			if r.ended = !within; err != nil || r.ended {
 				return err

@@ -58,6 +58,7 @@ func Parse(props map[string]string) (Settings, []Fault) {
 	if len(faults) == 0 {
 		faults = check(&s, canonical)
 	}
+	_, s.Iceberg.TargetLagSet = canonical[TargetLag]
 	resolveLocal(&s)
 	resolveCopy(&s)
 	sortFaults(faults)

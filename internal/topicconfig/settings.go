@@ -84,7 +84,14 @@ type Iceberg struct {
 	// Partition is the parsed tidewater.iceberg.partition.spec; empty for an
 	// unpartitioned table.
 	Partition []PartitionTerm
-	TargetLag time.Duration
+	// TargetLag is how far a table without readers may be behind. TargetLagSet is false if neither the
+	// topic nor the cluster has chosen it.
+	TargetLag    time.Duration
+	TargetLagSet bool
+	// LoadLag is how old the table may be before a load causes a commit.
+	LoadLag time.Duration
+	// AllowIncomplete lets operations remove records that the table fails to commit.
+	AllowIncomplete bool
 	// MaxLag is how far behind the table may be before producers are slowed; Unlimited for never.
 	MaxLag  time.Duration
 	Invalid InvalidAction

@@ -5,6 +5,13 @@ import (
 	"time"
 )
 
+// Properties of tables that other packages name.
+const (
+	TargetLag       = "tidewater.iceberg.target.lag.ms"
+	LoadLag         = "tidewater.iceberg.load.lag.ms"
+	AllowIncomplete = "tidewater.iceberg.allow.incomplete"
+)
+
 func tidewaterProperties() []Definition {
 	return append(icebergProperties(),
 		text("the address of a bucket with a prefix, as s3://bucket/prefix", func(v string) bool { return !strings.ContainsAny(v, " \t\n") },
@@ -46,9 +53,16 @@ func icebergProperties() []Definition {
 					"bucket, truncate (number, column). An empty value means no partitioning.").
 			alias("redpanda.iceberg.partition.spec"),
 		millis(targetLagMsMin, func(s *Settings, d time.Duration) { s.Iceberg.TargetLag = d }).
-			named("tidewater.iceberg.target.lag.ms", "5000", Medium,
-				"How far the table may be behind the log, in milliseconds. The broker commits this often if it can keep up.").
+			named(TargetLag, "900000", Medium,
+				"How far a table without readers may be behind the log, in milliseconds. A load through the cluster's catalog commits at once. "+
+					"Set it for readers of a read replica or of the bucket. The default is 60000 on a broker that serves no catalog.", same(TargetLag)).
 			alias("redpanda.iceberg.target.lag.ms"),
+		millis(0, func(s *Settings, d time.Duration) { s.Iceberg.LoadLag = d }).
+			named(LoadLag, "0", Medium,
+				"How old the table may be before a load causes a commit, in milliseconds. Raise it for engines that poll all tables.", same(LoadLag)),
+		boolean(func(s *Settings, b bool) { s.Iceberg.AllowIncomplete = b }).named(AllowIncomplete, "false", Low,
+			"Whether the topic or its records can be deleted, the topic unmounted, or the table switched off, "+
+				"although the table fails to commit the records that wait for it."),
 		millis(Unlimited, func(s *Settings, d time.Duration) { s.Iceberg.MaxLag = d }).
 			named("tidewater.iceberg.max.lag.ms", "300000", Medium,
 				"If the table needs longer than this to catch up with the log, producers are slowed to the rate of the table. "+

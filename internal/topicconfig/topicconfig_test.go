@@ -121,7 +121,7 @@ func TestSettings(t *testing.T) {
 		s.CompressionProducer == false)...); len(faults) > 0 {
 		t.Errorf("%v: %+v", faults, s)
 	}
-	if s.Iceberg.Mode != ModeJSON || len(s.Iceberg.Partition) != 1 || s.Iceberg.Invalid != InvalidToDLQ || s.Iceberg.TargetLag != 5*time.Second {
+	if s.Iceberg.Mode != ModeJSON || len(s.Iceberg.Partition) != 1 || s.Iceberg.Invalid != InvalidToDLQ || s.Iceberg.TargetLag != 15*time.Minute {
 		t.Errorf("table: %+v", s.Iceberg)
 	}
 	if _, faults := Normalize(map[string]string{"redpanda.remote.write": "true", "redpanda.remote.read": "false"}); len(faults) != 1 {

@@ -35,6 +35,8 @@ type Config struct {
 	// Groups and Schemas move with a topic. Without them, only its records do.
 	Groups  *Groups
 	Schemas *Schemas
+	// GuardRelease runs the release of a closed topic after its table has all records. It may be nil.
+	GuardRelease func(ctx context.Context, topic *cluster.Topic, release func() error) error
 	// Dir is a directory for the files of restores. Run deletes it.
 	Dir string
 	// Now and Sleep are the clock of the jobs; nil means the real one. Sleep fails when its context

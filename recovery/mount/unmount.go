@@ -71,11 +71,16 @@ func (j *job) release(ctx context.Context, t *cluster.Topic) error {
 	if err == nil {
 		err = j.drain(ctx, v, t)
 	}
-	if err == nil {
-		err = j.saveOffsets(ctx, t) // the release deletes them
+	release := func() error {
+		if err := j.saveOffsets(ctx, t); err != nil { // the release deletes them
+			return err
+		}
+		return j.cfg.Controller.Release(ctx, v, t.ID)
 	}
-	if err == nil {
-		err = j.cfg.Controller.Release(ctx, v, t.ID)
+	if err == nil && j.cfg.GuardRelease != nil {
+		err = j.cfg.GuardRelease(ctx, t, release)
+	} else if err == nil {
+		err = release()
 	}
 	if err != nil {
 		return fmt.Errorf("%w; run the command again, or add --cancel so that the topic accepts records again", err)

@@ -91,6 +91,7 @@ func (c *clients) told(err error) {
 var tiered = map[string]string{
 	"retention.ms": "-1", "remote.storage.enable": "true", "local.retention.ms": "30000", "local.retention.bytes": fmt.Sprint(4 << 20),
 	"segment.bytes": fmt.Sprint(1 << 20), "segment.ms": "10000", "tidewater.iceberg.mode": "key_value",
+	"tidewater.iceberg.target.lag.ms": "5000", // faults must meet many commits
 }
 
 // topic creates a topic.

@@ -56,6 +56,9 @@ var (
 	// Maintain has the broker that writes a table do a maintenance job: the names of Freshen, then the
 	// job as JSON. The answer is its report as JSON.
 	Maintain = Call[[]string, []byte]{0x52, names, raw}
+	// CatchUp replaces Freshen. Its answer says whether the table has stopped. Both messages are JSON
+	// (package broker/tables).
+	CatchUp = Call[[]byte, []byte]{0x53, raw, raw}
 	// Hurry asks a leader to upload its partitions up to the ends of the marks, since the asking
 	// broker's disk runs short of space.
 	Hurry = Call[EndsRequest, None]{0x58, endsRequest, none}
@@ -84,6 +87,10 @@ var (
 	// commit.
 	Audit = Call[[]string, None]{0x74, names, none}
 )
+
+// ErrUploadsHeld answers a Table call that asks for an upload which an operator has paused or
+// switched off.
+var ErrUploadsHeld = &peer.Error{Code: peer.CodeOwn, Text: "uploads are paused or switched off"}
 
 // methodSegments streams a replica's segments to another broker: see AskSegments.
 const methodSegments peer.Method = 0x45

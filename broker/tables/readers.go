@@ -1,0 +1,196 @@
+package tables
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/peer"
+	"tidewater/broker/peer/rpc"
+	"tidewater/catalog/server"
+	"tidewater/iceberg/commit"
+	"tidewater/internal/limit/fair"
+	"tidewater/internal/loop"
+	"tidewater/internal/record"
+)
+
+// A table commits when a reader loads it. The load may arrive at any broker:
+//
+//	catalog, console ─► catchUp ─► the broker that writes the table ─► commit.Loop.Freshen
+//
+// The reader gets all records or an error. The exception is a table that only an operator can bring
+// up to date: the reader gets that one as it is.
+
+const (
+	// writerPause is the pause before a table's writer is looked up again.
+	writerPause = 100 * time.Millisecond
+	// answerTime is how much earlier than its caller a writer gives up, so that its reason arrives.
+	answerTime = 200 * time.Millisecond
+	// callsMax bounds the calls to writers, and the calls of writers to leaders. Together they leave
+	// half of a connection's calls to transactions and the controller.
+	callsMax = peer.CallsMaxDefault / 4
+)
+
+// stall says why waiting does not bring a table up to date. The zero value is a table that is.
+type stall struct {
+	Kind  stallKind `json:"kind,omitempty"`
+	Cause string    `json:"cause,omitempty"`
+}
+
+type stallKind string
+
+const (
+	stallStopped stallKind = "stopped"
+	stallFailing stallKind = "failing"
+	stallHeld    stallKind = "held"
+)
+
+// catchUpRequest is the message of rpc.CatchUp, whose answer is a stall.
+type catchUpRequest struct {
+	Topic [16]byte `json:"topic"`
+	commit.Demand
+}
+
+// freshenLoaded implements server.Config.Freshen.
+func (t *Tables) freshenLoaded(ctx context.Context, on server.Target, user string) error {
+	v := t.cfg.View()
+	topic := v.TopicByName(t.topicNamed(on.Ident()))
+	if topic == nil {
+		return nil
+	}
+	if on.Metadata != nil {
+		id, ofTopic := commit.OwnerOf(on.Metadata)
+		if !ofTopic {
+			return nil
+		}
+		// Two topics may stand for one name (a.b and a_b), and the owner keeps it. The table of a deleted
+		// topic gives way to that of a new one.
+		if owner := v.Topic(id); owner != nil && t.cfg.Settings(owner).Iceberg.On() && t.tableOf(owner).String() == on.Ident().String() {
+			topic = owner
+		}
+	}
+	return t.Freshen(ctx, topic, user)
+}
+
+// Freshen brings a topic's table and its dead letters up to date for a user who is about to read
+// them. It returns an error if a working table has not caught up when ctx ends. It checks no ACL.
+func (t *Tables) Freshen(ctx context.Context, topic *cluster.Topic, user string) error {
+	s, err := t.catchUp(ctx, topic.ID, commit.Demand{User: user, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
+	if err != nil {
+		t.loads.failed.Add(1)
+	} else {
+		t.loads.note(time.Now(), topic, s)
+	}
+	return err
+}
+
+// catchUp has a topic's table committed, by whichever broker writes it. It retries until ctx ends.
+func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand) (stall, error) {
+	var cause error
+	for {
+		topic := t.cfg.View().Topic(id)
+		if topic == nil || !t.cfg.Settings(topic).Iceberg.On() {
+			return stall{}, nil
+		}
+		s, err := t.catchUpHere(ctx, id, d)
+		if writer := t.leader(topic, 0); errors.Is(err, errNoWriter) && writer >= 0 && writer != t.cfg.Node {
+			s, err = t.catchUpAt(ctx, writer, topic, d)
+		}
+		if err == nil {
+			return s, nil
+		}
+		if !errors.Is(cause, context.DeadlineExceeded) { // an attempt that has used up the time says most
+			cause = err
+		}
+		if loop.Sleep(ctx, writerPause) != nil {
+			return stall{}, cause
+		}
+	}
+}
+
+var errNoWriter = errors.New("no broker writes the table at this moment, because partition 0 has no leader or has just got one")
+
+func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.Demand) (stall, error) {
+	t.mu.Lock()
+	running, fault := t.topics[id], t.unstarted[id].Cause
+	t.mu.Unlock()
+	switch {
+	case t.cfg.Fenced():
+		return stall{stallStopped, "a restored or promoted cluster has taken the table over"}, nil
+	case running == nil && fault != "":
+		return stall{stallStopped, fault}, nil
+	case running == nil:
+		return stall{}, errNoWriter
+	}
+	switch err := running.loop.Freshen(ctx, d); {
+	case errors.Is(err, commit.ErrStopped):
+		return stall{stallStopped, err.Error()}, nil
+	case errors.Is(err, commit.ErrFailing):
+		return stall{stallFailing, err.Error()}, nil
+	case errors.Is(err, commit.ErrHeld):
+		return stall{stallHeld, err.Error()}, nil
+	default:
+		return stall{}, err
+	}
+}
+
+func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Topic, d commit.Demand) (s stall, err error) {
+	if t.cfg.Network == nil {
+		return s, errNoWriter
+	}
+	var turn fair.Share
+	t.writerCalls.Join(&turn, fair.Client{User: d.User})
+	defer turn.Leave()
+	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
+		return s, fmt.Errorf("too many loads wait for other brokers: %w", ctx.Err())
+	}
+	request, err := json.Marshal(catchUpRequest{topic.ID, d})
+	if err != nil {
+		return s, err
+	}
+	answer, err := rpc.CatchUp.Ask(ctx, t.cfg.Network, writer, request)
+	if errors.Is(err, peer.ErrUnknownMethod) {
+		// An earlier build commits every few seconds, and does not say whether waiting would help.
+		if _, err := rpc.Freshen.Ask(ctx, t.cfg.Network, writer, namesOf(t.tableOf(topic))); err != nil {
+			s = stall{stallFailing, err.Error()}
+		}
+		return s, nil
+	}
+	if err != nil {
+		return s, fmt.Errorf("broker %d, which writes the table: %w", writer, err)
+	}
+	err = json.Unmarshal(answer, &s)
+	return s, err
+}
+
+// answerCatchUp answers rpc.CatchUp. It asks no other writer, so a request cannot go in circles.
+func (t *Tables) answerCatchUp(ctx context.Context, _ int32, request []byte) ([]byte, error) {
+	var r catchUpRequest
+	if err := json.Unmarshal(request, &r); err != nil {
+		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-answerTime))
+		defer cancel()
+	}
+	s, err := t.catchUpHere(ctx, r.Topic, r.Demand)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(s)
+}
+
+// answerFreshen answers rpc.Freshen, which earlier builds send.
+func (t *Tables) answerFreshen(ctx context.Context, _ int32, names []string) (rpc.None, error) {
+	if len(names) == 0 {
+		return rpc.None{}, rpc.ErrMessage
+	}
+	if loop := t.loopOf(identOf(names)); loop != nil {
+		return rpc.None{}, loop.Freshen(ctx, commit.Demand{})
+	}
+	return rpc.None{}, nil
+}

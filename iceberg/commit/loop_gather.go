@@ -1,0 +1,147 @@
+package commit
+
+import (
+	"context"
+	"time"
+
+	"tidewater/iceberg/translate"
+	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// A table commits before its time when LoopConfig.GatherBytes wait. The broker that writes it has
+// only the offsets of all partitions, not their sizes. So it estimates: each time that a partition
+// has grown by some records, it reads the newest batch, and takes the others to be like it.
+
+const (
+	lookEvery = 500 * time.Millisecond
+	// sampleRecords of the default maximum size are the default GatherBytes.
+	sampleRecords = 32
+	// misjudgedPause follows a round that found far less than the estimate, as it does while a large
+	// transaction is open.
+	misjudgedPause = 5 * time.Second
+	sampleTimeout  = 2 * time.Second
+)
+
+// gathered estimates the size of the records that the bucket has, and the table lacks.
+type gathered struct {
+	lookAt time.Time
+	queued bool // a sample
+	enough bool // the estimate has made a round due
+	// bytes is the estimate for the records up to counted. A partition without an entry is counted up
+	// to the table's end.
+	bytes   int64
+	counted map[int32]record.Offset
+	// recordBytes is the average size of a record in the last round, after decompression.
+	recordBytes int64
+}
+
+func (g *gathered) roundEnded(now time.Time, round Round, gatherBytes int64) {
+	var bytes, records int64
+	for _, d := range round.Done {
+		bytes, records = bytes+d.ValueBytes, records+int64(d.To-d.From)
+	}
+	if g.enough && bytes < gatherBytes/4 {
+		g.lookAt = now.Add(misjudgedPause)
+	}
+	if g.enough = false; records > 0 {
+		g.bytes, g.counted, g.recordBytes = 0, nil, bytes/records
+	}
+}
+
+// growth is what the bucket has gained since the last estimate.
+type growth struct {
+	ends    map[int32]record.Offset
+	records record.Offset
+	busiest translate.Source
+}
+
+// growth does no I/O.
+func (l *Loop) growth() growth {
+	l.mu.Lock()
+	marks, counted := l.status.Offsets.Marks, l.gathered.counted // both are replaced, never changed
+	l.mu.Unlock()
+	g, most := growth{ends: map[int32]record.Offset{}}, record.Offset(0)
+	for _, s := range l.c.cfg.Sources() {
+		p := s.ID().Partition
+		g.ends[p] = l.c.cfg.BucketEnd(s.ID())
+		from := max(marks[p].End, counted[p])
+		if _, known := marks[p]; !known && l.c.cfg.BucketStart != nil {
+			from = max(from, l.c.cfg.BucketStart(s.ID()))
+		}
+		grown := max(g.ends[p]-from, 0)
+		if g.records += grown; grown > most {
+			g.busiest, most = s, grown
+		}
+	}
+	return g
+}
+
+// look makes a round due if enough has gathered, and queues a sample if that is not known.
+func (l *Loop) look(now time.Time) {
+	g := &l.gathered
+	l.mu.Lock()
+	// A failed round has its own pause, and an estimate cannot bring a round forward that is near.
+	skip := now.Before(g.lookAt) || g.queued || l.err != nil || l.schedule.due.Sub(now) < lookEvery
+	if !skip {
+		g.lookAt = now.Add(lookEvery)
+	}
+	l.mu.Unlock()
+	if skip {
+		return
+	}
+	records := l.growth().records
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case records > 0 && l.status.Offsets.Seq == 0:
+		// The first records show at once whether they fit, and give the table its columns.
+		l.schedule.due = now
+	case g.bytes+int64(records)*g.recordBytes >= l.cfg.GatherBytes:
+		l.schedule.due, g.enough = now, true
+	case records >= sampleRecords:
+		g.queued = true
+		l.serial.Submit(scheduler.Commit, "", l.runSample)
+	}
+}
+
+// runSample is the job that adds the newest records to the estimate.
+func (l *Loop) runSample() {
+	grown, size := l.growth(), int64(0)
+	if grown.busiest != nil {
+		size = recordSize(l.ctx, grown.busiest, grown.ends[grown.busiest.ID().Partition])
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g := &l.gathered
+	// The sample is too small for compressed records, and the last round for records that have grown.
+	g.bytes += int64(grown.records) * max(size, g.recordBytes)
+	g.counted, g.queued = grown.ends, false
+}
+
+// recordSize returns the average stored size of the records in the last stable batch before end,
+// and 0 if it cannot be read. A round reports such errors.
+func recordSize(ctx context.Context, s translate.Source, end record.Offset) int64 {
+	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
+	defer cancel()
+	o, err := s.Offsets()
+	if err != nil {
+		return 0
+	}
+	// The very last record is often the marker of a transaction, so read the one before.
+	at := max(min(end, o.LastStable)-2, o.LogStart)
+	got, err := s.Read(ctx, logio.ReadRequest{Offset: at, Isolation: logio.ReadCommitted, BytesMax: 1, MinOne: true, CurrentEpoch: -1})
+	if err != nil {
+		return 0
+	}
+	if got.Release != nil {
+		defer got.Release()
+	}
+	for b, err := range record.Batches(got.Batches...) {
+		if err == nil {
+			return int64(len(b)) / int64(max(b.NextOffset()-b.BaseOffset(), 1))
+		}
+	}
+	return 0
+}

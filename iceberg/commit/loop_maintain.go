@@ -1,0 +1,115 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// operator is the user of the jobs that operators start. No principal has this name.
+const operator = " operator"
+
+// upkeepEvery is how often a table removes old snapshots and looks for orphans. The first search is
+// at least upkeepFirst after the start. The second is upkeepSecond later, when the files that the
+// first one found may be deleted. So a broker that restarts more often than every six hours still
+// deletes them.
+const (
+	upkeepEvery  = 6 * time.Hour
+	upkeepFirst  = 10 * time.Minute
+	upkeepSecond = UnusedFor + time.Minute
+)
+
+// upkeep says when a table is expired and cleaned next.
+type upkeep struct {
+	due    time.Time
+	pause  time.Duration // after that
+	queued bool
+}
+
+func newUpkeep(now time.Time, spread time.Duration, random uint64) upkeep {
+	spread = min(max(spread, upkeepFirst), upkeepEvery)
+	return upkeep{due: now.Add(upkeepFirst + time.Duration(random%uint64(spread))), pause: upkeepSecond}
+}
+
+// runUpkeep is the job that removes old snapshots and deletes orphans.
+func (l *Loop) runUpkeep() {
+	err := l.guarded(func() error {
+		_, err := l.c.Maintain(l.ctx, Job{Kind: JobExpire}) // an idle table has no commits that do it
+		if err == nil {
+			_, err = l.c.Maintain(l.ctx, Job{Kind: JobClean})
+		}
+		return err
+	})
+	// A table that is not ready has no files yet, or its rounds have logged why they fail.
+	notReady := errors.Is(err, ErrNotReady)
+	if err != nil && !notReady && l.ctx.Err() == nil {
+		l.cfg.Log.Warn("failed to delete orphan files of a table", "table", l.c.cfg.Ident.String(), "error", err)
+	}
+	l.publish()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if notReady {
+		l.upkeep = upkeep{due: l.c.cfg.Now().Add(upkeepFirst), pause: l.upkeep.pause}
+	} else {
+		l.upkeep = upkeep{due: l.c.cfg.Now().Add(l.upkeep.pause), pause: upkeepEvery}
+	}
+}
+
+// Resolve carries out a person's choice for a stopped table; ErrNoChoice if there is
+// none to make. It looks at the table first: without new records nobody has since it was
+// changed.
+func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
+	return l.do(ctx, operator, func(ctx context.Context) error {
+		l.c.ready = false
+		reported, _ := l.c.main.storedDivergence() // the round reports the error
+		_, why := l.round(ctx)
+		var stopped *StoppedError
+		if why != nil && !errors.As(why, &stopped) {
+			return why
+		}
+		if stopped == nil || len(stopped.Choices) == 0 {
+			return fmt.Errorf("%w: table %s is not stopped for one", ErrNoChoice, l.c.cfg.Ident)
+		}
+		if !slices.Contains(stopped.Choices, choice) {
+			return fmt.Errorf("%w: %q; %w", ErrNoChoice, choice, why)
+		}
+		if now, _ := l.c.main.storedDivergence(); now.exceeds(reported) {
+			return unreported(why)
+		}
+		if err := l.c.Resolve(ctx, choice); err != nil {
+			return err
+		}
+		_, err := l.round(ctx)
+		return err
+	})
+}
+
+// Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, a job that has
+// been queued is still done.
+func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
+	result := make(chan Report, 1) // the task may end after the caller has left
+	err := l.do(ctx, operator, func(ctx context.Context) error {
+		// The last round may have failed for a passing reason, and the next one may be far away.
+		if !l.c.ready || l.configured.Load() != nil {
+			if _, err := l.round(ctx); err != nil {
+				l.c.optimization.fail(err)
+				if job.Kind != JobProgress {
+					return fmt.Errorf("%w: %w", ErrNotReady, err)
+				}
+			}
+		}
+		report, err := l.c.Maintain(ctx, job)
+		if report.Running {
+			l.planMerge(ctx)
+		}
+		l.publish()
+		result <- report
+		return err
+	})
+	if err != nil {
+		return Report{}, err
+	}
+	return <-result, nil
+}

@@ -1,0 +1,250 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/logio"
+	"tidewater/internal/loop"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+)
+
+// A reader gets every record that a read_committed consumer could read when it asked:
+//
+//	Goal      ask the leaders for their last stable offsets and high watermarks
+//	Upload    bring the logs into the bucket, up to the high watermarks
+//	rounds    until the table has the last stable offsets
+//
+// The first two steps only wait, so they run in the reader's goroutine and hold no worker.
+
+const (
+	// retryPause is a reader's pause after a step that has failed or has made no progress.
+	retryPause = 50 * time.Millisecond
+	// failingMax is how long rounds fail before readers get the table as it is. An engine must load a
+	// damaged table to repair it.
+	failingMax = time.Minute
+)
+
+// Freshen wraps one of these errors if waiting would not bring the table up to date.
+var (
+	ErrStopped = errors.New("the table is stopped")
+	ErrFailing = errors.New("the table's commits keep failing")
+	ErrHeld    = errors.New("uploads to the bucket are paused or switched off")
+)
+
+// errBehind reports that rounds succeed, and have not reached the goal yet.
+var errBehind = errors.New("the table is still catching up with its topic")
+
+// Goal has the offsets of a topic's partitions at their leaders, at some moment.
+type Goal map[record.PartitionID]logio.Offsets
+
+// Demand is a request for a table's newest records. It travels as JSON: docs/formats/rpc.md.
+type Demand struct {
+	// User is the reader's principal. Users share the workers equally.
+	User string `json:"user,omitempty"`
+	// AgeMax accepts a table that had all records this long ago.
+	AgeMax time.Duration `json:"age_max_ns,omitempty"`
+	// Final means that records are about to leave the log. The commit ignores FreshenEvery.
+	Final bool `json:"final,omitempty"`
+}
+
+// demand is the state that the readers of a table share.
+type demand struct {
+	begun, ended int64     // rounds
+	next         time.Time // no round for a reader before
+	// completeAt is the last time at which the log had no stable record that the table lacks now.
+	completeAt time.Time
+	// uploaded is the next round's Committer.uploaded.
+	uploaded map[int32]record.Offset
+}
+
+// reader is one call of Freshen.
+type reader struct {
+	*Loop
+	Demand
+	goal Goal
+	// after is the number of rounds that had begun when the reader came. Only a later one has compared
+	// the table with the log that the reader expects.
+	after int64
+}
+
+// Freshen returns nil when the table has every record that a read_committed consumer could read at
+// the call. It retries until ctx ends, unless the error is ErrStopped, ErrFailing, ErrHeld or
+// ErrClosed. A table that has all records is not committed to.
+func (l *Loop) Freshen(ctx context.Context, d Demand) error {
+	began := l.c.cfg.Now()
+	l.mu.Lock()
+	r, age := reader{Loop: l, Demand: d, after: l.demand.begun}, began.Sub(l.demand.completeAt)
+	l.mu.Unlock()
+	if d.AgeMax > 0 && age < d.AgeMax {
+		return nil
+	}
+	if d.Final {
+		r.User = operator
+	}
+	l.readers.Add(1)
+	defer l.readers.Add(-1)
+	for cause := errBehind; ; {
+		err := r.attempt(ctx)
+		if err == nil {
+			break
+		}
+		if ctx.Err() == nil {
+			cause = err
+		}
+		if final := l.whyNot(err); final != nil {
+			return final
+		}
+		if late := loop.Sleep(ctx, retryPause); late != nil {
+			return fmt.Errorf("%w: %w", cause, late)
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if began.After(l.demand.completeAt) {
+		l.demand.completeAt = began
+	}
+	return nil
+}
+
+// ReadersWait reports whether a call of Freshen is waiting. Rounds should then run at full speed.
+func (l *Loop) ReadersWait() bool { return l.readers.Load() > 0 }
+
+// whyNot returns the error that ends a reader's attempts after one has failed with err, or nil.
+func (l *Loop) whyNot(err error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	outage := errors.Is(l.err, objstore.ErrUnavailable) || errors.Is(l.err, logio.ErrNotAvailable) || errors.Is(l.err, context.DeadlineExceeded)
+	switch {
+	case l.ctx.Err() != nil:
+		return ErrClosed
+	case needsOperator(l.err):
+		return fmt.Errorf("%w: %w", ErrStopped, l.err)
+	case errors.Is(err, ErrHeld):
+		return err
+	case l.err != nil && errors.Is(err, l.err) && !outage && l.c.cfg.Now().Sub(l.failingSince) > failingMax:
+		return fmt.Errorf("%w: %w", ErrFailing, l.err)
+	}
+	return nil
+}
+
+// attempt takes each step once. It returns nil if the table has reached the goal.
+func (r *reader) attempt(ctx context.Context) error {
+	// All attempts have one goal. A new one would move away as long as producers write.
+	if r.goal == nil {
+		goal, err := r.cfg.Goal(ctx)
+		if err != nil {
+			return err
+		}
+		r.goal = goal
+	}
+	if r.served() {
+		return nil
+	}
+	// If uploads are held back, the reader still gets what the bucket has.
+	held := r.upload(ctx)
+	if held != nil && !errors.Is(held, ErrHeld) {
+		return held
+	}
+	if err := loop.Sleep(ctx, r.pause()); err != nil {
+		return err
+	}
+	err := r.do(ctx, r.User, r.runRound)
+	switch {
+	case r.served():
+		return nil
+	case held != nil:
+		return held
+	case err != nil:
+		return err
+	}
+	return errBehind
+}
+
+// upload brings the goal into the bucket. It takes the high watermarks along, because the markers
+// of stable transactions may lie above the last stable offsets.
+func (r *reader) upload(ctx context.Context) error {
+	if r.checkBucket() != nil {
+		if err := r.cfg.Upload(ctx); err != nil {
+			return err
+		}
+		if err := r.checkBucket(); err != nil {
+			return err
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.demand.uploaded == nil {
+		r.demand.uploaded = map[int32]record.Offset{}
+	}
+	for id, o := range r.goal {
+		r.demand.uploaded[id.Partition] = max(r.demand.uploaded[id.Partition], o.LastStable)
+	}
+	return nil
+}
+
+// checkBucket returns an error unless the bucket is known to hold the goal.
+func (r *reader) checkBucket() error {
+	for id, o := range r.goal {
+		if end := r.c.cfg.BucketEnd(id); end < o.HighWatermark {
+			return fmt.Errorf("the bucket has partition %d up to offset %d of %d", id.Partition, end, o.HighWatermark)
+		}
+	}
+	return nil
+}
+
+// pause returns how long the reader has to wait for its round.
+func (r *reader) pause() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.Final && r.err == nil {
+		return 0
+	}
+	return r.demand.next.Sub(r.c.cfg.Now())
+}
+
+// runRound is the reader's job. Of the readers that wait together, the first one does the work.
+func (r *reader) runRound(ctx context.Context) error {
+	if r.served() || r.pause() > 0 {
+		_, err := r.Status()
+		return err
+	}
+	round, err := r.round(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// The replica here learns a moment after its leader what is committed, so that error has no pause.
+	if round.Moved && !round.Behind || err != nil && !errors.Is(err, logio.ErrNotAvailable) {
+		r.demand.next = r.c.cfg.Now().Add(r.cfg.FreshenEvery)
+	}
+	// A job in the background continues with a backlog, or plans a merge of the new files.
+	if !r.schedule.queued {
+		r.schedule.queued = true
+		r.serial.Submit(scheduler.Commit, "", r.Loop.runRound)
+	}
+	return err
+}
+
+// served reports whether the table has all that the reader needs.
+func (r *reader) served() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	compared, offsets := r.demand.ended > r.after, &r.status.Offsets
+	if len(offsets.Owners) == 0 {
+		// There is no table. That is right if it waits for its first values, and the log has none.
+		return compared && !r.schedule.unfinished
+	}
+	// An idle table needs no round: it ends exactly where its log does, and nothing is about to change.
+	idle := !r.schedule.unfinished && r.demand.begun == r.demand.ended && r.configured.Load() == nil
+	for id, o := range r.goal {
+		end := max(offsets.Marks[id.Partition].End, o.LogStart)
+		if end < o.LastStable {
+			return false
+		}
+		idle = idle && end == o.LastStable
+	}
+	return idle || compared && !needsOperator(r.err)
+}

@@ -1,0 +1,181 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"tidewater/broker/admin"
+	"tidewater/broker/cluster"
+	"tidewater/internal/kafkaconfig"
+	"tidewater/internal/topicconfig"
+	"tidewater/recovery/mount"
+)
+
+// onDemand returns the properties of a table whose target lag never causes a commit.
+func onDemand() map[string]string {
+	configs := withTable()
+	configs[topicconfig.TargetLag] = "3000000000000"
+	return configs
+}
+
+// waitingTable creates a topic whose table has its first record, and lacks nine more.
+func (n *node) waitingTable(topic string) {
+	n.t.Helper()
+	n.topic(topic, 1, onDemand())
+	n.fill(topic, 0, 0, 1)
+	until(n.t, "the first record is committed without a reader", func() error { return n.has(topic, 1) })
+	n.fill(topic, 0, 1, 10)
+}
+
+// load loads a table as an engine does, and returns the status.
+func (n *node) load(table string) int {
+	n.t.Helper()
+	answer, err := http.Get("http://" + n.CatalogAddr() + "/v1/namespaces/topics/tables/" + table)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	return answer.StatusCode
+}
+
+// mustLoad repeats a load that may be retried. The first answer must have all rows.
+func (n *node) mustLoad(table string, rows int64) {
+	n.t.Helper()
+	until(n.t, "a load succeeds", func() error { return unless(n.load(table) == http.StatusOK, "it fails") })
+	if err := n.has(table, rows); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (n *node) wantTableProblem(text string) {
+	n.t.Helper()
+	until(n.t, "the status says "+text, func() error {
+		got := fmt.Sprint(n.problemsOfKind(admin.ProblemTable))
+		return unless(strings.Contains(got, text), got)
+	})
+}
+
+// A load at any broker has all acked records of all leaders. While uploads are paused, it gets
+// the table as it is, and the status says so.
+func TestLoadAtAnyBrokerHasAllRecords(t *testing.T) {
+	ns := openNodes(t, threeOf(t, newWorld(t).configIn))
+	ns.topic(0, "t", 3, onDemand())
+	client := ns.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	produce := func() {
+		for p := range int32(3) {
+			if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: p, Value: []byte("x")}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for i := range 6 {
+		produce()
+		ns.all[i%3].mustLoad("t", int64(3*i+3))
+	}
+	ns.all[0].setProperty(kafkaconfig.UploadPaused, "true")
+	for _, n := range ns.all {
+		until(t, "uploads are paused", func() error {
+			return unless(n.controller.View().BrokerConfigs(cluster.ClusterDefault)[kafkaconfig.UploadPaused] != "", "not yet")
+		})
+		until(t, "the last upload has ended", func() error { return n.bucket.UploadTail(t.Context(), 0) })
+	}
+	produce()
+	for _, n := range ns.all {
+		until(t, "a load gets the table as it is", func() error { return unless(n.load("t") == http.StatusOK, "it fails") })
+	}
+	ns.all[0].wantTableProblem("queries lack the newest records of topic t")
+}
+
+// A load fails instead of returning an old table. Metrics and the status cause no commit.
+func TestLoadFailsIfTheTableCannotCatchUp(t *testing.T) {
+	w := newWorld(t)
+	n := openNode(t, w.config())
+	n.waitingTable("t")
+	n.untilInBucket()
+	n.problemsOfKind(admin.ProblemTable)
+	until(t, "records wait", n.measures(`tidewater_table_lag_records{topic="t"} 9`, `tidewater_table_behind_seconds{topic="t"} 0`))
+	w.way.set(func(r *http.Request) mishap {
+		if pointer(r) {
+			return busy
+		}
+		return pass
+	})
+	if status := n.load("t"); status != http.StatusServiceUnavailable {
+		t.Errorf("the load has status %d", status)
+	}
+	w.way.set(nil)
+	n.mustLoad("t", 10)
+}
+
+// Each operation that takes records from a table has them committed first. If that is not
+// possible, it fails until the operator allows the loss, and the status then names the offsets.
+func TestTableCommitsBeforeItsRecordsGo(t *testing.T) {
+	n := openNode(t, newWorld(t).config())
+	operations := map[string]func(topic string) error{
+		"delete": func(topic string) error { _, err := n.admin.DeleteTopic(t.Context(), topic); return err },
+		"off":    func(topic string) error { return n.alter(topic, "redpanda.iceberg.mode", "disabled") },
+		"trim": func(topic string) error {
+			answers, err := n.admin.DeleteRecords(t.Context(), kadm.Offsets{topic: {0: {Topic: topic, At: -1}}})
+			return errors.Join(err, answers.Error())
+		},
+	}
+	for topic, run := range operations {
+		n.waitingTable(topic)
+		until(t, topic+" succeeds", func() error { return run(topic) })
+		if err := n.has(topic, 10); err != nil {
+			t.Errorf("after %s: %v", topic, err)
+		}
+	}
+	n.waitingTable("unmount")
+	n.mustJob(mount.Request{Action: mount.Unmount, Topic: "unmount"})
+	if err := n.has("unmount", 10); err != nil {
+		t.Error(err)
+	}
+
+	for name := range operations {
+		n.waitingTable("held_" + name)
+		n.freshen("held_" + name)
+	}
+	n.setProperty(kafkaconfig.UploadPaused, "true")
+	n.flush() // the last upload that began before the pause
+	for name, run := range operations {
+		topic := "held_" + name
+		n.fill(topic, 0, 10, 15)
+		if err := run(topic); !errors.Is(err, kerr.RequestTimedOut) {
+			t.Fatalf("%s while uploads are paused: %v", name, err)
+		}
+		n.mustHold(topic, 0, 15)
+		n.setProps(topic, map[string]string{topicconfig.AllowIncomplete: "true"})
+		until(t, name+" is forced", func() error { return run(topic) })
+		n.wantTableProblem("table topics." + topic + " lacked records")
+	}
+	n.wantTableProblem("its topic was deleted: partition 0 offsets 10 to 14")
+}
+
+// A change of the cluster's default reaches the tables that run. A broker without a catalog has a
+// shorter default.
+func TestDefaultTargetLag(t *testing.T) {
+	cfg := newWorld(t).config()
+	cfg.CatalogAddr = ""
+	n := openNode(t, cfg)
+	configs := withTable()
+	delete(configs, topicconfig.TargetLag)
+	n.topic("t", 1, configs)
+	if lag := n.settingsOf("t").Iceberg.TargetLag; lag != time.Minute {
+		t.Errorf("the default without a catalog is %v", lag)
+	}
+	n.setProperty(topicconfig.TargetLag, onDemand()[topicconfig.TargetLag])
+	n.fill("t", 0, 0, 1)
+	n.freshen("t")
+	n.fill("t", 0, 1, 10)
+	n.setProperty(topicconfig.TargetLag, "200")
+	until(t, "the table commits without a reader", func() error { return n.agrees("t", 10) })
+}
