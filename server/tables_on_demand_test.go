@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -178,4 +179,33 @@ func TestDefaultTargetLag(t *testing.T) {
 	n.fill("t", 0, 1, 10)
 	n.setProperty(topicconfig.TargetLag, "200")
 	until(t, "the table commits without a reader", func() error { return n.agrees("t", 10) })
+}
+
+// Each leader of a busy topic writes data files, and the table equals the log.
+func TestLeadersWriteTheFilesOfABusyTable(t *testing.T) {
+	cfgs := threeOf(t, newWorld(t).configIn)
+	for i := range cfgs {
+		cfgs[i].AdminAddr = ownAddr()
+	}
+	ns := openNodes(t, cfgs)
+	ns.topic(0, "t", 3, onDemand())
+	client, first, rows := ns.client(kgo.RecordPartitioner(kgo.ManualPartitioner())), ns.all[0], int64(0)
+	produce := func(records int32) {
+		for i := range records {
+			if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: i % 3, Value: make([]byte, 800<<10)}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		rows += int64(records)
+		first.mustLoad("t", rows)
+	}
+	produce(1) // shows the owner how large the records are
+	until(t, "each broker has run a task", func() error {
+		if err := first.leadsEvenly("t", 1, 2, 3); err != nil {
+			return err
+		}
+		produce(12)
+		return unless(!slices.ContainsFunc(ns.all, func(n *node) bool { return n.measures("tidewater_table_tasks_total 0")() == nil }), "one has not")
+	})
+	until(t, "the table equals the log", func() error { return first.agrees("t", rows) })
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"tidewater/broker/admin"
+	"tidewater/broker/peer/rpc"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/record"
 )
@@ -33,8 +34,11 @@ func (n *node) mustKeep(topic string, from, end record.Offset) {
 	t, h := n.t, n.part(topic)
 	t.Helper()
 	until(t, "all is sealed", func() error { return errors.Join(n.seal(), unless(len(h.Sealed(end-1)) > 0, "it is not")) })
-	// This uploads a tail object, as a table that wants the newest records does.
-	if err := n.bucket.UploadTopic(t.Context(), h.ID().Topic); err != nil {
+	// Neither a table that wants the newest records nor a tail object takes them along.
+	if err := n.bucket.UploadTopic(t.Context(), h.ID().Topic); err != nil && !errors.Is(err, rpc.ErrUploadsHeld) {
+		t.Fatal(err)
+	}
+	if err := n.bucket.UploadTail(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "what the bucket has is freed", func() error {

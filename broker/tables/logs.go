@@ -56,18 +56,21 @@ func (l *Logs) Writes(topic record.TopicID) bool {
 func (l *Logs) Sources(topic record.TopicID, partitions int32) []translate.Source {
 	out := make([]translate.Source, 0, partitions)
 	for n := range partitions {
-		id := record.PartitionID{Topic: topic, Partition: n}
-		r, ok := l.Replica(id)
-		switch {
-		case !ok:
-			out = append(out, l.Remote(id))
-		case r.Leadership().Leading:
-			out = append(out, r)
-		default:
-			out = append(out, followed{r, l})
-		}
+		out = append(out, l.Source(record.PartitionID{Topic: topic, Partition: n}))
 	}
 	return out
+}
+
+// Source returns one of Sources.
+func (l *Logs) Source(id record.PartitionID) translate.Source {
+	switch r, ok := l.Replica(id); {
+	case !ok:
+		return l.Remote(id)
+	case r.Leadership().Leading:
+		return r
+	default:
+		return followed{r, l}
+	}
 }
 
 // LeaderOffsets returns the offsets of a partition at its leader.

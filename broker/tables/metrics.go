@@ -14,6 +14,8 @@ func (t *Tables) Metrics() metrics.Collector {
 	return append(t.scheduler.Metrics(),
 		metrics.Gauges("table_behind_seconds", "Time for which a commit of a topic's table has been due and not done. "+
 			"0 while its records only wait for a reader or for the target lag.", []string{"topic"}, t.behind),
+		metrics.Counter("table_tasks_total", "Translations and merges that this broker has done as its part of a busy table's work.",
+			func() float64 { return float64(t.tasks.done.Load()) }),
 		metrics.Counter("table_failed_loads_total", "Loads of tables that failed because the table did not catch up with its topic in time.",
 			func() float64 { return float64(t.loads.failed.Load()) }),
 		metrics.Counter("table_stale_loads_total", "Loads that got a table as it was, because it is stopped, keeps failing, or its uploads are paused.",

@@ -31,7 +31,7 @@ func (t *Tables) Problems() []problem.Problem {
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
-				Remedy: "give the broker that leads the topic's partition 0 more CPU, or raise tidewater.iceberg.max.lag.ms (-1 never slows producers)"})
+				Remedy: "add partitions, cores or brokers, or raise tidewater.iceberg.max.lag.ms (-1 never slows producers)"})
 		}
 	})
 	slices.SortFunc(out, func(x, y problem.Problem) int { return cmp.Compare(x.Cause, y.Cause) })

@@ -29,8 +29,8 @@ const (
 	writerPause = 100 * time.Millisecond
 	// answerTime is how much earlier than its caller a writer gives up, so that its reason arrives.
 	answerTime = 200 * time.Millisecond
-	// callsMax bounds the calls to writers, and the calls of writers to leaders. Together they leave
-	// half of a connection's calls to transactions and the controller.
+	// callsMax bounds the calls to writers, and the calls of writers to leaders. With those for tasks,
+	// they leave a third of a connection's calls to transactions and the controller.
 	callsMax = peer.CallsMaxDefault / 4
 )
 

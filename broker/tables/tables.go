@@ -115,6 +115,7 @@ type Tables struct {
 
 	scheduler *scheduler.Scheduler
 	leaders   leaders
+	tasks     *tasks
 	cfg       Config
 	placed    atomic.Pointer[place]
 	logs      Logs
@@ -165,6 +166,7 @@ func Open(cfg Config) (*Tables, error) {
 	// Half of the processors stay free for requests, however many tables have work.
 	t.scheduler = scheduler.New(scheduler.Config{Processors: runtime.GOMAXPROCS(0) / 2})
 	t.Final.t, t.leaders = t, leaders{t, semaphore.NewWeighted(callsMax)}
+	t.tasks = newTasks(t)
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	p, err := t.openPlace()
@@ -178,6 +180,7 @@ func Open(cfg Config) (*Tables, error) {
 // Handle registers the calls that other brokers make about tables.
 func (t *Tables) Handle(n *peer.Network) {
 	n.Handle(rpc.CatchUp.Answer(t.answerCatchUp))
+	n.Handle(rpc.TableTask.Answer(t.tasks.answer))
 	n.Handle(rpc.Freshen.Answer(t.answerFreshen))
 	n.Handle(rpc.Resolve.Answer(t.answerResolve))
 	n.Handle(rpc.Maintain.Answer(t.answerMaintain))
@@ -252,7 +255,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 		Catalog: limited, FS: p.files, Ident: ident, Topic: want,
 		Owner:     commit.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)},
 		Sources:   func() []translate.Source { return t.sources(topic.ID) },
-		Translate: translate.Config{Large: t.large, Step: started.step},
+		Translate: translate.Config{Large: t.large, Step: started.step}, Spread: t.tasks.spread(started),
 		MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
 			return t.mayHave(ctx, topic.ID, name, other)
 		},

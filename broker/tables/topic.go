@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"strings"
 
@@ -47,6 +48,7 @@ func rowsOf(s *topicconfig.Settings, registry mode.Schemas) (commit.Topic, error
 		terms[i] = term.String()
 	}
 	out.PartitionSpec = strings.Join(terms, ", ")
+	out.Settings = fmt.Sprintf("%s %s %s %x", s.Iceberg.Mode, s.Iceberg.Invalid, s.Iceberg.TimeType, sha256.Sum256([]byte(s.Iceberg.JSONSchema)))
 	out.KeepFiles = !s.Iceberg.Compaction
 	return out, nil
 }

@@ -141,6 +141,14 @@ groups:
           summary: "{{ $value }} tables get no new records."
           runbook: docs/operations/alerts.md#tidewatertablefailing
 
+      - alert: TidewaterTableBehind
+        expr: count by (job) (tidewater_table_behind_seconds > 60)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} tables do not keep up with their topics."
+          runbook: docs/operations/alerts.md#tidewatertablebehind
+
       - alert: TidewaterGroupLag
         expr: max by (job, group, topic) (tidewater_group_lag_records) > 100000
         for: 15m

@@ -355,6 +355,26 @@ tests:
               summary: "1 tables get no new records."
               runbook: docs/operations/alerts.md#tidewatertablefailing
 
+  - name: TidewaterTableBehind is silent
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_table_behind_seconds{job="tidewater",instance="a",topic="t"}', values: '0+0x20'}
+    alert_rule_test:
+      - {alertname: TidewaterTableBehind, eval_time: 20m}
+  - name: TidewaterTableBehind fires
+    interval: 1m
+    input_series:
+      - {series: 'tidewater_table_behind_seconds{job="tidewater",instance="a",topic="t"}', values: '0+60x20'}
+    alert_rule_test:
+      - {alertname: TidewaterTableBehind, eval_time: 14m}
+      - alertname: TidewaterTableBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: tidewater, severity: warning}
+            exp_annotations:
+              summary: "1 tables do not keep up with their topics."
+              runbook: docs/operations/alerts.md#tidewatertablebehind
+
   - name: TidewaterGroupLag is silent
     interval: 1m
     input_series:

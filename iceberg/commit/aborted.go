@@ -149,7 +149,7 @@ func (c *Committer) readAborted(ctx context.Context, sources []translate.Source,
 		return 0, nil, fmt.Errorf("the transactions of partition %d are not yet decided up to offset %d: %w", p, to, logio.ErrNotAvailable)
 	}
 	start = min(max(from, o.LogStart), to)
-	spans, err := c.translator.Aborted(ctx, sources[i], start, to)
+	spans, err := c.spreader.local.Aborted(ctx, sources[i], start, to)
 	return start, spans, err
 }
 

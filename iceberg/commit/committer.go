@@ -31,10 +31,10 @@ import (
 
 // Committer keeps one topic's table up to date with its log. One caller at a time; Loop runs it.
 type Committer struct {
-	cfg        Config
-	main       table
-	dead       *table // nil while the topic has made no dead letters
-	translator *translate.Translator
+	cfg      Config
+	main     table
+	dead     *table // nil while the topic has made no dead letters
+	spreader spreader
 	// inheritance gives the tables of a restored topic their history.
 	inheritance inheritance
 	refusal     refusal
@@ -96,7 +96,7 @@ func New(cfg Config) (*Committer, error) {
 	tc := cfg.Translate
 	tc.FS, tc.Log = cfg.FS, cfg.Log
 	tc.Name = func() string { return name(cfg.Random) }
-	c.translator = translate.New(tc)
+	c.spreader = spreader{cfg: &c.cfg, local: translate.New(tc), wait: waitInPlace}
 	c.take(cfg.Topic)
 	return c, nil
 }
@@ -307,7 +307,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		target := c.dead.target()
 		request.Dead = &target
 	}
-	result, err := c.translator.Translate(ctx, request)
+	result, again, err := c.spreader.translate(ctx, request)
 	if err != nil {
 		return false, err
 	}
@@ -326,7 +326,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	c.wanted = result.Wanted
 	// A round without progress waits for the next interval. Repeating it at once would only load the
 	// machine.
-	return behind && moved || len(c.wanted) > 0, nil
+	return behind && moved || len(c.wanted) > 0 || again, nil
 }
 
 // checkLost refuses a round that passes deleted records while the bucket does not have the new log

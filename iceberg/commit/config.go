@@ -32,6 +32,8 @@ type Topic struct {
 	// KeepFiles leaves small data files as they are, except for JobOptimize
 	// (tidewater.iceberg.compaction=false).
 	KeepFiles bool
+	// Settings is a text that differs if Mode or Invalid do. Brokers compare it before a Task.
+	Settings string
 }
 
 // deadLetters reports whether records that do not fit are kept in a table of their own.
@@ -43,6 +45,8 @@ type Faults struct {
 	CommitPastBucket bool
 	// CommitStaleMerge commits a merge although another writer has replaced its sources.
 	CommitStaleMerge bool
+	// AcceptLateOutput commits the files of an earlier Task.
+	AcceptLateOutput bool
 }
 
 // Config is what a Committer needs.
@@ -97,6 +101,7 @@ type Config struct {
 
 	// Translate bounds files and memory; FS, Name and Log are filled in.
 	Translate translate.Config
+	Spread    Spread
 	// RoundBytes bounds the keys and values of a round. Default 256 MiB.
 	RoundBytes int64
 	// SnapshotsMin snapshots of main are kept whatever their age (default 20),

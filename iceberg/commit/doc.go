@@ -32,6 +32,7 @@
 //     lets it go back to before them (diverged.go).
 //   - Only the committer changes the table's schema, by a commit of its own
 //     before any file uses the new columns.
+//   - Other brokers may write the files of a round or a merge, and never commit (spread.go).
 //   - A merge replaces files by one with exactly their live rows, or is dropped.
 //     It moves no offsets.
 //   - A change whose commit failed or is undecided keeps its files and its

@@ -38,15 +38,12 @@ type gathered struct {
 }
 
 func (g *gathered) roundEnded(now time.Time, round Round, gatherBytes int64) {
-	var bytes, records int64
-	for _, d := range round.Done {
-		bytes, records = bytes+d.ValueBytes, records+int64(d.To-d.From)
-	}
+	bytes, each := averageBytes(round.Done)
 	if g.enough && bytes < gatherBytes/4 {
 		g.lookAt = now.Add(misjudgedPause)
 	}
-	if g.enough = false; records > 0 {
-		g.bytes, g.counted, g.recordBytes = 0, nil, bytes/records
+	if g.enough = false; round.Moved {
+		g.bytes, g.counted, g.recordBytes = 0, nil, each
 	}
 }
 

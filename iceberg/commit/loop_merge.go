@@ -7,6 +7,7 @@ import (
 
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/loop"
 )
 
 // Small files are merged next to the rounds, so that fresh rows do not wait:
@@ -25,7 +26,9 @@ const (
 
 // runMerge is the job that writes the files of a merge. It leaves their commit to another job.
 func (l *Loop) runMerge(m *Merge) {
-	err := l.write(l.ctx, m)
+	m.wait = l.merges.Yield
+	// What clients stored in a topic must not end the broker.
+	err := guard.Call(func() error { return m.Write(l.ctx, HalfSpeed(l.c.cfg.Now)) })
 	l.serial.Submit(scheduler.Commit, "", func() {
 		l.replace(l.ctx, m, err)
 		l.publish()
@@ -35,21 +38,14 @@ func (l *Loop) runMerge(m *Merge) {
 	})
 }
 
-func (l *Loop) write(ctx context.Context, m *Merge) error {
-	began := l.c.cfg.Now()
-	pace := func(ctx context.Context) error {
-		pause := time.NewTimer(min(l.c.cfg.Now().Sub(began), mergePauseMax))
-		defer pause.Stop()
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-pause.C:
-		}
-		began = l.c.cfg.Now()
-		return nil
+// HalfSpeed returns a translate.MergeRequest.Pace that pauses for as long as the work before took.
+func HalfSpeed(now func() time.Time) func(context.Context) error {
+	began := now()
+	return func(ctx context.Context) error {
+		err := loop.Sleep(ctx, min(now().Sub(began), mergePauseMax))
+		began = now()
+		return err
 	}
-	// What clients stored in a topic must not end the broker.
-	return guard.Call(func() error { return m.Write(ctx, pace) })
 }
 
 // planMerge queues the next merge, if there is one and none is being written.

@@ -90,14 +90,17 @@ type Merge struct {
 	spec     ice.PartitionSpec
 	groups   []*group
 	began    time.Time // when Write was called
+	// wait runs a function that waits for another broker.
+	wait func(func())
 }
 
 // group is small files of one table partition that become one file.
 type group struct {
-	files   []smallFile
-	request translate.MergeRequest
-	config  translate.Config
-	merged  translate.Merged // set by Write
+	files    []smallFile
+	request  translate.MergeRequest
+	config   translate.Config
+	merged   translate.Merged // set by Write
+	assigned *Assignment      // nil if this broker merges the files
 }
 
 // PlanMerge returns the next merge, and nil if no table has enough small files. It reads manifests
@@ -142,6 +145,7 @@ func (c *Committer) planMerge(ctx context.Context, tables []*table, choose choos
 		}
 		if m != nil {
 			c.lettersFirst = t == &c.main
+			c.spreader.assignMerge(m)
 			return m, nil
 		}
 	}
@@ -165,7 +169,7 @@ func (t *table) planMerge(ctx context.Context, choose chooser) (*Merge, error) {
 	}
 	// The table partitions with the most files come first, so that none waits for ever.
 	slices.SortStableFunc(due, func(a, b []smallFile) int { return cmp.Compare(len(b), len(a)) })
-	m := &Merge{table: t, uuid: t.meta.TableUUID(), snapshot: int64(t.cfg.Random() >> 1), spec: *t.spec}
+	m := &Merge{table: t, uuid: t.meta.TableUUID(), snapshot: int64(t.cfg.Random() >> 1), spec: *t.spec, wait: waitInPlace}
 	// A merge is no more work than one large file, so that other tables get their turn. The first
 	// group always fits.
 	files, bytes := 0, int64(0)
@@ -380,6 +384,14 @@ func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) err
 	for i, g := range m.groups {
 		if i > 0 && m.table.cfg.Now().Sub(m.began) > mergeWriteMax {
 			break
+		}
+		if g.assigned != nil {
+			err := m.writeElsewhere(ctx, g)
+			if err == nil {
+				continue
+			}
+			m.table.cfg.Log.Info("a broker failed to merge files; the table's owner does it",
+				"table", m.table.ident.String(), "broker", g.assigned.Node, "err", err)
 		}
 		g.request.Pace = pace
 		var err error

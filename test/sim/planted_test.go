@@ -145,3 +145,9 @@ func TestStaleMergeIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) { s.Merges = true })
 	caught(t, 20, Config{Shape: s, Commit: commit.Faults{CommitStaleMerge: true}}, func(c *Config) { c.Commit = commit.Faults{} }, rows)
 }
+
+// The table's owner commits a leader's answer to an earlier task, so the table has its rows twice.
+func TestLateOutputIsCaught(t *testing.T) {
+	s := three(func(s *Shape) { s.TableTasks = true })
+	caught(t, 20, Config{Shape: s, Commit: commit.Faults{AcceptLateOutput: true}}, func(c *Config) { c.Commit = commit.Faults{} }, rows)
+}

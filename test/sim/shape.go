@@ -24,6 +24,8 @@ type Shape struct {
 	Shares bool
 	// Merges has the broker and outside writers merge the table's files (merges.go).
 	Merges bool
+	// TableTasks has the leaders of partitions write the table's files (table_tasks.go).
+	TableTasks bool
 	// SegmentMerges has leaders merge small segments in the bucket.
 	SegmentMerges bool
 	// TieredRegister makes the compacted topic a tiered one, which leaders compact in the bucket.

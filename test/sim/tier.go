@@ -195,6 +195,7 @@ func (proc *process) newCommitter(store pinned, sources func() []translate.Sourc
 		Topic:   tableSettings(),
 		Sources: sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
 		Forks: readForks(proc), SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
+		Spread: spreadOf(proc),
 	})
 }
 

@@ -91,6 +91,8 @@ type Stats struct {
 	Commits, Aborts, Fenced, LateMarkers, Compacted, Joined int
 	// Merges of table files that the broker committed, and those of outside writers.
 	Merges, Rewrites int
+	// TableTasks were run for a table's owner, which got an earlier answer for LateOutputs of them.
+	TableTasks, LateOutputs int
 	// SegmentMerges counts the merged segments that were stored in the bucket.
 	SegmentMerges int
 	// CompactedInBucket counts the segments in the bucket that compaction has replaced.
@@ -309,6 +311,7 @@ func newWorld(cfg Config) *world {
 		w.shape.Dirs = 2
 	}
 	w.shape.Merges = cfg.Seed%7 == 6
+	w.shape.TableTasks = cfg.Seed%13 < 9 && w.shape.Brokers > 1
 	w.shape.SegmentMerges = cfg.Seed%4 >= 2 && !w.shape.Merges
 	w.shape.TieredRegister = cfg.Seed%9 == 4 || cfg.Seed > quickSeeds && cfg.Seed%9 == 7
 	if cfg.Seed%5 == 3 && !w.shape.WriteCaching && !w.shape.groups() {

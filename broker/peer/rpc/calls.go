@@ -59,6 +59,9 @@ var (
 	// CatchUp replaces Freshen. Its answer says whether the table has stopped. Both messages are JSON
 	// (package broker/tables).
 	CatchUp = Call[[]byte, []byte]{0x53, raw, raw}
+	// TableTask has a broker write data files for the owner of a busy table. Both messages are JSON
+	// (package iceberg/commit).
+	TableTask = Call[[]byte, []byte]{0x54, raw, raw}
 	// Hurry asks a leader to upload its partitions up to the ends of the marks, since the asking
 	// broker's disk runs short of space.
 	Hurry = Call[EndsRequest, None]{0x58, endsRequest, none}

@@ -12,6 +12,8 @@ type queue struct {
 	turns            list.List // of *userJobs, none of them empty; the next user first
 	byUser           map[string]*userJobs
 	waiting, running int
+	// resuming has a channel for each job that waits for a worker after its Yield.
+	resuming []chan struct{}
 	// passed counts the jobs that have started since one of this queue could.
 	passed int
 }
@@ -48,7 +50,7 @@ func (q *queue) next() (user, first *list.Element) {
 func (q *queue) firstIdle() (user, first *list.Element) {
 	for user = q.turns.Front(); user != nil; user = user.Next() {
 		for first = user.Value.(*userJobs).jobs.Front(); first != nil; first = first.Next() {
-			if !first.Value.(job).serial.running {
+			if first.Value.(job).serial.running == nil {
 				return user, first
 			}
 		}

@@ -5,7 +5,7 @@
 //
 // Invariants:
 //   - The jobs of one Serial, such as those of one table, never run at the same time. A job that
-//     waits for another one waits in the queue, and holds no worker.
+//     waits for another one holds no worker.
 //   - Each Class has workers of its own. The first Class starts first, but no Class starves.
 //   - Within a Class, users take turns, and each user's jobs start in the order of their arrival.
 //
@@ -33,6 +33,8 @@ type Class int
 const (
 	// Reader is work for which a query or an operator waits.
 	Reader Class = iota
+	// Translate is a part of a commit that has begun, on this broker or on another one.
+	Translate
 	// Commit keeps a table within its target lag.
 	Commit
 	// Merge rewrites files, and takes much memory.
@@ -43,10 +45,10 @@ const (
 )
 
 var (
-	classNames = [classes]string{"reader", "commit", "merge", "upkeep"}
+	classNames = [classes]string{"reader", "translate", "commit", "merge", "upkeep"}
 	// workersMax limits the jobs of each class that run. A commit to a cloud store waits for a quarter
 	// of a second, so 32 workers answer loads of a thousand tables in eight seconds.
-	workersMax = [classes]int{Reader: 32, Commit: 16, Merge: 1, Upkeep: 2}
+	workersMax = [classes]int{Reader: 32, Translate: 8, Commit: 16, Merge: 1, Upkeep: 2}
 )
 
 const (
@@ -74,21 +76,47 @@ func New(cfg Config) *Scheduler { return &Scheduler{free: max(cfg.Processors, 1)
 
 // Serial is a series of jobs that run one at a time. What a job writes is visible to the next one.
 type Serial struct {
-	scheduler       *Scheduler
-	running, closed bool
-	worker          sync.WaitGroup
+	scheduler *Scheduler
+	running   *queue // of the job that runs; nil if none does
+	closed    bool
+	worker    sync.WaitGroup
 }
 
 // Serial returns a new Serial.
 func (s *Scheduler) Serial() *Serial { return &Serial{scheduler: s} }
 
 // Submit queues a job for a user, who may be empty. It does not wait. The caller must bound the
-// number of its jobs. A job must not wait for another job.
+// number of its jobs. A job waits for another job only in Yield.
 func (r *Serial) Submit(class Class, user string, run func()) {
 	s := r.scheduler
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queues[class].push(user, job{r, run})
+	s.dispatch()
+}
+
+// Yield calls wait without a worker, and then waits for one. Only the job that runs may call it. No
+// other job of the Serial starts meanwhile.
+func (r *Serial) Yield(wait func()) {
+	s := r.scheduler
+	s.mu.Lock()
+	q := r.running
+	s.release(q)
+	s.mu.Unlock()
+	defer func() {
+		resumed := make(chan struct{})
+		s.mu.Lock()
+		q.resuming = append(q.resuming, resumed)
+		s.dispatch()
+		s.mu.Unlock()
+		<-resumed
+	}()
+	wait()
+}
+
+// release frees a worker. The caller holds mu.
+func (s *Scheduler) release(q *queue) {
+	q.running--
 	s.dispatch()
 }
 
@@ -102,6 +130,13 @@ func (r *Serial) Close() {
 
 // dispatch starts all jobs that may start. The caller holds mu.
 func (s *Scheduler) dispatch() {
+	// Jobs that have begun come first.
+	for class := range s.queues {
+		for q := &s.queues[class]; len(q.resuming) > 0 && q.running < workersMax[class]; q.resuming = q.resuming[1:] {
+			q.running++
+			close(q.resuming[0])
+		}
+	}
 	for s.free > 0 {
 		var chosen *queue
 		var user, first *list.Element
@@ -130,7 +165,7 @@ func (s *Scheduler) dispatch() {
 func (s *Scheduler) start(q *queue, j job) {
 	s.free--
 	q.running++
-	j.serial.running = true
+	j.serial.running = q
 	slice := time.AfterFunc(Slice, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -144,9 +179,8 @@ func (s *Scheduler) start(q *queue, j job) {
 		if slice.Stop() { // else the timer releases the processor
 			s.free++
 		}
-		q.running--
-		j.serial.running = false
-		s.dispatch()
+		j.serial.running = nil
+		s.release(q)
 	})
 }
 
@@ -163,7 +197,7 @@ func (s *Scheduler) Metrics() metrics.Collector {
 		}
 	}
 	return metrics.Collector{
-		metrics.Gauges("background_jobs_waiting", "Jobs of tables that wait for a worker: reader, commit, merge or upkeep.", []string{"class"},
+		metrics.Gauges("background_jobs_waiting", "Jobs of tables that wait for a worker: reader, translate, commit, merge or upkeep.", []string{"class"},
 			each(func(q *queue) int { return q.waiting })),
 		metrics.Gauges("background_jobs_running", "Jobs of tables that run.", []string{"class"}, each(func(q *queue) int { return q.running })),
 	}

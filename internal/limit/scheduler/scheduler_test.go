@@ -91,3 +91,16 @@ func TestSerialRunsOneJobAtATime(t *testing.T) {
 		}
 	})
 }
+
+// A job that waits for another one leaves it the only worker, and continues when that is free.
+func TestYieldFreesTheWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := New(Config{}), time.Now()
+		first, answered := s.Serial(), make(chan struct{})
+		first.Submit(Merge, "", func() { first.Yield(func() { <-answered }) })
+		s.Serial().Submit(Merge, "", func() { close(answered); time.Sleep(time.Minute) })
+		if first.Close(); time.Since(began) != Slice+time.Minute {
+			t.Errorf("the first job ended after %v", time.Since(began))
+		}
+	})
+}

@@ -1,0 +1,156 @@
+package tables
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"tidewater/broker/cluster"
+	"tidewater/broker/peer/rpc"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/guard"
+	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+const (
+	// spreadBytes is commit.Spread.Bytes. The owner translates this much in a tenth of a second.
+	spreadBytes = 8 << 20
+	// After these times the owner does the work of a task itself.
+	translateTimeout = roundMax
+	mergeTimeout     = 5 * time.Minute
+	// These bound the tasks that wait for other brokers. A merge takes long, so merges count apart.
+	translateCallsMax, mergeCallsMax = 24, 8
+)
+
+// tasks runs the tasks of busy tables: those of this broker's tables anywhere, and those of any
+// table here.
+type tasks struct {
+	t                          *Tables
+	translateCalls, mergeCalls *semaphore.Weighted
+	done                       atomic.Int64 // here
+}
+
+func newTasks(t *Tables) *tasks {
+	return &tasks{t: t, translateCalls: semaphore.NewWeighted(translateCallsMax), mergeCalls: semaphore.NewWeighted(mergeCallsMax)}
+}
+
+// spread returns the commit.Spread of a table.
+func (s *tasks) spread(of *table) commit.Spread {
+	return commit.Spread{Node: s.t.cfg.Node, Bytes: spreadBytes, Cores: runtime.GOMAXPROCS(0),
+		Leader: func(id record.PartitionID) int32 {
+			v := s.t.cfg.View()
+			if topic := v.Topic(id.Topic); topic != nil && v.FeatureLevel() >= cluster.LevelTablesOnDemand {
+				return s.t.leader(topic, id.Partition)
+			}
+			return s.t.cfg.Node
+		},
+		Run: func(ctx context.Context, assigned []*commit.Assignment) {
+			var running sync.WaitGroup
+			for _, a := range assigned {
+				a.Task.Urgent = a.Task.Merge == nil && of.loop.ReadersWait()
+				running.Go(func() { a.Err = guard.Call(func() error { return s.run(ctx, a) }) })
+			}
+			running.Wait()
+		},
+	}
+}
+
+func (s *tasks) run(ctx context.Context, a *commit.Assignment) (err error) {
+	if a.Node == s.t.cfg.Node {
+		a.Output, err = s.runHere(ctx, &a.Task)
+		return err
+	}
+	if a.Node == cluster.NoLeader || s.t.cfg.Network == nil {
+		return fmt.Errorf("%w: the partition has no leader", logio.ErrNotAvailable)
+	}
+	calls, timeout := s.translateCalls, translateTimeout
+	if a.Task.Merge != nil {
+		calls, timeout = s.mergeCalls, mergeTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := calls.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer calls.Release(1)
+	request, err := json.Marshal(&a.Task)
+	if err != nil {
+		return err
+	}
+	answer, err := rpc.TableTask.Ask(ctx, s.t.cfg.Network, a.Node, request)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(answer, &a.Output)
+}
+
+// answer answers rpc.TableTask.
+func (s *tasks) answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
+	var task commit.Task
+	// Users write the schemas in it.
+	if err := guard.Call(func() error { return json.Unmarshal(request, &task) }); err != nil {
+		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
+	}
+	out, err := s.runHere(ctx, &task)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(out)
+}
+
+// runHere runs a task as a job of this broker's scheduler, in which tables take turns.
+func (s *tasks) runHere(ctx context.Context, task *commit.Task) (out commit.Output, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer context.AfterFunc(s.t.cfg.Running, cancel)()
+	class, job := scheduler.Translate, s.t.scheduler.Serial()
+	if task.Merge != nil {
+		class = scheduler.Merge
+	}
+	err = context.Canceled // unless the job runs
+	job.Submit(class, record.TopicID(task.Topic).String(), func() {
+		defer cancel()
+		// What clients stored in a topic must not end the broker.
+		err = guard.Call(func() error {
+			w, err := s.worker(task)
+			if err == nil {
+				out, err = w.Run(ctx, task)
+			}
+			return err
+		})
+	})
+	<-ctx.Done()
+	if job.Close(); err == nil {
+		s.done.Add(1)
+	}
+	return out, err
+}
+
+func (s *tasks) worker(task *commit.Task) (commit.Worker, error) {
+	t := s.t
+	topic := t.cfg.View().Topic(task.Topic)
+	if topic == nil {
+		return commit.Worker{}, cluster.ErrUnknownTopic
+	}
+	want, err := rowsOf(new(t.cfg.Settings(topic)), t.cfg.Schemas)
+	w := commit.Worker{
+		Owner: commit.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)}, Topic: want, Random: rand.Uint64,
+		Translate: translate.Config{FS: t.place().files, Log: t.cfg.Log, Large: t.large}, Pace: commit.HalfSpeed(time.Now),
+		Source: func(n int32) translate.Source {
+			return t.logs.Source(record.PartitionID{Topic: topic.ID, Partition: n})
+		},
+	}
+	if !task.Urgent {
+		w.Translate.Step = t.lane.Step
+	}
+	return w, err
+}
