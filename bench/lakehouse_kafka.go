@@ -29,7 +29,7 @@ const (
 
 	// jvmWarmSeconds is the longest warm-up load, in which the JVMs compile their hot code.
 	jvmWarmSeconds = 20
-	// sinkCommitMs equals the default of tidewater.iceberg.target.lag.ms. The sink's own default is
+	// sinkCommitMs is also the topic's tidewater.iceberg.target.lag.ms. The sink's own default is
 	// five minutes.
 	sinkCommitMs     = 5000
 	sinkControlTopic = "control-iceberg"

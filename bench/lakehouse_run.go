@@ -172,7 +172,7 @@ func startLakeBroker(ctx context.Context, r *lakeRun) error {
 		r.drain = r.uploadLastSegments
 	}
 	if job.mode != "" {
-		props = append(props, "tidewater.iceberg.mode", job.mode)
+		props = append(props, "tidewater.iceberg.mode", job.mode, "tidewater.iceberg.target.lag.ms", fmt.Sprint(sinkCommitMs))
 	}
 	if job.mode == "json" {
 		props = append(props, "tidewater.iceberg.json.schema", generator.JSONSchema())

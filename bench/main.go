@@ -97,6 +97,7 @@ func figuresCommand(ctx context.Context) error {
 		b.tableCounts = []int{count}
 		return nil
 	})
+	flag.IntVar(&b.tableHistory, "table-history", 100, "commits of each table before the figure tables measures; a day has 100")
 	flag.Parse()
 	return b.run(ctx, only)
 }
@@ -108,6 +109,7 @@ type bench struct {
 	only             []string
 	figures          []figure // those that -only selects from
 	tableCounts      []int    // the numbers of topics in the figure tables
+	tableHistory     int      // the commits of each table before that figure
 	quick            bool     // a flag of the command bucket
 	memoryDir        string   // a directory in memory, for the store's files
 	results          *results
@@ -129,6 +131,8 @@ func figures() []figure {
 		{[]string{"produce", "fetch"}, produceAndFetch},
 		{[]string{"translate"}, translate},
 		{[]string{"tables"}, manyTables},
+		{[]string{"busy-table"}, busyTable},
+		{[]string{"table-backlog"}, tableBacklog},
 		{[]string{"cold", "restore"}, coldAndRestore},
 		{[]string{"lag"}, lag},
 		{[]string{"endless"}, endless},

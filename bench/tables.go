@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sync/errgroup"
 
 	"tidewater/internal/devenv/run"
 )
@@ -33,18 +35,59 @@ var requestPrices = map[string]float64{"put": 5e-6, "put_stream": 5e-6, "list": 
 // without tables and then with them.
 func manyTables(ctx context.Context, b *bench) error {
 	for _, count := range b.tableCounts {
-		plain, err := quietTopics(ctx, b, count, false)
-		if err != nil {
-			return fmt.Errorf("%d topics without tables: %w", count, err)
+		var plain quietRun
+		err := withQuietTopics(ctx, b, count, false, func(t *quietTopics) (err error) {
+			if plain, err = t.measure(ctx, b.runFor()); err != nil {
+				return err
+			}
+			return b.results.add(plain.result("%d topics without tables", count))
+		})
+		if err == nil {
+			err = withQuietTopics(ctx, b, count, true, func(t *quietTopics) error { return t.tableRows(ctx, plain) })
 		}
-		if err := b.results.add(plain.result("%d topics without tables", count)); err != nil {
+		if err != nil {
+			return fmt.Errorf("%d topics: %w", count, err)
+		}
+	}
+	return nil
+}
+
+// tableRows measures the tables without readers, with readers, and with a target lag of a second.
+func (t *quietTopics) tableRows(ctx context.Context, plain quietRun) error {
+	b, count := t.w.b, len(t.names)
+	if err := t.makeHistory(ctx); err != nil {
+		return err
+	}
+	short := min(b.runFor(), time.Minute)
+	for _, row := range []struct {
+		name  string
+		span  time.Duration
+		lagMs string
+		read  func(context.Context, time.Duration) ([]float64, error)
+	}{
+		{name: fmt.Sprintf("after %d commits each", b.tableHistory), span: b.runFor()},
+		{name: fmt.Sprintf("%d of them loaded once a second", queriedTables), span: short, read: t.query},
+		{name: fmt.Sprintf("all loaded once, %d at a time", loadsAtOnce), span: min(short, 20*time.Second), read: t.loadAll},
+		{name: "target lag 1 s", span: short, lagMs: "1000"},
+	} {
+		if err := t.setTargetLag(ctx, row.lagMs); err != nil {
 			return err
 		}
-		tables, err := quietTopics(ctx, b, count, true)
-		if err != nil {
-			return fmt.Errorf("%d tables: %w", count, err)
+		var readers errgroup.Group
+		var loadsMs []float64
+		if row.read != nil {
+			readers.Go(func() (err error) { loadsMs, err = row.read(ctx, row.span); return err })
 		}
-		if err := b.results.add(tables.against(plain, tables.result("%d tables", count))); err != nil {
+		q, err := t.measure(ctx, row.span)
+		if err = errors.Join(err, readers.Wait()); err != nil {
+			return fmt.Errorf("%s: %w", row.name, err)
+		}
+		r := q.against(plain, q.result("%d tables, "+row.name, count))
+		if row.read != nil {
+			slices.Sort(loadsMs)
+			r.add("load p50", "ms", percentile(loadsMs, 50)).add("p99", "ms", percentile(loadsMs, 99))
+		}
+		if err := b.results.add(r); err != nil {
 			return err
 		}
 	}
@@ -78,42 +121,36 @@ func (q quietRun) against(plain quietRun, r *result) *result {
 	return r
 }
 
-// quietTopics runs the load on a new broker, whose store has its files in memory.
-func quietTopics(ctx context.Context, b *bench, count int, withTables bool) (q quietRun, err error) {
-	w, err := b.newWorld()
-	if err != nil {
-		return q, err
+// quietTopics is a broker with many topics.
+type quietTopics struct {
+	w     *world
+	node  *run.Process
+	k     *kgo.Client
+	names []string
+	acked []atomic.Int64 // records, by topic
+}
+
+// withQuietTopics runs work on a new broker, whose store has its files in memory.
+func withQuietTopics(ctx context.Context, b *bench, count int, withTables bool, work func(*quietTopics) error) (err error) {
+	t := &quietTopics{acked: make([]atomic.Int64, count)}
+	if t.w, err = b.newWorld(); err != nil {
+		return err
 	}
-	defer w.close(&err)
-	if w.bucketDir, err = os.MkdirTemp(b.memoryDir, "tidewater-bench-"); err != nil {
-		return q, err
+	defer t.w.close(&err)
+	if t.w.bucketDir, err = os.MkdirTemp(b.memoryDir, "tidewater-bench-"); err != nil {
+		return err
 	}
-	_, node, k, err := w.tiered(ctx, kgo.ProducerLinger(5*time.Millisecond), kgo.RecordDeliveryTimeout(manyTimeout))
-	if err != nil {
-		return q, err
+	if _, t.node, t.k, err = t.w.tiered(ctx, kgo.ProducerLinger(5*time.Millisecond), kgo.RecordDeliveryTimeout(manyTimeout)); err != nil {
+		return err
 	}
-	defer k.Close()
-	topics, err := createQuietTopics(ctx, k, count, withTables)
-	if err != nil {
-		return q, err
+	defer t.k.Close()
+	if t.names, err = createQuietTopics(ctx, t.k, count, withTables); err != nil {
+		return err
 	}
-	if _, err := produceQuietly(ctx, k, topics, quietWarmUp); err != nil {
-		return q, err
+	if _, err := t.produce(ctx, quietWarmUp); err != nil {
+		return err
 	}
-	if q, err = w.measureQuietly(ctx, node, k, topics); err != nil || !withTables {
-		return q, err
-	}
-	// A table that is cheap because it lacks records would be no result.
-	for _, topic := range []string{topics[0], topics[count-1]} {
-		want, err := records(ctx, k, topic)
-		if err == nil {
-			err = w.waitTable(ctx, topic, want)
-		}
-		if err != nil {
-			return q, err
-		}
-	}
-	return q, nil
+	return work(t)
 }
 
 func createQuietTopics(ctx context.Context, k *kgo.Client, count int, withTables bool) (topics []string, _ error) {
@@ -133,13 +170,14 @@ func createQuietTopics(ctx context.Context, k *kgo.Client, count int, withTables
 	return topics, nil
 }
 
-func (w *world) measureQuietly(ctx context.Context, node *run.Process, k *kgo.Client, topics []string) (q quietRun, _ error) {
+func (t *quietTopics) measure(ctx context.Context, span time.Duration) (q quietRun, _ error) {
+	w, node := t.w, t.node
 	before, err := metrics(ctx, w.ports.admin)
 	if err != nil {
 		return q, err
 	}
 	m := startMeter(node)
-	if q.acksMs, err = produceQuietly(ctx, k, topics, w.b.runFor()); err != nil {
+	if q.acksMs, err = t.produce(ctx, span); err != nil {
 		return q, err
 	}
 	q.use = m.stop()
@@ -159,9 +197,10 @@ func (w *world) measureQuietly(ctx context.Context, node *run.Process, k *kgo.Cl
 	return q, errors.Join(errMetrics, errMemory)
 }
 
-// produceQuietly sends each topic one record a second. It returns the sorted times from when a
+// produce sends each topic one record a second. It returns the sorted times from when a
 // record was due until its ack.
-func produceQuietly(ctx context.Context, k *kgo.Client, topics []string, span time.Duration) (acksMs []float64, _ error) {
+func (t *quietTopics) produce(ctx context.Context, span time.Duration) (acksMs []float64, _ error) {
+	k, topics := t.k, t.names
 	var mu sync.Mutex // guards acksMs and failed
 	var failed error
 	const step = time.Second / quietTicks
@@ -173,6 +212,7 @@ func produceQuietly(ctx context.Context, k *kgo.Client, topics []string, span ti
 		}
 		for i := tick % quietTicks; i < len(topics); i += quietTicks {
 			k.Produce(ctx, &kgo.Record{Topic: topics[i], Value: fmt.Appendf(nil, `{"tick":%d,"topic":%d}`, tick, i)}, func(_ *kgo.Record, err error) {
+				t.acked[i].Add(1) // an error fails the run
 				mu.Lock()
 				defer mu.Unlock()
 				if acksMs = append(acksMs, time.Since(due).Seconds()*1000); failed == nil {

@@ -162,7 +162,8 @@ func (w *world) waitTable(ctx context.Context, topic string, want int64) error {
 }
 
 // tableRecords returns the number of records in the table. It reads the table property
-// tidewater.offsets (docs/formats/table.md), which is committed together with the data.
+// tidewater.offsets (docs/formats/table.md), which is committed together with the data. A table that
+// does not exist yet, or is still catching up, has 0.
 func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+topic, nil)
 	if err != nil {
@@ -173,7 +174,7 @@ func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
 		return 0, fmt.Errorf("load table: %w", err)
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
+	if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusServiceUnavailable {
 		return 0, nil
 	}
 	var t struct {
