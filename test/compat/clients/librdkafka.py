@@ -12,6 +12,7 @@ from java import command
 
 TESTS, only = sys.argv[1], sys.argv[2:]
 AT_ONCE = 6  # The tests wait for most of their time.
+LIMIT = "13m"  # A test that hangs fails with its output. The slowest one takes 10 minutes.
 
 # Some tests call Kafka's scripts.
 os.mkdir("bin")
@@ -29,8 +30,8 @@ environment = {
 
 def run(number):
     start = time.monotonic()
-    p = subprocess.run([TESTS + "/test-runner", "-p1", "-L"], cwd=TESTS, env={**environment, "TESTS": number}, text=True, errors="replace",
-                       stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    p = subprocess.run(["timeout", "--foreground", "--signal=KILL", LIMIT, TESTS + "/test-runner", "-p1", "-L"], cwd=TESTS,
+                       env={**environment, "TESTS": number}, text=True, errors="replace", stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     words = dict(re.findall(r"=== Test (\w+) (PASSED|FAILED|SKIPPED) ===", p.stdout))
     for name in re.findall(r"=== Running test (\w+) ===", p.stdout):
         words.setdefault(name, "FAILED")
