@@ -104,7 +104,7 @@ func (s *Server) prepareUnread(c tableChange, attempt int) (old *entry, next tab
 	if attempt > 0 || !c.routine() || len(c.Updates) > updatesMax {
 		return nil, nil
 	}
-	old = s.cachedEntry(s.tableSeries(c.Ident).dir)
+	old, _ = s.cache.get(s.tableSeries(c.Ident).dir)
 	if old == nil || old.metadata == nil || !old.successorRemains(s.cfg.Now()) {
 		return nil, nil
 	}

@@ -18,10 +18,6 @@ import (
 )
 
 const (
-	// tablesCachedMax limits the tables whose metadata are kept in memory, and cachedBytesMax the sum
-	// of their entry.bytes. The decoded metadata take several times as much.
-	tablesCachedMax = 500
-	cachedBytesMax  = 64 << 20
 	// attemptsMax limits how often a commit is tried again after another one came first.
 	attemptsMax = 5
 	// bodyBytesMax limits a request. The largest ones are commits with a schema or many properties.

@@ -13,6 +13,9 @@ import (
 // pointers, and reads those that other servers have written since the last one.
 const knownFoldersFor = time.Minute
 
+// folderReadsMax is how many pointers a reading asks for at a time. Commits wait for the first one.
+const folderReadsMax = 32
+
 // knownFolder is the folder of a table's files by its pointer of some number. A dropped table has
 // "".
 type knownFolder struct {
@@ -89,7 +92,7 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]string, error) {
 	k, own := &s.known, s.tableSeries(except).dir
 	read := func(last folderMap) (folderMap, error) {
-		all, err := s.living(ctx, last)
+		all, err := s.living(ctx, last, folderReadsMax)
 		if err != nil {
 			return nil, err
 		}

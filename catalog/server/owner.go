@@ -50,7 +50,7 @@ func ownerOf(m table.Metadata) string {
 // StoreTopic writes the name of a table's topic into its pointer, if an earlier build has written
 // that without one. Every commit does the same; this is for tables that get none.
 func StoreTopic(ctx context.Context, s *Server, ident catalog.Ident) error {
-	old := s.cachedEntry(s.tableSeries(ident).dir)
+	old, _ := s.cache.get(s.tableSeries(ident).dir)
 	if old == nil || old.metadata == nil || old.record.Topic != "" || s.fenced(old.record) != nil {
 		return nil
 	}

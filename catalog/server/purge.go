@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/table"
+	"golang.org/x/sync/errgroup"
 
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
@@ -64,7 +64,7 @@ func (s *Server) Purge(ctx context.Context, grace time.Duration) (int, error) {
 		return 0, err
 	}
 	faults := []error{err}
-	all, err := s.living(ctx, nil)
+	all, err := s.living(ctx, nil, 1)
 	if err != nil {
 		return 0, err
 	}
@@ -185,40 +185,51 @@ type living struct {
 	folders folderMap
 }
 
-// living reads the pointers of all tables. It skips those that are unchanged since the reading
-// last, and then has only their folders. last may be nil.
-func (s *Server) living(ctx context.Context, last folderMap) (*living, error) {
+// living reads the pointers of all tables, up to atOnce at a time. It skips those that are
+// unchanged since the reading last, and then has only their folders. last may be nil.
+func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*living, error) {
 	newest, err := s.tableDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
 	all := &living{tables: map[tableIn]bool{}, folders: folderMap{}}
-	for _, dir := range slices.Sorted(maps.Keys(newest)) {
-		if known := last[dir]; known.number != 0 && known.number == newest[dir] {
+	var mu sync.Mutex // guards all
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(atOnce)
+	for dir, listed := range newest {
+		if known := last[dir]; known.number != 0 && known.number == listed {
+			mu.Lock()
 			all.folders[dir] = known
+			mu.Unlock()
 			continue
 		}
-		r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, newest[dir])
-		if err != nil {
+		read := func() error {
+			r, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latestFrom(ctx, listed)
+			if err != nil || r.Number == 0 || r.corrupt != nil {
+				return err
+			}
+			known, alive := knownFolder{number: r.Number}, !r.Dropped
+			if r.Dropped {
+				if alive, err = s.moving(ctx, r); alive {
+					known.number = 0 // the rename can end without another pointer here
+				}
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if alive {
+				known.folder = s.places.folderOf(r)
+				all.tables[tableIn{r.Table, known.folder}] = true
+			}
+			all.folders[dir] = known
+			return err
+		}
+		if atOnce > 1 {
+			reads.Go(read)
+		} else if err := read(); err != nil {
 			return nil, err
 		}
-		if r.Number == 0 || r.corrupt != nil {
-			continue
-		}
-		known := knownFolder{r.Number, s.places.folderOf(r)}
-		if r.Dropped {
-			if moving, err := s.moving(ctx, r); err != nil {
-				return nil, err
-			} else if !moving {
-				all.folders[dir] = knownFolder{number: r.Number}
-				continue
-			}
-			known.number = 0 // the rename ends without another pointer here
-		}
-		all.folders[dir] = known
-		all.tables[tableIn{r.Table, known.folder}] = true
 	}
-	return all, nil
+	return all, reads.Wait()
 }
 
 // purge deletes the files of one table.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/apache/iceberg-go/table"
@@ -26,11 +25,7 @@ type Server struct {
 	// loading limits how many metadata files callers in this process read at a time.
 	loading *semaphore.Weighted
 	known   knownFolders
-
-	mu     sync.Mutex
-	cached map[string]*entry // by String of the ident's series; guarded by mu
-	bytes  int64             // of the entries in cached; guarded by mu
-	used   uint64            // counts uses; guarded by mu
+	cache   cache
 }
 
 var (
@@ -38,8 +33,8 @@ var (
 	_ http.Handler    = (*Server)(nil)
 )
 
-// entry is a table's newest metadata as the store has it. Once it is in the cache, only the field
-// used changes.
+// entry is a table's newest metadata as the store has it. Once it is in the cache, only the fields
+// used and usedAt change.
 type entry struct {
 	record   record
 	metadata table.Metadata
@@ -52,8 +47,9 @@ type entry struct {
 	// bytes is the size of raw, or its weight (tablefile.Size) if that is more.
 	bytes int64
 	// fault wraps catalog.ErrUnreadable if the table exists, and metadata is nil nevertheless.
-	fault error
-	used  uint64 // guarded by Server.mu
+	fault  error
+	used   uint64 // guarded by cache.mu, like usedAt
+	usedAt time.Time
 }
 
 // under returns the same metadata under another pointer.
@@ -78,50 +74,10 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	s := &Server{cfg: cfg, room: newRoom(cfg.Log), loading: semaphore.NewWeighted(loadsMax), cached: map[string]*entry{}}
+	s := &Server{cfg: cfg, room: newRoom(cfg.Log), loading: semaphore.NewWeighted(loadsMax),
+		cache: cache{now: cfg.Now, entries: map[string]*entry{}, pointers: map[string]pointer{}}}
 	s.routes, s.places = s.newRoutes(), places{&s.cfg}
 	return s, nil
-}
-
-func (s *Server) cachedEntry(dir string) *entry {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := s.cached[dir]
-	if e != nil {
-		s.used++
-		e.used = s.used
-	}
-	return e
-}
-
-func (s *Server) keep(dir string, e *entry) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if old := s.cached[dir]; old != nil && old.record.Number > e.record.Number {
-		return
-	}
-	s.used++
-	e.used = s.used
-	s.forget(dir)
-	s.cached[dir] = e
-	s.bytes += e.bytes
-	for len(s.cached) > tablesCachedMax || s.bytes > cachedBytesMax {
-		oldest := ""
-		for d, c := range s.cached {
-			if oldest == "" || c.used < s.cached[oldest].used {
-				oldest = d
-			}
-		}
-		s.forget(oldest)
-	}
-}
-
-// forget removes a table from the cache. The caller holds mu.
-func (s *Server) forget(dir string) {
-	if e := s.cached[dir]; e != nil {
-		s.bytes -= e.bytes
-		delete(s.cached, dir)
-	}
 }
 
 // clean removes old objects of a series now and then. Failing costs only space.

@@ -37,12 +37,8 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 		return nil, err
 	}
 	series := s.tableSeries(ident)
-	var known record
-	cached := s.cachedEntry(series.dir)
-	if cached != nil {
-		known = cached.record
-	}
-	r, err := series.latest(ctx, known)
+	cached, known := s.cache.get(series.dir)
+	r, err := series.latest(ctx, known.record)
 	if err != nil {
 		return nil, err
 	}
@@ -64,8 +60,11 @@ func (s *Server) current(ctx context.Context, ident catalog.Ident) (*entry, erro
 	if fault != nil {
 		return &entry{record: r, fault: fmt.Errorf("%w: %s; drop the table, or register other metadata for it", catalog.ErrUnreadable, fault.Error())}, nil
 	}
+	if known.record.Commit == r.Commit {
+		e.writtenAt = known.writtenAt
+	}
 	if e.record = r; r.Number != 0 {
-		s.keep(series.dir, e)
+		s.cache.keep(series.dir, e)
 	}
 	return e, nil
 }
@@ -201,7 +200,7 @@ func (s *Server) point(ctx context.Context, ident catalog.Ident, e *entry) error
 		return err
 	}
 	if e.fault == nil { // else the next load finds the fault itself
-		s.keep(series.dir, e)
+		s.cache.keep(series.dir, e)
 	}
 	s.known.update(series.dir, e.record, s.places.folderOf(e.record))
 	s.clean(ctx, series, e.record.Number)
@@ -224,7 +223,7 @@ func (s *Server) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.T
 // MetadataBytes returns catalog.Table.MetadataBytes if the table is in the cache, as it is after a
 // commit, else 0. It reads nothing.
 func MetadataBytes(s *Server, ident catalog.Ident) int64 {
-	if e := s.cachedEntry(s.tableSeries(ident).dir); e != nil {
+	if e, _ := s.cache.get(s.tableSeries(ident).dir); e != nil {
 		return e.bytes
 	}
 	return 0

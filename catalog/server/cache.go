@@ -1,0 +1,84 @@
+package server
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// tablesCachedMax limits the tables whose metadata are kept in memory, and cachedBytesMax the sum
+	// of their entry.bytes. The decoded metadata take several times as much.
+	tablesCachedMax = 500
+	cachedBytesMax  = 64 << 20
+	// cachedFor is how long unused metadata stay, at least. Most tables are used four times an hour.
+	cachedFor = 45 * time.Second
+	// pointersMax limits the pointers that are kept without their metadata.
+	pointersMax = 20_000
+)
+
+// cache has the newest known state of tables, by the folder of their pointers. The store decides
+// whether that state is still the newest. It is safe for concurrent use.
+type cache struct {
+	now func() time.Time
+
+	mu      sync.Mutex // guards what follows
+	entries map[string]*entry
+	bytes   int64  // of entries
+	used    uint64 // counts uses
+	// pointers has what is left of evicted entries. A known pointer saves a list, which costs as much
+	// as twelve reads.
+	pointers map[string]pointer
+}
+
+// pointer has the fields of an entry that do not depend on its metadata.
+type pointer struct {
+	record    record
+	writtenAt time.Time
+}
+
+// get returns a table's entry or nil, and its last known pointer or the zero value.
+func (c *cache) get(dir string) (*entry, pointer) {
+	now := c.now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[dir]
+	if e == nil {
+		return nil, c.pointers[dir]
+	}
+	c.used++
+	e.used, e.usedAt = c.used, now
+	return e, pointer{e.record, e.writtenAt}
+}
+
+// keep stores an entry, unless a newer one is there.
+func (c *cache) keep(dir string, e *entry) {
+	now := c.now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old := c.entries[dir]; old != nil {
+		if old.record.Number > e.record.Number {
+			return
+		}
+		c.bytes -= old.bytes
+	}
+	c.used++
+	e.used, e.usedAt = c.used, now
+	c.entries[dir], c.bytes = e, c.bytes+e.bytes
+	delete(c.pointers, dir)
+	for len(c.entries) > 0 {
+		var oldest *entry
+		for d, other := range c.entries {
+			if oldest == nil || other.used < oldest.used {
+				dir, oldest = d, other
+			}
+		}
+		if len(c.entries) <= tablesCachedMax && c.bytes <= cachedBytesMax && now.Sub(oldest.usedAt) <= cachedFor {
+			return
+		}
+		if len(c.pointers) >= pointersMax {
+			clear(c.pointers)
+		}
+		c.pointers[dir], c.bytes = pointer{oldest.record, oldest.writtenAt}, c.bytes-oldest.bytes
+		delete(c.entries, dir)
+	}
+}
