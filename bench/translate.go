@@ -162,8 +162,8 @@ func (w *world) waitTable(ctx context.Context, topic string, want int64) error {
 }
 
 // tableRecords returns the number of records in the table. It reads the table property
-// tidewater.offsets (docs/formats/table.md), which is committed together with the data. A table that
-// does not exist yet, or is still catching up, has 0.
+// tidewater.offsets (docs/formats/table.md), which is committed together with the data. A table
+// that does not exist yet, or is still catching up, has 0.
 func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+topic, nil)
 	if err != nil {

@@ -209,3 +209,27 @@ func TestLeadersWriteTheFilesOfABusyTable(t *testing.T) {
 	})
 	until(t, "the table equals the log", func() error { return first.agrees("t", rows) })
 }
+
+// Acked records lie behind an open transaction. They cannot be deleted before the table has them.
+func TestRecordsBehindAnOpenTransactionAreNotDeleted(t *testing.T) {
+	n := openNode(t, newWorld(t).config())
+	n.waitingTable("t")
+	open := n.beginWith("open", "t", "undecided", kgo.TransactionTimeout(10*time.Minute))
+	if err := code(n.produce("t", 0, batchOf(t, nil, []byte("acked"))).ErrorCode); err != nil {
+		t.Fatal(err)
+	}
+	trim := func() error {
+		answers, err := n.admin.DeleteRecords(t.Context(), kadm.Offsets{"t": {0: {Topic: "t", At: -1}}})
+		return errors.Join(err, answers.Error())
+	}
+	if err := trim(); !errors.Is(err, kerr.RequestTimedOut) {
+		t.Fatalf("while the transaction is open: %v", err)
+	}
+	if err := open.EndTransaction(t.Context(), kgo.TryAbort); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the records are deleted", trim)
+	if err := n.has("t", 11); err != nil {
+		t.Error(err)
+	}
+}

@@ -224,6 +224,7 @@ func (r *together) rowsOf(ident catalog.Ident, meta icetable.Metadata) (rows []i
 }
 
 func (r *together) compareTable(name string, t *topicModel) error {
+	r.source.freshen(name)
 	table, err := r.source.tables.Catalog().LoadTable(r.t.Context(), tables.Ident(name, t.namespace))
 	if err != nil {
 		return err

@@ -64,6 +64,10 @@ func (r *together) create(name string) {
 	if t.namespace != "" {
 		maps.Copy(props, map[string]string{"tidewater.iceberg.mode": "key_value", "tidewater.iceberg.namespace": t.namespace,
 			"tidewater.iceberg.target.lag.ms": "100"})
+		// These tables commit only for their readers. A further random choice would change all seeds.
+		if t.namespace == "topics" {
+			delete(props, "tidewater.iceberg.target.lag.ms")
+		}
 	}
 	r.say("create %s with %v", name, props)
 	t.id = r.source.topic(name, 1, props)

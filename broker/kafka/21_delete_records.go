@@ -2,13 +2,11 @@ package kafka
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -30,14 +28,21 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 	for _, t := range m.Topics {
 		rt := kmsg.NewDeleteRecordsResponseTopic()
 		rt.Topic = t.Topic
-		for _, p := range t.Partitions {
+		// Fix all offsets first, so that one commit of the topic's table covers them.
+		trims, refusals := make([]trim, len(t.Partitions)), make([]error, len(t.Partitions))
+		for i, p := range t.Partitions {
+			trims[i], refusals[i] = s.planTrim(r, t.Topic, p)
+		}
+		for i, p := range t.Partitions {
 			rp := kmsg.NewDeleteRecordsResponseTopicPartition()
-			rp.Partition = p.Partition
-			start, err := s.trim(ctx, r, t.Topic, p)
-			if rp.ErrorCode, _ = s.code(r, err); err != nil {
+			start, err := record.Offset(-1), refusals[i]
+			if err == nil {
+				start, err = trims[i](ctx)
+			}
+			if rp.ErrorCode, _ = s.produceCode(r, err); err != nil {
 				start = -1
 			}
-			rp.LowWatermark = int64(start)
+			rp.Partition, rp.LowWatermark = p.Partition, int64(start)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)
@@ -45,44 +50,40 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 	return resp
 }
 
-func (s *Server) trim(ctx context.Context, r *request, topic string, p kmsg.DeleteRecordsRequestTopicPartition) (record.Offset, error) {
+// trim deletes records of one partition, and returns its log start.
+type trim func(context.Context) (record.Offset, error)
+
+func (s *Server) planTrim(r *request, topic string, p kmsg.DeleteRecordsRequestTopicPartition) (trim, error) {
 	t, err := s.resolveFor(r, auth.Delete, []byte(topic), record.TopicID{}, false)
 	if err != nil {
-		return -1, err
+		return nil, err
 	}
 	if t.internal {
-		return -1, refuse(kerr.PolicyViolation, "clients cannot delete records of internal topics")
+		return nil, refuse(kerr.PolicyViolation, "clients cannot delete records of internal topics")
 	}
 	if t.name == s.cfg.KeptTopic {
-		return -1, refuse(kerr.PolicyViolation, fmt.Sprintf("clients cannot delete records of %s: delete schemas through the schema registry", t.name))
+		return nil, refuse(kerr.PolicyViolation, fmt.Sprintf("clients cannot delete records of %s: delete schemas through the schema registry", t.name))
 	}
 	if p.Offset < -1 {
-		return -1, refuse(kerr.OffsetOutOfRange, "offset is negative")
+		return nil, refuse(kerr.OffsetOutOfRange, "offset is negative")
 	}
 	log, err := s.partition(t, p.Partition)
 	if err != nil {
-		return -1, err
+		return nil, err
 	}
 	before := record.Offset(p.Offset)
 	if s.cfg.GuardTrim == nil {
-		return log.Trim(ctx, before)
+		return func(ctx context.Context) (record.Offset, error) { return log.Trim(ctx, before) }, nil
 	}
 	o, err := log.Offsets()
-	if errors.Is(err, logio.ErrNotAvailable) {
-		return -1, refuse(kerr.NotLeaderForPartition, err.Error())
-	} else if err != nil {
-		return -1, err
-	}
-	// Fix the offset now. The table's commit does not have the records that arrive during it.
 	if before == -1 {
 		before = o.HighWatermark
-	} else if before > o.HighWatermark {
-		return -1, refuse(kerr.OffsetOutOfRange, "offset is above the high watermark")
 	}
-	var start record.Offset
-	err = s.cfg.GuardTrim(ctx, record.PartitionID{Topic: t.id, Partition: p.Partition}, before, func() (err error) {
-		start, err = log.Trim(ctx, before)
-		return err
-	})
-	return start, err
+	return func(ctx context.Context) (start record.Offset, err error) {
+		err = s.cfg.GuardTrim(ctx, record.PartitionID{Topic: t.id, Partition: p.Partition}, before, func() (err error) {
+			start, err = log.Trim(ctx, before)
+			return err
+		})
+		return start, err
+	}, err
 }

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/iceberg/commit"
+	"tidewater/internal/logio"
+	"tidewater/internal/loop"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -19,6 +22,8 @@ import (
 const (
 	// finalWait bounds the wait for a final commit. It is below the timeouts of Kafka's clients.
 	finalWait = 10 * time.Second
+	// finalPause is the pause between two looks at an open transaction.
+	finalPause = 500 * time.Millisecond
 	// gapWait bounds the search for the offsets that a table lacks.
 	gapWait = 2 * time.Second
 	// A broker shows its last gapsMax gaps for gapShown, each with up to gapPartitionsMax partitions.
@@ -46,17 +51,39 @@ type gap struct {
 	cause string
 }
 
+// removal is an operation that takes records from a table.
+type removal struct {
+	topic *cluster.Topic
+	event string // for messages
+	do    func() error
+	// trimmed and before are those of a DeleteRecords. before is 0 for an operation on all records.
+	trimmed int32
+	before  record.Offset
+	forced  bool
+}
+
+// end returns the end of what the operation takes from a partition with these offsets.
+func (r *removal) end(partition int32, o logio.Offsets) record.Offset {
+	switch {
+	case r.before == 0:
+		return o.HighWatermark
+	case partition == r.trimmed:
+		return r.before
+	}
+	return 0
+}
+
 // Delete runs the deletion of a topic. Records that are acked meanwhile may miss the table.
 func (f *FinalCommit) Delete(ctx context.Context, topic *cluster.Topic, do func() error) error {
 	if f.t.cfg.Settings(topic).Iceberg.DeleteTable {
 		return do()
 	}
-	return f.before(ctx, topic, "its topic was deleted", do)
+	return f.run(ctx, &removal{topic: topic, event: "its topic was deleted", do: do})
 }
 
 // Unmount runs the release of a topic that takes no more records.
 func (f *FinalCommit) Unmount(ctx context.Context, topic *cluster.Topic, do func() error) error {
-	return f.before(ctx, topic, "its topic was unmounted", do)
+	return f.run(ctx, &removal{topic: topic, event: "its topic was unmounted", do: do})
 }
 
 // Trim runs a DeleteRecords that moves the log start of a partition to offset before.
@@ -65,7 +92,11 @@ func (f *FinalCommit) Trim(ctx context.Context, id record.PartitionID, before re
 	if end, hasTable := f.t.Pin(id); topic == nil || !hasTable || before <= end {
 		return do()
 	}
-	return f.before(ctx, topic, fmt.Sprintf("the records of partition %d before offset %d were deleted", id.Partition, before), do)
+	// The log may reach the offset during the commit, which would then lack those records.
+	if o, err := f.t.logs.LeaderOffsets(id); err == nil && before > o.HighWatermark {
+		return fmt.Errorf("%w: the high watermark is %d", logio.ErrOffsetOutOfRange, o.HighWatermark)
+	}
+	return f.run(ctx, &removal{topic: topic, event: "they were deleted", do: do, trimmed: id.Partition, before: before})
 }
 
 // Alter runs a change of a topic's properties that results in next.
@@ -73,46 +104,46 @@ func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *top
 	old, now := f.t.cfg.Settings(topic).Iceberg, &next.Iceberg
 	switch {
 	case !now.On():
-		return f.run(ctx, topic, "it was switched off", old.AllowIncomplete || now.AllowIncomplete, do)
+		return f.run(ctx, &removal{topic: topic, event: "it was switched off", do: do, forced: now.AllowIncomplete})
 	case now.Mode != old.Mode || now.JSONSchema != old.JSONSchema || now.TimeType != old.TimeType || now.Invalid != old.Invalid:
 		// The records that wait were written for the old properties. They stay in the log, and the change
 		// may be the repair of a failing table, so it runs in any case.
-		_, _ = f.commit(ctx, topic)
+		bounded, cancel := withPartOfTime(ctx, finalWait)
+		_, _ = f.t.catchUp(bounded, topic.ID, commit.Demand{Final: true})
+		cancel()
 	}
 	return do()
 }
 
-func (f *FinalCommit) before(ctx context.Context, topic *cluster.Topic, event string, do func() error) error {
-	return f.run(ctx, topic, event, f.t.cfg.Settings(topic).Iceberg.AllowIncomplete, do)
-}
-
-func (f *FinalCommit) run(ctx context.Context, topic *cluster.Topic, event string, forced bool, do func() error) error {
-	s, err := f.commit(ctx, topic)
-	if err == nil && s.Kind == "" {
-		return do()
+func (f *FinalCommit) run(ctx context.Context, r *removal) error {
+	settings := f.t.cfg.Settings(r.topic).Iceberg
+	if !settings.On() {
+		return r.do()
 	}
+	stopped, err := f.commit(ctx, r)
 	if err == nil {
-		err = errors.New(s.Cause)
+		return r.do()
 	}
-	ident := f.t.tableOf(topic)
+	ident := f.t.tableOf(r.topic)
 	// Below this level the property cannot be set, and tables commit every few seconds.
-	forced = forced || f.t.cfg.View().FeatureLevel() < cluster.LevelTablesOnDemand
-	if s.Kind != stallStopped && !forced {
+	forced := r.forced || settings.AllowIncomplete || f.t.cfg.View().FeatureLevel() < cluster.LevelTablesOnDemand
+	if !stopped && !forced {
 		return retriable(fmt.Sprintf("table %s lacks records of topic %s, so nothing was changed: %v. "+
-			"Try again, or set tidewater.iceberg.allow.incomplete=true on the topic to continue without them", ident, topic.Name, err))
+			"Try again, or set tidewater.iceberg.allow.incomplete=true on the topic to continue without them", ident, r.topic.Name, err))
 	}
-	missing := f.missing(ctx, topic) // afterwards the log no longer says
-	if failed := do(); failed != nil || len(missing) == 0 {
+	missing := f.missing(ctx, r) // afterwards the log no longer says
+	if failed := r.do(); failed != nil || len(missing) == 0 {
 		return failed
 	}
-	f.t.cfg.Log.Warn("table lacks records that were waiting for it", "table", ident.String(), "when", event, "offsets", strings.Join(missing, ", "), "cause", err)
+	f.t.cfg.Log.Warn("table lacks records that were waiting for it",
+		"table", ident.String(), "when", r.event, "offsets", strings.Join(missing, ", "), "cause", err)
 	if len(missing) > gapPartitionsMax {
 		missing = append(missing[:gapPartitionsMax], "and more (see the broker's log)")
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.gaps = append(f.gaps[max(len(f.gaps)+1-gapsMax, 0):],
-		gap{time.Now(), fmt.Sprintf("table %s lacked records when %s: %s", ident, event, strings.Join(missing, ", "))})
+		gap{time.Now(), fmt.Sprintf("table %s lacked records when %s: %s", ident, r.event, strings.Join(missing, ", "))})
 	return nil
 }
 
@@ -122,10 +153,31 @@ type retriable string
 func (e retriable) Error() string { return string(e) }
 func (retriable) Unwrap() error   { return context.DeadlineExceeded }
 
-func (f *FinalCommit) commit(ctx context.Context, topic *cluster.Topic) (stall, error) {
+// commit returns nil when the table has the records that the operation would take now.
+func (f *FinalCommit) commit(ctx context.Context, r *removal) (stopped bool, _ error) {
 	ctx, cancel := withPartOfTime(ctx, finalWait)
 	defer cancel()
-	return f.t.catchUp(ctx, topic.ID, commit.Demand{Final: true})
+	var first commit.Goal
+	for {
+		// The commit reaches at least the last stable offsets from before it.
+		goal, lacks := f.t.leaders.goal(ctx, r.topic.ID, "")
+		if first == nil && lacks == nil {
+			first = goal
+		}
+		// Records behind an open transaction are acked, too. Wait until it ends.
+		for id, o := range goal {
+			if o.LastStable < r.end(id.Partition, first[id]) {
+				lacks = fmt.Errorf("partition %d has an open transaction from offset %d", id.Partition, o.LastStable)
+			}
+		}
+		s, err := f.t.catchUp(ctx, r.topic.ID, commit.Demand{Final: true})
+		if s.Kind != "" {
+			return s.Kind == stallStopped, errors.New(s.Cause)
+		}
+		if lacks == nil || err != nil || loop.Sleep(ctx, finalPause) != nil {
+			return false, cmp.Or(lacks, err)
+		}
+	}
 }
 
 // withPartOfTime limits a step, and leaves the operation at least half of the time that it has.
@@ -138,10 +190,11 @@ func withPartOfTime(ctx context.Context, most time.Duration) (context.Context, c
 
 // missing describes the offsets that a topic's table lacks, by partition. If the bucket or a leader
 // does not answer, it names too many and never too few.
-func (f *FinalCommit) missing(ctx context.Context, topic *cluster.Topic) (missing []string) {
+func (f *FinalCommit) missing(ctx context.Context, r *removal) (missing []string) {
+	topic := r.topic
 	ctx, cancel := withPartOfTime(ctx, gapWait)
 	defer cancel()
-	goal, _ := f.t.leaders.goal(ctx, topic.ID)
+	goal, _ := f.t.leaders.goal(ctx, topic.ID, "")
 	var marks map[int32]commit.Mark
 	if table, err := f.t.Catalog().LoadTable(ctx, f.t.tableOf(topic)); err == nil {
 		offsets, _ := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
@@ -153,10 +206,10 @@ func (f *FinalCommit) missing(ctx context.Context, topic *cluster.Topic) (missin
 		if marks == nil {
 			from, _ = f.t.Pin(id)
 		}
-		if o, known := goal[id]; !known {
+		if o, known := goal[id]; !known && r.before == 0 {
 			missing = append(missing, fmt.Sprintf("partition %d from offset %d", n, from))
-		} else if from = max(from, o.LogStart); from < o.LastStable {
-			missing = append(missing, fmt.Sprintf("partition %d offsets %d to %d", n, from, o.LastStable-1))
+		} else if from = max(from, o.LogStart); from < r.end(n, o) {
+			missing = append(missing, fmt.Sprintf("partition %d offsets %d to %d", n, from, r.end(n, o)-1))
 		}
 	}
 	return missing

@@ -9,11 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
 	"tidewater/iceberg/commit"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
@@ -27,7 +26,7 @@ const exchangeEvery = 500 * time.Millisecond
 type leaders struct {
 	t *Tables
 	// calls bounds the calls for readers.
-	calls *semaphore.Weighted
+	calls *fair.Limit
 }
 
 // run exchanges the progress of all tables until ctx ends.
@@ -89,7 +88,7 @@ func (t *Tables) leader(topic *cluster.Topic, n int32) int32 {
 }
 
 // goal implements commit.LoopConfig.Goal. With an error it returns the partitions that answered.
-func (l leaders) goal(ctx context.Context, id record.TopicID) (goal commit.Goal, failed error) {
+func (l leaders) goal(ctx context.Context, id record.TopicID, user string) (goal commit.Goal, failed error) {
 	topic := l.t.cfg.View().Topic(id)
 	if topic == nil {
 		return nil, cluster.ErrUnknownTopic
@@ -112,9 +111,10 @@ func (l leaders) goal(ctx context.Context, id record.TopicID) (goal commit.Goal,
 		}
 		if l.t.leader(topic, n) == l.t.cfg.Node {
 			ask()
-		} else if late = l.calls.Acquire(ctx, 1); late == nil {
-			calls.Go(func() { defer l.calls.Release(1); ask() })
+		} else if end, err := awaitCall(ctx, l.calls, user); err == nil {
+			calls.Go(func() { defer end(); ask() })
 		} else {
+			late = err
 			break
 		}
 	}
@@ -123,13 +123,14 @@ func (l leaders) goal(ctx context.Context, id record.TopicID) (goal commit.Goal,
 }
 
 // upload implements commit.LoopConfig.Upload.
-func (l leaders) upload(ctx context.Context, id record.TopicID) error {
+func (l leaders) upload(ctx context.Context, id record.TopicID, user string) error {
 	var remote error
 	var call sync.WaitGroup
 	if nodes := l.others(l.t.cfg.View().Topic(id)); len(nodes) > 0 {
 		call.Go(func() {
-			if remote = l.calls.Acquire(ctx, 1); remote == nil {
-				defer l.calls.Release(1)
+			var end func()
+			if end, remote = awaitCall(ctx, l.calls, user); remote == nil {
+				defer end()
 				remote = l.ask(ctx, nodes, rpc.EndsRequest{Topic: id, Upload: true})
 			}
 		})
@@ -140,4 +141,15 @@ func (l leaders) upload(ctx context.Context, id record.TopicID) error {
 		return commit.ErrHeld
 	}
 	return err
+}
+
+// awaitCall waits until a user may make one more call to another broker.
+func awaitCall(ctx context.Context, calls *fair.Limit, user string) (end func(), _ error) {
+	turn := new(fair.Share)
+	calls.Join(turn, fair.Client{User: user})
+	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
+		turn.Leave()
+		return nil, fmt.Errorf("too many loads wait for other brokers: %w", ctx.Err())
+	}
+	return turn.Leave, nil
 }

@@ -12,7 +12,6 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
-	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -141,12 +140,11 @@ func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Top
 	if t.cfg.Network == nil {
 		return s, errNoWriter
 	}
-	var turn fair.Share
-	t.writerCalls.Join(&turn, fair.Client{User: d.User})
-	defer turn.Leave()
-	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
-		return s, fmt.Errorf("too many loads wait for other brokers: %w", ctx.Err())
+	end, err := awaitCall(ctx, t.writerCalls, d.User)
+	if err != nil {
+		return s, err
 	}
+	defer end()
 	request, err := json.Marshal(catchUpRequest{topic.ID, d})
 	if err != nil {
 		return s, err

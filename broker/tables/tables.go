@@ -165,7 +165,7 @@ func Open(cfg Config) (*Tables, error) {
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
 	// Half of the processors stay free for requests, however many tables have work.
 	t.scheduler = scheduler.New(scheduler.Config{Processors: runtime.GOMAXPROCS(0) / 2})
-	t.Final.t, t.leaders = t, leaders{t, semaphore.NewWeighted(callsMax)}
+	t.Final.t, t.leaders = t, leaders{t, fair.New(fair.Config{Max: callsMax})}
 	t.tasks = newTasks(t)
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
@@ -275,8 +275,10 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
 		Scheduler: t.scheduler, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
 		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
-		Goal:         func(ctx context.Context) (commit.Goal, error) { return t.leaders.goal(ctx, topic.ID) },
-		Upload:       func(ctx context.Context) error { return t.leaders.upload(ctx, topic.ID) },
+		Goal: func(ctx context.Context, user string) (commit.Goal, error) {
+			return t.leaders.goal(ctx, topic.ID, user)
+		},
+		Upload: func(ctx context.Context, user string) error { return t.leaders.upload(ctx, topic.ID, user) },
 	})
 	t.topics[topic.ID] = started
 	t.mu.Unlock()

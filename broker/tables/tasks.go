@@ -149,7 +149,9 @@ func (s *tasks) worker(task *commit.Task) (commit.Worker, error) {
 			return t.logs.Source(record.PartitionID{Topic: topic.ID, Partition: n})
 		},
 	}
-	if !task.Urgent {
+	if own := t.get(topic.ID); own != nil {
+		w.Translate.Step = own.step
+	} else if !task.Urgent {
 		w.Translate.Step = t.lane.Step
 	}
 	return w, err

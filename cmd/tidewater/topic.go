@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -391,6 +392,10 @@ func topicTrim() *cobra.Command {
 			a, ok := answers.Lookup(args[0], partition)
 			if !ok {
 				return fmt.Errorf("trim %s: no answer for partition %d", args[0], partition)
+			}
+			if errors.Is(a.Err, kerr.RequestTimedOut) { // this answer has no message
+				return fmt.Errorf("trim %s partition %d: %w If the topic has a table, that may lack these records: see 'tidewater cluster status', "+
+					"and try again, or set tidewater.iceberg.allow.incomplete=true", args[0], partition, a.Err)
 			}
 			if a.Err != nil {
 				return fmt.Errorf("trim %s partition %d: %w", args[0], partition, a.Err)

@@ -39,11 +39,15 @@ type Committer struct {
 	inheritance inheritance
 	refusal     refusal
 
-	ready   bool // the tables were loaded and checked, and have the wanted schema
-	pending *pending
-	wanted  []*columns.Type // types of values for which the table has no columns yet
-	next    *Topic          // from Configure; applied when nothing is pending
-	turn    int             // which partition is the first in a round
+	ready bool // the tables were loaded and checked, and have the wanted schema
+	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
+	unloaded string
+	// bucketLacks: the last plan found stable records that the bucket does not have.
+	bucketLacks bool
+	pending     *pending
+	wanted      []*columns.Type // types of values for which the table has no columns yet
+	next        *Topic          // from Configure; applied when nothing is pending
+	turn        int             // which partition is the first in a round
 	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
 	compared map[int32]record.LeaderEpoch
 	// uncommitted has the offsets from which the log has to say which rows are aborted.
@@ -79,7 +83,9 @@ type Round struct {
 	Moved bool
 	// Behind: there is more to translate; run again at once.
 	Behind bool
-	Done   []translate.Done
+	// AwaitsUpload: nothing was committed, and the log has records that the bucket lacks.
+	AwaitsUpload bool
+	Done         []translate.Done
 }
 
 // New returns a committer that has read nothing.
@@ -119,6 +125,7 @@ func (c *Committer) Offsets() Offsets { return c.main.offsets.clone() }
 // RunOnce does one round. Retry after ErrMoved and after errors of the catalog or the store. A
 // *StoppedError and a *translate.InvalidRecordError need an operator.
 func (c *Committer) RunOnce(ctx context.Context) (Round, error) {
+	c.reload(ctx)
 	if err := c.refusal.check(ctx, c); err != nil {
 		return Round{}, err
 	}
@@ -158,7 +165,7 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		c.wanted = nil
 		behind, err := c.translate(ctx)
 		if err != nil || c.pending == nil {
-			return Round{Behind: behind}, err
+			return Round{Behind: behind, AwaitsUpload: c.bucketLacks}, err
 		}
 		round, err := c.finish(ctx)
 		round.Behind = behind
@@ -359,6 +366,7 @@ func (t *table) target() translate.Target {
 // ranges.
 func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked []record.Offset, err error) {
 	found := divergence{}
+	c.bucketLacks = false
 	for _, s := range c.cfg.Sources() {
 		id := s.ID()
 		// The table may have only records that a restore brings back, so it must not pass the bucket. The
@@ -381,6 +389,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		if m, ok := c.main.offsets.Marks[id.Partition]; ok {
 			from = m.End
 		}
+		c.bucketLacks = c.bucketLacks || max(to, from) < o.LastStable
 		if to <= from {
 			continue
 		}

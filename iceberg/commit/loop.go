@@ -47,10 +47,10 @@ type LoopConfig struct {
 	// bound the work that a reader waits for. Default 32 MiB.
 	GatherBytes int64
 	// Goal returns the offsets of the topic's partitions at their leaders.
-	Goal func(context.Context) (Goal, error)
+	Goal func(ctx context.Context, user string) (Goal, error)
 	// Upload brings what is committed in these partitions into the bucket. Its error wraps ErrHeld if
 	// an operator holds uploads back.
-	Upload func(context.Context) error
+	Upload func(ctx context.Context, user string) error
 	// FreshenEvery is the least time between two commits on demand. Calls of Freshen
 	// in between wait for the next one and share it. Default 500 ms.
 	FreshenEvery time.Duration
@@ -86,10 +86,13 @@ type Loop struct {
 	err    error // of the last round
 	// failingSince is when the first of the rounds began that have failed in a row.
 	failingSince time.Time
-	schedule     schedule
-	gathered     gathered
-	demand       demand
-	upkeep       upkeep
+	// faultySince is the same without outages; zero after one.
+	faultySince time.Time
+	unloadAt    time.Time // zero once that job is queued
+	schedule    schedule
+	gathered    gathered
+	demand      demand
+	upkeep      upkeep
 }
 
 // NewLoop makes the shell of c, which it owns from now on. The first Tick starts its work, which
@@ -160,7 +163,12 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	if l.err == nil {
 		l.failingSince, l.logged = began, nil
 	}
-	l.status, l.err = status, err
+	if err == nil || outage(err) {
+		l.faultySince = time.Time{}
+	} else if l.faultySince.IsZero() {
+		l.faultySince = began
+	}
+	l.status, l.err, l.unloadAt = status, err, began.Add(unloadAfter)
 	// A replica is often behind its leader for a moment.
 	brief := errors.Is(err, logio.ErrNotAvailable) && began.Sub(l.failingSince) < replicaDelayMax
 	l.demand.ended = l.demand.begun
@@ -223,7 +231,7 @@ func (l *Loop) BusySince() (time.Time, bool) {
 func (l *Loop) publish() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.status = l.c.Status()
+	l.status, l.unloadAt = l.c.Status(), l.c.cfg.Now().Add(unloadAfter)
 }
 
 // do runs task as a job for which a user waits. If ctx ends first, the task still runs. Its context

@@ -29,6 +29,8 @@ type gathered struct {
 	lookAt time.Time
 	queued bool // a sample
 	enough bool // the estimate has made a round due
+	// first is how many records have caused a round while the table had none.
+	first record.Offset
 	// bytes is the estimate for the records up to counted. A partition without an entry is counted up
 	// to the table's end.
 	bytes   int64
@@ -92,9 +94,10 @@ func (l *Loop) look(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case records > 0 && l.status.Offsets.Seq == 0:
+	case records > g.first && l.status.Offsets.Seq == 0:
 		// The first records show at once whether they fit, and give the table its columns.
-		l.schedule.due = now
+		l.schedule.due, g.first = now, records
+	case l.status.Offsets.Seq == 0:
 	case g.bytes+int64(records)*g.recordBytes >= l.cfg.GatherBytes:
 		l.schedule.due, g.enough = now, true
 	case records >= sampleRecords:

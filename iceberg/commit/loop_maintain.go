@@ -36,6 +36,7 @@ func newUpkeep(now time.Time, spread time.Duration, random uint64) upkeep {
 // runUpkeep is the job that removes old snapshots and deletes orphans.
 func (l *Loop) runUpkeep() {
 	err := l.guarded(func() error {
+		l.c.reload(l.ctx)
 		_, err := l.c.Maintain(l.ctx, Job{Kind: JobExpire}) // an idle table has no commits that do it
 		if err == nil {
 			_, err = l.c.Maintain(l.ctx, Job{Kind: JobClean})
@@ -62,6 +63,7 @@ func (l *Loop) runUpkeep() {
 // changed.
 func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 	return l.do(ctx, operator, func(ctx context.Context) error {
+		l.c.reload(ctx)
 		l.c.ready = false
 		reported, _ := l.c.main.storedDivergence() // the round reports the error
 		_, why := l.round(ctx)
@@ -91,6 +93,7 @@ func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
 	result := make(chan Report, 1) // the task may end after the caller has left
 	err := l.do(ctx, operator, func(ctx context.Context) error {
+		l.c.reload(ctx)
 		// The last round may have failed for a passing reason, and the next one may be far away.
 		if !l.c.ready || l.configured.Load() != nil {
 			if _, err := l.round(ctx); err != nil {

@@ -1,9 +1,11 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"tidewater/internal/limit/scheduler"
@@ -70,6 +72,8 @@ type reader struct {
 	// after is the number of rounds that had begun when the reader came. Only a later one has compared
 	// the table with the log that the reader expects.
 	after int64
+	// afterUpload is the same for the moment when the bucket had the goal.
+	afterUpload int64
 }
 
 // Freshen returns nil when the table has every record that a read_committed consumer could read at
@@ -78,7 +82,7 @@ type reader struct {
 func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 	began := l.c.cfg.Now()
 	l.mu.Lock()
-	r, age := reader{Loop: l, Demand: d, after: l.demand.begun}, began.Sub(l.demand.completeAt)
+	r, age := reader{Loop: l, Demand: d, after: l.demand.begun, afterUpload: math.MaxInt64}, began.Sub(l.demand.completeAt)
 	l.mu.Unlock()
 	if d.AgeMax > 0 && age < d.AgeMax {
 		return nil
@@ -96,7 +100,7 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 		if ctx.Err() == nil {
 			cause = err
 		}
-		if final := l.whyNot(err); final != nil {
+		if final := r.whyNot(err); final != nil {
 			return final
 		}
 		if late := loop.Sleep(ctx, retryPause); late != nil {
@@ -114,62 +118,64 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 // ReadersWait reports whether a call of Freshen is waiting. Rounds should then run at full speed.
 func (l *Loop) ReadersWait() bool { return l.readers.Load() > 0 }
 
-// whyNot returns the error that ends a reader's attempts after one has failed with err, or nil.
-func (l *Loop) whyNot(err error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	outage := errors.Is(l.err, objstore.ErrUnavailable) || errors.Is(l.err, logio.ErrNotAvailable) || errors.Is(l.err, context.DeadlineExceeded)
+// outage reports whether a round has failed for a cause outside the table.
+func outage(err error) bool {
+	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// whyNot returns the error that ends the attempts after one has failed with err, or nil.
+func (r *reader) whyNot(err error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	switch {
-	case l.ctx.Err() != nil:
+	case r.ctx.Err() != nil:
 		return ErrClosed
-	case needsOperator(l.err):
-		return fmt.Errorf("%w: %w", ErrStopped, l.err)
+	case r.demand.ended <= r.after: // an operator may have repaired the table since the last round
+		return nil
+	case needsOperator(r.err):
+		return fmt.Errorf("%w: %w", ErrStopped, r.err)
 	case errors.Is(err, ErrHeld):
 		return err
-	case l.err != nil && errors.Is(err, l.err) && !outage && l.c.cfg.Now().Sub(l.failingSince) > failingMax:
-		return fmt.Errorf("%w: %w", ErrFailing, l.err)
+	case !r.faultySince.IsZero() && r.c.cfg.Now().Sub(r.faultySince) > failingMax:
+		return fmt.Errorf("%w: %w", ErrFailing, r.err)
 	}
 	return nil
 }
 
 // attempt takes each step once. It returns nil if the table has reached the goal.
-func (r *reader) attempt(ctx context.Context) error {
+func (r *reader) attempt(ctx context.Context) (unready error) {
 	// All attempts have one goal. A new one would move away as long as producers write.
 	if r.goal == nil {
-		goal, err := r.cfg.Goal(ctx)
-		if err != nil {
-			return err
+		if r.goal, unready = r.cfg.Goal(ctx, r.User); unready != nil {
+			r.goal = nil
 		}
-		r.goal = goal
 	}
 	if r.served() {
 		return nil
 	}
-	// If uploads are held back, the reader still gets what the bucket has.
-	held := r.upload(ctx)
-	if held != nil && !errors.Is(held, ErrHeld) {
-		return held
+	if unready == nil {
+		unready = r.upload(ctx)
+	}
+	// Without the upload, a round still helps in two cases. It commits what the bucket has if uploads
+	// are held back, and it shows whether a stopped table still is.
+	if _, last := r.Status(); unready != nil && !errors.Is(unready, ErrHeld) && !needsOperator(last) {
+		return unready
 	}
 	if err := loop.Sleep(ctx, r.pause()); err != nil {
 		return err
 	}
 	err := r.do(ctx, r.User, r.runRound)
-	switch {
-	case r.served():
+	if r.served() {
 		return nil
-	case held != nil:
-		return held
-	case err != nil:
-		return err
 	}
-	return errBehind
+	return cmp.Or(unready, err, errBehind)
 }
 
 // upload brings the goal into the bucket. It takes the high watermarks along, because the markers
 // of stable transactions may lie above the last stable offsets.
 func (r *reader) upload(ctx context.Context) error {
 	if r.checkBucket() != nil {
-		if err := r.cfg.Upload(ctx); err != nil {
+		if err := r.cfg.Upload(ctx, r.User); err != nil {
 			return err
 		}
 		if err := r.checkBucket(); err != nil {
@@ -178,6 +184,7 @@ func (r *reader) upload(ctx context.Context) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.afterUpload = min(r.afterUpload, r.demand.begun)
 	if r.demand.uploaded == nil {
 		r.demand.uploaded = map[int32]record.Offset{}
 	}
@@ -233,9 +240,12 @@ func (r *reader) served() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	compared, offsets := r.demand.ended > r.after, &r.status.Offsets
+	if r.goal == nil {
+		return false
+	}
 	if len(offsets.Owners) == 0 {
 		// There is no table. That is right if it waits for its first values, and the log has none.
-		return compared && !r.schedule.unfinished
+		return r.demand.ended > r.afterUpload && !r.schedule.unfinished
 	}
 	// An idle table needs no round: it ends exactly where its log does, and nothing is about to change.
 	idle := !r.schedule.unfinished && r.demand.begun == r.demand.ended && r.configured.Load() == nil

@@ -11,6 +11,8 @@ const (
 	// table is checked every backoffMax.
 	backoffMin = 200 * time.Millisecond
 	backoffMax = 30 * time.Second
+	// uploadPause follows a round that found none of its records in the bucket.
+	uploadPause = 2 * time.Second
 	// leadMax is the part of a long target lag that is left for the upload and the round.
 	leadMax = 30 * time.Second
 )
@@ -47,6 +49,10 @@ func (s *schedule) roundEnded(began, now time.Time, round Round, err error) {
 		s.due, s.backoff = now, 0
 	default:
 		s.due, s.backoff = s.after(began), 0
+		// After a start or a pause of uploads, the records may be old already.
+		if soon := now.Add(uploadPause); round.AwaitsUpload && soon.Before(s.due) {
+			s.due = soon
+		}
 	}
 	if s.unfinished = err != nil || round.Behind; !s.unfinished {
 		s.behindSince = time.Time{}
@@ -75,6 +81,10 @@ func (l *Loop) Tick(now time.Time) (next time.Time) {
 	if u := &l.upkeep; !u.queued && !now.Before(u.due) {
 		u.queued = true
 		l.serial.Submit(scheduler.Upkeep, "", l.runUpkeep)
+	}
+	if !l.unloadAt.IsZero() && now.After(l.unloadAt) {
+		l.unloadAt = time.Time{}
+		l.serial.Submit(scheduler.Commit, "", l.runUnload)
 	}
 	l.queueRound(now)
 	return l.schedule.due

@@ -41,8 +41,8 @@ func newLoop(t *testing.T, c *Committer, cfg LoopConfig) *Loop {
 	return l
 }
 
-func goalOf(leaders func() []translate.Source) func(context.Context) (Goal, error) {
-	return func(context.Context) (goal Goal, err error) {
+func goalOf(leaders func() []translate.Source) func(context.Context, string) (Goal, error) {
+	return func(context.Context, string) (goal Goal, err error) {
 		goal = Goal{}
 		for _, s := range leaders() {
 			if goal[s.ID()], err = s.Offsets(); err != nil {
@@ -234,13 +234,13 @@ func TestReadersWaitForAReplica(t *testing.T) {
 // time is over, or at once if uploads are held back.
 func TestReadersFailWithoutTheUpload(t *testing.T) {
 	for name, test := range map[string]struct {
-		upload func(context.Context) error
+		upload func(context.Context, string) error
 		want   error
 		took   time.Duration
 	}{
-		"hangs":        {func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, context.DeadlineExceeded, 10 * time.Second},
-		"does nothing": {func(context.Context) error { return nil }, context.DeadlineExceeded, 10 * time.Second},
-		"is paused":    {func(context.Context) error { return ErrHeld }, ErrHeld, 0},
+		"hangs":        {func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }, context.DeadlineExceeded, 10 * time.Second},
+		"does nothing": {func(context.Context, string) error { return nil }, context.DeadlineExceeded, 10 * time.Second},
+		"is paused":    {func(context.Context, string) error { return ErrHeld }, ErrHeld, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1, false)
@@ -336,7 +336,7 @@ func TestReaderGetsATransactionThatEndsBehindAnOpenOne(t *testing.T) {
 		t.Fatalf("before the bucket has the marker: %+v, %v", round, err)
 	}
 	c.cfg.Now = time.Now
-	l := newLoop(t, c, LoopConfig{Upload: func(context.Context) error { bucket.Store(3); p.AppendValues("later"); return nil }})
+	l := newLoop(t, c, LoopConfig{Upload: func(context.Context, string) error { bucket.Store(3); p.AppendValues("later"); return nil }})
 	ctx, cancel := context.WithTimeout(t.Context(), testwait.Max)
 	defer cancel()
 	err := l.Freshen(ctx, Demand{})
@@ -396,4 +396,50 @@ func TestSpecText(t *testing.T) {
 			t.Errorf("%q is taken", text)
 		}
 	}
+}
+
+// A table waits for its first values, which the bucket lacks. That is no table with all records.
+func TestReaderOfATableThatWaitsForItsFirstValues(t *testing.T) {
+	w := newWorld(t, 1, true)
+	w.topic, w.bucket = byRegistry(), map[int32]record.Offset{}
+	w.topic.PartitionSpec = "(carrier)"
+	l := newLoop(t, w.committer(), LoopConfig{Upload: func(context.Context, string) error { return ErrHeld }})
+	l.c.cfg.Now = time.Now
+	if err := l.Freshen(t.Context(), Demand{}); err != nil {
+		t.Errorf("without records: %v", err)
+	}
+	w.parts[0].Append(of(1, "\x04UA"))
+	if err := l.Freshen(t.Context(), Demand{Final: true}); !errors.Is(err, ErrHeld) {
+		t.Errorf("with a record: %v", err)
+	}
+}
+
+// The first round after a start finds nothing in the bucket. The old records do not wait for
+// another target lag. Later the idle table drops its metadata, and continues where another writer
+// has got to.
+func TestTableCommitsAfterAStartAndAfterItWasIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, false)
+		offset(w)
+		w.drain(w.committer())
+		offset(w)
+		var bucket atomic.Int64
+		c := w.committer()
+		c.cfg.Now, c.cfg.BucketEnd = time.Now, func(record.PartitionID) record.Offset { return record.Offset(bucket.Load()) }
+		l := sweep(t, c, LoopConfig{TargetLag: 1e6 * time.Hour})
+		synctest.Wait()
+		bucket.Store(8)
+		time.Sleep(2 * unloadAfter)
+		synctest.Wait()
+		if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 4 || s.Snapshots != 2 || c.main.meta != nil {
+			t.Fatalf("%+v, %v; the metadata are dropped: %v", s, err, c.main.meta == nil)
+		}
+		offset(w)
+		w.drain(w.committer())
+		offset(w)
+		err := freshen(t, l, Demand{})
+		if s, _ := l.Status(); err != nil || s.Offsets.Marks[0].End != 8 || s.Snapshots != 4 {
+			t.Errorf("%+v, %v", s, err)
+		}
+	})
 }

@@ -106,7 +106,7 @@ type group struct {
 // PlanMerge returns the next merge, and nil if no table has enough small files. It reads manifests
 // that were written since the last plan.
 func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
-	if !c.ready || c.pending != nil {
+	if !c.ready || c.pending != nil || c.unloaded != "" {
 		return nil, nil
 	}
 	tables := c.tables()

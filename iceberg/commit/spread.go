@@ -44,8 +44,8 @@ type Spread struct {
 	// Run has brokers run their tasks at the same time, and sets each Output or Err. It must end in a
 	// bounded time, and be safe for concurrent use.
 	Run func(context.Context, []*Assignment)
-	// Bytes is the size from which a round or a merge is spread, above 0. A smaller round gets one file,
-	// and not one for each broker.
+	// Bytes is the size from which a round or a merge is spread, above 0. A smaller round gets one
+	// file, and not one for each broker.
 	Bytes int64
 	// Cores is the most tasks that one broker gets in a round.
 	Cores int
