@@ -254,12 +254,16 @@ func TestConsoleChangesTopicsAndGroups(t *testing.T) {
 
 	n.setQuota("greedy", "producer_byte_rate", 2e6)
 	b.want("/access/quotas", "", http.StatusOK, "client-id greedy producer_byte_rate 2 MB/s")
-	n.beginWith("payer", "t", "v")
+	payer := n.beginWith("payer", "t", "v")
 	b.want("/transactions", "", http.StatusOK, "payer open")
 	b.want("/transactions/producers?topic=t&partition=0", "", http.StatusOK, "The producer payer has a transaction open at offset 10")
 	b.want("/transactions/producers?topic=t&partition=1", "", http.StatusOK, "remembers no producer")
 	b.want("/transactions/producers?topic=t&partition=2", "", http.StatusNotFound, "There is no partition 2")
 
+	// The deletion waits for the table, and the table for open transactions.
+	if err := payer.EndTransaction(t.Context(), kgo.TryAbort); err != nil {
+		t.Fatal(err)
+	}
 	b.want("/topics/t/delete", "confirm=", http.StatusBadRequest, "Nothing was deleted")
 	b.want("/topics/t/delete", "confirm=t", http.StatusOK, "was deleted", "There are no topics yet")
 }

@@ -142,11 +142,11 @@ groups:
           runbook: docs/operations/alerts.md#tidewatertablefailing
 
       - alert: TidewaterTableBehind
-        expr: count by (job) (tidewater_table_behind_seconds > 60)
+        expr: max by (job) (tidewater_table_behind_seconds) > 60
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} tables do not keep up with their topics."
+          summary: "A table does not keep up with its topic."
           runbook: docs/operations/alerts.md#tidewatertablebehind
 
       - alert: TidewaterGroupLag

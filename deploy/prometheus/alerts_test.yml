@@ -372,7 +372,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: tidewater, severity: warning}
             exp_annotations:
-              summary: "1 tables do not keep up with their topics."
+              summary: "A table does not keep up with its topic."
               runbook: docs/operations/alerts.md#tidewatertablebehind
 
   - name: TidewaterGroupLag is silent
