@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tidewater/broker/admin"
+	"tidewater/broker/admin/bill"
 	"tidewater/console/report"
 	"tidewater/security/auth"
 )
@@ -83,6 +84,9 @@ func newDiskRow(broker int32, d report.Disk) diskRow {
 type bucketRow struct {
 	topicRow
 	Waiting lag
+	// Requests to the store in a month, and their cost; "" without prices.
+	Requests int64
+	Cost     string
 }
 
 func bucketPage(v *visit) error {
@@ -98,6 +102,10 @@ func bucketPage(v *visit) error {
 	span, spans := v.span()
 	rs := v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Bucket: true, Span: span,
 		Series: []string{report.BucketBytes, report.DiskBytes, report.WatchedLag, report.BucketLag}})
+	var requests bill.Bill
+	if s := v.cluster.Admin.Bill; s != nil {
+		requests = s.Read(v.ctx)
+	}
 	var rows []bucketRow
 	var local int64
 	for _, t := range v.topicRows(rs.Topics()) {
@@ -105,7 +113,10 @@ func bucketPage(v *visit) error {
 			local++
 			continue
 		}
-		row := bucketRow{topicRow: t}
+		row := bucketRow{topicRow: t, Requests: int64(requests.Monthly[t.Name].Count())}
+		if p := requests.Prices; p != nil {
+			row.Cost = formatMoney(requests.Monthly[t.Name].Cost(&p.RequestPrices), p.Currency)
+		}
 		for _, p := range t.Led {
 			row.Waiting.add(p, p.BucketEnd)
 		}

@@ -10,10 +10,12 @@ import (
 
 	"tidewater/broker/access"
 	"tidewater/broker/admin"
+	"tidewater/broker/admin/bill"
 	"tidewater/broker/bucket"
 	"tidewater/broker/bucket/checker"
 	"tidewater/broker/bucket/moving"
 	"tidewater/broker/kafka"
+	"tidewater/broker/loopback"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/replicas"
@@ -166,9 +168,19 @@ func randomUint64() uint64 {
 
 // tieringPart uploads records and metadata, and frees the disk of what the bucket has.
 func (b *Broker) tieringPart() Part {
+	requests := &bill.Service{Meter: b.meter, Started: b.began}
 	return Part{
 		Name: "tiering", Absent: b.cfg.Bucket == "",
+		Open: func(context.Context) (err error) {
+			if requests.View, requests.Others = b.controller.View, b.member.Others; !b.member.Alone() {
+				requests.Network = loopback.Limited(b.member.Network, consoleCallsMax)
+			}
+			requests.Prices, err = b.cfg.Prices()
+			return err
+		},
+		Admin: func(c *admin.Cluster) { c.Bill = requests },
 		Calls: func(n *peer.Network) {
+			n.Handle(rpc.Bill.Answer(requests.Answer))
 			n.Handle(rpc.Ends.Answer(b.bucket.AnswerEnds))
 			n.Handle(rpc.Table.Answer(b.bucket.AnswerEnds))
 			n.Handle(rpc.Reach.Answer(b.bucket.AnswerReach))
@@ -179,7 +191,7 @@ func (b *Broker) tieringPart() Part {
 			for _, run := range b.bucket.Loops() {
 				all = append(all, Loop{"bucket", run})
 			}
-			return all
+			return append(all, Loop{"bill", requests.Run})
 		},
 		Problems: func() []admin.Source { return []admin.Source{{Kind: admin.ProblemBucket, Find: b.bucket.Problems}} },
 	}

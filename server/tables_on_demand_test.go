@@ -67,8 +67,10 @@ func (n *node) wantTableProblem(text string) {
 // A load at any broker has all acked records of all leaders. While uploads are paused, it gets
 // the table as it is, and the status says so.
 func TestLoadAtAnyBrokerHasAllRecords(t *testing.T) {
-	ns := openNodes(t, threeOf(t, newWorld(t).configIn))
-	ns.topic(0, "t", 3, onDemand())
+	w, began, configs := newWorld(t), time.Now(), onDemand()
+	delete(configs, "segment.ms") // so that only the table writes objects of the topic
+	ns := openNodes(t, threeOf(t, w.configIn))
+	ns.topic(0, "t", 3, configs)
 	client := ns.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	produce := func() {
 		for p := range int32(3) {
@@ -80,6 +82,14 @@ func TestLoadAtAnyBrokerHasAllRecords(t *testing.T) {
 	for i := range 6 {
 		produce()
 		ns.all[i%3].mustLoad("t", int64(3*i+3))
+	}
+	// One broker has written the table, and each reports that.
+	for _, n := range ns.all {
+		until(t, "the bill has the requests of the table", func() error {
+			b := n.adminCluster().Bill.Read(t.Context())
+			puts := b.Monthly["t"].Puts * time.Since(began).Hours() / 730
+			return unless(len(b.Missing) == 0 && puts >= 6*4 && b.Monthly[""].Puts > 0, fmt.Sprint(puts, b))
+		})
 	}
 	ns.all[0].setProperty(kafkaconfig.UploadPaused, "true")
 	for _, n := range ns.all {
@@ -185,7 +195,7 @@ func TestDefaultTargetLag(t *testing.T) {
 func TestLeadersWriteTheFilesOfABusyTable(t *testing.T) {
 	cfgs := threeOf(t, newWorld(t).configIn)
 	for i := range cfgs {
-		cfgs[i].AdminAddr = ownAddr()
+		cfgs[i].AdminAddr = "127.0.0.1:0"
 	}
 	ns := openNodes(t, cfgs)
 	ns.topic(0, "t", 3, onDemand())
@@ -201,8 +211,12 @@ func TestLeadersWriteTheFilesOfABusyTable(t *testing.T) {
 	}
 	produce(1) // shows the owner how large the records are
 	until(t, "each broker has run a task", func() error {
-		if err := first.leadsEvenly("t", 1, 2, 3); err != nil {
-			return err
+		leaders := map[int32]bool{}
+		for _, p := range first.controller.View().TopicByName("t").Partitions {
+			leaders[p.Leader] = true
+		}
+		if len(leaders) < 3 {
+			return fmt.Errorf("the leaders are %v", leaders)
 		}
 		produce(12)
 		return unless(!slices.ContainsFunc(ns.all, func(n *node) bool { return n.measures("tidewater_table_tasks_total 0")() == nil }), "one has not")

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"tidewater/broker/admin/bill"
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
@@ -24,7 +25,8 @@ type Cluster struct {
 	Observer   cluster.Observer // what this broker knows itself
 	Problems   *Problems
 	Promotion  Promotion
-	TopicJobs  *TopicJobs // nil if this broker does not write to a bucket
+	TopicJobs  *TopicJobs    // nil if this broker does not write to a bucket
+	Bill       *bill.Service // the same
 	// ResolveTable carries out what a person chose for a table that stopped, and MaintainTable does a
 	// maintenance job. Both are nil if this broker writes no tables.
 	ResolveTable  func(ctx context.Context, table catalog.Ident, choice commit.Choice) error
@@ -73,6 +75,12 @@ func (cfg *Config) handleCluster(mux *http.ServeMux) {
 	handle("GET /v1/tables/{name}/job", (*Cluster).maintainTable)
 	handle("POST /v1/topic-jobs", (*Cluster).beginTopicJob)
 	handle("GET /v1/topic-jobs/{id}", (*Cluster).topicJob)
+	handle("GET /v1/bucket/requests", func(c *Cluster, r *http.Request) (any, error) {
+		if c.Bill == nil {
+			return nil, fmt.Errorf("%w: this broker does not write to a bucket; ask one of the writable cluster", cluster.ErrInvalidRequest)
+		}
+		return c.Bill.Read(r.Context()), nil
+	})
 	handle("GET /v1/promotion", func(c *Cluster, _ *http.Request) (any, error) { return c.Promotion.Status(), nil })
 	handle("PUT /v1/promotion", (*Cluster).beginPromotion)
 	handle("DELETE /v1/promotion", (*Cluster).cancelPromotion)

@@ -23,7 +23,7 @@ type Prices struct {
 	Per1000ObjectsMonth float64 `yaml:"per-1000-objects-month"`
 	// ObjectBytesMin is the size for which a smaller object is billed.
 	ObjectBytesMin int64 `yaml:"object-bytes-min"`
-	// RequestPrices are for the metrics of brokers. An inventory does not use them.
+	// RequestPrices are for the requests that brokers count.
 	storemeter.RequestPrices `yaml:",inline"`
 }
 

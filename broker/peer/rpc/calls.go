@@ -62,6 +62,8 @@ var (
 	// TableTask has a broker write data files for the owner of a busy table. Both messages are JSON
 	// (package iceberg/commit).
 	TableTask = Call[[]byte, []byte]{0x54, raw, raw}
+	// Bill asks for a broker's requests to the store, by topic, as JSON (package broker/admin/bill).
+	Bill = Call[None, []byte]{0x55, none, raw}
 	// Hurry asks a leader to upload its partitions up to the ends of the marks, since the asking
 	// broker's disk runs short of space.
 	Hurry = Call[EndsRequest, None]{0x58, endsRequest, none}

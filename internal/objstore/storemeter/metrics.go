@@ -30,16 +30,9 @@ func (m *Meter) sent(op operation) float64 {
 	return float64(m.of[op].requests.Load() + m.of[op].retries.Load())
 }
 
-// cost returns what the requests of an operation have cost.
-func (m *Meter) cost(op operation, p *Prices) float64 {
-	per1000 := [operations]float64{
-		opPut: p.Per1000Puts, opPutStream: p.Per1000Puts, opGet: p.Per1000Gets, opHead: p.Per1000Gets, opList: p.Per1000Lists, opDelete: p.Per1000Deletes,
-	}
-	cost := m.sent(op) / 1000 * per1000[op]
-	if op == opGet {
-		cost += float64(m.of[op].bytes.Load()) / (1 << 30) * p.PerGiBRead
-	}
-	return cost
+// requests returns the same with the bytes that were read.
+func (m *Meter) requests(op operation) Requests {
+	return requestsOf(op, m.sent(op), float64(m.of[op].bytes.Load()))
 }
 
 // Metrics returns the counters, and the estimates of cost unless prices is nil. stored returns the
@@ -82,7 +75,7 @@ func (m *Meter) Metrics(prices *Prices, stored func() int64) metrics.Collector {
 				if prices == nil {
 					return nil
 				}
-				return each(func(op operation) float64 { return m.cost(op, prices) }, prices.Currency)
+				return each(func(op operation) float64 { return m.requests(op).Cost(&prices.RequestPrices) }, prices.Currency)
 			}),
 		metrics.Gauges("bucket_segments_monthly_cost",
 			"Estimated cost per month of storing the segments of the partitions that this broker leads. Only with bucket-prices-file.", []string{"currency"},

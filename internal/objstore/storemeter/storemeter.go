@@ -57,7 +57,8 @@ type Meter struct {
 	// Seconds is the latency of calls. It is registered in addition to Metrics.
 	Seconds *prometheus.HistogramVec
 
-	of [operations]counters
+	of       [operations]counters
+	accounts accounts
 }
 
 // New returns a Meter without any call.
@@ -98,7 +99,9 @@ func (c call) end(ctx context.Context, bytes int64, err error) {
 		counts.requests.Add(int64(c.requests - 1))
 		counts.bytes.Add(bytes)
 		took /= time.Duration(c.requests)
+		c.meter.accounts.add(c.key, requestsOf(c.op, float64(c.requests), float64(bytes)))
 	case expected(err):
+		c.meter.accounts.add(c.key, requestsOf(c.op, 1, 0))
 	case errors.Is(ctx.Err(), context.Canceled):
 		return // the caller has left, which says nothing about the store
 	case errors.Is(err, objstore.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):

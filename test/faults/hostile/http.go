@@ -65,6 +65,7 @@ GET /health/ready
 GET /metrics
 GET /v1/cluster
 GET /v1/partitions
+GET /v1/bucket/requests
 DELETE /v1/brokers/{id}
 PUT /v1/tables/{name}/choice
 PUT /v1/topics/{name}/replicas
