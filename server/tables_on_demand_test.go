@@ -163,6 +163,9 @@ func TestTableCommitsBeforeItsRecordsGo(t *testing.T) {
 		if err := run(topic); !errors.Is(err, kerr.RequestTimedOut) {
 			t.Fatalf("%s while uploads are paused: %v", name, err)
 		}
+		if err := n.alter(topic, "tidewater.iceberg.invalid.record.action", "drop"); !errors.Is(err, kerr.RequestTimedOut) {
+			t.Fatalf("a change of the rules for records that wait: %v", err)
+		}
 		n.mustHold(topic, 0, 15)
 		n.setProps(topic, map[string]string{topicconfig.AllowIncomplete: "true"})
 		until(t, name+" is forced", func() error { return run(topic) })

@@ -103,34 +103,32 @@ func (f *FinalCommit) Trim(ctx context.Context, id record.PartitionID, before re
 func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *topicconfig.Settings, do func() error) error {
 	old, now := f.t.cfg.Settings(topic).Iceberg, &next.Iceberg
 	switch {
+	case !old.On():
 	case !now.On():
 		return f.run(ctx, &removal{topic: topic, event: "it was switched off", do: do, forced: now.AllowIncomplete})
 	case now.Mode != old.Mode || now.JSONSchema != old.JSONSchema || now.TimeType != old.TimeType || now.Invalid != old.Invalid:
-		// The records that wait were written for the old properties. They stay in the log, and the change
-		// may be the repair of a failing table, so it runs in any case.
-		bounded, cancel := withPartOfTime(ctx, finalWait)
-		_, _ = f.t.catchUp(bounded, topic.ID, commit.Demand{Final: true})
-		cancel()
+		// The records that wait were written for the old properties, and may not fit the new ones. They
+		// stay in the log, and the change may be the repair of a failing table.
+		kind, err := f.commit(ctx, &removal{topic: topic})
+		if err != nil && kind != stallStopped && kind != stallFailing && !now.AllowIncomplete && !f.forced(topic) {
+			return f.refusal(topic, err)
+		}
 	}
 	return do()
 }
 
 func (f *FinalCommit) run(ctx context.Context, r *removal) error {
-	settings := f.t.cfg.Settings(r.topic).Iceberg
-	if !settings.On() {
+	if !f.t.cfg.Settings(r.topic).Iceberg.On() {
 		return r.do()
 	}
-	stopped, err := f.commit(ctx, r)
+	kind, err := f.commit(ctx, r)
 	if err == nil {
 		return r.do()
 	}
-	ident := f.t.tableOf(r.topic)
-	// Below this level the property cannot be set, and tables commit every few seconds.
-	forced := r.forced || settings.AllowIncomplete || f.t.cfg.View().FeatureLevel() < cluster.LevelTablesOnDemand
-	if !stopped && !forced {
-		return retriable(fmt.Sprintf("table %s lacks records of topic %s, so nothing was changed: %v. "+
-			"Try again, or set tidewater.iceberg.allow.incomplete=true on the topic to continue without them", ident, r.topic.Name, err))
+	if kind != stallStopped && !r.forced && !f.forced(r.topic) {
+		return f.refusal(r.topic, err)
 	}
+	ident := f.t.tableOf(r.topic)
 	missing := f.missing(ctx, r) // afterwards the log no longer says
 	if failed := r.do(); failed != nil || len(missing) == 0 {
 		return failed
@@ -147,6 +145,17 @@ func (f *FinalCommit) run(ctx context.Context, r *removal) error {
 	return nil
 }
 
+// forced reports whether a topic's operations continue without the commit.
+func (f *FinalCommit) forced(topic *cluster.Topic) bool {
+	// Below this level the property cannot be set, and tables commit every few seconds.
+	return f.t.cfg.Settings(topic).Iceberg.AllowIncomplete || f.t.cfg.View().FeatureLevel() < cluster.LevelTablesOnDemand
+}
+
+func (f *FinalCommit) refusal(topic *cluster.Topic, cause error) error {
+	return retriable(fmt.Sprintf("table %s lacks records of topic %s, so nothing was changed: %v. "+
+		"Try again, or set tidewater.iceberg.allow.incomplete=true on the topic to continue without them", f.t.tableOf(topic), topic.Name, cause))
+}
+
 // retriable is an error that the Kafka API answers with REQUEST_TIMED_OUT.
 type retriable string
 
@@ -154,7 +163,7 @@ func (e retriable) Error() string { return string(e) }
 func (retriable) Unwrap() error   { return context.DeadlineExceeded }
 
 // commit returns nil when the table has the records that the operation would take now.
-func (f *FinalCommit) commit(ctx context.Context, r *removal) (stopped bool, _ error) {
+func (f *FinalCommit) commit(ctx context.Context, r *removal) (stallKind, error) {
 	ctx, cancel := withPartOfTime(ctx, finalWait)
 	defer cancel()
 	var first commit.Goal
@@ -172,10 +181,10 @@ func (f *FinalCommit) commit(ctx context.Context, r *removal) (stopped bool, _ e
 		}
 		s, err := f.t.catchUp(ctx, r.topic.ID, commit.Demand{Final: true})
 		if s.Kind != "" {
-			return s.Kind == stallStopped, errors.New(s.Cause)
+			return s.Kind, errors.New(s.Cause)
 		}
 		if lacks == nil || err != nil || loop.Sleep(ctx, finalPause) != nil {
-			return false, cmp.Or(lacks, err)
+			return "", cmp.Or(lacks, err)
 		}
 	}
 }
@@ -221,7 +230,8 @@ func (f *FinalCommit) problems(now time.Time) (out []problem.Problem) {
 	f.gaps = slices.DeleteFunc(f.gaps, func(g gap) bool { return now.Sub(g.at) > gapShown })
 	for _, g := range f.gaps {
 		out = append(out, problem.Problem{Cause: g.cause,
-			Remedy: "if the table needs them, switch it on again, or mount or restore the topic. This message ends after an hour"})
+			Remedy: "to get them, switch the table on again, mount the topic, or restore it to an earlier time ('tidewater topic restore'). " +
+				"This message stays for an hour"})
 	}
 	return out
 }

@@ -54,7 +54,7 @@ type catchUpRequest struct {
 }
 
 // freshenLoaded implements server.Config.Freshen.
-func (t *Tables) freshenLoaded(ctx context.Context, on server.Target, user string) error {
+func (t *Tables) freshenLoaded(ctx context.Context, on server.Load) error {
 	v := t.cfg.View()
 	topic := v.TopicByName(t.topicNamed(on.Ident()))
 	if topic == nil {
@@ -71,13 +71,20 @@ func (t *Tables) freshenLoaded(ctx context.Context, on server.Target, user strin
 			topic = owner
 		}
 	}
-	return t.Freshen(ctx, topic, user)
+	if on.Newest {
+		return t.freshen(ctx, topic, commit.Demand{User: on.User})
+	}
+	return t.Freshen(ctx, topic, on.User)
 }
 
 // Freshen brings a topic's table and its dead letters up to date for a user who is about to read
 // them. It returns an error if a working table has not caught up when ctx ends. It checks no ACL.
 func (t *Tables) Freshen(ctx context.Context, topic *cluster.Topic, user string) error {
-	s, err := t.catchUp(ctx, topic.ID, commit.Demand{User: user, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
+	return t.freshen(ctx, topic, commit.Demand{User: user, AgeMax: t.cfg.Settings(topic).Iceberg.LoadLag})
+}
+
+func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Demand) error {
+	s, err := t.catchUp(ctx, topic.ID, d)
 	if err != nil {
 		t.loads.failed.Add(1)
 	} else {

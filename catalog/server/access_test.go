@@ -127,7 +127,7 @@ func TestRightsHoldForTheTableThatIsReturned(t *testing.T) {
 		c.Access = guard{secret: "x", allowed: func(_ server.Right, on server.Target) bool {
 			return on.Metadata == nil || on.Metadata.TableUUID() != hidden.TableUUID()
 		}}
-		c.Freshen = func(ctx context.Context, _ server.Target, _ string) error {
+		c.Freshen = func(ctx context.Context, _ server.Load) error {
 			if err := s.DropTable(ctx, ident, false); err != nil {
 				t.Error(err)
 			}

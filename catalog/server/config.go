@@ -75,7 +75,7 @@ type Config struct {
 	// Freshen brings a table up to date. It is called when a client loads the table over HTTP, with a
 	// context that ends after FreshenWait (10 s if 0). It returns at once if nothing is pending. Its
 	// error fails the load with status 503. It may be nil.
-	Freshen     func(ctx context.Context, table Target, user string) error
+	Freshen     func(ctx context.Context, load Load) error
 	FreshenWait time.Duration
 
 	Now  func() time.Time

@@ -151,7 +151,7 @@ func TestLoadFreshensWithinABoundedWait(t *testing.T) {
 	var s *server.Server
 	s = open(t, mem(), func(c *server.Config) {
 		c.FreshenWait = time.Millisecond
-		c.Freshen = func(ctx context.Context, on server.Target, _ string) error {
+		c.Freshen = func(ctx context.Context, on server.Load) error {
 			i := on.Ident()
 			if calls.Add(1) > 1 {
 				<-ctx.Done()

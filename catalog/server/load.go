@@ -12,6 +12,14 @@ import (
 	"tidewater/catalog"
 )
 
+// Load is a client's request for a table.
+type Load struct {
+	Target
+	User string
+	// Newest is set by the header "Cache-Control: no-cache". The client accepts no age of the table.
+	Newest bool
+}
+
 // loadedJSON is the answer to load, create and register.
 type loadedJSON struct {
 	Location string            `json:"metadata-location,omitempty"`
@@ -74,7 +82,7 @@ func (s *Server) freshened(r *http.Request, ident catalog.Ident, e *entry) (*ent
 	bounded, cancel := context.WithTimeout(r.Context(), s.cfg.FreshenWait)
 	defer cancel()
 	user, _ := r.Context().Value(clientKey{}).(Client).User() // allowed has found the client
-	if err := s.cfg.Freshen(bounded, targetOf(ident, e), user); err != nil {
+	if err := s.cfg.Freshen(bounded, Load{targetOf(ident, e), user, r.Header.Get("Cache-Control") == "no-cache"}); err != nil {
 		// The cause is only text, because its kind must not decide the status.
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records within %s; try again: %s",
 			catalog.ErrUnavailable, s.cfg.FreshenWait, err.Error())

@@ -46,7 +46,8 @@ func addCatalog(c *cobra.Command) {
 // openCatalog logs in to the catalog, with the same user and TLS settings as to Kafka, and asks for
 // its configuration.
 func openCatalog(c *cobra.Command) (*rest.Client, error) {
-	cfg := rest.Config{Now: time.Now}
+	// The header overrides tidewater.iceberg.load.lag.ms, which is meant for engines that poll.
+	cfg := rest.Config{Now: time.Now, Header: map[string]string{"Cache-Control": "no-cache"}}
 	for name, to := range map[string]*string{"catalog": &cfg.URI, "catalog-token": &cfg.Token, "warehouse": &cfg.Warehouse} {
 		v, err := c.Flags().GetString(name)
 		if err != nil {

@@ -129,7 +129,7 @@ func tableExpire() *cobra.Command {
 		Use:   "expire TABLE",
 		Short: "Remove a table's old snapshots now",
 		Long: `Without flags, this command applies the retention that the broker applies by itself: see the table
-properties history.expire.*. By default the newest 20 snapshots stay, and up to 100 of the last hour.
+properties history.expire.*. By default the newest 20 snapshots stay, and up to 100 of the last day.
 
 No row is removed, but time travel to a removed snapshot is no longer possible. Snapshots that a tag
 or a branch needs stay. 'tidewater table clean' deletes the data files that only the removed

@@ -42,6 +42,8 @@ type Committer struct {
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
 	unloaded string
+	// stopping: the records before an invalid one have been translated.
+	stopping bool
 	// bucketLacks: the last plan found stable records that the bucket does not have.
 	bucketLacks bool
 	pending     *pending
@@ -315,6 +317,15 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		request.Dead = &target
 	}
 	result, again, err := c.spreader.translate(ctx, request)
+	// An invalid record stops the table. Many valid ones may have waited before it, so one last round
+	// commits those. The next round meets the record again.
+	if _, invalid := errors.AsType[*translate.InvalidRecordError](err); invalid && !c.stopping {
+		request.EndAtInvalid = true
+		result, err = c.spreader.local.Translate(ctx, request)
+		c.stopping, again = err == nil && len(result.Wanted) == 0, true
+	} else if err == nil {
+		c.stopping = false
+	}
 	if err != nil {
 		return false, err
 	}

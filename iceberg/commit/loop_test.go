@@ -443,3 +443,22 @@ func TestTableCommitsAfterAStartAndAfterItWasIdle(t *testing.T) {
 		}
 	})
 }
+
+// An invalid record stops the table after the records that waited before it, in all partitions.
+func TestRecordsBeforeAnInvalidOneAreCommitted(t *testing.T) {
+	const valid = `{"carrier": "UA"}`
+	w := newWorld(t, 2, true)
+	w.topic.Invalid = translate.Fail
+	w.parts[0].AppendValues(valid, valid, "no JSON", valid)
+	c := w.committer()
+	c.cfg.Now = time.Now
+	l := newLoop(t, c, LoopConfig{FreshenEvery: time.Nanosecond})
+	for range 2 {
+		w.parts[1].AppendValues(valid)
+		if err := l.Freshen(t.Context(), Demand{}); !errors.Is(err, ErrStopped) {
+			t.Fatal(err)
+		}
+	}
+	l.Close()
+	w.equal("rows", w.rows(ident()), want(0, 0, 1), want(1, 0))
+}

@@ -83,7 +83,9 @@ type Request struct {
 	// Mode converts records to rows.
 	Mode    mode.Mode
 	Invalid Action
-	Ranges  []Range
+	// EndAtInvalid makes the action Fail end a range before its first invalid record, without an error.
+	EndAtInvalid bool
+	Ranges       []Range
 	// RangeBytesMax ends a range early after this many bytes of keys and values. 0 means no limit.
 	RangeBytesMax int64
 }

@@ -207,6 +207,9 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 	case unreadable != nil && next < end:
 		err = r.unreadable(next, end, unreadable)
 	}
+	if _, invalid := errors.AsType[*InvalidRecordError](err); invalid && r.request.EndAtInvalid {
+		end, err, r.ended = next, nil, true
+	}
 	if err != nil {
 		return end, err
 	}

@@ -2,7 +2,8 @@
 //
 // Each broker counts its requests by the folder of their keys (storemeter), and finds the topic of
 // a folder when it is asked. Any broker adds up the counts of all. A count is a rate: what the
-// broker would send in a month, if it went on as it has since its start. Nothing survives a restart.
+// broker would send in a month, if it went on as it has since its start. Nothing survives a
+// restart.
 package bill
 
 import (
