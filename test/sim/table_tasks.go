@@ -38,13 +38,19 @@ func (t tableTasks) run(ctx context.Context, a *commit.Assignment) {
 		if leader.node.id != a.Node || leader.tier.committer == nil || leader.released || leader.node.paused() {
 			continue
 		}
+		// The task is a turn of the leader. An earlier turn that is still on the stack may hold a lock
+		// which the task needs, and cannot continue before the task returns.
+		other := leader != t.owner
+		if other && leader.working > 0 {
+			continue
+		}
 		topic := leader.node.c.topic().id
 		worker := commit.Worker{Owner: commit.Owner{Topic: topic, Incarnation: uint64(leader.node.c.layout.Incarnation)}, Topic: tableSettings(),
 			Translate: translate.Config{FS: leader.tier.tableIn.files(), Log: w.log}, Random: w.rng.Uint64, Pace: context.Context.Err,
 			Source: func(n int32) translate.Source {
 				return leader.logs().Source(record.PartitionID{Topic: topic, Partition: n})
 			}}
-		w.guard(leader, false, func() { a.Output, a.Err = worker.Run(ctx, &a.Task) })
+		w.guard(leader, other, func() { a.Output, a.Err = worker.Run(ctx, &a.Task) })
 		t.owner.burn(false) // the owner may have died meanwhile
 	}
 	if a.Err != nil {
@@ -56,7 +62,7 @@ func (t tableTasks) run(ctx context.Context, a *commit.Assignment) {
 	switch n := w.rng.IntN(6); {
 	case n == 0:
 		a.Err = errBroken
-	case n == 1 && known:
+	case n <= 3 && known:
 		a.Output = earlier
 		w.stats.LateOutputs++
 	}
