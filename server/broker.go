@@ -31,6 +31,7 @@ import (
 	"tidewater/internal/httpserver"
 	"tidewater/internal/limit/handshake"
 	"tidewater/internal/limit/pace"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/storemeter"
 	"tidewater/internal/observe/loglevel"
@@ -73,6 +74,7 @@ type Broker struct {
 	meter        *storemeter.Meter // of the calls to the bucket
 	traffic      traffic.Topics
 	pacer        pace.Pacer
+	jobs         *scheduler.Scheduler
 	checker      checker.Checker
 
 	// openDisk sets these.
@@ -152,7 +154,7 @@ func newBroker(cfg Config, origin failover.Origin, log *slog.Logger) (*Broker, e
 		cfg: cfg, origin: origin, began: time.Now(), log: levels.Logger(), rawLog: log.Handler(), levels: levels, handshakes: handshake.NewTurns(),
 		certificates: watched, registry: prometheus.NewRegistry(), took: admin.NewDurations(), meter: storemeter.New(), change: make(chan struct{}, 1),
 	}
-	b.lines = loglimit.New(b.log, time.Now)
+	b.lines, b.jobs = loglimit.New(b.log, time.Now), scheduler.ForBroker()
 	b.attempts = auth.NewAttempts(b.lines, time.Now)
 	b.keys = &access.Keys{File: cfg.MetadataKeyFile, Log: b.log}
 	done, cancel := context.WithCancelCause(context.Background())

@@ -96,7 +96,7 @@ func (b *Broker) openBucket(ctx context.Context) error {
 			v := b.controller.View()
 			return archive.ClusterState{Blob: exporter.Export(v), NextProducerID: v.NextProducerID()}, nil
 		},
-		Memory: b.cfg.Memory, Pacer: &b.pacer, Tracer: b.cfg.Tracer, Now: time.Now, Random: randomUint64, Log: b.log,
+		Memory: b.cfg.Memory, Pacer: &b.pacer, Scheduler: b.jobs, Tracer: b.cfg.Tracer, Now: time.Now, Random: randomUint64, Log: b.log,
 	}
 	if cfg.Stop, cfg.SaveStop, err = failover.SavedStop(b.cfg.DataDir, b.identity); err != nil {
 		return err

@@ -34,7 +34,7 @@ func (b *Broker) partitionsPart() Part {
 			}
 			return append(all, Loop{"catching up", b.partitions.CatchUp})
 		},
-		Metrics: func() metrics.Collector { return b.partitions.Metrics() },
+		Metrics: func() metrics.Collector { return append(b.partitions.Metrics(), b.jobs.Metrics()...) },
 		Problems: func() []admin.Source {
 			return []admin.Source{admin.Timeless(admin.ProblemReplica, b.partitions.Aside.Problems)}
 		},
@@ -57,7 +57,7 @@ func (b *Broker) openPartitions(context.Context) error {
 		Dirs: b.dataDirs, Controller: b.controller, Memory: b.cfg.Memory,
 		ScrubBytesPerSecond: b.cfg.ScrubBytesPerSecond, CompactionBytesPerSecond: b.cfg.CompactionBytesPerSecond,
 		Pin: b.pin, Restored: b.plans.Restore.Partition, Look: b.wakeController, Started: b.began, LeaderlessFor: b.cfg.leaderlessFor, Done: b.done, Log: b.log,
-		Mounted: b.mountedStarts(),
+		Mounted: b.mountedStarts(), Scheduler: b.jobs,
 	}
 	if !b.member.Alone() {
 		cfg.Network, cfg.Source = b.member.Network, b.member

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/disk"
 	"tidewater/internal/limit/pace"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
@@ -73,6 +74,8 @@ type Config struct {
 
 	// Pacer makes the uploads of segments yield to requests.
 	Pacer *pace.Pacer
+	// Scheduler runs the scrub and the merges of segments. Uploads have workers of their own.
+	Scheduler *scheduler.Scheduler
 
 	Now    func() time.Time
 	Random func() uint64

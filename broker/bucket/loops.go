@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
@@ -129,7 +131,10 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			b.passes.Add(1)
 			return err
 		})),
-		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), b.mergeSegments),
+		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), func(ctx context.Context) (err error) {
+			late := b.cfg.Scheduler.Do(ctx, scheduler.Compact, "", func() { err = b.mergeSegments(ctx) })
+			return cmp.Or(late, err)
+		}),
 		b.loop("housekeeper", keepEvery, b.keepHouse),
 		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }),
 		b.loop("deleted topics", keepEvery, b.saveDeleted),
@@ -221,39 +226,37 @@ func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
 	}
 }
 
-// scrub compares the objects in the bucket with the manifests now and then: it deletes orphans and
-// reports what is missing.
+// scrub compares the objects in the bucket with the manifests now and then, with one job for each
+// partition.
 func (b *Bucket) scrub(ctx context.Context) error {
-	tick := time.NewTicker(scrubEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	return loop.Every(ctx, scrubEvery, func() {
 		for _, led := range b.archives.List() {
-			if m := led.Source.Marks(); !m.Leading || !led.Archive.Settled() || ctx.Err() != nil {
-				continue
-			}
-			// Marks may be those of a leader that was replaced, and only the leader deletes orphans.
-			if err := confirmWithin(ctx, led.Source); err != nil {
-				continue
-			}
-			dir := led.Archive.Dir()
-			report, err := archive.Scrub(ctx, b.cfg.Store, dir, archive.OrphanGrace, true)
-			if err != nil {
-				b.cfg.Log.Warn("failed to check a partition's objects in the bucket", "topic", dir.Topic, "partition", dir.ID.Partition, "error", err)
-				continue
-			}
-			for _, key := range report.Missing {
-				b.cfg.Log.Error("object is missing from the bucket; uploading it again if the log still has its records",
-					"topic", dir.Topic, "partition", dir.ID.Partition, "object", key)
-			}
-			if len(report.Missing) > 0 {
-				led.Archive.RepairObjects()
+			if b.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", func() { b.scrubPartition(ctx, led) }) != nil {
+				return
 			}
 		}
+	})
+}
+
+// scrubPartition deletes the orphans of a partition that this broker leads, and reports the objects
+// that are missing.
+func (b *Bucket) scrubPartition(ctx context.Context, led archive.Hosted) {
+	// Marks may be those of a leader that was replaced, and only the leader deletes orphans.
+	if !led.Source.Marks().Leading || !led.Archive.Settled() || confirmWithin(ctx, led.Source) != nil {
+		return
+	}
+	dir := led.Archive.Dir()
+	report, err := archive.Scrub(ctx, b.cfg.Store, dir, archive.OrphanGrace, true)
+	if err != nil {
+		b.cfg.Log.Warn("failed to check a partition's objects in the bucket", "topic", dir.Topic, "partition", dir.ID.Partition, "error", err)
+		return
+	}
+	for _, key := range report.Missing {
+		b.cfg.Log.Error("object is missing from the bucket; uploading it again if the log still has its records",
+			"topic", dir.Topic, "partition", dir.ID.Partition, "object", key)
+	}
+	if len(report.Missing) > 0 {
+		led.Archive.RepairObjects()
 	}
 }
 

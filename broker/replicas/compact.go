@@ -9,7 +9,7 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/rate"
-	"tidewater/internal/loop"
+	"tidewater/internal/limit/scheduler"
 )
 
 const (
@@ -37,7 +37,7 @@ func (c *compactor) run(ctx context.Context) error {
 	limits := &c.ps.Compaction
 	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, c.settled
 	limits.Salt = keysSalt
-	return loop.Every(ctx, compactEvery, func() {
+	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
 		for _, h := range c.ps.All() {
 			h.ForgetArchive()
 			err := guard.Call(func() error {
@@ -60,7 +60,7 @@ func (c *compactor) runInBucket(ctx context.Context) error {
 	}
 	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
 	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: c.trimmed, Salt: keysSalt}
-	return loop.Every(ctx, compactEvery, func() {
+	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
 		if c.ps.view().FeatureLevel() < cluster.LevelTieredCompaction {
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidewater/internal/guard"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -37,7 +38,8 @@ func (r *repairer) run(ctx context.Context) error {
 	rate := r.ps.cfg.ScrubBytesPerSecond
 	return loop.Every(ctx, repairEvery, func() {
 		if rate > 0 {
-			r.scrub(ctx, rate*int64(repairEvery)/int64(time.Second), time.Now())
+			// A repair is urgent, so only the scrub is a job. The error ends the loop, too.
+			_ = r.ps.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", func() { r.scrub(ctx, rate*int64(repairEvery)/int64(time.Second), time.Now()) })
 		}
 		round, stop := context.WithTimeout(ctx, repairTimeout)
 		defer stop()

@@ -14,6 +14,7 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
 	"tidewater/broker/peer/rpc"
+	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/record"
@@ -57,6 +58,8 @@ type Config struct {
 	// ScrubBytesPerSecond and CompactionBytesPerSecond limit what these jobs read. 0 turns them
 	// off.
 	ScrubBytesPerSecond, CompactionBytesPerSecond int64
+	// Scheduler runs compaction and the scrub.
+	Scheduler *scheduler.Scheduler
 	// Pin returns the offset from which a table still needs a partition's records, false if none
 	// does.
 	Pin func(record.PartitionID) (record.Offset, bool)

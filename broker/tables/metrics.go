@@ -11,14 +11,14 @@ import (
 
 // Metrics say whether tables keep up with their topics.
 func (t *Tables) Metrics() metrics.Collector {
-	return append(t.scheduler.Metrics(),
+	return metrics.Collector{
 		metrics.Gauges("table_behind_seconds", "Time for which a commit of a topic's table has been due and not done. "+
 			"0 while its records only wait for a reader or for the target lag.", []string{"topic"}, t.behind),
 		metrics.Counter("table_tasks_total", "Translations and merges that this broker has done as its part of a busy table's work.",
 			func() float64 { return float64(t.tasks.done.Load()) }),
 		metrics.Counter("table_failed_loads_total", "Loads of tables that failed because the table did not catch up with its topic in time.",
 			func() float64 { return float64(t.loads.failed.Load()) }),
-		metrics.Counter("table_stale_loads_total", "Loads that got a table as it was, because it is stopped, keeps failing, or its uploads are paused.",
+		metrics.Counter("table_stale_loads_total", "Loads that got a table as it was: it is stopped or keeps failing, its uploads are paused, or its topic allows that.",
 			func() float64 { return float64(t.loads.stale.Load()) }),
 		metrics.Gauges("table_lag_records", "Committed offsets, in the partitions that this broker leads, that are not in the topic's table yet.",
 			[]string{"topic"}, t.lag),
@@ -59,7 +59,7 @@ func (t *Tables) Metrics() metrics.Collector {
 				}
 				return float64(len(t.failing(time.Now())))
 			}),
-	)
+	}
 }
 
 func (t *Tables) behind() (out []metrics.Sample) {

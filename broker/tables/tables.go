@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -54,8 +53,9 @@ type Config struct {
 	// DeleteGrace is how long the tables of a deleted topic stay, with
 	// tidewater.iceberg.delete=true.
 	DeleteGrace time.Duration
-	// Pacer makes rounds and merges yield to requests.
-	Pacer *pace.Pacer
+	// Scheduler runs all work of tables. Pacer makes rounds and merges yield to requests.
+	Scheduler *scheduler.Scheduler
+	Pacer     *pace.Pacer
 	// Tracer records the rounds; nil records none.
 	Tracer *tracing.Tracer
 
@@ -113,16 +113,15 @@ type Tables struct {
 	// Final guards the operations that take records from a table.
 	Final FinalCommit
 
-	scheduler *scheduler.Scheduler
-	leaders   leaders
-	tasks     *tasks
-	cfg       Config
-	placed    atomic.Pointer[place]
-	logs      Logs
-	large     *semaphore.Weighted // translate.Config.Large of all tables
-	lane      *pace.Lane          // of the rounds and merges of all tables
-	names     tableNames
-	forks     forkCache
+	leaders leaders
+	tasks   *tasks
+	cfg     Config
+	placed  atomic.Pointer[place]
+	logs    Logs
+	large   *semaphore.Weighted // translate.Config.Large of all tables
+	lane    *pace.Lane          // of the rounds and merges of all tables
+	names   tableNames
+	forks   forkCache
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
 	// writerCalls is for the loads that wait for other brokers.
@@ -163,8 +162,6 @@ func Open(cfg Config) (*Tables, error) {
 		topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
-	// Half of the processors stay free for requests, however many tables have work.
-	t.scheduler = scheduler.New(scheduler.Config{Processors: runtime.GOMAXPROCS(0) / 2})
 	t.Final.t, t.leaders = t, leaders{t, fair.New(fair.Config{Max: callsMax})}
 	t.tasks = newTasks(t)
 	t.forks = newForkCache(cfg.Forks)
@@ -273,7 +270,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	}
 	t.mu.Lock()
 	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
-		Scheduler: t.scheduler, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
+		Scheduler: t.cfg.Scheduler, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
 		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
 		Goal: func(ctx context.Context, user string) (commit.Goal, error) {
 			return t.leaders.goal(ctx, topic.ID, user)

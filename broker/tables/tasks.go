@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -111,14 +112,13 @@ func (s *tasks) answer(ctx context.Context, _ int32, request []byte) ([]byte, er
 // runHere runs a task as a job of this broker's scheduler, in which tables take turns.
 func (s *tasks) runHere(ctx context.Context, task *commit.Task) (out commit.Output, err error) {
 	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	defer context.AfterFunc(s.t.cfg.Running, cancel)()
-	class, job := scheduler.Translate, s.t.scheduler.Serial()
+	class := scheduler.Translate
 	if task.Merge != nil {
 		class = scheduler.Merge
 	}
-	err = context.Canceled // unless the job runs
-	job.Submit(class, record.TopicID(task.Topic).String(), func() {
-		defer cancel()
+	late := s.t.cfg.Scheduler.Do(ctx, class, record.TopicID(task.Topic).String(), func() {
 		// What clients stored in a topic must not end the broker.
 		err = guard.Call(func() error {
 			w, err := s.worker(task)
@@ -128,8 +128,7 @@ func (s *tasks) runHere(ctx context.Context, task *commit.Task) (out commit.Outp
 			return err
 		})
 	})
-	<-ctx.Done()
-	if job.Close(); err == nil {
+	if err = cmp.Or(late, err); err == nil {
 		s.done.Add(1)
 	}
 	return out, err

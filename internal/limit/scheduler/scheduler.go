@@ -20,9 +20,12 @@ package scheduler
 
 import (
 	"container/list"
+	"context"
+	"runtime"
 	"sync"
 	"time"
 
+	"tidewater/internal/loop"
 	"tidewater/internal/observe/metrics"
 )
 
@@ -39,16 +42,21 @@ const (
 	Commit
 	// Merge rewrites files, and takes much memory.
 	Merge
-	// Upkeep removes what is no longer needed.
+	// Compact compacts logs, and merges their small segments.
+	Compact
+	// Upkeep removes what tables no longer need.
 	Upkeep
+	// Scrub looks for damage on the disks and in the bucket.
+	Scrub
 	classes
 )
 
 var (
-	classNames = [classes]string{"reader", "translate", "commit", "merge", "upkeep"}
+	classNames = [classes]string{"reader", "translate", "commit", "merge", "compact", "upkeep", "scrub"}
 	// workersMax limits the jobs of each class that run. A commit to a cloud store waits for a quarter
-	// of a second, so 32 workers answer loads of a thousand tables in eight seconds.
-	workersMax = [classes]int{Reader: 32, Translate: 8, Commit: 16, Merge: 1, Upkeep: 2}
+	// of a second, so 32 workers answer loads of a thousand tables in eight seconds. Compact and Scrub
+	// have a worker for each of their loops, so that a bucket that hangs does not stop the local ones.
+	workersMax = [classes]int{Reader: 32, Translate: 8, Commit: 16, Merge: 1, Compact: 3, Upkeep: 2, Scrub: 2}
 )
 
 const (
@@ -71,8 +79,37 @@ type Scheduler struct {
 	queues [classes]queue
 }
 
+// ForBroker returns a Scheduler that leaves half of the processors to requests.
+func ForBroker() *Scheduler { return New(Config{Processors: runtime.GOMAXPROCS(0) / 2}) }
+
 // New returns a Scheduler without jobs.
 func New(cfg Config) *Scheduler { return &Scheduler{free: max(cfg.Processors, 1)} }
+
+// Do runs one job for a user, who may be empty, and waits until it has ended. If ctx ends before
+// the job begins, the job never runs, and Do returns the error of ctx.
+func (s *Scheduler) Do(ctx context.Context, class Class, user string, run func()) error {
+	serial, ended := s.Serial(), make(chan struct{})
+	serial.Submit(class, user, func() {
+		defer close(ended)
+		run()
+	})
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	}
+	serial.Close()
+	select {
+	case <-ended:
+		return nil
+	default:
+		return ctx.Err()
+	}
+}
+
+// Every runs step as a job after each pause, until ctx ends.
+func (s *Scheduler) Every(ctx context.Context, class Class, pause time.Duration, step func()) error {
+	return loop.Every(ctx, pause, func() { _ = s.Do(ctx, class, "", step) }) // the error ends the loop, too
+}
 
 // Serial is a series of jobs that run one at a time. What a job writes is visible to the next one.
 type Serial struct {
@@ -197,8 +234,9 @@ func (s *Scheduler) Metrics() metrics.Collector {
 		}
 	}
 	return metrics.Collector{
-		metrics.Gauges("background_jobs_waiting", "Jobs of tables that wait for a worker: reader, translate, commit, merge or upkeep.", []string{"class"},
+		metrics.Gauges("background_jobs_waiting", "Background jobs that wait for a worker. "+
+			"The classes reader, translate, commit, merge and upkeep are for tables, and compact and scrub for logs.", []string{"class"},
 			each(func(q *queue) int { return q.waiting })),
-		metrics.Gauges("background_jobs_running", "Jobs of tables that run.", []string{"class"}, each(func(q *queue) int { return q.running })),
+		metrics.Gauges("background_jobs_running", "Background jobs that run.", []string{"class"}, each(func(q *queue) int { return q.running })),
 	}
 }

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -101,6 +102,26 @@ func TestYieldFreesTheWorker(t *testing.T) {
 		s.Serial().Submit(Merge, "", func() { close(answered); time.Sleep(time.Minute) })
 		if first.Close(); time.Since(began) != Slice+time.Minute {
 			t.Errorf("the first job ended after %v", time.Since(began))
+		}
+	})
+}
+
+// Do waits for a job that has begun, and a job never begins after Do has returned.
+func TestDoEndsWithItsJobOrBeforeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Config{})
+		ctx, cancel := context.WithTimeout(t.Context(), Slice/2)
+		defer cancel()
+		var first, second atomic.Bool
+		done := make(chan error)
+		go func() { done <- s.Do(ctx, Merge, "", func() { time.Sleep(time.Hour); first.Store(true) }) }()
+		synctest.Wait()
+		if err := s.Do(ctx, Merge, "", func() { second.Store(true) }); err == nil {
+			t.Error("a job that did not run has no error")
+		}
+		err := <-done
+		if synctest.Wait(); err != nil || !first.Load() || second.Load() {
+			t.Errorf("the first job has ended: %v, with %v; the second has run: %v", first.Load(), err, second.Load())
 		}
 	})
 }
