@@ -105,7 +105,8 @@ func TestLoadAtAnyBrokerHasAllRecords(t *testing.T) {
 	ns.all[0].wantTableProblem("queries lack the newest records of topic t")
 }
 
-// A load fails instead of returning an old table. Metrics and the status cause no commit.
+// A load fails instead of returning an old table, unless the topic allows that. Metrics and the
+// status cause no commit.
 func TestLoadFailsIfTheTableCannotCatchUp(t *testing.T) {
 	w := newWorld(t)
 	n := openNode(t, w.config())
@@ -122,6 +123,10 @@ func TestLoadFailsIfTheTableCannotCatchUp(t *testing.T) {
 	if status := n.load("t"); status != http.StatusServiceUnavailable {
 		t.Errorf("the load has status %d", status)
 	}
+	n.setProps("t", map[string]string{topicconfig.AllowIncomplete: "true"})
+	n.mustLoad("t", 1)
+	n.wantTableProblem("queries lack the newest records of topic t, because the tables did not catch up in time")
+	n.setProps("t", map[string]string{topicconfig.AllowIncomplete: "false"})
 	w.way.set(nil)
 	n.mustLoad("t", 10)
 }
@@ -248,5 +253,40 @@ func TestRecordsBehindAnOpenTransactionAreNotDeleted(t *testing.T) {
 	until(t, "the records are deleted", trim)
 	if err := n.has("t", 11); err != nil {
 		t.Error(err)
+	}
+}
+
+// The broker of one partition is gone. A forced deletion loses only the rows of that partition.
+func TestLostPartitionKeepsNoOtherFromItsTable(t *testing.T) {
+	ns := openNodes(t, threeOf(t, newWorld(t).configIn))
+	ns.whole()
+	configs := map[string]*string{topicconfig.AllowIncomplete: new("true")}
+	for name, value := range onDemand() {
+		configs[name] = &value
+	}
+	if _, err := ns.all[0].admin.CreateTopic(t.Context(), 3, 1, configs, "t"); err != nil {
+		t.Fatal(err)
+	}
+	client := ns.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	produce := func() {
+		for p := range int32(3) {
+			if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: p, Value: []byte("x")}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	produce()
+	until(t, "the table has the first records", func() error { ns.all[0].load("t"); return ns.all[0].has("t", 3) })
+	produce()
+	partitions := ns.all[0].controller.View().TopicByName("t").Partitions
+	owner := ns.all[partitions[0].Leader-1]
+	ns.all[partitions[2].Leader-1].close()
+	until(t, "the topic is deleted", func() error {
+		_, err := owner.admin.DeleteTopic(t.Context(), "t")
+		return unless(owner.controller.View().TopicByName("t") == nil, fmt.Sprint(err))
+	})
+	// A round may have taken the sixth record before its broker was gone.
+	if rows, err := owner.count("t"); err != nil || rows < 5 {
+		t.Errorf("the table has %d rows, want 5 or 6: %v", rows, err)
 	}
 }

@@ -27,7 +27,7 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 // records, and those for which it slows producers.
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
-	out := slices.Concat(t.failing(now), t.overloaded(now), t.loads.problems(now), t.Final.problems(now))
+	out := slices.Concat(t.failing(now), t.lagging(now), t.loads.problems(now), t.Final.problems(now))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -38,21 +38,30 @@ func (t *Tables) Problems() []problem.Problem {
 	return out
 }
 
-// overloaded returns one problem for all tables that work, and are late.
-func (t *Tables) overloaded(now time.Time) []problem.Problem {
-	var late []string
+// lagging returns one problem for all tables that work and are late, and one for all that leave a
+// partition out.
+func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
+	var late, partial []string
 	for _, one := range t.all() {
 		behind, topic := one.loop.Behind(now), t.cfg.View().Topic(one.id)
-		if _, err := one.loop.Status(); err == nil && topic != nil && behind > lateMin && behind > min(t.cfg.Settings(topic).Iceberg.TargetLag, lateMax) {
+		switch status, err := one.loop.Status(); {
+		case err != nil || topic == nil:
+		case status.LeftOut != nil:
+			partial = append(partial, one.name)
+		case behind > lateMin && behind > min(t.cfg.Settings(topic).Iceberg.TargetLag, lateMax):
 			late = append(late, one.name)
 		}
 	}
-	if len(late) == 0 {
-		return nil
+	if len(late) > 0 {
+		out = append(out, problem.Problem{Cause: "tables are behind, because the broker has more work for them than it can do: " + someTopics(late),
+			Remedy: "wait, if a table is reading a long log for the first time. Otherwise raise or remove tidewater.iceberg.target.lag.ms " +
+				"(queries through the catalog get the newest records without it), or add cores or brokers"})
 	}
-	return []problem.Problem{{Cause: "tables are behind, because the broker has more work for them than it can do: " + someTopics(late),
-		Remedy: "wait, if a table is reading a long log for the first time. Otherwise raise or remove tidewater.iceberg.target.lag.ms " +
-			"(queries through the catalog get the newest records without it), or add cores or brokers"}}
+	if len(partial) > 0 {
+		out = append(out, problem.Problem{Cause: "tables lack the records of partitions that cannot be read, so their queries fail: " + someTopics(partial),
+			Remedy: "start the brokers of these partitions. To query the other records meanwhile, set tidewater.iceberg.allow.incomplete=true on the topic"})
+	}
+	return out
 }
 
 func (t *Tables) failing(now time.Time) (out []problem.Problem) {

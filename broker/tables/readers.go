@@ -20,14 +20,16 @@ import (
 //
 //	catalog, console ─► catchUp ─► the broker that writes the table ─► commit.Loop.Freshen
 //
-// The reader gets all records or an error. The exception is a table that only an operator can bring
-// up to date: the reader gets that one as it is.
+// The reader gets all records or an error. It gets the table as it is in two cases: only an operator
+// can bring the table up to date, or the topic has tidewater.iceberg.allow.incomplete=true.
 
 const (
 	// writerPause is the pause before a table's writer is looked up again.
 	writerPause = 100 * time.Millisecond
 	// answerTime is how much earlier than its caller a writer gives up, so that its reason arrives.
 	answerTime = 200 * time.Millisecond
+	// incompleteWait is how long a load waits if its topic allows an incomplete table.
+	incompleteWait = 5 * time.Second
 	// callsMax bounds the calls to writers, and the calls of writers to leaders. With those for tasks,
 	// they leave a third of a connection's calls to transactions and the controller.
 	callsMax = peer.CallsMaxDefault / 4
@@ -45,6 +47,8 @@ const (
 	stallStopped stallKind = "stopped"
 	stallFailing stallKind = "failing"
 	stallHeld    stallKind = "held"
+	// stallAllowed is any other failure, on a topic with tidewater.iceberg.allow.incomplete=true.
+	stallAllowed stallKind = "allowed"
 )
 
 // catchUpRequest is the message of rpc.CatchUp, whose answer is a stall.
@@ -84,13 +88,23 @@ func (t *Tables) Freshen(ctx context.Context, topic *cluster.Topic, user string)
 }
 
 func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Demand) error {
-	s, err := t.catchUp(ctx, topic.ID, d)
-	if err != nil {
-		t.loads.failed.Add(1)
-	} else {
-		t.loads.note(time.Now(), topic, s)
+	allowed := t.cfg.Settings(topic).Iceberg.AllowIncomplete
+	if allowed {
+		var cancel context.CancelFunc
+		ctx, cancel = withPartOfTime(ctx, incompleteWait)
+		defer cancel()
 	}
-	return err
+	s, err := t.catchUp(ctx, topic.ID, d)
+	switch {
+	case err == nil:
+	case allowed:
+		s = stall{Kind: stallAllowed}
+	default:
+		t.loads.failed.Add(1)
+		return fmt.Errorf("%w. To get the table as it is, set tidewater.iceberg.allow.incomplete=true on topic %s", err, topic.Name)
+	}
+	t.loads.note(time.Now(), topic, s)
+	return nil
 }
 
 // catchUp has a topic's table committed, by whichever broker writes it. It retries until ctx ends.

@@ -20,9 +20,22 @@ type loads struct {
 	failed, stale atomic.Int64
 
 	mu sync.Mutex
-	// held has the time of the last load by topic, if its uploads were held back. A table that has
+	// last has the last load by topic, if that lacked records because of a setting. A table that has
 	// stopped or fails is a problem of the broker that writes it.
-	held map[string]time.Time
+	last map[string]staleLoad
+}
+
+type staleLoad struct {
+	kind stallKind
+	at   time.Time
+}
+
+// staleCauses has the end of the cause, and the remedy, for each kind of stale load that is a problem.
+var staleCauses = map[stallKind]problem.Problem{
+	stallHeld: {Cause: "uploads are paused or switched off",
+		Remedy: "remove tidewater.upload.paused from the brokers, and set remote.log.copy.disable=false on the topics"},
+	stallAllowed: {Cause: "the tables did not catch up in time, and the topics allow that",
+		Remedy: "fix the other problems of these topics, and then remove tidewater.iceberg.allow.incomplete from them"},
 }
 
 func (l *loads) note(now time.Time, topic *cluster.Topic, s stall) {
@@ -31,25 +44,29 @@ func (l *loads) note(now time.Time, topic *cluster.Topic, s stall) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if delete(l.held, topic.Name); s.Kind == stallHeld {
-		if l.held == nil {
-			l.held = map[string]time.Time{}
+	delete(l.last, topic.Name)
+	if _, shown := staleCauses[s.Kind]; shown {
+		if l.last == nil {
+			l.last = map[string]staleLoad{}
 		}
-		l.held[topic.Name] = now
+		l.last[topic.Name] = staleLoad{s.Kind, now}
 	}
 }
 
-func (l *loads) problems(now time.Time) []problem.Problem {
+func (l *loads) problems(now time.Time) (out []problem.Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	maps.DeleteFunc(l.held, func(_ string, at time.Time) bool { return now.Sub(at) > staleShown })
-	if len(l.held) == 0 {
-		return nil
+	maps.DeleteFunc(l.last, func(_ string, load staleLoad) bool { return now.Sub(load.at) > staleShown })
+	topics := map[stallKind][]string{}
+	for name, load := range l.last {
+		topics[load.kind] = append(topics[load.kind], name)
 	}
-	return []problem.Problem{{
-		Cause:  fmt.Sprintf("queries lack the newest records of %s, because uploads are paused or switched off", someTopics(slices.Collect(maps.Keys(l.held)))),
-		Remedy: "remove tidewater.upload.paused from the brokers, and set remote.log.copy.disable=false on the topics",
-	}}
+	for kind, names := range topics {
+		p := staleCauses[kind]
+		p.Cause = fmt.Sprintf("queries lack the newest records of %s, because %s", someTopics(names), p.Cause)
+		out = append(out, p)
+	}
+	return out
 }
 
 // someTopics names the first of one or more topics, and counts the others.

@@ -38,6 +38,7 @@ type Committer struct {
 	// inheritance gives the tables of a restored topic their history.
 	inheritance inheritance
 	refusal     refusal
+	absences    absences
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
@@ -87,7 +88,9 @@ type Round struct {
 	Behind bool
 	// AwaitsUpload: nothing was committed, and the log has records that the bucket lacks.
 	AwaitsUpload bool
-	Done         []translate.Done
+	// LeftOut: the round did not include a partition, because that cannot be read (absent.go).
+	LeftOut bool
+	Done    []translate.Done
 }
 
 // New returns a committer that has read nothing.
@@ -132,6 +135,7 @@ func (c *Committer) RunOnce(ctx context.Context) (Round, error) {
 		return Round{}, err
 	}
 	round, err := c.round(ctx)
+	round.LeftOut = c.absences.leftOut != nil
 	if err = c.refusal.note(ctx, c, err); err != nil {
 		// Another writer may have dropped a table or changed its columns. Only prepare repairs that.
 		c.ready = false
@@ -378,6 +382,7 @@ func (t *table) target() translate.Target {
 func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked []record.Offset, err error) {
 	found := divergence{}
 	c.bucketLacks = false
+	c.absences.beginPlan()
 	for _, s := range c.cfg.Sources() {
 		id := s.ID()
 		// The table may have only records that a restore brings back, so it must not pass the bucket. The
@@ -385,8 +390,10 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		end := c.cfg.BucketEnd(id)
 		o, err := s.Offsets()
 		if err != nil {
-			return nil, nil, fmt.Errorf("read offsets of partition %s: %w", id, err)
+			c.absences.absent(c.cfg.Now(), id, err)
+			continue
 		}
+		c.absences.present(id)
 		if err := c.compareElected(ctx, s, o, found); err != nil {
 			return nil, nil, err
 		}
@@ -418,7 +425,10 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		ranges = append(ranges, r)
 		asked = append(asked, to)
 	}
-	return ranges, asked, c.checkDiverged(ctx, found)
+	if err := c.checkDiverged(ctx, found); err != nil {
+		return nil, nil, err
+	}
+	return ranges, asked, c.absences.endPlan()
 }
 
 // changes returns the commits of a round.
@@ -515,6 +525,8 @@ type Status struct {
 	// keeps the records from there.
 	Offsets Offsets
 	Pending bool
+	// LeftOut says why the last round did not include a partition. It is nil if it included all.
+	LeftOut error
 	// Commits counts the commits that moved the table's offsets since the committer was created.
 	Commits int64
 	// DeadLetters and Dropped count the records that got no row in the table since the committer was
@@ -531,7 +543,7 @@ type Status struct {
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
-		Commits: c.commits, Expired: c.expired, Deleted: c.deleted}
+		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut}
 	diverged, _ := c.main.storedDivergence() // a round reports the error
 	for _, d := range []divergence{diverged, c.uncommitted} {
 		for p, at := range d {

@@ -23,6 +23,7 @@
 //   - A dead letter is in the dead-letter table before the table passes its
 //     offset. Offsets of dead letters above the table's are read back and
 //     neither judged nor written again.
+//   - A partition that cannot be read does not stop the others (absent.go).
 //   - No commit passes what BucketEnd gave before the log was read.
 //   - After a restore that aborts transactions, the table loses their rows and no others. The
 //     restore does that (Match), and the committer checks it before its first commit (aborted.go).

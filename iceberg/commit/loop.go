@@ -46,7 +46,8 @@ type LoopConfig struct {
 	// GatherBytes of waiting records cause a round, whatever their age. They make a good file, and
 	// bound the work that a reader waits for. Default 32 MiB.
 	GatherBytes int64
-	// Goal returns the offsets of the topic's partitions at their leaders.
+	// Goal returns the offsets of the topic's partitions at their leaders. With an error it returns
+	// those that have answered.
 	Goal func(ctx context.Context, user string) (Goal, error)
 	// Upload brings what is committed in these partitions into the bucket. Its error wraps ErrHeld if
 	// an operator holds uploads back.

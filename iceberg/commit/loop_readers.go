@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"time"
 
@@ -68,7 +69,9 @@ type demand struct {
 type reader struct {
 	*Loop
 	Demand
-	goal Goal
+	// goal has the partitions that have answered, and complete is set once all have.
+	goal     Goal
+	complete bool
 	// after is the number of rounds that had begun when the reader came. Only a later one has compared
 	// the table with the log that the reader expects.
 	after int64
@@ -143,17 +146,15 @@ func (r *reader) whyNot(err error) error {
 }
 
 // attempt takes each step once. It returns nil if the table has reached the goal.
-func (r *reader) attempt(ctx context.Context) (unready error) {
-	// All attempts have one goal. A new one would move away as long as producers write.
-	if r.goal == nil {
-		if r.goal, unready = r.cfg.Goal(ctx, r.User); unready != nil {
-			r.goal = nil
-		}
-	}
+func (r *reader) attempt(ctx context.Context) error {
+	// If a partition does not answer, the reader fails. The table still gets the records of the others,
+	// because an operator may force the deletion of the topic next.
+	absent := r.completeGoal(ctx)
 	if r.served() {
-		return nil
+		return absent
 	}
-	if unready == nil {
+	unready := absent
+	if len(r.goal) > 0 || absent == nil {
 		unready = r.upload(ctx)
 	}
 	// Without the upload, a round still helps in two cases. It commits what the bucket has if uploads
@@ -166,20 +167,38 @@ func (r *reader) attempt(ctx context.Context) (unready error) {
 	}
 	err := r.do(ctx, r.User, r.runRound)
 	if r.served() {
+		return absent
+	}
+	return cmp.Or(unready, absent, err, errBehind)
+}
+
+// completeGoal asks for the offsets of the partitions that the goal lacks.
+func (r *reader) completeGoal(ctx context.Context) error {
+	if r.complete {
 		return nil
 	}
-	return cmp.Or(unready, err, errBehind)
+	answered, err := r.cfg.Goal(ctx, r.User)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// The first answer of a partition stays. A new one would move away as long as producers write.
+	goal := Goal{}
+	maps.Copy(goal, answered)
+	maps.Copy(goal, r.goal)
+	if len(goal) > len(r.goal) {
+		r.afterUpload = math.MaxInt64 // the upload has to include the new partitions
+	}
+	r.goal, r.complete = goal, err == nil
+	return err
 }
 
 // upload brings the goal into the bucket. It takes the high watermarks along, because the markers
 // of stable transactions may lie above the last stable offsets.
 func (r *reader) upload(ctx context.Context) error {
 	if r.checkBucket() != nil {
-		if err := r.cfg.Upload(ctx, r.User); err != nil {
-			return err
-		}
+		// The upload may fail only for a partition that the goal lacks.
+		failed := r.cfg.Upload(ctx, r.User)
 		if err := r.checkBucket(); err != nil {
-			return err
+			return cmp.Or(failed, err)
 		}
 	}
 	r.mu.Lock()
@@ -240,7 +259,7 @@ func (r *reader) served() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	compared, offsets := r.demand.ended > r.after, &r.status.Offsets
-	if r.goal == nil {
+	if len(r.goal) == 0 && !r.complete {
 		return false
 	}
 	if len(offsets.Owners) == 0 {

@@ -53,8 +53,11 @@ func (s *schedule) roundEnded(began, now time.Time, round Round, err error) {
 		if soon := now.Add(uploadPause); round.AwaitsUpload && soon.Before(s.due) {
 			s.due = soon
 		}
+		if soon := now.Add(absentPause); round.LeftOut && soon.Before(s.due) {
+			s.due = soon
+		}
 	}
-	if s.unfinished = err != nil || round.Behind; !s.unfinished {
+	if s.unfinished = err != nil || round.Behind; !s.unfinished && !round.LeftOut {
 		s.behindSince = time.Time{}
 	} else if s.behindSince.IsZero() {
 		s.behindSince = began

@@ -42,14 +42,16 @@ func newLoop(t *testing.T, c *Committer, cfg LoopConfig) *Loop {
 }
 
 func goalOf(leaders func() []translate.Source) func(context.Context, string) (Goal, error) {
-	return func(context.Context, string) (goal Goal, err error) {
+	return func(context.Context, string) (goal Goal, failed error) {
 		goal = Goal{}
 		for _, s := range leaders() {
-			if goal[s.ID()], err = s.Offsets(); err != nil {
-				return nil, err
+			if o, err := s.Offsets(); err != nil {
+				failed = err
+			} else {
+				goal[s.ID()] = o
 			}
 		}
-		return goal, nil
+		return goal, failed
 	}
 }
 
@@ -461,4 +463,47 @@ func TestRecordsBeforeAnInvalidOneAreCommitted(t *testing.T) {
 	}
 	l.Close()
 	w.equal("rows", w.rows(ident()), want(0, 0, 1), want(1, 0))
+}
+
+// One partition has no leader. The table gets the records of the other, a reader gets an error that
+// names the partition, and the table catches up when the partition is back.
+func TestPartitionWithoutALeaderStopsOnlyItself(t *testing.T) {
+	for _, withReader := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 2, false)
+			offset(w)
+			var down atomic.Bool
+			c := w.committer()
+			c.cfg.Now = time.Now
+			c.cfg.Sources = func() []translate.Source {
+				return []translate.Source{w.parts[0], hooked{w.parts[1], func() error {
+					if down.Load() {
+						return logio.ErrNotAvailable
+					}
+					return nil
+				}}}
+			}
+			l := sweep(t, c, LoopConfig{TargetLag: 15 * time.Minute})
+			synctest.Wait()
+			down.Store(true)
+			offset(w)
+			w.parts[1].AppendTxn(1, icebergtest.Rec{Value: []byte("x")})
+			w.parts[1].EndTxn(1, false)
+			if !withReader {
+				time.Sleep(15 * time.Minute)
+			} else if err := freshen(t, l, Demand{Final: true}); !errors.Is(err, logio.ErrNotAvailable) {
+				t.Errorf("the reader got %v", err)
+			}
+			synctest.Wait()
+			if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 4 || s.Commits != 2 || s.LeftOut == nil || l.Behind(time.Now()) == 0 {
+				t.Fatalf("without partition 1: %+v, %v, %v behind", s, err, l.Behind(time.Now()))
+			}
+			down.Store(false)
+			time.Sleep(absentPause + tickEvery)
+			synctest.Wait()
+			if s, err := l.Status(); err != nil || s.Offsets.Marks[1].End != 2 || s.LeftOut != nil || l.Behind(time.Now()) > 0 {
+				t.Errorf("with partition 1: %+v, %v", s, err)
+			}
+		})
+	}
 }

@@ -61,8 +61,8 @@ func icebergProperties() []Definition {
 			named(LoadLag, "0", Medium,
 				"How old the table may be before a load causes a commit, in milliseconds. Raise it for engines that poll all tables.", same(LoadLag)),
 		boolean(func(s *Settings, b bool) { s.Iceberg.AllowIncomplete = b }).named(AllowIncomplete, "false", Low,
-			"Whether the topic or its records can be deleted, the topic unmounted, or the table switched off, "+
-				"although the table fails to commit the records that wait for it."),
+			"Whether operations continue although the table fails to commit the records that wait for it. Queries then get the table as it is. "+
+				"The topic or its records can be deleted, the topic unmounted, and the table switched off."),
 		millis(Unlimited, func(s *Settings, d time.Duration) { s.Iceberg.MaxLag = d }).
 			named("tidewater.iceberg.max.lag.ms", "300000", Medium,
 				"If the table needs longer than this to catch up with the log, producers are slowed to the rate of the table. "+
