@@ -96,17 +96,23 @@ func (b following) openMirror(ctx context.Context) error {
 
 // catalogPart serves the source's tables, read-only.
 func (b following) catalogPart() Part {
-	return Part{Name: "source catalog", Absent: b.cfg.CatalogAddr == "", Open: func(context.Context) error {
-		cfg, door, err := b.catalogConfig(b.replica.Layout(), b.replica.SourceView)
-		if err != nil {
-			return err
-		}
-		catalog, err := tables.ReadOnlyCatalog(cfg)
-		if err != nil {
-			return err
-		}
-		return b.serve("catalog", b.cfg.CatalogAddr, door.TLS, catalog)
-	}}
+	var catalog *tables.ReadOnly
+	return Part{
+		Name: "source catalog", Absent: b.cfg.CatalogAddr == "",
+		Open: func(context.Context) error {
+			cfg, door, err := b.catalogConfig(b.replica.Layout(), b.replica.SourceView)
+			if err == nil {
+				catalog, err = tables.OpenReadOnly(cfg, b.replica.Offsets)
+			}
+			if err != nil {
+				return err
+			}
+			return b.serve("catalog", b.cfg.CatalogAddr, door.TLS, catalog)
+		},
+		Loops:   func() []Loop { return []Loop{retrying(b.log, "ages of tables", tables.AgesEvery, catalog.CheckAges)} },
+		Metrics: func() metrics.Collector { return catalog.Metrics() },
+		Admin:   func(c *admin.Cluster) { c.TableAges = catalog.Ages },
+	}
 }
 
 func (b following) describe() *admin.Role {

@@ -198,6 +198,26 @@ func TestReplicaServesTheTablesOfItsSource(t *testing.T) {
 	until(t, "the source has its table", func() error { return source.agrees("t", 3) })
 }
 
+// Shows that the status of a replica names the table that lacks records of its log.
+func TestReplicaShowsTheAgeOfItsTables(t *testing.T) {
+	w := newWorld(t)
+	source := openNode(t, w.config())
+	source.waitingTable("fresh")
+	source.freshen("fresh")
+	source.waitingTable("waiting")
+	source.untilInBucket()
+	source.untilMetadataHas("waiting")
+	replica := openNode(t, w.replicaConfig())
+	for _, lacking := range []int{1, 0} {
+		until(t, "the status has the ages", func() error {
+			a := replica.adminCluster().Status(t.Context()).Tables
+			named := a != nil && (lacking == 0 || a.Oldest == "waiting" && a.Seconds > 0)
+			return unless(named && a.Tables == 2 && a.Unchecked == 0 && a.Lacking == lacking, fmt.Sprintf("%+v", a))
+		})
+		source.freshen("waiting")
+	}
+}
+
 // Shows that a user's rights end on a running replica when the source deletes the ACL.
 func TestReplicaFollowsChangedACLs(t *testing.T) {
 	w := newSecretWorld(t)

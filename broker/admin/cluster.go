@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/admin/bill"
 	"tidewater/broker/cluster"
+	"tidewater/broker/tables"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/httpserver"
@@ -31,6 +32,8 @@ type Cluster struct {
 	// maintenance job. Both are nil if this broker writes no tables.
 	ResolveTable  func(ctx context.Context, table catalog.Ident, choice commit.Choice) error
 	MaintainTable func(ctx context.Context, table catalog.Ident, job commit.Job) (commit.Report, error)
+	// TableAges is nil except on a read replica that serves a catalog.
+	TableAges func() *tables.Ages
 }
 
 // failure is the answer to a request that failed.

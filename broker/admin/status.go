@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/tables"
 )
 
 // ClusterStatus answers GET /v1/cluster.
@@ -28,6 +29,8 @@ type ClusterStatus struct {
 	Lost            int           `json:"lost_majority"`
 	Balance         BalanceStatus `json:"balance"`
 	FeatureLevel    uint32        `json:"feature_level"`
+	// Tables is set on a read replica that serves tables.
+	Tables *tables.Ages `json:"tables,omitempty"`
 	// Problems are those of all brokers that are up, with what to do.
 	Problems []Problem `json:"problems"`
 	// OpenPorts are those of all brokers that are up.
@@ -94,6 +97,9 @@ func (c *Cluster) Status(ctx context.Context) *ClusterStatus {
 		s.Brokers = append(s.Brokers, c.broker(v, o, led[o.ID]))
 	}
 	s.Problems, s.OpenPorts = c.Problems.Cluster(ctx)
+	if c.TableAges != nil {
+		s.Tables = c.TableAges()
+	}
 	l := v.Balance()
 	s.Balance = BalanceStatus{Even: l.Even(), Enabled: v.Settings().Balance, Moves: l.Moves, Waiting: l.Waiting,
 		ReplicasMin: l.ReplicasMin, ReplicasMax: l.ReplicasMax, LedMin: l.LedMin, LedMax: l.LedMax}

@@ -3,41 +3,57 @@ package tables
 import (
 	"net/http"
 	"strings"
+	"sync/atomic"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
+	"tidewater/internal/record"
 )
 
 // readOnlyAnswer is an error of the REST catalog's specification.
 const readOnlyAnswer = `{"error":{"code":403,"type":"ForbiddenException",` +
 	`"message":"this is the catalog of a read replica: change tables through the catalog of the source cluster"}}`
 
-// ReadOnlyCatalog returns the catalog of a read replica. It shows the source's tables as the bucket
-// has them, and writes nothing. Of cfg it uses Log, Place, AwaitMove, Layout, Security, View
-// and Settings; Layout and View are the source's.
-func ReadOnlyCatalog(cfg Config) (http.Handler, error) {
+// ReadOnly is the catalog of a read replica. It shows the source's tables as the bucket has them,
+// and writes nothing.
+type ReadOnly struct {
+	t   *Tables
+	log func(record.PartitionID) (logio.Offsets, bool)
+	// ages is replaced, never changed.
+	ages atomic.Pointer[map[record.TopicID]tableAge]
+}
+
+// OpenReadOnly opens the catalog of a read replica. Of cfg it uses Log, Place, AwaitMove, Layout,
+// Security, View and Settings; Layout and View are the source's. log returns the offsets of a
+// partition on the replica, and false if it has none.
+func OpenReadOnly(cfg Config, log func(record.PartitionID) (logio.Offsets, bool)) (*ReadOnly, error) {
 	writable := cfg.Place
 	cfg.Place = func() Place {
 		p := writable()
 		p.Store = objstore.NewReadOnly(p.Store, 0)
 		return p
 	}
-	t := &Tables{cfg: cfg, readOnly: true}
-	p, err := t.openPlace()
+	r := &ReadOnly{t: &Tables{cfg: cfg, readOnly: true}, log: log}
+	p, err := r.t.openPlace()
 	if err != nil {
 		return nil, err
 	}
-	t.placed.Store(p)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Engines log in, and report their scans, with POST.
-		harmless := r.Method == http.MethodPost && (strings.HasSuffix(r.URL.Path, "/oauth/tokens") || isScanReport(r.URL.Path))
-		if r.Method == http.MethodGet || r.Method == http.MethodHead || harmless {
-			t.ServeHTTP(w, r)
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusForbidden)
-		_, _ = w.Write([]byte(readOnlyAnswer)) // the client may have gone
-	}), nil
+	r.t.placed.Store(p)
+	r.ages.Store(&map[record.TopicID]tableAge{})
+	return r, nil
+}
+
+// ServeHTTP serves the requests that change nothing, and refuses the others.
+func (r *ReadOnly) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	// Engines log in, and report their scans, with POST.
+	harmless := req.Method == http.MethodPost && (strings.HasSuffix(req.URL.Path, "/oauth/tokens") || isScanReport(req.URL.Path))
+	if req.Method == http.MethodGet || req.Method == http.MethodHead || harmless {
+		r.t.ServeHTTP(w, req)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusForbidden)
+	_, _ = w.Write([]byte(readOnlyAnswer)) // the client may have gone
 }
 
 // isScanReport reports whether a path ends with tables/NAME/metrics.

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tidewater/broker/admin"
+	"tidewater/broker/tables"
 )
 
 func clusterCommand() *cobra.Command {
@@ -78,12 +79,28 @@ func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
 	fmt.Fprintf(w, "Partitions  %d of %d topics; %d under-replicated, %d leaderless, %d without a majority\n",
 		s.Partitions, s.Topics, s.UnderReplicated, s.Leaderless, s.Lost)
 	fmt.Fprintf(w, "Balance     %s; %d to %d replicas and %d to %d preferred leaders per broker\n", balance, b.ReplicasMin, b.ReplicasMax, b.LedMin, b.LedMax)
+	if s.Tables != nil {
+		fmt.Fprintf(w, "Tables      %s\n", tableAges(s.Tables))
+	}
 	problems := "none"
 	if n := len(advice(s)); n > 0 {
 		problems = fmt.Sprintf("%d, listed with remedies on standard error", n)
 	}
 	fmt.Fprintf(w, "Problems    %s\nOpen ports  %s\n\n", problems, openPorts(s))
 	return printBrokers(c, s.Brokers)
+}
+
+// tableAges says how old the tables of a read replica are.
+func tableAges(a *tables.Ages) string {
+	text := fmt.Sprintf("%d up to date", a.Tables-a.Lacking-a.Unchecked)
+	if a.Unchecked > 0 {
+		text += fmt.Sprintf(", %d not checked yet", a.Unchecked)
+	}
+	if a.Lacking > 0 {
+		text += fmt.Sprintf(", %d waiting for the source's next commit; the oldest, of topic %s, is %s old",
+			a.Lacking, a.Oldest, time.Duration(a.Seconds)*time.Second)
+	}
+	return text
 }
 
 // openPorts names the addresses that other machines can use without a login, a line for each

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
@@ -39,6 +40,16 @@ func (m *Mirror) lag() []metrics.Sample {
 func (m *Mirror) Lag() (highest time.Duration) {
 	m.eachLag(func(_ string, _ int32, lag time.Duration) { highest = max(highest, lag) })
 	return highest
+}
+
+// Offsets returns the offsets of a followed partition, and false while they are not known.
+func (m *Mirror) Offsets(id record.PartitionID) (logio.Offsets, bool) {
+	p := m.Partition(id)
+	if p == nil {
+		return logio.Offsets{}, false
+	}
+	o, err := p.Offsets()
+	return o, err == nil
 }
 
 func (m *Mirror) eachLag(fn func(topic string, partition int32, lag time.Duration)) {

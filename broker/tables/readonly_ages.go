@@ -1,0 +1,141 @@
+package tables
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"tidewater/broker/cluster"
+	"tidewater/catalog"
+	"tidewater/iceberg/commit"
+	"tidewater/internal/observe/metrics"
+	"tidewater/internal/record"
+)
+
+// A load on a read replica causes no commit, so its tables are as old as the source's last one. The
+// replica compares each table with its own log. A table that has all records costs no request, and
+// the others take turns.
+
+const (
+	// AgesEvery is the pause between two calls of ReadOnly.CheckAges.
+	AgesEvery = 5 * time.Second
+	// agesLoadsMax bounds the tables that one call loads. A thousand busy tables take 17 minutes.
+	agesLoadsMax = 5
+)
+
+// Ages says how old the tables of a read replica are. It is a part of the cluster's status.
+type Ages struct {
+	// Tables counts the topics with a table. Lacking of them lack records that the replica's log has,
+	// and Unchecked have not been compared with the log yet.
+	Tables    int `json:"tables"`
+	Lacking   int `json:"lacking_records"`
+	Unchecked int `json:"unchecked"`
+	// Oldest is the topic of the lacking table with the oldest commit, and Seconds the age of that
+	// commit at the table's last check.
+	Oldest  string  `json:"oldest,omitempty"`
+	Seconds float64 `json:"oldest_seconds"`
+}
+
+// tableAge is the last check of one table.
+type tableAge struct {
+	topic   string
+	checked time.Time // zero before the first check
+	ends    map[int32]commit.Mark
+	lacking bool
+	age     time.Duration // of the last commit, if the table is lacking
+}
+
+// CheckAges compares some tables with their logs. It has one caller.
+func (r *ReadOnly) CheckAges(ctx context.Context) error {
+	last, ages := *r.ages.Load(), map[record.TopicID]tableAge{}
+	var due []*cluster.Topic
+	for _, topic := range r.t.cfg.View().Topics() {
+		if _, followed := r.log(record.PartitionID{Topic: topic.ID}); !followed || !r.t.cfg.Settings(topic).Iceberg.On() {
+			continue
+		}
+		one := last[topic.ID]
+		one.topic = topic.Name
+		if ages[topic.ID] = one; one.checked.IsZero() || one.lacking || r.lacks(topic, one.ends) {
+			due = append(due, topic)
+		}
+	}
+	slices.SortStableFunc(due, func(a, b *cluster.Topic) int { return ages[a.ID].checked.Compare(ages[b.ID].checked) })
+	var failed error
+	for _, topic := range due[:min(len(due), agesLoadsMax)] {
+		one, err := r.check(ctx, topic)
+		if err != nil {
+			// The last result stays, and the next turn is another table's.
+			one, failed = ages[topic.ID], err
+		}
+		one.checked = time.Now()
+		ages[topic.ID] = one
+	}
+	r.ages.Store(&ages)
+	return failed
+}
+
+func (r *ReadOnly) check(ctx context.Context, topic *cluster.Topic) (tableAge, error) {
+	one := tableAge{topic: topic.Name}
+	table, err := r.t.Catalog().LoadTable(ctx, r.t.tableOf(topic))
+	var age time.Duration
+	switch {
+	case err == nil:
+		offsets, _ := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets]) // an engine's table has none
+		one.ends = EndsOf(&offsets, topic.ID)
+		age = max(time.Since(time.UnixMilli(table.Metadata.LastUpdatedMillis())), 0)
+	case !catalog.Unusable(err):
+		return one, fmt.Errorf("find the age of a table: %w", err)
+	}
+	if one.lacking = r.lacks(topic, one.ends); one.lacking {
+		one.age = age
+	}
+	return one, nil
+}
+
+// lacks reports whether the log has stable records beyond the ends of a table.
+func (r *ReadOnly) lacks(topic *cluster.Topic, ends map[int32]commit.Mark) bool {
+	for n := range int32(len(topic.Partitions)) {
+		if o, ok := r.log(record.PartitionID{Topic: topic.ID, Partition: n}); ok && max(ends[n].End, o.LogStart) < o.LastStable {
+			return true
+		}
+	}
+	return false
+}
+
+// Ages returns the result of the last checks, or nil if no followed topic has a table.
+func (r *ReadOnly) Ages() *Ages {
+	all := slices.SortedFunc(maps.Values(*r.ages.Load()), func(a, b tableAge) int {
+		return cmp.Or(cmp.Compare(b.age, a.age), cmp.Compare(a.topic, b.topic))
+	})
+	if len(all) == 0 {
+		return nil
+	}
+	out := &Ages{Tables: len(all)}
+	for _, one := range all {
+		if one.checked.IsZero() {
+			out.Unchecked++
+		} else if one.lacking {
+			if out.Lacking++; out.Lacking == 1 {
+				out.Oldest, out.Seconds = one.topic, one.age.Seconds()
+			}
+		}
+	}
+	return out
+}
+
+// Metrics returns the ages of the tables.
+func (r *ReadOnly) Metrics() metrics.Collector {
+	return metrics.Collector{metrics.Gauges("replica_table_age_seconds",
+		"Age of the last commit of a table that lacks records of the read replica's log, at its last check. 0 if the table has all records.",
+		[]string{"topic"}, func() (out []metrics.Sample) {
+			for _, one := range *r.ages.Load() {
+				if !one.checked.IsZero() {
+					out = append(out, metrics.Of(one.age.Seconds(), one.topic))
+				}
+			}
+			return out
+		})}
+}
