@@ -9,9 +9,12 @@ import (
 	"tidewater/catalog"
 )
 
-// knownFoldersFor is how long OtherFolders uses one reading of the catalog. A reading lists the
-// pointers, and reads those that other servers have written since the last one.
-const knownFoldersFor = time.Minute
+// knownFoldersFor returns how long OtherFolders uses one reading of a catalog with so many tables: a
+// minute for each hundred, and from one to ten minutes. A reading lists the pointers, and reads those
+// that other servers have written since the last one. A hundred tables have three pages of pointers.
+func knownFoldersFor(tables int) time.Duration {
+	return time.Duration(min(max(tables/100, 1), 10)) * time.Minute
+}
 
 // folderReadsMax is how many pointers a reading asks for at a time. Commits wait for the first one.
 const folderReadsMax = 32
@@ -66,7 +69,7 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 		}
 		k.mu.Lock()
 	}
-	if k.folders != nil && (k.reading != nil || now().Sub(k.read) <= knownFoldersFor) {
+	if k.folders != nil && (k.reading != nil || now().Sub(k.read) <= knownFoldersFor(len(k.folders))) {
 		k.mu.Unlock()
 		return nil
 	}
@@ -88,7 +91,7 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 }
 
 // OtherFolders returns the folders of all tables but one, for tablefs.Folder. It may lack what
-// other servers have changed in the last minute, and during the reading before that.
+// other servers have changed within knownFoldersFor, and during the reading before that.
 func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]string, error) {
 	k, own := &s.known, s.tableSeries(except).dir
 	read := func(last folderMap) (folderMap, error) {

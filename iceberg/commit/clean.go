@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/catalog/tablefs"
 	"tidewater/internal/objstore"
 )
@@ -124,10 +126,11 @@ func (t *table) orphans(ctx context.Context, age time.Duration) ([]objstore.Info
 	for _, o := range old {
 		unused[o.Key] = true
 	}
-	err = t.eachFile(ctx, func(location string) {
+	err = t.eachFile(ctx, func(location string) (more bool) {
 		if key, err := t.fs.Key(location); err == nil { // others are not in this bucket
 			delete(unused, key)
 		}
+		return len(unused) > 0
 	})
 	if err != nil {
 		return nil, err
@@ -156,17 +159,19 @@ func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) 
 	}
 }
 
-// eachFile calls fn, once or more, for every file that a snapshot refers to.
-func (t *table) eachFile(ctx context.Context, fn func(location string)) error {
+// eachFile calls fn, once or more, for every file that a snapshot refers to, until fn returns false.
+func (t *table) eachFile(ctx context.Context, fn func(location string) (more bool)) error {
 	used, err := t.metadataFiles(ctx, nil)
 	if err != nil {
 		return err
 	}
 	for location := range used {
-		fn(location)
+		if !fn(location) {
+			return nil
+		}
 	}
 	seen := map[string]bool{}
-	for _, s := range t.meta.Snapshots() {
+	for _, s := range fullestFirst(t.meta.Snapshots()) {
 		manifests, err := s.Manifests(t.fs.IO(ctx))
 		if err != nil {
 			return fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
@@ -183,9 +188,32 @@ func (t *table) eachFile(ctx context.Context, fn func(location string)) error {
 				if err != nil {
 					return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 				}
-				fn(e.DataFile().FilePath())
+				if !fn(e.DataFile().FilePath()) {
+					return nil
+				}
 			}
 		}
 	}
 	return nil
+}
+
+// fullestFirst moves the snapshots to the end that are followed by an append. Their children have
+// all their files, so a search in a table without orphans ends after a few snapshots. Users write the
+// summaries, so these decide only the order: no file is an orphan before all snapshots were read.
+func fullestFirst(all []icetable.Snapshot) []icetable.Snapshot {
+	appendedTo := map[int64]bool{}
+	for _, s := range all {
+		if s.ParentSnapshotID != nil && s.Summary != nil && s.Summary.Operation == icetable.OpAppend {
+			appendedTo[*s.ParentSnapshotID] = true
+		}
+	}
+	var first, last []icetable.Snapshot
+	for _, s := range all {
+		if appendedTo[s.SnapshotID] {
+			last = append(last, s)
+		} else {
+			first = append(first, s)
+		}
+	}
+	return append(first, last...)
 }

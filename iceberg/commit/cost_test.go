@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"path"
 	"testing"
 
 	"tidewater/iceberg/icebergtest"
@@ -32,4 +33,32 @@ func TestSmallCommitTakesSevenRequests(t *testing.T) {
 		t.Errorf("%d commits took %d requests", commits, all)
 	}
 	w.equal("the table", w.rows(ident()), want(0, upTo(warmUp+commits)...))
+}
+
+// A search for orphans in a table that has none reads a few of its snapshots. A merge reads each
+// small file once.
+func TestUpkeepOfAQuietTableTakesFewRequests(t *testing.T) {
+	const commits = 90
+	w := newWorld(t, 1, false)
+	c := w.committer()
+	gets := map[string]int{}
+	w.store.Before = func(call objstore.Call) {
+		if call.Op == objstore.OpGet {
+			gets[path.Ext(call.Key)]++
+		}
+	}
+	for range commits {
+		w.parts[0].AppendValues("v")
+		w.drain(c)
+		w.merge(c)
+	}
+	if merged := c.Status().Merges.Files; merged == 0 || int64(gets[".parquet"]) != merged {
+		t.Errorf("%d files were merged with %d reads", merged, gets[".parquet"])
+	}
+	clear(gets)
+	w.clock = w.clock.Add(2 * OrphanAge)
+	report, err := c.Maintain(t.Context(), Job{Kind: JobClean, Now: true})
+	if err != nil || report.Files != 0 || gets[".avro"] > commits/2 {
+		t.Errorf("%+v after %d reads: %v", report, gets[".avro"], err)
+	}
 }

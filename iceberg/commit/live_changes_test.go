@@ -387,7 +387,7 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 	if n := len(c.main.meta.Snapshots()); tagged["audit"] != old || c.main.meta.SnapshotByID(old) == nil || n == 15 {
 		t.Fatalf("%v and %d snapshots are left, want %d among them", tagged, n, old)
 	}
-	if err := c.main.eachFile(context.Background(), func(string) {}); err != nil {
+	if err := c.main.eachFile(context.Background(), func(string) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 }

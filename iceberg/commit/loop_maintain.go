@@ -35,11 +35,12 @@ func newUpkeep(now time.Time, spread time.Duration, random uint64) upkeep {
 
 // runUpkeep is the job that removes old snapshots and deletes orphans.
 func (l *Loop) runUpkeep() {
+	var cleaned Report
 	err := l.guarded(func() error {
 		l.c.reload(l.ctx)
 		_, err := l.c.Maintain(l.ctx, Job{Kind: JobExpire}) // an idle table has no commits that do it
 		if err == nil {
-			_, err = l.c.Maintain(l.ctx, Job{Kind: JobClean})
+			cleaned, err = l.c.Maintain(l.ctx, Job{Kind: JobClean})
 		}
 		return err
 	})
@@ -51,9 +52,12 @@ func (l *Loop) runUpkeep() {
 	l.publish()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if notReady {
+	switch {
+	case notReady:
 		l.upkeep = upkeep{due: l.c.cfg.Now().Add(upkeepFirst), pause: l.upkeep.pause}
-	} else {
+	case err == nil && cleaned.Waiting == 0: // a second search would have nothing to delete
+		l.upkeep = upkeep{due: l.c.cfg.Now().Add(upkeepEvery), pause: upkeepEvery}
+	default:
 		l.upkeep = upkeep{due: l.c.cfg.Now().Add(l.upkeep.pause), pause: upkeepEvery}
 	}
 }

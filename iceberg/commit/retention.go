@@ -95,6 +95,7 @@ func (t *table) due(now time.Time, job Job) (x expiry) {
 	if !gcEnabled(t.meta) {
 		return x
 	}
+	t = indexed(t)
 	p, all, refs := policyOf(t.meta, now, job), t.meta.Snapshots(), maps.Collect(t.meta.Refs())
 	byID, keep, heads := snapshotsByID(all), map[int64]bool{}, map[int64]limits{}
 	unneeded := expiredKept(t.cfg, refs, now)

@@ -167,6 +167,9 @@ func indexed(t *table) *table {
 
 // has reports whether snapshot id is in main's ancestry.
 func (t *table) has(id int64) bool {
+	if t.meta.SnapshotByID(id) == nil {
+		return false // as before each first attempt; the walk would copy every snapshot
+	}
 	for s := range t.history() {
 		if s.SnapshotID == id {
 			return true

@@ -21,13 +21,14 @@ var ErrOtherLayout = errors.New("the data file was not written by a translator")
 func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) (ice.DataFile, error) {
 	cfg.withDefaults()
 	cfg.FileBytes = math.MaxInt // write a single file; the source file limits its size
-	shapes, source := newShapes(request.Schemas), request.Files[0]
-	id, err := shapes.of(ctx, &cfg, source.Path)
-	if err != nil {
+	shapes, from := newShapes(request.Schemas), source{MergeFile: request.Files[0]}
+	var err error
+	if from.open, err = cfg.FS.Parquet(ctx, from.Path); err != nil {
 		return nil, err
 	}
+	id := shapes.of(from.open)
 	if id == NoSchema {
-		return nil, fmt.Errorf("%s: %w", source.Path, ErrOtherLayout)
+		return nil, fmt.Errorf("%s: %w", from.Path, ErrOtherLayout)
 	}
 	sc := shapes.schemas[id]
 	all, err1 := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
@@ -39,7 +40,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 		rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
 	// Filter one row group at a time: all receives its rows, and kept receives those to write.
 	want := int64(0)
-	err = copyRows(ctx, &cfg, source, all, func() error {
+	err = copyRows(ctx, &cfg, from, all, func() error {
 		defer all.Reset()
 		defer kept.Reset()
 		if err := filterRows(all, kept, keep); err != nil || kept.Rows() == 0 {
@@ -56,7 +57,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 		return nil, err
 	}
 	if len(out) != 1 || out[0].Count() != want {
-		return nil, fmt.Errorf("copy rows of %s: the new file does not have the expected %d rows", source.Path, want)
+		return nil, fmt.Errorf("copy rows of %s: the new file does not have the expected %d rows", from.Path, want)
 	}
 	return out[0], nil
 }

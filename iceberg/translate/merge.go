@@ -12,6 +12,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
+	"tidewater/internal/tablefile"
 )
 
 // Merging writes the rows of several small data files into one. Rows are copied column by column as
@@ -38,6 +39,16 @@ var errLarge = fmt.Errorf("the row group needs more than %d bytes of memory", gr
 type MergeFile struct {
 	Path        string
 	Bytes, Rows int64 // according to its manifest
+}
+
+// keptOpenBytesMax is the size up to which a file stays in memory from the check of its columns
+// until its rows are copied. That halves the requests for the files of quiet tables.
+const keptOpenBytesMax = 32 << 10
+
+// source is a file whose columns were checked.
+type source struct {
+	MergeFile
+	open *tablefile.Parquet // nil if the file has to be opened again
 }
 
 // UnreadableError says which file could not be merged.
@@ -86,16 +97,20 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 	cfg.withDefaults()
 	out := Merged{Schemas: map[string]int{}}
 	shapes := newShapes(request.Schemas)
-	byShape := map[int][]MergeFile{}
+	byShape := map[int][]source{}
 	most := NoSchema
 	// Find the schema of each file from its footer. most is the schema with the most files so far.
 	for _, f := range request.Files {
-		id, err := shapes.of(ctx, &cfg, f.Path)
+		r, err := cfg.FS.Parquet(ctx, f.Path)
 		if err != nil {
 			return out, &UnreadableError{f.Path, err}
 		}
+		id, one := shapes.of(r), source{MergeFile: f}
+		if r.Size() <= keptOpenBytesMax {
+			one.open = r
+		}
 		out.Schemas[f.Path] = id
-		byShape[id] = append(byShape[id], f)
+		byShape[id] = append(byShape[id], one)
 		if id != NoSchema && (most == NoSchema || len(byShape[id]) > len(byShape[most])) {
 			most = id
 		}
@@ -136,22 +151,18 @@ func newShapes(schemas []*ice.Schema) *shapes {
 
 // of returns the id of the schema whose columns the file has: names, field ids and types. Other
 // files, such as an engine's with its own layout of lists, are left as they are.
-func (s *shapes) of(ctx context.Context, cfg *Config, path string) (int, error) {
-	r, err := cfg.FS.Parquet(ctx, path)
-	if err != nil {
-		return NoSchema, err
-	}
+func (s *shapes) of(r *tablefile.Parquet) int {
 	for g := range r.Meta.NumRowGroups() {
 		if r.Meta.RowGroup(g).TotalByteSize() > groupBytesMax {
-			return NoSchema, nil
+			return NoSchema
 		}
 	}
 	for _, id := range s.ids {
 		if sameColumns(s.nodes[id], r.Meta.Schema.Root()) {
-			return id, nil
+			return id
 		}
 	}
-	return NoSchema, nil
+	return NoSchema
 }
 
 // sameColumns compares the columns below two roots. It ignores the names of the roots.
@@ -168,7 +179,7 @@ func sameColumns(a, b *pqschema.GroupNode) bool {
 }
 
 // merge writes the rows of files, which all have the columns of sc, into one file.
-func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schema, files []MergeFile) (ice.DataFile, error) {
+func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schema, files []source) (ice.DataFile, error) {
 	rows, err := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
 	if err != nil {
 		return nil, err
@@ -217,10 +228,12 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 }
 
 // copyRows adds the rows of a file to the builder. It calls next after each row group.
-func copyRows(ctx context.Context, cfg *Config, f MergeFile, rows *columns.Builder, next func() error) error {
-	r, err := cfg.FS.Parquet(ctx, f.Path)
-	if err != nil {
-		return &UnreadableError{f.Path, err}
+func copyRows(ctx context.Context, cfg *Config, f source, rows *columns.Builder, next func() error) (err error) {
+	r := f.open
+	if r == nil {
+		if r, err = cfg.FS.Parquet(ctx, f.Path); err != nil {
+			return &UnreadableError{f.Path, err}
+		}
 	}
 	if r.Meta.GetNumRows() != f.Rows {
 		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, but its manifest says %d", r.Meta.GetNumRows(), f.Rows)}

@@ -106,8 +106,6 @@ type Done struct {
 	Lost int64
 	// ValueBytes is the size of keys and values seen.
 	ValueBytes int64
-	// Checksum is the sum of RowSum over Rows; independent of order.
-	Checksum uint64
 }
 
 // Result holds a round's files and the progress of each partition.

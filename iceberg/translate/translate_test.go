@@ -195,8 +195,8 @@ func TestFilesRollAndChecksumsAdd(t *testing.T) {
 	a, _ := tr.Translate(context.Background(), keyValue(ranges(0, 33)...))
 	b, _ := tr.Translate(context.Background(), keyValue(ranges(33, 80)...))
 	for i := range whole.Done {
-		if whole.Done[i].Checksum != a.Done[i].Checksum+b.Done[i].Checksum {
-			t.Errorf("partition %d: checksums of parts do not add up", i)
+		if all := whole.Done[i]; all.Rows != a.Done[i].Rows+b.Done[i].Rows || all.ValueBytes != a.Done[i].ValueBytes+b.Done[i].ValueBytes {
+			t.Errorf("partition %d: the rows and bytes of the parts do not add up", i)
 		}
 	}
 	one, _ := tr.Translate(context.Background(), Request{Table: keyValue().Table, Mode: mode.KeyValue{}, Ranges: ranges(0, 80), RangeBytesMax: 5000})

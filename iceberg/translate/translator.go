@@ -307,7 +307,6 @@ func (r *round) record(ctx context.Context, a *Range, rec *record.Record) error 
 		return r.invalid(rec, reason)
 	}
 	r.done.Rows++
-	r.done.Checksum += RowSum(partition, rec)
 	return nil
 }
 

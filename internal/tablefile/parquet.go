@@ -75,6 +75,9 @@ type Parquet struct {
 	body *io.SectionReader
 }
 
+// Size returns the size of the file in bytes.
+func (p *Parquet) Size() int64 { return p.body.Size() }
+
 // readFooter returns the footer of a file of this size.
 func readFooter(body io.ReaderAt, size int64) ([]byte, error) {
 	// A file ends with its footer, the footer's size, and "PAR1".
