@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"time"
+	"unique"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -38,8 +39,9 @@ type liveTail struct {
 	ends   []tailEnd
 }
 
+// tailEnd is small, because a thousand live objects may have one for each of thousands of partitions.
 type tailEnd struct {
-	dir manifest.Dir
+	dir unique.Handle[manifest.Dir]
 	end record.Offset
 }
 
@@ -55,7 +57,7 @@ func (t *seriesTrim) add(n uint64, extents []manifest.Extent) {
 	l := liveTail{number: n}
 	for _, x := range extents {
 		if x.Length > 0 {
-			l.ends = append(l.ends, tailEnd{dir: manifest.Dir{Layout: t.layout, Topic: x.Topic, ID: x.Partition}, end: x.Next})
+			l.ends = append(l.ends, tailEnd{dir: unique.Make(manifest.Dir{Layout: t.layout, Topic: x.Topic, ID: x.Partition}), end: x.Next})
 		}
 	}
 	t.live = append(t.live, l)
@@ -118,13 +120,14 @@ func (t *seriesTrim) covered(ctx context.Context, archived func(record.Partition
 	}
 	for n := range limit {
 		for _, e := range t.live[n].ends {
-			end, ok := known[e.dir.ID]
+			dir := e.dir.Value()
+			end, ok := known[dir.ID]
 			if !ok {
 				var err error
-				if end, err = t.archivedEnd(ctx, archived, e.dir); err != nil {
+				if end, err = t.archivedEnd(ctx, archived, dir); err != nil {
 					return 0, err
 				}
-				known[e.dir.ID] = end
+				known[dir.ID] = end
 			}
 			if end < e.end {
 				return n, nil
@@ -140,7 +143,7 @@ func (t *seriesTrim) old(newest int) map[record.PartitionID]record.Offset {
 	ends := map[record.PartitionID]record.Offset{} // looked up by key only
 	for _, l := range t.live[:max(len(t.live)-newest, 0)] {
 		for _, e := range l.ends {
-			ends[e.dir.ID] = e.end
+			ends[e.dir.Value().ID] = e.end
 		}
 	}
 	return ends
