@@ -6,10 +6,10 @@
 test-upgrade: ## data and clusters of an earlier build, which is built from this clone's history
 	$(GO) test -count=1 -v -run 'EarlierBuild' ./cmd/tidewater
 
-harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1)
+harness: build ## real brokers under faults, needs root (NODES=3 TIME=5m SEED=1 TABLES=4)
 	@why=$$(test/faults/needs) || { echo "harness: $$why"; exit 1; }
 	$(GO) build -o bin/harness ./test/faults
-	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1)
+	PATH="$$PATH:/usr/sbin:/sbin" bin/harness -binary bin/tidewater -nodes $(or $(NODES),3) -time $(or $(TIME),5m) -seed $(or $(SEED),1) -tables $(or $(TABLES),4)
 
 hostile: build ## an ordinary user attacks a secured broker; other clients must not notice (TIME=1m SEED=1)
 	$(GO) build -o bin/hostile ./test/faults/hostile

@@ -30,6 +30,7 @@ const (
 	highWater    anomaly = "high watermark back"             // the end offset that brokers report decreased
 	fatal        anomaly = "producer state lost"             // a broker rejected an idempotent producer's sequence or epoch
 	tableDiffers anomaly = "table differs"                   // the Iceberg table differs from the log
+	staleLoad    anomaly = "stale load"                      // a load of a table lacked a record that was acked before it
 	unmended     anomaly = "rot not mended"                  // the broker did not repair a segment with a flipped bit
 	crashed      anomaly = "crash"                           // a broker exited although the harness did not stop it
 	stuck        anomaly = "stuck"                           // the cluster did not recover from a fault
@@ -37,7 +38,7 @@ const (
 
 // anomalies lists all kinds in the order of the report.
 var anomalies = []anomaly{lost, duplicate, inconsistent, nonMonotonic, skipped, reordered, unexpected, writeCycle, abortedRead, torn, circular, hanging,
-	revived, commitLost, miscounted, highWater, fatal, tableDiffers, unmended, crashed, stuck}
+	revived, commitLost, miscounted, highWater, fatal, tableDiffers, staleLoad, unmended, crashed, stuck}
 
 // found is one occurrence of an anomaly.
 type found struct {

@@ -23,6 +23,7 @@ type options struct {
 	time   time.Duration
 	seed   uint64
 	rate   int
+	tables int
 	faults string
 	out    string
 }
@@ -34,6 +35,7 @@ func main() {
 	flag.DurationVar(&o.time, "time", 5*time.Minute, "how long to inject faults")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the fault schedule")
 	flag.IntVar(&o.rate, "rate", 200, "records per second for each of the queue workload's three producers")
+	flag.IntVar(&o.tables, "tables", 4, "number of tables: those of queue and lists, a busy one, and quiet ones")
 	flag.StringVar(&o.faults, "faults", "", "comma-separated faults to inject; empty selects all that fit the cluster")
 	flag.StringVar(&o.out, "out", "", "directory for report, history and logs; a new temporary one if empty")
 	flag.Parse()

@@ -67,6 +67,9 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
 	k := &compacted{clients: all, register: newRegister(all.tally, registerTopic, registerPartitions, registerKeys+registerPartitions)}
 	workloads := []workload{q, a, k, newSharing(all), &outside{clients: all, cluster: c, length: o.time}}
+	if o.tables > ownTables {
+		workloads = append(workloads, newManyTables(all, c, o.tables-ownTables))
+	}
 	for _, w := range workloads {
 		if err := w.create(ctx, int16(min(3, o.nodes))); err != nil {
 			return nil, err
