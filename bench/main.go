@@ -97,7 +97,7 @@ func figuresCommand(ctx context.Context) error {
 		b.tableCounts = []int{count}
 		return nil
 	})
-	flag.IntVar(&b.tableHistory, "table-history", 100, "commits of each table before the figure tables measures; a day has 100")
+	flag.IntVar(&b.tableHistory, "table-history", 100, "least commits of each table before the figure tables measures; a day has 100")
 	flag.Parse()
 	return b.run(ctx, only)
 }

@@ -25,25 +25,39 @@ const (
 	quietWarmUp = 20 * time.Second
 	// quietTicks is the number of steps in which the records of one second are sent.
 	quietTicks = 10
-	month      = 30 * 24 * time.Hour
+	// plainMax limits the run without tables. It ends before the first segments are uploaded, so a long
+	// run counts these uploads against the tables.
+	plainMax = 5 * time.Minute
+	month    = 30 * 24 * time.Hour
 )
 
 // requestPrices are the dollars of one request to S3 Standard in us-east-1. Deletes are free.
 var requestPrices = map[string]float64{"put": 5e-6, "put_stream": 5e-6, "list": 5e-6, "get": 4e-7, "head": 4e-7}
 
-// manyTables runs the figure tables: many tiered topics get one record a second each, first
-// without tables and then with them.
+// manyTables runs the figure tables: many tiered topics get one record a second each, first with
+// tables and then without.
 func manyTables(ctx context.Context, b *bench) error {
 	for _, count := range b.tableCounts {
+		var rows []tableRow
 		var plain quietRun
-		err := withQuietTopics(ctx, b, count, false, func(t *quietTopics) (err error) {
-			if plain, err = t.measure(ctx, b.runFor()); err != nil {
-				return err
-			}
-			return b.results.add(plain.result("%d topics without tables", count))
-		})
+		err := withQuietTopics(ctx, b, count, true, func(t *quietTopics) (err error) { rows, err = t.tableRows(ctx); return err })
 		if err == nil {
-			err = withQuietTopics(ctx, b, count, true, func(t *quietTopics) error { return t.tableRows(ctx, plain) })
+			err = withQuietTopics(ctx, b, count, false, func(t *quietTopics) (err error) {
+				if plain, err = t.measure(ctx, min(b.runFor(), plainMax)); err != nil {
+					return err
+				}
+				return b.results.add(plain.result("%d topics without tables", count))
+			})
+		}
+		for _, row := range rows {
+			r := row.result("%d tables, "+row.name, count)
+			if plain.acksMs != nil { // else the run has failed
+				r = row.against(plain, r)
+			}
+			if row.loadsMs != nil {
+				r.add("load p50", "ms", percentile(row.loadsMs, 50)).add("p99", "ms", percentile(row.loadsMs, 99))
+			}
+			err = errors.Join(err, b.results.add(r))
 		}
 		if err != nil {
 			return fmt.Errorf("%d topics: %w", count, err)
@@ -52,46 +66,50 @@ func manyTables(ctx context.Context, b *bench) error {
 	return nil
 }
 
+// tableRow is one load on the topics with tables.
+type tableRow struct {
+	quietRun
+	name    string
+	loadsMs []float64 // sorted; nil without readers
+}
+
 // tableRows measures the tables without readers, with readers, and with a target lag of a second.
-func (t *quietTopics) tableRows(ctx context.Context, plain quietRun) error {
-	b, count := t.w.b, len(t.names)
+// With an error it returns the rows before it.
+func (t *quietTopics) tableRows(ctx context.Context) (rows []tableRow, _ error) {
+	b := t.w.b
 	if err := t.makeHistory(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	short := min(b.runFor(), time.Minute)
-	for _, row := range []struct {
+	for _, load := range []struct {
 		name  string
 		span  time.Duration
 		lagMs string
 		read  func(context.Context, time.Duration) ([]float64, error)
 	}{
-		{name: fmt.Sprintf("after %d commits each", b.tableHistory), span: b.runFor()},
+		{name: fmt.Sprintf("%s after %d commits each", b.runFor(), b.tableHistory), span: b.runFor()},
 		{name: fmt.Sprintf("%d of them loaded once a second", queriedTables), span: short, read: t.query},
 		{name: fmt.Sprintf("all loaded once, %d at a time", loadsAtOnce), span: min(short, 20*time.Second), read: t.loadAll},
 		{name: "target lag 1 s", span: short, lagMs: "1000"},
 	} {
-		if err := t.setTargetLag(ctx, row.lagMs); err != nil {
-			return err
+		if err := t.setTargetLag(ctx, load.lagMs); err != nil {
+			return rows, err
 		}
+		say("measuring %d tables, %s", len(t.names), load.name)
+		row := tableRow{name: load.name}
 		var readers errgroup.Group
-		var loadsMs []float64
-		if row.read != nil {
-			readers.Go(func() (err error) { loadsMs, err = row.read(ctx, row.span); return err })
+		if load.read != nil {
+			readers.Go(func() (err error) { row.loadsMs, err = load.read(ctx, load.span); return err })
 		}
-		q, err := t.measure(ctx, row.span)
+		var err error
+		row.quietRun, err = t.measure(ctx, load.span)
 		if err = errors.Join(err, readers.Wait()); err != nil {
-			return fmt.Errorf("%s: %w", row.name, err)
+			return rows, fmt.Errorf("%s: %w", load.name, err)
 		}
-		r := q.against(plain, q.result("%d tables, "+row.name, count))
-		if row.read != nil {
-			slices.Sort(loadsMs)
-			r.add("load p50", "ms", percentile(loadsMs, 50)).add("p99", "ms", percentile(loadsMs, 99))
-		}
-		if err := b.results.add(r); err != nil {
-			return err
-		}
+		slices.Sort(row.loadsMs)
+		rows = append(rows, row)
 	}
-	return nil
+	return rows, nil
 }
 
 // quietRun is what a broker did for a load of quiet topics.
@@ -101,6 +119,10 @@ type quietRun struct {
 	resident float64   // bytes at the end
 	// These are per second.
 	cores, commits, requests, dollars float64
+	// merged counts the files that merges replaced, and expired the snapshots that were removed.
+	merged, expired float64
+	// totals has the commits of each topic's table at the end.
+	totals map[string]float64
 }
 
 func (q quietRun) result(format string, count int) *result {
@@ -118,7 +140,7 @@ func (q quietRun) against(plain quietRun, r *result) *result {
 	if r.add("", "commits/s", q.commits); q.commits > 0 {
 		r.add("each", "ms of CPU", 1000*(q.cores-plain.cores)/q.commits).add("and", "requests", (q.requests-plain.requests)/q.commits)
 	}
-	return r
+	return r.add("merged", "files", q.merged).add("expired", "snapshots", q.expired)
 }
 
 // quietTopics is a broker with many topics.
@@ -128,6 +150,8 @@ type quietTopics struct {
 	k     *kgo.Client
 	names []string
 	acked []atomic.Int64 // records, by topic
+	// resting has the topics that get no records.
+	resting map[string]bool
 }
 
 // withQuietTopics runs work on a new broker, whose store has its files in memory.
@@ -184,14 +208,19 @@ func (t *quietTopics) measure(ctx context.Context, span time.Duration) (q quietR
 	after, errMetrics := metrics(ctx, w.ports.admin)
 	mem, errMemory := memory(node.PID())
 	seconds := q.use.took.Seconds()
-	q.cores, q.resident = q.use.cpu[0]/seconds, mem["VmRSS"]
+	q.cores, q.resident, q.totals = q.use.cpu[0]/seconds, mem["VmRSS"], map[string]float64{}
 	for name, value := range after {
 		rate := (value - before[name]) / seconds
 		if operation, ok := strings.CutPrefix(name, `tidewater_bucket_requests_total{operation="`); ok {
 			q.requests += rate
 			q.dollars += rate * requestPrices[strings.TrimSuffix(operation, `"}`)]
-		} else if strings.HasPrefix(name, "tidewater_table_commits_total{") {
+		} else if topic, ok := strings.CutPrefix(name, `tidewater_table_commits_total{topic="`); ok {
 			q.commits += rate
+			q.totals[strings.TrimSuffix(topic, `"}`)] = value
+		} else if strings.HasPrefix(name, "tidewater_table_merged_files_total{") {
+			q.merged += value - before[name]
+		} else if strings.HasPrefix(name, "tidewater_table_expired_snapshots_total{") {
+			q.expired += value - before[name]
 		}
 	}
 	return q, errors.Join(errMetrics, errMemory)
@@ -211,6 +240,9 @@ func (t *quietTopics) produce(ctx context.Context, span time.Duration) (acksMs [
 			return nil, err
 		}
 		for i := tick % quietTicks; i < len(topics); i += quietTicks {
+			if t.resting[topics[i]] {
+				continue
+			}
 			k.Produce(ctx, &kgo.Record{Topic: topics[i], Value: fmt.Appendf(nil, `{"tick":%d,"topic":%d}`, tick, i)}, func(_ *kgo.Record, err error) {
 				t.acked[i].Add(1) // an error fails the run
 				mu.Lock()

@@ -18,7 +18,8 @@ import (
 const (
 	queriedTables = 20
 	loadsAtOnce   = 64
-	historyLimit  = time.Hour
+	historyLimit  = 2 * time.Hour
+	historySpread = 32
 )
 
 // setTargetLag sets the cluster's default, or removes it if ms is empty.
@@ -43,13 +44,21 @@ func (t *quietTopics) makeHistory(ctx context.Context) error {
 		return err
 	}
 	const step = 5 * time.Second
-	for commits := 0.0; commits < float64(t.w.b.tableHistory*len(t.names)); {
+	// Tables merge after 32 commits and expire after ten. With equal numbers, all would do so at once,
+	// or none during the measurement.
+	spread := min(historySpread, max(t.w.b.tableHistory, 1))
+	for t.resting = map[string]bool{}; len(t.resting) < len(t.names); {
 		q, err := t.measure(ctx, step)
 		if err != nil {
 			return fmt.Errorf("make the history of the tables: %w", err)
 		}
-		commits += q.commits * q.use.took.Seconds()
+		for i, name := range t.names {
+			if q.totals[name] >= float64(t.w.b.tableHistory+i%spread) {
+				t.resting[name] = true
+			}
+		}
 	}
+	t.resting = nil
 	if err := t.setTargetLag(ctx, ""); err != nil {
 		return err
 	}
