@@ -39,7 +39,8 @@ type liveTail struct {
 	ends   []tailEnd
 }
 
-// tailEnd is small, because a thousand live objects may have one for each of thousands of partitions.
+// tailEnd is small, because a thousand live objects may have one for each of thousands of
+// partitions.
 type tailEnd struct {
 	dir unique.Handle[manifest.Dir]
 	end record.Offset

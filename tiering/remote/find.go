@@ -103,9 +103,17 @@ func FindInBatches(p []byte, start record.Offset, ts int64) (logio.FoundOffset, 
 // Keep applies the retention of a topic to the bucket. It returns the base offset of the oldest
 // segment that stays, or the end of the log if none does. Segments are removed from the oldest on
 // if their newest timestamp is below olderThan (milliseconds; negative removes none), or if the
-// later ones have at least bytesMax bytes without them (negative is no limit). It loads the newest
-// manifest first.
-func (p *Partition) Keep(ctx context.Context, olderThan, bytesMax int64) (record.Offset, error) {
+// later ones have at least bytesMax bytes without them (negative is no limit). log has the
+// partition's offsets. A result above its log start comes from the newest manifest.
+func (p *Partition) Keep(ctx context.Context, log logio.Offsets, olderThan, bytesMax int64) (record.Offset, error) {
+	// Retention asks every few seconds, and nearly always has nothing to remove. A manifest that
+	// matches the log shows that without a request. If compaction has changed it since, a removal
+	// is only late.
+	if m := p.Manifest(); m != nil && m.End == log.Archived && m.Start() >= log.LogStart && p.polledWithin(keptManifestAgeMax) {
+		if keep, err := p.keepIn(ctx, m, olderThan, bytesMax); err == nil && keep <= log.LogStart {
+			return keep, nil
+		}
+	}
 	if _, err := p.Refresh(ctx); err != nil {
 		return 0, err
 	}
@@ -113,8 +121,13 @@ func (p *Partition) Keep(ctx context.Context, olderThan, bytesMax int64) (record
 	if err != nil {
 		return 0, err
 	}
+	return p.keepIn(ctx, m, olderThan, bytesMax)
+}
+
+// keepIn is Keep for one manifest.
+func (p *Partition) keepIn(ctx context.Context, m *manifest.Manifest, olderThan, bytesMax int64) (record.Offset, error) {
 	keep, total := m.End, m.Bytes()
-	err = p.walk(ctx, m, nil, func(e *manifest.Entry) (bool, error) {
+	err := p.walk(ctx, m, nil, func(e *manifest.Entry) (bool, error) {
 		old := olderThan >= 0 && e.MaxTimestamp < olderThan
 		spare := bytesMax >= 0 && total-e.Length >= bytesMax
 		if !old && !spare {

@@ -10,6 +10,9 @@ import (
 // ManifestAgeMax is the default of Config.ManifestAgeMax.
 const ManifestAgeMax = 5 * time.Second
 
+// keptManifestAgeMax is for how long one manifest can tell retention that it has nothing to remove.
+const keptManifestAgeMax = time.Hour
+
 // refreshCompacted loads the newest manifest of a compacted log, unless that was done a moment ago.
 //
 // The cache can serve the objects of an old manifest long after they were deleted. In a compacted
@@ -22,24 +25,28 @@ func (p *Partition) refreshCompacted(ctx context.Context) error {
 		return nil
 	}
 	// Check before taking p.refresh, which another caller may hold during a request to the bucket.
-	if p.fresh() {
+	if p.polledWithin(p.cfg.ManifestAgeMax) {
 		return nil
 	}
 	p.refresh.Lock()
 	defer p.refresh.Unlock()
-	if p.fresh() {
+	if p.polledWithin(p.cfg.ManifestAgeMax) {
 		return nil // another read has just loaded it
 	}
 	_, err := p.poll(ctx)
 	return err
 }
 
-// fresh reports whether the manifest was the newest one at most ManifestAgeMax ago.
-func (p *Partition) fresh() bool {
+// polledWithin reports whether the manifest was the newest one at most ageMax ago. Without a clock,
+// any age will do.
+func (p *Partition) polledWithin(ageMax time.Duration) bool {
+	if p.cfg.Now == nil {
+		return true
+	}
 	now := p.cfg.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	age := now.Sub(p.polled)
 	// A negative age means that the clock went back. The real age is then unknown.
-	return age >= 0 && age <= p.cfg.ManifestAgeMax
+	return age >= 0 && age <= ageMax
 }

@@ -297,21 +297,48 @@ func TestTimesAreFound(t *testing.T) {
 	}
 	m := p.Manifest()
 	for i, e := range m.Entries {
-		keep, err := p.Keep(t.Context(), e.MaxTimestamp, -1)
+		keep, err := p.Keep(t.Context(), logio.Offsets{Archived: m.End}, e.MaxTimestamp, -1)
 		must(t, err)
 		if keep != e.Base {
 			t.Fatalf("keep since entry %d's newest time: %d, want %d", i, keep, e.Base)
 		}
 	}
-	if keep, err := p.Keep(t.Context(), first+1_000_000, -1); err != nil || keep != m.End {
+	if keep, err := p.Keep(t.Context(), logio.Offsets{Archived: m.End}, first+1_000_000, -1); err != nil || keep != m.End {
 		t.Fatalf("keep nothing: %d, %v", keep, err)
 	}
 	last := m.Entries[len(m.Entries)-1]
-	if keep, err := p.Keep(t.Context(), -1, last.Length); err != nil || keep != last.Base {
+	if keep, err := p.Keep(t.Context(), logio.Offsets{Archived: m.End}, -1, last.Length); err != nil || keep != last.Base {
 		t.Fatalf("keep the last entry's bytes: %d, %v", keep, err)
 	}
-	if keep, err := p.Keep(t.Context(), -1, m.Bytes()); err != nil || keep != 0 {
+	if keep, err := p.Keep(t.Context(), logio.Offsets{Archived: m.End}, -1, m.Bytes()); err != nil || keep != 0 {
 		t.Fatalf("keep all bytes: %d, %v", keep, err)
+	}
+}
+
+// Retention asks about each partition every few seconds. That costs a request only if the log has
+// changed, or if a segment is to be removed.
+func TestRetentionWithNothingToRemoveAsksNoStore(t *testing.T) {
+	c := archived(t, 300)
+	cache, _ := openCache(t, 1<<20)
+	p := open(c, c.Mem, cache)
+	_, err := p.Refresh(t.Context())
+	must(t, err)
+	end := p.End()
+	for name, test := range map[string]struct {
+		log      logio.Offsets
+		bytesMax int64
+		asks     bool
+	}{
+		"nothing has changed":  {logio.Offsets{Archived: end}, -1, false},
+		"more was archived":    {logio.Offsets{Archived: end + 1}, -1, true},
+		"records were deleted": {logio.Offsets{LogStart: 1, Archived: end}, -1, true},
+		"a segment is to go":   {logio.Offsets{Archived: end}, 0, true},
+	} {
+		before := c.Mem.Stats().Gets
+		_, err := p.Keep(t.Context(), test.log, 0, test.bytesMax)
+		if gets := c.Mem.Stats().Gets - before; err != nil || (gets > 0) != test.asks {
+			t.Errorf("%s: %d requests, %v", name, gets, err)
+		}
 	}
 }
 

@@ -146,8 +146,8 @@ type Remote interface {
 	// Keep returns the base offset of the oldest segment that retention keeps. From the front, it skips
 	// segments whose newest timestamp is below olderThan (ms; negative: no limit), and segments that
 	// are not needed to keep bytesMax bytes (negative: no limit). If it skips all, it returns the end
-	// of the archived log. It deletes nothing.
-	Keep(ctx context.Context, olderThan, bytesMax int64) (record.Offset, error)
+	// of the archived log. It deletes nothing. log has the partition's offsets.
+	Keep(ctx context.Context, log logio.Offsets, olderThan, bytesMax int64) (record.Offset, error)
 	// Holds returns the exclusive end up to which the bucket has every object of [from, to), or from if
 	// it lacks the first one. It asks the bucket for each object.
 	Holds(ctx context.Context, from, to record.Offset) (record.Offset, error)

@@ -141,7 +141,7 @@ func (p *Partition) retentionTarget(ctx context.Context, s *topicconfig.Settings
 		if s.RetentionBytes >= 0 {
 			room = max(s.RetentionBytes-local.above(o.Archived)-waiting, 0)
 		}
-		keep, err := remote.Keep(ctx, olderThan, room)
+		keep, err := remote.Keep(ctx, o, olderThan, room)
 		if err != nil {
 			return 0, fmt.Errorf("%w: ask the bucket for retention: %w", logio.ErrStorage, err)
 		}

@@ -104,7 +104,7 @@ func (b *bucket) FindMax(_ context.Context, from, end record.Offset, atLeast int
 	return logio.FoundOffset{Offset: at, Timestamp: ms, Epoch: epoch}, b.err
 }
 
-func (b *bucket) Keep(_ context.Context, olderThan, bytesMax int64) (record.Offset, error) {
+func (b *bucket) Keep(_ context.Context, _ logio.Offsets, olderThan, bytesMax int64) (record.Offset, error) {
 	total := int64(0)
 	for _, s := range b.segments {
 		total += s.Bytes
