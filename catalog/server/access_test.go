@@ -14,6 +14,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/catalogtest"
 	"tidewater/catalog/server"
+	"tidewater/internal/objstore"
 )
 
 // guard is an Access that knows one secret, and lets its client do what allowed says; nil allows
@@ -193,5 +194,34 @@ func TestTablesDoNotGetFoldersOfOthers(t *testing.T) {
 	anyFile = true
 	if status, text := do("/own", fmt.Sprintf(move, "s3://tidewater/elsewhere")); status != 200 {
 		t.Errorf("with the right: %d %s", status, text)
+	}
+}
+
+// The store fails before a client's rights are known. The answer names no key, except to a client
+// that may read any file.
+func TestErrorOfTheStoreNamesNoTable(t *testing.T) {
+	anyFile, store := false, &objstore.Fault{Store: mem()}
+	s := open(t, store, func(c *server.Config) {
+		c.Access = guard{secret: "x", allowed: func(server.Right, server.Target) bool { return anyFile }}
+	})
+	store.Rule = func(objstore.Call) objstore.Effect { return objstore.Effect{Err: objstore.ErrUnavailable} }
+	for _, anyFile = range []bool{false, true} {
+		status, body, _ := ask(t, s, "GET", "/v1/namespaces/n/tables/t", "", "Authorization", "Bearer x")
+		if status != http.StatusServiceUnavailable || strings.Contains(body, "t.table/") != anyFile {
+			t.Errorf("with the right to any file %v: %d %s", anyFile, status, body)
+		}
+	}
+}
+
+// The directive no-cache counts in any case, and among others.
+func TestLoadWithoutCache(t *testing.T) {
+	var newest bool
+	s := open(t, mem(), func(c *server.Config) {
+		c.Freshen = func(_ context.Context, l server.Load) error { newest = l.Newest; return nil }
+	})
+	for header, want := range map[string]bool{"no-cache": true, "max-age=0, No-Cache": true, "no-store": false} {
+		if ask(t, s, "GET", "/v1/namespaces/n/tables/t", "", "Cache-Control", header); newest != want {
+			t.Errorf("%q asks for the newest records: %v", header, newest)
+		}
 	}
 }

@@ -176,8 +176,14 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.As(err, &tooLarge) {
 		status, kind = http.StatusRequestEntityTooLarge, "BadRequestException"
 	}
-	if status >= http.StatusInternalServerError {
+	// The rights to a table depend on its pointer, so the store can fail before they were checked.
+	_, ofStore := errors.AsType[storeFailure](err)
+	if status >= http.StatusInternalServerError || ofStore {
 		s.cfg.Log.Warn("catalog request failed", "method", r.Method, "path", loglimit.Cut(r.URL.Path), "error", err)
 	}
-	s.writeError(w, r, status, kind, err.Error())
+	text := err.Error()
+	if ofStore && may(r, AnyFile, Target{}) != nil {
+		text = "the catalog cannot use its bucket; try again. The broker's log has the cause"
+	}
+	s.writeError(w, r, status, kind, text)
 }

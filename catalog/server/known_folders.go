@@ -9,9 +9,10 @@ import (
 	"tidewater/catalog"
 )
 
-// knownFoldersFor returns how long OtherFolders uses one reading of a catalog with so many tables: a
-// minute for each hundred, and from one to ten minutes. A reading lists the pointers, and reads those
-// that other servers have written since the last one. A hundred tables have three pages of pointers.
+// knownFoldersFor returns how long OtherFolders uses one reading of a catalog with so many tables:
+// a minute for each hundred, and from one to ten minutes. A reading lists the pointers, and reads
+// those that other servers have written since the last one. A hundred tables have three pages of
+// pointers.
 func knownFoldersFor(tables int) time.Duration {
 	return time.Duration(min(max(tables/100, 1), 10)) * time.Minute
 }

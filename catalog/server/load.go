@@ -6,11 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
+	"time"
 
 	"github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
 )
+
+// readWait is how long a load may take in addition to Config.FreshenWait. So a client with a
+// timeout of 30 s gets an answer, also if the bucket hangs.
+const readWait = 15 * time.Second
 
 // Load is a client's request for a table.
 type Load struct {
@@ -48,6 +54,9 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		right = Describe
 	}
+	ctx, cancel := context.WithTimeout(r.Context(), s.cfg.FreshenWait+readWait)
+	defer cancel()
+	r = r.WithContext(ctx)
 	e, err := s.allowed(r, ident, right)
 	// A new topic may have records, and no table yet.
 	if right == Read && s.cfg.Freshen != nil && (err == nil || errors.Is(err, catalog.ErrNoTable)) {
@@ -82,13 +91,23 @@ func (s *Server) freshened(r *http.Request, ident catalog.Ident, e *entry) (*ent
 	bounded, cancel := context.WithTimeout(r.Context(), s.cfg.FreshenWait)
 	defer cancel()
 	user, _ := r.Context().Value(clientKey{}).(Client).User() // allowed has found the client
-	if err := s.cfg.Freshen(bounded, Load{targetOf(ident, e), user, r.Header.Get("Cache-Control") == "no-cache"}); err != nil {
+	if err := s.cfg.Freshen(bounded, Load{targetOf(ident, e), user, wantsNewest(r.Header)}); err != nil {
 		// The cause is only text, because its kind must not decide the status.
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records within %s; try again: %s",
 			catalog.ErrUnavailable, s.cfg.FreshenWait, err.Error())
 	}
 	// Another table may have got the name meanwhile, so check the right again.
 	return s.allowed(r, ident, Read)
+}
+
+// wantsNewest reports whether a request has the directive no-cache (RFC 9111, section 5.2.1.4).
+func wantsNewest(h http.Header) bool {
+	for directive := range strings.SplitSeq(strings.Join(h.Values("Cache-Control"), ","), ",") {
+		if strings.EqualFold(strings.TrimSpace(directive), "no-cache") {
+			return true
+		}
+	}
+	return false
 }
 
 // forReaders is the metadata file as a load returns it.

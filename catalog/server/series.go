@@ -272,11 +272,16 @@ func (s series) clean(ctx context.Context, newest uint64) error {
 	return objstore.DeleteIfAllowed(ctx, s.store, old...)
 }
 
+// storeFailure is an error of the store. Its text names keys, which show what tables there are.
+type storeFailure struct{ error }
+
+func (f storeFailure) Unwrap() error { return f.error }
+
 // storeError turns the store's kinds into the catalog's.
 func storeError(verb, key string, err error) error {
 	kind := catalog.ErrUnavailable
 	if errors.Is(err, objstore.ErrDenied) {
 		kind = catalog.ErrDenied
 	}
-	return fmt.Errorf("%s %s: %w: %w", verb, key, kind, err)
+	return storeFailure{fmt.Errorf("%s %s: %w: %w", verb, key, kind, err)}
 }
