@@ -27,9 +27,7 @@ const (
 	archiveEvery   = 200 * time.Millisecond
 	archiveWorkers = 4
 	rootEvery      = time.Second
-	// scrubEvery is how often each partition's objects are compared with its manifest.
-	scrubEvery = 6 * time.Hour
-	keepEvery  = time.Second
+	keepEvery      = time.Second
 	// cleanupEvery is the pause between two looks for dead tail series and deleted topics; shorter if
 	// the grace period is.
 	cleanupEvery = 30 * time.Second
@@ -144,7 +142,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 			}
 			return b.earlier.step(ctx)
 		}),
-		b.scrub,
+		scrubber{&b.cfg, &b.archives}.run,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })
 		},
@@ -224,45 +222,4 @@ func (b *Bucket) housekeeperConfig() archive.HousekeeperConfig {
 		Gone:     func(node int32) bool { return b.cfg.Controller().View().Broker(node) == nil },
 		Untiered: b.untiered, Readable: cluster.ReadableSecrets, MetadataGrace: b.cfg.DeleteGrace,
 	}
-}
-
-// scrub compares the objects in the bucket with the manifests now and then, with one job for each
-// partition.
-func (b *Bucket) scrub(ctx context.Context) error {
-	return loop.Every(ctx, scrubEvery, func() {
-		for _, led := range b.archives.List() {
-			if b.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", func() { b.scrubPartition(ctx, led) }) != nil {
-				return
-			}
-		}
-	})
-}
-
-// scrubPartition deletes the orphans of a partition that this broker leads, and reports the objects
-// that are missing.
-func (b *Bucket) scrubPartition(ctx context.Context, led archive.Hosted) {
-	// Marks may be those of a leader that was replaced, and only the leader deletes orphans.
-	if !led.Source.Marks().Leading || !led.Archive.Settled() || confirmWithin(ctx, led.Source) != nil {
-		return
-	}
-	dir := led.Archive.Dir()
-	report, err := archive.Scrub(ctx, b.cfg.Store, dir, archive.OrphanGrace, true)
-	if err != nil {
-		b.cfg.Log.Warn("failed to check a partition's objects in the bucket", "topic", dir.Topic, "partition", dir.ID.Partition, "error", err)
-		return
-	}
-	for _, key := range report.Missing {
-		b.cfg.Log.Error("object is missing from the bucket; uploading it again if the log still has its records",
-			"topic", dir.Topic, "partition", dir.ID.Partition, "object", key)
-	}
-	if len(report.Missing) > 0 {
-		led.Archive.RepairObjects()
-	}
-}
-
-// confirmWithin asks whether this broker leads a partition, for a bounded time.
-func confirmWithin(ctx context.Context, s archive.Source) error {
-	ctx, stop := context.WithTimeout(ctx, askTimeout)
-	defer stop()
-	return s.Confirm(ctx)
 }

@@ -1,0 +1,59 @@
+package bucket
+
+import (
+	"context"
+	"time"
+
+	"tidewater/internal/limit/scheduler"
+	"tidewater/internal/loop"
+	"tidewater/tiering/archive"
+)
+
+// scrubEvery is how often each partition's objects are compared with its manifest.
+const scrubEvery = 6 * time.Hour
+
+// scrubber compares the objects in the bucket with the manifests.
+type scrubber struct {
+	cfg      *Config
+	archives *archive.Set
+}
+
+// run scrubs all partitions now and then, with one job for each.
+func (s scrubber) run(ctx context.Context) error {
+	return loop.Every(ctx, scrubEvery, func() {
+		for _, led := range s.archives.List() {
+			if s.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", func() { s.scrub(ctx, led) }) != nil {
+				return
+			}
+		}
+	})
+}
+
+// scrub deletes the orphans of a partition that this broker leads, and reports the objects
+// that are missing.
+func (s scrubber) scrub(ctx context.Context, led archive.Hosted) {
+	// Marks may be those of a leader that was replaced, and only the leader deletes orphans.
+	if !led.Source.Marks().Leading || !led.Archive.Settled() || confirmWithin(ctx, led.Source) != nil {
+		return
+	}
+	dir := led.Archive.Dir()
+	report, err := archive.Scrub(ctx, s.cfg.Store, dir, archive.OrphanGrace, true)
+	if err != nil {
+		s.cfg.Log.Warn("failed to check a partition's objects in the bucket", "topic", dir.Topic, "partition", dir.ID.Partition, "error", err)
+		return
+	}
+	for _, key := range report.Missing {
+		s.cfg.Log.Error("object is missing from the bucket; uploading it again if the log still has its records",
+			"topic", dir.Topic, "partition", dir.ID.Partition, "object", key)
+	}
+	if len(report.Missing) > 0 {
+		led.Archive.RepairObjects()
+	}
+}
+
+// confirmWithin asks whether this broker leads a partition, for a bounded time.
+func confirmWithin(ctx context.Context, s archive.Source) error {
+	ctx, stop := context.WithTimeout(ctx, askTimeout)
+	defer stop()
+	return s.Confirm(ctx)
+}
