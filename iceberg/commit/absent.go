@@ -9,7 +9,8 @@ import (
 
 // A partition that cannot be read must not stop the others of its table. But most failures end
 // within a moment: an election, or a replica that is a little behind its leader. So rounds first
-// fail and are retried, which saves a second commit. After absentAfter they leave the partition out.
+// fail and are retried, which saves a second commit. After absentAfter they leave the partition
+// out.
 
 const (
 	absentAfter = 2 * time.Second

@@ -159,7 +159,8 @@ func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) 
 	}
 }
 
-// eachFile calls fn, once or more, for every file that a snapshot refers to, until fn returns false.
+// eachFile calls fn, once or more, for every file that a snapshot refers to, until fn returns
+// false.
 func (t *table) eachFile(ctx context.Context, fn func(location string) (more bool)) error {
 	used, err := t.metadataFiles(ctx, nil)
 	if err != nil {
@@ -198,8 +199,9 @@ func (t *table) eachFile(ctx context.Context, fn func(location string) (more boo
 }
 
 // fullestFirst moves the snapshots to the end that are followed by an append. Their children have
-// all their files, so a search in a table without orphans ends after a few snapshots. Users write the
-// summaries, so these decide only the order: no file is an orphan before all snapshots were read.
+// all their files, so a search in a table without orphans ends after a few snapshots. Users write
+// the summaries, so these decide only the order: no file is an orphan before all snapshots were
+// read.
 func fullestFirst(all []icetable.Snapshot) []icetable.Snapshot {
 	appendedTo := map[int64]bool{}
 	for _, s := range all {

@@ -369,6 +369,9 @@ func epochAt(ctx context.Context, s translate.Source, at record.Offset) (record.
 	if errors.Is(err, logio.ErrOffsetOutOfRange) {
 		return -1, nil
 	}
+	if outage(err) {
+		return 0, fmt.Errorf("compare partition %s with its table: read offset %d: %w", s.ID(), at, err)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("compare partition %s with its table: "+
 			"read offset %d (if that record is damaged for good, delete the records before offset %d): %w",

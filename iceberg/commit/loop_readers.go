@@ -39,8 +39,8 @@ var (
 	ErrHeld    = errors.New("uploads to the bucket are paused or switched off")
 )
 
-// errBehind reports that rounds succeed, and have not reached the goal yet.
-var errBehind = errors.New("the table is still catching up with its topic")
+// errBehind reports that no round has failed, and none has reached the goal yet.
+var errBehind = errors.New("the table is still catching up with its topic, or the bucket is slow")
 
 // Goal has the offsets of a topic's partitions at their leaders, at some moment.
 type Goal map[record.PartitionID]logio.Offsets
@@ -123,7 +123,8 @@ func (l *Loop) ReadersWait() bool { return l.readers.Load() > 0 }
 
 // outage reports whether a round has failed for a cause outside the table.
 func outage(err error) bool {
-	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, context.DeadlineExceeded)
+	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, logio.ErrNotLeader)
 }
 
 // whyNot returns the error that ends the attempts after one has failed with err, or nil.

@@ -120,6 +120,9 @@ func (l *Loop) runRound() {
 	if l.keepsUp() {
 		l.planMerge(l.ctx)
 	}
+	if !l.merging && l.cfg.Scheduler.Waiting(scheduler.Commit) >= crowdedJobs {
+		l.c.unload()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.schedule.queued = false

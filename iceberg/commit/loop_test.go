@@ -259,9 +259,10 @@ func TestReadersFailWithoutTheUpload(t *testing.T) {
 }
 
 // Readers of a table that keeps failing get it as it is after a while, so that an engine can repair
-// it. An outage of the bucket never has that effect.
+// it. An outage of the bucket or of a leader never has that effect.
 func TestReadersOfAFailingTable(t *testing.T) {
-	for fault, want := range map[error]error{objstore.ErrNotFound: ErrFailing, objstore.ErrUnavailable: context.DeadlineExceeded} {
+	for fault, want := range map[error]error{objstore.ErrNotFound: ErrFailing, objstore.ErrUnavailable: context.DeadlineExceeded,
+		logio.ErrNotLeader: context.DeadlineExceeded} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1, false)
 			offset(w)
@@ -503,6 +504,32 @@ func TestPartitionWithoutALeaderStopsOnlyItself(t *testing.T) {
 			synctest.Wait()
 			if s, err := l.Status(); err != nil || s.Offsets.Marks[1].End != 2 || s.LeftOut != nil || l.Behind(time.Now()) > 0 {
 				t.Errorf("with partition 1: %+v, %v", s, err)
+			}
+		})
+	}
+}
+
+// A table keeps its metadata between rounds, unless the commits of very many others wait.
+func TestTableDropsItsMetadataInACrowd(t *testing.T) {
+	for _, waiting := range []int{0, crowdedJobs} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, false)
+			c := w.committer()
+			c.cfg.Now = time.Now
+			l := newLoop(t, c, LoopConfig{TargetLag: time.Second})
+			others, end := l.cfg.Scheduler.Serial(), make(chan struct{})
+			defer close(end)
+			for range waiting + 1 {
+				others.Submit(scheduler.Commit, "", func() { <-end })
+			}
+			for range 2 {
+				offset(w)
+				l.Tick(time.Now())
+				time.Sleep(time.Second)
+			}
+			synctest.Wait()
+			if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 4 || (c.main.meta == nil) != (waiting > 0) {
+				t.Errorf("with %d jobs waiting: %+v, %v; the metadata are dropped: %v", waiting, s, err, c.main.meta == nil)
 			}
 		})
 	}

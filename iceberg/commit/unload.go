@@ -12,6 +12,11 @@ import (
 // unloadAfter is how long a table has no round before its metadata are dropped.
 const unloadAfter = 45 * time.Second
 
+// crowdedJobs is the number of waiting commits from which a table drops its metadata right after a
+// round. Its next turn is seconds away, and by then the catalog reads them again anyway. A thousand
+// such tables would otherwise fill the heap, and the garbage collector would take the processors.
+const crowdedJobs = 400
+
 // identity returns a text that changes if the tables have to be prepared again.
 func identity(tables []*table) (text string) {
 	for _, t := range tables {
