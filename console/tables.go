@@ -206,6 +206,10 @@ func tablePage(v *visit) error {
 		row.Dead = totalOfTable(dead, "total-records")
 	}
 	tone, headline := row.health()
+	waiting := formatCount(row.Lag.Records)
+	if row.Lag.Partial {
+		waiting = "at least " + waiting
+	}
 	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
@@ -213,7 +217,7 @@ func tablePage(v *visit) error {
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
 		"Health": verdict{Tone: tone, Headline: headline,
 			Detail: fmt.Sprintf("Records that wait: %s. A query commits them at once. Without one, they wait up to %s.",
-				formatCount(row.Lag.Records), formatDuration(settings.TargetLag))},
+				waiting, formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
 			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),
 			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -102,7 +103,7 @@ func TestLoadAtAnyBrokerHasAllRecords(t *testing.T) {
 	for _, n := range ns.all {
 		until(t, "a load gets the table as it is", func() error { return unless(n.load("t") == http.StatusOK, "it fails") })
 	}
-	ns.all[0].wantTableProblem("queries lack the newest records of topic t")
+	ns.all[0].wantTableProblem("lacked the newest records of topic t")
 }
 
 // A load fails instead of returning an old table, unless the topic allows that. Metrics and the
@@ -125,7 +126,7 @@ func TestLoadFailsIfTheTableCannotCatchUp(t *testing.T) {
 	}
 	n.setProps("t", map[string]string{topicconfig.AllowIncomplete: "true"})
 	n.mustLoad("t", 1)
-	n.wantTableProblem("queries lack the newest records of topic t, because the tables did not catch up in time")
+	n.wantTableProblem("lacked the newest records of topic t, because the tables did not catch up in time")
 	n.setProps("t", map[string]string{topicconfig.AllowIncomplete: "false"})
 	w.way.set(nil)
 	n.mustLoad("t", 10)
@@ -176,7 +177,7 @@ func TestTableCommitsBeforeItsRecordsGo(t *testing.T) {
 		until(t, name+" is forced", func() error { return run(topic) })
 		n.wantTableProblem("table topics." + topic + " lacked records")
 	}
-	n.wantTableProblem("its topic was deleted: partition 0 offsets 10 to 14")
+	n.wantTableProblem("its topic was deleted, at most these: partition 0 offsets 10 to 14")
 }
 
 // A change of the cluster's default reaches the tables that run. A broker without a catalog has a
@@ -289,4 +290,17 @@ func TestLostPartitionKeepsNoOtherFromItsTable(t *testing.T) {
 	if rows, err := owner.count("t"); err != nil || rows < 5 {
 		t.Errorf("the table has %d rows, want 5 or 6: %v", rows, err)
 	}
+}
+
+// A topic allows an incomplete table, and its client does not wait. A working table gets its rows.
+func TestShortTimeoutOfAForcedDeletionLosesNoRows(t *testing.T) {
+	n := openNode(t, newWorld(t).config())
+	n.waitingTable("t")
+	n.setProps("t", map[string]string{topicconfig.AllowIncomplete: "true"})
+	over, cancel := context.WithDeadline(t.Context(), time.Now())
+	defer cancel()
+	// On a very slow machine the commit may need more than its least time.
+	until(t, "the table has its rows when the topic is deleted", func() error {
+		return n.tables.Final.Delete(over, n.controller.View().TopicByName("t"), func() error { return n.has("t", 10) })
+	})
 }

@@ -20,8 +20,11 @@ import (
 )
 
 const (
-	// finalWait bounds the wait for a final commit. It is below the timeouts of Kafka's clients.
-	finalWait = 10 * time.Second
+	// finalWait bounds the wait for a final commit. With gapWait it is below 10 s, after which some
+	// clients give up a request that has no timeout of its own.
+	finalWait = 7 * time.Second
+	// forcedWaitMin is the least time for a commit whose failure would not stop the operation.
+	forcedWaitMin = 3 * time.Second
 	// finalPause is the pause between two looks at an open transaction.
 	finalPause = 500 * time.Millisecond
 	// gapWait bounds the search for the offsets that a table lacks.
@@ -109,8 +112,9 @@ func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *top
 	case now.Mode != old.Mode || now.JSONSchema != old.JSONSchema || now.TimeType != old.TimeType || now.Invalid != old.Invalid:
 		// The records that wait were written for the old properties, and may not fit the new ones. They
 		// stay in the log, and the change may be the repair of a failing table.
-		kind, err := f.commit(ctx, &removal{topic: topic})
-		if err != nil && kind != stallStopped && kind != stallFailing && !now.AllowIncomplete && !f.forced(topic) {
+		r := &removal{topic: topic, forced: now.AllowIncomplete || f.forced(topic)}
+		kind, err := f.commit(ctx, r)
+		if err != nil && kind != stallStopped && kind != stallFailing && !r.forced {
 			return f.refusal(topic, err)
 		}
 	}
@@ -121,11 +125,12 @@ func (f *FinalCommit) run(ctx context.Context, r *removal) error {
 	if !f.t.cfg.Settings(r.topic).Iceberg.On() {
 		return r.do()
 	}
+	r.forced = r.forced || f.forced(r.topic)
 	kind, err := f.commit(ctx, r)
 	if err == nil {
 		return r.do()
 	}
-	if kind != stallStopped && !r.forced && !f.forced(r.topic) {
+	if kind != stallStopped && !r.forced {
 		return f.refusal(r.topic, err)
 	}
 	ident := f.t.tableOf(r.topic)
@@ -141,7 +146,7 @@ func (f *FinalCommit) run(ctx context.Context, r *removal) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.gaps = append(f.gaps[max(len(f.gaps)+1-gapsMax, 0):],
-		gap{time.Now(), fmt.Sprintf("table %s lacked records when %s: %s", ident, r.event, strings.Join(missing, ", "))})
+		gap{time.Now(), fmt.Sprintf("table %s lacked records when %s, at most these: %s", ident, r.event, strings.Join(missing, ", "))})
 	return nil
 }
 
@@ -164,7 +169,12 @@ func (retriable) Unwrap() error   { return context.DeadlineExceeded }
 
 // commit returns nil when the table has the records that the operation would take now.
 func (f *FinalCommit) commit(ctx context.Context, r *removal) (stallKind, error) {
-	ctx, cancel := withPartOfTime(ctx, finalWait)
+	wait := partOfTime(ctx, finalWait)
+	// A client's short timeout must not cost a working table its rows.
+	if r.forced && wait < forcedWaitMin {
+		ctx, wait = context.WithoutCancel(ctx), forcedWaitMin
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	var first commit.Goal
 	for {
@@ -189,19 +199,19 @@ func (f *FinalCommit) commit(ctx context.Context, r *removal) (stallKind, error)
 	}
 }
 
-// withPartOfTime limits a step, and leaves the operation at least half of the time that it has.
-func withPartOfTime(ctx context.Context, most time.Duration) (context.Context, context.CancelFunc) {
+// partOfTime returns the limit for a step that leaves the operation at least half of its time.
+func partOfTime(ctx context.Context, most time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		most = min(most, time.Until(deadline)/2)
+		return min(most, time.Until(deadline)/2)
 	}
-	return context.WithTimeout(ctx, most)
+	return most
 }
 
 // missing describes the offsets that a topic's table lacks, by partition. If the bucket or a leader
 // does not answer, it names too many and never too few.
 func (f *FinalCommit) missing(ctx context.Context, r *removal) (missing []string) {
 	topic := r.topic
-	ctx, cancel := withPartOfTime(ctx, gapWait)
+	ctx, cancel := context.WithTimeout(ctx, partOfTime(ctx, gapWait))
 	defer cancel()
 	goal, _ := f.t.leaders.goal(ctx, topic.ID, "")
 	var marks map[int32]commit.Mark
@@ -231,7 +241,7 @@ func (f *FinalCommit) problems(now time.Time) (out []problem.Problem) {
 	for _, g := range f.gaps {
 		out = append(out, problem.Problem{Cause: g.cause,
 			Remedy: "to get them, switch the table on again, mount the topic, or restore it to an earlier time ('tidewater topic restore'). " +
-				"This message stays for an hour"})
+				"This message stays for an hour, or until the broker restarts"})
 	}
 	return out
 }

@@ -33,7 +33,7 @@ type leaders struct {
 func (l leaders) run(ctx context.Context) error {
 	var failed loglimit.Repeated
 	return loop.Every(ctx, exchangeEvery, func() {
-		if err := l.exchange(ctx); failed.Worth(err, time.Now()) && ctx.Err() == nil {
+		if err := l.exchange(ctx); failed.Worth(err, time.Now()) && err != nil && ctx.Err() == nil {
 			l.t.cfg.Log.Warn("failed to exchange progress between the writer of tables and their partition leaders; retrying", "error", err)
 		}
 	})

@@ -89,9 +89,14 @@ type followed struct {
 
 // Offsets implements translate.Source with the replica's own offsets. While the replica lacks
 // records that its leader has uploaded, they would say that the log is shorter than it is. The
-// committer would take that for lost records, so this is an error.
+// committer would take that for lost records, so this is an error. A replica without a leader
+// serves no reads, so it has no offsets either: the committer then continues with the other
+// partitions.
 func (f followed) Offsets() (logio.Offsets, error) {
 	o, _ := f.Marks()
+	if f.Leadership().Leader < 0 {
+		return o, fmt.Errorf("%w: %s has no leader", logio.ErrNotAvailable, f.Name())
+	}
 	end, ok := f.logs.BucketEnd(f.ID())
 	if (!ok || o.HighWatermark < end) && !f.logs.Fault.TrustLateReplica {
 		return o, fmt.Errorf("%w: %s: this replica ends at %d, and broker %d leads", logio.ErrNotAvailable, f.Name(), o.HighWatermark, f.Leadership().Leader)

@@ -53,13 +53,14 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 		}
 	}
 	if len(late) > 0 {
-		out = append(out, problem.Problem{Cause: "tables are behind, because the broker has more work for them than it can do: " + someTopics(late),
-			Remedy: "wait, if a table is reading a long log for the first time. Otherwise raise or remove tidewater.iceberg.target.lag.ms " +
-				"(queries through the catalog get the newest records without it), or add cores or brokers"})
+		out = append(out, problem.Problem{Cause: "tables are behind, because the broker has too much work for them or the bucket is slow: " + someTopics(late),
+			Remedy: "check that the bucket answers. Wait, if a table is reading a long log for the first time. Otherwise raise or remove " +
+				"tidewater.iceberg.target.lag.ms (queries through the catalog get the newest records without it), or add cores or brokers"})
 	}
 	if len(partial) > 0 {
-		out = append(out, problem.Problem{Cause: "tables lack the records of partitions that cannot be read, so their queries fail: " + someTopics(partial),
-			Remedy: "start the brokers of these partitions. To query the other records meanwhile, set tidewater.iceberg.allow.incomplete=true on the topic"})
+		out = append(out, problem.Problem{Cause: "tables lack the records of partitions that cannot be read: " + someTopics(partial),
+			Remedy: "start the brokers of these partitions. Until then queries fail, unless the topic has tidewater.iceberg.allow.incomplete=true, " +
+				"which also allows deletions of records that the table lacks"})
 	}
 	return out
 }

@@ -10,7 +10,6 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
-	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
@@ -20,8 +19,9 @@ import (
 //
 //	catalog, console ─► catchUp ─► the broker that writes the table ─► commit.Loop.Freshen
 //
-// The reader gets all records or an error. It gets the table as it is in two cases: only an operator
-// can bring the table up to date, or the topic has tidewater.iceberg.allow.incomplete=true.
+// The reader gets all records or an error. It gets the table as it is in two cases: only an
+// operator can bring the table up to date, or the topic has
+// tidewater.iceberg.allow.incomplete=true.
 
 const (
 	// writerPause is the pause before a table's writer is looked up again.
@@ -57,30 +57,6 @@ type catchUpRequest struct {
 	commit.Demand
 }
 
-// freshenLoaded implements server.Config.Freshen.
-func (t *Tables) freshenLoaded(ctx context.Context, on server.Load) error {
-	v := t.cfg.View()
-	topic := v.TopicByName(t.topicNamed(on.Ident()))
-	if topic == nil {
-		return nil
-	}
-	if on.Metadata != nil {
-		id, ofTopic := commit.OwnerOf(on.Metadata)
-		if !ofTopic {
-			return nil
-		}
-		// Two topics may stand for one name (a.b and a_b), and the owner keeps it. The table of a deleted
-		// topic gives way to that of a new one.
-		if owner := v.Topic(id); owner != nil && t.cfg.Settings(owner).Iceberg.On() && t.tableOf(owner).String() == on.Ident().String() {
-			topic = owner
-		}
-	}
-	if on.Newest {
-		return t.freshen(ctx, topic, commit.Demand{User: on.User})
-	}
-	return t.Freshen(ctx, topic, on.User)
-}
-
 // Freshen brings a topic's table and its dead letters up to date for a user who is about to read
 // them. It returns an error if a working table has not caught up when ctx ends. It checks no ACL.
 func (t *Tables) Freshen(ctx context.Context, topic *cluster.Topic, user string) error {
@@ -91,7 +67,7 @@ func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Dem
 	allowed := t.cfg.Settings(topic).Iceberg.AllowIncomplete
 	if allowed {
 		var cancel context.CancelFunc
-		ctx, cancel = withPartOfTime(ctx, incompleteWait)
+		ctx, cancel = context.WithTimeout(ctx, partOfTime(ctx, incompleteWait))
 		defer cancel()
 	}
 	s, err := t.catchUp(ctx, topic.ID, d)
@@ -101,7 +77,7 @@ func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Dem
 		s = stall{Kind: stallAllowed}
 	default:
 		t.loads.failed.Add(1)
-		return fmt.Errorf("%w. To get the table as it is, set tidewater.iceberg.allow.incomplete=true on topic %s", err, topic.Name)
+		return fmt.Errorf("%w. If this lasts, see 'tidewater cluster status'", err)
 	}
 	t.loads.note(time.Now(), topic, s)
 	return nil

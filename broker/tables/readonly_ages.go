@@ -33,8 +33,9 @@ type Ages struct {
 	Tables    int `json:"tables"`
 	Lacking   int `json:"lacking_records"`
 	Unchecked int `json:"unchecked"`
-	// Oldest is the topic of the lacking table with the oldest commit, and Seconds the age of that
-	// commit at the table's last check.
+	// Oldest is the topic of the oldest lacking table, and Seconds its age at its last check. A
+	// table is as old as its last commit, or as the last moment at which it had all records, if
+	// that is later.
 	Oldest  string  `json:"oldest,omitempty"`
 	Seconds float64 `json:"oldest_seconds"`
 }
@@ -45,7 +46,9 @@ type tableAge struct {
 	checked time.Time // zero before the first check
 	ends    map[int32]commit.Mark
 	lacking bool
-	age     time.Duration // of the last commit, if the table is lacking
+	age     time.Duration // 0 unless the table is lacking
+	// complete is when the table was last seen to have all records; zero if it never was.
+	complete time.Time
 }
 
 // CheckAges compares some tables with their logs. It has one caller.
@@ -58,18 +61,19 @@ func (r *ReadOnly) CheckAges(ctx context.Context) error {
 		}
 		one := last[topic.ID]
 		one.topic = topic.Name
-		if ages[topic.ID] = one; one.checked.IsZero() || one.lacking || r.lacks(topic, one.ends) {
+		if one.checked.IsZero() || one.lacking || r.lacks(topic, one.ends) {
 			due = append(due, topic)
+		} else {
+			one.complete = time.Now()
 		}
+		ages[topic.ID] = one
 	}
 	slices.SortStableFunc(due, func(a, b *cluster.Topic) int { return ages[a.ID].checked.Compare(ages[b.ID].checked) })
 	var failed error
 	for _, topic := range due[:min(len(due), agesLoadsMax)] {
-		one, err := r.check(ctx, topic)
-		if err != nil {
-			// The last result stays, and the next turn is another table's.
-			one, failed = ages[topic.ID], err
-		}
+		// After an error the last result stays, and the next turn is another table's.
+		one := ages[topic.ID]
+		failed = cmp.Or(r.check(ctx, topic, &one), failed)
 		one.checked = time.Now()
 		ages[topic.ID] = one
 	}
@@ -77,22 +81,24 @@ func (r *ReadOnly) CheckAges(ctx context.Context) error {
 	return failed
 }
 
-func (r *ReadOnly) check(ctx context.Context, topic *cluster.Topic) (tableAge, error) {
-	one := tableAge{topic: topic.Name}
+// check loads a table, and updates one.
+func (r *ReadOnly) check(ctx context.Context, topic *cluster.Topic, one *tableAge) error {
 	table, err := r.t.Catalog().LoadTable(ctx, r.t.tableOf(topic))
-	var age time.Duration
-	switch {
-	case err == nil:
+	if err != nil && !catalog.Unusable(err) {
+		return fmt.Errorf("find the age of a table: %w", err)
+	}
+	since := one.complete
+	if one.ends = nil; err == nil {
 		offsets, _ := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets]) // an engine's table has none
 		one.ends = EndsOf(&offsets, topic.ID)
-		age = max(time.Since(time.UnixMilli(table.Metadata.LastUpdatedMillis())), 0)
-	case !catalog.Unusable(err):
-		return one, fmt.Errorf("find the age of a table: %w", err)
+		if committed := time.UnixMilli(table.Metadata.LastUpdatedMillis()); committed.After(since) {
+			since = committed
+		}
 	}
-	if one.lacking = r.lacks(topic, one.ends); one.lacking {
-		one.age = age
+	if one.lacking, one.age = r.lacks(topic, one.ends), 0; one.lacking && !since.IsZero() {
+		one.age = max(time.Since(since), 0)
 	}
-	return one, nil
+	return nil
 }
 
 // lacks reports whether the log has stable records beyond the ends of a table.
@@ -129,7 +135,7 @@ func (r *ReadOnly) Ages() *Ages {
 // Metrics returns the ages of the tables.
 func (r *ReadOnly) Metrics() metrics.Collector {
 	return metrics.Collector{metrics.Gauges("replica_table_age_seconds",
-		"Age of the last commit of a table that lacks records of the read replica's log, at its last check. 0 if the table has all records.",
+		"Time since a table that lacks records of the read replica's log was last committed or complete. 0 if it has all records.",
 		[]string{"topic"}, func() (out []metrics.Sample) {
 			for _, one := range *r.ages.Load() {
 				if !one.checked.IsZero() {

@@ -30,9 +30,10 @@ type staleLoad struct {
 	at   time.Time
 }
 
-// staleCauses has the end of the cause, and the remedy, for each kind of stale load that is a problem.
+// staleCauses has the end of the cause, and the remedy, for each kind of stale load that is a
+// problem.
 var staleCauses = map[stallKind]problem.Problem{
-	stallHeld: {Cause: "uploads are paused or switched off",
+	stallHeld: {Cause: "uploads were paused or switched off",
 		Remedy: "remove tidewater.upload.paused from the brokers, and set remote.log.copy.disable=false on the topics"},
 	stallAllowed: {Cause: "the tables did not catch up in time, and the topics allow that",
 		Remedy: "fix the other problems of these topics, and then remove tidewater.iceberg.allow.incomplete from them"},
@@ -63,7 +64,7 @@ func (l *loads) problems(now time.Time) (out []problem.Problem) {
 	}
 	for kind, names := range topics {
 		p := staleCauses[kind]
-		p.Cause = fmt.Sprintf("queries lack the newest records of %s, because %s", someTopics(names), p.Cause)
+		p.Cause = fmt.Sprintf("queries of the last minute lacked the newest records of %s, because %s", someTopics(names), p.Cause)
 		out = append(out, p)
 	}
 	return out

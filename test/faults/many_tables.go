@@ -20,7 +20,8 @@ const (
 	tablePartitions = 3
 	// The busy table gets a megabyte a second. A quarter of each value is random.
 	busyTableRate, busyValueBytes = 32, 32 << 10
-	// busyLoadsEvery lets enough gather between two loads of the busy table for its leaders to translate.
+	// busyLoadsEvery lets enough gather between two loads of the busy table for its leaders to
+	// translate.
 	busyLoadsEvery = 20 * time.Second
 	tableLoadEvery = time.Second
 )

@@ -1,0 +1,64 @@
+package tables
+
+import (
+	"context"
+	"fmt"
+
+	"tidewater/catalog/server"
+	"tidewater/iceberg/commit"
+	"tidewater/internal/loop"
+)
+
+// catalogLoads finds the topic of a table that a client of the catalog loads.
+type catalogLoads struct{ t *Tables }
+
+// freshen implements server.Config.Freshen.
+func (c catalogLoads) freshen(ctx context.Context, on server.Load) error {
+	t := c.t
+	if err := c.confirmOwner(ctx, on); err != nil {
+		t.loads.failed.Add(1)
+		return err
+	}
+	v := t.cfg.View()
+	topic := v.TopicByName(t.topicNamed(on.Ident()))
+	if topic == nil {
+		return nil
+	}
+	if on.Metadata != nil {
+		id, ofTopic := commit.OwnerOf(on.Metadata)
+		if !ofTopic {
+			return nil
+		}
+		// Two topics may stand for one name (a.b and a_b), and the owner keeps it. The table of a deleted
+		// topic gives way to that of a new one.
+		if owner := v.Topic(id); owner != nil && t.cfg.Settings(owner).Iceberg.On() && t.tableOf(owner).String() == on.Ident().String() {
+			topic = owner
+		}
+	}
+	if on.Newest {
+		return t.freshen(ctx, topic, commit.Demand{User: on.User})
+	}
+	return t.Freshen(ctx, topic, on.User)
+}
+
+// confirmOwner updates this broker's view if that says that the topic of a table no longer writes
+// it. The reader would get the table as it is. But after a start, and while the broker is cut off,
+// the view may only be older than the topic.
+func (c catalogLoads) confirmOwner(ctx context.Context, on server.Load) error {
+	if on.Metadata == nil {
+		return nil
+	}
+	id, ofTopic := commit.OwnerOf(on.Metadata)
+	if owner := c.t.cfg.View().Topic(id); !ofTopic || owner != nil && c.t.cfg.Settings(owner).Iceberg.On() {
+		return nil
+	}
+	for {
+		_, err := c.t.cfg.Fresh(ctx)
+		if err == nil {
+			return nil
+		}
+		if loop.Sleep(ctx, writerPause) != nil {
+			return fmt.Errorf("ask the controller whether the table's topic exists: %w", err)
+		}
+	}
+}
