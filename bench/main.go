@@ -20,6 +20,7 @@
 //	groups     How long do 1,000 groups of 10 members take to rebalance, all at once?
 //	translate  How many MB/s and records/s become table rows, per core?
 //	tables     What do 100 and 1,000 quiet tables cost, next to the same topics without tables?
+//	requests   What do the requests of a busy broker to the store cost?
 //	cold       How fast is a Fetch of bytes that are only in the bucket, against a
 //	           loop of ranged GETs on the same bytes?
 //	lag        How long after its ack does a consumer on a read replica see a record?
@@ -133,6 +134,7 @@ func figures() []figure {
 		{[]string{"tables"}, manyTables},
 		{[]string{"busy-table"}, busyTable},
 		{[]string{"table-backlog"}, tableBacklog},
+		{[]string{"requests"}, busyRequests},
 		{[]string{"cold", "restore"}, coldAndRestore},
 		{[]string{"lag"}, lag},
 		{[]string{"endless"}, endless},

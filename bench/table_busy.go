@@ -19,6 +19,7 @@ const (
 	busyTopic      = "busy"
 	busyPartitions = 6
 	busyRate       = 50e6 // bytes per second
+	busyWarmUp     = 5 * time.Second
 	busyLoadEvery  = 5 * time.Second
 	// backlogSeconds at half of busyRate make the backlog.
 	backlogSeconds = 40
@@ -71,7 +72,7 @@ func withBusyCluster(ctx context.Context, b *bench, nodes int, work func(*busyCl
 
 func (c *busyCluster) send(ctx context.Context, values string, rate, seconds float64) (generator.Result, error) {
 	g, err := generator.Run(ctx, generator.Spec{Kind: generator.Latency, Brokers: []string{c.ports.kafka}, Topic: busyTopic, Values: values,
-		Rate: rate, Seconds: seconds, WarmSeconds: 5, BatchBytes: lakeBatchBytes, LingerMs: lakeLingerMs})
+		Rate: rate, Seconds: seconds, WarmSeconds: busyWarmUp.Seconds(), BatchBytes: lakeBatchBytes, LingerMs: lakeLingerMs})
 	if err == nil && g.Fault != "" {
 		err = errors.New(g.Fault)
 	}

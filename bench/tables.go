@@ -28,11 +28,7 @@ const (
 	// plainMax limits the run without tables. It ends before the first segments are uploaded, so a long
 	// run counts these uploads against the tables.
 	plainMax = 5 * time.Minute
-	month    = 30 * 24 * time.Hour
 )
-
-// requestPrices are the dollars of one request to S3 Standard in us-east-1. Deletes are free.
-var requestPrices = map[string]float64{"put": 5e-6, "put_stream": 5e-6, "list": 5e-6, "get": 4e-7, "head": 4e-7}
 
 // manyTables runs the figure tables: many tiered topics get one record a second each, first with
 // tables and then without.
@@ -117,8 +113,9 @@ type quietRun struct {
 	use      use
 	acksMs   []float64 // sorted
 	resident float64   // bytes at the end
+	storeUse
 	// These are per second.
-	cores, commits, requests, dollars float64
+	cores, commits float64
 	// merged counts the files that merges replaced, and expired the snapshots that were removed.
 	merged, expired float64
 	// totals has the commits of each topic's table at the end.
@@ -129,8 +126,7 @@ func (q quietRun) result(format string, count int) *result {
 	r := newResult("tables", format, count)
 	r.add("ack p50", "ms", percentile(q.acksMs, 50)).add("p99", "ms", percentile(q.acksMs, 99))
 	r.add("broker", "cores", q.cores).add("resident", "MB", q.resident/1e6)
-	r.add("to the store", "requests/s", q.requests).add("which cost", "$ a month", q.dollars*month.Seconds())
-	return q.use.addOther(r)
+	return q.use.addOther(q.addCost(r))
 }
 
 // against adds what the tables of q cost in addition to the same topics without tables. The share
@@ -209,13 +205,10 @@ func (t *quietTopics) measure(ctx context.Context, span time.Duration) (q quietR
 	mem, errMemory := memory(node.PID())
 	seconds := q.use.took.Seconds()
 	q.cores, q.resident, q.totals = q.use.cpu[0]/seconds, mem["VmRSS"], map[string]float64{}
+	q.storeUse = storeUseOf(before, after, seconds)
 	for name, value := range after {
-		rate := (value - before[name]) / seconds
-		if operation, ok := strings.CutPrefix(name, `tidewater_bucket_requests_total{operation="`); ok {
-			q.requests += rate
-			q.dollars += rate * requestPrices[strings.TrimSuffix(operation, `"}`)]
-		} else if topic, ok := strings.CutPrefix(name, `tidewater_table_commits_total{topic="`); ok {
-			q.commits += rate
+		if topic, ok := strings.CutPrefix(name, `tidewater_table_commits_total{topic="`); ok {
+			q.commits += (value - before[name]) / seconds
 			q.totals[strings.TrimSuffix(topic, `"}`)] = value
 		} else if strings.HasPrefix(name, "tidewater_table_merged_files_total{") {
 			q.merged += value - before[name]
