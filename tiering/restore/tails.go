@@ -253,6 +253,10 @@ func run(list []extent, from record.Offset) (batches [][]byte, end record.Offset
 	end = from
 	epoch := record.LeaderEpoch(-1)
 	for {
+		// A quiet partition has thousands of extents. Do not search those again that the log has passed.
+		for len(list) > 0 && list[0].Next <= end {
+			list = list[1:]
+		}
 		next := follow(list, end, epoch)
 		if len(next) == 0 {
 			return batches, end

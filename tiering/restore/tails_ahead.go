@@ -12,8 +12,8 @@ import (
 // aheadObjectsMax and aheadBytesMax limit the tail objects that are read ahead at a time.
 const aheadObjectsMax, aheadBytesMax = 64, 64 << 20
 
-// tailsAhead is a Store that reads tail objects ahead. A broker with a slow partition keeps a
-// thousand of them, and their reader requests one after the other.
+// tailsAhead is a Store that reads tail objects ahead. A broker with a slow partition keeps
+// thousands of them, and their reader requests one after the other.
 //
 // It remembers only objects that it got, and these never change. For all others the reader gets the
 // store's own answer, so a failure here cannot end a log early. It has one caller at a time.
