@@ -25,9 +25,6 @@ const (
 	quietWarmUp = 20 * time.Second
 	// quietTicks is the number of steps in which the records of one second are sent.
 	quietTicks = 10
-	// plainMax limits the run without tables. It ends before the first segments are uploaded, so a long
-	// run counts these uploads against the tables.
-	plainMax = 5 * time.Minute
 )
 
 // manyTables runs the figure tables: many tiered topics get one record a second each, first with
@@ -39,7 +36,7 @@ func manyTables(ctx context.Context, b *bench) error {
 		err := withQuietTopics(ctx, b, count, true, func(t *quietTopics) (err error) { rows, err = t.tableRows(ctx); return err })
 		if err == nil {
 			err = withQuietTopics(ctx, b, count, false, func(t *quietTopics) (err error) {
-				if plain, err = t.measure(ctx, min(b.runFor(), plainMax)); err != nil {
+				if plain, err = t.measure(ctx, b.runFor()); err != nil {
 					return err
 				}
 				return b.results.add(plain.result("%d topics without tables", count))
