@@ -76,8 +76,9 @@ const (
 	defaultCleanupEvery = 30 * time.Second
 	// numberedKeep is how many cuts and metadata objects are kept.
 	numberedKeep = 16
-	// seriesTailsMax bounds how many tail objects of a dead series are known at a time.
-	seriesTailsMax = 64
+	// deadTailsMax bounds how many tail objects of a dead series are known at a time, and
+	// tailsPerLoadMax how many one cleanup reads, which delays the next cut.
+	deadTailsMax, tailsPerLoadMax = liveTailsMax, 64
 )
 
 // Housekeeper writes cluster metadata and cuts, and deletes what dead brokers and deleted topics
@@ -351,9 +352,13 @@ func (k *Housekeeper) retire(ctx context.Context, s manifest.Series) error {
 	}
 	// A damaged object ends what is known of the series. The objects before it can still be retired, so
 	// the damage is reported only after that.
-	damage := k.loadDead(ctx, t)
+	more, damage := k.loadDead(ctx, t)
 	if damage != nil && t.damaged.IsZero() {
 		return damage
+	}
+	// Read all objects first. Otherwise each part of them costs a look at every partition's manifest.
+	if more {
+		return nil
 	}
 	untiered := func(id record.PartitionID) (record.Offset, bool) { return untieredEnd(k.cfg.Untiered, id) }
 	if err := t.runOnce(ctx, untiered, t.cur.End, true); err != nil {
@@ -375,19 +380,19 @@ func (k *Housekeeper) retire(ctx context.Context, s manifest.Series) error {
 
 // loadDead reads the next tail objects of a dead series. It is not known which records a damaged
 // object has, so that and all later ones are kept until an operator has decided.
-func (k *Housekeeper) loadDead(ctx context.Context, t *seriesTrim) error {
+func (k *Housekeeper) loadDead(ctx context.Context, t *seriesTrim) (more bool, _ error) {
 	now := k.cfg.Now()
 	// The object was damaged a short time ago. Reading it in every run would only repeat the error.
 	if now.Sub(t.damaged) < damagedEvery {
-		return nil
+		return false, nil
 	}
 	t.damaged = time.Time{}
-	err := t.loadTails(ctx, seriesTailsMax)
+	more, err := t.loadTails(ctx)
 	if errors.Is(err, manifest.ErrCorrupt) {
 		t.damaged = now
-		return fmt.Errorf("%w; put back a sound version of it or, if there is none, delete it: only records that no broker has any more are lost", err)
+		return false, fmt.Errorf("%w; put back a sound version of it or, if there is none, delete it: only records that no broker has any more are lost", err)
 	}
-	return err
+	return more, err
 }
 
 // forgetSeries deletes the claim of a series that has no tail objects left. The highest claim of

@@ -13,7 +13,7 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// A slow partition seals a small segment every quarter of an hour, so that tail objects can be
+// A slow partition seals a small segment up to four times an hour, so that tail objects can be
 // deleted (Tails.sealOld). That would be 70,000 objects a year. So neighboring small segments are
 // merged in the bucket. The copy takes long, and must not delay uploads, so it has its own caller:
 //

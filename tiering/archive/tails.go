@@ -74,9 +74,6 @@ const (
 	defaultHeartbeatEvery = 10 * time.Second
 	defaultTailGrace      = time.Minute
 	defaultTrimEvery      = 15 * time.Second
-	// liveTailsMax is how many objects may follow one that a partition still needs, before the
-	// partition is asked to seal its segment. 1000 objects are a quarter of an hour.
-	liveTailsMax = 1000
 )
 
 // Tails writes the tail objects of one broker. RunOnce belongs to one caller at a time; mu guards
@@ -236,25 +233,6 @@ func (t *Tails) run(ctx context.Context, last bool) error {
 		t.sealOld()
 	}
 	return errors.Join(faults...)
-}
-
-// sealOld seals the segments of partitions whose old batches keep more than liveTailsMax objects
-// alive.
-//
-// A quiet partition fills its active segment slowly. Until that is sealed and uploaded, no manifest
-// covers the batches, and their tail object and all later ones have to stay. A restore would have
-// to read them all.
-func (t *Tails) sealOld() {
-	// For each partition with batches in objects before the newest liveTailsMax: where they end.
-	old := t.trim.old(liveTailsMax)
-	if len(old) == 0 || t.cfg.Limiter.paused() {
-		return
-	}
-	for _, p := range t.cfg.Partitions() {
-		if _, end, known := p.Archive.Manifest(); known && end < old[p.Archive.Dir().ID] && !p.Source.Marks().CopyDisabled {
-			p.Source.Seal()
-		}
-	}
 }
 
 // turn returns the partitions in the order of their ids, rotated so that t.first comes first. If
@@ -425,7 +403,7 @@ func (t *Tails) put(ctx context.Context) error {
 	// From here on the object is in the bucket. A crash loses only state in memory: the next life of
 	// this broker claims a new series and starts again at the manifests' ends.
 	t.lastPut = t.cfg.Now()
-	t.trim.add(t.number, t.extents)
+	t.trim.add(t.number, len(t.pending), t.extents)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.written = t.lastPut
@@ -444,17 +422,23 @@ func (t *Tails) put(ctx context.Context) error {
 // everything if no broker archives it. It returns false if another broker leads: then the trim
 // reads the manifest from the bucket.
 func (t *Tails) archivedEnd(id record.PartitionID) (record.Offset, bool) {
-	for _, p := range t.cfg.Partitions() {
-		if p.Archive.Dir().ID == id {
-			_, end, known := p.Archive.Manifest()
-			return end, known
-		}
+	if p, ok := t.hosted(id); ok {
+		_, end, known := p.Archive.Manifest()
+		return end, known
 	}
 	end, untiered := untieredEnd(t.cfg.Untiered, id)
 	if untiered {
 		t.forget(id)
 	}
 	return end, untiered
+}
+
+func (t *Tails) hosted(id record.PartitionID) (Hosted, bool) {
+	list := t.cfg.Partitions()
+	if i, ok := slices.BinarySearchFunc(list, id, compareHosted); ok {
+		return list[i], true
+	}
+	return Hosted{}, false
 }
 
 // forget drops the state of a partition that no broker archives. Its tail objects are about to be

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/objstore"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/archive/archivetest"
 	"tidewater/tiering/manifest"
@@ -121,5 +122,46 @@ func TestNewestTailObjectIsNeverRetired(t *testing.T) {
 	}
 	if !retired {
 		t.Error("nothing was ever retired, so this test shows nothing")
+	}
+}
+
+// After a restart, the controller retires the old series. It reads each partition's manifest about
+// once, however many objects the series has, and however long one partition keeps them.
+func TestDeadSeriesCostsOneLookAtEachPartition(t *testing.T) {
+	const partitions, objects = 50, 300
+	c := archivetest.NewCluster(t, partitions)
+	for range objects {
+		for n := range partitions {
+			c.Fill(n, 1)
+		}
+		c.Step()
+	}
+	for _, l := range c.Logs[:partitions-1] {
+		l.Roll()
+	}
+	lists := 0
+	c.Boot(&objstore.Fault{Store: c.Mem, Before: func(call objstore.Call) {
+		if call.Op == objstore.OpList && call.Key == c.Dir(0).ManifestPrefix() {
+			lists++
+		}
+	}})
+	halfHour := func() (left int) {
+		for range 60 {
+			c.Clock = c.Clock.Add(30 * time.Second)
+			c.Step()
+		}
+		numbers, err := manifest.Numbers(t.Context(), c.Mem, c.Layout.TailPrefix(manifest.Series{Node: 1, Boot: 1}), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(numbers)
+	}
+	if left := halfHour(); left != objects {
+		t.Fatalf("%d of %d objects are left, although one partition needs them all", left, objects)
+	}
+	c.Logs[partitions-1].Roll()
+	// The partition's own writer lists its manifests, too: when it opens them, and for each upload.
+	if left := halfHour(); left != 0 || lists > 5 {
+		t.Errorf("%d objects are left, and one partition's manifests were listed %d times", left, lists)
 	}
 }

@@ -1,12 +1,14 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"time"
-	"unique"
 
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -23,6 +25,8 @@ type seriesTrim struct {
 	cur    manifest.TailManifest // Number 0: none written yet
 	// live are the objects from cur.First on whose extents are known.
 	live []liveTail
+	// uncovered has the partitions with batches in live objects that no known manifest covers.
+	uncovered map[record.PartitionID]*uncoveredTail
 	// pending was sent and its outcome is not known: it is sent again as it is.
 	pending *manifest.TailManifest
 	// oldest is the oldest tail manifest that may still exist.
@@ -36,38 +40,95 @@ type seriesTrim struct {
 
 type liveTail struct {
 	number uint64
-	ends   []tailEnd
+	bytes  int
 }
 
-// tailEnd is small, because a thousand live objects may have one for each of thousands of
-// partitions.
-type tailEnd struct {
-	dir unique.Handle[manifest.Dir]
-	end record.Offset
+// uncoveredTail lists the objects that one partition still needs, oldest first. It is never empty.
+type uncoveredTail struct {
+	dir  manifest.Dir
+	ends []tailEnd
 }
+
+// tailEnd says where the batches of a partition end in an object. It is small, because there may be
+// millions.
+type tailEnd struct {
+	number uint64
+	end    record.Offset
+}
+
+func (u *uncoveredTail) first() uint64 { return u.ends[0].number }
 
 func newSeriesTrim(store objstore.Store, l manifest.Layout, s manifest.Series, grace time.Duration) *seriesTrim {
 	return &seriesTrim{
-		store: store, layout: l, grace: grace, oldest: 1,
+		store: store, layout: l, grace: grace, oldest: 1, uncovered: map[record.PartitionID]*uncoveredTail{},
 		cur: manifest.TailManifest{Header: l.Header(), Series: s, First: 1, End: 1, RetiredFrom: 1},
 	}
 }
 
 // add notes a stored object.
-func (t *seriesTrim) add(n uint64, extents []manifest.Extent) {
-	l := liveTail{number: n}
+func (t *seriesTrim) add(n uint64, bytes int, extents []manifest.Extent) {
+	t.live = append(t.live, liveTail{number: n, bytes: bytes})
 	for _, x := range extents {
-		if x.Length > 0 {
-			l.ends = append(l.ends, tailEnd{dir: unique.Make(manifest.Dir{Layout: t.layout, Topic: x.Topic, ID: x.Partition}), end: x.Next})
+		if x.Length == 0 {
+			continue
 		}
+		u := t.uncovered[x.Partition]
+		if u == nil {
+			u = &uncoveredTail{dir: manifest.Dir{Layout: t.layout, Topic: x.Topic, ID: x.Partition}}
+			t.uncovered[x.Partition] = u
+		}
+		u.ends = append(u.ends, tailEnd{number: n, end: x.Next})
 	}
-	t.live = append(t.live, l)
+}
+
+// meanBytes returns the mean size of the live objects.
+func (t *seriesTrim) meanBytes() int {
+	sum := 0
+	for _, l := range t.live {
+		sum += l.bytes
+	}
+	return sum / max(len(t.live), 1)
+}
+
+// oldestFirst returns the uncovered partitions, sorted by the first object that they need.
+func (t *seriesTrim) oldestFirst() []*uncoveredTail {
+	return slices.SortedFunc(maps.Values(t.uncovered), func(a, b *uncoveredTail) int {
+		return cmp.Or(cmp.Compare(a.first(), b.first()), a.dir.ID.Compare(b.dir.ID))
+	})
+}
+
+// dropWhile removes the oldest objects from the list of a partition as long as done accepts them.
+func (t *seriesTrim) dropWhile(u *uncoveredTail, done func(tailEnd) bool) {
+	n := slices.IndexFunc(u.ends, func(e tailEnd) bool { return !done(e) })
+	if n < 0 {
+		delete(t.uncovered, u.dir.ID)
+	} else if n > 0 {
+		u.ends = slices.Clone(u.ends[n:]) // the copy frees the rest
+	}
+}
+
+// cover notes that segments have the records of a partition below end.
+func (t *seriesTrim) cover(u *uncoveredTail, end record.Offset) {
+	t.dropWhile(u, func(e tailEnd) bool { return e.end <= end })
+}
+
+// dropRetired forgets the objects that the current tail manifest has retired.
+func (t *seriesTrim) dropRetired() {
+	t.live = slices.DeleteFunc(t.live, func(l liveTail) bool { return l.number < t.cur.First })
+	for _, u := range t.oldestFirst() {
+		t.dropWhile(u, func(e tailEnd) bool { return e.number < t.cur.First })
+	}
 }
 
 // runOnce retires and deletes what it can. archived answers for partitions
 // whose end is known here; end is the first number not yet written; dead
 // series give up their newest object, too.
 func (t *seriesTrim) runOnce(ctx context.Context, archived func(record.PartitionID) (record.Offset, bool), end uint64, dead bool) error {
+	for _, u := range t.oldestFirst() {
+		if end, ok := archived(u.dir.ID); ok {
+			t.cover(u, end)
+		}
+	}
 	if err := t.settle(ctx); err != nil {
 		return err
 	}
@@ -107,47 +168,34 @@ func (t *seriesTrim) settle(ctx context.Context) error {
 		return err
 	}
 	t.cur, t.pending = *t.pending, nil
-	t.live = slices.DeleteFunc(t.live, func(l liveTail) bool { return l.number < t.cur.First })
+	t.dropRetired()
 	return nil
 }
 
 // covered counts the live objects, oldest first, that nobody needs. The newest
 // stays as the heartbeat and for its marks.
 func (t *seriesTrim) covered(ctx context.Context, archived func(record.PartitionID) (record.Offset, bool), dead bool) (int, error) {
-	known := map[record.PartitionID]record.Offset{} // looked up by key only
-	limit := len(t.live)
+	// The end of a partition that another broker leads costs two requests. Only the partition with the
+	// oldest need can keep the first object, so stop at the first one that is not older than a need
+	// which is certain. What a manifest has covered once is not looked up again.
+	needed := uint64(math.MaxUint64)
+	for _, u := range t.oldestFirst() {
+		if u.first() >= needed {
+			break
+		}
+		end, err := t.archivedEnd(ctx, archived, u.dir)
+		if err != nil {
+			return 0, err
+		}
+		if t.cover(u, end); t.uncovered[u.dir.ID] != nil {
+			needed = min(needed, u.first())
+		}
+	}
+	n, _ := slices.BinarySearchFunc(t.live, needed, func(l liveTail, n uint64) int { return cmp.Compare(l.number, n) })
 	if !dead {
-		limit--
+		n = min(n, max(len(t.live)-1, 0))
 	}
-	for n := range limit {
-		for _, e := range t.live[n].ends {
-			dir := e.dir.Value()
-			end, ok := known[dir.ID]
-			if !ok {
-				var err error
-				if end, err = t.archivedEnd(ctx, archived, dir); err != nil {
-					return 0, err
-				}
-				known[dir.ID] = end
-			}
-			if end < e.end {
-				return n, nil
-			}
-		}
-	}
-	return max(limit, 0), nil
-}
-
-// old returns the partitions with batches in live objects before the newest ones, and
-// where these end.
-func (t *seriesTrim) old(newest int) map[record.PartitionID]record.Offset {
-	ends := map[record.PartitionID]record.Offset{} // looked up by key only
-	for _, l := range t.live[:max(len(t.live)-newest, 0)] {
-		for _, e := range l.ends {
-			ends[e.dir.Value().ID] = e.end
-		}
-	}
-	return ends
+	return n, nil
 }
 
 // forGood is the end of a partition that will never be read again.
@@ -212,34 +260,35 @@ func (t *seriesTrim) follow(ctx context.Context) error {
 		return err
 	}
 	t.cur, t.oldest, t.pending = *m, numbers[0], nil
-	t.live = slices.DeleteFunc(t.live, func(l liveTail) bool { return l.number < t.cur.First })
+	t.dropRetired()
 	return nil
 }
 
-// loadTails reads extents of objects that follow those known, which another process wrote;
-// at most tailsMax are kept in mind at a time.
-func (t *seriesTrim) loadTails(ctx context.Context, tailsMax int) error {
+// loadTails reads the next objects of a series that another process wrote. more reports that
+// another call would read further ones.
+func (t *seriesTrim) loadTails(ctx context.Context) (more bool, _ error) {
 	from := t.cur.First
 	if n := len(t.live); n > 0 {
 		from = t.live[n-1].number + 1
 	}
 	numbers, err := manifest.Numbers(ctx, t.store, t.layout.TailPrefix(t.cur.Series), from)
 	if err != nil {
-		return err
+		return false, err
 	}
-	for _, n := range numbers[:min(len(numbers), max(0, tailsMax-len(t.live)))] {
+	numbers = numbers[:min(len(numbers), max(0, deadTailsMax-len(t.live)))]
+	for _, n := range numbers[:min(len(numbers), tailsPerLoadMax)] {
 		body, err := t.store.Get(ctx, t.layout.Tail(t.cur.Series, n), 0, -1)
 		if errors.Is(err, objstore.ErrNotFound) {
 			continue
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		tail, err := manifest.DecodeTail(body)
 		if err != nil {
-			return fmt.Errorf("read %s: %w", t.layout.Tail(t.cur.Series, n), err)
+			return false, fmt.Errorf("read %s: %w", t.layout.Tail(t.cur.Series, n), err)
 		}
-		t.add(n, tail.Extents)
+		t.add(n, len(body), tail.Extents)
 	}
-	return nil
+	return len(numbers) > tailsPerLoadMax, nil
 }

@@ -1,0 +1,55 @@
+package archive
+
+import "math"
+
+// A quiet partition fills its active segment slowly. Until that is sealed and uploaded, no manifest
+// covers the batches, and their tail object and all later ones have to stay. A restore has to read
+// them all, so the broker seals such segments early.
+//
+// The upload of a segment costs four writes and lists, and a tail object one. So a broker with many
+// partitions keeps more tail objects, and seals at an even rate instead of all at once.
+const (
+	// liveTailsMin and liveTailsMax bound how many objects may follow one that a partition still
+	// needs. They are 17 and 67 minutes.
+	liveTailsMin, liveTailsMax = 1000, 4000
+	// liveTailBytesMax bounds the size of these objects if they are more than liveTailsMin.
+	liveTailBytesMax = 1 << 30
+	// tailsPerSeal is the number of objects between two seals, if the bounds allow it.
+	tailsPerSeal = 2
+)
+
+// sealOld seals the segments of the partitions whose batches have waited longest for a manifest.
+func (t *Tails) sealOld() {
+	if t.cfg.Limiter.paused() {
+		return
+	}
+	var sources []Source
+	var ages []int
+	for _, u := range t.trim.oldestFirst() {
+		p, hosted := t.hosted(u.dir.ID)
+		if !hosted {
+			continue
+		}
+		if _, _, leads := p.Archive.Manifest(); leads && !p.Source.Marks().CopyDisabled {
+			sources, ages = append(sources, p.Source), append(ages, int(t.number-u.first()))
+		}
+	}
+	for _, s := range sources[:sealsDue(ages, t.trim.meanBytes())] {
+		s.Seal()
+	}
+}
+
+// sealsDue returns how many partitions have to seal now. ages has the number of objects after the
+// oldest one that each partition needs, highest first. objectBytes is the mean size of an object.
+func sealsDue(ages []int, objectBytes int) int {
+	limit := max(liveTailsMin, min(tailsPerSeal*len(ages), liveTailsMax, liveTailBytesMax/max(objectBytes, 1)))
+	spacing := min(tailsPerSeal, float64(limit)/float64(len(ages)))
+	due := 0
+	for i, age := range ages {
+		// Partition i has to seal within limit-age objects. That time has room for some seals at the even
+		// rate. If more partitions than that are before it, the oldest cannot wait.
+		room := int(math.Ceil(float64(max(limit-age, 0)) / spacing))
+		due = max(due, i+1-room)
+	}
+	return due
+}
