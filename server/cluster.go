@@ -95,17 +95,17 @@ func (b *Broker) membershipPart() Part {
 
 // controllerPart is this broker's replica of the controller's group.
 func (b *Broker) controllerPart() Part {
-	succession := func() []problem.Problem {
+	unfinished := func() []problem.Problem {
 		if !b.controller.Leadership().Leading {
 			return nil // all brokers would report the same
 		}
-		return cluster.SuccessionProblems(b.controller.View())
+		return append(cluster.SuccessionProblems(b.controller.View()), cluster.Mounts{Controller: b.controller}.Problems()...)
 	}
 	return Part{
 		Name: "controller", Open: b.openController,
 		Loops:    func() []Loop { return []Loop{{"controller", b.followController}} },
 		Metrics:  func() metrics.Collector { return admin.ClusterMetrics(b.controller, b.observer()) },
-		Problems: func() []admin.Source { return []admin.Source{admin.Timeless(admin.ProblemRestore, succession)} },
+		Problems: func() []admin.Source { return []admin.Source{admin.Timeless(admin.ProblemRestore, unfinished)} },
 	}
 }
 

@@ -278,7 +278,10 @@ func TestUnmountAndMountSurviveACrashAtEveryStep(t *testing.T) {
 		source.epochOf(name(1), 0)
 		return source.produce(name(1), 0, batchOf(t, nil, []byte("refused"))).ErrorCode
 	}(), kerr.PolicyViolation)
+	source.wantRestoreProblem("topic t1 rejects records")
+	source.wantRestoreProblem("cannot be mounted until its unmount has ended")
 	all(source, mount.Unmount, false)
+	source.wantRestoreProblem("")
 	if v := source.controller.View(); v.TopicCount()+len(cluster.Released(v)) > 0 {
 		t.Fatalf("the source keeps %v and %v", v.Topics(), cluster.Released(v))
 	}

@@ -39,7 +39,7 @@ const (
 	ProblemSecurity ProblemKind = "security"
 	// ProblemAuditLog is about audit events that wait for their topic.
 	ProblemAuditLog ProblemKind = "audit-log"
-	// ProblemRestore is about what a restore or a promote has left to do.
+	// ProblemRestore is about what a restore, a promote or an unmount has left to do.
 	ProblemRestore ProblemKind = "restore"
 	// ProblemUnanswered is about a broker that is up and does not report its problems.
 	ProblemUnanswered ProblemKind = "unanswered"

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tidewater/internal/logio"
+	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/wire"
 )
@@ -255,4 +256,29 @@ func (c Mounts) Release(ctx context.Context, seen *View, id record.TopicID) erro
 func (c Mounts) Forget(ctx context.Context, id record.TopicID) error {
 	_, err := c.do(ctx, &ForgetMount{Topic: id})
 	return err
+}
+
+// Problems reports the unmounts that have begun and not ended. An unmount that fails stays in that
+// state until an operator repeats or cancels it.
+func (c Mounts) Problems() (out []problem.Problem) {
+	v := c.View()
+	var closed []string
+	for id, m := range v.mounts {
+		if t := v.Topic(id); t != nil && m.ClosedAt > 0 {
+			closed = append(closed, t.Name)
+		}
+	}
+	for _, name := range slices.Sorted(slices.Values(closed)) {
+		out = append(out, problem.Problem{
+			Cause:  fmt.Sprintf("topic %s rejects records, because its unmount has not ended", name),
+			Remedy: fmt.Sprintf("if the command has stopped, run 'tidewater topic unmount %s' again, or with --cancel", name),
+		})
+	}
+	for _, t := range Released(v) {
+		out = append(out, problem.Problem{
+			Cause:  fmt.Sprintf("topic %s has left this cluster, and cannot be mounted until its unmount has ended", t.Name),
+			Remedy: fmt.Sprintf("if the command has stopped, run 'tidewater topic unmount %s' again", t.Name),
+		})
+	}
+	return out
 }
