@@ -124,6 +124,7 @@ type Tables struct {
 	forks   forkCache
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
+	loaded   commit.Loaded
 	// writerCalls is for the loads that wait for other brokers.
 	writerCalls *fair.Limit
 	// readOnly is set on a read replica, which has only the catalog.
@@ -270,7 +271,7 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	}
 	t.mu.Lock()
 	started.loop = commit.NewLoop(t.cfg.Running, c, commit.LoopConfig{
-		Scheduler: t.cfg.Scheduler, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
+		Scheduler: t.cfg.Scheduler, Loaded: &t.loaded, TargetLag: s.Iceberg.TargetLag, Log: t.cfg.Log, Tracer: t.cfg.Tracer,
 		UpkeepSpread: time.Duration(len(t.topics)) * upkeepPerTable,
 		Goal: func(ctx context.Context, user string) (commit.Goal, error) {
 			return t.leaders.goal(ctx, topic.ID, user)

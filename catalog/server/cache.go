@@ -8,7 +8,7 @@ import (
 const (
 	// tablesCachedMax limits the tables whose metadata are kept in memory, and cachedBytesMax the sum
 	// of their entry.bytes. The decoded metadata take several times as much.
-	tablesCachedMax = 500
+	tablesCachedMax = 250
 	cachedBytesMax  = 64 << 20
 	// cachedFor is how long unused metadata stay, at least. Most tables are used four times an hour.
 	cachedFor = 45 * time.Second

@@ -40,6 +40,8 @@ var (
 // LoopConfig says when and where a Loop works.
 type LoopConfig struct {
 	Scheduler *scheduler.Scheduler
+	// Loaded is shared by the tables of a broker. With nil, the table counts alone.
+	Loaded *Loaded
 	// TargetLag is how old a record may get before it is in the table, above 0
 	// (tidewater.iceberg.target.lag.ms).
 	TargetLag time.Duration
@@ -73,6 +75,7 @@ type Loop struct {
 
 	// These belong to the jobs of serial.
 	c          *Committer
+	loaded     bool      // the table counts in cfg.Loaded
 	merging    bool      // a merge is planned or being written
 	mergeAfter time.Time // no merge before
 	logged     error     // the last error in the log, while rounds fail
@@ -101,6 +104,7 @@ type Loop struct {
 func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	cfg.FreshenEvery = cmp.Or(cfg.FreshenEvery, 500*time.Millisecond)
 	cfg.GatherBytes = cmp.Or(cfg.GatherBytes, 32<<20)
+	cfg.Loaded = cmp.Or(cfg.Loaded, &Loaded{})
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	now := c.cfg.Now()
 	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), status: c.Status(),
@@ -119,6 +123,7 @@ func (l *Loop) Close() {
 	l.Stop()
 	l.serial.Close()
 	l.merges.Close()
+	l.setLoaded(false)
 }
 
 // needsOperator reports whether trying again is of no use until somebody changed
@@ -251,6 +256,7 @@ func (l *Loop) do(ctx context.Context, user string, task func(ctx context.Contex
 	l.serial.Submit(scheduler.Reader, user, func() {
 		l.queued.Add(-1)
 		done <- l.guarded(func() error { return task(l.ctx) })
+		l.limitLoaded()
 	})
 	select {
 	case err := <-done:

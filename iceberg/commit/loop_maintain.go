@@ -50,6 +50,7 @@ func (l *Loop) runUpkeep() {
 		l.cfg.Log.Warn("failed to delete orphan files of a table", "table", l.c.cfg.Ident.String(), "error", err)
 	}
 	l.publish()
+	l.limitLoaded()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {

@@ -35,6 +35,7 @@ func (l *Loop) runMerge(m *Merge) {
 		if l.keepsUp() || l.c.optimization.running() {
 			l.planMerge(l.ctx)
 		}
+		l.limitLoaded()
 	})
 }
 
@@ -50,8 +51,8 @@ func HalfSpeed(now func() time.Time) func(context.Context) error {
 
 // planMerge queues the next merge, if there is one and none is being written.
 func (l *Loop) planMerge(ctx context.Context) {
-	paused := l.c.cfg.Now().Before(l.mergeAfter) && !l.c.optimization.running()
-	if l.merging || paused {
+	paused := l.c.cfg.Now().Before(l.mergeAfter) || l.cfg.Loaded.tables.Load() > loadedMax+mergingMax
+	if l.merging || paused && !l.c.optimization.running() {
 		return
 	}
 	var m *Merge

@@ -120,9 +120,7 @@ func (l *Loop) runRound() {
 	if l.keepsUp() {
 		l.planMerge(l.ctx)
 	}
-	if !l.merging && l.cfg.Scheduler.Waiting(scheduler.Commit) >= crowdedJobs {
-		l.c.unload()
-	}
+	l.limitLoaded()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.schedule.queued = false

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -509,28 +510,33 @@ func TestPartitionWithoutALeaderStopsOnlyItself(t *testing.T) {
 	}
 }
 
-// A table keeps its metadata between rounds, unless the commits of very many others wait.
+// A table keeps its metadata after a reader's round, unless very many other tables have theirs. It
+// merges its files in both cases.
 func TestTableDropsItsMetadataInACrowd(t *testing.T) {
-	for _, waiting := range []int{0, crowdedJobs} {
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 1, false)
-			c := w.committer()
-			c.cfg.Now = time.Now
-			l := newLoop(t, c, LoopConfig{TargetLag: time.Second})
-			others, end := l.cfg.Scheduler.Serial(), make(chan struct{})
-			defer close(end)
-			for range waiting + 1 {
-				others.Submit(scheduler.Commit, "", func() { <-end })
-			}
-			for range 2 {
-				offset(w)
-				l.Tick(time.Now())
-				time.Sleep(time.Second)
-			}
-			synctest.Wait()
-			if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 4 || (c.main.meta == nil) != (waiting > 0) {
-				t.Errorf("with %d jobs waiting: %+v, %v; the metadata are dropped: %v", waiting, s, err, c.main.meta == nil)
-			}
+	for _, others := range []int32{0, loadedMax} {
+		w := newWorld(t, 1, false)
+		c := merging(w.committer(), 4)
+		c.cfg.Now = time.Now
+		var loaded Loaded
+		loaded.tables.Store(others)
+		l := newLoop(t, c, LoopConfig{
+			TargetLag: time.Hour, FreshenEvery: time.Millisecond, Loaded: &loaded, Upload: func(context.Context, string) error { return nil },
 		})
+		check := func(context.Context) error {
+			dropped, counted := c.main.meta == nil, loaded.tables.Load() > others
+			if !l.merging && dropped != (others > 0) || dropped == counted {
+				return fmt.Errorf("the metadata are dropped: %v; the table counts: %v", dropped, counted)
+			}
+			return nil
+		}
+		for end, s := time.Now().Add(testwait.Max), (Status{}); s.Merges.Files == 0; s, _ = l.Status() {
+			w.parts[0].AppendValues("x")
+			if err := errors.Join(l.Freshen(t.Context(), Demand{}), l.do(t.Context(), operator, check)); err != nil || time.Now().After(end) {
+				t.Fatalf("with %d other tables: %+v, %v", others, s, err)
+			}
+		}
+		if l.Close(); loaded.tables.Load() != others {
+			t.Errorf("%d tables count after the close, want %d", loaded.tables.Load(), others)
+		}
 	}
 }

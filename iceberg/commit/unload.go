@@ -3,6 +3,7 @@ package commit
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,10 +13,18 @@ import (
 // unloadAfter is how long a table has no round before its metadata are dropped.
 const unloadAfter = 45 * time.Second
 
-// crowdedJobs is the number of waiting commits from which a table drops its metadata right after a
-// round. Its next turn is seconds away, and by then the catalog reads them again anyway. A thousand
-// such tables would otherwise fill the heap, and the garbage collector would take the processors.
-const crowdedJobs = 400
+// A client can load a thousand tables within seconds. Their metadata would fill the heap, and the
+// garbage collector would take the processors.
+const (
+	// loadedMax is the number of tables of a broker that keep their metadata between jobs.
+	loadedMax = 200
+	// mergingMax further tables keep them while they merge files. The others merge later.
+	mergingMax = 50
+)
+
+// Loaded counts the tables of a broker that have their metadata in memory. The zero value is ready
+// for use.
+type Loaded struct{ tables atomic.Int32 }
 
 // identity returns a text that changes if the tables have to be prepared again.
 func identity(tables []*table) (text string) {
@@ -58,5 +67,34 @@ func (l *Loop) runUnload() {
 	l.mu.Unlock()
 	if idle && !l.merging {
 		l.c.unload()
+		l.setLoaded(false)
 	}
+}
+
+// limitLoaded ends each job that may have loaded the metadata. It drops them if too many tables
+// have theirs.
+func (l *Loop) limitLoaded() {
+	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedMax {
+		return
+	}
+	// A plan needs the metadata. Without this one, a table that only readers commit would never merge.
+	if l.keepsUp() {
+		l.planMerge(l.ctx)
+	}
+	if !l.merging {
+		l.c.unload()
+		l.setLoaded(false)
+	}
+}
+
+// setLoaded adds the table to the broker's count, or removes it. A table that is not ready does not
+// count: it cannot drop its metadata, and many of them would leave no room for the others.
+func (l *Loop) setLoaded(loaded bool) {
+	switch loaded = loaded && l.c.ready; {
+	case loaded && !l.loaded:
+		l.cfg.Loaded.tables.Add(1)
+	case !loaded && l.loaded:
+		l.cfg.Loaded.tables.Add(-1)
+	}
+	l.loaded = loaded
 }

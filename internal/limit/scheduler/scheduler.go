@@ -106,13 +106,6 @@ func (s *Scheduler) Do(ctx context.Context, class Class, user string, run func()
 	}
 }
 
-// Waiting returns the number of jobs of a class that have not begun.
-func (s *Scheduler) Waiting(class Class) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.queues[class].waiting
-}
-
 // Every runs step as a job after each pause, until ctx ends.
 func (s *Scheduler) Every(ctx context.Context, class Class, pause time.Duration, step func()) error {
 	return loop.Every(ctx, pause, func() { _ = s.Do(ctx, class, "", step) }) // the error ends the loop, too
