@@ -34,13 +34,13 @@ func manyTables(ctx context.Context, b *bench) error {
 		var rows []tableRow
 		var plain quietRun
 		err := withQuietTopics(ctx, b, count, true, func(t *quietTopics) (err error) { rows, err = t.tableRows(ctx); return err })
-		if err == nil {
-			err = withQuietTopics(ctx, b, count, false, func(t *quietTopics) (err error) {
+		if len(rows) > 0 { // these took long, so a later row that fails must not cost them their ratios
+			err = errors.Join(err, withQuietTopics(ctx, b, count, false, func(t *quietTopics) (err error) {
 				if plain, err = t.measure(ctx, b.runFor()); err != nil {
 					return err
 				}
 				return b.results.add(plain.result("%d topics without tables", count))
-			})
+			}))
 		}
 		for _, row := range rows {
 			r := row.result("%d tables, "+row.name, count)

@@ -85,7 +85,7 @@ func (t *quietTopics) makeHistory(ctx context.Context) error {
 // timeLoad returns the milliseconds of a load, which must have the records that were acked before.
 func (w *world) timeLoad(ctx context.Context, topic string, acked int64) (float64, error) {
 	began := time.Now()
-	have, err := w.tableRecords(ctx, topic)
+	have, err := w.loadRecords(ctx, topic)
 	if err == nil && have < acked {
 		err = fmt.Errorf("a load of table %s got %d of %d acked records in %s", topic, have, acked, time.Since(began))
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os/exec"
 	"regexp"
@@ -165,6 +166,17 @@ func (w *world) waitTable(ctx context.Context, topic string, want int64) error {
 // tidewater.offsets (docs/formats/table.md), which is committed together with the data. A table
 // that does not exist yet, or is still catching up, has 0.
 func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
+	n, err := w.loadRecords(ctx, topic)
+	if errors.Is(err, errNotLoaded) {
+		return 0, nil
+	}
+	return n, err
+}
+
+var errNotLoaded = errors.New("the table does not exist or has not caught up")
+
+// loadRecords is tableRecords, but returns errNotLoaded with the catalog's reason.
+func (w *world) loadRecords(ctx context.Context, topic string) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.ports.catalog+"/v1/namespaces/topics/tables/"+topic, nil)
 	if err != nil {
 		return 0, err
@@ -175,7 +187,8 @@ func (w *world) tableRecords(ctx context.Context, topic string) (int64, error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusServiceUnavailable {
-		return 0, nil
+		reason, _ := io.ReadAll(resp.Body) // only for the message
+		return 0, fmt.Errorf("load table %s: %w: %s", topic, errNotLoaded, reason)
 	}
 	var t struct {
 		Metadata struct {
