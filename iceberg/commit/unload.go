@@ -71,8 +71,8 @@ func (l *Loop) runUnload() {
 	}
 }
 
-// limitLoaded ends each job that may have loaded the metadata. It drops them if too many tables
-// have theirs.
+// limitLoaded drops the metadata if too many tables have theirs. Each job that may have loaded them
+// calls it at its end.
 func (l *Loop) limitLoaded() {
 	if l.setLoaded(l.c.unloaded == ""); !l.loaded || l.cfg.Loaded.tables.Load() <= loadedMax {
 		return

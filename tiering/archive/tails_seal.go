@@ -6,8 +6,8 @@ import "math"
 // covers the batches, and their tail object and all later ones have to stay. A restore has to read
 // them all, so the broker seals such segments early.
 //
-// The upload of a segment costs four writes and lists, and a tail object one. So a broker with many
-// partitions keeps more tail objects, and seals at an even rate instead of all at once.
+// The upload of a segment costs three writes and a list, and a tail object costs one write. So a
+// broker with many partitions keeps more tail objects, and seals at an even rate.
 const (
 	// liveTailsMin and liveTailsMax bound how many objects may follow one that a partition still
 	// needs. They are 17 and 67 minutes.

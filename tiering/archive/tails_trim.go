@@ -175,9 +175,9 @@ func (t *seriesTrim) settle(ctx context.Context) error {
 // covered counts the live objects, oldest first, that nobody needs. The newest
 // stays as the heartbeat and for its marks.
 func (t *seriesTrim) covered(ctx context.Context, archived func(record.PartitionID) (record.Offset, bool), dead bool) (int, error) {
-	// The end of a partition that another broker leads costs two requests. Only the partition with the
-	// oldest need can keep the first object, so stop at the first one that is not older than a need
-	// which is certain. What a manifest has covered once is not looked up again.
+	// needed is the oldest object that a partition still needs after its manifest was checked. A check
+	// costs two requests if another broker leads the partition. So skip the partitions that begin at
+	// needed or later: they cannot lower it.
 	needed := uint64(math.MaxUint64)
 	for _, u := range t.oldestFirst() {
 		if u.first() >= needed {
