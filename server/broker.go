@@ -192,6 +192,9 @@ func (b *Broker) start(ctx context.Context) error {
 			return err
 		}
 	}
+	if !b.member.Alone() {
+		b.member.Network.Started()
+	}
 	b.ready.Store(true)
 	if promoted != nil {
 		b.Promotion.Done(&promoted.Report)

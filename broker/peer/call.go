@@ -212,9 +212,13 @@ func (c *conn) serve(k kind, req request) {
 	if k == kindOpen {
 		answer = kindEnd
 	}
-	call, stream := c.n.handlerOf(req.method)
+	call, stream, started := c.n.handlerOf(req.method)
 	if k == kindCall && call == nil || k == kindOpen && stream == nil {
-		c.finish(answer, req.id, nil, &Error{CodeUnknownMethod, fmt.Sprintf("node %d has no handler for method %d", c.n.cfg.Node, req.method)}, func() {})
+		refusal := &Error{CodeBusy, fmt.Sprintf("node %d is still starting", c.n.cfg.Node)}
+		if started {
+			refusal = &Error{CodeUnknownMethod, fmt.Sprintf("node %d has no handler for method %d", c.n.cfg.Node, req.method)}
+		}
+		c.finish(answer, req.id, nil, refusal, func() {})
 		return
 	}
 	ctx, cancel := withTimeout(c.ctx, req.timeout)

@@ -18,7 +18,7 @@ type Code uint16
 const (
 	CodeFailed        Code = 1 // the handler returned an error without a code
 	CodeUnknownMethod Code = 2 // the broker has no handler for the method
-	CodeBusy          Code = 3 // too many calls at once; nothing was done, retriable
+	CodeBusy          Code = 3 // too many calls, or still starting; nothing was done, retriable
 	CodeCanceled      Code = 4 // the handler's context was canceled
 	CodeDeadline      Code = 5 // the caller's deadline passed before the handler was done
 	CodeTooLarge      Code = 6 // request or answer is too large for a frame
@@ -71,7 +71,8 @@ var (
 	ErrStalled = errors.New("stream stands still")
 	// ErrClosed: this Network is closed.
 	ErrClosed = errors.New("network is closed")
-	// ErrBusy: too many calls at once, on this end or the other. Nothing was done.
+	// ErrBusy: too many calls at once, on this end or the other, or the other broker is still
+	// starting. Nothing was done.
 	ErrBusy = &Error{Code: CodeBusy, Text: "too many calls at once"}
 	// ErrUnknownMethod: the other broker has no handler for the method.
 	ErrUnknownMethod = &Error{Code: CodeUnknownMethod, Text: "unknown method"}

@@ -41,6 +41,7 @@ type Network struct {
 	handlersMu sync.RWMutex // guards what follows
 	calls      map[Method]CallHandler
 	streams    map[Method]StreamHandler
+	started    bool
 
 	mu       sync.Mutex         // guards what follows
 	accepted map[net.Conn]*conn // nil before the hellos
@@ -223,10 +224,18 @@ func (n *Network) HandleStream(m Method, h StreamHandler) {
 	n.streams[m] = h
 }
 
-func (n *Network) handlerOf(m Method) (CallHandler, StreamHandler) {
+// Started says that all handlers are set. Until then, a method without one is answered with ErrBusy
+// and not with ErrUnknownMethod, which callers take for the sign of an earlier build.
+func (n *Network) Started() {
+	n.handlersMu.Lock()
+	defer n.handlersMu.Unlock()
+	n.started = true
+}
+
+func (n *Network) handlerOf(m Method) (_ CallHandler, _ StreamHandler, started bool) {
 	n.handlersMu.RLock()
 	defer n.handlersMu.RUnlock()
-	return n.calls[m], n.streams[m]
+	return n.calls[m], n.streams[m], n.started
 }
 
 // Call sends a request to a peer, and waits for the answer until ctx ends. Errors: ErrDown (nothing

@@ -225,6 +225,10 @@ func TestCalls(t *testing.T) {
 	if !errors.Is(err, errNope) || !strings.Contains(err.Error(), "handle for 1: nope") {
 		t.Errorf("failed call: %v", err)
 	}
+	if _, err := a.Call(ctx, 2, 8, nil); !errors.Is(err, ErrBusy) {
+		t.Errorf("a method that the starting broker may still get: %v", err)
+	}
+	b.Started()
 	if _, err := a.Call(ctx, 2, 8, nil); !errors.Is(err, ErrUnknownMethod) {
 		t.Errorf("unknown method: %v", err)
 	}

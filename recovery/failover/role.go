@@ -102,7 +102,7 @@ func (r *Roles) ask(ctx context.Context, addrs []string) []*Role {
 	for i, addr := range addrs {
 		asking.Go(func() {
 			answer, err := rpc.Role.AskAt(ctx, r.network, addr, request)
-			if errors.Is(err, peer.ErrUnknownMethod) {
+			if errors.Is(err, peer.ErrBusy) || errors.Is(err, peer.ErrUnknownMethod) {
 				<-time.After(roleAgain)
 				answer, err = rpc.Role.AskAt(ctx, r.network, addr, request)
 			}
