@@ -148,11 +148,15 @@ func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Top
 	}
 	answer, err := rpc.CatchUp.Ask(ctx, t.cfg.Network, writer, request)
 	if errors.Is(err, peer.ErrUnknownMethod) {
-		// An earlier build commits every few seconds, and does not say whether waiting would help.
-		if _, err := rpc.Freshen.Ask(ctx, t.cfg.Network, writer, namesOf(t.tableOf(topic))); err != nil {
-			s = stall{stallFailing, err.Error()}
+		// An earlier build commits every few seconds, and does not say whether waiting would help. Only
+		// an error of its handler is about the table: while that build starts, it knows no call at all.
+		_, err = rpc.Freshen.Ask(ctx, t.cfg.Network, writer, namesOf(t.tableOf(topic)))
+		if failed, ok := errors.AsType[*peer.Error](err); ok && failed.Code == peer.CodeFailed {
+			return stall{stallFailing, err.Error()}, nil
 		}
-		return s, nil
+		if err == nil {
+			return s, nil
+		}
 	}
 	if err != nil {
 		return s, fmt.Errorf("broker %d, which writes the table: %w", writer, err)

@@ -23,6 +23,8 @@ const (
 	// busyLoadsEvery lets enough gather between two loads of the busy table for its leaders to
 	// translate.
 	busyLoadsEvery = 20 * time.Second
+	// A load may wait until a fault ends. With several readers, others still meet a broker that starts.
+	tableReaders   = 4
 	tableLoadEvery = time.Second
 )
 
@@ -66,9 +68,11 @@ func (w *manyTables) start(s *stages) {
 	for i, t := range w.tables {
 		s.send.Go(func() error { return w.produce(s, t, i) })
 	}
-	s.read.Go(func() error { return w.keepLoading(s.sending, w.tables[:1], busyLoadsEvery) })
+	s.read.Go(func() error { return w.keepLoading(s.sending, 0, w.tables[:1], busyLoadsEvery) })
 	if quiet := w.tables[1:]; len(quiet) > 0 {
-		s.read.Go(func() error { return w.keepLoading(s.sending, quiet, tableLoadEvery) })
+		for reader := range tableReaders {
+			s.read.Go(func() error { return w.keepLoading(s.sending, 1+reader, quiet, tableLoadEvery) })
+		}
 	}
 }
 
@@ -91,8 +95,8 @@ func (w *manyTables) produce(s *stages, t *loadedTable, number int) error {
 }
 
 // keepLoading loads one of the tables at a random broker after each pause.
-func (w *manyTables) keepLoading(ctx context.Context, tables []*loadedTable, pause time.Duration) error {
-	random := rand.New(rand.NewPCG(w.seed, uint64(pause)))
+func (w *manyTables) keepLoading(ctx context.Context, reader int, tables []*loadedTable, pause time.Duration) error {
+	random := rand.New(rand.NewPCG(w.seed, uint64(reader)))
 	for {
 		select {
 		case <-ctx.Done():
