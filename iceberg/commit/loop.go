@@ -174,7 +174,9 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	} else if l.faultySince.IsZero() {
 		l.faultySince = began
 	}
-	l.status, l.err, l.unloadAt = status, err, began.Add(unloadAfter)
+	if l.status, l.err = status, err; round.Moved || err != nil || l.unloadAt.IsZero() {
+		l.unloadAt = began.Add(unloadAfter)
+	}
 	// A replica is often behind its leader for a moment.
 	brief := errors.Is(err, logio.ErrNotAvailable) && began.Sub(l.failingSince) < replicaDelayMax
 	l.demand.ended = l.demand.begun

@@ -114,7 +114,7 @@ func (l *Loop) runRound() {
 	l.mu.Lock()
 	due := l.roundDue(l.c.cfg.Now()) // a reader's round may have come first
 	l.mu.Unlock()
-	if due {
+	if due && !l.skipRound() {
 		_, _ = l.round(l.ctx) // the schedule has the result
 	}
 	if l.keepsUp() {

@@ -121,8 +121,7 @@ func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
 		}
 		o.end(nil)
 	}
-	// Skip a table if nothing was due at its last plan, and few files came since.
-	tables = slices.DeleteFunc(tables, func(t *table) bool { return c.cfg.Topic.KeepFiles || t.settled && t.added < t.cfg.MergeFiles })
+	tables = slices.DeleteFunc(tables, func(t *table) bool { return !c.mayMerge(t) })
 	m, err := c.planMerge(ctx, tables, (*table).choose)
 	for _, t := range tables {
 		if err != nil || m != nil && m.table == t {
@@ -131,6 +130,11 @@ func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
 		t.settled, t.added = true, 0
 	}
 	return m, err
+}
+
+// mayMerge returns false if nothing was due at a table's last plan, and few files came since.
+func (c *Committer) mayMerge(t *table) bool {
+	return !c.cfg.Topic.KeepFiles && (!t.settled || t.added >= t.cfg.MergeFiles)
 }
 
 // chooser returns the files of one table partition to merge next, or none.

@@ -3,6 +3,7 @@ package commit
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -10,7 +11,7 @@ import (
 // The decoded metadata of a table with a day of snapshots take over 100 KB, and a quiet table needs
 // them four times an hour. So a committer drops them in between, and keeps its offsets.
 
-// unloadAfter is how long a table has no round before its metadata are dropped.
+// unloadAfter is how long a table has no commit before its metadata are dropped.
 const unloadAfter = 45 * time.Second
 
 // A client can load a thousand tables within seconds. Their metadata would fill the heap, and the
@@ -58,6 +59,41 @@ func (c *Committer) reload(ctx context.Context) {
 		c.ready, c.dead = false, nil
 	}
 	c.unloaded = ""
+}
+
+// staysUnloaded reports whether the metadata are dropped, and a round would only load them: the
+// table ends where each partition does, and no merge is due.
+func (c *Committer) staysUnloaded() bool {
+	if c.unloaded == "" || c.next != nil || slices.ContainsFunc(c.tables(), c.mayMerge) {
+		return false
+	}
+	for _, s := range c.cfg.Sources() {
+		o, err := s.Offsets()
+		end := o.LogStart
+		if m, ok := c.main.offsets.Marks[s.ID().Partition]; ok {
+			end = m.End
+		}
+		if err != nil || o.HighWatermark != end {
+			return false
+		}
+	}
+	return true
+}
+
+// skipRound ends a due round without work, if the table stays unloaded. A thousand idle tables with
+// a short target lag would otherwise load their metadata again and again.
+func (l *Loop) skipRound() bool {
+	now := l.c.cfg.Now()
+	skip := false
+	if s, err := l.Status(); err == nil && s.LeftOut == nil && l.configured.Load() == nil {
+		_ = l.guarded(func() error { skip = l.c.staysUnloaded(); return nil }) // the round reports a panic
+	}
+	if skip {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.schedule.roundEnded(now, now, Round{}, nil)
+	}
+	return skip
 }
 
 // runUnload is the job that drops the metadata of an idle table.
