@@ -381,6 +381,10 @@ func (p *Partition) announceChecked(ctx context.Context, marks Marks) error {
 // advance uploads sealed segments and writes one manifest for them. The manifest gets the new log
 // start even if nothing could be uploaded: otherwise a restore would bring deleted records back.
 func (p *Partition) advance(ctx context.Context, marks Marks) (Result, error) {
+	// Most runs find nothing, and a broker has thousands of partitions. They need no copy.
+	if m := p.w.Current(); m.End >= marks.Archived && !p.shrinks(m, marks.LogStart) && len(p.cfg.Source.Sealed(m.End)) == 0 {
+		return Result{}, nil
+	}
 	next := p.w.Current().Clone()
 	var res Result
 	stored, failed := p.upload(ctx, marks, next, &res)

@@ -280,6 +280,10 @@ type SealedSegment struct {
 
 // Sealed returns the sealed segments whose Next is above from, in order.
 func (p *Partition) Sealed(from record.Offset) []SealedSegment {
+	// The archive asks for each partition in each pass, and mostly there is none.
+	if active, ok := p.segments.Active(); ok && active.Base <= from {
+		return nil
+	}
 	infos := p.segmentInfos()
 	p.mu.Lock()
 	settings, urgentEnd, newer := p.settings, p.urgentEnd, p.tail.pendingBytes
