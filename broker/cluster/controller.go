@@ -12,7 +12,6 @@ import (
 
 	"tidewater/broker/log/multiraft"
 	"tidewater/internal/record"
-	"tidewater/internal/topicconfig"
 )
 
 // TopicSpec is a topic to create.
@@ -86,6 +85,7 @@ type Controller struct {
 
 	caught  caughtUp // of the controller's replicas
 	measure measure
+	parsed  parsedSettings
 	// roomBytes is stateBytesMax, except in tests.
 	roomBytes int64
 
@@ -158,18 +158,6 @@ func (c *Controller) wait(ctx context.Context, ok func() bool) error {
 			return ctx.Err()
 		}
 	}
-}
-
-// Settings returns the properties of a topic: its own, those of the cluster, and Kafka's defaults.
-func (c *Controller) Settings(t *Topic) topicconfig.Settings {
-	s, _ := topicconfig.Parse(c.TopicProperties(t.Configs)) // invalid ones fall back to defaults
-	// The defaults may be shorter than those of the cluster that this one continues. Internal topics do
-	// not use them.
-	if !t.Internal && !c.View().Settings().DefaultsConfirmed {
-		s.CleanupDelete, s.CompactionPaused = false, true
-	}
-	s.Iceberg.TargetLag = targetLag(&s.Iceberg, c.View().featureLevel, c.cfg.NoCatalog)
-	return s
 }
 
 // TopicProperties merges a topic's own properties with the defaults from the brokers' properties.

@@ -1,0 +1,47 @@
+package cluster
+
+import (
+	"sync"
+
+	"tidewater/internal/topicconfig"
+)
+
+// parsedSettings has the settings of the topics of one view. Several loops ask for those of every
+// topic each second.
+type parsedSettings struct {
+	mu      sync.Mutex
+	view    *View
+	byTopic map[*Topic]topicconfig.Settings
+}
+
+// Settings returns the properties of a topic: its own, those of the cluster, and Kafka's defaults.
+// Callers share the slices in the result, and must not change them.
+func (c *Controller) Settings(t *Topic) topicconfig.Settings {
+	p := c.plan()
+	if p.v.Topic(t.ID) != t { // from another view, or a copy that may change
+		return p.settings(t)
+	}
+	parsed := &c.parsed
+	parsed.mu.Lock()
+	defer parsed.mu.Unlock()
+	if parsed.view != p.v {
+		parsed.view, parsed.byTopic = p.v, map[*Topic]topicconfig.Settings{}
+	}
+	s, known := parsed.byTopic[t]
+	if !known {
+		s = p.settings(t)
+		parsed.byTopic[t] = s
+	}
+	return s
+}
+
+func (p planner) settings(t *Topic) topicconfig.Settings {
+	s, _ := topicconfig.Parse(p.props(t.Configs)) // invalid ones fall back to defaults
+	// The defaults may be shorter than those of the cluster that this one continues. Internal topics do
+	// not use them.
+	if !t.Internal && !p.v.Settings().DefaultsConfirmed {
+		s.CleanupDelete, s.CompactionPaused = false, true
+	}
+	s.Iceberg.TargetLag = targetLag(&s.Iceberg, p.v.featureLevel, p.cfg.NoCatalog)
+	return s
+}
