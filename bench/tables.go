@@ -143,8 +143,8 @@ type quietTopics struct {
 	k     *kgo.Client
 	names []string
 	acked []atomic.Int64 // records, by topic
-	// resting has the topics that get no records.
-	resting map[string]bool
+	// active has the topics that get records. If it is nil, all do.
+	active map[string]bool
 }
 
 // withQuietTopics runs work on a new broker, whose store has its files in memory.
@@ -230,7 +230,7 @@ func (t *quietTopics) produce(ctx context.Context, span time.Duration) (acksMs [
 			return nil, err
 		}
 		for i := tick % quietTicks; i < len(topics); i += quietTicks {
-			if t.resting[topics[i]] {
+			if t.active != nil && !t.active[topics[i]] {
 				continue
 			}
 			k.Produce(ctx, &kgo.Record{Topic: topics[i], Value: fmt.Appendf(nil, `{"tick":%d,"topic":%d}`, tick, i)}, func(_ *kgo.Record, err error) {

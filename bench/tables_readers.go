@@ -20,6 +20,8 @@ const (
 	loadsAtOnce   = 64
 	historyLimit  = 2 * time.Hour
 	historySpread = 32
+	// historyAtOnce tables make their history at a time. The broker keeps the metadata of so many.
+	historyAtOnce = 130
 )
 
 // setTargetLag sets the cluster's default, or removes it if ms is empty.
@@ -47,18 +49,23 @@ func (t *quietTopics) makeHistory(ctx context.Context) error {
 	// Tables merge after 32 commits and expire after ten. With equal numbers, all would do so at once,
 	// or none during the measurement.
 	spread := min(historySpread, max(t.w.b.tableHistory, 1))
-	for t.resting = map[string]bool{}; len(t.resting) < len(t.names); {
+	for commits := map[string]float64{}; ; {
+		t.active = map[string]bool{}
+		for i, name := range t.names {
+			if commits[name] < float64(t.w.b.tableHistory+i%spread) && len(t.active) < historyAtOnce {
+				t.active[name] = true
+			}
+		}
+		if len(t.active) == 0 {
+			break
+		}
 		q, err := t.measure(ctx, step)
 		if err != nil {
 			return fmt.Errorf("make the history of the tables: %w", err)
 		}
-		for i, name := range t.names {
-			if q.totals[name] >= float64(t.w.b.tableHistory+i%spread) {
-				t.resting[name] = true
-			}
-		}
+		commits = q.totals
 	}
-	t.resting = nil
+	t.active = nil
 	if err := t.setTargetLag(ctx, ""); err != nil {
 		return err
 	}
