@@ -44,8 +44,8 @@ type Config struct {
 	// ManifestEvery is how often each partition's manifest is polled even if no tail object has
 	// announced a new one. 0 is five minutes.
 	ManifestEvery time.Duration
-	// Requests is how many manifests are polled concurrently. 0 is one, and then no goroutine is
-	// started.
+	// Requests is how many manifests or tail objects are read concurrently. 0 is one, and then no
+	// goroutine is started.
 	Requests int
 	Now      func() time.Time
 }

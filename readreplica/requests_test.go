@@ -154,3 +154,44 @@ func TestManifestsAreReadSideBySide(t *testing.T) {
 		}
 	}
 }
+
+// A source with many quiet partitions keeps thousands of tail objects. A new replica reads them
+// several at a time, and each of them once.
+func TestBacklogOfTailObjectsIsReadInOneRun(t *testing.T) {
+	const objects = 500
+	c := archivetest.NewCluster(t, 1)
+	for range objects {
+		c.Fill(0, 1)
+		c.Step()
+	}
+	var gets, lists atomic.Int64
+	cfg := following(t, c, &objstore.Fault{Store: c.Mem, Before: func(call objstore.Call) {
+		switch {
+		case !strings.HasPrefix(call.Key, c.Layout.TailsPrefix()):
+		case call.Op == objstore.OpGet:
+			gets.Add(1)
+		case call.Op == objstore.OpList:
+			lists.Add(1)
+		}
+	}})
+	cfg.Requests = 8
+	r := readreplica.Open(cfg)
+	must(t, r.RunOnce(t.Context()))
+	if o, err := r.Partition(c.Dir(0).ID).Offsets(); err != nil || o.HighWatermark != c.Logs[0].Marks().HighWatermark {
+		t.Errorf("after one run the partition shows %+v, %v", o, err)
+	}
+	if gets.Load() > objects+10 {
+		t.Errorf("%d requests for %d tail objects", gets.Load(), objects)
+	}
+
+	// Following the live series needs no list.
+	lists.Store(0)
+	for range 3 {
+		c.Fill(0, 1)
+		c.Step()
+		must(t, r.RunOnce(t.Context()))
+	}
+	if lists.Load() > 1 { // a sweep lists the series
+		t.Errorf("%d lists for three new objects", lists.Load())
+	}
+}

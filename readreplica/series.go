@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/remote"
@@ -49,8 +50,12 @@ func (s *series) caughtUp(now time.Time) {
 	}
 }
 
-// tailsPerRunMax bounds how many objects of one series one run reads.
-const tailsPerRunMax = 32
+const (
+	// tailWaitsMax bounds how often one run waits for the bucket to read objects of one series.
+	tailWaitsMax = 32
+	// aheadBytesMax limits the objects of one series that are read ahead after a start.
+	aheadBytesMax = 8 << 20
+)
 
 // Polling intervals of a series; each request is billed. Every run polls a series for newsLast
 // after it had data. After that it is polled once a second; lookEvery is a little shorter because
@@ -86,10 +91,11 @@ func (c *Cluster) listSeries(ctx context.Context) error {
 			all = append(all, c.series[i])
 		} else {
 			now := c.cfg.Now()
-			all = append(all, &series{
-				TailReader: remote.NewTailReader(c.cfg.Store, c.layout, name, c.cfg.Now), passed: map[record.PartitionID]uint64{},
-				alive: now, news: now, read: now,
-			})
+			r := remote.NewTailReader(c.cfg.Store, c.layout, name, c.cfg.Now)
+			if c.cfg.Requests > 1 {
+				r.ReadAhead(parallel.AtMost(c.cfg.Requests), aheadBytesMax)
+			}
+			all = append(all, &series{TailReader: r, passed: map[record.PartitionID]uint64{}, alive: now, news: now, read: now})
 		}
 	}
 	c.series, c.listed = all, true
@@ -117,7 +123,10 @@ func (c *Cluster) readTails(ctx context.Context, s *series, now time.Time) error
 	}
 	s.ended = time.Time{}
 	var faults []error
-	for range tailsPerRunMax {
+	for waits := 0; waits < tailWaitsMax; {
+		if !s.Ready() {
+			waits++
+		}
 		if err := c.makeRoom(); err != nil {
 			faults = append(faults, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/tiering/restore"
 )
 
@@ -50,6 +51,9 @@ func (d *deleted) drop(n int) {
 	d.topics, d.times = slices.Delete(d.topics, 0, n), slices.Delete(d.times, 0, n)
 }
 
+// saveRequests is how many tail objects saveDeleted requests at a time.
+const saveRequests = 16
+
 // saveDeleted saves the newest records of all topics that wait, in one pass over the tail objects.
 func (b *Bucket) saveDeleted(ctx context.Context) error {
 	now, grace := b.cfg.Now(), b.cfg.periods().Grace
@@ -61,7 +65,7 @@ func (b *Bucket) saveDeleted(ctx context.Context) error {
 	}
 	ctx, stop := context.WithTimeout(ctx, grace/4)
 	defer stop()
-	if err := restore.SaveDeleted(ctx, b.cfg.Store, b.cfg.Layout, topics, b.cfg.Now); err != nil {
+	if err := restore.SaveDeleted(ctx, b.cfg.Store, b.cfg.Layout, topics, b.cfg.Now, parallel.AtMost(saveRequests)); err != nil {
 		return err
 	}
 	b.deleted.drop(len(topics))

@@ -10,6 +10,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -48,7 +49,7 @@ func (c *BucketCheck) End(ctx context.Context, t *cluster.Topic, g *journal.Grou
 	}
 	if c.tails == nil {
 		var err error
-		if c.tails, err = restore.TailEnds(ctx, store, l, time.Now); err != nil {
+		if c.tails, err = restore.TailEnds(ctx, store, l, time.Now, parallel.AtMost(requestsAtOnce)); err != nil {
 			return 0, err
 		}
 	}

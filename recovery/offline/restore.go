@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/observe/progress"
 	"tidewater/internal/record"
@@ -25,6 +26,10 @@ import (
 	"tidewater/tiering/remote"
 	"tidewater/tiering/restore"
 )
+
+// requestsAtOnce is how many partitions or tail objects a restore works on at the same time. A
+// partition needs about eight requests in a row, and the S3 client keeps this many connections.
+const requestsAtOnce = 64
 
 // RestoreReport says what a restore brought back.
 type RestoreReport struct {
@@ -271,7 +276,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 		Fence: func(ctx context.Context, l manifest.Layout, metadata []byte) error {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
-		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: atOnce,
+		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: parallel.AtMost(requestsAtOnce),
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote

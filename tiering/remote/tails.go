@@ -20,6 +20,9 @@ type TailReader struct {
 	quiet  time.Time
 	gap    bool // see Gap
 	now    func() time.Time
+
+	listedLast uint64 // the highest number that a list has shown
+	ahead      tailsAhead
 }
 
 // NewTailReader returns a reader that begins at the oldest object that is not due for deletion.
@@ -106,7 +109,7 @@ func (r *TailReader) behind(ctx context.Context, err error) (t *manifest.Tail, _
 
 func (r *TailReader) read(ctx context.Context, n uint64) (*manifest.Tail, error) {
 	key := r.layout.Tail(r.series, n)
-	body, err := r.store.Get(ctx, key, 0, -1)
+	body, err := r.get(ctx, n)
 	if err != nil {
 		return nil, fmt.Errorf("read tail %s/%d: %w", r.series, n, err)
 	}
@@ -148,6 +151,7 @@ func (r *TailReader) seek(ctx context.Context) (found bool, err error) {
 	r.quiet = r.now()
 	for _, n := range numbers {
 		if n >= r.next {
+			r.listedLast = numbers[len(numbers)-1]
 			// Numbers begin at 1, so a new reader (next is 0) that finds object 1 has missed nothing.
 			r.gap = r.gap || n > max(r.next, 1)
 			r.next = n

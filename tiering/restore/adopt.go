@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 )
@@ -116,9 +117,9 @@ func CloseLog(ctx context.Context, store objstore.Store, dir manifest.Dir, write
 
 // SaveDeleted stores the newest records of deleted topics as segments in their folders. Tail
 // objects keep these records for about a minute only, and the topics can be restored for a grace
-// period.
-func SaveDeleted(ctx context.Context, store objstore.Store, l manifest.Layout, topics []Topic, now func() time.Time) error {
-	tails, err := readTailsOf(ctx, store, l, now, topics)
+// period. atOnce may be nil.
+func SaveDeleted(ctx context.Context, store objstore.Store, l manifest.Layout, topics []Topic, now func() time.Time, atOnce parallel.Func) error {
+	tails, err := readTails(ctx, store, l, now, atOnce, topics)
 	if err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func (e *Earlier) saveTails(ctx context.Context, old manifest.Layout, expired bo
 	if err != nil {
 		return err
 	}
-	tails, err := readTails(ctx, e.Store, old, e.Now)
+	tails, err := readTails(ctx, e.Store, old, e.Now, nil, nil)
 	if err != nil {
 		return err
 	}

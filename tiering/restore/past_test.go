@@ -190,7 +190,7 @@ func TestWindowKeepsExpiredRecordsButNotDeletedOnes(t *testing.T) {
 // The records of a deleted topic that were in tail objects only outlive these objects.
 func TestDeletedTopicKeepsItsNewestRecords(t *testing.T) {
 	c := grown(t)
-	must(t, restore.SaveDeleted(t.Context(), c.Mem, c.Layout, []restore.Topic{{Name: c.Topic, ID: c.ID}}, c.Now))
+	must(t, restore.SaveDeleted(t.Context(), c.Mem, c.Layout, []restore.Topic{{Name: c.Topic, ID: c.ID}}, c.Now, nil))
 	page, err := c.Mem.List(t.Context(), c.Layout.TailsPrefix(), "", 0)
 	must(t, err)
 	for _, o := range page.Objects {

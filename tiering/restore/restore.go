@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -81,10 +82,9 @@ type Config struct {
 	// Progress, if not nil, is told after each partition.
 	Progress func(done, all int)
 	Now      func() time.Time
-	// AtOnce, if not nil, calls do for the numbers from 0 to n, exclusive, several at a time. It
-	// returns when all calls have ended: with nil only if each was made and has succeeded. Without it,
-	// partitions are restored one after the other, and the latencies of their requests add up.
-	AtOnce func(ctx context.Context, n int, do func(ctx context.Context, i int) error) error
+	// AtOnce may be nil. Partitions and tail objects are then read one after the other, and the
+	// latencies of their requests add up.
+	AtOnce parallel.Func
 }
 
 const (
@@ -249,7 +249,7 @@ func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 	if cfg.partial() {
 		only = append([]Topic{}, topics...)
 	}
-	tails, err := readTailsOf(ctx, cfg.tailStore(plan.Source), plan.Source, cfg.Now, only)
+	tails, err := readTails(ctx, cfg.Store, plan.Source, cfg.Now, cfg.AtOnce, only)
 	if err != nil {
 		return nil, err
 	}

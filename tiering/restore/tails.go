@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -45,13 +46,12 @@ func (x *extent) holds(o record.Offset) bool {
 // looksMax is how often a tail object may be listed but not found, before that is an error.
 const looksMax = 4
 
-// readTails reads all tail objects that still exist.
-func readTails(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time) (*tails, error) {
-	return readTailsOf(ctx, store, l, now, nil)
-}
+// aheadBytesMax limits the tail objects that are read ahead at a time.
+const aheadBytesMax = 64 << 20
 
-// readTailsOf is readTails for some topics, or for all if only is nil.
-func readTailsOf(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, only []Topic) (*tails, error) {
+// readTails reads all tail objects that still exist. It keeps the extents of some topics, or of all
+// if only is nil. atOnce may be nil.
+func readTails(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, atOnce parallel.Func, only []Topic) (*tails, error) {
 	t := &tails{layout: l, byID: map[record.PartitionID][]extent{}, maxProducer: -1, wrote: map[int32]int64{}}
 	if only != nil {
 		t.only = map[record.TopicID]bool{}
@@ -65,7 +65,9 @@ func readTailsOf(ctx context.Context, store objstore.Store, l manifest.Layout, n
 	}
 	t.ran = len(series) > 0
 	for _, s := range series {
-		err := t.read(ctx, remote.NewTailReader(store, l, s, now))
+		r := remote.NewTailReader(store, l, s, now)
+		r.ReadAhead(atOnce, aheadBytesMax)
+		err := t.read(ctx, r)
 		if errors.Is(err, manifest.ErrCorrupt) {
 			return nil, fmt.Errorf("restore: %w; %s", err, withoutTail)
 		}
@@ -167,8 +169,8 @@ type TailEnd struct {
 
 // TailEnds returns where the tail objects of an incarnation end, for each partition of which they
 // have records. Records that a later leader's log does not have do not count.
-func TailEnds(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time) (map[record.PartitionID]TailEnd, error) {
-	t, err := readTails(ctx, store, l, now)
+func TailEnds(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, atOnce parallel.Func) (map[record.PartitionID]TailEnd, error) {
+	t, err := readTails(ctx, store, l, now, atOnce, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package offline
+package parallel
 
 import (
 	"context"
@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// A restore has partitionsAtOnce calls under way. If it is interrupted, it fails, even if each call
-// that was made has succeeded.
-func TestAtOnceFailsIfCallsAreLeftOut(t *testing.T) {
+// An interrupted run fails, even if each call that was made has succeeded.
+func TestAtMostFailsIfCallsAreLeftOut(t *testing.T) {
+	const limit = 64
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var all sync.WaitGroup
-	all.Add(partitionsAtOnce)
-	err := atOnce(ctx, 2*partitionsAtOnce, func(context.Context, int) error {
+	all.Add(limit)
+	err := AtMost(limit)(ctx, 2*limit, func(context.Context, int) error {
 		all.Done() // panics if a further call is made
 		all.Wait()
 		cancel()

@@ -1,0 +1,31 @@
+// Package parallel makes a bounded number of calls at the same time. Packages that start no
+// goroutine of their own take a Func from their caller.
+package parallel
+
+import (
+	"context"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// Func calls do for the numbers from 0 to n, exclusive, several at a time. It returns when all
+// calls have ended: with nil only if each was made and has succeeded.
+type Func func(ctx context.Context, n int, do func(ctx context.Context, i int) error) error
+
+// AtMost returns a Func that has at most limit calls under way.
+func AtMost(limit int) Func {
+	return func(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+		g, ctx := errgroup.WithContext(ctx)
+		g.SetLimit(limit)
+		for i := range n {
+			g.Go(func() error {
+				// A call that is left out is an error, so that interrupted work never looks complete.
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				return do(ctx, i)
+			})
+		}
+		return g.Wait()
+	}
+}
