@@ -169,7 +169,9 @@ type TailEnd struct {
 
 // TailEnds returns where the tail objects of an incarnation end, for each partition of which they
 // have records. Records that a later leader's log does not have do not count.
-func TailEnds(ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, atOnce parallel.Func) (map[record.PartitionID]TailEnd, error) {
+func TailEnds(
+	ctx context.Context, store objstore.Store, l manifest.Layout, now func() time.Time, atOnce parallel.Func,
+) (map[record.PartitionID]TailEnd, error) {
 	t, err := readTails(ctx, store, l, now, atOnce, nil)
 	if err != nil {
 		return nil, err
