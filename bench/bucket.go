@@ -23,7 +23,7 @@ import (
 )
 
 // bucketRunMax limits the command bucket. Figures that have not finished by then fail.
-const bucketRunMax = 20 * time.Minute
+const bucketRunMax = 30 * time.Minute
 
 // bucketCommand measures the bounds of what the bucket is for: cold reads, restores and promotes.
 // A figure fails if it gets wrong data. If it misses an aim for speed, its result says so.
@@ -36,6 +36,7 @@ func bucketCommand(ctx context.Context, args []string) error {
 		{[]string{"restore-wide"}, restoreWide},
 		{[]string{"restore-long"}, restoreLong},
 		{[]string{"restore-tails"}, restoreTails},
+		{[]string{"restore-quiet"}, restoreQuiet},
 		{[]string{"lag"}, lag},
 		{[]string{"endless"}, endless},
 		{[]string{"endless-limited"}, endlessLimited},

@@ -75,8 +75,8 @@ func (w *world) leaveTails(ctx context.Context, l *promises, n int) (objects int
 	}
 	await := func(n int) error {
 		return run.Wait(ctx, commandMax, fmt.Sprintf("%d tail objects", n), func() (bool, error) {
-			files, err := filepath.Glob(filepath.Join(w.bucketDir, s3.Bucket, "*", "*", "*", "tail", "*", "0*"))
-			objects = len(files)
+			var err error
+			objects, err = w.tailObjects()
 			return objects >= n, errors.Join(err, l.err())
 		})
 	}
@@ -92,4 +92,10 @@ func (w *world) leaveTails(ctx context.Context, l *promises, n int) (objects int
 	stored = time.Now()
 	err = await(objects + 10)
 	return objects, stored, err
+}
+
+// tailObjects counts the tail objects in the store's directory.
+func (w *world) tailObjects() (int, error) {
+	files, err := filepath.Glob(filepath.Join(w.bucketDir, s3.Bucket, "*", "*", "*", "tail", "*", "0*"))
+	return len(files), err
 }
