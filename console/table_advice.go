@@ -14,6 +14,8 @@ const fieldsAdvised = 12
 // valueAdvice says which values fit a topic's table. It returns "" if any value does.
 func valueAdvice(s topicconfig.Iceberg) string {
 	switch s.Mode {
+	case topicconfig.ModeAuto:
+		return "To fit the table, a value must be a JSON object, or name its schema as serializers for the schema registry do."
 	case topicconfig.ModeSchemaID:
 		return "To fit the table, a value must begin with the id of its schema. Produce it with a serializer for the schema registry."
 	case topicconfig.ModeJSON:

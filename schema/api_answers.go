@@ -216,11 +216,14 @@ func (r *Registry) getSources(req *http.Request) (any, error) {
 		out     Sources
 		missing error
 	)
-	err := r.byID(req, func(s *state, _ int, one *Schema) {
-		out.Language, out.Text = cmp.Or(one.Language, language.Avro), one.Text
-		_, out.References, missing = s.resolve(one.References)
-	})
+	err := r.byID(req, func(s *state, _ int, one *Schema) { out, missing = s.sourcesOf(one) })
 	return &out, errors.Join(err, missing)
+}
+
+func (s *state) sourcesOf(one *Schema) (out Sources, err error) {
+	out.Language, out.Text = cmp.Or(one.Language, language.Avro), one.Text
+	_, out.References, err = s.resolve(one.References)
+	return out, err
 }
 
 // place identifies a version.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash"
 	"io"
@@ -51,31 +52,44 @@ func (s *Schema) addGUID(req *http.Request) {
 	}
 }
 
-func (r *Registry) getByGUID(req *http.Request) (any, error) {
+// byGUID calls found with the schema that a request names by its GUID.
+func (r *Registry) byGUID(req *http.Request, found func(*state, *Schema)) error {
 	text := req.PathValue("guid")
 	var want guid
 	if b, err := hex.DecodeString(strings.ReplaceAll(text, "-", "")); err != nil || copy(want[:], b) != len(b) || len(b) != len(want) {
-		return nil, fault(http.StatusBadRequest, "'%s' is not a GUID: want 32 hexadecimal digits", text)
+		return fault(http.StatusBadRequest, "'%s' is not a GUID: want 32 hexadecimal digits", text)
 	}
-	var out Schema
-	if err := r.look(req.Context(), func(s *state) error {
+	return r.look(req.Context(), func(s *state) error {
 		oldest := math.MaxInt // a text may be a valid schema in two languages
 		for id, one := range s.byID {
-			if one.guid == want && id < oldest {
-				oldest, out = id, *one
+			if one.guid == want {
+				oldest = min(oldest, id)
 			}
 		}
 		if oldest == math.MaxInt {
 			return fault(codeNoSchema, "Schema %s not found", text)
 		}
+		found(s, s.byID[oldest])
 		return nil
-	}); err != nil {
+	})
+}
+
+func (r *Registry) getByGUID(req *http.Request) (any, error) {
+	var out Schema
+	if err := r.byGUID(req, func(_ *state, one *Schema) { out = *one }); err != nil {
 		return nil, err
 	}
 	out.addGUID(req)
 	var err error
 	out.Text, err = r.format(req, &out)
 	return &out, err
+}
+
+func (r *Registry) getSourcesByGUID(req *http.Request) (any, error) {
+	var out Sources
+	var missing error
+	err := r.byGUID(req, func(s *state, one *Schema) { out, missing = s.sourcesOf(one) })
+	return &out, errors.Join(err, missing)
 }
 
 // addJSON adds JSON from a client: its values one after the other, or the text itself if it has

@@ -67,6 +67,8 @@ func (r *together) create(name string) {
 		// These tables commit only for their readers. A further random choice would change all seeds.
 		if t.namespace == "topics" {
 			delete(props, "tidewater.iceberg.target.lag.ms")
+		} else {
+			props["tidewater.iceberg.mode"] = "auto"
 		}
 	}
 	r.say("create %s with %v", name, props)
@@ -91,7 +93,9 @@ func (r *together) append(name string, t *topicModel) {
 	defer k.Close()
 	var records []*kgo.Record
 	for range 1 + r.rng.IntN(8) {
-		offset, value := len(t.values), marker(t)+r.name(" value ")
+		// In mode auto, these values add columns, and the sixth makes a column of doubles take over.
+		offset := len(t.values)
+		value := fmt.Sprintf(`{"text": %q, "n": %v, "f%d": true}`, marker(t)+r.name(" value "), float64(offset)+float64(offset/5)/8, offset/3)
 		records = append(records, &kgo.Record{Topic: name, Key: []byte(keyOf(offset)), Value: []byte(value), Timestamp: time.Now().AddDate(0, 0, -30)})
 		if t.values = append(t.values, value); t.namespace != "" {
 			t.rows = append(t.rows, offset)

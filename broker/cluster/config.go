@@ -84,6 +84,8 @@ type Config struct {
 	BrokerConfigs map[string]string
 	// NoCatalog means that this broker serves no Iceberg catalog, which shortens the lag of tables.
 	NoCatalog bool
+	// NoTables means that this broker has no bucket to write tables to.
+	NoTables bool
 	// DelegationLifetime is how long a delegation token can be renewed; with 0 there are no tokens.
 	// DelegationExpiry is how long each renewal lasts.
 	DelegationLifetime, DelegationExpiry time.Duration

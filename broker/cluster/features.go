@@ -50,6 +50,8 @@ const (
 	// LevelTablesOnDemand: tables wait for their readers. Every broker fails a load that lacks records,
 	// and has a table committed before it removes records.
 	LevelTablesOnDemand uint32 = 12
+	// levelAutoTables: topics may have tidewater.iceberg.mode=auto.
+	levelAutoTables uint32 = 13
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

@@ -33,7 +33,11 @@ func (p planner) props(own map[string]string) map[string]string {
 func (p planner) checked(own map[string]string) (map[string]string, topicconfig.Settings, error) {
 	canonical, faults := topicconfig.Normalize(own)
 	settings, more := topicconfig.Parse(p.props(canonical))
-	more = append(more, onDemandFaults(p.v.featureLevel, canonical, topicconfig.LoadLag, topicconfig.AllowIncomplete)...)
+	more = append(more, levelFaults(p.v.featureLevel, LevelTablesOnDemand, canonical, topicconfig.LoadLag, topicconfig.AllowIncomplete)...)
+	more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableRegistry)...)
+	if settings.Iceberg.Mode == topicconfig.ModeAuto {
+		more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableMode)...)
+	}
 	if faults = append(faults, more...); len(faults) > 0 {
 		return nil, settings, &ConfigError{Faults: faults}
 	}
@@ -81,7 +85,7 @@ func (p planner) createTopic(s TopicSpec) (*CreateTopic, error) {
 			return nil, &ConfigError{Faults: faults}
 		}
 		inherited, _ := topicconfig.Parse(p.props(nil))
-		if err := p.by.mayConfigure(&inherited, &settings); err != nil {
+		if canonical, err = p.permitted(canonical, inherited, settings); err != nil {
 			return nil, err
 		}
 	}
@@ -232,7 +236,7 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 	if faults := append(topicconfig.CheckChange(old, now), p.checkTieredCompaction(t.Name, &now)...); len(faults) > 0 {
 		return nil, &ConfigError{Faults: faults}
 	}
-	if err := p.by.mayConfigure(&old, &now); err != nil {
+	if canonical, err = p.permitted(canonical, old, now); err != nil {
 		return nil, err
 	}
 	return &SetTopicConfigs{Topic: id, Expected: t.ConfigVersion, Props: canonical}, nil
@@ -242,6 +246,13 @@ func (p planner) setTopicConfigs(id record.TopicID, change func(own map[string]s
 func (p planner) topicOps(own map[string]string, ops []ConfigOp) (map[string]string, error) {
 	out := topicconfig.Merge(nil, own)
 	defaults := p.props(nil)
+	// Setting the mode decides again whether the table reads the registry (permitted).
+	if slices.ContainsFunc(ops, func(op ConfigOp) bool {
+		d, _ := topicconfig.Lookup(op.Name)
+		return d.Name == topicconfig.TableMode
+	}) {
+		delete(out, topicconfig.TableRegistry)
+	}
 	for _, op := range ops {
 		d, ok := topicconfig.Lookup(op.Name)
 		if !ok {
@@ -316,7 +327,8 @@ func (p planner) brokerFaults(node int32, props map[string]string) []topicconfig
 	faults = append(faults, kafkaconfig.IdleFaults(props)...)
 	faults = append(faults, kafkaconfig.ClusterFaults(props)...)
 	faults = append(faults, kafkaconfig.UploadFaults(props)...)
-	faults = append(faults, onDemandFaults(p.v.featureLevel, props, topicconfig.TargetLag, topicconfig.LoadLag)...)
+	faults = append(faults, levelFaults(p.v.featureLevel, LevelTablesOnDemand, props, topicconfig.TargetLag, topicconfig.LoadLag)...)
+	faults = append(faults, levelFaults(p.v.featureLevel, levelAutoTables, props, kafkaconfig.TableTopics)...)
 	known := map[string]bool{}
 	for _, d := range slices.Concat(kafkaconfig.Idle(), kafkaconfig.Uploads()) {
 		known[d.Name] = true

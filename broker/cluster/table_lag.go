@@ -26,12 +26,12 @@ func targetLag(s *topicconfig.Iceberg, level uint32, noCatalog bool) time.Durati
 	return s.TargetLag
 }
 
-// onDemandFaults refuses the named properties while a broker may not know them.
-func onDemandFaults(level uint32, props map[string]string, names ...string) (faults []topicconfig.Fault) {
+// levelFaults refuses the named properties while the cluster is below the level that brought them.
+func levelFaults(level, needed uint32, props map[string]string, names ...string) (faults []topicconfig.Fault) {
 	for _, name := range names {
-		if value, set := props[name]; set && level < LevelTablesOnDemand {
+		if value, set := props[name]; set && level < needed {
 			faults = append(faults, topicconfig.Fault{Name: name, Value: value,
-				Reason: fmt.Sprintf("needs feature level %d: upgrade all brokers, then run 'tidewater features raise'", LevelTablesOnDemand)})
+				Reason: fmt.Sprintf("needs feature level %d: upgrade all brokers, then run 'tidewater features raise'", needed)})
 		}
 	}
 	return faults

@@ -22,7 +22,7 @@ func (c *Controller) CreateTopic(ctx context.Context, s TopicSpec, validateOnly 
 		if s.ReplicationFactor == -1 && s.Assignment == nil && p.v.featureLevel >= LevelSuccession {
 			goal = p.v.Settings().ReplicationFactor
 		}
-		planned, err = p.createTopic(s)
+		planned, err = p.createClientTopic(s)
 		return planned, err
 	})
 	if err != nil {

@@ -25,8 +25,9 @@ func (r *request) needTableRights(old, now *topicconfig.Settings) error {
 		return denied("tidewater.iceberg.namespace", n, "Create", fmt.Sprintf("the topic prefix %q, which stands for the namespace", n+"."))
 	}
 	// A record can name any schema, and the table then shows its fields.
-	if m := now.Iceberg.Mode; m != old.Iceberg.Mode && m == topicconfig.ModeSchemaID && !r.may(auth.Read, auth.Topic, schemasTopic) {
-		return denied("tidewater.iceberg.mode", string(m), "Read", "the topic "+schemasTopic+", because the table shows the fields of registered schemas")
+	if now.Iceberg.UsesRegistry() && !old.Iceberg.UsesRegistry() && !r.may(auth.Read, auth.Topic, schemasTopic) {
+		return denied(topicconfig.TableMode, string(now.Iceberg.Mode), "Read",
+			"the topic "+schemasTopic+", because the table shows the fields of registered schemas")
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/google/uuid"
+
 	"tidewater/iceberg/mode"
 	"tidewater/schema"
 	"tidewater/schema/language"
@@ -13,12 +15,17 @@ import (
 )
 
 // SourcesPath is where the registry has a schema with the texts that it needs.
-func SourcesPath(id int32) string { return fmt.Sprintf("/schemas/ids/%d/sources", id) }
+func SourcesPath(name mode.SchemaName) string {
+	if name.GUID != uuid.Nil {
+		return fmt.Sprintf("/schemas/guids/%s/sources", name.GUID)
+	}
+	return fmt.Sprintf("/schemas/ids/%d/sources", name.ID)
+}
 
 // Schemas returns the schema registry as tables use it. ask gets a path from the registry.
 func Schemas(ask func(ctx context.Context, path string) (schema.Answer, error)) mode.Schemas {
-	return func(ctx context.Context, id int32) (mode.Written, error) {
-		a, err := ask(ctx, SourcesPath(id))
+	return func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
+		a, err := ask(ctx, SourcesPath(name))
 		if err != nil {
 			return mode.Written{}, err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"tidewater/broker/tables"
+	"tidewater/iceberg/mode"
 	"tidewater/schema"
 	"tidewater/schema/language"
 )
@@ -76,7 +77,7 @@ func (s *shown) text(ctx context.Context, value []byte) ([]byte, error) {
 
 func (s *shown) schema(ctx context.Context, id uint32) (language.Shown, error) {
 	var found schema.Sources
-	if err := s.registry.Do(ctx, http.MethodGet, tables.SourcesPath(int32(id)), nil, &found); err != nil {
+	if err := s.registry.Do(ctx, http.MethodGet, tables.SourcesPath(mode.SchemaName{ID: int32(id)}), nil, &found); err != nil {
 		return nil, err
 	}
 	parse := schema.Languages()[found.Language]

@@ -35,15 +35,16 @@ func topicCreate() *cobra.Command {
 	var partitions int32
 	var replicas int16
 	var configs []string
-	var tiered, ifMissing bool
+	var tiered, table, ifMissing bool
 	var jsonSchema string
 	c := &cobra.Command{
 		Use:   "create NAME...",
 		Short: "Create topics",
 		Example: `  tidewater topic create orders -p 3
   tidewater topic create audit --tiered                       keeps for ever, in the bucket
+  tidewater topic create events --table                       and is a table, with a column for each field of its values
   tidewater topic create flights --tiered --json-schema flight.schema.json
-                                                              and is a table with typed columns
+                                                              and is a table with exactly the columns of a schema
   tidewater topic create raw --tiered -c tidewater.iceberg.mode=key_value
                                                               and is a table with the bytes of keys and values`,
 		Args: cobra.MinimumNArgs(1),
@@ -52,7 +53,10 @@ func topicCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if tiered {
+			if table {
+				setDefault(props, "tidewater.iceberg.mode", "auto")
+			}
+			if tiered || table {
 				setDefault(props, "remote.storage.enable", "true")
 				setDefault(props, "retention.ms", "-1")
 			}
@@ -73,7 +77,9 @@ func topicCreate() *cobra.Command {
 	f.Int16VarP(&replicas, "replicas", "r", -1, "replication factor; -1 uses the broker's default")
 	f.StringArrayVarP(&configs, "config", "c", nil, "topic property, name=value; repeatable")
 	f.BoolVar(&tiered, "tiered", false, "keep records forever, in the bucket: remote.storage.enable=true, retention.ms=-1")
-	f.StringVar(&jsonSchema, "json-schema", "", "file with a JSON Schema: creates an Iceberg table with its fields as columns")
+	f.BoolVar(&table, "table", false, "make the topic tiered and an Iceberg table, whose columns come from the values: tidewater.iceberg.mode=auto")
+	f.StringVar(&jsonSchema, "json-schema", "",
+		"file with a JSON Schema: creates an Iceberg table with its fields as columns; with --table, it fixes their types")
 	f.BoolVar(&ifMissing, "if-missing", false, "do not fail if the topic already exists")
 	return c
 }

@@ -110,9 +110,9 @@ func verifyTopic(c *cobra.Command, topic string) error {
 
 // schemasOf asks a registry for schemas as the table's committer does.
 func schemasOf(registry *sr.Client) mode.Schemas {
-	return func(ctx context.Context, id int32) (mode.Written, error) {
+	return func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
 		var got schema.Sources
-		err := registry.Do(ctx, http.MethodGet, tables.SourcesPath(id), nil, &got)
+		err := registry.Do(ctx, http.MethodGet, tables.SourcesPath(name), nil, &got)
 		if refused := (*sr.ResponseError)(nil); errors.As(err, &refused) {
 			return mode.Written{}, tables.NoSources(refused.StatusCode, refused.Error())
 		}

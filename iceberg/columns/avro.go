@@ -14,6 +14,16 @@ import (
 // CompileAvro compiles an Avro schema. references are the texts of all schemas that it needs.
 // Default values of fields are ignored. Errors name the place in the schema, and what to do.
 func CompileAvro(text string, references []string) (*Compiled, error) {
+	return compileAvroTypes(text, references, false)
+}
+
+// CompileConnectAvro is like CompileAvro, but the logical types of Kafka Connect and Debezium
+// become dates, times, timestamps, uuids and numbers.
+func CompileConnectAvro(text string, references []string) (*Compiled, error) {
+	return compileAvroTypes(text, references, true)
+}
+
+func compileAvroTypes(text string, references []string, connect bool) (*Compiled, error) {
 	size := len(text)
 	for _, r := range references {
 		size += len(r)
@@ -30,7 +40,7 @@ func CompileAvro(text string, references []string) (*Compiled, error) {
 		return nil, fmt.Errorf("the Avro schema cannot be read: %w", err)
 	}
 	root := parsed.Root()
-	c := avroCompiler{named: map[string]*avro.SchemaNode{}}
+	c := avroCompiler{named: map[string]*avro.SchemaNode{}, connect: connect}
 	l, err := c.layout(root, "", nil)
 	if err != nil {
 		return nil, err
@@ -53,6 +63,8 @@ type avroCompiler struct {
 	open  []openRecord                // records that enclose the current place
 	text  bool                        // compiling something that has no columns of its own
 	parts int
+	// connect turns on connectLayout.
+	connect bool
 }
 
 type openRecord struct {
@@ -82,12 +94,15 @@ func (c *avroCompiler) layout(n *avro.SchemaNode, space string, path []string) (
 	if c.parts++; c.parts > partsMax {
 		return nil, refuseAvro(path, fmt.Sprintf("more than %d types, each counted as often as it is used", partsMax), "split the topic")
 	}
-	if l := primitiveLayout(n); l != nil {
-		return l, nil
-	}
 	if n.Name != "" {
 		name, _ := fullName(n)
 		c.named[name] = n
+	}
+	if l := connectLayout(n); l != nil && c.connect && len(path) > 0 {
+		return l, nil
+	}
+	if l := primitiveLayout(n); l != nil {
+		return l, nil
 	}
 	switch n.Type {
 	case "bytes", "fixed":
@@ -130,14 +145,9 @@ func primitiveLayout(n *avro.SchemaNode) *layout {
 		l := &layout{wire: w, column: &Type{Kind: kind}}
 		switch {
 		case strings.HasSuffix(n.LogicalType, "-millis"):
-			l.micros = func(v int64) (int64, bool) { return v * 1000, v*1000/1000 == v }
+			l.micros = millisToMicros
 		case strings.HasSuffix(n.LogicalType, "-nanos"):
-			l.micros = func(v int64) (int64, bool) {
-				if v%1000 < 0 {
-					return v/1000 - 1, true
-				}
-				return v / 1000, true
-			}
+			l.micros = nanosToMicros
 		}
 		return l
 	}

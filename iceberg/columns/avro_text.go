@@ -131,6 +131,11 @@ func (w *avroWalk) jsonScalar(dst []byte, l *layout) ([]byte, bool) {
 			return dst, false
 		}
 		return appendFloat(dst, math.Float64frombits(binary.LittleEndian.Uint64(b)), 64), true
+	case wireScaled:
+		number := Column{Data: dst}
+		unscaled, scale, ok := w.scaled()
+		ok = ok && w.addScaled(&number, 0, unscaled, scale)
+		return number.Data, ok
 	case wireEnum:
 		n, ok := w.long()
 		if ok && (n < 0 || n >= int64(len(l.symbols))) {
@@ -152,7 +157,7 @@ func (w *avroWalk) jsonScalar(dst []byte, l *layout) ([]byte, bool) {
 		return dst, false
 	}
 	switch l.column.Kind {
-	case String, UUID:
+	case String, UUID, Timestamp:
 		if l.wire == wireBytes {
 			return appendQuoted(dst, string(b)), utf8.Valid(b) || w.fail("text is not UTF-8")
 		}

@@ -104,6 +104,9 @@ func (w *avroWalk) value(s *step, rep int16) bool {
 		return w.union(s, rep)
 	case wireText:
 		return w.text(s, rep)
+	case wireScaled:
+		unscaled, scale, ok := w.scaled()
+		return ok && (s.to == nil || w.addScaled(s.to.leaf, rep, unscaled, scale))
 	}
 	return w.blocks(s, rep)
 }
@@ -159,6 +162,12 @@ func (w *avroWalk) opaque(s *step, rep int16, b []byte) bool {
 	switch leaf.Kind {
 	case String:
 		return w.addText(leaf, rep, b)
+	case Timestamp:
+		micros, ok := parseDateTime(b)
+		if !ok {
+			return w.fail("%.40q is not a date-time (RFC 3339)", b)
+		}
+		return w.addNumber(leaf, rep, micros)
 	case UUID:
 		if s.wire == wireBytes {
 			var id [16]byte

@@ -23,6 +23,7 @@ type Builder struct {
 	partition, offset, timestamp, key *Column
 	headers                           *node
 	binary, reason                    *node // kafka_value, reason; nil where the table has none
+	overflow                          *node // if value has Overflow set
 
 	json     parser
 	avro     avroWalk
@@ -102,6 +103,11 @@ func (b *Builder) bindMetadata() error {
 		h.elem.fields[0].kind != String || h.elem.fields[1].kind != Binary {
 		return fmt.Errorf("the table has no column %s list<struct<key: string, value: binary>>: it is not a table of a topic", ColumnHeaders)
 	}
+	if b.value.Overflow {
+		if b.overflow = b.field(ColumnOverflow); b.overflow == nil || b.overflow.kind != String || !b.overflow.optional {
+			return fmt.Errorf("the table has no optional column %s string", ColumnOverflow)
+		}
+	}
 	if !b.value.Own {
 		return nil
 	}
@@ -128,6 +134,25 @@ func (b *Builder) field(name string) *node {
 		}
 	}
 	return nil
+}
+
+// Required returns the field ids of the leaves that the builder's type of values requires.
+func (b *Builder) Required() (ids []int) {
+	var add func(n *node)
+	add = func(n *node) {
+		switch {
+		case n == nil || n.absent && n != b.overflow:
+		case n.leaf != nil:
+			ids = append(ids, n.id)
+		default:
+			add(n.elem)
+			for _, f := range n.fields {
+				add(f)
+			}
+		}
+	}
+	add(b.values)
+	return ids
 }
 
 // Times is the kind of columns for times of the day (Type.Times).

@@ -23,10 +23,13 @@ import (
 type Canonical struct {
 	// EqualFloats uses one form for floats and doubles that are equal, that of AppendDouble.
 	EqualFloats bool
+	// EmptyIsNull uses the form of null for a struct, list or map that has only nulls, or nothing.
+	EmptyIsNull bool
 
 	b *Builder
 	// entry and value are the next indexes of each leaf.
 	entry, value []int
+	leaves       int // counts the values that were appended
 }
 
 // NewCanonical starts at the builder's first row. The builder must not change meanwhile.
@@ -70,15 +73,14 @@ func (c *Canonical) node(dst []byte, n *node) []byte {
 		return append(dst, 0)
 	}
 	dst = append(dst, 1)
-	switch n.kind {
-	case Struct:
-		for _, f := range n.fields {
-			dst = c.node(dst, f)
+	if n.leaf == nil {
+		start, leaves := len(dst), c.leaves
+		if dst = c.nested(dst, n); c.EmptyIsNull && c.leaves == leaves {
+			return append(dst[:start-1], 0)
 		}
 		return dst
-	case List, Map:
-		return c.repeated(dst, n)
 	}
+	c.leaves++
 	leaf := c.b.tree.leaves[n.lo]
 	v := c.value[n.lo]
 	c.value[n.lo]++
@@ -107,7 +109,13 @@ func (c *Canonical) node(dst []byte, n *node) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(leaf.Longs[v]))
 }
 
-func (c *Canonical) repeated(dst []byte, n *node) []byte {
+func (c *Canonical) nested(dst []byte, n *node) []byte {
+	if n.kind == Struct {
+		for _, f := range n.fields {
+			dst = c.node(dst, f)
+		}
+		return dst
+	}
 	if c.def(n.lo) == n.def {
 		c.null(n)
 		return append(dst, 0)

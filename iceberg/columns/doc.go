@@ -21,6 +21,10 @@
 // All value columns of the table are optional, so a schema may add and remove required fields. A
 // null value (a tombstone) is a row whose value columns are null.
 //
+// JSON without a schema brings its own columns (inferred.go), and Kafka Connect's JSON has its
+// schema in each value (connect.go). takeover.go plans how a column of doubles replaces one of
+// whole numbers.
+//
 // The package is pure: no goroutine, clock or I/O. A Builder has one caller at a time. Nothing here
 // has to survive a crash.
 package columns

@@ -98,7 +98,7 @@ func looksSecond(name string) bool {
 // same struct, including f.
 func columnOf(have []ice.NestedField, f *Field, fields []Field) int {
 	at := slices.IndexFunc(have, func(c ice.NestedField) bool { return sourceOf(&c) == f.Name && holds(c.Type, f.Type) })
-	if at >= 0 {
+	if at >= 0 || f.Inferred {
 		return at
 	}
 	// Another writer may have replaced the comment. Then the name is the only hint, unless a field has
@@ -167,7 +167,7 @@ type names struct {
 // from those of columns.
 func namesOf(columns []ice.NestedField, partitions []string) *names {
 	n := &names{full: map[string]string{}, short: map[string]string{}}
-	n.reserved = slices.Concat(reservedNames, metadataNames(), []string{ColumnValue}, partitions)
+	n.reserved = slices.Concat(reservedNames, metadataNames(), []string{ColumnValue, ColumnOverflow}, partitions)
 	n.addFields(columns, place{})
 	return n
 }

@@ -28,6 +28,8 @@ type node struct {
 	absent           bool
 	field            string
 	format           Format
+	encoding         Encoding
+	single           bool // the values are floats, though the column may be wider
 	required, closed bool
 	nullable         bool
 	index            map[string]*node
@@ -107,6 +109,7 @@ func (n *node) forget() {
 // clone returns nodes for the same leaves, to bind them to another type.
 func (n *node) clone() *node {
 	c := *n
+	c.absent, c.required, c.closed, c.index = true, false, false, nil
 	c.fields = make([]*node, len(n.fields))
 	for i, f := range n.fields {
 		c.fields[i] = f.clone()
@@ -122,10 +125,11 @@ func (n *node) clone() *node {
 
 // bind binds node n to JSON type want.
 func (n *node) bind(want *Type, at string) error {
-	if n.kind != want.Kind {
+	// A column may be wider than its values.
+	if wider := n.kind == Long && want.Kind == Int || n.kind == Double && want.Kind == Float; n.kind != want.Kind && !wider {
 		return fmt.Errorf("column %s is %s in the table and %s in the JSON Schema", at, n.kind, want.Kind)
 	}
-	n.absent, n.format = false, want.Format
+	n.absent, n.format, n.encoding, n.single = false, want.Format, want.Encoding, want.Kind == Float
 	switch n.kind {
 	case Struct:
 		return n.bindFields(want, at)

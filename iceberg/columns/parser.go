@@ -20,14 +20,19 @@ type parser struct {
 func (p *parser) parse(root *node, text []byte) bool {
 	p.begin(text)
 	if p.space() != '{' {
-		if p.i < len(p.b) && p.skip(0) && p.end() {
-			p.i = 0
-			p.space()
-			return p.fail("expected an object, found %s", p.found())
-		}
-		return p.notJSON()
+		return p.noObject()
 	}
 	return p.object(root, 0) && p.end()
+}
+
+// noObject fails for a text that does not begin with an object.
+func (p *parser) noObject() bool {
+	if p.i < len(p.b) && p.skip(0) && p.end() {
+		p.i = 0
+		p.space()
+		return p.fail("expected an object, found %s", p.found())
+	}
+	return p.notJSON()
 }
 
 func (p *parser) end() bool {
@@ -90,6 +95,8 @@ func (p *parser) value(n *node, rep int16) bool {
 		}
 		p.null(n, rep, n.def-1)
 		return p.literal("null")
+	case n.encoding != 0:
+		return p.encoded(n, rep)
 	case n.format == AnyJSON && c != '"':
 		return p.verbatim(n.leaf, rep)
 	case c == '{' && n.kind == Struct:
@@ -347,9 +354,9 @@ func (p *parser) skip(depth int) bool {
 	if depth > nestingMax {
 		return p.fail("nested deeper than %d levels", nestingMax)
 	}
-	switch c := p.space(); c {
+	switch p.space() {
 	case '{', '[':
-		return p.skipNested(c, depth)
+		return p.each(func([]byte, int) bool { return p.skip(depth + 1) })
 	case '"':
 		_, ok := p.name()
 		return ok
@@ -363,26 +370,34 @@ func (p *parser) skip(depth int) bool {
 	return p.digits(&decimal{})
 }
 
-func (p *parser) skipNested(open byte, depth int) bool {
+// each calls visit for each member of the object at the cursor, or each element of the array. from
+// is where the member or element begins. The cursor is at the value, and visit must move it past
+// that. name is nil in an array, and valid until the next string is read.
+func (p *parser) each(visit func(name []byte, from int) bool) bool {
+	open := p.space()
 	p.i++
 	if p.space() == open+2 { // '{' and '}', '[' and ']' are two apart
 		p.i++
 		return true
 	}
 	for {
+		c, from := p.space(), p.i
+		var name []byte
 		if open == '{' {
-			if p.space() != '"' {
+			if c != '"' {
 				return p.notJSON()
 			}
-			if _, ok := p.name(); !ok {
+			var ok bool
+			if name, ok = p.name(); !ok {
 				return false
 			}
 			if p.space() != ':' {
 				return p.notJSON()
 			}
 			p.i++
+			p.space()
 		}
-		if !p.skip(depth + 1) {
+		if !visit(name, from) {
 			return false
 		}
 		switch p.space() {

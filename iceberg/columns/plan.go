@@ -59,7 +59,8 @@ const (
 	wireArray
 	wireMap
 	wireUnion
-	wireText // stored as JSON text
+	wireText   // stored as JSON text
+	wireScaled // a record of a scale and unscaled bytes (asScaled)
 
 	// wireMessage, wireMoment (a google.protobuf.Timestamp) and wireScalar (of layout.kind) are only in
 	// Protocol Buffers.

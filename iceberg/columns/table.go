@@ -8,7 +8,7 @@ import (
 )
 
 // Names of the columns every table of ours begins with, of the value in mode
-// key_value and in dead letters, and of a dead letter's reason.
+// key_value and in dead letters, of a dead letter's reason, and of what has no column in mode auto.
 const (
 	ColumnPartition = "kafka_partition"
 	ColumnOffset    = "kafka_offset"
@@ -17,6 +17,7 @@ const (
 	ColumnHeaders   = "kafka_headers"
 	ColumnValue     = "kafka_value"
 	ColumnReason    = "reason"
+	ColumnOverflow  = "kafka_overflow"
 )
 
 func metadataNames() []string {
@@ -24,7 +25,9 @@ func metadataNames() []string {
 }
 
 // isOwn reports whether a topic's table has a column of that name that is not of its values.
-func isOwn(name string) bool { return name == ColumnValue || slices.Contains(metadataNames(), name) }
+func isOwn(name string) bool {
+	return name == ColumnValue || name == ColumnOverflow || slices.Contains(metadataNames(), name)
+}
 
 func counter(from int) func() int {
 	n := from - 1
@@ -76,6 +79,9 @@ func TableSchema(t *Type) *ice.Schema {
 		}
 		return ice.NewSchema(0, fields...)
 	}
+	if t.Overflow {
+		fields = append(fields, ice.NestedField{ID: next(), Name: ColumnOverflow, Type: ice.PrimitiveTypes.String})
+	}
 	e := evolution{next: next, names: namesOf(fields, nil)}
 	return ice.NewSchema(0, append(fields, e.newFields(t.Fields, place{})...)...)
 }
@@ -116,6 +122,9 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	own, values := metadata(), t.Fields
 	if t.Own {
 		own, values = append(own, t.Fields...), nil
+	}
+	if t.Overflow {
+		own = append(own, Field{Name: ColumnOverflow, Type: &Type{Kind: String}})
 	}
 	fields, err := e.own(slices.Clone(current.Fields()), own)
 	if err != nil {
@@ -252,6 +261,9 @@ func (e *evolution) newFields(want []Field, at place) []ice.NestedField {
 func (e *evolution) newField(f *Field, at place) ice.NestedField {
 	e.changed = true
 	name, comment := e.names.choose(f, at)
+	if f.Inferred && comment != "" && f.Type.innermost() == Double {
+		comment += dueComment
+	}
 	return ice.NestedField{ID: e.next(), Name: name, Type: e.newType(f.Type, at.field(name)), Doc: comment}
 }
 

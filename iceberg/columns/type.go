@@ -52,6 +52,8 @@ const (
 type Type struct {
 	Kind   Kind
 	Format Format
+	// Encoding is set only by CompileConnect.
+	Encoding Encoding
 	// Precision and Scale of a Decimal, Size of a Fixed in bytes.
 	Precision, Scale, Size int
 	// Fields of a Struct, in the order of the schema's properties.
@@ -65,6 +67,8 @@ type Type struct {
 	OrNull bool
 	// Own: the fields are columns of ours, not of values, and have exactly these names.
 	Own bool
+	// Overflow: the table has ColumnOverflow, in addition to the fields.
+	Overflow bool
 	// Elem is a List's element or a Map's value.
 	Elem *Type
 	// ElemNullable: an element may be null.
@@ -77,6 +81,14 @@ func (t *Type) String() string {
 		return t.Kind.String()
 	}
 	return primitive(t).String()
+}
+
+// innermost returns the kind of the elements inside all lists of t, or its own if it is no list.
+func (t *Type) innermost() Kind {
+	if t.Kind == List {
+		return t.Elem.innermost()
+	}
+	return t.Kind
 }
 
 // StoreTimes has times of the day kept in columns of that kind, if it is not 0.
@@ -100,6 +112,8 @@ type Field struct {
 	// Nullable: the schema allows null. A field that is not required may be
 	// null in any case.
 	Nullable bool
+	// Inferred: values without a schema have brought the field.
+	Inferred bool
 	Type     *Type
 }
 

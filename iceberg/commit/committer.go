@@ -43,6 +43,11 @@ type Committer struct {
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
 	unloaded string
+	// takenOver: no takeover was due when the table was last checked, since it was prepared.
+	takenOver  bool
+	twoColumns TwoColumns
+	// hasLetters: a round has met a dead letter, so the topic needs the table for them.
+	hasLetters bool
 	// stopping: the records before an invalid one have been translated.
 	stopping bool
 	// bucketLacks: the last plan found stable records that the bucket does not have.
@@ -160,15 +165,12 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		} else if err != nil {
 			return Round{}, err
 		}
-		c.ready = true
+		c.ready, c.takenOver = true, false
 	}
 	if c.pending == nil {
-		// The last round stopped before values without columns. Add the columns in a commit of their own,
-		// so that the schema has them before any file does.
-		if err := c.main.widen(ctx, c.wanted); err != nil {
+		if err := c.addColumns(ctx); err != nil {
 			return Round{}, err
 		}
-		c.wanted = nil
 		behind, err := c.translate(ctx)
 		if err != nil || c.pending == nil {
 			return Round{Behind: behind, AwaitsUpload: c.bucketLacks}, err
@@ -218,6 +220,8 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 	var stopped *StoppedError
 	none := errors.Is(err, catalog.ErrNoTable)
 	switch {
+	case none && c.cfg.Topic.DeadOnDemand && !c.hasLetters:
+		return nil
 	// The topic needs the table, and has none. If an earlier topic's dead letters have its name, they
 	// are renamed first.
 	case c.cfg.Topic.deadLetters() && none:
@@ -298,7 +302,8 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	if err := c.main.chooseSpec(ctx); err != nil {
 		return false, err
 	}
-	if c.cfg.Topic.deadLetters() {
+	letters := c.cfg.Topic.deadLetters() && c.dead != nil
+	if letters {
 		if err := c.dead.chooseSpec(ctx); err != nil {
 			return false, err
 		}
@@ -316,14 +321,20 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		// The range of one busy partition must not keep the others waiting.
 		RangeBytesMax: max(c.cfg.RoundBytes/int64(len(ranges)), 1),
 	}
-	if c.cfg.Topic.deadLetters() {
+	if letters {
 		target := c.dead.target()
 		request.Dead = &target
 	}
 	result, again, err := c.spreader.translate(ctx, request)
+	_, invalid := errors.AsType[*translate.InvalidRecordError](err)
+	// This is the first dead letter. The next round creates its table, and translates the ranges again.
+	if invalid && request.Invalid == translate.DeadLetter {
+		c.hasLetters, c.ready = true, false
+		return true, nil
+	}
 	// An invalid record stops the table. Many valid ones may have waited before it, so one last round
 	// commits those. The next round meets the record again.
-	if _, invalid := errors.AsType[*translate.InvalidRecordError](err); invalid && !c.stopping {
+	if invalid && !c.stopping {
 		request.EndAtInvalid = true
 		result, err = c.spreader.local.Translate(ctx, request)
 		c.stopping, again = err == nil && len(result.Wanted) == 0, true
@@ -538,12 +549,13 @@ type Status struct {
 	// Snapshots is the number of the table's snapshots. Expired and Deleted count the snapshots and
 	// the orphans that were removed since the committer was created, of dead letters too.
 	Snapshots, Expired, Deleted int64
+	TwoColumns                  TwoColumns
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
-		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut}
+		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, TwoColumns: c.twoColumns}
 	diverged, _ := c.main.storedDivergence() // a round reports the error
 	for _, d := range []divergence{diverged, c.uncommitted} {
 		for p, at := range d {

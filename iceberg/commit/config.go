@@ -25,6 +25,8 @@ type Topic struct {
 	Mode mode.Mode
 	// Invalid is what happens to values that do not fit.
 	Invalid translate.Action
+	// DeadOnDemand creates the dead-letter table with the first dead letter, and not with the table.
+	DeadOnDemand bool
 	// PartitionSpec is the text of tidewater.iceberg.partition.spec, such as
 	// "(day(kafka_timestamp), carrier)"; empty or "()" is unpartitioned. It is
 	// used when the table is made.

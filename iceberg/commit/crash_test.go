@@ -75,7 +75,8 @@ func crashEverywhere(t *testing.T, step int, scenario func(*world) (steps []func
 		w := newWorld(t, 2, true)
 		calls := 0
 		hook := func() {
-			if calls++; calls == n {
+			// Some code recovers from panics, so each later call crashes, too.
+			if calls++; calls >= n {
 				panic(crash{})
 			}
 		}

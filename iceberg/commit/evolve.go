@@ -54,11 +54,8 @@ func (t *table) reshape(ctx context.Context, evolved func(current *ice.Schema, l
 	if !changed {
 		return nil
 	}
-	for _, s := range t.meta.Schemas() {
-		want.ID = max(want.ID, s.ID+1)
-	}
 	requirements := append(t.requirements(), icetable.AssertLastAssignedFieldID(t.meta.LastColumnID()))
-	err = t.send(ctx, requirements, []icetable.Update{icetable.NewAddSchemaUpdate(want), icetable.NewSetCurrentSchemaUpdate(-1)})
+	err = t.send(ctx, requirements, setSchema(t.meta, want))
 	if err != nil && undecided(err) {
 		if errLoad := t.load(ctx); errLoad != nil {
 			return errLoad
@@ -68,4 +65,27 @@ func (t *table) reshape(ctx context.Context, evolved func(current *ice.Schema, l
 		}
 	}
 	return err
+}
+
+// setSchema gives a new schema the next id, and returns the updates that make it the current one.
+func setSchema(meta icetable.Metadata, sc *ice.Schema) []icetable.Update {
+	for _, s := range meta.Schemas() {
+		sc.ID = max(sc.ID, s.ID+1)
+	}
+	return []icetable.Update{icetable.NewAddSchemaUpdate(sc), icetable.NewSetCurrentSchemaUpdate(-1)}
+}
+
+// addColumns gives the table the columns before which the last round has stopped. That is a commit
+// of its own, so that the schema has them before any file does.
+func (c *Committer) addColumns(ctx context.Context) error {
+	if err := c.main.widen(ctx, c.wanted); err != nil {
+		return err
+	}
+	if !c.takenOver || len(c.wanted) > 0 {
+		if err := takeOver(ctx, &c.main, c.spreader.local); err != nil {
+			return err
+		}
+	}
+	c.wanted, c.takenOver, c.twoColumns = nil, true, twoColumnsOf(c.main.meta)
+	return nil
 }

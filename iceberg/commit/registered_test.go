@@ -22,7 +22,8 @@ var schemas = []string{
 	4: `{"name": "carrier", "type": "long"}`,
 }
 
-func lookUp(_ context.Context, id int32) (mode.Written, error) {
+func lookUp(_ context.Context, name mode.SchemaName) (mode.Written, error) {
+	id := name.ID
 	if id <= 0 || int(id) >= len(schemas) {
 		return mode.Written{}, mode.ErrNoSchema
 	}
@@ -114,11 +115,11 @@ func TestTableWaitsForTheRegistry(t *testing.T) {
 	w := newWorld(t, 1, true)
 	w.topic = byRegistry()
 	down := true
-	w.topic.Mode = mode.SchemaID{Schemas: func(ctx context.Context, id int32) (mode.Written, error) {
+	w.topic.Mode = mode.SchemaID{Schemas: func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
 		if down {
 			return mode.Written{}, errors.New("no answer")
 		}
-		return lookUp(ctx, id)
+		return lookUp(ctx, name)
 	}}
 	w.parts[0].Append(of(1, "\x04UA"))
 	c := w.committer()

@@ -20,7 +20,7 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 	text := `{"type": "record", "name": "r", "fields": [{"name": "u", "type": {"type": "fixed", "name": "u", "size": 16, "logicalType": "uuid"}},
 		{"name": "d", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}}, {"name": "big", "type": {"type": "bytes", "logicalType": "decimal", "precision": 38}},
 		{"name": "f", "type": {"type": "fixed", "name": "f", "size": 2}}]}`
-	w.topic = Topic{Mode: mode.SchemaID{Schemas: func(context.Context, int32) (mode.Written, error) {
+	w.topic = Topic{Mode: mode.SchemaID{Schemas: func(context.Context, mode.SchemaName) (mode.Written, error) {
 		return mode.Written{Language: "AVRO", Text: text}, nil
 	}}}
 	c := w.committer()
@@ -68,7 +68,7 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 // A table whose only partition spec cannot be written is made all the same, and has its rows.
 func TestSpecOfSeveralDecimals(t *testing.T) {
 	w := newWorld(t, 1, true)
-	w.topic = Topic{PartitionSpec: "d, truncate(10, e)", Mode: mode.SchemaID{Schemas: func(context.Context, int32) (mode.Written, error) {
+	w.topic = Topic{PartitionSpec: "d, truncate(10, e)", Mode: mode.SchemaID{Schemas: func(context.Context, mode.SchemaName) (mode.Written, error) {
 		decimal := `{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}`
 		return mode.Written{Language: "AVRO",
 			Text: `{"type": "record", "name": "r", "fields": [{"name": "d", "type": ` + decimal + `}, {"name": "e", "type": ` + decimal + `}]}`}, nil

@@ -6,6 +6,7 @@
 //	                            '----Rows-----> iceberg/translate: record ▸ row, or a dead letter
 //	                                            iceberg/verify: the row that the table must have
 //
+//	auto                    each value decides how it is read        auto.go
 //	key_value               the value is one column of bytes         key_value.go
 //	json                    the settings have a JSON Schema          json.go
 //	value_schema_id_prefix  each value names its schema              schema_id.go
@@ -21,7 +22,7 @@
 //     the two tables differ, others name the reference page that has to be generated again.
 //
 // Code that writes or verifies tables does not ask which mode a topic has. The check of rights, a
-// mount and the advice of the console do: search for topicconfig.ModeSchemaID.
+// mount and the advice of the console do: search for UsesRegistry and topicconfig.ModeAuto.
 //
 // Everything here runs in its caller's goroutine, without a clock. Rows belong to one caller at a
 // time and live for one round of translation. The only call to another system is the one to the

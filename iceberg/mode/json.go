@@ -15,14 +15,19 @@ type JSON struct {
 	Value *columns.Type // the compiled JSON Schema, a Struct
 }
 
-// newJSON compiles the JSON Schema of a topic's settings.
 func newJSON(s *topicconfig.Iceberg, _ Schemas) (Mode, error) {
+	value, err := compileSettings(s)
+	return JSON{Value: value}, err
+}
+
+// compileSettings compiles the JSON Schema of a topic's settings.
+func compileSettings(s *topicconfig.Iceberg) (*columns.Type, error) {
 	value, err := columns.Compile(s.JSONSchema)
 	if err != nil {
 		return nil, fmt.Errorf("tidewater.iceberg.json.schema: %w", err)
 	}
 	value.StoreTimes(timesAs(s.TimeType))
-	return JSON{Value: value}, nil
+	return value, nil
 }
 
 // Columns implements Mode.

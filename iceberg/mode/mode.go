@@ -34,6 +34,9 @@ type Rows interface {
 	Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error)
 	// Wanted returns the types for which Append returned ErrColumns since the last call.
 	Wanted() []*columns.Type
+	// Lookahead returns a function that adds the columns of a record to those that Wanted returns, and
+	// adds no row. It returns nil if records that follow ErrColumns seldom bring further columns.
+	Lookahead() func(*record.Record)
 	// HasColumn reports whether the values appended so far can have a value in the column of that name.
 	HasColumn(name string) bool
 }
@@ -54,6 +57,7 @@ var ErrColumns = errors.New("the table lacks columns of a value's schema")
 // modes makes a Mode from the topic's settings, for each mode in topicconfig.
 var modes = map[topicconfig.Mode]func(s *topicconfig.Iceberg, registry Schemas) (Mode, error){
 	topicconfig.ModeKeyValue: func(*topicconfig.Iceberg, Schemas) (Mode, error) { return KeyValue{}, nil },
+	topicconfig.ModeAuto:     newAuto,
 	topicconfig.ModeJSON:     newJSON,
 	topicconfig.ModeSchemaID: func(s *topicconfig.Iceberg, registry Schemas) (Mode, error) {
 		return SchemaID{Schemas: registry, Times: timesAs(s.TimeType)}, nil
@@ -86,3 +90,6 @@ type fixedColumns struct{}
 
 // Wanted implements Rows.
 func (fixedColumns) Wanted() []*columns.Type { return nil }
+
+// Lookahead implements Rows.
+func (fixedColumns) Lookahead() func(*record.Record) { return nil }

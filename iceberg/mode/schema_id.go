@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	ice "github.com/apache/iceberg-go"
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"tidewater/iceberg/columns"
@@ -27,11 +29,36 @@ type Written struct {
 	File protoreflect.FileDescriptor
 }
 
-// Schemas returns the schema that is registered under an id. ErrNoSchema makes dead letters of
+// SchemaName is how a record names a schema: by its GUID, or by its id if the GUID is zero.
+type SchemaName struct {
+	ID   int32
+	GUID uuid.UUID
+}
+
+func (n SchemaName) String() string {
+	if n.GUID != uuid.Nil {
+		return n.GUID.String()
+	}
+	return strconv.Itoa(int(n.ID))
+}
+
+// cutName reads the name of a schema as Confluent's serializers write it: the byte 0 and an id, or
+// the byte 1 and a GUID.
+func cutName(b []byte) (name SchemaName, rest []byte, ok bool) {
+	switch {
+	case len(b) >= prefixBytes && b[0] == 0:
+		return SchemaName{ID: int32(binary.BigEndian.Uint32(b[1:]))}, b[prefixBytes:], true
+	case len(b) > len(name.GUID) && b[0] == 1:
+		return SchemaName{GUID: uuid.UUID(b[1:])}, b[1+len(name.GUID):], true
+	}
+	return SchemaName{}, nil, false
+}
+
+// Schemas returns the schema that is registered under a name. ErrNoSchema makes dead letters of
 // its values: it must not be said before all is known that was registered until the call. After
 // any other error the round is tried again. A round asks once for most ids, since its records
 // are older than itself.
-type Schemas func(ctx context.Context, id int32) (Written, error)
+type Schemas func(ctx context.Context, name SchemaName) (Written, error)
 
 // ErrNoSchema: the registry has no schema of that id, and will have none.
 var ErrNoSchema = errors.New("it is not in the schema registry")
@@ -62,7 +89,12 @@ func (SchemaID) FitsAll() bool { return false }
 
 // Rows implements Mode.
 func (m SchemaID) Rows(to *columns.Builder, table Table) Rows {
-	return &schemaIDRows{schemas: m.Schemas, rows: to, table: table, known: map[int32]*known{}, partsMax: schemaPartsMax, columns: map[string]bool{}}
+	return newSchemaIDRows(m.Schemas, to, table)
+}
+
+func newSchemaIDRows(schemas Schemas, to *columns.Builder, table Table) *schemaIDRows {
+	return &schemaIDRows{schemas: schemas, rows: to, table: table, partsMax: schemaPartsMax,
+		known: map[SchemaName]*known{}, envelopes: map[string]*known{}, columns: map[string]bool{}}
 }
 
 // schemaIDRows adds values that begin with the id of their schema to the rows of a table.
@@ -70,8 +102,12 @@ type schemaIDRows struct {
 	schemas Schemas
 	rows    *columns.Builder
 	table   Table
-	known   map[int32]*known
-	// parts are those of known, and partsMax is what they may be.
+	// connectTypes makes the logical types of Connect and Debezium count in Avro. It is off in mode
+	// value_schema_id_prefix, whose tables have their plain numbers.
+	connectTypes bool
+	known        map[SchemaName]*known
+	envelopes    map[string]*known // by the text of Connect's schema
+	// parts are those of known and envelopes, and partsMax is what they may be.
 	parts, partsMax int
 
 	wanted []*columns.Type // types for which the table lacks columns
@@ -102,6 +138,9 @@ func (r *schemaIDRows) Wanted() []*columns.Type {
 	return wanted
 }
 
+// Lookahead implements Rows.
+func (*schemaIDRows) Lookahead() func(*record.Record) { return nil }
+
 // HasColumn implements Rows.
 func (r *schemaIDRows) HasColumn(name string) bool { return r.columns[name] }
 
@@ -111,14 +150,21 @@ func (r *schemaIDRows) Append(ctx context.Context, partition int32, rec *record.
 		r.rows.AppendTombstone(partition, rec)
 		return "", true, nil
 	}
-	if len(rec.Value) < prefixBytes || rec.Value[0] != 0 {
+	name, value, ok := cutName(rec.Value)
+	if !ok || rec.Value[0] != 0 {
 		return "the value does not begin with the id of its schema (a zero byte and four more): " +
 			"it was not written by a serializer of a schema registry", false, nil
 	}
-	id, value := int32(binary.BigEndian.Uint32(rec.Value[1:])), rec.Value[prefixBytes:]
-	k := r.known[id]
+	return r.appendNamed(ctx, partition, rec, name, value)
+}
+
+// appendNamed adds a row of a value whose schema is in the registry.
+func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, name SchemaName,
+	value []byte,
+) (reason string, ok bool, err error) {
+	k := r.known[name]
 	if k == nil {
-		if k, err = r.ask(ctx, id); err != nil {
+		if k, err = r.ask(ctx, name); err != nil {
 			return "", false, err
 		}
 	}
@@ -126,7 +172,27 @@ func (r *schemaIDRows) Append(ctx context.Context, partition int32, rec *record.
 		reason, ok, err = r.add(partition, rec, k, value)
 	}
 	if reason != "" {
-		reason = fmt.Sprintf("schema %d: %s", id, shorten(reason))
+		reason = fmt.Sprintf("schema %s: %s", name, shorten(reason))
+	}
+	return reason, ok, err
+}
+
+// languageConnect is Written.Language for the schema of an envelope. No registry has it.
+const languageConnect = "CONNECT"
+
+// appendEnvelope adds a row of a value that has its schema with it (columns.Envelopes).
+func (r *schemaIDRows) appendEnvelope(partition int32, rec *record.Record, schema, payload []byte) (reason string, ok bool, err error) {
+	if len(schema) > writtenBytesMax {
+		return fmt.Sprintf("its schema has %d bytes, the limit is %d", len(schema), writtenBytesMax), false, nil
+	}
+	k := r.envelopes[string(schema)]
+	if k == nil {
+		k = &known{Written: Written{Language: languageConnect, Text: string(schema)}, types: map[string]*judged{}}
+		r.hold(1 + k.size()/textBytesPerPart)
+		r.envelopes[k.Text] = k
+	}
+	if reason, ok, err = r.add(partition, rec, k, payload); reason != "" {
+		reason = "payload: " + shorten(reason)
 	}
 	return reason, ok, err
 }
@@ -143,14 +209,14 @@ func shorten(reason string) string {
 }
 
 // ask has the registry tell a schema.
-func (r *schemaIDRows) ask(ctx context.Context, id int32) (*known, error) {
-	written, err := r.schemas(ctx, id)
+func (r *schemaIDRows) ask(ctx context.Context, name SchemaName) (*known, error) {
+	written, err := r.schemas(ctx, name)
 	k := &known{Written: written, types: map[string]*judged{}}
 	switch {
 	case errors.Is(err, ErrNoSchema):
 		k.refused = err.Error()
 	case err != nil:
-		return nil, fmt.Errorf("ask the schema registry for schema %d: %w", id, err)
+		return nil, fmt.Errorf("ask the schema registry for schema %s: %w", name, err)
 	case written.size() > writtenBytesMax:
 		k.refused = fmt.Sprintf("it has %d bytes with those it refers to, and tables are made of %d at most", written.size(), writtenBytesMax)
 	case written.Language == "PROTOBUF" && written.File == nil, !slices.Contains([]string{"AVRO", "JSON", "PROTOBUF"}, written.Language):
@@ -160,7 +226,7 @@ func (r *schemaIDRows) ask(ctx context.Context, id int32) (*known, error) {
 		k.Written = Written{}
 	}
 	r.hold(1 + k.size()/textBytesPerPart)
-	r.known[id] = k
+	r.known[name] = k
 	return k, nil
 }
 
@@ -183,6 +249,7 @@ func (w *Written) size() int {
 func (r *schemaIDRows) hold(parts int) {
 	if r.parts += parts; r.parts > r.partsMax {
 		clear(r.known)
+		clear(r.envelopes)
 		r.parts = parts
 	}
 }
@@ -214,7 +281,7 @@ func (r *schemaIDRows) add(partition int32, rec *record.Record, k *known, value 
 func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 	j, parts := &judged{}, 1
 	if err := guard.Call(func() error {
-		compiled, err := k.compile(message)
+		compiled, err := k.compile(message, r.connectTypes)
 		if err != nil {
 			return err
 		}
@@ -228,9 +295,14 @@ func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 	return j
 }
 
-func (w *Written) compile(message []byte) (*columns.Compiled, error) {
+func (w *Written) compile(message []byte, connectTypes bool) (*columns.Compiled, error) {
 	switch w.Language {
+	case languageConnect:
+		return columns.CompileConnect(w.Text)
 	case "AVRO":
+		if connectTypes {
+			return columns.CompileConnectAvro(w.Text, w.References)
+		}
 		return columns.CompileAvro(w.Text, w.References)
 	case "JSON":
 		return columns.CompileJSON(w.Text)

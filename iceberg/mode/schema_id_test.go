@@ -13,7 +13,7 @@ import (
 func TestSchemasHeldAreBounded(t *testing.T) {
 	const text = `{"type": "record", "name": "row", "fields": [{"name": "a", "type": "int"}]}`
 	asked := 0
-	schemas := func(context.Context, int32) (Written, error) {
+	schemas := func(context.Context, SchemaName) (Written, error) {
 		asked++
 		return Written{Language: "AVRO", Text: text}, nil
 	}

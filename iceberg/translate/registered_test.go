@@ -21,7 +21,8 @@ import (
 // registry has schemas of records by id.
 type registry map[int32]string
 
-func (r registry) schema(_ context.Context, id int32) (mode.Written, error) {
+func (r registry) schema(_ context.Context, name mode.SchemaName) (mode.Written, error) {
+	id := name.ID
 	switch text, ok := r[id]; {
 	case !ok:
 		return mode.Written{}, mode.ErrNoSchema
@@ -157,7 +158,7 @@ func TestRegisteredMessages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	schemas := func(context.Context, int32) (mode.Written, error) {
+	schemas := func(context.Context, mode.SchemaName) (mode.Written, error) {
 		return mode.Written{Language: "PROTOBUF", File: linked}, nil
 	}
 	for value, want := range map[string]string{

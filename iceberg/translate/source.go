@@ -77,8 +77,7 @@ type Range struct {
 // Request is one round.
 type Request struct {
 	Table Target
-	// Dead is where dead letters go; needed for the action DeadLetter, unless the mode fits all
-	// values.
+	// Dead is where dead letters go; if it is nil, the action DeadLetter works like Fail.
 	Dead *Target
 	// Mode converts records to rows.
 	Mode    mode.Mode

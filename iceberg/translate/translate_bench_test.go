@@ -115,7 +115,7 @@ func protobufFlights(b *testing.B) (protoreflect.FileDescriptor, func(int) []byt
 
 // bySchemaID returns a request for values that name one schema by its id.
 func bySchemaID(value *columns.Type, written mode.Written) Request {
-	schemas := func(context.Context, int32) (mode.Written, error) { return written, nil }
+	schemas := func(context.Context, mode.SchemaName) (mode.Written, error) { return written, nil }
 	return Request{Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.SchemaID{Schemas: schemas}}
 }
 

@@ -32,6 +32,7 @@ type round struct {
 	done    Done      // this field and those below describe the current range
 	markers markers
 	ended   bool // the range ends before its To
+	lacks   bool // it ends before a value for which the table lacks columns
 }
 
 // Translate writes the files of one round. After an error, none of them may be committed.
@@ -87,7 +88,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 
 func (r *round) translateRange(ctx context.Context, a *Range) error {
 	id := a.Source.ID()
-	r.done, r.markers, r.ended = Done{Partition: id, From: a.From, To: a.From, Epoch: -1}, markers{}, false
+	r.done, r.markers, r.ended, r.lacks = Done{Partition: id, From: a.From, To: a.From, Epoch: -1}, markers{}, false, false
 	o, err := a.Source.Offsets()
 	if err != nil {
 		return fmt.Errorf("translate partition %s: %w", id, err)
@@ -116,6 +117,9 @@ func (r *round) translateRange(ctx context.Context, a *Range) error {
 		if err != nil {
 			return fmt.Errorf("translate partition %s: %w", id, err)
 		}
+	}
+	if r.lacks {
+		return r.lookahead(ctx, a)
 	}
 	return nil
 }
@@ -200,7 +204,8 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 	})
 	// A missing column or a full round is not a failure: the range ends inside the batch, and a later
 	// round continues at next.
-	r.ended = errors.Is(err, mode.ErrColumns)
+	r.lacks = errors.Is(err, mode.ErrColumns)
+	r.ended = r.lacks
 	switch {
 	case r.ended, errors.Is(err, errFull):
 		end, err = next, nil

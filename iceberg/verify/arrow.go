@@ -10,12 +10,27 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// appendArrow appends value i of a in the format of columns.Canonical.
-func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
+// arrowValues writes Arrow's values in the format of columns.Canonical.
+type arrowValues struct {
+	emptyIsNull bool // as in columns.Canonical
+	leaves      int  // counts the values that were appended, without structs, lists and maps
+}
+
+// append appends value i of a.
+func (v *arrowValues) append(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	if a.IsNull(i) {
 		return append(dst, 0), nil
 	}
 	dst = append(dst, 1)
+	if arrow.IsNested(a.DataType().ID()) {
+		start, leaves := len(dst), v.leaves
+		dst, err := v.appendNested(dst, a, i)
+		if v.emptyIsNull && v.leaves == leaves {
+			dst = append(dst[:start-1], 0)
+		}
+		return dst, err
+	}
+	v.leaves++
 	u32 := binary.BigEndian.AppendUint32
 	u64 := binary.BigEndian.AppendUint64
 	switch a := a.(type) {
@@ -40,7 +55,7 @@ func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	case *array.FixedSizeBinary:
 		return columns.AppendBytes(dst, a.Value(i)), nil
 	case array.ExtensionArray: // UUID
-		return appendArrow(dst[:len(dst)-1], a.Storage(), i)
+		return v.append(dst[:len(dst)-1], a.Storage(), i)
 	case *array.String:
 		return columns.AppendBytes(dst, []byte(a.Value(i))), nil
 	case *array.LargeString:
@@ -50,15 +65,15 @@ func appendArrow(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	case *array.LargeBinary:
 		return columns.AppendBytes(dst, a.Value(i)), nil
 	}
-	return appendNested(dst, a, i)
+	return dst, fmt.Errorf("columns of type %s are not compared", a.DataType())
 }
 
-func appendNested(dst []byte, a arrow.Array, i int) ([]byte, error) {
+func (v *arrowValues) appendNested(dst []byte, a arrow.Array, i int) ([]byte, error) {
 	var err error
 	switch a := a.(type) {
 	case *array.Struct:
 		for f := range a.NumField() {
-			if dst, err = appendArrow(dst, a.Field(f), i); err != nil {
+			if dst, err = v.append(dst, a.Field(f), i); err != nil {
 				return dst, err
 			}
 		}
@@ -67,10 +82,10 @@ func appendNested(dst []byte, a arrow.Array, i int) ([]byte, error) {
 		from, to := a.ValueOffsets(i)
 		for e := from; e < to; e++ {
 			dst = append(dst, 1)
-			if dst, err = appendArrow(dst, a.Keys(), int(e)); err != nil {
+			if dst, err = v.append(dst, a.Keys(), int(e)); err != nil {
 				return dst, err
 			}
-			if dst, err = appendArrow(dst, a.Items(), int(e)); err != nil {
+			if dst, err = v.append(dst, a.Items(), int(e)); err != nil {
 				return dst, err
 			}
 		}
@@ -79,7 +94,7 @@ func appendNested(dst []byte, a arrow.Array, i int) ([]byte, error) {
 		from, to := a.ValueOffsets(i)
 		for e := from; e < to; e++ {
 			dst = append(dst, 1)
-			if dst, err = appendArrow(dst, a.ListValues(), int(e)); err != nil {
+			if dst, err = v.append(dst, a.ListValues(), int(e)); err != nil {
 				return dst, err
 			}
 		}

@@ -25,6 +25,9 @@
 // that were removed from the schema are not compared. In mode value_schema_id_prefix, each value is
 // decoded with its own schema from the registry.
 //
+// In mode auto, each field must be in its column or in kafka_overflow. [] and {} equal null there,
+// because a row may be older than their column.
+//
 // The check runs in its caller's goroutine and changes nothing. It may run concurrently with a
 // committer, because it reads one snapshot of each table.
 package verify

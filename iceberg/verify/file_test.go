@@ -210,7 +210,7 @@ func TestOtherBytesOfTheSameValueAreNoDifference(t *testing.T) {
 	b.AppendValues([]float64{math.NaN(), math.Float64frombits(0xfff8000000000123), 0, math.Copysign(0, -1), 1}, nil)
 	a := b.NewArray()
 	form := func(i int) string {
-		v, err := appendArrow(nil, a, i)
+		v, err := new(arrowValues).append(nil, a, i)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -64,7 +64,8 @@ func typedValue(t *testing.T, id uint32, i int) icebergtest.Rec {
 }
 
 func registry(texts ...string) mode.Schemas {
-	return func(_ context.Context, id int32) (mode.Written, error) {
+	return func(_ context.Context, name mode.SchemaName) (mode.Written, error) {
+		id := name.ID
 		if id <= 0 || int(id) > len(texts) {
 			return mode.Written{}, mode.ErrNoSchema
 		}

@@ -43,30 +43,37 @@ type rower struct {
 	row     []byte
 	scratch []byte
 	second  *xxhash.Digest
+	// inferred is set in mode auto. There, [] and {} are null in a row that is older than their column.
+	inferred bool
+	values   arrowValues
+	content  []byte
 }
 
 func newRower(cfg *Config) (*rower, error) {
 	r := &rower{invalid: cfg.Invalid, walk: map[place]*columns.Canonical{}, second: xxhash.New()}
+	r.inferred = cfg.Mode.Columns().Overflow
+	r.values.emptyIsNull = r.inferred
 	var err error
 	sc := cfg.Table.Metadata.CurrentSchema()
 	if r.table, err = columns.NewBuilder(sc, cfg.Mode.Columns()); err != nil {
 		return nil, err
 	}
 	r.table.Partition(cfg.Table.Metadata.PartitionSpec())
-	r.walk[inTable] = canonical(r.table)
-	r.rows = cfg.Mode.Rows(r.table, mode.Table{Schema: sc})
+	r.walk[inTable] = r.canonical(r.table)
+	// A field that has no column must be in ColumnOverflow.
+	r.rows = cfg.Mode.Rows(r.table, mode.Table{Schema: sc, Settled: r.inferred})
 	if cfg.Dead != nil {
 		if r.dead, err = columns.NewBuilder(cfg.Dead.Metadata.CurrentSchema(), columns.DeadLetterValue()); err != nil {
 			return nil, err
 		}
-		r.walk[inDead] = canonical(r.dead)
+		r.walk[inDead] = r.canonical(r.dead)
 	}
 	return r, nil
 }
 
-func canonical(b *columns.Builder) *columns.Canonical {
+func (r *rower) canonical(b *columns.Builder) *columns.Canonical {
 	c := columns.NewCanonical(b)
-	c.EqualFloats = true
+	c.EqualFloats, c.EmptyIsNull = true, r.inferred
 	return c
 }
 
@@ -102,10 +109,9 @@ func (r *rower) columns(p place, fn func(name string, v []byte)) {
 	w := r.walk[p]
 	w.Restart()
 	r.scratch = w.Row(r.scratch, func(name string, v []byte) {
-		if p == inDead && name == columns.ColumnReason || v[0] == 0 {
-			return
+		if p != inDead || name != columns.ColumnReason {
+			r.unlessNull(name, v, fn)
 		}
-		fn(name, v)
 	})
 }
 
@@ -144,12 +150,28 @@ func (r *rower) columnsOf(b *batch, i int, fn func(name string, v []byte)) error
 			continue
 		}
 		var err error
-		if r.scratch, err = appendArrow(r.scratch[:0], b.Column(c), i); err != nil {
+		if r.scratch, err = r.values.append(r.scratch[:0], b.Column(c), i); err != nil {
 			return err
 		}
-		fn(name, r.scratch)
+		r.unlessNull(name, r.scratch, fn)
 	}
 	return nil
+}
+
+// unlessNull calls fn for a canonical value that is not null. For ColumnOverflow, it passes on only
+// the content of the text.
+func (r *rower) unlessNull(name string, v []byte, fn func(name string, v []byte)) {
+	if v[0] == 0 {
+		return
+	}
+	if name == columns.ColumnOverflow && r.inferred {
+		_, n := binary.Uvarint(v[1:])
+		if r.content = columns.AppendContent(r.content[:0], v[1+n:]); len(r.content) == 0 {
+			return
+		}
+		v = columns.AppendBytes(nil, r.content)
+	}
+	fn(name, v)
 }
 
 func (r *rower) tableSum(b *batch, i int) (sum, error) {

@@ -196,11 +196,12 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 // compare reports a column in which the row differs from the record that the rower holds.
 func (v *verifier) compare(partition int32, offset int64, got row) {
 	bad := ""
-	late := v.mayLack(got)
+	early := v.beforeSettings(got)
+	late := early || v.mayLack(got)
 	v.rows.columns(got.place, func(name string, c []byte) {
 		h, ok := got.columns[name]
 		delete(got.columns, name)
-		if !ok && late && v.isLate(name) {
+		if !ok && late && v.isLate(name) || early && name == columns.ColumnOverflow {
 			return
 		}
 		if bad == "" && (!ok || h != xxhash.Sum64(c)) && !(late && v.hasLateParts(got, name)) {
@@ -208,7 +209,7 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 		}
 	})
 	for name := range got.columns {
-		if !v.isFormer(got.place, name) && (bad == "" || name < bad) {
+		if !early && !v.isFormer(got.place, name) && (bad == "" || name < bad) {
 			bad = name // null in the log
 		}
 	}
@@ -223,6 +224,21 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 func (v *verifier) mayLack(r row) bool {
 	_, old := r.columns[columns.ColumnValue]
 	return r.place == inTable && (!v.cfg.Mode.ColumnsFromValues() || old)
+}
+
+// beforeSettings reports whether a row in mode auto is older than a column that the topic's
+// settings require. The row was then written in another mode, or with other fixed types, so a field
+// may be missing or in another column.
+func (v *verifier) beforeSettings(r row) bool {
+	if r.place != inTable || !v.rows.inferred {
+		return false
+	}
+	first := v.cfg.Table.Metadata.Schemas()[0]
+	return slices.ContainsFunc(v.rows.table.Required(), func(id int) bool {
+		_, original := first.FindFieldByID(id)
+		_, counted := r.file.ValueCounts()[id]
+		return !original && !counted
+	})
 }
 
 // isLate reports whether a column of the table was added after its creation.

@@ -2,6 +2,8 @@ package kafkaconfig
 
 import (
 	"math"
+	"path"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +16,7 @@ const (
 	DefaultsConfirmed = "tidewater.defaults.confirmed"
 	DeleteGrace       = "tidewater.delete.grace.ms"
 	RestoreWindow     = "tidewater.restore.window.ms"
+	TableTopics       = "tidewater.iceberg.topics"
 	TopicsSetAside    = "tidewater.topics.set.aside"
 	OffsetsRetention  = "offsets.retention.minutes"
 	ReplicationFactor = "default.replication.factor"
@@ -38,11 +41,22 @@ var clusterTable = sync.OnceValue(func() Table {
 		integer(0).named(OffsetsRetention, "0", "The least time for which all brokers keep the offsets of a group without members, in minutes."+inherited),
 		number(topicconfig.Int, 0, math.MaxInt16).named(ReplicationFactor, "0", "How many replicas a topic gets that is created without a replication factor; "+
 			"0 leaves that to default-replication-factor. If there are too few brokers, the topic gets the other replicas when brokers join."+inherited),
+		Definition{Type: topicconfig.List, Allowed: "a comma-separated list of names, in which * stands for any text", check: validPatterns}.named(
+			TableTopics, "",
+			"New topics with these names are tiered, keep their records for ever, and get a table in mode auto, unless their creator sets these properties. "+
+				"It does not apply to compacted topics, nor to names that begin with _ or end with -changelog or -repartition."),
 		Definition{Type: topicconfig.List, Allowed: "a comma-separated list of topics", check: func(string) bool { return true }}.named(TopicsSetAside, "",
 			"Topics that a restore or promote has left in the bucket because they are damaged or still have to be copied. "+
 				"Clients cannot create topics with these names."),
 	)
 })
+
+func validPatterns(list string) bool {
+	return !slices.ContainsFunc(topicconfig.SplitList(list), func(pattern string) bool {
+		_, err := path.Match(pattern, "")
+		return err != nil
+	})
+}
 
 // ClusterSettings are the typed values of Cluster. Numbers that are not set are 0.
 type ClusterSettings struct {
@@ -50,6 +64,8 @@ type ClusterSettings struct {
 	DeleteGrace, RestoreWindow, OffsetsRetention time.Duration
 	ReplicationFactor                            int16
 	SetAside                                     []string
+	// TableTopics are patterns for path.Match.
+	TableTopics []string
 }
 
 // forEver is a period that never ends, and to which others can be added.
@@ -66,6 +82,7 @@ func ParseCluster(props map[string]string) ClusterSettings {
 		RestoreWindow:     millis(parse(text(RestoreWindow))),
 		OffsetsRetention:  millis(parse(text(OffsetsRetention)) * time.Minute.Milliseconds()),
 		ReplicationFactor: int16(parse(text(ReplicationFactor))),
+		TableTopics:       topicconfig.SplitList(text(TableTopics)),
 		SetAside:          topicconfig.SplitList(text(TopicsSetAside)),
 	}
 	// The periods of the old cluster are not known, and may have been longer than any other.

@@ -49,7 +49,7 @@ func checkIceberg(s *Settings, add func(name, reason, allowed string)) {
 	if !s.Iceberg.On() {
 		return
 	}
-	const mode = "tidewater.iceberg.mode"
+	const mode = TableMode
 	if !s.Tiered && s.ReadReplica == "" {
 		add(mode, "a table is fed from what the bucket holds, so its topic must be tiered", "any, with remote.storage.enable=true")
 	}
@@ -108,8 +108,8 @@ func (i Iceberg) checkNamespace() error {
 // no table can be made of it. A topic that has such a schema from before can still be changed
 // otherwise.
 func checkJSONSchema(old, now Settings) []Fault {
-	same := old.Iceberg.Mode.needsJSONSchema() && old.Iceberg.JSONSchema == now.Iceberg.JSONSchema
-	if !now.Iceberg.Mode.needsJSONSchema() || same {
+	same := old.Iceberg.usesJSONSchema() && old.Iceberg.JSONSchema == now.Iceberg.JSONSchema
+	if !now.Iceberg.usesJSONSchema() || same {
 		return nil
 	}
 	var root map[string]json.RawMessage

@@ -9,11 +9,29 @@ type Mode string
 // The modes that are built.
 const (
 	ModeDisabled Mode = "disabled" // the topic has no table
+	// ModeAuto: each value decides how it is read.
+	ModeAuto     Mode = "auto"
 	ModeKeyValue Mode = "key_value"
 	ModeJSON     Mode = "json"
 	// ModeSchemaID: values begin with the id of their schema.
 	ModeSchemaID Mode = "value_schema_id_prefix"
 )
+
+// The properties that say how records become rows.
+const (
+	TableMode     = "tidewater.iceberg.mode"
+	TableRegistry = "tidewater.iceberg.schema.registry"
+)
+
+// UsesRegistry reports whether the table reads the schema registry.
+func (i Iceberg) UsesRegistry() bool {
+	return i.Mode == ModeSchemaID || i.Mode == ModeAuto && i.Registry
+}
+
+// usesJSONSchema reports whether the table has columns from tidewater.iceberg.json.schema.
+func (i Iceberg) usesJSONSchema() bool {
+	return i.Mode.needsJSONSchema() || i.Mode == ModeAuto && i.JSONSchema != ""
+}
 
 // tableMode is a mode as the property's description and the checks need it.
 type tableMode struct {
@@ -26,6 +44,7 @@ type tableMode struct {
 // tableModes returns all modes with a table, in the order of the documentation.
 func tableModes() []tableMode {
 	return []tableMode{
+		{Mode: ModeAuto, help: "the columns come from the fields of JSON objects, or from the schema that a value has or names"},
 		{Mode: ModeKeyValue, help: "the value is one column of bytes"},
 		{Mode: ModeJSON, help: "the columns come from tidewater.iceberg.json.schema", jsonSchema: true},
 		{Mode: ModeSchemaID, help: "the columns come from the schema whose id starts the value, as serializers of a schema registry write it"},
@@ -59,7 +78,7 @@ func modeProperty() Definition {
 		help.WriteString(string(m.Mode) + ": " + m.help + ". ")
 	}
 	return oneOf(names, func(s *Settings, v string) { s.Iceberg.Mode = Mode(v) }).
-		named("tidewater.iceberg.mode", string(ModeDisabled), High,
+		named(TableMode, string(ModeDisabled), High,
 			"Whether the topic is also an Iceberg table, and how a record becomes a row. "+help.String()+"The topic must be tiered.").
 		alias("redpanda.iceberg.mode")
 }

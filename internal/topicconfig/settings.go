@@ -80,7 +80,9 @@ type Iceberg struct {
 	Mode Mode
 	// JSONSchema is the text of tidewater.iceberg.json.schema.
 	JSONSchema string
-	Namespace  string
+	// Registry lets mode auto read the schema registry.
+	Registry  bool
+	Namespace string
 	// Partition is the parsed tidewater.iceberg.partition.spec; empty for an
 	// unpartitioned table.
 	Partition []PartitionTerm

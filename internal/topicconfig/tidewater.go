@@ -40,7 +40,11 @@ func icebergProperties() []Definition {
 		modeProperty(),
 		text("a JSON Schema (an object), or no value", func(v string) bool { return v == "" || jsonObject(v) },
 			func(s *Settings, v string) { s.Iceberg.JSONSchema = v }).
-			named("tidewater.iceberg.json.schema", "", Medium, "The JSON Schema of the topic's values, for mode json."),
+			named("tidewater.iceberg.json.schema", "", Medium,
+				"The JSON Schema of the topic's values, for mode json. In mode auto, it fixes the types of the fields that it names."),
+		boolean(func(s *Settings, b bool) { s.Iceberg.Registry = b }).named(TableRegistry, "true", Low,
+			"Whether mode auto reads values that name a schema of the registry. If not, they are dead letters. "+
+				"The broker sets it to false if a user who may not read the topic _schemas sets the mode, and back if one who may does."),
 		text(namespaceAllowed, func(v string) bool { return checkColumn(v) == nil },
 			func(s *Settings, v string) { s.Iceberg.Namespace = v }).
 			named("tidewater.iceberg.namespace", "topics", Medium,

@@ -12,7 +12,6 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
-	"tidewater/internal/topicconfig"
 	"tidewater/schema"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
@@ -170,7 +169,7 @@ func (j *job) withoutSchemas(from *source, spec cluster.TopicSpec, dryRun bool) 
 		return nil // the registry is the same
 	}
 	why := fmt.Sprintf("its schemas cannot be compared with this cluster's, because one of the clusters was below feature level %d", cluster.LevelSuccession)
-	if j.cfg.Controller.Settings(&cluster.Topic{Configs: spec.Configs}).Iceberg.Mode == topicconfig.ModeSchemaID && !j.IgnoreSchemaConflicts {
+	if j.cfg.Controller.Settings(&cluster.Topic{Configs: spec.Configs}).Iceberg.UsesRegistry() && !j.IgnoreSchemaConflicts {
 		return fmt.Errorf("%s. Check that its schemas have the same ids here, and %s", why, overrideHelp)
 	}
 	if !dryRun {

@@ -116,7 +116,7 @@ func (t *target) prepare(ctx context.Context) error {
 	defer client.Close()
 	adm := kadm.NewClient(client)
 	value := func(s string) *string { return &s }
-	table := map[string]*string{"remote.storage.enable": value("true"), "tidewater.iceberg.mode": value("value_schema_id_prefix")}
+	table := map[string]*string{"remote.storage.enable": value("true"), "tidewater.iceberg.mode": value("auto")}
 	for topic, configs := range map[string]map[string]*string{witnessTopic: nil, theirs + "plain": nil,
 		theirs + "compacted": {"cleanup.policy": value("compact")},
 		theirs + "zstd":      {"compression.type": value("zstd")}, tableTopic: table} {

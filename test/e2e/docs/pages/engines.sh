@@ -18,6 +18,7 @@ prints '^0,27003$' python -c 'import chdb.session, sys; print(chdb.session.Sessi
 prints carrier inline 'tidewater table describe topics.flights'
 stop
 dev --data-dir modes
+inline 'tidewater topic create events --table'
 inline 'tidewater topic create flights --tiered --json-schema flight.schema.json'
 inline 'tidewater topic create orders --tiered -c tidewater.iceberg.mode=key_value'
 inline 'tidewater topic create trips --tiered -c tidewater.iceberg.mode=value_schema_id_prefix'

@@ -1,0 +1,240 @@
+package commit
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+
+	"github.com/apache/arrow-go/v18/arrow"
+)
+
+// auto gives the topic mode auto, with the registry of registered_test.go.
+func (w *world) auto(fixed string) *world {
+	m, err := mode.New(&topicconfig.Iceberg{Mode: topicconfig.ModeAuto, JSONSchema: fixed, Registry: true}, lookUp)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.topic = Topic{Mode: m, DeadOnDemand: true}
+	return w
+}
+
+// wantColumns compares the table's columns for values with "name type, name type", in their order.
+func (w *world) wantColumns(want string) {
+	w.t.Helper()
+	var got []string
+	for _, f := range w.load(ident()).CurrentSchema().Fields()[6:] {
+		got = append(got, f.Name+" "+typeText(f.Type))
+	}
+	if text := strings.Join(got, ", "); text != want {
+		w.t.Fatalf("the columns are\n%s, want\n%s", text, want)
+	}
+}
+
+func typeText(t ice.Type) string {
+	switch t := t.(type) {
+	case *ice.ListType:
+		return "[" + typeText(t.Element) + "]"
+	case *ice.StructType:
+		var fields []string
+		for _, f := range t.FieldList {
+			fields = append(fields, f.Name+" "+typeText(f.Type))
+		}
+		return "{" + strings.Join(fields, ", ") + "}"
+	}
+	return t.String()
+}
+
+// wantValues checks that each record of the logs can be rebuilt from its row, except those at the
+// offsets in without.
+func (w *world) wantValues(without ...record.Offset) {
+	w.t.Helper()
+	table, err := scan.Open(w.t.Context(), w.tables(), w.fs(), ident())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	rows := icebergtest.RowLeaves{}
+	err = table.Batches(w.t.Context(), nil, nil, func(_ string, b arrow.RecordBatch) error { return rows.Add(table.Metadata.CurrentSchema(), b) })
+	for _, p := range w.parts {
+		err = errors.Join(err, translate.SomeRecords(w.t.Context(), p, 0, p.End(), func(rec *record.Record) error {
+			id := fmt.Sprintf("%d/%d", p.ID().Partition, rec.Offset)
+			got, there := rows[id]
+			if want, _ := icebergtest.Leaves(string(rec.Value)); there == slices.Contains(without, rec.Offset) || there && !slices.Equal(got, want) {
+				return fmt.Errorf("the row of %s has %v (exists: %v)", rec.Value, got, there)
+			}
+			delete(rows, id)
+			return nil
+		}))
+	}
+	if err != nil || len(rows) > 0 {
+		w.t.Fatalf("%v; rows without a record: %v", err, rows)
+	}
+}
+
+// commitEach appends each value to partition 0, and commits it before the next.
+func (w *world) commitEach(c *Committer, values ...string) {
+	w.t.Helper()
+	for _, v := range values {
+		w.parts[0].AppendValues(v)
+		w.drain(c)
+	}
+}
+
+// The values decide the columns. The result is the same whether they come in one round or in many.
+func TestJSONBringsItsColumns(t *testing.T) {
+	for want, values := range map[string][]string{
+		"a long, b string, c boolean, d double": {`{"a": 1, "b": "x"}`, `{"c": true, "d": 1.0}`},
+		"":                                      {`{"a": null, "b": [], "c": {}, "d": [null], "e": {"f": []}}`, `{}`, `{"mixed": [1, "a"]}`},
+		"b [long], c {d string}":                {`{"b": [], "c": {}}`, `{"b": [1], "c": {"d": "x"}}`},
+		"a {b long, c [{d long, e string}]}":    {`{"a": {"b": 1}}`, `{"a": {"c": [{"d": 1}]}}`, `{"a": {"c": [{}, {"e": "x"}]}}`},
+		"a long, a__string string":              {`{"a": 1}`, `{"a": "one"}`, `{"a": 2}`},
+		"price double, n long":                  {`{"price": 10, "n": 1}`, `{"price": 10.5}`, `{"price": 11}`},
+		"a {b [[double]]}":                      {`{"a": {"b": [[1], [], null]}}`, `{"a": {"b": [[2, 2.5]]}}`},
+		"a double, a__long long":                {`{"a": 0.5}`, `{"a": 9007199254740993}`},
+		"kafka_offset__long long":               {`{"kafka_offset": 1}`},
+	} {
+		w := newWorld(t, 1, false).auto("")
+		w.commitEach(w.committer(), values...)
+		w.wantColumns(want)
+		w.wantValues()
+
+		w = newWorld(t, 1, false).auto("")
+		w.parts[0].AppendValues(values...)
+		w.drain(w.committer())
+		w.wantColumns(want)
+		w.wantValues()
+	}
+}
+
+// A partial schema fixes some types, and a value of another type there is a dead letter. The table
+// for dead letters appears with the first one, and a dead letter brings no column.
+func TestFixedTypesAndDeadLetters(t *testing.T) {
+	w := newWorld(t, 1, false).auto(`{"type": "object", "properties": {"at": {"type": "string", "format": "date-time"}}}`)
+	c := w.committer()
+	w.commitEach(c, `{"at": "2026-01-02T03:04:05Z", "n": 1}`)
+	if _, err := w.tables().LoadTable(t.Context(), w.deadIdent()); !errors.Is(err, catalog.ErrNoTable) {
+		t.Fatalf("before the first dead letter, loading its table returns %v", err)
+	}
+	w.parts[0].AppendValues(`{"n": 2}`, `{"new": 1, "at": 5}`, `[1]`, `text`, `{"n": 1, "n": 2}`, `{"cut": 1`, `{"n": 3}`)
+	w.drain(c)
+	w.commitEach(w.committer(), `7`)
+	w.wantColumns("at timestamptz, n long")
+	w.equal("rows", w.rows(ident()), want(0, 0, 1, 7))
+	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 2, 3, 4, 5, 6, 8))
+}
+
+// Each record brings a new field, and two leaders see it with different types. The owner adds all
+// columns in one commit.
+func TestEveryRecordBringsAField(t *testing.T) {
+	w := newWorld(t, 2, false).auto("")
+	asked := map[int32]bool{}
+	c := w.spreading(w.committer(), func(a *Assignment) { asked[a.Node] = asked[a.Node] || a.Output.NeedsColumns })
+	w.commitEach(c, `{}`)
+	for i := range 200 {
+		w.parts[0].AppendValues(fmt.Sprintf(`{"f%d": %d}`, i, i))
+		w.parts[1].AppendValues(fmt.Sprintf(`{"f%d": %s}`, i, []string{`"x"`, "0.5", `{"g": true}`}[i%3]))
+	}
+	w.drain(c)
+	w.wantValues()
+	if n := len(w.load(ident()).Schemas()); n != 2 || !asked[1] || !asked[2] {
+		t.Errorf("the table had %d schemas; leaders that needed columns: %v", n, asked)
+	}
+}
+
+// autoScenario is like scenario. It has new columns, a takeover, and the first dead letter.
+func autoScenario(w *world) (steps []func(), rows, dead [][]string) {
+	w.auto("")
+	p, q := w.parts[0], w.parts[1]
+	steps = []func(){
+		func() { p.AppendValues(`{"price": 10}`); q.AppendValues(`{"price": 11, "n": 1}`) },
+		func() { p.AppendValues(`{"price": 10.5}`, `bad`); q.AppendValues(`{"price": 12}`) },
+		func() {
+			w.store.Before, w.store.After, w.catalog.Before, w.catalog.After = nil, nil, nil, nil
+			w.wantColumns("price double, n long")
+			w.wantValues(2)
+		},
+	}
+	return steps, [][]string{want(0, 0, 1), want(1, 0, 1)}, [][]string{want(0, 2)}
+}
+
+// After a crash, the field has one column with all its numbers. Every second call is taken.
+func TestCrashInsideATakeover(t *testing.T) { crashEverywhere(t, 2, autoScenario) }
+
+// A takeover that would round a number, or change a table's partitions, is refused and reported.
+func TestRefusedTakeoverKeepsBothColumns(t *testing.T) {
+	for _, c := range []struct{ spec, first, why string }{
+		{"", "9007199254740993", "cannot hold the number 9007199254740993"},
+		{"bucket(4, a)", "1", "partitioned"},
+	} {
+		w := newWorld(t, 1, false).auto("")
+		w.topic.PartitionSpec = c.spec
+		writer := w.committer()
+		w.commitEach(writer, `{"a": `+c.first+`, "b": 1}`, `{"a": 2}`, `{"a": 0.5, "b": 0.5}`, `{"a": 3}`)
+		w.wantColumns("a long, b double, a__double double")
+		w.wantValues()
+		writer = w.committer()
+		w.drain(writer)
+		if text := writer.Status().TwoColumns.Text; !strings.Contains(text, c.why) || !strings.Contains(text, "a__double") {
+			t.Errorf("the status says %q", text)
+		}
+	}
+}
+
+// Rows that an engine has deleted stay deleted, and rows stay in their table partitions.
+func TestTakeoverKeepsDeletesAndPartitions(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	w.topic.PartitionSpec = "city"
+	c := w.committer()
+	w.parts[0].AppendValues(`{"city": "a", "n": 1}`, `{"city": "a", "n": 2}`, `{"city": "b", "n": 3}`)
+	w.drain(c)
+	w.delete(ice.EqualTo(ice.Reference("n"), int64(2)))
+	w.commitEach(w.committer(), `{"city": "b", "n": 0.5}`)
+	w.wantColumns("city string, n double")
+	w.wantValues(1)
+	var cities []string
+	for _, f := range w.files() {
+		cities = append(cities, fmt.Sprint(f.Partition()))
+	}
+	if slices.Sort(cities); fmt.Sprint(cities) != "[map[1000:a] map[1000:b] map[1000:b]]" {
+		t.Errorf("the files are in the partitions %v", cities)
+	}
+}
+
+// A table that goes back to a snapshot before the takeover has files without the double column.
+// Their numbers must not read as null.
+func TestTakeoverIsRepeatedForOlderFiles(t *testing.T) {
+	for name, goBack := range map[string]func(w *world, snapshot *icetable.Snapshot){
+		"rollback": func(w *world, s *icetable.Snapshot) { w.rollBack(ident(), s.SnapshotID); w.resolve(Retranslate) },
+		"restore": func(w *world, _ *icetable.Snapshot) {
+			w.restore(1)
+			c := w.committer()
+			w.wantStop(c, "lost records")
+			w.accept(c)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 1, false).auto("")
+			w.real = true
+			c := w.committer()
+			w.commitEach(c, `{"price": 10}`)
+			before := w.load(ident()).CurrentSnapshot()
+			w.commitEach(c, `{"price": 10.5}`)
+			goBack(w, before)
+			w.drain(w.committer())
+			w.wantColumns("price double")
+			w.wantValues()
+		})
+	}
+}

@@ -1,0 +1,282 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/internal/guard"
+)
+
+// A field of plain JSON that gets its first fraction has two columns for a moment
+// (columns.Takeover). The committer makes them one before it writes a row with the fraction:
+//
+//	commit   add price__double
+//	write    each file that has price again, with doubles      a crash leaves orphans
+//	commit   the new files, and price__double renamed to price
+//	commit   the rows that waited
+//
+// If the files cannot be written, or only at too high a cost, the table keeps both columns. It then
+// says so in PropertyTwoColumns.
+
+// PropertyTwoColumns is the table property that reports the last refused takeover: the time in
+// milliseconds, a space, and a text for users.
+const PropertyTwoColumns = "tidewater.two-columns"
+
+const (
+	// takeoverBytesMax limits the data files that a takeover writes again. Readers wait for it.
+	takeoverBytesMax = 1 << 30
+	// A table that has replaced manyTakeovers columns may write only laterBytesMax for further ones.
+	// Otherwise a producer could have a gigabyte written again for each of a thousand fields.
+	manyTakeovers, laterBytesMax = 20, 32 << 20
+	// twoColumnsBytesMax limits the text of PropertyTwoColumns that is shown.
+	twoColumnsBytesMax = 500
+)
+
+// TwoColumns reports a field whose numbers are in two columns. The zero value is none.
+type TwoColumns struct {
+	Since time.Time
+	Text  string
+}
+
+func twoColumnsOf(meta icetable.Metadata) TwoColumns {
+	since, text, _ := strings.Cut(meta.Properties()[PropertyTwoColumns], " ")
+	ms, err := strconv.ParseInt(since, 10, 64)
+	if err != nil {
+		return TwoColumns{}
+	}
+	return TwoColumns{time.UnixMilli(ms), strings.ToValidUTF8(text[:min(len(text), twoColumnsBytesMax)], "")}
+}
+
+// takeover is one attempt to let double columns take over.
+type takeover struct {
+	*columns.Takeover
+	t      *table
+	writer *translate.Translator
+	due    []columns.Pair
+}
+
+// takeOver completes all takeovers that are due. It also repeats earlier ones, for files that a
+// rollback or a restore has brought back.
+func takeOver(ctx context.Context, t *table, writer *translate.Translator) error {
+	// Each refusal ends at least one pair, so the loop is bounded by the table's columns.
+	for {
+		plan := columns.PlanTakeover(t.meta.CurrentSchema())
+		if plan == nil {
+			return nil
+		}
+		o := &takeover{Takeover: plan, t: t, writer: writer, due: slices.DeleteFunc(slices.Clone(plan.Pairs), func(p columns.Pair) bool { return !p.Due })}
+		var updates []icetable.Update
+		err := guard.Call(func() (err error) { updates, err = o.prepare(ctx); return err }) // it reads files that users wrote
+		switch {
+		case err == nil && updates == nil:
+			return nil
+		case err == nil:
+			return t.send(ctx, t.requirements(), updates)
+		case Passing(ctx, err):
+			return err
+		case len(o.due) == 0:
+			t.cfg.Log.Warn("old data files lack a column that has replaced another one", "table", t.ident.String(), "err", err)
+			return nil
+		}
+		if err := o.keepBoth(ctx, err); err != nil {
+			return err
+		}
+	}
+}
+
+// pairError is the reason against the takeover of one pair.
+type pairError struct {
+	doubleID int
+	error
+}
+
+// prepare writes the files, and returns the updates to commit. It returns none if nothing changes.
+func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ error) {
+	t, began := o.t, o.t.cfg.Now()
+	from := scan.At(t.fs, t.ident, withSchema{t.meta, o.Source})
+	parts, err := from.Parts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	parts = slices.DeleteFunc(parts, func(p *scan.Part) bool { return !o.concerns(p) })
+	if err := o.admit(parts); err != nil {
+		return nil, err
+	}
+	if len(o.due) > 0 {
+		updates = setSchema(t.meta, o.Target)
+	}
+	if len(parts) == 0 {
+		return updates, nil
+	}
+	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
+	for _, part := range parts {
+		files, err := o.rewrite(ctx, from, part)
+		if err != nil {
+			return nil, err
+		}
+		if age := t.cfg.Now().Sub(began); age > mergeAgeMax {
+			return nil, fmt.Errorf("writing its files again has not ended after %s", age.Round(time.Second))
+		}
+		r.files[part.FilePath()], r.added = true, append(r.added, files...)
+	}
+	manifests, err := r.manifests(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// The rows and offsets stay the same, as in a merge. So readers of changes skip this snapshot.
+	summary := r.summary(t.offsets)
+	summary.Operation = icetable.OpReplace
+	s, err := t.child(ctx, r.snapshot, 0, summary, t.offsets, manifests)
+	if err != nil {
+		return nil, err
+	}
+	s.SchemaID = &o.Target.ID
+	return append(updates, advance(t, s)...), nil
+}
+
+// concerns reports whether a file may have values in one of the long columns.
+func (o *takeover) concerns(f *scan.Part) bool {
+	values, nulls := f.ValueCounts(), f.NullValueCounts()
+	return slices.ContainsFunc(o.Pairs, func(p columns.Pair) bool {
+		n, counted := values[p.LongID]
+		// Our files count all their columns. An engine may leave the counts out.
+		return counted && (p.Due || n > nulls[p.LongID]) || !counted && p.Due && !Wrote(o.t.meta.Location(), f.FilePath())
+	})
+}
+
+// admit returns why the files must not be written again, or nil.
+func (o *takeover) admit(parts []*scan.Part) error {
+	for _, p := range o.due {
+		if usesColumn(o.t.meta, p.LongID) {
+			return pairError{p.DoubleID, errors.New("the table is partitioned, sorted or identified by the first")}
+		}
+	}
+	if len(parts) == 0 {
+		return nil
+	}
+	if err := o.t.checkAncestry(); err != nil {
+		return err
+	}
+	if o.t.meta.Version() != 2 {
+		return errors.New("its rows have ids (format version 3), which new files would not keep")
+	}
+	if i := slices.IndexFunc(o.Source.Fields(), func(f ice.NestedField) bool { return !columns.Writable(f.Type) }); i >= 0 {
+		return fmt.Errorf("its column %s has a type that Tidewater cannot write", o.Source.Field(i).Name)
+	}
+	size, limit := int64(0), int64(takeoverBytesMax)
+	if len(o.due) > 0 && len(o.Pairs)-len(o.due) >= manyTakeovers {
+		limit = laterBytesMax
+	}
+	for _, p := range parts {
+		if size += min(max(p.FileSizeBytes(), 0), limit+1); size > limit {
+			return fmt.Errorf("more than %d MiB of files would have to be written again", limit>>20)
+		}
+	}
+	return nil
+}
+
+// usesColumn reports whether a table's metadata refer to a column outside its schemas.
+func usesColumn(meta icetable.Metadata, id int) bool {
+	for _, spec := range meta.PartitionSpecs() {
+		if len(spec.FieldsBySourceID(id)) > 0 {
+			return true
+		}
+	}
+	for _, order := range meta.SortOrders() {
+		for _, f := range order.Fields() {
+			if f.SourceID() == id {
+				return true
+			}
+		}
+	}
+	return slices.Contains(meta.CurrentSchema().IdentifierFieldIDs, id)
+}
+
+// rewrite writes the rows of a file that are not deleted, with the columns of Target.
+func (o *takeover) rewrite(ctx context.Context, from *scan.Table, part *scan.Part) ([]ice.DataFile, error) {
+	for _, path := range slices.AppendSeq([]string{part.FilePath()}, part.DeletePaths()) {
+		if _, err := ownKey(ctx, from, path); err != nil {
+			return nil, err
+		}
+	}
+	spec := o.t.meta.PartitionSpecByID(int(part.SpecID()))
+	if spec == nil {
+		return nil, ErrChanged
+	}
+	sc, err := o.columnsOf(part)
+	if err != nil {
+		return nil, err
+	}
+	target := translate.Target{Schema: sc, Spec: *spec, Location: o.t.meta.Location()}
+	files, err := o.writer.WriteRows(ctx, target, part.Partition(), func(rows *columns.Builder, next func() error) error {
+		return from.ReadPart(ctx, part, nil, func(batch arrow.RecordBatch) error {
+			if err := o.Append(rows, batch); err != nil {
+				return err
+			}
+			return next()
+		})
+	})
+	if inexact, ok := errors.AsType[*columns.InexactError](err); ok {
+		return nil, pairError{inexact.DoubleID, inexact}
+	}
+	if err != nil {
+		return nil, err
+	}
+	// A safeguard, as in a merge: no row may be lost or doubled, whatever the cause.
+	var rows int64
+	for _, f := range files {
+		rows += f.Count()
+	}
+	if rows > part.Count() || rows < part.Count() && !part.Deletes() {
+		return nil, fmt.Errorf("file %s has %d rows, but its manifest says %d", part.FilePath(), rows, part.Count())
+	}
+	return files, nil
+}
+
+// columnsOf returns the columns of Target that the new file for part gets. A file of ours gets no
+// column that it lacked, because verify learns from that which rows are older than a column.
+func (o *takeover) columnsOf(part *scan.Part) (*ice.Schema, error) {
+	counts := part.ValueCounts()
+	if len(counts) == 0 || !Wrote(o.t.meta.Location(), part.FilePath()) {
+		return o.Target, nil
+	}
+	keep := map[int]ice.Void{}
+	for id := range counts {
+		keep[id] = ice.Void{}
+	}
+	for _, p := range o.Pairs {
+		if _, had := counts[p.LongID]; had {
+			keep[p.DoubleID] = ice.Void{}
+		}
+	}
+	return ice.PruneColumns(o.Target, keep, false)
+}
+
+// keepBoth commits that the pairs which an error is about stay two columns.
+func (o *takeover) keepBoth(ctx context.Context, why error) error {
+	t, pairs := o.t, o.due
+	if one, ok := errors.AsType[pairError](why); ok {
+		if i := slices.IndexFunc(pairs, func(p columns.Pair) bool { return p.DoubleID == one.doubleID }); i >= 0 {
+			pairs = pairs[i : i+1]
+		}
+	}
+	text := fmt.Sprintf("whole numbers are in column %s and others in %s, because %v", pairs[0].Name, pairs[0].Second, why)
+	if len(pairs) > 1 {
+		text += fmt.Sprintf(". The same holds for %d more fields", len(pairs)-1)
+	}
+	t.cfg.Log.Warn("a field keeps its numbers in two columns", "table", t.ident.String(), "columns", text)
+	notice := icetable.NewSetPropertiesUpdate(ice.Properties{PropertyTwoColumns: fmt.Sprintf("%d %s", t.cfg.Now().UnixMilli(), text)})
+	return t.send(ctx, t.requirements(), append(setSchema(t.meta, columns.KeepBoth(t.meta.CurrentSchema(), pairs)), notice))
+}

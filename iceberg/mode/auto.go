@@ -1,0 +1,157 @@
+package mode
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"tidewater/iceberg/columns"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+)
+
+// Auto is mode auto: each value decides how it is read.
+//
+//	a header or the first bytes name a schema   the registry has the schema, as in SchemaID
+//	{"schema": …, "payload": …}                 the value has its schema, from Kafka Connect
+//	any other JSON object                       its fields become columns (columns.Inferred)
+type Auto struct {
+	// Schemas is nil if the topic may not use the registry.
+	Schemas Schemas
+	// Fixed has the fields of plain JSON whose types the topic's settings name. It is a Struct, and has
+	// Overflow set.
+	Fixed *columns.Type
+}
+
+func newAuto(s *topicconfig.Iceberg, registry Schemas) (Mode, error) {
+	m := Auto{Fixed: &columns.Type{Kind: columns.Struct}}
+	if s.JSONSchema != "" {
+		var err error
+		if m.Fixed, err = compileSettings(s); err != nil {
+			return nil, err
+		}
+	}
+	m.Fixed.Overflow, m.Fixed.Times = true, timesAs(s.TimeType)
+	if s.UsesRegistry() {
+		m.Schemas = registry
+	}
+	return m, nil
+}
+
+// Columns implements Mode.
+func (m Auto) Columns() *columns.Type { return m.Fixed }
+
+// ColumnsFromValues implements Mode.
+func (Auto) ColumnsFromValues() bool { return true }
+
+// FitsAll implements Mode.
+func (Auto) FitsAll() bool { return false }
+
+// Rows implements Mode.
+func (m Auto) Rows(to *columns.Builder, table Table) Rows {
+	r := &autoRows{named: newSchemaIDRows(m.Schemas, to, table), plain: to.Infer(table.Settled), table: table}
+	r.named.connectTypes = true
+	return r
+}
+
+type autoRows struct {
+	named     *schemaIDRows
+	envelopes columns.Envelopes
+	plain     *columns.Inferred
+	table     Table
+	// reported and checked are plain.Changes at the last call of Wanted and of canGrow. grows is the
+	// answer of the latter.
+	reported, checked int
+	grows             bool
+}
+
+// schemaHeader is where Confluent's serializers put the name of a schema, if not into the value.
+const schemaHeader = "__value_schema_id"
+
+// schemaPrefix returns the bytes that name a value's schema, nil if there are none. The value that
+// is returned begins after them.
+func schemaPrefix(rec *record.Record) (prefix, value []byte) {
+	for _, h := range slices.Backward(rec.Headers) {
+		if h.Key == schemaHeader && h.Value != nil {
+			return h.Value, rec.Value
+		}
+	}
+	// No JSON text begins with these bytes.
+	if _, _, ok := cutName(rec.Value); ok {
+		return rec.Value, nil
+	}
+	return nil, rec.Value
+}
+
+// Append implements Rows.
+func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
+	if prefix, value := schemaPrefix(rec); prefix != nil && rec.Value != nil {
+		return r.appendNamed(ctx, partition, rec, prefix, value)
+	}
+	if schema, payload, ok := r.envelopes.Split(rec.Value); ok {
+		return r.named.appendEnvelope(partition, rec, schema, payload)
+	}
+	reason, ok, lacks := r.plain.Append(partition, rec)
+	switch {
+	case !lacks:
+		return reason, ok, nil
+	case r.canGrow():
+		return "", false, ErrColumns
+	}
+	reason, ok = r.plain.AppendAsIs(partition, rec)
+	return reason, ok, nil
+}
+
+// appendNamed adds a value with a schema in the registry. value is nil if prefix has it, too.
+func (r *autoRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, prefix, value []byte) (reason string, ok bool, err error) {
+	name, rest, ok := cutName(prefix)
+	if !ok {
+		return fmt.Sprintf("the header %s does not name a schema", schemaHeader), false, nil
+	}
+	if r.named.schemas == nil {
+		return fmt.Sprintf("the value names schema %s, but the topic may not use the schema registry: "+
+			"a user who may read the topic _schemas must set tidewater.iceberg.mode=auto", name), false, nil
+	}
+	// In a header, the name is followed by that of the message, for Protocol Buffers. The value
+	// continues from there.
+	if value != nil && len(rest) == 0 {
+		rest = value
+	} else if value != nil {
+		rest = slices.Concat(rest, value)
+	}
+	return r.named.appendNamed(ctx, partition, rec, name, rest)
+}
+
+// canGrow reports whether the wanted columns change the table. Users can give a table any columns.
+// If those hid a wanted one, each round would end at the same record.
+func (r *autoRows) canGrow() bool {
+	if changes := r.plain.Changes(); changes != r.checked {
+		_, changed, err := columns.Evolve(r.table.Schema, r.table.Schema.HighestFieldID(), r.plain.Wanted(), r.table.Partitions)
+		r.checked, r.grows = changes, changed && err == nil
+	}
+	return r.grows
+}
+
+// Lookahead implements Rows.
+func (r *autoRows) Lookahead() func(*record.Record) {
+	return func(rec *record.Record) {
+		if prefix, _ := schemaPrefix(rec); prefix != nil {
+			return
+		}
+		if _, _, ok := r.envelopes.Split(rec.Value); !ok {
+			r.plain.Look(rec)
+		}
+	}
+}
+
+// Wanted implements Rows.
+func (r *autoRows) Wanted() []*columns.Type {
+	wanted := r.named.Wanted()
+	if changes := r.plain.Changes(); changes != r.reported && r.canGrow() {
+		r.reported, wanted = changes, append(wanted, r.plain.Wanted())
+	}
+	return wanted
+}
+
+// HasColumn implements Rows. Plain JSON can have a value for any column but that of mode key_value.
+func (r *autoRows) HasColumn(name string) bool { return name != columns.ColumnValue }

@@ -1,0 +1,38 @@
+package translate
+
+import (
+	"context"
+
+	ice "github.com/apache/iceberg-go"
+
+	"tidewater/iceberg/columns"
+)
+
+// WriteRows writes data files of one table partition, with rows that do not come from the log. fill
+// adds the rows to a builder for the target's schema, and calls next after each batch. partition
+// has the partition values by field id. No snapshot refers to the files yet.
+func (t *Translator) WriteRows(ctx context.Context, target Target, partition map[int]any,
+	fill func(rows *columns.Builder, next func() error) error,
+) ([]ice.DataFile, error) {
+	spec := target.Spec
+	target.Spec = *ice.UnpartitionedSpec // the writer needs no partitioner
+	w, err := newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
+	if err != nil {
+		return nil, err
+	}
+	w.target.Spec = spec
+	flush := func(atLeast int) error {
+		if w.rows.Rows() == 0 || w.rows.Bytes() < atLeast {
+			return nil
+		}
+		defer w.rows.Reset()
+		return w.group(ctx, 0, partition, w.rows)
+	}
+	if err := fill(w.rows, func() error { return flush(t.cfg.RowGroupBytes) }); err != nil {
+		return nil, err
+	}
+	if err := flush(0); err != nil {
+		return nil, err
+	}
+	return w.close(ctx)
+}
