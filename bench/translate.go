@@ -32,9 +32,21 @@ const (
 // whose backlog is already in the bucket. In isolation, it runs the translator's Go benchmark on
 // one core.
 func translate(ctx context.Context, b *bench) error {
-	for _, mode := range []string{"json", "key_value"} {
-		if err := translateBacklog(ctx, b, mode); err != nil {
+	var withSchema float64 // the broker's CPU seconds in mode json
+	for _, mode := range []string{"json", "auto", "key_value"} {
+		count, bytes, u, err := translateBacklog(ctx, b, mode)
+		if err != nil {
 			return fmt.Errorf("mode %s: %w", mode, err)
+		}
+		r := translateResult(mode, count, bytes, u)
+		switch mode {
+		case "json":
+			withSchema = u.cpu[0]
+		case "auto":
+			r.add("", "times the CPU of mode json", u.cpu[0]/withSchema)
+		}
+		if err := b.results.add(u.addOther(r)); err != nil {
+			return err
 		}
 	}
 	out, err := exec.CommandContext(ctx, "go", "test", "-run", "X", "-bench", "Translate", "-cpu",
@@ -63,26 +75,27 @@ func addBenchmark(b *bench, out []byte) error {
 	return nil
 }
 
-func translateBacklog(ctx context.Context, b *bench, mode string) (err error) {
+// translateBacklog returns the number and size of the records, and what their table has cost.
+func translateBacklog(ctx context.Context, b *bench, mode string) (count, bytes int64, _ use, err error) {
 	w, err := b.newWorld()
 	if err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
 	defer w.close(&err)
 	store, p, k, err := w.tiered(ctx)
 	if err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
 	defer k.Close()
 	if err := createTopic(ctx, k, flightsTopic, flightsPartitions, "retention.ms", "-1", "remote.storage.enable", "true", "segment.ms", "2000"); err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
-	count, bytes, err := produceFlights(ctx, k)
+	count, bytes, err = produceFlights(ctx, k)
 	if err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
 	if err := waitTiered(ctx, k, flightsTopic, tierTimeout); err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
 	m := startMeter(p, store)
 	props := []string{"tidewater.iceberg.mode", mode}
@@ -90,15 +103,15 @@ func translateBacklog(ctx context.Context, b *bench, mode string) (err error) {
 		props = append(props, "tidewater.iceberg.json.schema", flights.Schema)
 	}
 	if err := alterTopic(ctx, k, flightsTopic, props...); err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
 	if err := w.waitTable(ctx, flightsTopic, count); err != nil {
-		return err
+		return 0, 0, use{}, err
 	}
-	return addTranslate(b, mode, count, bytes, m.stop())
+	return count, bytes, m.stop(), nil
 }
 
-func addTranslate(b *bench, mode string, count, bytes int64, u use) error {
+func translateResult(mode string, count, bytes int64, u use) *result {
 	mb := float64(bytes) / 1e6
 	r := newResult("translate", "mode %s, %d flights as JSON, %.0f MB, from the log to the committed table", mode, count, mb)
 	r.add("", "records/s per core", float64(count)/u.cpu[0])
@@ -108,7 +121,7 @@ func addTranslate(b *bench, mode string, count, bytes int64, u use) error {
 	r.add("in", "s", u.took.Seconds())
 	r.add("broker", "CPU-s", u.cpu[0])
 	r.add("store", "CPU-s", u.cpu[1])
-	return b.results.add(u.addOther(r))
+	return r
 }
 
 // produceFlights produces the backlog. It returns the number of records and the total size of their
