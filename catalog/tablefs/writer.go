@@ -18,7 +18,7 @@ const openFilesMax = 32
 
 // WriterIO is like IO, but the library can also write files below one location, which ends in a
 // slash. A file stays in memory until it is closed.
-func (f FS) WriterIO(ctx context.Context, below string) iceio.IO {
+func (f FS) WriterIO(ctx context.Context, below string) iceio.WriteFileIO {
 	return writerIO{IO: f.IO(ctx), ctx: ctx, fs: f, below: below, open: new(atomic.Int32)}
 }
 

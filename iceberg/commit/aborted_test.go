@@ -72,9 +72,6 @@ func TestAbortedTransactionBringsNoDeletedRowBack(t *testing.T) {
 	}
 	for way, remove := range waysToDelete {
 		for name, restore := range restores {
-			if way == "deletion vectors" && name == "lost record" {
-				continue // Accept cannot remove rows in format version 3
-			}
 			t.Run(way+"/"+name, func(t *testing.T) {
 				w := withAbortedTransaction(t, func(w *world) { remove(w, 4) })
 				w.drain(restore(w))
@@ -120,8 +117,8 @@ func TestAbortedTransactionWaitsForItsLog(t *testing.T) {
 	}
 }
 
-// The dead letters of an aborted transaction go, too. That also holds if a copy replaces the
-// topic's table alone, because it has format version 3.
+// The dead letters of an aborted transaction go, too. That also holds if the topic's table
+// alone has format version 3.
 func TestAbortedTransactionLosesItsDeadLetters(t *testing.T) {
 	for _, version := range []int{2, 3} {
 		w := newWorld(t, 1, true)
@@ -175,7 +172,7 @@ func TestRestoreLeavesNoAbortedRowAndLosesNoOther(t *testing.T) {
 				}
 				w.listAborted()
 				replaced, err := w.match()
-				if copied := past || way == "deletion vectors"; err != nil || copied != (len(replaced) > 0) {
+				if err != nil || past != (len(replaced) > 0) {
 					t.Fatalf("the restore renames %v: %v", replaced, err)
 				}
 				if _, err := w.tables().LoadTable(t.Context(), ident()); !noTable(err) {

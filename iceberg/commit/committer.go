@@ -569,8 +569,6 @@ func (c *Committer) Status() Status {
 		text, _ := property(c.main.meta.CurrentSnapshot(), "total-data-files")
 		s.Files, _ = strconv.ParseInt(text, 10, 64) // an engine may have left no total
 	}
-	for _, small := range c.main.small {
-		s.Merges.Waiting += int64(len(small))
-	}
+	s.Merges.Waiting = int64(c.main.small)
 	return s
 }

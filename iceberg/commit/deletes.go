@@ -2,108 +2,250 @@ package commit
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"slices"
+	"time"
 
 	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
 
-	"tidewater/internal/tablefile"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/scan"
 )
 
 // Engines delete single rows with delete files, which readers apply to data files. A merged file
-// has a new path and a new sequence number, so no delete file applies to it: deleted rows would
-// come back. So a data file is merged only if no delete file can apply to it.
+// has a new path and a new sequence number, so no delete file applies to it. Deleted rows must not
+// come back, whenever the delete came:
 //
-// The rules are those of the Iceberg specification, "Scan Planning". Where a manifest leaves open
-// which data files a delete file is for, all older ones count.
+//	before the plan    Write leaves the rows out of the merged file
+//	after the plan     the commit adds a delete file with the rows' positions in the merged file
+//
+// Each attempt to commit compares the deletes again. The commit also removes the delete files that
+// no data file needs any more. A file to which an equality delete may apply is not merged.
 
 const (
-	// fieldFilePath is the field id of the column in which position deletes name their data file.
-	fieldFilePath = 2147483546
-	// deleteFilesMax bounds the delete files that are looked at one by one. Each further manifest
-	// counts as one delete file for all older data files.
-	deleteFilesMax = 10_000
+	// A file of any size is written again if thinPercent of its rows have been deleted for thinDelay.
+	// An engine's statement fails if its file is replaced meanwhile, and statements often come in a
+	// row.
+	thinPercent = 30
+	thinDelay   = 5 * time.Minute
+	// laterDeletesMax bounds the positions that the commit of a merge writes, since rounds wait for
+	// it. With more the merge is dropped, and the next one leaves these rows out.
+	laterDeletesMax = 4 << 20
 )
 
-// deleteFile says to which data files a delete file may apply: those up to sequence number seq,
-// whose path is between first and last, all inclusive. An empty last is no upper bound.
-type deleteFile struct {
-	seq         int64
-	first, last string
+// deletedRows is what the plans of merges know about the deleted rows of a table.
+type deletedRows struct {
+	index deletes.Index
+	// counted has the data files whose delete files were read, by path. Manifests do not say how the
+	// rows of a delete file are spread over several data files.
+	counted map[string]rowCount
+	// thinSince has, for each file of the last plan that had thinPercent deleted, when a plan first
+	// found that. waiting: one of them was not due yet.
+	thinSince map[string]time.Time
+	waiting   bool
 }
 
-// deleteFiles are the live delete files of a snapshot.
-type deleteFiles struct {
-	// one has, for a data file's path, the newest of the delete files that are for it alone. Spark
-	// and Trino write such files.
-	one  map[string]int64
-	many []deleteFile
-}
+// rowCount is the number of a data file's rows that the delete files up to sequence number seq
+// remove.
+type rowCount struct{ rows, seq int64 }
 
-// apply reports whether rows of a data file may be deleted.
-func (d *deleteFiles) apply(path string, seq int64) bool {
-	if newest, ok := d.one[path]; ok && seq <= newest {
-		return true
+// describe sets what may be deleted of a file.
+func (d *deletedRows) describe(f *candidate) {
+	f.deletes = d.index.Estimate(f.path, f.seq)
+	f.deleted = f.deletes.Rows
+	if known, ok := d.counted[f.path]; ok && known.seq == f.deletes.Newest {
+		f.deleted = known.rows
+	} else if ok {
+		f.deleted = min(f.deleted, known.rows+d.index.Estimate(f.path, known.seq+1).Rows)
 	}
-	return slices.ContainsFunc(d.many, func(f deleteFile) bool {
-		return seq <= f.seq && path >= f.first && (f.last == "" || path <= f.last)
-	})
+	f.deleted = min(f.deleted, f.rows)
 }
 
-// deleteFiles returns the live delete files of a snapshot's manifests.
-func (t *table) deleteFiles(ctx context.Context, manifests []ice.ManifestFile) (*deleteFiles, error) {
-	all := &deleteFiles{one: map[string]int64{}}
-	current := map[string][]deleteFile{} // what to keep in t.deletes
-	room := deleteFilesMax
-	for _, m := range manifests {
-		if m.ManifestContent() == ice.ManifestContentData || empty(m) {
-			continue
-		}
-		// A manifest never changes, so it is read once.
-		files, known := t.deletes[m.FilePath()]
-		if !known {
-			var err error
-			if files, err = t.readDeleteFiles(ctx, m, room); err != nil {
-				return nil, err
-			}
-		}
-		current[m.FilePath()], room = files, room-len(files)
+// watch notes which files of a plan are thin at a time.
+func (d *deletedRows) watch(lists [][]candidate, now time.Time) {
+	before := d.thinSince
+	d.thinSince, d.waiting = map[string]time.Time{}, false
+	for _, files := range lists {
 		for _, f := range files {
-			if f.first != "" && f.first == f.last {
-				all.one[f.first] = max(all.one[f.first], f.seq)
-			} else {
-				all.many = append(all.many, f)
+			if !f.thin(thinPercent) {
+				continue
 			}
+			since, known := before[f.path]
+			if !known {
+				since = now
+			}
+			d.thinSince[f.path], d.waiting = since, d.waiting || now.Sub(since) < thinDelay
 		}
 	}
-	t.deletes = current
+}
+
+// thin reports whether a file has deleted rows, and these are at least percent of all.
+func (f candidate) thin(percent int64) bool {
+	return f.deleted > 0 && float64(f.deleted)*100 >= float64(f.rows)*float64(percent)
+}
+
+// unreadDeletesError says for which data files the delete files could not be used.
+type unreadDeletesError struct {
+	paths []string
+	err   error
+}
+
+func (e *unreadDeletesError) Error() string { return e.err.Error() }
+func (e *unreadDeletesError) Unwrap() error { return e.err }
+
+// readPositions returns the deleted rows of data files, by path.
+func readPositions(ctx context.Context, from *scan.Table, files []*scan.Deletes) (map[string]*scan.Positions, error) {
+	// The rows that a delete file removes tell what that file has, so it must be the table's own.
+	all := from.Positions(ctx, files, func(location string) error {
+		_, err := ownKey(ctx, from, location)
+		return err
+	})
+	var unread unreadDeletesError
+	for _, f := range files {
+		if err := all[f.Path].Err; err != nil && Passing(ctx, err) {
+			return nil, err
+		} else if err != nil {
+			unread.paths, unread.err = append(unread.paths, f.Path), err
+		}
+	}
+	if unread.err != nil {
+		return nil, &unread
+	}
 	return all, nil
 }
 
-// readDeleteFiles returns the delete files of a manifest. If there are more than room, it returns
-// one that stands for all of them.
-func (t *table) readDeleteFiles(ctx context.Context, m ice.ManifestFile, room int) ([]deleteFile, error) {
-	var files []deleteFile
-	for e, err := range m.Entries(t.fs.IO(ctx), true) {
-		if err != nil {
-			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
-		}
-		if len(files) >= room {
-			return []deleteFile{{seq: m.SequenceNum()}}, nil
-		}
-		// Equality deletes name values and no file, so their range stays open.
-		one := deleteFile{seq: e.SequenceNum()}
-		if f := e.DataFile(); f.ContentType() == ice.EntryContentPosDeletes {
-			// A writer may shorten the bounds, but they still enclose every path in the file.
-			one.first, one.last = string(f.LowerBoundValues()[fieldFilePath]), string(f.UpperBoundValues()[fieldFilePath])
-			if path := f.ReferencedDataFile(); path != nil && *path != "" {
-				one.first, one.last = *path, *path
-			}
-			if max(len(one.first), len(one.last)) > tablefile.PathBytesMax {
-				one.first, one.last = "", "" // too large to keep: it may apply to any file
-			}
-		}
-		files = append(files, one)
+// blame returns err as a fault of the deletes of some data files, unless it passes or says already
+// which files it concerns.
+func blame(ctx context.Context, err error, paths map[string]bool) error {
+	if _, named := err.(*unreadDeletesError); err == nil || named || err == errStale || Passing(ctx, err) {
+		return err
 	}
-	return files, nil
+	return &unreadDeletesError{slices.Sorted(maps.Keys(paths)), err}
+}
+
+// readDeletes finds the rows that the merged files leave out: those that were deleted in the
+// snapshot of the plan.
+func (m *Merge) readDeletes(ctx context.Context) error {
+	paths := map[string]bool{}
+	for _, g := range m.groups {
+		for _, f := range g.files {
+			if f.deletes.Files > 0 {
+				paths[f.path] = true
+			}
+		}
+	}
+	if len(paths) == 0 {
+		return nil
+	}
+	planned, err := m.from.Leaving(ctx, paths)
+	if err != nil {
+		return blame(ctx, err, paths)
+	}
+	var files []*scan.Deletes
+	for _, path := range slices.Sorted(maps.Keys(planned.Deletes)) {
+		files = append(files, planned.Deletes[path])
+	}
+	positions, err := readPositions(ctx, m.from, files)
+	if err != nil {
+		return err
+	}
+	m.applied, m.counted = planned.Deletes, map[string]rowCount{}
+	for _, g := range m.groups {
+		for i := range g.files {
+			f := &g.files[i]
+			if f.deleted = 0; positions[f.path] != nil && !positions[f.path].Bitmap.IsEmpty() {
+				f.dropped, f.deleted = positions[f.path].Bitmap, positions[f.path].Bitmap.Cardinality()
+			}
+			if paths[f.path] {
+				m.counted[f.path] = rowCount{f.deleted, f.deletes.Newest}
+			}
+		}
+		// The plan had only an upper bound.
+		if g.forDeletes {
+			g.setFiles(slices.DeleteFunc(g.files, func(f candidate) bool { return !f.thin(m.thinPercent) }))
+		} else {
+			g.setFiles(g.files)
+		}
+	}
+	return nil
+}
+
+// deleteChange is what a snapshot changes about the delete files of a table.
+type deleteChange struct {
+	t              *table
+	snapshot       int64
+	added, removed []ice.DataFile
+	// emptied are the data files that leave the table, because all their rows are deleted.
+	emptied []ice.DataFile
+}
+
+// carryOver writes the delete files for the rows that were deleted since the plan of a merge. It
+// returns the table's manifests with these files, and without those that the sources leave
+// unneeded. The error is errStale if the merged files cannot be made to fit.
+func (x *deleteChange) carryOver(ctx context.Context, m *Merge, manifests []ice.ManifestFile) ([]ice.ManifestFile, error) {
+	from, paths := scan.At(m.from.FS(), x.t.ident, x.t.meta), map[string]bool{}
+	for _, f := range m.sources() {
+		paths[f.path] = true
+	}
+	now, err := from.Leaving(ctx, paths)
+	if err != nil {
+		return nil, err
+	}
+	var changed []*scan.Deletes
+	for _, f := range m.sources() {
+		if d := now.Deletes[f.path]; d != nil && !d.Same(m.applied[f.path]) {
+			changed = append(changed, d)
+		}
+	}
+	positions, err := readPositions(ctx, from, changed)
+	if err != nil {
+		return nil, err
+	}
+	var later []deletes.Rows
+	count := int64(0)
+	for _, g := range m.groups {
+		rows, start := deletes.Rows{File: g.merged.File, Positions: dv.NewRoaringPositionBitmap()}, int64(0)
+		// The merged file has the rows of its sources in their order.
+		for _, f := range g.sources() {
+			if p := positions[f.path]; p != nil && !deletes.Shift(rows.Positions, f.dropped, p.Bitmap, start) {
+				return nil, errStale
+			}
+			if now.Deletes[f.path] == nil && f.dropped != nil {
+				return nil, errStale // all its deletes were rolled back
+			}
+			start += f.rows - f.deleted
+		}
+		if count += rows.Positions.Cardinality(); count > laterDeletesMax {
+			return nil, errStale
+		}
+		if !rows.Positions.IsEmpty() {
+			later = append(later, rows)
+		}
+	}
+	w := deletes.Writer{FS: x.t.fs, Table: x.t.meta, Name: func() string { return name(x.t.cfg.Random) }}
+	if x.added, err = w.Write(ctx, later); err != nil {
+		return nil, err
+	}
+	return x.list(ctx, from.FS(), manifests, now)
+}
+
+// list returns the manifests with the added delete files, and with the unneeded ones as deleted.
+// Each DELETE statement has its own manifest, so those that change are put together.
+func (x *deleteChange) list(ctx context.Context, fs tablefs.FS, manifests []ice.ManifestFile, l scan.Leaving) (out []ice.ManifestFile, _ error) {
+	entries, io := addedEntries(x.snapshot, x.added), fs.IO(ctx) // one limit for all entries that are kept
+	for _, m := range manifests {
+		if !l.Manifests[m.FilePath()] {
+			out = append(out, m)
+			continue
+		}
+		kept, removed, err := entriesAfter(io, x.snapshot, m, func(f ice.DataFile) bool { return l.Unneeded[scan.IDOf(f)] })
+		if err != nil {
+			return nil, err
+		}
+		entries, x.removed = append(entries, kept...), append(x.removed, removed...)
+	}
+	written, err := listEntries(ctx, x.t, x.snapshot, entries)
+	return append(written, out...), err
 }

@@ -1,10 +1,7 @@
 package commit
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -76,98 +73,4 @@ func TestRowsThatAnEngineDeletedStayDeleted(t *testing.T) {
 			}
 		})
 	}
-}
-
-// An engine deletes a row every few commits. Only the files with these rows stay small.
-func TestFilesWithoutDeletedRowsAreMerged(t *testing.T) {
-	w := newWorld(t, 1, false)
-	c := merging(w.committer(), 4)
-	for range 6 {
-		w.parts[0].AppendValues("a", "b")
-		w.drain(c)
-	}
-	w.clock = w.clock.Add(time.Minute)
-	// By default this engine shortens the bounds of paths to 16 characters, which all files share.
-	w.engine(func(tx *icetable.Transaction) error {
-		return tx.SetProperties(ice.Properties{icetable.DefaultWriteMetricsModeKey: "full"})
-	})
-	w.delete(ice.EqualTo(ice.Reference(columns.ColumnOffset), int64(3)))
-	c = merging(w.committer(), 4)
-	w.drain(c)
-	if n := w.merge(c); n != 5 {
-		t.Errorf("%d files were merged, want the 5 without deleted rows", n)
-	}
-	w.equal("table", w.rows(ident()), want(0, slices.DeleteFunc(upTo(12), func(o int) bool { return o == 3 })...))
-}
-
-// A delete file applies to every older data file that its manifest entry does not rule out.
-func TestWhichFilesHaveDeletedRows(t *testing.T) {
-	w := newWorld(t, 1, false)
-	c := w.committer()
-	w.parts[0].AppendValues("a")
-	w.drain(c)
-	type builder = *ice.DataFileBuilder
-	bounds := func(lower, upper string) func(builder) {
-		return func(b builder) {
-			b.LowerBoundValues(map[int][]byte{fieldFilePath: []byte(lower)}).UpperBoundValues(map[int][]byte{fieldFilePath: []byte(upper)})
-		}
-	}
-	const seq = 7
-	for name, test := range map[string]struct {
-		content  ice.ManifestEntryContent
-		describe func(builder)
-		copies   int
-		want     []string
-	}{
-		"one file":         {ice.EntryContentPosDeletes, func(b builder) { b.ReferencedDataFile("b1") }, 1, []string{"b1"}},
-		"equal bounds":     {ice.EntryContentPosDeletes, bounds("b1", "b1"), 1, []string{"b1"}},
-		"several files":    {ice.EntryContentPosDeletes, bounds("b1", "c1"), 1, []string{"b1", "b2", "c1"}},
-		"shortened bounds": {ice.EntryContentPosDeletes, bounds("b", "c"), 1, []string{"b1", "b2"}},
-		"no bounds":        {ice.EntryContentPosDeletes, func(builder) {}, 1, []string{"a1", "b1", "b2", "c1"}},
-		"by value":         {ice.EntryContentEqDeletes, func(b builder) { b.EqualityFieldIDs([]int{1}) }, 1, []string{"a1", "b1", "b2", "c1"}},
-		"too many":         {ice.EntryContentPosDeletes, bounds("b1", "b1"), deleteFilesMax + 1, []string{"a1", "b1", "b2", "c1"}},
-	} {
-		b, err := ice.NewDataFileBuilder(*c.main.spec, test.content, "s3://lake/deletes.parquet", ice.ParquetFile, nil, nil, nil, 1, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		test.describe(b)
-		deletes, err := c.main.deleteFiles(t.Context(), []ice.ManifestFile{w.deleteManifest(c, seq, b.Build(), test.copies)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		var got []string
-		for _, path := range []string{"a1", "b1", "b2", "c1"} {
-			if deletes.apply(path, seq) {
-				got = append(got, path)
-			}
-			if deletes.apply(path, seq+1) {
-				t.Errorf("%s: the delete file applies to %s, which is newer", name, path)
-			}
-		}
-		if !slices.Equal(got, test.want) {
-			t.Errorf("%s: the delete file applies to %v, want %v", name, got, test.want)
-		}
-	}
-}
-
-// deleteManifest writes a manifest that lists a delete file several times, as a manifest list with
-// sequence number seq names it.
-func (w *world) deleteManifest(c *Committer, seq int64, f ice.DataFile, copies int) ice.ManifestFile {
-	w.t.Helper()
-	var body bytes.Buffer
-	snapshot := int64(1)
-	out, err := ice.NewManifestWriter(3, &body, *c.main.spec, c.main.meta.CurrentSchema(), snapshot, ice.WithManifestWriterContent(ice.ManifestContentDeletes))
-	for i := 0; i < copies && err == nil; i++ {
-		err = out.Add(ice.NewManifestEntry(ice.EntryStatusADDED, &snapshot, nil, nil, f))
-	}
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	location := "s3://lake/" + name(c.cfg.Random)
-	if err := errors.Join(out.Close(), w.fs().Write(w.t.Context(), location, body.Bytes())); err != nil {
-		w.t.Fatal(err)
-	}
-	return ice.NewManifestFile(3, location, int64(body.Len()), int32(c.main.spec.ID()), snapshot).
-		Content(ice.ManifestContentDeletes).SequenceNum(seq, seq).AddedFiles(int32(copies)).Build()
 }

@@ -34,8 +34,8 @@
 //   - Only the committer changes the table's schema, by a commit of its own
 //     before any file uses the new columns.
 //   - Other brokers may write the files of a round or a merge, and never commit (spread.go).
-//   - A merge replaces files by one with exactly their live rows, or is dropped.
-//     It moves no offsets.
+//   - A merge replaces files by one with exactly their live rows, or is dropped. It moves no
+//     offsets, brings no deleted row back (deletes.go), and changes no row's id.
 //   - A change whose commit failed or is undecided keeps its files and its
 //     snapshot id until it is known to be in or out.
 //

@@ -205,8 +205,10 @@ func (l *layer) copyPart(ctx context.Context, into *table, part *scan.Part) ([]i
 		return nil, err
 	}
 	spec, ours := sameSpec(into.meta, from.PartitionSpecByID(int(part.SpecID()))), Wrote(from.Location(), part.FilePath())
-	// From format version 3 on an engine's file may have row ids, which the new table assigns again.
-	whole := spec != nil && (ours || from.Version() < 3)
+	// From format version 3 on a file may store row ids, which the new table assigns again. Of our
+	// files only merged ones do, and their entries count the values of that column.
+	_, ids := part.ValueCounts()[ice.RowIDFieldID]
+	whole := spec != nil && (from.Version() < 3 || ours && !ids && len(part.ValueCounts()) > 0)
 	if r := l.rewriter(into); !whole || part.Deletes() || r.mayCut(part) {
 		stay, err := r.staying(ctx, part)
 		if err != nil {

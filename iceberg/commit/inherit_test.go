@@ -160,9 +160,7 @@ func TestTruncationKeepsDeletedRowsOut(t *testing.T) {
 			w.parts[0].AppendValues("a", "b", "c", "d", "e")
 			w.drain(w.committer())
 			remove(w, 1)
-			if err := w.truncate(divergence{0: 3}); name == "deletion vectors" && errors.Is(err, ErrChanged) {
-				return // rows cannot be removed in format version 3
-			} else if err != nil {
+			if err := w.truncate(divergence{0: 3}); err != nil {
 				t.Fatal(err)
 			}
 			w.bucket = map[int32]record.Offset{0: 4}

@@ -12,8 +12,11 @@ import (
 	"time"
 
 	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
 	"github.com/google/uuid"
 
+	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 )
 
@@ -35,14 +38,15 @@ import (
 //	  2     2 KB to 64 KB
 //	  1     64 KB to 2 MB
 //	  0     2 MB to 64 MB
-//	        larger files are never merged again
+//	        larger files are written again only to drop deleted rows (deletes.go)
 //
 // A merge that is dropped, for whatever reason, leaves an orphan. The next plan starts from the
 // table's state.
 
 const (
 	// smallFilesMax bounds how many small files a plan looks at. A table that was written without
-	// merges can have millions; the newest are merged first.
+	// merges can have millions; the newest are merged first. The same limit holds for the large
+	// files of a table with deleted rows.
 	smallFilesMax = 20_000
 	// groupFilesMax bounds the files that become one, mergeFilesMax those of all groups of a merge, and
 	// mergeClasses the size classes.
@@ -66,12 +70,27 @@ const (
 	quietRatio   = 4
 )
 
-// smallFile is a live data file that is small enough to be merged.
-type smallFile struct {
+// candidate is a live data file that a merge can take.
+type candidate struct {
 	path             string
 	bytes, rows, seq int64
 	partition        string // files with the same text can be merged
 	values           map[int]any
+	firstRowID       *int64 // nil if the rows have no ids
+
+	// deletes is what the manifests of the plan say, and deleted the most rows that are deleted. Write
+	// makes that number exact, and sets dropped to the rows' positions if there are any.
+	deletes deletes.Estimate
+	deleted int64
+	dropped *dv.RoaringPositionBitmap
+}
+
+// listing says what was read of a manifest.
+type listing struct {
+	path string
+	// firstRowID is from the manifest list, or -1. The same manifest gets one after an upgrade.
+	firstRowID int64
+	large      bool // large files were kept, too
 }
 
 // Merges counts what was merged since the committer was created.
@@ -89,18 +108,29 @@ type Merge struct {
 	snapshot int64 // the id of the snapshot that replaces the files
 	spec     ice.PartitionSpec
 	groups   []*group
-	began    time.Time // when Write was called
+	// from is the table at the plan, in a readOnce. large says that the plan looked at large files.
+	from  *scan.Table
+	large bool
+	// thinPercent is that of the plan's policy.
+	thinPercent int64
+	// applied has the delete files whose rows Write has left out, and counted the numbers of these
+	// rows, by data file.
+	applied map[string]*scan.Deletes
+	counted map[string]rowCount
+	began   time.Time // when Write was called
 	// wait runs a function that waits for another broker.
 	wait func(func())
 }
 
-// group is small files of one table partition that become one file.
+// group is files of one table partition that become one file.
 type group struct {
-	files    []smallFile
+	files    []candidate
 	request  translate.MergeRequest
 	config   translate.Config
 	merged   translate.Merged // set by Write
 	assigned *Assignment      // nil if this broker merges the files
+	// forDeletes: the files were chosen for their deleted rows, and not for their size.
+	forDeletes bool
 }
 
 // PlanMerge returns the next merge, and nil if no table has enough small files. It reads manifests
@@ -116,18 +146,18 @@ func (c *Committer) PlanMerge(ctx context.Context) (*Merge, error) {
 	}
 	// An optimization comes first. It ends when neither table has files left for it.
 	if o := c.optimization; o.running() {
-		if m, err := c.planMerge(ctx, tables, o.choose); m != nil || err != nil {
+		if m, err := c.planMerge(ctx, tables, mergePolicy{small: o.choose, due: o.due}); m != nil || err != nil {
 			return m, err
 		}
 		o.end(nil)
 	}
 	tables = slices.DeleteFunc(tables, func(t *table) bool { return !c.mayMerge(t) })
-	m, err := c.planMerge(ctx, tables, (*table).choose)
+	m, err := c.planMerge(ctx, tables, background)
 	for _, t := range tables {
 		if err != nil || m != nil && m.table == t {
 			break
 		}
-		t.settled, t.added = true, 0
+		t.settled, t.added = !t.deleted.waiting, 0
 	}
 	return m, err
 }
@@ -137,13 +167,46 @@ func (c *Committer) mayMerge(t *table) bool {
 	return !c.cfg.Topic.KeepFiles && (!t.settled || t.added >= t.cfg.MergeFiles)
 }
 
-// chooser returns the files of one table partition to merge next, or none.
-type chooser func(t *table, files []smallFile) []smallFile
+// mergePolicy says which files a plan takes.
+type mergePolicy struct {
+	// small returns the small files of one table partition to merge next, or none.
+	small func(t *table, files []candidate) []candidate
+	// Otherwise the plan takes the files of which thinPercent are deleted, and which are due.
+	thinPercent int64
+	due         func(t *table, f candidate) bool
+}
 
-// planMerge returns a merge for the first of the tables in which choose finds files.
-func (c *Committer) planMerge(ctx context.Context, tables []*table, choose chooser) (*Merge, error) {
+// background is the policy outside of optimizations.
+var background = mergePolicy{small: (*table).choose, thinPercent: thinPercent, due: func(t *table, f candidate) bool {
+	return t.cfg.Now().Sub(t.deleted.thinSince[f.path]) >= thinDelay
+}}
+
+// group returns the files of one table partition to merge next, or nil.
+func (p mergePolicy) group(t *table, files []candidate) *group {
+	if small := smallOf(t, files); len(small) > 0 {
+		if chosen := p.small(t, small); len(chosen) > 0 {
+			return t.group(chosen)
+		}
+	}
+	thin := slices.DeleteFunc(slices.Clone(files), func(f candidate) bool { return !f.thin(p.thinPercent) || !p.due(t, f) })
+	if len(thin) == 0 {
+		return nil
+	}
+	chosen, _ := t.upTo(thin)
+	g := t.group(chosen)
+	g.forDeletes = true
+	return g
+}
+
+// smallOf returns the small ones of some files.
+func smallOf(t *table, files []candidate) []candidate {
+	return slices.DeleteFunc(slices.Clone(files), func(f candidate) bool { return !t.isSmall(f.bytes) })
+}
+
+// planMerge returns a merge for the first of the tables in which the policy finds files.
+func (c *Committer) planMerge(ctx context.Context, tables []*table, p mergePolicy) (*Merge, error) {
 	for _, t := range tables {
-		m, err := t.planMerge(ctx, choose)
+		m, err := t.planMerge(ctx, p)
 		if err != nil {
 			return nil, fmt.Errorf("plan a merge of small files of table %s: %w", t.ident, err)
 		}
@@ -157,49 +220,50 @@ func (c *Committer) planMerge(ctx context.Context, tables []*table, choose choos
 }
 
 // planMerge chooses files of the table.
-func (t *table) planMerge(ctx context.Context, choose chooser) (*Merge, error) {
+func (t *table) planMerge(ctx context.Context, p mergePolicy) (*Merge, error) {
 	candidates, err := t.candidates(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var due [][]smallFile
+	var due []*group
 	for _, files := range candidates {
-		if chosen := choose(t, files); len(chosen) > 0 {
-			due = append(due, chosen)
+		if g := p.group(t, files); g != nil {
+			due = append(due, g)
 		}
 	}
 	if len(due) == 0 {
 		return nil, nil
 	}
 	// The table partitions with the most files come first, so that none waits for ever.
-	slices.SortStableFunc(due, func(a, b []smallFile) int { return cmp.Compare(len(b), len(a)) })
-	m := &Merge{table: t, uuid: t.meta.TableUUID(), snapshot: int64(t.cfg.Random() >> 1), spec: *t.spec, wait: waitInPlace}
-	// A merge is no more work than one large file, so that other tables get their turn. The first
-	// group always fits.
+	slices.SortStableFunc(due, func(a, b *group) int { return cmp.Compare(len(b.files), len(a.files)) })
+	fs := t.fs
+	fs.Store = &readOnce{Store: fs.Store}
+	m := &Merge{table: t, uuid: t.meta.TableUUID(), snapshot: int64(t.cfg.Random() >> 1), spec: *t.spec, wait: waitInPlace,
+		from: scan.At(fs, t.ident, t.meta), large: !t.deleted.index.Empty(), thinPercent: p.thinPercent}
+	// A merge is no more work than one large file, so that other tables get their turn.
 	files, bytes := 0, int64(0)
-	for _, chosen := range due {
-		if size := sizeOf(chosen); files+len(chosen) <= mergeFilesMax && bytes+size <= t.cfg.MergeBytes {
-			files, bytes = files+len(chosen), bytes+size
-			m.groups = append(m.groups, t.group(chosen))
+	for _, g := range due {
+		if size := sizeOf(g.files); files == 0 || files+len(g.files) <= mergeFilesMax && bytes+size <= t.cfg.MergeBytes {
+			files, bytes = files+len(g.files), bytes+size
+			m.groups = append(m.groups, g)
 		}
 	}
 	return m, nil
 }
 
 // sizeOf returns the size of files in bytes.
-func sizeOf(files []smallFile) (n int64) {
+func sizeOf(files []candidate) (n int64) {
 	for _, f := range files {
 		n += f.bytes
 	}
 	return n
 }
 
-// candidates returns the small files that may be merged. Each list has the files of one table
-// partition that have the same columns.
-func (t *table) candidates(ctx context.Context) ([][]smallFile, error) {
+// candidates returns the files that may be merged: small ones, and those with deleted rows. Each
+// list has the files of one table partition that have the same columns.
+func (t *table) candidates(ctx context.Context) ([][]candidate, error) {
 	s := t.meta.CurrentSnapshot()
-	// From format version 3 on rows have ids, which a merged file would have to keep.
-	if s == nil || t.meta.Version() != 2 {
+	if s == nil || t.meta.Version() < 2 {
 		return nil, nil
 	}
 	if t.spec == nil {
@@ -214,26 +278,24 @@ func (t *table) candidates(ctx context.Context) ([][]smallFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	deletes, err := t.deleteFiles(ctx, manifests)
-	if err != nil {
+	if err := t.deleted.index.Load(ctx, t.fs, manifests); err != nil {
 		return nil, err
 	}
-	lists := map[string][]smallFile{}
-	seen := 0
-	current := map[string][]smallFile{} // what to keep in t.small
+	lists, large := map[string][]candidate{}, !t.deleted.index.Empty()
+	var seen fileCounts
+	current := map[listing][]candidate{} // what to keep in t.listed
 	for _, m := range manifests {
-		if !t.mergeable(m) || seen >= smallFilesMax {
+		if !t.mergeable(m) || seen.small >= smallFilesMax {
 			continue
 		}
-		small, err := t.smallFiles(ctx, m)
-		if err != nil {
+		key := listingOf(m, large && seen.large < smallFilesMax)
+		if current[key], err = t.filesOf(ctx, m, key); err != nil {
 			return nil, err
 		}
-		current[m.FilePath()] = small
-		seen += len(small)
-		for _, f := range small {
-			// The file may have rows that an engine deleted. They must not come back.
-			if deletes.apply(f.path, f.seq) || t.failed[f.path] >= mergeTriesMax {
+		for _, f := range current[key] {
+			seen.add(t.isSmall(f.bytes))
+			t.deleted.describe(&f)
+			if f.deletes.Opaque || t.failed[f.path] >= mergeTriesMax || !t.isSmall(f.bytes) && f.deleted == 0 {
 				continue
 			}
 			if id := t.shape(f.path); id != translate.NoSchema {
@@ -242,12 +304,24 @@ func (t *table) candidates(ctx context.Context) ([][]smallFile, error) {
 			}
 		}
 	}
-	t.small = current
-	var out [][]smallFile
+	t.listed, t.small = current, seen.small
+	var out [][]candidate
 	for _, key := range slices.Sorted(maps.Keys(lists)) {
 		out = append(out, lists[key])
 	}
+	t.deleted.watch(out, t.cfg.Now())
 	return out, nil
+}
+
+// fileCounts counts small and large files.
+type fileCounts struct{ small, large int }
+
+func (c *fileCounts) add(small bool) {
+	if small {
+		c.small++
+	} else {
+		c.large++
+	}
 }
 
 // empty reports whether all files of a manifest were removed from the table.
@@ -261,30 +335,35 @@ func (t *table) mergeable(m ice.ManifestFile) bool {
 	return m.ManifestContent() == ice.ManifestContentData && int(m.PartitionSpecID()) == t.spec.ID() && !empty(m)
 }
 
-// smallFiles returns the live files of a manifest that are small enough to be merged. A manifest
-// never changes, so it is read once.
-func (t *table) smallFiles(ctx context.Context, m ice.ManifestFile) ([]smallFile, error) {
-	if known, ok := t.small[m.FilePath()]; ok {
+func listingOf(m ice.ManifestFile, large bool) listing {
+	return listing{path: m.FilePath(), firstRowID: *cmp.Or(m.FirstRowID(), new(int64(-1))), large: large}
+}
+
+// filesOf returns the live files of a manifest that a merge can take. A manifest never changes, so
+// it is read once.
+func (t *table) filesOf(ctx context.Context, m ice.ManifestFile, what listing) ([]candidate, error) {
+	if known, ok := t.listed[what]; ok {
 		return known, nil
 	}
-	small := []smallFile{}
+	var files []candidate
 	for e, err := range m.Entries(t.fs.IO(ctx), true) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
 		f := e.DataFile()
-		if !t.wrote(f.FilePath()) || !t.isSmall(f.FileSizeBytes()) || len(small) >= smallFilesMax {
+		if !t.wrote(f.FilePath()) || !what.large && !t.isSmall(f.FileSizeBytes()) || len(files) >= smallFilesMax {
 			continue
 		}
-		one := smallFile{path: f.FilePath(), bytes: f.FileSizeBytes(), rows: f.Count(), seq: e.SequenceNum(), values: f.Partition()}
+		one := candidate{path: f.FilePath(), bytes: f.FileSizeBytes(), rows: f.Count(), seq: e.SequenceNum(), values: f.Partition(),
+			firstRowID: f.FirstRowID()}
 		var key strings.Builder
 		for _, id := range slices.Sorted(maps.Keys(one.values)) {
 			fmt.Fprintf(&key, " %d=%#v", id, one.values[id])
 		}
 		one.partition = key.String()
-		small = append(small, one)
+		files = append(files, one)
 	}
-	return small, nil
+	return files, nil
 }
 
 // isSmall reports whether a file of this size in bytes is still merged with others.
@@ -315,8 +394,8 @@ func (t *table) shape(path string) int {
 
 // choose returns the files of one table partition to merge next, the oldest first, and none if a
 // merge would not be worth it yet.
-func (t *table) choose(files []smallFile) []smallFile {
-	var classes [mergeClasses][]smallFile
+func (t *table) choose(files []candidate) []candidate {
+	var classes [mergeClasses][]candidate
 	newest := files[0].seq
 	for _, f := range files {
 		k := t.class(f.bytes)
@@ -333,7 +412,7 @@ func (t *table) choose(files []smallFile) []smallFile {
 	if t.meta.LastSequenceNumber()-newest < quietCommits {
 		return nil
 	}
-	slices.SortFunc(files, func(a, b smallFile) int { return cmp.Or(cmp.Compare(a.bytes, b.bytes), cmp.Compare(a.path, b.path)) })
+	slices.SortFunc(files, func(a, b candidate) int { return cmp.Or(cmp.Compare(a.bytes, b.bytes), cmp.Compare(a.path, b.path)) })
 	n, sum := 0, int64(0)
 	for ; n < len(files) && (n < 2 || files[n].bytes <= quietRatio*sum); n++ {
 		sum += files[n].bytes
@@ -353,14 +432,14 @@ func (t *table) class(bytes int64) int {
 	return k
 }
 
-// upTo returns the oldest files that make one file of the wanted size. full: one more would be too
-// much.
-func (t *table) upTo(files []smallFile) (chosen []smallFile, full bool) {
+// upTo returns the oldest files that make one file of the wanted size, and at least one of them.
+// full: one more would be too much.
+func (t *table) upTo(files []candidate) (chosen []candidate, full bool) {
 	files = slices.Clone(files)
-	slices.SortFunc(files, func(a, b smallFile) int { return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(a.path, b.path)) })
+	slices.SortFunc(files, func(a, b candidate) int { return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(a.path, b.path)) })
 	sum := int64(0)
 	for i, f := range files {
-		if sum += f.bytes; sum > t.cfg.MergeBytes || i == groupFilesMax {
+		if sum += f.bytes; i > 0 && sum > t.cfg.MergeBytes || i == groupFilesMax {
 			return files[:i], true
 		}
 	}
@@ -368,23 +447,45 @@ func (t *table) upTo(files []smallFile) (chosen []smallFile, full bool) {
 }
 
 // group returns the group of files. All that Write needs is copied, because rounds go on meanwhile.
-func (t *table) group(files []smallFile) *group {
-	g := &group{files: files, config: t.cfg.Translate}
+func (t *table) group(files []candidate) *group {
+	g := &group{config: t.cfg.Translate}
 	g.request = translate.MergeRequest{Schemas: slices.Clone(t.meta.Schemas()), Spec: *t.spec, Partition: files[0].values, Location: t.meta.Location()}
-	// The merged file can be smaller than its sources together, so leave a margin of a third.
-	g.request.Final = !t.isSmall(sizeOf(files) * 2 / 3)
+	live := 0.0
 	for _, f := range files {
-		g.request.Files = append(g.request.Files, translate.MergeFile{Path: f.path, Bytes: f.bytes, Rows: f.rows})
+		live += float64(f.bytes) * (1 - float64(f.deleted)/float64(max(f.rows, 1)))
 	}
+	// The merged file can be smaller than its sources together, so leave a margin of a third.
+	g.request.Final = !t.isSmall(int64(live) * 2 / 3)
+	g.setFiles(files)
 	location := name(t.cfg.Random)
 	g.config.FS, g.config.Log, g.config.Name = t.fs, t.cfg.Log, func() string { return location }
 	return g
+}
+
+// setFiles sets the files of the group and of its request.
+func (g *group) setFiles(files []candidate) {
+	g.files, g.request.Files = files, nil
+	for _, f := range files {
+		one := translate.MergeFile{Path: f.path, Bytes: f.bytes, Rows: f.rows, Deleted: f.dropped}
+		if f.firstRowID != nil {
+			one.Lineage = &translate.Lineage{FirstRowID: *f.firstRowID, Sequence: f.seq}
+		}
+		g.request.Files = append(g.request.Files, one)
+	}
+}
+
+// travels reports whether another broker can merge the group. A Task has no deletes and no row ids.
+func (g *group) travels() bool {
+	return !slices.ContainsFunc(g.files, func(f candidate) bool { return f.deletes.Files > 0 || f.firstRowID != nil })
 }
 
 // Write writes the merged files. It may run at the same time as the committer's rounds. pace is
 // called after each row group and may wait.
 func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) error {
 	m.began = m.table.cfg.Now()
+	if err := m.readDeletes(ctx); err != nil {
+		return fmt.Errorf("merge small files of table %s: %w", m.table.ident, err)
+	}
 	for i, g := range m.groups {
 		if i > 0 && m.table.cfg.Now().Sub(m.began) > mergeWriteMax {
 			break
@@ -407,7 +508,7 @@ func (m *Merge) Write(ctx context.Context, pace func(context.Context) error) err
 }
 
 // sources returns the files that a written merge replaces.
-func (m *Merge) sources() (files []smallFile) {
+func (m *Merge) sources() (files []candidate) {
 	for _, g := range m.groups {
 		files = append(files, g.sources()...)
 	}
@@ -416,8 +517,8 @@ func (m *Merge) sources() (files []smallFile) {
 
 // sources returns the files whose rows the group's new file has. Files that turned out to have
 // other columns than the rest are not among them.
-func (g *group) sources() []smallFile {
-	return slices.DeleteFunc(slices.Clone(g.files), func(f smallFile) bool { return !slices.Contains(g.merged.Sources, f.path) })
+func (g *group) sources() []candidate {
+	return slices.DeleteFunc(slices.Clone(g.files), func(f candidate) bool { return !slices.Contains(g.merged.Sources, f.path) })
 }
 
 // results returns the new files of a written merge.
@@ -431,14 +532,14 @@ func (m *Merge) results() (files []ice.DataFile) {
 }
 
 // learn notes which columns the files of a merge have, so that the next plan does not mix them
-// again. Only files that have others than the table are worth it.
+// again. It also notes how many of their rows are deleted.
 func (t *table) learn(m *Merge) {
 	if t.shapes == nil {
 		t.shapes = map[string]int{}
 	}
 	live := map[string]bool{} // files that are gone need no note
-	for _, small := range t.small {
-		for _, f := range small {
+	for _, files := range t.listed {
+		for _, f := range files {
 			live[f.path] = true
 		}
 	}
@@ -447,19 +548,28 @@ func (t *table) learn(m *Merge) {
 	for _, g := range m.groups {
 		maps.Copy(t.shapes, g.merged.Schemas)
 	}
+	if t.deleted.counted == nil {
+		t.deleted.counted = map[string]rowCount{}
+	}
+	maps.DeleteFunc(t.deleted.counted, func(path string, _ rowCount) bool { return !live[path] })
+	maps.Copy(t.deleted.counted, m.counted)
 }
 
-// giveUp counts a merge that could not be written, so that one unreadable file does not keep the
-// others from being merged.
+// giveUp counts a merge that has failed, so that one unreadable file does not keep the others from
+// being merged.
 func (m *Merge) giveUp(err error) {
-	var unreadable *translate.UnreadableError
-	if !errors.As(err, &unreadable) {
-		return
+	var paths []string
+	if unreadable := (*translate.UnreadableError)(nil); errors.As(err, &unreadable) {
+		paths = []string{unreadable.Path}
+	} else if unread := (*unreadDeletesError)(nil); errors.As(err, &unread) {
+		paths = unread.paths
 	}
 	if m.table.failed == nil {
 		m.table.failed = map[string]int{}
 	}
-	m.table.failed[unreadable.Path]++
+	for _, path := range paths {
+		m.table.failed[path]++
+	}
 }
 
 // unpaced merges as fast as possible.

@@ -12,7 +12,6 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
 	"tidewater/internal/testwait"
@@ -127,53 +126,6 @@ func TestCatalogFaultsWhileFilesAreMerged(t *testing.T) {
 		w.merges = 2
 		return mergeScenario(w)
 	})
-}
-
-// Rows that an engine deleted do not come back with a merge, neither of files that had deleted rows
-// before the merge was planned, nor of those that got some while it was written.
-func TestMergedFilesHaveNoDeletedRows(t *testing.T) {
-	for _, when := range []string{"before the plan", "before the commit"} {
-		t.Run(when, func(t *testing.T) {
-			w := newWorld(t, 1, false)
-			c := merging(w.committer(), 4)
-			for range 4 {
-				w.parts[0].AppendValues("a", "b")
-				w.drain(c)
-			}
-			deleteOne := func() {
-				w.clock = w.clock.Add(time.Minute)
-				w.delete(ice.EqualTo(ice.Reference(columns.ColumnOffset), int64(3)))
-			}
-			left := slices.DeleteFunc(upTo(8), func(o int) bool { return o == 3 })
-			if when == "before the plan" {
-				deleteOne()
-				c = merging(w.committer(), 4)
-				w.drain(c)
-			}
-			m, err := c.PlanMerge(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			if m != nil {
-				if err := m.Write(t.Context(), unpaced); err != nil {
-					t.Fatal(err)
-				}
-				if when != "before the plan" {
-					deleteOne()
-				}
-				if err := c.CommitMerge(t.Context(), m); err == nil {
-					t.Error("replaced files that have deleted rows")
-				}
-			}
-			w.equal("table", w.rows(ident()), want(0, left...))
-			for range 5 {
-				w.parts[0].AppendValues("c")
-				w.drain(c)
-				w.merge(c)
-			}
-			w.equal("table", w.rows(ident()), want(0, left...), want(0, 8, 9, 10, 11, 12))
-		})
-	}
 }
 
 // Merges of a busy table partition do not keep the files of others waiting, nor those of dead
@@ -341,10 +293,10 @@ func TestWhichFilesAreMerged(t *testing.T) {
 		"late records, quiet":       {sizes: map[int64]int{38 * kib: 4, 60 * mib: 1}, quiet: true, want: 4},
 		"one file, quiet":           {sizes: map[int64]int{38 * kib: 1}, quiet: true},
 	} {
-		var files []smallFile
+		var files []candidate
 		for size, n := range test.sizes {
 			for range n {
-				f := smallFile{path: fmt.Sprint(len(files)), bytes: size, seq: c.main.meta.LastSequenceNumber()}
+				f := candidate{path: fmt.Sprint(len(files)), bytes: size, seq: c.main.meta.LastSequenceNumber()}
 				if test.quiet {
 					f.seq -= quietCommits
 				}

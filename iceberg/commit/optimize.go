@@ -8,9 +8,9 @@ import (
 )
 
 // An optimization merges all small files that the tables have when it starts, without waiting for
-// enough files of one size. It consists of ordinary merges (merge.go), so it only changes which
-// files a plan chooses. Files that arrive later are not part of it, so it ends on a busy topic,
-// too.
+// enough files of one size. It also takes each file that has a deleted row. It consists of ordinary
+// merges (merge.go), so it only changes which files a plan chooses. Files that arrive later are not
+// part of it, so it ends on a busy topic, too.
 
 // optimization is the state of JobOptimize. It does not survive the committer.
 type optimization struct {
@@ -29,14 +29,14 @@ type optimization struct {
 func (o *optimization) running() bool { return o != nil && o.report.Running }
 
 // covers reports whether a file of a table is part of the optimization.
-func (o *optimization) covers(table uuid.UUID, f smallFile) bool {
+func (o *optimization) covers(table uuid.UUID, f candidate) bool {
 	return f.seq <= o.lastSeq[table] || o.results[f.path]
 }
 
 // choose returns the files of one table partition that the optimization merges next, or none.
-func (o *optimization) choose(t *table, files []smallFile) []smallFile {
+func (o *optimization) choose(t *table, files []candidate) []candidate {
 	id := t.meta.TableUUID()
-	covered := slices.DeleteFunc(slices.Clone(files), func(f smallFile) bool { return !o.covers(id, f) })
+	covered := slices.DeleteFunc(slices.Clone(files), func(f candidate) bool { return !o.covers(id, f) })
 	if len(covered) < 2 {
 		return nil
 	}
@@ -44,6 +44,10 @@ func (o *optimization) choose(t *table, files []smallFile) []smallFile {
 	chosen, _ := t.upTo(covered)
 	return chosen
 }
+
+// due reports whether the optimization takes a file for its deleted rows. It does not take its own
+// results for that, so it ends although an engine keeps deleting rows.
+func (o *optimization) due(t *table, f candidate) bool { return f.seq <= o.lastSeq[t.meta.TableUUID()] }
 
 // count notes a committed merge. That includes one which was planned before the start.
 func (o *optimization) count(m *Merge) {
@@ -61,7 +65,9 @@ func (o *optimization) count(m *Merge) {
 				o.report.Files, o.report.Bytes = o.report.Files+1, o.report.Bytes+f.bytes
 			}
 			delete(o.results, f.path)
-			o.results[g.merged.File.FilePath()] = true
+			if g.merged.File != nil {
+				o.results[g.merged.File.FilePath()] = true
+			}
 		}
 	}
 }
@@ -91,8 +97,11 @@ func (c *Committer) optimize(ctx context.Context, dryRun bool) (Report, error) {
 				return Report{}, err
 			}
 			for _, files := range candidates {
-				if len(files) > 1 {
-					r.Files, r.Bytes = r.Files+int64(len(files)), r.Bytes+sizeOf(files)
+				several := len(smallOf(t, files)) > 1
+				for _, f := range files {
+					if f.deleted > 0 || several {
+						r.Files, r.Bytes = r.Files+1, r.Bytes+f.bytes
+					}
 				}
 			}
 		}

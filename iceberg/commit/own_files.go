@@ -64,6 +64,9 @@ func (o *ownFiles) manifestsOf(ctx context.Context, fs tablefs.FS, s *icetable.S
 // to be read. It forgets m: a user's list may name m many times, and only reading has a limit.
 func (o *ownFiles) takeEntries(m ice.ManifestFile) (entries []ice.ManifestEntry) {
 	defer delete(o.added, m.FilePath())
+	if m.FirstRowID() != nil {
+		return nil // the table was upgraded, and only reading gives the files their row ids
+	}
 	for _, f := range o.added[m.FilePath()] {
 		// A file that a manifest adds inherits the snapshot and both sequence numbers from the list.
 		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusEXISTING, new(m.SnapshotID()), new(m.SequenceNum()), new(m.SequenceNum()), f))

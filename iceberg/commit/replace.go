@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"time"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/deletes"
 )
 
 // Replacing small files by the merged one is one commit, like those that add rows:
@@ -19,7 +22,9 @@ import (
 //
 // The commit asserts main's newest snapshot. So if an engine changes the table at the same time,
 // one of the two commits fails. If it is this one, the loaded table shows whether the merged file
-// still has exactly the rows of its sources. If not, the merge is dropped.
+// still has the rows of its sources. If not, the merge is dropped. Rows that were deleted meanwhile
+// are deleted in the merged file, too (deletes.go). The table has the same rows before and after,
+// so the operation is "replace" also then.
 
 // manifestFilesMax bounds the files that a manifest lists after a merge, since each merge writes
 // the manifests of its sources again.
@@ -42,6 +47,7 @@ func (c *Committer) CommitMerge(ctx context.Context, m *Merge) error {
 		return fmt.Errorf("replace small files of table %s: a round has failed meanwhile", t.ident)
 	}
 	if err := t.replace(ctx, m); err != nil {
+		m.giveUp(err)
 		c.ready = false // as after a round that failed
 		return fmt.Errorf("replace small files of table %s: %w", t.ident, err)
 	}
@@ -93,53 +99,28 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
 	}
-	gone := map[string]bool{}
-	for _, f := range m.sources() {
-		gone[f.path] = true
+	if err := t.deleted.index.Load(ctx, t.fs, have); err != nil {
+		return nil, err
 	}
-	deletes, err := t.deleteFiles(ctx, have)
+	withDeletes := map[string]bool{}
+	for _, f := range m.sources() {
+		now := t.deleted.index.Estimate(f.path, f.seq)
+		if now.Opaque {
+			return nil, errStale
+		}
+		if now.Files > 0 || f.dropped != nil {
+			withDeletes[f.path] = true
+		}
+	}
+	manifests, entries, err := m.swapFiles(ctx, slices.DeleteFunc(have, empty))
 	if err != nil {
 		return nil, err
 	}
-	var entries []ice.ManifestEntry
-	for _, f := range m.results() {
-		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &m.snapshot, nil, nil, f))
-	}
-	var manifests []ice.ManifestFile
-	found, io := 0, t.fs.IO(ctx) // one limit for all entries that are kept
-	for _, mf := range have {
-		if empty(mf) {
-			continue
+	change := deleteChange{t: t, snapshot: m.snapshot}
+	if len(withDeletes) > 0 {
+		if manifests, err = change.carryOver(ctx, m, manifests); err != nil {
+			return nil, blame(ctx, err, withDeletes)
 		}
-		has, err := t.listsAny(ctx, mf, gone)
-		if err != nil {
-			return nil, err
-		}
-		if !has {
-			manifests = append(manifests, mf)
-			continue
-		}
-		// The manifest is written again: without its deleted entries, which belong to older snapshots,
-		// and with the sources as deleted ones.
-		for e, err := range mf.Entries(io, true) {
-			if err != nil {
-				return nil, fmt.Errorf("read manifest %s: %w", mf.FilePath(), err)
-			}
-			status, id, seq := ice.EntryStatusEXISTING, e.SnapshotID(), e.SequenceNum()
-			if gone[e.DataFile().FilePath()] {
-				// An engine has deleted rows of the file since the plan. The merged file still has them.
-				if deletes.apply(e.DataFile().FilePath(), seq) {
-					return nil, errStale
-				}
-				status, id = ice.EntryStatusDELETED, m.snapshot
-				found++
-			}
-			entries = append(entries, ice.NewManifestEntry(status, &id, &seq, e.FileSequenceNum(), e.DataFile()))
-		}
-	}
-	// An engine has replaced or removed some of the files, or listed one twice.
-	if found != len(gone) && !t.cfg.Faults.CommitStaleMerge {
-		return nil, errStale
 	}
 	for chunk := range slices.Chunk(entries, manifestFilesMax) {
 		one, err := t.writeManifest(ctx, m.snapshot, m.spec, chunk)
@@ -148,16 +129,57 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 		}
 		manifests = append([]ice.ManifestFile{one}, manifests...)
 	}
-	return t.child(ctx, m.snapshot, attempt, m.summary(t, parent), t.offsets, manifests)
+	summary := m.summary(t, parent)
+	deletes.Count(summary.Properties, change.added, change.removed)
+	return t.child(ctx, m.snapshot, attempt, summary, t.offsets, manifests)
+}
+
+// swapFiles returns the manifests that list no source, and the entries that take the place of the
+// others: the merged files, the sources as deleted files, and the files that stay.
+func (m *Merge) swapFiles(ctx context.Context, have []ice.ManifestFile) (kept []ice.ManifestFile, entries []ice.ManifestEntry, _ error) {
+	t, sources := m.table, map[string]candidate{}
+	for _, f := range m.sources() {
+		sources[f.path] = f
+	}
+	for _, f := range m.results() {
+		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &m.snapshot, nil, nil, f))
+	}
+	found, io := 0, t.fs.IO(ctx) // one limit for all entries that are kept
+	for _, mf := range have {
+		if has, err := m.listsAny(ctx, mf, sources); err != nil {
+			return nil, nil, err
+		} else if !has {
+			kept = append(kept, mf)
+			continue
+		}
+		// The manifest is written again: without its deleted entries, which belong to older snapshots,
+		// and with the sources as deleted ones.
+		after, removed, err := entriesAfter(io, m.snapshot, mf, func(f ice.DataFile) bool { _, ok := sources[f.FilePath()]; return ok })
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, e := range after {
+			// The rows have got ids since the plan, or an engine has added the file again.
+			if f, ok := sources[e.DataFile().FilePath()]; ok && (e.SequenceNum() != f.seq || !reflect.DeepEqual(e.DataFile().FirstRowID(), f.firstRowID)) {
+				return nil, nil, errStale
+			}
+		}
+		entries, found = append(entries, after...), found+len(removed)
+	}
+	// An engine has replaced or removed some of the files, or listed one twice.
+	if found != len(sources) && !t.cfg.Faults.CommitStaleMerge {
+		return nil, nil, errStale
+	}
+	return kept, entries, nil
 }
 
 // listsAny reports whether a manifest lists any of the files.
-func (t *table) listsAny(ctx context.Context, m ice.ManifestFile, files map[string]bool) (bool, error) {
-	if !t.mergeable(m) {
+func (m *Merge) listsAny(ctx context.Context, manifest ice.ManifestFile, files map[string]candidate) (bool, error) {
+	if !m.table.mergeable(manifest) {
 		return false, nil
 	}
-	small, err := t.smallFiles(ctx, m)
-	return slices.ContainsFunc(small, func(f smallFile) bool { return files[f.path] }), err
+	listed, err := m.table.filesOf(ctx, manifest, listingOf(manifest, m.large))
+	return slices.ContainsFunc(listed, func(f candidate) bool { _, ok := files[f.path]; return ok }), err
 }
 
 // summary returns the summary of the snapshot. The table's offsets do not change, so it names those
@@ -168,12 +190,15 @@ func (m *Merge) summary(t *table, parent *icetable.Snapshot) *icetable.Summary {
 		p[SummarySeq], p[SummaryHash] = strconv.FormatUint(t.offsets.Seq, 10), t.offsets.Hash()
 	}
 	sources, results := m.sources(), m.results()
-	var rows, bytes int64
+	var rows, bytes, sourceRows int64
+	for _, f := range sources {
+		sourceRows += f.rows
+	}
 	for _, f := range results {
 		rows, bytes = rows+f.Count(), bytes+f.FileSizeBytes()
 	}
 	for name, n := range map[string]struct{ added, removed int64 }{
-		"records": {rows, rows}, "data-files": {int64(len(results)), int64(len(sources))}, "files-size": {bytes, sizeOf(sources)},
+		"records": {rows, sourceRows}, "data-files": {int64(len(results)), int64(len(sources))}, "files-size": {bytes, sizeOf(sources)},
 	} {
 		removed := "deleted-" + name
 		if name == "files-size" {

@@ -215,10 +215,40 @@ func (r *rewriter) filter(b arrow.RecordBatch) (arrow.RecordBatch, error) {
 }
 
 // listAdded writes the manifests of the files that a snapshot adds.
-func listAdded(ctx context.Context, t *table, snapshot int64, files []ice.DataFile) (manifests []ice.ManifestFile, _ error) {
-	bySpec := map[int][]ice.ManifestEntry{}
+func listAdded(ctx context.Context, t *table, snapshot int64, files []ice.DataFile) ([]ice.ManifestFile, error) {
+	return listEntries(ctx, t, snapshot, addedEntries(snapshot, files))
+}
+
+func addedEntries(snapshot int64, files []ice.DataFile) (entries []ice.ManifestEntry) {
 	for _, f := range files {
-		bySpec[int(f.SpecID())] = append(bySpec[int(f.SpecID())], ice.NewManifestEntry(ice.EntryStatusADDED, &snapshot, nil, nil, f))
+		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusADDED, &snapshot, nil, nil, f))
+	}
+	return entries
+}
+
+// entriesAfter returns the entries that the live files of m have in a snapshot that removes some of
+// them, and the removed files.
+func entriesAfter(io iceio.IO, snapshot int64, m ice.ManifestFile, gone func(ice.DataFile) bool,
+) (entries []ice.ManifestEntry, removed []ice.DataFile, _ error) {
+	for e, err := range m.Entries(io, true) {
+		if err != nil {
+			return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+		}
+		f, status, id, seq := e.DataFile(), ice.EntryStatusEXISTING, e.SnapshotID(), e.SequenceNum()
+		if gone(f) {
+			removed, status, id = append(removed, f), ice.EntryStatusDELETED, snapshot
+		}
+		entries = append(entries, ice.NewManifestEntry(status, &id, &seq, e.FileSequenceNum(), f))
+	}
+	return entries, removed, nil
+}
+
+// listEntries writes manifests with the entries, all of data files or all of delete files.
+func listEntries(ctx context.Context, t *table, snapshot int64, all []ice.ManifestEntry) (manifests []ice.ManifestFile, _ error) {
+	bySpec := map[int][]ice.ManifestEntry{}
+	for _, e := range all {
+		id := int(e.DataFile().SpecID())
+		bySpec[id] = append(bySpec[id], e)
 	}
 	for _, id := range slices.Sorted(maps.Keys(bySpec)) {
 		spec := t.meta.PartitionSpecByID(id)

@@ -209,6 +209,9 @@ func (s *spreader) assignMerge(m *Merge) {
 	}
 	table := m.table.target()
 	for _, g := range m.groups {
+		if !g.travels() {
+			continue
+		}
 		f := g.files[0]
 		first, err := ice.NewDataFileBuilder(table.Spec, ice.EntryContentData, f.path, ice.ParquetFile, f.values, nil, nil, f.rows, f.bytes)
 		if err != nil {

@@ -33,17 +33,18 @@ type table struct {
 	// recovering is set while Resolve runs for a table that has rows of records that a recovery lost.
 	recovering bool
 
-	// What merge.go remembers: the small files of manifests that were read, and the schema ids of
-	// files that were opened, as of schema shapesFor. settled: the last plan found nothing to merge,
-	// and since then added files were committed.
-	small     map[string][]smallFile
+	// What merge.go remembers: the files of manifests that were read, how many of them are small, and
+	// the schema ids of files that were opened, as of schema shapesFor. settled: the last plan found
+	// nothing to merge, no other writer has changed main since, and added files were committed.
+	listed    map[listing][]candidate
+	small     int
 	shapes    map[string]int
 	shapesFor int
 	failed    map[string]int // how often a file could not be read
 	settled   bool
 	added     int
-	// deletes has the delete files of manifests that were read (deletes.go).
-	deletes map[string][]deleteFile
+	deleted   deletedRows
+	head      int64 // of main, when meta was last set; it outlives an unload
 }
 
 // load reads the table and checks that it is ours and that its snapshots and
@@ -53,6 +54,8 @@ func (t *table) load(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("load table %s: %w", t.ident, err)
 	}
+	// Another writer may have deleted rows.
+	t.settled = t.settled && head(got.Metadata) == t.head
 	return t.set(got.Metadata)
 }
 
@@ -78,7 +81,7 @@ func (t *table) set(meta icetable.Metadata) error {
 	if t.meta != nil && t.meta.TableUUID() != meta.TableUUID() {
 		t.spec = nil // it was another table's
 	}
-	t.meta, t.offsets = meta, offsets
+	t.meta, t.offsets, t.head = meta, offsets, head(meta)
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/deletes"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -21,6 +22,9 @@ import (
 // A table loses rows in two cases, each time in one commit. If the log has lost records, their rows
 // go and the offsets move back (diverged.go). If a restore has aborted transactions, their rows go
 // and the offsets stay (aborted.go).
+//
+// In format version 2 the other rows of a file are copied. From version 3 on rows have ids, which
+// must not change. So the files stay, and get deletion vectors (mark.go).
 
 // ErrChanged reports that rows cannot be removed, because of what another writer has done to the
 // table.
@@ -28,9 +32,8 @@ var ErrChanged = errors.New("another writer has changed the table")
 
 // truncatable reports whether rows can be removed from a table by their offsets.
 func truncatable(t *table) bool {
-	// Rows of older topics have the same offsets. From format version 3 on rows have ids, which a
-	// copy would have to keep.
-	return len(t.offsets.Owners) == 1 && t.meta.Version() == 2 && t.checkAncestry() == nil
+	// Rows of older topics have the same offsets.
+	return len(t.offsets.Owners) == 1 && t.meta.Version() >= 2 && t.checkAncestry() == nil
 }
 
 // Passing reports whether an error is one of the bucket, the catalog, the log or ctx, and not of
@@ -83,15 +86,18 @@ func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, ad
 		return nil, ErrChanged
 	}
 	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
+	r.deletes = deleteChange{t: t, snapshot: r.snapshot}
 	w.from, w.into = scan.At(t.fs, t.ident, t.meta), t
 	parts, err := partsToRead(ctx, w)
 	if err == nil {
 		err = admit(parts)
 	}
-	if err == nil {
+	if err == nil && t.meta.Version() == 2 {
 		err = r.copyRows(ctx, w, parts)
+	} else if err == nil {
+		r.marks, err = w.marks(ctx, parts)
 	}
-	if err != nil || len(r.files) == 0 && maps.Equal(next.Marks, t.offsets.Marks) {
+	if err != nil || len(r.files)+len(r.marks) == 0 && maps.Equal(next.Marks, t.offsets.Marks) {
 		return nil, err
 	}
 	manifests, err := r.manifests(ctx)
@@ -134,12 +140,15 @@ func partsToRead(ctx context.Context, w *rewriter) (parts []*scan.Part, _ error)
 	return parts, nil
 }
 
-// removal replaces the files that have rows to remove by copies without these rows.
+// removal replaces the files that have rows to remove by copies without these rows, or it marks the
+// rows as deleted.
 type removal struct {
 	t              *table
 	snapshot       int64
 	files          map[string]bool
 	added, removed []ice.DataFile
+	marks          []marked
+	deletes        deleteChange
 }
 
 // copyRows finds the files that have rows to remove, and writes their other rows into new files.
@@ -174,6 +183,11 @@ func (r *removal) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
 	}
+	if len(r.marks) > 0 {
+		out, err := r.deletes.mark(ctx, r.t.fs, slices.DeleteFunc(have, empty), r.marks)
+		r.removed = r.deletes.emptied
+		return out, err
+	}
 	out, err := listAdded(ctx, r.t, r.snapshot, r.added)
 	if err != nil {
 		return nil, err
@@ -195,24 +209,15 @@ func (r *removal) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 // rewrite returns a manifest like m that lists the files as deleted. That is m itself if it lists
 // none of them.
 func (r *removal) rewrite(ctx context.Context, m ice.ManifestFile) (ice.ManifestFile, error) {
-	spec, before := r.t.meta.PartitionSpecByID(int(m.PartitionSpecID())), len(r.removed)
-	var entries []ice.ManifestEntry
-	for e, err := range m.Entries(r.t.fs.IO(ctx), true) {
-		if err != nil {
-			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
-		}
-		f, status, id, seq := e.DataFile(), ice.EntryStatusEXISTING, e.SnapshotID(), e.SequenceNum()
-		if r.files[f.FilePath()] {
-			r.removed, status, id = append(r.removed, f), ice.EntryStatusDELETED, r.snapshot
-		}
-		entries = append(entries, ice.NewManifestEntry(status, &id, &seq, e.FileSequenceNum(), f))
+	entries, removed, err := entriesAfter(r.t.fs.IO(ctx), r.snapshot, m, func(f ice.DataFile) bool { return r.files[f.FilePath()] })
+	if err != nil || len(removed) == 0 {
+		return m, err
 	}
-	if len(r.removed) == before {
-		return m, nil
-	}
+	spec := r.t.meta.PartitionSpecByID(int(m.PartitionSpecID()))
 	if spec == nil {
 		return nil, ErrChanged
 	}
+	r.removed = append(r.removed, removed...)
 	return r.t.writeManifest(ctx, r.snapshot, *spec, entries)
 }
 
@@ -241,5 +246,6 @@ func (r *removal) summary(next Offsets) *icetable.Summary {
 	count("data-files", "deleted-data-files", func(ice.DataFile) int64 { return 1 })
 	count("files-size", "removed-files-size", ice.DataFile.FileSizeBytes)
 	keepDeleteTotals(p, parent)
+	deletes.Count(p, r.deletes.added, r.deletes.removed)
 	return &icetable.Summary{Operation: icetable.OpOverwrite, Properties: p}
 }

@@ -22,7 +22,7 @@ const (
 	unassigned = -1
 )
 
-// Manifest is a manifest of data files that a snapshot adds to a table.
+// Manifest is a manifest of data files, or of delete files, that a snapshot adds to a table.
 type Manifest struct {
 	// Location is where the file will be stored.
 	Location string
@@ -40,8 +40,35 @@ func (m Manifest) Encode() ([]byte, ice.ManifestFile, error) {
 	if body, listed, ok := m.encodeSmall(); ok {
 		return body, listed, nil
 	}
+	if len(m.Entries) > 0 && m.Entries[0].DataFile().ContentType() != ice.EntryContentData {
+		return m.encodeDeletes()
+	}
 	var body bytes.Buffer
 	listed, err := ice.WriteManifest(m.Location, &body, m.Version, m.Spec, m.Schema, m.SnapshotID, m.Entries)
+	return body.Bytes(), listed, err
+}
+
+// encodeDeletes encodes a manifest of delete files.
+func (m Manifest) encodeDeletes() ([]byte, ice.ManifestFile, error) {
+	var body bytes.Buffer
+	w, err := ice.NewManifestWriter(m.Version, &body, m.Spec, m.Schema, m.SnapshotID, ice.WithManifestWriterContent(ice.ManifestContentDeletes))
+	for i := 0; err == nil && i < len(m.Entries); i++ {
+		switch e := m.Entries[i]; e.Status() {
+		case ice.EntryStatusADDED:
+			err = w.Add(e)
+		case ice.EntryStatusDELETED:
+			err = w.Delete(e)
+		default:
+			err = w.Existing(e)
+		}
+	}
+	if err == nil {
+		err = w.Close() // the length is known only afterwards
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	listed, err := w.ToManifestFile(m.Location, int64(body.Len()))
 	return body.Bytes(), listed, err
 }
 

@@ -51,17 +51,9 @@ func (r *partReader) deletes(ctx context.Context, p *Part) (*deleted, error) {
 
 // readPositions adds the rows of a position delete file that name the part.
 func (r *partReader) readPositions(ctx context.Context, f *entry, p *Part, d *deleted) error {
-	wanted := func(column arrow.Field) bool { return column.Name == "file_path" || column.Name == "pos" }
-	return r.decode(ctx, f, wanted, func(b arrow.RecordBatch) error {
-		paths, ok1 := column(b, "file_path").(*array.String)
-		positions, ok2 := column(b, "pos").(*array.Int64)
-		if !ok1 || !ok2 || paths.NullN()+positions.NullN() > 0 {
-			return fmt.Errorf("%w: each row needs a string file_path and a long pos", tablefile.ErrRefused)
-		}
-		for i, position := range positions.Int64Values() {
-			if paths.Value(i) == p.FilePath() && position >= 0 && position < tablefile.RowsMax {
-				d.positions.Set(uint64(position))
-			}
+	return r.eachPosition(ctx, f.FilePath(), f.FileFormat(), func(path string, position int64) error {
+		if path == p.FilePath() && position >= 0 && position < tablefile.RowsMax {
+			d.positions.Set(uint64(position))
 		}
 		return nil
 	})

@@ -146,7 +146,7 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.
 		return slices.ContainsFunc(fields, func(f ice.NestedField) bool { return f.ID == id })
 	}
 	var stored *ice.Schema
-	return r.decode(ctx, f, wanted, func(b arrow.RecordBatch) (err error) {
+	return r.decode(ctx, f.FilePath(), f.FileFormat(), wanted, func(b arrow.RecordBatch) (err error) {
 		if stored == nil {
 			options := icetable.ArrowToIcebergOptions{NameMapping: mapping, TableSchema: meta.CurrentSchema(), TableProperties: meta.Properties()}
 			if stored, err = icetable.ArrowSchemaToIcebergWithOptions(b.Schema(), options); err != nil {
@@ -170,11 +170,13 @@ func (r *partReader) project(ctx context.Context, f ice.DataFile, views [][]ice.
 }
 
 // decode calls fn with the wanted columns of a Parquet file, as they are stored.
-func (r *partReader) decode(ctx context.Context, f ice.DataFile, wanted func(arrow.Field) bool, fn func(arrow.RecordBatch) error) error {
-	if f.FileFormat() != ice.ParquetFile {
-		return fmt.Errorf("%w: its format is %s, and only Parquet can be read", tablefile.ErrRefused, f.FileFormat())
+func (r *partReader) decode(ctx context.Context, location string, format ice.FileFormat, wanted func(arrow.Field) bool,
+	fn func(arrow.RecordBatch) error,
+) error {
+	if format != ice.ParquetFile {
+		return fmt.Errorf("%w: its format is %s, and only Parquet can be read", tablefile.ErrRefused, format)
 	}
-	body, err := r.bucket.Open(f.FilePath())
+	body, err := r.bucket.Open(location)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	ice "github.com/apache/iceberg-go"
+	iceio "github.com/apache/iceberg-go/io"
 	"github.com/google/uuid"
 
 	"tidewater/iceberg/columns"
@@ -39,6 +40,7 @@ type Part struct {
 type entry struct {
 	ice.DataFile
 	sequence int64
+	manifest string // its path
 	// digest stands for the path in Part.Key.
 	digest [sha256.Size]byte
 	// scope is the same for the files of one partition of one spec. It is empty for an unpartitioned
@@ -113,46 +115,64 @@ func (t *Table) Parts(ctx context.Context) (parts []*Part, _ error) {
 
 // entries returns the live files of the current snapshot.
 func (t *Table) entries(ctx context.Context) (data, deletes []*entry, _ error) {
-	s := t.Metadata.CurrentSnapshot()
-	if s == nil {
-		return nil, nil, nil
-	}
 	io := t.fs.IO(ctx) // one limit for all entries that are kept
-	manifests, err := s.Manifests(io)
-	if err != nil {
-		return nil, nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
-	}
-	for _, m := range manifests {
-		spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
-		if spec == nil {
-			return nil, nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
-		}
-		for listed, err := range m.Entries(io, true) {
-			if err := cmp.Or(err, ctx.Err()); err != nil {
-				return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
-			}
-			e := newEntry(listed.DataFile(), listed.SequenceNum())
-			if !spec.IsUnpartitioned() {
-				byField, values := e.Partition(), make([]any, spec.NumFields())
-				for i := range values {
-					values[i] = byField[spec.Field(i).FieldID]
-				}
-				e.scope = scopeOf(spec.ID(), values)
-			}
+	manifests, err := t.manifests(io)
+	for i := 0; err == nil && i < len(manifests); i++ {
+		err = t.eachEntry(ctx, io, manifests[i], func(e *entry) error {
 			if e.ContentType() == ice.EntryContentData {
 				data = append(data, e)
-				continue
+			} else {
+				deletes = append(deletes, e)
 			}
-			if e.ContentType() == ice.EntryContentPosDeletes {
-				e.paths = [2]string{string(e.LowerBoundValues()[pathFieldID]), string(e.UpperBoundValues()[pathFieldID])}
-				if path := e.ReferencedDataFile(); path != nil {
-					e.paths = [2]string{*path, *path}
-				}
+			return nil
+		})
+	}
+	return data, deletes, err
+}
+
+// manifests returns the manifests of the current snapshot.
+func (t *Table) manifests(io iceio.IO) ([]ice.ManifestFile, error) {
+	s := t.Metadata.CurrentSnapshot()
+	if s == nil {
+		return nil, nil
+	}
+	manifests, err := s.Manifests(io)
+	if err != nil {
+		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+	}
+	return manifests, nil
+}
+
+// eachEntry calls fn with the live files of a manifest.
+func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, fn func(*entry) error) error {
+	spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
+	if spec == nil {
+		return fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
+	}
+	for listed, err := range m.Entries(io, true) {
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+		}
+		e := newEntry(listed.DataFile(), listed.SequenceNum())
+		e.manifest = m.FilePath()
+		if !spec.IsUnpartitioned() {
+			byField, values := e.Partition(), make([]any, spec.NumFields())
+			for i := range values {
+				values[i] = byField[spec.Field(i).FieldID]
 			}
-			deletes = append(deletes, e)
+			e.scope = scopeOf(spec.ID(), values)
+		}
+		if e.ContentType() == ice.EntryContentPosDeletes {
+			e.paths = [2]string{string(e.LowerBoundValues()[pathFieldID]), string(e.UpperBoundValues()[pathFieldID])}
+			if path := e.ReferencedDataFile(); path != nil {
+				e.paths = [2]string{*path, *path}
+			}
+		}
+		if err := fn(e); err != nil {
+			return err
 		}
 	}
-	return data, deletes, nil
+	return nil
 }
 
 // scopeOf returns the same 32 bytes for equal partition values of one spec. It is a hash, because a
@@ -182,51 +202,71 @@ func scopeOf(spec int, values []any) string {
 	return string(h.Sum(nil))
 }
 
-// match finds the delete files of each data file, by the scan planning rules of the Iceberg
-// specification.
+// match returns each data file with its delete files, sorted by path.
 func (t *Table) match(ctx context.Context, data, deletes []*entry) (parts []*Part, _ error) {
-	byPath, byScope := map[string][]*entry{}, map[string][]*entry{}
-	for _, e := range deletes {
-		switch {
-		case e.paths[0] != "" && e.paths[0] == e.paths[1]:
-			byPath[e.paths[0]] = append(byPath[e.paths[0]], e)
-		case e.vector():
-			return nil, fmt.Errorf("%w: the deletion vector in %s names no data file", tablefile.ErrRefused, e.FilePath())
-		default:
-			byScope[e.scope] = append(byScope[e.scope], e)
-		}
+	m, err := t.newMatcher(deletes)
+	if err != nil {
+		return nil, err
 	}
 	slices.SortStableFunc(data, func(a, b *entry) int { return cmp.Compare(a.FilePath(), b.FilePath()) })
-	partition, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnPartition)
-	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnOffset)
-	pairs, matches := 0, 0
 	for _, e := range data {
-		if err := ctx.Err(); err != nil {
+		p, err := m.part(e)
+		if err := cmp.Or(ctx.Err(), err); err != nil {
 			return nil, err
-		}
-		p := &Part{entry: e, partitions: e.bounds(partition.ID), offsets: e.bounds(offset.ID)}
-		groups := [][]*entry{byPath[e.FilePath()], byScope[e.scope]}
-		if e.scope != "" { // unpartitioned deletes apply to all partitions
-			groups = append(groups, byScope[""])
-		}
-		for _, group := range groups {
-			pairs += len(group)
-			for _, d := range group {
-				if d.appliesTo(p, offset.ID) {
-					p.deletes = append(p.deletes, d)
-				}
-			}
-		}
-		// A deletion vector replaces the position delete files.
-		if slices.ContainsFunc(p.deletes, (*entry).vector) {
-			p.deletes = slices.DeleteFunc(p.deletes, func(d *entry) bool { return d.ContentType() == ice.EntryContentPosDeletes && !d.vector() })
-		}
-		if matches += len(p.deletes); pairs > pairsMax || matches > matchesMax {
-			return nil, fmt.Errorf("%w: too many delete files apply to the data files; rewrite the table with an engine", tablefile.ErrRefused)
 		}
 		parts = append(parts, p)
 	}
 	return parts, nil
+}
+
+// matcher finds the delete files of data files, by the scan planning rules of the Iceberg
+// specification.
+type matcher struct {
+	byPath, byScope       map[string][]*entry
+	partitionID, offsetID int
+	pairs, matches        int // so far
+}
+
+func (t *Table) newMatcher(deletes []*entry) (*matcher, error) {
+	partition, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnPartition)
+	offset, _ := t.Metadata.CurrentSchema().FindFieldByName(columns.ColumnOffset)
+	m := &matcher{byPath: map[string][]*entry{}, byScope: map[string][]*entry{}, partitionID: partition.ID, offsetID: offset.ID}
+	for _, e := range deletes {
+		switch {
+		case e.paths[0] != "" && e.paths[0] == e.paths[1]:
+			m.byPath[e.paths[0]] = append(m.byPath[e.paths[0]], e)
+		case e.vector():
+			return nil, fmt.Errorf("%w: the deletion vector in %s names no data file", tablefile.ErrRefused, e.FilePath())
+		default:
+			m.byScope[e.scope] = append(m.byScope[e.scope], e)
+		}
+	}
+	return m, nil
+}
+
+// part returns a data file with its delete files.
+func (m *matcher) part(e *entry) (*Part, error) {
+	p := &Part{entry: e, partitions: e.bounds(m.partitionID), offsets: e.bounds(m.offsetID)}
+	groups := [][]*entry{m.byPath[e.FilePath()], m.byScope[e.scope]}
+	if e.scope != "" { // unpartitioned deletes apply to all partitions
+		groups = append(groups, m.byScope[""])
+	}
+	for _, group := range groups {
+		m.pairs += len(group)
+		for _, d := range group {
+			if d.appliesTo(p, m.offsetID) {
+				p.deletes = append(p.deletes, d)
+			}
+		}
+	}
+	// A deletion vector replaces the position delete files.
+	if slices.ContainsFunc(p.deletes, (*entry).vector) {
+		p.deletes = slices.DeleteFunc(p.deletes, func(d *entry) bool { return d.ContentType() == ice.EntryContentPosDeletes && !d.vector() })
+	}
+	if m.matches += len(p.deletes); m.pairs > pairsMax || m.matches > matchesMax {
+		return nil, fmt.Errorf("%w: too many delete files apply to the data files; rewrite the table with an engine", tablefile.ErrRefused)
+	}
+	return p, nil
 }
 
 // appliesTo reports whether a delete file of the part's scope may remove rows of it.

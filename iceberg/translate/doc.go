@@ -19,6 +19,7 @@
 // written before an error or a crash are orphans: their names are never reused.
 //
 // MergeFiles copies the rows of several data files into one, for tables that have many small ones.
+// It leaves out deleted rows, and keeps the ids that rows have from format version 3 on.
 //
 // A column chunk uses a dictionary if that makes it smaller, and zstd unless a sample compresses
 // badly (chunkWriter). Engines read the files like any other Parquet file.
@@ -28,5 +29,5 @@
 // pause it (Config.Step). Memory is bounded by RowGroupBytes and FileBytes for the table, and as
 // much again for dead letters. A batch that unpacks to more than largeBytes takes several times
 // that, so only one round at a time works on such a batch (Config.Large). A merge holds about six
-// times RowGroupBytes.
+// times RowGroupBytes, and twice that if it drops deleted rows of a large file.
 package translate

@@ -17,7 +17,8 @@ import (
 var ErrOtherLayout = errors.New("the data file was not written by a translator")
 
 // FilterFile writes the rows of the request's only file for which keep is true into a new file. It
-// returns nil if there are none. No snapshot refers to the new file yet.
+// returns nil if there are none. No snapshot refers to the new file yet. The file has no columns of
+// row lineage, so its rows get new ids.
 func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func(partition int32, offset int64) bool) (ice.DataFile, error) {
 	cfg.withDefaults()
 	cfg.FileBytes = math.MaxInt // write a single file; the source file limits its size
@@ -26,7 +27,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 	if from.open, err = cfg.FS.Parquet(ctx, from.Path); err != nil {
 		return nil, err
 	}
-	id := shapes.of(from.open)
+	id := shapes.of(from.open, from.MergeFile)
 	if id == NoSchema {
 		return nil, fmt.Errorf("%s: %w", from.Path, ErrOtherLayout)
 	}
@@ -40,7 +41,7 @@ func FilterFile(ctx context.Context, cfg Config, request MergeRequest, keep func
 		rows: kept, parquet: pqschema.NewSchema(shapes.nodes[id])}
 	// Filter one row group at a time: all receives its rows, and kept receives those to write.
 	want := int64(0)
-	err = copyRows(ctx, &cfg, from, all, func() error {
+	err = copyRows(ctx, &cfg, from, all, func(int64) error {
 		defer all.Reset()
 		defer kept.Reset()
 		if err := filterRows(all, kept, keep); err != nil || kept.Rows() == 0 {
@@ -76,9 +77,14 @@ func filterRows(from, to *columns.Builder, keep func(partition int32, offset int
 	if len(partitions) != from.Rows() || len(offsets) != from.Rows() {
 		return ErrOtherLayout
 	}
+	return keepRows(from, to, func(row int) bool { return keep(partitions[row], offsets[row]) })
+}
+
+// keepRows is filterRows for a function of the row's number in from.
+func keepRows(from, to *columns.Builder, keep func(row int) bool) error {
 	stays, n := make([]bool, from.Rows()), 0
 	for row := range stays {
-		if stays[row] = keep(partitions[row], offsets[row]); stays[row] {
+		if stays[row] = keep(row); stays[row] {
 			n++
 		}
 	}

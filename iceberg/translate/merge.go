@@ -3,13 +3,16 @@ package translate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	pqschema "github.com/apache/arrow-go/v18/parquet/schema"
 	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/tablefile"
@@ -20,12 +23,16 @@ import (
 //
 // Files are merged only if they have the same columns, and the merged file gets exactly these. A
 // column that the table got later is missing in it, as it is in the sources, so engines read the
-// same values (null, or the column's default) from both.
+// same values (null, or the column's default) from both. Only the columns of row lineage are added
+// (lineage.go). Deleted rows are left out.
 
 // groupBytesMax bounds the row groups that can be merged, in memory. Small files written here have
 // much smaller ones. The footer does not say how large a row group gets: a megabyte can hold a
 // million references to one long value. So the limit is checked while values are copied.
 const groupBytesMax = 64 << 20
+
+// finalGroupBytesMax is groupBytesMax for a file with deleted rows, which may be a final one.
+const finalGroupBytesMax = 160 << 20
 
 // finalGroupFactor is how many times Config.RowGroupBytes a row group of a final file has. Readers
 // built on Arrow scan row groups of a million narrow rows much faster than those of 300,000, since
@@ -33,12 +40,32 @@ const groupBytesMax = 64 << 20
 // runs at a time, so it may take more memory than each table's translator.
 const finalGroupFactor = 5
 
-var errLarge = fmt.Errorf("the row group needs more than %d bytes of memory", groupBytesMax)
+var errLarge = errors.New("the row group needs too much memory")
 
-// MergeFile is a data file to merge.
+// MergeFile is a data file to merge. Only a file without Deleted and Lineage can travel as JSON.
 type MergeFile struct {
 	Path        string
 	Bytes, Rows int64 // according to its manifest
+	// Deleted has the positions of the rows to leave out, all below Rows. It is nil if there are none.
+	Deleted *dv.RoaringPositionBitmap `json:"-"`
+	// Lineage is nil if the rows have no ids, as before format version 3.
+	Lineage *Lineage `json:"-"`
+}
+
+// Live returns the number of rows that are not deleted.
+func (f MergeFile) Live() int64 {
+	if f.Deleted == nil {
+		return f.Rows
+	}
+	return f.Rows - f.Deleted.Cardinality()
+}
+
+// groupBytesMax returns the limit for one of the file's row groups.
+func (f MergeFile) groupBytesMax() int {
+	if f.Deleted != nil {
+		return finalGroupBytesMax
+	}
+	return groupBytesMax
 }
 
 // keptOpenBytesMax is the size up to which a file stays in memory from the check of its columns
@@ -84,8 +111,10 @@ const NoSchema = -1
 
 // Merged is the result of a merge.
 type Merged struct {
-	File ice.DataFile // nil if fewer than two files have the same columns
-	// Sources are the files whose rows were copied to File.
+	// File is nil if there are no Sources, or if all their rows are deleted.
+	File ice.DataFile
+	// Sources are the files whose live rows were copied to File, in that order. They are two or more
+	// with the same columns, one with deleted rows, or none.
 	Sources []string
 	// Schemas has the id of the schema whose columns a file has, NoSchema if there is none.
 	Schemas map[string]int
@@ -105,7 +134,7 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 		if err != nil {
 			return out, &UnreadableError{f.Path, err}
 		}
-		id, one := shapes.of(r), source{MergeFile: f}
+		id, one := shapes.of(r, f), source{MergeFile: f}
 		if r.Size() <= keptOpenBytesMax {
 			one.open = r
 		}
@@ -115,7 +144,7 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 			most = id
 		}
 	}
-	if most == NoSchema || len(byShape[most]) < 2 {
+	if most == NoSchema || len(byShape[most]) == 1 && byShape[most][0].Deleted == nil {
 		return out, nil
 	}
 	var err error
@@ -140,7 +169,7 @@ func newShapes(schemas []*ice.Schema) *shapes {
 	for i := range schemas {
 		sc := schemas[len(schemas)-1-i]
 		node, err := parquetSchema(sc)
-		if err != nil {
+		if err != nil || sc.HighestFieldID() >= ice.LastUpdatedSequenceNumberFieldID { // a reserved id
 			continue // no file was written with it
 		}
 		s.schemas[sc.ID], s.nodes[sc.ID] = sc, node
@@ -151,45 +180,52 @@ func newShapes(schemas []*ice.Schema) *shapes {
 
 // of returns the id of the schema whose columns the file has: names, field ids and types. Other
 // files, such as an engine's with its own layout of lists, are left as they are.
-func (s *shapes) of(r *tablefile.Parquet) int {
+func (s *shapes) of(r *tablefile.Parquet, f MergeFile) int {
 	for g := range r.Meta.NumRowGroups() {
-		if r.Meta.RowGroup(g).TotalByteSize() > groupBytesMax {
+		if r.Meta.RowGroup(g).TotalByteSize() > int64(f.groupBytesMax()) {
 			return NoSchema
 		}
 	}
 	for _, id := range s.ids {
-		if sameColumns(s.nodes[id], r.Meta.Schema.Root()) {
+		if sameColumns(s.nodes[id], r.Meta.Schema.Root()) && (f.Lineage == nil || !hasLineageName(s.schemas[id])) {
 			return id
 		}
 	}
 	return NoSchema
 }
 
-// sameColumns compares the columns below two roots. It ignores the names of the roots.
-func sameColumns(a, b *pqschema.GroupNode) bool {
-	if a.NumFields() != b.NumFields() {
+// sameColumns compares the columns of a schema and of a file. It ignores the names of the roots,
+// and the file's columns of row lineage.
+func sameColumns(schema, file *pqschema.GroupNode) bool {
+	n := file.NumFields()
+	if storesLineage(file) {
+		n -= lineageColumns
+	}
+	if schema.NumFields() != n {
 		return false
 	}
-	for i := range a.NumFields() {
-		if !a.Field(i).Equals(b.Field(i)) {
+	for i := range n {
+		if !schema.Field(i).Equals(file.Field(i)) {
 			return false
 		}
 	}
 	return true
 }
 
-// merge writes the rows of files, which all have the columns of sc, into one file.
+// merge writes the live rows of files, which all have the columns of sc, into one file. It returns
+// nil if there are none.
 func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schema, files []source) (ice.DataFile, error) {
-	rows, err := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
-	if err != nil {
+	if slices.ContainsFunc(files, func(f source) bool { return f.Lineage != nil }) {
+		sc = ice.SchemaWithRowLineage(sc)
+	}
+	rows, err1 := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
+	unfiltered, err2 := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
+	node, err3 := parquetSchema(sc)
+	if err := cmp.Or(err1, err2, err3); err != nil {
 		return nil, err
 	}
 	rows.Reuse()
 	defer rows.Recycle()
-	node, err := parquetSchema(sc)
-	if err != nil {
-		return nil, err
-	}
 	cfg.FileBytes = math.MaxInt // the caller bounds the sources
 	w := &writer{cfg: &cfg, target: Target{Schema: sc, Spec: request.Spec, Location: request.Location}, rows: rows, parquet: pqschema.NewSchema(node)}
 	if request.Final {
@@ -208,16 +244,30 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 	}
 	var want int64
 	for _, f := range files {
-		if err := copyRows(ctx, &cfg, f, rows, func() error { return flush(cfg.RowGroupBytes) }); err != nil {
+		into, next := rows, func(int64) error { return flush(cfg.RowGroupBytes) }
+		if f.Deleted != nil {
+			into, next = unfiltered, func(position int64) error {
+				defer unfiltered.Reset()
+				// Make room first. Otherwise large row groups would grow with each merge.
+				if err := flush(cfg.RowGroupBytes - unfiltered.Bytes()); err != nil {
+					return err
+				}
+				if err := keepRows(unfiltered, rows, func(row int) bool { return !f.Deleted.Contains(uint64(position) + uint64(row)) }); err != nil {
+					return err
+				}
+				return flush(cfg.RowGroupBytes)
+			}
+		}
+		if err := copyRows(ctx, &cfg, f, into, next); err != nil {
 			return nil, err
 		}
-		want += f.Rows
+		want += f.Live()
 	}
 	if err := flush(0); err != nil {
 		return nil, err
 	}
 	out, err := w.close(ctx)
-	if err != nil {
+	if err != nil || len(out) == 0 && want == 0 {
 		return nil, err
 	}
 	// A safeguard: no row may be lost or doubled by a merge, whatever the cause.
@@ -227,73 +277,98 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 	return out[0], nil
 }
 
-// copyRows adds the rows of a file to the builder. It calls next after each row group.
-func copyRows(ctx context.Context, cfg *Config, f source, rows *columns.Builder, next func() error) (err error) {
+// copyRows adds all rows of a file to the builder. After each row group it calls next with the
+// position of the group's first row in the file.
+func copyRows(ctx context.Context, cfg *Config, f source, rows *columns.Builder, next func(position int64) error) (err error) {
 	r := f.open
 	if r == nil {
 		if r, err = cfg.FS.Parquet(ctx, f.Path); err != nil {
 			return &UnreadableError{f.Path, err}
 		}
 	}
-	if r.Meta.GetNumRows() != f.Rows {
-		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, but its manifest says %d", r.Meta.GetNumRows(), f.Rows)}
-	}
+	position := int64(0)
 	for g := range r.Meta.NumRowGroups() {
-		group, before := r.Meta.RowGroup(g), rows.Bytes()
-		// The builder may still hold rows of earlier row groups, so limit only what this one adds.
-		fits := func() error {
-			if rows.Bytes()-before > groupBytesMax {
-				return errLarge
-			}
-			return nil
-		}
-		for i, c := range rows.Leaves() {
-			from, err := r.Column(g, i, nil)
-			if err == nil {
-				err = cmp.Or(copyColumn(from, c, fits), from.Err())
-			}
-			if err != nil {
-				return &UnreadableError{f.Path, fmt.Errorf("column %v of row group %d: %w", c.Path, g, err)}
-			}
-		}
-		// The columns were filled directly, so the builder does not have the row count yet.
-		if err := rows.Filled(int(group.NumRows())); err != nil {
+		if err := copyGroup(r, g, f.MergeFile, position, rows); err != nil {
 			return &UnreadableError{f.Path, fmt.Errorf("row group %d: %w", g, err)}
 		}
-		if err := next(); err != nil {
+		if err := next(position); err != nil {
 			return err
 		}
+		position += r.Meta.RowGroup(g).NumRows()
+	}
+	if position != f.Rows {
+		return &UnreadableError{f.Path, fmt.Errorf("it has %d rows, but its manifest says %d", position, f.Rows)}
 	}
 	return nil
 }
 
-// copyColumn adds the values and levels of a column chunk to a column of the same type. fits
-// returns an error if the rows have become too large.
-func copyColumn(from file.ColumnChunkReader, c *columns.Column, fits func() error) error {
+// copyGroup adds row group g of a file to the builder. Its first row has the given position.
+func copyGroup(r *tablefile.Parquet, g int, f MergeFile, position int64, rows *columns.Builder) error {
+	n, before := r.Meta.RowGroup(g).NumRows(), rows.Bytes()
+	// Each row takes 8 bytes for its offset alone.
+	if n < 0 || n > f.Rows-position || n > int64(f.groupBytesMax()/8) {
+		return fmt.Errorf("it has %d rows, which is more than its manifest says or than fit into memory", n)
+	}
+	// The builder may still hold rows of earlier row groups, so limit only what this one adds.
+	room := func() int { return f.groupBytesMax() - (rows.Bytes() - before) }
+	for i, c := range rows.Leaves() {
+		var err error
+		if ice.IsMetadataColumn(c.FieldID) {
+			err = copyLineage(r, g, i, f.Lineage, position, c)
+		} else {
+			err = copyChunk(r, g, i, c, room)
+		}
+		if err != nil {
+			return fmt.Errorf("column %v: %w", c.Path, err)
+		}
+	}
+	// The columns were filled directly, so the builder does not have the row count yet.
+	return rows.Filled(int(n))
+}
+
+// copyChunk adds column i of row group g to c.
+func copyChunk(r *tablefile.Parquet, g, i int, c *columns.Column, room func() int) error {
+	from, err := r.Column(g, i, nil)
+	if err != nil {
+		return err
+	}
+	start := len(c.Rep)
+	if err := cmp.Or(copyColumn(from, c, room), from.Err()); err != nil {
+		return err
+	}
+	if len(c.Rep) > start && c.Rep[start] != 0 {
+		return errors.New("it begins inside a row")
+	}
+	return nil
+}
+
+// copyColumn adds the values and levels of a column chunk to a column of the same type. room
+// returns how many more bytes the rows may take.
+func copyColumn(from file.ColumnChunkReader, c *columns.Column, room func() int) error {
 	switch r := from.(type) {
 	case *file.BooleanColumnChunkReader:
-		return copyValues(r.ReadBatch, c, fits, func(v []bool) error { c.Bools = append(c.Bools, v...); return nil })
+		return copyValues(r.ReadBatch, c, room, func(v []bool) error { c.Bools = append(c.Bools, v...); return nil })
 	case *file.Int32ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, fits, func(v []int32) error { c.Ints = append(c.Ints, v...); return nil })
+		return copyValues(r.ReadBatch, c, room, func(v []int32) error { c.Ints = append(c.Ints, v...); return nil })
 	case *file.Int64ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, fits, func(v []int64) error { c.Longs = append(c.Longs, v...); return nil })
+		return copyValues(r.ReadBatch, c, room, func(v []int64) error { c.Longs = append(c.Longs, v...); return nil })
 	case *file.Float32ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, fits, func(v []float32) error { c.Floats = append(c.Floats, v...); return nil })
+		return copyValues(r.ReadBatch, c, room, func(v []float32) error { c.Floats = append(c.Floats, v...); return nil })
 	case *file.Float64ColumnChunkReader:
-		return copyValues(r.ReadBatch, c, fits, func(v []float64) error { c.Doubles = append(c.Doubles, v...); return nil })
+		return copyValues(r.ReadBatch, c, room, func(v []float64) error { c.Doubles = append(c.Doubles, v...); return nil })
 	case *file.ByteArrayColumnChunkReader:
 		// ReadBatch would copy the values first, and a few thousand long ones do not fit into memory.
-		return copyValues(r.ReadBatchInPage, c, fits, func(values []parquet.ByteArray) error { return addBytes(c, values) })
+		return copyValues(r.ReadBatchInPage, c, room, func(values []parquet.ByteArray) error { return addBytes(c, values, room()) })
 	case *file.FixedLenByteArrayColumnChunkReader:
-		return copyValues(r.ReadBatchInPage, c, fits, func(values []parquet.FixedLenByteArray) error { return addBytes(c, values) })
+		return copyValues(r.ReadBatchInPage, c, room, func(values []parquet.FixedLenByteArray) error { return addBytes(c, values, room()) })
 	}
 	return fmt.Errorf("no reader for %T", from)
 }
 
-func addBytes[T ~[]byte](c *columns.Column, values []T) error {
+func addBytes[T ~[]byte](c *columns.Column, values []T, room int) error {
 	before := len(c.Data)
 	for _, v := range values {
-		if len(c.Data)-before+len(v) > groupBytesMax {
+		if len(c.Data)-before+len(v) > room {
 			return errLarge
 		}
 		c.Data = append(c.Data, v...)
@@ -305,7 +380,7 @@ func addBytes[T ~[]byte](c *columns.Column, values []T) error {
 // copyBatch is how many entries of a column are copied at once.
 const copyBatch = 4096
 
-func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, error), c *columns.Column, fits func() error, add func([]T) error) error {
+func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, error), c *columns.Column, room func() int, add func([]T) error) error {
 	values, def, rep := make([]T, copyBatch), make([]int16, copyBatch), make([]int16, copyBatch)
 	for {
 		// entries counts levels, which include nulls. got counts only the values.
@@ -322,8 +397,8 @@ func copyValues[T any](read func(int64, []T, []int16, []int16) (int64, int, erro
 		if c.MaxRep > 0 {
 			c.Rep = append(c.Rep, rep[:entries]...)
 		}
-		if err := fits(); err != nil {
-			return err
+		if room() < 0 {
+			return errLarge
 		}
 	}
 }

@@ -49,13 +49,8 @@ func TestMergeRefusesFilesThatUnpackToMuchMore(t *testing.T) {
 		t.Fatal(err)
 	}
 	var into columns.Column
-	fits := func() error {
-		if len(into.Data) > groupBytesMax {
-			return errLarge
-		}
-		return nil
-	}
-	if err := copyColumn(from, &into, fits); !errors.Is(err, errLarge) || len(into.Data) > 2*groupBytesMax {
+	room := func() int { return groupBytesMax - len(into.Data) }
+	if err := copyColumn(from, &into, room); !errors.Is(err, errLarge) || len(into.Data) > 2*groupBytesMax {
 		t.Errorf("a file of %d bytes with %d values of %d bytes each: copied %d bytes, then got %v, want %v",
 			body.Len(), rows, length, len(into.Data), err, errLarge)
 	}

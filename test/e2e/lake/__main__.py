@@ -6,6 +6,7 @@ import time
 os.environ["TZ"] = "UTC"
 time.tzset()
 
+import deletes
 import maintenance
 import scans
 import values
@@ -20,6 +21,9 @@ if "values" in parts:
     # DuckDB deletes rows in every run, so that the other engines have deletes to read.
     deleters = {"DuckDB": engines.get("DuckDB") or DuckDB()} | {name: engines[name] for name in ("Spark", "Trino") if name in engines}
     faults = values.run(engines, deleters)
+if "deletes" in parts or "races" in parts:
+    print("\n-- the broker merges files of which DuckDB deletes rows")
+    deletes.run(engines, "races" in parts)
 if "maintenance" in parts and engines.keys() & {"Spark", "Trino"}:
     print("\n-- maintenance by engines, while the topic is written and the broker merges files")
     maintenance.run(engines)

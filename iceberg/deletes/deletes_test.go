@@ -1,0 +1,136 @@
+package deletes
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
+
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/scan"
+	"tidewater/internal/objstore"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func bucket() tablefs.FS { return tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"} }
+
+// A delete file applies to every older data file that its manifest entry does not rule out.
+func TestWhichFilesHaveDeletedRows(t *testing.T) {
+	type builder = *ice.DataFileBuilder
+	bounds := func(lower, upper string) func(builder) {
+		return func(b builder) {
+			b.LowerBoundValues(map[int][]byte{FieldPath: []byte(lower)}).UpperBoundValues(map[int][]byte{FieldPath: []byte(upper)})
+		}
+	}
+	const seq = 7
+	all := []string{"a1", "b1", "b2", "c1"}
+	for name, test := range map[string]struct {
+		content  ice.ManifestEntryContent
+		describe func(builder)
+		copies   int
+		want     []string
+		opaque   bool
+	}{
+		"one file":         {ice.EntryContentPosDeletes, func(b builder) { b.ReferencedDataFile("b1") }, 1, []string{"b1"}, false},
+		"equal bounds":     {ice.EntryContentPosDeletes, bounds("b1", "b1"), 2, []string{"b1"}, false},
+		"several files":    {ice.EntryContentPosDeletes, bounds("b1", "c1"), 1, []string{"b1", "b2", "c1"}, false},
+		"shortened bounds": {ice.EntryContentPosDeletes, bounds("b", "c"), 1, []string{"b1", "b2"}, false},
+		"no bounds":        {ice.EntryContentPosDeletes, func(builder) {}, 1, all, false},
+		"by value":         {ice.EntryContentEqDeletes, func(b builder) { b.EqualityFieldIDs([]int{1}) }, 1, all, true},
+		"too many":         {ice.EntryContentPosDeletes, bounds("b1", "b1"), filesMax + 1, all, true},
+	} {
+		b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, test.content, "s3://lake/deletes.parquet", ice.ParquetFile, nil, nil, nil, 5, 1)
+		must(t, err)
+		test.describe(b)
+		fs, entry := bucket(), ice.NewManifestEntry(ice.EntryStatusADDED, new(int64(1)), nil, nil, b.Build())
+		body, m, err := manifestfile.Manifest{Location: "s3://lake/m.avro", Version: 3, Spec: *ice.UnpartitionedSpec, Schema: ice.NewSchema(0),
+			SnapshotID: 1, Entries: slices.Repeat([]ice.ManifestEntry{entry}, test.copies)}.Encode()
+		must(t, err)
+		must(t, fs.Write(t.Context(), m.FilePath(), body))
+		// The list understates the number of files, as a user's may.
+		m = ice.NewManifestFile(3, m.FilePath(), m.Length(), 0, 1).Content(m.ManifestContent()).SequenceNum(seq, seq).AddedFiles(1).Build()
+		var x Index
+		must(t, x.Load(t.Context(), fs, []ice.ManifestFile{m}))
+		var got []string
+		for _, path := range all {
+			if e := x.Estimate(path, seq); e.Files > 0 {
+				if got = append(got, path); e.Opaque != test.opaque || !e.Opaque && e.Rows != int64(5*test.copies) {
+					t.Errorf("%s: the estimate for %s is %+v", name, path, e)
+				}
+			}
+			if x.Estimate(path, seq+1).Files > 0 {
+				t.Errorf("%s: the delete file applies to %s, which is newer", name, path)
+			}
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: the delete file applies to %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+// A file of several row groups has each row that was added, in order.
+func TestEncodedPositionsAreReadBack(t *testing.T) {
+	const rows = groupRows + batchRows + 1
+	row := func(n int64) (string, int64) { return []string{"a", "b"}[n/groupRows], 3 * n }
+	fs, e := bucket(), NewEncoder()
+	for n := range int64(rows) {
+		must(t, e.Add(row(n)))
+	}
+	body, err := e.Close()
+	must(t, err)
+	must(t, fs.Write(t.Context(), "s3://lake/d.parquet", body))
+	n := int64(0)
+	must(t, scan.ReadPositions(t.Context(), fs, "s3://lake/d.parquet", func(path string, position int64) error {
+		if wantPath, want := row(n); path != wantPath || position != want {
+			t.Fatalf("row %d is %s, %d", n, path, position)
+		}
+		n++
+		return nil
+	}))
+	if n != rows {
+		t.Errorf("the file has %d rows, want %d", n, rows)
+	}
+}
+
+// For all pairs of sets of five rows, Shift names the same rows in the copy, or finds that the copy
+// lacks one.
+func TestShiftNamesTheSameRows(t *testing.T) {
+	const rows, start = 5, 7
+	bitmap := func(set int) *dv.RoaringPositionBitmap {
+		b := dv.NewRoaringPositionBitmap()
+		for row := range rows {
+			if set&(1<<row) != 0 {
+				b.Set(uint64(row))
+			}
+		}
+		return b
+	}
+	for dropped := range 1 << rows {
+		for now := range 1 << rows {
+			var want []uint64
+			for row, position := 0, uint64(start); row < rows; row++ {
+				if dropped&(1<<row) != 0 {
+					continue
+				}
+				if now&(1<<row) != 0 {
+					want = append(want, position)
+				}
+				position++
+			}
+			got := dv.NewRoaringPositionBitmap()
+			ok := Shift(got, bitmap(dropped), bitmap(now), start)
+			if ok != (dropped&^now == 0) || ok && !slices.Equal(slices.Collect(got.Positions()), want) {
+				t.Fatalf("dropped %05b, now %05b: got %v, %t, want %v", dropped, now, slices.Collect(got.Positions()), ok, want)
+			}
+		}
+	}
+}
