@@ -380,12 +380,6 @@ func (r *together) moveBucket() bool {
 	buckets, err := OpenBuckets(r.config(""), slog.New(slog.DiscardHandler))
 	r.must(err)
 	_, err = buckets.Move(r.t.Context(), moving.Options{To: to, AnswerWait: patience, PauseMax: patience, Workers: 8, Progress: func(move.Progress) {}})
-	// A move refuses a table with position deletes. The cluster must continue in the old bucket.
-	if err != nil && r.engineDeleted && strings.Contains(err.Error(), "--without-tables") {
-		_, _, err = buckets.Cancel(r.t.Context())
-		r.must(err)
-		return true
-	}
 	r.must(err)
 	r.bucket = to
 	r.eventually("the replica follows the move", func() error {

@@ -52,7 +52,7 @@ func (r *together) deleteRow(name string, t *topicModel) {
 			return tx.Delete(r.t.Context(), scan.Between(0, int64(offset), int64(offset+1)), nil)
 		})
 	})
-	t.rows, r.engineDeleted = slices.DeleteFunc(t.rows, func(o int) bool { return o == offset }), true
+	t.rows = slices.DeleteFunc(t.rows, func(o int) bool { return o == offset })
 }
 
 // rollBack lets an engine delete a row, and roll that back a moment later.

@@ -138,9 +138,6 @@ type together struct {
 	epochs    map[string]int32
 	schemaIDs []int
 
-	// engineDeleted says that some table may have position delete files.
-	engineDeleted bool
-
 	made int      // counts the names that were made
 	done []string // the steps so far
 }

@@ -1,14 +1,15 @@
 // Package relocate gives the files of Iceberg tables the paths of another bucket. It rewrites the
-// catalog's pointers, metadata files, manifest lists and manifests, one at a time and in any order.
-// A bucket move (tiering/move) calls it for each object that it copies.
+// catalog's pointers, metadata files, manifest lists, manifests and delete files, one at a time and
+// in any order. A bucket move (tiering/move) calls it for each object that it copies.
 //
-// Only paths and the lengths of manifests change. Keys, snapshot ids and all other bytes stay, so
-// every snapshot reads as before. The result depends only on the old bucket's objects.
+// Only paths change, and the lengths of the files that have them. Keys, snapshot ids and data files
+// stay, so every snapshot reads as before. The result depends only on the old bucket's objects.
 //
-// There are no goroutines. A mutex guards the cache of manifest lengths.
+// There are no goroutines. A mutex guards each cache.
 package relocate
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,8 +25,30 @@ import (
 	"tidewater/internal/tablefile"
 )
 
-// lengthsMax bounds the cache of manifest lengths. Snapshots share most of their manifests.
-const lengthsMax = 100_000
+// cachedMax bounds a cache. Snapshots share most of their manifests and delete files.
+const cachedMax = 100_000
+
+// cache has facts about rewritten objects, by key. It forgets all of them when it is full.
+type cache[V any] struct {
+	mu    sync.Mutex
+	byKey map[string]V
+}
+
+func (c *cache[V]) get(key string) (V, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	v, ok := c.byKey[key]
+	return v, ok
+}
+
+func (c *cache[V]) put(key string, v V) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byKey == nil || len(c.byKey) >= cachedMax {
+		c.byKey = map[string]V{}
+	}
+	c.byKey[key] = v
+}
 
 // Rewriter rewrites the objects of one bucket. It is safe for concurrent use.
 type Rewriter struct {
@@ -39,8 +62,8 @@ type Rewriter struct {
 	// as they are, and their pointers keep the paths of the old bucket.
 	Without []string
 
-	mu      sync.Mutex
-	lengths map[string]int64 // of rewritten manifests, by key
+	lengths     cache[int64] // of manifests
+	deleteFiles cache[deleteFile]
 }
 
 // Rewrite returns the bytes that an object has in the new bucket.
@@ -76,6 +99,11 @@ func (r *Rewriter) rewrite(ctx context.Context, key string, body []byte) ([]byte
 			return body, nil
 		}
 		return r.avro(ctx, body, true)
+	case path.Ext(key) == ".parquet", bytes.HasPrefix(body, []byte(parquetMagic)), bytes.HasPrefix(body, []byte(puffinMagic)):
+		if r.From == r.To {
+			return body, nil
+		}
+		return r.deletesOrSame(ctx, body)
 	}
 	return r.pointer(ctx, key, body)
 }
@@ -129,32 +157,31 @@ func (r *Rewriter) metadata(body []byte) []byte {
 	})
 }
 
-// positionDeletes is the content of a file that names rows by the path of their data file.
-const positionDeletes = 1
-
 // avro rewrites a manifest or, if lists is true, a manifest list.
 func (r *Rewriter) avro(ctx context.Context, body []byte, lists bool) ([]byte, error) {
-	// The specification puts a manifest's path before its length.
-	var manifest string
+	var entries []entry
 	edited, err := tablefile.Edit(body, tablefile.Edits{
+		Entry: func() { entries = append(entries, entry{}) },
 		Text: func(field, value string) string {
 			key, to, _ := r.moved(value)
 			switch field {
-			case "manifest_path":
-				manifest = key
+			case "manifest_path", "data_file.file_path":
+				entries[len(entries)-1].key = key
 				return to
-			case "data_file.file_path", "data_file.referenced_data_file":
+			case "data_file.referenced_data_file":
 				return to
 			}
 			return value
 		},
 		Number: func(field string, value int64) (int64, error) {
-			switch {
-			case field == "data_file.content" && value == positionDeletes:
-				return 0, errors.New("this manifest names position delete files, whose rows have the old paths: " +
-					"rewrite the table's data files with an engine, expire its old snapshots, and delete its orphan files")
-			case field == "manifest_length" && manifest != "" && lists:
-				return r.length(ctx, manifest, value)
+			switch e := &entries[len(entries)-1]; {
+			case field == "status":
+				e.status = value
+			case field == "data_file.content":
+				e.content = value
+			// The specification puts a manifest's path before its length.
+			case field == "manifest_length" && e.key != "" && lists:
+				return r.length(ctx, e.key, value)
 			}
 			return value, nil
 		},
@@ -162,16 +189,16 @@ func (r *Rewriter) avro(ctx context.Context, body []byte, lists bool) ([]byte, e
 	if errors.Is(err, tablefile.ErrRefused) {
 		err = fmt.Errorf("%w; if no table needs it, delete it", err)
 	}
-	return edited, err
+	if err != nil || !slices.ContainsFunc(entries, entry.liveDeletes) {
+		return edited, err
+	}
+	return r.describeDeletes(ctx, edited, entries)
 }
 
 // length returns the length that a manifest has in the new bucket. Engines read only that many
 // bytes of it.
 func (r *Rewriter) length(ctx context.Context, key string, old int64) (int64, error) {
-	r.mu.Lock()
-	n, known := r.lengths[key]
-	r.mu.Unlock()
-	if known {
+	if n, known := r.lengths.get(key); known {
 		return n, nil
 	}
 	body, err := r.Store.Get(ctx, key, 0, tablefile.BytesMax)
@@ -186,11 +213,6 @@ func (r *Rewriter) length(ctx context.Context, key string, old int64) (int64, er
 	if err != nil {
 		return 0, fmt.Errorf("manifest %s: %w", key, err)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.lengths == nil || len(r.lengths) >= lengthsMax {
-		r.lengths = map[string]int64{}
-	}
-	r.lengths[key] = int64(len(body))
+	r.lengths.put(key, int64(len(body)))
 	return int64(len(body)), nil
 }

@@ -100,20 +100,6 @@ func TestTableThatCannotMoveStaysBehind(t *testing.T) {
 	}
 }
 
-// Shows that position deletes stop a move that changes paths: deleted rows would come back.
-func TestPositionDeletesAreRefused(t *testing.T) {
-	schema := `{"type":"record","name":"e","fields":[{"name":"data_file","type":{"type":"record","name":"f","fields":[{"name":"content","type":"int"}]}}]}`
-	header := append(binary.AppendVarint([]byte("Obj\x01\x02\x16avro.schema"), int64(len(schema))), schema...)
-	sync := strings.Repeat("s", 16)
-	for content, refused := range map[string]bool{"\x00": false, "\x02": true, "\x04": false} {
-		file := string(header) + "\x00" + sync + "\x02\x02" + content + sync
-		got, err := rewriter().Rewrite(t.Context(), folder+"metadata/m.avro", []byte(file))
-		if refused != (err != nil && strings.Contains(err.Error(), "position delete")) || !refused && string(got) != file {
-			t.Errorf("content %q: %v", content, err)
-		}
-	}
-}
-
 // Shows that a catalog loads a table from its rewritten objects, and that a table outside the
 // warehouse is refused for as long as it is in the catalog.
 func TestCatalogLoadsRewrittenTable(t *testing.T) {

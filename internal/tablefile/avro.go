@@ -42,6 +42,11 @@ func IsAvro(start []byte) bool { return bytes.HasPrefix(start, []byte(avroMagic)
 type Edits struct {
 	Text   func(field, value string) string
 	Number func(field string, value int64) (int64, error)
+	// Bound edits the bytes in a list of pairs, such as data_file.lower_bounds. column is the number
+	// before them, which is a field id.
+	Bound func(field string, column int64, value []byte) []byte
+	// Entry is called before each top record.
+	Entry func()
 }
 
 // Edit returns a manifest or manifest list with edited values. Header, codec and blocks stay as
@@ -141,7 +146,9 @@ func (c *container) walk(e Edits, bytesMax int, costMax int64, emit func(records
 		w.cursor, w.out = cursor{rest: block}, slices.Grow(w.out[:0], len(block))
 		// An entry may take no bytes at all, so its cost is what ends this loop.
 		for i := int64(0); i < records && w.err == nil; i++ {
-			w.cost = entryCost
+			if w.cost = entryCost; w.Entry != nil {
+				w.Entry()
+			}
 			w.value(c.schema.root)
 			if cost += w.cost; cost > costMax {
 				w.fail(fmt.Errorf("its entries take more than the %d bytes of memory that are left for them", costMax))
@@ -215,6 +222,9 @@ type walker struct {
 	out     []byte
 	cost    int64 // of the present entry
 	editErr error
+	// list is the path of the list that is being copied, and last the last number.
+	list string
+	last int64
 }
 
 // value copies one value. The schema bounds the depth, and the cost bounds the loops.
@@ -238,6 +248,8 @@ func (w *walker) value(n *node) {
 		}
 		if n.kind == kindString && w.Text != nil {
 			b = []byte(w.Text(n.path, string(b)))
+		} else if n.kind == kindBytes && w.Bound != nil && w.list != "" {
+			b = w.Bound(w.list, w.last, b)
 		}
 		w.cost += stringCost + int64(len(b))
 		w.out = appendBytes(w.out, b)
@@ -255,6 +267,7 @@ func (w *walker) value(n *node) {
 			w.value(field)
 		}
 	case kindArray:
+		w.list = n.path
 		for count := w.count(); count > 0 && w.err == nil; count = w.count() {
 			for w.out = binary.AppendVarint(w.out, count); count > 0 && w.err == nil; count-- {
 				for _, part := range n.parts {
@@ -262,7 +275,7 @@ func (w *walker) value(n *node) {
 				}
 			}
 		}
-		w.out = append(w.out, 0)
+		w.out, w.list = append(w.out, 0), ""
 	}
 }
 
@@ -273,5 +286,5 @@ func (w *walker) number(n *node) {
 			w.fail(w.editErr)
 		}
 	}
-	w.out = binary.AppendVarint(w.out, v)
+	w.out, w.last = binary.AppendVarint(w.out, v), v
 }

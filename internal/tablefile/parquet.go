@@ -114,6 +114,29 @@ func OpenParquet(body io.ReaderAt, size int64) (*Parquet, error) {
 	return p, nil
 }
 
+// ColumnIDs returns the field ids of the top columns of a Parquet file of any writer. The error is
+// that of body, or wraps ErrRefused.
+func ColumnIDs(body io.ReaderAt, size int64) (ids []int, _ error) {
+	footer, err := readFooter(body, size)
+	if err != nil {
+		return nil, err
+	}
+	err = guard.Call(func() error {
+		if err := (&footerWalker{cursor: cursor{rest: footer}, anyWriter: true}).check(); err != nil {
+			return err
+		}
+		meta, err := metadata.NewFileMetaData(footer, nil)
+		for i := 0; err == nil && i < meta.Schema.Root().NumFields(); i++ {
+			ids = append(ids, int(meta.Schema.Root().Field(i).FieldID()))
+		}
+		return err
+	})
+	if err != nil {
+		return nil, refused(err)
+	}
+	return ids, nil
+}
+
 func (p *Parquet) decodeFooter(footer []byte) (err error) {
 	if p.Meta, err = metadata.NewFileMetaData(footer, nil); err != nil {
 		return err

@@ -186,7 +186,11 @@ func (s *schema) compileComplex(t map[string]any, path []string, depth int) (*no
 		}
 		return &node{kind: kindFixed, size: int64(size)}, nil
 	case "array":
-		return s.compileAll(kindArray, []any{t["items"]}, append(path, "[]"), depth)
+		n, err := s.compileAll(kindArray, []any{t["items"]}, append(path, "[]"), depth)
+		if err == nil && len(path) <= 2 {
+			n.path = strings.Join(path, ".")
+		}
+		return n, err
 	case "map":
 		return s.compileAll(kindArray, []any{"string", t["values"]}, append(path, "[]"), depth)
 	}

@@ -98,7 +98,7 @@ func (b *bucketMoves) move(t *task) {
 		Probe: func(context.Context, objstore.Store, string) error { return nil }, // probes are not deterministic
 		Prepare: func(_ context.Context, from move.Bucket) (move.Plan, error) {
 			tables := &relocate.Rewriter{Store: from.Store, From: from.URL, To: to.uri, Prefix: move.Prefix}
-			plan := move.Plan{Rewrite: tables.Rewrite}
+			plan := move.Plan{Rewrite: tables.Rewrite, Verbatim: tables.Verbatim}
 			// Safety must not depend on the answers, so half of the moves name all brokers in --without.
 			for _, n := range w.active.nodes[:len(w.active.nodes)*w.rng.IntN(2)] {
 				plan.Brokers = append(plan.Brokers, brokerName(n))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -123,13 +124,14 @@ func (m *mover) compare(ctx context.Context, from, to *lister, start func(func(c
 		if present {
 			to.pop()
 		}
+		sameSize := present && have.Size == want.Size
 		done := func(p *Progress) { p.Objects, p.Bytes = p.Objects+1, p.Bytes+want.Size }
 		if present && m.equal(want, have) {
 			m.report(done)
 			continue
 		}
 		start(func(ctx context.Context) error {
-			if err := m.copy(ctx, *want, present); err != nil {
+			if err := m.copy(ctx, *want, present, sameSize); err != nil {
 				return fmt.Errorf("copy %s: %w", want.Key, err)
 			}
 			m.report(done)
@@ -140,7 +142,7 @@ func (m *mover) compare(ctx context.Context, from, to *lister, start func(func(c
 
 // equal reports whether the lists prove that an object needs no copy.
 func (m *mover) equal(want, have *objstore.Info) bool {
-	if constant(want.Key) {
+	if constant(want.Key) && !m.mayChange(want.Key) {
 		return want.Size == have.Size
 	}
 	return !m.compared.IsZero() && want.LastModified.Before(m.compared)
@@ -153,9 +155,33 @@ func (m *mover) remove(ctx context.Context, key string) error {
 	return m.To.Store.Delete(ctx, key)
 }
 
-// copy copies one object. present says that the new bucket has an object under the key.
-func (m *mover) copy(ctx context.Context, o objstore.Info, present bool) error {
-	large := o.Size > wholeBytesMax && constant(o.Key)
+// mayChange reports whether a constant object may have other bytes in the new bucket.
+func (m *mover) mayChange(key string) bool { return m.Verbatim != nil && path.Ext(key) == ".parquet" }
+
+// verbatim reports whether an object is known to have the same bytes in both buckets.
+func (m *mover) verbatim(ctx context.Context, o objstore.Info, sameSize bool) (bool, error) {
+	if !m.mayChange(o.Key) {
+		return constant(o.Key), nil
+	}
+	// The question costs requests, so ask only if the answer can save reading the file whole.
+	if !sameSize && o.Size <= wholeBytesMax {
+		return false, nil
+	}
+	same, err := m.Verbatim(ctx, o.Key, o.Size)
+	if errors.Is(err, objstore.ErrNotFound) {
+		return false, nil // copy finds that, too
+	}
+	return same, err
+}
+
+// copy copies one object. present says that the new bucket has an object under the key, and
+// sameSize that its size is that of the old one.
+func (m *mover) copy(ctx context.Context, o objstore.Info, present, sameSize bool) error {
+	verbatim, err := m.verbatim(ctx, o, sameSize)
+	if err != nil || verbatim && sameSize {
+		return err
+	}
+	large := o.Size > wholeBytesMax && verbatim
 	weight := min(o.Size, memoryBytes)
 	if large {
 		weight = partBytes
@@ -171,7 +197,7 @@ func (m *mover) copy(ctx context.Context, o objstore.Info, present bool) error {
 	if errors.Is(err, objstore.ErrNotFound) {
 		return m.remove(ctx, o.Key) // it was deleted after the list
 	}
-	if err == nil && !constant(o.Key) {
+	if err == nil && !verbatim {
 		body, err = m.Rewrite(ctx, o.Key, body)
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package move
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
 
 	"tidewater/internal/objstore"
@@ -41,6 +42,42 @@ func TestObjectsAreReadWithTheirLength(t *testing.T) {
 			}
 			return body, nil
 		}}, nil
+	}
+	_, err := Run(t.Context(), cfg, o)
+	w.must(err)
+	w.wantAt("a", "b", want)
+}
+
+// Shows that a Parquet file with paths inside is rewritten, also if the new bucket has a copy of
+// the old bytes.
+func TestParquetFileThatChangesIsRewritten(t *testing.T) {
+	w := newWorld(t)
+	w.put("a", "data.parquet", "rows")
+	w.put("a", "deletes.parquet", "in a")
+	want := w.contents(w.buckets["a"])
+	want["deletes.parquet"] = "in b"
+	cfg := w.config("a", nil)
+	o := w.options(cfg, "b")
+	// An earlier run has copied both files as they are.
+	earlier := sync.OnceFunc(func() {
+		w.put("b", "data.parquet", "rows")
+		w.put("b", "deletes.parquet", "in a")
+	})
+	o.Progress = func(p Progress) {
+		if p.Stage == StageCopy {
+			earlier()
+		}
+	}
+	o.Prepare = func(context.Context, Bucket) (Plan, error) {
+		return Plan{
+			Verbatim: func(_ context.Context, key string, _ int64) (bool, error) { return key == Prefix+"data.parquet", nil },
+			Rewrite: func(_ context.Context, key string, body []byte) ([]byte, error) {
+				if key == Prefix+"data.parquet" {
+					t.Error("the data file was read, although the new bucket has it")
+				}
+				return []byte(strings.ReplaceAll(string(body), "in a", "in b")), nil
+			},
+		}, nil
 	}
 	_, err := Run(t.Context(), cfg, o)
 	w.must(err)

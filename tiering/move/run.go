@@ -48,8 +48,11 @@ type Plan struct {
 	// Attend.
 	Brokers []string
 	// Rewrite returns the bytes that an object has in the new bucket, always the same for the same
-	// object. It is not called for segments and Parquet files.
+	// object. It is not called for segments.
 	Rewrite func(ctx context.Context, key string, body []byte) ([]byte, error)
+	// Verbatim reports whether Rewrite leaves a Parquet file as it is, without reading all of it. nil
+	// means that it leaves all.
+	Verbatim func(ctx context.Context, key string, size int64) (bool, error)
 }
 
 // Stage is a part of a move.

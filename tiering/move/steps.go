@@ -112,7 +112,8 @@ func write(ctx context.Context, store objstore.Store, s Step) error {
 	return err
 }
 
-// constant reports whether a key never has other bytes than it had first, in any bucket.
+// constant reports whether a key never has other bytes than it had first. That holds for all
+// buckets, except that a position delete file has the paths of its own (Plan.Verbatim).
 func constant(key string) bool {
 	switch path.Ext(key) {
 	case ".segment", ".index", ".page", ".parquet":

@@ -51,7 +51,7 @@ func (b *Buckets) Move(ctx context.Context, o Options) (move.Report, error) {
 				return move.Plan{}, fmt.Errorf("one of %s and %s is inside the other's folder %s: choose another prefix", tables.From, tables.To, move.Prefix)
 			}
 			brokers, err := brokersOf(ctx, from, o)
-			return move.Plan{Brokers: brokers, Rewrite: tables.Rewrite}, err
+			return move.Plan{Brokers: brokers, Rewrite: tables.Rewrite, Verbatim: tables.Verbatim}, err
 		},
 	})
 }
