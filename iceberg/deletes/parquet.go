@@ -62,7 +62,10 @@ func (e *Encoder) flush() error {
 		return nil
 	}
 	if e.group == nil {
-		e.group = e.file.AppendBufferedRowGroup()
+		var err error
+		if e.group, err = e.file.AppendBufferedRowGroupChecked(); err != nil {
+			return err
+		}
 	}
 	paths, errPaths := e.group.Column(0)
 	positions, errPositions := e.group.Column(1)
