@@ -34,7 +34,7 @@ func (p planner) checked(own map[string]string) (map[string]string, topicconfig.
 	canonical, faults := topicconfig.Normalize(own)
 	settings, more := topicconfig.Parse(p.props(canonical))
 	more = append(more, levelFaults(p.v.featureLevel, LevelTablesOnDemand, canonical, topicconfig.LoadLag, topicconfig.AllowIncomplete)...)
-	more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableRegistry)...)
+	more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableRegistry, topicconfig.TableKeyFields)...)
 	if settings.Iceberg.Mode == topicconfig.ModeAuto {
 		more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableMode)...)
 	}

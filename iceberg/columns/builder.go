@@ -24,6 +24,8 @@ type Builder struct {
 	headers                           *node
 	binary, reason                    *node // kafka_value, reason; nil where the table has none
 	overflow                          *node // if value has Overflow set
+	// ofKeys: values is ColumnKeyFields, and the builder fills it in another one's last row (Keys).
+	ofKeys bool
 
 	json     parser
 	avro     avroWalk
@@ -242,26 +244,49 @@ func (b *Builder) rescue(w *walk, reason *string, ok *bool) {
 
 // begin starts a row that may have to be taken back.
 func (b *Builder) begin(partition int32, r *record.Record) {
+	if b.ofKeys {
+		b.clearKey()
+		return
+	}
+	b.Mark()
+	b.metadata(partition, r)
+}
+
+// Mark remembers where the rows end, for Undo and for the builder of Keys.
+func (b *Builder) Mark() {
 	for _, c := range b.tree.leaves {
 		c.begin()
 	}
-	b.metadata(partition, r)
+}
+
+// Undo removes the one row that was added after Mark.
+func (b *Builder) Undo() {
+	for _, c := range b.tree.leaves {
+		c.rollback()
+	}
+	b.rows--
 }
 
 // end keeps the row whose value w walked through, or takes it back.
 func (b *Builder) end(w *walk, ok bool) (string, bool) {
-	if !ok {
-		for _, c := range b.tree.leaves {
-			c.rollback()
-		}
-		return w.reason(), false
-	}
 	b.rows++
-	return "", true
+	switch {
+	case ok:
+		return "", true
+	case b.ofKeys:
+		b.clearKey()
+		w.null(b.values, 0, 0)
+	default:
+		b.Undo()
+	}
+	return w.reason(), false
 }
 
 // AppendTombstone adds a row of a record without a value: every column but the metadata is null.
 func (b *Builder) AppendTombstone(partition int32, r *record.Record) {
+	if b.ofKeys {
+		return // the key's columns are null already
+	}
 	b.metadata(partition, r)
 	for _, f := range b.values.fields {
 		b.json.null(f, 0, 0)

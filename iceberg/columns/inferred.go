@@ -24,6 +24,8 @@ import (
 const (
 	// inferredMax limits the columns. Structs, lists and their parts count, too.
 	inferredMax = 1000
+	// keyColumnsMax limits those of them that keys can bring.
+	keyColumnsMax = 50
 	// nestedFieldsMax limits the fields of one struct, so that an object with ids as names leaves room
 	// for other columns.
 	nestedFieldsMax = 200
@@ -38,7 +40,7 @@ type Inferred struct {
 	b    *Builder
 	p    *parser
 	root *inferredStruct
-	// overflow is the node of ColumnOverflow.
+	// overflow is the node of ColumnOverflow. It is nil for keys, whose text is in ColumnKey.
 	overflow *node
 	// rest are the members of the current value that have no column, in the order of its text.
 	rest []span
@@ -91,8 +93,12 @@ type span struct {
 // columns.
 func (b *Builder) Infer(settled bool) *Inferred {
 	in := &Inferred{b: b, p: &b.json, overflow: b.overflow}
+	limit := inferredMax
+	if b.ofKeys {
+		limit = keyColumnsMax
+	}
 	if !settled {
-		in.room = max(inferredMax-b.values.size(), 0)
+		in.room = max(limit-b.values.size(), 0)
 	}
 	in.root = in.newObject(b.values, 0)
 	return in
@@ -196,13 +202,20 @@ func (in *Inferred) append(partition int32, r *record.Record, grow bool) (reason
 		in.b.end(&p.walk, false)
 		return "", false, true
 	}
-	in.writeOverflow()
+	if in.overflow != nil {
+		in.writeOverflow()
+	}
 	reason, ok = in.b.end(&p.walk, true)
 	return reason, ok, false
 }
 
 // Look adds the columns that a value needs to those that Wanted returns. It adds no row.
 func (in *Inferred) Look(r *record.Record) {
+	if in.b.ofKeys {
+		// There is no row whose key it could fill, so it works behind the last one.
+		in.b.Mark()
+		defer in.b.clearKey()
+	}
 	if !in.begin(0, r) {
 		return
 	}
@@ -236,7 +249,7 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 	p := in.p
 	p.instance++
 	instance, next := p.instance, 0
-	if o == in.root {
+	if o == in.root && in.overflow != nil {
 		in.overflow.seen = instance // writeOverflow fills it
 	}
 	ok := p.each(func(name []byte, from int) bool {

@@ -18,6 +18,8 @@ const (
 	ColumnValue     = "kafka_value"
 	ColumnReason    = "reason"
 	ColumnOverflow  = "kafka_overflow"
+	// ColumnKeyFields is a struct with the fields of keys. A table gets it with the first such field.
+	ColumnKeyFields = "kafka_key_fields"
 )
 
 func metadataNames() []string {
@@ -26,7 +28,7 @@ func metadataNames() []string {
 
 // isOwn reports whether a topic's table has a column of that name that is not of its values.
 func isOwn(name string) bool {
-	return name == ColumnValue || name == ColumnOverflow || slices.Contains(metadataNames(), name)
+	return name == ColumnValue || name == ColumnOverflow || name == ColumnKeyFields || slices.Contains(metadataNames(), name)
 }
 
 func counter(from int) func() int {
@@ -122,6 +124,9 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	own, values := metadata(), t.Fields
 	if t.Own {
 		own, values = append(own, t.Fields...), nil
+	}
+	if t.OfKeys && len(t.Fields) > 0 {
+		own, values = append(own, Field{Name: ColumnKeyFields, Type: t}), nil
 	}
 	if t.Overflow {
 		own = append(own, Field{Name: ColumnOverflow, Type: &Type{Kind: String}})

@@ -69,6 +69,8 @@ type Type struct {
 	Own bool
 	// Overflow: the table has ColumnOverflow, in addition to the fields.
 	Overflow bool
+	// OfKeys: the fields are those of keys, and their columns are in ColumnKeyFields.
+	OfKeys bool
 	// Elem is a List's element or a Map's value.
 	Elem *Type
 	// ElemNullable: an element may be null.

@@ -110,7 +110,13 @@ func (w *wantedStruct) add(f *wantedField) {
 
 // Wanted returns a Struct with the columns that the values so far need and the table lacks, or nil
 // if there are none. It also has the structs and lists of the table that lead to them.
-func (in *Inferred) Wanted() *Type { return in.root.wantedType() }
+func (in *Inferred) Wanted() *Type {
+	t := in.root.wantedType()
+	if t != nil {
+		t.OfKeys = in.b.ofKeys
+	}
+	return t
+}
 
 // Changes returns a number that grows whenever the result of Wanted changes.
 func (in *Inferred) Changes() int { return in.changes }

@@ -121,3 +121,31 @@ func TestValuesNameTheirSchemas(t *testing.T) {
 		}
 	}
 }
+
+// Keys of each kind fill one struct. Other keys leave it null, and make no dead letters.
+func TestKeysGetColumns(t *testing.T) {
+	registry := func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
+		if name.ID == 9 {
+			return mode.Written{Language: "AVRO", Text: `"string"`}, nil
+		}
+		return lookUp(ctx, name)
+	}
+	w := newWorld(t, 1, false)
+	w.topic.Mode, _ = mode.New(&topicconfig.Iceberg{Mode: topicconfig.ModeAuto, Registry: true, KeyFields: true}, registry)
+	w.topic.PartitionSpec = "bucket(1, kafka_key_fields.id)"
+	for _, key := range []string{`{"id": 1, "mixed": [1, "a"]}`, "alice", `{"id": 2, "cut`, "\x00\x00\x00\x00\x01\x04UA", "\x00\x00\x00\x00\x01\x04U",
+		"\x00\x00\x00\x00\x09\x02k", "\x00\x00\x00\x00\x63", `{"schema":{"type":"struct","fields":[{"field":"id","type":"int32"}]},"payload":{"id":3}}`} {
+		w.parts[0].Append(icebergtest.Rec{Key: []byte(key), Value: []byte(`{"id": "v"}`)})
+	}
+	w.parts[0].Append(icebergtest.Rec{Key: []byte(`{"id": 4}`)}, icebergtest.Rec{Value: []byte(`{}`)},
+		icebergtest.Rec{Key: []byte(`{"id": 5}`), Value: []byte("bad")})
+	w.drain(w.committer())
+	w.wantColumns("kafka_key_fields {id long, carrier string, key string}, id string")
+	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 10))
+	got := strings.NewReplacer(`"carrier":null,`, "", `"id":null,`, "", `,"id":null`, "", `,"key":null`, "").Replace(w.column(ident(), "kafka_key_fields"))
+	for part, n := range map[string]int{`{"id":1}`: 1, `{"id":3}`: 1, `{"id":4}`: 1, `{"carrier":"UA"}`: 1, `{"key":"k"}`: 1, "null": 5} {
+		if strings.Count(got, part) != n {
+			t.Errorf("the keys are %s, want %d times %s", got, n, part)
+		}
+	}
+}

@@ -21,10 +21,12 @@ type Auto struct {
 	// Fixed has the fields of plain JSON whose types the topic's settings name. It is a Struct, and has
 	// Overflow set.
 	Fixed *columns.Type
+	// Keys reads keys in the same way, into columns.ColumnKeyFields.
+	Keys bool
 }
 
 func newAuto(s *topicconfig.Iceberg, registry Schemas) (Mode, error) {
-	m := Auto{Fixed: &columns.Type{Kind: columns.Struct}}
+	m := Auto{Fixed: &columns.Type{Kind: columns.Struct}, Keys: s.KeyFields}
 	if s.JSONSchema != "" {
 		var err error
 		if m.Fixed, err = compileSettings(s); err != nil {
@@ -49,12 +51,21 @@ func (Auto) FitsAll() bool { return false }
 
 // Rows implements Mode.
 func (m Auto) Rows(to *columns.Builder, table Table) Rows {
-	r := &autoRows{named: newSchemaIDRows(m.Schemas, to, table), plain: to.Infer(table.Settled), table: table}
+	values := m.newRows(to, table, valueSchemaHeader)
+	if !m.Keys {
+		return values
+	}
+	return &keyedRows{to: to, values: values, keys: m.newRows(to.Keys(), table, keySchemaHeader)}
+}
+
+func (m Auto) newRows(to *columns.Builder, table Table, header string) *autoRows {
+	r := &autoRows{header: header, named: newSchemaIDRows(m.Schemas, to, table), plain: to.Infer(table.Settled), table: table}
 	r.named.connectTypes = true
 	return r
 }
 
 type autoRows struct {
+	header    string // may name the schema
 	named     *schemaIDRows
 	envelopes columns.Envelopes
 	plain     *columns.Inferred
@@ -65,14 +76,14 @@ type autoRows struct {
 	grows             bool
 }
 
-// schemaHeader is where Confluent's serializers put the name of a schema, if not into the value.
-const schemaHeader = "__value_schema_id"
+// The headers in which Confluent's serializers put the name of a schema, if not before the data.
+const valueSchemaHeader, keySchemaHeader = "__value_schema_id", "__key_schema_id"
 
 // schemaPrefix returns the bytes that name a value's schema, nil if there are none. The value that
 // is returned begins after them.
-func schemaPrefix(rec *record.Record) (prefix, value []byte) {
+func (r *autoRows) schemaPrefix(rec *record.Record) (prefix, value []byte) {
 	for _, h := range slices.Backward(rec.Headers) {
-		if h.Key == schemaHeader && h.Value != nil {
+		if h.Key == r.header && h.Value != nil {
 			return h.Value, rec.Value
 		}
 	}
@@ -85,7 +96,7 @@ func schemaPrefix(rec *record.Record) (prefix, value []byte) {
 
 // Append implements Rows.
 func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
-	if prefix, value := schemaPrefix(rec); prefix != nil && rec.Value != nil {
+	if prefix, value := r.schemaPrefix(rec); prefix != nil && rec.Value != nil {
 		return r.appendNamed(ctx, partition, rec, prefix, value)
 	}
 	if schema, payload, ok := r.envelopes.Split(rec.Value); ok {
@@ -106,7 +117,7 @@ func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Reco
 func (r *autoRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, prefix, value []byte) (reason string, ok bool, err error) {
 	name, rest, ok := cutName(prefix)
 	if !ok {
-		return fmt.Sprintf("the header %s does not name a schema", schemaHeader), false, nil
+		return fmt.Sprintf("the header %s does not name a schema", r.header), false, nil
 	}
 	if r.named.schemas == nil {
 		return fmt.Sprintf("the value names schema %s, but the topic may not use the schema registry: "+
@@ -135,7 +146,7 @@ func (r *autoRows) canGrow() bool {
 // Lookahead implements Rows.
 func (r *autoRows) Lookahead() func(*record.Record) {
 	return func(rec *record.Record) {
-		if prefix, _ := schemaPrefix(rec); prefix != nil {
+		if prefix, _ := r.schemaPrefix(rec); prefix != nil {
 			return
 		}
 		if _, _, ok := r.envelopes.Split(rec.Value); !ok {
@@ -153,5 +164,7 @@ func (r *autoRows) Wanted() []*columns.Type {
 	return wanted
 }
 
-// HasColumn implements Rows. Plain JSON can have a value for any column but that of mode key_value.
-func (r *autoRows) HasColumn(name string) bool { return name != columns.ColumnValue }
+// HasColumn implements Rows. Plain JSON can have a value for nearly any column.
+func (r *autoRows) HasColumn(name string) bool {
+	return name != columns.ColumnValue && name != columns.ColumnKeyFields
+}

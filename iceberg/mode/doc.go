@@ -6,7 +6,7 @@
 //	                            '----Rows-----> iceberg/translate: record ▸ row, or a dead letter
 //	                                            iceberg/verify: the row that the table must have
 //
-//	auto                    each value decides how it is read        auto.go
+//	auto                    each value decides how it is read        auto.go, keys.go
 //	key_value               the value is one column of bytes         key_value.go
 //	json                    the settings have a JSON Schema          json.go
 //	value_schema_id_prefix  each value names its schema              schema_id.go

@@ -282,10 +282,15 @@ func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 	j, parts := &judged{}, 1
 	if err := guard.Call(func() error {
 		compiled, err := k.compile(message, r.connectTypes)
+		if err != nil && r.rows.OfKeys() && k.Language == "AVRO" {
+			// Many keys are one string or number. A record with one field has the same bytes.
+			const record = `{"type": "record", "name": "tidewater.key", "fields": [{"name": "key", "type": %s}]}`
+			compiled, err = columns.CompileConnectAvro(fmt.Sprintf(record, k.Text), k.References)
+		}
 		if err != nil {
 			return err
 		}
-		parts = compiled.Parts
+		parts, compiled.Type.OfKeys = compiled.Parts, r.rows.OfKeys()
 		compiled.Type.StoreTimes(r.rows.Times())
 		return r.fit(j, compiled)
 	}); err != nil {

@@ -167,3 +167,21 @@ func TestChangeToModeAutoAgrees(t *testing.T) {
 		}
 	}
 }
+
+// Random keys get columns next to random values, also if the topic asks for them only for a while.
+func TestFieldsOfKeysAgree(t *testing.T) {
+	for seed := range uint64(5) {
+		r, a := rand.New(rand.NewPCG(seed, 1)), newAutoTable(t, "")
+		for _, keys := range []bool{false, true, true, false, true} {
+			a.mode, _ = mode.New(&topicconfig.Iceberg{Mode: topicconfig.ModeAuto, KeyFields: keys}, nil)
+			a.writer = a.committer(a.log, commit.Topic{Mode: a.mode})
+			for range 8 {
+				a.log.Append(icebergtest.Rec{Key: []byte(icebergtest.RandomJSON(r)), Value: []byte(icebergtest.RandomJSON(r))})
+			}
+			a.add("{}")
+			if report := a.verify(a.log); !report.OK() {
+				t.Fatalf("seed %d: %v", seed, report.Differences)
+			}
+		}
+	}
+}

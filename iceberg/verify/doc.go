@@ -26,7 +26,7 @@
 // decoded with its own schema from the registry.
 //
 // In mode auto, each field must be in its column or in kafka_overflow. [] and {} equal null there,
-// because a row may be older than their column.
+// because a row may be older than their column. kafka_key_fields is compared where it is not null.
 //
 // The check runs in its caller's goroutine and changes nothing. It may run concurrently with a
 // committer, because it reads one snapshot of each table.

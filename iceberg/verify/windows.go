@@ -201,7 +201,8 @@ func (v *verifier) compare(partition int32, offset int64, got row) {
 	v.rows.columns(got.place, func(name string, c []byte) {
 		h, ok := got.columns[name]
 		delete(got.columns, name)
-		if !ok && late && v.isLate(name) || early && name == columns.ColumnOverflow {
+		// A row has no fields of its key if the topic did not ask for them at the time.
+		if !ok && (late && v.isLate(name) || name == columns.ColumnKeyFields) || early && name == columns.ColumnOverflow {
 			return
 		}
 		if bad == "" && (!ok || h != xxhash.Sum64(c)) && !(late && v.hasLateParts(got, name)) {

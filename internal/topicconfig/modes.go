@@ -19,8 +19,9 @@ const (
 
 // The properties that say how records become rows.
 const (
-	TableMode     = "tidewater.iceberg.mode"
-	TableRegistry = "tidewater.iceberg.schema.registry"
+	TableMode      = "tidewater.iceberg.mode"
+	TableRegistry  = "tidewater.iceberg.schema.registry"
+	TableKeyFields = "tidewater.iceberg.key.fields"
 )
 
 // UsesRegistry reports whether the table reads the schema registry.

@@ -81,7 +81,9 @@ type Iceberg struct {
 	// JSONSchema is the text of tidewater.iceberg.json.schema.
 	JSONSchema string
 	// Registry lets mode auto read the schema registry.
-	Registry  bool
+	Registry bool
+	// KeyFields makes mode auto read the fields of keys, too.
+	KeyFields bool
 	Namespace string
 	// Partition is the parsed tidewater.iceberg.partition.spec; empty for an
 	// unpartitioned table.

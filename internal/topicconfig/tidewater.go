@@ -45,6 +45,9 @@ func icebergProperties() []Definition {
 		boolean(func(s *Settings, b bool) { s.Iceberg.Registry = b }).named(TableRegistry, "true", Low,
 			"Whether mode auto reads values that name a schema of the registry. If not, they are dead letters. "+
 				"The broker sets it to false if a user who may not read the topic _schemas sets the mode, and back if one who may does."),
+		boolean(func(s *Settings, b bool) { s.Iceberg.KeyFields = b }).named(TableKeyFields, "false", Low,
+			"Whether mode auto also reads keys that are JSON objects or have a schema. Their fields become the struct column kafka_key_fields, "+
+				"which is null for other keys and in older rows. kafka_key always has the bytes."),
 		text(namespaceAllowed, func(v string) bool { return checkColumn(v) == nil },
 			func(s *Settings, v string) { s.Iceberg.Namespace = v }).
 			named("tidewater.iceberg.namespace", "topics", Medium,
