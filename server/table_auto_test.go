@@ -128,3 +128,31 @@ func TestModeAutoNeedsTheRightToSchemas(t *testing.T) {
 func (n *node) topicSettings(topic string) topicconfig.Settings {
 	return n.controller.Settings(n.controller.View().TopicByName(topic))
 }
+
+// A replay needs Read and Write on the topic.
+func TestReplayNeedsReadAndWrite(t *testing.T) {
+	n := newSecuredTables(t, nil)
+	props := autoTable()
+	props["tidewater.iceberg.json.schema"] = `{"properties": {"n": {"type": "integer"}}}`
+	n.topic("t", 1, props)
+	if err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(`{"n": "one"}`)}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	boss, alice := n.mustOpen("admin:first secret"), n.mustOpen("alice:pencil")
+	if err := errors.Join(second(boss.LoadTable(t.Context(), topicTable("t"))), n.alter("t", "tidewater.iceberg.json.schema", "")); err != nil {
+		t.Fatal(err)
+	}
+	for _, right := range []kadm.ACLOperation{kadm.OpRead, kadm.OpWrite} {
+		if _, err := alice.Replay(t.Context(), topicTable("t"), false); !errors.Is(err, catalog.ErrDenied) {
+			t.Errorf("replay without %v: %v", right, err)
+		}
+		n.allow("t", right)
+	}
+	until(t, "the letter has a row", func() error {
+		_, err := alice.Replay(t.Context(), topicTable("t"), false)
+		return errors.Join(err, n.agrees("t", 1))
+	})
+	if _, err := alice.Replay(t.Context(), topicTable("t__dlq"), false); !errors.Is(err, catalog.ErrInvalid) {
+		t.Errorf("replay into the dead letters: %v", err)
+	}
+}

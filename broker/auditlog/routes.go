@@ -78,6 +78,7 @@ var catalogRoutes = []route{
 	{"POST /v1/namespaces/{namespace}/register", "table.register", "{namespace}.{name}", "metadata-location overwrite"},
 	{"POST /v1/namespaces/{namespace}/tables/{table}", "table.commit", "{namespace}.{table}", "updates.action"},
 	{"DELETE /v1/namespaces/{namespace}/tables/{table}", "table.delete", "{namespace}.{table}", "purgeRequested"},
+	{"POST /v1/namespaces/{namespace}/tables/{table}/replay", "table.replay", "{namespace}.{table}", "<moved"},
 	{"POST /v1/tables/rename", "table.rename", "{source.namespace}.{source.name}", "destination.namespace destination.name"},
 	{"POST /v1/transactions/commit", "catalog.commit-tables", "", ""},
 }

@@ -43,7 +43,7 @@ func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
 	if !t.readOnly {
-		cfg.Freshen = catalogLoads{t}.freshen
+		cfg.Freshen, cfg.Replay = catalogLoads{t}.freshen, catalogLoads{t}.replay
 	}
 	return server.New(cfg)
 }

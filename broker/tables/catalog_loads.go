@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/loop"
@@ -61,4 +62,19 @@ func (c catalogLoads) confirmOwner(ctx context.Context, on server.Load) error {
 			return fmt.Errorf("ask the controller whether the table's topic exists: %w", err)
 		}
 	}
+}
+
+// replay implements server.Config.Replay.
+func (c catalogLoads) replay(ctx context.Context, r server.Replay) (catalog.Replayed, error) {
+	// The client has its rights to the table that has the name now, so that must be the topic's.
+	owner, _ := commit.OwnerOf(r.Metadata)
+	if topic := c.t.topicOf(r.Ident()); topic == nil || topic.ID != owner || !c.t.cfg.Settings(topic).Iceberg.On() {
+		return catalog.Replayed{}, fmt.Errorf("%w: no topic writes this table; name the topic's table, not that of its dead letters", catalog.ErrInvalid)
+	}
+	report, err := c.t.Maintain(ctx, r.Ident(), commit.Job{Kind: commit.JobReplay, Continue: r.Continue, User: r.User})
+	if err != nil {
+		// The command repeats the request for a while, and then shows the error.
+		return catalog.Replayed{}, fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)
+	}
+	return catalog.Replayed{Moved: report.Letters, More: report.Running, Left: report.Left}, nil
 }

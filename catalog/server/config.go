@@ -77,6 +77,8 @@ type Config struct {
 	// error fails the load with status 503. It may be nil.
 	Freshen     func(ctx context.Context, load Load) error
 	FreshenWait time.Duration
+	// Replay moves some dead letters to a table, and returns the answer for the client. It may be nil.
+	Replay func(ctx context.Context, request Replay) (catalog.Replayed, error)
 
 	Now  func() time.Time
 	UUID func() uuid.UUID

@@ -51,6 +51,7 @@ func (s *Server) newRoutes() *http.ServeMux {
 	on("POST /v1/namespaces/{namespace}/tables/{table}", s.postCommit)
 	on("DELETE /v1/namespaces/{namespace}/tables/{table}", s.deleteTable)
 	on("POST /v1/namespaces/{namespace}/tables/{table}/metrics", s.postMetrics)
+	on("POST /v1/namespaces/{namespace}/tables/{table}/replay", replays{s.allowed, s.cfg.Replay}.post)
 	on("POST /v1/tables/rename", s.postRename)
 	on("POST /v1/transactions/commit", s.postTransaction)
 	on("GET /v1/namespaces/{namespace}/views", s.getViews)

@@ -31,7 +31,8 @@ func tableCommand() *cobra.Command {
 	}
 	addCatalog(c)
 	addLogin(c)
-	c.AddCommand(tableList(), tableDescribe(), tableQuery(), tableOffsets(), tableRows(), tableResolve(), tableOptimize(), tableExpire(), tableClean())
+	c.AddCommand(tableList(), tableDescribe(), tableQuery(), tableOffsets(), tableRows(), tableResolve(),
+		tableOptimize(), tableExpire(), tableClean(), tableReplay())
 	return c
 }
 

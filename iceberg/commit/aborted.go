@@ -32,17 +32,17 @@ import (
 // table, and a later round tries again.
 var errLogUnread = errors.New("find the records that a restore has aborted")
 
-// abortedRows has the sorted offsets of aborted transactions, by partition.
-type abortedRows map[int32][]translate.Span
+// rowSpans has sorted offsets by partition, such as those of aborted transactions.
+type rowSpans map[int32][]translate.Span
 
-func (a abortedRows) has(partition int32, offset record.Offset) bool {
+func (a rowSpans) has(partition int32, offset record.Offset) bool {
 	spans := a[partition]
 	i := sort.Search(len(spans), func(i int) bool { return spans[i].To > offset })
 	return i < len(spans) && spans[i].From <= offset
 }
 
 // add adds the parts of spans that are below end. They may overlap those that a has.
-func (a abortedRows) add(partition int32, spans []translate.Span, end record.Offset) {
+func (a rowSpans) add(partition int32, spans []translate.Span, end record.Offset) {
 	all := slices.Concat(a[partition], spans)
 	slices.SortFunc(all, func(x, y translate.Span) int { return cmp.Compare(x.From, y.From) })
 	var joined []translate.Span
@@ -60,8 +60,8 @@ func (a abortedRows) add(partition int32, spans []translate.Span, end record.Off
 }
 
 // listedAborted returns the aborted rows below marks that the forks list.
-func listedAborted(marks map[int32]Mark, forks map[int32]Fork) abortedRows {
-	aborted := abortedRows{}
+func listedAborted(marks map[int32]Mark, forks map[int32]Fork) rowSpans {
+	aborted := rowSpans{}
 	for p, m := range marks {
 		var spans []translate.Span
 		for _, first := range forks[p].Uncommitted {
@@ -104,7 +104,7 @@ func firstUncommittedRow(ctx context.Context, rows *scan.Table, p int32, fork Fo
 
 // findAborted returns the rows below marks that belong to aborted transactions. It reads the
 // restored logs for those that the forks do not list.
-func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map[int32]Mark, forks map[int32]Fork) (abortedRows, error) {
+func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map[int32]Mark, forks map[int32]Fork) (rowSpans, error) {
 	aborted, firsts := listedAborted(marks, forks), firstUnlisted(marks, forks)
 	for _, p := range slices.Sorted(maps.Keys(firsts)) {
 		end := min(marks[p].End, forks[p].End)
@@ -233,7 +233,7 @@ func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 		return false, nil
 	}
 	// The files of users can make Iceberg's library panic.
-	err = guard.Call(func() error { return removeInTime(ctx, t, &rewriter{aborted: aborted}, offsetsWithoutAborted(t)) })
+	err = guard.Call(func() error { return removeInTime(ctx, t, &rewriter{dropped: aborted}, offsetsWithoutAborted(t)) })
 	if err != nil && Outage(ctx, err) {
 		return false, fmt.Errorf("remove the rows of aborted transactions from table %s: %w", t.ident, err)
 	}
@@ -257,7 +257,7 @@ func offsetsWithoutAborted(t *table) Offsets {
 func (c *Committer) removeAborted(ctx context.Context, t *table, forks map[int32]Fork) error {
 	aborted, err := c.findAborted(ctx, scan.At(t.fs, t.ident, t.meta), t.offsets.Marks, forks)
 	if err == nil && len(aborted) > 0 {
-		err = t.remove(ctx, &rewriter{aborted: aborted}, offsetsWithoutAborted(t))
+		err = t.remove(ctx, &rewriter{dropped: aborted}, offsetsWithoutAborted(t))
 	}
 	if err != nil && !Passing(ctx, err) {
 		return fmt.Errorf("%w: %w", t.stopped("cannot remove the rows of transactions that a restore has aborted. "+

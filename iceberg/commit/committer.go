@@ -39,6 +39,7 @@ type Committer struct {
 	inheritance inheritance
 	refusal     refusal
 	absences    absences
+	replay      replay
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
@@ -108,7 +109,7 @@ func New(cfg Config) (*Committer, error) {
 	}
 	c := &Committer{cfg: cfg, compared: map[int32]record.LeaderEpoch{}}
 	c.main = table{cfg: &c.cfg, ident: cfg.Ident, fs: cfg.FS}
-	c.inheritance.c = c
+	c.inheritance.c, c.replay.c = c, c
 	tc := cfg.Translate
 	tc.FS, tc.Log = cfg.FS, cfg.Log
 	tc.Name = func() string { return name(cfg.Random) }
@@ -125,7 +126,7 @@ func (c *Committer) Configure(topic Topic) { c.next = &topic }
 // take applies the topic's properties. The tables have to be checked against them again.
 func (c *Committer) take(topic Topic) {
 	c.cfg.Topic = topic
-	c.ready, c.wanted = false, nil
+	c.ready, c.wanted, c.replay.examined = false, nil, nil
 	c.dead = nil
 }
 
@@ -207,7 +208,10 @@ func (c *Committer) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.checkStopped(ctx, found)
+	if err := c.checkStopped(ctx, found); err != nil {
+		return err
+	}
+	return c.replay.finish(ctx)
 }
 
 // prepareDead loads or creates the table of dead letters. It loads an existing one even if the

@@ -36,6 +36,7 @@
 //   - Other brokers may write the files of a round or a merge, and never commit (spread.go).
 //   - A merge replaces files by one with exactly their live rows, or is dropped. It moves no
 //     offsets, brings no deleted row back (deletes.go), and changes no row's id.
+//   - A replay gives a dead letter a row only if the table has none for its offset (replay.go).
 //   - A change whose commit failed or is undecided keeps its files and its
 //     snapshot id until it is known to be in or out.
 //

@@ -159,7 +159,7 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 }
 
 func (l *layer) rewriter(into *table) *rewriter {
-	return &rewriter{from: l.rows, into: into, starts: l.starts, ends: l.cut, aborted: l.aborted}
+	return &rewriter{from: l.rows, into: into, starts: l.starts, ends: l.cut, dropped: l.aborted}
 }
 
 // step copies the next files. It returns errCopying if more are left.

@@ -321,7 +321,7 @@ type layer struct {
 	cut   map[int32]record.Offset
 	// forks say where the new log may have aborted transactions. aborted has their rows.
 	forks   map[int32]Fork
-	aborted abortedRows
+	aborted rowSpans
 }
 
 // seal sets key. The other fields do not change afterwards.

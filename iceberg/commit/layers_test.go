@@ -229,7 +229,7 @@ func TestLayerKeyCoversWhatIsLeftOut(t *testing.T) {
 	keys := map[string]bool{}
 	for _, l := range []*layer{
 		{}, {cut: map[int32]record.Offset{0: 5}}, {cut: map[int32]record.Offset{0: 4}}, {starts: map[int32]record.Offset{0: 5}},
-		{aborted: abortedRows{0: {{From: 1, To: 2}}}},
+		{aborted: rowSpans{0: {{From: 1, To: 2}}}},
 	} {
 		if l.seal(); keys[l.key] {
 			t.Errorf("%+v has the key of another layer", l)

@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,7 +98,7 @@ func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 // been queued is still done.
 func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
 	result := make(chan Report, 1) // the task may end after the caller has left
-	err := l.do(ctx, operator, func(ctx context.Context) error {
+	err := l.do(ctx, cmp.Or(job.User, operator), func(ctx context.Context) error {
 		l.c.reload(ctx)
 		// The last round may have failed for a passing reason, and the next one may be far away.
 		if !l.c.ready || l.configured.Load() != nil {

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
-// JobKind is a kind of table maintenance. A committer does all of them by itself; a Job does one
+// JobKind is a kind of table maintenance. A committer does most of them by itself; a Job does one
 // at once.
 type JobKind string
 
@@ -21,6 +22,9 @@ const (
 	JobExpire JobKind = "expire"
 	// JobClean deletes files that no snapshot refers to.
 	JobClean JobKind = "clean"
+	// JobReplay moves some of the dead letters that fit to the topic's table (replay.go). While its
+	// report is Running, the caller repeats it with Continue. No committer does this by itself.
+	JobReplay JobKind = "replay"
 )
 
 const (
@@ -50,13 +54,19 @@ type Job struct {
 	Keep int `json:"keep,omitempty"`
 	// Now has JobClean delete files without waiting for UnusedFor. Running queries may fail.
 	Now bool `json:"now,omitempty"`
+	// Continue has JobReplay skip the letters that it has examined since the last job without it.
+	Continue bool `json:"continue,omitempty"`
+	// User is who asks for the job, if not an operator. Users share the broker's workers fairly.
+	User string `json:"user,omitempty"`
 }
 
 // Validate returns an error that wraps ErrInvalidJob if the job is unknown or not safe.
 func (j *Job) Validate() error {
 	switch {
-	case j.Kind != JobOptimize && j.Kind != JobProgress && j.Kind != JobExpire && j.Kind != JobClean:
-		return fmt.Errorf("%w: unknown kind %q; want optimize, progress, expire or clean", ErrInvalidJob, j.Kind)
+	case !slices.Contains([]JobKind{JobOptimize, JobProgress, JobExpire, JobClean, JobReplay}, j.Kind):
+		return fmt.Errorf("%w: unknown kind %q; want optimize, progress, expire, clean or replay", ErrInvalidJob, j.Kind)
+	case j.Kind == JobReplay && j.DryRun:
+		return fmt.Errorf("%w: a replay has no dry run", ErrInvalidJob)
 	case j.Keep < 0 || j.OlderThan != nil && *j.OlderThan < 0:
 		return fmt.Errorf("%w: the age and the number of snapshots to keep must not be negative", ErrInvalidJob)
 	case j.Kind == JobClean && j.OlderThan != nil && *j.OlderThan < OrphanAgeMin:
@@ -79,7 +89,10 @@ type Report struct {
 	Waiting int64 `json:"waiting"`
 	// Refused means that JobClean found unused files, but the bucket does not allow deletes.
 	Refused bool `json:"refused,omitempty"`
-	// Running is true until an optimization has ended.
+	// Letters have got a row. Left is how many dead letters the table has when a replay has ended.
+	Letters int64 `json:"letters,omitempty"`
+	Left    int64 `json:"left,omitempty"`
+	// Running is true until an optimization or a replay has ended.
 	Running bool `json:"running"`
 }
 
@@ -125,6 +138,8 @@ func (c *Committer) Maintain(ctx context.Context, job Job) (Report, error) {
 		return c.optimize(ctx, job.DryRun)
 	case JobExpire:
 		return c.expireNow(ctx, job)
+	case JobReplay:
+		return c.replay.run(ctx, job)
 	}
 	return c.clean(ctx, job)
 }

@@ -43,7 +43,7 @@ func ownKey(ctx context.Context, t *scan.Table, location string) (string, error)
 	return key, err
 }
 
-// rewriter writes the rows of data files that are below ends, not aborted, and not deleted by an
+// rewriter writes the rows of data files that are below ends, not dropped, and not deleted by an
 // engine, into new files. No delete file applies to a new file, so it must not have the deleted
 // rows.
 type rewriter struct {
@@ -52,7 +52,7 @@ type rewriter struct {
 	into *table
 	// ends are the first offsets to leave out. Other partitions keep all rows.
 	ends    map[int32]record.Offset
-	aborted abortedRows
+	dropped rowSpans
 	// starts, if not nil, are the first offsets to keep. Other partitions then keep no row.
 	starts map[int32]record.Offset
 }
@@ -62,7 +62,7 @@ func (r *rewriter) keeps(partition int32, offset int64) bool {
 		return false
 	}
 	end, ok := r.ends[partition]
-	return (!ok || record.Offset(offset) < end) && !r.aborted.has(partition, record.Offset(offset))
+	return (!ok || record.Offset(offset) < end) && !r.dropped.has(partition, record.Offset(offset))
 }
 
 // mayCut reports whether a file may have rows to leave out.
@@ -72,7 +72,7 @@ func (r *rewriter) mayCut(part *scan.Part) bool {
 			return true
 		}
 	}
-	for p, spans := range r.aborted {
+	for p, spans := range r.dropped {
 		if part.MayHave(p, int64(spans[0].From), int64(spans[len(spans)-1].To)) {
 			return true
 		}

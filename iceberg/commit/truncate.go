@@ -79,24 +79,7 @@ func (t *table) remove(ctx context.Context, w *rewriter, next Offsets) error {
 // prepareRemoval writes the files for remove, and returns the updates to commit, or nil. admit gets
 // the data files that have to be read, before any of them is.
 func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, admit func([]*scan.Part) error) ([]icetable.Update, error) {
-	if err := t.checkAncestry(); err != nil {
-		return nil, err
-	}
-	if !truncatable(t) {
-		return nil, ErrChanged
-	}
-	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
-	r.deletes = deleteChange{t: t, snapshot: r.snapshot}
-	w.from, w.into = scan.At(t.fs, t.ident, t.meta), t
-	parts, err := partsToRead(ctx, w)
-	if err == nil {
-		err = admit(parts)
-	}
-	if err == nil && t.meta.Version() == 2 {
-		err = r.copyRows(ctx, w, parts)
-	} else if err == nil {
-		r.marks, err = w.marks(ctx, parts)
-	}
+	r, err := planRemoval(ctx, t, w, admit)
 	if err != nil || len(r.files)+len(r.marks) == 0 && maps.Equal(next.Marks, t.offsets.Marks) {
 		return nil, err
 	}
@@ -110,11 +93,34 @@ func prepareRemoval(ctx context.Context, t *table, w *rewriter, next Offsets, ad
 		return nil, err
 	}
 	var updates []icetable.Update
-	if len(w.aborted) > 0 {
+	if len(w.dropped) > 0 {
 		updates = keepHead(t, beforeAbort)
 	}
 	updates = append(updates, advance(t, s)...)
 	return append(updates, icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()})), nil
+}
+
+// planRemoval finds the rows that w leaves out, and writes the data files without them.
+func planRemoval(ctx context.Context, t *table, w *rewriter, admit func([]*scan.Part) error) (*removal, error) {
+	if err := t.checkAncestry(); err != nil {
+		return nil, err
+	}
+	if !truncatable(t) {
+		return nil, ErrChanged
+	}
+	r := &removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
+	r.deletes = deleteChange{t: t, snapshot: r.snapshot}
+	w.from, w.into = scan.At(t.fs, t.ident, t.meta), t
+	parts, err := partsToRead(ctx, w)
+	if err == nil {
+		err = admit(parts)
+	}
+	if err == nil && t.meta.Version() == 2 {
+		err = r.copyRows(ctx, w, parts)
+	} else if err == nil {
+		r.marks, err = w.marks(ctx, parts)
+	}
+	return r, err
 }
 
 // partsToRead returns the data files that may have rows to remove, by their manifests. It refuses a

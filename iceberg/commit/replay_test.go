@@ -1,0 +1,195 @@
+package commit
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidewater/iceberg/icebergtest"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+)
+
+const strictFlight = `{"type": "object", "properties": {"flight": {"type": "integer"}}}`
+
+// withLetters returns a topic with five dead letters in two partitions. Its settings have changed,
+// and all letters but that at offset 2 of partition 0 fit them.
+func withLetters(t *testing.T) *world { return newWorld(t, 2, false).addLetters() }
+
+func (w *world) addLetters() *world {
+	c := w.auto(strictFlight).committer()
+	w.parts[1].AppendValues(`{"flight": "x"}`)
+	w.commitEach(c, `{"flight": 1}`, `{"flight": "UA1", "gate": 7}`, `bad`)
+	w.parts[0].AppendValues(`{"flight": 1.5}`, `{"flight": 2}`, `{"flight": [true]}`)
+	w.drain(c)
+	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 1, 2, 3, 5), want(1, 0))
+	return w.auto("")
+}
+
+// replay runs a replay to its end, and returns the sum of its reports.
+func (w *world) replay(c *Committer) (total Report, _ error) {
+	if _, err := c.RunOnce(w.t.Context()); err != nil {
+		return total, err
+	}
+	for step := range 20 {
+		r, err := c.Maintain(w.t.Context(), Job{Kind: JobReplay, Continue: step > 0})
+		if total.Letters, total.Left = total.Letters+r.Letters, r.Left; err != nil || !r.Running {
+			return total, err
+		}
+	}
+	return total, errors.New("the replay does not end")
+}
+
+func (w *world) wantReplay(c *Committer, moved, left int64) {
+	w.t.Helper()
+	if r, err := w.replay(c); err != nil || r.Letters != moved || r.Left != left {
+		w.t.Fatalf("the replay has moved %d letters and left %d, want %d and %d: %v", r.Letters, r.Left, moved, left, err)
+	}
+}
+
+// Letters that fit become rows, with new columns and a takeover. The others stay.
+func TestReplayMovesTheLettersThatFit(t *testing.T) {
+	w := withLetters(t)
+	c := w.committer()
+	w.wantReplay(c, 4, 1)
+	w.wantReplay(c, 0, 1)
+	w.commitEach(c, `{"flight": 3}`)
+	w.wantValues(2)
+	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 2))
+}
+
+// A row from a replay has the key, the headers and the time of its record. Empty is not null.
+func TestReplayKeepsTheWholeRecord(t *testing.T) {
+	texts := func(fixed string) []string {
+		w := newWorld(t, 1, false).auto(fixed)
+		value := []byte(`{"flight": "x"}`)
+		w.parts[0].Append(icebergtest.Rec{Time: 1234, Key: []byte("k"), Value: value,
+			Headers: []record.Header{{Key: "a", Value: []byte("v")}, {Key: "", Value: []byte{}}, {Key: "a"}}})
+		w.parts[0].Append(icebergtest.Rec{Time: -1, Key: []byte{}, Value: value}, icebergtest.Rec{Time: -1, Value: value})
+		w.drain(w.committer())
+		if _, err := w.auto("").replay(w.committer()); err != nil {
+			t.Fatal(err)
+		}
+		var columns []string
+		for _, name := range []string{"kafka_offset", "kafka_timestamp", "kafka_key", "kafka_headers"} {
+			columns = append(columns, w.column(ident(), name))
+		}
+		return columns
+	}
+	if replayed, direct := fmt.Sprint(texts(strictFlight)), fmt.Sprint(texts("")); replayed != direct || !strings.Contains(direct, "0,1,2") {
+		t.Errorf("after a replay, the table has\n%s, want\n%s", replayed, direct)
+	}
+}
+
+// After a crash or a lost reply at any call, each record is in exactly one of the tables once a
+// committer has run. A second replay completes the first.
+func TestInterruptedReplayIsExactlyOnce(t *testing.T) {
+	for _, lostReply := range []bool{false, true} {
+		for n, interrupted := 1, true; interrupted; n++ {
+			w, calls := withLetters(t), 0
+			c := w.committer()
+			w.drain(c)
+			if lostReply {
+				w.catalog.After = func(string) error {
+					if calls++; calls == n {
+						return errors.New("the connection was lost")
+					}
+					return nil
+				}
+			} else {
+				// A crash at a read of the store leaves the same as one at the next write.
+				w.catalog.Before = func(string) error {
+					if calls++; calls >= n {
+						panic(crash{})
+					}
+					return nil
+				}
+				w.store.Before = func(call objstore.Call) {
+					if call.Op == objstore.OpPut {
+						_ = w.catalog.Before("")
+					}
+				}
+			}
+			if until(func() { _, _ = w.replay(c) }) || !lostReply {
+				c = w.committer()
+			}
+			interrupted, w.catalog.Before, w.catalog.After, w.store.Before = calls >= n, nil, nil, nil
+			w.drain(c)
+			both := append(w.rows(ident()), w.rows(w.deadIdent())...)
+			w.equal(fmt.Sprintf("both tables after call %d", n), sorted(both), want(0, upTo(6)...), want(1, 0))
+			if r, err := w.replay(c); err != nil || r.Left != 1 {
+				t.Fatalf("call %d: %+v, %v", n, r, err)
+			}
+			w.wantValues(2)
+		}
+	}
+}
+
+// Letters that a rollback brings back get no second row. Nor do those of two committers at once.
+func TestReplayedLettersGetNoSecondRow(t *testing.T) {
+	w := withLetters(t)
+	before := w.load(w.deadIdent()).CurrentSnapshot().SnapshotID
+	first, second := w.committer(), w.committer()
+	w.commitEach(second, `{"flight": "now it has a column"}`)
+	// The second committer has checked which letters have rows, when the first one runs.
+	w.catalog.Before = func(method string) error {
+		if method == "commit" {
+			w.catalog.Before = nil
+			w.wantReplay(first, 4, 1)
+		}
+		return nil
+	}
+	if _, err := w.replay(second); err == nil {
+		t.Error("both committers have replayed")
+	}
+	w.wantValues(2)
+	w.rollBack(w.deadIdent(), before)
+	w.wantReplay(w.committer(), 0, 1)
+	w.wantValues(2)
+}
+
+// A letter of a round that has not reached the topic's table stays, because that round skips it.
+func TestReplayLeavesLettersAheadOfTheTable(t *testing.T) {
+	w := withLetters(t).auto(strictFlight)
+	w.parts[0].AppendValues(`{"flight": "late"}`)
+	commits := 0
+	w.catalog.Before = func(method string) error {
+		if method == "commit" {
+			if commits++; commits > 1 {
+				panic(crash{})
+			}
+		}
+		return nil
+	}
+	until(func() { w.drain(w.committer()) })
+	w.catalog.Before, w.bucket = nil, map[int32]record.Offset{0: 6, 1: 1}
+	c := w.auto("").committer()
+	w.wantReplay(c, 4, 2)
+	w.bucket = nil
+	w.wantReplay(c, 1, 1)
+	w.wantValues(2)
+}
+
+// A restore to a time before a replay takes it back in both tables. A later one keeps it.
+func TestRestoreAroundAReplay(t *testing.T) {
+	for _, before := range []bool{true, false} {
+		w := newWorld(t, 2, false)
+		w.real = true // our catalog notes the time of each change
+		w.addLetters()
+		at := w.moment()
+		if w.wantReplay(w.committer(), 4, 1); !before {
+			at = w.moment()
+		}
+		w.restoreTo(at, 6, 1)
+		w.drain(w.committer())
+		rows, letters := w.rows(ident()), w.rows(w.deadIdent())
+		w.equal("both tables", sorted(append(rows, letters...)), want(0, upTo(6)...), want(1, 0))
+		if before != (len(letters) == 5) {
+			t.Errorf("before the replay: %v; the dead letters are %v", before, letters)
+		}
+	}
+}
+
+func sorted(s []string) []string { return slices.Sorted(slices.Values(s)) }
