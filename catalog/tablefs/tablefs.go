@@ -105,8 +105,11 @@ func (f FS) WriteStream(ctx context.Context, location string, body objstore.Stre
 // tablefile.DecodedMax. So a caller that keeps the entries of many manifests uses one IO for them
 // all, and a caller that keeps none uses one for each. Any other file must be Parquet or Puffin,
 // and has limits of its own; RowsIO also limits what the library keeps of several files.
-func (f FS) IO(ctx context.Context) iceio.IO {
-	return bucketIO{ctx: ctx, fs: f, budget: tablefile.NewBudget(tablefile.DecodedMax)}
+func (f FS) IO(ctx context.Context) iceio.IO { return f.IOWithin(ctx, tablefile.DecodedMax) }
+
+// IOWithin is IO with another limit for the decoded manifests.
+func (f FS) IOWithin(ctx context.Context, decodedBytesMax int64) iceio.IO {
+	return bucketIO{ctx: ctx, fs: f, budget: tablefile.NewBudget(decodedBytesMax)}
 }
 
 // Parquet opens a data file that a committer has written, to read it inside a broker.

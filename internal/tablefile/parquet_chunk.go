@@ -64,7 +64,8 @@ func (v *parquetView) measure(c chunkRange, stored []byte) error {
 	v.batch, m.use.batch = v.batch-m.use.batch+m.use.sum, m.use.sum
 
 	props := parquet.NewReaderProperties(memory.NewGoAllocator())
-	props.MaxUncompressedPageSize = pageBytesMax
+	props.MaxUncompressedPageSize = v.rows.plan.limit(pageBytesMax)
+	props.MaxCompressedPageSize = v.rows.plan.limit(props.GetMaxCompressedPageSize())
 	// A buffer spares a second copy of a large chunk. It must hold the header of a page.
 	props.BufferedStreamEnabled, props.BufferSize = c.size > 8<<20, 8<<20
 	r, err := file.NewParquetReader(io.NewSectionReader(piece{c.at, stored}, 0, v.body.Size()), file.WithMetadata(v.meta), file.WithReadProps(props))
@@ -272,7 +273,7 @@ func (m *chunkMeter) checkUse(fixed, texts int64) error {
 		return errDecoded
 	}
 	rows := int64(v.rows.plan.BatchRows)
-	if batch := v.batch + rows*v.rows.plan.RowFill; batch > rowBytesMax || batch > batchBytesMax && rows > 1 {
+	if batch := v.batch + rows*v.rows.plan.RowFill; batch > v.rows.plan.limit(rowBytesMax) || batch > batchBytesMax && rows > 1 {
 		return ErrLargeBatch
 	}
 	kept := int64(0)

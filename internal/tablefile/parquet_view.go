@@ -18,6 +18,9 @@ import (
 // decodedBytesMax. This limits the time that a small file can take.
 const decodedBase, decodedRatio, decodedBytesMax = 4 << 30, 1000, 256 << 30
 
+// footerGrowth is about how many times its size a decoded footer takes.
+const footerGrowth = 6
+
 // parquetView passes on a cleaned footer of any writer's Parquet file, and checks each column chunk
 // when the library reads it. Columns that nobody reads cost nothing.
 type parquetView struct {
@@ -52,6 +55,9 @@ func openParquetView(rows *Rows, role Role, body *io.SectionReader) (*parquetVie
 	v := &parquetView{rows: rows, role: role, body: body, columns: map[int]*columnUse{}, structs: map[structIn]uint64{}, seed: maphash.MakeSeed(),
 		room: min(decodedBase+decodedRatio*body.Size(), decodedBytesMax)}
 	return v, rows.check(func() error {
+		if limit := rows.plan.limit(heldBytesMax); int64(len(footer))*footerGrowth > limit {
+			return fmt.Errorf("its footer needs more than %d MiB of memory", limit>>20)
+		}
 		if err := (&footerWalker{cursor: cursor{rest: footer}, anyWriter: true}).check(); err != nil {
 			return err
 		}
@@ -107,7 +113,7 @@ func cleanFooter(ctx context.Context, footer []byte) ([]byte, error) {
 
 // listChunks finds the column chunks, and checks the sizes that the footer declares.
 func (v *parquetView) listChunks() error {
-	room := v.room
+	room, heldMax := v.room, v.rows.plan.limit(heldBytesMax)
 	for i, group := range v.meta.RowGroups {
 		if len(group.Columns) != v.meta.Schema.NumColumns() {
 			return errFooter
@@ -116,8 +122,8 @@ func (v *parquetView) listChunks() error {
 		stored := int64(0)
 		for j, c := range group.Columns {
 			size := c.MetaData.TotalCompressedSize
-			if size <= 0 || size > heldBytesMax-stored {
-				return fmt.Errorf("a row group is empty, or has more than %d MiB", heldBytesMax>>20)
+			if size <= 0 || size > heldMax-stored {
+				return fmt.Errorf("a row group is empty, or has more than %d MiB", heldMax>>20)
 			}
 			if room -= group.NumRows * levelCost; room < 0 {
 				return errDecoded

@@ -46,7 +46,7 @@ func openPuffinView(rows *Rows, body *io.SectionReader) (*puffinView, error) {
 	footerEnd := int64(len(v.tail.bytes) - len(end))
 	copy(v.tail.bytes[footerEnd:], end) // the object may have been replaced
 	return v, rows.check(func() error {
-		if Measure(v.tail.bytes[footerEnd-length:footerEnd]).Weight > puffinFooterMax {
+		if Measure(v.tail.bytes[footerEnd-length:footerEnd]).Weight > rows.plan.limit(puffinFooterMax) {
 			return errors.New("its footer has too many values")
 		}
 		r, err := puffin.NewReader(io.NewSectionReader(puffinEnds{v.tail}, 0, body.Size()))
@@ -57,8 +57,8 @@ func openPuffinView(rows *Rows, body *io.SectionReader) (*puffinView, error) {
 			if blob.Type != puffin.BlobTypeDeletionVector {
 				continue
 			}
-			if blob.Length > vectorBytesMax {
-				return fmt.Errorf("a deletion vector has more than %d MiB", vectorBytesMax>>20)
+			if limit := rows.plan.limit(vectorBytesMax); blob.Length > limit {
+				return fmt.Errorf("a deletion vector has more than %d MiB", limit>>20)
 			}
 			v.vectors = append(v.vectors, [2]int64{blob.Offset, blob.Length})
 		}

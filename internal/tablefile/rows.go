@@ -1,6 +1,7 @@
 package tablefile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,13 @@ type Plan struct {
 	// RowFill and ItemFill are the most bytes that it adds to a row, and to an item of a list or map,
 	// for columns that the file lacks.
 	RowFill, ItemFill int64
+	// BytesMax, unless it is 0, lowers each limit on memory to this size: for a footer, a page, a row
+	// group, a batch and the deletes.
+	BytesMax int64
 }
+
+// limit returns a limit on memory, or BytesMax if that is lower.
+func (p *Plan) limit(bytes int64) int64 { return min(bytes, cmp.Or(p.BytesMax, bytes)) }
 
 // Rows limits the memory for reading one data file together with its delete files. It is safe for
 // concurrent use.
@@ -99,10 +106,10 @@ func (r *Rows) Close() error {
 func (r *Rows) reserve(held, deletes int64) error {
 	r.held, r.deletes = r.held+held, r.deletes+deletes
 	switch {
-	case r.held > heldBytesMax:
-		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", heldBytesMax>>20))
-	case r.deletes > deletesBytesMax:
-		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", deletesBytesMax>>20))
+	case r.held > r.plan.limit(heldBytesMax):
+		return refused(fmt.Errorf("a row group needs more than %d MiB of memory", r.plan.limit(heldBytesMax)>>20))
+	case r.deletes > r.plan.limit(deletesBytesMax):
+		return refused(fmt.Errorf("the deletes for one data file need more than %d MiB of memory", r.plan.limit(deletesBytesMax)>>20))
 	case r.held+r.deletes > largeReadBytes && !r.large && !r.closed:
 		if err := largeReads.Acquire(r.ctx, 1); err != nil {
 			return err
