@@ -30,7 +30,7 @@ const (
 )
 
 // queryLimits bound a query, and the reads of one request of a search.
-var queryLimits = sql.Limits{Rows: 1000, Groups: 100_000, ReadBytes: 512 << 20, MemoryBytes: 48 << 20}
+var queryLimits = sql.Limits{Rows: 1000, Groups: 100_000, ReadBytes: 512 << 20, MemoryBytes: 48 << 20, DeletesBytes: 32 << 20}
 
 // queryForm is the query box.
 type queryForm struct {

@@ -215,6 +215,7 @@ func tablePage(v *visit) error {
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
+		"RowsCommand": rowsCommand(table),
 		"Health": verdict{Tone: tone, Headline: headline,
 			Detail: fmt.Sprintf("Records that wait: %s. A query commits them at once. Without one, they wait up to %s.",
 				waiting, formatDuration(settings.TargetLag))},
@@ -231,6 +232,15 @@ func tablePage(v *visit) error {
 	}
 	p.Data = data
 	return v.render("table", p)
+}
+
+// rowsCommand returns a command line that prints some rows of a table.
+func rowsCommand(t *scan.Table) string {
+	var names []string
+	for _, name := range append(slices.Clone(t.Ident.Namespace), t.Ident.Name) {
+		names = append(names, sql.Quote(name))
+	}
+	return "tidewater sql 'select * from " + strings.ReplaceAll(strings.Join(names, "."), "'", `'\''`) + " limit 10'"
 }
 
 // totalOfTable returns a number of the current snapshot's summary, 0 if there is none.

@@ -11,16 +11,49 @@ import (
 	"tidewater/iceberg/columns"
 )
 
-// columnsMax limits the columns that a query reads, and those of its result.
-const columnsMax = 200
-
-// column is a column of the table that has one value in each row.
+// column is a column of the table, or a field of one of its structs.
 type column struct {
 	valueType
 	id   int
-	name string // with dots for the fields of structs
+	path []string // the names of the structs around it, and its own
+	name string   // the path with dots
+	// whole is the type of a column whose values can be selected and counted, but not compared. That
+	// is a struct, a list or a map, whose value is its JSON text, or a type that no committer writes.
+	whole ice.Type
 	// defaulted is set if files without the column stand for another value than NULL.
 	defaulted bool
+}
+
+// field returns the column for a field of c. The zero column stands for the table.
+func (c column) field(f ice.NestedField) column {
+	inner := column{id: f.ID, path: append(slices.Clip(c.path), f.Name), name: joinName(c.name, f.Name), defaulted: c.defaulted || f.InitialDefault != nil}
+	var ok bool
+	if inner.valueType, ok = typeOf(f.Type); !ok {
+		inner.kind, inner.whole = columns.String, f.Type
+	}
+	return inner
+}
+
+// countFields returns how many fields a value of the type has at all depths, including itself.
+func countFields(t ice.Type) int {
+	n := 1
+	if nested, ok := t.(ice.NestedType); ok {
+		for _, f := range nested.Fields() {
+			n += countFields(f.Type)
+		}
+	}
+	return n
+}
+
+// comparable returns an error if the values of a column have no order. use says what needs one.
+func (c column) comparable(at span, use string) error {
+	switch t := c.whole.(type) {
+	case nil:
+		return nil
+	case *ice.StructType:
+		return at.errorf("The column %s is a struct, which %s does not take. Choose from its fields: %s.", c.name, use, listFields(c.name, t))
+	}
+	return at.errorf("The column %s has the type %s, which %s does not take. Select it, count it, or test it with IS NULL.", c.name, c.whole.Type(), use)
 }
 
 // output is a column, or an aggregate of one.
@@ -45,15 +78,16 @@ type plan struct {
 	grouped bool
 	groupBy []int // columns
 	orderBy []sortKey
-	limit   int      // -1 without LIMIT
-	omitted []string // the columns that * leaves out
+	limit   int // -1 without LIMIT
 }
 
-func bind(s *statement, sc *ice.Schema) (*plan, error) {
+// bind looks up the names of a statement. columnsMax limits the columns that it reads, and those of
+// its result.
+func bind(s *statement, sc *ice.Schema, columnsMax int) (*plan, error) {
 	p := &plan{schema: sc, where: always, limit: -1}
 	var sources []span // of each output
 	for _, it := range s.Items {
-		if err := p.bindItem(it); err != nil {
+		if err := p.bindItem(it, columnsMax); err != nil {
 			return nil, err
 		}
 		sources = append(sources, slices.Repeat([]span{it.span}, len(p.outputs)-len(sources))...)
@@ -68,6 +102,8 @@ func bind(s *statement, sc *ice.Schema) (*plan, error) {
 		o, err := p.bindReference(t, false)
 		if err == nil && o.function != "" {
 			err = t.errorf("GROUP BY takes columns, and this is an aggregate.")
+		} else if err == nil {
+			err = p.columns[o.column].comparable(t.span, "GROUP BY")
 		}
 		if err != nil {
 			return nil, err
@@ -76,6 +112,9 @@ func bind(s *statement, sc *ice.Schema) (*plan, error) {
 	}
 	for _, by := range s.OrderBy {
 		o, err := p.bindReference(by.Term, true)
+		if err == nil && o.function == "" {
+			err = p.columns[o.column].comparable(by.Term.span, "ORDER BY")
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -101,10 +140,13 @@ func bind(s *statement, sc *ice.Schema) (*plan, error) {
 	return p, nil
 }
 
-func (p *plan) bindItem(it *item) error {
+func (p *plan) bindItem(it *item, columnsMax int) error {
 	if it.All {
-		p.omitted = nil
-		p.bindAll(p.schema.Fields(), "", false)
+		for _, f := range p.schema.Fields() {
+			if len(p.outputs) <= columnsMax { // bind reports that there are too many
+				p.show(column{}.field(f))
+			}
+		}
 		return nil
 	}
 	o, err := p.bindTerm(it.Term)
@@ -124,29 +166,18 @@ func (p *plan) bindItem(it *item) error {
 	return nil
 }
 
-// bindAll adds the columns of *. It stops when there are too many, which bind reports.
-func (p *plan) bindAll(fields []ice.NestedField, prefix string, defaulted bool) {
-	for _, f := range fields {
-		name, defaulted := prefix+f.Name, defaulted || f.InitialDefault != nil
-		if len(p.outputs) > columnsMax {
-			return
-		}
-		if inner, ok := f.Type.(*ice.StructType); ok {
-			p.bindAll(inner.FieldList, name+".", defaulted)
-		} else if t, ok := typeOf(f.Type); ok {
-			p.outputs, p.names = append(p.outputs, output{column: p.use(column{t, f.ID, name, defaulted})}), append(p.names, name)
-		} else {
-			p.omitted = append(p.omitted, name)
-		}
-	}
+// show adds a column to the result.
+func (p *plan) show(c column) {
+	p.outputs, p.names = append(p.outputs, output{column: p.use(c)}), append(p.names, c.name)
 }
 
 // use returns the index of a column among those that are read.
 func (p *plan) use(c column) int {
-	if !slices.Contains(p.columns, c) {
-		p.columns = append(p.columns, c)
+	if i := slices.IndexFunc(p.columns, func(used column) bool { return used.id == c.id && used.name == c.name }); i >= 0 {
+		return i
 	}
-	return slices.Index(p.columns, c)
+	p.columns = append(p.columns, c)
+	return len(p.columns) - 1
 }
 
 // bindReference binds a term of GROUP BY or ORDER BY, which may also be the position or the alias
@@ -179,7 +210,7 @@ func (p *plan) bindReference(t *term, preferAlias bool) (output, error) {
 func (p *plan) bindTerm(t *term) (o output, err error) {
 	switch {
 	case t.Position != "":
-		return o, t.errorf("Select a column or an aggregate. The console computes no other values.")
+		return o, t.errorf("Select a column or an aggregate. This subset of SQL computes no other values.")
 	case !t.Star && t.Argument == nil:
 		o.column, err = p.bindColumn(t.Name)
 		return o, err
@@ -187,7 +218,7 @@ func (p *plan) bindTerm(t *term) (o output, err error) {
 	o = output{strings.ToLower(t.Name.String()), -1}
 	switch {
 	case !slices.Contains([]string{"count", "min", "max", "sum", "avg"}, o.function):
-		return o, t.Name.errorf("The console has no function %s. It has count, min, max, sum and avg.", t.Name)
+		return o, t.Name.errorf("This subset of SQL has no function %s. It has count, min, max, sum and avg.", t.Name)
 	case t.Star && o.function != "count":
 		return o, t.errorf("Only count takes *. Name a column.")
 	case t.Star:
@@ -196,7 +227,11 @@ func (p *plan) bindTerm(t *term) (o output, err error) {
 	if o.column, err = p.bindColumn(t.Argument); err != nil {
 		return o, err
 	}
-	if c := p.columns[o.column]; (o.function == "sum" || o.function == "avg") && !c.isFloat() && !c.isExactNumber() {
+	switch c := p.columns[o.column]; {
+	case o.function == "count":
+	case c.whole != nil:
+		return o, c.comparable(t.span, o.function)
+	case (o.function == "sum" || o.function == "avg") && !c.isFloat() && !c.isExactNumber():
 		return o, t.errorf("The function %s takes numbers, and %s has the type %s.", o.function, c.name, c.kind)
 	}
 	return o, nil
@@ -216,7 +251,7 @@ func (p *plan) lookUp(names []string) (c column, err error) {
 	for _, name := range names {
 		parent, ok := t.(*ice.StructType)
 		if !ok {
-			return c, refuse("The column %s has the type %s, and the console reads fields only of structs.", c.name, t.Type())
+			return c, refuse("The column %s has the type %s, and only a struct has fields with names.", c.name, t.Type())
 		}
 		i := slices.IndexFunc(parent.FieldList, func(f ice.NestedField) bool { return f.Name == name })
 		if i < 0 {
@@ -226,14 +261,7 @@ func (p *plan) lookUp(names []string) (c column, err error) {
 			return c, refuse("There is no column %s. Choose from %s.", joinName(c.name, name), listFields(c.name, parent))
 		}
 		f := parent.FieldList[i]
-		t, c = f.Type, column{id: f.ID, name: joinName(c.name, f.Name), defaulted: c.defaulted || f.InitialDefault != nil}
-	}
-	if inner, ok := t.(*ice.StructType); ok {
-		return c, refuse("The column %s is a struct. Choose from its fields: %s.", c.name, listFields(c.name, inner))
-	}
-	var ok bool
-	if c.valueType, ok = typeOf(t); !ok {
-		return c, refuse("The column %s has the type %s, which the console does not read.", c.name, t.Type())
+		t, c = f.Type, c.field(f)
 	}
 	return c, nil
 }
@@ -295,6 +323,8 @@ func (p *plan) bindPredicate(t *predicate, not bool) (condition, error) {
 	switch {
 	case t.Is:
 		return &nullTest{i, not}, nil
+	case c.whole != nil:
+		return nil, c.comparable(t.Column.span, "a comparison")
 	case t.Like != nil && c.kind != columns.String && c.kind != columns.Binary:
 		return nil, t.Column.errorf("LIKE takes text, and %s has the type %s.", c.name, c.kind)
 	case t.Like != nil && t.Like.Text == "":

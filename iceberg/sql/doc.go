@@ -1,14 +1,16 @@
-// Package sql reads a topic's table inside a broker, within hard limits. Run answers a small
-// subset of SQL, List pages through the data files, and an Index tells a search of the topic which
-// records it need not read. docs/console.md has the language, and docs/decisions/0034 the reasons.
+// Package sql answers a small subset of SQL on one table. Inside a broker and within hard limits,
+// Run answers a query, Preview returns a few rows, List pages through the data files, and an Index
+// tells a search of the topic which records it need not read. A Stream answers a query without
+// limits, for `tidewater sql`. docs/sql.md has the language, and docs/decisions/0034 the reasons.
 //
 //	text ▸ syntax ▸ bind ▸ plan ▸ manifests ▸ footers ▸ needed columns ▸ condition ▸ groups ▸ top rows
 //	                                 └─ statistics skip files and row groups
 //
 // Invariants:
 //   - An answer is complete and right, or there is an error. A limit never shortens an aggregate.
-//   - Only data files that a committer wrote for this table are opened. An engine's file can need
-//     any amount of memory. A query that needs one, or a file with deleted rows, is refused.
+//   - A broker opens only data files that a committer wrote for this table, and position deletes
+//     and deletion vectors in the table's folder. It refuses a query that needs any other file.
+//     A Stream reads those through iceberg/scan.
 //   - Columns are found by field id, so renamed, added and widened columns read as in any engine.
 //   - Values compare as in DuckDB: exact numbers exactly, text by its bytes, NaN above all numbers.
 //

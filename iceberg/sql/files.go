@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	ice "github.com/apache/iceberg-go"
@@ -18,33 +19,36 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// objectBytesMax limits a manifest or a manifest list, which are read whole.
-const objectBytesMax = 32 << 20
-
-// meter counts the bytes that are read from the bucket, and refuses those above its limit.
+// meter counts the bytes that are read from the bucket, and refuses those above its limits. Arrow's
+// library opens the columns of a file side by side, so it is safe for concurrent use.
 type meter struct {
 	objstore.Store
-	bytes, bytesMax int64
+	bytes                    atomic.Int64
+	bytesMax, objectBytesMax int64
 	// refusal stays set, because the libraries between here and the caller do not all wrap errors.
-	refusal error
+	refusal atomic.Pointer[error]
+}
+
+func (m *meter) refuse(format string, args ...any) error {
+	err := refuse(format, args...)
+	m.refusal.Store(&err)
+	return err
 }
 
 func (m *meter) Head(ctx context.Context, key string) (objstore.Info, error) {
 	info, err := m.Store.Head(ctx, key)
-	if err == nil && info.Size > objectBytesMax {
-		m.refusal = refuse("A manifest of the table has more than %d MiB, which is too large for the console.", objectBytesMax>>20)
-		return info, m.refusal
+	if err == nil && info.Size > m.objectBytesMax {
+		return info, m.refuse("A manifest or delete file of the table has more than %d MiB, which is too large for the console.", m.objectBytesMax>>20)
 	}
 	return info, err
 }
 
 func (m *meter) Get(ctx context.Context, key string, offset, length int64) ([]byte, error) {
-	if m.bytes+max(length, 0) > m.bytesMax {
-		m.refusal = refuse("The query would read more than %d MiB. Select fewer columns, or add a condition on kafka_timestamp.", m.bytesMax>>20)
-		return nil, m.refusal
+	if m.bytes.Load()+max(length, 0) > m.bytesMax {
+		return nil, m.refuse("The query would read more than %d MiB. Select fewer columns, or add a condition on kafka_timestamp.", m.bytesMax>>20)
 	}
 	b, err := m.Store.Get(ctx, key, offset, length)
-	m.bytes += int64(len(b))
+	m.bytes.Add(int64(len(b)))
 	return b, err
 }
 
@@ -55,18 +59,25 @@ type source struct {
 	schema   *ice.Schema
 	fs       tablefs.FS
 	meter    *meter
+	bounds   bounds
+	table    *scan.Table // reads through meter
 
-	manifests []ice.ManifestFile // of data files, the newest first
-	files     int64              // in them
-	// deleted is the highest sequence number of a data file whose rows an engine may have deleted.
+	manifests       []ice.ManifestFile // of data files, the newest first
+	files           int64              // in them
+	deleteManifests []ice.ManifestFile
+	// deleted is the highest sequence number of a data file that may have deleted rows.
 	deleted int64
+	// deletes is empty until deletesListed is set.
+	deletes       *scan.DeleteIndex
+	deletesListed bool
 }
 
 // newSource returns the snapshot with this id and its schema, or the current ones for nil.
-func newSource(t *scan.Table, id *int64, bytesMax int64) (*source, error) {
-	s := &source{meta: t.Metadata, snapshot: t.Metadata.CurrentSnapshot(), schema: t.Metadata.CurrentSchema(), fs: t.FS(), deleted: -1}
-	s.meter = &meter{Store: s.fs.Store, bytesMax: bytesMax}
+func newSource(t *scan.Table, id *int64, b bounds) (*source, error) {
+	s := &source{meta: t.Metadata, snapshot: t.Metadata.CurrentSnapshot(), schema: t.Metadata.CurrentSchema(), fs: t.FS(), bounds: b, deleted: -1}
+	s.meter = &meter{Store: s.fs.Store, bytesMax: b.ReadBytes, objectBytesMax: b.objectBytes}
 	s.fs.Store = s.meter
+	s.table = scan.At(s.fs, t.Ident, t.Metadata)
 	if id == nil {
 		return s, nil
 	}
@@ -84,8 +95,8 @@ func newSource(t *scan.Table, id *int64, bytesMax int64) (*source, error) {
 // guarded runs fn, which reads files. The readers of Avro and Parquet can panic on damaged ones.
 func (s *source) guarded(fn func() error) error {
 	err := guard.Call(fn)
-	if s.meter.refusal != nil {
-		return s.meter.refusal
+	if refusal := s.meter.refusal.Load(); refusal != nil {
+		return *refusal
 	}
 	return err
 }
@@ -106,7 +117,7 @@ func (s *source) open(ctx context.Context) error {
 			s.manifests, s.files = append(s.manifests, m), s.files+liveFiles(m)
 		default:
 			// A delete file applies to no data file that is newer than its manifest.
-			s.deleted = max(s.deleted, m.SequenceNum())
+			s.deleteManifests, s.deleted = append(s.deleteManifests, m), max(s.deleted, m.SequenceNum())
 		}
 	}
 	return nil
@@ -117,7 +128,7 @@ func liveFiles(m ice.ManifestFile) int64 {
 }
 
 // each calls fn for the data files after the first skip ones, until fn returns false or an error.
-func (s *source) each(ctx context.Context, skip int64, fn func(ice.ManifestEntry) (more bool, err error)) error {
+func (s *source) each(ctx context.Context, skip int64, fn func(ice.ManifestFile, ice.ManifestEntry) (more bool, err error)) error {
 	for _, m := range s.manifests {
 		if skip > 0 && skip >= liveFiles(m) {
 			skip -= liveFiles(m)
@@ -132,7 +143,7 @@ func (s *source) each(ctx context.Context, skip int64, fn func(ice.ManifestEntry
 			}
 			if skip > 0 {
 				skip--
-			} else if more, err := fn(e); !more || err != nil {
+			} else if more, err := fn(m, e); !more || err != nil {
 				return err
 			}
 		}
@@ -142,8 +153,8 @@ func (s *source) each(ctx context.Context, skip int64, fn func(ice.ManifestEntry
 
 // inside reports whether a file is below the table's location. Whoever may commit to a table can
 // list the files of any other table in it, so not even the statistics of other files are used.
-func (s *source) inside(f ice.DataFile) bool {
-	return strings.HasPrefix(f.FilePath(), s.meta.Location()+"/") && !strings.Contains(f.FilePath(), "/../")
+func (s *source) inside(path string) bool {
+	return strings.HasPrefix(path, s.meta.Location()+"/") && !strings.Contains(path, "/../")
 }
 
 func (s *source) wrote(f ice.DataFile) bool { return commit.Wrote(s.meta.Location(), f.FilePath()) }
@@ -152,6 +163,9 @@ func (s *source) wrote(f ice.DataFile) bool { return commit.Wrote(s.meta.Locatio
 func fileStatistics(f ice.DataFile, columns []column) []statistics {
 	stats := make([]statistics, len(columns))
 	for i, c := range columns {
+		if c.whole != nil {
+			continue
+		}
 		s := &stats[i]
 		if nulls, ok := f.NullValueCounts()[c.id]; ok {
 			s.noNulls, s.allNulls = nulls == 0 && f.ValueCounts()[c.id] == f.Count(), nulls == f.Count()
@@ -205,7 +219,7 @@ type File struct {
 // all its data files. snapshot is nil for the current one. It reads only the manifests that list
 // these files.
 func List(ctx context.Context, t *scan.Table, snapshot *int64, skip int64, limit int) (files []File, total int64, err error) {
-	s, err := newSource(t, snapshot, 4*objectBytesMax)
+	s, err := newSource(t, snapshot, Limits{ReadBytes: 4 * objectBytesMax}.inBroker())
 	if err != nil {
 		return nil, 0, err
 	}
@@ -218,9 +232,9 @@ func List(ctx context.Context, t *scan.Table, snapshot *int64, skip int64, limit
 		if err := s.open(ctx); err != nil {
 			return err
 		}
-		return s.each(ctx, skip, func(e ice.ManifestEntry) (bool, error) {
+		return s.each(ctx, skip, func(_ ice.ManifestFile, e ice.ManifestEntry) (bool, error) {
 			var one File
-			if f := e.DataFile(); s.inside(f) {
+			if f := e.DataFile(); s.inside(f.FilePath()) {
 				stats := fileStatistics(f, fixed)
 				one = File{Path: strings.TrimPrefix(f.FilePath(), s.meta.Location()+"/"), Bytes: f.FileSizeBytes(), Rows: f.Count(),
 					Partitions: stats[0].extent(), Offsets: stats[1].extent(), ByEngine: !s.wrote(f), Deletes: e.SequenceNum() <= s.deleted}

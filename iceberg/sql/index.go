@@ -80,7 +80,7 @@ func NewIndex(t *scan.Table, owner commit.Owner, test Test, limits Limits) *Inde
 		properties[commit.PropertyReused] != "" || properties[commit.PropertyDiverged] != "" {
 		return nil
 	}
-	s, _ := newSource(t, nil, limits.ReadBytes) // the current snapshot cannot be missing
+	s, _ := newSource(t, nil, limits.inBroker()) // the current snapshot cannot be missing
 	x := &Index{source: s, limits: limits, marks: offsets.Marks, plan: plan{schema: s.schema}}
 	for _, name := range []string{columns.ColumnPartition, columns.ColumnOffset} {
 		if _, ok := x.find([]string{name}); !ok {
@@ -152,7 +152,7 @@ func (x *Index) list(ctx context.Context) error {
 	for _, m := range x.marks {
 		withoutRow += int64(m.End - m.Start)
 	}
-	return x.source.each(ctx, 0, func(e ice.ManifestEntry) (bool, error) {
+	return x.source.each(ctx, 0, func(_ ice.ManifestFile, e ice.ManifestEntry) (bool, error) {
 		if f := e.DataFile(); x.source.wrote(f) {
 			if withoutRow -= f.Count(); withoutRow < 0 {
 				return false, errReused
@@ -223,7 +223,7 @@ func (x *Index) read(ctx context.Context, p *part) error {
 	var key blockKey
 	var b *block
 	var end int64 // of the table, in the partition of b
-	return p.file.scan(ctx, p.group, r, x.limits.MemoryBytes, func() error {
+	return p.file.scan(ctx, p.group, r, func() error {
 		partition, offset := int32(r.values[0].exact.LowBits()), int64(r.values[1].exact.LowBits())
 		if !r.values[0].set || !r.values[1].set || offset < 0 {
 			return nil

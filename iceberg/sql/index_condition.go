@@ -31,7 +31,7 @@ type Test struct {
 // find returns the index of the column with exactly this path.
 func (x *Index) find(names []string) (int, bool) {
 	c, err := x.lookUp(names)
-	if err != nil || c.name != strings.Join(names, ".") {
+	if err != nil || c.whole != nil || c.name != strings.Join(names, ".") {
 		return 0, false
 	}
 	return x.use(c), true

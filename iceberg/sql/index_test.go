@@ -84,7 +84,7 @@ func TestIndexSurvivesChangesOfEnginesAndSchemas(t *testing.T) {
 	for how, want := range map[string]string{"merge-on-read": "-r--", "copy-on-write": "rrr-"} {
 		w := newWorld(t)
 		w.commit(`{"n": 1}`, `{"n": 7}`, `{"n": 2}`)
-		w.deleteWhere(7, how)
+		w.deleteWhere(how, 7)
 		w.commit(`{"n": 3}`)
 		w.wantSkipped(seven, 0, want)
 	}
@@ -155,8 +155,8 @@ func TestIndexUsesStatisticsAndStopsAtItsLimits(t *testing.T) {
 	// No row group has such a text, so the wide column is not read.
 	x := NewIndex(w.table(), owner, is("value.s", "=", "zz"), roomy)
 	n := x.Skip(t.Context(), 0, 0, false)
-	if whole := w.want("SELECT count(s) FROM t", "900").BytesRead; n != 900 || x.source.meter.bytes > whole/2 {
-		t.Errorf("%d offsets were skipped by reading %d bytes, and the column has %d", n, x.source.meter.bytes, whole)
+	if whole := w.want("SELECT count(s) FROM t", "900").BytesRead; n != 900 || x.source.meter.bytes.Load() > whole/2 {
+		t.Errorf("%d offsets were skipped by reading %d bytes, and the column has %d", n, x.source.meter.bytes.Load(), whole)
 	}
 	limits := roomy
 	limits.ReadBytes = 120 << 10

@@ -1,7 +1,6 @@
 package sql
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/arrow-go/v18/parquet"
-	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 
 	"tidewater/iceberg/columns"
@@ -26,8 +24,9 @@ const (
 	footerBytesMax, footerGrowth = 8 << 20, 6
 	// readAheadBytes is shared by the columns of a row group.
 	readAheadBytes = 8 << 20
-	// batchValues is how many values of a column are decoded at once.
-	batchValues = 1024
+	// batchValues is how many values of a column are decoded at once, and allBatchValues how many of
+	// all columns.
+	batchValues, allBatchValues = 1024, 256 << 10
 )
 
 // object reads a data file by ranges.
@@ -62,8 +61,7 @@ func (m *pageMemory) Free([]byte)              {}
 
 func (m *pageMemory) Reallocate(size int, old []byte) []byte {
 	if m.bytes += max(size-len(old), 0); m.bytes > m.bytesMax {
-		m.meter.refusal = refuse("The query needs more than %d MiB of memory to read a file. Select fewer columns.", m.bytesMax>>20)
-		panic(m.meter.refusal)
+		panic(m.meter.refuse("The query needs more than %d MiB of memory to read a file. Select fewer columns.", m.bytesMax>>20))
 	}
 	b := memory.NewGoAllocator().Allocate(size)
 	copy(b, old)
@@ -76,8 +74,11 @@ type dataFile struct {
 	parquet *tablefile.Parquet
 	meta    *metadata.FileMetaData
 	columns []column
+	bounds  bounds
 	// leaves has the place of each column in the file, or -1 if the file is older than the column.
-	leaves []int
+	// For a struct, a list or a map it has -1, and layouts has the places unless the file is older.
+	leaves  []int
+	layouts []*layout
 	// whole has the statistics of the whole file.
 	whole []statistics
 }
@@ -96,30 +97,44 @@ func (s *source) openFile(ctx context.Context, path string, size, rows int64, co
 	if n := len(o.tail); n < 8 || o.tailAt+int64(n) != size || binary.LittleEndian.Uint32(o.tail[n-8:]) > footerBytesMax {
 		return nil, errors.New("it does not have the size that its manifest states, or its footer is too large")
 	}
-	f := &dataFile{object: o, columns: columns, whole: stats}
+	f := &dataFile{object: o, columns: columns, bounds: s.bounds, whole: stats}
 	if f.parquet, err = tablefile.OpenParquet(o, size); err != nil {
 		return nil, err
 	}
 	if f.meta = f.parquet.Meta; f.meta.GetNumRows() != rows {
 		return nil, fmt.Errorf("it has %d rows, and its manifest states %d", f.meta.GetNumRows(), rows)
 	}
-	byID := map[int]int{}
-	for i := range f.meta.Schema.NumColumns() {
-		if leaf := f.meta.Schema.Column(i); leaf.MaxRepetitionLevel() == 0 {
-			byID[int(leaf.SchemaNode().FieldID())] = i
+	return f, f.findColumns()
+}
+
+// findColumns sets leaves and layouts.
+func (f *dataFile) findColumns() error {
+	fields := indexFields(f.meta.Schema)
+	f.leaves, f.layouts = slices.Repeat([]int{-1}, len(f.columns)), make([]*layout, len(f.columns))
+	for i, c := range f.columns {
+		stored, ok := fields[c.id]
+		var err error
+		switch {
+		case !ok && c.defaulted:
+			return refuseDefault(c.name)
+		case !ok:
+		case stored.repeat > 0 || c.whole == nil && !stored.isLeaf:
+			err = errOtherType
+		case c.whole == nil:
+			f.leaves[i] = stored.firstLeaf
+		default:
+			f.layouts[i] = &layout{}
+			f.layouts[i].root, err = f.layouts[i].add(c.whole, stored, fields)
+		}
+		if err != nil {
+			return fmt.Errorf("column %s: %w", c.name, err)
 		}
 	}
-	for _, c := range columns {
-		leaf, ok := byID[c.id]
-		if !ok && c.defaulted {
-			return nil, refuse("The column %s has a default for older rows, and the console does not apply defaults.", c.name)
-		}
-		if !ok {
-			leaf = -1
-		}
-		f.leaves = append(f.leaves, leaf)
-	}
-	return f, nil
+	return nil
+}
+
+func refuseDefault(name string) error {
+	return refuse("The field %s has a default for older rows, and the console does not apply defaults. Use 'tidewater sql'.", name)
 }
 
 // statistics returns what is known about the columns in a row group.
@@ -128,7 +143,7 @@ func (f *dataFile) statistics(group int) ([]statistics, error) {
 	for i, c := range f.columns {
 		s := &stats[i]
 		if f.leaves[i] < 0 {
-			*s = statistics{allNulls: true}
+			*s = statistics{allNulls: f.layouts[i] == nil}
 			continue
 		}
 		chunk, err := g.ColumnChunk(f.leaves[i])
@@ -165,23 +180,34 @@ var errEnough = errors.New("enough rows")
 
 // scan calls fn for each row of a row group. It reads the first len(r.values) columns. Their bytes
 // are valid during the call.
-func (f *dataFile) scan(ctx context.Context, group int, r *row, memoryBytes int, fn func() error) error {
+func (f *dataFile) scan(ctx context.Context, group int, r *row, fn func() error) error {
 	f.object.ctx = ctx // the file may have been opened in an earlier call
-	props := parquet.NewReaderProperties(&pageMemory{meter: f.object.meter, bytesMax: memoryBytes})
-	props.BufferedStreamEnabled, props.BufferSize = true, int64(readAheadBytes/max(len(r.values), 8))
-	g := f.meta.RowGroup(group)
+	g, leaves := f.meta.RowGroup(group), len(r.values)
+	for _, l := range f.layouts[:len(r.values)] {
+		if l != nil {
+			leaves += len(l.leaves) - 1
+		}
+	}
+	props := parquet.NewReaderProperties(&pageMemory{meter: f.object.meter, bytesMax: f.bounds.MemoryBytes})
+	props.BufferedStreamEnabled, props.BufferSize = true, int64(readAheadBytes/max(leaves, 8))
+	chunks := &chunks{file: f.parquet, group: group, props: props, cancelled: &r.cancelled,
+		batch: min(batchValues, allBatchValues/max(leaves, 1)+1)}
+	defer chunks.close()
 	cursors := make([]func(*value) error, len(r.values))
 	for i := range cursors {
-		if cursors[i] = readNull; f.leaves[i] < 0 {
-			continue
+		var err error
+		switch {
+		case f.layouts[i] != nil:
+			cursors[i], err = f.layouts[i].open(chunks, f.bounds.cellBytes)
+		case f.leaves[i] >= 0:
+			var c *cursor
+			c, err = chunks.open(f.leaves[i], f.columns[i].valueType)
+			cursors[i] = c.read
+		default:
+			cursors[i] = readNull
 		}
-		chunk, err := f.parquet.Column(group, f.leaves[i], props)
 		if err != nil {
-			return err
-		}
-		defer chunk.Close()
-		if cursors[i], err = newCursor(chunk, f.columns[i], int(min(g.NumRows(), batchValues))); err != nil {
-			return err
+			return fmt.Errorf("column %s: %w", f.columns[i].name, err)
 		}
 	}
 	for range g.NumRows() {
@@ -198,61 +224,4 @@ func (f *dataFile) scan(ctx context.Context, group int, r *row, memoryBytes int,
 		}
 	}
 	return ctx.Err()
-}
-
-func readNull(v *value) error {
-	*v = value{}
-	return nil
-}
-
-// newCursor returns a function that reads the next value of a column chunk. Texts are not copied:
-// one long value in a dictionary can be the value of a million rows.
-func newCursor(chunk file.ColumnChunkReader, c column, batch int) (func(*value) error, error) {
-	switch r := chunk.(type) {
-	case *file.BooleanColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatch, boolValue), nil
-	case *file.Int32ColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatch, func(n int32) value { return exactValue(int64(n)) }), nil
-	case *file.Int64ColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatch, exactValue), nil
-	case *file.Float32ColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatch, func(f float32) value { return floatValue(float64(f)) }), nil
-	case *file.Float64ColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatch, floatValue), nil
-	case *file.ByteArrayColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatchInPage, func(b parquet.ByteArray) value { return bytesValue(b) }), nil
-	case *file.FixedLenByteArrayColumnChunkReader:
-		return cursor(chunk, batch, r.ReadBatchInPage, func(b parquet.FixedLenByteArray) value {
-			if c.kind == columns.Decimal {
-				return c.decode(b)
-			}
-			return bytesValue(b)
-		}), nil
-	}
-	return nil, fmt.Errorf("column %s has the Parquet type %s", c.name, chunk.Type())
-}
-
-func cursor[T any](chunk file.ColumnChunkReader, batch int, read func(int64, []T, []int16, []int16) (int64, int, error),
-	convert func(T) value,
-) func(*value) error {
-	// Parquet has a level for each row, and a value only for the rows with the highest level.
-	present, allValues, allLevels := chunk.Descriptor().MaxDefinitionLevel(), make([]T, batch), make([]int16, batch)
-	var values []T
-	var levels []int16
-	return func(v *value) error {
-		if len(levels) == 0 {
-			rows, n, err := read(int64(batch), allValues, allLevels, nil)
-			if err != nil || rows == 0 {
-				return cmp.Or(err, chunk.Err(), io.ErrUnexpectedEOF)
-			}
-			values, levels = allValues[:n], allLevels[:rows]
-		}
-		if levels[0] == present {
-			*v, values = convert(values[0]), values[1:]
-		} else {
-			*v = value{}
-		}
-		levels = levels[1:]
-		return nil
-	}
 }

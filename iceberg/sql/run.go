@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,30 +9,18 @@ import (
 	"strings"
 
 	ice "github.com/apache/iceberg-go"
+	"github.com/apache/iceberg-go/table/dv"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
 )
-
-// resultBytesMax limits a result, which stays in memory while a browser reads it.
-const resultBytesMax = 4 << 20
-
-// Limits bound one query.
-type Limits struct {
-	// Rows is the most rows of a result. Result.More reports further ones.
-	Rows int
-	// Groups is the most groups of GROUP BY.
-	Groups int
-	// ReadBytes is the most bytes from the bucket.
-	ReadBytes int64
-	// MemoryBytes limits the groups and rows that are kept. It also limits the pages of a row group,
-	// so a query needs up to twice as much.
-	MemoryBytes int
-}
 
 // Heading describes a column of a result.
 type Heading struct {
 	Name   string
 	Number bool
+	// JSON is set if the texts of the column are JSON: booleans, structs, lists and maps.
+	JSON bool
 }
 
 // Result is the answer to a query.
@@ -42,8 +31,6 @@ type Result struct {
 	Rows [][]*string
 	// More is set if Limits.Rows or the result's size, and not the query's LIMIT, has cut off rows.
 	More bool
-	// Omitted are the columns that * has left out, such as lists and maps.
-	Omitted []string
 	// Snapshot is the id of the snapshot that was read, and nil if the table has none.
 	Snapshot *int64
 	// Files counts the data files of the snapshot, and FilesRead those that were opened. RowGroups
@@ -76,50 +63,88 @@ func Quote(name string) string {
 type execution struct {
 	*plan
 	source *source
-	limits Limits
 	result Result
 	row    row
+	shown  []value // a buffer for the outputs of a row
 	groups groups
 	top    top
+	// emit gets each row of the result, or each candidate for it. It may return errEnough.
+	emit func(outputs []value) error
 }
 
-// Run answers the query from a snapshot of t, or from the current one for nil. If the query is
-// wrong, exceeds a limit, or needs what an engine wrote, the error is an *Error.
-func (q *Query) Run(ctx context.Context, t *scan.Table, snapshot *int64, limits Limits) (*Result, error) {
-	s, err := newSource(t, snapshot, limits.ReadBytes)
-	if err != nil {
-		return nil, err
-	}
-	p, err := bind(q.statement, s.schema)
-	if err != nil {
-		return nil, err
-	}
-	e := &execution{plan: p, source: s, limits: limits}
+func newExecution(s *source, p *plan) *execution {
+	e := &execution{plan: p, source: s, shown: make([]value, len(p.outputs))}
 	e.row.values = make([]value, len(p.columns))
-	kept := &budget{bytesMax: limits.MemoryBytes}
-	e.groups = groups{plan: p, budget: kept, groupsMax: limits.Groups, byKey: map[string]*group{}}
+	kept := &budget{bytesMax: s.bounds.MemoryBytes}
+	e.groups = groups{plan: p, budget: kept, groupsMax: s.bounds.Groups, byKey: map[string]*group{}}
 	// One row above the limit shows that there are more.
-	e.top = top{plan: p, budget: kept, size: limits.Rows + 1}
+	e.top = top{plan: p, budget: kept, size: s.bounds.Rows + 1, cellBytes: s.bounds.cellBytes}
 	if p.limit >= 0 {
 		e.top.size = min(e.top.size, p.limit)
 	}
-	defer context.AfterFunc(ctx, func() { e.row.cancelled.Store(true) })()
-	err = s.guarded(func() error { return e.run(ctx) })
-	if ctx.Err() != nil { // a cancelled LIKE gives any answer, so no result counts
-		return nil, ctx.Err()
-	}
-	if err != nil && !errors.Is(err, errEnough) {
-		return nil, err
-	}
-	return e.finish(), nil
+	e.emit = e.top.add
+	return e
 }
 
-func (e *execution) run(ctx context.Context) error {
+// prepare binds the query to a snapshot of t.
+func (q *Query) prepare(t *scan.Table, snapshot *int64, b bounds) (*execution, error) {
+	s, err := newSource(t, snapshot, b)
+	if err != nil {
+		return nil, err
+	}
+	p, err := bind(q.statement, s.schema, b.columns)
+	if err != nil {
+		return nil, err
+	}
+	fields := 0
+	for _, c := range p.columns {
+		fields += countFields(c.whole)
+	}
+	if fields > b.fields {
+		return nil, refuse("The columns of the query have more than %d fields. Name the ones that you need.", b.fields)
+	}
+	return newExecution(s, p), nil
+}
+
+// Run answers the query in a broker, from a snapshot of t, or from the current one for nil. If the
+// query is wrong, exceeds a limit, or needs rows that an engine wrote, the error is an *Error.
+func (q *Query) Run(ctx context.Context, t *scan.Table, snapshot *int64, limits Limits) (*Result, error) {
+	e, err := q.prepare(t, snapshot, limits.inBroker())
+	if err != nil {
+		return nil, err
+	}
+	return e.collect(ctx, func() error { return e.run(ctx, e.readOwnFile) })
+}
+
+// collect calls read, and returns the rows that it has passed to top.
+func (e *execution) collect(ctx context.Context, read func() error) (*Result, error) {
+	err := e.guarded(ctx, func() error {
+		if err := read(); err != nil && !errors.Is(err, errEnough) {
+			return err
+		}
+		e.finish()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return new(e.result), nil // a copy, so that the groups and positions can be freed
+}
+
+// guarded runs fn, and passes the end of ctx on to it.
+func (e *execution) guarded(ctx context.Context, fn func() error) error {
+	defer context.AfterFunc(ctx, func() { e.row.cancelled.Store(true) })()
+	err := e.source.guarded(fn)
+	return cmp.Or(ctx.Err(), err) // a cancelled LIKE returns any answer, so no result counts
+}
+
+// run calls read for each data file, and then emits the groups.
+func (e *execution) run(ctx context.Context, read func(context.Context, ice.ManifestFile, ice.ManifestEntry) error) error {
 	if err := e.source.open(ctx); err != nil || e.top.size == 0 {
 		return err
 	}
-	err := e.source.each(ctx, 0, func(entry ice.ManifestEntry) (bool, error) {
-		if err := e.readFile(ctx, entry); err != nil {
+	err := e.source.each(ctx, 0, func(m ice.ManifestFile, entry ice.ManifestEntry) (bool, error) {
+		if err := read(ctx, m, entry); err != nil {
 			return false, fmt.Errorf("read data file %s: %w", entry.DataFile().FilePath(), err)
 		}
 		return true, nil
@@ -127,7 +152,7 @@ func (e *execution) run(ctx context.Context) error {
 	if err != nil || !e.grouped {
 		return err
 	}
-	return e.groups.emit(e.top.add)
+	return e.groups.emit(e.emit)
 }
 
 // needs reports whether rows with these statistics can change the result.
@@ -135,41 +160,61 @@ func (e *execution) needs(stats []statistics) bool {
 	return e.where.possible(stats) && (e.grouped || e.top.possible(stats))
 }
 
-func (e *execution) readFile(ctx context.Context, entry ice.ManifestEntry) error {
+// readOwnFile reads a data file in a broker. It refuses every file that no committer wrote.
+func (e *execution) readOwnFile(ctx context.Context, m ice.ManifestFile, entry ice.ManifestEntry) error {
 	df := entry.DataFile()
-	if !e.source.inside(df) {
-		return refuse("An engine has added files from outside the table's location, and the console does not read these.")
+	if !e.source.inside(df.FilePath()) {
+		return errOutside
 	}
 	stats := fileStatistics(df, e.columns)
-	switch {
-	case !e.needs(stats):
+	if !e.needs(stats) {
 		return nil
-	case entry.SequenceNum() <= e.source.deleted:
-		return refuse("An engine has deleted or updated rows, and the console does not apply delete files. " +
-			"Query only newer rows, or a snapshot from before that change.")
-	case len(e.columns) == 0: // only count(*)
-		return e.groups.add(nil, df.Count())
-	case !e.source.wrote(df):
+	}
+	if len(e.columns) > 0 && !e.source.wrote(df) {
 		return refuse("The query needs a data file that an engine wrote, and the console reads only those of the broker. " +
-			"Query only newer rows, or a snapshot from before that change.")
+			"Use 'tidewater sql', or query only newer rows.")
+	}
+	p, err := e.source.partOf(ctx, m, entry)
+	if err != nil {
+		return refuseDeletes(err)
+	}
+	gone, err := e.source.deletedRows(ctx, p)
+	if err != nil {
+		return err
+	}
+	if len(e.columns) == 0 { // only count(*)
+		return e.groups.add(nil, countLive(df.Count(), gone))
 	}
 	f, err := e.source.openFile(ctx, df.FilePath(), df.FileSizeBytes(), df.Count(), e.columns, stats)
 	if err != nil {
 		return err
 	}
-	groups := len(f.meta.RowGroups)
-	e.result.FilesRead, e.result.RowGroups = e.result.FilesRead+1, e.result.RowGroups+int64(groups)
-	outputs := make([]value, len(e.outputs))
+	return e.readRowGroups(ctx, f, gone)
+}
+
+// readRowGroups adds the rows of a file, except those at the positions in gone.
+func (e *execution) readRowGroups(ctx context.Context, f *dataFile, gone *dv.RoaringPositionBitmap) error {
+	groups, deletes := f.meta.RowGroups, !gone.IsEmpty()
+	e.result.FilesRead, e.result.RowGroups = e.result.FilesRead+1, e.result.RowGroups+int64(len(groups))
 	// The newest rows come first, because most people who sort ask for those.
-	for g := groups - 1; g >= 0; g-- {
-		if stats, err = f.statistics(g); err != nil {
+	for g, first := len(groups)-1, f.meta.GetNumRows(); g >= 0; g-- {
+		first -= groups[g].NumRows
+		stats, err := f.statistics(g)
+		if err != nil {
 			return err
 		}
 		if !e.needs(stats) {
 			continue
 		}
 		e.result.RowGroupsRead++
-		if err := f.scan(ctx, g, &e.row, e.limits.MemoryBytes, func() error { return e.addRow(outputs) }); err != nil {
+		position := first - 1
+		err = f.scan(ctx, g, &e.row, func() error {
+			if position++; deletes && gone.Contains(uint64(position)) {
+				return nil
+			}
+			return e.addRow()
+		})
+		if err != nil {
 			return err
 		}
 		e.top.trim()
@@ -177,8 +222,8 @@ func (e *execution) readFile(ctx context.Context, entry ice.ManifestEntry) error
 	return nil
 }
 
-// addRow passes the current row on. outputs is a buffer.
-func (e *execution) addRow(outputs []value) error {
+// addRow passes the current row on.
+func (e *execution) addRow() error {
 	switch {
 	case !e.where.holds(&e.row):
 		return nil
@@ -186,33 +231,46 @@ func (e *execution) addRow(outputs []value) error {
 		return e.groups.add(e.row.values, 1)
 	}
 	for i, o := range e.outputs {
-		outputs[i] = e.row.values[o.column]
+		e.shown[i] = e.row.values[o.column]
 	}
-	return e.top.add(outputs)
+	return e.emit(e.shown)
 }
 
-func (e *execution) finish() *Result {
-	r := e.result
-	r.Omitted, r.Files, r.BytesRead = e.omitted, e.source.files, e.source.meter.bytes
+func (p *plan) headings() (headings []Heading) {
+	for i, name := range p.names {
+		o := p.outputs[i]
+		t, nested := p.typeOfOutput(o), false
+		if o.function == "" {
+			_, nested = p.columns[o.column].whole.(ice.NestedType)
+		}
+		headings = append(headings, Heading{Name: name, Number: t.isFloat() || t.isExactNumber(), JSON: nested || t.kind == columns.Bool})
+	}
+	return headings
+}
+
+// cells returns the texts of a row of the result.
+func (e *execution) cells(outputs []value) []*string {
+	cells := make([]*string, len(e.names))
+	for i := range cells {
+		cells[i] = e.typeOfOutput(e.outputs[i]).format(&outputs[i], e.source.bounds.cellBytes)
+	}
+	return cells
+}
+
+func (e *execution) finish() {
+	r := &e.result
+	r.Columns, r.Files, r.BytesRead = e.headings(), e.source.files, e.source.meter.bytes.Load()
 	if e.source.snapshot != nil {
-		r.Snapshot = &e.source.snapshot.SnapshotID
+		r.Snapshot = new(e.source.snapshot.SnapshotID)
 	}
-	types := make([]valueType, len(e.names))
-	for i, name := range e.names {
-		types[i] = e.typeOfOutput(e.outputs[i])
-		r.Columns = append(r.Columns, Heading{name, types[i].isFloat() || types[i].isExactNumber()})
-	}
-	e.top.trim()
 	bytes := 0
-	for _, values := range e.top.rows {
-		if r.More = len(r.Rows) == e.limits.Rows || bytes > resultBytesMax; r.More {
+	for _, values := range e.top.sorted() {
+		if r.More = len(r.Rows) == e.source.bounds.Rows || bytes > resultBytesMax; r.More {
 			break
 		}
-		cells := make([]*string, len(types))
-		for i, t := range types {
-			cells[i], bytes = t.format(&values[i]), bytes+valueBytes+min(len(values[i].bytes), cellBytesMax)
+		for i := range e.names {
+			bytes += valueBytes + min(len(values[i].bytes), cellBytesMax)
 		}
-		r.Rows = append(r.Rows, cells)
+		r.Rows = append(r.Rows, e.cells(values))
 	}
-	return &r
 }

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
-	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/columns"
@@ -40,10 +39,7 @@ func TestAnswersFollowSQL(t *testing.T) {
 	w.want("SELECT s FROM t WHERE n = 7 GROUP BY s", "")
 	w.want("SELECT s AS n FROM t ORDER BY n DESC LIMIT 2", "é_ it's")
 	w.want("SELECT count(*) FROM t LIMIT 0", "")
-	r := w.want("SELECT * FROM t WHERE n = 1 -- the first", "0,0,1970-01-01 00:00:01+00,NULL,1,0.5,ab,true,Oslo")
-	if fmt.Sprint(r.Omitted) != "[kafka_headers]" {
-		t.Errorf("* leaves out %v", r.Omitted)
-	}
+	w.want("SELECT * FROM t WHERE n = 1 -- the first", `0,0,1970-01-01 00:00:01+00,NULL,[],1,0.5,ab,true,{"city":"Oslo"}`)
 }
 
 // The part at fault is in «».
@@ -61,8 +57,12 @@ var faultyQueries = map[string]string{
 	"SELECT n, «order» FROM t":                     `write "order"`,
 	"SELECT n FROM «other»":                        "only t",
 	"SELECT n, -- a note\n «at.town» FROM t":       "Choose from at.city",
-	"SELECT «at» FROM t":                           "is a struct",
-	"SELECT «kafka_headers» FROM t":                "type list",
+	"SELECT «min(at)» FROM t":                      "is a struct",
+	"SELECT at FROM t GROUP BY «1»":                "Choose from its fields: at.city",
+	"SELECT n FROM t WHERE «at» = 1":               "is a struct",
+	"SELECT n FROM my«-»topic":                     "double quotes",
+	"SELECT «kafka_headers.key» FROM t":            "only a struct",
+	"SELECT n FROM t ORDER BY «kafka_headers»":     "type list",
 	"SELECT «median»(n) FROM t":                    "no function",
 	"SELECT «sum(s)» FROM t":                       "takes numbers",
 	"SELECT «s», count(*) FROM t":                  "Add it to GROUP BY",
@@ -113,7 +113,7 @@ func FuzzParse(f *testing.F) {
 		q, err := Parse(sql)
 		if err == nil {
 			q.AtSnapshot(1)
-			_, err = bind(q.statement, sc)
+			_, err = bind(q.statement, sc, columnsMax)
 		}
 		if e := (*Error)(nil); err != nil && (!errors.As(err, &e) || e.From < -1 || e.From > e.To || e.To > len(sql)) {
 			t.Fatalf("got %#v", err)
@@ -162,7 +162,8 @@ func TestQueryReadsOnlyWhatItNeeds(t *testing.T) {
 func TestTextWithoutAnUpperBoundIsFound(t *testing.T) {
 	w := newWorld(t)
 	w.commit(`{"n": 1, "s": "a"}`, `{"n": 2, "s": "`+strings.Repeat("z", 5000)+`"}`)
-	w.want("SELECT n, s FROM t WHERE s > 'b'", "2,"+strings.Repeat("z", cellBytesMax)+"…")
+	w.wantInBroker("SELECT n, s FROM t WHERE s > 'b'", "2,"+strings.Repeat("z", cellBytesMax)+"…")
+	w.wantStream("SELECT n, s FROM t WHERE s > 'b'", "2,"+strings.Repeat("z", 5000))
 }
 
 func TestLimitsRefuseAndNeverShortenSilently(t *testing.T) {
@@ -226,41 +227,6 @@ func TestColumnsFollowTheirIDsThroughChanges(t *testing.T) {
 		t.Errorf("an unknown snapshot: %v", err)
 	}
 }
-
-// deleteWhere has an engine delete the rows with this n.
-func (w *world) deleteWhere(n int64, how string) {
-	w.t.Helper()
-	w.engine(func(tx *icetable.Transaction) error {
-		return tx.SetProperties(ice.Properties{"write.delete.mode": how})
-	})
-	w.engine(func(tx *icetable.Transaction) error {
-		return tx.Delete(w.t.Context(), ice.EqualTo(ice.Reference("n"), n), nil)
-	})
-}
-
-func TestRowsThatAnEngineChangedAreRefused(t *testing.T) {
-	for how, words := range map[string]string{"merge-on-read": "deleted or updated", "copy-on-write": "an engine wrote"} {
-		w := newWorld(t)
-		w.commit(`{"n": 1}`, `{"n": 2}`)
-		w.deleteWhere(1, how)
-		w.commit(`{"n": 3}`)
-		w.wantRefusal("SELECT sum(n) FROM t", roomy, words)
-		w.want("SELECT sum(n) FROM t WHERE n > 2", "3")
-		files, _, err := List(t.Context(), w.table(), nil, 0, 10)
-		if err != nil || len(files) != 2 || files[0].Deletes || files[0].ByEngine || files[1].Deletes == files[1].ByEngine {
-			t.Errorf("%s: the files are %+v, %v", how, files, err)
-		}
-		if how == "merge-on-read" {
-			w.wantRefusal("SELECT count(*) FROM t", roomy, words)
-		} else {
-			w.want("SELECT count(*) FROM t", "2")
-		}
-	}
-}
-
-type movedTable struct{ icetable.Metadata }
-
-func (movedTable) Location() string { return "s3://lake/tables/mine" }
 
 // Whoever may commit to a table can list another table's manifests in it.
 func TestFilesOfAnotherTableRevealNothing(t *testing.T) {

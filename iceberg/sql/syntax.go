@@ -11,7 +11,7 @@ import (
 	"github.com/alecthomas/participle/v2/lexer"
 )
 
-// TextBytesMax limits the text of a query, and with it the depth of its conditions.
+// TextBytesMax limits the text of a query in a broker, and with it the depth of its conditions.
 const TextBytesMax = 4096
 
 // Error says why a query has no answer, in whole sentences. The query or the table is the cause, so
@@ -135,8 +135,16 @@ type Query struct {
 // Parse checks the syntax of a query. Its error is an *Error, which suggests the names in tables if
 // FROM has no valid name.
 func Parse(text string, tables ...string) (*Query, error) {
-	if len(text) > TextBytesMax || !utf8.ValidString(text) {
-		return nil, refuse("A query must be UTF-8, and have at most %d bytes.", TextBytesMax)
+	if len(text) > TextBytesMax {
+		return nil, refuse("A query must have at most %d bytes.", TextBytesMax)
+	}
+	return ParseAnyLength(text, tables...)
+}
+
+// ParseAnyLength is Parse without TextBytesMax. A broker must not call it.
+func ParseAnyLength(text string, tables ...string) (*Query, error) {
+	if !utf8.ValidString(text) {
+		return nil, refuse("A query must be UTF-8.")
 	}
 	s, err := sqlParser().ParseString("", text)
 	if err == nil {
@@ -161,7 +169,7 @@ func syntaxError(text string, at int, tables []string) error {
 			before = t
 			continue
 		}
-		hint := "It is misplaced, or the console does not support it."
+		hint := "It is misplaced, or this subset of SQL does not support it."
 		switch word := strings.ToUpper(t.Value); {
 		case word == "'" || word == `"`:
 			hint = "Close this quote."
@@ -171,6 +179,8 @@ func syntaxError(text string, at int, tables []string) error {
 				choices = append(choices, "FROM "+Quote(name))
 			}
 			hint = "Name the table: write " + strings.Join(choices, " or ") + "."
+		case word == "-" && before.Type == symbols["Name"] && before.Pos.Offset+len(before.Value) == t.Pos.Offset:
+			hint += ` Write a name with - in double quotes, such as "my-topic".`
 		case word == "NULL":
 			hint = "Write IS NULL or IS NOT NULL: a comparison with NULL is never true."
 		case word == "DISTINCT":
@@ -186,6 +196,9 @@ func syntaxError(text string, at int, tables []string) error {
 	}
 	return &Error{"The query ends too early. The shortest one is SELECT * FROM, and the name of the table.", len(text), len(text)}
 }
+
+// Table returns the name after FROM, without quotes.
+func (q *Query) Table() string { return q.From.String() }
 
 // AtSnapshot returns the text with DuckDB's clause that chooses a snapshot.
 func (q *Query) AtSnapshot(id int64) string {

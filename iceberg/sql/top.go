@@ -11,7 +11,9 @@ type top struct {
 	*plan
 	budget *budget
 	size   int
-	rows   [][]value
+	// cellBytes is how much of a text the result shows.
+	cellBytes int
+	rows      [][]value
 	// last is the last row of a full result so far. Only a row before it can enter.
 	last []value
 }
@@ -26,7 +28,7 @@ func (t *top) add(outputs []value) error {
 	for i := range kept {
 		// A long text is kept whole only if it is sorted. One more character shows that it was cut.
 		if v := &kept[i]; !slices.ContainsFunc(t.orderBy, func(k sortKey) bool { return k.output == i }) {
-			v.bytes = v.bytes[:min(len(v.bytes), cellBytesMax+2*utf8.UTFMax)]
+			v.bytes = v.bytes[:min(len(v.bytes), t.cellBytes+2*utf8.UTFMax)]
 		}
 		if err := t.budget.add(valueBytes + len(kept[i].bytes)); err != nil {
 			return err
@@ -42,12 +44,12 @@ func (t *top) add(outputs []value) error {
 	return nil
 }
 
-// trim sorts the rows, and drops those after the first size ones.
+// trim drops the rows after the first size ones.
 func (t *top) trim() {
-	slices.SortStableFunc(t.rows, t.compare)
 	if t.size == 0 || len(t.rows) < t.size {
 		return
 	}
+	slices.SortStableFunc(t.rows, t.compare)
 	for _, dropped := range t.rows[t.size:] {
 		for i := range dropped {
 			t.budget.bytes -= valueBytes + len(dropped[i].bytes)
@@ -55,6 +57,12 @@ func (t *top) trim() {
 	}
 	t.rows = slices.Delete(t.rows, t.size, len(t.rows))
 	t.last = t.rows[t.size-1]
+}
+
+// sorted returns the result.
+func (t *top) sorted() [][]value {
+	slices.SortStableFunc(t.rows, t.compare)
+	return t.rows[:min(len(t.rows), t.size)]
 }
 
 // compare orders two rows. NULL comes last in both directions.

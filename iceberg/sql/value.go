@@ -23,8 +23,6 @@ import (
 const (
 	// digitsMax is the precision of exact numbers and of their sums.
 	digitsMax = 38
-	// cellBytesMax limits the text of a value in a result.
-	cellBytesMax = 256
 	// valueBytes is the memory of a value without its bytes.
 	valueBytes = 56
 )
@@ -205,34 +203,43 @@ func parseBytes(text string) (raw []byte, ok bool) {
 	}
 }
 
-// format returns a value as a literal would have it, and nil for NULL. A long text ends with "…".
-func (t valueType) format(v *value) *string {
+// format returns a value as a literal would have it, and nil for NULL. A text of more than bytesMax
+// bytes is cut, and ends with "…".
+func (t valueType) format(v *value, bytesMax int) *string {
 	if !v.set {
 		return nil
 	}
+	return new(t.text(v, bytesMax))
+}
+
+// text is format for a value that is not NULL.
+func (t valueType) text(v *value, bytesMax int) string {
 	const clock = "15:04:05.999999"
 	n := int64(v.exact.LowBits())
 	switch t.kind {
 	case columns.Bool:
-		return new(strconv.FormatBool(n != 0))
+		return strconv.FormatBool(n != 0)
 	case columns.Int, columns.Long, columns.Decimal:
-		return new(t.rat(v).FloatString(t.scale))
+		if t.scale == 0 && v.exact == decimal128.FromI64(n) {
+			return strconv.FormatInt(n, 10)
+		}
+		return t.rat(v).FloatString(t.scale)
 	case columns.Float:
-		return new(formatFloat(v.float, 32))
+		return formatFloat(v.float, 32)
 	case columns.Double:
-		return new(formatFloat(v.float, 64))
+		return formatFloat(v.float, 64)
 	case columns.Date:
-		return new(time.Unix(n*secondsPerDay, 0).UTC().Format(time.DateOnly))
+		return time.Unix(n*secondsPerDay, 0).UTC().Format(time.DateOnly)
 	case columns.Time:
-		return new(time.UnixMicro(n).UTC().Format(clock))
+		return time.UnixMicro(n).UTC().Format(clock)
 	case columns.Timestamp:
-		return new(time.UnixMicro(n).UTC().Format("2006-01-02 " + clock + "+00"))
+		return time.UnixMicro(n).UTC().Format("2006-01-02 " + clock + "+00")
 	case columns.LocalTimestamp:
-		return new(time.UnixMicro(n).UTC().Format("2006-01-02 " + clock))
+		return time.UnixMicro(n).UTC().Format("2006-01-02 " + clock)
 	case columns.UUID:
-		return new(uuid.UUID(v.bytes).String())
+		return uuid.UUID(v.bytes).String()
 	}
-	return new(formatBytes(v.bytes, t.kind != columns.String))
+	return formatBytes(v.bytes, t.kind != columns.String, bytesMax)
 }
 
 // rat returns the value of an exact number.
@@ -247,9 +254,9 @@ func formatFloat(f float64, bits int) string {
 	return strconv.FormatFloat(f, 'g', -1, bits)
 }
 
-func formatBytes(b []byte, escape bool) string {
+func formatBytes(b []byte, escape bool, bytesMax int) string {
 	var text []byte
-	for len(b) > 0 && len(text) < cellBytesMax {
+	for len(b) > 0 && len(text) < bytesMax {
 		r, size := utf8.DecodeRune(b)
 		if escape && (r < ' ' || r == '\\' || r == 0x7f || r == utf8.RuneError && size == 1) {
 			text = fmt.Appendf(text, `\x%02X`, b[0])
@@ -262,6 +269,15 @@ func formatBytes(b []byte, escape bool) string {
 		text = append(text, "…"...)
 	}
 	return string(text)
+}
+
+// fromInt32 returns a value that is stored in 32 bits. In a column of timestamps, that is a date
+// from before an engine changed the column's type.
+func (t valueType) fromInt32(n int32) value {
+	if t.kind == columns.LocalTimestamp {
+		return exactValue(int64(n) * secondsPerDay * 1e6)
+	}
+	return exactValue(int64(n))
 }
 
 // decode reads a bound in the form that manifests and Parquet's statistics share. The size tells an
@@ -285,7 +301,7 @@ func (t valueType) decode(b []byte) value {
 	case t.isFloat() && len(b) == 8:
 		return floatValue(math.Float64frombits(binary.LittleEndian.Uint64(b)))
 	case len(b) == 4:
-		return exactValue(int64(int32(binary.LittleEndian.Uint32(b))))
+		return t.fromInt32(int32(binary.LittleEndian.Uint32(b)))
 	case len(b) == 8:
 		return exactValue(int64(binary.LittleEndian.Uint64(b)))
 	}

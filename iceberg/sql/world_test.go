@@ -26,7 +26,7 @@ import (
 var (
 	ident  = catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "t"}
 	owner  = commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}
-	roomy  = Limits{Rows: 1000, Groups: 1000, ReadBytes: 1 << 30, MemoryBytes: 32 << 20}
+	roomy  = Limits{Rows: 1000, Groups: 1000, ReadBytes: 1 << 30, MemoryBytes: 32 << 20, DeletesBytes: 32 << 20}
 	fields = `"n": {"type": "integer"}, "x": {"type": "number"}, "s": {"type": "string"}, "ok": {"type": "boolean"},
 		"at": {"type": "object", "properties": {"city": {"type": "string"}}}`
 )
@@ -111,7 +111,42 @@ func (r *Result) text() string {
 	return strings.Join(rows, " ")
 }
 
+// stream answers a query as the command does.
+func (w *world) stream(t *scan.Table, sql string) string {
+	w.t.Helper()
+	q, err := ParseAnyLength(sql)
+	w.must(err)
+	s, err := q.Stream(t)
+	w.must(err)
+	var r Result
+	w.must(s.Each(w.t.Context(), func(cells []*string) error { r.Rows = append(r.Rows, cells); return nil }))
+	return r.text()
+}
+
+// movedTable has another location, so its files count as those of an engine.
+type movedTable struct{ icetable.Metadata }
+
+func (movedTable) Location() string { return "s3://lake/tables/mine" }
+
+// wantStream checks the command's answer, both with the reader for the committer's files and with
+// that for the files of engines.
+func (w *world) wantStream(sql, rows string) {
+	w.t.Helper()
+	for reader, t := range map[string]*scan.Table{"own": w.table(), "any": scan.At(w.fs, ident, movedTable{w.table().Metadata})} {
+		if got := w.stream(t, sql); got != rows {
+			w.t.Errorf("%s, with the reader for %s files\n got %.2000s\nwant %.2000s", sql, reader, got, rows)
+		}
+	}
+}
+
+// want checks the answers of a broker and of the command.
 func (w *world) want(sql, rows string) *Result {
+	w.t.Helper()
+	w.wantStream(sql, rows)
+	return w.wantInBroker(sql, rows)
+}
+
+func (w *world) wantInBroker(sql, rows string) *Result {
 	w.t.Helper()
 	r, err := w.run(sql, nil, roomy)
 	if err != nil {

@@ -3,7 +3,6 @@ package tablefile
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"sync"
 
@@ -164,15 +163,10 @@ func (p *Parquet) decodeFooter(footer []byte) (err error) {
 // Column returns the reader of a column chunk, which the caller closes. props may be nil. It fails
 // at a page that is not encoded like those of the broker.
 func (p *Parquet) Column(group, column int, props *parquet.ReaderProperties) (file.ColumnChunkReader, error) {
-	return p.column(p.body, group, column, props, new(int64(chunkBytesMax)))
-}
-
-// column is Column for pages that have at most room bytes together. It subtracts them from room.
-func (p *Parquet) column(body parquet.ReaderAtSeeker, group, column int, props *parquet.ReaderProperties, room *int64) (file.ColumnChunkReader, error) {
 	if props == nil {
 		props = parquet.NewReaderProperties(memory.NewGoAllocator())
 	}
-	r, err := file.NewParquetReader(body, file.WithMetadata(p.Meta), file.WithReadProps(props))
+	r, err := file.NewParquetReader(p.body, file.WithMetadata(p.Meta), file.WithReadProps(props))
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +174,8 @@ func (p *Parquet) column(body parquet.ReaderAtSeeker, group, column int, props *
 	if err != nil {
 		return nil, err
 	}
-	check := func(page file.Page) error { return checkOwnPage(page, room) }
+	room := int64(chunkBytesMax)
+	check := func(page file.Page) error { return checkOwnPage(page, &room) }
 	return checkedColumn(r, p.Meta.Schema.Column(column), pages, check, props), nil
 }
 
@@ -242,98 +237,4 @@ func (c *checkedPages) GetDictionaryPage() (*file.DictionaryPage, error) {
 		err = c.check(page)
 	}
 	return page, err
-}
-
-// FirstRows returns a reader with which Arrow's library can read the first rows of a row group, in
-// about bytesMax of memory. That library has no limits, and a panic in its goroutines ends the
-// process. So FirstRows decodes these rows once itself, and the reader returns the same bytes
-// again.
-func (p *Parquet) FirstRows(group int, rows, bytesMax int64) (*file.Reader, error) {
-	kept := &keptReads{from: p.body, room: bytesMax, reads: map[[2]int64][]byte{}}
-	body, room := io.NewSectionReader(kept, 0, p.body.Size()), bytesMax
-	err := guard.Call(func() error {
-		for i := range p.Meta.Schema.NumColumns() {
-			chunk, err := p.column(body, group, i, nil, &room)
-			if err != nil {
-				return err
-			}
-			if err := errors.Join(measureRows(chunk, rows, &room), chunk.Close()); err != nil {
-				return fmt.Errorf("column %d: %w", i, err)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	return file.NewParquetReader(body, file.WithMetadata(p.Meta))
-}
-
-// keptReads answers a repeated read from memory: an engine may replace the object in between.
-type keptReads struct {
-	from  io.ReaderAt
-	mu    sync.Mutex // Arrow's library opens the columns side by side
-	room  int64
-	reads map[[2]int64][]byte // by offset and length
-}
-
-func (k *keptReads) ReadAt(p []byte, at int64) (int, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	key := [2]int64{at, int64(len(p))}
-	if b, ok := k.reads[key]; ok {
-		return copy(p, b), nil
-	}
-	if k.room -= int64(len(p)); k.room < 0 {
-		return 0, refused(errors.New("its row group is too large"))
-	}
-	n, err := k.from.ReadAt(p, at)
-	if n == len(p) {
-		k.reads[key] = append([]byte(nil), p...)
-	}
-	return n, err
-}
-
-// measureRows decodes the first rows of a column, and subtracts their size from room.
-func measureRows(chunk file.ColumnChunkReader, rows int64, room *int64) error {
-	switch r := chunk.(type) {
-	case *file.BooleanColumnChunkReader:
-		return measureValues(r, r.ReadBatch, nil, rows, room)
-	case *file.Int32ColumnChunkReader:
-		return measureValues(r, r.ReadBatch, nil, rows, room)
-	case *file.Int64ColumnChunkReader:
-		return measureValues(r, r.ReadBatch, nil, rows, room)
-	case *file.Float32ColumnChunkReader:
-		return measureValues(r, r.ReadBatch, nil, rows, room)
-	case *file.Float64ColumnChunkReader:
-		return measureValues(r, r.ReadBatch, nil, rows, room)
-	case *file.ByteArrayColumnChunkReader:
-		return measureValues(r, r.ReadBatchInPage, parquet.ByteArray.Len, rows, room)
-	case *file.FixedLenByteArrayColumnChunkReader:
-		return measureValues(r, r.ReadBatchInPage, parquet.FixedLenByteArray.Len, rows, room)
-	}
-	return refused(errFooter)
-}
-
-func measureValues[T any](chunk file.ColumnChunkReader, read func(int64, []T, []int16, []int16) (int64, int, error),
-	size func(T) int, rows int64, room *int64,
-) error {
-	values, def, rep := make([]T, 1), make([]int16, 1), make([]int16, 1)
-	// A row ends where the next one begins. A null of a fixed type takes as much as a value.
-	for each := 2*valueCost + int64(max(chunk.Descriptor().TypeLength(), 0)); rows >= 0; *room -= each {
-		entries, got, err := read(1, values, def, rep)
-		if err != nil || entries == 0 {
-			return errors.Join(err, chunk.Err())
-		}
-		if rep[0] == 0 {
-			rows--
-		}
-		if got > 0 && size != nil {
-			*room -= int64(size(values[0]))
-		}
-		if *room < 0 {
-			return refused(errors.New("its first rows need too much memory"))
-		}
-	}
-	return nil
 }

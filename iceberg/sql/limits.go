@@ -1,0 +1,50 @@
+package sql
+
+import "math"
+
+// The limits of every query in a broker.
+const (
+	// columnsMax limits the columns that a query reads, and those of its result. fieldsMax limits the
+	// fields inside them, at all depths.
+	columnsMax, fieldsMax = 200, 2000
+	// cellBytesMax limits the text of a value in a result.
+	cellBytesMax = 256
+	// resultBytesMax limits a result, which stays in memory while a browser reads it.
+	resultBytesMax = 4 << 20
+	// objectBytesMax limits a manifest or a manifest list, which are read whole, and a delete file.
+	objectBytesMax = 32 << 20
+)
+
+// Limits bound one query in a broker.
+type Limits struct {
+	// Rows is the most rows of a result. Result.More reports further ones.
+	Rows int
+	// Groups is the most groups of GROUP BY.
+	Groups int
+	// ReadBytes is the most bytes from the bucket.
+	ReadBytes int64
+	// MemoryBytes limits the groups and rows that are kept. It also limits the pages of a row group,
+	// so a query needs up to twice as much.
+	MemoryBytes int
+	// DeletesBytes limits the list of a table's delete files, the positions of its deleted rows, and
+	// the reading of one delete file. So a query on deleted rows needs up to three times as much more.
+	DeletesBytes int64
+}
+
+// bounds are all limits of a query.
+type bounds struct {
+	Limits
+	columns, fields, cellBytes int
+	objectBytes                int64
+}
+
+func (l Limits) inBroker() bounds {
+	return bounds{Limits: l, columns: columnsMax, fields: fieldsMax, cellBytes: cellBytesMax, objectBytes: objectBytesMax}
+}
+
+// endless is a limit that nothing reaches. It can be doubled without an overflow.
+const endless = math.MaxInt / 4
+
+// unbounded is for a query in the user's own process.
+var unbounded = bounds{Limits: Limits{Rows: endless, Groups: endless, ReadBytes: endless, MemoryBytes: endless, DeletesBytes: endless},
+	columns: endless, fields: endless, cellBytes: endless, objectBytes: endless}

@@ -1,0 +1,69 @@
+package sql
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	ice "github.com/apache/iceberg-go"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/scan"
+)
+
+// previewFilesMax is how many files a preview tries, if all rows of the newer ones are deleted.
+const previewFilesMax = 8
+
+// Preview returns up to limits.Rows rows of the committer's file with the newest record. It shows
+// these fields of the current schema, except those that exceed the limits of a query. Its errors
+// are those of Run.
+func Preview(ctx context.Context, t *scan.Table, fields []ice.NestedField, limits Limits) (*Result, error) {
+	s, _ := newSource(t, nil, limits.inBroker()) // the current snapshot cannot be missing
+	p, room := &plan{schema: s.schema, where: always, limit: limits.Rows}, fieldsMax
+	for _, f := range fields {
+		if n := countFields(f.Type); n <= room && len(p.columns) < columnsMax {
+			room -= n
+			p.show(column{}.field(f))
+		}
+	}
+	if len(p.columns) == 0 {
+		return nil, refuse("The columns of the table have more than %d fields.", fieldsMax)
+	}
+	e := newExecution(s, p)
+	return e.collect(ctx, func() error {
+		files, err := s.newestFiles(ctx)
+		for _, f := range files {
+			if err == nil && len(e.top.rows) == 0 {
+				err = e.readOwnFile(ctx, f.manifest, f.entry)
+			}
+		}
+		return err
+	})
+}
+
+type listedFile struct {
+	manifest ice.ManifestFile
+	entry    ice.ManifestEntry
+	newest   int64 // the highest timestamp of a record
+}
+
+// newestFiles returns the committer's files with the newest records, the newest first.
+func (s *source) newestFiles(ctx context.Context) (files []listedFile, _ error) {
+	if err := s.open(ctx); err != nil {
+		return nil, err
+	}
+	f, _ := s.schema.FindFieldByName(columns.ColumnTimestamp) // without the column, there are no bounds for id 0
+	timestamp := []column{{valueType: valueType{kind: columns.Long}, id: f.ID}}
+	err := s.each(ctx, 0, func(m ice.ManifestFile, e ice.ManifestEntry) (bool, error) {
+		if s.wrote(e.DataFile()) {
+			files = append(files, listedFile{m, e, fileStatistics(e.DataFile(), timestamp)[0].extent().Last})
+			slices.SortStableFunc(files, func(a, b listedFile) int { return cmp.Compare(b.newest, a.newest) })
+			files = files[:min(len(files), previewFilesMax)]
+		}
+		return true, nil
+	})
+	if err == nil && len(files) == 0 && s.files > 0 {
+		err = refuse("An engine has written all of the table's files, and the console reads only those of the broker.")
+	}
+	return files, err
+}
