@@ -24,7 +24,7 @@ import (
 const (
 	// tableNamespace is the default of tidewater.iceberg.namespace.
 	tableNamespace = "topics"
-	// partitionColumn must be in each table whose rows `tidewater table query` reads.
+	// partitionColumn must be in each table whose rows countRows counts.
 	partitionColumn = "kafka_partition"
 	// watchEvery is the resolution of the commit times.
 	watchEvery = 20 * time.Millisecond
@@ -160,19 +160,14 @@ func (t *tableWatcher) await(ctx context.Context, acked int64, limit time.Durati
 
 // countRows reads partitionColumn from all data files of a table, and returns the number of rows.
 func (w *world) countRows(ctx context.Context, table string) (sum int64, err error) {
-	cmd := exec.CommandContext(ctx, w.b.binary, "table", "query", table, "--group-by", partitionColumn, "--catalog", "http://"+w.ports.catalog)
-	out, err := cmd.CombinedOutput()
+	namespace, name, _ := strings.Cut(table, ".")
+	query := fmt.Sprintf("select count(%s) as n from %q.%q", partitionColumn, namespace, name)
+	out, err := exec.CommandContext(ctx, w.b.binary, "sql", query, "--engine", "builtin", "--catalog", "http://"+w.ports.catalog).CombinedOutput()
+	if err == nil {
+		_, err = fmt.Sscanf(string(out), "n\n%d", &sum)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("query table %s: %w: %s", table, err, out)
-	}
-	_, groups, _ := strings.Cut(string(out), "\n") // the first line has the headings
-	for line := range strings.Lines(groups) {
-		var partition string
-		var rows int64
-		if _, err := fmt.Sscan(line, &partition, &rows); err != nil {
-			return 0, fmt.Errorf("query table %s: line %q: %w", table, line, err)
-		}
-		sum += rows
 	}
 	return sum, nil
 }

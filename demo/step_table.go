@@ -18,7 +18,7 @@ func table(ctx context.Context, d *demo) error {
 	if err := d.waitTable(ctx); err != nil {
 		return err
 	}
-	carriers, err := d.query(ctx, "--group-by", "carrier")
+	carriers, err := d.ask(ctx, "sql", "select carrier, count(*) as rows from "+topic+" group by 1 order by 2 desc")
 	if err != nil {
 		return err
 	}
@@ -27,7 +27,7 @@ func table(ctx context.Context, d *demo) error {
 		say("  %-3v %6.0f", row["carrier"], row["rows"])
 	}
 	say("  and %d more", max(0, len(carriers)-5))
-	offsets, err := d.table(ctx, "offsets")
+	offsets, err := d.ask(ctx, "table", "offsets", topic)
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (d *demo) waitTable(ctx context.Context) error {
 	at := time.Now()
 	var rows float64
 	err := run.Wait(ctx, tableTimeout, "the table to hold the log", func() (bool, error) {
-		got, err := d.query(ctx)
+		got, err := d.ask(ctx, "sql", "select count(*) as rows from "+topic)
 		if err != nil {
 			return false, err
 		}
@@ -63,14 +63,9 @@ func (d *demo) waitTable(ctx context.Context) error {
 	return err
 }
 
-// query runs `tidewater table query` and returns its rows.
-func (d *demo) query(ctx context.Context, args ...string) ([]map[string]any, error) {
-	return d.table(ctx, "query", args...)
-}
-
-// table runs a `tidewater table` command on the topic's table.
-func (d *demo) table(ctx context.Context, command string, args ...string) ([]map[string]any, error) {
-	out, err := d.cli(ctx, append([]string{"table", command, "topics." + topic, "--catalog", "http://" + d.ports.catalog, "--format", "json"}, args...)...)
+// ask runs a command that reads tables, and returns its rows.
+func (d *demo) ask(ctx context.Context, args ...string) ([]map[string]any, error) {
+	out, err := d.cli(ctx, append(args, "--catalog", "http://"+d.ports.catalog, "--format", "json")...)
 	if err != nil {
 		return nil, err
 	}

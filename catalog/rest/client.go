@@ -107,6 +107,13 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
+// URI returns the catalog's base, without /v1.
+func (c *Client) URI() string { return c.cfg.URI }
+
+// Properties returns the configuration that the catalog passes to all clients. The caller must not
+// change it.
+func (c *Client) Properties() map[string]string { return c.config }
+
 func merged(maps ...map[string]string) map[string]string {
 	out := map[string]string{}
 	for _, m := range maps {

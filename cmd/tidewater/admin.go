@@ -207,12 +207,12 @@ func onAdmin(do func(c *cobra.Command, a *adminClient, args []string) error) fun
 	}
 }
 
-// shortOutput adds -o, the short form of --format, to commands with subcommands. Others may use -o
-// for something else: for consume it is the offset.
+// shortOutput adds -o, the short form of --format, to sql and to commands with subcommands. Others
+// may use -o for something else: for consume it is the offset.
 func shortOutput(root *cobra.Command) {
 	format := root.PersistentFlags().Lookup("format")
 	for _, c := range root.Commands() {
-		if c.HasSubCommands() {
+		if c.HasSubCommands() || c.Name() == "sql" {
 			c.PersistentFlags().VarP(format.Value, "output", "o", "the same as --format")
 		}
 	}

@@ -190,7 +190,7 @@ func devBanner(w io.Writer, b *server.Broker, cfg server.Config, took time.Durat
   %[3]s consume orders --from earliest -b %[4]s
 `, cfg.DataDir, b.DirectIO(), self, b.KafkaAddr())
 	if b.CatalogAddr() != "" {
-		fmt.Fprintf(w, `  %[1]s table rows topics.orders --catalog %[2]s
+		fmt.Fprintf(w, `  %[1]s sql "select * from orders" --catalog %[2]s
 
   DuckDB     INSTALL iceberg; LOAD iceberg;
              ATTACH '' AS tidewater (TYPE iceberg, ENDPOINT '%[2]s', AUTHORIZATION_TYPE 'none');

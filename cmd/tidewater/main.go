@@ -104,6 +104,9 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 		SilenceErrors: true,
 	}
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		if gone := replacedCommand(c, c.Flags().Args()); gone != nil {
+			return gone
+		}
 		var meant string
 		if unknown := (*pflag.NotExistError)(nil); errors.As(err, &unknown) {
 			meant = didYouMean(unknown.GetSpecifiedName(), flagNames(c))
@@ -114,7 +117,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line, 3 a verification found
 	root.AddCommand(devCommand(), brokerCommand(), clusterCommand(), partitionCommand(), topicCommand(),
 		groupCommand(), userCommand(), aclCommand(), produceCommand(), consumeCommand(),
 		schemaCommand(), tableCommand(), verifyCommand(), replicaCommand(), restoreCommand(), s3Command(), certCommand(), featuresCommand(), versionCommand())
-	root.AddCommand(bucketCommand(), roleCommand(), auditCommand())
+	root.AddCommand(bucketCommand(), roleCommand(), auditCommand(), sqlCommand())
 	root.AddCommand(checkCommand(), debugCommand())
 	addProfiles(root)
 	shortOutput(root)
@@ -131,6 +134,9 @@ func markUsage(c *cobra.Command) {
 	if c.HasSubCommands() {
 		c.DisableFlagsInUseLine = true
 		c.Args = func(c *cobra.Command, args []string) error {
+			if gone := replacedCommand(c, args); gone != nil {
+				return gone
+			}
 			if len(args) > 0 {
 				var known []string
 				for _, sub := range c.Commands() {

@@ -15,7 +15,8 @@ import (
 // endless reports whether a command runs until it is stopped, so that it has no progress.
 func endless(c *cobra.Command) bool {
 	return slices.Contains([]string{"tidewater broker", "tidewater dev", "tidewater replica", "tidewater s3"}, c.CommandPath()) ||
-		c.Flags().Changed("follow") || c.Flags().Changed("every")
+		c.Flags().Changed("follow") || c.Flags().Changed("every") ||
+		c.CommandPath() == "tidewater sql" && c.Flags().NArg() == 0
 }
 
 // showProgress makes c and all commands below it show their progress if standard error is a

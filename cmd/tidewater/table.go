@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -13,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	ice "github.com/apache/iceberg-go"
 	"github.com/spf13/cobra"
 
 	"tidewater/catalog"
@@ -27,12 +25,11 @@ import (
 func tableCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "table",
-		Short: "List, query and maintain the Iceberg tables of topics",
+		Short: "List, describe and maintain the Iceberg tables of topics",
 	}
 	addCatalog(c)
 	addLogin(c)
-	c.AddCommand(tableList(), tableDescribe(), tableQuery(), tableOffsets(), tableRows(), tableResolve(),
-		tableOptimize(), tableExpire(), tableClean(), tableReplay())
+	c.AddCommand(tableList(), tableDescribe(), tableOffsets(), tableResolve(), tableOptimize(), tableExpire(), tableClean(), tableReplay())
 	return c
 }
 
@@ -47,18 +44,27 @@ func addCatalog(c *cobra.Command) {
 // openCatalog logs in to the catalog, with the same user and TLS settings as to Kafka, and asks for
 // its configuration.
 func openCatalog(c *cobra.Command) (*rest.Client, error) {
+	cfg, err := catalogConfig(c)
+	if err != nil {
+		return nil, err
+	}
+	return connectCatalog(c, cfg)
+}
+
+// catalogConfig returns the address and the login that the flags name.
+func catalogConfig(c *cobra.Command) (rest.Config, error) {
 	// The header overrides tidewater.iceberg.load.lag.ms, which is meant for engines that poll.
 	cfg := rest.Config{Now: time.Now, Header: map[string]string{"Cache-Control": "no-cache"}}
 	for name, to := range map[string]*string{"catalog": &cfg.URI, "catalog-token": &cfg.Token, "warehouse": &cfg.Warehouse} {
 		v, err := c.Flags().GetString(name)
 		if err != nil {
-			return nil, err
+			return cfg, err
 		}
 		*to = v
 	}
 	secure, err := clientTLS(c)
 	if err != nil {
-		return nil, err
+		return cfg, err
 	}
 	if secure != nil {
 		cfg.HTTP = &http.Client{Transport: &http.Transport{TLSClientConfig: secure, Proxy: http.ProxyFromEnvironment}}
@@ -69,15 +75,19 @@ func openCatalog(c *cobra.Command) (*rest.Client, error) {
 	if cfg.Token == "" {
 		user, password, err := userAndPassword(c)
 		if err != nil {
-			return nil, err
+			return cfg, err
 		}
 		if user != "" {
 			cfg.Credential = user + ":" + password
 		}
 	}
 	if err := cfg.Validate(); err != nil {
-		return nil, usageError{err}
+		return cfg, usageError{err}
 	}
+	return cfg, nil
+}
+
+func connectCatalog(c *cobra.Command, cfg rest.Config) (*rest.Client, error) {
 	client, err := rest.Open(c.Context(), cfg)
 	switch {
 	case errors.Is(err, catalog.ErrDenied) && cfg.Token+cfg.Credential == "":
@@ -132,7 +142,14 @@ func loadTable(ctx context.Context, c catalog.Catalog, name string) (*catalog.Ta
 			return t, err
 		}
 	}
-	return nil, fmt.Errorf("table %s does not exist (see 'tidewater table list'; %s)", strings.Join(names, " or "), tableHelp)
+	return nil, noTableError{names}
+}
+
+// noTableError has the results of tableNames, if none of these tables exists.
+type noTableError struct{ names []string }
+
+func (e noTableError) Error() string {
+	return fmt.Sprintf("table %s does not exist (see 'tidewater table list'; %s)", strings.Join(e.names, " or "), tableHelp)
 }
 
 // tableFiles is the bucket that holds a table, by the catalog's configuration.
@@ -148,14 +165,21 @@ func tableFiles(t *catalog.Table) (tablefs.FS, error) {
 	if err != nil || u.Scheme != "s3" {
 		return tablefs.FS{}, fmt.Errorf("table %s is at %s: only s3://, gs://, abfss:// and file:// locations are supported", t.Ident, t.Metadata.Location())
 	}
-	store, err := objstore.OpenS3(objstore.Config{
-		Endpoint: t.Config["s3.endpoint"], Region: t.Config["s3.region"], Bucket: u.Host, VirtualHost: t.Config["s3.path-style-access"] == "false",
-		AccessKey: t.Config["s3.access-key-id"], SecretKey: t.Config["s3.secret-access-key"], SessionToken: t.Config["s3.session-token"],
-	})
+	cfg := s3Config(t.Config)
+	cfg.Bucket = u.Host
+	store, err := objstore.OpenS3(cfg)
 	if err != nil {
 		return tablefs.FS{}, fmt.Errorf("open the bucket of table %s: %w", t.Ident, err)
 	}
 	return tablefs.FS{Store: store, Root: "s3://" + u.Host}, nil
+}
+
+// s3Config returns the settings for S3 among the properties that a catalog passes.
+func s3Config(properties map[string]string) objstore.Config {
+	return objstore.Config{
+		Endpoint: properties["s3.endpoint"], Region: properties["s3.region"], VirtualHost: properties["s3.path-style-access"] == "false",
+		AccessKey: properties["s3.access-key-id"], SecretKey: properties["s3.secret-access-key"], SessionToken: properties["s3.session-token"],
+	}
 }
 
 // onTable makes a command of work on the table that its first argument names.
@@ -257,56 +281,6 @@ func tableDescribe() *cobra.Command {
 	}
 }
 
-func tableQuery() *cobra.Command {
-	var groupBy string
-	c := &cobra.Command{
-		Use:   "query TABLE",
-		Short: "Count a table's rows, in total or by column",
-		Example: `  tidewater table query topics.flights
-  tidewater table query topics.flights --group-by carrier`,
-		Args: cobra.ExactArgs(1),
-		RunE: onTable(func(c *cobra.Command, t *scan.Table, loaded *catalog.Table, args []string) error {
-			if groupBy == "" {
-				return printCount(c, t)
-			}
-			if _, err := columnsOf(loaded, []string{groupBy}); err != nil {
-				return err
-			}
-			groups, err := t.CountBy(c.Context(), groupBy, nil)
-			if err != nil {
-				return fmt.Errorf("query %s: %w", args[0], err)
-			}
-			r, err := newRows(c, groupBy, "Rows")
-			if err != nil {
-				return err
-			}
-			for _, g := range groups {
-				if err := r.add(g.Value, g.Count); err != nil {
-					return err
-				}
-			}
-			return r.flush()
-		}),
-	}
-	c.Flags().StringVar(&groupBy, "group-by", "", "column to count by")
-	return c
-}
-
-func printCount(c *cobra.Command, t *scan.Table) error {
-	n, err := t.Count(c.Context(), nil)
-	if err != nil {
-		return fmt.Errorf("count %s: %w", t.Ident, err)
-	}
-	r, err := newRows(c, "Rows")
-	if err != nil {
-		return err
-	}
-	if err := r.add(n); err != nil {
-		return err
-	}
-	return r.flush()
-}
-
 func tableOffsets() *cobra.Command {
 	return &cobra.Command{
 		Use:   "offsets TABLE",
@@ -340,88 +314,6 @@ func tableOffsets() *cobra.Command {
 			return r.flush()
 		}),
 	}
-}
-
-func tableRows() *cobra.Command {
-	var limit int
-	var columns []string
-	c := &cobra.Command{
-		Use:     "rows TABLE",
-		Short:   "Print rows of a table; binary columns as base64",
-		Example: "  tidewater table rows topics.flights --columns kafka_offset,carrier,flight --limit 5",
-		Args:    cobra.ExactArgs(1),
-		RunE: onTable(func(c *cobra.Command, t *scan.Table, loaded *catalog.Table, args []string) error {
-			fields, err := columnsOf(loaded, columns)
-			if err != nil {
-				return err
-			}
-			return printRows(c, t, fields, columns, limit)
-		}),
-	}
-	c.Flags().IntVarP(&limit, "limit", "n", 10, "maximum number of rows to print; 0 prints all")
-	c.Flags().StringSliceVar(&columns, "columns", nil, "columns to print; all if none is named")
-	return c
-}
-
-// columnsOf returns the table's columns with these names, or all columns if there are none.
-func columnsOf(t *catalog.Table, names []string) (map[string]ice.NestedField, error) {
-	fields := map[string]ice.NestedField{}
-	var known []string
-	for _, f := range t.Metadata.CurrentSchema().Fields() {
-		fields[f.Name] = f
-		known = append(known, f.Name)
-	}
-	for _, name := range names {
-		if _, ok := fields[name]; !ok {
-			return nil, fmt.Errorf("table %s has no column %s; it has %s", t.Ident, name, strings.Join(known, ", "))
-		}
-	}
-	return fields, nil
-}
-
-func printRows(c *cobra.Command, t *scan.Table, fields map[string]ice.NestedField, columns []string, limit int) error {
-	var r *rows
-	err := t.Rows(c.Context(), nil, columns, limit, func(names []string, values []*string) error {
-		if r == nil {
-			var err error
-			if r, err = newRows(c, names...); err != nil {
-				return err
-			}
-		}
-		cells := make([]any, len(values))
-		for i, v := range values {
-			cells[i] = r.value(v, fields[names[i]].Type)
-		}
-		return r.add(cells...)
-	})
-	if err != nil {
-		return fmt.Errorf("read %s: %w", t.Ident, err)
-	}
-	if r == nil {
-		fmt.Fprintf(c.ErrOrStderr(), "table %s has no rows yet\n", t.Ident)
-		return nil
-	}
-	return r.flush()
-}
-
-// value is a column's value as JSON has it: numbers, booleans and nested
-// values are not quoted. A table shows the text.
-func (r *rows) value(text *string, t ice.Type) any {
-	switch {
-	case text == nil && r.json != nil:
-		return nil
-	case text == nil:
-		return "null"
-	case r.json == nil:
-		return *text
-	}
-	switch t.(type) {
-	case ice.BooleanType, ice.Int32Type, ice.Int64Type, ice.Float32Type, ice.Float64Type, *ice.ListType, *ice.StructType, *ice.MapType:
-		if json.Valid([]byte(*text)) {
-			return json.RawMessage(*text)
-		}
-	}
-	return *text
 }
 
 func tableResolve() *cobra.Command {

@@ -37,7 +37,7 @@ func TestTableIsMaintainedThroughAnyBroker(t *testing.T) {
 	for broker := range 3 {
 		written := broker + 1
 		until(t, "the table has the records", func() error {
-			out, bad, err := cli(t, "", "table", "query", "shop.orders", "-o", "json", catalog)
+			out, bad, err := cli(t, "", "sql", "select count(*) as rows from shop.orders", "-o", "json", catalog)
 			if err != nil || out != fmt.Sprintf("{\"rows\":%d}\n", written) {
 				return fmt.Errorf("%v: %s%s", err, out, bad)
 			}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/apache/arrow-go/v18/arrow"
+
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
@@ -36,14 +38,16 @@ func (w *world) texts() (out []string) {
 	w.t.Helper()
 	table, err := scan.Open(w.t.Context(), w.tables(), w.fs(), ident())
 	if err == nil {
-		err = table.Rows(w.t.Context(), nil, nil, 1000, func(_ []string, values []*string) error {
-			text := ""
-			for _, v := range values {
-				if text += "|"; v != nil {
-					text += *v
+		err = table.Batches(w.t.Context(), nil, nil, func(_ string, b arrow.RecordBatch) error {
+			for row := range int(b.NumRows()) {
+				text := ""
+				for _, column := range b.Columns() {
+					if text += "|"; column.IsValid(row) {
+						text += column.ValueStr(row)
+					}
 				}
+				out = append(out, text)
 			}
-			out = append(out, text)
 			return nil
 		})
 	}

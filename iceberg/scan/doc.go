@@ -5,7 +5,8 @@
 //
 // That scan decodes in goroutines of its own, where a panic ends the process. So
 // a broker uses Files, Parts, ReadPart and the functions built on them. They
-// decode in the caller's goroutine, and apply delete files themselves.
+// decode in the caller's goroutine, and apply delete files themselves. A DeleteIndex finds the
+// deleted rows for iceberg/sql, which walks the data files itself.
 //
 // A Table is one snapshot; nothing is cached. Memory is bounded by a few record batches, and for
 // CountBy by GroupsMax.

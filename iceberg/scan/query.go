@@ -3,7 +3,6 @@ package scan
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -57,39 +56,4 @@ func rank(g Group) int {
 		return 1
 	}
 	return 0
-}
-
-// errEnough ends a scan early.
-var errEnough = errors.New("enough rows")
-
-// Rows calls fn for up to limit rows that match filter; 0 means no limit. Values are strings, or
-// nil for null.
-func (t *Table) Rows(ctx context.Context, filter ice.BooleanExpression, columns []string, limit int, fn func(names []string, values []*string) error) error {
-	n := 0
-	err := t.Batches(ctx, filter, columns, func(_ string, b arrow.RecordBatch) error {
-		names := make([]string, b.NumCols())
-		for i := range names {
-			names[i] = b.ColumnName(i)
-		}
-		for r := range int(b.NumRows()) {
-			values := make([]*string, len(names))
-			for i := range values {
-				if c := b.Column(i); !c.IsNull(r) {
-					s := c.ValueStr(r)
-					values[i] = &s
-				}
-			}
-			if err := fn(names, values); err != nil {
-				return err
-			}
-			if n++; n == limit {
-				return errEnough
-			}
-		}
-		return nil
-	})
-	if errors.Is(err, errEnough) {
-		return nil
-	}
-	return err
 }

@@ -74,14 +74,6 @@ func TestQueries(t *testing.T) {
 	if most, err := table.MaxOffsets(ctx); err != nil || most[0] != 2 || most[1] != 1 {
 		t.Errorf("highest offsets are %v, %v", most, err)
 	}
-	var seen []string
-	err = table.Rows(ctx, scan.Between(0, 1, 3), []string{"carrier", "delay"}, 1, func(names []string, values []*string) error {
-		seen = append(seen, names[0]+"="+*values[0]+" "+names[1]+"="+*values[1])
-		return nil
-	})
-	if err != nil || len(seen) != 1 || seen[0] != "carrier=null delay=4" && seen[0] != "carrier=UA delay=2" {
-		t.Errorf("rows are %v, %v", seen, err)
-	}
 	if _, err := table.CountBy(ctx, "none", nil); err == nil {
 		t.Error("a column that does not exist was grouped")
 	}

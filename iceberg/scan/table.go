@@ -160,42 +160,14 @@ func (t *Table) Batches(ctx context.Context, filter ice.BooleanExpression, colum
 	return nil
 }
 
-// Count returns the number of rows that match filter. Without a filter and without delete files, it
-// reads only the manifests.
+// Count returns the number of rows that match filter.
 func (t *Table) Count(ctx context.Context, filter ice.BooleanExpression) (int64, error) {
-	if t.Metadata.CurrentSnapshot() == nil {
-		return 0, nil
-	}
-	if filter == nil {
-		if n, ok, err := t.countFiles(ctx); ok || err != nil {
-			return n, err
-		}
-	}
 	var n int64
 	err := t.Batches(ctx, filter, []string{columns.ColumnOffset}, func(_ string, b arrow.RecordBatch) error {
 		n += b.NumRows()
 		return nil
 	})
 	return n, err
-}
-
-func (t *Table) countFiles(ctx context.Context) (n int64, ok bool, err error) {
-	s := t.scan(nil, nil)
-	defer s.Close()
-	tasks, err := s.PlanFiles(ctx)
-	if err != nil {
-		return 0, false, fmt.Errorf("plan scan of %s: %w", t.Ident, err)
-	}
-	for _, task := range tasks {
-		if len(task.DeleteFiles)+len(task.EqualityDeleteFiles)+len(task.DeletionVectorFiles) > 0 {
-			return 0, false, nil
-		}
-		// A large file has several tasks, each for a range of its bytes. Count it with the first.
-		if task.Start == 0 {
-			n += task.File.Count()
-		}
-	}
-	return n, true, nil
 }
 
 // MaxOffsets returns the highest kafka_offset of each kafka_partition.

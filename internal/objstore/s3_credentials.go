@@ -3,6 +3,7 @@ package objstore
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"os"
 	"time"
 
@@ -29,6 +30,14 @@ func credentialsOf(cfg Config) *credentials.Credentials {
 		all:      []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}, role},
 		required: named,
 	})
+}
+
+// WithKeys returns c with the keys that a client for S3 would use now, for another program. They
+// are empty if neither c nor the process has any.
+func (c Config) WithKeys() (Config, error) {
+	keys, err := credentialsOf(c).GetWithContext(&credentials.CredContext{Client: &http.Client{Timeout: defaultAttemptTimeout}})
+	c.AccessKey, c.SecretKey, c.SessionToken = keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken
+	return c, err
 }
 
 // sources returns the credentials of the first source that has any. The library's own chain sends

@@ -1,5 +1,6 @@
 """The console's query box against DuckDB: random queries on one table with every type, NULL, NaN, extreme numbers and a
-schema that changes. DuckDB runs the statements that the console's page shows. Then DuckDB deletes rows."""
+schema that changes. DuckDB runs the statements that the console's page shows. Then DuckDB deletes and updates rows,
+and `tidewater sql` answers with both of its engines."""
 import datetime as dt
 import decimal
 import glob
@@ -10,7 +11,9 @@ import os
 import random
 import re
 import struct
+import subprocess
 import sysconfig
+import tempfile
 import time
 import urllib.error
 import urllib.parse
@@ -179,16 +182,64 @@ def compare(sql, snapshot=""):
 snapshots, differences = produce(), []
 db.execute(part(console(f"SELECT count(*) FROM {TOPIC}")[1], "duckdb"))
 # DuckDB's own use of statistics is no part of the question, and overlooks NaN.
-db.execute("SET disabled_optimizers = 'filter_pushdown,statistics_propagation,top_n,join_filter_pushdown'")
+UNOPTIMIZED = "filter_pushdown,statistics_propagation,top_n,join_filter_pushdown"
+db.execute(f"SET disabled_optimizers = '{UNOPTIMIZED}'")
 skipped = 0
 for n in range(QUERIES):
     past = n % 5 == 0  # the second snapshot has the first schema
     skipped += compare(query([c for c in VALUES if c != "late" or not past]), snapshots[1] if past else "")
 assert skipped > QUERIES // 10, f"only {skipped} queries skipped a file"
 
-db.execute(f"RESET disabled_optimizers; DELETE FROM {TOPIC} WHERE kafka_offset = 1")
-rows, page = console(f"SELECT count(*) FROM {TOPIC}")
-assert rows is None and "deleted" in part(page, "refusal"), rows
+
+
+def change(statement):
+    db.execute(f"RESET disabled_optimizers; {statement}; SET disabled_optimizers = '{UNOPTIMIZED}'")
+
+
+def command(*args, stdin="", ok=True):
+    """Runs `tidewater sql` with the duckdb of this Python environment."""
+    env = {**os.environ, "HOME": home.name, "PATH": sysconfig.get_path("scripts")}
+    done = subprocess.run([os.environ.get("BINARY", "bin/tidewater"), "sql", "--catalog", os.environ["CATALOG"], *args],
+                          input=stdin, env=env, capture_output=True, text=True)
+    assert (done.returncode == 0) == ok, (args, done)
+    return done
+
+
+def compare_command(sql):
+    done = command(sql, "-o", "json")
+    assert "built-in engine" in done.stderr, done
+    rows = [json.loads(line, parse_int=str, parse_float=str, object_pairs_hook=list) for line in done.stdout.splitlines()]
+    got = [[json.dumps(v) if isinstance(v, bool) else v for _, v in row] for row in rows]
+    answer = db.execute(sql)
+    types, want = [str(d[1]) for d in answer.description], answer.fetchall()
+    if len(got) != len(want) or not all(same(*cell) for g, w in zip(got, want) for cell in zip(g, w, types, strict=True)):
+        differences.append(f"seed {SEED}: {sql}\n  command: {got[:9]}\n  DuckDB:  {want[:9]}")
+        print(differences[-1])
+
+
+home = tempfile.TemporaryDirectory()
+change(f"DELETE FROM {TOPIC} WHERE kafka_offset % 7 = 1")
+for _ in range(QUERIES // 15):
+    compare(query(list(VALUES)))
+compare(f"SELECT count(*) FROM {TOPIC}")
 compare(f"SELECT count(*), sum(big) FROM {TOPIC}", snapshots[-1])
+
+change(f"UPDATE {TOPIC} SET late = 3 WHERE kafka_offset % 5 = 2")  # writes data files
+rows, page = console(f"SELECT sum(late) FROM {TOPIC}")
+assert rows is None and "an engine wrote" in part(page, "refusal"), rows
+for _ in range(QUERIES // 15):
+    compare_command(query(list(VALUES)))
 assert not differences, f"{len(differences)} answers differ"
-print(f"the console and DuckDB agree on {QUERIES} queries, {skipped} of which skipped files; after a DELETE the console refuses")
+
+for extension in ("avro", "httpfs", "iceberg"):
+    file = glob.glob(sysconfig.get_path("purelib") + f"/duckdb_extension_{extension}/extensions/*/*.duckdb_extension")[0]
+    subprocess.run([sysconfig.get_path("scripts") + "/duckdb", "-c", f"INSTALL '{file}'"], env={"HOME": home.name}, check=True)
+nested = f"SELECT place, kafka_headers FROM {TOPIC} ORDER BY kafka_partition, kafka_offset"
+built_in, full = ([json.loads(line) for line in command(nested, "-o", "json", "--engine", e).stdout.splitlines()] for e in ("builtin", "duckdb"))
+assert built_in == full and len(full) > ROWS, (built_in[:3], full[:3])
+done = command(f"SELECT count(*) + 1 AS n, 'nan'::double AS x FROM {TOPIC}", "-o", "json")
+assert json.loads(done.stdout) == {"n": len(full) + 1, "x": "NaN"} and done.stderr == "answered by DuckDB\n", done
+assert str(len(full)) in command(stdin=f"SELECT count(*) FROM {TOPIC};").stdout  # the shell
+assert TOPIC in command("SELECT table_name FROM information_schema.tables").stdout  # in the subset, but no table of the catalog
+assert "built-in engine cannot answer either" in command(f"SELECT nothing FROM {TOPIC}", ok=False).stderr
+print(f"the console and DuckDB agree on {QUERIES} queries, {skipped} of which skipped files; so does the command after DELETE and UPDATE")

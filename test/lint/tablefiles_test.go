@@ -90,7 +90,7 @@ var concurrentCalls = map[string][]string{
 
 // libraryScans are the methods of scan.Table that use the library's scan, with the number of their
 // arguments.
-var libraryScans = map[string]int{"Batches": 4, "Count": 2, "CountBy": 3, "Offsets": 3, "Rows": 5}
+var libraryScans = map[string]int{"Batches": 4, "Count": 2, "CountBy": 3, "Offsets": 3}
 
 // TestBrokerDecodesTablesInItsOwnGoroutines shows that a broker does not let the libraries decode a
 // user's files in their goroutines, where a panic ends the process. Commands may do so.

@@ -62,7 +62,7 @@ func (c *cluster) produce(n int) {
 	_, err := try(lines.String(), "tidewater", "produce", "orders", "-b", c.kafka)
 	must(c.t, err)
 	c.wait("the table", func() bool {
-		rows, err := try("", "tidewater", "table", "rows", "orders", "--limit", "1000000", "--format", "json", "--catalog", "http://"+c.catalog)
+		rows, err := try("", "tidewater", "sql", "select * from orders", "--format", "json", "--catalog", "http://"+c.catalog)
 		return err == nil && strings.Count(rows, "\n") == c.n
 	})
 }

@@ -19,7 +19,7 @@ done < <(block 'value.total > 60')
 
 # The query must count the two orders that fit, and no other.
 printf '{"country":"NO","sku":"%s","qty":%s,"total":%s}\n' TENT-2P 1 300 AXE-S 2 47 AXE-S 1 20 | tidewater produce orders
-tidewater table query topics.orders # commits
+tidewater sql 'select count(*) from orders' # commits
 prints '>347(\.0)?<' curl -sfG --data-urlencode "sql=$(block 'SELECT country')" http://127.0.0.1:9644/topics/orders/table/query
 
 #: before role add-member

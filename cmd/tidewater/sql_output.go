@@ -1,0 +1,87 @@
+package main
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"tidewater/iceberg/sql"
+)
+
+// alignedRowsMax is how many rows of an answer a table aligns together. They wait in memory.
+const alignedRowsMax = 10_000
+
+// answer prints the rows of a query. Unlike other commands, it keeps the names and the order of
+// the columns in JSON.
+type answer struct {
+	*rows
+	columns []sql.Heading
+	count   int
+}
+
+func newAnswer(c *cobra.Command, columns []sql.Heading) (*answer, error) {
+	var names []string
+	for _, column := range columns {
+		names = append(names, oneLine(column.Name))
+	}
+	r, err := newRows(c, names...)
+	return &answer{rows: r, columns: columns}, err
+}
+
+// add prints a row. nil is NULL.
+func (a *answer) add(cells []*string) error {
+	if a.count++; a.json != nil {
+		return a.json.Encode(a.object(cells))
+	}
+	texts := make([]string, len(cells))
+	for i, cell := range cells {
+		if texts[i] = "NULL"; cell != nil {
+			texts[i] = oneLine(*cell)
+		}
+	}
+	if a.line(texts); a.count%alignedRowsMax == 0 {
+		return a.flush()
+	}
+	return nil
+}
+
+func (a *answer) object(cells []*string) json.RawMessage {
+	object := []byte{'{'}
+	for i, cell := range cells {
+		if i > 0 {
+			object = append(object, ',')
+		}
+		column := a.columns[i]
+		object = append(appendQuoted(object, column.Name), ':')
+		switch {
+		case cell == nil:
+			object = append(object, "null"...)
+		case column.JSON || column.Number && json.Valid([]byte(*cell)): // NaN is no number in JSON
+			object = append(object, *cell...)
+		default:
+			object = appendQuoted(object, *cell)
+		}
+	}
+	return append(object, '}')
+}
+
+func appendQuoted(to []byte, text string) []byte {
+	quoted, _ := json.Marshal(text) // a string never fails
+	return append(to, quoted...)
+}
+
+// oneLine escapes the characters that would break a table, or that a terminal would obey.
+func oneLine(text string) string {
+	var line strings.Builder
+	for _, r := range text {
+		if unicode.IsControl(r) {
+			line.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
+		} else {
+			line.WriteRune(r)
+		}
+	}
+	return line.String()
+}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"fmt"
+	"testing"
+)
+
+// The command answers from a table and its dead letters, in each format. test/e2e/query.py tests it
+// with DuckDB.
+func TestSQLAnswersWithoutOtherSoftware(t *testing.T) {
+	t.Parallel()
+	bs := newBrokers(t, 1, 1)
+	bs.withBucket("bucket", ".9")
+	bs.start(0)
+	bs.whole(0, 1)
+	must(t, "", "topic", "create", "shop.orders", "-p", "1", "--tiered", bs.kafka(0), "-c", "tidewater.iceberg.mode=json", "-c",
+		`tidewater.iceberg.json.schema={"type": "object", "properties": {"n": {"type": "integer"}, "Note": {"type": "string"},
+		"to": {"type": "object", "properties": {"city": {"type": "string"}}}}}`)
+	must(t, `{"n": 1, "Note": "a\tb", "to": {"city": "Oslo"}}`+"\n{}\nno JSON\n", "produce", "shop.orders", bs.kafka(0))
+	catalog := "--catalog=http://" + bs.keys[0]["catalog-addr"].(string)
+	answers := func(query, format, want string) {
+		t.Helper()
+		until(t, query, func() error {
+			out, bad, err := cli(t, query, "sql", "-", "-o", format, catalog)
+			if err != nil || out != want || bad != "1 row, answered by the built-in engine\n" {
+				return fmt.Errorf("%v: %s%s", err, out, bad)
+			}
+			return nil
+		})
+	}
+	const first = "select n, to, note, kafka_key from shop.orders where to.city = 'Oslo'"
+	answers(first, "json", `{"n":1,"to":{"city":"Oslo"},"Note":"a\tb","kafka_key":null}`+"\n")
+	answers(first, "table", "n  to               Note  kafka_key\n"+`1  {"city":"Oslo"}  a\tb  NULL`+"\n")
+	answers("select count(*) as dead from shop_orders__dlq", "yaml", "---\ndead: 1\n")
+	refused(t, []string{"sql", "select m from shop.orders", "--engine=builtin", catalog}, "There is no column m", "\n         ^\n")
+	refused(t, []string{"sql", " ", catalog}, "the query is empty")
+	refused(t, []string{"sql", "select * from missing", catalog}, "topics.missing does not exist")
+}
+
+func TestReplacedCommandsNameTheirSuccessor(t *testing.T) {
+	refused(t, []string{"table", "rows", "orders"}, "tidewater sql")
+	refused(t, []string{"table", "query", "orders", "--group-by", "sku"}, "tidewater sql")
+}
