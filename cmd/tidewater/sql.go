@@ -122,7 +122,11 @@ func askEither(c *cobra.Command, program, text string) error {
 	if !ok {
 		return err
 	}
-	if err = askDuckDB(c, program, text); err != nil && c.Context().Err() == nil {
+	if err = askDuckDB(c, program, text); err == nil || c.Context().Err() != nil {
+		return err
+	}
+	// If DuckDB has read a query in full SQL, its own message is the better one.
+	if _, errSubset := sql.ParseAnyLength(text); errSubset == nil || errors.Is(err, duckdb.ErrNoExtensions) {
 		return fmt.Errorf("%w\nThe built-in engine cannot answer either. %s", err, fault)
 	}
 	return err

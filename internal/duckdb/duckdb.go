@@ -36,6 +36,9 @@ const stopWait = 5 * time.Second
 // extensions are those that DuckDB needs for Iceberg tables, each after those that it needs itself.
 var extensions = []string{"avro", "httpfs", "iceberg"}
 
+// ErrNoExtensions means that DuckDB has failed before it could read a statement.
+var ErrNoExtensions = errors.New("DuckDB cannot load its extensions")
+
 // Find returns the path of the program, or "" if it is not on the PATH.
 func Find() string {
 	path, err := exec.LookPath("duckdb")
@@ -159,8 +162,8 @@ func (s *Session) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Wr
 	case !errors.As(err, &exited):
 		return fmt.Errorf("run %s: %w", s.Program, err)
 	case !s.hasExtensions(ctx):
-		return fmt.Errorf("DuckDB cannot load its extensions %s. It downloads them once, so run this command again with access to the "+
-			"internet. Or copy their files here, and run: duckdb -c \"INSTALL 'FILE'\" (see docs/sql.md)", strings.Join(extensions, ", "))
+		return fmt.Errorf("%w %s. It downloads them once, so run this command again with access to the "+
+			"internet. Or copy their files here, and run: duckdb -c \"INSTALL 'FILE'\" (see docs/sql.md)", ErrNoExtensions, strings.Join(extensions, ", "))
 	}
 	return fmt.Errorf("DuckDB failed with the message above (%w)", err)
 }

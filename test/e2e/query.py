@@ -191,7 +191,6 @@ for n in range(QUERIES):
 assert skipped > QUERIES // 10, f"only {skipped} queries skipped a file"
 
 
-
 def change(statement):
     db.execute(f"RESET disabled_optimizers; {statement}; SET disabled_optimizers = '{UNOPTIMIZED}'")
 
@@ -224,7 +223,8 @@ for _ in range(QUERIES // 15):
 compare(f"SELECT count(*) FROM {TOPIC}")
 compare(f"SELECT count(*), sum(big) FROM {TOPIC}", snapshots[-1])
 
-change(f"UPDATE {TOPIC} SET late = 3 WHERE kafka_offset % 5 = 2")  # writes data files
+# This writes data files. DuckDB 1.5.5 fails to write rows without headers.
+change(f"UPDATE {TOPIC} SET late = 3, kafka_headers = [{{'key': 'k', 'value': 'v'::blob}}] WHERE kafka_offset % 5 = 2")
 rows, page = console(f"SELECT sum(late) FROM {TOPIC}")
 assert rows is None and "an engine wrote" in part(page, "refusal"), rows
 for _ in range(QUERIES // 15):
