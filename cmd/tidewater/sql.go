@@ -172,6 +172,7 @@ func askBuiltIn(c *cobra.Command, text string) error {
 		return err
 	}
 	if err := stream.Each(c.Context(), out.add); err != nil {
+		_ = out.out.Flush() // completes the last line; the query's error matters more
 		return deniedFiles(loaded, fmt.Errorf("query %s: %w", t.Ident, err))
 	}
 	if err := out.flush(); err != nil {

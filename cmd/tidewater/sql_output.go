@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"encoding/json"
 	"strconv"
 	"strings"
@@ -18,17 +19,31 @@ const alignedRowsMax = 10_000
 // the columns in JSON.
 type answer struct {
 	*rows
+	out     *bufio.Writer
 	columns []sql.Heading
+	names   [][]byte // of the columns, in JSON
 	count   int
 }
 
 func newAnswer(c *cobra.Command, columns []sql.Heading) (*answer, error) {
-	var names []string
+	a := &answer{out: bufio.NewWriter(c.OutOrStdout()), columns: columns}
+	var headings []string
 	for _, column := range columns {
-		names = append(names, oneLine(column.Name))
+		headings, a.names = append(headings, oneLine(column.Name)), append(a.names, appendQuoted(nil, column.Name))
 	}
-	r, err := newRows(c, names...)
-	return &answer{rows: r, columns: columns}, err
+	// Without the buffer, a table takes a system call for each cell.
+	defer c.SetOut(c.OutOrStdout())
+	c.SetOut(a.out)
+	var err error
+	a.rows, err = newRows(c, headings...)
+	return a, err
+}
+
+func (a *answer) flush() error {
+	if err := a.rows.flush(); err != nil {
+		return err
+	}
+	return a.out.Flush()
 }
 
 // add prints a row. nil is NULL.
@@ -55,7 +70,7 @@ func (a *answer) object(cells []*string) json.RawMessage {
 			object = append(object, ',')
 		}
 		column := a.columns[i]
-		object = append(appendQuoted(object, column.Name), ':')
+		object = append(append(object, a.names[i]...), ':')
 		switch {
 		case cell == nil:
 			object = append(object, "null"...)
@@ -75,6 +90,9 @@ func appendQuoted(to []byte, text string) []byte {
 
 // oneLine escapes the characters that would break a table, or that a terminal would obey.
 func oneLine(text string) string {
+	if !strings.ContainsFunc(text, unicode.IsControl) {
+		return text
+	}
 	var line strings.Builder
 	for _, r := range text {
 		if unicode.IsControl(r) {
