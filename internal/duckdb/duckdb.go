@@ -6,7 +6,7 @@
 // a named pipe in a private directory. An inherited descriptor would be simpler, but the launcher
 // that pip installs as duckdb does not pass descriptors on.
 //
-// One goroutine writes the pipe, and ends with the program.
+// One goroutine writes the pipe, and ends when the program has read it or has ended.
 package duckdb
 
 import (
@@ -23,6 +23,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"tidewater/internal/objstore"
 )
@@ -141,7 +143,17 @@ func (s *Session) Shell() error {
 	// The child inherits this. Without it, Ctrl-C makes pip's launcher kill DuckDB, which has a
 	// handler of its own.
 	signal.Ignore(os.Interrupt)
-	return s.run(ctx, os.Stdin, os.Stdout, os.Stderr)
+	err := s.run(ctx, os.Stdin, os.Stdout, os.Stderr)
+	// DuckDB also exits with 1 if a person has corrected or interrupted a statement long before.
+	if exited, ok := errors.AsType[*exec.ExitError](err); ok && exited.ExitCode() == 1 && isTerminal(os.Stdin) {
+		return nil
+	}
+	return err
+}
+
+func isTerminal(f *os.File) bool {
+	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	return err == nil
 }
 
 func (s *Session) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, args ...string) error {
@@ -187,14 +199,18 @@ func offer(text string) (path string, remove func(), _ error) {
 	writing.Go(func() {
 		// This waits for a reader. After an error DuckDB has no catalog, and reports that.
 		if pipe, err := os.OpenFile(path, os.O_WRONLY, 0); err == nil {
+			_ = os.RemoveAll(dir) // both ends are open, and a signal may end this process at any time
 			_, _ = pipe.WriteString(text)
 			_ = pipe.Close()
 		}
 	})
 	return path, func() {
 		// If DuckDB has not opened the pipe, the writer needs another reader to end.
-		if pipe, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0); err == nil {
+		pipe, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+		if err == nil {
 			defer pipe.Close()
+		}
+		if err == nil || errors.Is(err, os.ErrNotExist) { // the writer has removed it
 			writing.Wait()
 		}
 		_ = os.RemoveAll(dir) // it has no data
