@@ -161,10 +161,12 @@ func (t *tableWatcher) await(ctx context.Context, acked int64, limit time.Durati
 // countRows reads partitionColumn from all data files of a table, and returns the number of rows.
 func (w *world) countRows(ctx context.Context, table string) (sum int64, err error) {
 	namespace, name, _ := strings.Cut(table, ".")
-	query := fmt.Sprintf("select count(%s) as n from %q.%q", partitionColumn, namespace, name)
+	// The column can be null, and count(*) alone would read no data file.
+	query := fmt.Sprintf("select count(*), count(%s) from %q.%q", partitionColumn, namespace, name)
 	out, err := exec.CommandContext(ctx, w.b.binary, "sql", query, "--engine", "builtin", "--catalog", "http://"+w.ports.catalog).CombinedOutput()
 	if err == nil {
-		_, err = fmt.Sscanf(string(out), "n\n%d", &sum)
+		_, row, _ := strings.Cut(string(out), "\n") // the first line has the headings
+		_, err = fmt.Sscan(row, &sum)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("query table %s: %w: %s", table, err, out)
