@@ -52,17 +52,9 @@ func (t *Table) IndexDeletes(ctx context.Context, manifests []ice.ManifestFile, 
 
 // Part returns a data file that manifest m lists, with its delete files.
 func (x *DeleteIndex) Part(m ice.ManifestFile, listed ice.ManifestEntry) (*Part, error) {
-	spec := x.t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
-	if spec == nil {
-		return nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
-	}
-	e := newEntry(listed.DataFile(), listed.SequenceNum())
-	if !spec.IsUnpartitioned() { // the same scope as in eachEntry
-		byField, values := e.Partition(), make([]any, spec.NumFields())
-		for i := range values {
-			values[i] = byField[spec.Field(i).FieldID]
-		}
-		e.scope = scopeOf(spec.ID(), values)
+	e, err := x.t.entryOf(m, listed)
+	if err != nil {
+		return nil, err
 	}
 	return x.matcher.part(e)
 }

@@ -145,34 +145,43 @@ func (t *Table) manifests(io iceio.IO) ([]ice.ManifestFile, error) {
 
 // eachEntry calls fn with the live files of a manifest.
 func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, fn func(*entry) error) error {
-	spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
-	if spec == nil {
-		return fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
-	}
 	for listed, err := range m.Entries(io, true) {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}
-		e := newEntry(listed.DataFile(), listed.SequenceNum())
-		e.manifest = m.FilePath()
-		if !spec.IsUnpartitioned() {
-			byField, values := e.Partition(), make([]any, spec.NumFields())
-			for i := range values {
-				values[i] = byField[spec.Field(i).FieldID]
-			}
-			e.scope = scopeOf(spec.ID(), values)
-		}
-		if e.ContentType() == ice.EntryContentPosDeletes {
-			e.paths = [2]string{string(e.LowerBoundValues()[pathFieldID]), string(e.UpperBoundValues()[pathFieldID])}
-			if path := e.ReferencedDataFile(); path != nil {
-				e.paths = [2]string{*path, *path}
-			}
+		e, err := t.entryOf(m, listed)
+		if err != nil {
+			return err
 		}
 		if err := fn(e); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// entryOf returns a file that manifest m lists.
+func (t *Table) entryOf(m ice.ManifestFile, listed ice.ManifestEntry) (*entry, error) {
+	spec := t.Metadata.PartitionSpecByID(int(m.PartitionSpecID()))
+	if spec == nil {
+		return nil, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
+	}
+	e := newEntry(listed.DataFile(), listed.SequenceNum())
+	e.manifest = m.FilePath()
+	if !spec.IsUnpartitioned() {
+		byField, values := e.Partition(), make([]any, spec.NumFields())
+		for i := range values {
+			values[i] = byField[spec.Field(i).FieldID]
+		}
+		e.scope = scopeOf(spec.ID(), values)
+	}
+	if e.ContentType() == ice.EntryContentPosDeletes {
+		e.paths = [2]string{string(e.LowerBoundValues()[pathFieldID]), string(e.UpperBoundValues()[pathFieldID])}
+		if path := e.ReferencedDataFile(); path != nil {
+			e.paths = [2]string{*path, *path}
+		}
+	}
+	return e, nil
 }
 
 // scopeOf returns the same 32 bytes for equal partition values of one spec. It is a hash, because a
