@@ -27,7 +27,7 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 // records, and those for which it slows producers.
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
-	out := slices.Concat(t.failing(now), t.lagging(now), twoColumns(t.all(), now), t.loads.problems(now), t.Final.problems(now))
+	out := slices.Concat(t.failing(now), t.lagging(now), notices(t.all(), now), t.loads.problems(now), t.Final.problems(now))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -65,18 +65,17 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 	return out
 }
 
-// twoColumnsShown is how long a field with two columns of numbers is a problem. The columns stay,
-// but by then the queries have been changed.
-const twoColumnsShown = 7 * 24 * time.Hour
+// noticeShown is how long a table's notice is a problem. Its cause stays, but by then the queries
+// have been changed.
+const noticeShown = 7 * 24 * time.Hour
 
-// twoColumns returns a problem for each table in which a field has recently got a second column of
-// numbers.
-func twoColumns(tables []*table, now time.Time) (out []problem.Problem) {
+// notices returns a problem for each table with a recent commit.Notice.
+func notices(tables []*table, now time.Time) (out []problem.Problem) {
 	for _, one := range tables {
-		if s, _ := one.loop.Status(); now.Sub(s.TwoColumns.Since).Abs() < twoColumnsShown {
-			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", one.ident, s.TwoColumns.Text),
-				Remedy: "have queries read both columns, with coalesce. This notice ends after a week, " +
-					"or with the next commit after the table property " + commit.PropertyTwoColumns + " is removed"})
+		if s, _ := one.loop.Status(); now.Sub(s.Notice.Since).Abs() < noticeShown {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", one.ident, s.Notice.Text),
+				Remedy: "no value is lost. This notice ends after a week, or with the next commit after the table property " +
+					commit.PropertyNotice + " is removed"})
 		}
 	}
 	return out

@@ -185,8 +185,8 @@ func devBanner(w io.Writer, b *server.Broker, cfg server.Config, took time.Durat
 	}
 	fmt.Fprintf(w, `  data      %s (direct I/O: %v)
 
-  %[3]s topic create orders --tiered -c tidewater.iceberg.mode=key_value -b %[4]s
-  echo hello | %[3]s produce orders -b %[4]s   # or any Kafka client
+  %[3]s topic create orders --table -b %[4]s
+  echo '{"id": 1}' | %[3]s produce orders -b %[4]s   # or any Kafka client
   %[3]s consume orders --from earliest -b %[4]s
 `, cfg.DataDir, b.DirectIO(), self, b.KafkaAddr())
 	if b.CatalogAddr() != "" {

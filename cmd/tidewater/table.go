@@ -115,7 +115,7 @@ func tableNames(name string) []string {
 }
 
 // tableHelp says how a topic becomes a table.
-const tableHelp = "a topic gets a table when tidewater.iceberg.mode is set and it has records: see 'tidewater topic alter --help'"
+const tableHelp = "a topic gets a table from 'topic create --table', or when tidewater.iceberg.mode is set: see 'tidewater topic alter --help'"
 
 // openTable loads a table, and opens its files with the settings from the catalog.
 func openTable(ctx context.Context, c catalog.Catalog, name string) (*scan.Table, *catalog.Table, error) {
@@ -149,6 +149,9 @@ func loadTable(ctx context.Context, c catalog.Catalog, name string) (*catalog.Ta
 type noTableError struct{ names []string }
 
 func (e noTableError) Error() string {
+	if strings.HasSuffix(e.names[0], commit.DeadSuffix) {
+		return fmt.Sprintf("table %s does not exist (a topic in mode auto gets it with its first dead letter; see 'tidewater table list')", e.names[0])
+	}
 	return fmt.Sprintf("table %s does not exist (see 'tidewater table list'; %s)", strings.Join(e.names, " or "), tableHelp)
 }
 

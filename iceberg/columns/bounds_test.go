@@ -9,7 +9,7 @@ import (
 	"tidewater/internal/testrace"
 )
 
-// A value of 20 kB can leave out ten million fields in its list, each of which takes room in
+// A value of 4 kB can leave out two million fields in its list, each of which takes room in
 // the table's columns: it does not fit.
 func TestAbsentFieldsAreBounded(t *testing.T) {
 	testrace.SkipSlow(t)

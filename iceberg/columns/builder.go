@@ -175,6 +175,14 @@ func (b *Builder) Bytes() int {
 	return n
 }
 
+// TakeNulls returns about how many nulls the last value has added for the fields that it lacks, and
+// 0 until the next value. A few bytes can stand for millions of them.
+func (b *Builder) TakeNulls() int {
+	n := b.json.absent + b.avro.absent + b.protobuf.absent
+	b.json.absent, b.avro.absent, b.protobuf.absent = 0, 0, 0
+	return n
+}
+
 // Reset empties the builder and keeps its memory.
 func (b *Builder) Reset() {
 	for _, c := range b.tree.leaves {

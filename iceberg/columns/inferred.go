@@ -46,6 +46,7 @@ type Inferred struct {
 	rest []span
 	// room is how many more columns Wanted may return.
 	room    int
+	settled bool
 	changes int
 	scratch []byte
 }
@@ -92,7 +93,7 @@ type span struct {
 // keep their types. That type must have Overflow set. If settled is true, the table gets no more
 // columns.
 func (b *Builder) Infer(settled bool) *Inferred {
-	in := &Inferred{b: b, p: &b.json, overflow: b.overflow}
+	in := &Inferred{b: b, p: &b.json, overflow: b.overflow, settled: settled}
 	limit := inferredMax
 	if b.ofKeys {
 		limit = keyColumnsMax

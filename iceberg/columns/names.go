@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	ice "github.com/apache/iceberg-go"
 )
@@ -26,10 +27,10 @@ import (
 const fieldComment = "the values' field "
 
 // reservedNames are columns that engines add to each table, by Iceberg's specification (reserved
-// field ids) and by the change logs of its Java library. An engine refuses to read a table that has
-// a column of the same name.
+// field ids), by the change logs of its Java library, and by PyArrow. An engine refuses to read a
+// table that has a column of the same name.
 var reservedNames = []string{"_file", "_pos", "_deleted", "_spec_id", "_partition", "_row_id", "_last_updated_sequence_number",
-	"_change_type", "_change_ordinal", "_commit_snapshot_id"}
+	"_change_type", "_change_ordinal", "_commit_snapshot_id", "__filename", "__fragment_index", "__batch_index", "__last_in_fragment"}
 
 // fieldNameMax is the largest size of a field's name that can have a column. A table's metadata has
 // the names of all columns that it ever had, and libraries store each column's name together with
@@ -73,7 +74,18 @@ func NamedLikeField(c *ice.NestedField) bool {
 }
 
 // secondName returns the name for a field's column if the field's own name is not possible.
-func secondName(field string, t *Type) string { return field + "__" + t.Kind.String() }
+func secondName(field string, t *Type) string { return printable(field) + "__" + t.Kind.String() }
+
+// printable replaces the control characters of a name. DuckDB ends a name at NUL, and terminals
+// obey others.
+func printable(name string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) {
+			return '_'
+		}
+		return r
+	}, name)
+}
 
 // valueColumns returns the columns of a table that can belong to fields of values. The names of our
 // own columns are empty there, so that no field matches them.
@@ -167,7 +179,7 @@ type names struct {
 // from those of columns.
 func namesOf(columns []ice.NestedField, partitions []string) *names {
 	n := &names{full: map[string]string{}, short: map[string]string{}}
-	n.reserved = slices.Concat(reservedNames, metadataNames(), []string{ColumnValue, ColumnOverflow}, partitions)
+	n.reserved = slices.Concat(reservedNames, metadataNames(), []string{ColumnValue, ColumnOverflow, ColumnKeyFields}, partitions)
 	n.addFields(columns, place{})
 	return n
 }
@@ -205,7 +217,7 @@ func (n *names) addParts(t ice.Type, at place) {
 // cannot choose their names, so theirs must be free, too. The fields of a struct choose their own.
 func (n *names) fits(name string, t *Type, at place) bool {
 	at = at.field(name)
-	if name == "" || !n.free(at) {
+	if name == "" || name != printable(name) || !n.free(at) {
 		return false
 	}
 	for ; t.Kind == List || t.Kind == Map; t = t.Elem {

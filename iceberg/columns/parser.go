@@ -152,7 +152,7 @@ func (p *parser) moment(n *node, rep int16) bool {
 		return false
 	}
 	bad := func(format string) bool {
-		p.i = at
+		p.b, p.i = p.b[:p.i], at // show only the string
 		return p.fail("%s is not a %s", p.found(), format)
 	}
 	kind := n.kind

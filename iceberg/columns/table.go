@@ -221,6 +221,10 @@ func (e *evolution) fields(have []ice.NestedField, want []Field, at place, own [
 			out = append(out, e.newField(&want[i], at))
 			continue
 		}
+		// The values of a schema need the column as it is, so no other one may take over any more.
+		if have[c].Doc == wholeComment && !want[i].Inferred {
+			out[c].Doc, e.changed = "", true
+		}
 		kept[have[c].Name] = want[i].Required && !want[i].Nullable
 		out[c].Type = e.evolve(have[c].Type, want[i].Type, at.field(have[c].Name))
 	}
@@ -266,7 +270,10 @@ func (e *evolution) newFields(want []Field, at place) []ice.NestedField {
 func (e *evolution) newField(f *Field, at place) ice.NestedField {
 	e.changed = true
 	name, comment := e.names.choose(f, at)
-	if f.Inferred && comment != "" && f.Type.innermost() == Double {
+	switch kind := f.Type.innermost(); {
+	case f.Inferred && kind == Long && comment == "":
+		comment = wholeComment
+	case f.Inferred && kind == Double && comment != "":
 		comment += dueComment
 	}
 	return ice.NestedField{ID: e.next(), Name: name, Type: e.newType(f.Type, at.field(name)), Doc: comment}

@@ -16,10 +16,11 @@ import (
 //	before   price long, id 7    price__double double, id 12
 //	after    price double, id 12
 //
-// The comment of the double column is the only state. It says that a takeover is due, that the
-// table keeps both columns, or which ids the column has replaced. The ids are needed if the table
-// goes back to a snapshot with the old files.
+// Comments are the only state. That of the long column says that no schema needs it. That of the
+// double column says that a takeover is due, that the table keeps both columns, or which ids the
+// column has replaced. The ids are needed if the table goes back to a snapshot with the old files.
 const (
+	wholeComment    = "whole numbers so far; the first fraction makes it a column of doubles"
 	dueComment      = ", where it is not a whole number"
 	keptComment     = "; the table keeps both columns"
 	replacedComment = "has replaced a column of whole numbers, with the field id "
@@ -33,6 +34,8 @@ type Pair struct {
 	LongID, DoubleID int
 	// Due is false if the schema has only the double column already.
 	Due bool
+	// Declared means that a schema needs the long column, or that a user has changed its comment.
+	Declared bool
 }
 
 // Takeover says how the rows of a table change when double columns take over.
@@ -104,7 +107,7 @@ func (t *Takeover) addPairs(fields []ice.NestedField, at string, current *ice.Sc
 		if pair.Due {
 			name := sourceOf(&f)
 			if first := slices.IndexFunc(fields[:i], func(c ice.NestedField) bool { return c.Name == name && NamedLikeField(&c) }); first >= 0 {
-				long, pair.Name = idsOf(&fields[first], Long), at+name
+				long, pair.Name, pair.Declared = idsOf(&fields[first], Long), at+name, fields[first].Doc != wholeComment
 			}
 		} else if long = t.replacedIDs(f.Doc, current); len(long) == len(double) {
 			fields = append(fields, longColumn(long))

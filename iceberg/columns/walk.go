@@ -9,7 +9,7 @@ import (
 
 // absentMax bounds the fields that a value leaves out in its lists and maps: three bytes
 // there can leave out two thousand, each of which takes room in its column.
-const absentMax = 10_000_000
+const absentMax = 2_000_000
 
 // pathBytesMax bounds the path in a reason: names come from the value.
 const pathBytesMax = 256

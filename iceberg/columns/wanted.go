@@ -1,5 +1,11 @@
 package columns
 
+import (
+	"slices"
+
+	ice "github.com/apache/iceberg-go"
+)
+
 // wantedStruct has the fields that values want to add to a struct, in the order of their first
 // appearance.
 type wantedStruct struct {
@@ -19,6 +25,10 @@ type wantedField struct {
 // the table can get any of them.
 func (in *Inferred) want() (lacks bool) {
 	for _, s := range in.rest {
+		if in.wantDouble(s) {
+			lacks = true
+			continue
+		}
 		if !s.in.open {
 			continue
 		}
@@ -30,6 +40,32 @@ func (in *Inferred) want() (lacks bool) {
 		lacks = in.wantMember(&s.in.wanted, room, s.name, s.in.depth) || lacks
 	}
 	return lacks
+}
+
+// wantDouble notes a double column for a member whose numbers were whole so far. Such a column
+// replaces another one (Takeover), so it needs no room.
+func (in *Inferred) wantDouble(member span) bool {
+	m := member.in.byName[member.name]
+	if m == nil || in.settled {
+		return false
+	}
+	in.p.i = member.value
+	s, _ := in.p.shape() // the text was checked
+	isWhole := func(c candidate) bool { return c.inner == Long && c.lists == s.lists }
+	if s.kinds != 1<<Double || !slices.ContainsFunc(m.columns, isWhole) {
+		return false
+	}
+	if member.in.wanted.find(member.name, s) == nil {
+		member.in.wanted.add(&wantedField{name: member.name, shape: s})
+		in.changes++
+	}
+	return true
+}
+
+// Full reports whether plain JSON can bring no further columns to a table with this schema.
+func Full(sc *ice.Schema) bool {
+	b, err := NewBuilder(sc, &Type{Kind: Struct})
+	return err == nil && b.values.size() >= inferredMax
 }
 
 // wantMember reads the value at the cursor, and notes its column in a struct that has room for that

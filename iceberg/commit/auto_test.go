@@ -95,15 +95,16 @@ func (w *world) commitEach(c *Committer, values ...string) {
 // The values decide the columns. The result is the same whether they come in one round or in many.
 func TestJSONBringsItsColumns(t *testing.T) {
 	for want, values := range map[string][]string{
-		"a long, b string, c boolean, d double": {`{"a": 1, "b": "x"}`, `{"c": true, "d": 1.0}`},
-		"":                                      {`{"a": null, "b": [], "c": {}, "d": [null], "e": {"f": []}}`, `{}`, `{"mixed": [1, "a"]}`},
-		"b [long], c {d string}":                {`{"b": [], "c": {}}`, `{"b": [1], "c": {"d": "x"}}`},
-		"a {b long, c [{d long, e string}]}":    {`{"a": {"b": 1}}`, `{"a": {"c": [{"d": 1}]}}`, `{"a": {"c": [{}, {"e": "x"}]}}`},
-		"a long, a__string string":              {`{"a": 1}`, `{"a": "one"}`, `{"a": 2}`},
-		"price double, n long":                  {`{"price": 10, "n": 1}`, `{"price": 10.5}`, `{"price": 11}`},
-		"a {b [[double]]}":                      {`{"a": {"b": [[1], [], null]}}`, `{"a": {"b": [[2, 2.5]]}}`},
-		"a double, a__long long":                {`{"a": 0.5}`, `{"a": 9007199254740993}`},
-		"kafka_offset__long long":               {`{"kafka_offset": 1}`},
+		"a long, b string, c boolean, d double":       {`{"a": 1, "b": "x"}`, `{"c": true, "d": 1.0}`},
+		"":                                            {`{"a": null, "b": [], "c": {}, "d": [null], "e": {"f": []}}`, `{}`, `{"mixed": [1, "a"]}`},
+		"b [long], c {d string}":                      {`{"b": [], "c": {}}`, `{"b": [1], "c": {"d": "x"}}`},
+		"a {b long, c [{d long, e string}]}":          {`{"a": {"b": 1}}`, `{"a": {"c": [{"d": 1}]}}`, `{"a": {"c": [{}, {"e": "x"}]}}`},
+		"a long, a__string string":                    {`{"a": 1}`, `{"a": "one"}`, `{"a": 2}`},
+		"price double, n long":                        {`{"price": 10, "n": 1}`, `{"price": 10.5}`, `{"price": 11}`},
+		"a {b [[double]]}":                            {`{"a": {"b": [[1], [], null]}}`, `{"a": {"b": [[2, 2.5]]}}`},
+		"a double, a__long long":                      {`{"a": 0.5}`, `{"a": 9007199254740993}`},
+		"a_b__long long, __filename__boolean boolean": {`{"a\u0000b": 1, "__filename": true}`},
+		"kafka_offset__long long":                     {`{"kafka_offset": 1}`},
 	} {
 		w := newWorld(t, 1, false).auto("")
 		w.commitEach(w.committer(), values...)
@@ -186,7 +187,7 @@ func TestRefusedTakeoverKeepsBothColumns(t *testing.T) {
 		w.wantValues()
 		writer = w.committer()
 		w.drain(writer)
-		if text := writer.Status().TwoColumns.Text; !strings.Contains(text, c.why) || !strings.Contains(text, "a__double") {
+		if text := writer.Status().Notice.Text; !strings.Contains(text, c.why) || !strings.Contains(text, "a__double") {
 			t.Errorf("the status says %q", text)
 		}
 	}
@@ -237,4 +238,87 @@ func TestTakeoverIsRepeatedForOlderFiles(t *testing.T) {
 			w.wantValues()
 		})
 	}
+}
+
+// envelope returns a value of Kafka Connect with one field.
+func envelope(field, kind string, value any) string {
+	return fmt.Sprintf(`{"schema":{"type":"struct","fields":[{"field":%q,"type":%q}]},"payload":{%q:%v}}`, field, kind, field, value)
+}
+
+// One stray fraction must not take the column away from the values of a schema.
+func TestDeclaredColumnIsNotTakenOver(t *testing.T) {
+	for _, first := range []string{`{"n": 1}`, envelope("n", "int64", 1), envelope("n", "int32", 1)} {
+		w := newWorld(t, 1, false).auto("")
+		c := w.committer()
+		w.commitEach(c, first, envelope("n", "int64", 2), `{"n": 2.5}`, envelope("n", "int64", 3))
+		w.wantColumns("n long, n__double double")
+		if text := c.Status().Notice.Text; !strings.Contains(text, "declared") {
+			t.Errorf("the status says %q", text)
+		}
+	}
+}
+
+// Envelopes that each have a new field get their columns in one commit.
+func TestEveryEnvelopeBringsAField(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	for i := range 100 {
+		w.parts[0].AppendValues(envelope(fmt.Sprint("f", i), "int64", i))
+	}
+	w.drain(w.committer())
+	if w.equal("rows", w.rows(ident()), want(0, upTo(100)...)); len(w.load(ident()).Schemas()) != 2 {
+		t.Errorf("the table had %d schemas", len(w.load(ident()).Schemas()))
+	}
+}
+
+// A table without room for columns says so. All its long columns are still taken over, at once.
+func TestTakeoverInAFullTable(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	c := w.committer()
+	var members []string
+	for i := range 1001 {
+		members = append(members, fmt.Sprintf(`"f%d": 1`, i))
+	}
+	w.commitEach(c, "{"+strings.Join(members, ",")+"}")
+	if text := c.Status().Notice.Text; !strings.Contains(text, "too many columns") {
+		t.Errorf("the status says %q", text)
+	}
+	for i := range 500 {
+		w.parts[0].AppendValues(fmt.Sprintf(`{"f%d": 0.5}`, i))
+	}
+	w.drain(c)
+	if meta := w.load(ident()); len(meta.Schemas()) != 4 || strings.Count(meta.CurrentSchema().String(), "optional double") != 500 {
+		t.Errorf("after %d schemas, the table has %.500s", len(meta.Schemas()), meta.CurrentSchema())
+	}
+}
+
+// A table is not created with a partition spec that does not fit the type of its first values.
+func TestSpecMustFitAnInferredColumn(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	w.topic.PartitionSpec = "day(at)"
+	w.parts[0].AppendValues(`{"at": "2026-01-02T03:04:05Z"}`)
+	_, err := w.committer().RunOnce(t.Context())
+	if _, stopped := errors.AsType[*StoppedError](err); !stopped || !strings.Contains(err.Error(), "fix the type") {
+		t.Errorf("the round returns %v", err)
+	}
+}
+
+// Each envelope has a schema of its own, which needs no new column. The table is wide, so each
+// schema is much work. A round ends early, and later ones go on.
+func TestRoundBindsFewSchemas(t *testing.T) {
+	w := newWorld(t, 1, false).auto("")
+	c := w.committer()
+	var members, values []string
+	for i := range 900 {
+		members = append(members, fmt.Sprintf(`"f%d": true`, i))
+	}
+	w.commitEach(c, "{"+strings.Join(members, ",")+"}")
+	for i := range 150 {
+		values = append(values, envelope(fmt.Sprint("f", i), "boolean", true))
+	}
+	w.parts[0].AppendValues(values...)
+	if round, err := c.RunOnce(t.Context()); err != nil || !round.Moved || !round.Behind {
+		t.Fatalf("the first round returns %+v, %v", round, err)
+	}
+	w.drain(c)
+	w.equal("rows", w.rows(ident()), want(0, upTo(151)...))
 }

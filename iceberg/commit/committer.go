@@ -45,8 +45,8 @@ type Committer struct {
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
 	unloaded string
 	// takenOver: no takeover was due when the table was last checked, since it was prepared.
-	takenOver  bool
-	twoColumns TwoColumns
+	takenOver bool
+	notice    Notice
 	// hasLetters: a round has met a dead letter, so the topic needs the table for them.
 	hasLetters bool
 	// stopping: the records before an invalid one have been translated.
@@ -553,13 +553,13 @@ type Status struct {
 	// Snapshots is the number of the table's snapshots. Expired and Deleted count the snapshots and
 	// the orphans that were removed since the committer was created, of dead letters too.
 	Snapshots, Expired, Deleted int64
-	TwoColumns                  TwoColumns
+	Notice                      Notice
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
-		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, TwoColumns: c.twoColumns}
+		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, Notice: c.notice}
 	diverged, _ := c.main.storedDivergence() // a round reports the error
 	for _, d := range []divergence{diverged, c.uncommitted} {
 		for p, at := range d {

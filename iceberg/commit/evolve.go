@@ -7,6 +7,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/mode"
 )
 
 // evolve adds the columns that the table lacks for values of that type, by a commit of its own. A
@@ -86,6 +87,15 @@ func (c *Committer) addColumns(ctx context.Context) error {
 			return err
 		}
 	}
-	c.wanted, c.takenOver, c.twoColumns = nil, true, twoColumnsOf(c.main.meta)
+	t, grown := &c.main, len(c.wanted) > 0
+	c.wanted, c.takenOver = nil, true
+	if grown && c.cfg.Topic.Mode.Columns().Overflow && (columns.Full(t.meta.CurrentSchema()) || mode.Settled(t.meta.Schemas())) {
+		text := "new fields go to the column " + columns.ColumnOverflow + ", because the table has too many columns, or has changed them too often. " +
+			"Check whether a producer uses ids as the names of fields"
+		if err := t.send(ctx, t.requirements(), []icetable.Update{notify(t, text)}); err != nil {
+			return err
+		}
+	}
+	c.notice = noticeOf(t.meta)
 	return nil
 }

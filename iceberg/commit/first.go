@@ -88,6 +88,8 @@ func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText)
 	switch {
 	case why == nil:
 		return sc, bound, nil
+	case errors.Is(why, errTransform):
+		return nil, nil, t.stopped(why.Error() + "; change tidewater.iceberg.partition.spec, or fix the type with tidewater.iceberg.json.schema")
 	case seen == 0:
 		return nil, nil, errNoValues
 	}

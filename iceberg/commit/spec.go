@@ -3,6 +3,7 @@ package commit
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -80,6 +81,8 @@ func parseSpecField(s string) (specField, error) {
 	return specField{transform: name, column: column}, nil
 }
 
+var errTransform = errors.New("wrong type")
+
 // bind makes the spec for a table of schema sc; nil is unpartitioned.
 func (s specText) bind(sc *ice.Schema) (*ice.PartitionSpec, error) {
 	if len(s) == 0 {
@@ -94,6 +97,10 @@ func (s specText) bind(sc *ice.Schema) (*ice.PartitionSpec, error) {
 		field, ok := sc.FindFieldByName(f.column)
 		if !ok {
 			return nil, fmt.Errorf("partition spec: the table has no column %s", f.column)
+		}
+		if !transform.CanTransform(field.Type) {
+			return nil, fmt.Errorf("partition spec: %w: %s cannot be applied to column %s, which has the type %s",
+				errTransform, f.transform, f.column, field.Type)
 		}
 		name := f.column
 		if f.transform != "identity" {

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/apache/arrow-go/v18/arrow"
@@ -28,11 +26,7 @@ import (
 //	commit   the rows that waited
 //
 // If the files cannot be written, or only at too high a cost, the table keeps both columns. It then
-// says so in PropertyTwoColumns.
-
-// PropertyTwoColumns is the table property that reports the last refused takeover: the time in
-// milliseconds, a space, and a text for users.
-const PropertyTwoColumns = "tidewater.two-columns"
+// says so in PropertyNotice.
 
 const (
 	// takeoverBytesMax limits the data files that a takeover writes again. Readers wait for it.
@@ -40,24 +34,7 @@ const (
 	// A table that has replaced manyTakeovers columns may write only laterBytesMax for further ones.
 	// Otherwise a producer could have a gigabyte written again for each of a thousand fields.
 	manyTakeovers, laterBytesMax = 20, 32 << 20
-	// twoColumnsBytesMax limits the text of PropertyTwoColumns that is shown.
-	twoColumnsBytesMax = 500
 )
-
-// TwoColumns reports a field whose numbers are in two columns. The zero value is none.
-type TwoColumns struct {
-	Since time.Time
-	Text  string
-}
-
-func twoColumnsOf(meta icetable.Metadata) TwoColumns {
-	since, text, _ := strings.Cut(meta.Properties()[PropertyTwoColumns], " ")
-	ms, err := strconv.ParseInt(since, 10, 64)
-	if err != nil {
-		return TwoColumns{}
-	}
-	return TwoColumns{time.UnixMilli(ms), strings.ToValidUTF8(text[:min(len(text), twoColumnsBytesMax)], "")}
-}
 
 // takeover is one attempt to let double columns take over.
 type takeover struct {
@@ -159,6 +136,9 @@ func (o *takeover) concerns(f *scan.Part) bool {
 // admit returns why the files must not be written again, or nil.
 func (o *takeover) admit(parts []*scan.Part) error {
 	for _, p := range o.due {
+		if p.Declared {
+			return pairError{p.DoubleID, errors.New("a schema or a user has declared the first")}
+		}
 		if usesColumn(o.t.meta, p.LongID) {
 			return pairError{p.DoubleID, errors.New("the table is partitioned, sorted or identified by the first")}
 		}
@@ -276,7 +256,6 @@ func (o *takeover) keepBoth(ctx context.Context, why error) error {
 	if len(pairs) > 1 {
 		text += fmt.Sprintf(". The same holds for %d more fields", len(pairs)-1)
 	}
-	t.cfg.Log.Warn("a field keeps its numbers in two columns", "table", t.ident.String(), "columns", text)
-	notice := icetable.NewSetPropertiesUpdate(ice.Properties{PropertyTwoColumns: fmt.Sprintf("%d %s", t.cfg.Now().UnixMilli(), text)})
-	return t.send(ctx, t.requirements(), append(setSchema(t.meta, columns.KeepBoth(t.meta.CurrentSchema(), pairs)), notice))
+	updates := setSchema(t.meta, columns.KeepBoth(t.meta.CurrentSchema(), pairs))
+	return t.send(ctx, t.requirements(), append(updates, notify(t, text+". Have queries read both columns")))
 }

@@ -100,7 +100,7 @@ func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Reco
 		return r.appendNamed(ctx, partition, rec, prefix, value)
 	}
 	if schema, payload, ok := r.envelopes.Split(rec.Value); ok {
-		return r.named.appendEnvelope(partition, rec, schema, payload)
+		return r.named.appendEnvelope(ctx, partition, rec, schema, payload)
 	}
 	reason, ok, lacks := r.plain.Append(partition, rec)
 	switch {
@@ -149,7 +149,9 @@ func (r *autoRows) Lookahead() func(*record.Record) {
 		if prefix, _ := r.schemaPrefix(rec); prefix != nil {
 			return
 		}
-		if _, _, ok := r.envelopes.Split(rec.Value); !ok {
+		if schema, _, ok := r.envelopes.Split(rec.Value); ok {
+			r.named.lookAtEnvelope(schema)
+		} else {
 			r.plain.Look(rec)
 		}
 	}

@@ -49,6 +49,9 @@ type Table struct {
 	Partitions []string
 	// Settled: the table gets no more columns for its values.
 	Settled bool
+	// OneRound: the caller can continue with new Rows. Append then also returns ErrColumns when the
+	// values have had very many schemas.
+	OneRound bool
 }
 
 // ErrColumns: the table must get columns, or wider ones, before it can have a value.

@@ -109,6 +109,8 @@ type schemaIDRows struct {
 	envelopes    map[string]*known // by the text of Connect's schema
 	// parts are those of known and envelopes, and partsMax is what they may be.
 	parts, partsMax int
+	// work is the sum of the parts of all schemas that were bound to the table.
+	work int
 
 	wanted []*columns.Type // types for which the table lacks columns
 	// columns are the names of the columns that values of the schemas seen may have.
@@ -169,7 +171,7 @@ func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *re
 		}
 	}
 	if reason = k.refused; reason == "" {
-		reason, ok, err = r.add(partition, rec, k, value)
+		reason, ok, err = r.add(ctx, partition, rec, k, value)
 	}
 	if reason != "" {
 		reason = fmt.Sprintf("schema %s: %s", name, shorten(reason))
@@ -181,20 +183,44 @@ func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *re
 const languageConnect = "CONNECT"
 
 // appendEnvelope adds a row of a value that has its schema with it (columns.Envelopes).
-func (r *schemaIDRows) appendEnvelope(partition int32, rec *record.Record, schema, payload []byte) (reason string, ok bool, err error) {
+func (r *schemaIDRows) appendEnvelope(ctx context.Context, partition int32, rec *record.Record,
+	schema, payload []byte,
+) (reason string, ok bool, err error) {
 	if len(schema) > writtenBytesMax {
 		return fmt.Sprintf("its schema has %d bytes, the limit is %d", len(schema), writtenBytesMax), false, nil
 	}
+	if reason, ok, err = r.add(ctx, partition, rec, r.envelope(schema), payload); reason != "" {
+		reason = "payload: " + shorten(reason)
+	}
+	return reason, ok, err
+}
+
+func (r *schemaIDRows) envelope(schema []byte) *known {
 	k := r.envelopes[string(schema)]
 	if k == nil {
 		k = &known{Written: Written{Language: languageConnect, Text: string(schema)}, types: map[string]*judged{}}
 		r.hold(1 + k.size()/textBytesPerPart)
 		r.envelopes[k.Text] = k
 	}
-	if reason, ok, err = r.add(partition, rec, k, payload); reason != "" {
-		reason = "payload: " + shorten(reason)
+	return k
+}
+
+// roundWorkMax ends a round that has bound many schemas to the table, which is about a second of
+// work. It may do as much again to find columns.
+const roundWorkMax = 100_000
+
+// wantedMax limits the schemas whose columns one commit adds.
+const wantedMax = 1000
+
+// lookAtEnvelope adds the columns of an envelope's schema to those that Wanted returns. Otherwise
+// each new schema would take two commits, and any producer can make one for each record.
+func (r *schemaIDRows) lookAtEnvelope(schema []byte) {
+	if len(schema) > writtenBytesMax || r.work > 2*roundWorkMax || len(r.wanted) >= wantedMax {
+		return
 	}
-	return reason, ok, err
+	if k := r.envelope(schema); k.types[""] == nil {
+		k.types[""] = r.judge(k, nil)
+	}
 }
 
 // reasonBytesMax bounds a reason, which each dead letter has: a schema may have names of a
@@ -255,7 +281,7 @@ func (r *schemaIDRows) hold(parts int) {
 }
 
 // add adds a row of a value of schema k.
-func (r *schemaIDRows) add(partition int32, rec *record.Record, k *known, value []byte) (reason string, ok bool, err error) {
+func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Record, k *known, value []byte) (reason string, ok bool, err error) {
 	var message []byte
 	if k.File != nil {
 		if message, value, ok = cutIndexes(value); !ok {
@@ -264,6 +290,13 @@ func (r *schemaIDRows) add(partition int32, rec *record.Record, k *known, value 
 	}
 	j := k.types[string(message)]
 	if j == nil {
+		// This takes milliseconds in a wide table, and each record may have another schema.
+		if r.table.OneRound && r.work > roundWorkMax {
+			return "", false, ErrColumns
+		}
+		if err := ctx.Err(); err != nil {
+			return "", false, err
+		}
 		j = r.judge(k, message)
 		k.types[string(message)] = j
 	}
@@ -296,7 +329,10 @@ func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 	}); err != nil {
 		j.refused = err.Error()
 	}
-	r.hold(parts + len(message)) // which a client may make long
+	// A plan has a part for each column of the table, and a client may make the message's name long.
+	parts += len(r.rows.Leaves()) + len(message)
+	r.work += parts
+	r.hold(parts)
 	return j
 }
 

@@ -27,7 +27,7 @@ func TestSchemasHeldAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := m.Rows(rows, Table{Schema: sc}).(*schemaIDRows)
-	r.partsMax = 10
+	r.partsMax = 40
 	const ids = 12
 	for range 2 {
 		for id := range int32(ids) {

@@ -50,7 +50,7 @@ func (t *Translator) Translate(ctx context.Context, request Request) (Result, er
 	r.table.rows.Reuse()
 	defer r.table.rows.Recycle()
 	r.rows = request.Mode.Rows(r.table.rows, mode.Table{
-		Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled,
+		Schema: request.Table.Schema, Partitions: request.Table.Partitions, Settled: request.Table.Settled, OneRound: true,
 	})
 	if request.Dead != nil {
 		if r.dead, err = newWriter(&t.cfg, *request.Dead, columns.DeadLetterValue()); err == nil {

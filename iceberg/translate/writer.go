@@ -64,7 +64,7 @@ var errFull = errors.New("the round has enough table partitions")
 // the round has reached its limit of table partitions.
 func (w *writer) endRecord(ctx context.Context, rec *record.Record) error {
 	w.records++
-	w.bytes += len(rec.Key) + len(rec.Value)
+	w.bytes += len(rec.Key) + len(rec.Value) + w.rows.TakeNulls()
 	if w.records < lookEvery && w.bytes < lookBytes {
 		return nil
 	}

@@ -147,7 +147,7 @@ func TestChangedJSONIsFound(t *testing.T) {
 	}
 }
 
-// A table keeps its columns and rows when its topic changes to mode auto, or gets fixed types.
+// A table keeps its columns and rows when its topic changes to mode auto, or its fixed types.
 func TestChangeToModeAutoAgrees(t *testing.T) {
 	const dated = `{"type": "object", "properties": {"at": {"type": "string", "format": "date-time"}}}`
 	const value = `{"at": "2026-01-02T03:04:05Z", "n": 1}`
@@ -161,8 +161,12 @@ func TestChangeToModeAutoAgrees(t *testing.T) {
 			a.add(value)
 			a.setMode(topicconfig.ModeAuto, fixed)
 			a.add(value, `{"n": 1.5}`)
-			if r := a.verify(a.log); !r.OK() || r.Partitions[0].Rows != 3 {
-				t.Errorf("from mode %s to %q: %s %v", before.mode, fixed, r, r.Differences)
+			for rows := int64(3); rows <= 4; rows++ {
+				if r := a.verify(a.log); !r.OK() || r.Partitions[0].Rows != rows {
+					t.Errorf("from mode %s to %q: %s %v", before.mode, fixed, r, r.Differences)
+				}
+				a.setMode(topicconfig.ModeAuto, "")
+				a.add(value)
 			}
 		}
 	}

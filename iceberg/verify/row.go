@@ -50,11 +50,15 @@ type rower struct {
 }
 
 func newRower(cfg *Config) (*rower, error) {
+	return newRowerFor(cfg, cfg.Table.Metadata.CurrentSchema())
+}
+
+// newRowerFor returns a rower for a table that has the schema sc.
+func newRowerFor(cfg *Config, sc *ice.Schema) (*rower, error) {
 	r := &rower{invalid: cfg.Invalid, walk: map[place]*columns.Canonical{}, second: xxhash.New()}
 	r.inferred = cfg.Mode.Columns().Overflow
 	r.values.emptyIsNull = r.inferred
 	var err error
-	sc := cfg.Table.Metadata.CurrentSchema()
 	if r.table, err = columns.NewBuilder(sc, cfg.Mode.Columns()); err != nil {
 		return nil, err
 	}

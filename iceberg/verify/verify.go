@@ -88,6 +88,7 @@ func (p *part) window(offset int64) *window { return &p.windows[(offset-p.From)/
 type verifier struct {
 	cfg    *Config
 	rows   *rower
+	others otherColumns
 	parts  map[int32]*part
 	order  []*part
 	report *Report
@@ -98,7 +99,7 @@ type verifier struct {
 }
 
 func newVerifier(cfg Config) *verifier {
-	return &verifier{cfg: &cfg, parts: map[int32]*part{}, files: map[string]*dataFile{},
+	return &verifier{cfg: &cfg, others: otherColumns{cfg: &cfg}, parts: map[int32]*part{}, files: map[string]*dataFile{},
 		named: map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String()}}
 }
 

@@ -187,6 +187,11 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 	if got.place == inDead && where != inDead {
 		v.rows.asDead(partition, rec) // an earlier schema rejected the record
 	}
+	if got.place == inTable && where == inTable && v.rows.inferred {
+		if same, err := v.others.agrees(ctx, v.rows, partition, rec, got); same || err != nil {
+			return err
+		}
+	}
 	if got.place == inDead || where == inTable { // else an earlier schema accepted it, and there are no values to compare
 		v.compare(partition, offset, got)
 	}
