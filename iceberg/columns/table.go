@@ -139,6 +139,11 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	if !e.changed {
 		return current, false, nil
 	}
+	// Keys must leave room for values. Plain JSON stays below this, also with columns that take over.
+	if i := slices.IndexFunc(fields, func(f ice.NestedField) bool { return f.Name == ColumnKeyFields }); t.OfKeys && i >= 0 &&
+		leaves(fields[i].Type) > 2*keyColumnsMax {
+		return current, false, fmt.Errorf("keys would have more than %d columns", 2*keyColumnsMax)
+	}
 	evolved = ice.NewSchemaWithIdentifiers(current.ID+1, current.IdentifierFieldIDs, fields...)
 	if n := leaves(&ice.StructType{FieldList: fields}); n > columnsMax+len(metadata())+1 {
 		return current, false, fmt.Errorf("the table would have more than %d columns, those inside others counted: give such values a topic of their own",

@@ -137,7 +137,12 @@ func TestKeysGetColumns(t *testing.T) {
 		"\x00\x00\x00\x00\x09\x02k", "\x00\x00\x00\x00\x63", `{"schema":{"type":"struct","fields":[{"field":"id","type":"int32"}]},"payload":{"id":3}}`} {
 		w.parts[0].Append(icebergtest.Rec{Key: []byte(key), Value: []byte(`{"id": "v"}`)})
 	}
-	w.parts[0].Append(icebergtest.Rec{Key: []byte(`{"id": 4}`)}, icebergtest.Rec{Value: []byte(`{}`)},
+	var fields []string // too many for a key
+	for i := range 101 {
+		fields = append(fields, fmt.Sprintf(`{"field":"f%d","type":"int32"}`, i))
+	}
+	wide := `{"schema":{"type":"struct","fields":[` + strings.Join(fields, ",") + `]},"payload":{}}`
+	w.parts[0].Append(icebergtest.Rec{Key: []byte(`{"id": 4}`)}, icebergtest.Rec{Key: []byte(wide), Value: []byte(`{}`)},
 		icebergtest.Rec{Key: []byte(`{"id": 5}`), Value: []byte("bad")})
 	w.drain(w.committer())
 	w.wantColumns("kafka_key_fields {id long, carrier string, key string}, id string")

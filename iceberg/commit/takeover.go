@@ -31,6 +31,8 @@ import (
 const (
 	// takeoverBytesMax limits the data files that a takeover writes again. Readers wait for it.
 	takeoverBytesMax = 1 << 30
+	// fileBytesMin is what a smaller file counts as, for its requests.
+	fileBytesMin = 256 << 10
 	// A table that has replaced manyTakeovers columns may write only laterBytesMax for further ones.
 	// Otherwise a producer could have a gigabyte written again for each of a thousand fields.
 	manyTakeovers, laterBytesMax = 20, 32 << 20
@@ -160,8 +162,8 @@ func (o *takeover) admit(parts []*scan.Part) error {
 		limit = laterBytesMax
 	}
 	for _, p := range parts {
-		if size += min(max(p.FileSizeBytes(), 0), limit+1); size > limit {
-			return fmt.Errorf("more than %d MiB of files would have to be written again", limit>>20)
+		if size += min(max(p.FileSizeBytes(), fileBytesMin), limit+1); size > limit {
+			return fmt.Errorf("more than %d MiB or %d files would have to be written again", limit>>20, limit/fileBytesMin)
 		}
 	}
 	return nil

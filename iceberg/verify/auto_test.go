@@ -9,6 +9,7 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
@@ -188,4 +189,15 @@ func TestFieldsOfKeysAgree(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A record that is in no table is missing, also if the table for dead letters does not exist.
+func TestLetterWithoutItsTableIsMissing(t *testing.T) {
+	a := newAutoTable(t, "")
+	a.add(`{"a": 1}`, "junk")
+	letters := catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + commit.DeadSuffix}
+	if err := a.catalog.DropTable(t.Context(), letters, false); err != nil {
+		t.Fatal(err)
+	}
+	first(t, a.verify(a.log), Missing, 1, "not in the dead-letter table")
 }

@@ -66,8 +66,12 @@ func newRowerFor(cfg *Config, sc *ice.Schema) (*rower, error) {
 	r.walk[inTable] = r.canonical(r.table)
 	// A field that has no column must be in ColumnOverflow.
 	r.rows = cfg.Mode.Rows(r.table, mode.Table{Schema: sc, Settled: r.inferred})
-	if cfg.Dead != nil {
-		if r.dead, err = columns.NewBuilder(cfg.Dead.Metadata.CurrentSchema(), columns.DeadLetterValue()); err != nil {
+	// A record that should be a dead letter is also missing if there is no table for it.
+	if letters := columns.DeadLetterSchema(); cfg.Dead != nil || cfg.Invalid == translate.DeadLetter {
+		if cfg.Dead != nil {
+			letters = cfg.Dead.Metadata.CurrentSchema()
+		}
+		if r.dead, err = columns.NewBuilder(letters, columns.DeadLetterValue()); err != nil {
 			return nil, err
 		}
 		r.walk[inDead] = r.canonical(r.dead)
