@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/apache/arrow-go/v18/arrow"
@@ -63,11 +64,23 @@ func (p *Part) OwnDeletes() iter.Seq2[DeleteID, string] {
 // Manifest returns the path of the manifest that lists the part.
 func (p *Part) Manifest() string { return p.manifest }
 
+// Whole returns the part without its delete files.
+func (p *Part) Whole() *Part {
+	whole := *p
+	whole.deletes = nil
+	return &whole
+}
+
+// NewPart returns the part of a data file that no snapshot lists yet.
+func NewPart(f ice.DataFile) *Part {
+	all := [2]int64{math.MinInt64, math.MaxInt64}
+	return &Part{entry: newEntry(f, 0), partitions: all, offsets: all}
+}
+
 // PartPositions calls fn with each row of a part, also with the deleted ones, in the file's order.
 func (t *Table) PartPositions(ctx context.Context, p *Part, fn func(position int64, partition int32, offset int64) error) error {
-	whole, position := *p, int64(0)
-	whole.deletes = nil
-	err := t.PartOffsets(ctx, &whole, func(partition int32, offset int64) error {
+	position := int64(0)
+	err := t.PartOffsets(ctx, p.Whole(), func(partition int32, offset int64) error {
 		position++
 		return fn(position-1, partition, offset)
 	})

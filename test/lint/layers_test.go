@@ -24,7 +24,7 @@ var layers = map[string][]string{
 	"broker/coordinator": {"group txn", "share", "."},
 	"recovery":           {"drill failover mount rehearsal", "offline", "restored"},
 	"readreplica":        {"mirror", "."},
-	"iceberg":            {"icebergtest", "sql verify relocate", "commit", "translate scan manifestfile deletes", "mode", "columns"},
+	"iceberg":            {"icebergtest", "sql verify relocate", "commit", "upsert", "translate scan manifestfile deletes", "mode", "columns"},
 	"tiering":            {"check compact move", "archive restore", "remote", "manifest"},
 	"catalog":            {"catalogtest server rest", ". tablefs"},
 }

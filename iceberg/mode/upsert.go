@@ -1,0 +1,111 @@
+package mode
+
+import (
+	"context"
+
+	"tidewater/iceberg/columns"
+	"tidewater/internal/record"
+)
+
+// Upsert says how the records of a topic replace the rows of their keys (tidewater.iceberg.upsert).
+// It works with each Mode, which still decides the columns.
+type Upsert interface {
+	// Name returns the value of the topic property.
+	Name() string
+	// Key returns the bytes that are equal for two keys exactly if these name the same row. It depends
+	// on nothing but its argument, which is not nil: the keys of rows are read again years later.
+	Key(key []byte) []byte
+	// Changes returns a function that says what a record does, for one caller and one round. Its
+	// result is valid until the next call. Its error is the schema registry's.
+	Changes() func(context.Context, *record.Record) (Change, error)
+}
+
+// Effect is what a record does to a table with one row per key.
+type Effect uint8
+
+// The effects.
+const (
+	// Put gives the key a new row.
+	Put Effect = iota
+	// Remove leaves the key without a row.
+	Remove
+	// Append adds a row that has no key.
+	Append
+	// Truncate removes the rows of all earlier changes.
+	Truncate
+	// Refuse makes the record invalid. If it has a key, that is left without a row. Compaction would
+	// remove the key's earlier records, too.
+	Refuse
+)
+
+// Change describes one record.
+type Change struct {
+	Effect Effect
+	// Row is the record that the mode makes the row of, for Put and Append.
+	Row *record.Record
+	// Reason is for Refuse.
+	Reason string
+	// Position orders the changes of all partitions, as the source database has made them. It is 0 if
+	// the record has none.
+	Position int64
+}
+
+// ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.
+type ByKey struct{}
+
+// Name implements Upsert.
+func (ByKey) Name() string { return "key" }
+
+// Key implements Upsert. Keys are compared as compaction compares them.
+func (ByKey) Key(key []byte) []byte { return key }
+
+// Changes implements Upsert.
+func (ByKey) Changes() func(context.Context, *record.Record) (Change, error) {
+	return func(_ context.Context, rec *record.Record) (Change, error) {
+		switch {
+		case rec.Key == nil:
+			return Change{Effect: Refuse, Reason: "the record has no key, and the table has one row per key"}, nil
+		case rec.Value == nil:
+			return Change{Effect: Remove}, nil
+		}
+		return Change{Effect: Put, Row: rec}, nil
+	}
+}
+
+// Upserting is a Mode whose Rows add a row only for the records that have one by Upsert. For the
+// other valid records, Append reports success and adds nothing.
+type Upserting struct {
+	Mode
+	Upsert Upsert
+	// Note, if not nil, gets each record that Append has decided, with the effect Refuse if its value
+	// does not fit. Append returns its error.
+	Note func(partition int32, rec *record.Record, c Change) error
+}
+
+// FitsAll implements Mode.
+func (Upserting) FitsAll() bool { return false }
+
+// Rows implements Mode.
+func (m Upserting) Rows(to *columns.Builder, table Table) Rows {
+	return &upsertRows{Rows: m.Mode.Rows(to, table), changeOf: m.Upsert.Changes(), note: m.Note}
+}
+
+type upsertRows struct {
+	Rows
+	changeOf func(context.Context, *record.Record) (Change, error)
+	note     func(int32, *record.Record, Change) error
+}
+
+// Append implements Rows.
+func (r *upsertRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
+	c, err := r.changeOf(ctx, rec)
+	if err == nil && c.Row != nil {
+		if reason, ok, err = r.Rows.Append(ctx, partition, c.Row); !ok {
+			c = Change{Effect: Refuse, Reason: reason, Position: c.Position}
+		}
+	}
+	if err == nil && r.note != nil {
+		err = r.note(partition, rec, c)
+	}
+	return c.Reason, c.Effect != Refuse && err == nil, err
+}

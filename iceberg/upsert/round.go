@@ -1,0 +1,169 @@
+package upsert
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/apache/iceberg-go/table/dv"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+	"tidewater/internal/record"
+)
+
+// Round collects what the records of one round do to their keys.
+type Round struct {
+	t      *Table
+	events []event
+}
+
+// event is one record of a round.
+type event struct {
+	entry
+}
+
+// Begin starts a round.
+func (t *Table) Begin() *Round { return &Round{t: t} }
+
+// Note adds a record. It is mode.Upserting.Note.
+func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
+	if rec.Key == nil {
+		return nil
+	}
+	e := event{entry: entry{key: r.t.hash(rec.Key), row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Effect != mode.Put}}
+	// A rebuilt index has the timestamps of the rows, so use the same ones.
+	if _, ok := columns.Micros(rec.Timestamp); ok {
+		e.millis = rec.Timestamp
+	}
+	r.events = append(r.events, e)
+	return nil
+}
+
+// Plan says which rows the commit of a round deletes. It names them by their ids, so it stays valid
+// while merges and engines move rows.
+type Plan struct {
+	// replaced are rows of the table, and superseded rows of the round's own files. Both are sorted.
+	replaced, superseded []RowID
+	// Moved counts the keys that had records in several partitions.
+	Moved int64
+
+	// winners are the new entries of the index, sorted by key. added of them have new keys, and gone is
+	// the growth of the entries without a row.
+	winners     []entry
+	added, gone int64
+	truncates   bool
+}
+
+// Plan decides the last record of each key. ends has the offset at which the round has ended in each
+// partition, and s is the table at the offsets at which it began.
+func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offset) (*Plan, error) {
+	// A range may end before an invalid record, which was noted.
+	events := slices.DeleteFunc(r.events, func(e event) bool { return e.row.Offset >= int64(ends[e.row.Partition]) })
+	slices.SortFunc(events, func(a, b event) int {
+		if order := a.key.compare(b.key); order != 0 {
+			return order
+		}
+		return a.row.compare(b.row)
+	})
+	var keys []hash
+	for i, e := range events {
+		if i == 0 || e.key != events[i-1].key {
+			keys = append(keys, e.key)
+		}
+	}
+	before, err := r.t.find(ctx, s, keys)
+	if err != nil {
+		return nil, err
+	}
+	p := &Plan{winners: make([]entry, 0, len(keys))}
+	for _, key := range keys {
+		n, m := 0, 0
+		for n < len(events) && events[n].key == key {
+			n++
+		}
+		for m < len(before) && before[m].key == key {
+			m++
+		}
+		p.decide(events[:n], before[:m])
+		events, before = events[n:], before[m:]
+	}
+	slices.SortFunc(p.replaced, RowID.compare)
+	slices.SortFunc(p.superseded, RowID.compare)
+	return p, nil
+}
+
+// decide adds one key to the plan. events are its records in the round, sorted by partition and
+// offset, and before is what the table has had of it.
+func (p *Plan) decide(events []event, before []entry) {
+	// Only the last record of each partition competes. It follows all that the table has of that
+	// partition, whatever the timestamps say.
+	winner, moved := events[len(events)-1].entry, false
+	compete := func(e entry) {
+		moved = moved || e.row.Partition != winner.row.Partition
+		if e.millis > winner.millis || e.millis == winner.millis && e.row.compare(winner.row) > 0 {
+			winner = e
+		}
+	}
+	for i, e := range events[:len(events)-1] {
+		if e.row.Partition != events[i+1].row.Partition {
+			compete(e.entry)
+		}
+	}
+	inRound := winner
+	for _, old := range before {
+		if !slices.ContainsFunc(events, func(e event) bool { return e.row.Partition == old.row.Partition }) {
+			compete(old)
+		}
+	}
+	// All rows but the winner's go.
+	for _, e := range events {
+		if !e.gone && e.row != winner.row {
+			p.superseded = append(p.superseded, e.row)
+		}
+	}
+	for _, old := range before {
+		if old.gone {
+			p.gone--
+		} else if winner == inRound || old.row != winner.row {
+			p.replaced = append(p.replaced, old.row)
+		}
+	}
+	if p.winners = append(p.winners, winner); winner.gone {
+		p.gone++
+	}
+	if len(before) == 0 {
+		p.added++
+	}
+	if moved {
+		p.Moved++
+	}
+}
+
+// Deletes reports whether the plan may delete rows that the table has.
+func (p *Plan) Deletes() bool { return len(p.replaced) > 0 || p.truncates }
+
+// InTable returns the positions that a plan deletes in a data file of the table, or nil. Some may be
+// deleted already.
+func (t *Table) InTable(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan) (*dv.RoaringPositionBitmap, error) {
+	return t.positions(ctx, from, part, p.replaced)
+}
+
+// InRound is InTable for a data file of the plan's own round.
+func (t *Table) InRound(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan) (*dv.RoaringPositionBitmap, error) {
+	return t.positions(ctx, from, part, p.superseded)
+}
+
+func (t *Table) positions(ctx context.Context, from *scan.Table, part *scan.Part, ids []RowID) (positions *dv.RoaringPositionBitmap, _ error) {
+	err := t.locate(ctx, from, part, ids, func(position int64) {
+		if positions == nil {
+			positions = dv.NewRoaringPositionBitmap()
+		}
+		positions.Set(uint64(position))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("find the rows that new records replace: %w", err)
+	}
+	return positions, nil
+}

@@ -1,0 +1,210 @@
+package upsert
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+)
+
+const (
+	// KeyBytes is the disk space that one key counts for. It takes about 30 bytes, and Pebble keeps
+	// older versions until it compacts them.
+	KeyBytes = 64
+	// openFilesMax bounds the files that Pebble keeps open.
+	openFilesMax = 200
+)
+
+// Config is the budget of all tables of a broker.
+type Config struct {
+	// Dir is the folder of the key indexes, which is deleted at the start and at the end. FS is nil for
+	// the operating system's.
+	Dir string
+	FS  vfs.FS
+	// DiskBytes bounds the key indexes. With 0 there are none.
+	DiskBytes int64
+	// MemoryBytes bounds the caches. Half of it is for Pebble. Default 128 MiB.
+	MemoryBytes int64
+	// Room reports whether the disk can spare more bytes. Nil means that it can.
+	Room func(bytes int64) bool
+	Log  *slog.Logger
+}
+
+// Shared has the key indexes and the cached locators of a broker's tables.
+type Shared struct {
+	cfg    Config
+	memory memory
+	keys   atomic.Int64 // that the indexes have reserved
+	lastID atomic.Uint64
+
+	// mu is held for reading while db is in use, and for writing while it is opened or closed.
+	mu     sync.RWMutex
+	db     *pebble.DB // nil until the first index
+	closed bool
+}
+
+// Open removes what an earlier process has left in the folder. The caller closes the result.
+func Open(cfg Config) (*Shared, error) {
+	cfg.MemoryBytes, cfg.Log = cmp.Or(cfg.MemoryBytes, 128<<20), cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.FS == nil {
+		cfg.FS = vfs.Default
+	}
+	if cfg.Room == nil {
+		cfg.Room = func(int64) bool { return true }
+	}
+	s := &Shared{cfg: cfg}
+	s.memory.init(cfg.MemoryBytes / 2)
+	if cfg.Dir == "" {
+		s.cfg.DiskBytes = 0
+		return s, nil
+	}
+	if err := cfg.FS.RemoveAll(cfg.Dir); err != nil {
+		return nil, fmt.Errorf("remove old key indexes: %w", err)
+	}
+	return s, nil
+}
+
+// Bytes returns the part of Config.DiskBytes that is in use.
+func (s *Shared) Bytes() int64 { return s.keys.Load() * KeyBytes }
+
+// Free deletes all key indexes, because the log needs their disk space. Tables build them again
+// when Config.Room allows it.
+func (s *Shared) Free() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.db == nil {
+		return nil
+	}
+	err := errors.Join(s.db.Close(), s.cfg.FS.RemoveAll(s.cfg.Dir))
+	s.db = nil
+	s.keys.Store(0)
+	return err
+}
+
+// Close is Free for good. Tables that still run continue without an index.
+func (s *Shared) Close() error {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	return s.Free()
+}
+
+// fits reports whether the budget and the disk have room for more keys.
+func (s *Shared) fits(keys int64) bool {
+	return keys <= s.cfg.DiskBytes/KeyBytes-s.keys.Load() && s.cfg.Room(keys*KeyBytes)
+}
+
+// newIndex returns an empty index, or errNoRoom if so many keys would not fit.
+func (s *Shared) newIndex(keys int64) (*index, error) {
+	if s.cfg.DiskBytes == 0 || !s.fits(keys) {
+		return nil, errNoRoom
+	}
+	s.mu.RLock()
+	db := s.db
+	s.mu.RUnlock()
+	if db == nil {
+		var err error
+		if db, err = s.open(); err != nil {
+			return nil, err
+		}
+	}
+	return &index{shared: s, db: db, id: s.lastID.Add(1)}, nil
+}
+
+func (s *Shared) open() (*pebble.DB, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, errNoRoom
+	}
+	if s.db != nil {
+		return s.db, nil
+	}
+	// Nothing has to survive a crash, so there is no write-ahead log. Pebble counts its two memtables
+	// as part of the cache.
+	options := &pebble.Options{
+		FS: s.cfg.FS, CacheSize: s.cfg.MemoryBytes / 2, MemTableSize: uint64(max(s.cfg.MemoryBytes/8, 256<<10)), MaxOpenFiles: openFilesMax,
+		DisableWAL: true, FormatMajorVersion: pebble.FormatNewest, Logger: pebbleLogger{s.cfg.Log},
+		// Each write has hashes from the whole range, so each compaction rewrites all of the next level.
+		// With a large first level there are fewer levels to pass.
+		LBaseMaxBytes: 512 << 20,
+	}
+	for i := range options.Levels {
+		options.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression } // hashes are random
+	}
+	db, err := pebble.Open(s.cfg.Dir, options)
+	if err != nil {
+		return nil, fmt.Errorf("open key indexes in %s: %w", s.cfg.Dir, err)
+	}
+	s.db = db
+	return db, nil
+}
+
+type pebbleLogger struct{ log *slog.Logger }
+
+func (pebbleLogger) Infof(string, ...any) {}
+
+func (l pebbleLogger) Errorf(format string, args ...any) {
+	l.log.Warn("key index failed", "error", fmt.Sprintf(format, args...))
+}
+
+func (pebbleLogger) Fatalf(format string, args ...any) {
+	panic("key index: " + fmt.Sprintf(format, args...))
+}
+
+// itemBytes is what an item of memory takes without its key and value.
+const itemBytes = 192
+
+// memory keeps values that never change, and forgets the least recently used ones.
+type memory struct {
+	mu              sync.Mutex
+	items           *simplelru.LRU[string, item]
+	bytes, bytesMax int64
+}
+
+type item struct {
+	value any
+	bytes int64
+}
+
+func (m *memory) init(bytesMax int64) {
+	m.bytesMax = bytesMax
+	// It fails only for a size below 1.
+	m.items, _ = simplelru.NewLRU(math.MaxInt, func(_ string, gone item) { m.bytes -= gone.bytes })
+}
+
+// get returns nil if the key is not there.
+func (m *memory) get(key string) any {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	found, _ := m.items.Get(key)
+	return found.value
+}
+
+// put keeps a value, unless it would displace more than half of the others.
+func (m *memory) put(key string, value any, bytes int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	size := int64(bytes + len(key) + itemBytes)
+	if size > m.bytesMax/2 || m.items.Contains(key) {
+		return
+	}
+	m.items.Add(key, item{value, size})
+	for m.bytes += size; m.bytes > m.bytesMax; {
+		m.items.RemoveOldest()
+	}
+}
+
+func (m *memory) remove(key string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.items.Remove(key)
+}

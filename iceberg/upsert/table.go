@@ -1,0 +1,223 @@
+package upsert
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	"github.com/apache/iceberg-go/table/dv"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+)
+
+const (
+	// Long work calls Table.step after stepRows rows or keys, each of which counts as rowBytes.
+	stepRows, rowBytes = 16 << 10, 16
+	// buildKeys is how many keys of rows are sorted and stored together.
+	buildKeys = 256 << 10
+	// An index is built again if it has got goneMin entries without a row, and these are most of it.
+	goneMin = 1 << 20
+)
+
+// Table is the state of one table between its rounds.
+type Table struct {
+	shared *Shared
+	upsert mode.Upsert
+	step   func(ctx context.Context, bytes int) error
+	log    *slog.Logger
+	// salted begins with the salt. The key follows.
+	salted []byte
+	index  *index // nil if there is none
+	gone   int64  // how many of its entries have no row
+	// slow is set from a failure of the index until there is one again.
+	slow bool
+}
+
+const saltBytes = 16
+
+// NewTable returns a table without an index. salt is random. step is translate.Config.Step. The
+// caller calls Forget at the end.
+func (s *Shared) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Context, int) error, log *slog.Logger) *Table {
+	return &Table{shared: s, upsert: u, step: step, log: log, salted: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, salt[0]), salt[1])}
+}
+
+func (t *Table) hash(key []byte) hash {
+	t.salted = append(t.salted[:saltBytes], t.upsert.Key(key)...)
+	sum := sha256.Sum256(t.salted)
+	if cap(t.salted) > 4<<10 { // do not keep the memory of a long key
+		t.salted = slices.Clone(t.salted[:saltBytes])
+	}
+	return hash{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])}
+}
+
+// Forget drops the index. The caller must call it when the table gets rows in any other way than by
+// the commits that it reports with Committed.
+func (t *Table) Forget() {
+	if t.index != nil {
+		t.index.drop()
+	}
+	t.index, t.gone = nil, 0
+}
+
+// Slow reports whether each round has to read the keys of all rows, because the index has failed or
+// has no room.
+func (t *Table) Slow() bool { return t.slow }
+
+// fail drops the index after an error. No round depends on it.
+func (t *Table) fail(err error) {
+	if t.Forget(); !t.slow {
+		t.log.Warn("table has no key index; each commit reads the keys of all its rows", "err", err)
+	}
+	t.slow = true
+}
+
+// Snapshot is the present state of a table.
+type Snapshot struct {
+	Rows *scan.Table
+	// Parts returns its data files, and Deleted the deleted rows of one of them.
+	Parts   func(context.Context) ([]*scan.Part, error)
+	Deleted func(context.Context, *scan.Part) (*dv.RoaringPositionBitmap, error)
+}
+
+// find returns the last records of those of the sorted keys that the table has had, sorted by key. A
+// key has several only if an engine has added rows.
+func (t *Table) find(ctx context.Context, s Snapshot, keys []hash) (found []entry, _ error) {
+	for some := range slices.Chunk(keys, stepRows) {
+		if t.index == nil {
+			break
+		}
+		if err := t.step(ctx, len(some)*rowBytes); err != nil {
+			return nil, err
+		}
+		more, err := t.index.find(some)
+		if found = append(found, more...); err != nil {
+			t.fail(err)
+		}
+	}
+	if t.index != nil || len(keys) == 0 {
+		return found, nil
+	}
+	return t.scan(ctx, s, keys)
+}
+
+// scan is find without an index. It builds one if there is room.
+func (t *Table) scan(ctx context.Context, s Snapshot, keys []hash) (found []entry, err error) {
+	parts, err := s.Parts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rows := int64(0)
+	for _, part := range parts {
+		rows += part.Count()
+	}
+	// Until the last row is in it, the index lacks keys. So no error and no panic may leave it in t.
+	building, noIndex := t.shared.newIndex(rows)
+	defer func() {
+		if building != nil && t.index == nil {
+			building.drop()
+		}
+	}()
+	var read []entry
+	flush := func() {
+		sortByKey(read)
+		rest := keys
+		for _, e := range read {
+			for len(rest) > 0 && rest[0].compare(e.key) < 0 {
+				rest = rest[1:]
+			}
+			if len(rest) > 0 && rest[0] == e.key {
+				found = append(found, e)
+			}
+		}
+		if noIndex == nil {
+			noIndex = building.put(read, int64(len(read)))
+		}
+		read = read[:0]
+	}
+	for _, part := range parts {
+		err := t.eachKey(ctx, s, part, func(e entry) {
+			if read = append(read, e); len(read) == buildKeys {
+				flush()
+			}
+		})
+		if err != nil {
+			return nil, fmt.Errorf("read the keys of the rows: %w", err)
+		}
+	}
+	if flush(); noIndex != nil {
+		t.fail(noIndex)
+	} else {
+		t.index, t.slow = building, false
+	}
+	sortByKey(found)
+	return found, nil
+}
+
+func sortByKey(entries []entry) {
+	slices.SortFunc(entries, func(a, b entry) int { return a.key.compare(b.key) })
+}
+
+var keyColumns = []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey}
+
+// column returns the column of a batch that has a name, or nil.
+func column(b arrow.RecordBatch, name string) arrow.Array {
+	if at := b.Schema().FieldIndices(name); len(at) == 1 {
+		return b.Column(at[0])
+	}
+	return nil
+}
+
+// eachKey calls fn with each live row of a file that has a key.
+func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn func(entry)) error {
+	deleted, err := s.Deleted(ctx, part)
+	if err != nil {
+		return err
+	}
+	position := uint64(0)
+	return s.Rows.ReadPart(ctx, part.Whole(), keyColumns, func(b arrow.RecordBatch) error {
+		keys, ok1 := column(b, columns.ColumnKey).(*array.Binary)
+		times, ok2 := column(b, columns.ColumnTimestamp).(*array.Timestamp)
+		if !ok1 || !ok2 {
+			return errors.New("column kafka_key or kafka_timestamp is missing or has the wrong type")
+		}
+		row := 0
+		err := scan.EachOffset(b, func(partition int32, offset int64) error {
+			if !keys.IsNull(row) && !deleted.Contains(position) {
+				e := entry{key: t.hash(keys.Value(row)), row: RowID{partition, offset}, millis: -1}
+				if !times.IsNull(row) {
+					e.millis = int64(times.Value(row)) / 1000
+				}
+				fn(e)
+			}
+			row, position = row+1, position+1
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return t.step(ctx, len(keys.ValueBytes())+row*rowBytes)
+	})
+}
+
+// Committed brings the index up to date, once the commit of a plan is known to be in the table.
+func (t *Table) Committed(p *Plan) {
+	if t.index == nil {
+		return
+	}
+	if err := t.index.put(p.winners, p.added); err != nil {
+		t.fail(err)
+		return
+	}
+	// Only a new index is rid of the entries without a row.
+	if t.gone += p.gone; p.truncates || t.gone > goneMin && t.gone > t.index.keys/2 {
+		t.Forget()
+	}
+}

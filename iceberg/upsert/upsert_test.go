@@ -1,0 +1,132 @@
+package upsert
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func open(t testing.TB, cfg Config) *Shared {
+	cfg.Dir, cfg.FS = "keys", vfs.NewMem()
+	s, err := Open(cfg)
+	must(t, err)
+	t.Cleanup(func() { must(t, s.Close()) })
+	return s
+}
+
+// A locator finds the same positions as a search through all rows, whatever their order, and also if
+// an id is in the file twice.
+func TestLocatorFindsEveryRow(t *testing.T) {
+	for seed := range uint64(200) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		random := func(n int) (ids []RowID) {
+			for range n {
+				ids = append(ids, RowID{rng.Int32N(3), rng.Int64N(1000) - 70})
+			}
+			return ids
+		}
+		rows, ids := random(rng.IntN(2000)), random(1<<rng.IntN(11))
+		if seed%2 == 0 {
+			slices.SortFunc(rows, RowID.compare)
+		}
+		slices.SortFunc(ids, RowID.compare)
+		ids = slices.Compact(ids)
+		var l locator
+		var want, got []int64
+		for position, id := range rows {
+			if l = l.add(int64(position), id); slices.Contains(ids, id) {
+				want = append(want, int64(position))
+			}
+		}
+		l.sort()
+		l.find(ids, func(position int64) { got = append(got, position) })
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Fatalf("seed %d: the positions are %v, want %v", seed, got, want)
+		}
+	}
+}
+
+func entries(n int) (all []entry, keys []hash) {
+	for i := range n {
+		all = append(all, entry{key: hash{uint64(i), 1}, row: RowID{int32(i % 3), int64(i) << 20}, millis: int64(i) - 1, gone: i%2 == 0})
+		keys = append(keys, all[i].key, hash{uint64(i), 2})
+	}
+	return all, keys
+}
+
+// An index returns what it has got, and nothing of another index.
+func TestIndexesAreSeparate(t *testing.T) {
+	s := open(t, Config{DiskBytes: 1 << 30})
+	all, keys := entries(batchKeys + 5)
+	var indexes []*index
+	for _, n := range []int{7, len(all), 0} {
+		x, err := s.newIndex(0)
+		must(t, err)
+		must(t, x.put(all[:n], int64(n)))
+		indexes = append(indexes, x)
+	}
+	indexes[0].drop()
+	for i, want := range [][]entry{nil, all, nil} {
+		if got, err := indexes[i].find(keys); err != nil || !slices.Equal(got, want) {
+			t.Errorf("index %d has %d entries, want %d: %v", i, len(got), len(want), err)
+		}
+	}
+}
+
+// All indexes share one budget, and the disk's other users come first.
+func TestIndexesStayWithinTheBudget(t *testing.T) {
+	room := true
+	s := open(t, Config{DiskBytes: 100 * KeyBytes, Room: func(int64) bool { return room }})
+	all, keys := entries(60)
+	first, err := s.newIndex(60)
+	must(t, err)
+	second, err := s.newIndex(60)
+	must(t, err)
+	must(t, first.put(all, 60))
+	if err := second.put(all, 60); !errors.Is(err, errNoRoom) {
+		t.Errorf("120 keys fit into the room for 100: %v", err)
+	}
+	if second.drop(); s.Bytes() != 60*KeyBytes {
+		t.Errorf("%d bytes are in use", s.Bytes())
+	}
+	room = false
+	if _, err := s.newIndex(1); !errors.Is(err, errNoRoom) || !errors.Is(first.put(all, 0), errNoRoom) {
+		t.Errorf("a full disk takes more keys: %v", err)
+	}
+	// An index from before Free must not read the new database, in which its keys are missing.
+	must(t, s.Free())
+	room = true
+	_, err = s.newIndex(100)
+	must(t, err)
+	if _, err := first.find(keys); !errors.Is(err, errNoRoom) {
+		t.Errorf("a freed index answers: %v", err)
+	}
+	if first.drop(); s.Bytes() != 0 {
+		t.Errorf("%d bytes are in use", s.Bytes())
+	}
+}
+
+func TestMemoryForgetsTheLeastRecentlyUsed(t *testing.T) {
+	var m memory
+	m.init(3 * (1000 + 1 + itemBytes))
+	for _, key := range []string{"a", "b", "c", "d"} {
+		m.put(key, key, 1000)
+		m.get("a")
+	}
+	m.put("e", "e", 3000)
+	for key, want := range map[string]any{"a": "a", "b": nil, "c": "c", "d": "d", "e": nil} {
+		if got := m.get(key); got != want {
+			t.Errorf("%s is %v", key, got)
+		}
+	}
+}
