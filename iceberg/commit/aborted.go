@@ -177,7 +177,7 @@ func (c *Committer) settleAborted(ctx context.Context, found divergence) error {
 	rolledBack := slices.ContainsFunc(c.tables(), func(t *table) bool { return t.checkAncestry() != nil })
 	for _, t := range c.tables() {
 		var err error
-		if rolledBack || !truncatable(t) {
+		if rolledBack || !losesAborted(t) {
 			err = divergeAtAborted(ctx, t, forks[t], found)
 		} else if !lost {
 			err = c.removeAborted(ctx, t, forks[t])
@@ -198,6 +198,10 @@ func divergeAtAborted(ctx context.Context, t *table, forks map[int32]Fork, found
 	for _, p := range slices.Sorted(maps.Keys(forks)) {
 		end := min(t.offsets.Marks[p].End, forks[p].End)
 		first, err := firstUncommittedRow(ctx, scan.At(t.fs, t.ident, t.meta), p, forks[p], end)
+		// A transaction may have deleted rows, and have none of its own.
+		if t.goesBack() {
+			first = slices.Min(append([]record.Offset{end}, forks[p].Uncommitted...))
+		}
 		if err != nil {
 			return err
 		}
@@ -212,7 +216,7 @@ func divergeAtAborted(ctx context.Context, t *table, forks map[int32]Fork, found
 // table may still have rows of aborted transactions, so that a copy has to replace it.
 func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 	// The caller has replaced the other tables already, unless they have lost records and stop.
-	if !t.restored() || !truncatable(t) {
+	if !t.restored() || !losesAborted(t) {
 		return false, nil
 	}
 	forks, _, err := t.cfg.Forks(ctx, t.offsets.Owner().Incarnation)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -60,6 +61,9 @@ type change struct {
 	from     map[int32]record.Offset // where the partitions' marks must end
 	to       map[int32]Mark
 	summary  ice.Properties // more properties of the snapshot
+	// properties are set in the table. An empty one is removed.
+	properties ice.Properties
+	upserts    *upserts // nil unless this is a round of a table with one row per key
 	// sameOwner: this incarnation does not become the owner of the offsets.
 	sameOwner bool
 
@@ -139,9 +143,30 @@ func (t *table) attempt(ctx context.Context, c *change) error {
 			properties[key] = value
 		}
 	}
-	err = t.send(ctx, t.requirements(), append(advance(t, snapshot), icetable.NewSetPropertiesUpdate(properties)))
+	maps.Copy(properties, c.properties)
+	updates := append(advance(t, snapshot), setProperties(properties)...)
+	if c.upserts != nil {
+		updates = append(updates, tagBefore(t)...)
+	}
+	err = t.send(ctx, t.requirements(), updates)
 	t.added += len(c.files) // also if the commit is undecided: it only makes the next plan come earlier
 	return err
+}
+
+// setProperties returns the updates that set properties of a table, and remove the empty ones.
+func setProperties(all ice.Properties) (updates []icetable.Update) {
+	set, removed := ice.Properties{}, []string(nil)
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		if all[key] == "" {
+			removed = append(removed, key)
+		} else {
+			set[key] = all[key]
+		}
+	}
+	if removed != nil {
+		updates = append(updates, icetable.NewRemovePropertiesUpdate(removed))
+	}
+	return append(updates, icetable.NewSetPropertiesUpdate(set))
 }
 
 // liveTable makes engines work on a table that gets new rows all the time.
@@ -165,11 +190,13 @@ func (t *table) snapshot(ctx context.Context, c *change, next Offsets) (*icetabl
 	// The list also names the manifests of the parent, which may differ in each attempt. So each
 	// attempt has its own.
 	c.attempt++
-	manifests, err := t.manifests(ctx, c)
+	deleted := &deleteChange{t: t, snapshot: c.snapshot}
+	manifests, err := t.manifests(ctx, c, deleted)
 	if err != nil {
 		return nil, err
 	}
 	summary := &icetable.Summary{Operation: icetable.OpAppend, Properties: summarize(c, t.meta.CurrentSnapshot())}
+	deleted.summarize(summary)
 	return t.child(ctx, c.snapshot, c.attempt, summary, next, manifests)
 }
 
@@ -240,6 +267,8 @@ func summarize(c *change, parent *icetable.Snapshot) ice.Properties {
 	add("files-size", bytes)
 	if parent != nil {
 		keepDeleteTotals(p, parent)
+	} else if c.upserts != nil {
+		p["total-delete-files"], p["total-position-deletes"], p["total-equality-deletes"] = "0", "0", "0"
 	}
 	return p
 }
@@ -255,7 +284,7 @@ func keepDeleteTotals(p ice.Properties, parent *icetable.Snapshot) {
 
 // create creates the table, with no offsets yet. Only here must sc have the columns of spec: later
 // the topic's schema may drop them, and they stay in the table.
-func (t *table) create(ctx context.Context, sc *ice.Schema, spec specText) error {
+func (t *table) create(ctx context.Context, sc *ice.Schema, spec specText, more ice.Properties) error {
 	bound, err := spec.bind(sc)
 	// If values bring columns, these are not known yet. Find them in the first values of the log.
 	if err != nil && t.cfg.Topic.Mode.ColumnsFromValues() {
@@ -275,6 +304,7 @@ func (t *table) create(ctx context.Context, sc *ice.Schema, spec specText) error
 		PropertyOffsets:                              Offsets{Owners: []Owner{t.cfg.Owner}}.String(),
 	}
 	maps.Copy(properties, liveTable)
+	maps.Copy(properties, more)
 	_, err = t.cfg.Catalog.CreateTable(ctx, catalog.CreateRequest{Ident: t.ident, Schema: sc, Spec: bound, Properties: properties})
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", t.ident, err)

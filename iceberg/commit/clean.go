@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +26,9 @@ const unusedMax = 100_000
 
 // snapshotFileTypes are the endings of the files in metadata/ that belong to snapshots.
 var snapshotFileTypes = []string{".avro", ".stats", ".puffin", ".parquet", ".orc"}
+
+// ownDeletes matches the delete files that a committer writes, below the table's folder.
+var ownDeletes = regexp.MustCompile(`^data/[0-9a-f]{32}-deletes\.(parquet|puffin)$`)
 
 // clean does JobClean.
 func (c *Committer) clean(ctx context.Context, job Job) (r Report, err error) {
@@ -113,7 +117,7 @@ func (t *table) orphans(ctx context.Context, age time.Duration) ([]objstore.Info
 	if err != nil {
 		return nil, err
 	}
-	old, err := t.olderThan(ctx, prefix, now.Add(-age))
+	old, err := t.olderThan(ctx, prefix, now, age)
 	if err != nil || len(old) == 0 {
 		return nil, err
 	}
@@ -138,8 +142,8 @@ func (t *table) orphans(ctx context.Context, age time.Duration) ([]objstore.Info
 	return slices.DeleteFunc(old, func(o objstore.Info) bool { return !unused[o.Key] }), nil
 }
 
-// olderThan returns the committer's files that were last changed before a time.
-func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) (old []objstore.Info, err error) {
+// olderThan returns the committer's files that were last changed more than age ago.
+func (t *table) olderThan(ctx context.Context, prefix string, now time.Time, age time.Duration) (old []objstore.Info, err error) {
 	for after := ""; ; {
 		page, err := t.fs.Store.List(ctx, prefix, after, 1000)
 		if err != nil {
@@ -149,6 +153,11 @@ func (t *table) olderThan(ctx context.Context, prefix string, before time.Time) 
 			after = o.Key
 			dir := strings.TrimPrefix(o.Key, prefix)
 			mine := strings.HasPrefix(dir, "data/") || strings.HasPrefix(dir, "metadata/") && slices.Contains(snapshotFileTypes, path.Ext(o.Key))
+			before := now.Add(-age)
+			// With one row per key, each commit replaces delete files. Ours belong to a single attempt.
+			if ownDeletes.MatchString(dir) {
+				before = now.Add(-min(age, OrphanAgeMin))
+			}
 			if mine && o.LastModified.Before(before) {
 				old = append(old, o)
 			}

@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
 )
 
@@ -40,6 +41,7 @@ type Committer struct {
 	refusal     refusal
 	absences    absences
 	replay      replay
+	upserter    *upserter // nil unless the table has one row per key
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
@@ -67,6 +69,7 @@ type Committer struct {
 
 	letters, dropped int64 // records that got no row in the table since New
 	commits          int64 // rounds that were committed since New
+	movedKeys        int64 // see Status
 	merged           Merges
 	lettersFirst     bool  // the last planned merge was of the topic's table
 	expired, deleted int64 // snapshots and orphans that were removed since New
@@ -125,9 +128,22 @@ func (c *Committer) Configure(topic Topic) { c.next = &topic }
 
 // take applies the topic's properties. The tables have to be checked against them again.
 func (c *Committer) take(topic Topic) {
-	c.cfg.Topic = topic
+	if topic.upsertName() != c.cfg.Topic.upsertName() {
+		c.Close()
+	}
+	if c.cfg.Topic = topic; topic.Upsert != nil && c.upserter == nil {
+		c.upserter = newUpserter(&c.cfg)
+	}
 	c.ready, c.wanted, c.replay.examined = false, nil, nil
 	c.dead = nil
+}
+
+// Close gives the room of the table's key index to other tables. No round may follow.
+func (c *Committer) Close() {
+	if c.upserter != nil {
+		c.upserter.keys.Forget()
+		c.upserter = nil
+	}
 }
 
 // Offsets returns how far the table was when it was last loaded.
@@ -264,6 +280,9 @@ func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
 		}
 		err = c.main.load(ctx)
 	}
+	if err == nil {
+		err = replaceIfUnlike(ctx, c)
+	}
 	if errors.Is(err, catalog.ErrNoTable) {
 		err = c.create(ctx, &c.main, columns.TableSchema(c.cfg.Topic.Mode.Columns()), spec)
 	}
@@ -271,6 +290,9 @@ func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
 	// (apply); here it saves a round of work.
 	if err == nil {
 		err = c.main.checkAncestry()
+	}
+	if err == nil {
+		err = c.main.adapt(ctx)
 	}
 	if err != nil {
 		return err
@@ -287,7 +309,11 @@ func (c *Committer) create(ctx context.Context, t *table, sc *ice.Schema, spec s
 			return fmt.Errorf("create table %s: %w", t.ident, err)
 		}
 	}
-	err := t.create(ctx, sc, spec)
+	var properties ice.Properties
+	if t == &c.main {
+		properties = c.cfg.Topic.tableProperties()
+	}
+	err := t.create(ctx, sc, spec, properties)
 	// Another committer of the topic may have created the table at the same time, or the reply was
 	// lost. In both cases the table exists, and load checks whose it is.
 	if err == nil || errors.Is(err, catalog.ErrExists) || errors.Is(err, catalog.ErrUnknown) {
@@ -303,14 +329,11 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	if err != nil || len(ranges) == 0 {
 		return false, err
 	}
+	if c.upserter != nil && c.upserter.stopped(&c.main) != nil {
+		return false, c.upserter.missed
+	}
 	if err := c.main.chooseSpec(ctx); err != nil {
 		return false, err
-	}
-	letters := c.cfg.Topic.deadLetters() && c.dead != nil
-	if letters {
-		if err := c.dead.chooseSpec(ctx); err != nil {
-			return false, err
-		}
 	}
 	// The translator limits the table partitions of a round, and the first range may use them all. So
 	// the ranges take turns in being first.
@@ -325,11 +348,13 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		// The range of one busy partition must not keep the others waiting.
 		RangeBytesMax: max(c.cfg.RoundBytes/int64(len(ranges)), 1),
 	}
-	if letters {
-		target := c.dead.target()
-		request.Dead = &target
+	if c.cfg.Topic.deadLetters() && c.dead != nil {
+		if err := c.dead.chooseSpec(ctx); err != nil {
+			return false, err
+		}
+		request.Dead = new(c.dead.target())
 	}
-	result, again, err := c.spreader.translate(ctx, request)
+	result, keys, again, err := c.write(ctx, request)
 	_, invalid := errors.AsType[*translate.InvalidRecordError](err)
 	// This is the first dead letter. The next round creates its table, and translates the ranges again.
 	if invalid && request.Invalid == translate.DeadLetter {
@@ -340,7 +365,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	// commits those. The next round meets the record again.
 	if invalid && !c.stopping {
 		request.EndAtInvalid = true
-		result, err = c.spreader.local.Translate(ctx, request)
+		result, keys, _, err = c.write(ctx, request)
 		c.stopping, again = err == nil && len(result.Wanted) == 0, true
 	} else if err == nil {
 		c.stopping = false
@@ -358,12 +383,28 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		behind = behind || d.To < asked[i]
 	}
 	if moved {
-		c.pending = c.changes(result)
+		if c.pending, err = c.changes(ctx, result, keys); err != nil {
+			return false, err
+		}
 	}
 	c.wanted = result.Wanted
 	// A round without progress waits for the next interval. Repeating it at once would only load the
 	// machine.
 	return behind && moved || len(c.wanted) > 0 || again, nil
+}
+
+// write writes the files of a round. keys is nil unless the table has one row per key. again is
+// that of spreader.translate.
+func (c *Committer) write(ctx context.Context, request translate.Request) (result translate.Result, keys *upsert.Round, again bool, err error) {
+	switch {
+	case c.upserter != nil:
+		result, keys, err = c.upserter.translate(ctx, c.spreader.local, request)
+	case request.EndAtInvalid:
+		result, err = c.spreader.local.Translate(ctx, request)
+	default:
+		result, again, err = c.spreader.translate(ctx, request)
+	}
+	return result, keys, again, err
 }
 
 // checkLost refuses a round that passes deleted records while the bucket does not have the new log
@@ -447,7 +488,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 }
 
 // changes returns the commits of a round.
-func (c *Committer) changes(result translate.Result) *pending {
+func (c *Committer) changes(ctx context.Context, result translate.Result, keys *upsert.Round) (*pending, error) {
 	p := &pending{done: result.Done}
 	p.main = c.change(&c.main, result.Files, result.Done)
 	var lost, dropped int64
@@ -455,7 +496,7 @@ func (c *Committer) changes(result translate.Result) *pending {
 		lost += d.Lost
 		dropped += d.Dropped
 	}
-	p.main.summary = ice.Properties{}
+	p.main.summary, p.main.properties = ice.Properties{}, ice.Properties{}
 	if lost > 0 {
 		p.main.summary[SummaryLost] = fmt.Sprint(lost)
 	}
@@ -469,7 +510,16 @@ func (c *Committer) changes(result translate.Result) *pending {
 	if len(result.DeadFiles) > 0 {
 		p.dead = c.change(c.dead, result.DeadFiles, result.Done)
 	}
-	return p
+	if keys == nil {
+		return p, nil
+	}
+	if err := c.upserter.checkMissed(&c.main, result.Done, p.main); err != nil {
+		return nil, err
+	}
+	if err := c.upserter.plan(ctx, &c.main, keys, p.main); err != nil {
+		return nil, err
+	}
+	return p, nil
 }
 
 // change returns the commit that moves table t to the end of done. The dead-letter table may be
@@ -508,6 +558,10 @@ func (c *Committer) finish(ctx context.Context) (Round, error) {
 	}
 	if err := c.apply(ctx, &c.main, p.main); err != nil {
 		return Round{}, err
+	}
+	if x := p.main.upserts; x != nil {
+		x.committed(&c.main, p.main)
+		c.movedKeys += x.plan.Moved
 	}
 	c.pending = nil
 	c.commits++
@@ -554,12 +608,17 @@ type Status struct {
 	// the orphans that were removed since the committer was created, of dead letters too.
 	Snapshots, Expired, Deleted int64
 	Notice                      Notice
+	// MovedKeys counts the keys that have had records in several partitions, since the committer was
+	// created. NoKeyIndex says that each round reads the keys of all rows.
+	MovedKeys  int64
+	NoKeyIndex bool
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
 		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, Notice: c.notice}
+	s.MovedKeys, s.NoKeyIndex = c.movedKeys, c.upserter != nil && c.upserter.keys.Slow()
 	diverged, _ := c.main.storedDivergence() // a round reports the error
 	for _, d := range []divergence{diverged, c.uncommitted} {
 		for p, at := range d {

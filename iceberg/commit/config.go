@@ -11,6 +11,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -23,6 +24,10 @@ const DeadSuffix = "__dlq"
 type Topic struct {
 	// Mode is how records become rows.
 	Mode mode.Mode
+	// Upsert is how records replace the rows of their keys; nil if each record adds a row.
+	Upsert mode.Upsert
+	// FormatVersion is the lowest format version of the table. 0 stands for 2.
+	FormatVersion int
 	// Invalid is what happens to values that do not fit.
 	Invalid translate.Action
 	// DeadOnDemand creates the dead-letter table with the first dead letter, and not with the table.
@@ -39,7 +44,15 @@ type Topic struct {
 }
 
 // deadLetters reports whether records that do not fit are kept in a table of their own.
-func (t Topic) deadLetters() bool { return !t.Mode.FitsAll() && t.Invalid == translate.DeadLetter }
+func (t Topic) deadLetters() bool { return !t.Rows().FitsAll() && t.Invalid == translate.DeadLetter }
+
+// Rows returns the mode that makes the rows which records add.
+func (t Topic) Rows() mode.Mode {
+	if t.Upsert == nil {
+		return t.Mode
+	}
+	return mode.Upserting{Mode: t.Mode, Upsert: t.Upsert}
+}
 
 // Faults plants errors that checkers must find; for tests only.
 type Faults struct {
@@ -49,6 +62,13 @@ type Faults struct {
 	CommitStaleMerge bool
 	// AcceptLateOutput commits the files of an earlier Task.
 	AcceptLateOutput bool
+	// The rest are for tables with one row per key. DeleteAsAppend gives snapshots with deletes the
+	// operation "append". KeepPositions uses the positions of a commit's first attempt in the others.
+	// DeleteInNewPartition puts delete files into the table partition of the new rows.
+	DeleteAsAppend, KeepPositions, DeleteInNewPartition bool
+	// PassMissedRecords continues after records that were removed unread. TruncateUpserts goes back as
+	// other tables do.
+	PassMissedRecords, TruncateUpserts bool
 }
 
 // Config is what a Committer needs.
@@ -86,6 +106,14 @@ type Config struct {
 	// topic owner, whose table has that name, does not need it (zero: there is none). It is
 	// called before a table is made, or another topic's is renamed. Nil: no table is renamed.
 	MayHave func(ctx context.Context, table catalog.Ident, owner record.TopicID) error
+
+	// HasUpsert returns nil if, by the cluster's newest state, the topic's Upsert has this name, which
+	// is empty for none. It is called before a table that was made with another one is renamed. Nil:
+	// such a table stops.
+	HasUpsert func(ctx context.Context, name string) error
+	// Keys has the key indexes of the broker's tables. With nil, each round of a table with one row per
+	// key reads the keys of all rows.
+	Keys *upsert.Shared
 
 	// OtherFolders returns the folders of the catalog's other tables (tablefs.Folder). It is called
 	// before orphans or the files of expired snapshots are deleted. Nil: no other table has the same
@@ -140,6 +168,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
+	}
+	if c.Keys == nil {
+		c.Keys, _ = upsert.Open(upsert.Config{MemoryBytes: 8 << 20}) // it fails only with a folder
 	}
 	def := func(v *int, d int) {
 		if *v == 0 {

@@ -179,6 +179,8 @@ type deleteChange struct {
 	added, removed []ice.DataFile
 	// emptied are the data files that leave the table, because all their rows are deleted.
 	emptied []ice.DataFile
+	// partitionOf is set by Faults.DeleteInNewPartition.
+	partitionOf ice.DataFile
 }
 
 // carryOver writes the delete files for the rows that were deleted since the plan of a merge. It

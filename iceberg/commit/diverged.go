@@ -82,16 +82,19 @@ func (d divergence) String() string {
 }
 
 // storedDivergence parses the table's PropertyDiverged.
-func (t *table) storedDivergence() (divergence, error) {
+func (t *table) storedDivergence() (divergence, error) { return t.storedOffsets(PropertyDiverged) }
+
+// storedOffsets parses a property that has an offset for each of some partitions.
+func (t *table) storedOffsets(key string) (divergence, error) {
 	d := divergence{}
 	if t.meta == nil {
 		return d, nil
 	}
-	for _, word := range strings.Fields(t.meta.Properties()[PropertyDiverged]) {
+	for _, word := range strings.Fields(t.meta.Properties()[key]) {
 		var p int32
 		var at record.Offset
 		if _, err := fmt.Sscanf(word, "%d:%d", &p, &at); err != nil || at < 0 {
-			return nil, t.stopped(fmt.Sprintf("its property %s has %q, which is not partition:offset; correct or remove the property", PropertyDiverged, word))
+			return nil, t.stopped(fmt.Sprintf("its property %s has %q, which is not partition:offset; correct or remove the property", key, word))
 		}
 		d.add(p, at)
 	}
@@ -398,7 +401,12 @@ func (c *Committer) removeDiverged(ctx context.Context, d divergence) error {
 		return fmt.Errorf("keep the snapshots of table %s for a later restore: %w", c.main.ident, err)
 	}
 	for _, t := range c.tables() {
-		err := t.truncate(ctx, d)
+		var err error
+		if t.goesBack() {
+			err = t.goBack(ctx, d)
+		} else {
+			err = t.truncate(ctx, d)
+		}
 		if err != nil && !Passing(ctx, err) {
 			return fmt.Errorf("%w: cannot remove the rows of table %s in %s: %w; rename or drop that table, and the topic gets a new one from its log",
 				ErrNoChoice, t.ident, d.describe(), err)

@@ -49,7 +49,7 @@ func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText)
 	if err != nil {
 		return nil, nil, err
 	}
-	rows := t.cfg.Topic.Mode.Rows(builder, mode.Table{Schema: sc})
+	rows := t.cfg.Topic.Rows().Rows(builder, mode.Table{Schema: sc})
 	bound, why := spec.bind(sc)
 	seen, left := 0, firstBytesMax
 	look := func(rec *record.Record) error {

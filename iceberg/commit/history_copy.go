@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -54,7 +55,7 @@ func createLike(ctx context.Context, t *table, like icetable.Metadata) error {
 	properties := ice.Properties{PropertyOffsets: Offsets{Owners: []Owner{t.cfg.Owner}}.String()}
 	for key, value := range like.Properties() {
 		// A path would send the files of engines to the old table's folder.
-		if !strings.HasPrefix(key, "tidewater.") && !(strings.HasPrefix(key, "write.") && strings.HasSuffix(key, ".path")) {
+		if key == PropertyUpsert || !strings.HasPrefix(key, "tidewater.") && !(strings.HasPrefix(key, "write.") && strings.HasSuffix(key, ".path")) {
 			properties[key] = value
 		}
 	}
@@ -327,6 +328,7 @@ func (x *historyCopy) commit(ctx context.Context, t *table) error {
 	if err != nil {
 		return err
 	}
-	return t.send(ctx, t.requirements(), []icetable.Update{icetable.NewAddSnapshotUpdate(s), moveMain(t.meta, id),
-		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: next.String()})})
+	properties := ice.Properties{PropertyOffsets: next.String()}
+	maps.Copy(properties, x.history.properties)
+	return t.send(ctx, t.requirements(), append([]icetable.Update{icetable.NewAddSnapshotUpdate(s), moveMain(t.meta, id)}, setProperties(properties)...))
 }

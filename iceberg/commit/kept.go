@@ -86,7 +86,7 @@ func parseKept(name string) (b keptBranch, ok bool) {
 	b.seq, _ = strconv.ParseInt(words[2], 10, 64)
 	b.atMs, _ = strconv.ParseInt(words[3], 10, 64)
 	b.nextSeq, _ = strconv.ParseInt(words[4], 10, 64)
-	return b, ok && b.String() == name && slices.Contains([]string{beforeAbort, beforeAccept, beforeRollback, beforeCommit}, b.change)
+	return b, ok && b.String() == name && slices.Contains([]string{beforeAbort, beforeAccept, beforeRollback, beforeCommit, beforeUpsert}, b.change)
 }
 
 // keptSnapshot is a branch with its head.
@@ -137,6 +137,15 @@ func keepIn(branch string, s *icetable.Snapshot) icetable.Update {
 // drop returns the update that removes the branch. The next expiry removes the one for its offsets.
 func (b keptBranch) drop() icetable.Update { return icetable.NewRemoveSnapshotRefUpdate(b.String()) }
 
+// keptFor returns how long the branch is needed. A tag also serves the restores to a time before
+// the next one (upsert_back.go).
+func (b keptBranch) keptFor(window time.Duration) time.Duration {
+	if b.change == beforeUpsert {
+		return window + tagInterval(window)
+	}
+	return window
+}
+
 // expiredKept returns the names of our branches that no restore needs any more.
 func expiredKept(cfg *Config, refs map[string]icetable.SnapshotRef, now time.Time) map[string]bool {
 	expired, needed := map[string]bool{}, map[string]bool{offsetsBranch(refs[icetable.MainBranch].SnapshotID): true}
@@ -145,7 +154,7 @@ func expiredKept(cfg *Config, refs map[string]icetable.SnapshotRef, now time.Tim
 		if !ok {
 			continue
 		}
-		if cfg.RestoreWindow != nil && orZero(ref.MaxRefAgeMs) == keptAgeMs && b.atMs < now.Add(-cfg.RestoreWindow()).UnixMilli() {
+		if cfg.RestoreWindow != nil && orZero(ref.MaxRefAgeMs) == keptAgeMs && b.atMs < now.Add(-b.keptFor(cfg.RestoreWindow())).UnixMilli() {
 			expired[name] = true
 		} else {
 			needed[offsetsBranch(ref.SnapshotID)] = true

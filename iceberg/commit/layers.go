@@ -196,7 +196,7 @@ func (r *rewind) walk(ctx context.Context, steps iter.Seq[step]) error {
 		// The snapshots before a removal have rows that the log does not have, unless the removal was for
 		// the log of a later incarnation.
 		toKept := r.kept.head != nil && s.from != nil && s.from.SnapshotID == r.kept.head.SnapshotID
-		if s.to.Summary.Operation == icetable.OpOverwrite && !toKept {
+		if removesRows(s.to) && !toKept {
 			if writer, err := writerAt(ctx, t, s.to); err != nil || writer <= past.Source {
 				return err
 			}
@@ -344,6 +344,8 @@ type history struct {
 	layers []*layer
 	// marks say how far all layers reach.
 	marks map[int32]Mark
+	// properties are for the new table.
+	properties ice.Properties
 }
 
 // add puts a layer on top of the others. It gets only the offsets that they do not reach.
@@ -408,7 +410,7 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 	for p, at := range limits {
 		diverged.add(p, at)
 	}
-	h, snapshots := &history{}, u.before
+	h, snapshots := &history{properties: ice.Properties{PropertyCompacted: t.meta.Properties()[PropertyCompacted]}}, u.before
 	if len(snapshots) == 0 || columns.OfDeadLetters(t.meta.Schemas()) {
 		snapshots = append(snapshots, t.meta.CurrentSnapshot())
 	}
@@ -428,6 +430,9 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 			}
 		}
 		l, err := layerOf(ctx, t, s, marks, forks, maps.Clone(diverged))
+		if err == nil && t.goesBack() {
+			err = l.goBack(ctx, t, h.properties)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -25,8 +25,8 @@ const listsKeptMax = 256
 func name(random func() uint64) string { return fmt.Sprintf("%016x%016x", random(), random()) }
 
 // manifests returns the manifests of the next snapshot: the present ones, small
-// ones merged, and the change's own.
-func (t *table) manifests(ctx context.Context, c *change) ([]ice.ManifestFile, error) {
+// ones merged, and the change's own. deleted gets the deletes of the change.
+func (t *table) manifests(ctx context.Context, c *change, deleted *deleteChange) ([]ice.ManifestFile, error) {
 	var have []ice.ManifestFile
 	if s := t.meta.CurrentSnapshot(); s != nil {
 		var err error
@@ -41,8 +41,13 @@ func (t *table) manifests(ctx context.Context, c *change) ([]ice.ManifestFile, e
 		// Manifests that only say which files were removed belong to the snapshot that removed them.
 		have = slices.DeleteFunc(have, empty)
 	}
-	have, err := t.merged(ctx, c, have)
-	if err != nil {
+	var err error
+	if c.upserts != nil {
+		if have, err = c.upserts.apply(ctx, deleted, c, have); err != nil {
+			return nil, err
+		}
+	}
+	if have, err = t.merged(ctx, c, have); err != nil {
 		return nil, err
 	}
 	if len(c.files) == 0 {
@@ -82,10 +87,17 @@ func (t *table) tier(m ice.ManifestFile) int {
 // merged puts the manifests of one tier together when there are manifestTier
 // of them; at most one merge per commit keeps the cost even.
 func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) ([]ice.ManifestFile, error) {
+	// A manifest of this snapshot must keep the entries of the files that it removes.
+	tier := func(m ice.ManifestFile) int {
+		if m.SnapshotID() == c.snapshot {
+			return -1
+		}
+		return t.tier(m)
+	}
 	count := map[int]int{}
 	full := -1
 	for _, m := range have {
-		k := t.tier(m)
+		k := tier(m)
 		if count[k]++; k >= 0 && count[k] >= manifestTier && (full < 0 || k < full) {
 			full = k
 		}
@@ -97,7 +109,7 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 	var rest []ice.ManifestFile
 	io := t.fs.IO(ctx) // one limit for all entries that are kept
 	for _, m := range have {
-		if t.tier(m) != full {
+		if tier(m) != full {
 			rest = append(rest, m)
 			continue
 		}

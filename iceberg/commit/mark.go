@@ -31,14 +31,19 @@ func (x *deleteChange) mark(ctx context.Context, fs tablefs.FS, manifests []ice.
 		for id, manifest := range m.part.OwnDeletes() {
 			old.Unneeded[id], old.Manifests[manifest] = true, true
 		}
-		// A data file without a live row leaves the table.
-		if m.positions.Cardinality() == m.part.Count() {
-			emptied[m.part.FilePath()], listing[m.part.Manifest()] = true, true
-		} else {
+		// A data file without a live row leaves the table. But a merge is dropped if it loses a source,
+		// and with keys that change often, no merge would ever succeed.
+		switch path := m.part.FilePath(); {
+		case m.positions.Cardinality() == m.part.Count() && !x.t.merging[path]:
+			emptied[path], listing[m.part.Manifest()] = true, true
+		case x.partitionOf != nil:
+			rows = append(rows, deletes.Rows{File: misplaced{x.partitionOf, path}, Positions: m.positions})
+		default:
 			rows = append(rows, deletes.Rows{File: m.part, Positions: m.positions})
 		}
 	}
-	w := deletes.Writer{FS: x.t.fs, Table: x.t.meta, Name: func() string { return name(x.t.cfg.Random) }}
+	foldDeletes(manifests, old.Manifests)
+	w := deletes.Writer{FS: fs, Table: x.t.meta, Name: func() string { return name(x.t.cfg.Random) }}
 	if x.added, err = w.Write(ctx, rows); err != nil {
 		return nil, err
 	}
@@ -56,7 +61,7 @@ func (x *deleteChange) mark(ctx context.Context, fs tablefs.FS, manifests []ice.
 		}
 		entries, x.emptied = append(entries, after...), append(x.emptied, removed...)
 	}
-	if len(x.emptied) != len(emptied) {
+	if len(x.emptied) != len(emptied) && !x.t.cfg.Faults.KeepPositions {
 		return nil, ErrChanged // a manifest was overwritten, or lists a file twice
 	}
 	written, err := listEntries(ctx, x.t, x.snapshot, entries)
@@ -65,6 +70,27 @@ func (x *deleteChange) mark(ctx context.Context, fs tablefs.FS, manifests []ice.
 	}
 	return x.list(ctx, fs, append(written, kept...), old)
 }
+
+// foldDeletes adds the small manifests of delete files to those that are written again, once there
+// are many. A commit that replaces no delete file would otherwise add a manifest for good.
+func foldDeletes(manifests []ice.ManifestFile, again map[string]bool) {
+	small := slices.DeleteFunc(slices.Clone(manifests), func(m ice.ManifestFile) bool {
+		return m.ManifestContent() == ice.ManifestContentData || int64(m.AddedDataFiles())+int64(m.ExistingDataFiles()) >= mergedFilesMax
+	})
+	if len(small) >= manifestTier {
+		for _, m := range small {
+			again[m.FilePath()] = true
+		}
+	}
+}
+
+// misplaced is a data file in the table partition of another one.
+type misplaced struct {
+	ice.DataFile
+	path string
+}
+
+func (m misplaced) FilePath() string { return m.path }
 
 // deletedOf returns the positions that are deleted in data files, by path. Rows that only an
 // equality delete removes are not among them.

@@ -221,6 +221,7 @@ func (c *Committer) planMerge(ctx context.Context, tables []*table, p mergePolic
 
 // planMerge chooses files of the table.
 func (t *table) planMerge(ctx context.Context, p mergePolicy) (*Merge, error) {
+	t.merging = nil
 	candidates, err := t.candidates(ctx)
 	if err != nil {
 		return nil, err
@@ -246,6 +247,12 @@ func (t *table) planMerge(ctx context.Context, p mergePolicy) (*Merge, error) {
 		if size := sizeOf(g.files); files == 0 || files+len(g.files) <= mergeFilesMax && bytes+size <= t.cfg.MergeBytes {
 			files, bytes = files+len(g.files), bytes+size
 			m.groups = append(m.groups, g)
+		}
+	}
+	t.merging = map[string]bool{}
+	for _, g := range m.groups {
+		for _, f := range g.files {
+			t.merging[f.path] = true
 		}
 	}
 	return m, nil

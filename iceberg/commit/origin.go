@@ -187,7 +187,7 @@ func outdated(ctx context.Context, t *table) (bool, error) {
 	if len(pasts) == 0 {
 		// Lost records stop the table (diverged.go). The committer removes the rows of aborted
 		// transactions in place if it can (aborted.go).
-		return !lost && aborted && !truncatable(t), nil
+		return !lost && aborted && !losesAborted(t), nil
 	}
 	// After an earlier restore, the table may have other records at the same offsets.
 	if lost || aborted || t.offsets.Owner().Incarnation > pasts[0].Source {

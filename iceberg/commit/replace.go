@@ -38,6 +38,7 @@ var errStale = errors.New("another writer changed the files that were merged; th
 func (c *Committer) CommitMerge(ctx context.Context, m *Merge) error {
 	t := m.table
 	t.learn(m)
+	t.merging = nil
 	sources := m.sources()
 	if len(sources) == 0 {
 		return nil // the files have different columns; the next plan knows

@@ -84,6 +84,9 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 		}
 		return c.removeDiverged(ctx, diverged)
 	}
+	if c.upserter != nil && c.upserter.stopped(&c.main) != nil && !rolledBack && len(diverged) == 0 {
+		return resolveMissed(ctx, c, choice)
+	}
 	for _, t := range c.tables() {
 		// Only the old owner shows the next Resolve that a restore has caused the divergence.
 		if err := t.resolve(ctx, choice, &change{snapshot: int64(c.cfg.Random() >> 1), sameOwner: len(diverged) > 0}); err != nil {

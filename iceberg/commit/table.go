@@ -44,7 +44,8 @@ type table struct {
 	settled   bool
 	added     int
 	deleted   deletedRows
-	head      int64 // of main, when meta was last set; it outlives an unload
+	merging   map[string]bool // the sources of the planned merge, until its commit
+	head      int64           // of main, when meta was last set; it outlives an unload
 }
 
 // load reads the table and checks that it is ours and that its snapshots and

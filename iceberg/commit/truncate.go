@@ -36,6 +36,13 @@ func truncatable(t *table) bool {
 	return len(t.offsets.Owners) == 1 && t.meta.Version() >= 2 && t.checkAncestry() == nil
 }
 
+// goesBack reports whether the table returns to an earlier snapshot instead of losing rows
+// (upsert_back.go).
+func (t *table) goesBack() bool { return hasUpserts(t.meta) && !t.cfg.Faults.TruncateUpserts }
+
+// losesAborted reports whether the rows of aborted transactions can be removed from a table alone.
+func losesAborted(t *table) bool { return truncatable(t) && !t.goesBack() }
+
 // Passing reports whether an error is one of the bucket, the catalog, the log or ctx, and not of
 // the table.
 func Passing(ctx context.Context, err error) bool {

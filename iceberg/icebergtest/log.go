@@ -163,6 +163,14 @@ func (p *Partition) Trim(start record.Offset) {
 	p.offsets.LogStart = start
 }
 
+// Remove replaces the batch that holds an offset by a hole, as compaction does.
+func (p *Partition) Remove(offset record.Offset) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.IndexFunc(p.batches, func(b record.Batch) bool { return b.NextOffset() > offset })
+	p.batches[i] = record.NewHole(p.batches[i].BaseOffset(), p.batches[i].NextOffset(), p.batches[i].Epoch())
+}
+
 // Corrupt flips a byte of the batch that holds offset.
 func (p *Partition) Corrupt(offset record.Offset) { p.flip(offset) }
 

@@ -87,6 +87,10 @@ type Request struct {
 	Ranges       []Range
 	// RangeBytesMax ends a range early after this many bytes of keys and values. 0 means no limit.
 	RangeBytesMax int64
+	// RangeRecordsMax ends a range after this many records, also inside a batch. 0 means no limit.
+	RangeRecordsMax int64
+	// Decided, if not nil, gets the records that Mode does not get, because they are in Range.Decided.
+	Decided func(partition int32, rec *record.Record) error
 }
 
 // Done is the outcome for one Range.
@@ -103,6 +107,9 @@ type Done struct {
 	// Lost counts offsets at the start of the range that retention or
 	// DeleteRecords had removed from the log.
 	Lost int64
+	// CompactedEnd is the end of the last batch from which compaction has removed records, or 0. It
+	// does not travel between brokers.
+	CompactedEnd record.Offset `json:"-"`
 	// ValueBytes is the size of keys and values seen.
 	ValueBytes int64
 }

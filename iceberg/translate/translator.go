@@ -131,10 +131,17 @@ func release(got logio.ReadResult) {
 	}
 }
 
-// full reports whether the range has reached RangeBytesMax, or the round its limit of table
+// counted reports whether the range has reached RangeRecordsMax.
+func (r *round) counted() bool {
+	d := &r.done
+	return r.request.RangeRecordsMax > 0 && d.Rows+d.Dead+d.Dropped+d.Decided >= r.request.RangeRecordsMax
+}
+
+// full reports whether the range has reached one of its limits, or the round its limit of table
 // partitions. The history of a low-volume topic can have a table partition for every hour.
 func (r *round) full() bool {
-	return r.table.parts != nil && r.table.parts.full() || r.request.RangeBytesMax > 0 && r.done.ValueBytes >= r.request.RangeBytesMax
+	return r.table.parts != nil && r.table.parts.full() || r.counted() ||
+		r.request.RangeBytesMax > 0 && r.done.ValueBytes >= r.request.RangeBytesMax
 }
 
 // batches translates the result of one read, until the range ends or the round is full.
@@ -157,6 +164,9 @@ func (r *round) batches(ctx context.Context, a *Range, got logio.ReadResult) err
 			if r.ended = !within; err != nil || r.ended {
 				return err
 			}
+		}
+		if b.RecordCount() <= b.LastOffsetDelta() {
+			r.done.CompactedEnd = b.NextOffset()
 		}
 		before := r.done.ValueBytes
 		end, err := r.batch(ctx, a, b, got.Aborted)
@@ -200,7 +210,10 @@ func (r *round) batch(ctx context.Context, a *Range, b record.Batch, aborted []l
 				return err
 			}
 		}
-		return r.table.endRecord(ctx, rec)
+		if err := r.table.endRecord(ctx, rec); err != nil || !r.counted() {
+			return err
+		}
+		return errFull
 	})
 	// A missing column or a full round is not a failure: the range ends inside the batch, and a later
 	// round continues at next.
@@ -296,7 +309,9 @@ func (r *round) record(ctx context.Context, a *Range, rec *record.Record) error 
 	decided := a.Decided[rec.Offset]
 	if decided && !a.Shared {
 		r.done.ValueBytes += int64(len(rec.Key) + len(rec.Value))
-		r.done.Decided++
+		if r.done.Decided++; r.request.Decided != nil {
+			return r.request.Decided(partition, rec)
+		}
 		return nil
 	}
 	reason, ok, err := r.rows.Append(ctx, partition, rec)

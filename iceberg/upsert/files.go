@@ -16,12 +16,6 @@ func (t *Table) Files(fs tablefs.FS) tablefs.FS {
 	return fs
 }
 
-// Replaced says that the table no longer has a file, so that its memory goes to other files.
-func (t *Table) Replaced(location string) {
-	t.shared.memory.remove(location)
-	t.shared.memory.remove("locator " + location)
-}
-
 // objectBytesMax bounds an object in memory.
 const objectBytesMax = 1 << 20
 

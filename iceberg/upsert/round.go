@@ -141,6 +141,9 @@ func (p *Plan) decide(events []event, before []entry) {
 	}
 }
 
+// Keys returns the number of keys that have records in the round.
+func (p *Plan) Keys() int { return len(p.winners) }
+
 // Deletes reports whether the plan may delete rows that the table has.
 func (p *Plan) Deletes() bool { return len(p.replaced) > 0 || p.truncates }
 

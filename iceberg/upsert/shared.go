@@ -202,9 +202,3 @@ func (m *memory) put(key string, value any, bytes int) {
 		m.items.RemoveOldest()
 	}
 }
-
-func (m *memory) remove(key string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.items.Remove(key)
-}

@@ -1,0 +1,283 @@
+package commit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+	"github.com/apache/iceberg-go/table/dv"
+	"github.com/google/uuid"
+
+	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
+	"tidewater/internal/record"
+)
+
+// A round of a table with one row per key has these steps in addition:
+//
+//	translate      note the key of each record; always on this broker
+//	plan           find the ids of the rows that the records replace       once
+//	each attempt   find their positions, and write the delete files        for main as it is then
+//	committed      update the key index
+//
+// One snapshot has the new rows, the deletes and the offsets. upsert_table.go has the reasons for
+// which such a table stops or is replaced, and upsert_back.go how it goes back.
+
+// The keys of a snapshot's summary. SummaryUpserts marks the commit of a round, and counts the keys
+// that it has changed. SummaryMoved counts those with records in several partitions.
+const (
+	SummaryUpserts = "tidewater.upserts"
+	SummaryMoved   = "tidewater.moved-keys"
+)
+
+// roundRecordsMax bounds the records of a round, each of which takes about 150 bytes until the
+// commit.
+const roundRecordsMax = 1 << 20
+
+// upserter is the part of a committer that keeps one row per key.
+type upserter struct {
+	cfg  *Config
+	keys *upsert.Table
+	// indexed is the state of the table that keys describes.
+	indexed tableVersion
+	// missed stops the table for as long as its offsets are those of missedAt (upsert_table.go).
+	missed   error
+	missedAt tableVersion
+}
+
+// tableVersion identifies a state of a table.
+type tableVersion struct {
+	table   uuid.UUID
+	offsets string // their hash
+	head    int64
+}
+
+func versionOf(t *table) tableVersion {
+	return tableVersion{t.meta.TableUUID(), t.offsets.Hash(), head(t.meta)}
+}
+
+// sameOffsets reports whether no round has been committed to the table since it had this version.
+func (v tableVersion) sameOffsets(t *table) bool {
+	return v.table == t.meta.TableUUID() && v.offsets == t.offsets.Hash()
+}
+
+func newUpserter(cfg *Config) *upserter {
+	step := cfg.Translate.Step
+	if step == nil {
+		step = func(context.Context, int) error { return nil }
+	}
+	salt := [2]uint64{cfg.Random(), cfg.Random()}
+	return &upserter{cfg: cfg, keys: cfg.Keys.NewTable(cfg.Topic.Upsert, salt, step, cfg.Log.With("table", cfg.Ident.String()))}
+}
+
+// gotRows reports whether another writer may have added rows since main's head was since, or has
+// brought deleted ones back. The key index lacks their keys.
+func gotRows(t *table, since int64) bool {
+	oldest := (*icetable.Snapshot)(nil)
+	for oldest = range t.history() {
+		if oldest.SnapshotID == since {
+			return false
+		}
+		if s := (step{to: oldest}); !s.ours() && s.changesRows() && !onlyDeletes(oldest) {
+			return true
+		}
+	}
+	return since != 0 || oldest != nil && oldest.ParentSnapshotID != nil
+}
+
+// onlyDeletes reports whether the summary of a snapshot says that it has added no rows.
+func onlyDeletes(s *icetable.Snapshot) bool {
+	_, deletes := property(s, "added-delete-files")
+	rows, _ := property(s, "added-records")
+	return s.Summary != nil && (s.Summary.Operation == icetable.OpDelete || deletes && (rows == "" || rows == "0"))
+}
+
+// translate writes the files of a round, and notes its keys in a new round.
+func (u *upserter) translate(ctx context.Context, local *translate.Translator, request translate.Request) (translate.Result, *upsert.Round, error) {
+	round := u.keys.Begin()
+	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.cfg.Topic.Upsert, Note: round.Note}
+	request.RangeRecordsMax = int64(max(roundRecordsMax/len(request.Ranges), 1))
+	// A record that is a dead letter already has the same effect as a new one.
+	request.Decided = func(partition int32, rec *record.Record) error {
+		return round.Note(partition, rec, mode.Change{Effect: mode.Refuse})
+	}
+	result, err := local.Translate(ctx, request)
+	return result, round, err
+}
+
+// rows returns the table for reading its files.
+func (u *upserter) rows(t *table) *scan.Table { return scan.At(u.keys.Files(t.fs), t.ident, t.meta) }
+
+// ownParts returns the data files of a table. It refuses files that the table does not own: the
+// deletes that the broker writes would tell which keys these have.
+func ownParts(ctx context.Context, from *scan.Table) ([]*scan.Part, error) {
+	parts, err := from.Parts(ctx)
+	for i := 0; err == nil && i < len(parts); i++ {
+		if path := parts[i].FilePath(); i > 0 && parts[i-1].FilePath() == path {
+			return nil, fmt.Errorf("%w: it lists file %s twice", ErrChanged, path)
+		}
+		_, err = ownKey(ctx, from, parts[i].FilePath())
+	}
+	return parts, err
+}
+
+// upserts is what the commit of a round deletes.
+type upserts struct {
+	u    *upserter
+	plan *upsert.Plan
+	head int64 // of main at the plan
+	// own has the rows of the round's own files that later records of the round replace.
+	own []marked
+	// first has the rows that the first attempt has found in the table (Faults.KeepPositions).
+	first []marked
+}
+
+// plan adds the deletes of a round to its change.
+func (u *upserter) plan(ctx context.Context, t *table, round *upsert.Round, c *change) (err error) {
+	if !u.indexed.sameOffsets(t) || gotRows(t, u.indexed.head) {
+		u.keys.Forget()
+	}
+	u.indexed = versionOf(t)
+	from, ends := u.rows(t), map[int32]record.Offset{}
+	for p, m := range c.to {
+		ends[p] = m.End
+	}
+	x := &upserts{u: u, head: head(t.meta)}
+	x.plan, err = round.Plan(ctx, upsert.Snapshot{
+		Rows:  from,
+		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
+		Deleted: func(ctx context.Context, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
+			return deletedIn(ctx, from, part)
+		},
+	}, ends)
+	if err != nil {
+		return fmt.Errorf("find the keys of new records in table %s: %w", t.ident, err)
+	}
+	var files []ice.DataFile
+	for _, f := range c.files {
+		part := scan.NewPart(f)
+		positions, err := u.keys.InRound(ctx, from, part, x.plan)
+		switch {
+		case err != nil:
+			return err
+		case positions == nil:
+		case positions.Cardinality() == f.Count():
+			continue // the file stays an orphan
+		default:
+			x.own = append(x.own, marked{part, positions})
+		}
+		files = append(files, f)
+	}
+	c.files, c.upserts = files, x
+	if c.summary[SummaryUpserts] = strconv.Itoa(x.plan.Keys()); x.plan.Moved > 0 {
+		c.summary[SummaryMoved] = strconv.FormatInt(x.plan.Moved, 10)
+	}
+	return nil
+}
+
+// deletedIn is deletedOf for one file.
+func deletedIn(ctx context.Context, from *scan.Table, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
+	deleted, err := deletedOf(ctx, from, []*scan.Part{part})
+	if err != nil {
+		return nil, err
+	}
+	return deleted[part.FilePath()].Bitmap, nil
+}
+
+// marks returns the files of the table in which the plan deletes rows.
+//
+// Each attempt calls it again. Another writer may have moved the rows to other files, where our
+// deletes would miss them. Or it may have deleted further rows, which the new delete files must have.
+func (x *upserts) marks(ctx context.Context, from *scan.Table) (marks []marked, _ error) {
+	if !x.plan.Deletes() {
+		return nil, nil
+	}
+	parts, err := ownParts(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	for _, part := range parts {
+		positions, err := x.u.keys.InTable(ctx, from, part, x.plan)
+		if err != nil {
+			return nil, err
+		} else if positions == nil {
+			continue
+		}
+		before, err := deletedIn(ctx, from, part)
+		if err != nil {
+			return nil, err
+		}
+		if positions.Or(before); positions.Cardinality() > before.Cardinality() {
+			marks = append(marks, marked{part, positions})
+		}
+	}
+	return marks, nil
+}
+
+// apply writes the delete files of one attempt. It returns the manifests of main's head with them.
+func (x *upserts) apply(ctx context.Context, d *deleteChange, c *change, manifests []ice.ManifestFile) ([]ice.ManifestFile, error) {
+	t, faults := d.t, &d.t.cfg.Faults
+	if gotRows(t, x.head) {
+		return nil, fmt.Errorf("commit table %s: %w, or another writer has added rows", t.ident, ErrMoved)
+	}
+	from := x.u.rows(t)
+	marks, err := x.marks(ctx, from)
+	if err != nil {
+		return nil, fmt.Errorf("commit table %s: %w", t.ident, err)
+	}
+	if faults.KeepPositions && x.first != nil {
+		marks = x.first
+	}
+	x.first = marks
+	if marks = slices.Concat(marks, x.own); len(marks) == 0 {
+		return manifests, nil
+	}
+	if faults.DeleteInNewPartition && len(c.files) > 0 {
+		d.partitionOf = c.files[0]
+	}
+	// The next plan may find a file with enough deleted rows.
+	t.settled = false
+	return d.mark(ctx, from.FS(), manifests, marks)
+}
+
+// summarize adds the deletes of an attempt to the summary of an append.
+func (d *deleteChange) summarize(s *icetable.Summary) {
+	if len(d.added)+len(d.emptied) == 0 {
+		return
+	}
+	// An engine that rewrites files looks for new deletes only in snapshots that are no appends. It
+	// would otherwise bring the deleted rows back.
+	if !d.t.cfg.Faults.DeleteAsAppend {
+		s.Operation = icetable.OpOverwrite
+	}
+	var rows, bytes int64
+	for _, f := range d.emptied {
+		rows, bytes = rows+f.Count(), bytes+f.FileSizeBytes()
+	}
+	p := s.Properties
+	for name, n := range map[[2]string]int64{
+		{"deleted-", "records"}: rows, {"deleted-", "data-files"}: int64(len(d.emptied)), {"removed-", "files-size"}: bytes,
+	} {
+		p[name[0]+name[1]] = strconv.FormatInt(n, 10)
+		if total, err := strconv.ParseInt(p["total-"+name[1]], 10, 64); err == nil {
+			p["total-"+name[1]] = strconv.FormatInt(total-n, 10)
+		}
+	}
+	deletes.Count(p, d.added, d.removed)
+}
+
+// committed updates the key index. The table has the change's snapshot, and perhaps later ones.
+func (x *upserts) committed(t *table, c *change) {
+	x.u.keys.Committed(x.plan)
+	x.u.indexed = tableVersion{} // matches no table
+	if s := t.meta.SnapshotByID(c.snapshot); s != nil {
+		hash, _ := property(s, SummaryHash)
+		x.u.indexed = tableVersion{t.meta.TableUUID(), hash, c.snapshot}
+	}
+}
