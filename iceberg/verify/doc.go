@@ -28,6 +28,9 @@
 // In mode auto, each field must be in its column or in kafka_overflow. [] and {} equal null there,
 // because a row may be older than their column. kafka_key_fields is compared where it is not null.
 //
+// In a table with one row per key, a record must have a row only if it is the last of its key, and
+// no key may have two (keys.go).
+//
 // The check runs in its caller's goroutine and changes nothing. It may run concurrently with a
 // committer, because it reads one snapshot of each table.
 package verify

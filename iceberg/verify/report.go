@@ -50,12 +50,16 @@ type Partition struct {
 	Partition int32 `json:"partition"`
 	From      int64 `json:"from"`
 	To        int64 `json:"to"`
-	// Records counts the log's records. Each is a row, a dead letter, or was dropped.
+	// Records counts the log's records. Each is a row, a dead letter, or was dropped or replaced.
 	Records int64 `json:"records"`
 	Rows    int64 `json:"rows"`
 	Dead    int64 `json:"dead_letters"`
 	Dropped int64 `json:"dropped"`
-	// Unchecked counts rows below the log start offset, whose records were deleted.
+	// Replaced counts, in a table with one row per key, the tombstones and the records that a later one
+	// has replaced.
+	Replaced int64 `json:"replaced,omitempty"`
+	// Unchecked counts rows below the log start offset, whose records were deleted. In a table with one
+	// row per key it also counts the other rows that the log cannot confirm.
 	Unchecked int64 `json:"unchecked"`
 }
 
@@ -82,7 +86,12 @@ func (r *Report) String() string {
 		if p.Dropped > 0 {
 			fmt.Fprintf(&s, ", %d dropped", p.Dropped)
 		}
-		if p.Unchecked > 0 {
+		if p.Replaced > 0 {
+			fmt.Fprintf(&s, ", %d replaced or deleted", p.Replaced)
+		}
+		if p.Unchecked > 0 && p.Replaced > 0 {
+			fmt.Fprintf(&s, ", %d rows not checked", p.Unchecked)
+		} else if p.Unchecked > 0 {
 			fmt.Fprintf(&s, ", %d rows below the log's start not checked", p.Unchecked)
 		}
 		s.WriteByte('\n')

@@ -23,9 +23,13 @@ const (
 	inTable place = 1
 	inDead  place = 2
 	dropped place = 3
+	// replaced is for a valid record that has no row in a table with one row per key.
+	replaced place = 4
 )
 
-func (p place) String() string { return [...]string{"", "table", "dead-letter table", "nowhere"}[p] }
+func (p place) String() string {
+	return [...]string{"", "table", "dead-letter table", "nowhere", "nowhere"}[p]
+}
 
 // sum is a 128-bit hash of a row; sums add up.
 type sum [2]uint64

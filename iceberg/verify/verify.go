@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,10 @@ type Config struct {
 	// Mode builds the rows that the table must have.
 	Mode    mode.Mode
 	Invalid translate.Action
+	// Upsert is nil unless the table has one row per key. Mode is then a mode.Upserting.
+	Upsert mode.Upsert
+	// KeysMax bounds the keys in memory. More keys take several passes. Default 4 million.
+	KeysMax int
 }
 
 // Open loads the tables of a topic for a comparison. It always looks for a dead-letter table,
@@ -50,7 +55,7 @@ func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.I
 	if err != nil {
 		return Config{}, err
 	}
-	cfg := Config{Table: table, Sources: sources, Mode: topic.Mode, Invalid: topic.Invalid}
+	cfg := Config{Table: table, Sources: sources, Mode: topic.Rows(), Invalid: topic.Invalid, Upsert: topic.Upsert}
 	owner, ok := commit.OwnerOf(table.Metadata)
 	if !ok {
 		return cfg, nil // Run reports the problem
@@ -89,6 +94,7 @@ type verifier struct {
 	cfg    *Config
 	rows   *rower
 	others otherColumns
+	keys   *keyCheck // nil unless the table has one row per key
 	parts  map[int32]*part
 	order  []*part
 	report *Report
@@ -99,6 +105,7 @@ type verifier struct {
 }
 
 func newVerifier(cfg Config) *verifier {
+	cfg.KeysMax = cmp.Or(cfg.KeysMax, keysMaxDefault)
 	return &verifier{cfg: &cfg, others: otherColumns{cfg: &cfg}, parts: map[int32]*part{}, files: map[string]*dataFile{},
 		named: map[Kind]int{}, report: &Report{Table: cfg.Table.Ident.String()}}
 }
@@ -129,6 +136,11 @@ func (v *verifier) run(ctx context.Context) (err error) {
 	}
 	if err := v.ranges(); err != nil {
 		return err
+	}
+	if v.cfg.Upsert != nil {
+		if v.keys, err = checkKeys(ctx, v); err != nil {
+			return err
+		}
 	}
 	for _, p := range v.order {
 		if err := v.log(ctx, p); err != nil {
@@ -196,12 +208,16 @@ func (v *verifier) log(ctx context.Context, p *part) error {
 		if v.read[logSide]++; v.read[logSide]%WindowOffsets == 1 {
 			v.progress(ctx, logSide)
 		}
-		where, _, err := v.rows.judge(ctx, p.Partition.Partition, rec)
+		where, _, err := v.judge(ctx, p.Partition.Partition, rec)
 		if err != nil {
 			return err
 		}
-		if where == dropped {
+		switch where {
+		case dropped:
 			p.Dropped++
+			return nil
+		case replaced:
+			p.Replaced++
 			return nil
 		}
 		w := p.window(int64(rec.Offset))

@@ -36,7 +36,7 @@ func (v *verifier) sumRow(b *batch, i int) error {
 		v.differ(Extra, partition, offset, fmt.Sprintf("a row of the %s outside the offsets that the table has committed", b.place))
 		return nil
 	}
-	if offset < p.From {
+	if offset < p.From || v.skips(b.place, partition, offset) {
 		p.Unchecked++
 		return nil
 	}
@@ -105,6 +105,7 @@ type row struct {
 	place   place
 	file    *dataFile
 	columns map[string]uint64
+	key     sum // only in a table with one row per key
 }
 
 // rowsOf holds the rows at one offset. The first two are enough to report a duplicate.
@@ -120,6 +121,9 @@ func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) er
 	err := v.tables(ctx, scan.Between(partition, from, to), func(file string, b *batch) error {
 		for i := range int(b.NumRows()) {
 			offset := b.offsets.Value(i)
+			if v.skips(b.place, partition, offset) {
+				continue
+			}
 			at := rows[offset]
 			if at == nil {
 				at = &rowsOf{}
@@ -129,6 +133,9 @@ func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) er
 				continue
 			}
 			r := row{place: b.place, file: v.files[file], columns: map[string]uint64{}}
+			if v.keys != nil {
+				r.key = v.keys.hash(keyOf(b, i))
+			}
 			at.first[at.count-1] = r
 			if err := v.rows.columnsOf(b, i, func(name string, c []byte) { r.columns[name] = xxhash.Sum64(c) }); err != nil {
 				return err
@@ -148,6 +155,9 @@ func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) er
 		delete(rows, int64(rec.Offset))
 		return err
 	})
+	if err == nil && v.keys != nil {
+		err = v.keys.excuse(ctx, p, rows)
+	}
 	if err != nil {
 		return err
 	}
@@ -164,13 +174,18 @@ func (v *verifier) examineRange(ctx context.Context, p *part, from, to int64) er
 
 // record compares one record with its rows.
 func (v *verifier) record(ctx context.Context, partition int32, rec *record.Record, rows *rowsOf) error {
-	where, reason, err := v.rows.judge(ctx, partition, rec)
+	where, reason, err := v.judge(ctx, partition, rec)
 	if err != nil {
 		return err
 	}
 	offset := int64(rec.Offset)
+	// An earlier schema may have given a row to a record that is invalid now, and that row may be gone.
+	superseded := where == replaced || v.keys != nil && rec.Key != nil && !v.keys.last.has(partition, offset)
 	switch {
-	case rows.count == 0 && where == dropped:
+	case rows.count == 0 && (where == dropped || superseded):
+		return nil
+	case rows.count == 1 && superseded && rows.first[0].place == inTable:
+		v.differ(Extra, partition, offset, "a row that a later record of its key has replaced or deleted")
 		return nil
 	case rows.count == 0:
 		detail := fmt.Sprintf("not in the %s", where)
