@@ -112,8 +112,8 @@ func (c *Committer) findAborted(ctx context.Context, rows *scan.Table, marks map
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", errLogUnread, err)
 		}
-		// A client may have deleted records since the restore. Nothing says which of them were aborted, so
-		// all their rows go from the first aborted one on that the fork does not list.
+		// A client may have deleted records since the restore. Nothing says which of them were aborted,
+		// so all their rows go from the first aborted one on that the fork does not list.
 		unlisted := slices.DeleteFunc(slices.Clone(forks[p].Uncommitted), func(first record.Offset) bool {
 			_, listed := forks[p].Aborted[first]
 			return listed

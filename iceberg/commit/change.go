@@ -101,8 +101,9 @@ func (t *table) apply(ctx context.Context, c *change) error {
 		if err := t.checkAncestry(); err != nil {
 			return err
 		}
-		// If the table was dropped and created again, the files are in the folder of the old one. A commit
-		// whose reply was lost may have listed them there, and a purge of the old table deletes them.
+		// If the table was dropped and created again, the files are in the folder of the old one. A
+		// commit whose reply was lost may have listed them there, and a purge of the old table deletes
+		// them.
 		if other := c.table != uuid.Nil && c.table != t.meta.TableUUID(); other || !t.fits(c) {
 			return fmt.Errorf("commit table %s: %w", t.ident, ErrMoved)
 		}

@@ -41,7 +41,7 @@ type Committer struct {
 	refusal     refusal
 	absences    absences
 	replay      replay
-	upserter    *upserter // nil unless the table has one row per key
+	upserter    upserter
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
@@ -67,9 +67,9 @@ type Committer struct {
 	// A Loop sets it for one round.
 	uploaded map[int32]record.Offset
 
-	letters, dropped int64 // records that got no row in the table since New
-	commits          int64 // rounds that were committed since New
-	movedKeys        int64 // see Status
+	letters, dropped int64     // records that got no row in the table since New
+	commits          int64     // rounds that were committed since New
+	keysMovedAt      time.Time // see Status
 	merged           Merges
 	lettersFirst     bool  // the last planned merge was of the topic's table
 	expired, deleted int64 // snapshots and orphans that were removed since New
@@ -117,6 +117,7 @@ func New(cfg Config) (*Committer, error) {
 	tc.FS, tc.Log = cfg.FS, cfg.Log
 	tc.Name = func() string { return name(cfg.Random) }
 	c.spreader = spreader{cfg: &c.cfg, local: translate.New(tc), wait: waitInPlace}
+	c.upserter.c = c
 	c.take(cfg.Topic)
 	return c, nil
 }
@@ -128,22 +129,10 @@ func (c *Committer) Configure(topic Topic) { c.next = &topic }
 
 // take applies the topic's properties. The tables have to be checked against them again.
 func (c *Committer) take(topic Topic) {
-	if topic.upsertName() != c.cfg.Topic.upsertName() {
-		c.Close()
-	}
-	if c.cfg.Topic = topic; topic.Upsert != nil && c.upserter == nil {
-		c.upserter = newUpserter(&c.cfg)
-	}
+	c.upserter.configure(&topic)
+	c.cfg.Topic = topic
 	c.ready, c.wanted, c.replay.examined = false, nil, nil
 	c.dead = nil
-}
-
-// Close gives the room of the table's key index to other tables. No round may follow.
-func (c *Committer) Close() {
-	if c.upserter != nil {
-		c.upserter.keys.Forget()
-		c.upserter = nil
-	}
 }
 
 // Offsets returns how far the table was when it was last loaded.
@@ -281,7 +270,7 @@ func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
 		err = c.main.load(ctx)
 	}
 	if err == nil {
-		err = replaceIfUnlike(ctx, c)
+		err = c.upserter.replaceIfUnlike(ctx)
 	}
 	if errors.Is(err, catalog.ErrNoTable) {
 		err = c.create(ctx, &c.main, columns.TableSchema(c.cfg.Topic.Mode.Columns()), spec)
@@ -302,8 +291,8 @@ func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
 
 // create creates a table and loads it.
 func (c *Committer) create(ctx context.Context, t *table, sc *ice.Schema, spec specText) error {
-	// The topic may have been deleted without this broker knowing, if it is cut off from the others. It
-	// must not create the table again, so ask for the cluster's newest state.
+	// The topic may have been deleted without this broker knowing, if it is cut off from the others.
+	// It must not create the table again, so ask for the cluster's newest state.
 	if c.cfg.MayHave != nil {
 		if err := c.cfg.MayHave(ctx, t.ident, record.TopicID{}); err != nil {
 			return fmt.Errorf("create table %s: %w", t.ident, err)
@@ -329,7 +318,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	if err != nil || len(ranges) == 0 {
 		return false, err
 	}
-	if c.upserter != nil && c.upserter.stopped(&c.main) != nil {
+	if c.upserter.stopped(&c.main) != nil {
 		return false, c.upserter.missed
 	}
 	if err := c.main.chooseSpec(ctx); err != nil {
@@ -354,9 +343,10 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		}
 		request.Dead = new(c.dead.target())
 	}
-	result, keys, again, err := c.write(ctx, request)
+	result, keys, again, err := c.upserter.write(ctx, request)
 	_, invalid := errors.AsType[*translate.InvalidRecordError](err)
-	// This is the first dead letter. The next round creates its table, and translates the ranges again.
+	// This is the first dead letter. The next round creates its table, and translates the ranges
+	// again.
 	if invalid && request.Invalid == translate.DeadLetter {
 		c.hasLetters, c.ready = true, false
 		return true, nil
@@ -365,7 +355,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	// commits those. The next round meets the record again.
 	if invalid && !c.stopping {
 		request.EndAtInvalid = true
-		result, keys, _, err = c.write(ctx, request)
+		result, keys, _, err = c.upserter.write(ctx, request)
 		c.stopping, again = err == nil && len(result.Wanted) == 0, true
 	} else if err == nil {
 		c.stopping = false
@@ -391,20 +381,6 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	// A round without progress waits for the next interval. Repeating it at once would only load the
 	// machine.
 	return behind && moved || len(c.wanted) > 0 || again, nil
-}
-
-// write writes the files of a round. keys is nil unless the table has one row per key. again is
-// that of spreader.translate.
-func (c *Committer) write(ctx context.Context, request translate.Request) (result translate.Result, keys *upsert.Round, again bool, err error) {
-	switch {
-	case c.upserter != nil:
-		result, keys, err = c.upserter.translate(ctx, c.spreader.local, request)
-	case request.EndAtInvalid:
-		result, err = c.spreader.local.Translate(ctx, request)
-	default:
-		result, again, err = c.spreader.translate(ctx, request)
-	}
-	return result, keys, again, err
 }
 
 // checkLost refuses a round that passes deleted records while the bucket does not have the new log
@@ -534,7 +510,8 @@ func (c *Committer) change(t *table, files []ice.DataFile, done []translate.Done
 		if !ok {
 			m = Mark{Start: d.From, End: d.From, Epoch: -1}
 		}
-		// The commit is valid only while the partitions stand here: otherwise another committer was faster.
+		// The commit is valid only while the partitions stand here: otherwise another committer was
+		// faster.
 		out.from[p] = m.End
 		// The epoch belongs to the end. It is unknown if the round has only passed deleted records.
 		if d.To > m.End {
@@ -561,7 +538,9 @@ func (c *Committer) finish(ctx context.Context) (Round, error) {
 	}
 	if x := p.main.upserts; x != nil {
 		x.committed(&c.main, p.main)
-		c.movedKeys += x.plan.Moved
+		if x.plan.Moved > 0 {
+			c.keysMovedAt = c.cfg.Now()
+		}
 	}
 	c.pending = nil
 	c.commits++
@@ -608,17 +587,19 @@ type Status struct {
 	// the orphans that were removed since the committer was created, of dead letters too.
 	Snapshots, Expired, Deleted int64
 	Notice                      Notice
-	// MovedKeys counts the keys that have had records in several partitions, since the committer was
-	// created. NoKeyIndex says that each round reads the keys of all rows.
-	MovedKeys  int64
-	NoKeyIndex bool
+	// KeysMovedAt is the time of this committer's last round in which a key had records in several
+	// partitions. NoKeyIndex says why each round reads the keys of all rows, or is nil.
+	KeysMovedAt time.Time
+	NoKeyIndex  error
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
 		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, Notice: c.notice}
-	s.MovedKeys, s.NoKeyIndex = c.movedKeys, c.upserter != nil && c.upserter.keys.Slow()
+	if s.KeysMovedAt = c.keysMovedAt; c.upserter.keys != nil {
+		s.NoKeyIndex = c.upserter.keys.Slow()
+	}
 	diverged, _ := c.main.storedDivergence() // a round reports the error
 	for _, d := range []divergence{diverged, c.uncommitted} {
 		for p, at := range d {

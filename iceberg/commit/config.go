@@ -94,8 +94,8 @@ type Config struct {
 	// RestoreWindow returns how far back a restore can go. A table keeps the snapshot before a
 	// user's change or a removal of rows for that long. Nil: that snapshot expires like any other.
 	RestoreWindow func() time.Duration
-	// Origin returns the topic whose history the tables of a mounted or restored topic have yet to get,
-	// or nil. It may be nil.
+	// Origin returns the topic whose history the tables of a mounted or restored topic have yet to
+	// get, or nil. It may be nil.
 	Origin func(context.Context) (*Origin, error)
 	// LeaderOffsets returns the offsets of a partition at its leader. It is called only if a source
 	// ends before the table. Nil: a log that lost records without a restore is noticed at its next
@@ -111,8 +111,8 @@ type Config struct {
 	// is empty for none. It is called before a table that was made with another one is renamed. Nil:
 	// such a table stops.
 	HasUpsert func(ctx context.Context, name string) error
-	// Keys has the key indexes of the broker's tables. With nil, each round of a table with one row per
-	// key reads the keys of all rows.
+	// Keys has the key indexes of the broker's tables. With nil, each round of a table with one row
+	// per key reads the keys of all rows.
 	Keys *upsert.Shared
 
 	// OtherFolders returns the folders of the catalog's other tables (tablefs.Folder). It is called

@@ -403,7 +403,7 @@ func (c *Committer) removeDiverged(ctx context.Context, d divergence) error {
 	for _, t := range c.tables() {
 		var err error
 		if t.goesBack() {
-			err = t.goBack(ctx, d)
+			err = wayBack{t}.below(ctx, d)
 		} else {
 			err = t.truncate(ctx, d)
 		}

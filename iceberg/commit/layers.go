@@ -166,13 +166,13 @@ type rewind struct {
 	changed         []*icetable.Snapshot
 	handover        *icetable.Snapshot
 	foreign, missed bool
-	// undoneMs is the time of the oldest change or removal that the walk has taken back, and handoverMs
-	// that of the commit after the handover.
+	// undoneMs is the time of the oldest change or removal that the walk has taken back, and
+	// handoverMs that of the commit after the handover.
 	undoneMs, handoverMs int64
 	// steps counts the steps of all walks. Each may cost a request.
 	steps int
-	// tooLate: somebody has changed the table since the restore. That change was meant for the restored
-	// topic's table, so nothing is taken back.
+	// tooLate: somebody has changed the table since the restore. That change was meant for the
+	// restored topic's table, so nothing is taken back.
 	tooLate bool
 }
 

@@ -124,7 +124,7 @@ func (l *Loop) Close() {
 	l.serial.Close()
 	l.merges.Close()
 	l.setLoaded(false)
-	l.c.Close()
+	l.c.upserter.close()
 }
 
 // needsOperator reports whether trying again is of no use until somebody changed

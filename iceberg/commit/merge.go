@@ -48,8 +48,8 @@ const (
 	// merges can have millions; the newest are merged first. The same limit holds for the large
 	// files of a table with deleted rows.
 	smallFilesMax = 20_000
-	// groupFilesMax bounds the files that become one, mergeFilesMax those of all groups of a merge, and
-	// mergeClasses the size classes.
+	// groupFilesMax bounds the files that become one, mergeFilesMax those of all groups of a merge,
+	// and mergeClasses the size classes.
 	groupFilesMax = 256
 	mergeFilesMax = 4096
 	mergeClasses  = 4
@@ -63,8 +63,8 @@ const (
 	mergeWriteMax = mergeAgeMax / 3
 	// A table partition is quiet if none of the last quietCommits commits added a file to it, for
 	// example yesterday's partition in a table by day. Its files are then merged in groups of
-	// quietFiles and more, if none is larger than quietRatio times the others together. So what is left
-	// of it is few files, and a late record does not rewrite a large one.
+	// quietFiles and more, if none is larger than quietRatio times the others together. So what is
+	// left of it is few files, and a late record does not rewrite a large one.
 	quietCommits = 500
 	quietFiles   = 4
 	quietRatio   = 4

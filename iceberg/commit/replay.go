@@ -11,6 +11,7 @@ import (
 
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
 )
 
@@ -222,21 +223,25 @@ func (r *replay) addRows(ctx context.Context, letters *scan.Table, parts []*scan
 	if err := t.chooseSpec(ctx); err != nil {
 		return 0, false, err
 	}
-	type id struct {
-		partition int32
-		offset    record.Offset
+	had, added := moved.spans(), map[upsert.RowID]bool{}
+	var last map[upsert.RowID]bool // nil if each record adds a row
+	if c.cfg.Topic.Upsert != nil {
+		var err error
+		if last, err = replayable(ctx, t, letters, parts); err != nil {
+			return 0, false, fmt.Errorf("find the letters that are the last record of their key: %w", err)
+		}
 	}
-	had, added := moved.spans(), map[id]bool{}
-	request := translate.Request{Table: t.target(), Mode: c.cfg.Topic.Mode, RangeBytesMax: replayBytesMax}
+	request := translate.Request{Table: t.target(), Mode: c.cfg.Topic.Rows(), RangeBytesMax: replayBytesMax}
 	result, err := c.spreader.local.Retry(ctx, request, func(add translate.AddFunc) (err error) {
 		for i := 0; err == nil && i < len(parts); i++ {
 			err = letters.PartRecords(ctx, parts[i], func(partition int32, rec *record.Record) error {
-				if !r.passed(partition, rec.Offset) || had.has(partition, rec.Offset) || added[id{partition, rec.Offset}] {
+				id := upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}
+				if !r.passed(partition, rec.Offset) || had.has(partition, rec.Offset) || added[id] || last != nil && !last[id] {
 					return nil
 				}
 				ok, err := add(partition, rec)
 				if ok {
-					added[id{partition, rec.Offset}] = true
+					added[id] = true
 					moved.add(partition, rec.Offset)
 				}
 				return err

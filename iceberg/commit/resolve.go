@@ -84,8 +84,8 @@ func (c *Committer) Resolve(ctx context.Context, choice Choice) error {
 		}
 		return c.removeDiverged(ctx, diverged)
 	}
-	if c.upserter != nil && c.upserter.stopped(&c.main) != nil && !rolledBack && len(diverged) == 0 {
-		return resolveMissed(ctx, c, choice)
+	if c.upserter.stopped(&c.main) != nil && !rolledBack && len(diverged) == 0 {
+		return c.upserter.resolveMissed(ctx, choice)
 	}
 	for _, t := range c.tables() {
 		// Only the old owner shows the next Resolve that a restore has caused the divergence.
@@ -116,8 +116,8 @@ func (c *Committer) findDivergence(ctx context.Context) (divergence, error) {
 
 // resolve commits the offsets that choice means for one table. c is a change without files.
 func (t *table) resolve(ctx context.Context, choice Choice, c *change) error {
-	// Only the other one of the two tables was changed. The rows of this one are complete: do not write
-	// them again.
+	// Only the other one of the two tables was changed. The rows of this one are complete: do not
+	// write them again.
 	if t.checkAncestry() == nil && choice == Retranslate {
 		return nil // this one never stopped
 	}

@@ -148,8 +148,12 @@ func cutAtLogStarts(t *table, d divergence) (cut divergence, compacted string, _
 	return cut, below.String(), nil
 }
 
-// goBack is truncate for a table with one row per key.
-func (t *table) goBack(ctx context.Context, ends divergence) error {
+// wayBack takes a table with one row per key back in place.
+type wayBack struct{ t *table }
+
+// below is truncate for such a table.
+func (w wayBack) below(ctx context.Context, ends divergence) error {
+	t := w.t
 	limits, beyond := maps.Clone(t.offsets.Marks), divergence{}
 	for p, at := range ends {
 		if m := limits[p]; m.End > at {
@@ -171,7 +175,7 @@ func (t *table) goBack(ctx context.Context, ends divergence) error {
 		}
 	}
 	if ok {
-		return t.goBackTo(ctx, to, drops)
+		return w.to(ctx, to, drops)
 	}
 	cut, compacted, err := cutAtLogStarts(t, beyond)
 	if err == nil {
@@ -183,10 +187,11 @@ func (t *table) goBack(ctx context.Context, ends divergence) error {
 	return t.truncate(ctx, cut)
 }
 
-// goBackTo commits a snapshot with the files and offsets of a checkpoint, together with more updates.
+// to commits a snapshot with the files and offsets of a checkpoint, together with more updates.
 // It is a child of the checkpoint, as after a rollback. Engines that expire snapshots would
 // otherwise delete the files that come back.
-func (t *table) goBackTo(ctx context.Context, to checkpoint, more []icetable.Update) error {
+func (w wayBack) to(ctx context.Context, to checkpoint, more []icetable.Update) error {
+	t := w.t
 	next, then := t.offsets.clone(), *t
 	next.Seq, next.Marks = next.Seq+1, map[int32]Mark{}
 	maps.Copy(next.Marks, to.marks)

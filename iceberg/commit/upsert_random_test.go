@@ -58,7 +58,7 @@ func (w *keyed) committer() *Committer {
 	cfg := w.config()
 	cfg.Keys, cfg.Faults, cfg.MergeFiles = w.keys, w.faults, 4
 	cfg.HasUpsert = func(_ context.Context, name string) error {
-		if name != w.topic.upsertName() {
+		if name != w.topic.UpsertName() {
 			return errors.New("by the newest state")
 		}
 		return nil
@@ -214,7 +214,7 @@ type upsertRun struct {
 
 func (r *upsertRun) restart() {
 	if r.c != nil {
-		r.c.Close()
+		r.c.upserter.close()
 	}
 	if r.c, r.merge = r.committer(), nil; !r.moves {
 		r.c.cfg.RoundBytes = 8 * 300
@@ -433,7 +433,8 @@ func TestUpsertTableEqualsAMap(t *testing.T) {
 
 func TestPlantedUpsertFaultsAreCaught(t *testing.T) {
 	testrace.SkipSlow(t)
-	for _, faults := range []Faults{{DeleteAsAppend: true}, {KeepPositions: true}, {DeleteInNewPartition: true}, {PassMissedRecords: true}, {TruncateUpserts: true}} {
+	planted := []Faults{{DeleteAsAppend: true}, {KeepPositions: true}, {DeleteInNewPartition: true}, {PassMissedRecords: true}, {TruncateUpserts: true}}
+	for _, faults := range planted {
 		caught := false
 		for seed := uint64(0); seed < 6 && !caught; seed++ {
 			err := runUpserts(t, seed, faults)

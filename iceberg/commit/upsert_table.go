@@ -38,8 +38,8 @@ const (
 // hasUpserts reports whether the table has one row per key.
 func hasUpserts(meta icetable.Metadata) bool { return meta.Properties()[PropertyUpsert] != "" }
 
-// upsertName returns the topic's value for PropertyUpsert.
-func (t Topic) upsertName() string {
+// UpsertName returns the topic's value for PropertyUpsert.
+func (t Topic) UpsertName() string {
 	if t.Upsert == nil {
 		return ""
 	}
@@ -58,10 +58,10 @@ func (t Topic) tableProperties() ice.Properties {
 
 // replaceIfUnlike renames the topic's tables if their rows were made with another
 // tidewater.iceberg.upsert. It then returns catalog.ErrNoTable.
-func replaceIfUnlike(ctx context.Context, c *Committer) error {
-	t := &c.main
+func (u *upserter) replaceIfUnlike(ctx context.Context) error {
+	c, t := u.c, &u.c.main
 	had := t.meta.Properties()[PropertyUpsert]
-	if had == t.cfg.Topic.upsertName() {
+	if had == t.cfg.Topic.UpsertName() {
 		return nil
 	}
 	if t.cfg.HasUpsert == nil {
@@ -76,7 +76,7 @@ func replaceIfUnlike(ctx context.Context, c *Committer) error {
 	}
 	// This broker may be cut off, and have the old properties. The renames name the UUIDs from before
 	// this check, so they miss the tables of any later change.
-	if err := t.cfg.HasUpsert(ctx, t.cfg.Topic.upsertName()); err != nil {
+	if err := t.cfg.HasUpsert(ctx, t.cfg.Topic.UpsertName()); err != nil {
 		return fmt.Errorf("replace table %s: %w", t.ident, err)
 	}
 	for _, o := range old {
@@ -171,10 +171,10 @@ func (l logOffsets) of(p int32) (o logio.Offsets, err error) {
 }
 
 // resolveMissed applies an operator's choice for a table that has missed records.
-func resolveMissed(ctx context.Context, c *Committer, choice Choice) error {
-	t := &c.main
+func (u *upserter) resolveMissed(ctx context.Context, choice Choice) error {
+	c, t := u.c, &u.c.main
 	if choice == Retranslate {
-		return t.goBackTo(ctx, checkpoint{}, nil)
+		return wayBack{t}.to(ctx, checkpoint{}, nil)
 	}
 	accept := &change{snapshot: int64(t.cfg.Random() >> 1), to: maps.Clone(t.offsets.Marks)}
 	below := divergence{}

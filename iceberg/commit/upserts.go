@@ -42,8 +42,8 @@ const roundRecordsMax = 1 << 20
 
 // upserter is the part of a committer that keeps one row per key.
 type upserter struct {
-	cfg  *Config
-	keys *upsert.Table
+	c    *Committer
+	keys *upsert.Table // nil if each record adds a row
 	// indexed is the state of the table that keys describes.
 	indexed tableVersion
 	// missed stops the table for as long as its offsets are those of missedAt (upsert_table.go).
@@ -67,13 +67,28 @@ func (v tableVersion) sameOffsets(t *table) bool {
 	return v.table == t.meta.TableUUID() && v.offsets == t.offsets.Hash()
 }
 
-func newUpserter(cfg *Config) *upserter {
+// configure is called before the committer gets other properties.
+func (u *upserter) configure(next *Topic) {
+	cfg := &u.c.cfg
+	if next.UpsertName() != cfg.Topic.UpsertName() {
+		u.close()
+	}
+	if next.Upsert == nil || u.keys != nil {
+		return
+	}
 	step := cfg.Translate.Step
 	if step == nil {
 		step = func(context.Context, int) error { return nil }
 	}
-	salt := [2]uint64{cfg.Random(), cfg.Random()}
-	return &upserter{cfg: cfg, keys: cfg.Keys.NewTable(cfg.Topic.Upsert, salt, step, cfg.Log.With("table", cfg.Ident.String()))}
+	u.keys = cfg.Keys.NewTable(next.Upsert, [2]uint64{cfg.Random(), cfg.Random()}, step)
+}
+
+// close gives the room of the key index to other tables.
+func (u *upserter) close() {
+	if u.keys != nil {
+		u.keys.Forget()
+	}
+	*u = upserter{c: u.c}
 }
 
 // gotRows reports whether another writer may have added rows since main's head was since, or has
@@ -98,17 +113,31 @@ func onlyDeletes(s *icetable.Snapshot) bool {
 	return s.Summary != nil && (s.Summary.Operation == icetable.OpDelete || deletes && (rows == "" || rows == "0"))
 }
 
-// translate writes the files of a round, and notes its keys in a new round.
-func (u *upserter) translate(ctx context.Context, local *translate.Translator, request translate.Request) (translate.Result, *upsert.Round, error) {
+// write writes the files of a round of any table. round is nil if each record adds a row. again is
+// that of spreader.translate.
+func (u *upserter) write(ctx context.Context, request translate.Request) (result translate.Result, round *upsert.Round, again bool, err error) {
+	spreader := &u.c.spreader
+	if u.keys == nil && !request.EndAtInvalid {
+		result, again, err = spreader.translate(ctx, request)
+		return result, nil, again, err
+	}
+	if u.keys != nil {
+		round = u.begin(&request)
+	}
+	result, err = spreader.local.Translate(ctx, request)
+	return result, round, false, err
+}
+
+// begin returns a new round, and makes the request note its keys there.
+func (u *upserter) begin(request *translate.Request) *upsert.Round {
 	round := u.keys.Begin()
-	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.cfg.Topic.Upsert, Note: round.Note}
+	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.c.cfg.Topic.Upsert, Note: round.Note}
 	request.RangeRecordsMax = int64(max(roundRecordsMax/len(request.Ranges), 1))
 	// A record that is a dead letter already has the same effect as a new one.
 	request.Decided = func(partition int32, rec *record.Record) error {
 		return round.Note(partition, rec, mode.Change{Effect: mode.Refuse})
 	}
-	result, err := local.Translate(ctx, request)
-	return result, round, err
+	return round
 }
 
 // rows returns the table for reading its files.
@@ -193,7 +222,8 @@ func deletedIn(ctx context.Context, from *scan.Table, part *scan.Part) (*dv.Roar
 // marks returns the files of the table in which the plan deletes rows.
 //
 // Each attempt calls it again. Another writer may have moved the rows to other files, where our
-// deletes would miss them. Or it may have deleted further rows, which the new delete files must have.
+// deletes would miss them. Or it may have deleted further rows, which the new delete files must
+// have.
 func (x *upserts) marks(ctx context.Context, from *scan.Table) (marks []marked, _ error) {
 	if !x.plan.Deletes() {
 		return nil, nil

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -24,8 +25,8 @@ func forEachVersion(t *testing.T, partitions int, test func(w *keyed)) {
 	}
 }
 
-// The last record of a key decides. A tombstone and a dead letter leave no row, and a record without
-// a key is a dead letter. An empty key is a key.
+// The last record of a key decides. A tombstone and a dead letter leave no row, and a record
+// without a key is a dead letter. An empty key is a key.
 func TestLastRecordOfAKeyDecides(t *testing.T) {
 	forEachVersion(t, 1, func(w *keyed) {
 		c := w.committer()
@@ -56,8 +57,9 @@ func TestNewerTimestampWinsBetweenPartitions(t *testing.T) {
 		w.drain(c)
 		w.bucket = nil
 		w.drain(c)
-		if w.equal("the table", w.rows(ident()), want(1, 0)); c.Status().MovedKeys != 2 {
-			t.Errorf("%d keys have moved, want 2", c.Status().MovedKeys)
+		w.equal("the table", w.rows(ident()), want(1, 0))
+		if moved, _ := property(w.load(ident()).CurrentSnapshot(), SummaryMoved); moved != "2" || c.Status().KeysMovedAt.IsZero() {
+			t.Errorf("%q keys have moved, want 2", moved)
 		}
 	}
 }
@@ -83,11 +85,11 @@ func TestKeyIndexSavesReadingTheTable(t *testing.T) {
 		}
 		w.put(0, "b", "UA")
 		w.drain(c)
-		if w.store.Before = nil; room != (reads == 0) || room == c.Status().NoKeyIndex {
+		if w.store.Before = nil; room != (reads == 0) || room != (c.Status().NoKeyIndex == nil) {
 			t.Errorf("room %t: the first file is read %d times, and the status is %+v", room, reads, c.Status())
 		}
 		w.equalsModel()
-		if c.Close(); w.keys.Bytes() != 0 {
+		if c.upserter.close(); w.keys.Bytes() != 0 {
 			t.Errorf("a closed committer keeps %d bytes", w.keys.Bytes())
 		}
 	}
@@ -244,8 +246,8 @@ func (w *world) expireUntagged() {
 }
 
 // withTags returns a world whose log has lost its first records to retention. Its table has had a
-// commit each six minutes, and only tags keep the earlier ones. The record at offset 8 deletes a row
-// from before the log start.
+// commit each six minutes, and only tags keep the earlier ones. The record at offset 8 deletes a
+// row from before the log start.
 //
 //	offset  0  1  2 │ 3  4  5  6  7  8  9 …
 //	key     a  b  c │ a  x  x  x  x  b  x …
@@ -387,4 +389,28 @@ func TestReplacedDeleteFilesGoAfterAnHour(t *testing.T) {
 		t.Errorf("%d files were deleted, want 2", r.Files)
 	}
 	w.equalsModel()
+}
+
+// After a fix, a replay gives a row only to the letters that are provably the last record of their
+// key.
+func TestReplayAppliesOnlyLastRecords(t *testing.T) {
+	w := newKeyed(t, 2, 2)
+	c := w.committer()
+	w.put(0, "expired", invalid)
+	w.put(0, "last", invalid, "replaced", invalid, "replaced", "AA", "deleted", invalid, "deleted", "", "twice", invalid, "twice", invalid, "moved", invalid)
+	w.put(1, "moved", "")
+	w.parts[0].AppendValues(invalid)
+	w.drain(c)
+	w.parts[0].Trim(1)
+	w.topic.Mode = mode.KeyValue{}
+	c.Configure(w.topic)
+	w.drain(c)
+	for job := (Job{Kind: JobReplay}); w.maintain(c, job).Running; job.Continue = true {
+	}
+	w.equal("the table", w.rows(ident()), want(0, 1, 3, 7))
+	w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 0, 2, 4, 6, 8, 9))
+	// The key index has not seen these rows.
+	w.put(0, "last", "AA", "twice", "")
+	w.drain(c)
+	w.equal("the table", w.rows(ident()), want(0, 3, 10))
 }

@@ -5,6 +5,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // Upsert says how the records of a topic replace the rows of their keys (tidewater.iceberg.upsert).
@@ -12,12 +13,21 @@ import (
 type Upsert interface {
 	// Name returns the value of the topic property.
 	Name() string
-	// Key returns the bytes that are equal for two keys exactly if these name the same row. It depends
-	// on nothing but its argument, which is not nil: the keys of rows are read again years later.
-	Key(key []byte) []byte
+	// Keys returns a function for one caller. Its results for two keys, which are not nil, are equal
+	// exactly if these name the same row. They depend on nothing else, because the keys of rows are
+	// read again years later.
+	Keys() func(key []byte) []byte
 	// Changes returns a function that says what a record does, for one caller and one round. Its
 	// result is valid until the next call. Its error is the schema registry's.
 	Changes() func(context.Context, *record.Record) (Change, error)
+}
+
+// NewUpsert returns the Upsert of a topic, or nil if each record adds a row.
+func NewUpsert(s *topicconfig.Iceberg, _ Schemas) Upsert {
+	if s.Upsert == topicconfig.UpsertKey {
+		return ByKey{}
+	}
+	return nil
 }
 
 // Effect is what a record does to a table with one row per key.
@@ -54,10 +64,10 @@ type Change struct {
 type ByKey struct{}
 
 // Name implements Upsert.
-func (ByKey) Name() string { return "key" }
+func (ByKey) Name() string { return string(topicconfig.UpsertKey) }
 
-// Key implements Upsert. Keys are compared as compaction compares them.
-func (ByKey) Key(key []byte) []byte { return key }
+// Keys implements Upsert. They are compared as compaction compares them.
+func (ByKey) Keys() func([]byte) []byte { return func(key []byte) []byte { return key } }
 
 // Changes implements Upsert.
 func (ByKey) Changes() func(context.Context, *record.Record) (Change, error) {

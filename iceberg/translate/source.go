@@ -65,12 +65,12 @@ type Range struct {
 	// Marked is an offset below which the bucket has the marker of every transaction's batch. Such a
 	// marker may be above To, behind the beginning of a transaction that is still open.
 	Marked record.Offset
-	// Decided holds the offsets, starting at From, that are already in the dead-letter table because of
-	// a crash between its commit and the table's commit. These records are not translated or validated
-	// again.
+	// Decided holds the offsets, starting at From, that are already in the dead-letter table because
+	// of a crash between its commit and the table's commit. These records are not translated or
+	// validated again.
 	Decided map[record.Offset]bool
-	// Shared means that the dead-letter table also has rows of earlier topics. A record in Decided then
-	// counts as decided only if it does not fit the table.
+	// Shared means that the dead-letter table also has rows of earlier topics. A record in Decided
+	// then counts as decided only if it does not fit the table.
 	Shared bool
 }
 
@@ -82,7 +82,8 @@ type Request struct {
 	// Mode converts records to rows.
 	Mode    mode.Mode
 	Invalid Action
-	// EndAtInvalid makes the action Fail end a range before its first invalid record, without an error.
+	// EndAtInvalid makes the action Fail end a range before its first invalid record, without an
+	// error.
 	EndAtInvalid bool
 	Ranges       []Range
 	// RangeBytesMax ends a range early after this many bytes of keys and values. 0 means no limit.
@@ -96,8 +97,8 @@ type Request struct {
 // Done is the outcome for one Range.
 type Done struct {
 	Partition record.PartitionID
-	// From (inclusive) and To (exclusive) bound the translated offsets. To is less than Range.To if the
-	// range ended early.
+	// From (inclusive) and To (exclusive) bound the translated offsets. To is less than Range.To if
+	// the range ended early.
 	From, To record.Offset
 	// Epoch is the leader epoch of the last batch, -1 if there was none.
 	Epoch record.LeaderEpoch

@@ -1,5 +1,6 @@
 // Package upsert finds the rows that the records of a round replace, in a table with one row per
-// key. iceberg/commit deletes these rows by their positions, in the snapshot that adds the new ones.
+// key. iceberg/commit deletes these rows by their positions, in the snapshot that adds the new
+// ones.
 //
 //	record --Round--> hash of its key --key index--> row id --locator--> data file and position
 //

@@ -8,9 +8,9 @@ import (
 	"tidewater/internal/objstore"
 )
 
-// Files returns fs with a memory of the small objects that it has read or written whole. Each commit
-// reads all manifests, and the delete files that the commits before it have written. None of these
-// ever changes.
+// Files returns fs with a memory of the small objects that it has read or written whole. Each
+// commit reads all manifests, and the delete files that the commits before it have written. None of
+// these ever changes.
 func (t *Table) Files(fs tablefs.FS) tablefs.FS {
 	fs.Store = &cachedStore{Store: fs.Store, memory: &t.shared.memory, root: fs.Root}
 	return fs

@@ -129,7 +129,7 @@ func (x *index) put(entries []entry, added int64) error {
 	return x.use(func() error {
 		// Another table may reserve at the same time, so check the sum afterwards.
 		x.keys += added
-		if x.shared.keys.Add(added); !x.shared.fits(0) || !x.shared.cfg.Room(int64(len(entries))*KeyBytes) {
+		if x.shared.keys.Add(added); !x.shared.fits(0, int64(len(entries))) {
 			return errNoRoom
 		}
 		batch := x.db.NewBatch()

@@ -49,7 +49,8 @@ func (l locator) sort() {
 	slices.SortFunc(l, func(a, b block) int { return cmp.Or(a.first().compare(b.first()), cmp.Compare(a.position, b.position)) })
 }
 
-// find calls found with the position of each row that has one of the ids. Both l and ids are sorted.
+// find calls found with the position of each row that has one of the ids. Both l and ids are
+// sorted.
 func (l locator) find(ids []RowID, found func(position int64)) {
 	// Either side may be much longer than the other, so each leaps to where the other is.
 	for len(l) > 0 && len(ids) > 0 {

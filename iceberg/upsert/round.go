@@ -49,15 +49,15 @@ type Plan struct {
 	// Moved counts the keys that had records in several partitions.
 	Moved int64
 
-	// winners are the new entries of the index, sorted by key. added of them have new keys, and gone is
-	// the growth of the entries without a row.
+	// winners are the new entries of the index, sorted by key. added of them have new keys, and gone
+	// is the growth of the entries without a row.
 	winners     []entry
 	added, gone int64
 	truncates   bool
 }
 
-// Plan decides the last record of each key. ends has the offset at which the round has ended in each
-// partition, and s is the table at the offsets at which it began.
+// Plan decides the last record of each key. ends has the offset at which the round has ended in
+// each partition, and s is the table at the offsets at which it began.
 func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offset) (*Plan, error) {
 	// A range may end before an invalid record, which was noted.
 	events := slices.DeleteFunc(r.events, func(e event) bool { return e.row.Offset >= int64(ends[e.row.Partition]) })
@@ -147,8 +147,8 @@ func (p *Plan) Keys() int { return len(p.winners) }
 // Deletes reports whether the plan may delete rows that the table has.
 func (p *Plan) Deletes() bool { return len(p.replaced) > 0 || p.truncates }
 
-// InTable returns the positions that a plan deletes in a data file of the table, or nil. Some may be
-// deleted already.
+// InTable returns the positions that a plan deletes in a data file of the table, or nil. Some may
+// be deleted already.
 func (t *Table) InTable(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan) (*dv.RoaringPositionBitmap, error) {
 	return t.positions(ctx, from, part, p.replaced)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -25,8 +24,8 @@ const (
 
 // Config is the budget of all tables of a broker.
 type Config struct {
-	// Dir is the folder of the key indexes, which is deleted at the start and at the end. FS is nil for
-	// the operating system's.
+	// Dir is the folder of the key indexes, which is deleted at the start and at the end. FS is nil
+	// for the operating system's.
 	Dir string
 	FS  vfs.FS
 	// DiskBytes bounds the key indexes. With 0 there are none.
@@ -35,7 +34,8 @@ type Config struct {
 	MemoryBytes int64
 	// Room reports whether the disk can spare more bytes. Nil means that it can.
 	Room func(bytes int64) bool
-	Log  *slog.Logger
+	// Failed, if not nil, gets the errors of Pebble's background work.
+	Failed func(text string)
 }
 
 // Shared has the key indexes and the cached locators of a broker's tables.
@@ -53,7 +53,7 @@ type Shared struct {
 
 // Open removes what an earlier process has left in the folder. The caller closes the result.
 func Open(cfg Config) (*Shared, error) {
-	cfg.MemoryBytes, cfg.Log = cmp.Or(cfg.MemoryBytes, 128<<20), cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	cfg.MemoryBytes = cmp.Or(cfg.MemoryBytes, 128<<20)
 	if cfg.FS == nil {
 		cfg.FS = vfs.Default
 	}
@@ -97,14 +97,15 @@ func (s *Shared) Close() error {
 	return s.Free()
 }
 
-// fits reports whether the budget and the disk have room for more keys.
-func (s *Shared) fits(keys int64) bool {
-	return keys <= s.cfg.DiskBytes/KeyBytes-s.keys.Load() && s.cfg.Room(keys*KeyBytes)
+// fits reports whether the budget has room for more keys, and the disk for the next write. Other
+// users of the disk may free space while an index grows.
+func (s *Shared) fits(keys, written int64) bool {
+	return keys <= s.cfg.DiskBytes/KeyBytes-s.keys.Load() && s.cfg.Room(written*KeyBytes)
 }
 
 // newIndex returns an empty index, or errNoRoom if so many keys would not fit.
 func (s *Shared) newIndex(keys int64) (*index, error) {
-	if s.cfg.DiskBytes == 0 || !s.fits(keys) {
+	if s.cfg.DiskBytes == 0 || !s.fits(keys, 0) {
 		return nil, errNoRoom
 	}
 	s.mu.RLock()
@@ -132,7 +133,7 @@ func (s *Shared) open() (*pebble.DB, error) {
 	// as part of the cache.
 	options := &pebble.Options{
 		FS: s.cfg.FS, CacheSize: s.cfg.MemoryBytes / 2, MemTableSize: uint64(max(s.cfg.MemoryBytes/8, 256<<10)), MaxOpenFiles: openFilesMax,
-		DisableWAL: true, FormatMajorVersion: pebble.FormatNewest, Logger: pebbleLogger{s.cfg.Log},
+		DisableWAL: true, FormatMajorVersion: pebble.FormatNewest, Logger: pebbleLogger{s.cfg.Failed},
 		// Each write has hashes from the whole range, so each compaction rewrites all of the next level.
 		// With a large first level there are fewer levels to pass.
 		LBaseMaxBytes: 512 << 20,
@@ -148,12 +149,14 @@ func (s *Shared) open() (*pebble.DB, error) {
 	return db, nil
 }
 
-type pebbleLogger struct{ log *slog.Logger }
+type pebbleLogger struct{ failed func(string) }
 
 func (pebbleLogger) Infof(string, ...any) {}
 
 func (l pebbleLogger) Errorf(format string, args ...any) {
-	l.log.Warn("key index failed", "error", fmt.Sprintf(format, args...))
+	if l.failed != nil {
+		l.failed(fmt.Sprintf(format, args...))
+	}
 }
 
 func (pebbleLogger) Fatalf(format string, args ...any) {

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 
 	"github.com/apache/arrow-go/v18/arrow"
@@ -30,27 +29,26 @@ const (
 // Table is the state of one table between its rounds.
 type Table struct {
 	shared *Shared
-	upsert mode.Upsert
+	keyOf  func([]byte) []byte
 	step   func(ctx context.Context, bytes int) error
-	log    *slog.Logger
 	// salted begins with the salt. The key follows.
 	salted []byte
 	index  *index // nil if there is none
 	gone   int64  // how many of its entries have no row
-	// slow is set from a failure of the index until there is one again.
-	slow bool
+	// slow is the last failure of the index, until there is one again.
+	slow error
 }
 
 const saltBytes = 16
 
 // NewTable returns a table without an index. salt is random. step is translate.Config.Step. The
 // caller calls Forget at the end.
-func (s *Shared) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Context, int) error, log *slog.Logger) *Table {
-	return &Table{shared: s, upsert: u, step: step, log: log, salted: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, salt[0]), salt[1])}
+func (s *Shared) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Context, int) error) *Table {
+	return &Table{shared: s, keyOf: u.Keys(), step: step, salted: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, salt[0]), salt[1])}
 }
 
 func (t *Table) hash(key []byte) hash {
-	t.salted = append(t.salted[:saltBytes], t.upsert.Key(key)...)
+	t.salted = append(t.salted[:saltBytes], t.keyOf(key)...)
 	sum := sha256.Sum256(t.salted)
 	if cap(t.salted) > 4<<10 { // do not keep the memory of a long key
 		t.salted = slices.Clone(t.salted[:saltBytes])
@@ -67,16 +65,13 @@ func (t *Table) Forget() {
 	t.index, t.gone = nil, 0
 }
 
-// Slow reports whether each round has to read the keys of all rows, because the index has failed or
-// has no room.
-func (t *Table) Slow() bool { return t.slow }
+// Slow returns why each round has to read the keys of all rows, or nil.
+func (t *Table) Slow() error { return t.slow }
 
 // fail drops the index after an error. No round depends on it.
 func (t *Table) fail(err error) {
-	if t.Forget(); !t.slow {
-		t.log.Warn("table has no key index; each commit reads the keys of all its rows", "err", err)
-	}
-	t.slow = true
+	t.Forget()
+	t.slow = err
 }
 
 // Snapshot is the present state of a table.
@@ -87,8 +82,8 @@ type Snapshot struct {
 	Deleted func(context.Context, *scan.Part) (*dv.RoaringPositionBitmap, error)
 }
 
-// find returns the last records of those of the sorted keys that the table has had, sorted by key. A
-// key has several only if an engine has added rows.
+// find returns the last records of those of the sorted keys that the table has had, sorted by key.
+// A key has several only if an engine has added rows.
 func (t *Table) find(ctx context.Context, s Snapshot, keys []hash) (found []entry, _ error) {
 	for some := range slices.Chunk(keys, stepRows) {
 		if t.index == nil {
@@ -155,7 +150,7 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []hash) (found []entr
 	if flush(); noIndex != nil {
 		t.fail(noIndex)
 	} else {
-		t.index, t.slow = building, false
+		t.index, t.slow = building, nil
 	}
 	sortByKey(found)
 	return found, nil
@@ -166,6 +161,8 @@ func sortByKey(entries []entry) {
 }
 
 var keyColumns = []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey}
+
+var errKeyColumns = errors.New("column kafka_key or kafka_timestamp is missing or has the wrong type")
 
 // column returns the column of a batch that has a name, or nil.
 func column(b arrow.RecordBatch, name string) arrow.Array {
@@ -186,7 +183,7 @@ func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn fun
 		keys, ok1 := column(b, columns.ColumnKey).(*array.Binary)
 		times, ok2 := column(b, columns.ColumnTimestamp).(*array.Timestamp)
 		if !ok1 || !ok2 {
-			return errors.New("column kafka_key or kafka_timestamp is missing or has the wrong type")
+			return errKeyColumns
 		}
 		row := 0
 		err := scan.EachOffset(b, func(partition int32, offset int64) error {
@@ -204,6 +201,23 @@ func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn fun
 			return err
 		}
 		return t.step(ctx, len(keys.ValueBytes())+row*rowBytes)
+	})
+}
+
+// EachKey calls fn with the key of each live row of a file that has one. It is valid during the
+// call.
+func EachKey(ctx context.Context, from *scan.Table, part *scan.Part, fn func(key []byte)) error {
+	return from.ReadPart(ctx, part, keyColumns, func(b arrow.RecordBatch) error {
+		keys, ok := column(b, columns.ColumnKey).(*array.Binary)
+		if !ok {
+			return errKeyColumns
+		}
+		for row := range keys.Len() {
+			if !keys.IsNull(row) {
+				fn(keys.Value(row))
+			}
+		}
+		return nil
 	})
 }
 

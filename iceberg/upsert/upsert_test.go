@@ -24,8 +24,8 @@ func open(t testing.TB, cfg Config) *Shared {
 	return s
 }
 
-// A locator finds the same positions as a search through all rows, whatever their order, and also if
-// an id is in the file twice.
+// A locator finds the same positions as a search through all rows, whatever their order, and also
+// if an id is in the file twice.
 func TestLocatorFindsEveryRow(t *testing.T) {
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -11,7 +11,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
@@ -42,8 +41,8 @@ func (s offsetSet) has(partition int32, offset int64) bool {
 
 // keyCheck says which records of a topic must have a row.
 type keyCheck struct {
-	v      *verifier
-	upsert mode.Upsert
+	v     *verifier
+	keyOf func([]byte) []byte
 	// last has the records that no later one replaces. The rows in unchecked are not compared.
 	last, unchecked offsetSet
 	second          *xxhash.Digest
@@ -65,7 +64,7 @@ type keyState struct {
 type share struct{ rest, of uint64 }
 
 func (k *keyCheck) hash(key []byte) sum {
-	key = k.upsert.Key(key)
+	key = k.keyOf(key)
 	k.second.ResetWithSeed(0x7469646577617465)
 	_, _ = k.second.Write(key)
 	return sum{xxhash.Sum64(key), k.second.Sum64()}
@@ -74,7 +73,7 @@ func (k *keyCheck) hash(key []byte) sum {
 // checkKeys finds the last record of each key, and reports keys with several rows. If the keys do
 // not fit into memory, it divides them, and reads both sides once for each share.
 func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
-	k := &keyCheck{v: v, upsert: v.cfg.Upsert, last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
+	k := &keyCheck{v: v, keyOf: v.cfg.Upsert.Keys(), last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
 	for todo := []share{{0, 1}}; len(todo) > 0; todo = todo[1:] {
 		s, keys := todo[0], map[sum]keyState{}
 		err := k.readLog(ctx, s, keys)

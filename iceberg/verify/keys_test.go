@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
@@ -42,8 +45,8 @@ func (w *world) verifyKeys(keysMax int, p translate.Source) *Report {
 	return r
 }
 
-// A table with one row per key agrees with its log: in one pass and in several, and after compaction
-// has removed records for ones that the table does not have yet.
+// A table with one row per key agrees with its log: in one pass and in several, and after
+// compaction has removed records for ones that the table does not have yet.
 func TestTableWithOneRowPerKeyAgrees(t *testing.T) {
 	for _, version := range []int{2, 3} {
 		w, p := newWorld(t, true), keyedLog()
@@ -91,6 +94,10 @@ func TestWrongRowsOfKeysAreFound(t *testing.T) {
 			ranges = append(ranges, [2]record.Offset{offset, offset + 1})
 		}
 		w.plant(p, ranges...)
+		byKey := icetable.NewSetPropertiesUpdate(ice.Properties{commit.PropertyUpsert: "key"})
+		if _, _, err := w.catalog.CommitTable(t.Context(), ident(), nil, []icetable.Update{byKey}); err != nil {
+			t.Fatal(err)
+		}
 		p.Trim(test.logStart)
 		var got []string
 		for _, d := range w.verifyKeys(1, p).Differences {

@@ -55,11 +55,11 @@ type Partition struct {
 	Rows    int64 `json:"rows"`
 	Dead    int64 `json:"dead_letters"`
 	Dropped int64 `json:"dropped"`
-	// Replaced counts, in a table with one row per key, the tombstones and the records that a later one
-	// has replaced.
+	// Replaced counts, in a table with one row per key, the tombstones and the records that a later
+	// one has replaced.
 	Replaced int64 `json:"replaced,omitempty"`
-	// Unchecked counts rows below the log start offset, whose records were deleted. In a table with one
-	// row per key it also counts the other rows that the log cannot confirm.
+	// Unchecked counts rows below the log start offset, whose records were deleted. In a table with
+	// one row per key it also counts the other rows that the log cannot confirm.
 	Unchecked int64 `json:"unchecked"`
 }
 

@@ -47,7 +47,8 @@ type rower struct {
 	row     []byte
 	scratch []byte
 	second  *xxhash.Digest
-	// inferred is set in mode auto. There, [] and {} are null in a row that is older than their column.
+	// inferred is set in mode auto. There, [] and {} are null in a row that is older than their
+	// column.
 	inferred bool
 	values   arrowValues
 	content  []byte

@@ -55,6 +55,10 @@ func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.I
 	if err != nil {
 		return Config{}, err
 	}
+	if made := table.Metadata.Properties()[commit.PropertyUpsert]; made != topic.UpsertName() {
+		return Config{}, fmt.Errorf("table %s was made with tidewater.iceberg.upsert=%s, and the broker has not replaced it yet; try again",
+			ident, cmp.Or(made, "none"))
+	}
 	cfg := Config{Table: table, Sources: sources, Mode: topic.Rows(), Invalid: topic.Invalid, Upsert: topic.Upsert}
 	owner, ok := commit.OwnerOf(table.Metadata)
 	if !ok {

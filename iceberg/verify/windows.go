@@ -179,7 +179,8 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 		return err
 	}
 	offset := int64(rec.Offset)
-	// An earlier schema may have given a row to a record that is invalid now, and that row may be gone.
+	// An earlier schema may have given a row to a record that is invalid now, and that row may be
+	// gone.
 	superseded := where == replaced || v.keys != nil && rec.Key != nil && !v.keys.last.has(partition, offset)
 	switch {
 	case rows.count == 0 && (where == dropped || superseded):

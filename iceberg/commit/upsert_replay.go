@@ -1,0 +1,120 @@
+package commit
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+// In a table with one row per key, a replayed letter must not replace a newer row, or bring a
+// deleted key back. So a letter gets a row only if the log proves that it is the last record of its
+// key:
+//
+//   - The log still has the letter's record. Retention and compaction remove the oldest records
+//     of a key first, so it has the later ones, too.
+//   - Below the table's offsets, the key has no later record, and none in another partition.
+//   - The key has no row.
+
+// lastLetters finds these letters.
+type lastLetters struct {
+	t     *table
+	keyOf func([]byte) []byte
+	// byKey has the newest letter of each key that may still be its last record.
+	byKey map[[sha256.Size]byte]lastLetter
+}
+
+type lastLetter struct {
+	id    upsert.RowID
+	inLog bool
+}
+
+func (l *lastLetters) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
+
+// replayable returns the letters in parts that may get a row in the topic's table t.
+func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
+	l := &lastLetters{t: t, keyOf: t.cfg.Topic.Upsert.Keys(), byKey: map[[sha256.Size]byte]lastLetter{}}
+	changeOf := t.cfg.Topic.Upsert.Changes()
+	for _, part := range parts {
+		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
+			c, err := changeOf(ctx, rec)
+			if err != nil || c.Effect != mode.Put {
+				return err
+			}
+			if key := l.digest(rec.Key); int64(rec.Offset) >= l.byKey[key].id.Offset {
+				l.byKey[key] = lastLetter{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}}
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	if err := l.readLog(ctx); err != nil {
+		return nil, err
+	}
+	if err := l.readRows(ctx); err != nil {
+		return nil, err
+	}
+	last := map[upsert.RowID]bool{}
+	for letter := range maps.Values(l.byKey) {
+		last[letter.id] = letter.inLog
+	}
+	return last, nil
+}
+
+// readLog removes the letters whose keys have other records that may be later.
+func (l *lastLetters) readLog(ctx context.Context) error {
+	for _, s := range l.t.cfg.Sources() {
+		if len(l.byKey) == 0 {
+			break
+		}
+		p := s.ID().Partition
+		o, err := s.Offsets()
+		if err != nil {
+			return err
+		}
+		want := l.t.offsets.Marks[p].End
+		end, err := translate.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
+			if rec.Key == nil {
+				return nil
+			}
+			key := l.digest(rec.Key)
+			switch letter, ok := l.byKey[key]; {
+			case !ok:
+			case letter.id.Partition != p || letter.id.Offset < int64(rec.Offset):
+				delete(l.byKey, key)
+			case letter.id.Offset == int64(rec.Offset):
+				l.byKey[key] = lastLetter{letter.id, true}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if end < want {
+			return fmt.Errorf("read partition %d up to offset %d: %w", p, want, logio.ErrNotAvailable)
+		}
+	}
+	return nil
+}
+
+// readRows removes the letters whose keys have a row.
+func (l *lastLetters) readRows(ctx context.Context) error {
+	if len(l.byKey) == 0 {
+		return nil
+	}
+	from := scan.At(l.t.fs, l.t.ident, l.t.meta)
+	parts, err := ownParts(ctx, from)
+	for i := 0; err == nil && i < len(parts); i++ {
+		err = upsert.EachKey(ctx, from, parts[i], func(key []byte) { delete(l.byKey, l.digest(key)) })
+	}
+	return err
+}
