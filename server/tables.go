@@ -58,6 +58,7 @@ func (b *Broker) openTables(context.Context) error {
 	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 	}
+	cfg.Keys = tables.Keys{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes, Memory: b.cfg.Memory}
 	cfg.Schemas = tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) })
 	cfg.Replica = func(id record.PartitionID) (tables.Replica, bool) {
 		h, err := b.partitions.Get(id)

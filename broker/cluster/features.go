@@ -21,8 +21,9 @@ const (
 	// FeatureLevelMax is the highest level, and that of a new cluster.
 	FeatureLevelMax uint32 = featureLevelMax
 
-	// levelEpochs: the leader epochs of new partitions begin above those of deleted ones. Every cluster
-	// has this level, but its log may begin below it, and a replay must compute what the others did.
+	// levelEpochs: the leader epochs of new partitions begin above those of deleted ones. Every
+	// cluster has this level, but its log may begin below it, and a replay must compute what the
+	// others did.
 	levelEpochs uint32 = 5
 	// levelLogCuts: partitions remember where restores and recoveries ended their logs.
 	levelLogCuts uint32 = 6
@@ -47,11 +48,13 @@ const (
 	LevelSuccession uint32 = 10
 	// levelEpochJumps: levelEpochs also holds for a deleted topic that was mounted or recovered.
 	levelEpochJumps uint32 = 11
-	// LevelTablesOnDemand: tables wait for their readers. Every broker fails a load that lacks records,
-	// and has a table committed before it removes records.
+	// LevelTablesOnDemand: tables wait for their readers. Every broker fails a load that lacks
+	// records, and has a table committed before it removes records.
 	LevelTablesOnDemand uint32 = 12
 	// levelAutoTables: topics may have tidewater.iceberg.mode=auto.
 	levelAutoTables uint32 = 13
+	// levelUpserts: topics may have tidewater.iceberg.upsert and tidewater.iceberg.format.version.
+	levelUpserts uint32 = 14
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

@@ -35,6 +35,7 @@ func (p planner) checked(own map[string]string) (map[string]string, topicconfig.
 	settings, more := topicconfig.Parse(p.props(canonical))
 	more = append(more, levelFaults(p.v.featureLevel, LevelTablesOnDemand, canonical, topicconfig.LoadLag, topicconfig.AllowIncomplete)...)
 	more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableRegistry, topicconfig.TableKeyFields)...)
+	more = append(more, levelFaults(p.v.featureLevel, levelUpserts, canonical, topicconfig.TableUpsert, topicconfig.TableFormatVersion)...)
 	if settings.Iceberg.Mode == topicconfig.ModeAuto {
 		more = append(more, levelFaults(p.v.featureLevel, levelAutoTables, canonical, topicconfig.TableMode)...)
 	}

@@ -21,6 +21,7 @@ import (
 //	───────────   ─────────────────────────────────────────────────────────────────
 //	below 15 %    chunks of the bucket's cache, then segments that the bucket has, are removed (free_space.go);
 //	              if few of them are left, open segments are sealed and uploaded (seal_early.go)
+//	below 12 %    the key indexes of tables are deleted (broker/tables/keys.go)
 //	below 10 %    the broker reports the disk as nearly full, and slows producers (slow_producers.go)
 //	below 2 %     the disk counts as full, as it does when a write found no space:
 //	              other brokers lead its partitions (broker/cluster/space.go)
@@ -28,6 +29,7 @@ import (
 // On large disks the bounds are lower, since what matters is how long the space lasts.
 const (
 	tightShare, tightBytesMax   = 0.15, 48 << 30
+	spareShare, spareBytesMax   = 0.12, 38 << 30
 	nearlyShare, nearlyBytesMax = 0.10, 32 << 30
 	fullShare, fullBytesMax     = 0.02, 2 << 30
 
@@ -60,6 +62,12 @@ func (s *space) bound(share float64, bytesMax int64) int64 {
 func TightBytes(total int64) int64 {
 	s := space{total: total}
 	return s.bound(tightShare, tightBytesMax)
+}
+
+// SpareBytes returns the free space below which the key indexes of tables are deleted.
+func SpareBytes(total int64) int64 {
+	s := space{total: total}
+	return s.bound(spareShare, spareBytesMax)
 }
 
 // look stores what the file system reports. journalFull means that the journal refuses entries. It

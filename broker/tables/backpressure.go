@@ -29,8 +29,9 @@ const (
 	watchEvery = 5 * time.Second
 	// rateSpan is the time over which a table's rate is measured.
 	rateSpan = 3 * time.Minute
-	// roundMax is how long a round may take. A table with a backlog runs one after the other, so it has
-	// stalled if it makes no commit for longer. A round for a thousand table partitions takes half.
+	// roundMax is how long a round may take. A table with a backlog runs one after the other, so it
+	// has stalled if it makes no commit for longer. A round for a thousand table partitions takes
+	// half.
 	roundMax = time.Minute
 	// producerShare is the part of the table's rate that slowed producers get. With the rest the table
 	// catches up.
@@ -189,6 +190,7 @@ func (b *backpressure) each(fn func(topic string, p *topicLimit)) {
 // watch compares tables with their logs, and decides which producers to slow down. It has one
 // caller.
 func (t *Tables) watch() {
+	freeKeys(&t.cfg, t.keys)
 	t.backpressure.observe(time.Now(), t.progress())
 	t.ages.observe(time.Now(), func(fn func(string, []ledPartition)) {
 		t.eachLed(func(topic string, _ *topicconfig.Iceberg, led []ledPartition) { fn(topic, led) })

@@ -52,6 +52,8 @@ func (t *Tables) Metrics() metrics.Collector {
 		metrics.Counters("table_deleted_files_total", "Files that were deleted because no snapshot refers to them, since this broker writes the table.",
 			"topic",
 			func() []metrics.Sample { return t.each(func(s commit.Status) int64 { return s.Deleted }) }),
+		metrics.Gauge("table_key_index_bytes", "Part of key-index-bytes that the tables with one row per key use on this broker.",
+			func() float64 { return float64(t.keys.Bytes()) }),
 		metrics.Gauge("tables_failing",
 			"Tables written by this broker that cannot start, hang, or whose last commit round failed; see the broker's log. 0 on a fenced cluster.",
 			func() float64 {

@@ -27,7 +27,8 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 // records, and those for which it slows producers.
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
-	out := slices.Concat(t.failing(now), t.lagging(now), notices(t.all(), now), t.loads.problems(now), t.Final.problems(now))
+	out := slices.Concat(t.failing(now), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now),
+		t.loads.problems(now), t.Final.problems(now))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),

@@ -7,6 +7,7 @@ import (
 )
 
 // Settings say where the Iceberg catalog listens, and what it tells query engines about the bucket.
+// They also limit the key indexes.
 type Settings struct {
 	// CatalogAddr serves the Iceberg REST catalog; empty disables it.
 	CatalogAddr string
@@ -14,16 +15,20 @@ type Settings struct {
 	// the bucket. If empty, engines need keys of their own.
 	CatalogAccessKey string
 	CatalogSecretKey string
-	// CatalogShareBucketKey lets the catalog pass on that key even if clients log in or need ACLs. Then
-	// all users who log in can read what the key can read, whatever the ACLs say.
+	// CatalogShareBucketKey lets the catalog pass on that key even if clients log in or need ACLs.
+	// Then all users who log in can read what the key can read, whatever the ACLs say.
 	CatalogShareBucketKey bool
-	// CatalogS3Endpoint is the bucket's endpoint for engines, http://host:port; if empty, it is that of
-	// the broker. The two differ if engines are outside the network of brokers and store.
+	// CatalogS3Endpoint is the bucket's endpoint for engines, http://host:port; if empty, it is that
+	// of the broker. The two differ if engines are outside the network of brokers and store.
 	CatalogS3Endpoint string
+	// KeyIndexBytes limits the disk space for the key indexes of all tables with one row per key.
+	KeyIndexBytes int64
 }
 
 // SetDefaults implements setting.Feature.
-func (s *Settings) SetDefaults() { *s = Settings{CatalogAddr: "127.0.0.1:8181"} }
+func (s *Settings) SetDefaults() {
+	*s = Settings{CatalogAddr: "127.0.0.1:8181", KeyIndexBytes: 16 << 30}
+}
 
 // Flags implements setting.Feature.
 func (s *Settings) Flags(f *pflag.FlagSet) {
@@ -36,6 +41,8 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 		"pass catalog-access-key to engines even if the cluster has logins or ACLs; every user who logs in can then read all tables")
 	f.StringVar(&s.CatalogS3Endpoint, "catalog-s3-endpoint", s.CatalogS3Endpoint,
 		"endpoint of the store that the catalog passes to query engines, http://HOST:PORT; empty uses the endpoint in bucket")
+	f.Var((*setting.Bytes)(&s.KeyIndexBytes), "key-index-bytes",
+		"maximum disk space for the key indexes of all upsert tables, 64 bytes for each key; a table without an index commits slowly")
 }
 
 // Validate returns all faults of the settings.

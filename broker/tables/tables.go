@@ -22,6 +22,7 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
@@ -56,6 +57,7 @@ type Config struct {
 	// Scheduler runs all work of tables. Pacer makes rounds and merges yield to requests.
 	Scheduler *scheduler.Scheduler
 	Pacer     *pace.Pacer
+	Keys      Keys
 	// Tracer records the rounds; nil records none.
 	Tracer *tracing.Tracer
 
@@ -125,6 +127,7 @@ type Tables struct {
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
 	loaded   commit.Loaded
+	keys     *upsert.Shared
 	// writerCalls is for the loads that wait for other brokers.
 	writerCalls *fair.Limit
 	// readOnly is set on a read replica, which has only the catalog.
@@ -172,7 +175,8 @@ func Open(cfg Config) (*Tables, error) {
 		return nil, err
 	}
 	t.placed.Store(p)
-	return t, nil
+	t.keys, err = openKeys(&t.cfg)
+	return t, err
 }
 
 // Handle registers the calls that other brokers make about tables.
@@ -257,6 +261,8 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 		MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
 			return t.mayHave(ctx, topic.ID, name, other)
 		},
+		HasUpsert: func(ctx context.Context, name string) error { return hasUpsert(ctx, &t.cfg, topic.ID, name) },
+		Keys:      t.keys,
 		Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
 			return t.forks.of(ctx, topic.ID, incarnation)
 		},
@@ -343,6 +349,12 @@ func (t *Tables) Close() {
 		case <-over.Done():
 			t.cfg.Log.Warn("stopped waiting for the committer of a table", "table", ident.String(), "waited", endWait)
 		}
+	}
+	if t.keys == nil { // a read replica has none
+		return
+	}
+	if err := t.keys.Close(); err != nil {
+		t.cfg.Log.Warn("failed to delete the key indexes of tables", "err", err)
 	}
 }
 

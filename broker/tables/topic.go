@@ -52,6 +52,10 @@ func rowsOf(s *topicconfig.Settings, registry mode.Schemas) (commit.Topic, error
 	if s.Iceberg.Mode == topicconfig.ModeAuto {
 		out.DeadOnDemand, out.Settings = true, fmt.Sprint(out.Settings, " ", s.Iceberg.Registry, s.Iceberg.KeyFields)
 	}
+	if out.Upsert = mode.NewUpsert(&s.Iceberg, registry); out.Upsert != nil {
+		out.DeadOnDemand, out.Settings = true, out.Settings+" "+out.Upsert.Name()
+	}
+	out.FormatVersion = s.Iceberg.FormatVersion
 	out.KeepFiles = !s.Iceberg.Compaction
 	return out, nil
 }

@@ -56,8 +56,8 @@ func checkIceberg(s *Settings, add func(name, reason, allowed string)) {
 	if s.ReadReplica != "" {
 		add(mode, "a read replica's table belongs to the source cluster", string(ModeDisabled))
 	}
-	if s.CleanupCompact {
-		add("cleanup.policy", "a topic with a table cannot be compacted", "delete")
+	if s.CleanupCompact && s.Iceberg.UpsertName() == "" {
+		add("cleanup.policy", "a topic with a table can be compacted only if the table has one row per key", "delete, or compact with "+TableUpsert)
 	}
 	if s.Iceberg.Mode.needsJSONSchema() && s.Iceberg.JSONSchema == "" {
 		name := string(s.Iceberg.Mode)

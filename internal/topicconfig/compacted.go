@@ -12,9 +12,12 @@ import (
 // no effect unless the policy includes delete, and is usually far too long to wait for compaction.
 const compactedLocalDefault = time.Hour
 
-// CompactedInBucket reports whether the topic's segments in the bucket are compacted. A topic with
-// a table keeps all records, even if a changed default of the cluster gives it the policy compact.
-func (s *Settings) CompactedInBucket() bool { return s.Tiered && s.CleanupCompact && !s.Iceberg.On() }
+// CompactedInBucket reports whether the topic's segments in the bucket are compacted. A topic whose
+// table has a row for each record keeps all records, even if a changed default of the cluster gives
+// it the policy compact.
+func (s *Settings) CompactedInBucket() bool {
+	return s.Tiered && s.CleanupCompact && (!s.Iceberg.On() || s.Iceberg.UpsertName() != "")
+}
 
 // compactedLocalRetention returns the local retention of a compacted, tiered topic.
 func compactedLocalRetention(s *Settings) time.Duration {

@@ -19,9 +19,11 @@ const (
 
 // The properties that say how records become rows.
 const (
-	TableMode      = "tidewater.iceberg.mode"
-	TableRegistry  = "tidewater.iceberg.schema.registry"
-	TableKeyFields = "tidewater.iceberg.key.fields"
+	TableMode          = "tidewater.iceberg.mode"
+	TableRegistry      = "tidewater.iceberg.schema.registry"
+	TableKeyFields     = "tidewater.iceberg.key.fields"
+	TableUpsert        = "tidewater.iceberg.upsert"
+	TableFormatVersion = "tidewater.iceberg.format.version"
 )
 
 // UsesRegistry reports whether the table reads the schema registry.

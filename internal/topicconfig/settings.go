@@ -105,6 +105,26 @@ type Iceberg struct {
 	Compaction bool
 	// TimeType is the type of columns for times of the day.
 	TimeType TimeType
+	Upsert   Upsert
+	// FormatVersion is the lowest Iceberg format version of the table.
+	FormatVersion int
+}
+
+// Upsert is how records replace the rows of their keys.
+type Upsert string
+
+// The values of tidewater.iceberg.upsert.
+const (
+	UpsertNone Upsert = "none"
+	UpsertKey  Upsert = "key"
+)
+
+// UpsertName returns the value of tidewater.iceberg.upsert, or "" if each record adds a row.
+func (i Iceberg) UpsertName() string {
+	if i.Upsert == UpsertNone {
+		return ""
+	}
+	return string(i.Upsert)
 }
 
 // TimeType is how a table keeps times of the day.

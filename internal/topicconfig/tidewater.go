@@ -1,6 +1,7 @@
 package topicconfig
 
 import (
+	"strconv"
 	"strings"
 	"time"
 )
@@ -48,6 +49,14 @@ func icebergProperties() []Definition {
 		boolean(func(s *Settings, b bool) { s.Iceberg.KeyFields = b }).named(TableKeyFields, "false", Low,
 			"Whether mode auto also reads keys that are JSON objects or have a schema. Their fields become the struct column kafka_key_fields, "+
 				"which is null for other keys and in older rows. kafka_key always has the bytes."),
+		oneOf([]string{string(UpsertNone), string(UpsertKey)}, func(s *Settings, v string) { s.Iceberg.Upsert = Upsert(v) }).
+			named(TableUpsert, string(UpsertNone), High,
+				"Whether the table has one row per key. none: each record adds a row. key: a record replaces the row of its key, and a tombstone deletes it. "+
+					"A change renames the table, and the topic gets a new one from its log."),
+		oneOf([]string{"2", "3"}, func(s *Settings, v string) { s.Iceberg.FormatVersion, _ = strconv.Atoi(v) }).
+			named(TableFormatVersion, "2", Medium,
+				"The Iceberg format version of the table. 2 deletes rows with position delete files, and 3 with deletion vectors. "+
+					"3 upgrades an existing table, which cannot be undone."),
 		text(namespaceAllowed, func(v string) bool { return checkColumn(v) == nil },
 			func(s *Settings, v string) { s.Iceberg.Namespace = v }).
 			named("tidewater.iceberg.namespace", "topics", Medium,

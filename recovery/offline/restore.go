@@ -86,7 +86,8 @@ type RestoreReport struct {
 	TableFaults []string `json:",omitempty"`
 	// Unmounted are topics that the cluster had at that time, and has unmounted since.
 	Unmounted []string
-	// CopyBack are further ones, which the cluster has mounted again. The restored cluster copies them.
+	// CopyBack are further ones, which the cluster has mounted again. The restored cluster copies
+	// them.
 	CopyBack []string `json:",omitempty"`
 }
 
@@ -233,7 +234,7 @@ func onlyRestored(dir string) error {
 			continue // no broker uses these files
 		}
 		name, _, _ := strings.Cut(e.Name(), ".new-") // a file that datadir.WriteFile was writing
-		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.CopyingDir, datadir.RehearsalDir,
+		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.KeysDir, datadir.CopyingDir, datadir.RehearsalDir,
 			RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): a restore needs an empty directory", dir, e.Name())
 		}

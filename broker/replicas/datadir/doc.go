@@ -26,6 +26,8 @@ const (
 	ArrivalsDir = "arriving"
 	// CacheDir has chunks of objects in the bucket. Each start empties it.
 	CacheDir = "cache"
+	// KeysDir has the key indexes of tables. Each start empties it.
+	KeysDir = "keys"
 	// SpoolDir has what a read replica's memory has no room for. Each start empties it.
 	SpoolDir = "spool"
 	// RehearsalDir has what a rehearsed restore would have written to the bucket.

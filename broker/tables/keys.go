@@ -1,0 +1,87 @@
+package tables
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"tidewater/broker/replicas"
+	"tidewater/broker/replicas/datadir"
+	"tidewater/iceberg/upsert"
+	"tidewater/internal/disk"
+	"tidewater/internal/observe/problem"
+	"tidewater/internal/record"
+)
+
+// keysMemoryShare: the key indexes and their caches take one part in so many of the broker's memory
+// budget.
+const keysMemoryShare = 4
+
+// Keys is the room for the key indexes of tables with one row per key.
+type Keys struct {
+	// Dir is the data directory that gets them, and Disk its file system.
+	Dir  string
+	Disk disk.FS
+	// Bytes is Settings.KeyIndexBytes, and Memory the broker's whole budget.
+	Bytes, Memory int64
+}
+
+// hasRoom reports whether a disk can give the key indexes more bytes. Segments that the bucket has
+// make room for them first, and they make room before any producer is slowed.
+func hasRoom(d disk.FS, bytes int64) bool {
+	free, errFree := d.Free()
+	total, errTotal := d.Total()
+	return errFree == nil && errTotal == nil && free-bytes > replicas.SpareBytes(total)
+}
+
+func openKeys(cfg *Config) (*upsert.Shared, error) {
+	k := cfg.Keys
+	return upsert.Open(upsert.Config{Dir: filepath.Join(k.Dir, datadir.KeysDir), DiskBytes: k.Bytes, MemoryBytes: k.Memory / keysMemoryShare,
+		Room:   func(bytes int64) bool { return hasRoom(k.Disk, bytes) },
+		Failed: func(text string) { cfg.Log.Warn("key index of tables failed", "error", text) }})
+}
+
+// freeKeys deletes the key indexes if the log needs their space.
+func freeKeys(cfg *Config, keys *upsert.Shared) {
+	bytes := keys.Bytes()
+	if bytes == 0 || hasRoom(cfg.Keys.Disk, 0) {
+		return
+	}
+	cfg.Log.Warn("disk space is low; deleting the key indexes of tables", "dir", cfg.Keys.Dir, "bytes", bytes)
+	if err := keys.Free(); err != nil {
+		cfg.Log.Warn("failed to delete the key indexes of tables", "err", err)
+	}
+}
+
+// hasUpsert is commit.Config.HasUpsert.
+func hasUpsert(ctx context.Context, cfg *Config, id record.TopicID, name string) error {
+	v, err := cfg.Fresh(ctx)
+	if err != nil {
+		return fmt.Errorf("ask the controller for the properties of topic %s: %w", id, err)
+	}
+	if topic := v.Topic(id); topic == nil || cfg.Settings(topic).Iceberg.UpsertName() != name {
+		return fmt.Errorf("topic %s has been changed or deleted", id)
+	}
+	return nil
+}
+
+// movedKeysShown is how long keys in several partitions are a problem.
+const movedKeysShown = 24 * time.Hour
+
+// keyProblems returns the problems of tables with one row per key.
+func keyProblems(tables []*table, now time.Time) (out []problem.Problem) {
+	for _, one := range tables {
+		s, _ := one.loop.Status()
+		if s.NoKeyIndex != nil {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("each commit of table %s reads all its keys: %v", one.ident, s.NoKeyIndex),
+				Remedy: "raise key-index-bytes, or free space in the first data directory. The table stays right"})
+		}
+		if now.Sub(s.KeysMovedAt).Abs() < movedKeysShown {
+			out = append(out, problem.Problem{
+				Cause:  fmt.Sprintf("keys of table %s have records in several partitions, so timestamps decide their rows", one.ident),
+				Remedy: "send all records of a key to one partition. This is expected after partitions were added, and the notice ends a day later"})
+		}
+	}
+	return out
+}
