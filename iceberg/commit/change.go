@@ -198,6 +198,9 @@ func (t *table) snapshot(ctx context.Context, c *change, next Offsets) (*icetabl
 	}
 	summary := &icetable.Summary{Operation: icetable.OpAppend, Properties: summarize(c, t.meta.CurrentSnapshot())}
 	deleted.summarize(summary)
+	if at, changes := c.properties[PropertyTruncated]; changes {
+		summary.Properties[PropertyTruncated] = at
+	}
 	return t.child(ctx, c.snapshot, c.attempt, summary, next, manifests)
 }
 
@@ -209,6 +212,12 @@ func (t *table) child(ctx context.Context, id int64, attempt int, summary *iceta
 	if t.meta.LastSequenceNumber() == math.MaxInt64 {
 		return nil, t.stopped("another writer has used the highest sequence number, so no snapshot can follow. " +
 			"Rename or drop the table, and the topic gets a new one from its log")
+	}
+	if _, set := summary.Properties[PropertyTruncated]; !set {
+		summary.Properties[PropertyTruncated] = t.meta.Properties()[PropertyTruncated]
+	}
+	if summary.Properties[PropertyTruncated] == "" {
+		delete(summary.Properties, PropertyTruncated)
 	}
 	s := &icetable.Snapshot{
 		SnapshotID:     id,

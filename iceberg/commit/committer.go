@@ -69,6 +69,7 @@ type Committer struct {
 
 	letters, dropped int64     // records that got no row in the table since New
 	commits          int64     // rounds that were committed since New
+	uncarried        int64     // see Status
 	keysMovedAt      time.Time // see Status
 	merged           Merges
 	lettersFirst     bool  // the last planned merge was of the topic's table
@@ -373,7 +374,9 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		behind = behind || d.To < asked[i]
 	}
 	if moved {
-		if c.pending, err = c.changes(ctx, result, keys); err != nil {
+		if c.pending, err = c.changes(ctx, result, keys); errors.Is(err, upsert.ErrCarriesTooMuch) {
+			return true, nil // the next round is shorter
+		} else if err != nil {
 			return false, err
 		}
 	}
@@ -591,13 +594,15 @@ type Status struct {
 	// partitions. NoKeyIndex says why each round reads the keys of all rows, or is nil.
 	KeysMovedAt time.Time
 	NoKeyIndex  error
+	// Uncarried is the sum of SummaryUncarried since the committer was created.
+	Uncarried int64
 }
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
 	s := Status{Table: c.cfg.Ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
 		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, Notice: c.notice}
-	if s.KeysMovedAt = c.keysMovedAt; c.upserter.keys != nil {
+	if s.KeysMovedAt, s.Uncarried = c.keysMovedAt, c.uncarried; c.upserter.keys != nil {
 		s.NoKeyIndex = c.upserter.keys.Slow()
 	}
 	diverged, _ := c.main.storedDivergence() // a round reports the error

@@ -324,6 +324,7 @@ func (x *historyCopy) commit(ctx context.Context, t *table) error {
 		return err
 	}
 	summary := summarize(&change{files: x.files, summary: ice.Properties{SummarySeq: strconv.FormatUint(next.Seq, 10), SummaryHash: next.Hash()}}, nil)
+	summary[PropertyTruncated] = x.history.properties[PropertyTruncated]
 	s, err := t.child(ctx, id, 0, &icetable.Summary{Operation: icetable.OpAppend, Properties: summary}, next, manifests)
 	if err != nil {
 		return err

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	ice "github.com/apache/iceberg-go"
+
 	"tidewater/catalog"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/record"
@@ -134,6 +136,9 @@ func (t *table) resolve(ctx context.Context, choice Choice, c *change) error {
 		reached, err := reached(ctx, t)
 		if err != nil {
 			return err
+		}
+		if hasUpserts(t.meta) {
+			c.properties = ice.Properties{PropertyTruncated: truncatedIn(t, t.meta.CurrentSnapshot())}
 		}
 		for p, m := range t.offsets.Marks {
 			// A partition that the table had not reached is translated from its start. Offsets only go

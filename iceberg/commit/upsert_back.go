@@ -179,7 +179,8 @@ func (w wayBack) below(ctx context.Context, ends divergence) error {
 	}
 	cut, compacted, err := cutAtLogStarts(t, beyond)
 	if err == nil {
-		err = t.send(ctx, t.requirements(), append(drops, icetable.NewSetPropertiesUpdate(ice.Properties{PropertyCompacted: compacted})))
+		// The last truncate may be among the lost records. If it is not, the table meets it again.
+		err = t.send(ctx, t.requirements(), append(drops, setProperties(ice.Properties{PropertyCompacted: compacted, PropertyTruncated: ""})...))
 	}
 	if err != nil {
 		return err
@@ -205,12 +206,13 @@ func (w wayBack) to(ctx context.Context, to checkpoint, more []icetable.Update) 
 		then.meta, summary.Properties[SummaryUpserts] = withHead{t.meta, to.snapshot}, "0"
 	}
 	summary.Properties[SummarySeq], summary.Properties[SummaryHash] = strconv.FormatUint(next.Seq, 10), next.Hash()
+	properties := ice.Properties{PropertyOffsets: next.String(), PropertyTruncated: truncatedIn(t, to.snapshot)}
+	summary.Properties[PropertyTruncated] = properties[PropertyTruncated]
 	s, err := then.child(ctx, int64(t.cfg.Random()>>1), 0, summary, next, slices.DeleteFunc(manifests, empty))
 	if err != nil {
 		return err
 	}
-	properties := ice.Properties{PropertyOffsets: next.String()}
-	return t.send(ctx, t.requirements(), slices.Concat(more, advance(t, s), []icetable.Update{icetable.NewSetPropertiesUpdate(properties)}))
+	return t.send(ctx, t.requirements(), slices.Concat(more, advance(t, s), setProperties(properties)))
 }
 
 // withHead is a table's metadata with another snapshot as main's head.
@@ -234,6 +236,9 @@ func (l *layer) goBack(ctx context.Context, t *table, properties ice.Properties)
 		}
 	}
 	if len(beyond) == 0 {
+		if properties[PropertyTruncated] = t.meta.Properties()[PropertyTruncated]; head(l.rows.Metadata) != head(t.meta) {
+			properties[PropertyTruncated] = truncatedIn(t, l.rows.Metadata.CurrentSnapshot())
+		}
 		return nil
 	}
 	for p, at := range beyond {
@@ -245,6 +250,7 @@ func (l *layer) goBack(ctx context.Context, t *table, properties ice.Properties)
 	}
 	if ok {
 		l.rows, l.marks, l.cut = l.rows.AsOf(to.snapshot), map[int32]Mark{}, map[int32]record.Offset{}
+		properties[PropertyTruncated] = truncatedIn(t, to.snapshot)
 		for p, m := range to.marks {
 			l.marks[p] = m.backTo(m.End) // without the epoch, as in layerOf
 		}

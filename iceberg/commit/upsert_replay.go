@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"slices"
 
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
@@ -22,18 +23,22 @@ import (
 //     of a key first, so it has the later ones, too.
 //   - Below the table's offsets, the key has no later record, and none in another partition.
 //   - The key has no row.
+//   - No truncate follows, and the row needs no values of an earlier one.
 
 // lastLetters finds these letters.
 type lastLetters struct {
-	t     *table
-	keyOf func([]byte) []byte
+	t         *table
+	keyOf     func([]byte) []byte
+	changeOf  func(context.Context, *record.Record) (mode.Change, error)
+	truncated upsert.Truncated
 	// byKey has the newest letter of each key that may still be its last record.
 	byKey map[[sha256.Size]byte]lastLetter
 }
 
 type lastLetter struct {
-	id    upsert.RowID
-	inLog bool
+	id       upsert.RowID
+	position int64
+	inLog    bool
 }
 
 func (l *lastLetters) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
@@ -41,21 +46,29 @@ func (l *lastLetters) digest(key []byte) [sha256.Size]byte { return sha256.Sum25
 // replayable returns the letters in parts that may get a row in the topic's table t.
 func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
 	l := &lastLetters{t: t, keyOf: t.cfg.Topic.Upsert.Keys(), byKey: map[[sha256.Size]byte]lastLetter{}}
-	changeOf := t.cfg.Topic.Upsert.Changes()
+	l.changeOf, l.truncated.Position = t.cfg.Topic.Upsert.Changes(), TruncatedAt(t.meta)
+	var keyless []lastLetter
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
-			c, err := changeOf(ctx, rec)
-			if err != nil || c.Effect != mode.Put {
+			c, err := l.changeOf(ctx, rec)
+			if err != nil || c.Row == nil || c.Carries {
 				return err
 			}
-			if key := l.digest(rec.Key); int64(rec.Offset) >= l.byKey[key].id.Offset {
-				l.byKey[key] = lastLetter{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}}
+			letter := lastLetter{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}, position: c.Position}
+			if c.Effect == mode.Append {
+				letter.inLog = true // no record replaces its row
+				keyless = append(keyless, letter)
+			} else if key := l.digest(rec.Key); letter.id.Offset >= l.byKey[key].id.Offset {
+				l.byKey[key] = letter
 			}
 			return nil
 		})
 		if err != nil {
 			return nil, err
 		}
+	}
+	if len(keyless)+len(l.byKey) == 0 {
+		return map[upsert.RowID]bool{}, nil
 	}
 	if err := l.readLog(ctx); err != nil {
 		return nil, err
@@ -64,8 +77,8 @@ func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*sca
 		return nil, err
 	}
 	last := map[upsert.RowID]bool{}
-	for letter := range maps.Values(l.byKey) {
-		last[letter.id] = letter.inLog
+	for _, letter := range slices.AppendSeq(keyless, maps.Values(l.byKey)) {
+		last[letter.id] = letter.inLog && !l.truncated.Ends(letter.id.Offset, letter.position, true)
 	}
 	return last, nil
 }
@@ -73,9 +86,6 @@ func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*sca
 // readLog removes the letters whose keys have other records that may be later.
 func (l *lastLetters) readLog(ctx context.Context) error {
 	for _, s := range l.t.cfg.Sources() {
-		if len(l.byKey) == 0 {
-			break
-		}
 		p := s.ID().Partition
 		o, err := s.Offsets()
 		if err != nil {
@@ -84,7 +94,11 @@ func (l *lastLetters) readLog(ctx context.Context) error {
 		want := l.t.offsets.Marks[p].End
 		end, err := translate.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
 			if rec.Key == nil {
-				return nil
+				c, err := l.changeOf(ctx, rec)
+				if c.Effect == mode.Truncate {
+					l.truncated.Add(int64(rec.Offset), c.Position)
+				}
+				return err
 			}
 			key := l.digest(rec.Key)
 			switch letter, ok := l.byKey[key]; {
@@ -92,7 +106,8 @@ func (l *lastLetters) readLog(ctx context.Context) error {
 			case letter.id.Partition != p || letter.id.Offset < int64(rec.Offset):
 				delete(l.byKey, key)
 			case letter.id.Offset == int64(rec.Offset):
-				l.byKey[key] = lastLetter{letter.id, true}
+				letter.inLog = true
+				l.byKey[key] = letter
 			}
 			return nil
 		})

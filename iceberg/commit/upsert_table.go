@@ -96,10 +96,10 @@ func (u *upserter) replaceIfUnlike(ctx context.Context) error {
 func (t *table) adapt(ctx context.Context) error {
 	if t.cfg.Topic.Upsert != nil {
 		// evolve would add the column again, with no values in the old rows.
-		for _, name := range []string{columns.ColumnKey, columns.ColumnTimestamp} {
+		for _, name := range []string{columns.ColumnKey, columns.ColumnTimestamp, columns.ColumnHeaders} {
 			first, _ := t.meta.Schemas()[0].FindFieldByName(name)
 			if now, ok := t.meta.CurrentSchema().FindFieldByName(name); !ok || now.ID != first.ID {
-				return t.stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the row of a key: "+
+				return t.stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the rows to replace: "+
 					"rename the column back, or drop the table to rebuild it from the log", name))
 			}
 		}

@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 	"github.com/google/uuid"
 
+	"tidewater/iceberg/columns"
 	"tidewater/iceberg/deletes"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
@@ -34,7 +36,30 @@ import (
 const (
 	SummaryUpserts = "tidewater.upserts"
 	SummaryMoved   = "tidewater.moved-keys"
+	// SummaryUncarried counts the unchanged values that are null, because no earlier row has them.
+	SummaryUncarried = "tidewater.uncarried-values"
 )
+
+// PropertyTruncated has the source position of the last truncate that the table has applied. Our
+// snapshots have it in their summaries, too, for when the table goes back.
+const PropertyTruncated = "tidewater.truncated-at"
+
+// TruncatedAt returns the number in PropertyTruncated, or 0.
+func TruncatedAt(meta icetable.Metadata) int64 {
+	return meta.Properties().GetInt64(PropertyTruncated, 0)
+}
+
+// truncatedIn returns the PropertyTruncated that a table had in a snapshot, which may be nil.
+func truncatedIn(t *table, s *icetable.Snapshot) string {
+	if s != nil {
+		s = newestOfOurs(t, s.SnapshotID)
+	}
+	if s == nil {
+		return ""
+	}
+	text, _ := property(s, PropertyTruncated)
+	return text
+}
 
 // roundRecordsMax bounds the records of a round, each of which takes about 150 bytes until the
 // commit.
@@ -49,6 +74,8 @@ type upserter struct {
 	// missed stops the table for as long as its offsets are those of missedAt (upsert_table.go).
 	missed   error
 	missedAt tableVersion
+	// shorter halves roundRecordsMax so many times, after rounds that have carried too much.
+	shorter int
 }
 
 // tableVersion identifies a state of a table.
@@ -125,14 +152,17 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 		round = u.begin(&request)
 	}
 	result, err = spreader.local.Translate(ctx, request)
+	if errors.Is(err, upsert.ErrNoPosition) {
+		err = u.c.main.stopped(err.Error() + ": let the connector skip truncates, and delete the records up to this one; or use a topic with one partition")
+	}
 	return result, round, false, err
 }
 
 // begin returns a new round, and makes the request note its keys there.
 func (u *upserter) begin(request *translate.Request) *upsert.Round {
-	round := u.keys.Begin()
+	round := u.keys.Begin(len(u.c.cfg.Sources()), TruncatedAt(u.c.main.meta))
 	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.c.cfg.Topic.Upsert, Note: round.Note}
-	request.RangeRecordsMax = int64(max(roundRecordsMax/len(request.Ranges), 1))
+	request.RangeRecordsMax = int64(max(roundRecordsMax>>u.shorter/len(request.Ranges), 1))
 	// A record that is a dead letter already has the same effect as a new one.
 	request.Decided = func(partition int32, rec *record.Record) error {
 		return round.Note(partition, rec, mode.Change{Effect: mode.Refuse})
@@ -178,15 +208,21 @@ func (u *upserter) plan(ctx context.Context, t *table, round *upsert.Round, c *c
 		ends[p] = m.End
 	}
 	x := &upserts{u: u, head: head(t.meta)}
-	x.plan, err = round.Plan(ctx, upsert.Snapshot{
+	now := upsert.Snapshot{
 		Rows:  from,
 		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
 		Deleted: func(ctx context.Context, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
 			return deletedIn(ctx, from, part)
 		},
-	}, ends)
-	if err != nil {
+	}
+	if x.plan, err = round.Plan(ctx, now, ends); err != nil {
 		return fmt.Errorf("find the keys of new records in table %s: %w", t.ident, err)
+	}
+	if err := u.carry(ctx, now, x.plan, c); err != nil {
+		return fmt.Errorf("copy unchanged values in table %s: %w", t.ident, err)
+	}
+	if at := x.plan.Truncated.Position; at != TruncatedAt(t.meta) {
+		c.properties[PropertyTruncated] = strconv.FormatInt(at, 10)
 	}
 	var files []ice.DataFile
 	for _, f := range c.files {
@@ -207,6 +243,27 @@ func (u *upserter) plan(ctx context.Context, t *table, round *upsert.Round, c *c
 	if c.summary[SummaryUpserts] = strconv.Itoa(x.plan.Keys()); x.plan.Moved > 0 {
 		c.summary[SummaryMoved] = strconv.FormatInt(x.plan.Moved, 10)
 	}
+	return nil
+}
+
+// carry gives the rows of a change the values that their updates have left out.
+func (u *upserter) carry(ctx context.Context, now upsert.Snapshot, plan *upsert.Plan, c *change) error {
+	if plan.Carries() {
+		files, lost, err := u.keys.Carry(ctx, now, plan, c.files, roundRecordsMax>>u.shorter > 1,
+			func(fill func(*columns.Builder, func() error) error) ([]ice.DataFile, error) {
+				return u.c.spreader.local.WriteAnyRows(ctx, u.c.main.target(), fill)
+			})
+		for errors.Is(err, upsert.ErrCarriesTooMuch) && roundRecordsMax>>u.shorter > max(plan.Keys()/4, 1) {
+			u.shorter++
+		}
+		if err != nil {
+			return err
+		}
+		if c.files = files; lost > 0 {
+			c.summary[SummaryUncarried], u.c.uncarried = strconv.FormatInt(lost, 10), u.c.uncarried+lost
+		}
+	}
+	u.shorter = max(u.shorter-1, 0)
 	return nil
 }
 

@@ -37,7 +37,8 @@ type Rows interface {
 	// Lookahead returns a function that adds the columns of a record to those that Wanted returns, and
 	// adds no row. It returns nil if records that follow ErrColumns seldom bring further columns.
 	Lookahead() func(*record.Record)
-	// HasColumn reports whether the values appended so far can have a value in the column of that name.
+	// HasColumn reports whether the values appended so far can have a value in the column of that
+	// name.
 	HasColumn(name string) bool
 }
 
@@ -52,6 +53,8 @@ type Table struct {
 	// OneRound: the caller can continue with new Rows. Append then also returns ErrColumns when the
 	// values have had very many schemas.
 	OneRound bool
+	// RowField, if not empty, says that a value which names a schema has only this field of it.
+	RowField string
 }
 
 // ErrColumns: the table must get columns, or wider ones, before it can have a value.

@@ -320,6 +320,9 @@ func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 			const record = `{"type": "record", "name": "tidewater.key", "fields": [{"name": "key", "type": %s}]}`
 			compiled, err = columns.CompileConnectAvro(fmt.Sprintf(record, k.Text), k.References)
 		}
+		if field := r.table.RowField; err == nil && field != "" && !r.rows.OfKeys() && k.Language != languageConnect {
+			compiled, err = compiled.Field(field)
+		}
 		if err != nil {
 			return err
 		}

@@ -13,6 +13,8 @@ import (
 type Upsert interface {
 	// Name returns the value of the topic property.
 	Name() string
+	// RowField returns Table.RowField for the rows of Changes.
+	RowField() string
 	// Keys returns a function for one caller. Its results for two keys, which are not nil, are equal
 	// exactly if these name the same row. They depend on nothing else, because the keys of rows are
 	// read again years later.
@@ -23,9 +25,16 @@ type Upsert interface {
 }
 
 // NewUpsert returns the Upsert of a topic, or nil if each record adds a row.
-func NewUpsert(s *topicconfig.Iceberg, _ Schemas) Upsert {
-	if s.Upsert == topicconfig.UpsertKey {
+func NewUpsert(s *topicconfig.Iceberg, registry Schemas) Upsert {
+	switch s.Upsert {
+	case topicconfig.UpsertKey:
 		return ByKey{}
+	case topicconfig.UpsertDebezium:
+		d := Debezium{Envelopes: s.Mode == topicconfig.ModeAuto}
+		if s.UsesRegistry() {
+			d.Schemas = registry
+		}
+		return d
 	}
 	return nil
 }
@@ -58,6 +67,10 @@ type Change struct {
 	// Position orders the changes of all partitions, as the source database has made them. It is 0 if
 	// the record has none.
 	Position int64
+	// Carries says that the row may have placeholders for the values of the key's last row
+	// (IsPlaceholder). OldKey is the key of that row if it was another one, as Upsert.Keys returns it.
+	Carries bool
+	OldKey  []byte
 }
 
 // ByKey is tidewater.iceberg.upsert=key: the value is the key's row, and a tombstone removes it.
@@ -65,6 +78,9 @@ type ByKey struct{}
 
 // Name implements Upsert.
 func (ByKey) Name() string { return string(topicconfig.UpsertKey) }
+
+// RowField implements Upsert.
+func (ByKey) RowField() string { return "" }
 
 // Keys implements Upsert. They are compared as compaction compares them.
 func (ByKey) Keys() func([]byte) []byte { return func(key []byte) []byte { return key } }
@@ -97,6 +113,7 @@ func (Upserting) FitsAll() bool { return false }
 
 // Rows implements Mode.
 func (m Upserting) Rows(to *columns.Builder, table Table) Rows {
+	table.RowField = m.Upsert.RowField()
 	return &upsertRows{Rows: m.Mode.Rows(to, table), changeOf: m.Upsert.Changes(), note: m.Note}
 }
 
@@ -104,14 +121,30 @@ type upsertRows struct {
 	Rows
 	changeOf func(context.Context, *record.Record) (Change, error)
 	note     func(int32, *record.Record, Change) error
+	ctx      context.Context // of the last Append, which a lookahead follows
+}
+
+// Lookahead implements Rows.
+func (r *upsertRows) Lookahead() func(*record.Record) {
+	look := r.Rows.Lookahead()
+	if look == nil {
+		return nil
+	}
+	return func(rec *record.Record) {
+		// The next round meets the error.
+		if c, err := r.changeOf(r.ctx, rec); err == nil && c.Row != nil {
+			look(c.Row)
+		}
+	}
 }
 
 // Append implements Rows.
 func (r *upsertRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
+	r.ctx = ctx
 	c, err := r.changeOf(ctx, rec)
 	if err == nil && c.Row != nil {
 		if reason, ok, err = r.Rows.Append(ctx, partition, c.Row); !ok {
-			c = Change{Effect: Refuse, Reason: reason, Position: c.Position}
+			c = Change{Effect: Refuse, Reason: reason}
 		}
 	}
 	if err == nil && r.note != nil {

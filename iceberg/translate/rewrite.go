@@ -8,6 +8,18 @@ import (
 	"tidewater/iceberg/columns"
 )
 
+// WriteAnyRows is WriteRows for rows of any table partitions.
+func (t *Translator) WriteAnyRows(ctx context.Context, target Target, fill func(rows *columns.Builder, next func() error) error) ([]ice.DataFile, error) {
+	w, err := newWriter(&t.cfg, target, &columns.Type{Kind: columns.Struct})
+	if err == nil {
+		err = fill(w.rows, func() error { return w.endBatch(ctx) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	return w.close(ctx)
+}
+
 // WriteRows writes data files of one table partition, with rows that do not come from the log. fill
 // adds the rows to a builder for the target's schema, and calls next after each batch. partition
 // has the partition values by field id. No snapshot refers to the files yet.

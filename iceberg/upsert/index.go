@@ -49,7 +49,8 @@ type entry struct {
 	row    RowID
 	millis int64 // its timestamp, -1 for none
 	// gone: it has left the key without a row. The entry stays, because an older record of the key may
-	// still come in another partition.
+	// still come in another partition. In the index, row.Offset is then that of the key's last row, or
+	// -1 (carry.go).
 	gone bool
 }
 

@@ -3,6 +3,7 @@ package upsert
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/apache/iceberg-go/table/dv"
@@ -17,22 +18,41 @@ import (
 type Round struct {
 	t      *Table
 	events []event
+	// oldKeys has mode.Change.OldKey of the records that have one.
+	oldKeys     map[RowID]hash
+	truncatedAt int64
+	partitions  int
 }
 
-// event is one record of a round.
+// event is one record of a round. Its key is zero if the record has none.
 type event struct {
 	entry
+	position int64
+	effect   mode.Effect
+	carries  bool
 }
 
-// Begin starts a round.
-func (t *Table) Begin() *Round { return &Round{t: t} }
+// Begin starts a round of a topic with so many partitions. truncatedAt is the last
+// Plan.Truncated.Position that the table has committed.
+func (t *Table) Begin(partitions int, truncatedAt int64) *Round {
+	return &Round{t: t, oldKeys: map[RowID]hash{}, partitions: partitions, truncatedAt: truncatedAt}
+}
 
-// Note adds a record. It is mode.Upserting.Note.
+// Note adds a record. It is mode.Upserting.Note. The error wraps ErrNoPosition.
 func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
-	if rec.Key == nil {
+	e := event{position: c.Position, effect: c.Effect, carries: c.Carries}
+	e.entry = entry{row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Row == nil}
+	switch {
+	case c.Effect == mode.Truncate && c.Position == 0 && r.partitions > 1:
+		return fmt.Errorf("record at partition %d offset %d: %w", partition, rec.Offset, ErrNoPosition)
+	case rec.Key != nil:
+		e.key = r.t.hash(r.t.keyOf(rec.Key))
+	case c.Effect == mode.Refuse:
 		return nil
 	}
-	e := event{entry: entry{key: r.t.hash(rec.Key), row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Effect != mode.Put}}
+	if c.OldKey != nil {
+		r.oldKeys[e.row] = r.t.hash(c.OldKey)
+	}
 	// A rebuilt index has the timestamps of the rows, so use the same ones.
 	if _, ok := columns.Micros(rec.Timestamp); ok {
 		e.millis = rec.Timestamp
@@ -48,12 +68,15 @@ type Plan struct {
 	replaced, superseded []RowID
 	// Moved counts the keys that had records in several partitions.
 	Moved int64
+	// Truncated includes the truncates of earlier rounds. truncates says that this one adds to them.
+	Truncated Truncated
+	truncates bool
+	carries   []*carry
 
 	// winners are the new entries of the index, sorted by key. added of them have new keys, and gone
 	// is the growth of the entries without a row.
 	winners     []entry
 	added, gone int64
-	truncates   bool
 }
 
 // Plan decides the last record of each key. ends has the offset at which the round has ended in
@@ -61,6 +84,8 @@ type Plan struct {
 func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offset) (*Plan, error) {
 	// A range may end before an invalid record, which was noted.
 	events := slices.DeleteFunc(r.events, func(e event) bool { return e.row.Offset >= int64(ends[e.row.Partition]) })
+	p := &Plan{}
+	events = r.truncate(p, events)
 	slices.SortFunc(events, func(a, b event) int {
 		if order := a.key.compare(b.key); order != 0 {
 			return order
@@ -73,11 +98,16 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 			keys = append(keys, e.key)
 		}
 	}
+	if p.winners = make([]entry, 0, len(keys)); len(r.oldKeys) > 0 {
+		keys = slices.AppendSeq(keys, maps.Values(r.oldKeys))
+		slices.SortFunc(keys, hash.compare)
+		keys = slices.Compact(keys)
+	}
 	before, err := r.t.find(ctx, s, keys)
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{winners: make([]entry, 0, len(keys))}
+	p.carries = (&history{events: events, before: before, oldKeys: r.oldKeys, truncates: p.truncates}).carries()
 	for _, key := range keys {
 		n, m := 0, 0
 		for n < len(events) && events[n].key == key {
@@ -86,7 +116,9 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 		for m < len(before) && before[m].key == key {
 			m++
 		}
-		p.decide(events[:n], before[:m])
+		if n > 0 {
+			p.decide(events[:n], before[:m])
+		}
 		events, before = events[n:], before[m:]
 	}
 	slices.SortFunc(p.replaced, RowID.compare)
@@ -130,15 +162,30 @@ func (p *Plan) decide(events []event, before []entry) {
 			p.replaced = append(p.replaced, old.row)
 		}
 	}
-	if p.winners = append(p.winners, winner); winner.gone {
+	if winner.gone {
 		p.gone++
+		winner.row.Offset = lastRow(winner.row.Partition, events, before)
 	}
+	p.winners = append(p.winners, winner)
 	if len(before) == 0 {
 		p.added++
 	}
 	if moved {
 		p.Moved++
 	}
+}
+
+// lastRow returns the offset of the last row that a key has had in a partition, or -1.
+func lastRow(partition int32, events []event, before []entry) int64 {
+	for _, e := range slices.Backward(events) {
+		if e.row.Partition == partition && !e.gone {
+			return e.row.Offset
+		}
+	}
+	if len(before) > 0 && before[0].row.Partition == partition {
+		return before[0].row.Offset
+	}
+	return -1
 }
 
 // Keys returns the number of keys that have records in the round.
@@ -150,7 +197,17 @@ func (p *Plan) Deletes() bool { return len(p.replaced) > 0 || p.truncates }
 // InTable returns the positions that a plan deletes in a data file of the table, or nil. Some may
 // be deleted already.
 func (t *Table) InTable(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan) (*dv.RoaringPositionBitmap, error) {
-	return t.positions(ctx, from, part, p.replaced)
+	positions, err := t.positions(ctx, from, part, p.replaced)
+	if err != nil || !p.truncates {
+		return positions, err
+	}
+	if positions == nil {
+		positions = dv.NewRoaringPositionBitmap()
+	}
+	if err := t.truncated(ctx, from, part, p, positions); err != nil {
+		return nil, fmt.Errorf("find the rows from before a truncate: %w", err)
+	}
+	return positions, nil
 }
 
 // InRound is InTable for a data file of the plan's own round.

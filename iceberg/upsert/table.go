@@ -47,8 +47,9 @@ func (s *Shared) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Conte
 	return &Table{shared: s, keyOf: u.Keys(), step: step, salted: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, salt[0]), salt[1])}
 }
 
+// hash takes a result of keyOf.
 func (t *Table) hash(key []byte) hash {
-	t.salted = append(t.salted[:saltBytes], t.keyOf(key)...)
+	t.salted = append(t.salted[:saltBytes], key...)
 	sum := sha256.Sum256(t.salted)
 	if cap(t.salted) > 4<<10 { // do not keep the memory of a long key
 		t.salted = slices.Clone(t.salted[:saltBytes])
@@ -188,7 +189,7 @@ func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn fun
 		row := 0
 		err := scan.EachOffset(b, func(partition int32, offset int64) error {
 			if !keys.IsNull(row) && !deleted.Contains(position) {
-				e := entry{key: t.hash(keys.Value(row)), row: RowID{partition, offset}, millis: -1}
+				e := entry{key: t.hash(t.keyOf(keys.Value(row))), row: RowID{partition, offset}, millis: -1}
 				if !times.IsNull(row) {
 					e.millis = int64(times.Value(row)) / 1000
 				}

@@ -11,8 +11,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
 )
 
@@ -43,6 +46,8 @@ func (s offsetSet) has(partition int32, offset int64) bool {
 type keyCheck struct {
 	v     *verifier
 	keyOf func([]byte) []byte
+	// truncated has the truncates that are known so far.
+	truncated upsert.Truncated
 	// last has the records that no later one replaces. The rows in unchecked are not compared.
 	last, unchecked offsetSet
 	second          *xxhash.Digest
@@ -58,6 +63,8 @@ type keyState struct {
 	// records are left, so the log does not say which was the last.
 	moved  bool
 	hasRow bool
+	// carries: its row has values of earlier records, which the log may have lost.
+	carries bool
 }
 
 // share is the keys whose hashes are equal to rest modulo of.
@@ -74,9 +81,15 @@ func (k *keyCheck) hash(key []byte) sum {
 // not fit into memory, it divides them, and reads both sides once for each share.
 func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 	k := &keyCheck{v: v, keyOf: v.cfg.Upsert.Keys(), last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
+	k.truncated.Position = commit.TruncatedAt(v.cfg.Table.Metadata)
 	for todo := []share{{0, 1}}; len(todo) > 0; todo = todo[1:] {
-		s, keys := todo[0], map[sum]keyState{}
+		s, keys, known := todo[0], map[sum]keyState{}, k.truncated
 		err := k.readLog(ctx, s, keys)
+		// The first complete pass finds all truncates. It may have counted records that these end.
+		if err == nil && k.truncated != known {
+			todo, k.last = append(todo, s), offsetSet{}
+			continue
+		}
 		if err == nil {
 			err = k.readTable(ctx, s, keys)
 		}
@@ -89,7 +102,7 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 			return nil, err
 		}
 		for _, state := range keys {
-			if state.moved {
+			if state.moved || state.carries {
 				k.unchecked.add(state.partition, state.offset)
 			} else if state.inLog {
 				k.last.add(state.partition, state.offset)
@@ -100,10 +113,19 @@ func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 }
 
 func (k *keyCheck) readLog(ctx context.Context, s share, keys map[sum]keyState) error {
+	changeOf := k.v.cfg.Upsert.Changes()
 	for _, p := range k.v.order {
 		partition := p.Partition.Partition
 		_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
-			if rec.Key == nil {
+			c, err := changeOf(ctx, rec)
+			switch offset := int64(rec.Offset); {
+			case err != nil || k.truncated.Ends(offset, c.Position, c.Row != nil):
+				return err
+			case c.Effect == mode.Truncate:
+				k.truncated.Add(offset, c.Position)
+				return nil
+			case rec.Key == nil:
+				k.last.add(partition, offset)
 				return nil
 			}
 			h := k.hash(rec.Key)
@@ -111,7 +133,8 @@ func (k *keyCheck) readLog(ctx context.Context, s share, keys map[sum]keyState) 
 				return nil
 			}
 			old := keys[h]
-			keys[h] = keyState{offset: int64(rec.Offset), partition: partition, inLog: true, moved: old.moved || old.inLog && old.partition != partition}
+			keys[h] = keyState{offset: int64(rec.Offset), partition: partition, inLog: true, carries: c.Carries,
+				moved: old.moved || old.inLog && old.partition != partition}
 			return k.limit(keys)
 		})
 		if err != nil {

@@ -181,7 +181,7 @@ func (v *verifier) record(ctx context.Context, partition int32, rec *record.Reco
 	offset := int64(rec.Offset)
 	// An earlier schema may have given a row to a record that is invalid now, and that row may be
 	// gone.
-	superseded := where == replaced || v.keys != nil && rec.Key != nil && !v.keys.last.has(partition, offset)
+	superseded := where == replaced || v.keys != nil && !v.keys.last.has(partition, offset)
 	switch {
 	case rows.count == 0 && (where == dropped || superseded):
 		return nil

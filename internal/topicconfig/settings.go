@@ -115,8 +115,9 @@ type Upsert string
 
 // The values of tidewater.iceberg.upsert.
 const (
-	UpsertNone Upsert = "none"
-	UpsertKey  Upsert = "key"
+	UpsertNone     Upsert = "none"
+	UpsertKey      Upsert = "key"
+	UpsertDebezium Upsert = "debezium"
 )
 
 // UpsertName returns the value of tidewater.iceberg.upsert, or "" if each record adds a row.

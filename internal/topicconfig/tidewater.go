@@ -49,9 +49,10 @@ func icebergProperties() []Definition {
 		boolean(func(s *Settings, b bool) { s.Iceberg.KeyFields = b }).named(TableKeyFields, "false", Low,
 			"Whether mode auto also reads keys that are JSON objects or have a schema. Their fields become the struct column kafka_key_fields, "+
 				"which is null for other keys and in older rows. kafka_key always has the bytes."),
-		oneOf([]string{string(UpsertNone), string(UpsertKey)}, func(s *Settings, v string) { s.Iceberg.Upsert = Upsert(v) }).
+		oneOf([]string{string(UpsertNone), string(UpsertKey), string(UpsertDebezium)}, func(s *Settings, v string) { s.Iceberg.Upsert = Upsert(v) }).
 			named(TableUpsert, string(UpsertNone), High,
 				"Whether the table has one row per key. none: each record adds a row. key: a record replaces the row of its key, and a tombstone deletes it. "+
+					"debezium: the values are Debezium's events, and the table follows their source table. "+
 					"A change renames the table, and the topic gets a new one from its log."),
 		oneOf([]string{"2", "3"}, func(s *Settings, v string) { s.Iceberg.FormatVersion, _ = strconv.Atoi(v) }).
 			named(TableFormatVersion, "2", Medium,

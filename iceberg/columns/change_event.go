@@ -1,0 +1,162 @@
+package columns
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/valyala/fastjson"
+)
+
+// Debezium describes each change of a database's table by an event. The row is one of its fields:
+//
+//	{"before": …, "after": {"id": 7, "name": "x"}, "source": {"lsn": 23012360, …}, "op": "u", …}
+
+// RowField is the field of an event that has the row.
+const RowField = "after"
+
+// ChangeEvent is what a table needs of an event.
+type ChangeEvent struct {
+	Op []byte
+	// After is the row, encoded as the event is, or nil.
+	After []byte
+	// LSN is source.lsn, or 0.
+	LSN int64
+}
+
+// ChangeEvents reads events. The zero value is ready for use.
+type ChangeEvents struct {
+	json parser
+	avro avroWalk
+}
+
+// JSON reads an event in JSON. reason is empty if it is one.
+func (e *ChangeEvents) JSON(value []byte) (event ChangeEvent, reason string) {
+	p := &e.json
+	if p.begin(value); p.space() != '{' {
+		return event, "it is no JSON object"
+	}
+	ok := p.each(func(name []byte, _ int) bool {
+		field, from := string(name), p.i
+		if field == "source" && p.space() == '{' {
+			return p.each(func(name []byte, _ int) (ok bool) {
+				if string(name) != "lsn" || p.space()-'0' > 9 {
+					return p.skip(0)
+				}
+				event.LSN, ok = p.integer()
+				return ok
+			})
+		}
+		ok := p.skip(0)
+		if ok && field == RowField && value[from] == '{' {
+			event.After = value[from:p.i]
+		} else if ok && field == "op" && value[from] == '"' {
+			event.Op = value[from+1 : p.i-1]
+		}
+		return ok
+	})
+	if !ok || !p.end() {
+		return event, "it is not valid JSON"
+	}
+	return event, ""
+}
+
+// AvroEvent is the schema of events in Avro.
+type AvroEvent struct{ root *step }
+
+// NewAvroEvent returns an error unless c is the Avro schema of events.
+func NewAvroEvent(c *Compiled) (*AvroEvent, error) {
+	if _, err := c.Field(RowField); err != nil {
+		return nil, err
+	}
+	root, err := plan(c.root, nil, "") // without columns, its steps only skip values
+	return &AvroEvent{root}, err
+}
+
+// Avro reads an event in Avro. reason is empty if it is one.
+func (e *ChangeEvents) Avro(schema *AvroEvent, value []byte) (event ChangeEvent, reason string) {
+	w := &e.avro
+	w.begin(value)
+	ok := w.eachField(schema.root, func(name string, s *step) (ok bool) {
+		from := w.i
+		switch {
+		case name == "op" && s.wire == wireBytes:
+			event.Op, ok = w.bytes(s.layout)
+		case name == "source" && s.wire == wireRecord:
+			ok = w.eachField(s, func(name string, s *step) (ok bool) {
+				if name != "lsn" || s.wire != wireLong {
+					return w.value(s, 0)
+				}
+				event.LSN, ok = w.long()
+				return ok
+			})
+		default:
+			if ok = w.value(s, 0); name == RowField && s.wire == wireRecord {
+				event.After = value[from:w.i]
+			}
+		}
+		return ok
+	})
+	if !ok || w.i < len(value) {
+		return event, "it was not written with its schema"
+	}
+	return event, ""
+}
+
+// eachField calls read for each field of a record, which must move the cursor past the value. For a
+// union it passes the type that the value has.
+func (w *avroWalk) eachField(record *step, read func(name string, s *step) bool) bool {
+	for i, s := range record.parts {
+		if s.wire == wireUnion {
+			n, ok := w.long()
+			if !ok || n < 0 || n >= int64(len(s.parts)) {
+				return false
+			}
+			s = s.parts[n]
+		}
+		if !read(record.names[i], s) {
+			return false
+		}
+	}
+	return true
+}
+
+// Field returns the schema of a field that is a struct, for values that have this field alone. c is
+// from a schema in Avro or JSON.
+func (c *Compiled) Field(name string) (*Compiled, error) {
+	missing := fmt.Errorf("it has no field %s that is a record", name)
+	if c.root == nil {
+		i := slices.IndexFunc(c.Type.Fields, func(f Field) bool { return f.Name == name })
+		if i < 0 || c.Type.Fields[i].Type.Kind != Struct {
+			return nil, missing
+		}
+		return &Compiled{Type: c.Type.Fields[i].Type, Parts: c.Parts}, nil
+	}
+	i := slices.Index(c.root.names, name)
+	if i < 0 || c.root.wire != wireRecord {
+		return nil, missing
+	}
+	// Only null may be the other type of a union.
+	l := c.root.parts[i]
+	if l.wire == wireUnion && l.names == nil {
+		l = l.parts[slices.IndexFunc(l.parts, func(p *layout) bool { return p.wire != wireNull })]
+	}
+	if l.wire != wireRecord {
+		return nil, missing
+	}
+	return l.compiled(c.Parts)
+}
+
+// ConnectField returns the schema of a field, from the schema of one of Connect's envelopes.
+func ConnectField(schema []byte, name string) ([]byte, error) {
+	root, err := fastjson.ParseBytes(schema)
+	if err != nil {
+		return nil, err
+	}
+	for _, field := range root.GetArray("fields") {
+		if string(field.GetStringBytes("field")) == name && string(field.GetStringBytes("type")) == "struct" {
+			return field.MarshalTo(nil), nil
+		}
+	}
+	return nil, errors.New("its schema has no field " + name + " that is a struct")
+}

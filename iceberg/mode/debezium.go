@@ -1,0 +1,238 @@
+package mode
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/valyala/fastjson"
+
+	"tidewater/iceberg/columns"
+	"tidewater/internal/guard"
+	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
+)
+
+// Debezium is tidewater.iceberg.upsert=debezium: each value is an event (columns.ChangeEvent).
+//
+//	op        with a key   without one
+//	c, r      Put          Append
+//	u         Put          Refuse
+//	d         Remove       Refuse
+//	t         Truncate     Truncate
+//
+// The mode gets a record whose value is the event's row alone, in the event's encoding.
+type Debezium struct {
+	// Schemas is nil if the topic may not use the registry.
+	Schemas Schemas
+	// Envelopes says that the mode reads Connect's JSON with its schema. Otherwise it gets plain JSON.
+	Envelopes bool
+}
+
+const (
+	// PositionHeader is the last header of each row whose event has a source.lsn. It has that number
+	// as text, so that a later truncate can tell which rows are older.
+	PositionHeader = "__debezium.source.lsn"
+	// oldKeyHeader is on the event that inserts a row with a changed primary key.
+	oldKeyHeader = "__debezium.oldkey"
+	// eventSchemasMax bounds the schemas that a round keeps compiled.
+	eventSchemasMax = 64
+)
+
+// Name implements Upsert.
+func (Debezium) Name() string { return string(topicconfig.UpsertDebezium) }
+
+// RowField implements Upsert.
+func (Debezium) RowField() string { return columns.RowField }
+
+// Keys implements Upsert. A key's schema does not count, so a key stays the same when its column
+// becomes wider. Avro and JSON write an int as they write a long.
+func (Debezium) Keys() func([]byte) []byte {
+	var envelopes columns.Envelopes
+	return func(key []byte) []byte {
+		if _, rest, ok := cutName(key); ok {
+			return rest
+		}
+		if _, payload, ok := envelopes.Split(key); ok {
+			return payload
+		}
+		return key
+	}
+}
+
+// Changes implements Upsert.
+func (d Debezium) Changes() func(context.Context, *record.Record) (Change, error) {
+	return (&eventReader{Debezium: d, keyOf: d.Keys(), named: map[SchemaName]eventSchema{}}).change
+}
+
+// eventReader reads the events of one round.
+type eventReader struct {
+	Debezium
+	keyOf     func([]byte) []byte
+	events    columns.ChangeEvents
+	envelopes columns.Envelopes
+	named     map[SchemaName]eventSchema
+	// envelope is the schema of the last envelope, and rowStart what the envelope of its row begins
+	// with.
+	envelope, rowStart []byte
+	// row is the last Change.Row. It owns its value, its headers and position.
+	row      record.Record
+	position []byte
+}
+
+// eventSchema is a schema of the registry.
+type eventSchema struct {
+	avro    *columns.AvroEvent // nil for JSON
+	refused string
+}
+
+func refuse(format string, args ...any) (Change, error) {
+	return Change{Effect: Refuse, Reason: shorten(fmt.Sprintf(format, args...))}, nil
+}
+
+func header(rec *record.Record, name string) []byte {
+	for _, h := range slices.Backward(rec.Headers) {
+		if h.Key == name {
+			return h.Value
+		}
+	}
+	return nil
+}
+
+func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, error) {
+	switch {
+	// Keys cannot tell such a key from one that begins with the id.
+	case header(rec, keySchemaHeader) != nil || header(rec, valueSchemaHeader) != nil:
+		return refuse("a header names the schema, which upsert=debezium does not read: let the serializer put the id before the data")
+	case rec.Value == nil && rec.Key == nil:
+		return refuse("the tombstone has no key")
+	case rec.Value == nil:
+		return Change{Effect: Remove}, nil
+	}
+	event, reason, err := r.read(ctx, rec.Value)
+	if err != nil {
+		return Change{}, err
+	} else if reason != "" {
+		return refuse("the value is no event of Debezium: %s", reason)
+	}
+	c := Change{Effect: Put, Position: max(event.LSN, 0)}
+	switch op := string(event.Op); {
+	case op == "t":
+		c.Effect = Truncate
+		return c, nil
+	case op != "c" && op != "r" && op != "u" && op != "d":
+		return refuse("the value is no event of Debezium: its op is %q", op)
+	case rec.Key == nil && (op == "u" || op == "d"):
+		return refuse("an event with op=%s needs a key: give the source table a primary key, or set message.key.columns", op)
+	case op == "d":
+		c.Effect = Remove
+		return c, nil
+	case event.After == nil:
+		return refuse("the event has op=%s, and no row in %s", op, columns.RowField)
+	case rec.Key == nil:
+		c.Effect = Append
+	case hasPlaceholder(event.After):
+		c.Carries, c.OldKey = true, r.oldKey(rec)
+	}
+	r.row = record.Record{Offset: rec.Offset, Timestamp: rec.Timestamp, Key: rec.Key, Value: r.row.Value, Headers: append(r.row.Headers[:0], rec.Headers...)}
+	if c.Row = &r.row; c.Position > 0 {
+		r.position = strconv.AppendInt(r.position[:0], c.Position, 10)
+		r.row.Headers = append(r.row.Headers, record.Header{Key: PositionHeader, Value: r.position})
+	}
+	return c, nil
+}
+
+// read reads an event, and sets r.row.Value to the value that the mode gets for its row.
+func (r *eventReader) read(ctx context.Context, value []byte) (event columns.ChangeEvent, reason string, _ error) {
+	var start, end []byte // around the row
+	if name, rest, ok := cutName(value); ok {
+		s, err := r.schema(ctx, name)
+		switch start = value[:len(value)-len(rest)]; {
+		case err != nil || s.refused != "":
+			return event, fmt.Sprintf("schema %s: %s", name, s.refused), err
+		case s.avro != nil:
+			event, reason = r.events.Avro(s.avro, rest)
+		default:
+			event, reason = r.events.JSON(rest)
+		}
+	} else if schema, payload, ok := r.envelopes.Split(value); !ok {
+		event, reason = r.events.JSON(value)
+	} else if event, reason = r.events.JSON(payload); r.Envelopes && event.After != nil {
+		if !bytes.Equal(schema, r.envelope) {
+			row, err := columns.ConnectField(schema, columns.RowField)
+			if err != nil {
+				return event, err.Error(), nil
+			}
+			r.envelope, r.rowStart = bytes.Clone(schema), fmt.Appendf(nil, `{"schema":%s,"payload":`, row)
+		}
+		start, end = r.rowStart, []byte("}")
+	}
+	r.row.Value = append(append(append(r.row.Value[:0], start...), event.After...), end...)
+	return event, reason, nil
+}
+
+func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchema, _ error) {
+	if known, ok := r.named[name]; ok {
+		return known, nil
+	}
+	if r.Schemas == nil {
+		return eventSchema{refused: "the topic's table does not use the schema registry"}, nil
+	}
+	written, err := r.Schemas(ctx, name)
+	switch {
+	case errors.Is(err, ErrNoSchema):
+		s.refused = err.Error()
+	case err != nil:
+		return s, fmt.Errorf("ask the schema registry for schema %s: %w", name, err)
+	case written.Language == "AVRO":
+		err = guard.Call(func() error {
+			compiled, err := columns.CompileAvro(written.Text, written.References)
+			if err == nil {
+				s.avro, err = columns.NewAvroEvent(compiled)
+			}
+			return err
+		})
+		if err != nil {
+			s.refused = err.Error()
+		}
+	case written.Language != "JSON":
+		s.refused = fmt.Sprintf("its language is %s, and events must be in Avro or JSON", written.Language)
+	}
+	if len(r.named) >= eventSchemasMax {
+		clear(r.named)
+	}
+	r.named[name] = s
+	return s, nil
+}
+
+// oldKey returns the key that a row had before its primary key changed, as Keys returns it, or nil.
+// Connect writes that header in JSON, whatever the converter for keys is.
+func (r *eventReader) oldKey(rec *record.Record) []byte {
+	old := header(rec, oldKeyHeader)
+	if old == nil {
+		return nil
+	}
+	old = r.keyOf(old)
+	if _, _, named := cutName(rec.Key); !named || bytes.HasPrefix(r.keyOf(rec.Key), []byte(`{"`)) {
+		return old
+	}
+	// The key is in Avro. Its usual fields are whole numbers and strings, which are never null. For
+	// any other the result is no key of the table, and the row has no values to carry.
+	fields, err := fastjson.ParseBytes(old)
+	if err != nil {
+		return nil
+	}
+	var key []byte
+	fields.GetObject().Visit(func(_ []byte, v *fastjson.Value) {
+		if text := v.GetStringBytes(); v.Type() == fastjson.TypeString {
+			key = append(binary.AppendVarint(key, int64(len(text))), text...)
+		} else {
+			key = binary.AppendVarint(key, v.GetInt64())
+		}
+	})
+	return key
+}

@@ -1,0 +1,88 @@
+package mode
+
+import (
+	"bytes"
+	"crypto/md5"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	"github.com/google/uuid"
+)
+
+// PostgreSQL stores large values outside their rows (TOAST), and does not send one that an update
+// has left alone. Debezium puts a placeholder in its place, whose form depends on the column:
+//
+//	text, json, bytea           the text or its bytes; base64 in JSON without a schema
+//	hstore                      a map from the text to the text, or that as JSON
+//	arrays of these, of uuids   one element; the uuid is the MD5 of the text
+//	arrays of integers          an element for each byte
+
+const placeholder = "__debezium_unavailable_value"
+
+var (
+	placeholderUUID = func() (id uuid.UUID) {
+		id = md5.Sum([]byte(placeholder))
+		id[6], id[8] = id[6]&0x0f|0x30, id[8]&0x3f|0x80 // version 3
+		return id
+	}()
+	placeholderTexts = []string{placeholder, base64.StdEncoding.EncodeToString([]byte(placeholder)), placeholderUUID.String(),
+		fmt.Sprintf("{%q:%[1]q}", placeholder)}
+	// placeholderSigns has a part of each form in JSON and in Avro.
+	placeholderSigns = func() [][]byte {
+		var numbers []byte
+		for _, b := range []byte(placeholder) {
+			numbers = binary.AppendVarint(numbers, int64(b))
+		}
+		list := strings.ReplaceAll(fmt.Sprint([]byte(placeholder)), " ", ",")
+		return [][]byte{[]byte(placeholderTexts[0]), []byte(placeholderTexts[1]), []byte(placeholderTexts[2]), numbers, []byte(list)}
+	}()
+)
+
+// hasPlaceholder reports whether an encoded row may have a placeholder.
+func hasPlaceholder(row []byte) bool {
+	return slices.ContainsFunc(placeholderSigns, func(sign []byte) bool { return bytes.Contains(row, sign) })
+}
+
+// IsPlaceholder reports whether element i of a column stands for the value that the row had before.
+func IsPlaceholder(column arrow.Array, i int) bool {
+	if column.IsNull(i) {
+		return false
+	}
+	switch a := column.(type) {
+	case array.ExtensionArray:
+		return IsPlaceholder(a.Storage(), i)
+	case *array.FixedSizeBinary:
+		return bytes.Equal(a.Value(i), placeholderUUID[:])
+	case *array.Binary:
+		return string(a.Value(i)) == placeholder
+	case *array.String:
+		return slices.Contains(placeholderTexts, a.Value(i))
+	case *array.Map:
+		from, to := a.ValueOffsets(i)
+		return to-from == 1 && IsPlaceholder(a.Keys(), int(from))
+	case array.ListLike:
+		from, to := a.ValueOffsets(i)
+		if to-from == 1 {
+			return IsPlaceholder(a.ListValues(), int(from))
+		}
+		return to-from == int64(len(placeholder)) && spellsPlaceholder(a.ListValues(), int(from))
+	}
+	return false
+}
+
+// spellsPlaceholder reports whether the integers from an index on are the bytes of the placeholder.
+func spellsPlaceholder(numbers arrow.Array, from int) bool {
+	for i, b := range []byte(placeholder) {
+		ints, _ := numbers.(*array.Int32)
+		longs, _ := numbers.(*array.Int64)
+		if (ints == nil || ints.Value(from+i) != int32(b)) && (longs == nil || longs.Value(from+i) != int64(b)) {
+			return false
+		}
+	}
+	return true
+}

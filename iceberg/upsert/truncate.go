@@ -1,0 +1,105 @@
+package upsert
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/apache/arrow-go/v18/arrow/array"
+	"github.com/apache/iceberg-go/table/dv"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+)
+
+// A truncate of the source table is one record in one partition. The other partitions may be ahead
+// of it or behind it, so positions in the source decide, and not the order of arrival:
+//
+//	partition 0   put 10 ── TRUNCATE 20 ── put 30
+//	partition 1   put 25                              read before the truncate; its row stays
+//	partition 2   ──────────────────────── put 15     read after it; it is skipped
+//
+// The table keeps the position of its last truncate. A truncate without a position ends all before
+// it in the log, which is defined only in a topic with one partition.
+
+// ErrNoPosition reports a truncate that cannot be ordered against the records of other partitions.
+var ErrNoPosition = errors.New("it truncates the table, but has no source.lsn to say which records of the other partitions are older")
+
+// Truncated says which changes the truncates of a topic have ended. The zero value is none.
+type Truncated struct {
+	// Position is the highest one of a truncate. Offset is that of the last truncate without one.
+	Position, Offset int64
+}
+
+// Add adds a record that truncates.
+func (t *Truncated) Add(offset, position int64) {
+	if t.Position = max(t.Position, position); position == 0 {
+		t.Offset = max(t.Offset, offset)
+	}
+}
+
+// Ends reports whether a change is from before a truncate. A record that only removes a row and has
+// no position, such as a tombstone, still counts.
+func (t Truncated) Ends(offset, position int64, hasRow bool) bool {
+	return offset < t.Offset || position < t.Position && (position > 0 || hasRow)
+}
+
+// truncate applies the truncates of the round to its other records, and returns those that count.
+func (r *Round) truncate(p *Plan, events []event) []event {
+	p.Truncated = Truncated{Position: r.truncatedAt}
+	for _, e := range events {
+		if e.effect == mode.Truncate {
+			p.Truncated.Add(e.row.Offset, e.position)
+		}
+	}
+	// A truncate that Connect repeats after a crash finds no older row.
+	p.truncates = p.Truncated != Truncated{Position: r.truncatedAt}
+	return slices.DeleteFunc(events, func(e event) bool {
+		ended := p.Truncated.Ends(e.row.Offset, e.position, !e.gone)
+		if ended && !e.gone {
+			p.superseded = append(p.superseded, e.row)
+		}
+		return ended || e.effect == mode.Truncate || e.effect == mode.Append
+	})
+}
+
+// truncated adds the rows of a file that are from before the plan's truncate to positions.
+func (t *Table) truncated(ctx context.Context, from *scan.Table, part *scan.Part, p *Plan, positions *dv.RoaringPositionBitmap) error {
+	if p.Truncated.Offset > 0 {
+		positions.SetRange(0, uint64(part.Count()))
+		return nil
+	}
+	position := uint64(0)
+	return from.ReadPart(ctx, part.Whole(), []string{columns.ColumnOffset, columns.ColumnHeaders}, func(b arrow.RecordBatch) error {
+		headers, ok := column(b, columns.ColumnHeaders).(*array.List)
+		if !ok {
+			return errors.New("column kafka_headers is missing or has the wrong type")
+		}
+		for row := range headers.Len() {
+			if sourcePosition(headers, row) < p.Truncated.Position {
+				positions.Set(position)
+			}
+			position++
+		}
+		return t.step(ctx, headers.Len()*rowBytes)
+	})
+}
+
+// sourcePosition returns the number in mode.PositionHeader of a row, or 0.
+func sourcePosition(headers *array.List, row int) int64 {
+	from, to := headers.ValueOffsets(row)
+	pairs, ok := headers.ListValues().(*array.Struct)
+	if !ok || from == to || pairs.NumField() != 2 {
+		return 0
+	}
+	names, _ := pairs.Field(0).(*array.String)
+	values, _ := pairs.Field(1).(*array.Binary)
+	if names == nil || values == nil || names.Value(int(to-1)) != mode.PositionHeader {
+		return 0
+	}
+	position, _ := strconv.ParseInt(values.ValueString(int(to-1)), 10, 64) // 0 for other text
+	return position
+}

@@ -1,0 +1,356 @@
+package verify
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/apache/arrow-go/v18/arrow"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/commit"
+	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/mode"
+	"tidewater/iceberg/scan"
+	"tidewater/iceberg/translate"
+	"tidewater/iceberg/upsert"
+	"tidewater/internal/record"
+	"tidewater/internal/testrace"
+)
+
+const unavailable = "__debezium_unavailable_value"
+
+// sourceRow is a row of a database. An update may leave Doc and Numbers out.
+type sourceRow struct {
+	ID      int64   `json:"id"`
+	N       int64   `json:"n"`
+	Doc     string  `json:"doc"`
+	Numbers []int64 `json:"numbers"`
+}
+
+// sourceEvent is an event of Debezium. id is 0 if it has no key, and op is empty for a tombstone.
+type sourceEvent struct {
+	op        string
+	id, oldID int64
+	after     *sourceRow
+	lsn       int64
+}
+
+const (
+	connectRow = `{"type":"struct","optional":true,"field":%q,"fields":[{"type":"int64","field":"id"},{"type":"int64","field":"n"},` +
+		`{"type":"string","field":"doc"},{"type":"array","items":{"type":"int64"},"field":"numbers"}]}`
+	avroEvent = `{"type": "record", "name": "Envelope", "fields": [
+		{"name": "before", "type": ["null", {"type": "record", "name": "Value", "fields": [{"name": "id", "type": "long"}, {"name": "n", "type": "long"},
+			{"name": "doc", "type": "string"}, {"name": "numbers", "type": {"type": "array", "items": "long"}}]}]},
+		{"name": "after", "type": ["null", "Value"]},
+		{"name": "source", "type": {"type": "record", "name": "Source", "fields": [{"name": "db", "type": "string"}, {"name": "lsn", "type": ["null", "long"]}]}},
+		{"name": "op", "type": "string"}]}`
+)
+
+func plainEvent(e sourceEvent) []byte {
+	text, _ := json.Marshal(map[string]any{"before": nil, "after": e.after, "source": map[string]any{"db": "d", "lsn": e.lsn}, "op": e.op})
+	return text
+}
+
+// encodings return the key and the value of an event. The key's schema changes all the time.
+var encodings = map[string]func(e sourceEvent) (key, value []byte){
+	"plain JSON": func(e sourceEvent) ([]byte, []byte) { return fmt.Appendf(nil, `{"id":%d}`, e.id), plainEvent(e) },
+	"JSON with schema": func(e sourceEvent) ([]byte, []byte) {
+		const key = `{"schema":{"type":"struct","fields":[{"type":"int%d","field":"id"}]},"payload":{"id":%d}}`
+		return fmt.Appendf(nil, key, 32<<(e.lsn%2), e.id),
+			fmt.Appendf(nil, `{"schema":{"type":"struct","fields":[`+connectRow+`,`+connectRow+`]},"payload":%s}`, "before", "after", plainEvent(e))
+	},
+	"Avro": func(e sourceEvent) ([]byte, []byte) {
+		text := func(out []byte, s string) []byte { return append(binary.AppendVarint(out, int64(len(s))), s...) }
+		value := []byte{0, 0, 0, 0, 1, 0, 0}
+		if r := e.after; r != nil {
+			value = text(binary.AppendVarint(binary.AppendVarint(append(value[:6], 2), r.ID), r.N), r.Doc)
+			value = binary.AppendVarint(value, int64(len(r.Numbers)))
+			for _, n := range r.Numbers {
+				value = binary.AppendVarint(value, n)
+			}
+			value = append(value, 0)
+		}
+		return binary.AppendVarint([]byte{0, 0, 0, 0, byte(2 + e.lsn%2)}, e.id), text(binary.AppendVarint(append(text(value, "d"), 2), e.lsn), e.op)
+	},
+}
+
+// database is a source table, its connector, and the topic's table.
+type database struct {
+	*world
+	rng    *rand.Rand
+	encode func(sourceEvent) (key, value []byte)
+	parts  []*icebergtest.Partition
+	// ends, if not nil, are how far the bucket holds the partitions.
+	ends   []record.Offset
+	topic  commit.Topic
+	keys   *upsert.Shared
+	rows   map[int64]sourceRow
+	events []sourceEvent
+	sent   int64
+}
+
+func newDatabase(t *testing.T, seed uint64, encoding string, partitions int) *database {
+	d := &database{world: newWorld(t, false), rng: rand.New(rand.NewPCG(seed, 0)), encode: encodings[encoding], rows: map[int64]sourceRow{}}
+	for p := range partitions {
+		d.parts = append(d.parts, icebergtest.NewPartition(topicID, int32(p)))
+	}
+	schemas := func(context.Context, mode.SchemaName) (mode.Written, error) {
+		return mode.Written{Language: "AVRO", Text: avroEvent}, nil
+	}
+	d.topic = commit.Topic{Mode: mode.Auto{Schemas: schemas, Fixed: &columns.Type{Kind: columns.Struct, Overflow: true}},
+		Upsert: mode.Debezium{Schemas: schemas, Envelopes: true}, FormatVersion: 2 + int(seed%2), PartitionSpec: "bucket(2, kafka_offset)"}
+	d.keys, _ = upsert.Open(upsert.Config{Dir: "keys", FS: vfs.NewMem(), DiskBytes: 1 << 20, MemoryBytes: 4 << 20})
+	t.Cleanup(func() { _ = d.keys.Close() })
+	return d
+}
+
+func (d *database) sources() (all []translate.Source) {
+	for _, p := range d.parts {
+		all = append(all, p)
+	}
+	return all
+}
+
+func (d *database) committer() *commit.Committer {
+	c, err := commit.New(commit.Config{Catalog: d.catalog, FS: d.fs, Ident: ident(), Owner: commit.Owner{Topic: topicID, Incarnation: 1},
+		Topic: d.topic, Keys: d.keys, Sources: d.sources, Now: time.Now, Random: d.random, MergeFiles: 4,
+		BucketEnd: func(id record.PartitionID) record.Offset {
+			if d.ends == nil {
+				return d.parts[id.Partition].End()
+			}
+			return d.ends[id.Partition]
+		}})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return c
+}
+
+func (d *database) send(e sourceEvent) {
+	d.sent++
+	rec := icebergtest.Rec{Time: d.sent}
+	if rec.Key, rec.Value = d.encode(e); e.op == "" {
+		rec.Value = nil
+	} else if e.id == 0 {
+		rec.Key = nil
+	}
+	if e.oldID != 0 {
+		rec.Headers = []record.Header{{Key: "__debezium.oldkey", Value: fmt.Appendf(nil, `{"id":%d}`, e.oldID)}}
+	}
+	d.parts[e.id%int64(len(d.parts))].Append(rec)
+}
+
+func (d *database) emit(events ...sourceEvent) {
+	lsn := int64(len(d.events) + 1)
+	for _, e := range events {
+		e.lsn = lsn
+		d.events = append(d.events, e)
+		d.send(e)
+	}
+}
+
+// change makes one random change. A changed key keeps its large values only if moves is set.
+func (d *database) change(moves bool) {
+	id, other, n := 1+d.rng.Int64N(12), 1+d.rng.Int64N(12), int64(len(d.events))
+	old, exists := d.rows[id]
+	_, taken := d.rows[other]
+	row := sourceRow{ID: id, N: n, Doc: fmt.Sprint("doc ", n), Numbers: []int64{n, 7}}
+	sent := row
+	if exists && d.rng.IntN(4) > 0 {
+		row.Doc, sent.Doc = old.Doc, unavailable
+	}
+	if exists && d.rng.IntN(4) > 0 {
+		row.Numbers, sent.Numbers = old.Numbers, nil
+		for _, b := range []byte(unavailable) {
+			sent.Numbers = append(sent.Numbers, int64(b))
+		}
+	}
+	switch choice := d.rng.IntN(60); {
+	case choice == 0:
+		clear(d.rows)
+		d.emit(sourceEvent{op: "t"})
+	case !exists:
+		d.rows[id] = row
+		d.emit(sourceEvent{op: "c", id: id, after: &sent})
+	case choice < 8:
+		delete(d.rows, id)
+		d.emit(sourceEvent{op: "d", id: id}, sourceEvent{id: id})
+	case choice < 20 && !taken:
+		delete(d.rows, id)
+		if row.ID, sent.ID = other, other; !moves {
+			sent = row
+		}
+		d.rows[other] = row
+		d.emit(sourceEvent{op: "d", id: id}, sourceEvent{id: id}, sourceEvent{op: "c", id: other, oldID: id, after: &sent})
+	default:
+		d.rows[id] = row
+		d.emit(sourceEvent{op: "u", id: id, after: &sent})
+	}
+}
+
+func (d *database) drain(c *commit.Committer) {
+	d.t.Helper()
+	for {
+		round, err := c.RunOnce(d.t.Context())
+		if err == nil {
+			_, err = c.MergeSmallFiles(d.t.Context())
+		}
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		if !round.Moved && !round.Behind {
+			return
+		}
+	}
+}
+
+// table returns the rows of the table as JSON, sorted.
+func (d *database) table() (rows []string) {
+	d.t.Helper()
+	table, err := scan.Open(d.t.Context(), d.catalog, d.fs, ident())
+	if err == nil {
+		err = table.Batches(d.t.Context(), nil, []string{"id", "n", "doc", "numbers"}, func(_ string, b arrow.RecordBatch) error {
+			text, err := b.MarshalJSON()
+			var some []sourceRow
+			if err == nil {
+				err = json.Unmarshal(text, &some)
+			}
+			for _, r := range some {
+				rows = append(rows, fmt.Sprint(r))
+			}
+			return err
+		})
+	}
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	slices.Sort(rows)
+	return rows
+}
+
+// check compares the table with its source, and with its log.
+func (d *database) check(more ...sourceRow) {
+	d.t.Helper()
+	var want []string
+	for _, r := range slices.AppendSeq(more, maps.Values(d.rows)) {
+		want = append(want, fmt.Sprint(r))
+	}
+	if slices.Sort(want); !slices.Equal(d.table(), want) {
+		d.t.Fatalf("after %d events the table has\n%v, want\n%v", len(d.events), d.table(), want)
+	}
+	cfg, err := Open(d.t.Context(), d.catalog, d.fs, ident(), d.topic, d.sources())
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	if r, err := Run(d.t.Context(), cfg); err != nil || !r.OK() {
+		d.t.Fatalf("verify: %v %+v", err, r)
+	}
+}
+
+// The table equals its source in every value: with unchanged large values, changed keys, truncates,
+// partitions that lag, events that Connect repeats, and new owners.
+func TestTableFollowsDebezium(t *testing.T) {
+	testrace.SkipSlow(t)
+	for seed := range uint64(6) {
+		encoding, lags := slices.Sorted(maps.Keys(encodings))[seed%3], seed >= 3
+		t.Run(fmt.Sprintf("%s/lags %t", encoding, lags), func(t *testing.T) {
+			d := newDatabase(t, seed, encoding, 3)
+			c := d.committer()
+			for step := range 24 {
+				for range 1 + d.rng.IntN(25) {
+					d.change(!lags)
+				}
+				if d.rng.IntN(4) == 0 {
+					for _, e := range d.events[max(len(d.events)-d.rng.IntN(40), 0):] {
+						d.send(e)
+					}
+				}
+				if d.rng.IntN(5) == 0 {
+					c = d.committer()
+				}
+				if d.ends = nil; lags && step%3 != 2 {
+					for _, p := range d.parts {
+						d.ends = append(d.ends, p.End()-record.Offset(d.rng.IntN(20)))
+					}
+				}
+				if d.drain(c); step%3 == 2 {
+					d.check()
+				}
+			}
+		})
+	}
+}
+
+// A source table without a primary key gets its inserts, and loses them to a truncate. Its other
+// events are dead letters.
+func TestEventsWithoutAKey(t *testing.T) {
+	d := newDatabase(t, 0, "Avro", 1)
+	c, row := d.committer(), sourceRow{N: 1, Doc: "a", Numbers: []int64{1}}
+	d.emit(sourceEvent{op: "r", after: &row}, sourceEvent{op: "c", after: &row}, sourceEvent{op: "u", after: &row}, sourceEvent{op: "d"})
+	d.drain(c)
+	if d.check(row, row); c.Status().DeadLetters != 2 {
+		t.Errorf("there are %d dead letters, want 2", c.Status().DeadLetters)
+	}
+	d.emit(sourceEvent{op: "c", after: &row})
+	d.emit(sourceEvent{op: "t"})
+	d.emit(sourceEvent{op: "c", after: &row})
+	d.drain(c)
+	d.check(row)
+}
+
+// A truncate without a position ends what is before it in the log. With several partitions that is
+// not defined, so the table stops.
+func TestTruncateWithoutAPosition(t *testing.T) {
+	for partitions := 1; partitions <= 2; partitions++ {
+		d := newDatabase(t, 0, "plain JSON", partitions)
+		c, row := d.committer(), sourceRow{ID: 1, Doc: "a", Numbers: []int64{1}}
+		d.send(sourceEvent{op: "c", id: 2, after: &row})
+		d.drain(c)
+		for _, e := range []sourceEvent{{op: "c", id: 3, after: &row}, {op: "t"}, {op: "c", id: 1, after: &row}} {
+			d.send(e)
+		}
+		if partitions == 1 {
+			d.drain(c)
+			d.check(row)
+			continue
+		}
+		_, err := c.RunOnce(t.Context())
+		if stopped, ok := errors.AsType[*commit.StoppedError](err); !ok || !strings.Contains(stopped.Reason, "source.lsn") {
+			t.Errorf("the round returns %v", err)
+		}
+	}
+}
+
+// The delete of an old key is committed before the insert of the new one. The new row still gets
+// the values of the old one. Without any earlier row, a value is null and counted.
+func TestUnchangedValuesOfAChangedKey(t *testing.T) {
+	for encoding := range encodings {
+		d := newDatabase(t, 0, encoding, 2)
+		c := d.committer()
+		// The second row keeps the file in the table.
+		d.topic.PartitionSpec = ""
+		c.Configure(d.topic)
+		stays := sourceRow{ID: 3, Doc: "stays", Numbers: []int64{3}}
+		d.emit(sourceEvent{op: "c", id: 1, after: &sourceRow{ID: 1, Doc: "large", Numbers: []int64{1}}}, sourceEvent{op: "c", id: 3, after: &stays})
+		d.drain(c)
+		d.emit(sourceEvent{op: "d", id: 1}, sourceEvent{id: 1})
+		d.drain(c)
+		d.emit(sourceEvent{op: "c", id: 2, oldID: 1, after: &sourceRow{ID: 2, Doc: unavailable, Numbers: []int64{2}}})
+		d.emit(sourceEvent{op: "u", id: 4, after: &sourceRow{ID: 4, Doc: unavailable, Numbers: []int64{4}}})
+		d.drain(c)
+		d.check(stays, sourceRow{ID: 2, Doc: "large", Numbers: []int64{2}}, sourceRow{ID: 4, Numbers: []int64{4}})
+		if n := c.Status().Uncarried; n != 1 {
+			t.Errorf("%s: %d values had no earlier row, want 1", encoding, n)
+		}
+	}
+}
