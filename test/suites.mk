@@ -72,6 +72,9 @@ connect-test: build ## the console's pages for Kafka Connect in Chromium, with a
 migrate-test: build ## the guide "Move from Kafka" as it is written: MirrorMaker 2 from Apache Kafka to three brokers; needs Java
 	./test/e2e/migrate
 
+debezium: build ## the guide "Tables that follow a database": PostgreSQL, Debezium and pgbench, with kill -9; needs Java
+	./test/e2e/debezium
+
 stores: build ## the conformance suite, a broker and a restore on MinIO, a directory, and emulators of GCS and Azure; needs micromamba and npm
 	./test/e2e/stores
 
@@ -99,4 +102,4 @@ docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, lo
 	./test/e2e/docker
 
 .PHONY: test-upgrade harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
-.PHONY: docs-test oidc-test connect-test migrate-test stores engines compat compat-clients compat-c compat-java helm-test package-test docker-test
+.PHONY: docs-test oidc-test connect-test migrate-test debezium stores engines compat compat-clients compat-c compat-java helm-test package-test docker-test
