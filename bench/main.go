@@ -131,6 +131,7 @@ func figures() []figure {
 		{[]string{"groups"}, groups},
 		{[]string{"produce", "fetch"}, produceAndFetch},
 		{[]string{"translate"}, translate},
+		{[]string{"upserts"}, upserts},
 		{[]string{"tables"}, manyTables},
 		{[]string{"busy-table"}, busyTable},
 		{[]string{"table-backlog"}, tableBacklog},
