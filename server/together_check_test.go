@@ -233,11 +233,15 @@ func (r *together) compareTable(name string, t *topicModel) error {
 	if err != nil || !slices.Equal(rows, t.rows) {
 		return fmt.Errorf("it has the rows %v, want %v: %w", rows, t.rows, err)
 	}
-	if len(t.rows) < len(t.values) {
+	first := 0 // the first offset that has a row, unless an engine has deleted it
+	if r.upserts != "" {
+		first = max(len(t.values)-4, 0)
+	}
+	if len(t.rows) < len(t.values)-first {
 		return nil // the comparison of values would report the deleted rows
 	}
 	r.source.client.PurgeTopicsFromClient(name)
-	return r.source.agrees(name, int64(len(t.values)-t.start))
+	return r.source.agrees(name, int64(len(t.values)-max(t.start, first)))
 }
 
 // compareTag finds a tag's table under whatever name it has by now.

@@ -70,6 +70,9 @@ func (r *together) create(name string) {
 		} else {
 			props["tidewater.iceberg.mode"] = "auto"
 		}
+		if r.upserts != "" {
+			props["tidewater.iceberg.upsert"], props["tidewater.iceberg.format.version"] = "key", r.upserts
+		}
 	}
 	r.say("create %s with %v", name, props)
 	t.id = r.source.topic(name, 1, props)
@@ -98,7 +101,7 @@ func (r *together) append(name string, t *topicModel) {
 		value := fmt.Sprintf(`{"text": %q, "n": %v, "f%d": true}`, marker(t)+r.name(" value "), float64(offset)+float64(offset/5)/8, offset/3)
 		records = append(records, &kgo.Record{Topic: name, Key: []byte(keyOf(offset)), Value: []byte(value), Timestamp: time.Now().AddDate(0, 0, -30)})
 		if t.values = append(t.values, value); t.namespace != "" {
-			t.rows = append(t.rows, offset)
+			t.rows = append(slices.DeleteFunc(t.rows, func(old int) bool { return r.upserts != "" && keyOf(old) == keyOf(offset) }), offset)
 		}
 	}
 	r.must(k.ProduceSync(r.t.Context(), records...).FirstErr())

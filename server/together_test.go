@@ -34,7 +34,7 @@ var (
 // unless a command asked for it.
 func TestFeaturesTogether(t *testing.T) {
 	t.Parallel()
-	first, last := uint64(1), uint64(2)
+	first, last := uint64(1), uint64(3)
 	if *togetherSeeds != "" {
 		if n, _ := fmt.Sscanf(*togetherSeeds, "%d-%d", &first, &last); n == 0 {
 			t.Fatalf("-together %s: want FIRST or FIRST-LAST", *togetherSeeds)
@@ -124,6 +124,8 @@ type together struct {
 	// bucket is the URL of the bucket that decides. grace is delete-grace of all brokers.
 	bucket string
 	grace  time.Duration
+	// upserts is the format version of the tables if they have one row per key, and otherwise empty.
+	upserts string
 
 	source, replica *node
 	model
@@ -147,6 +149,7 @@ const sourceGroup = "billing"
 func newTogether(w *moveWorld, seed uint64) *together {
 	r := &together{moveWorld: w, rng: rand.New(rand.NewPCG(seed, 0)), bucket: w.configIn("").Bucket, epochs: map[string]int32{},
 		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}}}
+	r.upserts = []string{"3", "", "", "2"}[seed%4]
 	// With a long grace period, deleted topics can come back. With a short one, they must leave the
 	// bucket.
 	r.grace = oneOf(r, time.Second, time.Hour)

@@ -322,3 +322,23 @@ func TestRoundBindsFewSchemas(t *testing.T) {
 	w.drain(c)
 	w.equal("rows", w.rows(ident()), want(0, upTo(151)...))
 }
+
+// A takeover in a table with one row per key keeps replaced rows out. Later records find theirs.
+func TestTakeoverWithUpserts(t *testing.T) {
+	for version := 2; version <= 3; version++ {
+		w := newWorld(t, 1, false).auto("")
+		w.topic.Upsert, w.topic.FormatVersion = mode.ByKey{}, version
+		c := w.committer()
+		for _, round := range [][]string{{"a1", "b2", "c3"}, {"a4"}, {"d0.5"}, {"b6"}} {
+			for _, text := range round {
+				w.parts[0].Append(icebergtest.Rec{Key: []byte(text[:1]), Value: []byte(`{"n": ` + text[1:] + `}`)})
+			}
+			w.drain(c)
+		}
+		w.wantColumns("n double")
+		w.wantValues(0, 1)
+		if n, _ := property(w.load(ident()).CurrentSnapshot(), "total-delete-files"); n != "1" {
+			t.Errorf("format version %d: %s delete files", version, n)
+		}
+	}
+}

@@ -297,19 +297,26 @@ func (r *replay) count(ctx context.Context) (n int64, _ error) {
 // commitAsEngine commits the change in a snapshot that does not say which offsets the table has. It
 // fails if main has moved since the table was loaded.
 func (r *removal) commitAsEngine(ctx context.Context, operation icetable.Operation, more ...icetable.Update) error {
+	s, err := r.child(ctx, operation, false)
+	if err != nil {
+		return err
+	}
+	return r.t.send(ctx, r.t.requirements(), append(advance(r.t, s), more...))
+}
+
+// child returns a snapshot with the change, and with the table's present offsets. Its summary names
+// them only if ours is true.
+func (r *removal) child(ctx context.Context, operation icetable.Operation, ours bool) (*icetable.Snapshot, error) {
 	t := r.t
 	manifests, err := r.manifests(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	summary := r.summary(t.offsets)
-	summary.Operation = operation
-	delete(summary.Properties, SummarySeq)
-	delete(summary.Properties, SummaryHash)
-	s, err := t.child(ctx, r.snapshot, 0, summary, t.offsets, manifests)
-	if err != nil {
-		return err
+	if summary.Operation = operation; !ours {
+		delete(summary.Properties, SummarySeq)
+		delete(summary.Properties, SummaryHash)
 	}
 	t.added += len(r.added)
-	return t.send(ctx, t.requirements(), append(advance(t, s), more...))
+	return t.child(ctx, r.snapshot, 0, summary, t.offsets, manifests)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
+	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/scan"
@@ -99,7 +100,9 @@ func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ er
 	if len(parts) == 0 {
 		return updates, nil
 	}
-	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1), files: map[string]bool{}}
+	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1)}
+	r.deletes = deleteChange{t: t, snapshot: r.snapshot}
+	t.merging = nil // a planned merge loses its sources, and is dropped
 	for _, part := range parts {
 		files, err := o.rewrite(ctx, from, part)
 		if err != nil {
@@ -108,16 +111,19 @@ func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ er
 		if age := t.cfg.Now().Sub(began); age > mergeAgeMax {
 			return nil, fmt.Errorf("writing its files again has not ended after %s", age.Round(time.Second))
 		}
-		r.files[part.FilePath()], r.added = true, append(r.added, files...)
+		// A file without a live row leaves the table with its delete files.
+		all := dv.NewRoaringPositionBitmap()
+		all.SetRange(0, uint64(part.Count()))
+		r.marks, r.added = append(r.marks, marked{part, all}), append(r.added, files...)
 	}
-	manifests, err := r.manifests(ctx)
-	if err != nil {
-		return nil, err
+	// The rows and offsets stay the same, as in a merge. So readers of changes skip this snapshot. From
+	// format version 3 on, the rows get new ids, which is a change.
+	var s *icetable.Snapshot
+	if t.meta.Version() == 2 {
+		s, err = r.child(ctx, icetable.OpReplace, true)
+	} else {
+		s, err = r.child(ctx, icetable.OpOverwrite, false)
 	}
-	// The rows and offsets stay the same, as in a merge. So readers of changes skip this snapshot.
-	summary := r.summary(t.offsets)
-	summary.Operation = icetable.OpReplace
-	s, err := t.child(ctx, r.snapshot, 0, summary, t.offsets, manifests)
 	if err != nil {
 		return nil, err
 	}
@@ -150,9 +156,6 @@ func (o *takeover) admit(parts []*scan.Part) error {
 	}
 	if err := o.t.checkAncestry(); err != nil {
 		return err
-	}
-	if o.t.meta.Version() != 2 {
-		return errors.New("its rows have ids (format version 3), which new files would not keep")
 	}
 	if i := slices.IndexFunc(o.Source.Fields(), func(f ice.NestedField) bool { return !columns.Writable(f.Type) }); i >= 0 {
 		return fmt.Errorf("its column %s has a type that Tidewater cannot write", o.Source.Field(i).Name)

@@ -196,14 +196,14 @@ func (r *removal) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
 	}
-	if len(r.marks) > 0 {
-		out, err := r.deletes.mark(ctx, r.t.fs, slices.DeleteFunc(have, empty), r.marks)
-		r.removed = r.deletes.emptied
-		return out, err
-	}
 	out, err := listAdded(ctx, r.t, r.snapshot, r.added)
 	if err != nil {
 		return nil, err
+	}
+	if len(r.marks) > 0 {
+		rest, err := r.deletes.mark(ctx, r.t.fs, slices.DeleteFunc(have, empty), r.marks)
+		r.removed = r.deletes.emptied
+		return append(out, rest...), err
 	}
 	for _, m := range slices.DeleteFunc(have, empty) {
 		if m.ManifestContent() == ice.ManifestContentData && len(r.files) > 0 {

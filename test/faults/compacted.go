@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"time"
 
@@ -34,10 +35,23 @@ var compactSoon = map[string]string{
 type compacted struct {
 	*clients
 	register *register
+	// table is set if the topic is tiered and has a table with one row per key, in that format version.
+	table   *cluster
+	version string
+}
+
+func newCompacted(all *clients, topic string, table *cluster, version string) *compacted {
+	return &compacted{all, newRegister(all.tally, topic, registerPartitions, registerKeys+registerPartitions), table, version}
 }
 
 func (w *compacted) create(ctx context.Context, replicas int16) error {
-	return w.topic(ctx, registerTopic, registerPartitions, replicas, compactSoon)
+	props := compactSoon
+	if w.table != nil {
+		props = maps.Clone(tiered)
+		maps.Copy(props, compactSoon)
+		props["tidewater.iceberg.upsert"], props["tidewater.iceberg.format.version"] = "key", w.version
+	}
+	return w.topic(ctx, w.register.topic, registerPartitions, replicas, props)
 }
 
 func (w *compacted) start(s *stages) {
@@ -104,7 +118,7 @@ func (w *compacted) read(ctx context.Context) (*pass, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	left := len(ends)
-	err = w.follow(ctx, "pass", registerTopic, registerPartitions, func(r *kgo.Record) {
+	err = w.follow(ctx, "pass", w.register.topic, registerPartitions, func(r *kgo.Record) {
 		end := ends[r.Partition]
 		if p.last[r.Partition] < end && r.Offset >= end {
 			left--
@@ -126,7 +140,7 @@ func (w *compacted) read(ctx context.Context) (*pass, error) {
 
 // mark writes a value to a reserved Kafka key in each partition, and returns the offsets.
 func (w *compacted) mark(ctx context.Context) ([]int64, error) {
-	c, err := w.client(kgo.DefaultProduceTopic(registerTopic), kgo.ProducerLinger(0), kgo.ProduceRequestTimeout(3*time.Second))
+	c, err := w.client(kgo.DefaultProduceTopic(w.register.topic), kgo.ProducerLinger(0), kgo.ProduceRequestTimeout(3*time.Second))
 	if err != nil {
 		return nil, err
 	}
@@ -159,5 +173,9 @@ func (w *compacted) finish(ctx context.Context) string {
 		w.register.add(stuck, "the log cannot be read from its start: %v", err)
 		return "The compacted topic cannot be read."
 	}
-	return fmt.Sprintf("Of %d records written to %d keys of a compacted topic %d are left.", w.register.written(), len(p.got), p.count)
+	said := fmt.Sprintf("Of %d records written to %d keys of a compacted topic %d are left.", w.register.written(), len(p.got), p.count)
+	if w.table != nil {
+		said += " " + w.verify(ctx, w.table, w.register.topic)
+	}
+	return said
 }

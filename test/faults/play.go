@@ -65,10 +65,11 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	g := &gaps{now: time.Now, begin: time.Now()}
 	q := &queue{clients: all, cluster: c, rate: o.rate, length: o.time, ledger: newLedger(all.tally, queueTopic, queuePartitions), gaps: g}
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
-	k := &compacted{clients: all, register: newRegister(all.tally, registerTopic, registerPartitions, registerKeys+registerPartitions)}
+	k := newCompacted(all, registerTopic, nil, "")
 	workloads := []workload{q, a, k, newSharing(all), &outside{clients: all, cluster: c, length: o.time}}
 	if o.tables > ownTables {
-		workloads = append(workloads, newManyTables(all, c, o.tables-ownTables))
+		workloads = append(workloads, newManyTables(all, c, o.tables-ownTables),
+			newCompacted(all, "upserts2", c, "2"), newCompacted(all, "upserts3", c, "3"))
 	}
 	for _, w := range workloads {
 		if err := w.create(ctx, int16(min(3, o.nodes))); err != nil {

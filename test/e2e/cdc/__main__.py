@@ -130,12 +130,13 @@ def main():
     try:
         run(work, servers)
     except BaseException:
+        print(f"the files are in {work}")
         subprocess.run(["tail", "-n", "25", *glob.glob(f"{work}/*.log")])
         raise
     finally:
         for server in reversed(servers):
             server.stop()
-        shutil.rmtree(work)
+    shutil.rmtree(work)  # after a failure, the logs and the bucket stay
 
 
 main()
