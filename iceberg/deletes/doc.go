@@ -3,7 +3,7 @@
 //
 //	manifests --Index--> which data files may have deleted rows
 //	positions --Writer--> version 2: one position delete file for each data file
-//	                      version 3: one Puffin file, with a deletion vector for each data file
+//	                      version 3: one Puffin file with a deletion vector for each data file
 //
 // A commit that adds delete files must follow these rules, or deleted rows come back:
 //   - It computes the positions again in each attempt. Another writer may have replaced a data

@@ -37,15 +37,18 @@ func (w Writer) Write(ctx context.Context, all []Rows) (files []ice.DataFile, _ 
 			return nil, fmt.Errorf("delete rows of %s: the table has no partition spec %d", rows.File.FilePath(), rows.File.SpecID())
 		}
 	}
+	// Each data file gets a delete file of its own. Some engines read a position delete file for
+	// several data files once for each of them, which makes them a hundred times slower. And if one
+	// Puffin file has several vectors, DuckDB 1.5.5 can apply the wrong one without an error: its cache
+	// returns the start of an earlier read.
+	write := w.positions
 	if w.Table.Version() >= 3 {
-		return w.vectors(ctx, all)
+		write = w.vector
 	}
-	// A file for several data files would be read once for each of them, which makes some engines a
-	// hundred times slower.
 	for _, rows := range all {
-		f, err := w.positions(ctx, rows)
+		f, err := write(ctx, rows)
 		if err != nil {
-			return nil, fmt.Errorf("write the position deletes of %s: %w", rows.File.FilePath(), err)
+			return nil, fmt.Errorf("write the deleted rows of %s: %w", rows.File.FilePath(), err)
 		}
 		files = append(files, f)
 	}
@@ -58,17 +61,18 @@ func (w Writer) location(extension string) string {
 	return w.Table.Location() + "/data/" + w.Name() + "-deletes" + extension
 }
 
-// vectors writes one Puffin file.
-func (w Writer) vectors(ctx context.Context, all []Rows) ([]ice.DataFile, error) {
+// vector writes one Puffin file.
+func (w Writer) vector(ctx context.Context, rows Rows) (ice.DataFile, error) {
 	out := dv.NewDVWriter(w.FS.WriterIO(ctx, w.Table.Location()+"/"), w.spec)
-	for _, rows := range all {
-		out.Load(rows.File.FilePath(), rows.Positions, rows.File.SpecID(), rows.File.Partition())
-	}
+	out.Load(rows.File.FilePath(), rows.Positions, rows.File.SpecID(), rows.File.Partition())
 	files, err := out.Flush(ctx, w.location(".puffin"))
 	if err != nil {
-		return nil, fmt.Errorf("write deletion vectors: %w", err)
+		return nil, err
 	}
-	return files, nil
+	if len(files) != 1 {
+		return nil, fmt.Errorf("the library has written %d deletion vectors", len(files))
+	}
+	return files[0], nil
 }
 
 // positions writes one position delete file.
