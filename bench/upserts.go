@@ -66,7 +66,7 @@ func upsertVersion(ctx context.Context, b *bench, version int) (err error) {
 	for first := 0; err == nil && first < u.keys; first += step {
 		err = u.commit(ctx, min(step, u.keys-first), func(i int) int { return first + i })
 	}
-	for _, part := range []func(context.Context) error{u.hour, u.scans, u.newOwner} {
+	for _, part := range []func(context.Context) error{u.million, u.hour, u.scans, u.newOwner} {
 		if err == nil {
 			err = part(ctx)
 		}
@@ -98,6 +98,17 @@ func (u *upsertRun) commit(ctx context.Context, n int, key func(i int) int) erro
 }
 
 func (u *upsertRun) anyKey(int) int { return u.random.IntN(u.keys) }
+
+// million measures a million changes that no reader interrupts.
+func (u *upsertRun) million(ctx context.Context) error {
+	m := startMeter(u.broker)
+	if err := u.commit(ctx, 1_000_000, u.anyKey); err != nil {
+		return err
+	}
+	used := m.stop()
+	r := newResult("upserts", "%s, a million random upserts and one load", u.name)
+	return u.b.results.add(used.addOther(r.add("broker", "CPU-s", used.cpu[0])))
+}
 
 // hour measures the changes of an hour.
 func (u *upsertRun) hour(ctx context.Context) error {

@@ -137,6 +137,9 @@ func (s *Shared) open() (*pebble.DB, error) {
 		// Each write has hashes from the whole range, so each compaction rewrites all of the next level.
 		// With a large first level there are fewer levels to pass.
 		LBaseMaxBytes: 512 << 20,
+		// For the same reason many writes should share a compaction. With Pebble's default, compactions
+		// took half of the broker's time at ten million keys.
+		L0CompactionThreshold: 24, L0StopWritesThreshold: 48,
 	}
 	for i := range options.Levels {
 		options.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression } // hashes are random
