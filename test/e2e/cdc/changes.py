@@ -14,10 +14,11 @@ INSERT INTO types VALUES
      -1234567890.12, 1234567890123456789012345678901234567890.00000000005, '{{"a": [1, null]}}', 'rough', '{{1,NULL,3}}', '{{a,""}}');
 INSERT INTO types (id) VALUES ('00000000-0000-0000-0000-000000000002');
 
-CREATE TABLE large (id integer PRIMARY KEY, n integer, words text, bytes bytea, document jsonb, names text[]);
+CREATE TABLE large (id integer PRIMARY KEY, n integer, words text, bytes bytea, document jsonb, names text[], numbers integer[]);
 CREATE TABLE large_full (LIKE large INCLUDING ALL);
 ALTER TABLE large_full REPLICA IDENTITY FULL;
-INSERT INTO large SELECT id, 0, {LARGE}, convert_to({LARGE}, 'UTF8'), to_jsonb({LARGE}), ARRAY[{LARGE}] FROM generate_series(1, 20) id;
+INSERT INTO large SELECT id, 0, {LARGE}, convert_to({LARGE}, 'UTF8'), to_jsonb({LARGE}), ARRAY[{LARGE}],
+    (SELECT array_agg(hashint4(id + n)) FROM generate_series(1, 1500) n) FROM generate_series(1, 20) id;
 INSERT INTO large_full SELECT * FROM large;
 
 CREATE TABLE pairs (shop text, id integer, n integer, PRIMARY KEY (shop, id));
