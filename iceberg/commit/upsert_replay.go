@@ -38,6 +38,7 @@ type lastLetters struct {
 type lastLetter struct {
 	id       upsert.RowID
 	position int64
+	millis   int64
 	inLog    bool
 }
 
@@ -46,7 +47,7 @@ func (l *lastLetters) digest(key []byte) [sha256.Size]byte { return sha256.Sum25
 // replayable returns the letters in parts that may get a row in the topic's table t.
 func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
 	l := &lastLetters{t: t, keyOf: t.cfg.Topic.Upsert.Keys(), byKey: map[[sha256.Size]byte]lastLetter{}}
-	l.changeOf, l.truncated.Position = t.cfg.Topic.Upsert.Changes(), TruncatedAt(t.meta)
+	l.changeOf, l.truncated = t.cfg.Topic.Upsert.Changes(), TruncatedAt(t.meta)
 	var keyless []lastLetter
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
@@ -54,7 +55,7 @@ func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*sca
 			if err != nil || c.Row == nil || c.Carries {
 				return err
 			}
-			letter := lastLetter{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}, position: c.Position}
+			letter := lastLetter{id: upsert.RowID{Partition: partition, Offset: int64(rec.Offset)}, position: c.Position, millis: rec.Timestamp}
 			if c.Effect == mode.Append {
 				letter.inLog = true // no record replaces its row
 				keyless = append(keyless, letter)
@@ -78,7 +79,7 @@ func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*sca
 	}
 	last := map[upsert.RowID]bool{}
 	for _, letter := range slices.AppendSeq(keyless, maps.Values(l.byKey)) {
-		last[letter.id] = letter.inLog && !l.truncated.Ends(letter.id.Offset, letter.position, true)
+		last[letter.id] = letter.inLog && !l.truncated.Ends(letter.id.Offset, letter.position, letter.millis, true)
 	}
 	return last, nil
 }
@@ -96,7 +97,7 @@ func (l *lastLetters) readLog(ctx context.Context) error {
 			if rec.Key == nil {
 				c, err := l.changeOf(ctx, rec)
 				if c.Effect == mode.Truncate {
-					l.truncated.Add(int64(rec.Offset), c.Position)
+					l.truncated.Add(int64(rec.Offset), c.Position, rec.Timestamp)
 				}
 				return err
 			}

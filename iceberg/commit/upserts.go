@@ -40,13 +40,13 @@ const (
 	SummaryUncarried = "tidewater.uncarried-values"
 )
 
-// PropertyTruncated has the source position of the last truncate that the table has applied. Our
-// snapshots have it in their summaries, too, for when the table goes back.
+// PropertyTruncated has the last truncate that the table has applied, as upsert.Truncated writes
+// it. Our snapshots have it in their summaries, too, for when the table goes back.
 const PropertyTruncated = "tidewater.truncated-at"
 
-// TruncatedAt returns the number in PropertyTruncated, or 0.
-func TruncatedAt(meta icetable.Metadata) int64 {
-	return meta.Properties().GetInt64(PropertyTruncated, 0)
+// TruncatedAt returns the content of PropertyTruncated.
+func TruncatedAt(meta icetable.Metadata) upsert.Truncated {
+	return upsert.ParseTruncated(meta.Properties()[PropertyTruncated])
 }
 
 // truncatedIn returns the PropertyTruncated that a table had in a snapshot, which may be nil.
@@ -221,8 +221,8 @@ func (u *upserter) plan(ctx context.Context, t *table, round *upsert.Round, c *c
 	if err := u.carry(ctx, now, x.plan, c); err != nil {
 		return fmt.Errorf("copy unchanged values in table %s: %w", t.ident, err)
 	}
-	if at := x.plan.Truncated.Position; at != TruncatedAt(t.meta) {
-		c.properties[PropertyTruncated] = strconv.FormatInt(at, 10)
+	if at := x.plan.Truncated; at.Position != TruncatedAt(t.meta).Position {
+		c.properties[PropertyTruncated] = at.String()
 	}
 	var files []ice.DataFile
 	for _, f := range c.files {

@@ -19,9 +19,9 @@ type Round struct {
 	t      *Table
 	events []event
 	// oldKeys has mode.Change.OldKey of the records that have one.
-	oldKeys     map[RowID]hash
-	truncatedAt int64
-	partitions  int
+	oldKeys    map[RowID]hash
+	truncated  Truncated
+	partitions int
 }
 
 // event is one record of a round. Its key is zero if the record has none.
@@ -32,10 +32,10 @@ type event struct {
 	carries  bool
 }
 
-// Begin starts a round of a topic with so many partitions. truncatedAt is the last
-// Plan.Truncated.Position that the table has committed.
-func (t *Table) Begin(partitions int, truncatedAt int64) *Round {
-	return &Round{t: t, oldKeys: map[RowID]hash{}, partitions: partitions, truncatedAt: truncatedAt}
+// Begin starts a round of a topic with so many partitions. truncated is what the table has kept
+// of its last Plan.Truncated.
+func (t *Table) Begin(partitions int, truncated Truncated) *Round {
+	return &Round{t: t, oldKeys: map[RowID]hash{}, partitions: partitions, truncated: truncated}
 }
 
 // Note adds a record. It is mode.Upserting.Note. The error wraps ErrNoPosition.

@@ -3,6 +3,7 @@ package upsert
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -30,35 +31,52 @@ var ErrNoPosition = errors.New("it truncates the table, but has no source.lsn to
 
 // Truncated says which changes the truncates of a topic have ended. The zero value is none.
 type Truncated struct {
-	// Position is the highest one of a truncate. Offset is that of the last truncate without one.
-	Position, Offset int64
+	// Position is the highest one of a truncate, and Millis the timestamp of its record.
+	Position, Millis int64
+	// Offset is that of the last truncate without a position.
+	Offset int64
+}
+
+// String returns Position and Millis, which a table keeps between rounds.
+func (t Truncated) String() string { return fmt.Sprintf("%d %d", t.Position, t.Millis) }
+
+// ParseTruncated reverses String. A number that the text lacks is 0.
+func ParseTruncated(text string) (t Truncated) {
+	_, _ = fmt.Sscan(text, &t.Position, &t.Millis)
+	return t
 }
 
 // Add adds a record that truncates.
-func (t *Truncated) Add(offset, position int64) {
-	if t.Position = max(t.Position, position); position == 0 {
+func (t *Truncated) Add(offset, position, millis int64) {
+	if position > t.Position {
+		t.Position, t.Millis = position, millis
+	} else if position == 0 {
 		t.Offset = max(t.Offset, offset)
 	}
 }
 
-// Ends reports whether a change is from before a truncate. A record that only removes a row and has
-// no position, such as a tombstone, still counts.
-func (t Truncated) Ends(offset, position int64, hasRow bool) bool {
-	return offset < t.Offset || position < t.Position && (position > 0 || hasRow)
+// Ends reports whether a change is from before a truncate. The rows of an incremental snapshot have
+// no position, so their timestamps decide. A record that only removes a row and has no position,
+// such as a tombstone, always counts.
+func (t Truncated) Ends(offset, position, millis int64, hasRow bool) bool {
+	if position > 0 {
+		return offset < t.Offset || position < t.Position
+	}
+	return offset < t.Offset || hasRow && t.Position > 0 && millis < t.Millis
 }
 
 // truncate applies the truncates of the round to its other records, and returns those that count.
 func (r *Round) truncate(p *Plan, events []event) []event {
-	p.Truncated = Truncated{Position: r.truncatedAt}
+	p.Truncated = r.truncated
 	for _, e := range events {
 		if e.effect == mode.Truncate {
-			p.Truncated.Add(e.row.Offset, e.position)
+			p.Truncated.Add(e.row.Offset, e.position, e.millis)
 		}
 	}
 	// A truncate that Connect repeats after a crash finds no older row.
-	p.truncates = p.Truncated != Truncated{Position: r.truncatedAt}
+	p.truncates = p.Truncated != r.truncated
 	return slices.DeleteFunc(events, func(e event) bool {
-		ended := p.Truncated.Ends(e.row.Offset, e.position, !e.gone)
+		ended := p.Truncated.Ends(e.row.Offset, e.position, e.millis, !e.gone)
 		if ended && !e.gone {
 			p.superseded = append(p.superseded, e.row)
 		}
@@ -73,13 +91,18 @@ func (t *Table) truncated(ctx context.Context, from *scan.Table, part *scan.Part
 		return nil
 	}
 	position := uint64(0)
-	return from.ReadPart(ctx, part.Whole(), []string{columns.ColumnOffset, columns.ColumnHeaders}, func(b arrow.RecordBatch) error {
+	return from.ReadPart(ctx, part.Whole(), []string{columns.ColumnTimestamp, columns.ColumnHeaders}, func(b arrow.RecordBatch) error {
 		headers, ok := column(b, columns.ColumnHeaders).(*array.List)
-		if !ok {
-			return errors.New("column kafka_headers is missing or has the wrong type")
+		times, hasTimes := column(b, columns.ColumnTimestamp).(*array.Timestamp)
+		if !ok || !hasTimes {
+			return errors.New("column kafka_headers or kafka_timestamp is missing or has the wrong type")
 		}
 		for row := range headers.Len() {
-			if sourcePosition(headers, row) < p.Truncated.Position {
+			millis := int64(-1)
+			if times.IsValid(row) {
+				millis = int64(times.Value(row)) / 1000
+			}
+			if p.Truncated.Ends(0, sourcePosition(headers, row), millis, true) {
 				positions.Set(position)
 			}
 			position++

@@ -354,3 +354,29 @@ func TestUnchangedValuesOfAChangedKey(t *testing.T) {
 		}
 	}
 }
+
+// The rows of an incremental snapshot have no position. A truncate ends only the earlier ones,
+// wherever the rounds end.
+func TestIncrementalSnapshotAroundATruncate(t *testing.T) {
+	for ends := range 8 {
+		d := newDatabase(t, 0, "plain JSON", 3)
+		c := d.committer()
+		read := func(id int64) {
+			row := sourceRow{ID: id, Doc: "read", Numbers: []int64{id}}
+			d.rows[id] = row
+			d.send(sourceEvent{op: "r", id: id, after: &row})
+		}
+		for i, step := range []func(){
+			func() { read(1); read(2) },
+			func() { clear(d.rows); d.emit(sourceEvent{op: "t"}) },
+			func() { read(2); read(3) },
+		} {
+			if step(); ends&(1<<i) != 0 {
+				d.drain(c)
+			}
+		}
+		d.send(d.events[0]) // Connect repeats the truncate
+		d.drain(c)
+		d.check()
+	}
+}

@@ -81,7 +81,7 @@ func (k *keyCheck) hash(key []byte) sum {
 // not fit into memory, it divides them, and reads both sides once for each share.
 func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 	k := &keyCheck{v: v, keyOf: v.cfg.Upsert.Keys(), last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
-	k.truncated.Position = commit.TruncatedAt(v.cfg.Table.Metadata)
+	k.truncated = commit.TruncatedAt(v.cfg.Table.Metadata)
 	for todo := []share{{0, 1}}; len(todo) > 0; todo = todo[1:] {
 		s, keys, known := todo[0], map[sum]keyState{}, k.truncated
 		err := k.readLog(ctx, s, keys)
@@ -119,10 +119,10 @@ func (k *keyCheck) readLog(ctx context.Context, s share, keys map[sum]keyState) 
 		_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
 			c, err := changeOf(ctx, rec)
 			switch offset := int64(rec.Offset); {
-			case err != nil || k.truncated.Ends(offset, c.Position, c.Row != nil):
+			case err != nil || k.truncated.Ends(offset, c.Position, rec.Timestamp, c.Row != nil):
 				return err
 			case c.Effect == mode.Truncate:
-				k.truncated.Add(offset, c.Position)
+				k.truncated.Add(offset, c.Position, rec.Timestamp)
 				return nil
 			case rec.Key == nil:
 				k.last.add(partition, offset)

@@ -18,11 +18,15 @@ func (c *clients) audit(ctx context.Context, l *ledger) ([][]key, error) {
 	if err != nil {
 		return nil, err
 	}
-	ends, err := kadm.NewClient(k).ListEndOffsets(ctx, l.topic)
-	k.Close()
-	if err == nil {
-		err = ends.Error()
+	// After the last fault, leaderships move back. A new leader has no end offset for a moment.
+	var ends kadm.ListedOffsets
+	for try := 0; try == 0 || try < 50 && kerr.IsRetriable(err); try++ {
+		time.Sleep(time.Duration(min(try, 1)) * 200 * time.Millisecond)
+		if ends, err = kadm.NewClient(k).ListEndOffsets(ctx, l.topic); err == nil {
+			err = ends.Error()
+		}
 	}
+	k.Close()
 	if err != nil {
 		return nil, fmt.Errorf("list end offsets: %w", err)
 	}
