@@ -79,7 +79,7 @@ func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*sca
 	}
 	last := map[upsert.RowID]bool{}
 	for _, letter := range slices.AppendSeq(keyless, maps.Values(l.byKey)) {
-		last[letter.id] = letter.inLog && !l.truncated.Ends(letter.id.Offset, letter.position, letter.millis, true)
+		last[letter.id] = letter.inLog && !l.truncated.Ends(letter.id, letter.position, letter.millis, true)
 	}
 	return last, nil
 }

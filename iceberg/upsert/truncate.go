@@ -58,11 +58,15 @@ func (t *Truncated) Add(offset, position, millis int64) {
 // Ends reports whether a change is from before a truncate. The rows of an incremental snapshot have
 // no position, so their timestamps decide. A record that only removes a row and has no position,
 // such as a tombstone, always counts.
-func (t Truncated) Ends(offset, position, millis int64, hasRow bool) bool {
-	if position > 0 {
-		return offset < t.Offset || position < t.Position
+func (t Truncated) Ends(id RowID, position, millis int64, hasRow bool) bool {
+	// The topic had one partition at a truncate without a position. All others were added later.
+	if id.Partition == 0 && id.Offset < t.Offset {
+		return true
 	}
-	return offset < t.Offset || hasRow && t.Position > 0 && millis < t.Millis
+	if position > 0 {
+		return position < t.Position
+	}
+	return hasRow && t.Position > 0 && millis < t.Millis
 }
 
 // truncate applies the truncates of the round to its other records, and returns those that count.
@@ -76,7 +80,7 @@ func (r *Round) truncate(p *Plan, events []event) []event {
 	// A truncate that Connect repeats after a crash finds no older row.
 	p.truncates = p.Truncated != r.truncated
 	return slices.DeleteFunc(events, func(e event) bool {
-		ended := p.Truncated.Ends(e.row.Offset, e.position, e.millis, !e.gone)
+		ended := p.Truncated.Ends(e.row, e.position, e.millis, !e.gone)
 		if ended && !e.gone {
 			p.superseded = append(p.superseded, e.row)
 		}
@@ -102,7 +106,7 @@ func (t *Table) truncated(ctx context.Context, from *scan.Table, part *scan.Part
 			if times.IsValid(row) {
 				millis = int64(times.Value(row)) / 1000
 			}
-			if p.Truncated.Ends(0, sourcePosition(headers, row), millis, true) {
+			if p.Truncated.Ends(RowID{}, sourcePosition(headers, row), millis, true) {
 				positions.Set(position)
 			}
 			position++

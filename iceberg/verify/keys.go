@@ -119,7 +119,7 @@ func (k *keyCheck) readLog(ctx context.Context, s share, keys map[sum]keyState) 
 		_, err := translate.Records(ctx, p.source, record.Offset(p.From), record.Offset(p.To), func(rec *record.Record) error {
 			c, err := changeOf(ctx, rec)
 			switch offset := int64(rec.Offset); {
-			case err != nil || k.truncated.Ends(offset, c.Position, rec.Timestamp, c.Row != nil):
+			case err != nil || k.truncated.Ends(upsert.RowID{Partition: partition, Offset: offset}, c.Position, rec.Timestamp, c.Row != nil):
 				return err
 			case c.Effect == mode.Truncate:
 				k.truncated.Add(offset, c.Position, rec.Timestamp)
