@@ -39,8 +39,6 @@ const (
 	PositionHeader = "__debezium.source.lsn"
 	// oldKeyHeader is on the event that inserts a row with a changed primary key.
 	oldKeyHeader = "__debezium.oldkey"
-	// eventSchemasMax bounds the schemas that a round keeps compiled.
-	eventSchemasMax = 64
 )
 
 // Name implements Upsert.
@@ -76,6 +74,7 @@ type eventReader struct {
 	events    columns.ChangeEvents
 	envelopes columns.Envelopes
 	named     map[SchemaName]eventSchema
+	parts     int // of named, up to schemaPartsMax
 	// envelope is the schema of the last envelope, and rowStart what the envelope of its row begins
 	// with.
 	envelope, rowStart []byte
@@ -183,6 +182,7 @@ func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchem
 		return eventSchema{refused: "the topic's table does not use the schema registry"}, nil
 	}
 	written, err := r.Schemas(ctx, name)
+	parts := 1
 	switch {
 	case errors.Is(err, ErrNoSchema):
 		s.refused = err.Error()
@@ -192,6 +192,7 @@ func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchem
 		err = guard.Call(func() error {
 			compiled, err := columns.CompileAvro(written.Text, written.References)
 			if err == nil {
+				parts += compiled.Parts
 				s.avro, err = columns.NewAvroEvent(compiled)
 			}
 			return err
@@ -202,8 +203,9 @@ func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchem
 	case written.Language != "JSON":
 		s.refused = fmt.Sprintf("its language is %s, and events must be in Avro or JSON", written.Language)
 	}
-	if len(r.named) >= eventSchemasMax {
+	if r.parts += parts; r.parts > schemaPartsMax {
 		clear(r.named)
+		r.parts = parts
 	}
 	r.named[name] = s
 	return s, nil

@@ -9,6 +9,7 @@ time.tzset()
 import deletes
 import maintenance
 import scans
+import upserts
 import values
 from readers import ENGINES, DuckDB
 
@@ -24,6 +25,9 @@ if "values" in parts:
 if "deletes" in parts or "races" in parts:
     print("\n-- the broker merges files of which DuckDB deletes rows")
     deletes.run(engines, "races" in parts)
+if "upserts" in parts:
+    print("\n-- tables with one row per key")
+    upserts.run(engines)
 if "maintenance" in parts and engines.keys() & {"Spark", "Trino"}:
     print("\n-- maintenance by engines, while the topic is written and the broker merges files")
     maintenance.run(engines)
