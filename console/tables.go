@@ -220,7 +220,7 @@ func tablePage(v *visit) error {
 			Detail: fmt.Sprintf("Records that wait: %s. A query commits them at once. Without one, they wait up to %s.",
 				waiting, formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
-			newTile("Rows", formatCount(totalOfTable(table, "total-records")), "in mode "+string(settings.Mode), nil),
+			rowsTile(table, settings),
 			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),
 			newTile("Data files", formatCount(files), formatBytes(size/max(files, 1))+" on average", nil),
 			newTile("Snapshots", formatCount(int64(len(table.Metadata.Snapshots()))), "for time travel", nil),
@@ -232,6 +232,15 @@ func tablePage(v *visit) error {
 	}
 	p.Data = data
 	return v.render("table", p)
+}
+
+// rowsTile counts the rows of a table by the summary of its snapshot.
+func rowsTile(t *scan.Table, settings topicconfig.Iceberg) tile {
+	rows, mode := totalOfTable(t, "total-records"), "in mode "+string(settings.Mode)
+	if settings.UpsertName() == "" {
+		return newTile("Rows", formatCount(rows), mode, nil)
+	}
+	return newTile("Rows", formatCount(max(rows-totalOfTable(t, "total-position-deletes"), 0)), "one per key, "+mode, nil)
 }
 
 // rowsCommand returns a command line that prints some rows of a table.

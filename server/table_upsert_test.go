@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -9,7 +10,12 @@ import (
 
 	"tidewater/broker/tables"
 	"tidewater/catalog/rest"
+	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
+	"tidewater/recovery/mount"
+	"tidewater/recovery/offline"
+	"tidewater/tiering/manifest"
 )
 
 // A compacted topic has a table with one row per key. A load sees each acked change, also after a
@@ -62,4 +68,51 @@ func TestTableWithOneRowPerKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "the new table has a row for each record", func() error { return n.agrees("t", 40) })
+}
+
+// A compacted topic is restored to a past time, and then mounted in another cluster. Its table gets
+// the rows back that later records had deleted, and continues.
+func TestUpsertTableOutlivesCompactionRestoreAndMount(t *testing.T) {
+	testrace.SkipSlow(t)
+	w := newWorld(t)
+	n := openNode(t, w.config())
+	id := n.topic("t", 1, topicconfig.Merge(withTable(), map[string]string{topicconfig.TableUpsert: "key",
+		"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "max.compaction.lag.ms": "200"}))
+	var end record.Offset
+	change := func(topic string, from, to int, value []byte, rows int64) {
+		t.Helper()
+		for key := from; key < to; key++ {
+			r, err := n.client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Key: fmt.Append(nil, key), Value: value}).First()
+			if err != nil {
+				t.Fatal(err)
+			}
+			end = record.Offset(r.Offset) + 1
+		}
+		until(t, "the table has the changes", func() error { return errors.Join(n.has(topic, rows), n.agrees(topic, rows)) })
+	}
+	change("t", 0, 10, []byte("old"), 10)
+	change("t", 5, 12, []byte("new"), 12)
+	until(t, "the log is compacted", func() error {
+		r := manifest.NewReader(n.bucket.Store(), manifest.Dir{Layout: n.bucket.Layout(), Topic: "t", ID: record.PartitionID{Topic: id}})
+		if err := r.Load(t.Context()); err != nil || r.Current().Compaction.CleanTo < end {
+			return fmt.Errorf("not yet: %w", err)
+		}
+		return n.agrees("t", 12)
+	})
+	_, at := n.point()
+	change("t", 3, 9, nil, 6)
+	n.close()
+
+	cfg := w.config()
+	if _, err := Restore(t.Context(), cfg, takeOverAt(offline.Scope{At: at, Confirmed: true}), nil); err != nil {
+		t.Fatal(err)
+	}
+	n = openNode(t, cfg)
+	change("t", 0, 0, nil, 12)
+	change("t", 0, 2, nil, 10)
+
+	n.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
+	n = openNode(t, w.config())
+	n.mustJob(mount.Request{Action: mount.Mount, Topic: "t", As: "moved"})
+	change("moved", 10, 13, []byte("moved"), 11)
 }

@@ -333,6 +333,10 @@ A table also stops if the topic's log has lost records that the table has, for e
 from a damaged bucket. Then accept is the only choice. It removes the rows from the first lost
 record on, and writes them again from the log. First copy the rows that you need.
 
+A table with one row per key stops if retention or compaction has removed records that it has not
+read. Then re-translate removes ALL its rows, and builds it from the log. accept keeps its rows, of
+which some may be outdated.
+
 The broker's log names the stopped tables, and the metric tidewater_tables_failing counts them.`,
 		Args:      cobra.ExactArgs(2),
 		ValidArgs: []string{string(commit.Retranslate), string(commit.Accept)},

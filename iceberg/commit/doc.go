@@ -37,6 +37,8 @@
 //   - A merge replaces files by one with exactly their live rows, or is dropped. It moves no
 //     offsets, brings no deleted row back (deletes.go), and changes no row's id.
 //   - A replay gives a dead letter a row only if the table has none for its offset (replay.go).
+//   - A table with one row per key deletes the replaced rows in the snapshot that adds the new ones
+//     (upserts.go). It never passes a missing record without an operator (upsert_table.go).
 //   - A change whose commit failed or is undecided keeps its files and its
 //     snapshot id until it is known to be in or out.
 //
