@@ -28,8 +28,9 @@ import (
 // Only the last row of each key needs its values. The earlier ones are deleted in the same commit.
 
 const (
-	// carriedBytesMax bounds the values in memory, each of which counts as carriedCost bytes more.
-	carriedBytesMax, carriedCost = 256 << 20, 512
+	// carriedBytesMax bounds the values in memory. Each placeholder counts as carriedCost bytes more.
+	// A small event can stand for a large value, so this is about the size of a round's records.
+	carriedBytesMax, carriedCost = 32 << 20, 512
 	// oldKeysMax bounds how many changes of a primary key a row is followed back in one round.
 	oldKeysMax = 8
 )
@@ -252,6 +253,9 @@ func (c *carrier) findPlaceholders(ctx context.Context, part *scan.Part) (found 
 						one.values = map[string]*carried{}
 					}
 					one.values[name], c.names[name], found = &carried{rank: 2 * len(one.from)}, true, true
+					if err := c.count(carriedCost); err != nil {
+						return err
+					}
 				}
 			}
 		}
@@ -344,9 +348,17 @@ func (c *carrier) offer(u use, b arrow.RecordBatch, row int, deleted bool) error
 			return err
 		}
 		*best = carried{value, rank}
-		if c.bytes += carriedCost + int(value.Data().SizeInBytes()); c.limited && c.bytes > carriedBytesMax {
-			return ErrCarriesTooMuch
+		if err := c.count(int(value.Data().SizeInBytes())); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+// count adds memory that the carrier holds.
+func (c *carrier) count(bytes int) error {
+	if c.bytes += bytes; c.limited && c.bytes > carriedBytesMax {
+		return ErrCarriesTooMuch
 	}
 	return nil
 }

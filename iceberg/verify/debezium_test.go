@@ -380,3 +380,25 @@ func TestIncrementalSnapshotAroundATruncate(t *testing.T) {
 		d.check()
 	}
 }
+
+// Small events can stand for large values. They are carried in several rounds, so memory stays low.
+func TestLargeCarriedValuesTakeSeveralRounds(t *testing.T) {
+	testrace.SkipSlow(t)
+	d := newDatabase(t, 0, "plain JSON", 1)
+	c := d.committer()
+	large := sourceRow{ID: 1, Doc: strings.Repeat("x", 900_000), Numbers: []int64{1}}
+	d.rows[1] = large
+	d.emit(sourceEvent{op: "c", id: 1, after: &large})
+	d.drain(c)
+	for id := int64(2); id < 42; id++ {
+		row := large
+		row.ID = id
+		d.rows[id], row.Doc = row, unavailable
+		d.emit(sourceEvent{op: "c", id: id, oldID: 1, after: &row})
+	}
+	before := c.Status().Commits
+	d.drain(c)
+	if d.check(); c.Status().Commits < before+2 {
+		t.Error("one commit has carried 36 MB")
+	}
+}
