@@ -85,8 +85,9 @@ type eventReader struct {
 
 // eventSchema is a schema of the registry.
 type eventSchema struct {
-	avro    *columns.AvroEvent // nil for JSON
-	refused string
+	registered bool
+	avro       *columns.AvroEvent // nil for JSON
+	refused    string             // why it is no schema of events
 }
 
 func refuse(format string, args ...any) (Change, error) {
@@ -111,6 +112,15 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 		return refuse("the tombstone has no key")
 	case rec.Value == nil:
 		return Change{Effect: Remove}, nil
+	}
+	// Keys leaves out what looks like the id of a schema. Other binary keys would lose their start,
+	// and different ones would count as the same.
+	if name, _, named := cutName(rec.Key); named {
+		if s, err := r.schema(ctx, name); err != nil {
+			return Change{}, err
+		} else if !s.registered {
+			return refuse("the key begins like the id of a schema, but schema %s is not known: use a converter for JSON or Avro for keys", name)
+		}
 	}
 	event, reason, err := r.read(ctx, rec.Value)
 	if err != nil {
@@ -183,6 +193,7 @@ func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchem
 	}
 	written, err := r.Schemas(ctx, name)
 	parts := 1
+	s.registered = err == nil
 	switch {
 	case errors.Is(err, ErrNoSchema):
 		s.refused = err.Error()

@@ -402,3 +402,17 @@ func TestLargeCarriedValuesTakeSeveralRounds(t *testing.T) {
 		t.Error("one commit has carried 36 MB")
 	}
 }
+
+// Numbers of eight bytes begin like the id of a schema. They must not count as one key.
+func TestBinaryKeysAreDeadLetters(t *testing.T) {
+	d := newDatabase(t, 0, "plain JSON", 1)
+	d.topic.Upsert = mode.Debezium{Schemas: registry()}
+	for _, id := range []int64{1, 1 + 1<<24} {
+		value := plainEvent(sourceEvent{op: "c", after: &sourceRow{ID: id}, lsn: id})
+		d.parts[0].Append(icebergtest.Rec{Key: binary.BigEndian.AppendUint64(nil, uint64(id)), Value: value})
+	}
+	c := d.committer()
+	if d.drain(c); c.Status().DeadLetters != 2 {
+		t.Errorf("%d dead letters", c.Status().DeadLetters)
+	}
+}
