@@ -70,14 +70,13 @@ func TestTableWithOneRowPerKey(t *testing.T) {
 	until(t, "the new table has a row for each record", func() error { return n.agrees("t", 40) })
 }
 
-// A compacted topic is restored to a past time, and then mounted in another cluster. Its table gets
-// the rows back that later records had deleted, and continues.
-func TestUpsertTableOutlivesCompactionRestoreAndMount(t *testing.T) {
+// A topic is restored to a past time, compacted, and mounted in another cluster. Its table gets the
+// rows back that later records had deleted, and continues.
+func TestUpsertTableOutlivesRestoreCompactionAndMount(t *testing.T) {
 	testrace.SkipSlow(t)
 	w := newWorld(t)
 	n := openNode(t, w.config())
-	id := n.topic("t", 1, topicconfig.Merge(withTable(), map[string]string{topicconfig.TableUpsert: "key",
-		"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "max.compaction.lag.ms": "200"}))
+	id := n.topic("t", 1, topicconfig.Merge(withTable(), map[string]string{topicconfig.TableUpsert: "key"}))
 	var end record.Offset
 	change := func(topic string, from, to int, value []byte, rows int64) {
 		t.Helper()
@@ -92,13 +91,6 @@ func TestUpsertTableOutlivesCompactionRestoreAndMount(t *testing.T) {
 	}
 	change("t", 0, 10, []byte("old"), 10)
 	change("t", 5, 12, []byte("new"), 12)
-	until(t, "the log is compacted", func() error {
-		r := manifest.NewReader(n.bucket.Store(), manifest.Dir{Layout: n.bucket.Layout(), Topic: "t", ID: record.PartitionID{Topic: id}})
-		if err := r.Load(t.Context()); err != nil || r.Current().Compaction.CleanTo < end {
-			return fmt.Errorf("not yet: %w", err)
-		}
-		return n.agrees("t", 12)
-	})
 	_, at := n.point()
 	change("t", 3, 9, nil, 6)
 	n.close()
@@ -110,6 +102,14 @@ func TestUpsertTableOutlivesCompactionRestoreAndMount(t *testing.T) {
 	n = openNode(t, cfg)
 	change("t", 0, 0, nil, 12)
 	change("t", 0, 2, nil, 10)
+	n.setProps("t", map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "max.compaction.lag.ms": "200"})
+	until(t, "the log is compacted", func() error {
+		r := manifest.NewReader(n.bucket.Store(), manifest.Dir{Layout: n.bucket.Layout(), Topic: "t", ID: record.PartitionID{Topic: id}})
+		if err := r.Load(t.Context()); err != nil || r.Current().Compaction.CleanTo < end {
+			return fmt.Errorf("not yet: %w", err)
+		}
+		return n.agrees("t", 10)
+	})
 
 	n.mustJob(mount.Request{Action: mount.Unmount, Topic: "t"})
 	n = openNode(t, w.config())
