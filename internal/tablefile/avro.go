@@ -57,7 +57,7 @@ func Edit(file []byte, e Edits) ([]byte, error) {
 		return nil, err
 	}
 	out := bytes.Clone(file[:len(file)-len(c.blocks)])
-	_, err = c.walk(e, BytesMax, DecodedMax, func(records int64, block []byte) error {
+	_, err = (&walker{Edits: e}).walk(c, BytesMax, DecodedMax, func(records int64, block []byte) error {
 		packed, err := compressBlock(c.header["avro.codec"], block)
 		out = c.appendBlock(out, records, packed)
 		return err
@@ -91,7 +91,7 @@ func openContainer(file []byte) (*container, error) {
 		return nil, refused(in.err)
 	}
 	var err error
-	if c.schema, err = parseSchema(c.header["avro.schema"]); err != nil {
+	if c.schema, err = cachedSchema(c.header["avro.schema"]); err != nil {
 		return nil, refused(err)
 	}
 	c.blocks = in.rest
@@ -105,6 +105,27 @@ func AvroSchema(file []byte) (string, error) {
 		return "", err
 	}
 	return c.header["avro.schema"], nil
+}
+
+// AvroRecords returns the header of an Avro file and each of its records, still encoded. The
+// records may have bytesMax bytes together. The error wraps ErrRefused.
+func AvroRecords(file []byte, bytesMax int) (header map[string]string, records [][]byte, _ error) {
+	c, err := openContainer(file)
+	if err != nil {
+		return nil, nil, err
+	}
+	w, starts := &walker{}, []int(nil)
+	w.Entry = func() { starts = append(starts, len(w.out)) }
+	_, err = w.walk(c, bytesMax, listDecodedMax, func(_ int64, block []byte) error {
+		block = bytes.Clone(block) // the walker uses its memory again
+		starts = append(starts, len(block))
+		for i, end := range starts[1:] {
+			records = append(records, block[starts[i]:end])
+		}
+		starts = starts[:0]
+		return nil
+	})
+	return c.header, records, err
 }
 
 // PlainAvro returns an Avro file that is not compressed, with one block of encoded records. The
@@ -129,10 +150,9 @@ func (c *container) appendBlock(out []byte, records int64, block []byte) []byte 
 	return append(appendBytes(binary.AppendVarint(out, records), block), c.sync...)
 }
 
-// walk passes each block to emit, decompressed and edited. The blocks may have bytesMax bytes
+// walk passes each block of c to emit, decompressed and edited. The blocks may have bytesMax bytes
 // together, and cost costMax when decoded. walk returns that cost.
-func (c *container) walk(e Edits, bytesMax int, costMax int64, emit func(records int64, block []byte) error) (cost int64, _ error) {
-	w := &walker{Edits: e}
+func (w *walker) walk(c *container, bytesMax int, costMax int64, emit func(records int64, block []byte) error) (cost int64, _ error) {
 	for in := (&cursor{rest: c.blocks}); len(in.rest) > 0; {
 		records, packed, sync := in.long(), in.bytes(), in.take(syncBytes)
 		if in.err != nil || records < 0 || !bytes.Equal(sync, c.sync) {

@@ -12,7 +12,7 @@
 // test/lint fails if another package calls the library's decoders.
 //
 // There are no goroutines. Semaphores limit how many large manifests and data files the process has
-// open.
+// open. The process also shares a small cache of parsed Avro schemas.
 package tablefile
 
 import (

@@ -3,7 +3,6 @@ package tablefile
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -102,12 +101,9 @@ func (b *Budget) plain(c *container, bytesMax int) ([]byte, error) {
 			header = append(header, [2]string{key, value})
 		}
 	}
-	text, err := json.Marshal(c.schema.tree)
-	if err != nil {
-		return nil, refused(err)
-	}
-	out := c.plainHeader(append(header, [2]string{"avro.schema", string(text)}))
-	cost, err := c.walk(Edits{Text: upperCaseFormat}, bytesMax, costMax, func(records int64, block []byte) error {
+	out := c.plainHeader(append(header, [2]string{"avro.schema", c.schema.text}))
+	w := &walker{Edits: Edits{Text: upperCaseFormat}}
+	cost, err := w.walk(c, bytesMax, costMax, func(records int64, block []byte) error {
 		if records > 0 {
 			out = c.appendBlock(out, records, block)
 		}

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 )
 
 // Limits of the schema in an Avro file's header. That of a manifest has 4 kB, 70 types and 6
@@ -40,10 +42,11 @@ type node struct {
 	parts []*node
 }
 
-// schema is the schema of an Avro file.
+// schema is the schema of an Avro file. It never changes after parseSchema.
 type schema struct {
 	root *node
-	// tree is the JSON, with nothing but the attributes in keptAttributes.
+	// text is the JSON, with nothing but the attributes in keptAttributes. tree is the same, decoded.
+	text  string
 	tree  any
 	named map[string]map[string]any // types by their name without a namespace
 	types int
@@ -55,6 +58,35 @@ var keptAttributes = []string{"type", "name", "namespace", "fields", "items", "v
 	"logicalType", "precision", "scale", "adjust-to-utc", "field-id", "element-id", "key-id", "value-id"}
 
 var errSchema = errors.New("its header has no valid Avro schema")
+
+// Most files have one of a few schemas, and parsing it takes longer than checking a small file. So
+// the process keeps cachedSchemas of them, each from up to cachedSchemaBytesMax bytes of text.
+const cachedSchemas, cachedSchemaBytesMax = 32, 8 << 10
+
+// parsedSchemas has schemas by the text in a file's header. New fails only for a size below 1.
+var parsedSchemas, _ = lru.New[string, *schema](cachedSchemas)
+
+// cachedSchema is parseSchema with a cache.
+func cachedSchema(text string) (*schema, error) {
+	if s, ok := parsedSchemas.Get(text); ok {
+		return s, nil
+	}
+	s, err := parseSchema(text)
+	if err == nil && len(text) <= cachedSchemaBytesMax {
+		parsedSchemas.Add(text, s)
+	}
+	return s, err
+}
+
+// OpenedSchema returns the text that an Avro schema has in the result of Budget.Open. The error
+// wraps ErrRefused.
+func OpenedSchema(text string) (string, error) {
+	s, err := cachedSchema(text)
+	if err != nil {
+		return "", refused(err)
+	}
+	return s.text, nil
+}
 
 func parseSchema(text string) (*schema, error) {
 	if len(text) > schemaBytesMax {
@@ -68,7 +100,11 @@ func parseSchema(text string) (*schema, error) {
 		return nil, err
 	}
 	var err error
-	s.root, err = s.compile(s.tree, nil, 0)
+	if s.root, err = s.compile(s.tree, nil, 0); err != nil {
+		return nil, err
+	}
+	kept, err := json.Marshal(s.tree)
+	s.text = string(kept)
 	return s, err
 }
 
