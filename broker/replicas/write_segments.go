@@ -122,8 +122,9 @@ func (w segmentWriter) due(d *Dir) (due []*Replica, pressed bool) {
 			sinceMs[h] = -1
 		}
 	}
-	var small []waiting
-	for _, h := range d.pending.take() {
+	pendingNow := d.pending.take()
+	small := make([]waiting, 0, len(pendingNow))
+	for _, h := range pendingNow {
 		waits := h.Partition.Pending()
 		p := waiting{h, waits.Bytes, waits.OldestMs}
 		_, pinning := sinceMs[h]
