@@ -13,6 +13,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/manifestfile"
 	"tidewater/internal/objstore"
 )
 
@@ -195,9 +196,9 @@ func (t *table) eachFile(ctx context.Context, fn func(location string) (more boo
 				continue
 			}
 			seen[m.FilePath()] = true
-			// true leaves out entries of files that the snapshot deleted. Older snapshots that still have
-			// them list them, too.
-			for e, err := range m.Entries(t.fs.IO(ctx), true) {
+			// This leaves out the files that the snapshot deleted. Older snapshots that still have them list
+			// them, too.
+			for e, err := range manifestfile.Entries(t.fs.IO(ctx), t.meta, m) {
 				if err != nil {
 					return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 				}

@@ -242,7 +242,7 @@ func (x *deleteChange) list(ctx context.Context, fs tablefs.FS, manifests []ice.
 			out = append(out, m)
 			continue
 		}
-		kept, removed, err := entriesAfter(io, x.snapshot, m, func(f ice.DataFile) bool { return l.Unneeded[scan.IDOf(f)] })
+		kept, removed, err := entriesAfter(io, x.t.meta, x.snapshot, m, func(f ice.DataFile) bool { return l.Unneeded[scan.IDOf(f)] })
 		if err != nil {
 			return nil, err
 		}

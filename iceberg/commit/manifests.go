@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
-	"strings"
 
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
@@ -117,7 +116,7 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 			entries = append(entries, kept...)
 			continue
 		}
-		for e, err := range m.Entries(io, true) {
+		for e, err := range manifestfile.Entries(io, t.meta, m) {
 			if err != nil {
 				return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 			}
@@ -135,7 +134,7 @@ func (t *table) merged(ctx context.Context, c *change, have []ice.ManifestFile) 
 func (t *table) writeManifest(ctx context.Context, snapshot int64, spec ice.PartitionSpec, entries []ice.ManifestEntry) (ice.ManifestFile, error) {
 	location := fmt.Sprintf("%s/metadata/%s-m.avro", t.meta.Location(), name(t.cfg.Random))
 	body, m, err := manifestfile.Manifest{
-		Location: location, Version: t.meta.Version(), Spec: avroNames(spec), Schema: t.meta.CurrentSchema(), SnapshotID: snapshot, Entries: entries,
+		Location: location, Version: t.meta.Version(), Spec: spec, Schema: t.meta.CurrentSchema(), SnapshotID: snapshot, Entries: entries,
 	}.Encode()
 	if err == nil {
 		err = t.fs.Write(ctx, location, body)
@@ -144,28 +143,6 @@ func (t *table) writeManifest(ctx context.Context, snapshot int64, spec ice.Part
 		return nil, fmt.Errorf("write manifest %s: %w", location, err)
 	}
 	return m, nil
-}
-
-// avroNames returns a spec whose fields have names that Avro takes, made as Iceberg's Java
-// library makes them: s.x is s_x2Ex. Readers go by the fields' ids.
-func avroNames(spec ice.PartitionSpec) ice.PartitionSpec {
-	var fields []ice.PartitionField
-	for _, f := range spec.Fields() {
-		var name strings.Builder
-		for i, r := range f.Name {
-			switch {
-			case r == '_' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || i > 0 && r >= '0' && r <= '9':
-				name.WriteRune(r)
-			case r >= '0' && r <= '9':
-				fmt.Fprintf(&name, "_%c", r)
-			default:
-				fmt.Fprintf(&name, "_x%X", r)
-			}
-		}
-		f.Name = name.String()
-		fields = append(fields, f)
-	}
-	return ice.NewPartitionSpecID(spec.ID(), fields...)
 }
 
 // writeList writes the snapshot's manifest list, with the offsets that the table has in it. From

@@ -55,7 +55,7 @@ func (x *deleteChange) mark(ctx context.Context, fs tablefs.FS, manifests []ice.
 			kept = append(kept, m)
 			continue
 		}
-		after, removed, err := entriesAfter(io, x.snapshot, m, func(f ice.DataFile) bool { return emptied[f.FilePath()] })
+		after, removed, err := entriesAfter(io, x.t.meta, x.snapshot, m, func(f ice.DataFile) bool { return emptied[f.FilePath()] })
 		if err != nil {
 			return nil, err
 		}

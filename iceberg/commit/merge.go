@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/manifestfile"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 )
@@ -285,7 +286,7 @@ func (t *table) candidates(ctx context.Context) ([][]candidate, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := t.deleted.index.Load(ctx, t.fs, manifests); err != nil {
+	if err := t.deleted.index.Load(ctx, t.fs, t.meta, manifests); err != nil {
 		return nil, err
 	}
 	lists, large := map[string][]candidate{}, !t.deleted.index.Empty()
@@ -353,7 +354,7 @@ func (t *table) filesOf(ctx context.Context, m ice.ManifestFile, what listing) (
 		return known, nil
 	}
 	var files []candidate
-	for e, err := range m.Entries(t.fs.IO(ctx), true) {
+	for e, err := range manifestfile.Entries(t.fs.IO(ctx), t.meta, m) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}

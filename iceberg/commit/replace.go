@@ -100,7 +100,7 @@ func (t *table) replacement(ctx context.Context, m *Merge, attempt int) (*icetab
 	if err != nil {
 		return nil, fmt.Errorf("read manifest list %s: %w", parent.ManifestList, err)
 	}
-	if err := t.deleted.index.Load(ctx, t.fs, have); err != nil {
+	if err := t.deleted.index.Load(ctx, t.fs, t.meta, have); err != nil {
 		return nil, err
 	}
 	withDeletes := map[string]bool{}
@@ -155,7 +155,7 @@ func (m *Merge) swapFiles(ctx context.Context, have []ice.ManifestFile) (kept []
 		}
 		// The manifest is written again: without its deleted entries, which belong to older snapshots,
 		// and with the sources as deleted ones.
-		after, removed, err := entriesAfter(io, m.snapshot, mf, func(f ice.DataFile) bool { _, ok := sources[f.FilePath()]; return ok })
+		after, removed, err := entriesAfter(io, t.meta, m.snapshot, mf, func(f ice.DataFile) bool { _, ok := sources[f.FilePath()]; return ok })
 		if err != nil {
 			return nil, nil, err
 		}

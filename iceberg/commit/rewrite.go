@@ -15,6 +15,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/manifestfile"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
@@ -228,9 +229,9 @@ func addedEntries(snapshot int64, files []ice.DataFile) (entries []ice.ManifestE
 
 // entriesAfter returns the entries that the live files of m have in a snapshot that removes some of
 // them, and the removed files.
-func entriesAfter(io iceio.IO, snapshot int64, m ice.ManifestFile, gone func(ice.DataFile) bool,
+func entriesAfter(io iceio.IO, meta icetable.Metadata, snapshot int64, m ice.ManifestFile, gone func(ice.DataFile) bool,
 ) (entries []ice.ManifestEntry, removed []ice.DataFile, _ error) {
-	for e, err := range m.Entries(io, true) {
+	for e, err := range manifestfile.Entries(io, meta, m) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}

@@ -222,7 +222,7 @@ func (r *removal) manifests(ctx context.Context) ([]ice.ManifestFile, error) {
 // rewrite returns a manifest like m that lists the files as deleted. That is m itself if it lists
 // none of them.
 func (r *removal) rewrite(ctx context.Context, m ice.ManifestFile) (ice.ManifestFile, error) {
-	entries, removed, err := entriesAfter(r.t.fs.IO(ctx), r.snapshot, m, func(f ice.DataFile) bool { return r.files[f.FilePath()] })
+	entries, removed, err := entriesAfter(r.t.fs.IO(ctx), r.t.meta, r.snapshot, m, func(f ice.DataFile) bool { return r.files[f.FilePath()] })
 	if err != nil || len(removed) == 0 {
 		return m, err
 	}

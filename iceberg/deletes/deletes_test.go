@@ -6,6 +6,7 @@ import (
 	"time"
 
 	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/catalog/tablefs"
@@ -32,6 +33,8 @@ func TestWhichFilesHaveDeletedRows(t *testing.T) {
 		}
 	}
 	const seq = 7
+	meta, err := icetable.NewMetadata(ice.NewSchema(0), ice.UnpartitionedSpec, icetable.UnsortedSortOrder, "s3://lake/t", nil)
+	must(t, err)
 	all := []string{"a1", "b1", "b2", "c1"}
 	for name, test := range map[string]struct {
 		content  ice.ManifestEntryContent
@@ -59,7 +62,7 @@ func TestWhichFilesHaveDeletedRows(t *testing.T) {
 		// The list understates the number of files, as a user's may.
 		m = ice.NewManifestFile(3, m.FilePath(), m.Length(), 0, 1).Content(m.ManifestContent()).SequenceNum(seq, seq).AddedFiles(1).Build()
 		var x Index
-		must(t, x.Load(t.Context(), fs, []ice.ManifestFile{m}))
+		must(t, x.Load(t.Context(), fs, meta, []ice.ManifestFile{m}))
 		var got []string
 		for _, path := range all {
 			if e := x.Estimate(path, seq); e.Files > 0 {

@@ -5,8 +5,10 @@ import (
 	"fmt"
 
 	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/manifestfile"
 	"tidewater/internal/tablefile"
 )
 
@@ -63,7 +65,7 @@ func (x *Index) Estimate(path string, seq int64) (e Estimate) {
 }
 
 // Load makes x the index of the snapshot with these manifests. After an error x is as it was.
-func (x *Index) Load(ctx context.Context, fs tablefs.FS, manifests []ice.ManifestFile) error {
+func (x *Index) Load(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, manifests []ice.ManifestFile) error {
 	next, room := Index{byManifest: map[string][]listed{}, one: map[string][]listed{}}, filesMax
 	for _, m := range manifests {
 		if m.ManifestContent() == ice.ManifestContentData {
@@ -72,7 +74,7 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, manifests []ice.Manifes
 		files, known := x.byManifest[m.FilePath()]
 		if !known {
 			var err error
-			if files, err = readManifest(ctx, fs, m, room); err != nil {
+			if files, err = readManifest(ctx, fs, meta, m, room); err != nil {
 				return err
 			}
 		}
@@ -95,12 +97,12 @@ func (x *Index) Load(ctx context.Context, fs tablefs.FS, manifests []ice.Manifes
 }
 
 // readManifest returns the live delete files of a manifest, but at most one more than room.
-func readManifest(ctx context.Context, fs tablefs.FS, m ice.ManifestFile, room int) (files []listed, _ error) {
+func readManifest(ctx context.Context, fs tablefs.FS, meta icetable.Metadata, m ice.ManifestFile, room int) (files []listed, _ error) {
 	// The counts in the manifest list save reading a manifest that cannot fit.
 	if int64(m.AddedDataFiles())+int64(m.ExistingDataFiles()) > int64(room) {
 		return make([]listed, room+1), nil
 	}
-	for e, err := range m.Entries(fs.IO(ctx), true) {
+	for e, err := range manifestfile.Entries(fs.IO(ctx), meta, m) {
 		if err != nil {
 			return nil, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}

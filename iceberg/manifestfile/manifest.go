@@ -37,15 +37,31 @@ type Manifest struct {
 
 // Encode returns the file, and its entry for the manifest list.
 func (m Manifest) Encode() ([]byte, ice.ManifestFile, error) {
+	m.Spec = avroNames(m.Spec)
 	if body, listed, ok := m.encodeSmall(); ok {
 		return body, listed, nil
 	}
-	if len(m.Entries) > 0 && m.Entries[0].DataFile().ContentType() != ice.EntryContentData {
+	return m.encodeByLibrary()
+}
+
+func (m Manifest) encodeByLibrary() ([]byte, ice.ManifestFile, error) {
+	if len(m.Entries) > 0 && m.content() == ice.ManifestContentDeletes {
 		return m.encodeDeletes()
 	}
 	var body bytes.Buffer
 	listed, err := ice.WriteManifest(m.Location, &body, m.Version, m.Spec, m.Schema, m.SnapshotID, m.Entries)
 	return body.Bytes(), listed, err
+}
+
+// content says whether the manifest lists data files or delete files. It must have an entry.
+func (m Manifest) content() ice.ManifestContent { return contentFor(m.Entries[0].DataFile()) }
+
+// contentFor returns the kind of manifest that may list a file.
+func contentFor(f ice.DataFile) ice.ManifestContent {
+	if f.ContentType() == ice.EntryContentData {
+		return ice.ManifestContentData
+	}
+	return ice.ManifestContentDeletes
 }
 
 // encodeDeletes encodes a manifest of delete files.
@@ -92,7 +108,7 @@ func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) 
 		}
 		files[e.Status()]++
 		rows[e.Status()] += e.DataFile().Count()
-		if n := e.SequenceNum(); n >= 0 && (sequenceMin == unassigned || n < sequenceMin) {
+		if n := e.SequenceNum(); n >= 0 && e.Status() != ice.EntryStatusDELETED && (sequenceMin == unassigned || n < sequenceMin) {
 			sequenceMin = n
 		}
 	}
@@ -102,9 +118,9 @@ func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) 
 	}
 	body = tablefile.PlainAvro(header, len(m.Entries), block)
 	listed = ice.NewManifestFile(m.Version, m.Location, int64(len(body)), int32(m.Spec.ID()), m.SnapshotID).
-		SequenceNum(unassigned, sequenceMin).Partitions(partitions).
-		AddedFiles(files[ice.EntryStatusADDED]).ExistingFiles(files[ice.EntryStatusEXISTING]).
-		AddedRows(rows[ice.EntryStatusADDED]).ExistingRows(rows[ice.EntryStatusEXISTING]).Build()
+		SequenceNum(unassigned, sequenceMin).Content(m.content()).Partitions(partitions).
+		AddedFiles(files[ice.EntryStatusADDED]).ExistingFiles(files[ice.EntryStatusEXISTING]).DeletedFiles(files[ice.EntryStatusDELETED]).
+		AddedRows(rows[ice.EntryStatusADDED]).ExistingRows(rows[ice.EntryStatusEXISTING]).DeletedRows(rows[ice.EntryStatusDELETED]).Build()
 	return body, listed, true
 }
 
@@ -112,12 +128,13 @@ func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) 
 // snapshot id and both sequence numbers.
 const addedPrefix = "\x02\x00\x00\x00"
 
-// appendEntry encodes an entry that adds a data file in this snapshot, or that keeps one.
+// appendEntry encodes an entry that adds or removes a file in this snapshot, or that keeps one.
 func (m Manifest) appendEntry(block []byte, e ice.ManifestEntry) (_ []byte, ok bool) {
 	added := e.Status() == ice.EntryStatusADDED && e.SnapshotID() == m.SnapshotID && e.SequenceNum() == unassigned
 	kept := e.Status() == ice.EntryStatusEXISTING && e.SnapshotID() >= 0 && e.SequenceNum() >= 0
+	removed := e.Status() == ice.EntryStatusDELETED && e.SnapshotID() == m.SnapshotID && e.SequenceNum() >= 0
 	file, ok := e.DataFile().(ice.AvroEntryMarshaler)
-	if !ok || !added && !kept || e.DataFile().ContentType() != ice.EntryContentData {
+	if !ok || !added && !kept && !removed || contentFor(e.DataFile()) != m.content() {
 		return nil, false
 	}
 	alone, err := file.MarshalAvroEntry(m.Spec, m.Schema, m.Version)
@@ -126,7 +143,7 @@ func (m Manifest) appendEntry(block []byte, e ice.ManifestEntry) (_ []byte, ok b
 		return nil, false
 	}
 	var sequence *int64
-	if kept {
+	if !added {
 		sequence = new(e.SequenceNum())
 	}
 	block = binary.AppendVarint(block, int64(e.Status()))
@@ -149,13 +166,8 @@ func (m Manifest) partitionRanges() (ranges []ice.FieldSummary, ok bool) {
 	ranges = []ice.FieldSummary{}
 	for _, field := range m.Spec.PartitionType(m.Schema).FieldList {
 		// A bound is a little-endian integer (specification, "Binary single-value serialization").
-		var width int
-		switch field.Type.(type) {
-		case ice.Int32Type, ice.DateType:
-			width = 4
-		case ice.Int64Type, ice.TimeType, ice.TimestampType, ice.TimestampTzType:
-			width = 8
-		default:
+		width := integerBytes(field.Type)
+		if width == 0 {
 			return nil, false
 		}
 		summary := ice.FieldSummary{ContainsNaN: new(false)}
@@ -179,6 +191,27 @@ func (m Manifest) partitionRanges() (ranges []ice.FieldSummary, ok bool) {
 	return ranges, true
 }
 
+// integerBytes returns the size of a type whose values are integers, and 0 for any other type.
+func integerBytes(t ice.Type) int {
+	switch t.(type) {
+	case ice.Int32Type, ice.DateType:
+		return 4
+	case ice.Int64Type, ice.TimeType, ice.TimestampType, ice.TimestampTzType:
+		return 8
+	}
+	return 0
+}
+
+// specText returns the fields of a partition spec as the header of a manifest has them.
+func specText(spec ice.PartitionSpec) (string, error) {
+	fields := []ice.PartitionField{}
+	for _, field := range spec.Fields() {
+		fields = append(fields, field)
+	}
+	text, err := json.Marshal(fields)
+	return string(text), err
+}
+
 // header returns the properties that the specification requires of a manifest.
 func (m Manifest) header() ([][2]string, error) {
 	entrySchema, err := entrySchemas.of(m.Spec, m.Schema)
@@ -189,15 +222,11 @@ func (m Manifest) header() ([][2]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	fields := []ice.PartitionField{}
-	for _, field := range m.Spec.Fields() {
-		fields = append(fields, field)
-	}
-	spec, err := json.Marshal(fields)
+	spec, err := specText(m.Spec)
 	return [][2]string{
 		{"avro.schema", entrySchema},
 		{"schema", string(tableSchema)}, {"schema-id", strconv.Itoa(m.Schema.ID)},
-		{"partition-spec", string(spec)}, {"partition-spec-id", strconv.Itoa(m.Spec.ID())},
-		{"format-version", strconv.Itoa(m.Version)}, {"content", ice.ManifestContentData.String()},
+		{"partition-spec", spec}, {"partition-spec-id", strconv.Itoa(m.Spec.ID())},
+		{"format-version", strconv.Itoa(m.Version)}, {"content", m.content().String()},
 	}, err
 }

@@ -22,7 +22,7 @@ var testSchema = ice.NewSchema(3,
 
 // testManifest returns a manifest with one file for each partition value. It adds the first file,
 // and keeps the others.
-func testManifest(t *testing.T, source int, transform ice.Transform, values ...any) Manifest {
+func testManifest(t testing.TB, source int, transform ice.Transform, values ...any) Manifest {
 	t.Helper()
 	m := Manifest{Location: "s3://lake/t/m.avro", Version: 2, Spec: ice.NewPartitionSpecID(5), Schema: testSchema, SnapshotID: snapshotID}
 	if transform != nil {
@@ -46,6 +46,41 @@ func testManifest(t *testing.T, source int, transform ice.Transform, values ...a
 		m.Entries = append(m.Entries, entry)
 	}
 	return m
+}
+
+// withRemoved returns m with files of a content, and with its last file as removed. That file has
+// the lowest sequence number.
+func withRemoved(m Manifest, content ice.ManifestEntryContent) Manifest {
+	for _, e := range m.Entries {
+		reflect.ValueOf(e.DataFile()).Elem().FieldByName("Content").SetInt(int64(content))
+	}
+	last := &m.Entries[len(m.Entries)-1]
+	*last = ice.NewManifestEntry(ice.EntryStatusDELETED, new(int64(snapshotID)), new(int64(5)), new(int64(6)), (*last).DataFile())
+	return m
+}
+
+// testCase is a manifest, and whether Encode writes it without the library.
+type testCase struct {
+	manifest Manifest
+	small    bool
+}
+
+func testManifests(t testing.TB) map[string]testCase {
+	identity := ice.IdentityTransform{}
+	return map[string]testCase{
+		"unpartitioned": {testManifest(t, 0, nil, nil), true},
+		"days":          {testManifest(t, 1, ice.DayTransform{}, int32(20_000), int32(-3), nil), true},
+		"hours":         {testManifest(t, 1, ice.HourTransform{}, int32(480_000), int32(480_001)), true},
+		"buckets":       {testManifest(t, 3, ice.BucketTransform{NumBuckets: 8}, int32(7), int32(0)), true},
+		"dates":         {testManifest(t, 4, identity, ice.Date(-1), ice.Date(5)), true},
+		"times":         {testManifest(t, 1, identity, ice.Timestamp(1<<50), ice.Timestamp(-1<<40)), true},
+		"longs":         {testManifest(t, 2, identity, int64(-1<<60), int64(1)), true},
+		"only null":     {testManifest(t, 2, identity, nil), true},
+		"texts":         {testManifest(t, 3, identity, "a", "b"), false},
+		"many files":    {testManifest(t, 0, nil, make([]any, 1000)...), false},
+		"removed file":  {withRemoved(testManifest(t, 0, nil, nil, nil), ice.EntryContentData), true},
+		"delete files":  {withRemoved(testManifest(t, 1, ice.DayTransform{}, int32(1), int32(2), int32(3)), ice.EntryContentPosDeletes), true},
+	}
 }
 
 // decode returns the header of an Avro file without the codec, the codec, and the records.
@@ -86,34 +121,18 @@ func sameFile(t *testing.T, ours, library []byte, small bool) {
 // A manifest and the list that names it have the same header and records as the library's. The
 // writer of the list gets the manifests that a reader gets.
 func TestFilesEqualThoseOfTheLibrary(t *testing.T) {
-	identity := ice.IdentityTransform{}
-	for name, test := range map[string]struct {
-		manifest Manifest
-		small    bool
-	}{
-		"unpartitioned": {testManifest(t, 0, nil, nil), true},
-		"days":          {testManifest(t, 1, ice.DayTransform{}, int32(20_000), int32(-3), nil), true},
-		"hours":         {testManifest(t, 1, ice.HourTransform{}, int32(480_000), int32(480_001)), true},
-		"buckets":       {testManifest(t, 3, ice.BucketTransform{NumBuckets: 8}, int32(7), int32(0)), true},
-		"dates":         {testManifest(t, 4, identity, ice.Date(-1), ice.Date(5)), true},
-		"times":         {testManifest(t, 1, identity, ice.Timestamp(1<<50), ice.Timestamp(-1<<40)), true},
-		"longs":         {testManifest(t, 2, identity, int64(-1<<60), int64(1)), true},
-		"only null":     {testManifest(t, 2, identity, nil), true},
-		"texts":         {testManifest(t, 3, identity, "a", "b"), false},
-		"many files":    {testManifest(t, 0, nil, make([]any, 1000)...), false},
-	} {
+	for name, test := range testManifests(t) {
 		t.Run(name, func(t *testing.T) {
 			m := test.manifest
 			body, listed, err := m.Encode()
 			if err != nil {
 				t.Fatal(err)
 			}
-			var want bytes.Buffer
-			wantListed, err := ice.WriteManifest(m.Location, &want, m.Version, m.Spec, m.Schema, m.SnapshotID, m.Entries)
+			want, wantListed, err := m.encodeByLibrary()
 			if err != nil {
 				t.Fatal(err)
 			}
-			sameFile(t, body, want.Bytes(), test.small)
+			sameFile(t, body, want, test.small)
 			checkList(t, listed, withLength(wantListed, int64(len(body))))
 		})
 	}

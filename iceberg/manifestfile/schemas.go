@@ -2,6 +2,8 @@ package manifestfile
 
 import (
 	"bytes"
+	"fmt"
+	"strings"
 	"sync"
 
 	ice "github.com/apache/iceberg-go"
@@ -52,6 +54,28 @@ func (c *schemaCache) of(spec ice.PartitionSpec, schema *ice.Schema) (string, er
 	}
 	c.byPartition[key] = text
 	return text, nil
+}
+
+// avroNames returns a spec whose fields have names that Avro takes, made as Iceberg's Java
+// library makes them: s.x is s_x2Ex. Readers go by the fields' ids.
+func avroNames(spec ice.PartitionSpec) ice.PartitionSpec {
+	var fields []ice.PartitionField
+	for _, f := range spec.Fields() {
+		var name strings.Builder
+		for i, r := range f.Name {
+			switch {
+			case r == '_' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || i > 0 && r >= '0' && r <= '9':
+				name.WriteRune(r)
+			case r >= '0' && r <= '9':
+				fmt.Fprintf(&name, "_%c", r)
+			default:
+				fmt.Fprintf(&name, "_x%X", r)
+			}
+		}
+		f.Name = name.String()
+		fields = append(fields, f)
+	}
+	return ice.NewPartitionSpecID(spec.ID(), fields...)
 }
 
 // parsedSchema is an Avro schema, and the text with Iceberg's field ids that it was parsed from.

@@ -9,6 +9,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/manifestfile"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
@@ -37,7 +38,7 @@ func (t *Table) Files(ctx context.Context) (files []File, deletes bool, err erro
 		if spec == nil {
 			return nil, false, fmt.Errorf("manifest %s has partition spec %d, which the table does not", m.FilePath(), m.PartitionSpecID())
 		}
-		for e, err := range m.Entries(io, true) {
+		for e, err := range manifestfile.Entries(io, t.Metadata, m) {
 			if err != nil {
 				return nil, false, fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 			}

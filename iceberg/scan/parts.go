@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/manifestfile"
 	"tidewater/internal/tablefile"
 )
 
@@ -145,7 +146,7 @@ func (t *Table) manifests(io iceio.IO) ([]ice.ManifestFile, error) {
 
 // eachEntry calls fn with the live files of a manifest.
 func (t *Table) eachEntry(ctx context.Context, io iceio.IO, m ice.ManifestFile, fn func(*entry) error) error {
-	for listed, err := range m.Entries(io, true) {
+	for listed, err := range manifestfile.Entries(io, t.Metadata, m) {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
 		}

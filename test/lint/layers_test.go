@@ -25,7 +25,7 @@ var layers = map[string][]string{
 	"recovery":           {"drill failover mount rehearsal", "offline", "restored"},
 	"readreplica":        {"mirror", "."},
 	"iceberg": {"icebergtest", "sql verify relocate publish warehouse", "commit", "upsert",
-		"translate scan manifestfile deletes", "mode", "columns"},
+		"translate scan deletes", "manifestfile mode", "columns"},
 	"tiering": {"check compact move", "archive restore", "remote", "manifest"},
 	"catalog": {"external vendtest", "catalogtest server rest glue", "vend", ". tablefs"},
 }
