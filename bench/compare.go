@@ -16,6 +16,7 @@ const (
 	rate      = "rate"
 	brokerCPU = "broker"
 	gap       = "longest gap in acks"
+	ofDisk    = "of the disk's own rate"
 	// How long the disk takes to make 16 KiB durable, measured just before the row.
 	diskAlone99  = "disk alone p99"
 	diskAlone999 = "disk alone p99.9"
@@ -49,18 +50,23 @@ type goal struct {
 	of, ofRow   string // the baseline: a contender, or another row of Tidewater
 	least       bool   // the bound is a minimum; otherwise a maximum
 	factor      float64
-	halfDisk    bool    // cap the bound at half the disk's throughput: each byte is written twice
+	upToDisk    bool    // cap the bound at diskShare of the disk's throughput
 	absolute    float64 // instead of a factor
 }
 
+// diskShare is the part of the disk's own rate that produce should reach.
+const diskShare = 0.8
+
 func goals() []goal {
 	return []goal{
-		{row: "produce-1-128", figure: rate, of: kafkaShipped, least: true, factor: 1, halfDisk: true},
-		{row: "produce-16-128", figure: rate, of: kafkaShipped, least: true, factor: 1, halfDisk: true},
-		{row: "produce-1000-128", figure: rate, of: kafkaShipped, least: true, factor: 1, halfDisk: true},
-		{row: "produce-1-128", figure: rate, of: kafkaDurable, least: true, factor: 3, halfDisk: true},
-		{row: "produce-16-128", figure: rate, of: kafkaDurable, least: true, factor: 3, halfDisk: true},
-		{row: "produce-1000-128", figure: rate, of: kafkaDurable, least: true, factor: 3, halfDisk: true},
+		{row: "produce-1-128", figure: rate, of: kafkaShipped, least: true, factor: 1, upToDisk: true},
+		{row: "produce-16-128", figure: rate, of: kafkaShipped, least: true, factor: 1, upToDisk: true},
+		{row: "produce-1000-128", figure: rate, of: kafkaShipped, least: true, factor: 1, upToDisk: true},
+		{row: "produce-1-128", figure: rate, of: kafkaDurable, least: true, factor: 3, upToDisk: true},
+		{row: "produce-16-128", figure: rate, of: kafkaDurable, least: true, factor: 3, upToDisk: true},
+		{row: "produce-1000-128", figure: rate, of: kafkaDurable, least: true, factor: 3, upToDisk: true},
+		{row: "produce-16-128", figure: ofDisk, least: true, absolute: 100 * diskShare},
+		{row: "produce-16-128", figure: toDisk, absolute: 1.15},
 		{row: "produce-1-16", figure: rate, of: kafkaShipped, least: true, factor: 1},
 		{row: "produce-16-16", figure: rate, of: kafkaShipped, least: true, factor: 1},
 		{row: "produce-1000-16", figure: rate, of: kafkaShipped, least: true, factor: 1},
@@ -121,8 +127,8 @@ func (o *outcomes) judge(row, figure string) string {
 				continue
 			}
 			bound, than = g.factor*theirs, fmt.Sprintf(" (%.2g of %s)", g.factor, strings.TrimSpace(g.of+g.ofRow))
-			if g.halfDisk && o.disk/2 < bound {
-				bound, than = o.disk/2, " (half of the disk)"
+			if g.upToDisk && diskShare*o.disk < bound {
+				bound, than = diskShare*o.disk, fmt.Sprintf(" (%.2g of the disk)", diskShare)
 			}
 		}
 		sign, reached := "at most", ours <= bound

@@ -122,7 +122,7 @@ func (s span) add(out *result, mb, generatorCPU float64) *result {
 	cpu, wrote, read := s.r.used()
 	out.add(brokerCPU, "CPU-s per GB", 1000*(cpu-s.cpu)/mb)
 	out.add("generator", "CPU-s per GB", 1000*generatorCPU/mb)
-	out.add("written to disk", "bytes a byte", (wrote-s.wrote)/1e6/mb)
+	out.add(toDisk, "bytes a byte", (wrote-s.wrote)/1e6/mb)
 	out.add("read from disk", "bytes a byte", (read-s.read)/1e6/mb)
 	var resident float64
 	for _, pid := range s.r.pids {
@@ -168,6 +168,10 @@ func produceRow(ctx context.Context, r *running, of row) error {
 		if err != nil {
 			return err
 		}
+		addDisk, err := r.againstDisk(of)
+		if err != nil {
+			return err
+		}
 		m := r.begin()
 		g, cpu, err := r.v.generate(ctx, r.name, of.name, s)
 		if err != nil {
@@ -183,6 +187,9 @@ func produceRow(ctx context.Context, r *running, of row) error {
 		at := time.Now()
 		syscall.Sync()
 		out.add(afterwards, "s", time.Since(at).Seconds())
+		if err := addDisk(out, g.MBps()); err != nil {
+			return err
+		}
 		if err := r.countRecords(ctx, topic, g.Records); err != nil {
 			return err
 		}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// Each pass of diskRate writes rateBytes, or ends after rateTimeout.
+const (
+	rateBytes   = 1 << 30
+	rateTimeout = 2 * time.Second
+)
+
+// diskRate returns the disk's own rate in MB/s: the best of 1, 4 and 16 direct writes in flight to
+// a preallocated file. It returns 0 if the file system has no direct I/O.
+func diskRate(dir string) (best float64, _ error) {
+	name := filepath.Join(dir, fmt.Sprintf("tidewater-bench-rate-%d", os.Getpid()))
+	defer os.Remove(name)
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR|syscall.O_DIRECT, 0o600)
+	if err != nil {
+		return 0, nil
+	}
+	defer f.Close()
+	if err := unix.Fallocate(int(f.Fd()), 0, 0, rateBytes); err != nil {
+		return 0, fmt.Errorf("preallocate %s: %w", name, err)
+	}
+	for _, inFlight := range []int{1, 4, 16} {
+		mbps, err := writeRate(f, inFlight)
+		if err != nil {
+			return 0, fmt.Errorf("measure the disk's rate: %w", err)
+		}
+		best = max(best, mbps)
+	}
+	return best, nil
+}
+
+// writeRate writes a file from its start, and returns the MB/s until the bytes are durable.
+func writeRate(f *os.File, inFlight int) (float64, error) {
+	buf, began := aligned(probeWrite), time.Now()
+	var end atomic.Int64 // of the writes that have begun
+	var writers errgroup.Group
+	for range inFlight {
+		writers.Go(func() error {
+			for time.Since(began) < rateTimeout {
+				at := end.Add(probeWrite) - probeWrite
+				if at >= rateBytes {
+					break
+				}
+				if _, err := f.WriteAt(buf, at); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	if err := writers.Wait(); err != nil {
+		return 0, err
+	}
+	err := unix.Fdatasync(int(f.Fd()))
+	return float64(min(end.Load(), rateBytes)) / 1e6 / time.Since(began).Seconds(), err
+}
+
+// againstDisk measures the disk's own rate before a row of Tidewater with large batches. The result
+// measures it again, and adds the row's rate as a share of the mean of both.
+func (r *running) againstDisk(of row) (func(out *result, mbps float64) error, error) {
+	if r.name != tidewater || of.batch < 128<<10 {
+		return func(*result, float64) error { return nil }, nil
+	}
+	before, err := diskRate(r.v.dir)
+	return func(out *result, mbps float64) error {
+		after, err := diskRate(r.v.dir)
+		if err == nil && before > 0 {
+			out.add("disk alone before", "MB/s", before).add("disk alone after", "MB/s", after).add(ofDisk, "%", 200*mbps/(before+after))
+		}
+		return err
+	}, err
+}
