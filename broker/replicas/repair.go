@@ -31,6 +31,9 @@ type repairer struct {
 	after record.PartitionID // the last partition that was read to its end
 	begun bool               // a round is under way
 	next  time.Time          // when the next one begins
+	// repaired is the count of segment.Cache.Damages with which no partition had damage, at repairedAt.
+	repaired   uint64
+	repairedAt time.Time
 }
 
 func (r *repairer) run(ctx context.Context) error {
@@ -41,14 +44,29 @@ func (r *repairer) run(ctx context.Context) error {
 			// A repair is urgent, so only the scrub is a job. The error ends the loop, too.
 			_ = r.ps.cfg.Scheduler.Do(ctx, scheduler.Scrub, "", func() { r.scrub(ctx, rate*int64(repairEvery)/int64(time.Second), time.Now()) })
 		}
-		round, stop := context.WithTimeout(ctx, repairTimeout)
-		defer stop()
-		for _, h := range r.ps.All() {
-			if len(h.Damaged()) > 0 {
-				r.ps.stepped(ctx, h, "repair", &h.mending, guard.Call(func() error { return h.Repair(round) }))
-			}
-		}
+		r.repair(ctx)
 	})
+}
+
+// repair repairs all damaged partitions. It looks for them only if there may be one.
+func (r *repairer) repair(ctx context.Context) {
+	// Read the count first: damage that is found during the loop then causes another one.
+	damages, found := r.ps.files.Damages(), false
+	// A replica is not listed while it moves to another directory, so look now and then in any case.
+	if damages == r.repaired && time.Since(r.repairedAt) < allEvery {
+		return
+	}
+	round, stop := context.WithTimeout(ctx, repairTimeout)
+	defer stop()
+	for _, h := range r.ps.All() {
+		if len(h.Damaged()) > 0 {
+			found = true
+			r.ps.stepped(ctx, h, "repair", &h.mending, guard.Call(func() error { return h.Repair(round) }))
+		}
+	}
+	if !found {
+		r.repaired, r.repairedAt = damages, time.Now()
+	}
 }
 
 // scrub reads about bytesMax bytes of segments. It begins where the last call stopped.

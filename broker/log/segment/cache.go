@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"tidewater/internal/disk"
 )
@@ -22,6 +23,7 @@ const (
 type Cache struct {
 	filesMax      int
 	indexBytesMax int64
+	damages       atomic.Uint64
 
 	mu         sync.Mutex
 	logs       uint64                     // number of logs that were opened
@@ -33,6 +35,10 @@ type Cache struct {
 	spare      [len(writeBuffers)][][]byte // unused write buffers
 	spareReads [len(readBuffers)][][]byte  // unused read buffers
 }
+
+// Damages counts the segments in which the logs of this cache have found damage. It rises after
+// Log.Damaged has the segment, and never falls.
+func (c *Cache) Damages() uint64 { return c.damages.Load() }
 
 // cacheKey identifies a file of one log. A replica may leave a directory and return to files with
 // the same names, while others still read the old ones.

@@ -29,7 +29,9 @@ func (l *Log) Swap(o *Log) {
 	l.end, o.end = o.end, l.end
 	l.anchored, o.anchored = o.anchored, l.anchored
 	l.failed, o.failed = o.failed, l.failed
-	l.damaged, o.damaged = o.damaged, l.damaged
+	if l.damaged, o.damaged = o.damaged, l.damaged; len(l.damaged) > 0 {
+		l.cache.damages.Add(1)
+	}
 }
 
 // Drop closes the log and removes its files, but not the directory, which another log may use.

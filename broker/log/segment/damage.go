@@ -58,6 +58,7 @@ func (l *Log) noteDamage(p *part, err error) error {
 		l.damaged = map[record.Index]error{}
 	}
 	l.damaged[p.info.First] = err
+	l.cache.damages.Add(1)
 	return err
 }
 
