@@ -25,11 +25,12 @@ type Dir struct {
 	Disk    disk.FS
 	Host    *multiraft.Host // runs its groups; nil until Dirs.Start
 	journal *journal.Journal
-	// pending are the replicas in which records may wait for the segments loop.
-	pending replicaSet
-	space   space
-	brake   brake
-	freeing loglimit.Repeated // of FreeSpace
+	// pending are the replicas at which the segments loop looks in its next round. It looks at those in
+	// later once in laterEvery.
+	pending, later replicaSet
+	space          space
+	brake          brake
+	freeing        loglimit.Repeated // of FreeSpace
 	// freedLogged is when FreeSpace last logged that it removed segments, freeFailed when it last
 	// failed.
 	freedLogged, freeFailed time.Time

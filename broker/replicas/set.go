@@ -267,6 +267,7 @@ func (ps *Set) put(id record.PartitionID, h *Replica) {
 		return
 	}
 	ps.byID[id] = h
+	h.on.later.add(h) // its active segment may be old enough to be sealed
 }
 
 // Dir returns the data directory that the replica is in.

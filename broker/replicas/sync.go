@@ -283,8 +283,8 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		ID: id, Topic: t.Name, Identity: who, Host: partition.OnHost(d.Host),
 		FS: d.Disk, Dir: folder,
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
-		// h.Partition is set below. Nothing calls Pending before the group has started.
-		Pending:  func() { d.pending.add(h) },
+		// h.Partition is set below. Nothing calls Wake before the group has started.
+		Wake:     func() { d.pending.add(h) },
 		Restored: first, Closed: func() error { return cluster.RefusesRecords(ps.view(), id.Topic) },
 	}
 	if g, ok := d.Host.Recovered(id); ok {

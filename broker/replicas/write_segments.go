@@ -24,9 +24,10 @@ const (
 	// After chunkAge, records of a slow partition are written although they are few. Otherwise
 	// they would keep files of the journal in use for ever.
 	chunkAge = 5 * time.Second
-	// allEvery is how often the loop looks at all partitions. At most segmentWorkers are written
-	// at the same time.
-	allEvery       = time.Second
+	// allEvery is how often the loop looks at all partitions. With 10,000 of them, each look takes 10 ms.
+	// laterEvery is how often it looks at those that may become due before that, without new records.
+	allEvery, laterEvery = 30 * time.Second, time.Second
+	// At most segmentWorkers partitions are written at the same time.
 	segmentWorkers = 16
 	// If a round takes longer than roundLong, the next one writes more partitions at the same
 	// time. After a much shorter one it writes fewer.
@@ -42,19 +43,24 @@ const (
 // delete its files, and a start has less to replay.
 type segmentWriter struct{ ps *Set }
 
-// run writes the segments of one directory. In each round it looks at the partitions that have new
-// records, and once in allEvery at all of them, since some writes are due by time alone.
+// run writes the segments of one directory. In each round it looks at the partitions that have
+// woken it, and less often at the others, since some writes are due by time alone.
 //
 // In a cluster, run returns an error when a sync of the disk has failed, and the broker stops.
 // Partitions that it leads would otherwise refuse every append until the next start.
 func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	looked, atATime := time.Time{}, 1
+	var lookedAll, lookedLater time.Time
+	atATime := 1
 	err := loop.Every(ctx, segmentsEvery, func() {
-		if now := time.Now(); now.Sub(looked) >= allEvery {
-			looked = now
-			d.pending.add(w.ps.In(d)...)
+		if now := time.Now(); now.Sub(lookedLater) >= laterEvery {
+			lookedLater = now
+			d.pending.add(slices.DeleteFunc(d.later.take(), w.gone)...)
+			if now.Sub(lookedAll) >= allEvery {
+				lookedAll = now
+				d.pending.add(w.ps.In(d)...)
+			}
 		}
 		due, pressed := w.due(d)
 		if pressed {
@@ -72,6 +78,12 @@ func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 		return cause
 	}
 	return err
+}
+
+// gone reports whether a replica was closed. It would be due for ever.
+func (w segmentWriter) gone(h *Replica) bool {
+	now, _ := w.ps.Get(h.ID()) // nil with an error
+	return now != h
 }
 
 // waiting is a partition with bytes that are in no segment yet.
@@ -123,7 +135,7 @@ func (w segmentWriter) due(d *Dir) (due []*Replica, pressed bool) {
 		}
 	}
 	pendingNow := d.pending.take()
-	small := make([]waiting, 0, len(pendingNow))
+	small, nowMs := make([]waiting, 0, len(pendingNow)), time.Now().UnixMilli()
 	for _, h := range pendingNow {
 		waits := h.Partition.Pending()
 		p := waiting{h, waits.Bytes, waits.OldestMs}
@@ -141,6 +153,8 @@ func (w segmentWriter) due(d *Dir) (due []*Replica, pressed bool) {
 		case p.bytes > 0:
 			small = append(small, p)
 			continue
+		case waits.SealMs >= nowMs && waits.SealMs <= nowMs+2*allEvery.Milliseconds():
+			d.later.add(h) // its segment may be old enough before the next look at all
 		}
 		spill -= p.bytes
 	}
@@ -201,6 +215,8 @@ func (w segmentWriter) write(ctx context.Context, due []*Replica, atATime int) e
 		}
 		if h.Partition.Pending().Bytes > 0 {
 			h.on.pending.add(h)
+		} else {
+			h.on.later.add(h) // the step may have failed or left work, or have begun a segment
 		}
 		if errors.Is(err, segment.ErrDead) {
 			return err

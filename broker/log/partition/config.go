@@ -58,9 +58,9 @@ type Config struct {
 	// (0: ProducerExpirationDefault).
 	ProducerExpiration time.Duration
 	Now                func() time.Time
-	// Pending is called on the shard loop when the first record waits for a WriteSegments. It must not
-	// block. May be nil.
-	Pending func()
+	// Wake is called when the first record waits for a WriteSegments, and when anything but time may
+	// have made that step due (Partition.Due). It must not block, or call the partition. May be nil.
+	Wake func()
 	// Fenced reports whether a newer incarnation of the cluster owns the bucket. Then nothing is
 	// acknowledged any more. nil: never.
 	Fenced func() bool
@@ -168,6 +168,9 @@ func (c *Config) Validate() error {
 	need(c.Budget != nil, "Budget is nil")
 	need(c.PendingBytesMax >= 0, "PendingBytesMax is negative")
 	need(c.ProducerExpiration >= 0, "ProducerExpiration is negative")
+	if c.Wake == nil {
+		c.Wake = func() {}
+	}
 	if c.PendingBytesMax == 0 {
 		c.PendingBytesMax = PendingBytesMaxDefault
 	}

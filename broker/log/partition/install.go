@@ -362,8 +362,9 @@ func (p *Partition) endCopy() {
 func (m *stateMachine) Restored() {
 	p := (*Partition)(m)
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.staleHeld = false
+	p.mu.Unlock()
+	p.cfg.Wake()
 }
 
 // Abandon implements multiraft.StateMachine. The replica got the entries from its leader in the
@@ -387,8 +388,9 @@ func (p *Partition) abandon() {
 // setStale makes the next WriteSegments remove the files of a log. While held is true they stay.
 func (p *Partition) setStale(log *segment.Log, held bool) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.stale, p.staleHeld = log, held
+	p.mu.Unlock()
+	p.cfg.Wake()
 }
 
 // clearStale removes the segments of a log that does not count, and then the copy file. In this

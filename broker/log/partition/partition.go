@@ -141,8 +141,12 @@ func (p *Partition) StartMark() *journal.Mark {
 // step.
 func (p *Partition) Configure(s topicconfig.Settings) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
+	changed := sealAge(&s) != sealAge(&p.settings) || s.SegmentBytes != p.settings.SegmentBytes
 	p.settings = s
+	p.mu.Unlock()
+	if changed {
+		p.cfg.Wake()
+	}
 }
 
 // SetRemote sets the reader of the archived part of the log, nil without tiering.
@@ -253,17 +257,23 @@ type Pending struct {
 	OldestMs int64 // when the oldest of them arrived, in ms since the Unix epoch
 	// Writable is false while all of it is uncommitted, so that WriteSegments has nothing to write.
 	Writable bool
+	// SealMs is when the active segment is old enough to be sealed, in ms since the Unix epoch. It is 0
+	// if the topic has no such age, and means nothing without an active segment.
+	SealMs int64
 }
 
-// Pending returns what is in no segment yet, the zero value if there is nothing.
+// Pending returns what is in no segment yet, and when the active segment will be due.
 func (p *Partition) Pending() Pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	oldestMs, ok := p.tail.oldestMs()
-	if !ok {
-		return Pending{}
+	var w Pending
+	if age := sealAge(&p.settings); age > 0 {
+		w.SealMs = p.activeSinceMs + age.Milliseconds()
 	}
-	return Pending{Bytes: p.tail.pendingBytes, OldestMs: oldestMs, Writable: p.tail.upTo(p.durable) > p.tail.written}
+	if oldestMs, ok := p.tail.oldestMs(); ok {
+		w.Bytes, w.OldestMs, w.Writable = p.tail.pendingBytes, oldestMs, p.tail.upTo(p.durable) > p.tail.written
+	}
+	return w
 }
 
 // forget removes cached batches below next from memory. The Budget calls it.

@@ -61,6 +61,7 @@ func decodeRaftSnapshot(data []byte) (id segment.Identity, s state, snapshot []b
 // ErrNotYet, and the next WriteSegments is due at once.
 func (m *stateMachine) Snapshot(least record.Index) (multiraft.Snapshot, error) {
 	p := (*Partition)(m)
+	defer p.cfg.Wake() // after the unlock
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed || p.stable.index < least {

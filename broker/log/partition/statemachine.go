@@ -41,11 +41,11 @@ func (m *stateMachine) Append(e multiraft.Entry) error {
 		return fmt.Errorf("append entry (%d, term %d) to %s: %w", e.Index, e.Term, p.Name(), err)
 	}
 	size := t.size()
-	// The budget has a lock of its own, and Pending wakes another loop. Neither is called with mu
-	// locked.
+	// The budget has a lock of its own, and so has the loop that is woken. Neither is called with
+	// mu locked.
 	p.cfg.Budget.append(p, size)
-	if before == 0 && size > 0 && p.cfg.Pending != nil {
-		p.cfg.Pending()
+	if before == 0 && size > 0 {
+		p.cfg.Wake()
 	}
 	return nil
 }

@@ -39,6 +39,7 @@ type world struct {
 	p         *Partition
 	fileBytes int64
 	later     []func() // what the partition wants to be called
+	woken     bool     // by Config.Wake
 }
 
 var testID = record.PartitionID{Topic: record.TopicID{1, 2, 3}, Partition: 4}
@@ -93,6 +94,7 @@ func (w *world) start() error {
 		Now: func() time.Time { return w.now }, Fenced: func() bool { return w.fenced }, Fault: w.fault, Log: quiet,
 		Pin:   func() (record.Offset, bool) { return w.pin, w.pin >= 0 },
 		After: func(_ time.Duration, fn func()) { w.later = append(w.later, fn) },
+		Wake:  func() { w.woken = true },
 		Wait: func(ctx context.Context, done <-chan struct{}) error {
 			w.step()
 			<-done

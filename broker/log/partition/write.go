@@ -11,6 +11,7 @@ import (
 	"tidewater/broker/log/segment"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // From the journal to the segments. Entries are durable in the journal first, which all partitions
@@ -181,12 +182,17 @@ func (p *Partition) sealDue(more int64) bool {
 	if more == 0 && p.sealWanted {
 		return true
 	}
-	age := p.settings.SegmentAge
-	if p.settings.CleanupCompact {
-		age = min(age, p.settings.MaxCompactionLag) // only sealed segments are compacted
-	}
+	age := sealAge(&p.settings)
 	old := age > 0 && now-p.activeSinceMs >= age.Milliseconds()
 	return old || in.Bytes+more > p.settings.SegmentBytes
+}
+
+// sealAge returns the age at which a topic's active segments are sealed; 0 or less for none.
+func sealAge(s *topicconfig.Settings) time.Duration {
+	if s.CleanupCompact {
+		return min(s.SegmentAge, s.MaxCompactionLag) // only sealed segments are compacted
+	}
+	return s.SegmentAge
 }
 
 // sealIfDue seals the active segment if that is due. Otherwise there is nothing to seal, and a
@@ -231,8 +237,9 @@ func (p *Partition) seal() error {
 // disk. It does not block.
 func (p *Partition) Seal() {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.sealWanted, p.urgentEnd = true, max(p.urgentEnd, p.highWatermark)
+	p.mu.Unlock()
+	p.cfg.Wake()
 }
 
 // Due reports whether WriteSegments has something to do:

@@ -122,3 +122,43 @@ func BenchmarkAppend(b *testing.B) {
 		}
 	}
 }
+
+// The loop that writes segments seldom looks at an idle partition. So whatever makes a write due
+// wakes it, and Pending says when time alone will.
+func TestWhatMakesAWriteDueWakesTheLoop(t *testing.T) {
+	for name, event := range map[string]func(*world){
+		"record": func(w *world) { w.append(w.batch(1, 500, nil)) },
+		"seal":   func(w *world) { w.p.Seal() },
+		"lower segment.ms": func(w *world) {
+			w.settings.SegmentAge = time.Second
+			w.p.Configure(w.settings)
+		},
+		"lower segment.bytes": func(w *world) {
+			w.settings.SegmentBytes = 100
+			w.p.Configure(w.settings)
+		},
+		"follower needs a snapshot": func(w *world) {
+			_ = w.p.StateMachine().Append(multiraft.Entry{Index: w.p.live.index + 1, Term: w.p.live.term})
+			_, _ = w.p.StateMachine().Snapshot(w.p.live.index)
+		},
+		"old segments are free": func(w *world) {
+			w.p.stale, w.p.staleHeld = w.p.segments, true
+			w.p.StateMachine().Restored()
+		},
+	} {
+		w := newWorld(t)
+		w.settings.SegmentAge = time.Hour
+		w.open().append(w.batch(1, 500, nil))
+		w.write(false)
+		if got, want := w.p.Pending().SealMs, w.now.Add(time.Hour).UnixMilli(); got != want {
+			t.Fatalf("the segment is to be sealed at %d, want %d", got, want)
+		}
+		w.now, w.woken = w.now.Add(time.Minute), false
+		if w.p.Due(1, 0) {
+			t.Fatal("a write is due before the event")
+		}
+		if event(w); !w.p.Due(1, 0) || !w.woken {
+			t.Errorf("%s: due %t, woken %t", name, w.p.Due(1, 0), w.woken)
+		}
+	}
+}
