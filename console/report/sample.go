@@ -43,10 +43,11 @@ func (s *Service) Sample(now time.Time) {
 	s.mu.Lock()
 	last := s.last
 	s.mu.Unlock()
-	next := &sample{at: now, written: s.sum("produce_bytes_total"), read: s.sum("fetch_bytes_total"), acks: s.acks(), partitions: map[partitionKey]progress{}}
+	next := &sample{at: now, written: s.sum("produce_bytes_total"), read: s.sum("fetch_bytes_total"), acks: s.acks()}
 	if last == nil {
 		last = next // the first sample has rates of 0
 	}
+	next.partitions = make(map[partitionKey]progress, len(last.partitions))
 	seconds := max(now.Sub(last.at).Seconds(), 0.001)
 	values := map[string]float64{
 		Written: max(next.written-last.written, 0) / seconds, Read: max(next.read-last.read, 0) / seconds,

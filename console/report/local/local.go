@@ -8,6 +8,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,6 +48,7 @@ func (b *Broker) Partitions(topic string) (all []report.Partition) {
 		}
 		// Parsing the properties takes longer than the rest, so it is done only where it is needed.
 		hasTable := sync.OnceValue(func() bool { return b.Tables != nil && b.Controller.Settings(t).Iceberg.On() })
+		all = slices.Grow(all, len(t.Partitions))
 		for n := range int32(len(t.Partitions)) {
 			id := record.PartitionID{Topic: t.ID, Partition: n}
 			p := report.Partition{Topic: t.Name, Number: n}
