@@ -24,8 +24,8 @@ const (
 	// After chunkAge, records of a slow partition are written although they are few. Otherwise
 	// they would keep files of the journal in use for ever.
 	chunkAge = 5 * time.Second
-	// allEvery is how often the loop looks at all partitions. With 10,000 of them, each look takes 10 ms.
-	// laterEvery is how often it looks at those that may become due before that, without new records.
+	// allEvery is how often the loop looks at all partitions, which takes 10 ms for 10,000. laterEvery
+	// is how often it looks at those that may become due before that, without new records.
 	allEvery, laterEvery = 30 * time.Second, time.Second
 	// At most segmentWorkers partitions are written at the same time.
 	segmentWorkers = 16
