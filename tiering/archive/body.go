@@ -10,7 +10,8 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// segmentBody is where the bytes of a segment object come from.
+// segmentBody is where the bytes of a segment object come from if they have no extent
+// (read_once.go).
 //
 // The key and the header of an object depend on all its batches, but are sent before them. So the
 // batches are read twice: once to check them and to build header and index, and once into the
@@ -61,6 +62,8 @@ type segmentReader struct {
 	queue     [][]byte // the batches after current
 	release   func()   // of the read that returned queue; nil for held batches
 	next, end record.Offset
+	// check, if not nil, gets each batch of a read before any of them is returned.
+	check func(batch []byte) error
 }
 
 // Read implements io.Reader.
@@ -87,6 +90,12 @@ func (r *segmentReader) refill() error {
 	batches, release, err := borrow(r.ctx, r.source, r.next, r.end, readBytes)
 	if err != nil {
 		return err
+	}
+	for i := 0; r.check != nil && i < len(batches); i++ {
+		if err := r.check(batches[i]); err != nil {
+			release()
+			return err
+		}
 	}
 	r.queue, r.release, r.next = batches, release, record.Batch(batches[len(batches)-1]).NextOffset()
 	return nil

@@ -13,9 +13,9 @@
 //   - Batches are checked before they are uploaded: each must be committed, have the right CRC, and
 //     begin where the one before it ends. A segment that fails a check is not archived, and the
 //     error says where it failed.
-//   - An upload has no copy of its segment: it holds Config.HeldBytesMax and one read. It reads the
-//     rest twice, first to check it and then into the request (body.go). The object is created only
-//     if both reads return the same bytes.
+//   - An upload has no copy of its segment. It reads the batches once, into the request, if the log
+//     knows their checksum (read_once.go). Otherwise it reads them twice (body.go). The object is
+//     created only if the bytes match that checksum.
 //   - SetArchived is called only after the manifest was read back, the fence accepts it, and its
 //     objects exist in full size.
 //   - Small segments are replaced by a merged one only after that was read back (merge.go).

@@ -43,10 +43,10 @@ type Config struct {
 	// Name is unique to this process in the whole cluster: the tail series.
 	Name string
 	// ObjectBytesMax bounds a segment object, and so what a failed request has to send again. A longer
-	// local segment becomes several objects. 0 is 64 MiB.
+	// local segment becomes several objects. One batch, or a quarter, may be added. 0 is 64 MiB.
 	ObjectBytesMax int64
 	// HeldBytesMax is how many bytes of an object stay in memory between their check and their upload.
-	// The rest is read a second time. 0 is 2 MiB.
+	// The rest is read a second time. It applies only without Segment.Extents. 0 is 2 MiB.
 	HeldBytesMax int64
 	// SegmentsPerRunMax bounds how many objects one manifest adds, and so how long one RunOnce takes. 0
 	// is 4.
@@ -101,6 +101,8 @@ type Partition struct {
 	whole   bool     // in this term, the manifests named all that the log has recorded as archived
 	deleted []string // keys deleted from the bucket that the manifest still lists as retired
 	looked  time.Time
+	// uploadFailed: the last upload has failed, so the next one checks its batches first.
+	uploadFailed bool
 	// mergeFrom is the offset below which nothing is merged any more. It belongs to PrepareMerge.
 	mergeFrom record.Offset
 

@@ -42,6 +42,7 @@ func newRandom(t *testing.T, seed uint64) *random {
 		return objstore.Effect{}
 	}}
 	r.reps[0], r.reps[1] = archivetest.New(1), archivetest.New(1)
+	r.reps[1].ExtentBatches = 1 + int(seed%3) // one replica reads each batch once, and the other twice
 	r.reps[1].Lead(1, false)
 	r.boot(0)
 	r.boot(1)

@@ -5,6 +5,7 @@ import (
 
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
 )
 
 // Segment is a sealed local segment; every entry in it is committed.
@@ -14,6 +15,9 @@ type Segment struct {
 	Bytes        int64         // batches only, without local padding
 	MaxTimestamp int64         // milliseconds since the Unix epoch, -1 if none
 	Delayed      bool          // the topic wants it uploaded later
+	// Extents describes its batches in order, as far as the log knows them without a read. It is
+	// read-only.
+	Extents []logio.Extent
 }
 
 // Marks is what an archive must know of a partition before each step.
@@ -69,4 +73,9 @@ type History struct {
 	ProducersAtBase []byte
 	ProducersAtEnd  []byte
 	Epochs          []logio.EpochStart
+}
+
+// index returns an index that has only the history.
+func (h History) index() manifest.Index {
+	return manifest.Index{Epochs: h.Epochs, ProducersAtBase: h.ProducersAtBase, ProducersAtEnd: h.ProducersAtEnd}
 }

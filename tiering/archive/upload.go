@@ -86,7 +86,7 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 				res.Limited = true
 				return stored, nil
 			}
-			u, err := p.store(ctx, least, from, limit)
+			u, err := p.storeNext(ctx, s, least, from, limit)
 			if err != nil {
 				return nil, err
 			}
@@ -184,21 +184,27 @@ func (p *Partition) store(ctx context.Context, least, from, limit record.Offset)
 			release()
 		}
 	}
-	// The index carries the producer state and the epochs, so that a restore does not replay the whole
-	// log.
-	h, err := p.cfg.Source.History(ctx, b.Base, b.Next())
+	h, err := p.history(ctx, b.Base, b.Next())
 	if err != nil {
-		return upload{}, fmt.Errorf("read state at offsets %d and %d: %w", b.Base, b.Next(), err)
+		return upload{}, err
 	}
 	return p.put(ctx, &b, &body, h)
+}
+
+// history returns the producer state and the epochs for the index of an object. With them, a
+// restore does not replay the whole log.
+func (p *Partition) history(ctx context.Context, base, end record.Offset) (History, error) {
+	h, err := p.cfg.Source.History(ctx, base, end)
+	if err != nil {
+		return h, fmt.Errorf("read state at offsets %d and %d: %w", base, end, err)
+	}
+	return h, nil
 }
 
 // put stores the segment, then its index. Both names are new (NextName), so an object never has two
 // contents.
 func (p *Partition) put(ctx context.Context, b *manifest.SegmentBuilder, body *segmentBody, h History) (upload, error) {
-	header, index, entry := b.Finish(p.w.NextName(), manifest.Index{
-		Epochs: h.Epochs, ProducersAtBase: h.ProducersAtBase, ProducersAtEnd: h.ProducersAtEnd,
-	})
+	header, index, entry := b.Finish(p.w.NextName(), h.index())
 	u := upload{entry: entry, history: h}
 	p.cfg.Limiter.charge(entry.Length)
 	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, body.stream(header, &entry)); err != nil {

@@ -142,6 +142,7 @@ func newDiskSource(tb testing.TB, segmentBytes int64, batchBytes int) *diskSourc
 		check(tb, segments.Append(chunk))
 	}
 	check(tb, segments.Roll())
+	s.sealed.Extents = segments.Extents(segments.Segments()[0])
 	return s
 }
 

@@ -172,11 +172,20 @@ func (s *SegmentBuilder) Add(p []byte) error {
 	return nil
 }
 
-func (s *SegmentBuilder) header() SegmentHeader {
-	return SegmentHeader{
-		Header: s.Dir.Layout.Header(), Topic: s.Dir.Topic, Partition: s.Dir.ID,
-		Base: s.Base, Next: s.next, Length: s.Len(), CRC: s.sum,
-	}
+// Extent describes the batches so far.
+func (s *SegmentBuilder) Extent() logio.Extent {
+	return logio.Extent{Base: s.Base, Next: s.next, Bytes: s.length, CRC: s.sum, Epoch: s.max}
+}
+
+// Announce returns the key and the header of the segment object for some batches. They are what
+// SegmentBuilder.Finish returns for these batches and the same writer.
+func (d Dir) Announce(e logio.Extent, writer string) (key string, header []byte) {
+	h := SegmentHeader{Header: d.Layout.Header(), Topic: d.Topic, Partition: d.ID, Base: e.Base, Next: e.Next, Length: e.Bytes, CRC: e.CRC}
+	return d.Segment(rangeOf(e, writer)), h.AppendTo(nil)
+}
+
+func rangeOf(e logio.Extent, writer string) Range {
+	return Range{Base: e.Base, Last: e.Next - 1, Epoch: e.Epoch, Writer: writer}
 }
 
 // open begins a block at b when there is none or the last one is full.
@@ -209,12 +218,11 @@ func (s *SegmentBuilder) Next() record.Offset { return s.wanted() }
 // be empty.
 func (s *SegmentBuilder) Finish(writer string, x Index) (header, index []byte, entry Entry) {
 	dir := s.Dir
-	header = s.header().AppendTo(nil)
+	key, header := dir.Announce(s.Extent(), writer)
 	x.Header, x.Topic, x.Partition = dir.Layout.Header(), dir.Topic, dir.ID
 	x.Base, x.Next, x.Length, x.Blocks = s.Base, s.next, s.Len(), s.blocks
-	r := Range{Base: s.Base, Last: s.next - 1, Epoch: s.max, Writer: writer}
 	entry = Entry{
-		Kind: KindSegment, Key: dir.Segment(r), Index: dir.Index(r), Position: int64(len(header)), Length: s.Len(),
+		Kind: KindSegment, Key: key, Index: dir.Index(rangeOf(s.Extent(), writer)), Position: int64(len(header)), Length: s.Len(),
 		Base: s.Base, Last: s.next - 1, FirstEpoch: s.first, LastEpoch: s.max, CRC: s.sum,
 		MaxTimestamp: s.maxTime, MaxProducerID: s.producer,
 	}

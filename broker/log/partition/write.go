@@ -283,6 +283,8 @@ type SealedSegment struct {
 	Bytes        int64         // of record batches
 	MaxTimestamp int64         // ms since the Unix epoch
 	Delayed      bool          // by remote.copy.lag.*: its upload is not due yet
+	// Extents is the result of segment.Log.Extents.
+	Extents []logio.Extent
 }
 
 // Sealed returns the sealed segments whose Next is above from, in order.
@@ -300,7 +302,8 @@ func (p *Partition) Sealed(from record.Offset) []SealedSegment {
 	for _, in := range infos {
 		if newer -= in.PayloadBytes; in.Sealed && in.Next > from {
 			delayed := in.Base >= urgentEnd && settings.DelaysCopy(p.cfg.Now().Sub(time.UnixMilli(in.MaxTimestamp)), newer)
-			out = append(out, SealedSegment{Base: in.Base, Next: in.Next, Bytes: in.PayloadBytes, MaxTimestamp: in.MaxTimestamp, Delayed: delayed})
+			out = append(out, SealedSegment{Base: in.Base, Next: in.Next, Bytes: in.PayloadBytes, MaxTimestamp: in.MaxTimestamp, Delayed: delayed,
+				Extents: p.segments.Extents(in)})
 		}
 	}
 	return out

@@ -35,6 +35,8 @@ type chunk struct {
 	minTimestamp int64
 	others       []Entry // entries that are not batches, by Index; Data views the buffer
 	sparse       bool    // it covers more entries than it has
+	// lastEpoch is that of the last batch. The header does not have it.
+	lastEpoch record.LeaderEpoch
 }
 
 // payload, payloadEnd and end return file positions: the start of the batches, the end of the

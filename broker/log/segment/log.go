@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -60,6 +61,8 @@ type part struct {
 	info    Info
 	fileSum uint32  // checksum of the header block; 0 until it was read, for a sealed one
 	points  []point // of the active segment only; grows at the end
+	// extents may be read only once the segment is sealed.
+	extents []logio.Extent
 	// maxSoFar is the largest timestamp in the file, for the next point.
 	maxSoFar int64
 	// durable is how much of a recovered file is known to be durable, from its headers or the mark.
@@ -126,7 +129,7 @@ func (l *Log) Append(entries []Entry) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	if err := l.writable(); err != nil {
+	if err := l.Dead(); err != nil {
 		return err
 	}
 	c, err := l.plan(entries)
@@ -237,7 +240,7 @@ func (c *chunk) plan(e *Entry, anchored bool) error {
 
 // count adds a further batch to the chunk's numbers.
 func (c *chunk) count(b record.Batch) {
-	c.next = b.NextOffset()
+	c.next, c.lastEpoch = b.NextOffset(), b.Epoch()
 	c.payloadBytes += int64(len(b))
 	c.batches++
 	c.maxTimestamp = max(c.maxTimestamp, b.MaxTimestamp())
@@ -331,6 +334,7 @@ func (l *Log) publish(p *part, c *chunk, points []point) {
 	}
 	p.points = append(p.points, points...)
 	p.add(c)
+	p.addExtent(c)
 	l.end = Position{Index: c.last, Term: c.lastTerm, Next: c.next}
 	l.anchored = true
 }
@@ -350,9 +354,7 @@ func (p *part) add(c *chunk) {
 }
 
 // Dead returns why the log accepts no more entries: ErrDead, or that it is closed.
-func (l *Log) Dead() error { return l.writable() }
-
-func (l *Log) writable() error {
+func (l *Log) Dead() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.failed
@@ -360,7 +362,7 @@ func (l *Log) writable() error {
 
 // Sync makes all appended entries and the names of new files durable. An error is final: ErrDead.
 func (l *Log) Sync() error {
-	if err := l.writable(); err != nil {
+	if err := l.Dead(); err != nil {
 		return err
 	}
 	if err := l.sync(); err != nil {

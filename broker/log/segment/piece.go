@@ -20,7 +20,7 @@ type Piece struct {
 
 // AppendPiece appends a piece, as Append does with entries.
 func (l *Log) AppendPiece(p *Piece) error {
-	if err := l.writable(); err != nil {
+	if err := l.Dead(); err != nil {
 		return err
 	}
 	l.mu.Lock()

@@ -37,7 +37,7 @@ func (x *indexer) batch(c *chunk, pos int64, b record.Batch) {
 // Append begins a new segment. Without an active segment, Roll does nothing.
 func (l *Log) Roll() error {
 	if l.active == nil {
-		return l.writable()
+		return l.Dead()
 	}
 	// Sync before writing the index: Open trusts a valid index without reading the segment. After a
 	// crash between the two steps, Open recovers the file as the active segment.

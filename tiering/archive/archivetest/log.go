@@ -38,6 +38,8 @@ type Log struct {
 	Compacted bool
 	// Producers, if not nil, returns the producer state before an offset. The default is Snapshot.
 	Producers func(record.Offset) []byte
+	// ExtentBatches is the number of batches in an extent of a sealed segment. With 0 there are none.
+	ExtentBatches int
 	// FailSet, if not nil, is asked before SetArchived takes effect.
 	FailSet func() error
 }
@@ -61,7 +63,7 @@ func (l *Log) Clone() *Log {
 	defer l.mu.Unlock()
 	return &Log{
 		batches: slices.Clone(l.batches), epochs: slices.Clone(l.epochs), epoch: l.epoch, logStart: l.logStart,
-		local: l.local, end: l.end, archived: l.archived, manifest: l.manifest,
+		local: l.local, end: l.end, archived: l.archived, manifest: l.manifest, ExtentBatches: l.ExtentBatches,
 	}
 }
 
@@ -185,11 +187,27 @@ func (l *Log) Sealed(from record.Offset) []archive.Segment {
 	base := l.local
 	for _, next := range l.sealed {
 		if next > from {
-			out = append(out, archive.Segment{Base: base, Next: next, Delayed: l.Delayed})
+			out = append(out, archive.Segment{Base: base, Next: next, Delayed: l.Delayed, Extents: l.extents(base, next)})
 		}
 		base = next
 	}
 	return out
+}
+
+// extents describes the batches in [base, next). It needs mu.
+func (l *Log) extents(base, next record.Offset) (all []logio.Extent) {
+	n := 0
+	for _, b := range l.batches {
+		if l.ExtentBatches == 0 || b.BaseOffset() < base || b.NextOffset() > next {
+			continue
+		}
+		e := logio.Extent{Base: b.BaseOffset(), Next: b.NextOffset(), Bytes: int64(len(b)), CRC: b.SumAfter(0), Epoch: b.Epoch()}
+		if n%l.ExtentBatches > 0 {
+			e, all = all[len(all)-1].Join(e), all[:len(all)-1]
+		}
+		all, n = append(all, e), n+1
+	}
+	return all
 }
 
 // Batches is Borrow without a release.

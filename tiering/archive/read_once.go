@@ -1,0 +1,91 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+
+	"tidewater/internal/logio"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+	"tidewater/tiering/manifest"
+)
+
+// The log knows the size and the checksum of the batches that it has written since its start
+// (Segment.Extents). Key and header of an object follow from these, so the batches are read only
+// into the request. They are checked on the way, and their index is built.
+//
+// The rule is the same as with two reads: a batch that fails its check is not sent. The request is
+// then incomplete, and the store creates no object.
+
+// nextExtent returns the batches of the next object, which begins at from and ends at limit at the
+// latest. ok is false if the extents do not describe such an object.
+func nextExtent(extents []logio.Extent, from, limit record.Offset, bytesGoal int64) (e logio.Extent, ok bool) {
+	first := slices.IndexFunc(extents, func(e logio.Extent) bool { return e.Base == from })
+	if first < 0 {
+		return e, false
+	}
+	e = extents[first]
+	for _, next := range extents[first+1:] {
+		if e.Bytes >= bytesGoal || e.Next >= limit || next.Base != e.Next {
+			break
+		}
+		e = e.Join(next)
+	}
+	// An object ends only between extents, so it may be a little longer than the goal.
+	full := e.Bytes >= bytesGoal && e.Next < limit
+	return e, (full || e.Next == limit) && e.Bytes <= bytesGoal+bytesGoal/4
+}
+
+// storeNext stores the next object of a segment, with one read if it can. The arguments are those
+// of store.
+func (p *Partition) storeNext(ctx context.Context, s Segment, least, from, limit record.Offset) (u upload, err error) {
+	if e, ok := nextExtent(s.Extents, from, limit, p.cfg.ObjectBytesMax); ok && !p.uploadFailed {
+		u, err = p.storeExtent(ctx, e)
+	} else {
+		u, err = p.store(ctx, least, from, limit)
+	}
+	// After a failure, check the batches first. A damaged segment would otherwise be sent up to its
+	// damage with each attempt, and a wrong extent would stop the archive.
+	p.uploadFailed = err != nil
+	return u, err
+}
+
+// storeExtent stores the batches of an extent as an object, and then its index.
+func (p *Partition) storeExtent(ctx context.Context, e logio.Extent) (upload, error) {
+	h, err := p.history(ctx, e.Base, e.Next)
+	if err != nil {
+		return upload{}, err
+	}
+	name := p.w.NextName()
+	key, header := p.cfg.Dir.Announce(e, name)
+	// Each attempt of the request reads from the start, perhaps in another goroutine. The first one
+	// that has checked all batches leaves its builder here.
+	var built atomic.Pointer[manifest.SegmentBuilder]
+	body := objstore.Stream{Size: int64(len(header)) + e.Bytes, CRC: record.JoinSums(manifest.CRC(header), e.CRC, e.Bytes)}
+	body.Open = func(ctx context.Context) io.ReadCloser {
+		b := &manifest.SegmentBuilder{Dir: p.cfg.Dir, Base: e.Base, Limit: e.Next}
+		return &segmentReader{ctx: ctx, source: p.cfg.Source, current: header, next: e.Base, end: e.Next, check: func(batch []byte) error {
+			if err := b.Add(batch); err != nil || b.Next() < e.Next {
+				return err
+			}
+			if got := b.Extent(); got != e {
+				return fmt.Errorf("%w: the batches are %+v, and the log has written %+v", objstore.ErrChanged, got, e)
+			}
+			built.CompareAndSwap(nil, b)
+			return nil
+		}}
+	}
+	p.cfg.Limiter.charge(e.Bytes)
+	if err := manifest.PutNewStream(ctx, p.cfg.Store, key, body); err != nil {
+		return upload{}, fmt.Errorf("archive %s-%d: %w", p.cfg.Dir.Topic, p.cfg.Dir.ID.Partition, err)
+	}
+	b := built.Load()
+	if b == nil {
+		return upload{}, fmt.Errorf("upload %s: the store has confirmed it before it was sent", key)
+	}
+	_, index, entry := b.Finish(name, h.index())
+	return upload{entry: entry, history: h}, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
+}
