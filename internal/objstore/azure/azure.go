@@ -30,7 +30,10 @@ import (
 )
 
 // Register makes objstore.Open accept abfss:// buckets.
-func Register() { objstore.Register(objstore.SchemeAzure, connect) }
+func Register() {
+	objstore.Register(objstore.SchemeAzure, connect)
+	objstore.RegisterFolderTokens(objstore.SchemeAzure, openFolderTokens)
+}
 
 // blockBytes is how much of an upload is in memory. Azure needs the MD5 of a request's body before
 // the body, so larger objects are sent in blocks.
