@@ -87,6 +87,7 @@ func TestClientsGetTokens(t *testing.T) {
 	for name, ask := range map[string]func() (server.Token, error){
 		"one credential":  func() (server.Token, error) { return c.ask("", credentialsGrant, "client_secret=alice:a:b") },
 		"basic":           func() (server.Token, error) { return c.ask("alice:a:b", credentialsGrant) },
+		"basic, encoded":  func() (server.Token, error) { return c.ask("alice:a%3Ab", credentialsGrant) },
 		"renewal":         func() (server.Token, error) { return c.ask("", exchangeGrant, "subject_token="+first.Token) },
 		"renewal, at end": func() (server.Token, error) { return c.ask("alice:a:b", exchangeGrant, "subject_token=expired") },
 	} {
@@ -98,6 +99,10 @@ func TestClientsGetTokens(t *testing.T) {
 		if who, err := c.login("Bearer " + token.Token); who != "User:alice" || err != nil {
 			t.Errorf("%s: the token is of %q, %v", name, who, err)
 		}
+	}
+	percent := &cluster{key: "k", password: "a%3Ab", now: c.now}
+	if _, err := percent.ask("alice:a%3Ab", credentialsGrant); err != nil {
+		t.Errorf("a password that looks encoded: %v", err)
 	}
 	if token, err := c.ask("", exchangeGrant, "subject_token=from the provider"); token.Token != "from the provider" || err != nil {
 		t.Errorf("the provider's token becomes %+v, %v", token, err)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"tidewater/catalog/server"
+	"tidewater/internal/clientnet"
 	"tidewater/security/auth"
 )
 
@@ -73,6 +75,9 @@ func (a *Access) exchange(r *http.Request) (*auth.Login, error) {
 		if user == "" || password == "" {
 			return nil, fmt.Errorf("%w: the request has no client_id or no client_secret", auth.ErrDenied)
 		}
+		if login := a.checkEncoded(r); login != nil {
+			return login, nil
+		}
 		return a.checkPassword(r, user, password)
 	case grantExchange:
 		login, err := a.checkToken(r, r.PostForm.Get("subject_token"))
@@ -97,6 +102,22 @@ func credentials(r *http.Request) (user, password string) {
 	}
 	user, password, _ = r.BasicAuth()
 	return user, password
+}
+
+// checkEncoded returns the login of a client that encodes name and password like a form, inside
+// Basic authentication (RFC 6749, section 2.3.1). Many clients do not, so nil is no refusal.
+func (a *Access) checkEncoded(r *http.Request) *auth.Login {
+	user, password, _ := r.BasicAuth()
+	if !strings.Contains(user+password, "%") || r.PostForm.Get("client_secret") != "" {
+		return nil
+	}
+	user, errUser := url.QueryUnescape(user)
+	password, errPassword := url.QueryUnescape(password)
+	if errUser != nil || errPassword != nil {
+		return nil
+	}
+	login, _ := a.cfg.Logins.Password(user, password, clientnet.Addr(r.RemoteAddr)) // it counts a failure
+	return login
 }
 
 // issue signs a token for a user who logged in.
