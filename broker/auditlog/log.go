@@ -60,6 +60,8 @@ type Log struct {
 
 	written, logged, overflowed, suppressed, delayed, refused atomic.Int64
 
+	accesses *accesses
+
 	logging sync.Mutex // held while logQueue writes; taken before mu
 
 	mu      sync.Mutex
@@ -86,7 +88,7 @@ type entry struct {
 
 // New returns a log that queues events until Run writes them.
 func New(cfg Config) *Log {
-	return &Log{cfg: cfg, wait: answerWait, wake: make(chan struct{}, 1), parts: map[client]int{},
+	return &Log{cfg: cfg, wait: answerWait, wake: make(chan struct{}, 1), parts: map[client]int{}, accesses: newAccesses(),
 		budgets: budgets{cmp.Or(cfg.BytesPerDay, BytesPerDayDefault), map[client]rate.Bucket{}}}
 }
 

@@ -71,7 +71,7 @@ var consoleRoutes = []route{
 var catalogRoutes = []route{
 	{pattern: "POST /v1/oauth/tokens"},                                  // a login; Log.LoginFailed records failures
 	{pattern: "POST /v1/namespaces/{namespace}/tables/{table}/metrics"}, // an engine's report, which is not stored
-	{pattern: "POST /v1/namespaces/{namespace}/tables/{table}/sign"},    // one for each request to the store; the commit is recorded
+	{pattern: "POST /v1/namespaces/{namespace}/tables/{table}/sign"},    // see Log.RecordAccess
 	{"POST /v1/namespaces", "namespace.create", "{namespace}", ""},
 	{"DELETE /v1/namespaces/{namespace}", "namespace.delete", "{namespace}", ""},
 	{"POST /v1/namespaces/{namespace}/properties", "namespace.alter-properties", "{namespace}", "<updated <removed"},
