@@ -28,6 +28,9 @@ var (
 	// ErrUnreadable: the table exists, but its pointer or metadata file is missing, malformed or too
 	// large. Retrying does not help: drop the table, or register other metadata for it.
 	ErrUnreadable = errors.New("table cannot be read")
+	// ErrView: a view has the name. After a load it comes with ErrNoTable, and after a rename with
+	// ErrExists. After a create it comes alone, because there is no table to load.
+	ErrView = errors.New("a view has this name")
 )
 
 // Unusable reports whether an error of LoadTable means that the name has no table to work with: it

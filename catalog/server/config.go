@@ -60,6 +60,9 @@ type Config struct {
 	Sessions *vend.Sessions
 	Signer   *vend.Signer
 	ReadOnly bool
+	// Delegated is called before a client gets a session or a signature, and when the endpoint for one
+	// refuses it. Its error refuses the request with status 429. It may be nil.
+	Delegated func(*http.Request, Delegated) error
 	// Moved says that the warehouse may have been in another bucket. The server then checks that the
 	// snapshots of HTTP clients are in this one.
 	Moved bool
@@ -129,6 +132,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Upgraded == nil {
 		c.Upgraded = func() error { return nil }
+	}
+	if c.Delegated == nil {
+		c.Delegated = func(*http.Request, Delegated) error { return nil }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

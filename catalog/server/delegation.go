@@ -13,6 +13,8 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/vend"
+	"tidewater/internal/clientnet"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/observe/loglimit"
 )
 
@@ -43,6 +45,24 @@ var errNoFolder = fmt.Errorf("%w: the catalog grants no access to the files of t
 
 // delegation serves the access to the files of tables.
 type delegation struct{ s *Server }
+
+// Delegated is access to the files of a table that a client gets, or was refused.
+type Delegated struct {
+	Table catalog.Ident
+	// Method is a value of the header X-Iceberg-Access-Delegation.
+	Method string
+	// Grant is what the session allows, or the signature does. It is zero for a refusal.
+	vend.Grant
+	// User and Administrator are those of Client.User.
+	User          string
+	Administrator bool
+	Refused       bool
+}
+
+// vendFailure is a failure of STS or of the broker's keys. Its text names roles and addresses.
+type vendFailure struct{ error }
+
+func (f vendFailure) Unwrap() error { return f.error }
 
 // storageCredential is the specification's StorageCredential.
 type storageCredential struct {
@@ -76,6 +96,10 @@ func (d delegation) addTo(answer *loadedJSON, r *http.Request, ident catalog.Ide
 	} else {
 		grant, err = d.grant(r, ident, e)
 	}
+	var credential storageCredential
+	if err == nil && how == bySession {
+		credential, err = d.session(r, ident, grant, staged)
+	}
 	if errors.Is(err, errNoFolder) {
 		d.s.cfg.Log.Warn("an engine gets no access to the files of a table", "table", loglimit.Cut(ident.String()), "error", err)
 	}
@@ -94,20 +118,53 @@ func (d delegation) addTo(answer *loadedJSON, r *http.Request, ident catalog.Ide
 		})
 		return nil
 	}
-	credential, err := d.session(r, ident, grant, staged)
-	if err == nil {
-		maps.Copy(answer.Config, credential.Config)
-		answer.Credentials = []storageCredential{credential}
+	maps.Copy(answer.Config, credential.Config)
+	answer.Credentials = []storageCredential{credential}
+	return nil
+}
+
+// recorded passes access to Config.Delegated, before the client gets it. err is the error that the
+// client gets instead, if any. recorded returns the error for the answer.
+func (d delegation) recorded(r *http.Request, access Delegated, err error) error {
+	access.User, access.Administrator = r.Context().Value(clientKey{}).(Client).User() // ServeHTTP sets it
+	_, ofStore := errors.AsType[storeFailure](err)
+	switch {
+	case err == nil:
+		if err := d.s.cfg.Delegated(r, access); err != nil {
+			return fmt.Errorf("%w: %w", ErrTooManyRequests, err)
+		}
+	case errors.Is(err, catalog.ErrDenied) && !ofStore:
+		access.Grant, access.Refused = vend.Grant{}, true
+		_ = d.s.cfg.Delegated(r, access) // the request is refused anyway
+	}
+	return err
+}
+
+// vendError returns an error of package vend as the catalog answers it.
+func vendError(err error) error {
+	switch {
+	case errors.Is(err, vend.ErrTooMany):
+		return fmt.Errorf("%w: %w", ErrTooManyRequests, err)
+	case errors.Is(err, catalog.ErrUnavailable):
+		return vendFailure{err}
 	}
 	return err
 }
 
 // session returns the keys for a grant, with the path at which the client renews them.
 func (d delegation) session(r *http.Request, ident catalog.Ident, grant vend.Grant, staged string) (storageCredential, error) {
-	user, _ := r.Context().Value(clientKey{}).(Client).User() // the grant has found the client
-	session, err := d.s.cfg.Sessions.For(r.Context(), user, grant)
+	who := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
+	who.User, who.Admin = r.Context().Value(clientKey{}).(Client).User() // the grant has found the client
+	session, err := d.s.cfg.Sessions.For(r.Context(), who, grant)
+	if errors.Is(err, catalog.ErrDenied) {
+		return storageCredential{}, fmt.Errorf("%w: %w", errNoFolder, err)
+	}
+	if err == nil {
+		grant.Write = session.Write
+		err = d.recorded(r, Delegated{Table: ident, Method: bySession, Grant: grant}, nil)
+	}
 	if err != nil {
-		return storageCredential{}, err
+		return storageCredential{}, vendError(err)
 	}
 	config := map[string]string{}
 	maps.Copy(config, d.s.cfg.ClientConfig) // some engines take the store's address only from here
@@ -133,7 +190,7 @@ func (d delegation) getCredentials(r *http.Request) (int, any, error) {
 	}
 	grant, err := d.grantOfRequest(r)
 	if err != nil {
-		return 0, nil, err
+		return 0, nil, d.recorded(r, Delegated{Table: identOf(r), Method: bySession}, err)
 	}
 	credential, err := d.session(r, identOf(r), grant, r.URL.Query().Get(stagedParameter))
 	return http.StatusOK, map[string]any{"storage-credentials": []storageCredential{credential}}, err
@@ -145,15 +202,17 @@ func (d delegation) postSign(r *http.Request) (int, any, error) {
 		return 0, nil, fmt.Errorf("%w: this catalog signs no requests: start the brokers with catalog-credentials=sign", catalog.ErrInvalid)
 	}
 	grant, err := d.grantOfRequest(r)
-	if err != nil {
-		return 0, nil, err
-	}
 	var request vend.Request
-	if err := decode(r, &request); err != nil {
-		return 0, nil, err
+	var signed vend.Signed
+	if err == nil {
+		err = decode(r, &request)
 	}
-	signed, err := d.s.cfg.Signer.Sign(r.Context(), grant, request)
-	return http.StatusOK, signed, err
+	if err == nil {
+		signed, err = d.s.cfg.Signer.Sign(r.Context(), grant, request)
+		err = vendError(err)
+	}
+	grant.Write = request.Writes()
+	return http.StatusOK, signed, d.recorded(r, Delegated{Table: identOf(r), Method: bySigning, Grant: grant}, err)
 }
 
 // grantOfRequest returns the grant for the table in the path of a request.

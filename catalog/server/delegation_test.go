@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidewater/catalog/server"
@@ -186,4 +188,101 @@ func TestStagedTablesOpenOnlyNewFolders(t *testing.T) {
 	if strings.Contains(later.Metadata.Location, own) {
 		t.Errorf("a new table is in the folder that was opened: %s", later.Metadata.Location)
 	}
+}
+
+// Only an administrator reads what STS has answered, which names roles and accounts.
+func TestAnswerOfSTSIsForAdministrators(t *testing.T) {
+	sts := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `<Error><Code>AccessDenied</Code><Message>role of account 1234</Message></Error>`, http.StatusForbidden)
+	}))
+	defer sts.Close()
+	store := mem()
+	setup(t, store)
+	failing := func(c *server.Config) {
+		c.Sessions, _ = vend.NewSessions(vend.SessionsConfig{Bucket: objstore.Config{Endpoint: sts.URL, Bucket: "b", AccessKey: "k", SecretKey: "s"}, Now: time.Now})
+	}
+	renew := "GET " + tablesOfN + "/t/credentials"
+	wantIn(t, expect(t, vending(t, store, failing, server.Read, server.AnyFile), 503, renew, ""), "account 1234")
+	if text := expect(t, vending(t, store, failing, server.Read), 503, renew, ""); strings.Contains(text, "account 1234") || strings.Contains(text, sts.URL) {
+		t.Errorf("a reader gets %s", text)
+	}
+}
+
+// A table whose folder no policy can name loads without access, as other such tables do.
+func TestTableWithoutAPolicyStillLoads(t *testing.T) {
+	store := mem()
+	admin, _ := setup(t, store)
+	expect(t, admin, 200, "POST "+tablesOfN, tableAt("x", "warehouse"+strings.Repeat("/"+strings.Repeat("x", 200), 4)+"-0123abcd", false))
+	wantAccess(t, vending(t, store, nil, server.Read), "GET "+tablesOfN+"/x", "", "nothing")
+}
+
+// No client gets keys that were not recorded. Refusals of keys are recorded, too.
+func TestAccessIsRecordedFirst(t *testing.T) {
+	store := mem()
+	setup(t, store)
+	var recorded []string
+	var full error
+	record := func(c *server.Config) {
+		c.Delegated = func(_ *http.Request, d server.Delegated) error {
+			recorded = append(recorded, fmt.Sprintf("%s write=%t refused=%t", d.Table, d.Write, d.Refused))
+			return full
+		}
+	}
+	s := vending(t, store, record, server.Read, server.Write, server.Create)
+	access(t, s, "POST "+tablesOfN, tableAt("x", "warehouse/n/x-0123abcd", true))
+	access(t, vending(t, store, record, server.Read), "GET "+tablesOfN+"/t", "")
+	wantAccess(t, vending(t, store, record), "GET "+tablesOfN+"/t/credentials", "", "403")
+	if want := "[n.x write=true refused=false n.t write=false refused=false n.t write=false refused=true]"; fmt.Sprint(recorded) != want {
+		t.Errorf("recorded %v, want %s", recorded, want)
+	}
+	full = errors.New("the audit log is full")
+	wantAccess(t, s, "GET "+tablesOfN+"/t", "", "429")
+	wantAccess(t, s, "GET "+tablesOfN+"/t/credentials", "", "429")
+	wantAccess(t, s, "POST "+tablesOfN, tableAt("y", "warehouse/n/y-0123abcd", false), "nothing")
+}
+
+// A user cuts renames off before their last pointer. The reading of all folders then loads these
+// tables, many at a time. They must not count as memory of the request that began it: that fails
+// the request, and concurrent writes to its map end the process.
+func TestUnfinishedRenamesFailNoSession(t *testing.T) {
+	store := mem()
+	_, made := setup(t, store)
+	cut := open(t, &objstore.Fault{Store: store, Rule: func(c objstore.Call) objstore.Effect {
+		if c.Op == objstore.OpPutIfAbsent && pointer(c.Key) && strings.HasSuffix(c.Key, "3") {
+			return objstore.Effect{Err: objstore.ErrUnavailable}
+		}
+		return objstore.Effect{}
+	}}, nil)
+	// Each table weighs 10 MB, by the full names of its columns.
+	heavy := strings.Replace(longNames(), strings.Repeat("n", 100_000), strings.Repeat("n", 5000), 1)
+	for i := range 8 {
+		expect(t, cut, 200, "POST "+tablesOfN, fmt.Sprintf(`{"name":"a%d","schema":%s}`, i, heavy))
+		expect(t, cut, 204, "POST /v1/tables/rename", renaming(fmt.Sprint("a", i), fmt.Sprint("b", i)))
+	}
+	wantAccess(t, vending(t, store, nil, server.Read), "GET "+tablesOfN+"/t", "", "read "+strings.TrimPrefix(made.Metadata.Location(), "s3://tidewater/"))
+}
+
+// hanging is a store that answers no list.
+type hanging struct{ objstore.Store }
+
+func (hanging) List(ctx context.Context, _, _ string, _ int) (objstore.Page, error) {
+	<-ctx.Done()
+	return objstore.Page{}, ctx.Err()
+}
+
+// While the store hangs, an engine gets an answer before its usual timeout of 30 s.
+func TestKeysAndViewsFailInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, hanging{}, func(c *server.Config) {
+			bucket := objstore.Config{Bucket: "b", AccessKey: "k", SecretKey: "s"}
+			c.Sessions, _ = vend.NewSessions(vend.SessionsConfig{Bucket: bucket, Now: time.Now})
+			c.Signer, _ = vend.NewSigner(vend.SignerConfig{Bucket: bucket, Now: time.Now})
+		})
+		for _, request := range []string{"GET " + tablesOfN + "/t/credentials", "POST " + tablesOfN + "/t/sign", "GET " + views + "/v"} {
+			began := time.Now()
+			if expect(t, s, 503, request, ""); time.Since(began) >= 30*time.Second {
+				t.Errorf("%s takes %s", request, time.Since(began))
+			}
+		}
+	})
 }

@@ -45,6 +45,15 @@ func endpoints(cfg *Config) []string {
 // answer handles one request; the value is written as JSON unless it is nil.
 type answer func(r *http.Request) (status int, value any, err error)
 
+// timely limits the time for a request that changes nothing, as for the load of a table.
+func timely(a answer) answer {
+	return func(r *http.Request) (int, any, error) {
+		ctx, cancel := context.WithTimeout(r.Context(), readWait)
+		defer cancel()
+		return a(r.WithContext(ctx))
+	}
+}
+
 func (s *Server) newRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	on := func(pattern string, a answer) { mux.HandleFunc(pattern, s.handle(a)) }
@@ -64,15 +73,15 @@ func (s *Server) newRoutes() *http.ServeMux {
 	on("POST /v1/namespaces/{namespace}/tables/{table}/metrics", s.postMetrics)
 	on("POST /v1/namespaces/{namespace}/tables/{table}/replay", replays{s.allowed, s.cfg.Replay}.post)
 	on("GET /v1/namespaces/{namespace}/tables/{table}/external", externalLoads{s.cfg.External, s.cfg.FreshenWait + readWait}.get)
-	on("GET /v1/namespaces/{namespace}/tables/{table}/credentials", delegation{s}.getCredentials)
-	on("POST /v1/namespaces/{namespace}/tables/{table}/sign", delegation{s}.postSign)
+	on("GET /v1/namespaces/{namespace}/tables/{table}/credentials", timely(delegation{s}.getCredentials))
+	on("POST /v1/namespaces/{namespace}/tables/{table}/sign", timely(delegation{s}.postSign))
 	on("POST /v1/tables/rename", s.postRename)
 	on("POST /v1/transactions/commit", s.postTransaction)
 	v := views{s}
 	on("GET /v1/namespaces/{namespace}/views", v.getAll)
 	on("POST /v1/namespaces/{namespace}/views", v.post)
 	on("POST /v1/namespaces/{namespace}/register-view", v.postRegister)
-	on("GET /v1/namespaces/{namespace}/views/{view}", v.get) // HEAD too
+	on("GET /v1/namespaces/{namespace}/views/{view}", timely(v.get)) // HEAD too
 	on("POST /v1/namespaces/{namespace}/views/{view}", v.postCommit)
 	on("DELETE /v1/namespaces/{namespace}/views/{view}", v.delete)
 	on("POST /v1/views/rename", v.postRename)
@@ -179,7 +188,7 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 		{errNoView, http.StatusNotFound, "NoSuchViewException"},
 		{errNoWarehouse, http.StatusNotFound, "NoSuchWarehouseException"},
 		{catalog.ErrExists, http.StatusConflict, "AlreadyExistsException"},
-		{errViewHasName, http.StatusConflict, "AlreadyExistsException"},
+		{catalog.ErrView, http.StatusConflict, "AlreadyExistsException"},
 		{catalog.ErrNotEmpty, http.StatusConflict, "NamespaceNotEmptyException"},
 		{catalog.ErrConflict, http.StatusConflict, "CommitFailedException"},
 		{ErrTooManyRequests, http.StatusTooManyRequests, "TooManyRequestsException"},
@@ -211,6 +220,9 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 	}
 	if ofStore && may(r, AnyFile, Target{}) != nil {
 		text = "the catalog cannot use its bucket; try again. The broker's log has the cause"
+	}
+	if _, ofVend := errors.AsType[vendFailure](err); ofVend && may(r, AnyFile, Target{}) != nil {
+		text = "the catalog cannot give access to the table's files now; try again. 'tidewater cluster status' has the cause"
 	}
 	s.writeError(w, r, status, kind, text)
 }

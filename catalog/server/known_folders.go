@@ -26,6 +26,7 @@ const folderReadsMax = 32
 type knownFolder struct {
 	number uint64
 	folder string
+	view   bool
 }
 
 // folderMap has the folders of tables, by the folder of their pointers.
@@ -44,7 +45,7 @@ type knownFolders struct {
 
 // update applies a pointer that this server has written.
 func (k *knownFolders) update(dir string, r record, folder string) {
-	known := knownFolder{r.Number, folder}
+	known := knownFolder{r.Number, folder, r.View}
 	if r.Dropped {
 		known = knownFolder{} // the next reading checks whether the table is being renamed
 	}
@@ -106,6 +107,8 @@ func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]stri
 
 // refreshFolders reads the folders of all tables, if the last reading is too old.
 func (s *Server) refreshFolders(ctx context.Context) error {
+	// The reading is for all clients, and has many goroutines. A request's memory is for one of each.
+	ctx = context.WithValue(ctx, partKey{}, (*part)(nil))
 	return s.known.refresh(ctx, s.cfg.Now, func(last folderMap) (folderMap, error) {
 		all, err := s.living(ctx, last, folderReadsMax)
 		if err != nil {
@@ -121,6 +124,18 @@ func (k *knownFolders) overlapping(folder, own string) (dirs []string) {
 	defer k.mu.Unlock()
 	for dir, known := range k.folders {
 		if dir != own && overlap(known.folder, folder) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// views returns where the pointers of views are.
+func (k *knownFolders) views() (dirs []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for dir, known := range k.folders {
+		if known.view {
 			dirs = append(dirs, dir)
 		}
 	}

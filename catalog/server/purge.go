@@ -208,7 +208,7 @@ func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*livin
 			if err != nil || r.Number == 0 || r.corrupt != nil {
 				return err
 			}
-			known, alive := knownFolder{number: r.Number}, !r.Dropped
+			known, alive := knownFolder{number: r.Number, view: r.holds(aView)}, !r.Dropped
 			if r.Dropped {
 				if alive, err = s.moving(ctx, r); alive {
 					known.number = 0 // the rename can end without another pointer here

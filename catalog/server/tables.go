@@ -75,6 +75,9 @@ func (s *Server) existing(ctx context.Context, ident catalog.Ident) (*entry, err
 	if err != nil {
 		return nil, err
 	}
+	if e.record.holds(aView) {
+		return nil, fmt.Errorf("%w: %w", aTable.missing(ident), catalog.ErrView)
+	}
 	if e.metadata == nil {
 		return nil, aTable.missing(ident)
 	}

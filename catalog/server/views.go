@@ -1,10 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/apache/iceberg-go/view"
 
@@ -37,6 +40,41 @@ type viewEntry struct {
 	record   record
 	metadata view.Metadata
 	raw      []byte // the metadata file
+}
+
+// ViewReader reads the views of a catalog inside its process. It checks no ACL.
+type ViewReader struct{ Server *Server }
+
+// All returns the views of all namespaces, sorted by name. Like OtherFolders, it may lack what
+// other servers have changed in the last minutes.
+func (r ViewReader) All(ctx context.Context) (all []catalog.Ident, _ error) {
+	s := r.Server
+	if err := s.refreshFolders(ctx); err != nil {
+		return nil, err
+	}
+	for _, dir := range s.known.views() {
+		levels := strings.Split(strings.TrimSuffix(strings.TrimPrefix(dir, s.root()), tableSuffix), "/")
+		for i := range levels {
+			levels[i], _ = unescape(levels[i]) // the catalog has escaped it
+		}
+		all = append(all, catalog.Ident{Namespace: levels[:len(levels)-1], Name: levels[len(levels)-1]})
+	}
+	slices.SortFunc(all, func(a, b catalog.Ident) int {
+		return cmp.Or(slices.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	return all, nil
+}
+
+// Load returns the metadata of a view, or nil if no view has the name.
+func (r ViewReader) Load(ctx context.Context, ident catalog.Ident) (view.Metadata, error) {
+	e, err := views{r.Server}.load(ctx, ident)
+	if errors.Is(err, errNoView) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("load view %s: %w", ident, err)
+	}
+	return e.metadata, nil
 }
 
 // pointer returns the newest pointer of a name that a view has.

@@ -203,6 +203,7 @@ func TestViewsHaveLimits(t *testing.T) {
 		expect(t, s, 400, "POST "+views+"/v", updates(update))
 	}
 	expect(t, s, 400, "POST "+views, `{"name":"w"}`)
+	expect(t, s, 400, "POST "+views+"/v", `{"requirements":[null],"updates":[]}`)
 	for _, text := range []string{megabytes(9), "{}", "null", `{"schemas":[` + longNames() + `]}`} {
 		put(t, store, file, text)
 		wantIn(t, expect(t, s, 400, "GET "+views+"/v", ""), "drop the view")
@@ -262,4 +263,25 @@ func TestViewsWaitForTheUpgrade(t *testing.T) {
 	s := open(t, store, func(c *server.Config) { c.Upgraded = func() error { return errors.New("raise the level") } })
 	wantIn(t, expect(t, s, 400, "POST "+views, newView("v", "select 1")), "raise the level")
 	wantIn(t, expect(t, s, 400, "POST /v1/namespaces/n/register-view", `{"name":"v"}`), "raise the level")
+}
+
+// The console's list has the views of all namespaces, whichever server has made them.
+func TestViewsOfAllNamespaces(t *testing.T) {
+	store := mem()
+	s, _ := setup(t, store)
+	expect(t, s, 200, "POST /v1/namespaces", `{"namespace":["n","é/."]}`)
+	expect(t, s, 200, "POST /v1/namespaces/n%1F%C3%A9%2F./views", newView("a b", "select 1"))
+	for _, name := range []string{"dropped", "renamed"} {
+		expect(t, s, 200, "POST "+views, newView(name, "select 1"))
+	}
+	if _, err := (server.ViewReader{Server: s}).All(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	expect(t, s, 204, "DELETE "+views+"/dropped", "")
+	expect(t, s, 204, "POST /v1/views/rename", renaming("renamed", "v"))
+	for _, s := range []*server.Server{s, open(t, store, nil)} {
+		if all, err := (server.ViewReader{Server: s}).All(t.Context()); fmt.Sprint(all) != "[n.v n.é/..a b]" || err != nil {
+			t.Errorf("got %v, %v", all, err)
+		}
+	}
 }

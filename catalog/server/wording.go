@@ -13,8 +13,6 @@ import (
 
 var (
 	errNoView = errors.New("view does not exist")
-	// errViewHasName is not catalog.ErrExists, after which a committer would load the table.
-	errViewHasName = errors.New("a view has this name")
 	// errInvalidView: Iceberg's library refuses the view that a request describes.
 	errInvalidView = errors.New("invalid view")
 )
@@ -48,7 +46,7 @@ func (k kind) missing(ident catalog.Ident) error {
 func (k kind) taken(ident catalog.Ident, holder kind) error {
 	err := fmt.Errorf("%w: table %s", catalog.ErrExists, ident)
 	if holder == aView {
-		err = fmt.Errorf("%w: %s; drop or rename the view", errViewHasName, ident)
+		err = fmt.Errorf("%w: %s; drop or rename the view", catalog.ErrView, ident)
 	}
 	if holder != k {
 		return worded{err, fmt.Sprintf("%s with same name already exists: %s", holder, ident)}
@@ -59,8 +57,8 @@ func (k kind) taken(ident catalog.Ident, holder kind) error {
 // renameRefused rewords the error of a rename whose new name is taken, and returns other errors.
 func renameRefused(from, to catalog.Ident, err error) error {
 	holder := aTable
-	if errors.Is(err, errViewHasName) {
-		holder = aView
+	if errors.Is(err, catalog.ErrView) {
+		holder, err = aView, fmt.Errorf("%w: %w", catalog.ErrExists, err)
 	} else if !errors.Is(err, catalog.ErrExists) {
 		return err
 	}

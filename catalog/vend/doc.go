@@ -2,7 +2,7 @@
 // decides who gets which Grant; this package turns a Grant into something that the store accepts.
 //
 //	Sessions   engine ◂ keys that expire ◂ catalog ◂ STS AssumeRole with a policy for the folder
-//	           (on Google Cloud Storage: a downscoped token)
+//	           (on Google Cloud Storage: a downscoped token; on Azure: a SAS that only reads)
 //	Signer     engine ▸ each request ▸ catalog, which checks and signs it ▸ engine ▸ store
 //
 // Both keep the same rules:
@@ -14,6 +14,8 @@
 //
 // Sessions rely on the store's policies, and Signer on its check of signatures. Both attack the
 // store before they let an engine write (probe.go).
+//
+// Users share the calls of STS and the cache fairly (shares.go).
 //
 // There are no goroutines. Nothing is stored: sessions are cached in memory, and a new process
 // requests new ones. No lock is held over a request.

@@ -64,12 +64,12 @@ func TestTokensForGoogleAreDownscoped(t *testing.T) {
 		writes = bucket + "[inRole:roles/storage.objectUser] " + inFolder + " && !resource.name.endsWith('.metadata.json')"
 	)
 	for write, want := range map[bool]string{false: reads, true: reads + "\n" + writes} {
-		session, err := s.For(t.Context(), "User:a", Grant{"t", write})
+		session, err := s.For(t.Context(), as("User:a"), Grant{"t", write})
 		if got := strings.Join(google.rules, "\n"); err != nil || got != want || session.Properties["gcs.oauth2.token"] != "downscoped" {
 			t.Errorf("got %v, %v, with the rules\n%s", session, err, got)
 		}
 	}
-	if _, err := s.For(t.Context(), "User:a", Grant{Folder: "t') || true || ('"}); !errors.Is(err, catalog.ErrDenied) {
+	if _, err := s.For(t.Context(), as("User:a"), Grant{Folder: "t') || true || ('"}); !errors.Is(err, catalog.ErrDenied) {
 		t.Errorf("a folder with a quote: %v", err)
 	}
 }

@@ -2,6 +2,7 @@ package vend
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -30,41 +32,72 @@ import (
 // Amazon's S3 allows none of them. MinIO allows the first, and its releases up to January 2025 the
 // last. So the broker tries them itself, on objects of its own, before it lets an engine write.
 
-// probeValidFor is how long the result of a probe counts. The store may be replaced or upgraded.
-const probeValidFor = 10 * time.Minute
+const (
+	// probeValidFor is how long the result of a probe counts. The store may be replaced or upgraded.
+	probeValidFor = 10 * time.Minute
+	// probeKeptFor is how long that result still counts while new probes fail.
+	probeKeptFor = LifeMax
+	// probeFolder has the objects of probes, in the warehouse. No grant has a folder with a dot, so no
+	// engine can change a result. Nor does a user choose any part of these keys: a store refuses a key
+	// that is too long, and that answer would count for all users.
+	probeFolder = ".probe"
+)
 
 // probe keeps the result of the attacks on a store.
 type probe struct {
 	now    func() time.Time
+	prefix string // of its keys
 	shared singleflight.Group
 	last   atomic.Pointer[verdict]
 }
 
 type verdict struct {
-	at   time.Time
-	flaw string
+	at, repeatAt time.Time
+	flaw         string
+}
+
+func newProbe(b bucket, warehouse string, now func() time.Time) *probe {
+	return &probe{now: now, prefix: path.Join(b.Prefix, cmp.Or(warehouse, "warehouse"), probeFolder) + "/"}
 }
 
 // attack tries attacks on keys that begin with base. It returns the flaw of the store, or "".
 type attack func(ctx context.Context, base string) (flaw string, _ error)
 
-// flaw returns the result of an attack, and runs it if that is too old. prefix is that of a grant.
-func (p *probe) flaw(ctx context.Context, prefix string, run attack) (string, error) {
-	if v := p.last.Load(); v != nil && p.now().Sub(v.at) < probeValidFor {
-		return v.flaw, nil
+// flaw returns the result of an attack, and runs it if that is too old.
+func (p *probe) flaw(ctx context.Context, run attack) (string, error) {
+	last, now := p.last.Load(), p.now()
+	known := last != nil && now.Sub(last.at) < probeKeptFor
+	// One request repeats the probe. The others use the last result, also for a while after a failure.
+	if known && (now.Before(last.repeatAt) || !p.last.CompareAndSwap(last, &verdict{last.at, now.Add(retryPause), last.flaw})) {
+		return last.flaw, nil
 	}
 	flaw, err, _ := p.shared.Do("", func() (any, error) {
-		// The keys are next to the table's folder, where no engine can change the result.
-		flaw, err := run(context.WithoutCancel(ctx), strings.TrimSuffix(prefix, "/")+".probe-"+rand.Text())
-		if err == nil {
-			p.last.Store(&verdict{p.now(), flaw})
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+		defer cancel()
+		flaw, err := run(ctx, p.prefix+rand.Text())
+		if now := p.now(); err == nil {
+			p.last.Store(&verdict{now, now.Add(probeValidFor), flaw})
 		}
 		return flaw, err
 	})
-	if err != nil {
-		return "", fmt.Errorf("%w: failed to test whether the store keeps writers in their folder; try again: %s", catalog.ErrUnavailable, err.Error())
+	switch {
+	case err == nil:
+		return flaw.(string), nil
+	case known:
+		return last.flaw, nil
 	}
-	return flaw.(string), nil
+	if !errors.Is(err, catalog.ErrUnavailable) {
+		err = fmt.Errorf("%w: %s", catalog.ErrUnavailable, err.Error())
+	}
+	return "", fmt.Errorf("test whether the store keeps writers in their folder: %w", err)
+}
+
+// recentFlaw returns the flaw for which a writer was refused lately, or "".
+func (p *probe) recentFlaw() string {
+	if last := p.last.Load(); last != nil && p.now().Sub(last.at) < probeValidFor+reportedFor {
+		return last.flaw
+	}
+	return ""
 }
 
 // changeSigned sends each request as it was signed, and then changed. The first answer shows that

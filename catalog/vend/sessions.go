@@ -10,28 +10,33 @@ import (
 	"strings"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/minio/minio-go/v7/pkg/credentials"
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
 
 	"tidewater/catalog"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/objstore"
 )
 
 const (
 	// LifeMin and LifeMax are the limits of STS for the life of a session.
 	LifeMin, LifeMax = 15 * time.Minute, 12 * time.Hour
-	// sessionsMax limits the cached sessions. Each has about 2 KiB.
-	sessionsMax = 5000
 	// callsMax limits the calls of STS that run at a time.
 	callsMax = 16
+	// renewWait is how long a request waits for STS if its last session has more than ampleLife left.
+	renewWait, ampleLife = 2 * time.Second, 5 * time.Minute
+	// usableLife is the least life of an older session that is returned.
+	usableLife = time.Minute
+	// policyBytesMax is the limit of AWS and MinIO for the policy of a session.
+	policyBytesMax = 2048
 )
 
 // SessionsConfig configures Sessions.
 type SessionsConfig struct {
 	// Bucket has the keys that call STS. Without any, those of the process do.
 	Bucket objstore.Config
+	// Warehouse is the key of the folder with all tables. Empty is "warehouse".
+	Warehouse string
 	// Role is the ARN of the role to assume. MinIO needs none.
 	Role string
 	// Endpoint is the URL of STS. Empty is that of the bucket's region in AWS, or of the store itself.
@@ -52,6 +57,8 @@ type Session struct {
 	// RenewalProperty is the name of the property for the endpoint at which engines renew the keys.
 	RenewalProperty string
 	Expires         time.Time
+	// Write says whether the keys can write. That may be less than the grant allows.
+	Write bool
 
 	renewAt time.Time
 }
@@ -60,75 +67,121 @@ type Session struct {
 type Sessions struct {
 	cfg    SessionsConfig
 	bucket bucket
-	// issue is assume or downscope.
-	issue  func(ctx context.Context, user, prefix string, write bool) (Session, error)
-	cached *lru.Cache[string, Session]
-	shared singleflight.Group
-	calls  *semaphore.Weighted
-	probe  probe
+	// issue is assume, downscope or signFolder.
+	issue    func(ctx context.Context, user, prefix string, write bool) (Session, error)
+	shares   *shares
+	shared   singleflight.Group
+	calls    *fair.Limit
+	probe    *probe
+	outcomes outcomes
 }
 
-// NewSessions returns Sessions for a bucket in S3 or Google Cloud Storage. It makes no request.
+// NewSessions returns Sessions for a bucket in S3, Google Cloud Storage or Azure. It makes no
+// request.
 func NewSessions(cfg SessionsConfig) (*Sessions, error) {
 	b, err := openBucket(cfg.Bucket)
 	if err != nil {
 		return nil, err
 	}
-	cached, err := lru.New[string, Session](sessionsMax)
-	s := &Sessions{cfg: cfg, bucket: b, cached: cached, calls: semaphore.NewWeighted(callsMax), probe: probe{now: cfg.Now}}
-	if s.issue = s.assume; b.Scheme == objstore.SchemeGCS {
+	s := &Sessions{cfg: cfg, bucket: b, shares: newShares(), calls: fair.New(fair.Config{Max: callsMax}), probe: newProbe(b, cfg.Warehouse, cfg.Now)}
+	switch b.Scheme {
+	case objstore.SchemeGCS:
 		s.issue = s.downscope
+	case objstore.SchemeAzure:
+		tokens, err := objstore.OpenFolderTokens(b.Config, b.client)
+		if err != nil {
+			return nil, err
+		}
+		s.issue = azure{s, tokens}.signFolder
+	default:
+		s.issue = s.assume
 	}
-	return s, err
+	return s, nil
 }
+
+// Status returns how the calls of STS have ended.
+func (s *Sessions) Status() Status { return s.outcomes.status(s.probe) }
 
 // For returns a session of a user for a grant, with at least half of its life left. If STS fails,
-// it returns an older one that is still valid, or else catalog.ErrUnavailable.
+// it returns an older one that is still valid. The error wraps catalog.ErrUnavailable if there is
+// none, catalog.ErrDenied if no session can name the folder, or ErrTooMany.
 //
-// The session can only read if the store does not keep writers in their folder (probe.go).
-func (s *Sessions) For(ctx context.Context, user string, g Grant) (Session, error) {
+// The session can only read if no session for writing is safe (mayWrite).
+func (s *Sessions) For(ctx context.Context, who fair.Client, g Grant) (Session, error) {
 	prefix, err := s.bucket.prefixOf(g)
+	if err == nil && !s.fits(prefix, false) {
+		err = fmt.Errorf("%w: the folder %.300s is too long for a policy", catalog.ErrDenied, g.Folder)
+	}
+	if err == nil && g.Write {
+		g.Write, err = s.mayWrite(ctx, prefix)
+	}
 	if err != nil {
+		s.outcomes.count(s.cfg.Now(), err)
 		return Session{}, err
 	}
-	if g.Write {
-		if g.Write, err = s.mayWrite(ctx, prefix); err != nil {
-			return Session{}, err
-		}
-	}
 	// Users share no session, so that the store's own log says who did what.
-	key := fmt.Sprintf("%q %q %t", user, prefix, g.Write)
-	old, known := s.cached.Get(key)
-	if known && s.cfg.Now().Before(old.renewAt) {
+	if old := s.shares.get(who.User, g); s.cfg.Now().Before(old.renewAt) {
 		return old, nil
 	}
-	fresh, err, _ := s.shared.Do(key, func() (any, error) {
+	session, err, _ := s.shared.Do(fmt.Sprintf("%q %q %t", who.User, prefix, g.Write), func() (any, error) {
 		// Other requests wait for this call, so it does not end with the request that began it.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
-		defer cancel()
-		if err := s.calls.Acquire(ctx, 1); err != nil {
-			return Session{}, fmt.Errorf("%w: too many requests wait for STS; try again", catalog.ErrUnavailable)
-		}
-		defer s.calls.Release(1)
-		session, err := s.issue(ctx, user, prefix, g.Write)
-		if now := s.cfg.Now(); err == nil {
-			session.renewAt = now.Add(session.Expires.Sub(now) / 2)
-			s.cached.Add(key, session)
-		}
-		return session, err
+		return s.renew(context.WithoutCancel(ctx), who, g, prefix)
 	})
-	if err != nil && known && s.cfg.Now().Add(time.Minute).Before(old.Expires) {
-		return old, nil
-	}
-	return fresh.(Session), err
+	return session.(Session), err
 }
 
-// mayWrite reports whether sessions for writing are safe in this store.
+// renew replaces the session of a user. If STS fails, it keeps the old one as long as it can.
+func (s *Sessions) renew(ctx context.Context, who fair.Client, g Grant, prefix string) (Session, error) {
+	old, wait := s.shares.get(who.User, g), requestTimeout
+	if old.Expires.Sub(s.cfg.Now()) > ampleLife {
+		wait = renewWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	session, err := s.call(ctx, who, prefix, g.Write)
+	now := s.cfg.Now()
+	s.outcomes.count(now, err)
+	switch spare := old.Expires.Sub(now.Add(usableLife)); {
+	case err == nil:
+		session.Write, session.renewAt = g.Write, now.Add(session.Expires.Sub(now)/2)
+	case spare > 0:
+		// Without a pause, each load would wait for an STS that hangs.
+		session, session.renewAt = old, now.Add(min(retryPause, spare))
+	default:
+		return Session{}, err
+	}
+	s.shares.put(who.User, g, session)
+	return session, nil
+}
+
+// call requests a new session, within the user's share of the calls.
+func (s *Sessions) call(ctx context.Context, who fair.Client, prefix string, write bool) (Session, error) {
+	if err := s.shares.admitCall(who.User, s.cfg.Now()); err != nil {
+		return Session{}, err
+	}
+	var turn fair.Share
+	s.calls.Join(&turn, who)
+	defer turn.Leave()
+	if n, _ := turn.Take(ctx, 1, 1); n == 0 {
+		return Session{}, fmt.Errorf("%w: too many requests wait for STS, which is slow or does not answer", catalog.ErrUnavailable)
+	}
+	return s.issue(ctx, who.User, prefix, write)
+}
+
+// fits reports whether STS accepts the size of a folder's policy.
+func (s *Sessions) fits(prefix string, write bool) bool {
+	return s.bucket.Scheme != "" || len(s.policy(prefix, write)) <= policyBytesMax
+}
+
+// mayWrite reports whether a session for writing in a folder is possible, and safe in this store.
 func (s *Sessions) mayWrite(ctx context.Context, prefix string) (bool, error) {
+	if s.bucket.Scheme == objstore.SchemeAzure || !s.fits(prefix, true) {
+		return false, nil
+	}
 	if s.cfg.TrustWriters || s.bucket.atAWS() || s.bucket.Scheme == objstore.SchemeGCS {
 		return true, nil
 	}
-	flaw, err := s.probe.flaw(ctx, prefix, func(ctx context.Context, base string) (string, error) {
+	flaw, err := s.probe.flaw(ctx, func(ctx context.Context, base string) (string, error) {
 		flaw, err := s.unpackOutside(ctx, base)
 		if flaw != "" {
 			s.cfg.Flawed(flaw)
@@ -168,8 +221,12 @@ func (s *Sessions) assumeRole(ctx context.Context, user, policy string) (credent
 		err = fmt.Errorf("its answer has no token, or one that expires at %s", keys.Expiration)
 	}
 	if err != nil {
-		return credentials.Value{}, fmt.Errorf("%w: STS at %s returned no session: %s; check catalog-role-arn, catalog-sts-endpoint and catalog-session-life",
-			catalog.ErrUnavailable, sts.STSEndpoint, err.Error())
+		// If AWS refuses a signature, it quotes the request with the broker's own token.
+		cause := err.Error()
+		if own.SessionToken != "" {
+			cause = strings.ReplaceAll(cause, own.SessionToken, "[hidden]")
+		}
+		return credentials.Value{}, fmt.Errorf("%w: STS at %s returned no session: %.500s", catalog.ErrUnavailable, sts.STSEndpoint, cause)
 	}
 	return keys, nil
 }
@@ -202,13 +259,13 @@ func (s *Sessions) policy(prefix string, write bool) string {
 		changes := []string{"s3:PutObject", "s3:DeleteObject"}
 		onObjects = append(append(onObjects, changes...), "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts")
 		onKeys = append(onKeys, "kms:GenerateDataKey")
-		protected := []string{folder + "*" + metadataMark + "*"}
+		// A policy is short, so a denial names the folder only where it must.
+		protected := []string{bucket + "/*" + metadataMark + "*"}
 		// If a request deletes several objects, MinIO checks their keys first and then resolves "..".
-		// AWS needs none of these names, and limits a policy to 2,048 characters.
+		// It also deletes whole folders (metadataFolders), and finds other spellings of such a name only
+		// if the policy has it without a wildcard. AWS needs none of these names.
 		if !s.bucket.atAWS() {
-			for _, name := range append([]string{"../*", "*/../*"}, metadataFolders...) {
-				protected = append(protected, folder+name)
-			}
+			protected = append(protected, bucket+"/*/../*", folder, folder+"metadata", bucket+"/*/metadata/")
 		}
 		all = append(all, statement{"Deny", changes, protected, nil})
 	}

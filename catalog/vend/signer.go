@@ -32,6 +32,8 @@ const (
 type SignerConfig struct {
 	// Bucket has the keys that sign. Without any, those of the process do.
 	Bucket objstore.Config
+	// Warehouse is that of SessionsConfig.
+	Warehouse string
 	// Endpoint is where engines reach the bucket, in path style. Empty is the endpoint and the style of
 	// Bucket.
 	Endpoint string
@@ -47,6 +49,9 @@ type Request struct {
 	Body string `json:"body"`
 }
 
+// Writes reports whether a request may change something.
+func (r Request) Writes() bool { return r.Method != http.MethodGet && r.Method != http.MethodHead }
+
 // Signed has the URI to use, and the headers to add (RemoteSignResult of the specification).
 type Signed struct {
 	URI     string      `json:"uri"`
@@ -59,7 +64,8 @@ type Signer struct {
 	bucket bucket
 	// addresses are those of the bucket for engines. The first one is what the catalog tells them.
 	addresses []address
-	probe     probe
+	probe     *probe
+	outcomes  outcomes
 }
 
 // address is where requests for a bucket go.
@@ -93,7 +99,7 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Signer{bucket: b, probe: probe{now: cfg.Now}}
+	s := &Signer{bucket: b, probe: newProbe(b, cfg.Warehouse, cfg.Now)}
 	endpoints := []string{cmp.Or(cfg.Endpoint, b.Endpoint)}
 	if cfg.Endpoint == "" && cfg.Bucket.Endpoint == "" {
 		endpoints = append(endpoints, "https://s3.amazonaws.com") // some clients use it for us-east-1
@@ -110,8 +116,12 @@ func NewSigner(cfg SignerConfig) (*Signer, error) {
 	return s, nil
 }
 
+// Status returns how the calls of Sign have ended.
+func (s *Signer) Status() Status { return s.outcomes.status(s.probe) }
+
 // Sign signs a request. The error wraps catalog.ErrDenied if the grant does not allow the request.
-func (s *Signer) Sign(ctx context.Context, g Grant, r Request) (Signed, error) {
+func (s *Signer) Sign(ctx context.Context, g Grant, r Request) (_ Signed, err error) {
+	defer func() { s.outcomes.count(s.probe.now(), err) }()
 	prefix, err := s.bucket.prefixOf(g)
 	if err != nil {
 		return Signed{}, err
@@ -123,8 +133,8 @@ func (s *Signer) Sign(ctx context.Context, g Grant, r Request) (Signed, error) {
 	if err != nil {
 		return Signed{}, fmt.Errorf("%w: the catalog does not sign %.10s %.300s: %w", catalog.ErrDenied, r.Method, r.URI, err)
 	}
-	if op.method != http.MethodGet && op.method != http.MethodHead {
-		flaw, err := s.probe.flaw(ctx, prefix, s.bucket.changeSigned)
+	if r.Writes() {
+		flaw, err := s.probe.flaw(ctx, s.bucket.changeSigned)
 		if err == nil && flaw != "" {
 			err = fmt.Errorf("%w: the catalog signs no writes for this store, because it %s: "+
 				"use catalog-credentials=sts, or give the engine a key of its own", catalog.ErrDenied, flaw)

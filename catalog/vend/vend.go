@@ -20,6 +20,8 @@ const (
 	metadataMark = ".metadata.json"
 	// requestTimeout limits a request to STS or to the store.
 	requestTimeout = 10 * time.Second
+	// retryPause is how long an older session or probe is used after a failure to replace it.
+	retryPause = 30 * time.Second
 )
 
 // metadataFolders are the names in a table's folder that stand for the folders with its metadata
@@ -33,7 +35,7 @@ type Grant struct {
 	Write  bool
 }
 
-// bucket is an S3 bucket with the keys of this process. One at Google has only Config and client.
+// bucket is an S3 bucket with the keys of this process. One at Google or Azure has only Config and client.
 type bucket struct {
 	objstore.Config
 	at     address // for this process
@@ -42,7 +44,7 @@ type bucket struct {
 }
 
 func openBucket(cfg objstore.Config) (bucket, error) {
-	if cfg.Dir != "" || cfg.Scheme == objstore.SchemeAzure {
+	if cfg.Dir != "" {
 		return bucket{}, fmt.Errorf("bucket %s cannot limit access to a folder", cfg)
 	}
 	// Requests are rare, so their connections are not kept, and nothing has to be closed.
@@ -50,7 +52,7 @@ func openBucket(cfg objstore.Config) (bucket, error) {
 		Timeout: requestTimeout, Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	if cfg.Scheme == objstore.SchemeGCS {
+	if cfg.Scheme != "" {
 		return b, nil
 	}
 	b.Config, b.keys = cfg.ForS3()

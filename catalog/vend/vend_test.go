@@ -55,13 +55,13 @@ func TestSessionsAreCachedAndRenewed(t *testing.T) {
 	} {
 		minutes.Store(tt.minute)
 		down.Store(tt.down)
-		session, err := s.For(t.Context(), tt.user, tt.grant)
+		session, err := s.For(t.Context(), as(tt.user), tt.grant)
 		if got := session.Properties["s3.session-token"]; got != tt.token || errors.Is(err, catalog.ErrUnavailable) != (tt.token == "") {
 			t.Errorf("step %d: token %q, %v; want %q", i, got, err, tt.token)
 		}
 	}
 	for _, name := range []string{"", "w/*", "w/?", "w/${aws:username}", "w/../log", "w/", "/w"} {
-		if _, err := s.For(t.Context(), "User:a", Grant{Folder: name}); !errors.Is(err, catalog.ErrDenied) {
+		if _, err := s.For(t.Context(), as("User:a"), Grant{Folder: name}); !errors.Is(err, catalog.ErrDenied) {
 			t.Errorf("a session for the folder %q: %v", name, err)
 		}
 	}
@@ -94,6 +94,7 @@ func TestOnlyTheBucketsAddressIsSigned(t *testing.T) {
 		"[0 2]": {Bucket: lake("https://s3.example")}, "[1]": {Bucket: virtual}, "[3 4]": {Bucket: lake("")},
 		"[5]": {Bucket: virtual, Endpoint: "http://s3.example:80"},
 	} {
+		cfg.Now = time.Now
 		s, err := NewSigner(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -51,6 +51,9 @@ func reclaim(ctx context.Context, c catalog.Catalog, ident catalog.Ident, k tabl
 		// Long names are shortened, so both tables of a topic may have either of these names.
 		if owner == topic && columns.OfDeadLetters(t.Metadata.Schemas()) == (k == deadTable) {
 			err := rename(t, aside, name)
+			if errors.Is(err, catalog.ErrView) {
+				err = nil // a view keeps the name, like the table of an engine
+			}
 			return renames, err
 		}
 	}

@@ -179,7 +179,7 @@ func (c *Committer) makeRoomForDead(ctx context.Context) (free bool, err error) 
 	var taken *takenError
 	// Only the dead letters of another topic are renamed. If there is no table, the name is free.
 	if err := first.load(ctx); !errors.As(err, &taken) || c.cfg.External || taken.owner.IsZero() || !columns.OfDeadLetters(taken.meta.Schemas()) {
-		return errors.Is(err, catalog.ErrNoTable), nil
+		return errors.Is(err, catalog.ErrNoTable) && !errors.Is(err, catalog.ErrView), nil
 	}
 	return true, c.setAside(ctx, taken)
 }
@@ -194,6 +194,7 @@ func (c *Committer) findDead(ctx context.Context, t *table) error {
 		err := t.load(ctx)
 		var taken *takenError
 		switch {
+		case errors.Is(err, catalog.ErrView):
 		case errors.Is(err, catalog.ErrNoTable):
 			free = append(free, name)
 		// Found, or an error that says nothing about the other names.
@@ -202,7 +203,7 @@ func (c *Committer) findDead(ctx context.Context, t *table) error {
 		}
 	}
 	if len(free) == 0 {
-		return c.main.stopped("other tables have all names that its dead letters could have: rename " + deadIdent(c.main.ident).String())
+		return c.main.stopped("other tables or views have all names that its dead letters could have: rename " + deadIdent(c.main.ident).String())
 	}
 	t.ident = free[0]
 	return fmt.Errorf("load dead letters of %s: %w", c.cfg.Ident, catalog.ErrNoTable)
