@@ -12,6 +12,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
 	"tidewater/broker/loopback"
+	"tidewater/broker/tables"
 	"tidewater/console/connect"
 	"tidewater/console/oidc"
 	"tidewater/console/report"
@@ -100,6 +101,8 @@ type Cluster struct {
 	Table func(context.Context, *cluster.Topic) (rows, dead *scan.Table, err error)
 	// FreshenTable commits the records that wait for these tables. It is set if Table is.
 	FreshenTable func(ctx context.Context, topic *cluster.Topic, user string) error
+	// Browser has the views of the catalog. It is set if Table is.
+	Browser *tables.Browser
 	// Catalog returns the URL at which this broker's Iceberg catalog listens; nil if it has none.
 	Catalog func() string
 	// Schemas answers a GET request to the schema registry.
@@ -180,6 +183,8 @@ func (c *Console) routes() {
 	c.handle("GET /group/reset", resetPage)
 	c.handle("POST /group/reset", resetOffsets)
 	c.handle("GET /tables", tablesPage)
+	c.handle("GET /tables/views", viewsPage)
+	c.handle("GET /tables/view", viewPage)
 	c.handle("GET /schemas", schemasPage)
 	c.handle("GET /schema", schemaPage)
 	c.handle("GET /schema/check", schemaCheckPage)

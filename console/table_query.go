@@ -79,6 +79,7 @@ type queryAnswer struct {
 	Before, Fault, After string
 	DuckDB               string
 	Login                bool // the catalog requires one
+	Vended               bool // the catalog has keys for the table
 }
 
 // loadTables returns a topic's table, followed by its dead letters if it has any.
@@ -100,7 +101,7 @@ func tableQueryPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin}
+	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin, Vended: v.cluster.Browser.VendsKeys()}
 	wait, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
 	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
@@ -201,7 +202,10 @@ func (v *visit) duckDB(t *scan.Table, text string) string {
 	}
 	login := "AUTHORIZATION_TYPE 'none'"
 	if v.console.cfg.Login == PasswordLogin {
-		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD', ACCESS_DELEGATION_MODE 'none'", strings.ReplaceAll(v.session.user, "'", "''"))
+		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD'", strings.ReplaceAll(v.session.user, "'", "''"))
+		if !v.cluster.Browser.VendsKeys() {
+			login += ", ACCESS_DELEGATION_MODE 'none'" // without this mode, DuckDB ignores its secrets for the bucket
+		}
 	}
 	return fmt.Sprintf("ATTACH '' AS c (TYPE iceberg, ENDPOINT '%s', %s);\nUSE c.%s;\nSET TimeZone = 'UTC';\n%s;",
 		endpoint, login, sql.Quote(strings.Join(t.Ident.Namespace, ".")), strings.TrimRight(text, "; \t\r\n"))

@@ -130,7 +130,11 @@ func tablesPage(v *visit) error {
 	if len(problems) > 0 {
 		h.Tone, h.Headline = "warn", "A table needs you."
 	}
-	return v.render("tables", page{Title: "Tables", Section: "/tables", Live: true, Data: map[string]any{
+	var actions []link
+	if v.cluster.Browser != nil {
+		actions = []link{{Text: "Views", URL: "/tables/views"}}
+	}
+	return v.render("tables", page{Title: "Tables", Section: "/tables", Actions: actions, Live: true, Data: map[string]any{
 		"Health": h, "Findings": problems, "Rows": rows, "Pager": pages, "Missing": missingNote(rs), "Writes": v.cluster.Table != nil,
 	}})
 }

@@ -109,9 +109,10 @@ func (b following) catalogPart() Part {
 			}
 			return b.serve("catalog", b.cfg.CatalogAddr, door.TLS, catalog)
 		},
-		Loops:   func() []Loop { return []Loop{retrying(b.log, "ages of tables", tables.AgesEvery, catalog.CheckAges)} },
-		Metrics: func() metrics.Collector { return catalog.Metrics() },
-		Admin:   func(c *admin.Cluster) { c.TableAges = catalog.Ages },
+		Loops:    func() []Loop { return []Loop{retrying(b.log, "ages of tables", tables.AgesEvery, catalog.CheckAges)} },
+		Metrics:  func() metrics.Collector { return catalog.Metrics() },
+		Problems: func() []admin.Source { return []admin.Source{admin.Timeless(admin.ProblemTable, catalog.Problems)} },
+		Admin:    func(c *admin.Cluster) { c.TableAges = catalog.Ages },
 	}
 }
 

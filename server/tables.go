@@ -42,8 +42,10 @@ func (b *Broker) tablesPart() Part {
 				return max(others(topic, id, records, bytes), b.tables.ProduceDelay(topic, records))
 			}
 		},
-		Admin:   func(c *admin.Cluster) { c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain },
-		Console: func(c *console.Cluster) { c.Table, c.FreshenTable = b.tables.Inspect, b.tables.Freshen },
+		Admin: func(c *admin.Cluster) { c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain },
+		Console: func(c *console.Cluster) {
+			c.Table, c.FreshenTable, c.Browser = b.tables.Inspect, b.tables.Freshen, &tables.Browser{Tables: b.tables}
+		},
 	}
 }
 
@@ -88,6 +90,7 @@ func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View
 	door := doors[0]
 	cfg := tables.Config{
 		Node: b.cfg.NodeID, Log: b.log, Layout: layout, Place: b.tablePlace, AwaitMove: b.buckets.Await, View: view, Settings: b.controller.Settings,
+		Audit: b.audit,
 	}
 	if door.Logins != nil || door.CertificateName != nil || b.cfg.Authorization {
 		cfg.Security = &catalogauth.Config{

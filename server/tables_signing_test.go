@@ -3,6 +3,8 @@ package server
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -37,6 +39,21 @@ func TestSigningFollowsTheACLs(t *testing.T) {
 	alice.want(theirs, readTheirs, 403, "needs an ACL")
 	n.allow("hers", kadm.OpWrite)
 	alice.want(hers, write, 200, "Signature=")
+	alice.want(hers, read, 200, "Signature=")
+	var events []string
+	for _, line := range auditEvents(t, n.client) {
+		if rest, ok := strings.CutPrefix(line, "User:alice catalog table.access table topics."); ok {
+			events = append(events, regexp.MustCompile(`folder=\S+/topics/hers-\w+ `).ReplaceAllString(rest, ""))
+		}
+	}
+	const way = "method=remote-signing"
+	if want := []string{"hers success " + way + " write=false", "hers denied " + way + " Forbidden", "hers denied " + way + " Forbidden",
+		"theirs denied " + way + " Forbidden", "hers success " + way + " write=true"}; !slices.Equal(events, want) {
+		t.Errorf("the audit log has %q, want %q", events, want)
+	}
+	if got := fmt.Sprint(n.tables.Metrics().Samples("catalog_signatures_total")); got != "[{3 [granted]} {2 [refused]} {0 [failed]}]" {
+		t.Errorf("the metric has %s", got)
+	}
 	n.password("alice", "another")
 	alice.want(hers, read, 401, "")
 }
@@ -56,4 +73,20 @@ func TestReplicaSignsOnlyReads(t *testing.T) {
 	_, write := engine.signing("t", "PUT")
 	engine.want(request, read, 200, "Signature=")
 	engine.want(request, write, 403, "may only read")
+}
+
+// The development store has no STS. The status of a source and of its replica says so.
+func TestFailingSTSIsAProblem(t *testing.T) {
+	w := newWorld(t)
+	cfg, replica := w.config(), w.replicaConfig()
+	cfg.CatalogCredentials, replica.CatalogCredentials = []string{"sts"}, []string{"sts"}
+	source := openNode(t, cfg)
+	source.topic("t", 1, withTable())
+	source.fill("t", 0, 0, 1)
+	source.freshen("t")
+	source.untilMetadataHas("t")
+	for _, n := range []*node{source, openNode(t, replica)} {
+		n.catalogUser().want("GET namespaces/topics/tables/t/credentials", "", 503, "STS at")
+		n.wantTableProblem("engines get no new keys for tables")
+	}
 }

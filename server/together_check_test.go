@@ -74,6 +74,8 @@ func (r *together) check() {
 			r.eventually("the replica serves the table of "+name, func() error { return r.compareReplicaTable(name, t) })
 		}
 	}
+	r.checkViews(r.source)
+	r.checkViews(r.replica)
 	for _, tag := range r.tags {
 		r.eventually("the tag keeps its rows", func() error { return r.compareTag(tag) })
 	}

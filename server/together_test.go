@@ -21,6 +21,7 @@ import (
 //	together_test.go         the model, and the choice of steps
 //	together_steps_test.go   the steps: each changes the cluster and the model
 //	together_tables_test.go  the steps of engines, and replays
+//	together_views_test.go   the steps for views
 //	together_check_test.go   the comparison
 //
 // A new feature adds its steps to the list in together_steps_test.go, and its state to the model.
@@ -153,6 +154,9 @@ type together struct {
 	model
 	past []moment
 	tags []tagged
+	// views has the SQL of each view. hadViews stays set when the last one is dropped.
+	views    map[string]string
+	hadViews bool
 	// onReplica has each topic as the group replicaGroup last read it. It reads on the replica only.
 	onReplica    map[string]*topicModel
 	replicaGroup string
@@ -170,7 +174,7 @@ const sourceGroup = "billing"
 
 func newTogether(w *moveWorld, seed uint64) *together {
 	r := &together{moveWorld: w, rng: rand.New(rand.NewPCG(seed, 0)), bucket: w.configIn("").Bucket, epochs: map[string]int32{},
-		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}}}
+		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}}, views: map[string]string{}}
 	r.upserts = []string{"3", "", "", "2"}[seed%4]
 	// With a long grace period, deleted topics can come back. With a short one, they must leave the
 	// bucket.

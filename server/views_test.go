@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/bucket/moving"
 	"tidewater/recovery/offline"
@@ -138,4 +139,53 @@ func TestViewHasTheACLsOfItsName(t *testing.T) {
 	until(t, "the topic has its table", func() error { return second(boss.LoadTable(t.Context(), topicTable("later"))) })
 	// She cannot take the name of another topic's table, also while there is no such table.
 	alice.want("POST namespaces/topics/views", newView("theirs__dlq", "select 1"), 403, "Create")
+}
+
+// A view has a name that a topic's tables would get. Dead letters, and the table of a deleted
+// topic, then take their next name, as they do if an engine's table has it.
+func TestViewStopsNoTableThatHasAnotherName(t *testing.T) {
+	n := openNode(t, newWorld(t).config())
+	first := n.topic("t", 1, withTable())
+	n.fill("t", 0, 0, 1)
+	n.freshen("t")
+	engine := n.catalogUser()
+	for _, name := range []string{"t__dlq", fmt.Sprintf("t__%x", first[:4])} {
+		engine.want("POST namespaces/topics/views", newView(name, "select 1"), 200, "")
+	}
+	if _, err := n.admin.DeleteTopic(t.Context(), "t"); err != nil {
+		t.Fatal(err)
+	}
+	props := withTable()
+	props["tidewater.iceberg.mode"], props[schemaProperty] = "json", strictSchema
+	next := n.topic("t", 1, props)
+	k, _ := openClient(t, n.KafkaAddr()) // the first client knows the old topic's id
+	if err := k.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("no JSON")}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{fmt.Sprintf("t__%x", first[:]), fmt.Sprintf("t__dlq__%x", next[:4])} {
+		until(t, "there is a table "+name, func() error { return second(n.tables.Catalog().LoadTable(t.Context(), topicTable(name))) })
+	}
+}
+
+// The console shows views by their ACLs. Its statements for DuckDB use the catalog's keys.
+func TestConsoleShowsViews(t *testing.T) {
+	n := newSecuredTables(t, func(c *Config) { c.CatalogCredentials = []string{"sts"} })
+	admin := n.catalogUser("admin", "first secret")
+	admin.want("GET namespaces/topics/tables/hers", "", 200, "")
+	for _, name := range []string{"open", "listed", "hidden"} {
+		admin.want("POST namespaces/topics/views", newView(name, "select '<b>"+name+"'"), 200, "")
+	}
+	n.allow("topics.open", kadm.OpRead)
+	n.allow("topics.listed", kadm.OpDescribe)
+	n.allow("topics.none", kadm.OpRead)
+	b := newBrowser(n.node)
+	b.logIn("alice", "pencil")
+	b.want("/tables", "", 200, "Views")
+	b.want("/tables/views", "", 200, "topics.open", "topics.listed", "!hidden")
+	const view = "/tables/view?namespace=topics&name="
+	b.want(view+"open", "", 200, "select '<b>open'", "spark", "x long")
+	b.want(view+"listed", "", 403, "!select")
+	b.want(view+"none", "", 404)
+	b.want(view, "", 400)
+	b.want("/topics/hers/table/query", "", 200, "CLIENT_ID 'alice'", "!ACCESS_DELEGATION_MODE", "!keys to the bucket")
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/external"
 	"tidewater/catalog/server"
-	"tidewater/catalog/vend"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/objstore"
 	"tidewater/internal/topicconfig"
@@ -40,9 +38,9 @@ type Engines struct {
 }
 
 // openCatalog opens the catalog with the security of the cluster.
-func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
+func (t *Tables) openCatalog(p *place) (*server.Server, error) {
 	cfg := catalogConfig(&p.Bucket, p.Store, t.cfg.Layout)
-	cfg.ClientConfig, cfg.Moved = t.clientConfig(p), p.Moved
+	cfg.ClientConfig, cfg.Moved = t.clientConfig(&p.Place), p.Moved
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf = t.topicNameOf
@@ -63,30 +61,12 @@ func (t *Tables) openCatalog(p *Place) (*server.Server, error) {
 		cfg.External, cfg.ClientConfig[catalog.ConfigExternal] = t.others.load, "true"
 	}
 	cfg.ReadOnly = t.readOnly
-	if err := delegate(&cfg, p); err != nil {
-		// Only a move leads to such a bucket, and its tables must work.
-		t.cfg.Log.Warn("catalog-credentials does not fit the bucket; engines may need credentials of their own", "error", err)
+	cfg.Delegated = auditAccess(t.cfg.Audit)
+	// The settings were checked for the first bucket, but a move leads to others. Their tables must work.
+	if p.vending = delegate(&cfg, &p.Place); p.vending.fault != nil {
+		t.cfg.Log.Warn("catalog-credentials does not fit the bucket; engines may need credentials of their own", "error", p.vending.fault)
 	}
 	return server.New(cfg)
-}
-
-// delegate sets how a catalog gives engines access to the files of single tables.
-func delegate(cfg *server.Config, p *Place) (err error) {
-	e, bucket := &p.Engines, p.Bucket
-	bucket.AccessKey, bucket.SecretKey = e.BrokerAccessKey, e.BrokerSecretKey
-	if slices.Contains(e.Settings.CatalogCredentials, credentialsSTS) {
-		sessions := vend.SessionsConfig{
-			Bucket: bucket, Role: e.Role, Endpoint: e.STSEndpoint, Life: e.Settings.CatalogSessionLife, TrustWriters: e.Settings.CatalogSTSTrustWriters,
-			Now: time.Now, Flawed: func(flaw string) { cfg.Log.Warn("engines get only keys for reading", "cause", "the store "+flaw) },
-		}
-		if cfg.Sessions, err = vend.NewSessions(sessions); err != nil {
-			return err
-		}
-	}
-	if slices.Contains(e.Settings.CatalogCredentials, credentialsSign) {
-		cfg.Signer, err = vend.NewSigner(vend.SignerConfig{Bucket: bucket, Endpoint: e.Endpoint, Now: time.Now})
-	}
-	return err
 }
 
 // keepForRestore returns the updates that keep a topic's table as it was before a user's commit.

@@ -29,13 +29,14 @@ type place struct {
 	Place
 	catalog *server.Server
 	files   tablefs.FS
+	vending vending
 }
 
 func (t *Tables) openPlace() (*place, error) {
 	p := &place{Place: t.cfg.Place()}
 	p.files = tablefs.FS{Store: p.Store, Root: p.Bucket.Root(), Warehouse: strings.Trim(t.cfg.Layout.Warehouse(), "/")}
 	var err error
-	if p.catalog, err = t.openCatalog(&p.Place); err != nil {
+	if p.catalog, err = t.openCatalog(p); err != nil {
 		return nil, fmt.Errorf("open catalog: %w", err)
 	}
 	return p, nil

@@ -29,7 +29,7 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
 	out := slices.Concat(t.failing(now), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now),
-		publicationProblems(t.all(), now), t.loads.problems(now), t.Final.problems(now))
+		publicationProblems(t.all(), now), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.placed.Load()))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),

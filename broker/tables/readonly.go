@@ -24,8 +24,8 @@ type ReadOnly struct {
 }
 
 // OpenReadOnly opens the catalog of a read replica. Of cfg it uses Log, Place, AwaitMove, Layout,
-// Security, View and Settings; Layout and View are the source's. log returns the offsets of a
-// partition on the replica, and false if it has none.
+// Security, Audit, View and Settings; Layout and View are the source's. log returns the offsets of
+// a partition on the replica, and false if it has none.
 func OpenReadOnly(cfg Config, log func(record.PartitionID) (logio.Offsets, bool)) (*ReadOnly, error) {
 	writable := cfg.Place
 	cfg.Place = func() Place {

@@ -105,9 +105,10 @@ func (s *Settings) ValidateFor(bucket string) error {
 	var f setting.Faults
 	f.When(strings.HasPrefix(bucket, "gs://") && s.CatalogAccessKey != "",
 		"catalog-access-key: gs:// has no access keys: remove it, and give each engine a service account")
+	inCloud := strings.HasPrefix(bucket, "gs://") || strings.HasPrefix(bucket, "abfss://")
 	for _, way := range s.CatalogCredentials {
-		works := bucket == "" || strings.HasPrefix(bucket, "s3://") || way == credentialsSTS && strings.HasPrefix(bucket, "gs://")
-		f.When(!works, "catalog-credentials: %s does not work with this bucket: sts needs s3:// or gs://, and sign needs s3://", way)
+		works := bucket == "" || strings.HasPrefix(bucket, "s3://") || way == credentialsSTS && inCloud
+		f.When(!works, "catalog-credentials: %s does not work with this bucket: sts needs s3://, gs:// or abfss://, and sign needs s3://", way)
 	}
 	return f.Err()
 }

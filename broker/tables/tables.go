@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
@@ -82,6 +83,8 @@ type Config struct {
 	// Security says how clients of the catalog log in and what they may do. Open sets its TopicOf.
 	// Nil lets everybody do everything.
 	Security *catalogauth.Config
+	// Audit records which users get access to the files of tables. It may be nil.
+	Audit *auditlog.Log
 
 	// View returns the newest state of the cluster that this broker has, Fresh one that includes
 	// all that was committed before the call.
