@@ -11,5 +11,7 @@
 // is fetched when the first request needs it, again shortly before it expires,
 // and once more after a 401.
 //
-// No loops. One mutex guards the token in memory; it is not held over a request.
+// A Reader also reads the files of tables, with the keys that the catalog has for each.
+//
+// No loops. Mutexes guard the token and a Reader's tables; none is held over a request.
 package rest

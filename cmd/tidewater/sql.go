@@ -160,7 +160,7 @@ func askBuiltIn(c *cobra.Command, text string) error {
 	if err != nil {
 		return err
 	}
-	t, loaded, err := openTable(c.Context(), rest.Following{Client: client}, q.Table())
+	t, loaded, err := openTable(c.Context(), client, q.Table())
 	if err != nil {
 		return err
 	}

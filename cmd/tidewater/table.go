@@ -92,8 +92,10 @@ func catalogConfig(c *cobra.Command) (rest.Config, error) {
 }
 
 // hasBucketKey reports whether the user has set a key for the bucket. It takes precedence over the
-// catalog's keys for single tables, which expire.
-func hasBucketKey() bool { return os.Getenv("AWS_ACCESS_KEY_ID") != "" }
+// catalog's keys for single tables.
+func hasBucketKey() bool {
+	return cmp.Or(os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AZURE_STORAGE_KEY"), os.Getenv("AZURE_STORAGE_SAS_TOKEN")) != ""
+}
 
 func connectCatalog(c *cobra.Command, cfg rest.Config) (*rest.Client, error) {
 	client, err := rest.Open(c.Context(), cfg)
@@ -126,12 +128,13 @@ func tableNames(name string) []string {
 const tableHelp = "a topic gets a table from 'topic create --table', or when tidewater.iceberg.mode is set: see 'tidewater topic alter --help'"
 
 // openTable loads a table, and opens its files with the settings from the catalog.
-func openTable(ctx context.Context, c catalog.Catalog, name string) (*scan.Table, *catalog.Table, error) {
+func openTable(ctx context.Context, client *rest.Client, name string) (*scan.Table, *catalog.Table, error) {
+	c := rest.NewReader(client, tableFiles)
 	t, err := loadTable(ctx, c, name)
 	if err != nil {
 		return nil, nil, err
 	}
-	files, err := tableFiles(t)
+	files, err := c.Files(t)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -200,7 +203,7 @@ func onTable(do func(c *cobra.Command, rows *scan.Table, loaded *catalog.Table, 
 		if err != nil {
 			return err
 		}
-		rows, loaded, err := openTable(c.Context(), rest.Following{Client: client}, args[0])
+		rows, loaded, err := openTable(c.Context(), client, args[0])
 		if err != nil {
 			return err
 		}

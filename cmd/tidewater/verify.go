@@ -81,7 +81,7 @@ func verifyTopic(c *cobra.Command, topic string) error {
 	if err != nil {
 		return err
 	}
-	anywhere := rest.Following{Client: own}
+	anywhere := rest.NewReader(own, tableFiles)
 	loaded, err := anywhere.LoadTable(ctx, ident)
 	if errors.Is(err, catalog.ErrNoTable) {
 		return fmt.Errorf("topic %s has no table %s yet: %w", topic, ident, err)
@@ -89,7 +89,7 @@ func verifyTopic(c *cobra.Command, topic string) error {
 	if err != nil {
 		return fmt.Errorf("load table %s: %w", ident, err)
 	}
-	files, err := tableFiles(loaded)
+	files, err := anywhere.Files(loaded)
 	if err != nil {
 		return err
 	}

@@ -108,6 +108,12 @@ func TestEnginesNeedNoKey(t *testing.T) {
 				}
 			}
 			t.Log(do(t, "python", "keyless.py", "http://"+catalog, how, fmt.Sprint(wait.Seconds())))
+			if how == vendtest.Sessions {
+				// Dead letters are a second table, with keys of its own.
+				as("admin", "", "topic|create|ours.mixed|--tiered|-c|tidewater.iceberg.mode=auto|-b|"+kafka)
+				as("admin", "{\"n\": 1}\nno JSON\n", "produce|ours.mixed|-b|"+kafka)
+				t.Log(as("alice", "", "verify|ours.mixed|-b|"+kafka+"|--catalog|http://"+catalog))
+			}
 		})
 	}
 }
