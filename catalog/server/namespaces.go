@@ -177,7 +177,7 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables map[str
 	var mu sync.Mutex // guards tables and namespaces
 	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(namesAskedMax)
-	for folder := range folders {
+	for folder, listed := range folders {
 		name, isTable := strings.CutSuffix(folder+"/", tableSuffix)
 		name, isNamespace := strings.CutSuffix(name, namespaceSuffix)
 		level, ok := unescape(name)
@@ -189,7 +189,7 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables map[str
 			format = tableFormat
 		}
 		asking.Go(func() error {
-			r, err := series{store: s.cfg.Store, dir: dir + folder + "/", format: format}.latest(ctx, record{})
+			r, err := series{store: s.cfg.Store, dir: dir + folder + "/", format: format}.latestFrom(ctx, listed)
 			if err != nil || r.Number == 0 || r.Dropped {
 				return err
 			}
@@ -211,23 +211,28 @@ func (s *Server) names(ctx context.Context, n catalog.Namespace) (tables map[str
 }
 
 // folders returns the folders directly in dir that have the records of a table (NAME.table) or of a
-// namespace (NAME.namespace).
-func (s *Server) folders(ctx context.Context, dir string) (map[string]bool, error) {
-	found := map[string]bool{}
+// namespace (NAME.namespace). Each has the highest number of its series, or 0 if the list has
+// skipped that.
+func (s *Server) folders(ctx context.Context, dir string) (map[string]uint64, error) {
+	found := map[string]uint64{}
 	for after := ""; ; {
 		page, err := s.cfg.Store.List(ctx, dir, after, 1000)
 		if err != nil {
 			return nil, storeError("list", dir, err)
 		}
+		var folder string
 		for _, o := range page.Objects {
 			after = pastSeries(o.Key)
-			folder, _, _ := strings.Cut(strings.TrimPrefix(o.Key, dir), "/")
+			folder, _, _ = strings.Cut(strings.TrimPrefix(o.Key, dir), "/")
 			if strings.Contains(folder, ".") {
-				found[folder] = true
+				found[folder], _ = numberOf(o.Key, dir+folder+"/")
 			}
 		}
 		if !page.More {
 			return found, nil
+		}
+		if _, cut := found[folder]; cut {
+			found[folder] = 0 // the next page may begin after this series
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"tidewater/catalog"
@@ -220,7 +221,11 @@ func TestAThousandViewsAreListedAndTakenOver(t *testing.T) {
 	for i := range 1000 {
 		expect(t, old, 200, "POST "+views, newView(fmt.Sprint("v", i), "select 1"))
 	}
+	var lists atomic.Int64
 	pointersOnly := &objstore.Fault{Store: store, Rule: func(c objstore.Call) objstore.Effect {
+		if c.Op == objstore.OpList {
+			lists.Add(1)
+		}
 		if metadata(c.Key) {
 			return objstore.Effect{Err: objstore.ErrUnavailable}
 		}
@@ -230,8 +235,9 @@ func TestAThousandViewsAreListedAndTakenOver(t *testing.T) {
 	if err := next.TakeOver(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if n := strings.Count(expect(t, next, 200, "GET "+views, ""), `"name"`); n != 1000 {
-		t.Errorf("the list has %d views", n)
+	lists.Store(0) // a list of the store costs as much as twelve reads
+	if n := strings.Count(expect(t, next, 200, "GET "+views, ""), `"name"`); n != 1000 || lists.Load() > 10 {
+		t.Errorf("the list has %d views, and took %d lists of the store", n, lists.Load())
 	}
 	expect(t, old, 200, "GET "+views+"/v7", "")
 	expect(t, old, 403, "POST "+views+"/v7", replaceView("select 2"))
