@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -199,7 +200,8 @@ func TestAnswerOfSTSIsForAdministrators(t *testing.T) {
 	store := mem()
 	setup(t, store)
 	failing := func(c *server.Config) {
-		c.Sessions, _ = vend.NewSessions(vend.SessionsConfig{Bucket: objstore.Config{Endpoint: sts.URL, Bucket: "b", AccessKey: "k", SecretKey: "s"}, Now: time.Now})
+		bucket := objstore.Config{Endpoint: sts.URL, Bucket: "b", AccessKey: "k", SecretKey: "s"}
+		c.Sessions, _ = vend.NewSessions(vend.SessionsConfig{Bucket: bucket, Now: time.Now})
 	}
 	renew := "GET " + tablesOfN + "/t/credentials"
 	wantIn(t, expect(t, vending(t, store, failing, server.Read, server.AnyFile), 503, renew, ""), "account 1234")
@@ -285,4 +287,27 @@ func TestKeysAndViewsFailInTime(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The first reading of all folders may take longer than a request has. The next one goes on from
+// there.
+func TestSessionsComeInACatalogThatNoRequestCanRead(t *testing.T) {
+	store := mem()
+	admin, _ := setup(t, store)
+	for i := range 200 {
+		expect(t, admin, 200, "POST "+views, newView(fmt.Sprint("v", i), "select 1"))
+	}
+	var left atomic.Int64 // reads until the request's time is over
+	s := vending(t, &objstore.Fault{Store: store, Rule: func(c objstore.Call) objstore.Effect {
+		if c.Op == objstore.OpGet && left.Add(-1) < 0 {
+			return objstore.Effect{Err: context.DeadlineExceeded}
+		}
+		return objstore.Effect{}
+	}}, nil, server.Read)
+	for range 50 {
+		if left.Store(200); access(t, s, "GET "+tablesOfN+"/t/credentials", "") != "503" {
+			return
+		}
+	}
+	t.Error("no request gets a session")
 }

@@ -37,6 +37,9 @@ type knownFolders struct {
 	mu      sync.Mutex
 	read    time.Time // when the last reading ended
 	folders folderMap
+	// partial has what readings found that failed since then. A large catalog may take longer to read
+	// than a request has.
+	partial folderMap
 	// reading is closed when the running reading ends, and nil without one. written has the pointers
 	// that this server has written since that reading began.
 	reading chan struct{}
@@ -77,7 +80,9 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 		return nil
 	}
 	k.reading, k.written = make(chan struct{}), folderMap{}
-	last := maps.Clone(k.folders)
+	last := folderMap{}
+	maps.Copy(last, k.folders)
+	maps.Copy(last, k.partial)
 	k.mu.Unlock()
 
 	all, err := read(last)
@@ -86,7 +91,9 @@ func (k *knownFolders) refresh(ctx context.Context, now func() time.Time, read f
 	defer k.mu.Unlock()
 	if err == nil {
 		maps.Copy(all, k.written) // the reading may have passed these tables before
-		k.read, k.folders = now(), all
+		k.read, k.folders, k.partial = now(), all, nil
+	} else if all != nil {
+		k.partial = all
 	}
 	close(k.reading)
 	k.reading, k.written = nil, nil
@@ -111,10 +118,10 @@ func (s *Server) refreshFolders(ctx context.Context) error {
 	ctx = context.WithValue(ctx, partKey{}, (*part)(nil))
 	return s.known.refresh(ctx, s.cfg.Now, func(last folderMap) (folderMap, error) {
 		all, err := s.living(ctx, last, folderReadsMax)
-		if err != nil {
+		if all == nil {
 			return nil, err
 		}
-		return all.folders, nil
+		return all.folders, err
 	})
 }
 

@@ -186,7 +186,8 @@ type living struct {
 }
 
 // living reads the pointers of all tables, up to atOnce at a time. It skips those that are
-// unchanged since the reading last, and then has only their folders. last may be nil.
+// unchanged since the reading last, and then has only their folders. last may be nil. With an
+// error, it may return a part.
 func (s *Server) living(ctx context.Context, last folderMap, atOnce int) (*living, error) {
 	newest, err := s.tableDirs(ctx)
 	if err != nil {
