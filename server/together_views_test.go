@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"testing"
 )
 
 // The steps of TestFeaturesTogether for views. No restore changes a view, not even one to a past
@@ -35,7 +34,8 @@ func (r *together) changeView() bool {
 	case "rename":
 		to := r.name("view")
 		r.say("rename view %s to %s", name, to)
-		engine.want("POST views/rename", fmt.Sprintf(`{"source":{"namespace":["topics"],"name":%q},"destination":{"namespace":["topics"],"name":%q}}`, name, to), 204, "")
+		const rename = `{"source":{"namespace":["topics"],"name":%q},"destination":{"namespace":["topics"],"name":%q}}`
+		engine.want("POST views/rename", fmt.Sprintf(rename, name, to), 204, "")
 		r.views[to] = r.views[name]
 		delete(r.views, name)
 	case "drop":

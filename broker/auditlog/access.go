@@ -13,8 +13,8 @@ import (
 )
 
 // Engines get keys with each load of a table, and a signature for each request to the store. So
-// only the first access of its kind in accessEvery has an event. That event counts like a change: it
-// is charged to its client's budget, and is recorded before the client gets the access.
+// only the first access of its kind in accessEvery has an event. That event counts like a change:
+// it is charged to its client's budget, and is recorded before the client gets the access.
 
 const (
 	actionAccess = "table.access"

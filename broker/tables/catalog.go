@@ -62,7 +62,7 @@ func (t *Tables) openCatalog(p *place) (*server.Server, error) {
 	}
 	cfg.ReadOnly = t.readOnly
 	cfg.Delegated = auditAccess(t.cfg.Audit)
-	// The settings were checked for the first bucket, but a move leads to others. Their tables must work.
+	// Tables must work all the same. The operator learns of the fault from the cluster's status.
 	if p.vending = delegate(&cfg, &p.Place); p.vending.fault != nil {
 		t.cfg.Log.Warn("catalog-credentials does not fit the bucket; engines may need credentials of their own", "error", p.vending.fault)
 	}

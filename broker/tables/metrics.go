@@ -11,7 +11,7 @@ import (
 
 // Metrics say whether tables keep up with their topics.
 func (t *Tables) Metrics() metrics.Collector {
-	return append(vendingMetrics(t),
+	return append(vendingMetrics(func() *Tables { return t }),
 		metrics.Gauges("table_behind_seconds", "Time for which a commit of a topic's table has been due and not done. "+
 			"0 while its records only wait for a reader or for the target lag.", []string{"topic"},
 			func() []metrics.Sample { return behind(t.all(), time.Now()) }),

@@ -135,7 +135,7 @@ func (r *ReadOnly) Ages() *Ages {
 
 // Metrics returns the ages of the tables.
 func (r *ReadOnly) Metrics() metrics.Collector {
-	return append(vendingMetrics(r.t), metrics.Gauges("replica_table_age_seconds",
+	return append(vendingMetrics(func() *Tables { return r.t }), metrics.Gauges("replica_table_age_seconds",
 		"Time since a table that lacks records of the read replica's log was last committed or complete. 0 if it has all records.",
 		[]string{"topic"}, func() (out []metrics.Sample) {
 			for _, one := range *r.ages.Load() {

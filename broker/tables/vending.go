@@ -71,19 +71,19 @@ func (v vending) status() (sessions, signatures vend.Status) {
 }
 
 // vendingMetrics count from the broker's start, or from the last bucket move.
-func vendingMetrics(t *Tables) metrics.Collector {
+func vendingMetrics(tables func() *Tables) metrics.Collector {
 	samples := func(s vend.Status) []metrics.Sample {
 		return []metrics.Sample{metrics.Of(float64(s.Granted), "granted"), metrics.Of(float64(s.Refused), "refused"), metrics.Of(float64(s.Failed), "failed")}
 	}
 	return metrics.Collector{
 		metrics.Counters("catalog_sessions_total", "New sessions for engines, with catalog-credentials=sts. refused: a user has requested too many, "+
 			"or no policy can name the folder. failed: STS or the store has failed.", "outcome", func() []metrics.Sample {
-			sessions, _ := t.placed.Load().vending.status()
+			sessions, _ := tables().placed.Load().vending.status()
 			return samples(sessions)
 		}),
 		metrics.Counters("catalog_signatures_total", "Requests of a table's readers and writers for a signature, with catalog-credentials=sign. "+
 			"refused: a rule forbids it. failed: the store or the broker's keys have failed.", "outcome", func() []metrics.Sample {
-			_, signatures := t.placed.Load().vending.status()
+			_, signatures := tables().placed.Load().vending.status()
 			return samples(signatures)
 		}),
 	}
@@ -93,8 +93,9 @@ func vendingMetrics(t *Tables) metrics.Collector {
 var stsRemedies = map[string]string{
 	"": "check that STS answers, and check catalog-role-arn, the role's trust policy, catalog-sts-endpoint and catalog-session-life. " +
 		"On MinIO, the broker's key must be that of a user",
-	objstore.SchemeGCS:   "check the broker's service account, and that the bucket has uniform bucket-level access",
-	objstore.SchemeAzure: "give the broker an identity of Microsoft Entra ID that may read the container, and has the role Storage Blob Delegator on the account",
+	objstore.SchemeGCS: "check the broker's service account, and that the bucket has uniform bucket-level access",
+	objstore.SchemeAzure: "give the broker an identity of Microsoft Entra ID that may read the container, " +
+		"and has the role Storage Blob Delegator on the account",
 }
 
 // vendingProblems returns why engines get no access to tables, or cannot write.

@@ -35,7 +35,8 @@ type Grant struct {
 	Write  bool
 }
 
-// bucket is an S3 bucket with the keys of this process. One at Google or Azure has only Config and client.
+// bucket is an S3 bucket with the keys of this process. One in another cloud has only Config and
+// client.
 type bucket struct {
 	objstore.Config
 	at     address // for this process

@@ -48,7 +48,8 @@ func folderTokens(cfg objstore.Config, web *http.Client, identity azcore.TokenCr
 			return "", errors.New("a token without a folder would open the whole container")
 		}
 		start, expires := time.Now().Add(-clockSkew).UTC(), expires.UTC()
-		key, err := account.GetUserDelegationCredential(ctx, service.KeyInfo{Start: new(start.Format(sas.TimeFormat)), Expiry: new(expires.Format(sas.TimeFormat))}, nil)
+		life := service.KeyInfo{Start: new(start.Format(sas.TimeFormat)), Expiry: new(expires.Format(sas.TimeFormat))}
+		key, err := account.GetUserDelegationCredential(ctx, life, nil)
 		if err != nil {
 			return "", classify(err)
 		}
