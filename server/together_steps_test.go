@@ -29,7 +29,7 @@ var togetherActions = []func(*together) bool{
 	(*together).createTopic, (*together).createTopic, (*together).produce, (*together).produce, (*together).register,
 	(*together).deleteTopic, (*together).switchTiering, (*together).expire, (*together).compact,
 	(*together).tag, (*together).deleteRows, (*together).rollBack, (*together).expireSnapshots,
-	(*together).produceLetter, (*together).replay, (*together).changeView, (*together).changeView,
+	(*together).produceLetter, (*together).replay, (*together).changeViews, (*together).changeViews, (*together).changeViews,
 	(*together).kill, (*together).restore, (*together).restoreAt, (*together).restoreAt, (*together).promote, (*together).promote,
 	(*together).restoreTopic, (*together).remount, (*together).moveBucket, (*together).drill,
 }
