@@ -34,21 +34,36 @@ import (
 // The committer makes no tag or branch, and deletes no file. The catalog may not have the former,
 // and may need the files for branches that no load shows.
 
-// numberedMax bounds the tables that FindExternal loads.
-const numberedMax = 100
+// PropertyPublished names the Glue catalog to which package publish has published a table.
+const PropertyPublished = "tidewater.published-to"
+
+const (
+	// numberedMax bounds the tables that FindExternal loads.
+	numberedMax = 100
+	// stemBytesMax is how much of a name precedes its number. The names of dead letters cut a longer
+	// one (asideNames), and those of two tables would then be the same.
+	stemBytesMax = 150
+)
+
+func stemOf(ident catalog.Ident) string { return ident.Name[:min(len(ident.Name), stemBytesMax)] }
 
 // numbered returns the name with a number. Number 1 is the name itself.
 func numbered(ident catalog.Ident, n int) catalog.Ident {
 	if n == 1 {
 		return ident
 	}
-	return rowsTable.with(ident, "__%d", n)
+	return catalog.Ident{Namespace: ident.Namespace, Name: fmt.Sprintf("%s__%d", stemOf(ident), n)}
 }
 
 // numbersOf returns the numbers of ident that exist among names, the highest first. Some catalogs
 // turn names into lower case.
 func numbersOf(ident catalog.Ident, names []catalog.Ident) (numbers []int) {
+	// Each table of a broker looks at all names, so most must cost little.
+	stem := stemOf(ident)
 	for _, name := range names {
+		if len(name.Name) < len(stem) || !strings.EqualFold(name.Name[:len(stem)], stem) {
+			continue
+		}
 		suffix, _ := strconv.ParseUint(name.Name[strings.LastIndexByte(name.Name, '_')+1:], 10, 30)
 		for _, n := range []int{1, max(int(suffix), 2)} {
 			if strings.EqualFold(name.Name, numbered(ident, n).Name) {
@@ -69,6 +84,12 @@ func FindExternal(ctx context.Context, c catalog.Catalog, ident catalog.Ident, t
 		err = fmt.Errorf("%w: %s", catalog.ErrNoTable, ident)
 	}
 	return found, err
+}
+
+// NamesDeadLetters reports whether DeadLetters may look for a topic's dead letters under a name. A
+// long name has no room for DeadSuffix.
+func NamesDeadLetters(name string, ident catalog.Ident, topic record.TopicID) bool {
+	return slices.ContainsFunc(deadNames(ident, topic), func(dead catalog.Ident) bool { return dead.Name == name })
 }
 
 // findExternal returns the topic's table or nil, and the number for its next one.

@@ -60,6 +60,10 @@ func createLike(ctx context.Context, t *table, like icetable.Metadata) error {
 			properties[key] = value
 		}
 	}
+	// Glue still points at the old table, also if the topic was not published at the restored time.
+	if owner, _ := OwnerOf(like); owner == t.cfg.Owner.Topic && like.Properties()[PropertyPublished] != "" {
+		properties[PropertyPublished] = like.Properties()[PropertyPublished]
+	}
 	var id uuid.UUID
 	digits := sha256.Sum256([]byte(name(t.cfg.Random)))
 	copy(id[:], digits[:])

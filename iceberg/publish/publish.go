@@ -25,7 +25,7 @@ const (
 	// KeptFor is how long a pointer stays readable after Glue has got a newer one.
 	KeptFor = time.Hour
 	// Property is the table property that names the catalog to which the table is published.
-	Property  = "tidewater.published-to"
+	Property  = commit.PropertyPublished
 	tagPrefix = "tidewater-published-"
 	// tagAgeMs keeps the table's own limit for the age of tags away from ours: 100 years.
 	tagAgeMs = 100 * 365 * 24 * 3600 * 1000
