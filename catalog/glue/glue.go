@@ -11,10 +11,12 @@ import (
 	"maps"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/apache/iceberg-go"
 	"github.com/aws/aws-sdk-go-v2/aws"
+	sigv4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awsglue "github.com/aws/aws-sdk-go-v2/service/glue"
 	"github.com/aws/aws-sdk-go-v2/service/glue/types"
 
@@ -39,12 +41,26 @@ type Config struct {
 type Client struct {
 	api *awsglue.Client
 	id  *string
+
+	outage atomic.Pointer[outage] // the last one
 }
 
 // New returns a client. It makes no request.
 func New(cfg Config) *Client {
 	return &Client{id: optional(cfg.CatalogID),
-		api: awsglue.New(awsglue.Options{Region: cfg.Region, BaseEndpoint: optional(cfg.Endpoint), Credentials: cfg.Keys, HTTPClient: cfg.HTTP})}
+		api: awsglue.New(awsglue.Options{Region: cfg.Region, BaseEndpoint: optional(cfg.Endpoint), Credentials: cfg.Keys, HTTPClient: cfg.HTTP,
+			HTTPSignerV4: newSigners{}})}
+}
+
+// newSigners signs each request with a new signer. A signer keeps what it derives from a secret key
+// until the day ends, also if an operator corrects that key.
+type newSigners struct{}
+
+// SignHTTP implements awsglue.HTTPSignerV4.
+func (newSigners) SignHTTP(ctx context.Context, keys aws.Credentials, r *http.Request, payloadHash, service, region string, at time.Time,
+	options ...func(*sigv4.SignerOptions),
+) error {
+	return sigv4.NewSigner().SignHTTP(ctx, keys, r, payloadHash, service, region, at, options...)
 }
 
 func optional(text string) *string {
@@ -81,7 +97,7 @@ func (c *Client) Get(ctx context.Context, name Name) (*Entry, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	got, err := c.api.GetTable(ctx, &awsglue.GetTableInput{CatalogId: c.id, DatabaseName: &name.Database, Name: &name.Table})
-	if isMissing(err) || err == nil && got.Table == nil {
+	if c.note(err); isMissing(err) || err == nil && got.Table == nil {
 		return nil, nil
 	}
 	if err != nil {
@@ -136,7 +152,7 @@ func (c *Client) Put(ctx context.Context, name Name, old *Entry, t Table) error 
 		_, err = c.api.UpdateTable(ctx, &awsglue.UpdateTableInput{CatalogId: c.id, DatabaseName: &name.Database, TableInput: input,
 			VersionId: optional(old.Version), SkipArchive: aws.Bool(true)})
 	}
-	if err != nil {
+	if c.note(err); err != nil {
 		return fmt.Errorf("write table %s: %w", name, err)
 	}
 	return nil

@@ -50,11 +50,16 @@ type request struct {
 
 // New starts a server that ends with the test.
 func New(t testing.TB) *Server {
-	s := &Server{databases: map[string]bool{}, tables: map[string]*table{}}
-	server := httptest.NewServer(http.HandlerFunc(s.serve))
+	s := NewHandler()
+	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	s.URL = server.URL
 	return s
+}
+
+// NewHandler returns a Server without a URL, for a caller that serves it.
+func NewHandler() *Server {
+	return &Server{databases: map[string]bool{}, tables: map[string]*table{}}
 }
 
 // SetFault has fault decide each request, such as "UpdateTable". Nil lets all pass.
@@ -82,12 +87,20 @@ func (s *Server) SetParameter(name, key, value string) {
 	t.Parameters[key], t.VersionID = value, next(t.VersionID)
 }
 
+// Delete removes a table as an operator does.
+func (s *Server) Delete(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.tables, name)
+}
+
 func next(version string) string {
 	n, _ := strconv.Atoi(version) // 0 for a new table
 	return strconv.Itoa(n + 1)
 }
 
-func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP implements http.Handler.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var q request
 	if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)

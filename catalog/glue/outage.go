@@ -1,0 +1,38 @@
+package glue
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+)
+
+// outagePause is how long Away reports an outage after the last request that has met it.
+const outagePause = 5 * time.Second
+
+type outage struct {
+	err error
+	at  time.Time
+}
+
+// Away returns the error of a recent request that Glue has not answered, or has refused for its
+// load. Callers make no request until it returns nil, so a thousand tables do not each wait for
+// their own timeout.
+func (c *Client) Away() error {
+	if last := c.outage.Load(); last != nil && time.Since(last.at) < outagePause {
+		return last.err
+	}
+	return nil
+}
+
+// note keeps the error of a request if it shows an outage.
+func (c *Client) note(err error) {
+	var answer interface{ ErrorCode() string }
+	if err == nil || errors.Is(err, context.Canceled) {
+		return
+	}
+	if !errors.As(err, &answer) || retry.IsErrorRetryables(retry.DefaultRetryables).IsErrorRetryable(err).Bool() {
+		c.outage.Store(&outage{err, time.Now()})
+	}
+}
