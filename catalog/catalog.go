@@ -13,8 +13,12 @@ import (
 const PropertyOffsets = "tidewater.offsets"
 
 // ConfigExternal is set in the configuration of a cluster's catalog if topics may have tables in
-// external catalogs. In the Config of such a table it is "CATALOG NAMESPACE.TABLE".
+// external catalogs.
 const ConfigExternal = "tidewater.external"
+
+// HeaderExternal, with any value, makes a cluster's catalog list and load these tables like
+// its own.
+const HeaderExternal = "X-Tidewater-External"
 
 // Catalog is one Iceberg catalog. All methods are safe for concurrent use.
 type Catalog interface {

@@ -187,11 +187,27 @@ func (c *Client) EnsureNamespace(ctx context.Context, n catalog.Namespace, prope
 }
 
 // ListTables returns the tables directly in the namespace, sorted by name.
-func (c *Client) ListTables(ctx context.Context, n catalog.Namespace) ([]catalog.Ident, error) {
+func (c *Client) ListTables(ctx context.Context, n catalog.Namespace) (names []catalog.Ident, err error) {
+	all, err := c.List(ctx, n)
+	for _, t := range all {
+		names = append(names, t.Ident)
+	}
+	return names, err
+}
+
+// Listed is a table in a list.
+type Listed struct {
+	catalog.Ident
+	// Catalog is the external catalog that has the table (catalog.HeaderExternal), or empty.
+	Catalog string
+}
+
+// List is ListTables with the catalog of each table.
+func (c *Client) List(ctx context.Context, n catalog.Namespace) ([]Listed, error) {
 	if err := n.Validate(); err != nil {
 		return nil, err
 	}
-	var out []catalog.Ident
+	var out []Listed
 	token := ""
 	for range pagesMax {
 		var page struct {
@@ -199,6 +215,7 @@ func (c *Client) ListTables(ctx context.Context, n catalog.Namespace) ([]catalog
 			Identifiers []struct {
 				Namespace []string `json:"namespace"`
 				Name      string   `json:"name"`
+				Catalog   string   `json:"catalog"`
 			} `json:"identifiers"`
 		}
 		path := namespacePath(n) + "/tables"
@@ -209,7 +226,7 @@ func (c *Client) ListTables(ctx context.Context, n catalog.Namespace) ([]catalog
 			return nil, fmt.Errorf("list tables of %s: %w", n, err)
 		}
 		for _, i := range page.Identifiers {
-			out = append(out, catalog.Ident{Namespace: i.Namespace, Name: i.Name})
+			out = append(out, Listed{catalog.Ident{Namespace: i.Namespace, Name: i.Name}, i.Catalog})
 		}
 		if token = page.Next; token == "" {
 			break

@@ -59,7 +59,9 @@ func refused(r request, got *http.Response, body []byte, now time.Time) error {
 		what = fmt.Errorf("%s %s: %d %s: %.300q", r.method, r.path, status, http.StatusText(status), bytes.TrimSpace(body))
 	}
 	err := fmt.Errorf("%w: %w", kindOf(r, status, answer.Error.Type), what)
-	if status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
+	// A gateway gives these answers for a catalog that is down. It may have passed a change on before.
+	gateway := !r.changes && (status == http.StatusBadGateway || status == http.StatusGatewayTimeout)
+	if gateway || status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
 		return away{err, retryAfter(got.Header, now)}
 	}
 	return err

@@ -92,6 +92,9 @@ type Config struct {
 	// External returns the table that a topic has in an external catalog in place of the one that a
 	// client names, or nil. It may be nil.
 	External func(ctx context.Context, on Load) (*catalog.Table, error)
+	// ExternalTables returns a new list of these tables, without dead letters. It is set if
+	// External is.
+	ExternalTables func() []ExternalTable
 	// Replay moves some dead letters to a table, and returns the answer for the client. It may be nil.
 	Replay func(ctx context.Context, request Replay) (catalog.Replayed, error)
 

@@ -2,31 +2,45 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
-	"time"
+	"slices"
+	"strings"
 
 	"tidewater/catalog"
 )
 
-// externalLoads serves the metadata of the tables that topics have in external catalogs, for
-// Tidewater's own commands. The route is not part of Iceberg's specification.
-type externalLoads struct {
-	load func(context.Context, Load) (*catalog.Table, error)
-	wait time.Duration
+// Tidewater's own commands also read the tables that topics have in external catalogs. They use the
+// names that these would have here. None of this is part of Iceberg's specification:
+//
+//	GET …/tables/{table}/external   the metadata of such a table, or no content
+//	catalog.HeaderExternal          the ordinary routes list and load such tables, for DuckDB
+//
+// Other engines do not get these tables: the other catalog decides who reads them.
+
+// ExternalTable is a topic's table in an external catalog.
+type ExternalTable struct {
+	// Ident is the name that the table would have here.
+	Ident   catalog.Ident
+	Catalog string
 }
 
-func (x externalLoads) get(r *http.Request) (int, any, error) {
-	ident := identOf(r)
+// externals serves these tables.
+type externals struct{ s *Server }
+
+// get answers with no content if the name is not that of an external table.
+func (x externals) get(r *http.Request) (int, any, error) {
+	cfg, ident := &x.s.cfg, identOf(r)
 	// The name alone decides the topic. A table that has it in this catalog may be another topic's.
 	on := targetOf(ident, nil)
-	if x.load == nil || may(r, Read, on) != nil {
+	if cfg.External == nil || may(r, Read, on) != nil {
 		return http.StatusNoContent, nil, nil // the ordinary load that follows reports a missing right
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), x.wait)
+	ctx, cancel := context.WithTimeout(r.Context(), cfg.FreshenWait+readWait)
 	defer cancel()
 	user, _ := r.Context().Value(clientKey{}).(Client).User() // may has found the client
-	t, err := x.load(ctx, Load{on, user, wantsNewest(r.Header)})
+	t, err := cfg.External(ctx, Load{on, user, wantsNewest(r.Header)})
 	if err != nil {
 		return 0, nil, fmt.Errorf("load table %s: %w", ident, err)
 	}
@@ -34,4 +48,112 @@ func (x externalLoads) get(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, nil
 	}
 	return http.StatusOK, map[string]any{"metadata-location": t.MetadataLocation, "metadata": t.Metadata, "config": t.Config}, nil
+}
+
+func (x externals) wanted(r *http.Request) bool {
+	return x.s.cfg.ExternalTables != nil && r.Header.Get(catalog.HeaderExternal) != ""
+}
+
+// below returns the tables in and below a namespace that a client wants and may describe.
+func (x externals) below(r *http.Request, n catalog.Namespace) []ExternalTable {
+	if !x.wanted(r) {
+		return nil
+	}
+	return slices.DeleteFunc(x.s.cfg.ExternalTables(), func(t ExternalTable) bool {
+		has := t.Ident.Namespace
+		return len(has) < len(n) || !slices.Equal(has[:len(n)], n) || may(r, Describe, targetOf(t.Ident, nil)) != nil
+	})
+}
+
+// load answers the load of a table.
+func (x externals) load(w http.ResponseWriter, r *http.Request) {
+	if x.wanted(r) {
+		switch status, answer, err := x.get(r); {
+		case err != nil:
+			x.s.fail(w, r, err)
+			return
+		case answer != nil && r.Method == http.MethodHead:
+			w.WriteHeader(http.StatusNoContent)
+			return
+		case answer != nil:
+			x.s.writeJSON(w, r, status, answer)
+			return
+		}
+	}
+	x.s.getTable(w, r)
+}
+
+// unlessExternal refuses to change a table that the client has loaded from an external catalog. The
+// change would go to the table that the topic has left here.
+func (x externals) unlessExternal(change answer) answer {
+	return func(r *http.Request) (int, any, error) {
+		ident := identOf(r)
+		for _, t := range x.below(r, ident.Namespace) {
+			if t.Ident.String() == ident.String() {
+				return 0, nil, fmt.Errorf("%w: table %s is in catalog %s; change it there", catalog.ErrInvalid, ident, t.Catalog)
+			}
+		}
+		return change(r)
+	}
+}
+
+// listNamespaces adds the namespaces of external tables to those of this catalog.
+func (x externals) listNamespaces(r *http.Request, parent catalog.Namespace) ([]catalog.Namespace, error) {
+	found, err := x.s.listNamespaces(r.Context(), parent)
+	more := x.below(r, parent)
+	if err != nil && (len(more) == 0 || !errors.Is(err, catalog.ErrNoNamespace)) {
+		return nil, err
+	}
+	for _, t := range more {
+		child := t.Ident.Namespace[:min(len(parent)+1, len(t.Ident.Namespace))]
+		if len(child) > len(parent) && !slices.ContainsFunc(found, func(n catalog.Namespace) bool { return slices.Equal(n, child) }) {
+			found = append(found, child)
+		}
+	}
+	return found, nil
+}
+
+// getNamespace also finds a namespace that has only external tables.
+func (x externals) getNamespace(r *http.Request) (int, any, error) {
+	status, answer, err := x.s.getNamespace(r)
+	switch n := namespaceOf(r); {
+	case !errors.Is(err, catalog.ErrNoNamespace) || len(x.below(r, n)) == 0:
+		return status, answer, err
+	case r.Method == http.MethodHead:
+		return http.StatusNoContent, nil, nil
+	default:
+		return http.StatusOK, namespaceJSON{n, map[string]string{}}, nil
+	}
+}
+
+// getTables lists an external table in place of the one that its topic has left here.
+func (x externals) getTables(r *http.Request) (int, any, error) {
+	n := namespaceOf(r)
+	more := x.below(r, n)
+	if len(more) == 0 {
+		return x.s.getTables(r)
+	}
+	own, err := x.s.list(r.Context(), n, aTable, func(on Target) bool { return may(r, Describe, on) == nil })
+	if err != nil && !errors.Is(err, catalog.ErrNoNamespace) {
+		return 0, nil, err
+	}
+	catalogs := map[string]string{} // by the name of the table
+	for _, ident := range own {
+		catalogs[ident.Name] = ""
+	}
+	for _, t := range more {
+		if len(t.Ident.Namespace) == len(n) {
+			catalogs[t.Ident.Name] = t.Catalog
+		}
+	}
+	type listedJSON struct {
+		identJSON
+		Catalog string `json:"catalog,omitempty"`
+	}
+	all := []listedJSON{}
+	for name, in := range catalogs {
+		all = append(all, listedJSON{identJSON{n, name}, in})
+	}
+	slices.SortFunc(all, func(a, b listedJSON) int { return strings.Compare(a.Name, b.Name) })
+	return http.StatusOK, map[string]any{"identifiers": all}, nil
 }

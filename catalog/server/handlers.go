@@ -79,7 +79,7 @@ func (s *Server) getNamespaces(r *http.Request) (int, any, error) {
 	if p := r.URL.Query().Get("parent"); p != "" {
 		parent = strings.Split(p, levelSeparator)
 	}
-	found, err := s.listNamespaces(r.Context(), parent)
+	found, err := externals{s}.listNamespaces(r, parent)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -57,22 +57,23 @@ func timely(a answer) answer {
 func (s *Server) newRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	on := func(pattern string, a answer) { mux.HandleFunc(pattern, s.handle(a)) }
+	x := externals{s}
 	on("GET /v1/config", s.getConfig)
 	on("POST "+tokenPath, s.postToken)
 	on("GET /v1/namespaces", s.getNamespaces)
 	on("POST /v1/namespaces", s.postNamespace)
-	on("GET /v1/namespaces/{namespace}", s.getNamespace) // HEAD too
+	on("GET /v1/namespaces/{namespace}", x.getNamespace) // HEAD too
 	on("DELETE /v1/namespaces/{namespace}", s.deleteNamespace)
 	on("POST /v1/namespaces/{namespace}/properties", s.postProperties)
-	on("GET /v1/namespaces/{namespace}/tables", s.getTables)
+	on("GET /v1/namespaces/{namespace}/tables", x.getTables)
 	on("POST /v1/namespaces/{namespace}/tables", s.postTable)
 	on("POST /v1/namespaces/{namespace}/register", s.postRegister)
-	mux.HandleFunc("GET /v1/namespaces/{namespace}/tables/{table}", s.getTable)
-	on("POST /v1/namespaces/{namespace}/tables/{table}", s.postCommit)
-	on("DELETE /v1/namespaces/{namespace}/tables/{table}", s.deleteTable)
+	mux.HandleFunc("GET /v1/namespaces/{namespace}/tables/{table}", x.load)
+	on("POST /v1/namespaces/{namespace}/tables/{table}", x.unlessExternal(s.postCommit))
+	on("DELETE /v1/namespaces/{namespace}/tables/{table}", x.unlessExternal(s.deleteTable))
 	on("POST /v1/namespaces/{namespace}/tables/{table}/metrics", s.postMetrics)
 	on("POST /v1/namespaces/{namespace}/tables/{table}/replay", replays{s.allowed, s.cfg.Replay}.post)
-	on("GET /v1/namespaces/{namespace}/tables/{table}/external", externalLoads{s.cfg.External, s.cfg.FreshenWait + readWait}.get)
+	on("GET /v1/namespaces/{namespace}/tables/{table}/external", x.get)
 	on("GET /v1/namespaces/{namespace}/tables/{table}/credentials", timely(delegation{s}.getCredentials))
 	on("POST /v1/namespaces/{namespace}/tables/{table}/sign", timely(delegation{s}.postSign))
 	on("POST /v1/tables/rename", s.postRename)
