@@ -58,7 +58,7 @@ func (t *Tables) openCatalog(p *place) (*server.Server, error) {
 		cfg.Freshen, cfg.Replay = catalogLoads{t}.freshen, catalogLoads{t}.replay
 	}
 	if !t.readOnly && t.others.catalogs.Has(external.REST) {
-		cfg.External, cfg.ClientConfig[catalog.ConfigExternal] = t.others.load, "true"
+		cfg.External, cfg.ExternalTables, cfg.ClientConfig[catalog.ConfigExternal] = t.others.load, t.others.list, "true"
 	}
 	cfg.ReadOnly = t.readOnly
 	cfg.Delegated = auditAccess(t.cfg.Audit)

@@ -217,7 +217,6 @@ func (f *FinalCommit) missing(ctx context.Context, r *removal) (missing []string
 	goal, _ := f.t.leaders.goal(ctx, topic.ID, "")
 	var marks map[int32]commit.Mark
 	if v, err := f.t.others.view(ctx, topic); err == nil {
-		defer v.close()
 		offsets, _ := commit.ParseOffsets(v.table.Metadata.Properties()[commit.PropertyOffsets])
 		marks = EndsOf(&offsets, topic.ID)
 	}

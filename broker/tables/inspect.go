@@ -17,7 +17,6 @@ func (t *Tables) Inspect(ctx context.Context, topic *cluster.Topic) (rows, dead 
 	if err != nil {
 		return nil, nil, err
 	}
-	defer v.close()
 	rows = scan.At(v.files, v.table.Ident, v.table.Metadata)
 	letters, err := commit.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
 	switch {

@@ -21,13 +21,18 @@ import (
 type others struct {
 	t        *Tables
 	catalogs *external.Catalogs
-	// publishing has room for the publications that may run at once.
-	publishing *semaphore.Weighted
+	// publishing has room for the publications that may run at once, by catalog. So one that hangs
+	// stops no other. The runs that publish to none have the key "".
+	publishing map[string]*semaphore.Weighted
 }
 
 func openOthers(t *Tables) (*others, error) {
 	catalogs, err := external.Open(t.cfg.External)
-	return &others{t: t, catalogs: catalogs, publishing: semaphore.NewWeighted(publishingMax)}, err
+	publishing := map[string]*semaphore.Weighted{"": semaphore.NewWeighted(publishingMax)}
+	for _, e := range t.cfg.External {
+		publishing[e.Name] = semaphore.NewWeighted(publishingMax)
+	}
+	return &others{t: t, catalogs: catalogs, publishing: publishing}, err
 }
 
 func (o *others) owner(topic record.TopicID) commit.Owner {
@@ -63,14 +68,8 @@ type view struct {
 	session *external.Session // nil in the cluster's own catalog
 }
 
-func (v *view) close() {
-	if v.session != nil {
-		v.session.Close()
-	}
-}
-
-// view loads a topic's table from whichever catalog has it. The caller closes the result. The error
-// is catalog.ErrNoTable if the topic has no table yet.
+// view loads a topic's table from whichever catalog has it. The error is catalog.ErrNoTable if
+// the topic has no table yet.
 func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err error) {
 	p, ident := o.t.place(), o.t.tableOf(topic)
 	if name := o.t.cfg.Settings(topic).Iceberg.Catalog; name != "" {
@@ -80,7 +79,6 @@ func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err e
 		}
 		v = &view{catalog: session, files: session.Files(), session: session}
 		if v.table, err = commit.FindExternal(ctx, session, ident, topic.ID); err != nil {
-			v.close()
 			return nil, err
 		}
 		return v, nil
@@ -96,6 +94,16 @@ func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err e
 	return v, nil
 }
 
+// list implements server.Config.ExternalTables.
+func (o *others) list() (all []server.ExternalTable) {
+	for _, topic := range o.t.cfg.View().Topics() {
+		if s := o.t.cfg.Settings(topic).Iceberg; s.On() && s.Catalog != "" {
+			all = append(all, server.ExternalTable{Ident: Ident(topic.Name, s.Namespace), Catalog: s.Catalog})
+		}
+	}
+	return all
+}
+
 // load implements server.Config.External. It passes on none of the broker's credentials, since they
 // can write.
 func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, error) {
@@ -105,18 +113,15 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 		return nil, nil
 	}
 	first := t.tableOf(topic).Name
-	if on.Table != first && on.Table != first+commit.DeadSuffix {
+	if on.Table != first && !commit.NamesDeadLetters(on.Table, t.tableOf(topic), topic.ID) {
 		return nil, fmt.Errorf("%w: %s", catalog.ErrNoTable, on.Ident())
 	}
 	if err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records: %s", catalog.ErrUnavailable, err.Error())
 	}
 	v, err := o.view(ctx, topic)
-	if err == nil {
-		defer v.close()
-		if on.Table != first {
-			v.table, err = commit.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
-		}
+	if err == nil && on.Table != first {
+		v.table, err = commit.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
 	}
 	if errors.Is(err, catalog.ErrNoTable) {
 		return nil, err

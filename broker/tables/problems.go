@@ -12,6 +12,7 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/tablefile"
+	"tidewater/internal/topicconfig"
 )
 
 // busyMax is how long one round or job of a committer may take before that is a problem. A round
@@ -28,8 +29,8 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 // records, and those for which it slows producers.
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
-	out := slices.Concat(t.failing(now), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now),
-		publicationProblems(t.all(), now), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.placed.Load()))
+	out := slices.Concat(perCatalog(t.failing(now)), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now),
+		perCatalog(publicationFaults(t.all(), now)), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.placed.Load()))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -90,7 +91,7 @@ func notices(tables []*table, now time.Time) (out []problem.Problem) {
 	return out
 }
 
-func (t *Tables) failing(now time.Time) (out []problem.Problem) {
+func (t *Tables) failing(now time.Time) (out []fault) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.unstarted {
@@ -98,11 +99,12 @@ func (t *Tables) failing(now time.Time) (out []problem.Problem) {
 	}
 	for _, one := range t.topics {
 		if since, busy := one.loop.BusySince(); busy && now.Sub(since) > busyMax {
-			out = append(out, problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
+			p := problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
 				Remedy: "check that the bucket answers, and what engines have committed to the table; " +
-					"to end the work, set tidewater.iceberg.mode=disabled with tidewater.iceberg.allow.incomplete=true, and set both back. " + keepsRecords})
+					"to end the work, set tidewater.iceberg.mode=disabled with tidewater.iceberg.allow.incomplete=true, and set both back. " + keepsRecords}
+			out = append(out, fault{Problem: p})
 		} else if _, err := one.loop.Status(); err != nil {
-			out = append(out, failure(one.ident, err))
+			out = append(out, fault{failure(one.ident, err), one.ident.String(), sharedFailure(one, err)})
 		}
 	}
 	return out
@@ -127,13 +129,16 @@ func failure(ident catalog.Ident, err error) problem.Problem {
 
 // unstartable is the problem of a topic whose committer cannot start, or cannot use the topic's
 // properties.
-func unstartable(topic string, err error) problem.Problem {
+func unstartable(topic string, s *topicconfig.Iceberg, err error) fault {
+	f := fault{table: Ident(topic, s.Namespace).String()}
 	change := "correct the topic's tidewater.iceberg properties with 'tidewater topic alter " + topic + "'"
 	if errors.Is(err, external.ErrNotAllowed) {
 		change = "correct the setting external-catalogs and restart the broker, or " + change
+		f.shared = "catalog " + s.Catalog + " is missing or not allowed"
 	} else if errors.Is(err, catalog.ErrInvalid) {
 		change = "run 'tidewater topic alter " + topic + " --set tidewater.iceberg.namespace=NAME'"
 	}
-	return problem.Problem{Cause: fmt.Sprintf("the table of topic %s cannot start: %v", topic, err),
+	f.Problem = problem.Problem{Cause: fmt.Sprintf("the table of topic %s cannot start: %v", topic, err),
 		Remedy: change + ", or set tidewater.iceberg.mode=disabled. " + keepsRecords}
+	return f
 }

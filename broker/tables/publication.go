@@ -16,7 +16,6 @@ import (
 	"tidewater/iceberg/publish"
 	"tidewater/internal/guard"
 	"tidewater/internal/observe/metrics"
-	"tidewater/internal/observe/problem"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -26,7 +25,7 @@ import (
 // scheduler.
 
 const (
-	// publishingMax bounds the publications of a broker that run at once.
+	// publishingMax bounds the publications of a broker to one catalog that run at once.
 	publishingMax = 16
 	// A quarter of the target lag lies between the publications of two commits, within these bounds.
 	// Each keeps a snapshot for an hour, and each commit writes all snapshots again.
@@ -50,8 +49,8 @@ type publication struct {
 	// last describes the last run; its began is zero before the first. err is that run's error.
 	last publishRun
 	err  error
-	// listed: a run has published the table.
-	listed bool
+	// publishedAt is when the last run began that has published the table, or zero.
+	publishedAt time.Time
 	// movedAt is when the last run began that followed a commit.
 	movedAt time.Time
 	// failingSince is when the first of the runs began that have failed in a row.
@@ -63,6 +62,8 @@ type publishRun struct {
 	to      string
 	began   time.Time
 	commits int64
+	// loaded: the committer has its table. Before that, a restore may still be replacing it.
+	loaded bool
 }
 
 func (p *publication) configure(s *topicconfig.Iceberg) {
@@ -88,7 +89,7 @@ func (p *publication) due(next publishRun, pauseMin time.Duration) bool {
 	switch {
 	case p.stopped || p.cancel != nil:
 		return false
-	case p.last.began.IsZero() || next.to != p.last.to:
+	case p.last.began.IsZero() || next.to != p.last.to || next.loaded != p.last.loaded:
 		return true
 	case errors.Is(p.err, catalog.ErrNoTable):
 		return next.to != "" && (next.commits != p.last.commits || since >= min(publishRetry, pause))
@@ -109,14 +110,25 @@ func (o *others) publishIfDue(one *table, now time.Time) {
 	p := &one.publication
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next := publishRun{p.to, now, status.Commits}
-	if next.to == "" && !o.catalogs.Has(external.Glue) || !p.due(next, cmp.Or(o.t.cfg.PublishPause, publishPauseMin)) || !o.publishing.TryAcquire(1) {
+	next := publishRun{p.to, now, status.Commits, len(status.Offsets.Owners) > 0}
+	if next.to == "" && !o.catalogs.Has(external.Glue) || !p.due(next, cmp.Or(o.t.cfg.PublishPause, publishPauseMin)) {
+		return
+	}
+	room := o.publishing[""]
+	if client, err := o.catalogs.Glue(next.to, one.ident.Namespace); err == nil { // else the run reports that
+		if err := client.Away(); err != nil {
+			p.record(next, fmt.Errorf("catalog %s is away; its last answer was: %w", next.to, err))
+			return
+		}
+		room = o.publishing[next.to]
+	}
+	if !room.TryAcquire(1) {
 		return
 	}
 	var ctx context.Context
 	ctx, p.cancel = context.WithCancel(o.t.cfg.Running)
 	p.done.Go(func() {
-		defer o.publishing.Release(1)
+		defer room.Release(1)
 		// Users write the metadata of tables.
 		err := guard.Call(func() error { return o.publisher(one.place, one.id, one.ident).Run(ctx, next.to) })
 		if p.end(next, err) && o.t.cfg.Running.Err() == nil {
@@ -130,14 +142,23 @@ func (p *publication) end(run publishRun, err error) (firstFailure bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.cancel()
+	return p.record(run, err)
+}
+
+// record is end for a run that has not started. It needs mu.
+func (p *publication) record(run publishRun, err error) (firstFailure bool) {
 	if run.commits != p.last.commits {
 		p.movedAt = run.began
 	}
-	p.cancel, p.last, p.err = nil, run, err
-	p.listed = run.to != "" && (p.listed || err == nil)
+	if run.to != p.last.to {
+		p.publishedAt = time.Time{}
+	}
+	if p.cancel, p.last, p.err = nil, run, err; run.to != "" && err == nil {
+		p.publishedAt = run.began
+	}
 	// A table may not exist yet. That is a failure only after a publication: Glue then points at a
 	// table that was dropped.
-	if err == nil || errors.Is(err, catalog.ErrNoTable) && !p.listed {
+	if err == nil || errors.Is(err, catalog.ErrNoTable) && p.publishedAt.IsZero() {
 		p.failingSince = time.Time{}
 		return false
 	}
@@ -167,21 +188,21 @@ func (o *others) unlist(ctx context.Context, topic record.TopicID, ident catalog
 	}
 }
 
-// failing returns for how long a table's publication has failed, and why. The error is nil if it
-// works.
-func (p *publication) failing(now time.Time) (time.Duration, error) {
+// failing returns for how long a table's publication to a catalog has failed, and why. The error is
+// nil if it works. to is empty for the end of a publication.
+func (p *publication) failing(now time.Time) (since time.Duration, to string, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.failingSince.IsZero() {
-		return 0, nil
+		return 0, "", nil
 	}
-	return now.Sub(p.failingSince), p.err
+	return now.Sub(p.failingSince), p.last.to, p.err
 }
 
-func publicationProblems(tables []*table, now time.Time) (out []problem.Problem) {
+func publicationFaults(tables []*table, now time.Time) (out []fault) {
 	for _, one := range tables {
-		since, err := one.publication.failing(now)
-		if err == nil || since < publishGrace && !errors.Is(err, publish.ErrForeign) {
+		since, to, err := one.publication.failing(now)
+		if err == nil || since < publishGrace && !errors.Is(err, publish.ErrForeign) && !errors.Is(err, external.ErrNotAllowed) {
 			continue
 		}
 		remedy := "fix the cause; the broker retries automatically. Until then, Glue shows the table as it was last published"
@@ -191,14 +212,23 @@ func publicationProblems(tables []*table, now time.Time) (out []problem.Problem)
 			remedy = "correct the setting external-catalogs and restart the broker. If the topic is no longer published, " +
 				"delete the table in Glue, and remove the table property " + publish.Property
 		}
-		out = append(out, problem.Problem{Cause: fmt.Sprintf("publishing table %s has failed: %v", one.ident, err), Remedy: remedy})
+		f := fault{table: one.ident.String()}
+		f.Cause, f.Remedy = fmt.Sprintf("publishing table %s has failed: %v", one.ident, err), remedy
+		switch {
+		case errors.Is(err, publish.ErrForeign), errors.Is(err, catalog.ErrNoTable):
+		case to == "":
+			f.shared = "the removal from Glue fails"
+		default:
+			f.shared = "publications to catalog " + to + " fail"
+		}
+		out = append(out, f)
 	}
 	return out
 }
 
 func publicationDelays(tables []*table, now time.Time) (out []metrics.Sample) {
 	for _, one := range tables {
-		if since, err := one.publication.failing(now); err != nil {
+		if since, _, err := one.publication.failing(now); err != nil {
 			out = append(out, metrics.Of(since.Seconds(), one.name))
 		}
 	}

@@ -29,7 +29,6 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/scheduler"
-	"tidewater/internal/observe/problem"
 	"tidewater/internal/observe/tracing"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -124,6 +123,9 @@ type Ends struct {
 type Tables struct {
 	// Final guards the operations that take records from a table.
 	Final FinalCommit
+	// Elsewhere returns, by topic, the state in other catalogs of the tables that this broker writes or
+	// cannot start. It is nil on a read replica.
+	Elsewhere func() map[string]Elsewhere
 
 	leaders leaders
 	tasks   *tasks
@@ -153,7 +155,7 @@ type Tables struct {
 	mu     sync.Mutex
 	topics map[record.TopicID]*table
 	// unstarted has the tables that this broker should write and cannot start.
-	unstarted map[record.TopicID]problem.Problem
+	unstarted map[record.TopicID]fault
 	// ending has a channel for each committer that was stopped, which is closed when it has ended.
 	ending map[chan struct{}]catalog.Ident
 }
@@ -171,7 +173,7 @@ type table struct {
 	external    string
 	files       tablefs.FS
 	publication publication
-	// release gives the memory of the table's metadata back and ends its session, when done.
+	// release gives the memory of the table's metadata back, when done.
 	release func()
 }
 
@@ -189,6 +191,7 @@ func Open(cfg Config) (*Tables, error) {
 	if t.others, err = openOthers(t); err != nil {
 		return nil, err
 	}
+	t.Elsewhere = t.others.states
 	p, err := t.openPlace()
 	if err != nil {
 		return nil, err
@@ -213,7 +216,7 @@ func (t *Tables) Catalog() *server.Server { return t.place().catalog }
 // Follow starts, configures and stops committers until they match the view. It has one caller. It
 // waits for no committer, so a table that hangs holds up no other.
 func (t *Tables) Follow(_ context.Context, v *cluster.View) {
-	unstarted := map[record.TopicID]problem.Problem{}
+	unstarted := map[record.TopicID]fault{}
 	for _, topic := range v.Topics() {
 		s := t.cfg.Settings(topic)
 		if !s.Iceberg.On() || s.ReadReplica != "" || !t.logs.Writes(topic.ID) {
@@ -221,7 +224,7 @@ func (t *Tables) Follow(_ context.Context, v *cluster.View) {
 			continue
 		}
 		if err := t.start(topic, &s); err != nil {
-			unstarted[topic.ID] = unstartable(topic.Name, err)
+			unstarted[topic.ID] = unstartable(topic.Name, &s.Iceberg, err)
 			if unstarted[topic.ID] != t.unstarted[topic.ID] { // only this goroutine writes it
 				t.cfg.Log.Error("cannot write the topic's table", "topic", topic.Name, "error", err)
 			}
@@ -311,23 +314,19 @@ func newCommitter(t *Tables, of *table, want commit.Topic) (*commit.Committer, e
 		LeaderOffsets: t.logs.LeaderOffsets, OtherFolders: p.catalog.OtherFolders,
 		BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
 	}
-	closeSession := func() {}
 	if of.external != "" {
 		session, err := t.others.session(id, of.external, of.ident, t.others.mayWrite)
 		if err != nil {
 			return nil, err
 		}
-		cfg.Catalog, cfg.FS, closeSession = session, session.Files(), session.Close
+		cfg.Catalog, cfg.FS = session, session.Files()
 		cfg.External, cfg.RestoreWindow, cfg.OtherFolders = true, nil, nil
 	}
 	limited := limitCatalog(cfg.Catalog, t.metadata, id.String())
 	if of.external == "" {
 		limited.own = p.catalog
 	}
-	cfg.Catalog, of.files, of.release = limited, cfg.FS, func() {
-		limited.release()
-		closeSession()
-	}
+	cfg.Catalog, of.files, of.release = limited, cfg.FS, limited.release
 	c, err := commit.New(cfg)
 	if err != nil {
 		of.release()

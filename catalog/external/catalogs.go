@@ -13,11 +13,14 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/glue"
 	"tidewater/catalog/rest"
+	"tidewater/internal/objstore"
 )
 
 const (
 	// requestsMax bounds the requests of a broker that wait for one catalog.
 	requestsMax = 16
+	// startingMax bounds the tables that wait for the first request of their start.
+	startingMax = 4
 	// A catalog that is unavailable gets no request for the time that it names, within these bounds.
 	// So a thousand tables do not each wait for their own timeout.
 	pauseMin, pauseMax = time.Second, 10 * time.Minute
@@ -45,9 +48,10 @@ func Open(entries Entries) (*Catalogs, error) {
 			continue
 		}
 		if e.SigV4 != "" {
-			client.Transport = signing{transport, e.awsKeys(), e.SigV4, e.Region}
+			client.Transport = signing{transport, e.awsKeys(), e}
 		}
-		c.rest[e.Name] = &connection{entry: e, http: client, requests: semaphore.NewWeighted(requestsMax), listings: map[string]*listing{}}
+		c.rest[e.Name] = &connection{entry: e, http: client, requests: semaphore.NewWeighted(requestsMax), stores: objstore.NewPool(),
+			starting: semaphore.NewWeighted(startingMax), listings: map[string]*listing{}}
 	}
 	return c, nil
 }
@@ -70,6 +74,8 @@ type connection struct {
 	entry    *Entry
 	http     *http.Client
 	requests *semaphore.Weighted
+	starting *semaphore.Weighted
+	stores   *objstore.Pool // of all its tables
 
 	mu     sync.Mutex   // guards what follows
 	client *rest.Client // nil before the first request, and after a denied one

@@ -7,11 +7,13 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"os"
 	"path"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -247,4 +249,84 @@ func TestReplacedTokenIsUsedAndRequestsAreSigned(t *testing.T) {
 	must(t, os.WriteFile(file, []byte("token: new"+aws), 0o600))
 	_, err := o.load("t", "s3://tidewater/t")
 	must(t, err)
+}
+
+// No marker protects a table that another program has made. Shows that its files do.
+func TestLocationInAnotherProgramsTableIsRefused(t *testing.T) {
+	o := newOther(t, Entry{})
+	s, err := o.load("t", "s3://tidewater/lake/t")
+	must(t, err)
+	store := s.tables["topics.t"].store
+	must(t, store.Put(t.Context(), "lake/sales/metadata/00000-1.metadata.json", nil))
+	if _, err := o.load("inside", "s3://tidewater/lake/sales/data/t"); !errors.Is(err, ErrLocation) {
+		t.Errorf("a table inside it: %v", err)
+	}
+	// A namespace may have the name metadata.
+	must(t, store.Put(t.Context(), "lake/metadata/t/metadata/00000-1.metadata.json", nil))
+	_, err = o.load("next", "s3://tidewater/lake/sales2")
+	must(t, err)
+}
+
+// A gateway whose catalog is down answers 502 or 504. The tables do not each find that out.
+func TestFailingGatewayPausesAllTables(t *testing.T) {
+	o := newOther(t, Entry{})
+	o.before = func(w http.ResponseWriter, _ *http.Request) bool {
+		http.Error(w, "no upstream", http.StatusBadGateway)
+		return true
+	}
+	if _, err := o.load("t", "s3://b/t"); !errors.Is(err, catalog.ErrUnavailable) || !strings.Contains(err.Error(), "no upstream") {
+		t.Fatal(err)
+	}
+	if o.catalogs.rest["other"].pausedUntil.IsZero() {
+		t.Error("the catalog gets no pause")
+	}
+}
+
+// A connection for each of a thousand tables would take over 100 MB.
+func TestTablesShareTheConnectionsToTheirStore(t *testing.T) {
+	o := newOther(t, Entry{})
+	var dials atomic.Int64
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{ConnectStart: func(string, string) { dials.Add(1) }})
+	const tables = 20
+	var sessions []*Session
+	for i := range tables {
+		s, err := o.load(fmt.Sprint(i), fmt.Sprint("s3://tidewater/", i))
+		must(t, err)
+		sessions = append(sessions, s)
+	}
+	for i, s := range sessions {
+		must(t, s.tables[fmt.Sprint("topics.", i)].store.Close())
+	}
+	for i, s := range sessions {
+		must(t, s.Files().Write(ctx, fmt.Sprintf("s3://tidewater/%d/data/1", i), nil))
+	}
+	if n := dials.Load(); n == 0 || n > tables/2 {
+		t.Errorf("%d tables have made %d connections", tables, n)
+	}
+}
+
+// After an outage all tables start again. The first must be done long before the last begin.
+func TestTablesThatHaveBegunToStartFinishFirst(t *testing.T) {
+	o := newOther(t, Entry{})
+	s, err := o.load("t", "s3://tidewater/t")
+	must(t, err)
+	const tables = 200
+	var started, done sync.WaitGroup
+	var begun, begunAtFirstEnd atomic.Int64
+	started.Add(tables)
+	o.set(func() { o.before = func(http.ResponseWriter, *http.Request) bool { started.Wait(); return false } })
+	for range tables {
+		done.Go(func() {
+			started.Done()
+			err := s.EnsureNamespace(t.Context(), s.cfg.Namespace, nil)
+			begun.Add(1)
+			_, errLoad := s.LoadTable(t.Context(), catalog.Ident{Namespace: s.cfg.Namespace, Name: "t"})
+			if begunAtFirstEnd.CompareAndSwap(0, begun.Load()); err != nil || errLoad != nil {
+				t.Error(err, errLoad)
+			}
+		})
+	}
+	if done.Wait(); begunAtFirstEnd.Load() > tables/2 {
+		t.Errorf("%d tables have begun before the first has finished", begunAtFirstEnd.Load())
+	}
 }

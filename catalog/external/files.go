@@ -56,19 +56,17 @@ func (s *Session) admit(ctx context.Context, t *catalog.Table) error {
 		// Half of the lifetime is left for requests under way, and for an outage of the catalog.
 		next.renew = now.Add(max(time.UnixMilli(ms).Sub(now)/2, renewPause))
 	}
-	if next.store, err = s.conn.entry.openStore(next.bucket, t.Config); err != nil {
+	if next.store, err = s.conn.entry.openStore(s.conn.stores, next.bucket, t.Config); err != nil {
 		return fmt.Errorf("open the store of table %s in catalog %s: %w", t.Ident, s.cfg.Catalog, err)
 	}
 	if old == nil || old.folder != folder {
 		if err := s.claim(ctx, t, next); err != nil {
-			return errors.Join(err, next.store.Close())
+			return err
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.tables[name] = next; old != nil {
-		return old.store.Close()
-	}
+	s.tables[name] = next
 	return nil
 }
 
@@ -86,7 +84,7 @@ func (e *Entry) place(told map[string]string) objstore.Config {
 
 // openStore uses the credentials that the catalog has vended. Without those it uses the keys of the
 // entry's file, and then those of the process.
-func (e *Entry) openStore(bucket string, told map[string]string) (*objstore.S3, error) {
+func (e *Entry) openStore(pool *objstore.Pool, bucket string, told map[string]string) (*objstore.S3, error) {
 	cfg := e.place(told)
 	cfg.Bucket = bucket
 	cfg.AccessKey, cfg.SecretKey, cfg.SessionToken = told["s3.access-key-id"], told["s3.secret-access-key"], told["s3.session-token"]
@@ -102,7 +100,7 @@ func (e *Entry) openStore(bucket string, told map[string]string) (*objstore.S3, 
 		}
 		cfg.AccessKey, cfg.SecretKey = k.AccessKey, k.SecretKey
 	}
-	return objstore.OpenS3(cfg)
+	return pool.OpenS3(cfg)
 }
 
 // files implements objstore.Store for the folders of a session's tables.

@@ -26,6 +26,8 @@ const (
 	marker = "metadata/tidewater-table"
 	// depthMax bounds the folders above a table, each of which costs a request.
 	depthMax = 32
+	// filesSampled is how many names in a metadata folder show whether it is that of a table.
+	filesSampled = 100
 )
 
 // folderOf returns the key of a location, with a slash at the end. ok is false unless the location
@@ -70,6 +72,13 @@ func (s *Session) claim(ctx context.Context, t *catalog.Table, in *tableStore) e
 			}
 			return s.refuse(t, fmt.Sprintf("it is in the folder of table %q, says s3://%s/%s", name, in.bucket, dir+marker))
 		}
+		if dir != folder && !in.vended {
+			if file, err := tableFileIn(ctx, in.store, dir); err != nil {
+				return fmt.Errorf("look for a table above table %s: %w", t.Ident, err)
+			} else if file != "" {
+				return s.refuse(t, fmt.Sprintf("it is in the folder of another table, which has the file s3://%s/%s", in.bucket, file))
+			}
+		}
 		if dir == "" {
 			break
 		}
@@ -82,6 +91,21 @@ func (s *Session) claim(ctx context.Context, t *catalog.Table, in *tableStore) e
 		return fmt.Errorf("write into the folder of table %s in catalog %s: %w", t.Ident, s.cfg.Catalog, err)
 	}
 	return nil
+}
+
+// tableFileIn returns a metadata file or manifest of the table whose folder is dir, or "" if
+// there is no such table. A table that another program has made has no marker.
+func tableFileIn(ctx context.Context, store objstore.Store, dir string) (string, error) {
+	page, err := store.List(ctx, dir+"metadata/", "", filesSampled)
+	if errors.Is(err, objstore.ErrDenied) {
+		return "", nil // commits need no right to list
+	}
+	for _, o := range page.Objects {
+		if folder, name := path.Split(o.Key); folder == dir+"metadata/" && (strings.Contains(name, ".metadata.json") || path.Ext(name) == ".avro") {
+			return o.Key, nil
+		}
+	}
+	return "", err
 }
 
 // covers reports whether a key is one of the table's files. With the broker's own keys, only the

@@ -56,21 +56,12 @@ type creation struct {
 
 var _ catalog.Catalog = (*Session)(nil)
 
-// Session starts a session, which the caller closes. It makes no request.
+// Session starts a session. It makes no request.
 func (c *Catalogs) Session(cfg SessionConfig) (*Session, error) {
 	if err := c.entries.Allow(REST, cfg.Catalog, cfg.Namespace.String()); err != nil {
 		return nil, err
 	}
 	return &Session{cfg: cfg, conn: c.rest[cfg.Catalog], tables: map[string]*tableStore{}}, nil
-}
-
-// Close ends the idle connections to the stores. Files can still be read.
-func (s *Session) Close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, t := range s.tables {
-		_ = t.store.Close() // it never fails
-	}
 }
 
 // Files returns the files of the topic's tables. A key begins with the name of its bucket.
@@ -139,7 +130,15 @@ func (s *Session) CommitTable(ctx context.Context, ident catalog.Ident, requirem
 }
 
 // EnsureNamespace implements catalog.Catalog.
+//
+// It is the first of about eight requests with which a table starts, also after an outage. Few
+// tables may wait for it, so those that have begun finish first. In one queue, a thousand tables
+// would advance together, and none would commit before the end.
 func (s *Session) EnsureNamespace(ctx context.Context, n catalog.Namespace, properties map[string]string) error {
+	if err := s.conn.starting.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.conn.starting.Release(1)
 	return s.write(ctx, n, func(c *rest.Client) error { return c.EnsureNamespace(ctx, n, properties) })
 }
 

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"time"
 
@@ -60,13 +61,17 @@ func (e *Entry) awsKeys() aws.CredentialsProvider {
 
 // signing signs requests with AWS Signature Version 4.
 type signing struct {
-	next            http.RoundTripper
-	keys            aws.CredentialsProvider
-	service, region string
+	next  http.RoundTripper
+	keys  aws.CredentialsProvider
+	entry *Entry
 }
 
 // RoundTrip implements http.RoundTripper.
 func (s signing) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+	// A provider of tokens, or the target of a redirect, must not get the session token.
+	if catalog, err := url.Parse(s.entry.URI); err != nil || r.URL.Host != catalog.Host {
+		return s.next.RoundTrip(r)
+	}
 	var body []byte
 	if r = r.Clone(r.Context()); r.Body != nil {
 		body, err = io.ReadAll(r.Body)
@@ -85,7 +90,7 @@ func (s signing) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	}
 	sum := sha256.Sum256(body)
 	r.Header.Set("X-Amz-Content-Sha256", hex.EncodeToString(sum[:]))
-	if err := sigv4.NewSigner().SignHTTP(r.Context(), keys, r, hex.EncodeToString(sum[:]), s.service, s.region, time.Now()); err != nil {
+	if err := sigv4.NewSigner().SignHTTP(r.Context(), keys, r, hex.EncodeToString(sum[:]), s.entry.SigV4, s.entry.Region, time.Now()); err != nil {
 		return nil, fmt.Errorf("sign the request: %w", err)
 	}
 	return s.next.RoundTrip(r)

@@ -39,7 +39,19 @@ var _ Store = (*S3)(nil)
 
 // OpenS3 makes a client; it asks the store nothing. Close releases its
 // connections.
-func OpenS3(cfg Config) (*S3, error) {
+func OpenS3(cfg Config) (*S3, error) { return openS3(cfg, newTransport()) }
+
+// Pool has connections that many stores share. Each idle connection takes 128 KiB.
+type Pool struct{ transport *http.Transport }
+
+// NewPool returns a pool without connections.
+func NewPool() *Pool { return &Pool{newTransport()} }
+
+// OpenS3 opens a store that uses the pool. The store needs no Close, which would drop the idle
+// connections of all. They end after a minute.
+func (p *Pool) OpenS3(cfg Config) (*S3, error) { return openS3(cfg, p.transport) }
+
+func openS3(cfg Config, transport *http.Transport) (*S3, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -56,7 +68,7 @@ func OpenS3(cfg Config) (*S3, error) {
 	if cfg.VirtualHost {
 		lookup = minio.BucketLookupDNS
 	}
-	transport, creds := newTransport(), credentialsOf(cfg)
+	creds := credentialsOf(cfg)
 	core, err := minio.NewCore(u.Host, &minio.Options{
 		Creds: creds, Secure: u.Scheme == "https", Region: cfg.Region,
 		BucketLookup: lookup, Transport: answers{keepHost(transport, cfg, *u, creds)}, MaxRetries: 1,
