@@ -78,13 +78,14 @@ type queryAnswer struct {
 	Placed               bool
 	Before, Fault, After string
 	DuckDB               string
-	Login                bool // the catalog requires one
-	Vended               bool // the catalog has keys for the table
+	Login                bool   // the catalog requires one
+	Vended               bool   // the catalog has keys for the table
+	External             string // the external catalog that has the table, or empty
 }
 
 // loadTables returns a topic's table, followed by its dead letters if it has any.
 func (v *visit) loadTables(t *cluster.Topic) ([]*scan.Table, error) {
-	rows, dead, err := v.cluster.Table(v.ctx, t)
+	rows, dead, err := v.loadTable(t)
 	switch {
 	case errors.Is(err, catalog.ErrNoTable):
 		return nil, refuse(http.StatusNotFound, "The topic %s has no table yet. It appears a few seconds after the first record.", t.Name)
@@ -101,7 +102,7 @@ func tableQueryPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin, Vended: v.cluster.Browser.VendsKeys()}
+	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin, Vended: v.cluster.Browser.VendsKeys(), External: v.cluster.Settings(t).Iceberg.Catalog}
 	wait, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
 	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
@@ -153,6 +154,7 @@ func (a *queryAnswer) fill(v *visit, t *cluster.Topic) error {
 	}
 	q, err := sql.Parse(a.Form.SQL, names...)
 	switch {
+	case a.External != "": // in this cluster's catalog, DuckDB would find no table or an old one
 	case snapshot == nil:
 		a.DuckDB = v.duckDB(tables[0], a.Form.SQL)
 	case err == nil:

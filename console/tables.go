@@ -42,11 +42,13 @@ type tableRow struct {
 	// Dead counts dead letters. A list has only those since the broker began to write the table,
 	// because it does not load each table.
 	Dead int64
+	// Elsewhere is nil for a table that is only in the cluster's own catalog.
+	Elsewhere *elsewhere
 }
 
 func newTableRow(t *cluster.Topic, s *topicconfig.Iceberg, reported report.Topic) *tableRow {
 	row := &tableRow{Name: s.Namespace + "." + strings.ReplaceAll(t.Name, ".", "_"), Topic: t.Name,
-		Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters,
+		Mode: s.Mode, Files: reported.Files, Dead: reported.DeadLetters, Elsewhere: elsewhereOf(s, reported),
 		Lag: lag{allowed: s.TargetLag}}
 	for n := range int32(len(t.Partitions)) {
 		if p := reported.Led[n]; p != nil {
@@ -64,6 +66,14 @@ func (t *tableRow) freshness() string {
 		return fmt.Sprintf("It is unknown how far %s is behind: a partition's leader does not answer.", t.Name)
 	}
 	return fmt.Sprintf("The table %s is %s.", t.Name, t.Lag.Behind.Text)
+}
+
+// waiting returns how many records the table lacks.
+func (t *tableRow) waiting() string {
+	if t.Lag.Partial {
+		return "at least " + formatCount(t.Lag.Records)
+	}
+	return formatCount(t.Lag.Records)
 }
 
 // health returns the tone and the headline for the table: its freshness and its dead letters.
@@ -95,8 +105,9 @@ func (v *visit) timeTables(rows []*tableRow) {
 		lags = append(lags, &t.Lag)
 	}
 	v.timeLags(lags)
-	for _, l := range lags {
-		if l.Records > 0 && l.Behind.Tone == "ok" && l.Behind != behindByMarkers && l.allowed >= lateAfter {
+	for i, l := range lags {
+		// The readers of another catalog cause no commit.
+		if rows[i].Elsewhere == nil && l.Records > 0 && l.Behind.Tone == "ok" && l.Behind != behindByMarkers && l.allowed >= lateAfter {
 			l.Behind.Text = "waiting for a reader"
 		}
 	}
@@ -196,33 +207,36 @@ func tablePage(v *visit) error {
 		return err
 	}
 	settings := v.cluster.Settings(t).Iceberg
-	table, dead, err := v.cluster.Table(v.ctx, t)
-	if errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil {
-		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": valueAdvice(settings), "Findings": v.problems(admin.ProblemTable)}
-		return v.render("table", p)
-	}
-	if err != nil {
-		return err
-	}
+	table, dead, err := v.loadTable(t)
 	row := newTableRow(t, &settings, v.cluster.Reports.Ask(v.ctx, report.Request{Partitions: true, Topic: t.Name}).Topics()[t.Name])
 	v.timeTables([]*tableRow{row})
+	switch {
+	case errors.Is(err, catalog.ErrNoTable) || err == nil && table.Metadata.CurrentSnapshot() == nil:
+		p.Live, p.Data = true, map[string]any{"Topic": t.Name, "Advice": valueAdvice(settings), "Findings": v.problems(admin.ProblemTable),
+			"Elsewhere": row.Elsewhere}
+		return v.render("table", p)
+	case err != nil && settings.Catalog != "":
+		return v.renderUnloaded(p, row, err)
+	case err != nil:
+		return err
+	}
 	if row.Dead = 0; dead != nil {
 		row.Dead = totalOfTable(dead, "total-records")
 	}
 	tone, headline := row.health()
-	waiting := formatCount(row.Lag.Records)
-	if row.Lag.Partial {
-		waiting = "at least " + waiting
+	query := "A query"
+	if row.Elsewhere != nil {
+		query = "A query through this cluster"
 	}
 	files, size := totalOfTable(table, "total-data-files"), totalOfTable(table, "total-files-size")
 	data := map[string]any{
 		"Topic": t.Name, "Name": row.Name, "Location": table.Metadata.Location(), "Columns": columnsOf(table), "Versions": len(table.Metadata.Schemas()),
 		"Form": newQueryForm(t.Name, table), "Snapshots": snapshotsOf(table, snapshotsShown),
 		"SnapshotCount": len(table.Metadata.Snapshots()), "Preview": previewOf(v.ctx, table),
-		"RowsCommand": rowsCommand(table),
+		"RowsCommand": rowsCommand(table), "Elsewhere": row.Elsewhere,
 		"Health": verdict{Tone: tone, Headline: headline,
-			Detail: fmt.Sprintf("Records that wait: %s. A query commits them at once. Without one, they wait up to %s.",
-				waiting, formatDuration(settings.TargetLag))},
+			Detail: fmt.Sprintf("Records that wait: %s. %s commits them at once. Without one, they wait up to %s.",
+				row.waiting(), query, formatDuration(settings.TargetLag))},
 		"Tiles": []tile{
 			rowsTile(v.ctx, table, settings),
 			newTile("Size", formatBytes(size), "as Parquet in the bucket", nil),

@@ -85,7 +85,7 @@ func (b *Broker) newReports(network rpc.Network, watcher *watch.Watcher) *report
 	return report.New(report.Config{
 		Node: b.cfg.NodeID, Started: b.began, Network: network, Others: b.member.Others,
 		Dirs: b.partitions.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests, Jobs: b.mounts.Reported,
-		Partitions: own.Partitions, Time: own.Time, Awaited: own.Awaited, Readings: own.Readings, Throttled: own.Throttled,
+		Partitions: own.Partitions, Time: own.Time, Awaited: own.Awaited, Readings: own.Readings, Throttled: own.Throttled, Elsewhere: own.Elsewhere,
 		WatchedLag: func() (float64, bool) { return watcher.Lag(b.ClusterID()) },
 	})
 }

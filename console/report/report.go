@@ -75,11 +75,20 @@ type Report struct {
 	Files map[string]int64 `json:"files,omitempty"`
 	// DeadLetters counts their dead letters since the broker began to write them, by topic.
 	DeadLetters map[string]int64 `json:"dead_letters,omitempty"`
+	// Elsewhere has, with Request.Partitions, those that are in another catalog, by topic.
+	Elsewhere map[string]Elsewhere `json:"elsewhere,omitempty"`
 	// Times are in the order of the request, in Unix milliseconds; 0 where the broker does not know.
 	Times     []int64    `json:"times,omitempty"`
 	Readings  []Reading  `json:"readings,omitempty"`
 	Throttled []Consumer `json:"throttled,omitempty"`
 	Bucket    *Bucket    `json:"bucket,omitempty"`
+}
+
+// Elsewhere is a table in an external catalog, or its publication to Glue: see tables.Elsewhere.
+type Elsewhere struct {
+	Table     string    `json:"table,omitempty"`
+	Error     string    `json:"error,omitempty"`
+	Published time.Time `json:"published,omitzero"`
 }
 
 // Disk is a data directory. Total and Free are -1 if they are unknown.
@@ -144,6 +153,8 @@ type Config struct {
 	// Partitions returns this broker's replicas of a topic, or all for "". It leaves out the
 	// rates, EarlierEnd and Awaited.
 	Partitions func(topic string) []Partition
+	// Elsewhere returns Report.Elsewhere for a topic, or for all if it is "".
+	Elsewhere func(topic string) map[string]Elsewhere
 	// Awaited returns Partition.Awaited of a partition that this broker leads.
 	Awaited func(ctx context.Context, topic string, number int32) []int32
 	// Readings returns those of the groups that this broker coordinates, Throttled the consumers that
@@ -231,7 +242,7 @@ func (s *Service) own(ctx context.Context, r Request) *Report {
 		}
 	}
 	if r.Partitions {
-		out.Partitions = s.cfg.Partitions(r.Topic)
+		out.Partitions, out.Elsewhere = s.cfg.Partitions(r.Topic), s.cfg.Elsewhere(r.Topic)
 		s.findAwaited(ctx, out.Partitions)
 	}
 	if r.Group != "" {

@@ -78,6 +78,7 @@ type Topic struct {
 	Rate, MeanRate float64
 	Files          int64 // of its table
 	DeadLetters    int64 // as in Report
+	Elsewhere      Elsewhere
 
 	followers map[int32][]*Partition
 }
@@ -112,6 +113,9 @@ func (rs *Reports) Topics() map[string]Topic {
 			t.MemoryBytes += p.MemoryBytes
 			t.Files = max(t.Files, r.Files[p.Topic])
 			t.DeadLetters = max(t.DeadLetters, r.DeadLetters[p.Topic])
+			if e, ok := r.Elsewhere[p.Topic]; ok {
+				t.Elsewhere = e
+			}
 			// While the lead moves, two brokers may report it.
 			if p.Leads && t.Led[p.Number] == nil {
 				t.Led[p.Number] = p

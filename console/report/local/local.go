@@ -162,3 +162,17 @@ func (b *Broker) Throttled() (all []report.Consumer) {
 	}
 	return all
 }
+
+// Elsewhere implements report.Config.Elsewhere.
+func (b *Broker) Elsewhere(topic string) map[string]report.Elsewhere {
+	all := map[string]report.Elsewhere{}
+	if b.Tables == nil || b.Tables.Elsewhere == nil {
+		return all
+	}
+	for name, e := range b.Tables.Elsewhere() {
+		if topic == "" || name == topic {
+			all[name] = report.Elsewhere(e)
+		}
+	}
+	return all
+}
