@@ -219,6 +219,7 @@ func duckDBSession(c *cobra.Command, program string) (*duckdb.Session, error) {
 	if err != nil {
 		return nil, err
 	}
+	cfg.Header[catalog.HeaderExternal] = "true"
 	client, err := connectCatalog(c, cfg)
 	if err != nil {
 		return nil, err
@@ -231,10 +232,26 @@ func duckDBSession(c *cobra.Command, program string) (*duckdb.Session, error) {
 	case !errors.Is(err, catalog.ErrNoNamespace) && !errors.Is(err, catalog.ErrDenied):
 		return nil, err
 	}
+	if hasExternalTables(client) {
+		return s, addExternalTables(s, client)
+	}
 	if s.Vended = client.VendsCredentials() && client.Properties()["s3.path-style-access"] != "" && !hasBucketKey(); !s.Vended {
 		s.S3, err = duckDBBucket(client)
 	}
 	return s, err
+}
+
+// addExternalTables lets DuckDB read the tables in external catalogs, with the keys of the process.
+func addExternalTables(s *duckdb.Session, client *rest.Client) error {
+	// Each table may be in another store, and DuckDB takes that from a load only with Vended. But with
+	// Vended it ignores the user's secrets, which the cluster's tables need outside S3.
+	s.Header, s.Vended = catalog.HeaderExternal, client.Properties()["s3.path-style-access"] != ""
+	keys, err := objstore.Config{}.WithKeys()
+	if err != nil {
+		return fmt.Errorf("find a key for the external tables: %w (set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)", err)
+	}
+	s.Keys = &keys
+	return nil
 }
 
 // duckDBBucket returns the settings and keys that the built-in engine would use for S3, or nil if

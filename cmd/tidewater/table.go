@@ -225,13 +225,23 @@ func deniedFiles(t *catalog.Table, err error) error {
 		"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key that can read the table's files)", err)
 }
 
+// hasExternalTables reports whether the cluster's topics may have tables in external catalogs.
+func hasExternalTables(client *rest.Client) bool {
+	return client.Properties()[catalog.ConfigExternal] != ""
+}
+
 func tableList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list [NAMESPACE]",
 		Short: "List the tables of a namespace (topics, if none is named)",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			client, err := openCatalog(c)
+			cfg, err := catalogConfig(c)
+			if err != nil {
+				return err
+			}
+			cfg.Header[catalog.HeaderExternal] = "true"
+			client, err := connectCatalog(c, cfg)
 			if err != nil {
 				return err
 			}
@@ -239,19 +249,23 @@ func tableList() *cobra.Command {
 			if len(args) == 1 {
 				namespace = args[0]
 			}
-			tables, err := client.ListTables(c.Context(), catalog.Namespace{namespace})
+			tables, err := client.List(c.Context(), catalog.Namespace{namespace})
 			if errors.Is(err, catalog.ErrNoNamespace) {
 				return fmt.Errorf("namespace %s does not exist; tables of topics are in namespace %s by default (%s)", namespace, topicsNamespace, tableHelp)
 			}
 			if err != nil {
 				return err
 			}
-			r, err := newRows(c, "Table")
+			columns := []string{"Table"}
+			if hasExternalTables(client) {
+				columns = append(columns, "External catalog")
+			}
+			r, err := newRows(c, columns...)
 			if err != nil {
 				return err
 			}
 			for _, t := range tables {
-				if err := r.add(t.String()); err != nil {
+				if err := r.add([]any{t.String(), t.Catalog}[:len(columns)]...); err != nil {
 					return err
 				}
 			}

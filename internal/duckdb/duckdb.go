@@ -66,6 +66,10 @@ type Session struct {
 	S3 *objstore.Config
 	// Vended makes DuckDB use the keys that the catalog has for each table.
 	Vended bool
+	// Header is the name of a header that each request to the catalog gets, or empty.
+	Header string
+	// Keys are for the tables for which a catalog with Vended has none. They may be nil.
+	Keys *objstore.Config
 }
 
 // setup returns the statements that attach the catalog. They print nothing.
@@ -81,11 +85,18 @@ func (s *Session) setup() string {
 	if s.S3 != nil {
 		lines = append(lines, "CREATE SECRET tidewater_bucket ("+s3Options(s.S3)+");")
 	}
+	if k := s.Keys; k != nil { // DuckDB takes what a table's secret lacks from these settings
+		lines = append(lines, fmt.Sprintf("SET s3_access_key_id = %s; SET s3_secret_access_key = %s; SET s3_session_token = %s;",
+			quote(k.AccessKey), quote(k.SecretKey), quote(k.SessionToken)))
+	}
 	login := "AUTHORIZATION_TYPE 'none'"
 	if user, password, ok := strings.Cut(s.Credential, ":"); ok {
 		login = "CLIENT_ID " + quote(user) + ", CLIENT_SECRET " + quote(password) + ", OAUTH2_SERVER_URI " + quote(s.Catalog+"/v1/oauth/tokens")
 	} else if s.Token != "" {
 		login = "TOKEN " + quote(s.Token)
+	}
+	if s.Header != "" {
+		login += ", EXTRA_HTTP_HEADERS MAP {" + quote(s.Header) + ": 'true'}"
 	}
 	if !s.Vended {
 		login += ", ACCESS_DELEGATION_MODE 'none'" // without this mode, DuckDB ignores its secrets for the bucket
