@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -203,15 +201,8 @@ func TestChoiceOfACatalogNeedsAlterOnTheCluster(t *testing.T) {
 
 // Glue points at the table's newest rows, also after a restore, until the topic is deleted.
 func TestTableIsPublishedToGlue(t *testing.T) {
-	w, aws, keys := newWorld(t), gluetest.New(t), filepath.Join(t.TempDir(), "keys.yaml")
-	if err := os.WriteFile(keys, []byte("{access-key: a, secret-key: b}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	open := func(cfg Config) *node {
-		cfg.ExternalCatalogs = external.Entries{{Name: "aws", Type: external.Glue, URI: aws.URL, Region: "r", Namespaces: []string{"*"}, KeysFile: keys}}
-		cfg.publishPause = 100 * time.Millisecond
-		return openNode(t, cfg)
-	}
+	w, aws := newWorld(t), gluetest.New(t)
+	open := func(cfg Config) *node { return openNode(t, withGlue(t, cfg, aws)) }
 	n := open(w.config())
 	published := func(want int64) func() error {
 		return func() error {

@@ -69,13 +69,14 @@ func (r *together) check() {
 		} else {
 			r.epochs[name] = epoch
 		}
-		if t.namespace != "" {
+		if t.namespace != "" && !isExternal(t) {
 			r.eventually("the table of "+name+" matches the model", func() error { return r.compareTable(name, t) })
 			r.eventually("the replica serves the table of "+name, func() error { return r.compareReplicaTable(name, t) })
 		}
 	}
 	r.checkViews(r.source)
 	r.checkViews(r.replica)
+	r.checkOtherCatalogs()
 	for _, tag := range r.tags {
 		r.eventually("the tag keeps its rows", func() error { return r.compareTag(tag) })
 	}
@@ -84,6 +85,7 @@ func (r *together) check() {
 		// After a bucket move, the brokers keep their old settings until they are replaced.
 		problems := slices.DeleteFunc(r.source.adminCluster().Status(r.t.Context()).Problems, func(p admin.Problem) bool {
 			return strings.Contains(p.Cause, "but this broker is configured with") ||
+				strings.Contains(p.Cause, "the topic's records are in") ||
 				strings.Contains(p.Cause, "keys may be missing") // the model has shown that none are
 		})
 		return unless(len(problems) == 0, fmt.Sprint(problems))

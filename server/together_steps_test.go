@@ -36,7 +36,7 @@ var togetherActions = []func(*together) bool{
 
 func anyTopic(*topicModel) bool     { return true }
 func isTiered(t *topicModel) bool   { return t.tiered }
-func hasRows(t *topicModel) bool    { return len(t.rows) > 0 }
+func hasRows(t *topicModel) bool    { return len(t.rows) > 0 && !isExternal(t) }
 func hasNoTable(t *topicModel) bool { return t.namespace == "" }
 
 func (r *together) yes() string   { return oneOf(r, "true", "True", " TRUE ") }
@@ -64,7 +64,12 @@ func (r *together) create(name string) {
 
 // createWithTable is create with the namespace of the table, which is empty for none.
 func (r *together) createWithTable(name, namespace string) {
-	t := &topicModel{tiered: true, offset: -1, namespace: namespace}
+	r.createAs(name, &topicModel{namespace: namespace})
+}
+
+// createAs is create with the table that t describes.
+func (r *together) createAs(name string, t *topicModel) {
+	t.tiered, t.offset = true, -1
 	// With the default segment.ms, the newest records are in tail objects only.
 	props := map[string]string{"remote.storage.enable": r.yes(), "segment.ms": oneOf(r, "200", "604800000")}
 	if t.namespace != "" {
@@ -79,6 +84,9 @@ func (r *together) createWithTable(name, namespace string) {
 		if r.upserts != "" {
 			props["tidewater.iceberg.upsert"], props["tidewater.iceberg.format.version"] = "key", r.upserts
 		}
+	}
+	if t.elsewhere != "" {
+		props[t.elsewhere] = catalogOf[t.elsewhere]
 	}
 	r.say("create %s with %v", name, props)
 	t.id = r.source.topic(name, 1, props)
@@ -178,6 +186,10 @@ func (r *together) deleteTopic() bool {
 	}
 	switch then {
 	case "again":
+		if t.elsewhere != "" { // the name is in use there
+			r.createAs(name, &topicModel{namespace: t.namespace, elsewhere: t.elsewhere})
+			break
+		}
 		r.create(name)
 	case "again, unseen":
 		r.topics[name] = &topicModel{id: r.source.topic(name, 1, tiered()), tiered: true, offset: -1}
@@ -269,6 +281,9 @@ func (r *together) restoreAt() bool {
 	i := r.rng.IntN(len(r.past))
 	r.say("restore to moment %d of %d", i, len(r.past))
 	r.model = r.past[i].clone()
+	for _, t := range r.topics {
+		r.rebuild(t)
+	}
 	r.replaceSource(r.past[i].at)
 	return true
 }
@@ -352,6 +367,7 @@ func (r *together) restoreTopic() bool {
 	r.share(m.topics[name])
 	r.topics[as] = m.topics[name].clone()
 	r.topics[as].id = r.source.idOf(as).Topic
+	r.rebuild(r.topics[as])
 	return true
 }
 
@@ -377,6 +393,7 @@ func (r *together) remount() bool {
 	r.forgetPast(t.id)
 	delete(r.topics, name)
 	r.topics[as], t.id, t.shared = t, r.source.idOf(as).Topic, true
+	r.rebuild(t)
 	return true
 }
 

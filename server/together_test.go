@@ -22,6 +22,7 @@ import (
 //	together_steps_test.go   the steps: each changes the cluster and the model
 //	together_tables_test.go  the steps of engines, and replays
 //	together_views_test.go   the steps for views
+//	together_others_test.go  the steps and the comparison for an external catalog and Glue
 //	together_check_test.go   the comparison
 //
 // A new feature adds its steps to the list in together_steps_test.go, and its state to the model.
@@ -108,6 +109,8 @@ type topicModel struct {
 	// namespace is that of the table, empty for none. The table has a row for each offset in rows.
 	namespace string
 	rows      []int
+	// elsewhere is the property that names another catalog for the table, or empty.
+	elsewhere string
 	// letters are the offsets of the dead letters that wait for a replay. While there are some, the
 	// topic has strictSchema.
 	letters []int
@@ -150,6 +153,9 @@ type together struct {
 	// upserts is the format version of the tables if they have one row per key, and otherwise empty.
 	upserts string
 
+	// others is nil in most seeds.
+	others *otherCatalogs
+
 	source, replica *node
 	model
 	past []moment
@@ -173,7 +179,11 @@ type together struct {
 const sourceGroup = "billing"
 
 func newTogether(w *moveWorld, seed uint64) *together {
-	r := &together{moveWorld: w, rng: rand.New(rand.NewPCG(seed, 0)), bucket: w.configIn("").Bucket, epochs: map[string]int32{},
+	var others *otherCatalogs
+	if seed%3 == 0 {
+		others = openOtherCatalogs(w)
+	}
+	r := &together{moveWorld: w, others: others, rng: rand.New(rand.NewPCG(seed, 0)), bucket: w.configIn("").Bucket, epochs: map[string]int32{},
 		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}}, views: map[string]string{}}
 	r.upserts = []string{"3", "", "", "2"}[seed%4]
 	// With a long grace period, deleted topics can come back. With a short one, they must leave the
@@ -215,7 +225,7 @@ func (r *together) config(dir string) Config {
 	c.AdminAddr, c.CatalogAddr, c.RegistryAddr = ownAddr(), ownAddr(), ownAddr()
 	c.KafkaProperties = oneOf(r, nil, map[string]string{"log.retention.ms": "1"}, map[string]string{"log.retention.bytes": "1"},
 		map[string]string{"log.cleanup.policy": "compact", "log.cleaner.max.compaction.lag.ms": "1"})
-	return c
+	return r.withOtherCatalogs(c)
 }
 
 func (r *together) startReplica(dir string) {
@@ -226,9 +236,15 @@ func (r *together) startReplica(dir string) {
 
 // run takes some steps, and compares after each.
 func (r *together) run(steps int) {
+	actions := togetherActions
+	if r.others != nil {
+		actions = slices.Concat(actions, otherCatalogActions)
+		r.createElsewhere()
+		r.remember()
+	}
 	r.createTopic()
 	for len(r.done) <= steps {
-		if s := togetherActions[r.rng.IntN(len(togetherActions))]; s(r) {
+		if s := actions[r.rng.IntN(len(actions))]; s(r) {
 			r.remember()
 		}
 	}

@@ -36,6 +36,8 @@ type world struct {
 	dir   string // of the store
 	store *s3.Store
 	way   *way
+	// prefix is the cluster's place in the bucket, such as "/ours". It may be empty.
+	prefix string
 }
 
 // newWorld makes a world for a test that runs beside others.
@@ -61,7 +63,7 @@ func (w *world) config() Config { return w.configIn(w.t.TempDir()) }
 
 func (w *world) configIn(dir string) Config {
 	c := testConfig(dir)
-	c.Bucket = fmt.Sprintf("s3://%s?endpoint=%s&region=%s", s3.Bucket, w.way.URL, s3.Region)
+	c.Bucket = fmt.Sprintf("s3://%s%s?endpoint=%s&region=%s", s3.Bucket, w.prefix, w.way.URL, s3.Region)
 	c.BucketAccessKey, c.BucketSecretKey = w.store.AccessKey(), w.store.SecretKey()
 	c.CatalogAddr = "127.0.0.1:0"
 	return c
