@@ -115,7 +115,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 			Store: store, ClusterID: w.ids.cluster, Writer: fmt.Sprintf("restore %016x", w.rng.Uint64()), Now: w.clock,
 			Fence: func(ctx context.Context, l manifest.Layout, _ []byte) error {
 				tables, err := w.newCatalog(store, l)
-				if err != nil {
+				if err != nil || w.shape.External {
 					return err
 				}
 				return tables.TakeOver(ctx, tableIdent())
@@ -256,6 +256,9 @@ func (w *world) checkTableHeld(ctx context.Context) {
 	if err != nil {
 		w.violate(rows, "read the table's offsets: %v", err)
 		return
+	}
+	if w.shape.External && o.Owner().Incarnation != uint64(w.active.layout.Incarnation) {
+		return // the old cluster may commit until the new one has fenced it
 	}
 	for _, p := range w.parts[:w.shape.Partitions] {
 		m, ok := o.Marks[p.slot]

@@ -27,6 +27,9 @@ type Shape struct {
 	// Upserts is the format version of a table with one row per key (upserts.go), or 0 if each record
 	// adds a row. It does not go with WriteCaching or MountEvery, which have no reference log.
 	Upserts int
+	// External puts the table into a catalog that restores do not reach. It does not go with Merges,
+	// Upserts, BucketMoveEvery or MountEvery.
+	External bool
 	// TableTasks has the leaders of partitions write the table's files (table_tasks.go).
 	TableTasks bool
 	// SegmentMerges has leaders merge small segments in the bucket.

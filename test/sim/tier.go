@@ -166,6 +166,9 @@ func tableIdent() catalog.Ident {
 
 // newCatalog opens Tidewater's built-in catalog on a store.
 func (w *world) newCatalog(store pinned, l manifest.Layout) (*server.Server, error) {
+	if w.shape.External {
+		l.Incarnation = 1 // all clusters share its pointers, so it fences none
+	}
 	return server.New(server.Config{
 		Store: store, Root: store.uri, Prefix: l.Warehouse(), ClusterID: manifest.ClusterName(l.ClusterID),
 		Incarnation: uint64(l.Incarnation), Now: w.clock, UUID: w.uuid, Log: w.log,
@@ -202,7 +205,7 @@ func (proc *process) newCommitter(store pinned, sources func() []translate.Sourc
 	return commit.New(commit.Config{
 		Catalog: catalog, FS: store.files(), Ident: tableIdent(),
 		Owner: commit.Owner{Topic: proc.node.c.topic().id, Incarnation: uint64(proc.node.c.layout.Incarnation)},
-		Topic: w.shape.table(), Keys: keys,
+		Topic: w.shape.table(), Keys: keys, External: w.shape.External,
 		Sources: sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
 		Forks: readForks(proc), SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
 		Spread: spreadOf(proc),
