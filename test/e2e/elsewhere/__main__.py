@@ -25,6 +25,7 @@ if unknown := set(parts) - {"unity", "nessie", "glue"}:
     sys.exit(f"unknown names {unknown}; choose from unity, nessie and glue")
 try:
     servers.start_minio()
+    servers.install_duckdb_extensions()
     catalogs = [start() for name, start in (("unity", servers.start_unity), ("nessie", servers.start_nessie)) if name in parts]
     if catalogs:
         external.run(catalogs, seconds("TIME", "2m"), int(os.environ.get("SEED") or 1))

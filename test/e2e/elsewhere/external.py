@@ -4,6 +4,7 @@ The faults: the proxy's, outages of the catalog, kill -9 of the broker, and comm
 while the catalogs are away and the old broker still runs, and a replica is promoted. After each step, PyIceberg reads each table
 through its catalog and compares it with the log.
 """
+import json
 import random
 import time
 
@@ -12,6 +13,7 @@ from pyiceberg.exceptions import CommitFailedException, ValidationException
 from pyiceberg.io.pyarrow import PyArrowFileIO
 
 import load
+import signature
 from proxy import Proxy
 from servers import ENGINE, Broker, command, kill, until, write_json
 
@@ -20,10 +22,11 @@ class Run:
     def __init__(self, catalogs, seed):
         self.random, self.proxies, self.entries, self.topics = random.Random(seed), [], [], {}
         for c in catalogs:
-            self.proxies.append(Proxy(c["port"] + 100, c["port"], seed))
+            secret = c["keys"].get("secret-key")  # a broker that has a key also signs with it
+            self.proxies.append(Proxy(c["port"] + 100, c["port"], seed, secret))
             keys = write_json(f"{c['name']}-keys.yaml", {"client-id": "broker", "client-secret": "secret", **c["keys"]})
             self.entries.append({"name": c["name"], "uri": f"http://127.0.0.1:{c['port'] + 100}{c['path']}", "warehouse": c["warehouse"],
-                                 "namespaces": ["topics"], "keys-file": keys})
+                                 "namespaces": ["topics"], "keys-file": keys, **({"sigv4": signature.SERVICE, "region": signature.REGION} if secret else {})})
             engine = RestCatalog(c["name"], uri=f"http://127.0.0.1:{c['port']}{c['path']}", warehouse=c["warehouse"], **ENGINE)
             for upsert in "none", "key":
                 self.topics[f"{c['name']}_{upsert}"] = (c["name"], upsert, engine)
@@ -60,8 +63,15 @@ class Run:
             until(f"{topic} equals its log", equal, 180)
             self.broker.reader("verify", topic, "--brokers", self.broker.kafka)
             assert str(len(want)) in self.broker.reader("sql", f"select count(n) from {topic}", "--engine", "builtin").replace(",", "")
+            self.check_duckdb(topic, len(want))
             assert "moved 0" in self.broker.reader("table", "replay", topic)  # no letter is JSON
             print(f"   {moment}: {topic} equals its log, {len(want)} rows")
+
+    def check_duckdb(self, topic, rows):
+        answer = self.broker.reader("sql", f"select count(n) + 0 as n from {topic}", "--engine", "duckdb", "-o", "json")
+        assert json.loads(answer) == {"n": rows}, answer
+        for listing in ["sql", "show tables", "--engine", "duckdb"], ["table", "list"]:
+            assert topic in self.broker.reader(*listing)
 
     def engine_commits(self):
         """An engine's snapshot comes between the broker's. Nessie then shows only that one."""
@@ -136,3 +146,4 @@ def run(catalogs, seconds, seed):
     r.restore()
     print("-- promote")
     r.promote()
+    assert not any(p.counts["bad signature"] for p in r.proxies), [p.counts for p in r.proxies]

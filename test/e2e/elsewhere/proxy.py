@@ -1,4 +1,7 @@
-"""The way between the brokers and a catalog. It requires OAuth2 tokens that soon expire, and breaks requests on order."""
+"""The way between the brokers and a catalog. It requires OAuth2 tokens that soon expire, and breaks requests on order.
+
+With a secret it also requires signatures, as AWS does.
+"""
 import collections
 import http.client
 import http.server
@@ -7,15 +10,17 @@ import random
 import threading
 import time
 
+import signature
+
 # A token is refused after this time, although its answer has promised an hour.
 TOKEN_SECONDS = 20
 FAULTS = ("lost reply", "error after the commit", "conflict", "too many requests", "late commit")
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    def __init__(self, port, target, seed):
+    def __init__(self, port, target, seed, secret):
         super().__init__(("127.0.0.1", port), Handler)
-        self.target, self.random = target, random.Random(seed)
+        self.target, self.secret, self.random = target, secret, random.Random(seed)
         self.fault_rate, self.away, self.counts = 0, False, collections.Counter()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -47,9 +52,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
         proxy, body = self.server, self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if proxy.away:
             return None
+        if proxy.secret:
+            good = signature.is_signed(self.command, self.path, self.headers, body, proxy.secret)
+            proxy.counts["good signature" if good else "bad signature"] += 1
+            if not good:
+                return self.refuse(403, "InvalidSignatureException")
         if self.path.endswith("/oauth/tokens"):
             return self.answer(200, json.dumps({"access_token": str(time.time()), "expires_in": 3600}).encode())
-        if time.time() - float(self.headers["Authorization"].split()[1]) > TOKEN_SECONDS:
+        if time.time() - float(self.headers["Original-Authorization" if proxy.secret else "Authorization"].split()[1]) > TOKEN_SECONDS:
             proxy.counts["expired token"] += 1
             return self.refuse(401, "NotAuthorizedException")
         fault = None

@@ -1,5 +1,7 @@
 """PyIceberg reads a table through Glue while the topic is written, queried, merged, expired and cleaned."""
+import json
 import time
+import urllib.request
 
 import boto3
 from pyiceberg.catalog.glue import GlueCatalog
@@ -12,15 +14,34 @@ GLUE = "http://127.0.0.1:5000"
 LAG = 60
 
 
+def client_of(service, key, secret):
+    return boto3.client(service, endpoint_url=GLUE, region_name="us-east-1", aws_access_key_id=key, aws_secret_access_key=secret)
+
+
+def require_signatures():
+    """Makes moto check signatures and rights. Returns the key of a user who has the rights that the guide names."""
+    iam = client_of("iam", KEY, SECRET)
+    until("moto answers", lambda: iam.create_user(UserName="broker"))
+    actions = [f"glue:{name}" for name in ("GetTable", "CreateTable", "UpdateTable", "DeleteTable", "CreateDatabase")] + ["glue:GetTables"]  # for the test
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": actions, "Resource": "*"}]}
+    iam.put_user_policy(UserName="broker", PolicyName="publish", PolicyDocument=json.dumps(policy))
+    made = iam.create_access_key(UserName="broker")["AccessKey"]
+    urllib.request.urlopen(urllib.request.Request(f"{GLUE}/moto-api/reset-auth", b"0", {"Content-Type": "text/plain"}))
+    return made["AccessKeyId"], made["SecretAccessKey"]
+
+
 def run(age):
     print(f"-- publish to Glue, until the first pointer is {age:.0f} s old")
     start("moto", "moto_server", "-H", "127.0.0.1", "-p", "5000")
-    client = boto3.client("glue", endpoint_url=GLUE, region_name="us-east-1", aws_access_key_id=KEY, aws_secret_access_key=SECRET)
-    until("moto answers", client.get_databases)
-    keys = write_json("glue-keys.yaml", {"access-key": KEY, "secret-key": SECRET})
+    key, secret = require_signatures()
+    client = client_of("glue", key, secret)
+    keys = write_json("glue-keys.yaml", {"access-key": key, "secret-key": "wrong"})
     broker = Broker(4, "published", [{"name": "aws", "type": "glue", "uri": GLUE, "region": "us-east-1", "namespaces": ["topics"], "keys-file": keys}])
     broker.start().create("Web-Clicks", publish="aws", target_lag_ms=LAG * 1000)
     writer, glue = load.Writer(broker, ["Web-Clicks"], 1), GlueCatalog("glue", client=client, **ENGINE)
+
+    until("moto refuses a wrong signature", lambda: broker.status().index("StatusCode: 403"), 60)
+    write_json("glue-keys.yaml", {"access-key": key, "secret-key": secret})
 
     def current():
         table = glue.load_table("topics.web_clicks")

@@ -4,6 +4,7 @@ import glob
 import json
 import os
 import subprocess
+import sysconfig
 import tempfile
 import time
 import urllib.request
@@ -13,6 +14,7 @@ TOOLS = os.environ["TOOLS"]
 S3, KEY, SECRET = "http://127.0.0.1:9000", "storage", "storage-secret"
 # An engine's own key. The broker has none for Unity's bucket.
 ENGINE = {"s3.endpoint": S3, "s3.access-key-id": KEY, "s3.secret-access-key": SECRET, "s3.region": "us-east-1"}
+DUCKDB = {"HOME": WORK, "PATH": f"{os.environ['PATH']}:{sysconfig.get_path('scripts')}"}
 running = []
 
 
@@ -54,6 +56,12 @@ def command(*words, **options):
     done = subprocess.run(words, capture_output=True, text=True, **options)
     assert done.returncode == 0, f"{' '.join(words)}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
     return done.stdout
+
+
+def install_duckdb_extensions():
+    for name in "avro", "httpfs", "iceberg":
+        file = glob.glob(f"{sysconfig.get_path('purelib')}/duckdb_extension_{name}/extensions/*/*.duckdb_extension")[0]
+        command("duckdb", "-c", f"INSTALL '{file}'", env=DUCKDB)
 
 
 def start_minio():
@@ -125,7 +133,7 @@ class Broker:
     def reader(self, *words):
         """Runs a command that reads tables, with an engine's key."""
         return command("tidewater", *words, "--catalog", f"http://{self.catalog}",
-                       env={**os.environ, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET})
+                       env={**os.environ, **DUCKDB, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET})
 
     def status(self):
         return subprocess.run(["tidewater", "cluster", "status", "--admin", self.admin], capture_output=True, text=True).stderr
