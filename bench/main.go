@@ -20,6 +20,7 @@
 //	groups     How long do 1,000 groups of 10 members take to rebalance, all at once?
 //	translate  How many MB/s and records/s become table rows, per core?
 //	tables     What do 100 and 1,000 quiet tables cost, next to the same topics without tables?
+//	elsewhere  What do 1,000 external or published tables cost, also while their catalog is away?
 //	requests   What do the requests of a busy broker to the store cost?
 //	cold       How fast is a Fetch of bytes that are only in the bucket, against a
 //	           loop of ranged GETs on the same bytes?
@@ -135,6 +136,7 @@ func figures() []figure {
 		{[]string{"translate"}, translate},
 		{[]string{"upserts"}, upserts},
 		{[]string{"tables"}, manyTables},
+		{[]string{"elsewhere", "elsewhere-own", "elsewhere-external", "elsewhere-published"}, tablesElsewhere},
 		{[]string{"busy-table"}, busyTable},
 		{[]string{"table-backlog"}, tableBacklog},
 		{[]string{"requests"}, busyRequests},
