@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -21,18 +22,8 @@ const (
 // diskRate returns the disk's own rate in MB/s: the best of 1, 4 and 16 direct writes in flight to
 // a preallocated file. It returns 0 if the file system has no direct I/O.
 func diskRate(dir string) (best float64, _ error) {
-	name := filepath.Join(dir, fmt.Sprintf("tidewater-bench-rate-%d", os.Getpid()))
-	defer os.Remove(name)
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR|syscall.O_DIRECT, 0o600)
-	if err != nil {
-		return 0, nil
-	}
-	defer f.Close()
-	if err := unix.Fallocate(int(f.Fd()), 0, 0, rateBytes); err != nil {
-		return 0, fmt.Errorf("preallocate %s: %w", name, err)
-	}
 	for _, inFlight := range []int{1, 4, 16} {
-		mbps, err := writeRate(f, inFlight)
+		mbps, err := writeRate(dir, inFlight)
 		if err != nil {
 			return 0, fmt.Errorf("measure the disk's rate: %w", err)
 		}
@@ -41,8 +32,22 @@ func diskRate(dir string) (best float64, _ error) {
 	return best, nil
 }
 
-// writeRate writes a file from its start, and returns the MB/s until the bytes are durable.
-func writeRate(f *os.File, inFlight int) (float64, error) {
+// writeRate returns the MB/s until the bytes of a file are durable. Each pass has a new file,
+// because some disks overwrite a block twice as fast as they write it the first time.
+func writeRate(dir string, inFlight int) (float64, error) {
+	name := filepath.Join(dir, fmt.Sprintf("tidewater-bench-rate-%d", os.Getpid()))
+	defer syscall.Sync() // the next measurement must not wait for the removal
+	defer os.Remove(name)
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR|syscall.O_DIRECT, 0o600)
+	if errors.Is(err, syscall.EINVAL) {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	if err := unix.Fallocate(int(f.Fd()), 0, 0, rateBytes); err != nil {
+		return 0, fmt.Errorf("preallocate %s: %w", name, err)
+	}
 	buf, began := aligned(probeWrite), time.Now()
 	var end atomic.Int64 // of the writes that have begun
 	var writers errgroup.Group
@@ -63,7 +68,7 @@ func writeRate(f *os.File, inFlight int) (float64, error) {
 	if err := writers.Wait(); err != nil {
 		return 0, err
 	}
-	err := unix.Fdatasync(int(f.Fd()))
+	err = unix.Fdatasync(int(f.Fd()))
 	return float64(min(end.Load(), rateBytes)) / 1e6 / time.Since(began).Seconds(), err
 }
 
