@@ -119,6 +119,26 @@ func TestAccessFollowsTheRights(t *testing.T) {
 	wantIn(t, text, `"client.refresh-credentials-endpoint":"v1/namespaces/n/tables/t/credentials"`)
 }
 
+// ClickHouse finds a table's metadata file only if the store's address ends with a slash. Other
+// engines get the address as it is configured.
+func TestClickHouseGetsTheEndpointWithASlash(t *testing.T) {
+	store := mem()
+	setup(t, store)
+	for _, c := range []struct{ agent, configured, want string }{
+		{"ClickHouse/26.11.1", "https://s3.example", "https://s3.example/"},
+		{"ClickHouse/26.11.1", "https://s3.example/", "https://s3.example/"},
+		{"ClickHouse/26.11.1", "", ""},
+		{"duckdb/v1.5.5", "https://s3.example", "https://s3.example"},
+	} {
+		s := vending(t, store, func(cfg *server.Config) { cfg.ClientConfig = server.S3Client(c.configured, "us-east-1", "", "") }, server.Read)
+		_, text, _ := ask(t, s, "GET", tablesOfN+"/t", "", "Authorization", "Bearer x", delegation, "vended-credentials", "User-Agent", c.agent)
+		var answer struct{ Config map[string]string }
+		if err := json.Unmarshal([]byte(text), &answer); err != nil || answer.Config["s3.endpoint"] != c.want {
+			t.Errorf("%+v: got %v, %v", c, answer.Config, err)
+		}
+	}
+}
+
 // No location opens the log, the catalog, a namespace or another table, even if an administrator
 // has chosen it. The table itself can still be loaded.
 func TestSharedFoldersAreNotOpened(t *testing.T) {

@@ -46,7 +46,13 @@ func (d delegation) loaded(r *http.Request, ident catalog.Ident, e *entry, raw [
 	}
 	answer := &loadedJSON{Location: e.record.Metadata, Metadata: raw, Config: map[string]string{}}
 	maps.Copy(answer.Config, d.s.cfg.ClientConfig)
-	return answer, d.addTo(answer, r, ident, e)
+	err = d.addTo(answer, r, ident, e)
+	// Without a slash after the store's address, ClickHouse repeats the table's folder in the path of
+	// its metadata file (ClickHouse issue 93283).
+	if endpoint := answer.Config["s3.endpoint"]; endpoint != "" && strings.HasPrefix(r.UserAgent(), "ClickHouse") {
+		answer.Config["s3.endpoint"] = strings.TrimSuffix(endpoint, "/") + "/"
+	}
+	return answer, err
 }
 
 // created is the answer to create and register.
