@@ -122,7 +122,7 @@ func TestViewHasTheACLsOfItsName(t *testing.T) {
 	admin.want("POST namespaces/topics/views", newView("later", "select 'secret'"), 200, "")
 	n.topic("later", 1, withTable())
 	n.allow("later", kadm.OpAll)
-	alice.want("GET namespaces/topics/views/later", "", 403, `Read on the topic name \"topics.later\"`)
+	alice.want("GET namespaces/topics/views/later", "", 404, "NoSuchViewException")
 	alice.want("DELETE namespaces/topics/views/later", "", 403, "Delete")
 	alice.want("GET namespaces/topics/views", "", 200, `{"identifiers":[]}`)
 	n.fill("later", 0, 0, 1)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -43,17 +44,19 @@ func (v views) getAll(r *http.Request) (int, any, error) {
 	return http.StatusOK, identifiers(found), err
 }
 
+// get answers load and exists. Engines look for a view with the name of each table that they read,
+// and fail on status 403. So a view that the client may not describe is missing, as in a list.
 func (v views) get(r *http.Request) (int, any, error) {
 	ident := viewOf(r)
-	if r.Method == http.MethodHead {
-		err := mayOnView(r, ident, Describe)
-		if err == nil {
+	if denied := mayOnView(r, ident, Read); denied != nil || r.Method == http.MethodHead {
+		err := aView.missing(ident)
+		if mayOnView(r, ident, Describe) == nil {
 			_, err = v.pointer(r.Context(), ident)
 		}
-		return http.StatusNoContent, nil, err
-	}
-	if err := mayOnView(r, ident, Read); err != nil {
-		return 0, nil, err
+		if r.Method == http.MethodHead {
+			return http.StatusNoContent, nil, err
+		}
+		return answerView("load", ident, nil, cmp.Or(err, denied))
 	}
 	e, err := v.load(r.Context(), ident)
 	return answerView("load", ident, e, err)

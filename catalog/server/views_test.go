@@ -149,9 +149,7 @@ func TestViewsNeedRights(t *testing.T) {
 		{"POST " + views, newView("w", "select 1"), 200, []server.Right{server.Create}},
 		{"POST " + views, newView("x", "select 1", `"location":"s3://tidewater/log"`), 200, []server.Right{server.Create, server.AnyFile}},
 		{"POST /v1/namespaces/n/register-view", `{"name":"r","metadata-location":"` + file + `"}`, 200, []server.Right{server.AnyFile}},
-		{"HEAD " + views + "/v", "", 204, []server.Right{server.Describe}},
 		{"GET " + views + "/v", "", 200, []server.Right{server.Read}},
-		{"GET " + views + "/none", "", 404, []server.Right{server.Read}},
 		{"POST " + views + "/v", replaceView("select 2"), 200, []server.Right{server.Read, server.Write}},
 		{"POST " + views + "/v", updates(`{"action":"set-location","location":"s3://tidewater/warehouse/catalog/n"}`), 200,
 			[]server.Right{server.Read, server.Write, server.AnyFile}},
@@ -165,6 +163,35 @@ func TestViewsNeedRights(t *testing.T) {
 		}
 		has = tt.needs
 		expect(t, s, tt.status, tt.request, tt.body)
+	}
+}
+
+// Trino loads a view with the name of each table that it reads, and Spark does so for the tables of
+// a new view. The reader of a topic has no right to such a view, but both need the status 404.
+// The answer still shows no view to a client that may not describe it.
+func TestViewLookupWithoutRightsFindsNothing(t *testing.T) {
+	store := mem()
+	admin, _ := setup(t, store)
+	expect(t, admin, 200, "POST "+views, newView("v", "select 1"))
+	none := expect(t, admin, 404, "GET "+views+"/none", "")
+	for _, describe := range []bool{false, true} {
+		s := open(t, store, func(c *server.Config) {
+			c.Access = guard{secret: "x", allowed: func(right server.Right, on server.Target) bool {
+				return !on.View || describe && right == server.Describe
+			}}
+		})
+		hidden := []string{"t", "none", "v"}
+		if describe {
+			hidden = hidden[:2]
+			expect(t, s, 204, "HEAD "+views+"/v", "")
+			expect(t, s, 403, "GET "+views+"/v", "")
+		}
+		for _, name := range hidden {
+			expect(t, s, 404, "HEAD "+views+"/"+name, "")
+			if got, want := expect(t, s, 404, "GET "+views+"/"+name, ""), strings.ReplaceAll(none, "none", name); got != want {
+				t.Errorf("the load of %s returns %s, want %s", name, got, want)
+			}
+		}
 	}
 }
 
