@@ -87,6 +87,9 @@ rck: build ## Iceberg's REST compatibility kit on the catalog; needs Java
 engines: build ## seven query engines compare every value while topics are written; needs 6 GB of memory (ONLY=duckdb,trino PARTS=values SCANS=1)
 	./test/e2e/engines
 
+products: build ## the pages of DuckDB, Trino, Spark, ClickHouse and Flink on a secured cluster with MinIO, until their keys have expired (QUICK=1 ONLY=duckdb,trino)
+	./test/e2e/products/run
+
 COMPAT_BRIEF = $(GO) run ./test/compat -binary bin/tidewater -brief -brokers tidewater-3,kafka -only
 
 compat-clients: build ## the tests of Go, Python and JavaScript clients on three brokers; what fails runs on Apache Kafka, too
@@ -108,4 +111,4 @@ docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, lo
 	./test/e2e/docker
 
 .PHONY: test-upgrade harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
-.PHONY: docs-test oidc-test connect-test migrate-test debezium stores catalogs rck engines compat compat-clients compat-c compat-java helm-test package-test docker-test
+.PHONY: docs-test oidc-test connect-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test package-test docker-test

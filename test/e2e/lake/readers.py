@@ -95,9 +95,7 @@ class ChDB:
         self.session = Session()
         atexit.register(self.session.close)
         self.session.query("SET allow_experimental_database_iceberg = 1, output_format_arrow_string_as_string = 0, session_timezone = 'UTC'")
-        self.session.query(f"CREATE DATABASE tidewater ENGINE = DataLakeCatalog('{CATALOG}/v1', 'tidewater', 'tidewater') "
-                           f"SETTINGS catalog_type = 'rest', warehouse = 'tidewater', vended_credentials = false, "
-                           f"storage_endpoint = 'http://{os.environ['S3']}/tidewater'")
+        self.session.query(f"CREATE DATABASE tidewater ENGINE = DataLakeCatalog('{CATALOG}/v1') SETTINGS catalog_type = 'rest', warehouse = 'tidewater'")
 
     def read(self, name, snapshot, columns):
         import pyarrow

@@ -42,8 +42,3 @@ unset "${!AWS_@}"
 prints '^27004$' python -c "from pyiceberg.catalog import load_catalog
 $(block 'credential="spark:PASSWORD"')
 print(c.load_table('topics.flights').scan().to_arrow().num_rows)"
-cat "$WORK/aws/ca.pem" >>ca.pem # DuckDB trusts only this file, for the store too
-prints '27004' python -c "$(block 'import duckdb' | sed '/ATTACH/,$d')
-import sys
-d.execute(sys.argv[1])
-print(d.execute('SELECT count(*), max(carrier) FROM c.topics.flights').fetchall())" "$(block 'CREATE SECRET')"
