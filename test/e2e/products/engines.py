@@ -3,6 +3,7 @@
 An engine logs in as the user with its name. sql returns rows as tuples. connect_with_key and connect_with_signing make a second
 connection, and return the rows of the table orders through it.
 """
+import atexit
 import glob
 import os
 import re
@@ -92,6 +93,7 @@ class ClickHouse(Engine):
         from chdb.session import Session
         write("clickhouse.xml", self.page.block("<openSSL>"))
         self.session = Session(f"{WORK}/clickhouse?config-file={WORK}/clickhouse.xml")
+        atexit.register(self.session.close)
         self.check_version(".".join(self.sql("SELECT version()")[0][0].split(".")[:2]))
         self.run("SET allow_database_iceberg")
         self.run("allow_insert_into_iceberg")
