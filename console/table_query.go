@@ -204,7 +204,9 @@ func (v *visit) duckDB(t *scan.Table, text string) string {
 	}
 	login := "AUTHORIZATION_TYPE 'none'"
 	if v.console.cfg.Login == PasswordLogin {
-		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD'", strings.ReplaceAll(v.session.user, "'", "''"))
+		// DuckDB renews its login only if the address for that is given.
+		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD', OAUTH2_SERVER_URI '%s'",
+			strings.ReplaceAll(v.session.user, "'", "''"), endpoint.JoinPath("v1/oauth/tokens"))
 		if !v.cluster.Browser.VendsKeys() {
 			login += ", ACCESS_DELEGATION_MODE 'none'" // without this mode, DuckDB ignores its secrets for the bucket
 		}

@@ -187,5 +187,5 @@ func TestConsoleShowsViews(t *testing.T) {
 	b.want(view+"listed", "", 403, "!select")
 	b.want(view+"none", "", 404)
 	b.want(view, "", 400)
-	b.want("/topics/hers/table/query", "", 200, "CLIENT_ID 'alice'", "!ACCESS_DELEGATION_MODE", "!keys to the bucket")
+	b.want("/topics/hers/table/query", "", 200, "CLIENT_ID 'alice'", "/v1/oauth/tokens'", "!ACCESS_DELEGATION_MODE", "!keys to the bucket")
 }
