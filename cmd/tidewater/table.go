@@ -127,6 +127,9 @@ func tableNames(name string) []string {
 // tableHelp says how a topic becomes a table.
 const tableHelp = "a topic gets a table from 'topic create --table', or when tidewater.iceberg.mode is set: see 'tidewater topic alter --help'"
 
+// viewHelp is for a name that may be that of a view.
+const viewHelp = "this command does not read views"
+
 // openTable loads a table, and opens its files with the settings from the catalog.
 func openTable(ctx context.Context, client *rest.Client, name string) (*scan.Table, *catalog.Table, error) {
 	c := rest.NewReader(client, tableFiles)
@@ -144,12 +147,17 @@ func openTable(ctx context.Context, client *rest.Client, name string) (*scan.Tab
 // loadTable loads the first table that exists of those that a name may mean.
 func loadTable(ctx context.Context, c catalog.Catalog, name string) (*catalog.Table, error) {
 	names := tableNames(name)
-	for _, name := range names {
+	for i, name := range names {
 		ident, err := catalog.ParseIdent(name)
 		if err != nil {
 			return nil, usageError{fmt.Errorf("table %q: want NAMESPACE.TABLE such as topics.orders, or a topic", name)}
 		}
-		if t, err := c.LoadTable(ctx, ident); !errors.Is(err, catalog.ErrNoTable) {
+		t, err := c.LoadTable(ctx, ident)
+		if i > 0 && errors.Is(err, catalog.ErrDenied) {
+			// The catalog also denies tables that do not exist, and the user may never have meant this one.
+			return nil, fmt.Errorf("table %s does not exist (%s). If you mean the topic of this name: %w", names[0], viewHelp, err)
+		}
+		if !errors.Is(err, catalog.ErrNoTable) {
 			return t, err
 		}
 	}
@@ -163,7 +171,11 @@ func (e noTableError) Error() string {
 	if strings.HasSuffix(e.names[0], commit.DeadSuffix) {
 		return fmt.Sprintf("table %s does not exist (a topic in mode auto gets it with its first dead letter; see 'tidewater table list')", e.names[0])
 	}
-	return fmt.Sprintf("table %s does not exist (see 'tidewater table list'; %s)", strings.Join(e.names, " or "), tableHelp)
+	help := tableHelp
+	if len(e.names) > 1 {
+		help = viewHelp + "; " + help
+	}
+	return fmt.Sprintf("table %s does not exist (see 'tidewater table list'; %s)", strings.Join(e.names, " or "), help)
 }
 
 // tableFiles is the bucket that holds a table, by the catalog's configuration.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/sr"
 
 	"tidewater/broker/tables"
@@ -146,6 +147,9 @@ func topicProperties(ctx context.Context, adm *kadm.Client, topic string) (map[s
 	all, err := adm.DescribeTopicConfigs(ctx, topic)
 	if err == nil && len(all) == 1 {
 		err = all[0].Err
+	}
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return nil, fmt.Errorf("describe topic %s: %w (the user needs an ACL for the operation describe_configs on the topic)", topic, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("describe topic %s: %w", topic, err)
