@@ -92,7 +92,7 @@ func vendingMetrics(tables func() *Tables) metrics.Collector {
 // stsRemedies say what to check if there are no sessions, by the scheme of the bucket.
 var stsRemedies = map[string]string{
 	"": "check that STS answers, and check catalog-role-arn, the role's trust policy, catalog-sts-endpoint and catalog-session-life. " +
-		"On MinIO, the broker's key must be that of a user",
+		"On MinIO, the broker's key must be that of a user. If the store has no STS, set catalog-credentials to sign",
 	objstore.SchemeGCS: "check the broker's service account, and that the bucket has uniform bucket-level access",
 	objstore.SchemeAzure: "give the broker an identity of Microsoft Entra ID that may read the container, " +
 		"and has the role Storage Blob Delegator on the account",

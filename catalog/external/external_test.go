@@ -267,6 +267,14 @@ func TestLocationInAnotherProgramsTableIsRefused(t *testing.T) {
 	must(t, err)
 }
 
+func TestDeniedStoreNamesTheKeysFile(t *testing.T) {
+	o := newOther(t, Entry{})
+	o.set(func() { o.vended["s3.secret-access-key"] = "wrong" })
+	if _, err := o.load("t", "s3://tidewater/lake/t"); !errors.Is(err, objstore.ErrDenied) || !strings.Contains(err.Error(), "keys-file") {
+		t.Errorf("load: %v", err)
+	}
+}
+
 // A gateway whose catalog is down answers 502 or 504. The tables do not each find that out.
 func TestFailingGatewayPausesAllTables(t *testing.T) {
 	o := newOther(t, Entry{})

@@ -88,6 +88,9 @@ func (s *Session) claim(ctx context.Context, t *catalog.Table, in *tableStore) e
 	}
 	// If another table was faster, the next load reads its marker.
 	if err := in.store.PutIfAbsent(ctx, folder+marker, []byte(id+" "+t.Ident.String())); err != nil {
+		if errors.Is(err, objstore.ErrDenied) && !in.vended {
+			err = fmt.Errorf("%w (let the catalog vend credentials that may write there, or put access-key and secret-key into its keys-file)", err)
+		}
 		return fmt.Errorf("write into the folder of table %s in catalog %s: %w", t.Ident, s.cfg.Catalog, err)
 	}
 	return nil
