@@ -9,6 +9,7 @@ gzip -dc "$REPO/demo/flights/flights-2013-01.jsonl.gz" | tidewater produce fligh
 
 #: after pip install
 prints '^27004$' python -c "$(block 'import load_catalog')"
+prints '^SELECT count' python -c "$(block 'import load_catalog' && block 'create_view')"
 prints '\(0, 27003\)' python -c "$(block 'import duckdb')"
 prints '27003' python -c "$(block 'import load_catalog' && block 'import polars')"
 prints '27003' python -c "$(block 'import load_catalog' && block 'from datafusion')"
