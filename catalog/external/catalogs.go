@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -82,7 +83,9 @@ type connection struct {
 	// Until pausedUntil all requests fail with the error away.
 	pausedUntil time.Time
 	away        error
-	listings    map[string]*listing // by namespace
+	// suspect is the table of the last request, if that has failed as in an outage.
+	suspect  string
+	listings map[string]*listing // by namespace
 }
 
 // listing is the last list of a namespace's tables.
@@ -102,8 +105,9 @@ func (c *connection) listingOf(n catalog.Namespace) *listing {
 	return c.listings[n.String()]
 }
 
-// do calls fn with a client, unless the catalog is known to be away. Errors name the catalog.
-func (c *connection) do(ctx context.Context, fn func(*rest.Client) error) (err error) {
+// do calls fn with a client, unless the catalog is known to be away. The request is about a table,
+// or about its namespace if the name is empty. Errors name the catalog.
+func (c *connection) do(ctx context.Context, on catalog.Ident, fn func(*rest.Client) error) (err error) {
 	if err := c.requests.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -127,13 +131,32 @@ func (c *connection) do(ctx context.Context, fn func(*rest.Client) error) (err e
 	defer c.mu.Unlock()
 	switch c.client = client; {
 	case errors.Is(err, catalog.ErrDenied): // the operator may have replaced the keys
-		c.client = nil
-	case errors.Is(err, rest.ErrAway) && ctx.Err() == nil:
-		// The error was of another table's request, so only its text is passed on.
-		c.away = fmt.Errorf("%w: its last answer was: %s", catalog.ErrUnavailable, err.Error())
-		c.pausedUntil = time.Now().Add(min(max(rest.RetryAfter(err), pauseMin), pauseMax))
+		c.client, c.suspect = nil, ""
+	case ctx.Err() != nil, errors.Is(err, catalog.ErrUnknown): // neither shows whether the catalog works
+	case errors.Is(err, rest.ErrAway):
+		c.failed(on, err)
+	default:
+		c.suspect = ""
 	}
 	return err
+}
+
+// failed begins a pause after a request has failed as in an outage. It needs mu.
+func (c *connection) failed(on catalog.Ident, err error) {
+	text := err.Error()
+	if on.Name != "" {
+		// A catalog also fails like this for one large or broken table. So it takes a second table, unless
+		// the catalog could not be opened or names a longer pause.
+		alone := c.suspect == "" || c.suspect == on.String()
+		if c.suspect = on.String(); alone && c.client != nil && rest.RetryAfter(err) <= pauseMin {
+			return
+		}
+		// The readers of other topics get the text, and may have no right to learn of this one.
+		text = strings.NewReplacer(on.String(), "TABLE", "/tables/"+on.Name, "/tables/TABLE").Replace(text)
+	}
+	// The error was of another table's request, so only its text is passed on.
+	c.away = fmt.Errorf("%w: its last answer was: %s", catalog.ErrUnavailable, text)
+	c.pausedUntil = time.Now().Add(min(max(rest.RetryAfter(err), pauseMin), pauseMax))
 }
 
 func (c *connection) open(ctx context.Context) (*rest.Client, error) {

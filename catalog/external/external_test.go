@@ -119,7 +119,7 @@ func (o *other) load(name, location string) (*Session, error) {
 	must(o.t, err)
 	o.set(func() { o.tables[name] = meta })
 	s, err := o.catalogs.Session(SessionConfig{Catalog: "other", Namespace: catalog.Namespace{"topics"}, Reserved: "s3://tidewater/cluster",
-		Owns: func(table.Metadata) bool { return true }, MayWrite: func() error { return nil }})
+		Owns: func(m table.Metadata) bool { return m.Properties()["foreign"] == "" }, MayWrite: func() error { return nil }})
 	must(o.t, err)
 	_, err = s.LoadTable(o.t.Context(), catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: name})
 	return s, err
@@ -275,6 +275,53 @@ func TestDeniedStoreNamesTheKeysFile(t *testing.T) {
 	}
 }
 
+// A table may also get the very folder of another program's table. A file that a failed creation
+// has left there is no such table.
+func TestFolderOfAnotherProgramsTableIsRefused(t *testing.T) {
+	o := newOther(t, Entry{})
+	s, err := o.load("t", "s3://tidewater/lake/t")
+	must(t, err)
+	store := s.tables["topics.t"].store
+	for i := range filesSampled {
+		must(t, store.Put(t.Context(), fmt.Sprintf("hadoop/metadata/snap-%d.avro", i), nil))
+	}
+	for file, foreign := range map[string]string{"hive/metadata/00000-1": "yes", "hadoop/metadata/v1": "yes", "failed/metadata/00000-1": ""} {
+		folder, _, _ := strings.Cut(file, "/")
+		meta, err := table.NewMetadata(o.tables["t"].CurrentSchema(), iceberg.UnpartitionedSpec, table.UnsortedSortOrder,
+			"s3://tidewater/"+folder, iceberg.Properties{"foreign": foreign})
+		must(t, err)
+		text, err := json.Marshal(meta)
+		must(t, err)
+		must(t, store.Put(t.Context(), file+".metadata.json", text))
+		_, err = o.load(folder, meta.Location())
+		_, errMarker := store.Head(t.Context(), folder+"/"+marker)
+		if refused := foreign != ""; errors.Is(err, ErrLocation) != refused || (errMarker != nil) != refused {
+			t.Errorf("%s: %v; its marker: %v", folder, err, errMarker)
+		}
+	}
+}
+
+// A catalog may fail for one table only. A second table shows an outage, and the error of the pause
+// then names neither.
+func TestOneFailingTablePausesNoOther(t *testing.T) {
+	o := newOther(t, Entry{})
+	o.before = func(w http.ResponseWriter, r *http.Request) bool {
+		name := path.Base(r.URL.Path)
+		if strings.HasPrefix(name, "secret") {
+			http.Error(w, "cannot read topics."+name, http.StatusServiceUnavailable)
+		}
+		return strings.HasPrefix(name, "secret")
+	}
+	for _, name := range []string{"secret1", "secret1", "good", "secret2", "good", "secret1", "secret2"} {
+		if _, err := o.load(name, "s3://tidewater/"+name); (err == nil) != (name == "good") {
+			t.Fatalf("%s: %v", name, err)
+		}
+	}
+	if got := fmt.Sprint(o.catalogs.rest["other"].away); !strings.Contains(got, "cannot read") || strings.Contains(got, "secret") {
+		t.Errorf("the error of the pause is %s", got)
+	}
+}
+
 // A gateway whose catalog is down answers 502 or 504. The tables do not each find that out.
 func TestFailingGatewayPausesAllTables(t *testing.T) {
 	o := newOther(t, Entry{})
@@ -336,5 +383,22 @@ func TestTablesThatHaveBegunToStartFinishFirst(t *testing.T) {
 	}
 	if done.Wait(); begunAtFirstEnd.Load() > tables/2 {
 		t.Errorf("%d tables have begun before the first has finished", begunAtFirstEnd.Load())
+	}
+}
+
+// A fence can come in the middle of a round, so each kind of change checks for it.
+func TestFencedSessionSendsNoChange(t *testing.T) {
+	o := newOther(t, Entry{})
+	s, err := o.load("t", "s3://tidewater/t")
+	must(t, err)
+	fenced, ident := errors.New("fenced"), catalog.Ident{Namespace: s.cfg.Namespace, Name: "t"}
+	s.cfg.MayWrite = func() error { return fenced }
+	o.set(func() { o.requests = 0 })
+	_, errCreate := s.CreateTable(t.Context(), catalog.CreateRequest{Ident: ident})
+	_, _, errCommit := s.CommitTable(t.Context(), ident, nil, nil)
+	for _, err := range []error{errCreate, errCommit, s.EnsureNamespace(t.Context(), ident.Namespace, nil)} {
+		if !errors.Is(err, fenced) || o.requests > 0 {
+			t.Errorf("%v, after %d requests", err, o.requests)
+		}
 	}
 }

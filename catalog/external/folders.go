@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"tidewater/catalog"
 	"tidewater/internal/objstore"
+	"tidewater/internal/tablefile"
 )
 
 // Whoever may change a table in its catalog can give it any location, and the broker's own keys may
@@ -28,6 +30,8 @@ const (
 	depthMax = 32
 	// filesSampled is how many names in a metadata folder show whether it is that of a table.
 	filesSampled = 100
+	// filesRead and fileBytesMax bound the metadata files of each listing that show whose a folder is.
+	filesRead, fileBytesMax = 3, 8 << 20
 )
 
 // folderOf returns the key of a location, with a slash at the end. ok is false unless the location
@@ -83,6 +87,12 @@ func (s *Session) claim(ctx context.Context, t *catalog.Table, in *tableStore) e
 			break
 		}
 	}
+	// Some stores that vend credentials, such as S3 Tables, have no listings.
+	if file, err := s.foreignFileIn(ctx, in.store, folder, t); file != "" {
+		return s.refuse(t, fmt.Sprintf("it is the folder of another table, which has the file s3://%s/%s", in.bucket, file))
+	} else if err != nil && !in.vended && !errors.Is(err, objstore.ErrDenied) {
+		return fmt.Errorf("look for another table in the folder of table %s: %w", t.Ident, err)
+	}
 	if s.cfg.MayWrite == nil {
 		return nil
 	}
@@ -109,6 +119,32 @@ func tableFileIn(ctx context.Context, store objstore.Store, dir string) (string,
 		}
 	}
 	return "", err
+}
+
+// foreignFileIn returns a metadata file of another table in the folder of t, or "" if it finds
+// none. A creation that has failed may have left a file of the topic with another UUID.
+func (s *Session) foreignFileIn(ctx context.Context, store objstore.Store, folder string, t *catalog.Table) (string, error) {
+	// Most catalogs begin the names with digits. Names like v1.metadata.json follow all manifests.
+	for _, prefix := range []string{"metadata/", "metadata/v"} {
+		page, err := store.List(ctx, folder+prefix, "", filesSampled)
+		if err != nil {
+			return "", err
+		}
+		files := slices.DeleteFunc(page.Objects, func(o objstore.Info) bool {
+			dir, name := path.Split(o.Key)
+			return dir != folder+"metadata/" || !strings.HasSuffix(name, ".metadata.json") || name == path.Base(t.MetadataLocation) || o.Size > fileBytesMax
+		})
+		for _, o := range files[:min(len(files), filesRead)] {
+			text, err := store.Get(ctx, o.Key, 0, fileBytesMax)
+			if err != nil && !errors.Is(err, objstore.ErrNotFound) {
+				return "", err
+			}
+			if m, err := tablefile.Metadata(text); err == nil && m.TableUUID() != t.Metadata.TableUUID() && !s.cfg.Owns(m) {
+				return o.Key, nil
+			}
+		}
+	}
+	return "", nil
 }
 
 // covers reports whether a key is one of the table's files. With the broker's own keys, only the

@@ -67,29 +67,29 @@ func (c *Catalogs) Session(cfg SessionConfig) (*Session, error) {
 // Files returns the files of the topic's tables. A key begins with the name of its bucket.
 func (s *Session) Files() tablefs.FS { return tablefs.FS{Store: files{s}, Root: anyBucket} }
 
-// read runs a request in a namespace.
-func (s *Session) read(ctx context.Context, n catalog.Namespace, fn func(*rest.Client) error) error {
-	if !slices.Equal(n, s.cfg.Namespace) {
-		return fmt.Errorf("%w: %s is not the topic's namespace", catalog.ErrInvalid, n)
+// read runs a request about a table, or about its namespace if the name is empty.
+func (s *Session) read(ctx context.Context, on catalog.Ident, fn func(*rest.Client) error) error {
+	if !slices.Equal(on.Namespace, s.cfg.Namespace) {
+		return fmt.Errorf("%w: %s is not the topic's namespace", catalog.ErrInvalid, on.Namespace)
 	}
-	return s.conn.do(ctx, fn)
+	return s.conn.do(ctx, on, fn)
 }
 
 // write is read for a request that changes something.
-func (s *Session) write(ctx context.Context, n catalog.Namespace, fn func(*rest.Client) error) error {
+func (s *Session) write(ctx context.Context, on catalog.Ident, fn func(*rest.Client) error) error {
 	if s.cfg.MayWrite == nil {
 		return fmt.Errorf("%w: this session only reads", catalog.ErrInvalid)
 	}
 	if err := s.cfg.MayWrite(); err != nil {
 		return err
 	}
-	return s.read(ctx, n, fn)
+	return s.read(ctx, on, fn)
 }
 
 // LoadTable implements catalog.Catalog. It refuses a table of the topic whose location the broker
 // must not use.
 func (s *Session) LoadTable(ctx context.Context, ident catalog.Ident) (t *catalog.Table, err error) {
-	err = s.read(ctx, ident.Namespace, func(c *rest.Client) error {
+	err = s.read(ctx, ident, func(c *rest.Client) error {
 		t, err = c.LoadTable(ctx, ident)
 		return err
 	})
@@ -108,7 +108,7 @@ func (s *Session) CreateTable(ctx context.Context, r catalog.CreateRequest) (t *
 	if last := s.undecided.Load(); last != nil && last.name == r.Ident.Name && time.Since(last.at) < createPause {
 		return nil, last.err
 	}
-	err = s.write(ctx, r.Ident.Namespace, func(c *rest.Client) error {
+	err = s.write(ctx, r.Ident, func(c *rest.Client) error {
 		t, err = c.CreateTable(ctx, r)
 		return err
 	})
@@ -122,7 +122,7 @@ func (s *Session) CreateTable(ctx context.Context, r catalog.CreateRequest) (t *
 func (s *Session) CommitTable(ctx context.Context, ident catalog.Ident, requirements []table.Requirement,
 	updates []table.Update,
 ) (m table.Metadata, location string, err error) {
-	err = s.write(ctx, ident.Namespace, func(c *rest.Client) error {
+	err = s.write(ctx, ident, func(c *rest.Client) error {
 		m, location, err = c.CommitTable(ctx, ident, requirements, updates)
 		return err
 	})
@@ -139,7 +139,7 @@ func (s *Session) EnsureNamespace(ctx context.Context, n catalog.Namespace, prop
 		return err
 	}
 	defer s.conn.starting.Release(1)
-	return s.write(ctx, n, func(c *rest.Client) error { return c.EnsureNamespace(ctx, n, properties) })
+	return s.write(ctx, catalog.Ident{Namespace: n}, func(c *rest.Client) error { return c.EnsureNamespace(ctx, n, properties) })
 }
 
 // ListTables implements catalog.Catalog. The caller must not change the result. Each table lists
@@ -155,7 +155,7 @@ func (s *Session) ListTables(ctx context.Context, n catalog.Namespace) ([]catalo
 	}
 	var names []catalog.Ident
 	began := time.Now()
-	err := s.read(ctx, n, func(c *rest.Client) (err error) {
+	err := s.read(ctx, catalog.Ident{Namespace: n}, func(c *rest.Client) (err error) {
 		names, err = c.ListTables(ctx, n)
 		return err
 	})
