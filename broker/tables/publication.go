@@ -32,6 +32,9 @@ const (
 	publishPauseMin, publishPauseMax = 10 * time.Second, time.Minute
 	// publishRetry is the pause after a failure, and publishGrace how long failures are no problem.
 	publishRetry, publishGrace = 15 * time.Second, 10 * time.Second
+	// skippedRetry is the pause of a table that has made no request, because Glue was away. With
+	// publishRetry, it could meet the pause after each retry of one broken table, for ever.
+	skippedRetry = time.Second
 	// unlistWait bounds how long the removal of a deleted topic's table waits for Glue.
 	unlistWait = 30 * time.Second
 )
@@ -64,6 +67,8 @@ type publishRun struct {
 	commits int64
 	// loaded: the committer has its table. Before that, a restore may still be replacing it.
 	loaded bool
+	// skipped: the run did not start, because Glue was away.
+	skipped bool
 }
 
 func (p *publication) configure(s *topicconfig.Iceberg) {
@@ -91,6 +96,8 @@ func (p *publication) due(next publishRun, pauseMin time.Duration) bool {
 		return false
 	case p.last.began.IsZero() || next.to != p.last.to || next.loaded != p.last.loaded:
 		return true
+	case p.last.skipped:
+		return since >= min(skippedRetry, pause)
 	case errors.Is(p.err, catalog.ErrNoTable):
 		return next.to != "" && (next.commits != p.last.commits || since >= min(publishRetry, pause))
 	case p.err != nil:
@@ -110,13 +117,14 @@ func (o *others) publishIfDue(one *table, now time.Time) {
 	p := &one.publication
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next := publishRun{p.to, now, status.Commits, len(status.Offsets.Owners) > 0}
+	next := publishRun{to: p.to, began: now, commits: status.Commits, loaded: len(status.Offsets.Owners) > 0}
 	if next.to == "" && !o.catalogs.Has(external.Glue) || !p.due(next, cmp.Or(o.t.cfg.PublishPause, publishPauseMin)) {
 		return
 	}
 	room := o.publishing[""]
 	if client, err := o.catalogs.Glue(next.to, one.ident.Namespace); err == nil { // else the run reports that
 		if err := client.Away(); err != nil {
+			next.skipped = true
 			p.record(next, fmt.Errorf("catalog %s is away; its last answer was: %w", next.to, err))
 			return
 		}

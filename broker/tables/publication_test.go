@@ -30,3 +30,16 @@ func TestFailingPublicationsAreOneProblemPerCatalog(t *testing.T) {
 		t.Errorf("the problems are %s", text)
 	}
 }
+
+// One broken table makes Glue pause after each of its retries. The others must not retry in step
+// with it.
+func TestSkippedPublicationRunsSoonAfterThePause(t *testing.T) {
+	now := time.Now()
+	for _, skipped := range []bool{true, false} {
+		p := publication{lag: 5 * time.Minute}
+		p.record(publishRun{to: "aws", began: now, skipped: skipped}, errors.New("no answer"))
+		if due := p.due(publishRun{to: "aws", began: now.Add(publishRetry / 3)}, publishPauseMin); due != skipped {
+			t.Errorf("skipped is %t, and due is %t", skipped, due)
+		}
+	}
+}
