@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/admin"
@@ -77,6 +78,11 @@ func TestFencedClusterCommitsNothingInAnExternalCatalog(t *testing.T) {
 			posts.Add(1)
 		}
 		return pass
+	})
+	// The pause after the outage would stop a commit, too.
+	until(t, "the old cluster reaches the catalog", func() error {
+		_, _, err := old.tables.Inspect(t.Context(), old.controller.View().TopicByName("t"))
+		return err
 	})
 	_, err := old.tables.Maintain(t.Context(), tables.Ident("t", "topics"), commit.Job{Kind: commit.JobOptimize}) // it runs a round first
 	if err := errors.Join(refusals(), c.has("t", 3), unless(err != nil && posts.Load() == 0, "it has written")); err != nil {
@@ -245,10 +251,81 @@ func TestCommandsListAndLoadExternalTables(t *testing.T) {
 	if err := commands.DropTable(t.Context(), moved, false); !errors.Is(err, catalog.ErrInvalid) {
 		t.Errorf("a command drops the old table: %v", err)
 	}
+	const name = `{"namespace":["topics"],"name":"moved"}`
+	for path, body := range map[string]string{
+		"transactions/commit":    `{"table-changes":[{"identifier":` + name + `,"updates":[{"action":"set-properties","updates":{"a":"b"}}]}]}`,
+		"tables/rename":          `{"source":` + name + `,"destination":{"namespace":["topics"],"name":"other"}}`,
+		"namespaces/lake/tables": `{"name":"far","schema":{"type":"struct","fields":[]}}`,
+	} {
+		change, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.CatalogAddr()+"/v1/"+path, strings.NewReader(body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		change.Header.Set(catalog.HeaderExternal, "true")
+		(&asker{t: t, client: http.DefaultClient}).send(change, `400 {"error":{"message":"`+catalog.ErrInvalid.Error()+`: table `)
+	}
 	for client, want := range map[*rest.Client]string{commands: "5", engine: "2"} {
 		table, err := client.LoadTable(t.Context(), moved)
 		if err != nil || table.Metadata.CurrentSnapshot().Summary.Properties["total-records"] != want {
 			t.Errorf("want %s rows: %+v, %v", want, table, err)
 		}
+	}
+}
+
+// A read replica, and a broker whose settings lack the catalog, cannot load an external table. They
+// say where it is, and do not return the table that the topic has left.
+func TestCommandsGetNoOldTableFromABrokerWithoutTheCatalog(t *testing.T) {
+	w := newWorld(t)
+	cfg := w.config()
+	cfg.ExternalCatalogs = external.Entries{{Name: "theirs", URI: "http://127.0.0.1:1", Namespaces: []string{"topics"}}}
+	n := openNode(t, cfg)
+	for _, name := range []string{"moved", "own"} {
+		n.topic(name, 1, withTable())
+		n.fill(name, 0, 0, 2)
+		until(t, "our table has the rows", func() error { return n.has(name, 2) })
+	}
+	n.setProps("moved", inTheirCatalog())
+	n.close()
+	cfg.ExternalCatalogs = nil
+	for remedy, n := range map[string]*node{"add it on every broker": openNode(t, cfg), "through the source": openNode(t, w.replicaConfig())} {
+		until(t, "the broker says where the table is", func() error {
+			_, err := rest.Following{Client: ownCatalog(n, nil)}.LoadTable(t.Context(), tables.Ident("moved", "topics"))
+			got := fmt.Sprint(err)
+			return unless(strings.Contains(got, "is in catalog theirs") && strings.Contains(got, remedy), got)
+		})
+		if _, err := (rest.Following{Client: ownCatalog(n, nil)}).LoadTable(t.Context(), tables.Ident("own", "topics")); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// The header of the commands gives a user nothing of a topic to which the user has no right.
+func TestExternalTablesFollowTheACLsOfTheirTopics(t *testing.T) {
+	c := newTheirs(t)
+	n := newSecuredTables(t, func(cfg *Config) {
+		cfg.Bucket = strings.Replace(cfg.Bucket, "?", "/ours?", 1)
+		cfg.ExternalCatalogs = external.Entries{{Name: "theirs", URI: c.way.URL, Namespaces: []string{"*"}}}
+	})
+	for name, namespace := range map[string]string{"read": "topics", "described": "topics", "hidden": "secret"} {
+		n.topic(name, 1, topicconfig.Merge(inTheirCatalog(), map[string]string{"tidewater.iceberg.namespace": namespace}))
+	}
+	n.allow("read", kadm.OpRead)
+	n.allow("described", kadm.OpDescribe)
+	alice, err := rest.Open(t.Context(), rest.Config{URI: "https://" + n.CatalogAddr(), Credential: "alice:pencil", HTTP: n.http(),
+		Header: map[string]string{catalog.HeaderExternal: "true", "X-Iceberg-Access-Delegation": "vended-credentials"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "she reads her table, without a key", func() error {
+		table, err := alice.LoadTable(t.Context(), tables.Ident("read", "topics"))
+		return errors.Join(err, unless(err != nil || table.Config["s3.secret-access-key"] == "", "she has a key"))
+	})
+	for _, ident := range []catalog.Ident{tables.Ident("described", "topics"), tables.Ident("hidden", "secret"), tables.Ident("hidden__dlq", "secret")} {
+		if _, err := (rest.Following{Client: alice}).LoadTable(t.Context(), ident); !errors.Is(err, catalog.ErrDenied) {
+			t.Errorf("she loads %s: %v", ident, err)
+		}
+	}
+	if all, _ := alice.List(t.Context(), catalog.Namespace{"secret"}); len(all) > 0 { // an error lists nothing
+		t.Errorf("she lists %v", all)
 	}
 }

@@ -57,8 +57,10 @@ func (t *Tables) openCatalog(p *place) (*server.Server, error) {
 	if !t.readOnly {
 		cfg.Freshen, cfg.Replay = catalogLoads{t}.freshen, catalogLoads{t}.replay
 	}
+	// A broker that cannot reach such tables still says where they are.
+	cfg.External, cfg.ExternalTables = t.others.load, t.others.list
 	if !t.readOnly && t.others.catalogs.Has(external.REST) {
-		cfg.External, cfg.ExternalTables, cfg.ClientConfig[catalog.ConfigExternal] = t.others.load, t.others.list, "true"
+		cfg.ClientConfig[catalog.ConfigExternal] = "true"
 	}
 	cfg.ReadOnly = t.readOnly
 	cfg.Delegated = auditAccess(t.cfg.Audit)

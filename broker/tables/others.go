@@ -15,6 +15,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/internal/record"
+	"tidewater/internal/topicconfig"
 )
 
 // others connects the tables of a broker with its external catalogs.
@@ -96,8 +97,16 @@ func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err e
 
 // list implements server.Config.ExternalTables.
 func (o *others) list() (all []server.ExternalTable) {
-	for _, topic := range o.t.cfg.View().Topics() {
-		if s := o.t.cfg.Settings(topic).Iceberg; s.On() && s.Catalog != "" {
+	view := o.t.cfg.View()
+	if view == nil { // a read replica has not read its source's metadata yet
+		return nil
+	}
+	for _, topic := range view.Topics() {
+		// Each engine that connects causes a call, so most topics must cost little.
+		if topic.Configs[topicconfig.TableCatalog] == "" {
+			continue
+		}
+		if s := o.t.cfg.Settings(topic).Iceberg; s.On() {
 			all = append(all, server.ExternalTable{Ident: Ident(topic.Name, s.Namespace), Catalog: s.Catalog})
 		}
 	}
@@ -108,13 +117,20 @@ func (o *others) list() (all []server.ExternalTable) {
 // can write.
 func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, error) {
 	t := o.t
-	topic := t.cfg.View().TopicByName(t.topicNamed(on.Ident()))
+	name := t.topicNamed(on.Ident())
+	if name == "" { // also on a read replica that has no view yet
+		return nil, nil
+	}
+	topic := t.cfg.View().TopicByName(name)
 	if topic == nil || t.cfg.Settings(topic).Iceberg.Catalog == "" {
 		return nil, nil
 	}
 	first := t.tableOf(topic).Name
 	if on.Table != first && !commit.NamesDeadLetters(on.Table, t.tableOf(topic), topic.ID) {
 		return nil, fmt.Errorf("%w: %s", catalog.ErrNoTable, on.Ident())
+	}
+	if err := o.reaches(topic); err != nil {
+		return nil, err
 	}
 	if err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records: %s", catalog.ErrUnavailable, err.Error())
@@ -133,4 +149,17 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 	}
 	v.table.Config = v.session.Place(v.table)
 	return v.table, nil
+}
+
+// reaches returns an error if this broker never contacts the external catalog of a topic.
+func (o *others) reaches(topic *cluster.Topic) error {
+	s := o.t.cfg.Settings(topic).Iceberg
+	if o.t.readOnly {
+		return fmt.Errorf("%w: the table is in catalog %s, which a read replica does not contact; "+
+			"read it there, or through the source cluster", catalog.ErrInvalid, s.Catalog)
+	}
+	if err := o.t.cfg.External.Allow(external.REST, s.Catalog, s.Namespace); err != nil {
+		return fmt.Errorf("%w: the table is in catalog %s: %w", catalog.ErrInvalid, s.Catalog, err)
+	}
+	return nil
 }

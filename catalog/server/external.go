@@ -83,15 +83,24 @@ func (x externals) load(w http.ResponseWriter, r *http.Request) {
 	x.s.getTable(w, r)
 }
 
-// unlessExternal refuses to change a table that the client has loaded from an external catalog. The
-// change would go to the table that the topic has left here.
-func (x externals) unlessExternal(change answer) answer {
-	return func(r *http.Request) (int, any, error) {
-		ident := identOf(r)
+// refuseChange returns an error if the client loads one of the tables from an external catalog. A
+// change would go to the table that the topic has left here, or make one that stays hidden.
+func (x externals) refuseChange(r *http.Request, idents ...catalog.Ident) error {
+	for _, ident := range idents {
 		for _, t := range x.below(r, ident.Namespace) {
 			if t.Ident.String() == ident.String() {
-				return 0, nil, fmt.Errorf("%w: table %s is in catalog %s; change it there", catalog.ErrInvalid, ident, t.Catalog)
+				return fmt.Errorf("%w: table %s is in catalog %s; change it there", catalog.ErrInvalid, ident, t.Catalog)
 			}
+		}
+	}
+	return nil
+}
+
+// unlessExternal applies refuseChange to the table in a request's path.
+func (x externals) unlessExternal(change answer) answer {
+	return func(r *http.Request) (int, any, error) {
+		if err := x.refuseChange(r, identOf(r)); err != nil {
+			return 0, nil, err
 		}
 		return change(r)
 	}

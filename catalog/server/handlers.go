@@ -49,9 +49,10 @@ func (s *Server) getConfig(r *http.Request) (int, any, error) {
 	if asked != "" && asked != s.cfg.Warehouse && strings.TrimSuffix(asked, "/") != own {
 		return 0, nil, fmt.Errorf("%w: %q; this catalog has %q (%s)", errNoWarehouse, asked, s.cfg.Warehouse, own)
 	}
-	defaults := s.cfg.ClientConfig
-	if defaults == nil {
-		defaults = map[string]string{}
+	defaults := map[string]string{}
+	maps.Copy(defaults, s.cfg.ClientConfig)
+	if defaults[catalog.ConfigExternal] == "" && s.cfg.ExternalTables != nil && len(s.cfg.ExternalTables()) > 0 {
+		defaults[catalog.ConfigExternal] = "true"
 	}
 	return http.StatusOK, map[string]any{"defaults": defaults, "overrides": map[string]string{}, "endpoints": endpoints(&s.cfg)}, nil
 }
@@ -188,6 +189,9 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 	if err := mayOnTable(r, Create, ident, nil); err != nil {
 		return 0, nil, err
 	}
+	if err := (externals{s}).refuseChange(r, ident); err != nil {
+		return 0, nil, err
+	}
 	if err := mayOwn(r, ident, nil, request.Properties); err != nil {
 		return 0, nil, err
 	}
@@ -296,6 +300,9 @@ func (s *Server) postTransaction(r *http.Request) (int, any, error) {
 		if seen[ident.String()] {
 			return 0, nil, fmt.Errorf("%w: a transaction changes table %s twice", catalog.ErrInvalid, ident)
 		}
+		if err := (externals{s}).refuseChange(r, ident); err != nil {
+			return 0, nil, err
+		}
 		seen[ident.String()] = true
 		changes = append(changes, s.change(r, ident, &c))
 	}
@@ -335,6 +342,9 @@ func (s *Server) postRename(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	from, to := request.Source.ident(), request.Destination.ident()
+	if err := (externals{s}).refuseChange(r, from, to); err != nil {
+		return 0, nil, err
+	}
 	if err := s.renameAllowed(r, from, to); err != nil {
 		return 0, nil, fmt.Errorf("rename table %s to %s: %w", from, to, err)
 	}
