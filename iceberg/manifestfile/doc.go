@@ -10,6 +10,5 @@
 // reads all its manifests for each commit. So Entries decodes a small manifest with the schema that
 // the library has cached, if the file has exactly that schema.
 //
-// The package has no goroutines, and only Entries does I/O.
-// A mutex guards the cache of schemas.
+// The package has no goroutines, and only Entries does I/O. A mutex guards the cache of schemas.
 package manifestfile

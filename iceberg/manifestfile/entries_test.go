@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"iter"
 	"reflect"
+	"strings"
 	"testing"
 
 	ice "github.com/apache/iceberg-go"
@@ -135,4 +136,20 @@ func FuzzEntries(f *testing.F) {
 	f.Fuzz(func(t *testing.T, block []byte, count uint8) {
 		sameEntries(t, tablefile.PlainAvro(header, int(count), block), tableWith{m: m}, listedAt(m, 3000))
 	})
+}
+
+// Another writer may put the fields in another order. The bytes are then valid under our schema,
+// too, and mean something else.
+func TestManifestWithAnotherSchemaIsReadByItsOwn(t *testing.T) {
+	m := testManifest(t, 0, nil, nil)
+	header, err := m.header()
+	_, records, errRecords := tablefile.AvroRecords(encoded(t, m), smallBytesMax)
+	if err != nil || errRecords != nil {
+		t.Fatal(err, errRecords)
+	}
+	header[0][1] = strings.NewReplacer(`"record_count"`, `"file_size_in_bytes"`, `"file_size_in_bytes"`, `"record_count"`).Replace(header[0][1])
+	body := oneFile(tablefile.PlainAvro(header, 1, records[0]))
+	if sameEntries(t, body, tableWith{m: m}, listedAt(m, 3000)) != 1 {
+		t.Error("the entry is missing")
+	}
 }
