@@ -3,6 +3,7 @@ package archive_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -119,5 +120,24 @@ func TestIndexIsThatOfTheAttemptThatSucceeds(t *testing.T) {
 	w.store = retryingStore{w.mem}
 	_, p := w.describedSource()
 	w.run(p)
+	w.wantCold(w.log, 30)
+}
+
+// withGap is a source that has no extent for some batches in the middle of a segment.
+type withGap struct{ *lendingSource }
+
+func (s withGap) Sealed(from record.Offset) []archive.Segment {
+	all := s.Log.Sealed(from)
+	for i := range all {
+		all[i].Extents = slices.Delete(all[i].Extents, 2, 3)
+	}
+	return all
+}
+
+func TestBatchesWithoutAnExtentAreUploadedToo(t *testing.T) {
+	w := newWorld(t)
+	source, _ := w.describedSource()
+	_, err := w.partition(withGap{source}).RunOnce(t.Context())
+	w.must(err)
 	w.wantCold(w.log, 30)
 }
