@@ -31,7 +31,7 @@ type repairer struct {
 	after record.PartitionID // the last partition that was read to its end
 	begun bool               // a round is under way
 	next  time.Time          // when the next one begins
-	// repaired is the count of segment.Cache.Damages with which no partition had damage, at repairedAt.
+	// repaired is what segment.Cache.Damages returned when a look last found no damage, at repairedAt.
 	repaired   uint64
 	repairedAt time.Time
 }
@@ -50,7 +50,7 @@ func (r *repairer) run(ctx context.Context) error {
 
 // repair repairs all damaged partitions. It looks for them only if there may be one.
 func (r *repairer) repair(ctx context.Context) {
-	// Read the count first: damage that is found during the loop then causes another one.
+	// Read the count first: damage that is found during the loop then causes another look.
 	damages, found := r.ps.files.Damages(), false
 	// A replica is not listed while it moves to another directory, so look now and then in any case.
 	if damages == r.repaired && time.Since(r.repairedAt) < allEvery {

@@ -80,7 +80,7 @@ func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 	return err
 }
 
-// gone reports whether a replica was closed. It would be due for ever.
+// gone reports whether a replica was closed. Partition.Due is always true for such a replica.
 func (w segmentWriter) gone(h *Replica) bool {
 	now, _ := w.ps.Get(h.ID()) // nil with an error
 	return now != h
