@@ -49,6 +49,8 @@ type FS interface {
 	Total() (int64, error)
 	// Direct reports whether direct I/O is in use (known after the first Open or Create).
 	Direct() bool
+	// Sparse reports whether the file system supports File.Allocate and File.Punch.
+	Sparse() bool
 }
 
 // File is an open file.
@@ -62,6 +64,11 @@ type File interface {
 	Sync() error
 	// Truncate sets the size; growth reads as zeros.
 	Truncate(size int64) error
+	// Allocate reserves space for the first size bytes without writing them, and grows the file to
+	// that size. Data stays, and new space reads as zeros. Later writes there do not fail with ErrFull.
+	Allocate(size int64) error
+	// Punch frees the whole blocks [off, off+n), which then read as zeros. The size stays.
+	Punch(off, n int64) error
 	Size() (int64, error)
 	Close() error
 }

@@ -23,6 +23,8 @@ const (
 	OpWrite     Op = "write"
 	OpSync      Op = "sync"
 	OpTruncate  Op = "truncate"
+	OpAllocate  Op = "allocate"
+	OpPunch     Op = "punch"
 	OpSize      Op = "size"
 )
 
@@ -30,8 +32,8 @@ const (
 type Call struct {
 	Op     Op
 	Name   string // the file or directory; the old name of a rename
-	Offset int64  // of a read or write; the size of a truncation
-	Bytes  int    // of a read or write
+	Offset int64  // of a read, write or punch; the size of a truncation or allocation
+	Bytes  int    // of a read, write or punch
 }
 
 // Changes reports whether the call may change the disk: the points at which a
@@ -272,6 +274,22 @@ func (f *faultFile) Truncate(size int64) error {
 		return err
 	}
 	return f.File.Truncate(size)
+}
+
+// Allocate implements File.
+func (f *faultFile) Allocate(size int64) error {
+	if err := f.disk.fail(Call{Op: OpAllocate, Name: f.name, Offset: size}); err != nil {
+		return err
+	}
+	return f.File.Allocate(size)
+}
+
+// Punch implements File.
+func (f *faultFile) Punch(off, n int64) error {
+	if err := f.disk.fail(Call{Op: OpPunch, Name: f.name, Offset: off, Bytes: int(n)}); err != nil {
+		return err
+	}
+	return f.File.Punch(off, n)
 }
 
 // Size implements File.

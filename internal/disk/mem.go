@@ -348,12 +348,12 @@ func (m *Mem) Total() (int64, error) {
 	return m.capacity, nil
 }
 
-// free is capacity less the sizes of all named files; the caller holds mu.
+// free is capacity less the space of all named files; the caller holds mu.
 func (m *Mem) free() int64 {
 	left := m.capacity
 	for _, file := range m.now {
 		if file != nil {
-			left -= RoundUp(file.now.size)
+			left -= file.now.used()
 		}
 	}
 	return left
@@ -361,3 +361,6 @@ func (m *Mem) free() int64 {
 
 // Direct implements FS: there is no cache between caller and disk.
 func (m *Mem) Direct() bool { return true }
+
+// Sparse implements FS.
+func (m *Mem) Sparse() bool { return true }

@@ -16,26 +16,76 @@ type memFile struct {
 	writes  []memWrite // since the last Sync, in order
 }
 
-// memWrite is one write or truncation that is not yet durable.
+// memWrite is one change of a file that is not yet durable.
 type memWrite struct {
+	op   Op // OpWrite, OpTruncate, OpAllocate or OpPunch
 	at   int64
 	data []byte // nil: size bytes of zeros
-	size int64  // of the write; of the file for a truncation
-	cut  bool   // a truncation
+	size int64  // of the write or the hole; of the file for the others
 }
+
+// apply makes the whole change.
+func (w *memWrite) apply(c *content) {
+	switch w.op {
+	case OpWrite:
+		c.write(w.data, w.size, w.at)
+	case OpTruncate:
+		c.resize(w.size)
+	case OpAllocate:
+		c.resize(max(c.size, w.size))
+		for i := range RoundUp(w.size) / BlockBytes {
+			if c.pages[i] == hole {
+				c.set(i, nil)
+			}
+		}
+	case OpPunch:
+		for i := w.at / BlockBytes; i < min((w.at+w.size)/BlockBytes, int64(len(c.pages))); i++ {
+			c.set(i, hole)
+		}
+	}
+}
+
+// hole is the page that stands for all punched ones. It reads as zeros, and takes no space.
+var hole = new([BlockBytes]byte)
 
 // content is bytes in pages; a nil page reads as zeros. Pages are never
 // changed once made: a write replaces them, so contents may share them.
 type content struct {
 	pages []*[BlockBytes]byte
 	size  int64
+	holes int64 // number of pages that are hole
+}
+
+// used returns the space that the content takes.
+func (c *content) used() int64 { return RoundUp(c.size) - c.holes*BlockBytes }
+
+// holesIn counts the holes among the pages that overlap [from, to).
+func (c *content) holesIn(from, to int64) (n int64) {
+	for i := from / BlockBytes; c.holes > 0 && i < min(RoundUp(to)/BlockBytes, int64(len(c.pages))); i++ {
+		if c.pages[i] == hole {
+			n++
+		}
+	}
+	return n
+}
+
+// set replaces page i.
+func (c *content) set(i int64, page *[BlockBytes]byte) {
+	if c.pages[i] == hole {
+		c.holes--
+	}
+	if page == hole {
+		c.holes++
+	}
+	c.pages[i] = page
 }
 
 func (c *content) resize(size int64) {
 	n := int(RoundUp(size) / BlockBytes)
 	if n <= len(c.pages) {
+		c.holes -= c.holesIn(RoundUp(size), c.size)
 		c.pages = c.pages[:n:n]
-		if rest := size % BlockBytes; rest != 0 && c.pages[n-1] != nil {
+		if rest := size % BlockBytes; rest != 0 && c.pages[n-1] != nil && c.pages[n-1] != hole {
 			page := *c.pages[n-1]
 			clear(page[rest:])
 			c.pages = slices.Clone(c.pages)
@@ -61,7 +111,7 @@ func (c *content) write(p []byte, n, off int64) {
 		step := min(n-done, BlockBytes-at)
 		switch {
 		case p == nil && step == BlockBytes:
-			c.pages[i] = nil
+			c.set(i, nil)
 		case p != nil || c.pages[i] != nil:
 			var page [BlockBytes]byte
 			if c.pages[i] != nil {
@@ -72,7 +122,7 @@ func (c *content) write(p []byte, n, off int64) {
 			} else {
 				copy(page[at:at+step], p[done:done+step])
 			}
-			c.pages[i] = &page
+			c.set(i, &page)
 		}
 		done += step
 	}
@@ -93,16 +143,18 @@ func (c *content) read(p []byte, off int64) int {
 	return max(n, 0)
 }
 
-func (c content) clone() content { return content{pages: slices.Clone(c.pages), size: c.size} }
+func (c content) clone() content {
+	return content{pages: slices.Clone(c.pages), size: c.size, holes: c.holes}
+}
 
 // crashed returns the file after a power cut: the durable content, and those sectors of later
 // writes that survive according to odds.
 func (f *memFile) crashed(o odds) *memFile {
 	after := f.durable.clone()
 	for _, w := range f.writes {
-		if w.cut {
+		if w.op != OpWrite {
 			if o.survives() {
-				after.resize(w.size)
+				w.apply(&after)
 			}
 			continue
 		}
@@ -180,17 +232,29 @@ func (h *memHandle) WriteAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	defer h.disk.mu.Unlock()
-	n := int64(len(p))
-	if grow := RoundUp(off+n) - RoundUp(h.file.now.size); grow > 0 && grow > h.disk.free() {
-		return 0, fmt.Errorf("write %s: %w", h.name, ErrFull)
-	}
-	w := memWrite{at: off, size: n}
+	w := memWrite{op: OpWrite, at: off, size: int64(len(p))}
 	if !allZero(p) {
 		w.data = slices.Clone(p)
 	}
-	h.file.writes = append(h.file.writes, w)
-	h.file.now.write(w.data, n, off)
+	if err := h.change(w); err != nil {
+		return 0, err
+	}
 	return len(p), nil
+}
+
+// change makes a change, if the disk has space for it. The caller holds the lock.
+func (h *memHandle) change(w memWrite) error {
+	now := &h.file.now
+	grow := max(RoundUp(w.at+w.size)-RoundUp(now.size), 0)
+	if w.op != OpTruncate {
+		grow += now.holesIn(w.at, w.at+w.size) * BlockBytes
+	}
+	if w.op != OpPunch && grow > 0 && grow > h.disk.free() {
+		return fmt.Errorf("%s %s: %w", w.op, h.name, ErrFull)
+	}
+	h.file.writes = append(h.file.writes, w)
+	w.apply(now)
+	return nil
 }
 
 func allZero(p []byte) bool {
@@ -209,11 +273,7 @@ func (h *memHandle) Sync() error {
 	}
 	defer h.disk.mu.Unlock()
 	for _, w := range h.file.writes {
-		if w.cut {
-			h.file.durable.resize(w.size)
-		} else {
-			h.file.durable.write(w.data, w.size, w.at)
-		}
+		w.apply(&h.file.durable)
 	}
 	h.file.writes = nil
 	return nil
@@ -229,16 +289,28 @@ func (h *memHandle) forget() {
 
 // Truncate implements File.
 func (h *memHandle) Truncate(size int64) error {
-	if err := h.enter("truncate"); err != nil {
+	return h.lockAndChange(memWrite{op: OpTruncate, size: size})
+}
+
+// Allocate implements File.
+func (h *memHandle) Allocate(size int64) error {
+	return h.lockAndChange(memWrite{op: OpAllocate, size: size})
+}
+
+// Punch implements File.
+func (h *memHandle) Punch(off, n int64) error {
+	if err := blocks("punch", h.name, int(n), off); err != nil {
+		return err
+	}
+	return h.lockAndChange(memWrite{op: OpPunch, at: off, size: n})
+}
+
+func (h *memHandle) lockAndChange(w memWrite) error {
+	if err := h.enter(string(w.op)); err != nil {
 		return err
 	}
 	defer h.disk.mu.Unlock()
-	if grow := RoundUp(size) - RoundUp(h.file.now.size); grow > 0 && grow > h.disk.free() {
-		return fmt.Errorf("truncate %s: %w", h.name, ErrFull)
-	}
-	h.file.writes = append(h.file.writes, memWrite{cut: true, size: size})
-	h.file.now.resize(size)
-	return nil
+	return h.change(w)
 }
 
 // Size implements File.

@@ -20,6 +20,7 @@ import (
 type OS struct {
 	root   string
 	direct atomic.Bool
+	sparse bool
 	// bounce holds aligned buffers for callers whose memory is not.
 	bounce   sync.Pool
 	releaser releaser
@@ -38,6 +39,7 @@ func NewOS(root string, log *slog.Logger) (*OS, error) {
 		return nil, full(fmt.Errorf("probe %s for direct I/O: %w", root, err))
 	}
 	d.direct.Store(err == nil)
+	d.sparse = probeSparse(root) == nil
 	if err != nil {
 		log.Warn("file system refuses direct I/O: using the page cache", "dir", root, "reason", err.Error())
 	}
@@ -69,6 +71,17 @@ func probeDirect(root string) error {
 	return err
 }
 
+// probeSparse allocates one block and frees it again.
+func probeSparse(root string) error {
+	name := filepath.Join(root, ".sparse-probe")
+	defer os.Remove(name)
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(allocate(f, BlockBytes), punch(f, 0, BlockBytes), f.Close())
+}
+
 // Root is the directory that names are relative to.
 func (d *OS) Root() string { return d.root }
 
@@ -76,6 +89,9 @@ func (d *OS) path(name string) string { return filepath.Join(d.root, filepath.Fr
 
 // Direct implements FS.
 func (d *OS) Direct() bool { return d.direct.Load() }
+
+// Sparse implements FS.
+func (d *OS) Sparse() bool { return d.sparse }
 
 // Open implements FS.
 func (d *OS) Open(name string) (File, error) { return d.open(name, os.O_RDWR) }
@@ -226,6 +242,12 @@ func (f *osFile) Sync() error { return full(dataSync(f.f)) }
 
 // Truncate implements File.
 func (f *osFile) Truncate(size int64) error { return full(f.f.Truncate(size)) }
+
+// Allocate implements File.
+func (f *osFile) Allocate(size int64) error { return full(allocate(f.f, size)) }
+
+// Punch implements File.
+func (f *osFile) Punch(off, n int64) error { return full(punch(f.f, off, n)) }
 
 // Size implements File.
 func (f *osFile) Size() (int64, error) {

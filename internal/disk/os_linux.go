@@ -2,8 +2,10 @@ package disk
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"sync"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -12,7 +14,20 @@ import (
 const openDirect = unix.O_DIRECT
 
 // dataSync makes the file's data and the metadata needed to read it durable.
-func dataSync(f *os.File) error {
+func dataSync(f *os.File) error { return call(f, "fdatasync", unix.Fdatasync) }
+
+func allocate(f *os.File, size int64) error {
+	return call(f, "allocate", func(fd int) error { return unix.Fallocate(fd, 0, 0, size) })
+}
+
+func punch(f *os.File, off, n int64) error {
+	return call(f, "punch a hole in", func(fd int) error {
+		return unix.Fallocate(fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, n)
+	})
+}
+
+// call makes a system call on a file, and repeats it if a signal interrupts it.
+func call(f *os.File, what string, do func(fd int) error) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return err
@@ -20,7 +35,7 @@ func dataSync(f *os.File) error {
 	var failed error
 	if err := conn.Control(func(fd uintptr) {
 		for {
-			if failed = unix.Fdatasync(int(fd)); failed != unix.EINTR {
+			if failed = do(int(fd)); failed != unix.EINTR {
 				return
 			}
 		}
@@ -28,9 +43,15 @@ func dataSync(f *os.File) error {
 		return err
 	}
 	if failed != nil {
-		return fmt.Errorf("fdatasync %s: %w", f.Name(), failed)
+		return fmt.Errorf("%s %s: %w", what, f.Name(), failed)
 	}
 	return nil
+}
+
+// usedBytes returns the space that a file takes: its size, less its holes.
+func usedBytes(info fs.FileInfo) int64 {
+	const statBlockBytes = 512
+	return min(info.Size(), info.Sys().(*syscall.Stat_t).Blocks*statBlockBytes)
 }
 
 // freeBytes is what an ordinary user may still write below dir.

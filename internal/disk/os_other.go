@@ -4,6 +4,7 @@ package disk
 
 import (
 	"errors"
+	"io/fs"
 	"math"
 	"os"
 )
@@ -12,6 +13,12 @@ import (
 const openDirect = 0
 
 func dataSync(f *os.File) error { return f.Sync() }
+
+func allocate(*os.File, int64) error { return errors.ErrUnsupported }
+
+func punch(*os.File, int64, int64) error { return errors.ErrUnsupported }
+
+func usedBytes(info fs.FileInfo) int64 { return info.Size() }
 
 // freeBytes claims no bound where it cannot be asked; a full disk still shows
 // as ErrFull at the write.

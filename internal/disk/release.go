@@ -45,7 +45,8 @@ type releaser struct {
 type removed struct {
 	file  *os.File
 	dir   string
-	bytes int64
+	size  int64
+	bytes int64 // of its space; less than size if it has holes
 	since time.Time
 }
 
@@ -86,7 +87,7 @@ func (d *OS) RemoveAll(name string) error {
 // descriptors are short.
 func (d *OS) holdLarge(held []removed, name, dir string) []removed {
 	info, err := os.Lstat(name)
-	if err != nil || !info.Mode().IsRegular() || info.Size() < releaseBytes || d.short() {
+	if err != nil || !info.Mode().IsRegular() || usedBytes(info) < releaseBytes || d.short() {
 		return held
 	}
 	if d.releaser.files.Add(1) > releaseFiles() {
@@ -98,8 +99,8 @@ func (d *OS) holdLarge(held []removed, name, dir string) []removed {
 		d.releaser.files.Add(-1)
 		return held
 	}
-	d.releaser.bytes.Add(info.Size())
-	return append(held, removed{file: f, dir: dir, bytes: info.Size(), since: time.Now()})
+	d.releaser.bytes.Add(usedBytes(info))
+	return append(held, removed{file: f, dir: dir, size: info.Size(), bytes: usedBytes(info), since: time.Now()})
 }
 
 // letGo closes a held file. The rest of its space is freed at once, or when the last reader closes
@@ -175,13 +176,18 @@ func (d *OS) shrink(f *removed, pause func(step time.Duration)) error {
 	if err := d.syncRemoval(f.dir); err != nil {
 		return err
 	}
-	for f.bytes > releaseStep {
+	for f.size > releaseStep {
 		begin := time.Now()
-		if err := f.file.Truncate(f.bytes - releaseStep); err != nil {
+		f.size -= releaseStep
+		if err := f.file.Truncate(f.size); err != nil {
 			return err
 		}
-		f.bytes -= releaseStep
-		d.releaser.bytes.Add(-releaseStep)
+		info, err := f.file.Stat()
+		if err != nil {
+			return err
+		}
+		d.releaser.bytes.Add(usedBytes(info) - f.bytes)
+		f.bytes = usedBytes(info)
 		pause(time.Since(begin))
 	}
 	return nil

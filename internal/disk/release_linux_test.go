@@ -27,7 +27,7 @@ func unlinked(t *testing.T, d *OS, name string) *removed {
 	f, err := os.OpenFile(d.path(name), os.O_RDWR, 0)
 	must(t, err)
 	must(t, os.Remove(d.path(name)))
-	return &removed{file: f, dir: d.root, bytes: releaseBytes}
+	return &removed{file: f, dir: d.root, size: releaseBytes, bytes: releaseBytes}
 }
 
 // The space of a large file is freed in small steps with pauses. Freeing half a gigabyte at once
