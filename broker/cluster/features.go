@@ -62,6 +62,8 @@ const (
 	LevelViews uint32 = 16
 	// levelSubstitutes: topics may have tidewater.iceberg.uuid.type and tidewater.iceberg.fixed.type.
 	levelSubstitutes uint32 = 16
+	// LevelSharedFiles: large batches stay in the journal's files, and segments refer to them.
+	LevelSharedFiles uint32 = 17
 )
 
 // canWork returns an error unless a build that supports the levels from least to most can be in a

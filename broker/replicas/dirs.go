@@ -10,6 +10,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
+	"tidewater/broker/log/shared"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
@@ -25,6 +26,8 @@ type Dir struct {
 	Disk    disk.FS
 	Host    *multiraft.Host // runs its groups; nil until Dirs.Start
 	journal *journal.Journal
+	shared  *shared.Store // of the journal
+	sweeper *shared.Sweeper
 	// pending are the replicas at which the segments loop looks in its next round. It looks at those in
 	// later once in laterEvery.
 	pending, later replicaSet

@@ -166,6 +166,10 @@ func (d *Dir) look(now time.Time) {
 	if err != nil || terr != nil {
 		free, total = math.MaxInt64, math.MaxInt64
 	}
+	// Space in shared files that nothing needs counts as free: it is freed at once when it is needed.
+	if _, unneeded := d.sweeper.Bytes(); free < total {
+		free = min(free+unneeded, total)
+	}
 	d.space.look(now, free, total, d.Host.Stats().Full)
 }
 

@@ -15,6 +15,7 @@
 //	set_aside.go       replicas that cannot be opened
 //	move.go            the queue of moves between data directories; package dirmove has the protocol
 //	jobs.go            the loops that write segments, apply retention, repair, compact and free space
+//	shared_files.go    the loop that frees what segments have left in shared files
 //	disk_space.go      what happens as a disk fills, and the files that do it
 //	transfer.go        give leadership to other brokers, for a shutdown or a move
 //	catch_up.go        when a broker that has started may be called ready

@@ -27,7 +27,8 @@ func (ps *Set) Jobs() []Job {
 	var jobs []Job
 	for _, d := range ps.dirs.all {
 		// One loop for each disk: a slow disk must not delay the others.
-		jobs = append(jobs, Job{"segments", func(ctx context.Context) error { return w.run(ctx, d) }})
+		jobs = append(jobs, Job{"segments", func(ctx context.Context) error { return w.run(ctx, d) }},
+			Job{"shared files", sharedFiles{ps, d}.run})
 	}
 	jobs = append(jobs,
 		Job{"disk space", ps.dirs.watchSpace},

@@ -13,6 +13,7 @@ import (
 
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
+	"tidewater/broker/log/shared"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 )
@@ -86,9 +87,11 @@ func openJournal(cfg *DirsConfig, d *Dir) ([]journal.Group, error) {
 	if err != nil {
 		return nil, err
 	}
+	d.shared = shared.NewStore(d.Disk, datadir.JournalDir)
+	d.sweeper = shared.NewSweeper(d.shared, cfg.Log.With("dir", d.Path))
 	j, recovered, err := journal.Open(journal.Config{
 		FS: d.Disk, Dir: datadir.JournalDir, EndMin: end, ClusterID: cfg.ClusterID, Incarnation: cfg.Incarnation,
-		Salt: randomSalt, Log: cfg.Log, Beside: inBackground,
+		Shared: d.shared, Salt: randomSalt, Log: cfg.Log, Beside: inBackground,
 	})
 	if errors.Is(err, journal.ErrOlder) {
 		return nil, fmt.Errorf("data directory %s has another journal than it had: "+

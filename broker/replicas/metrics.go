@@ -66,6 +66,10 @@ func (ds *Dirs) metrics() metrics.Collector {
 			dir, each(func(d *Dir) float64 { return metrics.Flag(d.Full()) })),
 		metrics.Counters("data_dir_freed_bytes_total", "Bytes of segments that were removed from a data directory because its disk ran short "+
 			"of space and the bucket has them.", dir[0], each(func(d *Dir) float64 { return float64(d.Freed()) })),
+		metrics.Gauges("data_dir_shared_bytes", "Bytes of large batches that a data directory keeps in shared files, where they were first written.",
+			dir, each(func(d *Dir) float64 { needed, _ := d.sweeper.Bytes(); return float64(needed) })),
+		metrics.Gauges("data_dir_shared_unneeded_bytes", "Bytes in a data directory's shared files that no segment needs, and that wait to be freed.",
+			dir, each(func(d *Dir) float64 { _, unneeded := d.sweeper.Bytes(); return float64(unneeded) })),
 		metrics.Gauges("data_dir_producer_limit_bytes",
 			"Bytes per second that producers may write to the partitions led in a data directory whose disk is nearly full; 0 if there is no limit.",
 			dir, each(func(d *Dir) float64 { return float64(d.brake.limit.Load()) })),

@@ -3,8 +3,6 @@ package replicas
 import (
 	"errors"
 	"io/fs"
-	"strconv"
-	"strings"
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/replicas/datadir"
@@ -37,10 +35,7 @@ func (ps *Set) sweepDir(v *cluster.View, d *Dir) error {
 	}
 	errs = append(errs, err)
 	for _, name := range folders {
-		partition, text, _ := strings.Cut(name, "~")
-		topic, err := record.ParseTopicID(text)
-		number, bad := strconv.ParseInt(partition[strings.LastIndex(partition, "-")+1:], 10, 32)
-		if err == nil && bad == nil && ps.hasLeft(v, record.PartitionID{Topic: topic, Partition: int32(number)}) {
+		if id, ok := datadir.PartitionOfFolder(name); ok && ps.hasLeft(v, id) {
 			ps.cfg.Log.Info("removing the folder of a removed replica", "folder", name)
 			errs = append(errs, d.Disk.RemoveAll(datadir.PartitionsDir+"/"+name))
 		}

@@ -35,6 +35,11 @@ import (
 func (ps *Set) Sync(v *cluster.View) error {
 	ps.syncing.Lock()
 	defer ps.syncing.Unlock()
+	if v.FeatureLevel() >= cluster.LevelSharedFiles {
+		for _, d := range ps.dirs.all {
+			d.shared.Enable()
+		}
+	}
 	// The folders of these replicas are free again.
 	maps.DeleteFunc(ps.leaving, func(_ record.PartitionID, h *Replica) bool { return h.Gone() })
 	var missing []absent
@@ -281,7 +286,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 	who.Partition = id
 	cfg := partition.Config{
 		ID: id, Topic: t.Name, Identity: who, Host: partition.OnHost(d.Host),
-		FS: d.Disk, Dir: folder,
+		FS: d.Disk, Dir: folder, Shared: d.shared,
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		// h.Partition is set below. Nothing calls Wake before the group has started.
 		Wake:     func() { d.pending.add(h) },

@@ -52,7 +52,7 @@ func saveOwnValues(t *testing.T, to disk.FS, others ...stoppedReplica) error {
 				g.Entries = append(g.Entries, raftpb.Entry{Index: uint64(len(g.Entries) + 1), Data: batch})
 			}
 		}
-		s.replicas[g.ID.Topic] = []stoppedReplica{{disk.NewMem(0), g}}
+		s.replicas[g.ID.Topic] = []stoppedReplica{{fs: disk.NewMem(0), group: g}}
 	}
 	for _, r := range others {
 		s.replicas[r.group.ID.Topic] = append(s.replicas[r.group.ID.Topic], r)
@@ -170,7 +170,7 @@ func TestFailbackReportsEveryDiskError(t *testing.T) {
 func TestUnreadableReplicaStopsOnlyItself(t *testing.T) {
 	mem, damaged := disk.NewMem(0), &journal.Group{ID: record.PartitionID{Topic: record.TopicID{1}}}
 	damaged.Mark.Index, damaged.Mark.Data = 1, []byte("damaged")
-	check(t, saveOwnValues(t, mem, stoppedReplica{disk.NewMem(0), damaged}))
+	check(t, saveOwnValues(t, mem, stoppedReplica{fs: disk.NewMem(0), group: damaged}))
 	check(t, checkSaved(mem))
 	text, err := readWhole(mem, savedFolder+"/"+failbackReportFile)
 	var report FailbackReport

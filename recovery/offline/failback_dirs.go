@@ -24,7 +24,7 @@ func (s *saver) readDirs(dirs []*datadir.Dir, log *slog.Logger) ([]*cluster.Topi
 	var controller *journal.Group
 	var readable []string
 	for _, d := range dirs {
-		groups, err := readJournal(d.Path, s.id, log)
+		groups, store, err := readJournal(d.Path, s.id, log)
 		if datadir.CheckJournal(d.Path) != nil {
 			err = errors.New("the journal is gone")
 		}
@@ -35,7 +35,7 @@ func (s *saver) readDirs(dirs []*datadir.Dir, log *slog.Logger) ([]*cluster.Topi
 		if i := slices.IndexFunc(groups, func(g journal.Group) bool { return g.ID == cluster.GroupID() }); i >= 0 {
 			controller = &groups[i]
 		}
-		if err := s.add(d.Path, groups, log); err != nil {
+		if err := s.add(d.Path, groups, store, log); err != nil {
 			return nil, err
 		}
 		readable = append(readable, d.Path)

@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
+	"tidewater/broker/log/shared"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
@@ -49,8 +50,9 @@ type saver struct {
 
 // stoppedReplica is a replica in a data directory.
 type stoppedReplica struct {
-	fs    disk.FS
-	group *journal.Group
+	fs     disk.FS
+	group  *journal.Group
+	shared *shared.Store
 }
 
 func newSaver(fs disk.FS, id *datadir.Identity, fork *restore.Fork, report *FailbackReport) *saver {
@@ -69,14 +71,14 @@ func newSaver(fs disk.FS, id *datadir.Identity, fork *restore.Fork, report *Fail
 }
 
 // add notes the replicas of a data directory.
-func (s *saver) add(dir string, groups []journal.Group, log *slog.Logger) error {
+func (s *saver) add(dir string, groups []journal.Group, store *shared.Store, log *slog.Logger) error {
 	fs, err := disk.NewOS(dir, log)
 	if err != nil {
 		return fmt.Errorf("open data directory %s: %w", dir, err)
 	}
 	for i := range groups {
 		topic := groups[i].ID.Topic
-		s.replicas[topic] = append(s.replicas[topic], stoppedReplica{fs, &groups[i]})
+		s.replicas[topic] = append(s.replicas[topic], stoppedReplica{fs, &groups[i], store})
 	}
 	return nil
 }
@@ -190,7 +192,8 @@ func (s *saver) saveReport() error {
 func (s *saver) save(ctx context.Context, topic string, r stoppedReplica, files topicFiles) error {
 	id := r.group.ID
 	folder := datadir.PartitionFolder(topic, id)
-	log, err := partition.OpenStopped(r.fs, folder, segment.Identity{ClusterID: s.id.ClusterID, Incarnation: s.id.Incarnation, Partition: id}, r.group)
+	who := segment.Identity{ClusterID: s.id.ClusterID, Incarnation: s.id.Incarnation, Partition: id}
+	log, err := partition.OpenStopped(r.fs, folder, who, r.group, r.shared)
 	if err != nil {
 		return err
 	}

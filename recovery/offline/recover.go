@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/partition"
+	"tidewater/broker/log/shared"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/internal/disk"
 	"tidewater/internal/objstore"
@@ -167,7 +168,7 @@ func (r *Recovery) look(ctx context.Context, id *datadir.Identity) error {
 func (r *Recovery) journals(id *datadir.Identity) ([]journal.Group, error) {
 	var all []journal.Group
 	for _, d := range r.locked.Dirs {
-		groups, err := readJournal(d.Path, id, r.cfg.Log)
+		groups, _, err := readJournal(d.Path, id, r.cfg.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -177,25 +178,27 @@ func (r *Recovery) journals(id *datadir.Identity) ([]journal.Group, error) {
 	return all, nil
 }
 
-// readJournal returns the groups in a directory's journal, none if it never had one.
-func readJournal(dir string, id *datadir.Identity, log *slog.Logger) ([]journal.Group, error) {
+// readJournal returns the groups in a directory's journal, none if it never had one, and the
+// store from which their segments read shared files.
+func readJournal(dir string, id *datadir.Identity, log *slog.Logger) ([]journal.Group, *shared.Store, error) {
 	if _, err := os.Stat(filepath.Join(dir, datadir.JournalDir)); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+		return nil, nil, nil
 	}
 	local, err := disk.NewOS(dir, log)
 	if err != nil {
-		return nil, fmt.Errorf("open data directory %s: %w", dir, err)
+		return nil, nil, fmt.Errorf("open data directory %s: %w", dir, err)
 	}
 	end, err := datadir.LoadJournalEnd(dir)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	j, groups, err := journal.Open(journal.Config{FS: local, Dir: datadir.JournalDir, EndMin: end,
+	store := shared.NewStore(local, datadir.JournalDir)
+	j, groups, err := journal.Open(journal.Config{FS: local, Dir: datadir.JournalDir, EndMin: end, Shared: store,
 		ClusterID: id.ClusterID, Incarnation: id.Incarnation, Salt: rand.Uint64, Log: log})
 	if err != nil {
-		return nil, fmt.Errorf("open journal in %s: %w", dir, err)
+		return nil, nil, fmt.Errorf("open journal in %s: %w", dir, err)
 	}
-	return groups, j.Close()
+	return groups, store, j.Close()
 }
 
 // describe fills in the report, and refuses what would part log and bucket.

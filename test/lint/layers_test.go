@@ -20,7 +20,7 @@ var layers = map[string][]string{
 	"broker": {"admin loopback coordination membership", "kafka topics tables registry bucket access", "auditlog replicas", "cluster", "peer coordinator",
 		"log"},
 	"server":             {"preflight", "."},
-	"broker/log":         {"partition", "multiraft", "journal segment"},
+	"broker/log":         {"partition", "multiraft", "journal segment", "shared"},
 	"broker/coordinator": {"group txn", "share", "."},
 	"recovery":           {"drill failover mount rehearsal", "offline", "restored"},
 	"readreplica":        {"mirror", "."},

@@ -23,7 +23,7 @@ const (
 // coreDirs are the packages that the simulation runs in one goroutine from
 // one seed: what they may not call would make a seed unrepeatable.
 var coreDirs = []string{
-	"broker/log/journal", "broker/log/segment", "broker/log/partition", "broker/log/multiraft",
+	"broker/log/journal", "broker/log/shared", "broker/log/segment", "broker/log/partition", "broker/log/multiraft",
 	"broker/coordinator", "broker/coordinator/group", "broker/coordinator/txn",
 	"broker/replicas/dirmove",
 	"tiering/manifest", "tiering/archive", "tiering/remote", "tiering/restore",

@@ -23,6 +23,9 @@ func (proc *process) openActors() {
 	proc.every("segments", 120*time.Millisecond, func() error { return proc.writeSegments(ctx) })
 	proc.every("retain", 500*time.Millisecond, func() error { return proc.retain(ctx) })
 	proc.every("mend", 400*time.Millisecond, func() error { return proc.mend(ctx) })
+	if proc.w.shape.LargeBytes > 0 {
+		proc.every("sweep", 150*time.Millisecond, func() error { return proc.dirs.sweep(ctx) })
+	}
 	if proc.w.shape.Transactions > 0 {
 		proc.compaction = proc.newCompaction()
 		proc.every("compact", 400*time.Millisecond, func() error { return proc.compact(ctx) })
@@ -152,7 +155,11 @@ func (proc *process) mend(ctx context.Context) error {
 		p := proc.partition(id)
 		_, _, err := p.Scrub(ctx, 16<<10)
 		errs = append(errs, err)
-		if len(p.Damaged()) > 0 {
+		if damaged := p.Damaged(); len(damaged) > 0 {
+			// A repair would hide the bug that has destroyed the data.
+			if proc.w.stats.Rot == 0 {
+				proc.w.violate(sane, "a segment is damaged although no bit was flipped: %v", damaged[0].Err)
+			}
 			errs = append(errs, p.Repair(ctx))
 			proc.stepToRest()
 		}

@@ -9,6 +9,7 @@ import (
 
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
+	sharedfiles "tidewater/broker/log/shared"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/internal/disk"
@@ -69,6 +70,8 @@ type dir struct {
 	process  *process
 	disk     *disk.Fault
 	journal  *journal.Journal
+	shared   *sharedfiles.Store
+	sweeper  *sharedfiles.Sweeper
 	raft     *multiraft.Node
 	flushing bool // a flush is scheduled
 	broken   bool // its journal has failed
@@ -103,6 +106,12 @@ func (d *dir) called(c disk.Call) {
 			proc.w.stats.JournalUses++
 		}
 	}
+	switch {
+	case c.Op == disk.OpPunch:
+		proc.w.stats.Holes++
+	case c.Op == disk.OpRename && strings.HasSuffix(c.Name, sharedSuffix):
+		proc.w.stats.SharedFilesReused++
+	}
 	proc.burn(c.Changes())
 }
 
@@ -136,7 +145,14 @@ func (ds *dirs) openRaft() error {
 func (d *dir) openJournal() (found []journal.Group, err error) {
 	proc := d.process
 	w, size := proc.w, proc.w.shape.JournalFileBytes
+	d.shared = sharedfiles.NewStore(d.disk, "journal")
+	d.sweeper = sharedfiles.NewSweeper(d.shared, w.log)
+	d.sweeper.Fault = w.cfg.Sweeps
+	if w.shape.LargeBytes > 0 {
+		d.shared.Enable()
+	}
 	d.journal, found, err = journal.Open(journal.Config{
+		Shared: d.shared, LargeBytes: w.shape.LargeBytes,
 		FS: d.disk, Dir: "journal", ClusterID: proc.node.c.layout.ClusterID, Incarnation: uint64(proc.node.c.layout.Incarnation),
 		FileBytes: size, FirstBytes: size, LiveBytesMax: liveFilesMax * size, Salt: w.rng.Uint64, Log: w.log, Fault: w.cfg.Journal,
 	})

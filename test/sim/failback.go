@@ -7,6 +7,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
+	sharedfiles "tidewater/broker/log/shared"
 	"tidewater/internal/record"
 )
 
@@ -57,7 +58,8 @@ func (s *savedBatches) read(n *node, d *drive) (err error) {
 	w, incarnation := n.w, uint64(n.c.layout.Incarnation)
 	d.disk.SetCapacity(diskBytes)
 	size := w.shape.JournalFileBytes
-	j, groups, err := journal.Open(journal.Config{FS: d.disk, Dir: "journal", ClusterID: w.ids.cluster,
+	store := sharedfiles.NewStore(d.disk, "journal")
+	j, groups, err := journal.Open(journal.Config{FS: d.disk, Dir: "journal", Shared: store, ClusterID: w.ids.cluster,
 		Incarnation: incarnation, Salt: w.rng.Uint64, Log: w.log,
 		FileBytes: size, FirstBytes: size, LiveBytesMax: liveFilesMax * size})
 	if err != nil {
@@ -71,7 +73,8 @@ func (s *savedBatches) read(n *node, d *drive) (err error) {
 			continue
 		}
 		folder := fmt.Sprintf("partitions/%s-%d", t.topic.name, id.Partition)
-		log, err := partition.OpenStopped(d.disk, folder, segment.Identity{ClusterID: w.ids.cluster, Incarnation: incarnation, Partition: id}, &groups[i])
+		who := segment.Identity{ClusterID: w.ids.cluster, Incarnation: incarnation, Partition: id}
+		log, err := partition.OpenStopped(d.disk, folder, who, &groups[i], store)
 		if err != nil {
 			return fmt.Errorf("open %s: %w", folder, err)
 		}

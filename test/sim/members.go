@@ -103,8 +103,8 @@ func (w *world) rotBits() {
 	if n.process != nil && w.rng.IntN(4) > 0 {
 		n.process.arm(1 + w.rng.IntN(20)) // a restart makes the broker read the file
 	}
-	// The broker repairs a corrupt segment itself. For any other file, the disk is replaced.
-	if n.mends = strings.HasSuffix(name, ".segment"); n.mends {
+	// The broker repairs a corrupt segment or shared file itself. For others, the disk is replaced.
+	if n.mends = strings.HasSuffix(name, ".segment") || strings.HasSuffix(name, sharedSuffix); n.mends {
 		n.inspect()
 		return
 	}

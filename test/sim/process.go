@@ -253,6 +253,7 @@ func (proc *process) partitionConfig(id record.PartitionID) partition.Config {
 	w := proc.w
 	cfg := partition.Config{
 		ID: id, Topic: idleName, Settings: w.shape.idleSettings(), Host: partition.OnNode(proc.dirs.of(id).raft), FS: proc.dirs.of(id).disk,
+		Shared:   proc.dirs.of(id).shared,
 		Identity: segment.Identity{ClusterID: proc.node.c.layout.ClusterID, Incarnation: uint64(proc.node.c.layout.Incarnation)},
 		Now:      proc.node.clock, Wait: proc.wait, Log: w.log,
 		Source: copies{proc}, Background: proc.background, After: proc.after, Replicas: proc.others, Corruption: &w.rot, Fault: w.cfg.Parts,

@@ -13,7 +13,9 @@ func TestRotIsMended(t *testing.T) {
 	}
 	mended := int64(0)
 	for seed := uint64(1); seed <= 6; seed++ {
-		r := play(t, Config{Seed: seed, Shape: three(func(s *Shape) { s.RotEvery, s.LocalBytes = 600*time.Millisecond, 64<<10 })})
+		r := play(t, Config{Seed: seed, Shape: three(func(s *Shape) {
+			s.RotEvery, s.LocalBytes, s.LargeBytes = 600*time.Millisecond, 64<<10, int64(seed%2)*300
+		})})
 		report(t, r)
 		mended += r.RotMended
 	}

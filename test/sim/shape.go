@@ -42,6 +42,7 @@ type Shape struct {
 	Length    time.Duration
 
 	JournalFileBytes int64
+	LargeBytes       int64 // entries of this size can stay in shared files; 0 means no shared files
 	SegmentBytes     int64
 	LocalBytes       int64 // local retention
 	RetentionBytes   int64 // total retention; -1 keeps everything

@@ -20,6 +20,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/partition"
+	sharedfiles "tidewater/broker/log/shared"
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/broker/tables"
 	"tidewater/catalog/server"
@@ -46,6 +47,7 @@ type Config struct {
 	DrillDir string
 	// Planted faults: deliberate bugs that the checks must catch. The zero values plant none.
 	Journal    journal.Fault
+	Sweeps     sharedfiles.Fault
 	Raft       multiraft.Fault
 	Parts      partition.Fault
 	Archive    archive.Faults
@@ -102,6 +104,8 @@ type Stats struct {
 	CompactedInBucket int
 	// The copier and the share group.
 	Copied, CopiersFenced, Shared, SharedAgain int
+	// Holes that were punched in shared files, and shared files that a journal has used again.
+	Holes, SharedFilesReused int
 	// Replica moves between data directories.
 	Moves, MovesCutOff, MovesCanceled int
 	// Promotes that were complete, and those that died, gave up or took over; failbacks, and the
@@ -331,6 +335,9 @@ func newWorld(cfg Config) *world {
 	}
 	if s := &w.shape; cfg.Seed/2%4 == 2 && !s.WriteCaching && !s.groups() && s.MountEvery == 0 {
 		s.upsert(2 + int(cfg.Seed/8%2))
+	}
+	if cfg.Seed%17 < 8 {
+		w.shape.LargeBytes = int64(w.shape.ValueBytesMax)
 	}
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
 )
 
@@ -13,6 +14,9 @@ const (
 	FileBytesDefault    = 64 << 20
 	FirstBytesDefault   = 4 << 20
 	LiveBytesMaxDefault = 2 << 30
+	// LargeBytesDefault includes the batches of a producer with batch.size=65536. Smaller batches would
+	// waste too much of their last block, and a reader would need too many reads for them.
+	LargeBytesDefault = 48 << 10
 
 	// fileBytesMin has space for the header, a note and one small record.
 	fileBytesMin = 16 << 10
@@ -42,6 +46,13 @@ type Config struct {
 	// and a half times the limit Append refuses entries with ErrFull. 0 is LiveBytesMaxDefault.
 	LiveBytesMax int64
 
+	// Shared keeps the shared files (sharing.go). It must be new, and for the same FS and Dir. With nil
+	// the journal begins no shared file.
+	Shared *shared.Store
+	// LargeBytes is the size from which the data of an entry can stay in a shared file. 0 is
+	// LargeBytesDefault.
+	LargeBytes int64
+
 	// EndMin is the highest known value of End for this directory. A journal that ends earlier, or is
 	// empty, is refused with ErrOlder and not changed. 0: unknown.
 	EndMin int64
@@ -69,6 +80,8 @@ type Fault struct {
 	KeepHardStates bool
 	// RetrySync repeats a failed sync, and continues if that succeeds.
 	RetrySync bool
+	// ReuseShared overwrites a shared file like an ordinary one, although segments refer to it.
+	ReuseShared bool
 }
 
 // Validate sets defaults and returns all errors of the configuration at once.
@@ -81,6 +94,12 @@ func (c *Config) Validate() error {
 	}
 	if c.LiveBytesMax == 0 {
 		c.LiveBytesMax = max(LiveBytesMaxDefault, 4*c.FileBytes)
+	}
+	if c.LargeBytes == 0 {
+		c.LargeBytes = LargeBytesDefault
+	}
+	if c.Shared == nil {
+		c.Shared = shared.NewStore(c.FS, c.Dir)
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()

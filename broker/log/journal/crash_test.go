@@ -27,7 +27,8 @@ type history struct {
 	states []model // states[0] is flushed; each later state has one more write
 	fulls  int     // how often the disk was full
 	// relocated counts how often a group's entries were written again.
-	relocated int
+	relocated  int
+	largeBytes int64 // Config.LargeBytes; 0 for no shared files
 }
 
 // beside is Config.Beside as a broker sets it.
@@ -83,7 +84,11 @@ func (h *history) alive(do func()) (whole bool) {
 
 // open replays the journal and checks the result. The power can be cut here, too.
 func (h *history) open() error {
-	j, groups, err := Open(h.cfg)
+	cfg := h.cfg
+	if h.largeBytes > 0 {
+		cfg = withSharing(cfg, h.largeBytes)
+	}
+	j, groups, err := Open(cfg)
 	if err != nil {
 		return err
 	}
@@ -145,11 +150,18 @@ func (h *history) relocate(groups int) error {
 // reached the disk.
 func (h *history) append(w Write) error {
 	before := h.d.truth.clone()
+	known := len(h.states)
+	// Large entries divide a write into several records, of which a prefix may survive.
+	for n := 1; h.largeBytes > 0 && n < len(w.Entries); n++ {
+		prefix := before.clone()
+		prefix.apply(Write{Group: w.Group, Mark: w.Mark, ConfState: w.ConfState, Entries: w.Entries[:n]})
+		h.states = append(h.states, prefix)
+	}
 	h.d.truth.apply(w)
 	h.states = append(h.states, h.d.truth.clone())
 	err := h.j.Append(w)
 	if err != nil {
-		h.d.truth, h.states = before, h.states[:len(h.states)-1]
+		h.d.truth, h.states = before, h.states[:known]
 	}
 	return err
 }

@@ -13,6 +13,8 @@
 //	free ▸ active ▸ live (has needed entries) ▸ live (has only states) ▸ states written again ▸ free
 //
 // Entries that stay uncommitted for long are written again to the active file (Relocate).
+// A file with many large entries is not reused: segments refer to these entries, and package shared
+// keeps the file (sharing.go).
 //
 // # Invariants
 //

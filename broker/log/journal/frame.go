@@ -32,6 +32,7 @@ const (
 	kindWrite  kind = 1 // parts of a Write
 	kindRemove kind = 2 // the group is deleted
 	kindNote   kind = 3 // the oldest needed use; and, like every record, what is durable
+	kindFill   kind = 4 // zeros up to the end of a block, in a shared file
 )
 
 // The section bits say which parts a kindWrite contains, in this order.
@@ -41,6 +42,7 @@ const (
 	sectionConf    = 1 << 2
 	sectionHard    = 1 << 3
 	sectionEntries = 1 << 4
+	sectionShared  = 1 << 5 // with sectionEntries: the one entry has a row in the file's contents
 )
 
 // frame is one record of the journal. After decoding, its slices point into the decoded bytes.
@@ -50,18 +52,20 @@ type frame struct {
 	durable  int64 // everything before this position was synced when the record was written
 	group    record.PartitionID
 	needed   uint64 // kindNote
+	zeros    int64  // kindFill
 
 	mark    *Mark
 	reset   bool
 	conf    *raftpb.ConfState
 	hard    *raftpb.HardState
 	entries []raftpb.Entry
+	shared  bool
 	sum     func(sum uint32, data []byte) uint32 // Write.Sum, for encoding
 }
 
 // size returns the size of the record in bytes.
 func (f *frame) size() int64 {
-	n := int64(frameBytes)
+	n := frameBytes + f.zeros
 	if f.kind == kindNote {
 		n += 8
 	}
@@ -106,6 +110,7 @@ func (f *frame) appendHead(b []byte, seed uint32) []byte {
 	if f.kind == kindNote {
 		b = le.AppendUint64(b, f.needed)
 	}
+	b = append(b, make([]byte, f.zeros)...)
 	b = f.appendSections(b)
 	// The checksum starts with the seed of this use. So records that an earlier use left in the file
 	// are never valid.
@@ -136,6 +141,9 @@ func (f *frame) sections() (bits byte) {
 	}
 	if len(f.entries) > 0 {
 		bits |= sectionEntries
+	}
+	if f.shared {
+		bits |= sectionShared
 	}
 	return bits
 }
@@ -243,6 +251,8 @@ func (f *frame) decodePayload(sections byte, b []byte) error {
 	case kindRemove:
 	case kindNote:
 		f.needed = r.u64()
+	case kindFill:
+		f.zeros = int64(len(r.Take(len(b))))
 	case kindWrite:
 		f.decodeSections(sections, &r)
 		sections = 0
@@ -273,9 +283,10 @@ func (f *frame) decodeSections(sections byte, r *reader) {
 	if sections&sectionEntries != 0 {
 		f.entries = r.entries()
 	}
-	known := byte(sectionMark | sectionReset | sectionConf | sectionHard | sectionEntries)
-	if sections&^known != 0 || f.reset && f.mark == nil {
-		r.Fail("it has unknown parts, or a reset without a mark")
+	f.shared = sections&sectionShared != 0
+	known := byte(sectionMark | sectionReset | sectionConf | sectionHard | sectionEntries | sectionShared)
+	if sections&^known != 0 || f.reset && f.mark == nil || f.shared && len(f.entries) != 1 {
+		r.Fail("it has unknown parts, a reset without a mark, or is shared without having one entry")
 	}
 }
 

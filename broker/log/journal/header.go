@@ -13,11 +13,17 @@ import (
 // fileMagic begins every journal file.
 const fileMagic = "TWJOURNL"
 
-// Version of the format that is written, and the oldest version of a reader that understands it.
+// Versions of the format. A file has the lowest one that can describe it, and needs a reader of
+// that version.
 const (
-	formatVersion   = 1
-	formatReaderMin = 1
-	headerCRCAt     = 508
+	versionOrdinary = 1
+	versionShared   = 2
+	formatVersion   = versionShared // the highest that this program reads
+)
+
+const (
+	flagShared  = 1 << 0
+	headerCRCAt = 508
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -36,6 +42,7 @@ type header struct {
 	start       int64  // journal position of the file's byte 0
 	prevEnd     int64  // journal position where the records of use-1 end
 	needed      uint64 // the oldest use that replay needs
+	shared      bool   // segments may refer to its large entries (sharing.go)
 }
 
 // put encodes the header into a block.
@@ -43,12 +50,16 @@ func (h *header) put(block []byte) {
 	clear(block)
 	le := binary.LittleEndian
 	copy(block, fileMagic)
-	le.PutUint16(block[8:], formatVersion)
-	le.PutUint16(block[10:], formatReaderMin)
+	version, flags := uint16(versionOrdinary), uint32(0)
+	if h.shared {
+		version, flags = versionShared, flagShared
+	}
+	le.PutUint16(block[8:], version)
+	le.PutUint16(block[10:], version)
 	copy(block[12:], h.clusterID[:])
 	le.PutUint64(block[28:], h.incarnation)
-	// Reserved: 36: tenant (16 bytes, zero for the default tenant). 52: key id (0 for unencrypted). 56:
-	// flags (none yet).
+	// Reserved: 36: tenant (16 bytes, zero for the default tenant). 52: key id (0 for unencrypted).
+	le.PutUint32(block[56:], flags)
 	le.PutUint64(block[60:], h.use)
 	le.PutUint64(block[68:], h.salt)
 	le.PutUint64(block[76:], uint64(h.size))
@@ -76,9 +87,11 @@ func decodeHeader(block []byte) (header, error) {
 		return h, fmt.Errorf("journal format version %d needs a reader of version %d, this program reads up to %d",
 			version, reader, formatVersion)
 	}
-	if key, flags := le.Uint32(block[52:]), le.Uint32(block[56:]); key != 0 || flags != 0 {
-		return h, fmt.Errorf("journal file has key id %d and flags %#x, this program knows none", key, flags)
+	key, flags := le.Uint32(block[52:]), le.Uint32(block[56:])
+	if key != 0 || flags&^flagShared != 0 {
+		return h, fmt.Errorf("journal file has key id %d and flags %#x, this program knows no key and the flags %#x", key, flags, flagShared)
 	}
+	h.shared = flags&flagShared != 0
 	copy(h.clusterID[:], block[12:])
 	h.incarnation = le.Uint64(block[28:])
 	h.use = le.Uint64(block[60:])

@@ -26,6 +26,7 @@ type Journal struct {
 	free    []*file
 	filling *filling
 	names   uint64 // the highest number in a file name
+	sharing sharing
 
 	buf      buffer
 	head     []byte // for encoding: a record without the data of its entries
@@ -55,7 +56,14 @@ func (j *Journal) active() *file { return j.live[len(j.live)-1] }
 func (j *Journal) position() int64 { return j.active().start + j.buf.off + int64(j.buf.n) }
 
 // room returns how many bytes still fit into the active file.
-func (j *Journal) room() int64 { return j.active().size - j.buf.off - int64(j.buf.n) }
+func (j *Journal) room() int64 {
+	f := j.active()
+	room := f.size - j.buf.off - int64(j.buf.n)
+	if f.shared {
+		room -= reservedBytes(f.size)
+	}
+	return room
+}
 
 // pin implements pinner.
 func (j *Journal) pin(use uint64, n int) {
@@ -78,9 +86,9 @@ func (j *Journal) die(doing string, cause error) error {
 // entries is copied. If the buffer or a file is full, Append may write to the disk and flush
 // earlier writes.
 //
-// After ErrFull the write has no effect and the journal works on. (Of a write above 1 MiB, a prefix
-// may remain; the caller appends the whole write again.) Other errors of the disk are final. Any
-// other error is a mistake of the caller and changes nothing.
+// After ErrFull the write has no effect and the journal works on. (Of a write with large entries, a
+// prefix may remain; the caller appends the whole write again.) Other errors of the disk are final.
+// Any other error is a mistake of the caller and changes nothing.
 func (j *Journal) Append(w Write) error {
 	if j.dead != nil {
 		return j.dead
@@ -172,6 +180,7 @@ func (j *Journal) remove(g *group) error {
 	}
 	g.cutFrom(0, j)
 	delete(j.groups, g.id)
+	j.cfg.Shared.Changed(g.id)
 	return nil
 }
 
@@ -193,7 +202,7 @@ func (j *Journal) append(w *Write, g *group) error {
 	}
 	// Mark and ConfState go into the first record, the hard state into the last one.
 	for len(rest) > 0 {
-		n := split(rest)
+		n := split(rest[:j.sharing.split(rest)])
 		f := frame{kind: kindWrite, group: w.Group, mark: w.Mark, conf: w.ConfState, entries: rest[:n], sum: w.Sum}
 		if rest = rest[n:]; len(rest) == 0 {
 			f.hard = w.HardState
@@ -252,9 +261,13 @@ func (j *Journal) write(f *frame, c class) error {
 	if err := j.reserve(f.size(), c); err != nil {
 		return err
 	}
-	f.position, f.durable = j.position(), j.durable
-	j.head = f.appendHead(j.head[:0], j.active().seed)
 	file := j.active()
+	if err := j.sharing.place(f); err != nil {
+		return j.die("write "+file.name, err)
+	}
+	f.position, f.durable = j.position(), j.durable
+	j.head = f.appendHead(j.head[:0], file.seed)
+	j.sharing.add(f, file)
 	if err := j.buf.put(j.head, file.f); err != nil {
 		return j.die("write "+file.name, err)
 	}
@@ -304,6 +317,7 @@ func (j *Journal) sync() error {
 	j.buf.dirty = false
 	j.durable = j.position()
 	j.buf.flushed()
+	j.sharing.synced()
 	return nil
 }
 
@@ -378,6 +392,9 @@ func (j *Journal) Close() error {
 	if failed == nil && j.filling != nil {
 		failed = j.abandon() // the next Open would have to search it for records
 	}
+	if failed == nil {
+		failed = j.sharing.discardBlank()
+	}
 	j.closeFiles()
 	j.dead = ErrClosed
 	return failed
@@ -390,5 +407,8 @@ func (j *Journal) closeFiles() {
 	}
 	if j.filling != nil {
 		_ = j.filling.f.Close()
+	}
+	if f := j.sharing.blank; f != nil {
+		_ = f.f.Close()
 	}
 }

@@ -114,6 +114,8 @@ type driver struct {
 	truth model
 	// bytesMax limits the data of an entry.
 	bytesMax int
+	// normal makes all entries normal ones, which can stay in shared files.
+	normal bool
 }
 
 func testID(n int) record.PartitionID {
@@ -137,6 +139,7 @@ func (d *driver) write(groups int) Write {
 	}
 	hard := g.HardState
 	first, last := uint64(g.Mark.Index)+1, uint64(g.Mark.Index)+uint64(len(g.Entries))
+	hard.Commit = max(hard.Commit, first-1) // a crash may have kept a mark without its hard state
 	if hard.Term == 0 || d.rng.IntN(8) == 0 {
 		hard.Term, hard.Vote = hard.Term+1, uint64(1+d.rng.IntN(3))
 	}
@@ -163,7 +166,9 @@ func (d *driver) write(groups int) Write {
 		for i := range uint64(1 + d.rng.IntN(4)) {
 			w.Entries = append(w.Entries, raftpb.Entry{Index: from + i, Term: hard.Term,
 				Type: raftpb.EntryType(d.rng.IntN(3)), Data: d.data(d.rng.IntN(d.bytesMax))})
-			last = from + i
+			if last = from + i; d.normal {
+				w.Entries[i].Type = raftpb.EntryNormal
+			}
 		}
 	}
 	if last > hard.Commit && d.rng.IntN(2) == 0 {

@@ -17,6 +17,8 @@ import (
 // New files get a number above those of all existing ones.
 const fileSuffix = ".journal"
 
+func fileName(number uint64) string { return fmt.Sprintf("%016x%s", number, fileSuffix) }
+
 // Open replays the journal. It writes the tail again and syncs it before it returns, so that no
 // vote depends on bytes that only a cache had. The groups are sorted by id. ErrCorrupt means that
 // durable bytes are wrong, and that the replicas on this disk must not start.
@@ -25,6 +27,7 @@ func Open(cfg Config) (j *Journal, groups []Group, err error) {
 		return nil, nil, err
 	}
 	j = &Journal{cfg: cfg, groups: map[record.PartitionID]*group{}, block: disk.Alloc(disk.BlockBytes)}
+	j.sharing = sharing{j: j, store: cfg.Shared}
 	defer func() {
 		if err != nil {
 			j.closeFiles()
@@ -63,7 +66,10 @@ func Open(cfg Config) (j *Journal, groups []Group, err error) {
 	if err := j.removeUnfinished(bad); err != nil {
 		return j, nil, err
 	}
-	return j, groups, errors.Join(j.resume(&r), j.retireFree())
+	if err := j.resume(&r); err != nil {
+		return j, nil, err
+	}
+	return j, groups, j.retireFree()
 }
 
 // checkEnd refuses a journal that ends before a position that it had reached earlier: the directory
@@ -293,6 +299,9 @@ func (j *Journal) resume(r *replay) error {
 	if err := j.cfg.FS.SyncDir(j.cfg.Dir); err != nil {
 		return err
 	}
+	// What replay has read is durable now: the large entries, and the notes that release files.
+	j.sharing.synced()
+	j.sharing.releaseFree()
 	j.buf.off = disk.RoundUp(r.end - tail.start)
 	j.durable = j.position()
 	// Records of the torn write could be valid again once the gap before them is filled. Use another

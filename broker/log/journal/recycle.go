@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 
 	"tidewater/internal/disk"
 )
@@ -72,11 +73,20 @@ func (j *Journal) reserve(size int64, c class) error {
 	if c == classEntries {
 		spares = spareGoal
 	}
-	// Each round either succeeds or adds one free file. A round can also use space, because replenish
-	// may move states into the active file. So check again from the start.
+	// Each round succeeds, adds one free file or releases a shared one. A round can also use space,
+	// because it may move states into the active file. So check again from the start.
 	for {
 		if j.room() >= size+j.kept(c) {
 			return nil
+		}
+		// Shared files use no free ones, so replenish would never run. A journal that is too busy for
+		// Prepare would then grow to its limit.
+		if j.active().shared && j.emptiable() {
+			if err := j.recycle(); err == nil {
+				continue
+			} else if !errors.Is(err, ErrFull) {
+				return err
+			}
 		}
 		if j.spares(size) >= spares {
 			return j.advance(size)
@@ -118,7 +128,8 @@ func (j *Journal) emptiable() bool {
 	return room >= 0
 }
 
-// replenish adds one free file: the oldest one if it can be emptied, else a new one.
+// replenish adds one free file: the oldest one if it can be emptied, else a new one. If the oldest
+// one is shared, it only releases that.
 func (j *Journal) replenish(size int64) error {
 	if j.emptiable() {
 		err := j.recycle()
@@ -141,7 +152,8 @@ func (j *Journal) nextFileBytes() int64 {
 //     the same states twice.
 //  2. Append a note that the file is not needed, and flush all of it. From here on replay does not
 //     need the file.
-//  3. Add the file to the free ones. Only now may it be overwritten.
+//  3. Add the file to the free ones. Only now may it be overwritten. A shared file is released
+//     instead.
 func (j *Journal) recycle() error {
 	j.moving = true
 	defer func() { j.moving = false }()
@@ -160,8 +172,12 @@ func (j *Journal) recycle() error {
 	if err := j.note(); err != nil {
 		return err
 	}
-	j.free = append(j.free, oldest)
 	j.recycled++
+	if oldest.shared && !j.cfg.Fault.ReuseShared {
+		j.sharing.release(oldest)
+		return nil
+	}
+	j.free = append(j.free, oldest)
 	return j.retire(oldest)
 }
 
@@ -236,20 +252,27 @@ func (j *Journal) advance(size int64) error {
 	return j.begin(size, j.position())
 }
 
-// begin makes a free file the active one. prevEnd is the journal position where the records of the
-// use before it end.
+// begin makes a free file or a shared one the active one. prevEnd is the journal position where the
+// records of the use before it end.
 func (j *Journal) begin(size, prevEnd int64) error {
-	i := 0
-	for j.free[i].size-disk.BlockBytes < size {
-		i++
+	if err := j.sharing.end(); err != nil {
+		return err
 	}
-	next, last := j.free[i], j.active()
-	j.free = append(j.free[:i:i], j.free[i+1:]...)
+	last := j.active()
+	next, err := j.sharing.next(size)
+	if err != nil {
+		return err
+	}
+	shared := next != nil
+	if !shared {
+		i := slices.IndexFunc(j.free, func(f *file) bool { return f.size-disk.BlockBytes >= size })
+		next, j.free = j.free[i], slices.Concat(j.free[:i], j.free[i+1:])
+	}
 	// The positions of a use begin where the file of the use before it ends, also if its records end
 	// earlier.
 	h := header{
 		use: last.use + 1, size: next.size, start: last.start + last.size,
-		prevEnd: prevEnd, needed: j.live[0].use,
+		prevEnd: prevEnd, needed: j.live[0].use, shared: shared,
 	}
 	if err := j.writeHeader(next, h); err != nil {
 		return j.die("begin "+next.name, err)
@@ -258,6 +281,7 @@ func (j *Journal) begin(size, prevEnd int64) error {
 	last.end = prevEnd
 	next.pins = 0
 	j.live = append(j.live, next)
+	j.sharing.begin(next)
 	j.buf.off, j.buf.n, j.buf.dirty = disk.BlockBytes, 0, false
 	j.durable = j.position()
 	return nil
@@ -351,7 +375,7 @@ func (j *Journal) beginFilling(size int64) error {
 		return fmt.Errorf("new file of %d bytes, %d are free: %w", size, free, ErrFull)
 	}
 	j.names++
-	name := fmt.Sprintf("%016x%s", j.names, fileSuffix)
+	name := fileName(j.names)
 	f, err := j.cfg.FS.Create(path.Join(j.cfg.Dir, name))
 	if err != nil {
 		return err
@@ -392,9 +416,9 @@ func (j *Journal) discard(f *file) error {
 }
 
 // Prepare does one bounded step of work that Append would otherwise have to do: it empties the
-// oldest file, fills a spare file with zeros, or removes a surplus file. The caller's loop calls it
-// while no flush waits, as long as more is true. ErrFull means that there is no space for a spare
-// file. The journal goes on, and the caller tries again later.
+// oldest file, fills a spare file with zeros, removes a surplus file, or makes the next shared one.
+// The caller's loop calls it while no flush waits, as long as more is true. ErrFull means that
+// there is no space for a spare file. The journal goes on, and the caller tries again later.
 func (j *Journal) Prepare() (more bool, err error) {
 	// Finish a file that was begun. After that, reuse old files before creating new ones.
 	switch {
@@ -409,6 +433,8 @@ func (j *Journal) Prepare() (more bool, err error) {
 	// Also replace small files from the journal's beginning by files of full size.
 	case len(j.free) > freeFilesMax || len(j.free) > spareGoal && j.smallest() < j.cfg.FileBytes:
 		err = j.discardSmallest()
+	case j.sharing.unprepared():
+		err = j.sharing.prepare()
 	default:
 		return false, nil
 	}

@@ -52,6 +52,7 @@ func (r *replay) run() error {
 	defer s.settle()
 	for i, f := range live {
 		r.needed = max(r.needed, f.needed)
+		r.journal.sharing.begin(f)
 		// Only the newest use can end in a torn write. A use is closed after its records were synced.
 		if i == len(live)-1 {
 			s.begin(f, f.size, nil)
@@ -100,7 +101,7 @@ func (r *replay) closed(s *scanner) error {
 			bad = fmt.Errorf("%w: ends at %d, the use at %d", errFrameBad, pos+size, s.end)
 		}
 		if bad == nil {
-			bad = r.apply(&f, s.use)
+			bad = r.apply(&f, s.file)
 		}
 		if bad != nil {
 			r.giveUp(s, r.corrupt(s, pos, bad, "a record: the file after it says that all was durable"))
@@ -130,6 +131,7 @@ func (r *replay) giveUp(s *scanner, err error) {
 func (r *replay) tail(s *scanner) error {
 	pos := s.start + disk.BlockBytes
 	var why error
+	zerosAt := int64(0) // where the zeros before pos begin; 0 after a record
 	for pos < s.start+s.size {
 		f, size, bad, err := s.frame(pos - s.start)
 		if err != nil {
@@ -145,12 +147,19 @@ func (r *replay) tail(s *scanner) error {
 				why = bad
 				break
 			}
-			pos = s.start + disk.RoundUp(pos-s.start)
+			zerosAt, pos = pos, s.start+disk.RoundUp(pos-s.start)
 			continue
 		}
+		// Zeros end a flush, and the first record of the next one says that they are durable. If this one
+		// does not, it belongs to the same flush, and the zeros are in the place of lost records.
+		if f.durable < zerosAt {
+			why, pos = fmt.Errorf("%w: zeros inside a flush", errFrameBad), zerosAt
+			break
+		}
+		zerosAt = 0
 		// The checksum is right, so this record was written as it is. If it does not fit its group's log,
 		// something before it is wrong.
-		if bad := r.apply(&f, s.use); bad != nil {
+		if bad := r.apply(&f, s.file); bad != nil {
 			return r.corrupt(s, pos, bad, "a record that follows from those before it")
 		}
 		r.lastKind, r.claimed = f.kind, max(r.claimed, f.durable)
@@ -198,8 +207,14 @@ func (r *replay) corrupt(s *scanner, pos int64, why error, expected string) erro
 
 // apply updates a group by one record. Older files may be gone, so a group's log may begin at any
 // index. Whether the log is complete is checked at the end, in result.
-func (r *replay) apply(f *frame, use uint64) error {
+func (r *replay) apply(f *frame, in *file) error {
+	if f.shared && (!in.shared || (f.position-in.start)%disk.BlockBytes != 0) {
+		return fmt.Errorf("%w: a shared entry that does not begin a block of a shared file", errFrameBad)
+	}
+	r.journal.sharing.add(f, in)
 	switch f.kind {
+	case kindFill:
+		return nil
 	case kindNote:
 		// Files below the needed use can be reused at any time, so what they still hold does not count.
 		r.needed = max(r.needed, f.needed)
@@ -222,7 +237,7 @@ func (r *replay) apply(f *frame, use uint64) error {
 	if len(f.entries) > 0 && len(g.spans) > 0 && !f.reset && f.entries[0].Index > g.last()+1 {
 		return fmt.Errorf("group %s: entries begin at %d, the log ends at %d", f.group, f.entries[0].Index, g.last())
 	}
-	g.apply(f, use, r.journal)
+	g.apply(f, in.use, r.journal)
 	r.entries[f.group].apply(f)
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/segment"
+	"tidewater/broker/log/shared"
 	"tidewater/internal/cleaner"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
@@ -39,6 +40,9 @@ type Config struct {
 	// Dir is used by this partition only.
 	Dir   string
 	Cache *segment.Cache // shared by the partitions of one disk; may be nil
+	// Shared has the shared files of the journal that has the group. With nil, segments copy every
+	// batch.
+	Shared *shared.Store
 	// SideBySide is segment.Config's, for the start.
 	SideBySide func(n int, do func(i int))
 	// Mark is the group's mark from the journal (multiraft.Host.Recovered); nil if the journal does not

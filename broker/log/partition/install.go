@@ -186,7 +186,7 @@ func (p *Partition) openAbove(c *copied, begin *copyFrame) error {
 	}
 	log, err := segment.Open(segment.Config{
 		FS: p.cfg.FS, Dir: p.cfg.Dir, Identity: p.cfg.Identity, Cache: p.cfg.Cache, SegmentBytes: segment.SegmentBytesMax,
-		First: begin.first, Beside: p.segments, Start: segment.Position{Index: begin.first - 1, Next: c.start},
+		Shared: p.cfg.Shared, First: begin.first, Beside: p.segments, Start: segment.Position{Index: begin.first - 1, Next: c.start},
 	})
 	if err == nil {
 		c.log = log

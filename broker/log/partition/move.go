@@ -21,10 +21,13 @@ import (
 // (broker/replicas/move.go).
 //
 // Files are copied as they are, so sound data stays sound, and damaged data still does not match
-// its checksums. Most of the copy is made while the replica serves clients. This works because
-// files only grow: segments are appended to, and compaction and repair write new files under new
-// names. Then StopJobs keeps all jobs away from the files, the group is halted, the partition is
-// closed, and Finish copies the rest.
+// its checksums. Only a segment with references is written in another form, since the other disk
+// lacks the shared files (segment.Expansion).
+//
+// Most of the copy is made while the replica serves clients. This works because files only grow:
+// segments are appended to, and compaction and repair write new files under new names. Then
+// StopJobs keeps all jobs away from the files, the group is halted, the partition is closed, and
+// Finish copies the rest.
 
 // DirCopy copies a partition's directory to another disk. It has one caller; only Copied may be
 // called by others.
@@ -32,6 +35,8 @@ type DirCopy struct {
 	p    *Partition
 	to   disk.FS
 	done map[string]segment.Info // what was copied of each segment, by name
+	// expansions are the copies of segments with references that are not complete, by name.
+	expansions map[string]*segment.Expansion
 	// snapshots are the producer snapshots that were copied, by name. A snapshot never changes its
 	// meaning: all versions of one are right for its offset.
 	snapshots map[string]bool
@@ -46,7 +51,8 @@ const copyBufferBytes = 1 << 20
 // CopyTo begins a copy to the same path on another disk. The caller must have deleted older files
 // there.
 func (p *Partition) CopyTo(to disk.FS) *DirCopy {
-	return &DirCopy{p: p, to: to, done: map[string]segment.Info{}, snapshots: map[string]bool{}, buf: disk.Alloc(copyBufferBytes)}
+	return &DirCopy{p: p, to: to, done: map[string]segment.Info{}, expansions: map[string]*segment.Expansion{},
+		snapshots: map[string]bool{}, buf: disk.Alloc(copyBufferBytes)}
 }
 
 // Copied returns how many bytes of segments were copied, and up to which offset.
@@ -58,7 +64,7 @@ func (c *DirCopy) Copied() (bytes int64, next record.Offset) {
 func (c *DirCopy) Remaining() int64 {
 	n := int64(0)
 	for _, in := range c.p.segments.Segments() {
-		n += in.Bytes - c.done[in.Name].Bytes
+		n += in.DiskBytes() - c.done[in.Name].DiskBytes()
 	}
 	return n
 }
@@ -100,20 +106,47 @@ func (c *DirCopy) segment(ctx context.Context, in segment.Info) error {
 	if had == in {
 		return nil
 	}
-	if had.Bytes < in.Bytes {
+	copySegment := c.plain
+	if in.SharedBytes > 0 {
+		copySegment = c.expand
+	}
+	if err := copySegment(ctx, in); err != nil {
+		return err
+	}
+	c.done[in.Name] = in
+	c.bytes.Add(in.DiskBytes() - had.DiskBytes())
+	c.next.Store(max(c.next.Load(), int64(in.Next)))
+	return nil
+}
+
+// plain copies the new part of a segment without references, and its index.
+func (c *DirCopy) plain(ctx context.Context, in segment.Info) error {
+	if had := c.done[in.Name]; had.Bytes < in.Bytes {
 		if err := c.file(ctx, in.Name, had.Bytes, in.Bytes); err != nil {
 			return err
 		}
 	}
-	if in.Sealed {
-		if err := c.file(ctx, path.Base(c.p.segments.IndexPath(in)), 0, -1); err != nil {
+	if !in.Sealed {
+		return nil
+	}
+	return c.file(ctx, path.Base(c.p.segments.IndexPath(in)), 0, -1)
+}
+
+// expand copies the new part of a segment with references. It starts again if the segment had none
+// at the last copy, or if that copy failed or was sealed.
+func (c *DirCopy) expand(ctx context.Context, in segment.Info) (err error) {
+	x := c.expansions[in.Name]
+	delete(c.expansions, in.Name)
+	if x == nil {
+		cfg := &c.p.cfg
+		if x, err = segment.NewExpansion(segment.Config{FS: cfg.FS, Dir: cfg.Dir, Identity: cfg.Identity, Shared: cfg.Shared}, in, c.to); err != nil {
 			return err
 		}
 	}
-	c.done[in.Name] = in
-	c.bytes.Add(in.Bytes - had.Bytes)
-	c.next.Store(max(c.next.Load(), int64(in.Next)))
-	return nil
+	if err = x.Advance(ctx, in); err == nil && !in.Sealed {
+		c.expansions[in.Name] = x
+	}
+	return err
 }
 
 // file copies the bytes [at, end) of a file in whole blocks; end = -1 is the end of the file.

@@ -35,7 +35,7 @@ func (p *Partition) open() error {
 		return err
 	}
 	p.segments, err = segment.Open(segment.Config{
-		FS: p.cfg.FS, Dir: p.cfg.Dir, Identity: p.cfg.Identity, Cache: p.cfg.Cache, SideBySide: p.cfg.SideBySide,
+		FS: p.cfg.FS, Dir: p.cfg.Dir, Identity: p.cfg.Identity, Cache: p.cfg.Cache, Shared: p.cfg.Shared, SideBySide: p.cfg.SideBySide,
 		// The partition seals segments itself, since a producer snapshot comes before each seal.
 		SegmentBytes: segment.SegmentBytesMax,
 		Start:        segment.Position{Index: mark.Index, Term: mark.Term, Next: at.next},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"tidewater/broker/log/segment"
 	"tidewater/internal/record"
 )
 
@@ -38,12 +39,12 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 			return read, false, fmt.Errorf("check segments of %s: %w", p.Name(), err)
 		}
 		if next == 0 {
-			read += max(in.Bytes-at.pos, 1)
+			read += max(withShared(in, in.Bytes-at.pos), 1)
 			*at = scrubbed{first: in.Last + 1}
 			i++
 			continue
 		}
-		read += next - at.pos
+		read += withShared(in, next-at.pos)
 		at.pos = next
 	}
 	p.cfg.Corruption.Checked.Add(read)
@@ -52,4 +53,9 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 		return read, true, nil
 	}
 	return read, false, nil
+}
+
+// withShared adds to n bytes of a segment's file their part of its bytes in shared files.
+func withShared(in *segment.Info, n int64) int64 {
+	return n + int64(float64(n)/float64(in.Bytes)*float64(in.SharedBytes))
 }

@@ -1,11 +1,11 @@
 package partition
 
 // LocalBytes is what the partition takes on this disk and in memory for it: its
-// segment files, and what is in none yet.
+// segments, and what is in none yet.
 func (p *Partition) LocalBytes() int64 {
 	n := p.Pending().Bytes
 	for _, in := range p.segments.Segments() {
-		n += in.Bytes
+		n += in.DiskBytes()
 	}
 	return n
 }

@@ -12,7 +12,7 @@ import (
 // Spare is a local segment that this disk does not need: the bucket has its records.
 type Spare struct {
 	Next   record.Offset // exclusive end
-	Bytes  int64         // of its file
+	Bytes  int64         // on the disk
 	Newest int64         // greatest timestamp, ms since the Unix epoch
 }
 
@@ -24,7 +24,7 @@ func (p *Partition) Spares() []Spare {
 		if !in.Sealed || in.Next > end {
 			break
 		}
-		out = append(out, Spare{Next: in.Next, Bytes: in.Bytes, Newest: in.MaxTimestamp})
+		out = append(out, Spare{Next: in.Next, Bytes: in.DiskBytes(), Newest: in.MaxTimestamp})
 	}
 	return out
 }
@@ -74,7 +74,7 @@ func (p *Partition) FreeBefore(ctx context.Context, before record.Offset) (freed
 	target := min(held, p.spareEnd())
 	for _, in := range infos {
 		if in.Sealed && in.Next <= target {
-			freed += in.Bytes
+			freed += in.DiskBytes()
 		}
 	}
 	if err = errors.Join(p.removeBefore(infos, target), p.end()); err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/segment"
+	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
@@ -23,8 +24,9 @@ type Stopped struct {
 	group    *journal.Group
 }
 
-// OpenStopped opens the files of a replica in dir. g is what the journal has of it.
-func OpenStopped(fs disk.FS, dir string, who segment.Identity, g *journal.Group) (*Stopped, error) {
+// OpenStopped opens the files of a replica in dir. g is what the journal has of it, and store has
+// that journal's shared files.
+func OpenStopped(fs disk.FS, dir string, who segment.Identity, g *journal.Group, store *shared.Store) (*Stopped, error) {
 	var at position
 	if g.Mark.Index > 0 {
 		var err error
@@ -35,7 +37,7 @@ func OpenStopped(fs disk.FS, dir string, who segment.Identity, g *journal.Group)
 	if err := settleCopy(fs, dir, g.Mark.Index); err != nil {
 		return nil, err
 	}
-	segments, err := segment.Open(segment.Config{FS: fs, Dir: dir, Identity: who, SegmentBytes: segment.SegmentBytesMax,
+	segments, err := segment.Open(segment.Config{FS: fs, Dir: dir, Identity: who, Shared: store, SegmentBytes: segment.SegmentBytesMax,
 		Start: segment.Position{Index: g.Mark.Index, Term: g.Mark.Term, Next: at.next}, Durable: g.Mark.Index})
 	if err != nil {
 		return nil, err

@@ -29,20 +29,20 @@ func UsageOf(p *Partition) Usage {
 	u := Usage{Uploads: tiered && !disabled, LocalBytes: pending, WaitingBytes: pending, Archived: o.Archived}
 	stored := max(o.Archived, o.LogStart) // deleted records are not uploaded
 	for _, in := range p.segments.Segments() {
-		u.LocalBytes += in.Bytes
+		u.LocalBytes += in.DiskBytes()
 		switch {
 		case in.Base == in.Next:
 			continue
 		case in.Sealed:
 			u.SealedEnd = in.Next
 		default:
-			u.OpenBytes = in.Bytes
+			u.OpenBytes = in.DiskBytes()
 		}
 		if in.Next > stored {
 			share := float64(in.Next-max(in.Base, stored)) / float64(in.Next-in.Base)
 			u.WaitingBytes += int64(share * float64(in.PayloadBytes))
 		} else if in.Sealed {
-			u.SpareBytes += in.Bytes
+			u.SpareBytes += in.DiskBytes()
 		}
 	}
 	if !tiered {

@@ -184,7 +184,7 @@ func (p *Partition) sealDue(more int64) bool {
 	}
 	age := sealAge(&p.settings)
 	old := age > 0 && now-p.activeSinceMs >= age.Milliseconds()
-	return old || in.Bytes+more > p.settings.SegmentBytes
+	return old || in.DiskBytes()+more > p.settings.SegmentBytes
 }
 
 // sealAge returns the age at which a topic's active segments are sealed; 0 or less for none.

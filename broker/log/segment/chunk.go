@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"tidewater/broker/log/shared"
 	"tidewater/internal/record"
 )
 
@@ -13,6 +14,10 @@ const (
 	// sparseMagic begins a chunk of which compaction has left only some batches. It is no longer known
 	// which entry each of them was.
 	sparseMagic = "TWCS"
+	// referringMagic begins a chunk with references (reference.go). Its header has referringBytes more,
+	// for the size and the checksum that the batches would have in their place.
+	referringMagic = "TWCX"
+	referringBytes = 8
 	// chunkFixedBytes is the size of a chunk header without its other entries.
 	chunkFixedBytes = 104
 	// otherFixedBytes is the size of another entry without its data.
@@ -24,9 +29,11 @@ type chunk struct {
 	pos          int64 // of the header in the file; block-aligned
 	durable      int64 // bytes of the file that were durable when it was written
 	headerBytes  int64 // fixed part and other entries
-	payloadBytes int64
+	payloadBytes int64 // batches and references, as they are in the file
+	batchBytes   int64 // all batches, also those that it refers to
 	batches      uint32
 	payloadSum   uint32
+	batchSum     uint32
 	fileSum      uint32 // checksum of the file's header block
 	first, last  record.Index
 	lastTerm     uint64
@@ -35,8 +42,11 @@ type chunk struct {
 	minTimestamp int64
 	others       []Entry // entries that are not batches, by Index; Data views the buffer
 	sparse       bool    // it covers more entries than it has
-	// lastEpoch is that of the last batch. The header does not have it.
+	references   bool    // it has some
+	// The header does not have the rest. lastEpoch is that of the last batch, and places are those of
+	// the entries in shared files.
 	lastEpoch record.LeaderEpoch
+	places    []shared.Place
 }
 
 // payload, payloadEnd and end return file positions: the start of the batches, the end of the
@@ -70,6 +80,12 @@ func (c *chunk) put(b []byte) {
 	binary.BigEndian.PutUint32(b[96:], uint32(len(c.others)))
 	binary.BigEndian.PutUint32(b[100:], c.fileSum)
 	at := chunkFixedBytes
+	if c.references {
+		copy(b, referringMagic)
+		binary.BigEndian.PutUint32(b[at:], uint32(c.batchBytes))
+		binary.BigEndian.PutUint32(b[at+4:], c.batchSum)
+		at += referringBytes
+	}
 	for _, e := range c.others {
 		binary.BigEndian.PutUint64(b[at:], uint64(e.Index))
 		binary.BigEndian.PutUint64(b[at+8:], e.Term)
@@ -82,7 +98,7 @@ func (c *chunk) put(b []byte) {
 // chunkHeaderBytes returns the length of a header, as its first chunkFixedBytes claim; 0 if it is
 // not a chunk header.
 func chunkHeaderBytes(b []byte) int64 {
-	if len(b) < chunkFixedBytes || string(b[:4]) != chunkMagic && string(b[:4]) != sparseMagic {
+	if len(b) < chunkFixedBytes || string(b[:4]) != chunkMagic && string(b[:4]) != sparseMagic && string(b[:4]) != referringMagic {
 		return 0
 	}
 	n := int64(binary.BigEndian.Uint32(b[12:]))
@@ -127,18 +143,26 @@ func decodeChunk(b []byte, pos int64, fileSum uint32) (chunk, error) {
 	if c.pos != pos || c.fileSum != fileSum {
 		return chunk{}, fmt.Errorf("%w: position %d: chunk says position %d of file %08x, expected file %08x", ErrCorrupt, pos, c.pos, c.fileSum, fileSum)
 	}
+	rest := b[chunkFixedBytes:n]
+	c.batchBytes, c.batchSum = c.payloadBytes, c.payloadSum
+	if c.references = string(b[:4]) == referringMagic; c.references {
+		if len(rest) < referringBytes {
+			return chunk{}, fmt.Errorf("%w: position %d: chunk header is cut short", ErrCorrupt, pos)
+		}
+		c.batchBytes, c.batchSum = int64(binary.BigEndian.Uint32(rest)), binary.BigEndian.Uint32(rest[4:])
+		rest = rest[referringBytes:]
+	}
 	if err := c.checkFields(); err != nil {
 		return chunk{}, err
 	}
-	others := binary.BigEndian.Uint32(b[96:])
-	return c, c.decodeOthers(b[chunkFixedBytes:n], others)
+	return c, c.decodeOthers(rest, binary.BigEndian.Uint32(b[96:]))
 }
 
 // checkFields rejects impossible values. A matching checksum only shows that they are what was
 // written.
 func (c *chunk) checkFields() error {
 	switch {
-	case c.payloadBytes > ChunkBytesMax, c.durable < 0, c.durable > c.pos, c.base < 0, c.next < c.base,
+	case c.payloadBytes > c.batchBytes, c.batchBytes > ChunkBytesMax, c.durable < 0, c.durable > c.pos, c.base < 0, c.next < c.base,
 		c.first == 0, c.last < c.first, uint64(c.last-c.first)+1 < uint64(c.batches):
 		return fmt.Errorf("%w: position %d: chunk header holds impossible numbers", ErrCorrupt, c.pos)
 	}
@@ -179,4 +203,24 @@ func (c *chunk) decodeOthers(b []byte, count uint32) error {
 		return fmt.Errorf("%w: position %d: %d bytes after the other entries", ErrCorrupt, c.pos, len(b))
 	}
 	return nil
+}
+
+// entries returns the entries of a chunk that is not sparse, from all its batches.
+func (c *chunk) entries(batches [][]byte) ([]Entry, error) {
+	// The header stores the index of each entry that is not a batch. The batches fill the remaining
+	// indexes in order, and the leader epoch of a batch is its term.
+	others := c.others
+	entries := make([]Entry, 0, len(others)+len(batches))
+	for index := c.first; index <= c.last; index++ {
+		switch {
+		case len(others) > 0 && others[0].Index == index:
+			entries, others = append(entries, others[0]), others[1:]
+		case len(batches) > 0:
+			one := record.Batch(batches[0])
+			entries, batches = append(entries, Entry{Index: index, Term: uint64(uint32(one.Epoch())), Data: one}), batches[1:]
+		default:
+			return nil, fmt.Errorf("%w: position %d: batches end before entry %d", ErrCorrupt, c.payload(), index)
+		}
+	}
+	return entries, nil
 }

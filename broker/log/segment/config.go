@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
@@ -65,6 +66,9 @@ type Config struct {
 	Durable record.Index
 	// Cache is shared by the logs of one disk. With nil the log has a small one of its own.
 	Cache *Cache
+	// Shared has the shared files of the disk. With nil, Append copies every batch, and references
+	// cannot be read.
+	Shared *shared.Store
 	// SideBySide calls do for each i below n, several at a time, and returns when all calls have ended.
 	// Open reads indexes with it; nil reads them one after the other.
 	SideBySide func(n int, do func(i int))
@@ -89,6 +93,13 @@ func (c *Config) Validate() error {
 		faults = append(faults, fmt.Errorf("key id %d: encryption is not built", c.Identity.KeyID))
 	}
 	return errors.Join(faults...)
+}
+
+// changed reports that a segment was removed, so that the batches it referred to can be freed.
+func (c *Config) changed() {
+	if c.Shared != nil {
+		c.Shared.Changed(c.Identity.Partition)
+	}
 }
 
 var (
@@ -131,7 +142,8 @@ type Info struct {
 	First, Last  record.Index  // both inclusive
 	LastTerm     uint64
 	Bytes        int64 // of the file, header and padding included
-	PayloadBytes int64 // of record batches
+	SharedBytes  int64 // how much larger the file would be with batches in place of its references
+	PayloadBytes int64 // of record batches, also of those in shared files
 	MaxTimestamp int64 // milliseconds since the Unix epoch, -1 without records
 	MinTimestamp int64 // smallest base timestamp of a batch, -1 without records
 	Sealed       bool
@@ -140,6 +152,9 @@ type Info struct {
 	Sparse  bool
 	Cleaned Cleaned
 }
+
+// DiskBytes returns the space that the segment takes, in its own file and in shared ones.
+func (in Info) DiskBytes() int64 { return in.Bytes + in.SharedBytes }
 
 // Cleaned is the progress of compaction in a sealed segment. Only the index has it. If the index is
 // lost, the segment is compacted again.

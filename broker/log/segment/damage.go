@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 
+	"tidewater/broker/log/shared"
 	"tidewater/internal/record"
 )
 
@@ -44,6 +46,13 @@ func (l *Log) Suspect(offset record.Offset, err error) {
 
 // noteDamage returns err. If err is corruption, it also records p as damaged.
 func (l *Log) noteDamage(p *part, err error) error {
+	// The file of a removed segment stays readable while it is open, but its batches in shared files
+	// do not. For the reader, that is the same as if it had not found the file.
+	if errors.Is(err, errReferred) {
+		if gone := l.gone(p, fs.ErrNotExist); !errors.Is(gone, ErrCorrupt) {
+			return gone
+		}
+	}
 	if !errors.Is(err, ErrCorrupt) {
 		return err
 	}
@@ -76,8 +85,8 @@ func (l *Log) lists(p *part) bool {
 }
 
 // Check reads about bytesMax bytes of a segment, from the chunk at pos on, and checks their
-// checksums. It returns where to continue, 0 at the end of the segment. If it finds damage, it
-// records that (Damaged) and ends without an error.
+// checksums. It returns where to continue in the segment's file, 0 at its end. If it finds damage,
+// it records that (Damaged) and ends without an error.
 func (l *Log) Check(in Info, pos, bytesMax int64) (next int64, err error) {
 	v := l.look(func(o *Info) bool { return o.Last >= in.First })
 	if len(v.parts) == 0 || v.parts[0].info.Name != in.Name {
@@ -85,7 +94,7 @@ func (l *Log) Check(in Info, pos, bytesMax int64) (next int64, err error) {
 	}
 	p := &v.parts[0]
 	next, err = l.check(p, pos, bytesMax)
-	if errors.Is(l.noteDamage(p, err), ErrCorrupt) || errors.Is(err, errReplaced) {
+	if errors.Is(l.noteDamage(p, err), ErrCorrupt) || errors.Is(err, errReplaced) || errors.Is(err, errReferred) {
 		return 0, nil
 	}
 	return next, err
@@ -115,20 +124,31 @@ func (l *Log) check(p *part, pos, bytesMax int64) (int64, error) {
 		}
 		c := w.chunk
 		c.others = nil
-		holds, err := payloadHolds(w, &c)
-		if err != nil {
+		if err := w.check(&c); err != nil {
 			return 0, err
 		}
-		if !holds {
-			return 0, fmt.Errorf("%w: %s: position %d: batches do not match their CRC-32C %08x", ErrCorrupt, w.name, c.payload(), c.payloadSum)
-		}
-		left -= c.end() - c.pos
+		left -= c.end() - c.pos + c.batchBytes - c.payloadBytes
 		w.pos, w.end, w.next = c.end(), 0, c.next
 	}
 	if w.pos >= w.size {
 		return 0, nil
 	}
 	return w.pos, nil
+}
+
+// check checks a chunk's batches, also those in shared files.
+func (w *walker) check(c *chunk) error {
+	if c.references {
+		_, err := w.batches(c, func(header record.Batch, at shared.Place) (record.Batch, error) {
+			return w.fetch(header, at, w.fetchBuffer)
+		})
+		return err
+	}
+	holds, err := payloadHolds(w, c)
+	if err == nil && !holds {
+		err = fmt.Errorf("%w: %s: position %d: batches do not match their CRC-32C %08x", ErrCorrupt, w.name, c.payload(), c.payloadSum)
+	}
+	return err
 }
 
 // Stretch is a range of entries that the file of a segment does not have.
@@ -238,7 +258,7 @@ func (s *salvage) run(l *Log) error {
 	if err != nil {
 		return fmt.Errorf("size of segment %s: %w", l.Path(s.in), err)
 	}
-	s.walker = walker{file: h.file, name: h.name, size: min(s.in.Bytes, alignDown(size)), ahead: windowBytesMax, next: -1}
+	s.walker = walker{file: h.file, name: h.name, size: min(s.in.Bytes, alignDown(size)), ahead: windowBytesMax, shared: l.cfg.Shared, next: -1}
 	// A damaged header block is a reason to rebuild, but loses no entry: the new file gets its own
 	// header, and each chunk repeats the checksum of the old one.
 	if head, err := s.view(0, headerBytes); err == nil {
@@ -288,7 +308,7 @@ func (s *salvage) chunks() error {
 			// The header is valid and only the batches are damaged. The header still provides the other
 			// entries, and the checksum that the replacement must match.
 			err = s.missing(Stretch{First: c.first, Last: c.last, Base: c.base, Next: c.next, Known: true,
-				Others: c.others, Sparse: c.sparse, sum: c.payloadSum})
+				Others: c.others, Sparse: c.sparse, sum: c.batchSum})
 		}
 		if err != nil {
 			return err
@@ -337,35 +357,15 @@ func (s *salvage) copy(c *chunk) error {
 		}
 		return s.out.AppendPiece(p)
 	}
-	entries, err := s.entries(c)
+	batches, err := s.batches(c, nil)
 	if err != nil {
 		return err
 	}
-	return s.out.Append(entries)
-}
-
-// entries checks a whole chunk and returns its entries.
-func (s *salvage) entries(c *chunk) ([]Entry, error) {
-	b, err := s.payload(c)
+	entries, err := c.entries(batches)
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("%s: %w", s.name, err)
 	}
-	// The header stores the index of each entry that is not a batch. The batches fill the remaining
-	// indexes in order, and the leader epoch of a batch is its term.
-	others := c.others
-	entries := make([]Entry, 0, c.last-c.first+1)
-	for index := c.first; index <= c.last; index++ {
-		if len(others) > 0 && others[0].Index == index {
-			entries, others = append(entries, others[0]), others[1:]
-			continue
-		}
-		one, rest, err := record.Next(b)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %s: position %d: entry %d: %v", ErrCorrupt, s.name, c.payload(), index, err)
-		}
-		entries, b = append(entries, Entry{Index: index, Term: uint64(uint32(one.Epoch())), Data: one}), rest
-	}
-	return entries, nil
+	return s.out.Append(entries)
 }
 
 // Refill receives the entries of a missing range, in order.

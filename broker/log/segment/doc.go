@@ -9,6 +9,9 @@
 //	| header block | chunk ......... pad | chunk .. pad | chunk ...
 //	               ^ block    chunk = header, other entries, whole batches
 //
+// A large batch may stay in a shared file of the journal. The chunk then has a reference to it
+// (reference.go).
+//
 // Invariants:
 //   - Segments have only committed entries, so they are never truncated. The only exception is a
 //     torn last chunk, which recovery discards: it was never synced, and nothing relied on it.

@@ -16,7 +16,7 @@ func (p *part) addExtent(c *chunk) {
 	if c.batches == 0 || c.sparse {
 		return
 	}
-	e := logio.Extent{Base: c.base, Next: c.next, Bytes: c.payloadBytes, CRC: c.payloadSum, Epoch: c.lastEpoch}
+	e := logio.Extent{Base: c.base, Next: c.next, Bytes: c.batchBytes, CRC: c.batchSum, Epoch: c.lastEpoch}
 	if last := len(p.extents) - 1; last >= 0 && p.extents[last].Bytes < extentBytes && p.extents[last].Next == e.Base {
 		p.extents[last] = p.extents[last].Join(e)
 		return

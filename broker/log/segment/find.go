@@ -29,13 +29,13 @@ func (l *Log) Find(ctx context.Context, ts int64) (record.Offset, int64, bool, e
 				continue
 			}
 			offset, at, ok, err := l.findIn(ctx, p, ts)
-			if errors.Is(err, errReplaced) {
+			if err = l.noteDamage(p, err); errors.Is(err, errReplaced) {
 				// Look again from the start of this segment, to search its replacement.
 				from = p.info.Base
 				break
 			}
 			if ok || err != nil {
-				return offset, at, ok, l.noteDamage(p, err)
+				return offset, at, ok, err
 			}
 		}
 	}
@@ -160,7 +160,7 @@ func (l *Log) gather(p *part, g *gatherer) error {
 	// Begin at a chunk header: a batch does not store its index, so the index has to be counted from
 	// the first entry of the chunk.
 	at := startAtIndex(points, g.lo)
-	w := l.walk(h, p, at, min(alignUp(max(g.left, 0)+indexEveryBytes), windowBytesMax))
+	w := l.walk(h, p, at, min(alignUp(p.inFile(max(g.left, 0)+indexEveryBytes)), windowBytesMax))
 	for w.pos < w.size {
 		if err := w.header(); err != nil {
 			return err

@@ -131,5 +131,6 @@ func (l *Log) remove(segment string) error {
 			return fmt.Errorf("remove segment %s: %w", name, err)
 		}
 	}
+	l.cfg.changed()
 	return nil
 }

@@ -73,6 +73,7 @@ func encodeIndex(b []byte, h fileHeader, in Info, points []point) {
 	if in.Sparse {
 		f[88] = 1
 	}
+	binary.BigEndian.PutUint64(f[96:], uint64(in.SharedBytes))
 	sealHeader(b)
 }
 
@@ -108,10 +109,11 @@ func decodeIndexHead(b []byte) (indexHead, error) {
 			AtMs:       int64(binary.BigEndian.Uint64(f[72:])),
 			Tombstones: int64(binary.BigEndian.Uint64(f[80:])),
 		},
-		Sparse: f[88] != 0,
+		Sparse:      f[88] != 0,
+		SharedBytes: int64(binary.BigEndian.Uint64(f[96:])),
 	}
 	in := &x.info
-	if x.points == 0 || in.Next < in.Base || in.Cleaned.To < 0 || in.Cleaned.To > in.Next || in.Last < in.First ||
+	if x.points == 0 || in.Next < in.Base || in.Cleaned.To < 0 || in.Cleaned.To > in.Next || in.Last < in.First || in.SharedBytes < 0 ||
 		in.Bytes <= headerBytes || in.Bytes%headerBytes != 0 || int64(x.points) > in.Bytes {
 		return indexHead{}, fmt.Errorf("%w: position %d: index of %d points holds impossible numbers", ErrCorrupt, commonBytes, x.points)
 	}

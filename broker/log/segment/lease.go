@@ -26,6 +26,7 @@ var readBuffers = [...]readBuffer{{32 << 10, 256 << 10, 16, false}, {256 << 10, 
 type Lease struct {
 	cache *Cache
 	bufs  [][]byte
+	rest  []byte // of the last buffer that carve has begun
 }
 
 // Release returns the buffers. The batches of the reads must not be used afterwards.
@@ -41,7 +42,7 @@ func (r *Lease) Release() {
 			*spare = append(*spare, b)
 		}
 	}
-	r.bufs = nil
+	r.bufs, r.rest = nil, nil
 }
 
 // alloc returns n bytes with undefined content.
@@ -60,6 +61,19 @@ func (r *Lease) alloc(n int) []byte {
 	}
 	r.bufs = append(r.bufs, b)
 	return b[:n]
+}
+
+// carve returns n bytes, whole blocks, from a larger buffer. The batches in shared files are read
+// one by one, and a buffer for each would need more of them than the cache keeps.
+func (r *Lease) carve(n int) []byte {
+	if len(r.rest) < n {
+		// Begin with a small buffer: a fetch may need only one batch of each of many partitions.
+		size := readBuffers[min(len(r.bufs), len(readBuffers)-1)].bytes
+		r.rest = r.alloc(max(n, size))
+	}
+	b := r.rest[:n:n]
+	r.rest = r.rest[n:]
+	return b
 }
 
 func (c *Cache) spareRead(size int) []byte {

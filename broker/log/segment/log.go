@@ -2,11 +2,13 @@ package segment
 
 import (
 	"fmt"
+	"hash/crc32"
 	"path"
 	"slices"
 	"strings"
 	"sync"
 
+	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -123,8 +125,9 @@ func (l *Log) Active() (Info, bool) {
 // durable after the next Sync. If it returns an error, nothing was appended, and the caller can try
 // again with the same entries (a full disk: disk.ErrFull).
 //
-// Batches are copied. The caller must have checked their CRCs. The chunk's checksum is computed
-// from these CRCs and not from the bytes, so a batch with a wrong one would later count as damage.
+// A batch in a shared file gets a reference, and the others are copied. The caller must have
+// checked their CRCs. The chunk's checksum is computed from these CRCs and not from the bytes, so a
+// batch with a wrong one would later count as damage.
 func (l *Log) Append(entries []Entry) error {
 	if len(entries) == 0 {
 		return nil
@@ -136,6 +139,14 @@ func (l *Log) Append(entries []Entry) error {
 	if err != nil {
 		return err
 	}
+	if store := l.cfg.Shared; store != nil && l.generation == 0 {
+		places := store.Borrow(l.cfg.Identity.Partition, c.first, len(entries), func(i int) shared.Key {
+			return shared.KeyOf(entries[i].Index, entries[i].Term, entries[i].Data)
+		})
+		// After put, the name of the segment's file keeps the batches (Referable).
+		defer store.Return(places)
+		c.refer(entries, places)
+	}
 	return l.put(c, entries)
 }
 
@@ -143,7 +154,7 @@ func (l *Log) Append(entries []Entry) error {
 func (l *Log) put(c chunk, entries []Entry) error {
 	// Start a new segment if the chunk does not fit, or if compacted and uncompacted chunks would share
 	// a file (see Log.whole).
-	if l.active != nil && (l.active.info.Bytes+alignUp(c.headerBytes+c.payloadBytes) > l.cfg.SegmentBytes || l.active.info.Sparse != c.sparse && !l.whole) {
+	if l.active != nil && (l.active.info.DiskBytes()+alignUp(c.headerBytes+c.batchBytes) > l.cfg.SegmentBytes || l.active.info.Sparse != c.sparse && !l.whole) {
 		if err := l.Roll(); err != nil {
 			return err
 		}
@@ -242,6 +253,7 @@ func (c *chunk) plan(e *Entry, anchored bool) error {
 func (c *chunk) count(b record.Batch) {
 	c.next, c.lastEpoch = b.NextOffset(), b.Epoch()
 	c.payloadBytes += int64(len(b))
+	c.batchBytes += int64(len(b))
 	c.batches++
 	c.maxTimestamp = max(c.maxTimestamp, b.MaxTimestamp())
 	if ms := b.BaseTimestamp(); c.minTimestamp < 0 || ms >= 0 && ms < c.minTimestamp {
@@ -257,14 +269,29 @@ func (c *chunk) fill(buf []byte, entries []Entry, p *part) []point {
 	if n := len(p.points); n > 0 {
 		x.last = p.points[n-1].pos
 	}
+	// Do not keep count of the references in earlier chunks. A point for each chunk is cheap.
+	if p.info.SharedBytes > 0 {
+		x.last = -1
+	}
 	x.chunk(c)
 	at := c.headerBytes
 	for i := range entries {
-		if d := entries[i].Data; isBatch(d) {
-			x.batch(c, c.pos+at, record.Batch(d))
-			c.payloadSum = record.Batch(d).SumAfter(c.payloadSum)
-			at += int64(copy(buf[at:], d))
+		b := record.Batch(entries[i].Data)
+		if !isBatch(b) {
+			continue
 		}
+		refers := c.refers(i, b)
+		x.batch(c, c.pos+at, b, refers)
+		c.batchSum = b.SumAfter(c.batchSum)
+		if refers {
+			putReference(buf[at:], b, c.places[i])
+			at += referenceBytes
+		} else {
+			at += int64(copy(buf[at:], b))
+		}
+	}
+	if c.payloadSum = c.batchSum; c.references {
+		c.payloadSum = crc32.Checksum(buf[c.headerBytes:at], castagnoli)
 	}
 	clear(buf[at:])
 	c.put(buf[:c.headerBytes])
@@ -345,7 +372,8 @@ func (p *part) add(c *chunk) {
 	in.Next, in.Last, in.LastTerm = c.next, c.last, c.lastTerm
 	in.Bytes = c.end()
 	in.Sparse = in.Sparse || c.sparse
-	in.PayloadBytes += c.payloadBytes
+	in.PayloadBytes += c.batchBytes
+	in.SharedBytes += c.batchBytes - c.payloadBytes
 	in.MaxTimestamp = max(in.MaxTimestamp, c.maxTimestamp)
 	if c.minTimestamp >= 0 && (in.MinTimestamp < 0 || c.minTimestamp < in.MinTimestamp) {
 		in.MinTimestamp = c.minTimestamp

@@ -319,7 +319,7 @@ func (l *Log) scanPoints(h *handle, p *part) ([]point, error) {
 			if err != nil {
 				return nil, err
 			}
-			x.batch(&w.chunk, w.pos, b)
+			x.batch(&w.chunk, w.pos, b, w.refers())
 			w.skip(b)
 		}
 		w.pos, w.end = w.chunk.end(), 0

@@ -5,6 +5,8 @@ import (
 	"hash/crc32"
 	"slices"
 
+	"tidewater/broker/log/shared"
+	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
 
@@ -124,25 +126,49 @@ func (w *walker) payload(c *chunk) ([]byte, error) {
 	return b, nil
 }
 
-// piece reads a whole chunk.
-func (w *walker) piece(c *chunk) (*Piece, error) {
+// batches returns all batches of a chunk, and checks the chunk's checksum. It calls fetch for each
+// reference; nil reads the batch into memory of its own.
+func (w *walker) batches(c *chunk, fetch func(header record.Batch, at shared.Place) (record.Batch, error)) ([][]byte, error) {
 	b, err := w.payload(c)
 	if err != nil {
 		return nil, err
 	}
-	p := &Piece{First: c.first, Last: c.last, LastTerm: c.lastTerm, Base: c.base, Next: c.next,
-		Batches: make([][]byte, 0, min(c.batches, uint32(len(b)/record.HeaderBytes)))}
-	for next := c.base; len(b) > 0; {
-		one, rest, err := record.Next(b)
-		if err == nil {
-			err = one.Check()
+	if fetch == nil {
+		fetch = func(header record.Batch, at shared.Place) (record.Batch, error) {
+			return w.fetch(header, at, disk.Alloc)
 		}
-		if err != nil || one.BaseOffset() != next {
+	}
+	all := make([][]byte, 0, min(c.batches, uint32(len(b)/record.HeaderBytes)))
+	for len(b) > 0 {
+		var one record.Batch
+		if header, at, ok := decodeReference(b); ok {
+			if one, err = fetch(header, at); err != nil {
+				return nil, err
+			}
+			b = b[referenceBytes:]
+		} else if one, b, err = record.Next(b); err != nil {
+			return nil, fmt.Errorf("%w: %s: position %d: batch %d: %v", ErrCorrupt, w.name, c.payload(), len(all), err)
+		}
+		all = append(all, one)
+	}
+	return all, nil
+}
+
+// piece reads a whole chunk.
+func (w *walker) piece(c *chunk) (*Piece, error) {
+	batches, err := w.batches(c, nil)
+	if err != nil {
+		return nil, err
+	}
+	next := c.base
+	for _, b := range batches {
+		one := record.Batch(b)
+		if err := one.Check(); err != nil || one.BaseOffset() != next {
 			return nil, fmt.Errorf("%w: %s: position %d: batch at offset %d: %v", ErrCorrupt, w.name, c.payload(), next, err)
 		}
-		p.Batches, b, next = append(p.Batches, one), rest, one.NextOffset()
+		next = one.NextOffset()
 	}
-	return p, nil
+	return &Piece{First: c.first, Last: c.last, LastTerm: c.lastTerm, Base: c.base, Next: c.next, Batches: batches}, nil
 }
 
 // Rewrite writes several adjacent sealed segments as one new segment, from the pieces that write

@@ -99,11 +99,11 @@ func (l *Log) readPart(p *part, r *collector) error {
 	}
 	defer l.cache.release(h)
 	// One read for everything: the requested bytes, and those between the index point and the offset.
-	ahead := min(alignUp(max(r.left, 0)+indexEveryBytes), readBufferBytes)
+	ahead := min(alignUp(p.inFile(max(r.left, 0)+indexEveryBytes)), readBufferBytes)
 	w := l.walk(h, p, startAt(points, r.offset), ahead)
 	r.lease.cache = l.cache.Cache
 	w.lease = r.lease
-	if err := r.take(w); err != io.EOF {
+	if err := r.take(w, p); err != io.EOF {
 		return err
 	}
 	// The walk has reached the end of the file. It must agree with the segment's description, or the
@@ -114,10 +114,19 @@ func (l *Log) readPart(p *part, r *collector) error {
 	return nil
 }
 
+// inFile estimates how many bytes of the segment's own file stand for n bytes of batches.
+func (p *part) inFile(n int64) int64 {
+	if p.info.SharedBytes == 0 {
+		return n
+	}
+	// Add a block: the estimate is an average, and a second read costs more.
+	return int64(float64(n)*float64(p.info.Bytes)/float64(p.info.DiskBytes())) + headerBytes
+}
+
 // take reads batches from w until r has enough. It returns io.EOF if the file ends before. It
 // checks every batch before it uses the header, also batches that it skips between the index point
 // and the offset.
-func (r *collector) take(w *walker) error {
+func (r *collector) take(w *walker, p *part) error {
 	for {
 		if err := w.more(); err != nil {
 			return err
@@ -133,6 +142,11 @@ func (r *collector) take(w *walker) error {
 		if len(r.batches) > 0 && (h.NextOffset() > r.limit || h.Size() > r.left) {
 			r.done = true // if the header is wrong, the read that begins here finds it
 			return nil
+		}
+		// A reference has a checksum of its own, so its header can be trusted without the batch.
+		if w.refers() && h.NextOffset() <= r.offset {
+			w.skip(h)
+			continue
 		}
 		b, err := w.whole(h)
 		if err != nil {
@@ -155,7 +169,7 @@ func (r *collector) take(w *walker) error {
 			r.done = true
 			return nil
 		}
-		w.ahead = min(alignUp(r.left), windowBytesMax)
+		w.ahead = min(alignUp(p.inFile(r.left)), windowBytesMax)
 	}
 }
 
@@ -261,7 +275,7 @@ func (l *Log) scanPart(p *part, from record.Offset, fn func(record.Batch) error)
 		// Large reads are several times as fast as small ones. But from scanWindowBytes on, it is cheaper
 		// to skip a body than to read it.
 		w.ahead = windowBytesMax
-		if h.Size() >= scanWindowBytes {
+		if w.stored(h) >= scanWindowBytes {
 			w.ahead = headerBytes
 		}
 		if h.NextOffset() <= from {
@@ -285,7 +299,7 @@ func (w *walker) each(fn func(record.Batch) error) error {
 			return err
 		}
 		// fn may read further, which overwrites the header.
-		pos, next := w.pos+h.Size(), h.NextOffset()
+		pos, next := w.pos+w.stored(h), h.NextOffset()
 		if err := fn(h); err != nil {
 			return err
 		}

@@ -176,6 +176,9 @@ func (s *scan) take(c chunk) {
 	if n := len(s.part.points); n > 0 {
 		x.last = s.part.points[n-1].pos
 	}
+	if s.part.info.SharedBytes > 0 {
+		x.last = -1 // as in chunk.fill
+	}
 	x.chunk(&c)
 	s.part.points = append(s.part.points, x.points...)
 	s.part.add(&c)

@@ -14,23 +14,30 @@ type indexer struct {
 	points []point
 	last   int64 // position of the last point, -1 before the first
 	max    int64 // largest timestamp so far
+	// referred is the size of the batches in shared files since the last point.
+	referred int64
 }
 
 func (x *indexer) add(p point) {
-	if x.last >= 0 && p.pos-x.last < indexEveryBytes {
+	if x.last >= 0 && p.pos-x.last+x.referred < indexEveryBytes {
 		return
 	}
 	x.points = append(x.points, p)
-	x.last = p.pos
+	x.last, x.referred = p.pos, 0
 }
 
 func (x *indexer) chunk(c *chunk) {
 	x.add(point{pos: c.pos, offset: c.base, index: c.first, maxBefore: x.max})
 }
 
-func (x *indexer) batch(c *chunk, pos int64, b record.Batch) {
+// batch adds a batch, or the reference to one.
+func (x *indexer) batch(c *chunk, pos int64, b record.Batch, reference bool) {
 	x.add(point{pos: pos, end: c.payloadEnd(), offset: b.BaseOffset(), index: c.first, maxBefore: x.max})
 	x.max = max(x.max, b.MaxTimestamp())
+	// The distance to the next point includes the batches in shared files: a search by time reads them.
+	if reference {
+		x.referred += b.Size() - referenceBytes
+	}
 }
 
 // Roll seals the active segment: it syncs the segment, and writes and syncs its index. The next
@@ -160,5 +167,6 @@ func (l *Log) Remove() error {
 	if err := l.cfg.FS.RemoveAll(l.cfg.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove segment directory %s: %w", l.cfg.Dir, err)
 	}
+	l.cfg.changed()
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
@@ -24,10 +25,14 @@ type walker struct {
 	// reuse lets the next read overwrite the buffer, so views are valid only until then.
 	reuse bool
 	// lease owns the buffers. With nil, the garbage collector frees them.
-	lease *Lease
+	lease  *Lease
+	shared *shared.Store
 
-	buf    []byte
-	bufPos int64
+	buf     []byte
+	bufPos  int64
+	fetched []byte // with reuse: the buffer for batches in shared files
+	// place is where the batch from the last peek is, if the file has a reference to it.
+	place shared.Place
 
 	pos   int64 // of the next batch or chunk header
 	end   int64 // of the current chunk's batches; 0: pos is at a chunk header
@@ -40,7 +45,8 @@ type walker struct {
 
 // walk returns a walker at the point. The caller releases the handle afterwards.
 func (l *Log) walk(h *handle, p *part, at point, ahead int64) *walker {
-	return &walker{file: h.file, name: h.name, size: p.info.Bytes, fileSum: p.fileSum, ahead: ahead, pos: at.pos, end: at.end, next: at.offset}
+	return &walker{file: h.file, name: h.name, size: p.info.Bytes, fileSum: p.fileSum, ahead: ahead, shared: l.cfg.Shared,
+		pos: at.pos, end: at.end, next: at.offset}
 }
 
 // view returns the n bytes at pos. If they are not in the buffer, it reads from there on.
@@ -142,7 +148,16 @@ func (w *walker) peek() (record.Batch, error) {
 		return nil, err
 	}
 	h := record.Batch(b)
-	n := h.Size()
+	if w.place = (shared.Place{}); !isBatch(b) && w.pos+referenceBytes <= w.end {
+		if b, err = w.view(w.pos, referenceBytes); err != nil {
+			return nil, err
+		}
+		var ok bool
+		if h, w.place, ok = decodeReference(b); !ok {
+			return nil, fmt.Errorf("%w: %s: position %d: read %x, expected a batch or a reference", ErrCorrupt, w.name, w.pos, b[:24])
+		}
+	}
+	n := w.stored(h)
 	// The CRC of a batch covers neither its length nor its base offset. Check them against the end of
 	// the chunk and against the previous batch.
 	if h.Magic() != 2 || n < record.HeaderBytes || w.pos+n > w.end || h.LastOffsetDelta() < 0 {
@@ -154,9 +169,23 @@ func (w *walker) peek() (record.Batch, error) {
 	return h, nil
 }
 
+// refers reports whether the last peek has found a reference.
+func (w *walker) refers() bool { return w.place != shared.Place{} }
+
+// stored returns how many bytes of the file stand for the batch with the header h from peek.
+func (w *walker) stored(h record.Batch) int64 {
+	if w.refers() {
+		return referenceBytes
+	}
+	return h.Size()
+}
+
 // whole returns the complete batch for the header h from peek. It checks the batch, because the
 // disk may have changed since the batch was written.
 func (w *walker) whole(h record.Batch) (record.Batch, error) {
+	if w.refers() {
+		return w.fetch(h, w.place, w.fetchBuffer)
+	}
 	b, err := w.view(w.pos, h.Size())
 	if err != nil {
 		return nil, err
@@ -169,7 +198,7 @@ func (w *walker) whole(h record.Batch) (record.Batch, error) {
 
 // skip moves past the batch with the header h from peek.
 func (w *walker) skip(h record.Batch) {
-	w.pos += h.Size()
+	w.pos += w.stored(h)
 	w.next = h.NextOffset()
 }
 

@@ -32,3 +32,12 @@ func ParsePartitionFolder(name string) (topic string, id record.PartitionID, cut
 	id.Topic, err = record.ParseTopicID(topicID)
 	return rest[:dash], id, len(name) == nameBytesMax, err == nil
 }
+
+// PartitionOfFolder returns the partition of a folder in PartitionsDir, and false if name is not
+// the name of such a folder.
+func PartitionOfFolder(name string) (record.PartitionID, bool) {
+	partition, text, _ := strings.Cut(name, "~")
+	topic, err := record.ParseTopicID(text)
+	number, bad := strconv.ParseInt(partition[strings.LastIndex(partition, "-")+1:], 10, 32)
+	return record.PartitionID{Topic: topic, Partition: int32(number)}, err == nil && bad == nil
+}

@@ -1,0 +1,254 @@
+package shared_test
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"tidewater/broker/log/segment"
+	"tidewater/broker/log/shared"
+	"tidewater/internal/disk"
+	"tidewater/internal/logio"
+	"tidewater/internal/record"
+)
+
+func filledWorld(t *testing.T) *world {
+	w := newWorld(t, 1)
+	w.must(w.open())
+	w.fill(20)
+	w.must(w.sweep(0, false))
+	return w
+}
+
+// Once the journal writes shared files, a large batch is in no segment file.
+func TestLargeBatchesAreWrittenOnce(t *testing.T) {
+	w := filledWorld(t)
+	for p := range partitions {
+		for _, in := range w.logs[p].Segments()[1:] {
+			if large := int64(in.Next-in.Base) / 2 * 2 * largeBytes; in.SharedBytes < large-largeBytes || in.PayloadBytes < large {
+				t.Errorf("segment %s refers to %d of %d bytes, want %d", in.Name, in.SharedBytes, in.PayloadBytes, large)
+			}
+		}
+	}
+	w.mustRead()
+}
+
+// Small batches keep the journal's ordinary files, whose syncs are faster.
+func TestSmallBatchesNeedNoSharedFile(t *testing.T) {
+	w := newWorld(t, 1)
+	w.must(w.open())
+	w.disk.Add(disk.Rule{Err: errDisk, When: func(c disk.Call) bool { return c.Op == disk.OpAllocate }})
+	for n := range 600 {
+		size := 1000
+		if n%50 == 0 {
+			size = largeBytes
+		}
+		w.must(errors.Join(w.produce(0, size), w.flush(), w.writeSegments(0)))
+	}
+}
+
+// The bytes of a deleted partition leave the files that it shares with others, small batches
+// included. Without a call of Changed that only takes longer.
+func TestDeletedBytesLeaveSharedFiles(t *testing.T) {
+	for name, remove := range map[string]func(*world) (time.Duration, error){
+		"reported":     func(w *world) (time.Duration, error) { return 0, w.logs[1].Remove() },
+		"not reported": func(w *world) (time.Duration, error) { return 5 * time.Minute, w.mem.RemoveAll(folder(1)) },
+	} {
+		w := filledWorld(t)
+		if _, data := w.released(); !bytes.Contains(data, signature(1)) {
+			t.Fatal("no released file has the partition")
+		}
+		before, _ := w.mem.Free()
+		found, err := remove(w)
+		w.must(errors.Join(err, w.sweep(found, false), w.sweep(shared.FreeAfter, false)))
+		if _, data := w.released(); bytes.Contains(data, signature(1)) {
+			t.Errorf("%s: bytes of the deleted partition stay", name)
+		}
+		if after, _ := w.mem.Free(); after-before < 15*2*largeBytes {
+			t.Errorf("%s: %d bytes were freed", name, after-before)
+		}
+		if _, unneeded := w.sweeper.Bytes(); unneeded != 0 {
+			t.Errorf("%s: %d bytes still wait", name, unneeded)
+		}
+		w.logs[1], err = segment.Open(segment.Config{FS: w.disk, Dir: folder(1)})
+		w.must(err)
+		w.mustRead()
+	}
+}
+
+// Nothing of a group is freed while its segments are not known, however long that lasts.
+func TestUndecidedGroupsKeepEverything(t *testing.T) {
+	w := newWorld(t, 1)
+	w.must(w.open())
+	w.fill(20)
+	for _, err := range []error{shared.ErrUndecided, errDisk} {
+		w.now = w.now.Add(time.Hour)
+		got := w.sweeper.Sweep(t.Context(), w.now, func(record.PartitionID) (shared.Needed, error) { return nil, err }, true)
+		if (got != nil) != (err == errDisk) {
+			t.Errorf("with %q, the sweep returns %v", err, got)
+		}
+		w.mustRead()
+	}
+}
+
+// The journal uses a file again that has lost all its entries, instead of allocating a new one.
+func TestEmptyFilesAreUsedAgain(t *testing.T) {
+	w := filledWorld(t)
+	for p := range partitions {
+		w.must(w.retain(p, 1))
+	}
+	w.must(w.sweep(time.Second, false))
+	w.disk.Add(disk.Rule{Err: errDisk, When: func(c disk.Call) bool { return c.Op == disk.OpCreate && strings.HasPrefix(c.Name, "journal/") }})
+	w.fill(5)
+	w.must(w.sweep(time.Minute, true))
+	w.mustRead()
+}
+
+// A file can be released while a segment is about to refer to it: the journal has written the
+// entry again. The file then stays until the segment exists.
+func TestBorrowedEntriesStay(t *testing.T) {
+	w := filledWorld(t)
+	w.must(errors.Join(w.logs[0].Roll(), w.retain(0, 0), w.produce(0, largeBytes), w.flush()))
+	e := w.entries[0][len(w.entries[0])-1]
+	released := false
+	w.disk.Before(func(c disk.Call) {
+		if c.Op != disk.OpCreate || !strings.HasPrefix(c.Name, folder(0)) || released {
+			return
+		}
+		// Partition 0 has borrowed the entry, and has no segment yet.
+		released = true
+		for range 12 {
+			w.must(errors.Join(w.produce(1, 2*largeBytes), w.flush(), w.writeSegments(1), w.flush()))
+		}
+		moved, err := w.journal.Relocate(idOf(0), []raftpb.Entry{{Index: uint64(e.Index), Term: 1, Data: e.Data}})
+		for more := true; more && err == nil; {
+			more, err = w.journal.Prepare()
+		}
+		if !moved || err != nil {
+			t.Fatalf("relocated: %t, %v", moved, err)
+		}
+		w.must(w.sweep(time.Hour, true))
+	})
+	w.must(w.writeSegments(0))
+	if in, _ := w.logs[0].Active(); !released || in.SharedBytes == 0 {
+		t.Fatalf("the segment has no reference: %+v", in)
+	}
+	w.must(w.sweep(time.Hour, true))
+	w.mustRead()
+}
+
+// A follower drops an entry that was never committed. The segment must not refer to it, although
+// the entry that replaces it has the same index and is in no shared file.
+func TestReplacedEntriesGetNoReference(t *testing.T) {
+	w := filledWorld(t)
+	w.must(errors.Join(w.produce(0, largeBytes), w.flush()))
+	w.entries[0] = w.entries[0][:len(w.entries[0])-1]
+	w.must(errors.Join(w.produce(0, 200), w.flush(), w.writeSegments(0)))
+	w.mustRead()
+}
+
+// A read that loses its batch to retention is out of range. It does not report damage.
+func TestReadDuringRetentionFindsNoDamage(t *testing.T) {
+	w := filledWorld(t)
+	first := w.logs[0].Segments()[1]
+	done := false
+	w.disk.Before(func(c disk.Call) {
+		if c.Op == disk.OpRead && strings.HasSuffix(c.Name, ".shared") && !done {
+			done = true
+			w.must(errors.Join(w.retain(0, 1), w.sweep(time.Second, true)))
+		}
+	})
+	if _, err := w.logs[0].Read(first.Base, 1, first.Next); !errors.Is(err, logio.ErrOffsetOutOfRange) {
+		t.Errorf("the read returns %v", err)
+	}
+}
+
+// A flipped bit in a shared file is found by the scrub, never reaches a reader, and is repaired
+// with the segment. If it hits the file's contents, the file stays whole.
+func TestRotInSharedFiles(t *testing.T) {
+	repairs := 0
+	for seed := range uint64(20) {
+		w := filledWorld(t)
+		w.mem.Rot(rand.New(rand.NewPCG(seed, 1)), func(name string) bool { return strings.HasSuffix(name, ".shared") })
+		for p, l := range w.logs {
+			w.must(l.Roll())
+			for _, in := range l.Segments() {
+				_, err := l.Check(in, 0, 1<<30)
+				w.must(err)
+			}
+			for _, d := range l.Damaged() {
+				if what := w.unreadable(); !strings.Contains(what, ".shared at byte") {
+					t.Errorf("seed %d: a reader gets %q, want the name of the shared file", seed, what)
+				}
+				rebuilt, err := l.Rebuild(d.Info, func(s segment.Stretch, to *segment.Refill) error { return to.Add(w.entries[p][s.First-1 : s.Last]) })
+				w.must(err)
+				w.must(l.Use(rebuilt))
+				repairs++
+			}
+		}
+		w.must(w.sweep(time.Hour, true))
+		w.mustRead()
+	}
+	if repairs < 10 {
+		t.Errorf("only %d repairs", repairs)
+	}
+}
+
+// Without its contents, a file gets no hole and is not removed.
+func TestDamagedContentsFreeNothing(t *testing.T) {
+	w := newWorld(t, 1)
+	w.must(w.open())
+	w.fill(20)
+	w.disk.Add(disk.Rule{FlipBit: 8 * (fileBytes - disk.BlockBytes + 40), When: func(c disk.Call) bool {
+		return c.Op == disk.OpRead && c.Offset == fileBytes-disk.BlockBytes && strings.HasSuffix(c.Name, ".shared")
+	}})
+	_, before := w.released()
+	w.must(w.sweep(time.Hour, true))
+	if _, after := w.released(); !bytes.Equal(before, after) {
+		t.Error("the sweep has changed a file")
+	}
+}
+
+// The copy of a segment on another disk needs no shared file. It follows a segment that grows, and
+// a damaged batch stays damaged.
+func TestExpansionHasTheBatches(t *testing.T) {
+	w := filledWorld(t)
+	from := segment.Config{FS: w.disk, Dir: folder(0), Identity: segment.Identity{Partition: idOf(0)}, Shared: w.store}
+	w.must(errors.Join(w.logs[0].Roll(), w.retain(0, 0)))
+	w.fill(1)
+	in, _ := w.logs[0].Active()
+	to, damaged := disk.NewMem(0), disk.NewMem(0)
+	expand := func(x *segment.Expansion, to *disk.Mem) *segment.Expansion {
+		var err error
+		if x == nil {
+			w.must(to.MkdirAll(from.Dir))
+			x, err = segment.NewExpansion(from, in, to)
+		}
+		w.must(errors.Join(err, x.Advance(t.Context(), w.logs[0].Segments()[0])))
+		return x
+	}
+	x := expand(nil, to)
+	w.fill(1)
+	w.must(w.logs[0].Roll())
+	expand(x, to)
+	w.disk.Add(disk.Rule{Err: fs.ErrNotExist, When: func(c disk.Call) bool { return c.Op == disk.OpOpen && strings.HasPrefix(c.Name, "journal/") }})
+	expand(nil, damaged)
+	w.disk.Clear()
+
+	open := func(d *disk.Mem) *segment.Log {
+		l, err := segment.Open(segment.Config{FS: d.CrashClone(w.rng), Dir: from.Dir, Identity: from.Identity, Durable: record.Index(w.flushed[0])})
+		w.must(err)
+		return l
+	}
+	w.logs[0] = open(to)
+	w.mustRead()
+	if _, err := open(damaged).Read(in.Base, 1, in.Next); !errors.Is(err, segment.ErrCorrupt) {
+		t.Errorf("the copy of a lost batch reads with %v", err)
+	}
+}

@@ -1,0 +1,90 @@
+package replicas
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"sync"
+	"time"
+
+	"tidewater/broker/log/segment"
+	"tidewater/broker/log/shared"
+	"tidewater/broker/replicas/datadir"
+	"tidewater/internal/loop"
+	"tidewater/internal/observe/loglimit"
+	"tidewater/internal/record"
+)
+
+const (
+	// sweepEvery is the pause between two sweeps of shared files.
+	sweepEvery = 100 * time.Millisecond
+	// With less free space than hurryBytes, sweeps free all they can at once. That is more than fast
+	// producers write in a few sweeps.
+	hurryBytes = 4 << 30
+)
+
+// sharedFiles frees the space in the shared files of one data directory that no segment needs.
+type sharedFiles struct {
+	ps *Set
+	d  *Dir
+}
+
+func (s sharedFiles) run(ctx context.Context) error {
+	var failing loglimit.Repeated
+	return loop.Every(ctx, sweepEvery, func() {
+		if err := s.sweep(ctx); err != nil && ctx.Err() == nil && failing.Worth(err, time.Now()) {
+			s.ps.cfg.Log.Error("failed to free space in shared files; retrying", "dir", s.d.Path, "error", err)
+		}
+	})
+}
+
+// sweep runs one sweep.
+func (s sharedFiles) sweep(ctx context.Context) error {
+	hurry := false
+	if _, unneeded := s.d.sweeper.Bytes(); unneeded > 0 {
+		// Hurry before the key indexes of tables are deleted for lack of space.
+		total := s.d.Total()
+		hurry = s.d.Free() < max(hurryBytes, (TightBytes(total)+SpareBytes(total))/2)
+	}
+	folders := sync.OnceValues(s.folders)
+	return s.d.sweeper.Sweep(ctx, time.Now(), func(id record.PartitionID) (shared.Needed, error) { return s.needs(id, folders) }, hurry)
+}
+
+// needs is the directory's shared.Needs. folders returns the partitions that have a folder.
+func (s sharedFiles) needs(id record.PartitionID, folders func() (map[record.PartitionID]bool, error)) (shared.Needed, error) {
+	if h, err := s.ps.Get(id); err == nil && h.on == s.d {
+		needed, err := segment.Referable(s.d.Disk, h.folder)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, shared.ErrUndecided // the replica is new, or is being removed
+		}
+		return needed, err
+	}
+	// The replica is not open. It may be set aside, or on its way out or in. An operator may even have
+	// moved its folder away for a while. So everything stays until both journal and folder are gone.
+	if _, known := s.d.Host.Recovered(id); known {
+		return nil, shared.ErrUndecided
+	}
+	there, err := folders()
+	if err == nil && there[id] {
+		err = shared.ErrUndecided
+	}
+	return nil, err
+}
+
+// folders returns the partitions that have a folder, or may have one again after a crash.
+func (s sharedFiles) folders() (map[record.PartitionID]bool, error) {
+	names, err := s.d.Disk.List(datadir.PartitionsDir)
+	if err == nil {
+		err = s.d.Disk.SyncDir(datadir.PartitionsDir)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	there := make(map[record.PartitionID]bool, len(names))
+	for _, name := range names {
+		if id, ok := datadir.PartitionOfFolder(name); ok {
+			there[id] = true
+		}
+	}
+	return there, nil
+}
