@@ -9,4 +9,12 @@ bench-lakehouse: build ## what tiering and tables cost, next to Kafka with its I
 bench-bucket: build ## cold reads, loss, promote and large restores next to their bounds (QUICK=1, ONLY=loss,failover)
 	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
-.PHONY: bench-kafka bench-lakehouse bench-bucket
+comma := ,
+TURNS = $(GO) run ./bench turns -out bench/results/$(shell date -u +%F)
+bench-hot-tier: build ## produce next to Apache Kafka, as medians of three runs; with BEFORE=binary also latency, failover, loss and lag next to that
+	$(TURNS)-produce -- kafka -brokers tidewater,kafka -only produce-16,produce-1000-128
+	$(if $(BEFORE),$(TURNS)-latency -before $(BEFORE) -- kafka -brokers tidewater -only latency-10-0$(comma)latency-50-5$(comma)three-latency-50-5$(comma)three-failover)
+	$(if $(BEFORE),$(TURNS)-loss -before $(BEFORE) -- bucket -only loss)
+	$(if $(BEFORE),$(TURNS)-lag -before $(BEFORE) -- -only lag)
+
+.PHONY: bench-hot-tier bench-kafka bench-lakehouse bench-bucket

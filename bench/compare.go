@@ -74,6 +74,7 @@ func goals() []goal {
 		{row: "produce-16-16", figure: rate, of: kafkaDurable, least: true, factor: 5},
 		{row: "produce-1000-16", figure: rate, of: kafkaDurable, least: true, factor: 5},
 		{row: "produce-1-128", figure: brokerCPU, of: kafkaShipped, factor: 1. / 3},
+		{row: "produce-16-128", figure: brokerCPU, of: kafkaShipped, factor: 1. / 2},
 		{row: "produce-16-128", figure: brokerCPU, of: kafkaShipped, factor: 1. / 3},
 		{row: "produce-1-16", figure: brokerCPU, of: kafkaDurable, factor: 1. / 3},
 		{row: "produce-16-16", figure: brokerCPU, of: kafkaDurable, factor: 1. / 3},

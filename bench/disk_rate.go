@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -72,6 +74,22 @@ func writeRate(dir string, inFlight int) (float64, error) {
 	return float64(min(end.Load(), rateBytes)) / 1e6 / time.Since(began).Seconds(), err
 }
 
+// diskBusy returns how long the device of dir has had a request; false if that is not known.
+func diskBusy(dir string) (time.Duration, bool) {
+	var st unix.Stat_t
+	if unix.Stat(dir, &st) != nil {
+		return 0, false
+	}
+	text, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	const busyField = 9 // io_ticks, in ms
+	fields := strings.Fields(string(text))
+	if len(fields) <= busyField {
+		return 0, false
+	}
+	ms, err := strconv.ParseInt(fields[busyField], 10, 64)
+	return time.Duration(ms) * time.Millisecond, err == nil
+}
+
 // againstDisk measures the disk's own rate before a row of Tidewater with large batches. The result
 // measures it again, and adds the row's rate as a share of the mean of both.
 func (r *running) againstDisk(of row) (func(out *result, mbps float64) error, error) {
@@ -79,7 +97,12 @@ func (r *running) againstDisk(of row) (func(out *result, mbps float64) error, er
 		return func(*result, float64) error { return nil }, nil
 	}
 	before, err := diskRate(r.v.dir)
+	began := time.Now()
+	busyBefore, known := diskBusy(r.v.dir)
 	return func(out *result, mbps float64) error {
+		if busy, ok := diskBusy(r.v.dir); ok && known {
+			out.add("disk busy", "%", 100*(busy-busyBefore).Seconds()/time.Since(began).Seconds())
+		}
 		after, err := diskRate(r.v.dir)
 		if err == nil && before > 0 {
 			out.add("disk alone before", "MB/s", before).add("disk alone after", "MB/s", after).add(ofDisk, "%", 200*mbps/(before+after))
