@@ -14,7 +14,7 @@ import (
 
 // How large entries are written once.
 //
-// While much of what arrives is large entries, the journal writes to shared files. Segments then
+// While most of what arrives is large entries, the journal writes to shared files. Segments then
 // refer to these entries instead of copying them, and package shared keeps the files. Each large
 // entry gets blocks of its own, so that a hole can free it without its neighbors:
 //
@@ -24,8 +24,9 @@ import (
 // each sync slower by about a third. So small entries keep the ordinary files.
 
 // largeShare decides which kind of file comes next: a shared one if at least one part in
-// largeShare of the last use was large entries.
-const largeShare = 4
+// largeShare of the last use's blocks had large entries. With fewer, the slower syncs cost more
+// than the saved writes are worth.
+const largeShare = 2
 
 // fillBytesMax is the space that a shared file keeps for a fill before its last record.
 const fillBytesMax = 2 * disk.BlockBytes
@@ -72,7 +73,7 @@ func (s *sharing) place(f *frame) error {
 	large := len(f.entries) == 1 && s.large(&f.entries[0])
 	f.shared = large && active.shared && len(s.rows) < shared.RowsMax(active.size)
 	if large && !f.shared {
-		s.largeBytes += f.size() // add counts the others, also in a replay
+		s.largeBytes += disk.RoundUp(f.size()) // add counts the others, also in a replay
 	}
 	at := j.position() - active.start
 	if !f.shared && !s.afterRow || at%disk.BlockBytes == 0 {
@@ -90,7 +91,7 @@ func (s *sharing) add(f *frame, in *file) {
 		return
 	}
 	e := &f.entries[0]
-	s.largeBytes += f.size()
+	s.largeBytes += disk.RoundUp(f.size())
 	from := f.position - in.start
 	end := from + f.size()
 	s.rows = append(s.rows, shared.Row{Group: f.group, Index: record.Index(e.Index), From: from, To: disk.RoundUp(end), AfterCopied: s.copied})
