@@ -21,13 +21,14 @@ import (
 // Dir is one of the broker's data directories. Each has its own journal, and its own loops
 // that run the Raft groups of the replicas in it.
 type Dir struct {
-	Path    string
-	ID      datadir.DiskID
-	Disk    disk.FS
-	Host    *multiraft.Host // runs its groups; nil until Dirs.Start
-	journal *journal.Journal
-	shared  *shared.Store // of the journal
-	sweeper *shared.Sweeper
+	Path          string
+	ID            datadir.DiskID
+	Disk          disk.FS
+	Host          *multiraft.Host // runs its groups; nil until Dirs.Start
+	journal       *journal.Journal
+	shared        *shared.Store // of the journal
+	sweeper       *shared.Sweeper
+	sweepFailures sweepFailures
 	// pending are the replicas at which the segments loop looks in its next round. It looks at those in
 	// later once in laterEvery.
 	pending, later replicaSet

@@ -188,9 +188,13 @@ func (ds *Dirs) Space() cluster.DiskSpace {
 	return s
 }
 
-// Problems returns the data directories that are full or nearly full.
+// Problems returns the data directories that are full or nearly full, or cannot free their space.
 func (ds *Dirs) Problems(now time.Time) (out []problem.Problem) {
 	for _, d := range ds.all {
+		if err := d.sweepFailures.stuck(now); err != nil {
+			out = append(out, problem.Problem{Cause: fmt.Sprintf("data directory %s cannot free the space of deleted records: %v", d.Path, err),
+				Remedy: "check the disk, and that its file system can punch holes; or move its replicas to another disk"})
+		}
 		if what := d.space.problem(now); what != "" {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("the disk of data directory %s %s", d.Path, what),
 				Remedy: "enlarge the disk or remove other files from it; or let uploads catch up, if tidewater_topic_upload_waiting_bytes is high; " +

@@ -23,6 +23,36 @@ const (
 	hurryBytes = 4 << 30
 )
 
+// A failed step of a sweep is repeated after 10 s. Sweeps are stuck if they have failed for
+// sweepsStuckAfter, without a pause of failurePause.
+const sweepsStuckAfter, failurePause = time.Minute, 30 * time.Second
+
+// sweepFailures are the recent failures of a directory's sweeps. It is safe for concurrent use.
+type sweepFailures struct {
+	mu          sync.Mutex
+	first, last time.Time
+	err         error
+}
+
+func (f *sweepFailures) add(now time.Time, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now.Sub(f.last) >= failurePause {
+		f.first = now
+	}
+	f.last, f.err = now, err
+}
+
+// stuck returns the newest error if the sweeps are stuck, else nil.
+func (f *sweepFailures) stuck(now time.Time) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now.Sub(f.last) < failurePause && f.last.Sub(f.first) >= sweepsStuckAfter {
+		return f.err
+	}
+	return nil
+}
+
 // sharedFiles frees the space in the shared files of one data directory that no segment needs.
 type sharedFiles struct {
 	ps *Set
@@ -32,7 +62,12 @@ type sharedFiles struct {
 func (s sharedFiles) run(ctx context.Context) error {
 	var failing loglimit.Repeated
 	return loop.Every(ctx, sweepEvery, func() {
-		if err := s.sweep(ctx); err != nil && ctx.Err() == nil && failing.Worth(err, time.Now()) {
+		err := s.sweep(ctx)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		s.d.sweepFailures.add(time.Now(), err)
+		if failing.Worth(err, time.Now()) {
 			s.ps.cfg.Log.Error("failed to free space in shared files; retrying", "dir", s.d.Path, "error", err)
 		}
 	})
