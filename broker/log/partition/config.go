@@ -43,7 +43,7 @@ type Config struct {
 	// Shared has the shared files of the journal that has the group. With nil, segments copy every
 	// batch.
 	Shared *shared.Store
-	// SideBySide is segment.Config's, for the start.
+	// SideBySide is segment.Config's.
 	SideBySide func(n int, do func(i int))
 	// Mark is the group's mark from the journal (multiraft.Host.Recovered); nil if the journal does not
 	// have the group.

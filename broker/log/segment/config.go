@@ -70,7 +70,7 @@ type Config struct {
 	// cannot be read.
 	Shared *shared.Store
 	// SideBySide calls do for each i below n, several at a time, and returns when all calls have ended.
-	// Open reads indexes with it; nil reads them one after the other.
+	// Open reads indexes with it, and Read batches in shared files; nil reads one after the other.
 	SideBySide func(n int, do func(i int))
 }
 

@@ -88,6 +88,7 @@ type collector struct {
 	left    int64
 	limit   record.Offset
 	batches [][]byte
+	spans   []span // of the batches that are still only headers
 	lease   *Lease
 	done    bool
 }
@@ -103,7 +104,11 @@ func (l *Log) readPart(p *part, r *collector) error {
 	w := l.walk(h, p, startAt(points, r.offset), ahead)
 	r.lease.cache = l.cache.Cache
 	w.lease = r.lease
-	if err := r.take(w, p); err != io.EOF {
+	err = r.take(w, p)
+	if failed := r.fetch(w, l.cfg.SideBySide); failed != nil {
+		return failed
+	}
+	if err != io.EOF {
 		return err
 	}
 	// The walk has reached the end of the file. It must agree with the segment's description, or the
@@ -143,14 +148,13 @@ func (r *collector) take(w *walker, p *part) error {
 			r.done = true // if the header is wrong, the read that begins here finds it
 			return nil
 		}
-		// A reference has a checksum of its own, so its header can be trusted without the batch.
-		if w.refers() && h.NextOffset() <= r.offset {
-			w.skip(h)
-			continue
-		}
-		b, err := w.whole(h)
-		if err != nil {
-			return err
+		// A reference has a checksum of its own, so its header can be trusted without the batch. The
+		// header stands for the batch until fetch.
+		b := h
+		if !w.refers() {
+			if b, err = w.whole(h); err != nil {
+				return err
+			}
 		}
 		// The walk began at an index point, which may be several batches before the offset.
 		if b.NextOffset() <= r.offset {
@@ -163,7 +167,10 @@ func (r *collector) take(w *walker, p *part) error {
 			return nil
 		}
 		r.batches = append(r.batches, b)
-		r.left -= int64(len(b))
+		if w.refers() {
+			r.refer(w.place)
+		}
+		r.left -= b.Size()
 		w.skip(b)
 		if r.left <= 0 {
 			r.done = true

@@ -1,7 +1,6 @@
 package segment
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -76,42 +75,6 @@ func (c *chunk) refer(entries []Entry, places []shared.Place) {
 // refers reports whether entry i, with this data, gets a reference.
 func (c *chunk) refers(i int, data []byte) bool {
 	return c.places != nil && c.places[i] != shared.Place{} && isBatch(data) && len(data) > referenceBytes
-}
-
-// fetch reads the batch that a reference stands for, into memory from alloc, and checks it.
-func (w *walker) fetch(header record.Batch, at shared.Place, alloc func(int) []byte) (record.Batch, error) {
-	if w.shared == nil {
-		return nil, fmt.Errorf("%s refers to shared files, and was opened without them", w.name)
-	}
-	b, err := w.shared.Read(at, header.Size(), alloc)
-	switch {
-	case errors.Is(err, shared.ErrMissing):
-	case err != nil:
-		return nil, err
-	case !bytes.HasPrefix(b, header):
-		// The header has the CRC of the batch. So a valid batch with this header is the right one.
-		err = fmt.Errorf("read %x, expected %x", b[:24], header[:24])
-	default:
-		err = record.Batch(b).Check()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: %s: batch at offset %d, in %s: %v", errReferred, w.name, header.BaseOffset(), w.shared.Describe(at), err)
-	}
-	return b, nil
-}
-
-// fetchBuffer returns memory for a batch in a shared file, by the walker's rules for its views.
-func (w *walker) fetchBuffer(n int) []byte {
-	switch {
-	case w.reuse:
-		if cap(w.fetched) < n {
-			w.fetched = disk.Alloc(n)
-		}
-		return w.fetched[:n]
-	case w.lease != nil:
-		return w.lease.carve(n)
-	}
-	return disk.Alloc(n)
 }
 
 // Referable returns the entries to which the segments in dir may refer, now or after a crash. It

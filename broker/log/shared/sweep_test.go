@@ -252,3 +252,23 @@ func TestExpansionHasTheBatches(t *testing.T) {
 		t.Errorf("the copy of a lost batch reads with %v", err)
 	}
 }
+
+// The batches of a partition that is alone on its disk need one read of each file.
+func TestAdjacentBatchesComeInOneRead(t *testing.T) {
+	w := filledWorld(t)
+	w.must(errors.Join(w.logs[0].Roll(), w.retain(0, 0)))
+	for range 6 {
+		w.must(errors.Join(w.produce(0, largeBytes), w.flush()))
+	}
+	w.must(w.writeSegments(0))
+	reads := 0
+	w.disk.Before(func(c disk.Call) {
+		if c.Op == disk.OpRead && strings.HasPrefix(c.Name, "journal/") {
+			reads++
+		}
+	})
+	if batches, err := w.logs[0].Read(w.start[0], 1<<20, w.start[0]+6); len(batches) != 6 || reads < 1 || reads > 2 {
+		t.Errorf("%d batches in %d reads: %v", len(batches), reads, err)
+	}
+	w.mustRead()
+}

@@ -64,6 +64,13 @@ func folder(p int) string { return fmt.Sprintf("partitions/t-%d", p) }
 // signature fills the values of a partition, so that a test can search the disk for them.
 func signature(p int) []byte { return fmt.Appendf(nil, "<partition %d>", p) }
 
+// backward is a segment.Config.SideBySide whose calls end in another order than they began.
+func backward(n int, do func(int)) {
+	for i := range n {
+		do(n - 1 - i)
+	}
+}
+
 func (w *world) must(err error) {
 	w.t.Helper()
 	if err != nil {
@@ -93,7 +100,7 @@ func (w *world) open() error {
 			w.t.Fatalf("partition %d: the journal ends at entry %d, and %d were flushed", p, last[p], w.flushed[p])
 		}
 		w.entries[p], w.flushed[p] = w.entries[p][:last[p]], int(last[p])
-		cfg := segment.Config{FS: w.disk, Dir: folder(p), Identity: segment.Identity{Partition: idOf(p)}, Shared: w.store,
+		cfg := segment.Config{FS: w.disk, Dir: folder(p), Identity: segment.Identity{Partition: idOf(p)}, Shared: w.store, SideBySide: backward,
 			SegmentBytes: 64 << 10, Durable: marks[p], Start: segment.Position{Index: marks[p], Term: 1, Next: record.Offset(marks[p])}}
 		if w.logs[p], err = segment.Open(cfg); err != nil {
 			return err
