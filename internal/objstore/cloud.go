@@ -180,7 +180,7 @@ func (s *Cloud) getOnce(ctx context.Context, key string, offset, length int64) (
 	if at := rangeStart(resp.Header); at != offset {
 		return nil, fmt.Errorf("%w: the store ignores ranges: it returns bytes from %d instead of %d", ErrUnfit, at, offset)
 	}
-	out, err := readBody(resp.Body, resp.ContentLength)
+	out, err := readBody(ctx, key, offset, resp.Body, resp.ContentLength)
 	if err != nil {
 		return nil, fmt.Errorf("%w: body is cut short: %w", ErrUnavailable, err)
 	}

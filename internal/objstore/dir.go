@@ -244,7 +244,7 @@ func (d *Dir) Get(ctx context.Context, key string, offset, length int64) (body [
 		if left := max(info.Size-offset, 0); length < 0 || length > left {
 			length = left
 		}
-		body = make([]byte, length)
+		body = bodyBuffer(ctx, key, offset, length)
 		_, err = f.ReadAt(body, offset)
 		return classifyFile(err)
 	})

@@ -116,7 +116,9 @@ func (m *Mem) Get(ctx context.Context, key string, offset, length int64) ([]byte
 		end = offset + length
 	}
 	m.stats.BytesOut += end - offset
-	return bytes.Clone(o.body[offset:end]), nil
+	body := bodyBuffer(ctx, key, offset, end-offset)
+	copy(body, o.body[offset:end])
+	return body, nil
 }
 
 // Head implements Store.

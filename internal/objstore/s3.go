@@ -259,7 +259,7 @@ func (s *S3) getOnce(ctx context.Context, key string, offset, length int64) ([]b
 	if length > 0 && info.Size > length {
 		return nil, fmt.Errorf("store ignores ranges: asked for %d bytes, got %d", length, info.Size)
 	}
-	out, err := readBody(body, info.Size)
+	out, err := readBody(ctx, key, offset, body, info.Size)
 	if err != nil {
 		return nil, fmt.Errorf("%w: body is cut short: %w", ErrUnavailable, err)
 	}

@@ -3,6 +3,7 @@ package objstore
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -92,9 +93,12 @@ func rangeStart(h http.Header) int64 {
 
 // readBody reads a body of size bytes; -1 if the reply does not say, as those
 // that a proxy passes on in chunks.
-func readBody(body io.Reader, size int64) ([]byte, error) {
+func readBody(ctx context.Context, key string, offset int64, body io.Reader, size int64) ([]byte, error) {
 	if size < 0 {
 		return io.ReadAll(body)
+	}
+	if d := claim(ctx, key, offset, size); d != nil {
+		return d.read(body, int(size))
 	}
 	out := make([]byte, size)
 	_, err := io.ReadFull(body, out)

@@ -105,6 +105,15 @@ func ranges(t *testing.T, s objstore.Store, p string) {
 		if string(got) != tt.want {
 			t.Errorf("bytes from %d, length %d: %q, want %q", tt.offset, tt.length, got, tt.want)
 		}
+		if tt.length < 0 {
+			continue
+		}
+		into := bytes.Repeat([]byte("x"), int(tt.length))
+		n, err := objstore.GetInto(t.Context(), s, p+"k", tt.offset, into, func(int) {})
+		must(t, err)
+		if string(into[:n]) != tt.want {
+			t.Errorf("bytes from %d into a buffer of %d: %q, want %q", tt.offset, tt.length, into[:n], tt.want)
+		}
 	}
 }
 
