@@ -57,6 +57,9 @@ func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
 			}
 			at = record.Batch(raw).NextOffset()
 		}
+		if more.Release != nil {
+			more.Release()
+		}
 	}
 	// The outcome of these transactions is still unknown. Save the progress of the search, and hide
 	// their records by lowering the last stable offset of this response.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -154,12 +155,7 @@ func (m *memory) start(s *stream, from record.Offset, r *stretch, cancel context
 func (p *Partition) bring(ctx context.Context, one *span, r *stretch) {
 	c := p.cfg.Cache
 	if r.onDisk {
-		body, ok := c.get(one.keys[0])
-		if ok && r.x.check(r.c, body) != nil {
-			c.drop(one.keys[0])
-			ok = false
-		}
-		if ok {
+		if body, ok := c.get(one.keys[0], r.x, r.c); ok {
 			c.memory.finish(one, body)
 			return
 		}
@@ -185,22 +181,43 @@ func (m *memory) failed(one *span) {
 		s.read, s.frontier = 0, 0
 	}
 	m.mu.Unlock()
-	m.finish(one, nil)
+	m.finish(one, loaded{})
 }
 
 // fetchChunks fetches a stretch from the bucket, and checks it.
-func (p *Partition) fetchChunks(ctx context.Context, r *stretch) ([]byte, error) {
+func (p *Partition) fetchChunks(ctx context.Context, r *stretch) (loaded, error) {
 	from, _ := r.x.span(r.c)
 	_, to := r.x.span(r.end - 1)
-	body, err := p.fetch(ctx, r.e, from, to)
+	cache := p.cfg.Cache
+	// Cap the weight: a request larger than the whole limit could never acquire the semaphore.
+	weight := min(to-from, cache.cfg.FetchBytesMax)
+	if err := cache.fetches.Acquire(ctx, weight); err != nil {
+		return loaded{}, fmt.Errorf("wait to read %s: %w: %w", r.e.Key, objstore.ErrUnavailable, err)
+	}
+	defer cache.fetches.Release(weight)
+	// Take the buffer only now, so that the limit covers it: any number of reads may be waiting.
+	body := cache.memory.buffers.take(to - from)
+	if err := p.fetchInto(ctx, r, body); err != nil {
+		cache.memory.buffers.put(body)
+		return loaded{}, err
+	}
+	// The disk cache writes whole blocks. Keep the bytes of the buffer's last use out of its file.
+	clear(wholeBlocks(body)[len(body):])
+	return loaded{body, body}, nil
+}
+
+// fetchInto fills body with the bytes of a stretch, and checks them.
+func (p *Partition) fetchInto(ctx context.Context, r *stretch, body []byte) error {
+	from, _ := r.x.span(r.c)
+	lo, _ := r.x.blockRange(r.c)
+	_, hi := r.x.blockRange(r.end - 1)
+	check := arrival{x: r.x, lo: lo, hi: hi, next: lo, body: body}
+	n, err := objstore.GetInto(ctx, p.cfg.Store, r.e.Key, r.e.Position+from, body, check.arrived)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	for i := r.c; i < r.end; i++ {
-		lo, hi := r.x.span(i)
-		if err := r.x.check(i, body[lo-from:hi-from]); err != nil {
-			return nil, fmt.Errorf("read %s: %w", r.e.Key, err)
-		}
+	if err := check.finish(n); err != nil {
+		return fmt.Errorf("read %s at %d: %w", r.e.Key, r.e.Position+from, err)
 	}
-	return body, nil
+	return nil
 }

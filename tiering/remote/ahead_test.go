@@ -114,6 +114,16 @@ func (b *beside) read(ctx context.Context, at record.Offset, bytesMax int) (reco
 	if err != nil {
 		return at, err
 	}
+	return b.release(at, res)
+}
+
+// release compares the result of a read at an offset with the log, and then releases it. It returns
+// the offset after the result.
+func (b *beside) release(at record.Offset, res logio.ReadResult) (record.Offset, error) {
+	b.cache.Scribble()
+	if res.Release != nil {
+		defer res.Release()
+	}
 	for _, raw := range res.Batches {
 		x := record.Batch(raw)
 		if at < x.BaseOffset() || at >= x.NextOffset() || !bytes.Equal(raw, b.c.Logs[0].Bytes(x.BaseOffset(), x.NextOffset())) {

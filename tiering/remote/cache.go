@@ -142,15 +142,23 @@ func (c *Cache) has(key string) bool {
 	return ok && at.file.ready
 }
 
-// get returns a chunk; ok is false if the disk does not have it. The caller checks the bytes, and
-// calls drop if they are wrong.
-func (c *Cache) get(key string) ([]byte, bool) { return c.getPart(key, 0, math.MaxInt64) }
+// get returns the checked bytes of chunk i of an index; false if the disk does not have them. It
+// removes a damaged file.
+func (c *Cache) get(key string, x *index, i int) (loaded, bool) {
+	body, ok := c.getPart(key, 0, math.MaxInt64)
+	if ok && x.check(i, body.bytes) != nil {
+		c.memory.buffers.put(body.buffer)
+		c.drop(key)
+		return loaded{}, false
+	}
+	return body, ok
+}
 
-// getPart is get for at most length bytes of a chunk, from a position in it on.
-func (c *Cache) getPart(key string, position, length int64) ([]byte, bool) {
+// getPart returns at most length bytes of a chunk, from a position in it on, unchecked.
+func (c *Cache) getPart(key string, position, length int64) (loaded, bool) {
 	at := c.pin(key)
 	if at.file == nil {
-		return nil, false
+		return loaded{}, false
 	}
 	lo := at.file.cuts[at.i] + position
 	p, err := c.read(at.file, lo, lo+min(length, at.file.cuts[at.i+1]-lo))
@@ -158,7 +166,7 @@ func (c *Cache) getPart(key string, position, length int64) ([]byte, bool) {
 	c.unpin(at.file)
 	if err != nil {
 		c.drop(key)
-		return nil, false
+		return loaded{}, false
 	}
 	return p, true
 }
@@ -182,18 +190,18 @@ func (c *Cache) unpin(f *cacheFile) {
 }
 
 // read returns the bytes [lo, hi) of a file.
-func (c *Cache) read(f *cacheFile, lo, hi int64) ([]byte, error) {
+func (c *Cache) read(f *cacheFile, lo, hi int64) (loaded, error) {
 	file, err := c.cfg.FS.Open(f.name)
 	if err != nil {
-		return nil, err
+		return loaded{}, err
 	}
 	defer file.Close()
 	from := lo / disk.BlockBytes * disk.BlockBytes
-	p := disk.Alloc(int(padded(hi - from)))
+	p := c.memory.buffers.take(padded(hi - from))
 	if n, err := file.ReadAt(p, from); err != nil && !(errors.Is(err, io.EOF) && int64(n) >= hi-from) {
-		return nil, err
+		return loaded{}, err
 	}
-	return p[lo-from : hi-from : hi-from], nil
+	return loaded{p[lo-from : hi-from : hi-from], p}, nil
 }
 
 // drop removes the file of a chunk that is damaged or cannot be read.
@@ -328,13 +336,23 @@ func (c *Cache) victim() *cacheFile {
 	return nil
 }
 
-// write writes the whole blocks directly, and a copy of the rest.
+// wholeBlocks extends p to the end of its last block, if its capacity allows that.
+func wholeBlocks(p []byte) []byte {
+	if n := padded(int64(len(p))); n <= int64(cap(p)) {
+		return p[:n]
+	}
+	return p
+}
+
+// write writes the whole blocks directly, and a copy of the rest. p comes from fetchChunks, so a
+// large one needs a single write.
 func (c *Cache) write(f *cacheFile, p []byte) error {
 	file, err := c.cfg.FS.Create(f.name)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
+	p = wholeBlocks(p)
 	whole := len(p) / disk.BlockBytes * disk.BlockBytes
 	if whole > 0 {
 		if _, err := file.WriteAt(p[:whole], 0); err != nil {

@@ -27,11 +27,18 @@
 // background work. Then a read requests twice as many chunks each time its reader continues, and
 // writes them to the disk before it returns.
 //
+// Chunks are read into buffers that are used again. The result of a read refers to these buffers
+// without a copy, until its Release. A caller that never calls Release keeps valid batches, and
+// only costs the cache a new buffer.
+//
 // Invariants:
+//   - A buffer is used again only when memory has dropped its chunks, the disk cache has written
+//     them, and all reads that returned them were released.
 //   - All returned bytes were checked against the checksum of their block, whether they came from
 //     the bucket or from the cache.
 //   - The cache never exceeds its budget on disk: it reserves space before it writes. Memory has a
-//     budget, too. A chunk counts from the moment when it is requested until it was read.
+//     budget, too. A chunk counts from the moment when it is requested until it was read. Its
+//     buffer may be a quarter larger, and spare buffers take at most a quarter of the budget more.
 //   - The bytes that are being fetched are limited over all partitions of a cache, and the requests
 //     that read ahead by the number of callers of Do.
 //   - Errors of the disk, or of reading ahead, are not reported. The reader reads from the bucket
@@ -40,7 +47,8 @@
 //     nothing else is affected.
 //
 // The package starts no goroutine. Partition and Cache are safe for concurrent use. No mutex is
-// held during a call to disk or bucket, or while another one is taken. A read waits for the request
-// of another read if that one fetches its chunk. A read that fetches waits only for the bucket.
+// held during a call to disk or bucket, and only that of the spare buffers is taken under another.
+// A read waits for the request of another read if that one fetches its chunk. A read that fetches
+// waits only for the bucket.
 // Nothing here has to survive a crash: Open empties the cache.
 package remote

@@ -65,11 +65,12 @@ func (p *Partition) findIn(ctx context.Context, e *manifest.Entry, start record.
 		}
 		done = c
 		// The whole chunk is searched, so its other blocks need no second look.
-		chunk, _, err := p.chunk(ctx, e, x, c, 1)
+		got, err := p.chunk(ctx, e, x, c, 1)
 		if err != nil {
 			return none(), err
 		}
-		found, err := FindInBatches(chunk, start, ts)
+		found, err := FindInBatches(got.bytes, start, ts)
+		p.cfg.Cache.memory.leave(got.span)
 		if err != nil {
 			return none(), fmt.Errorf("read %s: %w", e.Key, err)
 		}

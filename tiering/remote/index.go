@@ -99,6 +99,39 @@ func (x *index) checkBlocks(lo, hi int, p []byte) error {
 	return nil
 }
 
+// arrival checks the blocks [lo, hi) while their bytes arrive. Later, the bytes would have left the
+// processor's cache, and the check would take more than twice as long.
+type arrival struct {
+	x      *index
+	lo, hi int
+	body   []byte
+	next   int   // the first block that is not checked
+	err    error // why next is wrong
+}
+
+// arrived checks the blocks that are complete in the first n bytes. 0 begins again.
+func (a *arrival) arrived(n int) {
+	if n == 0 {
+		a.next, a.err = a.lo, nil
+	}
+	begin := a.x.position(a.lo)
+	for a.err == nil && a.next < a.hi && a.x.position(a.next+1)-begin <= int64(n) {
+		block := a.body[a.x.position(a.next)-begin : a.x.position(a.next+1)-begin]
+		if a.err = a.x.checkBlocks(a.next, a.next+1, block); a.err == nil {
+			a.next++
+		}
+	}
+}
+
+// finish checks the remaining blocks, after the last of n bytes has arrived.
+func (a *arrival) finish(n int) error {
+	if n != len(a.body) {
+		return fmt.Errorf("%w: %d bytes, want %d", manifest.ErrCorrupt, n, len(a.body))
+	}
+	a.arrived(n)
+	return a.err
+}
+
 // indexOf loads the index of an entry. An entry without an index object counts as a single block.
 func (p *Partition) indexOf(ctx context.Context, e *manifest.Entry) (*index, error) {
 	if e.Index == "" {

@@ -13,13 +13,17 @@ import (
 )
 
 // span holds the adjacent chunks of one request, in memory or being fetched. memory.mu guards its
-// fields, except those that never change (keys, cuts, bytes), and body, which does not change after
-// done was released.
+// fields, except those that never change (keys, cuts, bytes), and body, which does not change from
+// the release of done until the last user has left.
 type span struct {
 	keys  []string // of its chunks
 	cuts  []int64  // where each chunk begins in body, and the end of the last
 	bytes int64    // counted from the request until the span leaves memory
 	body  []byte   // checked; nil while it is fetched, or if that failed
+	// buffer is the memory of body, which other spans get when no user is left. The users are the
+	// memory itself until it drops the span, and each read that waits for body or refers to it.
+	buffer []byte
+	users  int
 	// done is held during the fetch. Readers wait for it.
 	done    *semaphore.Weighted
 	waiters int
@@ -35,6 +39,9 @@ type span struct {
 // part returns the bytes of a chunk.
 func (s *span) part(i int) []byte { return s.body[s.cuts[i]:s.cuts[i+1]:s.cuts[i+1]] }
 
+// loaded is bytes from the bucket or the disk, and the buffer that contains them.
+type loaded struct{ bytes, buffer []byte }
+
 // place is the place of a chunk in a span.
 type place struct {
 	span *span
@@ -49,6 +56,7 @@ type memory struct {
 	alone    bool
 	now      func() time.Time
 	wake     func(Work)
+	buffers  buffers
 
 	mu      sync.Mutex
 	bytes   int64 // of all spans, those being fetched included
@@ -69,34 +77,35 @@ func newMemory(cfg CacheConfig) *memory {
 	return &memory{
 		bytesMax: max(cfg.MemoryBytesMax, 0), alone: cfg.Alone, now: cfg.Now, wake: cfg.Wake,
 		byKey: map[string]place{}, order: list.New(), ahead: list.New(),
+		buffers: buffers{bytesMax: cfg.MemoryBytesMax * spareShare / 4},
 	}
 }
 
-// find returns a chunk from memory, or its place in a span that is being fetched, for which the
-// caller can wait. Both are nil if there is neither.
-func (m *memory) find(key string) (chunk []byte, coming place) {
+// find returns the place of a chunk, and makes the caller a user of its span. The span is nil if
+// memory does not have the chunk. If the span is still being fetched, the caller must call wait.
+func (m *memory) find(key string) (at place, coming bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at, ok := m.byKey[key]
 	if !ok {
-		return nil, place{}
+		return place{}, false
 	}
 	// With a single goroutine, waiting for another caller's fetch would deadlock.
 	if at.span.body == nil && m.alone {
-		return nil, place{}
+		return place{}, false
 	}
+	at.span.users++
 	if at.span.body == nil {
 		// A waiter keeps giveUp from cancelling the fetch. The caller must call wait, which undoes this.
 		at.span.waiters++
-		return nil, at
+		return at, true
 	}
 	m.order.MoveToFront(at.span.place)
-	return at.span.part(at.i), place{}
+	return at, false
 }
 
-// wait waits for a span that another caller fetches, and returns the chunk; nil if the fetch
-// failed.
-func (m *memory) wait(ctx context.Context, at place) ([]byte, error) {
+// wait waits for a span that another caller fetches, and reports whether the fetch succeeded.
+func (m *memory) wait(ctx context.Context, at place) (bool, error) {
 	err := at.span.done.Acquire(ctx, 1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -105,27 +114,56 @@ func (m *memory) wait(ctx context.Context, at place) ([]byte, error) {
 		if at.span.waiters == 0 && at.span.stream == nil && at.span.cancel != nil {
 			at.span.cancel() // its reader is gone, and this was the last caller that waited
 		}
-		return nil, fmt.Errorf("wait for %s: %w: %w", at.span.keys[at.i], objstore.ErrUnavailable, err)
+		return false, fmt.Errorf("wait for %s: %w: %w", at.span.keys[at.i], objstore.ErrUnavailable, err)
 	}
 	// done only signals the end of the fetch. Pass it on to the next waiter.
 	at.span.done.Release(1)
-	if at.span.body == nil {
-		return nil, nil
+	return at.span.body != nil, nil
+}
+
+// keep ends the fetch of a span from begin, and returns it. If begin has returned nil, keep returns
+// a span that is not in memory, and whose only user is the caller.
+func (m *memory) keep(s *span, body loaded) *span {
+	if s == nil {
+		return &span{buffer: body.buffer, users: 1}
 	}
-	return at.span.part(at.i), nil
+	m.finish(s, body)
+	return s
+}
+
+// leave ends one use of each span.
+func (m *memory) leave(spans ...*span) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range spans {
+		m.unuse(s)
+	}
+}
+
+// unuse ends one use of a span. The caller holds the lock.
+func (m *memory) unuse(s *span) {
+	if s.users--; s.users == 0 {
+		m.buffers.put(s.buffer)
+		s.buffer, s.body = nil, nil
+	}
 }
 
 // begin reserves memory for a span that the caller will fetch. It returns nil if there is no
-// memory, or if a chunk of the span is in memory or being fetched. The caller must call finish.
+// memory, or if a chunk of the span is in memory or being fetched. The caller must call finish, and
+// is a user of the span.
 func (m *memory) begin(keys []string, cuts []int64) *span {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.beginFor(nil, keys, cuts)
+	s := m.beginFor(nil, keys, cuts)
+	if s != nil {
+		s.users++
+	}
+	return s
 }
 
-// beginFor is begin for a reader. The caller holds the lock.
+// beginFor is begin for a reader, but does not make the caller a user. The caller holds the lock.
 func (m *memory) beginFor(r *stream, keys []string, cuts []int64) *span {
-	s := &span{keys: keys, cuts: cuts, bytes: cuts[len(keys)], stream: r, done: semaphore.NewWeighted(1)}
+	s := &span{keys: keys, cuts: cuts, bytes: cuts[len(keys)], stream: r, users: 1, done: semaphore.NewWeighted(1)}
 	for _, k := range keys {
 		if _, there := m.byKey[k]; there {
 			return nil
@@ -161,12 +199,12 @@ func (m *memory) room(bytes int64) bool {
 	return m.bytes+bytes <= m.bytesMax
 }
 
-// finish ends the fetch of a span. body is nil if it failed.
-func (m *memory) finish(s *span, body []byte) {
+// finish ends the fetch of a span, which takes over the buffer of body. body is nil if it failed.
+func (m *memory) finish(s *span, body loaded) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.cancel = nil
-	if s.body = body; body == nil {
+	if s.body, s.buffer = body.bytes, body.buffer; s.body == nil {
 		m.drop(s)
 	} else {
 		s.place = m.order.PushFront(s)
@@ -188,6 +226,7 @@ func (m *memory) drop(s *span) {
 	}
 	m.disown(s)
 	m.bytes -= s.bytes
+	m.unuse(s)
 }
 
 // disown ends the claim of a reader on a span. The caller holds the lock.
@@ -206,4 +245,16 @@ func (m *memory) has(key string) bool {
 	defer m.mu.Unlock()
 	_, ok := m.byKey[key]
 	return ok
+}
+
+// lease is the spans to which the batches of a read refer. Without a release, their buffers are
+// never used again, and the garbage collector frees them.
+type lease struct {
+	memory *memory
+	spans  []*span
+}
+
+func (l *lease) release() {
+	l.memory.leave(l.spans...)
+	l.spans = nil
 }

@@ -123,12 +123,13 @@ func (s *newest) entry(ctx context.Context, e *manifest.Entry) error {
 }
 
 func (s *newest) chunk(ctx context.Context, e *manifest.Entry, x *index, c int) error {
-	raw, _, err := s.p.chunk(ctx, e, x, c, 1)
+	got, err := s.p.chunk(ctx, e, x, c, 1)
 	if err != nil {
 		return err
 	}
+	defer s.p.cfg.Cache.memory.leave(got.span)
 	var batches []record.Batch
-	for b, err := range record.Batches(raw) {
+	for b, err := range record.Batches(got.bytes) {
 		if err != nil {
 			return fmt.Errorf("read %s: %w", e.Key, err)
 		}

@@ -154,7 +154,8 @@ func (p *Partition) Epochs() []logio.EpochStart {
 
 // Read returns whole batches, beginning with the one that has r.Offset, and none at the end.
 // logio.ErrOffsetOutOfRange: the offset is outside of the log. logio.ErrStorage: the bucket does
-// not answer, or an object is missing. Isolation and CurrentEpoch are ignored.
+// not answer, or an object is missing. Isolation and CurrentEpoch are ignored. The batches stay
+// valid until the result's Release is called.
 func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	return p.readFrom(ctx, (*manifest.Manifest).Start, r)
 }
@@ -196,7 +197,13 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 	// the same reader. The deferred call records where this one stops.
 	s := p.seen(r.Offset)
 	chunks := p.chunksAtOnce(s)
-	defer func() { p.stopped(s, at, end, size, err) }()
+	held := lease{memory: p.cfg.Cache.memory}
+	defer func() {
+		p.stopped(s, at, end, size, err)
+		if len(held.spans) > 0 {
+			res.Release = held.release
+		}
+	}()
 	for at < m.End && fits(r, size) {
 		e, ok, err := p.entryAt(ctx, m, at)
 		if err != nil || !ok {
@@ -213,12 +220,12 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 			x = x.small
 		}
 		c := x.chunkOf(at)
-		chunk, from := []byte(nil), logio.FromCache
+		var got chunk
 		if small {
-			chunk = p.blockFromDisk(&e, x, at)
+			got = p.blockFromDisk(&e, x, at)
 		}
-		if chunk == nil {
-			chunk, from, err = p.chunk(ctx, &e, x, c, chunks)
+		if got.bytes == nil {
+			got, err = p.chunk(ctx, &e, x, c, chunks)
 		}
 		if err != nil {
 			if size > 0 {
@@ -227,7 +234,13 @@ func (p *Partition) read(ctx context.Context, m *manifest.Manifest, first record
 			return res, err
 		}
 		end = chunkEnd(&e, x, c)
-		full, err := take(&res, chunk, from, &at, &size, r)
+		before := size
+		full, err := take(&res, got.bytes, got.from, &at, &size, r)
+		if size == before {
+			held.memory.leave(got.span)
+		} else {
+			held.spans = append(held.spans, got.span)
+		}
 		if err != nil {
 			return res, fmt.Errorf("read %s: %w", e.Key, err)
 		}
@@ -252,22 +265,22 @@ func (p *Partition) smallRead(e *manifest.Entry, x *index, at record.Offset, r l
 }
 
 // blockFromDisk returns the checked bytes of the index block that has an offset, if its chunk is on
-// the disk and not in memory; otherwise nil. A chunk has left memory when many slow readers take
-// turns. Loading it again would read several times the bytes of the answer from the disk that the
-// journal writes to, and would push the chunk of another reader out.
-func (p *Partition) blockFromDisk(e *manifest.Entry, x *index, at record.Offset) []byte {
+// the disk and not in memory; otherwise no bytes. A chunk has left memory when many slow readers
+// take turns. Loading it again would read several times the bytes of the answer from the disk that
+// the journal writes to, and would push the chunk of another reader out.
+func (p *Partition) blockFromDisk(e *manifest.Entry, x *index, at record.Offset) chunk {
 	block := x.blockOf(at)
 	c := x.chunkOfBlock(block)
 	key, cache := chunkKey(e, x, c), p.cfg.Cache
 	if cache.memory.has(key) {
-		return nil
+		return chunk{}
 	}
 	begin, _ := x.span(c)
 	b, ok := cache.getPart(key, x.position(block)-begin, x.position(block+1)-x.position(block))
-	if !ok || x.checkBlocks(block, block+1, b) != nil {
-		return nil // loading the whole chunk finds the damage again, and replaces the file
+	if !ok || x.checkBlocks(block, block+1, b.bytes) != nil {
+		return chunk{} // loading the whole chunk finds the damage again, and replaces the file
 	}
-	return b
+	return chunk{b.bytes, logio.FromCache, cache.memory.keep(nil, b)}
 }
 
 // fits reports whether another batch can fit into an answer of this size. For the last partitions
@@ -308,31 +321,36 @@ func take(res *logio.ReadResult, chunk []byte, from logio.Source, at *record.Off
 	return *size >= r.BytesMax, nil
 }
 
-// chunk returns the checked bytes of chunk c of an entry, from memory, the disk cache or the
-// bucket. A request to the bucket may fetch up to count chunks.
-func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, count int) ([]byte, logio.Source, error) {
+// chunk is the checked bytes of a chunk.
+type chunk struct {
+	bytes []byte
+	from  logio.Source
+	span  *span // the bytes are valid until memory.leave of it
+}
+
+// chunk returns chunk c of an entry, from memory, the disk cache or the bucket. A request to the
+// bucket may fetch up to count chunks.
+func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, count int) (chunk, error) {
 	key, cache := chunkKey(e, x, c), p.cfg.Cache
-	b, coming := cache.memory.find(key)
-	// Another caller is fetching the chunk. If that fetch fails, b is nil and this read tries the disk
-	// and the bucket itself.
-	if coming.span != nil {
-		var err error
-		if b, err = cache.memory.wait(ctx, coming); err != nil {
-			return nil, 0, err
-		}
-	}
-	if b != nil {
-		return b, logio.FromCache, nil
-	}
-	if b, ok := cache.get(key); ok {
-		if x.check(c, b) == nil {
-			// Keep the chunk in memory if there is space: the next read probably begins inside it.
-			if s := cache.memory.begin([]string{key}, []int64{0, int64(len(b))}); s != nil {
-				cache.memory.finish(s, b)
+	at, coming := cache.memory.find(key)
+	// Another caller is fetching the chunk. If that fetch fails, this read tries the disk and the
+	// bucket itself.
+	if coming {
+		if ok, err := cache.memory.wait(ctx, at); !ok {
+			cache.memory.leave(at.span)
+			if err != nil {
+				return chunk{}, err
 			}
-			return b, logio.FromCache, nil
+			at = place{}
 		}
-		cache.drop(key)
+	}
+	if at.span != nil {
+		return chunk{at.span.part(at.i), logio.FromCache, at.span}, nil
+	}
+	if body, ok := cache.get(key, x, c); ok {
+		// Keep the chunk in memory if there is space: the next read probably begins inside it.
+		s := cache.memory.begin([]string{key}, []int64{0, int64(len(body.bytes))})
+		return chunk{body.bytes, logio.FromCache, cache.memory.keep(s, body)}, nil
 	}
 	r := &stretch{e: e, x: x, c: c, end: c + 1}
 	// Fetch further chunks only if the disk cache can hold twice the request. In a smaller cache they
@@ -343,13 +361,12 @@ func (p *Partition) chunk(ctx context.Context, e *manifest.Entry, x *index, c, c
 		}
 		r.end++
 	}
-	b, err := p.demand(ctx, r)
-	return b, logio.FromBucket, err
+	return p.demand(ctx, r)
 }
 
 // demand fetches chunks for which a read waits, and returns the first one. They are written to the
 // disk cache in the background, or at once if too much waits for the disk.
-func (p *Partition) demand(ctx context.Context, r *stretch) ([]byte, error) {
+func (p *Partition) demand(ctx context.Context, r *stretch) (chunk, error) {
 	cache := p.cfg.Cache
 	keys, cuts := r.keys()
 	// Register the span before the fetch, so that other readers of these chunks wait for it. If begin
@@ -359,33 +376,16 @@ func (p *Partition) demand(ctx context.Context, r *stretch) ([]byte, error) {
 		s = cache.memory.begin(keys, cuts)
 	}
 	body, err := p.fetchChunks(ctx, r)
-	if s != nil {
-		cache.memory.finish(s, body)
-	}
+	inMemory := s != nil
+	s = cache.memory.keep(s, body)
 	if err != nil {
-		return nil, err
+		cache.memory.leave(s)
+		return chunk{}, err
 	}
-	if s == nil || !cache.queue(s) {
-		cache.put(keys, cuts, body)
+	if !inMemory || !cache.queue(s) {
+		cache.put(keys, cuts, body.bytes)
 	}
-	return body[:cuts[1]:cuts[1]], nil
-}
-
-func (p *Partition) fetch(ctx context.Context, e *manifest.Entry, from, to int64) ([]byte, error) {
-	// Cap the weight: a request larger than the whole limit could never acquire the semaphore.
-	weight := min(to-from, p.cfg.Cache.cfg.FetchBytesMax)
-	if err := p.cfg.Cache.fetches.Acquire(ctx, weight); err != nil {
-		return nil, fmt.Errorf("wait to read %s: %w: %w", e.Key, objstore.ErrUnavailable, err)
-	}
-	defer p.cfg.Cache.fetches.Release(weight)
-	body, err := p.cfg.Store.Get(ctx, e.Key, e.Position+from, to-from)
-	if err != nil {
-		return nil, err
-	}
-	if int64(len(body)) != to-from {
-		return nil, fmt.Errorf("read %s: %w: %d bytes at %d, want %d", e.Key, manifest.ErrCorrupt, len(body), e.Position+from, to-from)
-	}
-	return body, nil
+	return chunk{body.bytes[:cuts[1]:cuts[1]], logio.FromBucket, s}, nil
 }
 
 func chunkKey(e *manifest.Entry, x *index, c int) string {

@@ -137,9 +137,11 @@ func (m *memory) giveUp(s *stream) {
 	s.spans, s.read, s.frontier = nil, 0, 0
 }
 
-// Sweep forgets readers that have not returned for streamIdleMax. Call it every few seconds.
+// Sweep forgets readers that have not returned for streamIdleMax, and frees buffers that no read
+// needs. Call it every few seconds.
 func (c *Cache) Sweep() {
 	m := c.memory
+	m.buffers.sweep()
 	if m.now == nil {
 		return
 	}

@@ -2,8 +2,10 @@ package partition
 
 import (
 	"bytes"
+	"context"
 	"testing"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -30,5 +32,44 @@ func TestBorrowedBufferIsReusedAfterRelease(t *testing.T) {
 	release()
 	if third, _ := borrow(); &third[0] != &first[0] {
 		t.Fatal("a read did not use the released buffer")
+	}
+}
+
+// lendingBucket counts the results that are not released.
+type lendingBucket struct {
+	bucket
+	lent int
+}
+
+func (b *lendingBucket) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+	res, err := b.bucket.Read(ctx, r)
+	b.lent++
+	res.Release = func() { b.lent-- }
+	return res, err
+}
+
+// Batches from the bucket are released when the caller releases them, and not before.
+func TestBatchesFromTheBucketAreReleasedByTheCaller(t *testing.T) {
+	w := newWorld(t)
+	b := &lendingBucket{}
+	w.remote = b
+	w.settings.Tiered, w.settings.LocalRetentionBytes = true, 0
+	w.open()
+	w.append(w.batch(1, 5, nil))
+	w.write(true)
+	b.archive(t, w.p)
+	w.write(true)
+	w.retain()
+	res, err := w.p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 20, CurrentEpoch: -1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, release, err := Borrow(t.Context(), w.p, 0, 1, 1<<20)
+	if err != nil || b.lent != 2 {
+		t.Fatalf("%d results are in use, want 2: %v", b.lent, err)
+	}
+	res.Release()
+	if release(); b.lent != 0 {
+		t.Fatalf("%d results are in use after their release", b.lent)
 	}
 }

@@ -35,15 +35,13 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 		if r.Offset < logStart {
 			// The log start has moved since the read began. Aborted transactions below it are forgotten, so
 			// their records would look committed.
-			if g.lease != nil {
-				g.lease.Release()
-			}
+			g.release()
 			return res, p.unreadable(r.Offset, nil)
 		}
 	}
 	res.Batches, res.Bytes = g.batches, g.bytes
-	if g.lease != nil {
-		res.Release = g.lease.Release
+	if g.lease != nil || g.releaseRemote != nil {
+		res.Release = g.borrowed.release
 	}
 	return res, nil
 }
@@ -98,8 +96,22 @@ type gathering struct {
 	batches   [][]byte
 	bytes     [logio.SourceCount]int64
 	full      bool // the next batch did not fit
-	// lease owns the memory of batches from the disk; nil if there are none.
-	lease *segment.Lease
+	borrowed
+}
+
+// borrowed is the memory of a read's batches that other reads use after it.
+type borrowed struct {
+	lease         *segment.Lease // of batches from the disk; nil if there are none
+	releaseRemote func()         // of batches from the bucket; may be nil
+}
+
+func (b borrowed) release() {
+	if b.lease != nil {
+		b.lease.Release()
+	}
+	if b.releaseRemote != nil {
+		b.releaseRemote()
+	}
 }
 
 // take adds batches from src as far as they fit. The offsets of a log have no gaps, since
@@ -254,6 +266,7 @@ func (p *Partition) gatherRemote(ctx context.Context, g *gathering) error {
 	if err != nil {
 		return err
 	}
+	g.releaseRemote = res.Release
 	had := len(g.batches)
 	if err := g.take(res.Batches, logio.FromBucket); err != nil {
 		return err
@@ -292,7 +305,7 @@ func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesM
 	if from < o.LogStart || from > o.HighWatermark {
 		return nil, nil, fmt.Errorf("%w: %s: offset %d, committed is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), from, o.LogStart, o.HighWatermark)
 	}
-	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true, lease: &segment.Lease{}}
+	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true}
 	err = p.gather(ctx, &g)
-	return g.batches, g.lease.Release, err
+	return g.batches, g.release, err
 }
