@@ -36,7 +36,7 @@ func (c *Cache) Do(ctx context.Context, w Work) bool {
 	s := m.hungry[0]
 	m.hungry[0] = nil
 	m.hungry = m.hungry[1:]
-	from, part := s.frontier, s.part()
+	from, part, scan := s.frontier, s.part(), m.scans(s)
 	if s.window() == 0 { // the reader is gone
 		s.hungry = false
 		m.mu.Unlock()
@@ -55,7 +55,7 @@ func (c *Cache) Do(ctx context.Context, w Work) bool {
 		return true
 	}
 	if one := m.start(s, from, r, cancel); one != nil {
-		s.p.bring(ctx, one, r)
+		s.p.bring(ctx, one, r, scan)
 	}
 	return true
 }
@@ -151,8 +151,8 @@ func (m *memory) start(s *stream, from record.Offset, r *stretch, cancel context
 	return one
 }
 
-// bring fetches a span ahead of its reader.
-func (p *Partition) bring(ctx context.Context, one *span, r *stretch) {
+// bring fetches a span ahead of its reader, which may be a scan.
+func (p *Partition) bring(ctx context.Context, one *span, r *stretch, scan bool) {
 	c := p.cfg.Cache
 	if r.onDisk {
 		if body, ok := c.get(one.keys[0], r.x, r.c); ok {
@@ -167,6 +167,9 @@ func (p *Partition) bring(ctx context.Context, one *span, r *stretch) {
 		return
 	}
 	c.memory.finish(one, body)
+	if scan && c.skip(one.keys) {
+		return
+	}
 	// Unlike demand, do not write to the disk here if the queue is full. The span then stays in memory
 	// only.
 	c.queue(one)

@@ -412,3 +412,38 @@ func TestReadsFillWhenNobodyDoes(t *testing.T) {
 		t.Fatalf("%d bytes were asked for to read %d twice", sum, len(b.log))
 	}
 }
+
+// A long read leaves only its beginning in the disk cache. The rest is written when it is read
+// again, or at once if another reader is behind.
+func TestScanIsCachedOnlyForOtherReaders(t *testing.T) {
+	// With these chunks, a scan begins after 1 MiB of the log.
+	open := func(b *beside) {
+		b.p = remote.New(remote.Config{Store: b.store(), Dir: b.c.Dir(0), Cache: b.cache, ChunkBytes: besideChunk / 4, AheadMax: 16})
+	}
+	cfg := remote.CacheConfig{BytesMax: 8 << 20, MemoryBytesMax: 20 * besideChunk}
+	b := newBeside(t, cfg)
+	open(b)
+	b.readAll(0)
+	if used := b.cache.Used(); used < 1<<20 || used > 7<<18 {
+		t.Errorf("one scan of %d bytes wrote %d", len(b.log), used)
+	}
+	open(b)
+	b.readAll(0)
+	b.asks(nil)
+	b.readAll(0)
+	if gets := b.asks(nil); len(gets) > 0 {
+		t.Errorf("the third scan needed GETs of %d bytes", gets)
+	}
+
+	for idle, wantAll := range map[time.Duration]bool{time.Second: true, time.Minute: false} {
+		b := newBeside(t, cfg)
+		open(b)
+		_, err := b.read(t.Context(), 0, 1)
+		must(t, err)
+		b.now = b.now.Add(idle)
+		b.readAll(0)
+		if used := b.cache.Used(); used >= int64(len(b.log)) != wantAll {
+			t.Errorf("a scan of %d bytes wrote %d, with a reader behind it that was idle for %s", len(b.log), used, idle)
+		}
+	}
+}

@@ -59,6 +59,7 @@ type Cache struct {
 	fetches *semaphore.Weighted
 	indexes *lru.Cache[string, *index]
 	pages   *lru.Cache[string, *page]
+	skipped *lru.Cache[string, struct{}] // keys of chunks that a scan did not write to the disk
 	memory  *memory
 
 	mu    sync.Mutex
@@ -105,9 +106,10 @@ func OpenCache(cfg CacheConfig) (*Cache, error) {
 		return nil, fmt.Errorf("cache of %d indexes: %w", cfg.IndexesMax, err)
 	}
 	pages, _ := lru.New[string, *page](pagesMax) // fails only for a size below 1
+	skipped, _ := lru.New[string, struct{}](int(min(max(cfg.BytesMax/defaultChunkBytes, skippedMin), skippedMax)))
 	c := &Cache{
 		cfg: cfg, fetches: semaphore.NewWeighted(cfg.FetchBytesMax),
-		indexes: indexes, pages: pages, memory: newMemory(cfg),
+		indexes: indexes, pages: pages, skipped: skipped, memory: newMemory(cfg),
 		byKey: map[string]filed{}, order: list.New(),
 	}
 	if cfg.BytesMax <= 0 {

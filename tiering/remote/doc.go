@@ -22,6 +22,9 @@
 // their requests cancelled, if the reader does not return within ten seconds or eight other readers
 // came since.
 //
+// A reader that has read 64 chunks without a jump, and has no other reader behind it, is a scan.
+// What is read ahead for a scan goes to the disk only when it is fetched for the second time.
+//
 // Do performs this work in the background. The owner of the cache calls Do after a call of Wake:
 // the broker from a few goroutines, the simulation as a step. A cache without Wake has no
 // background work. Then a read requests twice as many chunks each time its reader continues, and

@@ -1,5 +1,41 @@
 package remote
 
+import "slices"
+
+const (
+	// scanChunks is how many chunks a reader must read without a jump to count as a scan.
+	scanChunks = 64
+	// skippedMin and skippedMax bound how many skipped chunks are remembered. Between them, it is as
+	// many as the disk cache can hold.
+	skippedMin, skippedMax = 1 << 10, 32 << 10
+)
+
+// scans reports whether a reader has continued for long, and no other reader of the partition is
+// behind it. The caller holds the lock.
+func (m *memory) scans(s *stream) bool {
+	if s.read < scanChunks*s.p.cfg.ChunkBytes {
+		return false
+	}
+	now := m.now()
+	return !slices.ContainsFunc(s.p.streams, func(other *stream) bool {
+		return other.next < s.next && now.Sub(other.touched) < streamIdleMax
+	})
+}
+
+// skip reports whether chunks that were read ahead for a scan stay off the disk. They do unless one
+// of them was skipped before. Most scans are the only reader of their bytes. Writing these would
+// cost a fifth of the CPU time of the read, take bandwidth from the journal, and evict the chunks
+// of other readers.
+func (c *Cache) skip(keys []string) bool {
+	if slices.ContainsFunc(keys, c.skipped.Contains) {
+		return false
+	}
+	for _, k := range keys {
+		c.skipped.Add(k, struct{}{})
+	}
+	return true
+}
+
 // queue schedules a background write of a span to the disk. It returns false if the queue is full,
 // the span has left memory, or the cache has no background work.
 func (c *Cache) queue(s *span) bool {
