@@ -16,7 +16,7 @@ const (
 	spareShare = 1
 )
 
-// buffers keeps the memory of spans for the next ones. A new buffer costs about as much as reading
+// buffers keeps the memory of spans for the next ones. A new buffer costs about as much as filling
 // it from the network: the runtime clears it, the kernel maps it, and the collector frees it.
 type buffers struct {
 	bytesMax int64

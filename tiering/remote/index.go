@@ -100,7 +100,7 @@ func (x *index) checkBlocks(lo, hi int, p []byte) error {
 }
 
 // arrival checks the blocks [lo, hi) while their bytes arrive. Later, the bytes would have left the
-// processor's cache, and the check would take more than twice as long.
+// processor's cache, and the check would take longer.
 type arrival struct {
 	x      *index
 	lo, hi int
