@@ -33,6 +33,9 @@ func (s Source) Sealed(from record.Offset) []archive.Segment {
 	return out
 }
 
+// BytesFrom implements archive.Source.
+func (s Source) BytesFrom(from record.Offset) int64 { return partition.BytesFrom(s.Partition, from) }
+
 // Borrow implements archive.Source.
 func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
 	batches, release, err := partition.Borrow(ctx, s.Partition, from, limit, bytesMax)

@@ -48,7 +48,7 @@ func (b *Bucket) UploadTopic(ctx context.Context, topic record.TopicID) error {
 			if err := loop.Sleep(ctx, pause-max(b.sinceWritten(), 0)); err != nil {
 				return err
 			}
-			return tails.RunOnce(ctx)
+			return tails.RunFor(ctx, topic)
 		})
 		// An error may be that of another topic's partition, and the object has the others.
 		left := missing()

@@ -42,6 +42,9 @@ type Source interface {
 	Marks() Marks
 	// Sealed lists the sealed local segments whose Next is above from, in order.
 	Sealed(from record.Offset) []Segment
+	// BytesFrom returns about how many bytes of batches the log has from an offset on. It reads
+	// nothing.
+	BytesFrom(from record.Offset) int64
 	// Borrow returns whole committed batches, starting with the one that contains from. None begins at
 	// or above limit. It returns about bytesMax bytes but at least one batch, and none if from is the
 	// end. The batches are read-only, in buffers that the Source uses again: unless Borrow fails, the

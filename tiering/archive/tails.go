@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/internal/objstore"
@@ -27,7 +28,7 @@ import (
 //
 // A restore reads the segments of the newest manifest, and then the tail batches that follow
 // without a gap. A tail object that is covered by segments for all its partitions is deleted
-// (tails_trim.go).
+// (tails_trim.go). The batches of a busy partition go into segments only (tails_busy.go).
 //
 // An object has an extent for each partition with news: its marks, such as high watermark and log
 // start, and its new batches, if there are any (manifest.Extent).
@@ -53,7 +54,8 @@ type TailsConfig struct {
 	// switched off. Nil: all partitions are archived.
 	Untiered func(record.PartitionID) bool
 	// ObjectBytesMax bounds the data in one object, 0 is 8 MiB. PartitionBytesMax bounds the data of
-	// one partition in it, 0 is 2 MiB: if more is waiting, the Source is asked to seal its segment.
+	// one partition in it, 0 is 2 MiB: if more is waiting, the Source is asked to seal its segment. A
+	// partition that gets more for each object is busy.
 	ObjectBytesMax, PartitionBytesMax int
 	// HeartbeatEvery is the longest pause between two objects, also without news. 0 is 10 s.
 	HeartbeatEvery time.Duration
@@ -92,6 +94,9 @@ type Tails struct {
 	sent    map[record.PartitionID]sentMarks
 	trim    *seriesTrim
 	trimmed time.Time
+	busy    map[record.PartitionID]busySeal
+
+	busyCount atomic.Int64
 
 	mu   sync.Mutex
 	ends map[record.PartitionID]record.Offset // exclusive; confirmed by the bucket
@@ -138,8 +143,8 @@ func NewTails(cfg TailsConfig) *Tails {
 	}
 	return &Tails{
 		cfg: cfg, sent: map[record.PartitionID]sentMarks{}, ends: map[record.PartitionID]record.Offset{},
-		starts: map[record.PartitionID]record.Offset{},
-		trim:   newSeriesTrim(cfg.Store, cfg.Layout, cfg.Series, cfg.Grace), trimmed: cfg.Now(),
+		starts: map[record.PartitionID]record.Offset{}, busy: map[record.PartitionID]busySeal{},
+		trim: newSeriesTrim(cfg.Store, cfg.Layout, cfg.Series, cfg.Grace), trimmed: cfg.Now(),
 	}
 }
 
@@ -175,28 +180,41 @@ func (t *Tails) BucketStart(id record.PartitionID) record.Offset {
 	return t.starts[id]
 }
 
-// RunAfter is RunOnce if the last object is at least as old as pause. A caller that calls it more
-// often than that uploads the first records after a quiet time at once.
+// RunAfter is the regular step. It seals busy partitions, and is RunOnce without their batches if
+// the last object is at least as old as pause. Call it about four times in each pause: the first
+// records after a quiet time are then uploaded at once. With a pause of 0 it is RunOnce.
 func (t *Tails) RunAfter(ctx context.Context, pause time.Duration) error {
+	if pause == 0 {
+		return t.RunOnce(ctx)
+	}
+	t.sealBusy(pause)
 	if t.cfg.Now().Sub(t.lastPut) < pause {
 		return nil
 	}
-	return t.RunOnce(ctx)
+	return t.run(ctx, func(record.TopicID) bool { return false }, false)
 }
+
+// RunFor is RunOnce without the batches of the busy partitions of other topics.
+func (t *Tails) RunFor(ctx context.Context, topic record.TopicID) error {
+	return t.run(ctx, func(id record.TopicID) bool { return id == topic }, false)
+}
+
+func anyTopic(record.TopicID) bool { return true }
 
 // RunLast is RunOnce before the broker stops. It also stores how far the logs are whose uploads are
 // held back, which otherwise waits for the next heartbeat.
-func (t *Tails) RunLast(ctx context.Context) error { return t.run(ctx, true) }
+func (t *Tails) RunLast(ctx context.Context) error { return t.run(ctx, anyTopic, true) }
 
 // RunOnce uploads one object if anything is new or a heartbeat is due. If the reply to the last
 // upload was lost, it first sends that object again. Every TrimEvery it also retires the objects
-// that segments cover: it lists them in the bucket, and deletes them after the grace period. Call
-// it once a second, or sooner if a client waits for the upload.
+// that segments cover: it lists them in the bucket, and deletes them after the grace period. It
+// is for a caller that waits for the upload, so it takes the batches of busy partitions, too.
 //
 // Partitions that cannot be read are left out and named in the error; the others are uploaded.
-func (t *Tails) RunOnce(ctx context.Context) error { return t.run(ctx, false) }
+func (t *Tails) RunOnce(ctx context.Context) error { return t.run(ctx, anyTopic, false) }
 
-func (t *Tails) run(ctx context.Context, last bool) error {
+// run uploads an object. awaited reports whether the caller waits for a topic's records.
+func (t *Tails) run(ctx context.Context, awaited func(record.TopicID) bool, last bool) error {
 	// The reply to the last upload was lost, so the object may exist, and a reader may have read it.
 	// Send the same bytes under the same number until the outcome is known. Newer records go into the
 	// next number.
@@ -206,7 +224,7 @@ func (t *Tails) run(ctx context.Context, last bool) error {
 		}
 	}
 	heartbeat := t.heartbeatDue()
-	tail, faults := t.collect(ctx, heartbeat || last)
+	tail, faults := t.collect(ctx, awaited, heartbeat || last)
 	if len(tail.Extents) > 0 || heartbeat {
 		t.number++
 		tail.Number = t.number
@@ -249,7 +267,7 @@ func (t *Tails) turn() []Hosted {
 // collect builds the next object: an extent for each partition with new batches or new marks,
 // within the bounds. With repeat, it has the extents that only repeat something even if nothing is
 // new.
-func (t *Tails) collect(ctx context.Context, repeat bool) (*manifest.Tail, []error) {
+func (t *Tails) collect(ctx context.Context, awaited func(record.TopicID) bool, repeat bool) (*manifest.Tail, []error) {
 	tail := &manifest.Tail{Header: t.cfg.Layout.Header(), Series: t.cfg.Series, Created: t.cfg.Now().UnixMilli(), Data: t.data}
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
@@ -287,14 +305,15 @@ func (t *Tails) collect(ctx context.Context, repeat bool) (*manifest.Tail, []err
 		}
 		// A partition that is held back sends its marks only: deleted records have to stay deleted.
 		held := paused || marks.CopyDisabled
-		if !held {
+		wanted := !held && (awaited(id.Topic) || !t.leaveToSegment(p, marks, end, s.next))
+		if wanted {
 			if err := t.addBatches(ctx, p.Source, &x, tail); err != nil {
 				faults = append(faults, fmt.Errorf("tail of %s-%d: %w", x.Topic, id.Partition, err))
 				continue
 			}
 		}
 		// The first partition that has new records and found the object full begins the next object.
-		if !full && !held && x.Next == x.Base && x.Next < x.HighWatermark && len(tail.Data) >= t.cfg.ObjectBytesMax {
+		if !full && wanted && x.Next == x.Base && x.Next < x.HighWatermark && len(tail.Data) >= t.cfg.ObjectBytesMax {
 			full, t.first = true, id
 		}
 		// Write an extent only if something changed. Marks count, too: a restore takes the log start from
@@ -412,6 +431,9 @@ func (t *Tails) put(ctx context.Context) error {
 			logStart: x.LogStart, manifest: x.Manifest, archived: x.Archived}
 		// The manifest may have passed the tail.
 		t.ends[x.Partition] = max(x.Next, x.Archived)
+		if b, ok := t.busy[x.Partition]; ok && t.cfg.Faults.ReportSealed {
+			t.ends[x.Partition] = b.committed
+		}
 		t.starts[x.Partition] = x.LogStart
 	}
 	t.pending, t.extents = nil, nil

@@ -161,6 +161,19 @@ func (l *Log) Bytes(from, to record.Offset) []byte {
 	return out
 }
 
+// BytesFrom implements archive.Source.
+func (l *Log) BytesFrom(from record.Offset) (bytes int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range slices.Backward(l.batches) {
+		if b.NextOffset() <= from {
+			break
+		}
+		bytes += int64(len(b))
+	}
+	return bytes
+}
+
 // Marks implements archive.Source.
 func (l *Log) Marks() archive.Marks {
 	l.mu.Lock()
