@@ -135,6 +135,8 @@
 //   - In two of five histories, brokers move replicas between two data directories (moves.go).
 //     Moves are canceled, interrupted by crashes, and reversed. In the end each replica must be in
 //     one journal, and no move may have left files behind.
+//   - In two of five, tail objects are so small that partitions are busy for much of the time.
+//     Their records then reach the bucket in segments only.
 //   - In one of seven, the broker and outside writers merge the table's files (merges.go).
 //   - In one of eight, the table has one row per key (upserts.go). An operator resolves it when
 //     clients have deleted unread records, or a restore has aborted transactions.

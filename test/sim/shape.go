@@ -34,6 +34,9 @@ type Shape struct {
 	TableTasks bool
 	// SegmentMerges has leaders merge small segments in the bucket.
 	SegmentMerges bool
+	// BusyTails has brokers leave the records of busy partitions to their segments. Without it, each
+	// tail object is one that a caller waits for.
+	BusyTails bool
 	// TieredRegister makes the compacted topic a tiered one, which leaders compact in the bucket.
 	TieredRegister bool
 	// JoinDelay is how much later than partition 0 the other replicas of a wiped broker join their

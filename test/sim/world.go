@@ -100,6 +100,8 @@ type Stats struct {
 	UpsertChecks int
 	// SegmentMerges counts the merged segments that were stored in the bucket.
 	SegmentMerges int
+	// BusyTails counts the turns of tail loops in which a partition was busy.
+	BusyTails int
 	// CompactedInBucket counts the segments in the bucket that compaction has replaced.
 	CompactedInBucket int
 	// The copier and the share group.
@@ -338,6 +340,9 @@ func newWorld(cfg Config) *world {
 	}
 	if cfg.Seed%17 < 8 {
 		w.shape.LargeBytes = int64(w.shape.ValueBytesMax)
+	}
+	if cfg.Seed%19 >= 11 {
+		w.shape.BusyTails, w.shape.TailBytesMax = true, 2*w.shape.ValueBytesMax+512
 	}
 	if cfg.Shape != nil {
 		w.shape = *cfg.Shape
