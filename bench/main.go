@@ -22,6 +22,8 @@
 //	tables     What do 100 and 1,000 quiet tables cost, next to the same topics without tables?
 //	elsewhere  What do 1,000 external or published tables cost, also while their catalog is away?
 //	requests   What do the requests of a busy broker to the store cost?
+//	uploads    How many bytes and requests go to the store, and how many bytes are read from the
+//	           disk, for each byte produced?
 //	cold       How fast is a Fetch of bytes that are only in the bucket, against a
 //	           loop of ranged GETs on the same bytes?
 //	lag        How long after its ack does a consumer on a read replica see a record?
@@ -143,6 +145,7 @@ func figures() []figure {
 		{[]string{"busy-table"}, busyTable},
 		{[]string{"table-backlog"}, tableBacklog},
 		{[]string{"requests"}, busyRequests},
+		{[]string{"uploads"}, uploads},
 		{[]string{"cold", "restore"}, coldAndRestore},
 		{[]string{"lag"}, lag},
 		{[]string{"endless"}, endless},

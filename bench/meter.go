@@ -181,10 +181,13 @@ func addSources(r *result, before, after map[string]float64) *result {
 }
 
 // writtenBytes returns how many bytes a process has written to the disk.
-func writtenBytes(pid int) int64 {
+func writtenBytes(pid int) int64 { return processIO(pid, "write_bytes") }
+
+// processIO returns a counter of /proc/PID/io.
+func processIO(pid int, name string) int64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, "write_bytes: "); ok {
+		if rest, ok := strings.CutPrefix(line, name+": "); ok {
 			n, _ := strconv.ParseInt(strings.TrimSpace(rest), 10, 64)
 			return n
 		}
