@@ -81,8 +81,8 @@ func (t *Tails) sealBusy(pause time.Duration) {
 			delete(t.busy, id)
 		case !b.followed(end):
 			// Another seal would only queue up. So a slow store gets fewer and larger segments.
-		case b.late:
-			delete(t.busy, id) // the tail may be ahead of the manifest
+		case b.late && t.sent[id].next > end:
+			delete(t.busy, id) // new records would wait for the upload of old ones
 		case since >= every || halfway && !b.at.After(t.lastPut):
 			// A partition that has slowed down is sealed a last time. Its records are up to a second old,
 			// and the next tail object is half a second away.

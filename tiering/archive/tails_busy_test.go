@@ -196,6 +196,21 @@ func TestTailTakesOverFromALateSegment(t *testing.T) {
 	}
 }
 
+// After a late manifest, the next seal does not wait for a tail object. The uploads would pause, and
+// the next segment would be large and late again.
+func TestLateManifestIsFollowedByASealAtOnce(t *testing.T) {
+	w := newBusyWorld(t, 1, 0)
+	w.look(12, busyBatches)
+	w.stalled = true
+	w.look(12, busyBatches)
+	w.stalled = false
+	w.look(1, busyBatches)
+	seals := w.seals
+	if w.look(1, busyBatches); w.seals != seals+1 {
+		t.Fatal("the partition was not sealed")
+	}
+}
+
 // A promote, a shutdown and the reader of a table do not wait for a segment. The reader takes only
 // its own topic along.
 func TestCallerThatWaitsGetsBusyPartitionsIntoTheTail(t *testing.T) {
