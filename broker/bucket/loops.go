@@ -24,13 +24,8 @@ const (
 	tailLookEvery = 250 * time.Millisecond
 	// archiveEvery is the pause between two looks for sealed segments.
 	archiveEvery = 200 * time.Millisecond
-	// archiveWorkers is how many partitions upload at a time. Each busy partition needs ten requests
-	// in a row each second. With a rate limit there are fewer: objects that begin together pass the
-	// limit together.
-	archiveWorkers, limitedWorkers = 16, 4
-
-	rootEvery = time.Second
-	keepEvery = time.Second
+	rootEvery    = time.Second
+	keepEvery    = time.Second
 	// cleanupEvery is the pause between two looks for dead tail series and deleted topics; shorter if
 	// the grace period is.
 	cleanupEvery = 30 * time.Second
@@ -132,11 +127,7 @@ func (b *Bucket) Loops() []func(context.Context) error {
 		})),
 		b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
 			ctx, work := b.cfg.Tracer.Begin(ctx, "upload segments")
-			workers := archiveWorkers
-			if b.limits().BytesPerSecond > 0 {
-				workers = limitedWorkers
-			}
-			err := errors.Join(b.archives.RunWith(ctx, workers), b.discard(ctx))
+			err := errors.Join(b.archives.RunWith(ctx, archiveWorkers(b.limits())), b.discard(ctx))
 			work.End(err)
 			b.passFailed.Store(err != nil)
 			b.passes.Add(1)
