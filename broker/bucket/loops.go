@@ -88,7 +88,7 @@ func (b *Bucket) Metrics() metrics.Collector {
 		metrics.Gauge("cache_bytes", "Bytes of bucket data in the disk cache.", func() float64 { return float64(b.cache.Used()) }),
 		metrics.Counter("bucket_merged_segments_total", "Segments that this broker has made of small ones in the bucket.",
 			func() float64 { return float64(b.merges.Load()) }),
-		metrics.Gauge("bucket_busy_partitions", "Partitions led by this broker whose records go to the bucket in segments only, not in tail objects.", func() float64 {
+		metrics.Gauge("bucket_busy_partitions", "Partitions led by this broker whose records go to the bucket in segments only.", func() float64 {
 			if tails := b.Tails(); tails != nil {
 				return float64(tails.Busy())
 			}

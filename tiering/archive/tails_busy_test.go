@@ -134,7 +134,8 @@ func TestBusyPartitionIsUploadedOnce(t *testing.T) {
 		t.Errorf("%d tail objects, want the first and one a second", objects)
 	}
 	// With these limits, a segment is small below a partition's part of a tail object, as in a broker.
-	if merged, err := w.parts[0].Archive.PrepareMerge(t.Context(), archive.MergeLimits{Bytes: 2 * 64 << 10, Span: time.Hour, Segments: 2}); merged || err != nil {
+	limits := archive.MergeLimits{Bytes: 2 * 64 << 10, Span: time.Hour, Segments: 2}
+	if merged, err := w.parts[0].Archive.PrepareMerge(t.Context(), limits); merged || err != nil {
 		t.Errorf("a merge copies the segments: %v, %v", merged, err)
 	}
 }
