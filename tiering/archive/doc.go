@@ -22,8 +22,8 @@
 //     The same holds for compacted segments (rewrite.go).
 //   - A topic can delay or disable its uploads, and a Limiter can slow or pause those of a broker.
 //     That only keeps the archived end from moving, so no local segment is deleted because of it.
-//   - The batches of a busy partition go into one segment a second, and into no tail object, unless a
-//     caller waits for them or the segment is late (tails_busy.go).
+//   - The batches of a busy partition go into one segment a second, and into no tail object,
+//     unless a caller waits for them or the segment is late (tails_busy.go).
 //   - A tail series belongs to one run of one broker. If the upload of a number is tried again, it
 //     has the same bytes.
 //   - An object is deleted only if a list in the bucket has named it for a grace period, by the

@@ -197,8 +197,8 @@ func TestTailTakesOverFromALateSegment(t *testing.T) {
 	}
 }
 
-// After a late manifest, the next seal does not wait for a tail object. The uploads would pause, and
-// the next segment would be large and late again.
+// After a late manifest, the next seal does not wait for a tail object. The uploads would pause,
+// and the next segment would be large and late again.
 func TestLateManifestIsFollowedByASealAtOnce(t *testing.T) {
 	w := newBusyWorld(t, 1, 0)
 	w.look(12, busyBatches)
