@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidewater/broker/log/partition"
+	"tidewater/broker/log/shared"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -42,7 +43,7 @@ func (ps *Set) FreeSpace(ctx context.Context) error {
 // freeIn is one round of FreeSpace in a directory.
 func freeIn(ctx context.Context, ps *Set, d *Dir) {
 	// Count what the last round has left in shared files. The loop of the sweeps logs their errors.
-	_ = sharedFiles{ps, d}.sweep(ctx)
+	_ = sharedFiles{ps, d}.sweep(ctx, shared.Exact)
 	d.look(time.Now()) // the last look may be from before the last round
 	need := d.space.lacks()
 	if d == ps.dirs.all[0] && need > 0 { // the cache is in the first directory

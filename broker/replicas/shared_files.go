@@ -62,7 +62,7 @@ type sharedFiles struct {
 func (s sharedFiles) run(ctx context.Context) error {
 	var failing loglimit.Repeated
 	return loop.Every(ctx, sweepEvery, func() {
-		err := s.sweep(ctx)
+		err := s.sweep(ctx, shared.Paced)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
@@ -73,16 +73,16 @@ func (s sharedFiles) run(ctx context.Context) error {
 	})
 }
 
-// sweep runs one sweep.
-func (s sharedFiles) sweep(ctx context.Context) error {
-	hurry := false
-	if _, unneeded := s.d.sweeper.Bytes(); unneeded > 0 {
+// sweep runs one sweep, with at least the given urgency.
+func (s sharedFiles) sweep(ctx context.Context, u shared.Urgency) error {
+	if needed, unneeded := s.d.sweeper.Bytes(); needed+unneeded > 0 {
 		// Hurry before the key indexes of tables are deleted for lack of space.
-		total := s.d.Total()
-		hurry = s.d.Free() < max(hurryBytes, (TightBytes(total)+SpareBytes(total))/2)
+		if total := s.d.Total(); s.d.Free() < max(hurryBytes, (TightBytes(total)+SpareBytes(total))/2) {
+			u = shared.Hurried
+		}
 	}
 	folders := sync.OnceValues(s.folders)
-	return s.d.sweeper.Sweep(ctx, time.Now(), func(id record.PartitionID) (shared.Needed, error) { return s.needs(id, folders) }, hurry)
+	return s.d.sweeper.Sweep(ctx, time.Now(), func(id record.PartitionID) (shared.Needed, error) { return s.needs(id, folders) }, u)
 }
 
 // needs is the directory's shared.Needs. folders returns the partitions that have a folder.

@@ -30,7 +30,7 @@ func (ds *dirs) sweep(ctx context.Context) error {
 				return nil, nil
 			}
 			return needed, err
-		}, w.rng.IntN(8) == 0))
+		}, sharedfiles.Urgency(max(w.rng.IntN(8)-5, 0))))
 	}
 	return errors.Join(errs...)
 }

@@ -100,7 +100,10 @@ func Referable(fsys disk.FS, dir string) (shared.Needed, error) {
 	var firsts []record.Index
 	refers := map[record.Index]bool{}
 	for _, name := range names {
-		if _, first, generation, ok := parseName(name); ok && strings.HasSuffix(name, segmentSuffix) {
+		if !strings.HasSuffix(name, segmentSuffix) {
+			continue
+		}
+		if _, first, generation, ok := parseName(name); ok {
 			firsts, refers[first] = append(firsts, first), refers[first] || generation == 0
 		}
 	}

@@ -42,6 +42,19 @@ var ErrUndecided = errors.New("the group's segments are not known")
 // crash.
 type Needs func(id record.PartitionID) (Needed, error)
 
+// Urgency says how long a sweep may put off work.
+type Urgency int
+
+const (
+	// Paced checks a group at most twice in laterEvery. A busy partition loses a segment each second,
+	// and its folder may have tens of thousands.
+	Paced Urgency = iota
+	// Exact checks all groups that have changed, so that Sweeper.Bytes includes their space.
+	Exact
+	// Hurried also frees all that space at once.
+	Hurried
+)
+
 // Sweeper frees the space of entries that no segment refers to. It is safe for concurrent use.
 type Sweeper struct {
 	store *Store
@@ -56,8 +69,9 @@ type Sweeper struct {
 	unloaded []uint64   // final files whose contents were not read yet
 	files    map[uint64]*file
 	groups   map[record.PartitionID]runs
-	// later are the groups to check once in laterEvery.
-	later                    map[record.PartitionID]bool
+	// later are the groups to check once in laterEvery. changed wait for a check, and recent have had
+	// one for a change in this period.
+	later, changed, recent   map[record.PartitionID]bool
 	checkedLater, checkedAll time.Time
 	due                      []*file // files with space to free, by file.due
 }
@@ -82,7 +96,8 @@ type file struct {
 
 // NewSweeper returns the sweeper of a store whose journal is open. A store must have at most one.
 func NewSweeper(store *Store, log *slog.Logger) *Sweeper {
-	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{}, later: map[record.PartitionID]bool{}}
+	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{},
+		later: map[record.PartitionID]bool{}, changed: map[record.PartitionID]bool{}, recent: map[record.PartitionID]bool{}}
 }
 
 // Bytes returns the space in released files that segments may need, and the space that waits to be
@@ -92,14 +107,14 @@ func (s *Sweeper) Bytes() (needed, unneeded int64) {
 }
 
 // Sweep reads newly released files, finds the entries that are not needed any more, and frees some
-// of the space that has waited for FreeAfter. With hurry, it frees all space at once. The caller
-// repeats it several times a second. What fails is tried again in a later sweep.
-func (s *Sweeper) Sweep(ctx context.Context, now time.Time, needs Needs, hurry bool) error {
+// of the space that has waited for FreeAfter. The caller repeats it several times a second. What
+// fails is tried again in a later sweep.
+func (s *Sweeper) Sweep(ctx context.Context, now time.Time, needs Needs, u Urgency) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// The order matters. A file is loaded when its references are final, so the segments that needs
 	// finds afterwards include all that refer to it.
-	return errors.Join(s.load(now), s.check(ctx, now, needs), s.free(ctx, now, hurry))
+	return errors.Join(s.load(now), s.check(ctx, now, needs, u), s.free(ctx, now, u == Hurried))
 }
 
 // load reads the contents of files that have become final.
@@ -216,11 +231,23 @@ func (s *Sweeper) drop(f *file, c *contents, n int, now time.Time) {
 }
 
 // dueGroups returns the groups to check now, sorted, so that equal runs make equal disk calls.
-func (s *Sweeper) dueGroups(now time.Time) []record.PartitionID {
-	ids := s.store.takeChanged()
+func (s *Sweeper) dueGroups(now time.Time, u Urgency) []record.PartitionID {
+	var ids []record.PartitionID
+	for _, id := range s.store.takeChanged() {
+		if s.groups[id] != nil {
+			s.changed[id] = true
+		}
+	}
 	if now.Sub(s.checkedLater).Abs() >= laterEvery {
 		s.checkedLater, ids = now, slices.AppendSeq(ids, maps.Keys(s.later))
 		clear(s.later)
+		clear(s.recent)
+	}
+	for id := range s.changed {
+		if u > Paced || !s.recent[id] {
+			ids, s.recent[id] = append(ids, id), true
+			delete(s.changed, id)
+		}
 	}
 	if now.Sub(s.checkedAll).Abs() >= allEvery {
 		s.checkedAll, ids = now, slices.AppendSeq(ids, maps.Keys(s.groups))
@@ -231,10 +258,10 @@ func (s *Sweeper) dueGroups(now time.Time) []record.PartitionID {
 }
 
 // check finds the entries that their groups do not need any more.
-func (s *Sweeper) check(ctx context.Context, now time.Time, needs Needs) (failed error) {
+func (s *Sweeper) check(ctx context.Context, now time.Time, needs Needs, u Urgency) (failed error) {
 	// Step 1: ask each group, and collect the files in which it may have unneeded entries.
 	checked, uses := map[record.PartitionID]Needed{}, map[uint64]bool{}
-	for _, id := range s.dueGroups(now) {
+	for _, id := range s.dueGroups(now, u) {
 		needed, err := needs(id)
 		if err != nil {
 			if s.later[id] = true; !errors.Is(err, ErrUndecided) {

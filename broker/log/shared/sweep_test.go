@@ -89,7 +89,7 @@ func TestUndecidedGroupsKeepEverything(t *testing.T) {
 	w.fill(20)
 	for _, err := range []error{shared.ErrUndecided, errDisk} {
 		w.now = w.now.Add(time.Hour)
-		got := w.sweeper.Sweep(t.Context(), w.now, func(record.PartitionID) (shared.Needed, error) { return nil, err }, true)
+		got := w.sweeper.Sweep(t.Context(), w.now, func(record.PartitionID) (shared.Needed, error) { return nil, err }, shared.Hurried)
 		if (got != nil) != (err == errDisk) {
 			t.Errorf("with %q, the sweep returns %v", err, got)
 		}
@@ -271,4 +271,26 @@ func TestAdjacentBatchesComeInOneRead(t *testing.T) {
 		t.Errorf("%d batches in %d reads: %v", len(batches), reads, err)
 	}
 	w.mustRead()
+}
+
+// A partition that loses a segment in each sweep has its folder listed rarely, unless the caller
+// needs the exact space.
+func TestFrequentChangesAreCheckedTogether(t *testing.T) {
+	w := filledWorld(t)
+	checks := 0
+	sweep := func(u shared.Urgency) {
+		w.now = w.now.Add(time.Second)
+		w.must(w.sweeper.Sweep(t.Context(), w.now, func(id record.PartitionID) (shared.Needed, error) {
+			checks++
+			return w.needs(id)
+		}, u))
+	}
+	for range 5 {
+		w.store.Changed(idOf(0))
+		sweep(shared.Paced)
+	}
+	paced := checks
+	if sweep(shared.Exact); paced != 1 || checks != 2 {
+		t.Errorf("%d checks in paced sweeps and %d in an exact one, want one each", paced, checks-paced)
+	}
 }

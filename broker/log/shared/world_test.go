@@ -177,7 +177,11 @@ func (w *world) needs(id record.PartitionID) (shared.Needed, error) {
 func (w *world) sweep(after time.Duration, hurry bool) error {
 	w.now, w.freeing = w.now.Add(after), true
 	defer func() { w.freeing = false }()
-	return w.sweeper.Sweep(w.t.Context(), w.now, w.needs, hurry)
+	urgency := shared.Paced
+	if hurry {
+		urgency = shared.Hurried
+	}
+	return w.sweeper.Sweep(w.t.Context(), w.now, w.needs, urgency)
 }
 
 // step does one random thing.
