@@ -139,7 +139,9 @@ func (l *Log) Append(entries []Entry) error {
 	if err != nil {
 		return err
 	}
-	if store := l.cfg.Shared; store != nil && l.generation == 0 {
+	// The active segment can be a repaired one: Open continues the newest segment if its index is lost.
+	original := l.generation == 0 && (l.active == nil || generationOf(l.active.info.Name) == 0)
+	if store := l.cfg.Shared; store != nil && original {
 		places := store.Borrow(l.cfg.Identity.Partition, c.first, len(entries), func(i int) shared.Key {
 			return shared.KeyOf(entries[i].Index, entries[i].Term, entries[i].Data)
 		})
