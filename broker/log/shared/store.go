@@ -137,13 +137,13 @@ func (s *Store) Release(use uint64) {
 }
 
 // rename gives a file the name of a released one. The new name need not be durable: a journal that
-// finds the old one releases the file again.
+// finds the old one releases the file again. A missing file is no error: the Sweeper reports it.
 func (s *Store) rename(use uint64) error {
 	from, to := s.name(use), releasedName(use)
 	if from == to {
 		return nil
 	}
-	if err := s.fs.Rename(s.path(from), s.path(to)); err != nil {
+	if err := s.fs.Rename(s.path(from), s.path(to)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	s.mu.Lock()
@@ -174,6 +174,9 @@ func (s *Store) Reuse(name string) (bool, error) {
 	s.reusable = s.reusable[1:]
 	s.mu.Unlock()
 	err := s.fs.Rename(s.path(releasedName(use)), s.path(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil // it was deleted, and nothing is lost
+	}
 	if err != nil {
 		s.offer(use)
 	}

@@ -86,6 +86,8 @@ type Fault struct {
 type file struct {
 	use    uint64
 	needed int // number of rows
+	// neededBytes is the size of the ranges that are not unneeded.
+	neededBytes int64
 	// unneeded and freed have a bit for each range of the contents.
 	unneeded, freed big.Int
 	// unneededBytes is the size of the ranges that are unneeded and not freed. due is when they are
@@ -189,6 +191,7 @@ func (s *Sweeper) open(use uint64, fn func(disk.File, *contents) error) error {
 
 func (s *Sweeper) forget(use uint64) {
 	if f := s.files[use]; f != nil {
+		s.neededBytes.Add(-f.neededBytes)
 		s.unneededBytes.Add(-f.unneededBytes)
 		delete(s.files, use)
 	}
@@ -196,9 +199,9 @@ func (s *Sweeper) forget(use uint64) {
 
 // add registers a file. Its entries count as needed until their groups are checked.
 func (s *Sweeper) add(use uint64, c *contents, now time.Time) {
-	f := &file{use: use, needed: len(c.rows)}
+	f := &file{use: use, needed: len(c.rows), neededBytes: c.end - c.start(0)}
 	s.files[use] = f
-	s.neededBytes.Add(c.end - c.start(0))
+	s.neededBytes.Add(f.neededBytes)
 	for i, r := range c.rows {
 		own := s.groups[r.Group]
 		own.add(r, use)
@@ -222,6 +225,7 @@ func (s *Sweeper) drop(f *file, c *contents, n int, now time.Time) {
 	}
 	f.unneeded.SetBit(&f.unneeded, n, 1)
 	bytes := c.start(n+1) - c.start(n)
+	f.neededBytes -= bytes
 	f.unneededBytes += bytes
 	s.unneededBytes.Add(bytes)
 	s.neededBytes.Add(-bytes)
