@@ -24,8 +24,8 @@ const (
 	// the segments of partitions at about the same age. So most files lose all their entries within
 	// this time, need no holes, and can be used again.
 	FreeAfter = 10 * time.Second
-	// laterEvery is how often groups are checked that have new entries, or whose last check was not
-	// possible. allEvery is how often all groups are, in case that a change was not reported.
+	// laterEvery is how often groups are checked whose new entries may be unneeded, or whose last check
+	// was not possible. allEvery is how often all groups are, in case that a change was not reported.
 	laterEvery, allEvery = 10 * time.Second, 5 * time.Minute
 	// loadFilesMax limits how many files one sweep reads for the first time.
 	loadFilesMax = 256
@@ -69,6 +69,8 @@ type Sweeper struct {
 	unloaded []uint64   // final files whose contents were not read yet
 	files    map[uint64]*file
 	groups   map[record.PartitionID]runs
+	// needed is the result of the last check of each of groups.
+	needed map[record.PartitionID]Needed
 	// later are the groups to check once in laterEvery. changed wait for a check, and recent have had
 	// one for a change in this period.
 	later, changed, recent   map[record.PartitionID]bool
@@ -98,7 +100,7 @@ type file struct {
 
 // NewSweeper returns the sweeper of a store whose journal is open. A store must have at most one.
 func NewSweeper(store *Store, log *slog.Logger) *Sweeper {
-	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{},
+	return &Sweeper{store: store, log: log, files: map[uint64]*file{}, groups: map[record.PartitionID]runs{}, needed: map[record.PartitionID]Needed{},
 		later: map[record.PartitionID]bool{}, changed: map[record.PartitionID]bool{}, recent: map[record.PartitionID]bool{}}
 }
 
@@ -205,7 +207,11 @@ func (s *Sweeper) add(use uint64, c *contents, now time.Time) {
 	for i, r := range c.rows {
 		own := s.groups[r.Group]
 		own.add(r, use)
-		s.groups[r.Group], s.later[r.Group] = own, true
+		s.groups[r.Group] = own
+		// A check syncs a directory. For an entry that the last check has covered, wait for Changed.
+		if !s.needed[r.Group].covers(Range{r.Index, r.Index}) {
+			s.later[r.Group] = true
+		}
 		// Other gaps have a few blocks of marks and votes. They are not worth a hole of their own.
 		if r.AfterCopied {
 			s.drop(f, c, rangeOfRow(i)-1, now)
@@ -298,10 +304,11 @@ func (s *Sweeper) check(ctx context.Context, now time.Time, needs Needs, u Urgen
 	}
 	// Step 3: forget what was dropped. If a file was not read, the runs must lead to it again.
 	for id, needed := range checked {
-		if unread != nil {
+		if s.needed[id] = needed; unread != nil {
 			s.later[id] = true
 		} else if s.groups[id] = s.groups[id].trim(needed); len(s.groups[id]) == 0 {
 			delete(s.groups, id)
+			delete(s.needed, id)
 		}
 	}
 	return errors.Join(failed, unread)

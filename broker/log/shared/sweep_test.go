@@ -294,3 +294,18 @@ func TestFrequentChangesAreCheckedTogether(t *testing.T) {
 		t.Errorf("%d checks in paced sweeps and %d in an exact one, want one each", paced, checks-paced)
 	}
 }
+
+// New entries alone are no reason to look at a partition's folder. Each look syncs a directory.
+func TestGrowingPartitionsAreNotAskedAgain(t *testing.T) {
+	w := filledWorld(t)
+	w.fill(10)
+	asked := 0
+	w.disk.Before(func(c disk.Call) {
+		if c.Op == disk.OpSyncDir && strings.HasPrefix(c.Name, "partitions/") {
+			asked++
+		}
+	})
+	if w.must(w.sweep(time.Minute, false)); asked > 0 {
+		t.Errorf("the sweep has synced %d folders", asked)
+	}
+}
