@@ -18,6 +18,8 @@ const (
 	kafkaPort, rpcPort, adminPort, catalogPort, storePort = 9092, 33145, 9644, 8181, 9000
 
 	bucketName = "tidewater"
+	// bucketFolder, in the output directory, has the store's objects.
+	bucketFolder = "bucket"
 	// readyMax is how long a broker may take from its start until it serves.
 	readyMax = 30 * time.Second
 	// diskBytes is the size of a broker's file system. The image file is sparse.
@@ -67,7 +69,7 @@ func (c *cluster) prepare(ctx context.Context) {
 func newCluster(net *network, binary, dir string, nodes int) *cluster {
 	c := &cluster{net: net, binary: binary, dir: dir}
 	c.store = &process{name: "store", host: storeHost, log: filepath.Join(dir, "store.log"),
-		args: append([]string{binary}, launch.StoreArgs(filepath.Join(dir, "bucket"), at(storeHost, storePort))...)}
+		args: append([]string{binary}, launch.StoreArgs(filepath.Join(dir, bucketFolder), at(storeHost, storePort))...)}
 	var seeds []string
 	for id := 1; id <= nodes; id++ {
 		seeds = append(seeds, at(brokerHost(id), rpcPort))
@@ -240,13 +242,14 @@ func (c *cluster) close() {
 	}
 }
 
-// removeImages deletes the brokers' disk images. A run with anomalies keeps them for debugging.
-func removeImages(dir string) error {
+// removeData deletes the bucket and the brokers' disk images. A run with anomalies keeps them for
+// debugging.
+func removeData(dir string) error {
 	images, err := filepath.Glob(filepath.Join(dir, "disk-*.img"))
 	if err != nil {
 		return fmt.Errorf("list disk images: %w", err)
 	}
-	var errs []error
+	errs := []error{os.RemoveAll(filepath.Join(dir, bucketFolder))}
 	for _, image := range images {
 		errs = append(errs, os.Remove(image))
 	}

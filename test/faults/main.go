@@ -70,7 +70,7 @@ func start(o options) (int, error) {
 		fmt.Printf("  %-32s %d\n", a, r.Counts[a])
 	}
 	if r.anomalies() == 0 {
-		return 0, removeImages(dir)
+		return 0, removeData(dir)
 	}
 	for _, f := range r.Found[:min(len(r.Found), printedMax)] {
 		fmt.Println(f)
