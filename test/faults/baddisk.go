@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -17,8 +19,9 @@ import (
 )
 
 const (
-	// flipsMax is the largest number of segments that one bit rot fault corrupts.
-	flipsMax = 6
+	// flipsMax is the largest number of segments that one bit rot fault corrupts. It also corrupts up
+	// to sharedFlipsMax batches in shared files.
+	flipsMax, sharedFlipsMax = 6, 3
 	// mendMax is how long a restarted broker may take to repair or remove all corrupt segments.
 	mendMax = 30 * time.Second
 	// failedBytes is the size to which a failing disk shrinks. It is too small to hold any data.
@@ -30,11 +33,14 @@ type flip struct {
 	path string
 	at   int64
 	is   byte // the value of the byte after the flip
+	// segment is set if path is a shared file. It refers to the damaged batch.
+	segment string
 }
 
-// flipIn flips a random bit of a file. It skips zero bytes, because most of them are padding that
-// the broker never reads. It returns false if the file does not exist or if it finds only zeros.
-func flipIn(path string, random *rand.Rand) (flip, bool, error) {
+// flipIn flips a random bit in the bytes [from, to) of a file; to may be beyond its end. It skips
+// zero bytes, because most of them are padding that the broker never reads. It returns false if the
+// file does not exist or if it finds only zeros.
+func flipIn(path string, from, to int64, random *rand.Rand) (flip, bool, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return flip{}, false, nil
@@ -44,12 +50,12 @@ func flipIn(path string, random *rand.Rand) (flip, bool, error) {
 	}
 	defer f.Close()
 	info, err := f.Stat()
-	if err != nil || info.Size() == 0 {
+	if err != nil || info.Size() <= from {
 		return flip{}, false, err
 	}
 	b := make([]byte, 1)
 	for range 64 {
-		at := random.Int64N(info.Size())
+		at := from + random.Int64N(min(to, info.Size())-from)
 		if _, err := f.ReadAt(b, at); err != nil {
 			return flip{}, false, fmt.Errorf("rot: %w", err)
 		}
@@ -60,14 +66,14 @@ func flipIn(path string, random *rand.Rand) (flip, bool, error) {
 		if _, err := f.WriteAt(b, at); err != nil {
 			return flip{}, false, fmt.Errorf("rot: %w", err)
 		}
-		return flip{path, at, b[0]}, true, f.Sync()
+		return flip{path: path, at: at, is: b[0]}, true, f.Sync()
 	}
 	return flip{}, false, nil
 }
 
-// there reports whether the file still contains the flipped bit.
+// there reports whether a segment still has the flipped bit, or refers to it.
 func (x flip) there() (bool, error) {
-	f, err := os.Open(x.path)
+	f, err := os.Open(cmp.Or(x.segment, x.path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -75,12 +81,15 @@ func (x flip) there() (bool, error) {
 		return false, fmt.Errorf("look for rot: %w", err)
 	}
 	defer f.Close()
+	if x.segment != "" {
+		return true, nil
+	}
 	b := make([]byte, 1)
 	_, err = f.ReadAt(b, x.at)
 	return err == nil && b[0] == x.is, nil
 }
 
-// rot flips bits in the sealed segments of a running broker.
+// rot flips bits in the sealed segments of a running broker, and in batches to which they refer.
 func (n *nemesis) rot(context.Context) (string, error) {
 	id := n.pick()
 	var paths []string
@@ -97,7 +106,17 @@ func (n *nemesis) rot(context.Context) (string, error) {
 	n.random.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
 	n.flips, n.rotten = nil, id
 	for _, path := range paths[:min(len(paths), flipsMax)] {
-		x, ok, err := flipIn(path, n.random)
+		x, ok, err := flipIn(path, 0, math.MaxInt64, n.random)
+		if err != nil {
+			return "", err
+		}
+		if ok {
+			n.flips = append(n.flips, x)
+		}
+	}
+	own := len(n.flips)
+	for rest := paths[min(len(paths), flipsMax):]; len(rest) > 0 && len(n.flips) < own+sharedFlipsMax; rest = rest[1:] {
+		x, ok, err := flipReferred(n.cluster.dataDir(id), rest[0], n.random)
 		if err != nil {
 			return "", err
 		}
@@ -106,7 +125,7 @@ func (n *nemesis) rot(context.Context) (string, error) {
 		}
 	}
 	n.flipped += len(n.flips)
-	return fmt.Sprintf("a bit flips in each of %d sealed segments of broker %d", len(n.flips), id), nil
+	return fmt.Sprintf("bits flip in %d segments and %d shared batches of broker %d", own, len(n.flips)-own, id), nil
 }
 
 // rotMended restarts the broker with the corrupt segments, which makes it check all its segments.

@@ -7,16 +7,16 @@
 //
 // The nemesis is the part that injects the faults. To make a disk fail, it shrinks the disk's loop
 // device, so that reads and writes return I/O errors. To simulate bit rot, it flips bits in the
-// sealed segments of a running broker. After a restart the broker must find the corrupt segments
-// and repair them from other replicas or the bucket.
+// sealed segments and shared files of a running broker. After a restart the broker must find the
+// corrupt segments and repair them from other replicas or the bucket.
 //
 // The harness creates a network namespace for each broker, one for the object store and one for the
 // clients. A bridge in the clients' namespace connects them, so no traffic reaches the machine's
 // own network. Each broker has a separate file system, so that one disk can fill up without the
 // others. This requires root.
 //
-// Each workload (queue, appends, compacted, sharing) has its own topics and a ledger. The ledger
-// stores which record a client saw at each offset, in an ack or in a poll, and checks each new
+// Each workload (queue, appends, compacted, sharing, large) has its own topics and a ledger. The
+// ledger stores which record a client saw at each offset, in an ack or a poll, and checks each new
 // observation against the earlier ones. At the end, a new client reads the whole log. The harness
 // compares that log with the ledger, and the topic's Iceberg table with the log. The types lists,
 // register and shares describe the checks for transactions, compaction and share groups.

@@ -90,6 +90,17 @@ func (l *ledger) see(partition int, offset int64, k key, how string) {
 	}
 }
 
+// seen returns for each partition the end of the offsets that clients have seen.
+func (l *ledger) seen() []int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	ends := make([]int64, len(l.partitions))
+	for p := range ends {
+		ends[p] = int64(len(l.partitions[p].at))
+	}
+	return ends
+}
+
 // session tracks the position of one reader in one partition.
 type session struct {
 	ledger    *ledger

@@ -59,6 +59,7 @@ type nemesis struct {
 	random  *rand.Rand
 	leader  func(ctx context.Context) (node int, err error)
 	events  []event
+	shared  *sharedFiles
 	skewed  *clock // the skewed clock, nil for none
 	failing int    // the broker whose disk is failing, 0 for none
 	full    int    // the broker whose disk is full now, 0 for none
@@ -108,7 +109,9 @@ func (n *nemesis) run(ctx context.Context, list []fault, said func(event)) error
 		if err != nil {
 			return fmt.Errorf("fault %q: %w", f.name, err)
 		}
+		n.shared.look(n.cluster)
 		pause(2*time.Second, 5*time.Second)
+		n.shared.look(n.cluster)
 	}
 	return nil
 }

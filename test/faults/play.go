@@ -67,6 +67,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	a := &appends{clients: all, cluster: c, lists: newLists(all.tally, listsTopic, listsPartitions), copiers: copiers{clients: all}}
 	k := newCompacted(all, registerTopic, nil, "")
 	workloads := []workload{q, a, k, newSharing(all), &outside{clients: all, cluster: c, length: o.time}}
+	workloads = append(workloads, newLarge(all)...)
 	if o.tables > ownTables {
 		workloads = append(workloads, newManyTables(all, c, o.tables-ownTables),
 			newCompacted(all, "upserts2", c, "2"), newCompacted(all, "upserts3", c, "3"))
@@ -81,7 +82,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	for _, w := range workloads {
 		w.start(s)
 	}
-	n := &nemesis{cluster: c, tally: all.tally, random: rand.New(rand.NewPCG(o.seed, 0)),
+	n := &nemesis{cluster: c, tally: all.tally, shared: newSharedFiles(), random: rand.New(rand.NewPCG(o.seed, 0)),
 		leader: func(ctx context.Context) (int, error) { return all.leader(ctx, queueTopic) }}
 	all.disturb(ctx, o.time, n, list, g)
 	if err := errors.Join(s.end(), ctx.Err()); err != nil {
@@ -93,6 +94,7 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 	for _, w := range workloads {
 		r.Said = append(r.Said, w.finish(limit))
 	}
+	r.Said = append(r.Said, n.shared.finish(all.tally, o.time))
 	r.Counts, r.Found = all.anomalies()
 	r.Acked, r.Polled = all.acked.Load(), all.polled.Load()
 	r.Gaps, r.Rate, r.Told = g.all, g.rate, all.errors

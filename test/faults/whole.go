@@ -14,6 +14,11 @@ import (
 // audit reads every partition of the ledger's topic from start to end and checks it with
 // ledger.audit. It returns the keys that it read, by partition and offset.
 func (c *clients) audit(ctx context.Context, l *ledger) ([][]key, error) {
+	return c.auditRest(ctx, l, make([][]key, len(l.partitions)))
+}
+
+// auditRest is audit for a caller that has read the beginning of each partition into logs.
+func (c *clients) auditRest(ctx context.Context, l *ledger, logs [][]key) ([][]key, error) {
 	k, err := c.client()
 	if err != nil {
 		return nil, err
@@ -30,10 +35,9 @@ func (c *clients) audit(ctx context.Context, l *ledger) ([][]key, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list end offsets: %w", err)
 	}
-	logs := make([][]key, len(l.partitions))
 	for p := range logs {
 		o, _ := ends.Lookup(l.topic, int32(p))
-		if logs[p], err = c.readAll(ctx, l.topic, int32(p), o.Offset); err != nil {
+		if logs[p], err = c.readOn(ctx, l.topic, int32(p), logs[p], o.Offset); err != nil {
 			return nil, fmt.Errorf("read partition %d up to %d: %w", p, o.Offset, err)
 		}
 		l.audit(p, logs[p])
@@ -41,18 +45,19 @@ func (c *clients) audit(ctx context.Context, l *ledger) ([][]key, error) {
 	return logs, nil
 }
 
-func (c *clients) readAll(ctx context.Context, topic string, partition int32, end int64) ([]key, error) {
-	k, err := c.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(0)}}),
+// readOn appends the records after log to it, at least up to end. With an error, it returns what it
+// has read so far.
+func (c *clients) readOn(ctx context.Context, topic string, partition int32, log []key, end int64) ([]key, error) {
+	k, err := c.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(int64(len(log)))}}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.FetchMaxWait(500*time.Millisecond))
 	if err != nil {
-		return nil, err
+		return log, err
 	}
 	defer k.Close()
-	log := make([]key, 0, end)
 	for int64(len(log)) < end {
 		fetches := k.PollFetches(ctx)
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("read %d of %d records: %w", len(log), end, ctx.Err())
+			return log, fmt.Errorf("read %d of %d records: %w", len(log), end, ctx.Err())
 		}
 		var failed error
 		fetches.EachError(func(_ string, _ int32, err error) {
@@ -61,7 +66,7 @@ func (c *clients) readAll(ctx context.Context, topic string, partition int32, en
 			}
 		})
 		if failed != nil {
-			return nil, failed
+			return log, failed
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			for int64(len(log)) < r.Offset {
