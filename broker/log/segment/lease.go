@@ -68,7 +68,10 @@ func (r *Lease) alloc(n int) []byte {
 func (r *Lease) carve(n int) []byte {
 	if len(r.rest) < n {
 		// Begin with a small buffer: a fetch may need only one batch of each of many partitions.
-		size := readBuffers[min(len(r.bufs), len(readBuffers)-1)].bytes
+		size := readBuffers[0].bytes
+		if len(r.bufs) > 0 || n > size {
+			size = readBufferBytes
+		}
 		r.rest = r.alloc(max(n, size))
 	}
 	b := r.rest[:n:n]

@@ -126,3 +126,19 @@ func TestChunksAreCleanBehindTheirEnd(t *testing.T) {
 		t.Errorf("%d bytes behind the last batch of the file", len(rest))
 	}
 }
+
+// A megabyte of batches from shared files needs one large buffer, whatever their size is.
+func TestCarvedBatchesShareALargeBuffer(t *testing.T) {
+	for _, kib := range []int{52, 200, 300, 500} {
+		lease, held := Lease{cache: NewCache(1, 1)}, 0
+		for range 1024 / kib {
+			lease.carve(kib << 10)
+		}
+		for _, b := range lease.bufs {
+			held += len(b)
+		}
+		if held > readBuffers[0].bytes+readBufferBytes {
+			t.Errorf("batches of %d KiB hold %d KiB", kib, held>>10)
+		}
+	}
+}
