@@ -121,7 +121,7 @@ func (n *nemesis) rot(context.Context) (string, error) {
 			return "", err
 		}
 		if ok {
-			n.flips = append(n.flips, x)
+			n.flips, n.shared.rotten[x.segment] = append(n.flips, x), true
 		}
 	}
 	n.flipped += len(n.flips)

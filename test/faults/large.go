@@ -19,6 +19,10 @@ const (
 	// smallEvery is small, so that segments have both references and batches.
 	largeBytesMin, largeBytesMax = 48 << 10, 128 << 10
 	smallEvery                   = 8
+	// A journal begins a shared file only after one that was half large batches. So one producer sends
+	// burstRate records per second, about 20 MB, for burstLength of every burstEvery.
+	burstRate, quietRate    = 256, 8
+	burstLength, burstEvery = 5 * time.Second, 40 * time.Second
 	// trimEvery is the pause between two rounds of the reader. It stays trimRounds rounds behind.
 	trimEvery, trimRounds = 5 * time.Second, 6
 )
@@ -29,7 +33,7 @@ const (
 type large struct {
 	*clients
 	ledger *ledger
-	rate   int // records per second
+	rate   int // records per second in a burst
 	props  map[string]string
 	logs   [][]key // what the reader has read, by partition and offset
 }
@@ -42,8 +46,8 @@ func newLarge(all *clients) []workload {
 		return &large{all, newLedger(all.tally, topic, largePartitions), rate, props, make([][]key, largePartitions)}
 	}
 	return []workload{
-		of("large", 24, map[string]string{}),
-		of("large-tiered", 8, map[string]string{"remote.storage.enable": "true", "local.retention.bytes": fmt.Sprint(2 << 20)}),
+		of("large", burstRate, map[string]string{}),
+		of("large-tiered", quietRate, map[string]string{"remote.storage.enable": "true", "local.retention.bytes": fmt.Sprint(2 << 20)}),
 	}
 }
 
@@ -58,7 +62,11 @@ func (w *large) start(s *stages) {
 
 func (w *large) produce(s *stages) error {
 	random, n := rand.New(rand.NewPCG(w.seed, uint64(300+w.rate))), 0
+	begin := time.Now()
 	return w.sender(s, w.ledger, 1, w.rate, func() (*kgo.Record, key) {
+		if time.Since(begin)%burstEvery > burstLength {
+			time.Sleep(time.Second / quietRate)
+		}
 		n++
 		k := w.ledger.next(1, n%largePartitions)
 		r := &kgo.Record{Partition: int32(n % largePartitions), Value: value(k, random)}

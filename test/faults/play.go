@@ -95,6 +95,9 @@ func play(ctx context.Context, o options, c *cluster, list []fault) (*result, er
 		r.Said = append(r.Said, w.finish(limit))
 	}
 	r.Said = append(r.Said, n.shared.finish(all.tally, o.time))
+	if err := n.shared.checkDamage(all.tally, c); err != nil {
+		return nil, err
+	}
 	r.Counts, r.Found = all.anomalies()
 	r.Acked, r.Polled = all.acked.Load(), all.polled.Load()
 	r.Gaps, r.Rate, r.Told = g.all, g.rate, all.errors

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -23,6 +24,8 @@ type sharedFiles struct {
 	released, punched, reused map[sharedFile]bool
 	// last is the newest release of each file.
 	last map[inode]sharedFile
+	// rotten are the segments whose batches in shared files got a flipped bit.
+	rotten map[string]bool
 }
 
 // sharedFile is one release of a file.
@@ -39,7 +42,7 @@ type inode struct {
 }
 
 func newSharedFiles() *sharedFiles {
-	return &sharedFiles{map[sharedFile]bool{}, map[sharedFile]bool{}, map[sharedFile]bool{}, map[inode]sharedFile{}}
+	return &sharedFiles{map[sharedFile]bool{}, map[sharedFile]bool{}, map[sharedFile]bool{}, map[inode]sharedFile{}, map[string]bool{}}
 }
 
 // look notes the files in the brokers' journal directories. It skips those that it cannot see.
@@ -64,6 +67,27 @@ func (s *sharedFiles) look(c *cluster) {
 			}
 		}
 	}
+}
+
+// damagedBatch matches the line that a broker logs about a wrong batch in a shared file. Its group
+// is the segment.
+var damagedBatch = regexp.MustCompile(`segment is corrupt; repairing it.* a batch that it refers to is damaged: (\S+\.segment):.*`)
+
+// checkDamage reports batches in shared files that were damaged without a flipped bit. Clients
+// rarely notice that, because the broker repairs them from other replicas.
+func (s *sharedFiles) checkDamage(t *tally, c *cluster) error {
+	for i, b := range c.brokers {
+		said, err := os.ReadFile(b.log)
+		if err != nil {
+			return fmt.Errorf("read log of %s: %w", b.name, err)
+		}
+		for _, m := range damagedBatch.FindAllStringSubmatch(string(said), -1) {
+			if !s.rotten[filepath.Join(c.dataDir(i+1), m[1])] {
+				t.report(lost, "%s has lost a batch without bit rot: %s", b.name, m[0])
+			}
+		}
+	}
+	return nil
 }
 
 // finish returns a sentence for the report. A long run without a shared file has not tested them.
