@@ -80,6 +80,8 @@ func newCluster(net *network, binary, dir string, nodes int) *cluster {
 			Flags: launch.BucketFlags(launch.BucketURL(at(storeHost, storePort), ""))}
 		b = b.With("--catalog-access-key", launch.AccessKey, "--catalog-secret-key", launch.SecretKey,
 			"--group-initial-delay", "200ms", "--memory", fmt.Sprint(256<<20), "--admin-token-file", c.tokenFile())
+		// After bit rot, the scrub must read up to 500 MB well within mendMax.
+		b = b.With("--scrub-bytes-per-second", "48MiB")
 		if nodes > 1 {
 			b.RPC, b.Seeds = at(h, rpcPort), seeds
 			b = b.With("--rack", fmt.Sprintf("rack-%d", id))
