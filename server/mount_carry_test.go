@@ -95,8 +95,11 @@ func TestRestoredTopicBringsItsOffsets(t *testing.T) {
 	n.wantCommitted("g", "undeleted", 8)
 
 	// The broker stores the topic's newest records as a segment. That must not race with the deletion.
-	until(t, "the deleted topic has a manifest", func() error {
-		return unless(slices.ContainsFunc(w.objects("/t~"), func(file string) bool { return strings.Contains(file, "/manifest/") }), "it has none")
+	// An empty manifest may be older, so wait for one that names the segment.
+	until(t, "a manifest of the deleted topic has a segment", func() error {
+		return unless(slices.ContainsFunc(w.objectsWith(".segment"), func(file string) bool {
+			return strings.Contains(file, "/t~") && strings.Contains(file, "/manifest/")
+		}), "none has")
 	})
 	until(t, "the topic has left the bucket", func() error {
 		gone, err := (&archive.Reaper{Store: n.bucket.Store(), Layout: n.bucket.Layout()}).Run(t.Context(), -time.Hour)
