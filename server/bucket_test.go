@@ -214,6 +214,8 @@ func TestBucketTroubleWhileRunning(t *testing.T) {
 			n.topic("hot", 1, tiered())
 			n.fill("t", 0, 0, 50)
 			n.fill("hot", 0, 0, 5)
+			// A table that reads these records from the bucket would leave them in the cache.
+			until(t, "the table has the first records", func() error { return n.agrees("t", 50) })
 			n.untilCold("t", 0, 50)
 			w.way.set(func(r *http.Request) mishap {
 				if k.pick == nil || k.pick(r) {
