@@ -188,7 +188,7 @@ func (t *Tails) RunAfter(ctx context.Context, pause time.Duration) error {
 		return t.RunOnce(ctx)
 	}
 	t.sealBusy(pause)
-	if t.cfg.Now().Sub(t.lastPut) < pause {
+	if t.since(t.lastPut) < pause {
 		return nil
 	}
 	return t.run(ctx, func(record.TopicID) bool { return false }, false)

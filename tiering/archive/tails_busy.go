@@ -36,6 +36,10 @@ type busySeal struct {
 // committed: the log seals only what its own disk has.
 func (b busySeal) followed(end record.Offset) bool { return end > b.archived || end >= b.committed }
 
+// since returns the time that has passed. If the clock was set back, the size of that step counts,
+// so that uploads do not wait for the clock to catch up.
+func (t *Tails) since(at time.Time) time.Duration { return t.cfg.Now().Sub(at).Abs() }
+
 // Busy returns the number of partitions that were busy in the last run.
 func (t *Tails) Busy() int { return int(t.busyCount.Load()) }
 
@@ -44,7 +48,7 @@ func (t *Tails) Busy() int { return int(t.busyCount.Load()) }
 func (t *Tails) leaveToSegment(p Hosted, marks Marks, end, next record.Offset) bool {
 	id := p.Archive.Dir().ID
 	if b, ok := t.busy[id]; ok && b.epoch == marks.Epoch {
-		b.late = b.late || !b.followed(end) && t.cfg.Now().Sub(b.at) >= segmentWaitMax
+		b.late = b.late || !b.followed(end) && t.since(b.at) >= segmentWaitMax
 		t.busy[id] = b
 		return !b.late
 	}
@@ -65,8 +69,8 @@ func (t *Tails) seal(p Hosted, marks Marks, end record.Offset) {
 // sealBusy seals the busy partitions that are due, and forgets those that are no longer busy. pause
 // is the time between two tail objects.
 func (t *Tails) sealBusy(pause time.Duration) {
-	now, every := t.cfg.Now(), t.sealEvery(pause)
-	halfway := every == pause && now.Sub(t.lastPut) >= pause/2
+	every := t.sealEvery(pause)
+	halfway := every == pause && t.since(t.lastPut) >= pause/2
 	for _, id := range slices.SortedFunc(maps.Keys(t.busy), record.PartitionID.Compare) {
 		b := t.busy[id]
 		p, hosted := t.hosted(id)
@@ -76,7 +80,7 @@ func (t *Tails) sealBusy(pause time.Duration) {
 		}
 		marks := p.Source.Marks()
 		_, end, known := p.Archive.Manifest()
-		switch since := now.Sub(b.at); {
+		switch since := t.since(b.at); {
 		case !known || !marks.Leading || marks.Epoch != b.epoch || marks.CopyDisabled || t.cfg.Limiter.paused():
 			delete(t.busy, id)
 		case !b.followed(end):
