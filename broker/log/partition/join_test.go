@@ -3,6 +3,7 @@ package partition
 import (
 	"bytes"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -143,5 +144,34 @@ func TestSegmentsAreJoinedWhileTheyAreCopied(t *testing.T) {
 			}
 			return
 		}
+	}
+}
+
+// Scrub stops inside a segment, which compaction then rewrites under the same first entry. Its
+// position means nothing in the new file, so it begins that file again.
+func TestScrubRestartsInARewrittenSegment(t *testing.T) {
+	k := newKeyed(t, 15)
+	k.world.open()
+	for range 4 {
+		k.work(20)
+		k.endAll()
+		k.write(false)
+	}
+	k.write(true)
+	if _, _, err := k.p.Scrub(t.Context(), 1); err != nil || k.p.scrubbed.pos == 0 {
+		t.Fatalf("the scrub is at %+v: %v", k.p.scrubbed, err)
+	}
+	old := k.p.segments.Segments()[0]
+	k.compact()
+	now := k.p.segments.Segments()[0]
+	if now.Name == old.Name {
+		t.Fatal("the segment was not compacted")
+	}
+	rot(t, k.mem, k.p.segments.Path(now), 4096+150) // before the old position
+	if _, _, err := k.p.Scrub(t.Context(), 1); err != nil {
+		t.Fatal(err)
+	}
+	if d := k.p.Damaged(); len(d) != 1 || !strings.Contains(d[0].Err.Error(), "do not match") {
+		t.Errorf("damaged are %v, want the first chunk", d)
 	}
 }

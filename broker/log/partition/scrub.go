@@ -12,6 +12,7 @@ import (
 // zero value is the beginning.
 type scrubbed struct {
 	first record.Index
+	name  string // of its file; pos means nothing in another generation
 	pos   int64
 }
 
@@ -28,8 +29,8 @@ func (p *Partition) Scrub(ctx context.Context, bytesMax int64) (read int64, end 
 			i++
 			continue
 		}
-		if in.First != at.first { // the segment was deleted or merged
-			*at = scrubbed{first: in.First}
+		if in.Name != at.name { // the segment was deleted, merged, compacted or repaired
+			*at = scrubbed{first: in.First, name: in.Name}
 		}
 		if err := ctx.Err(); err != nil {
 			return read, false, err
