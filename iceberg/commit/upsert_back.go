@@ -135,7 +135,8 @@ func cutAtLogStarts(t *table, d divergence, properties ice.Properties) (divergen
 		return nil, err
 	}
 	cut, incomplete := divergence{}, false
-	for p, at := range d {
+	for _, p := range slices.Sorted(maps.Keys(d)) {
+		at := d[p]
 		o, err := logOffsets{t.cfg}.of(p)
 		if err != nil {
 			return nil, err
