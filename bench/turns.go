@@ -66,7 +66,7 @@ func (t *turns) run(ctx context.Context, build, binary, out string) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, self, slices.Concat(t.command, []string{"-binary", binary, "-out", out})...)
-	cmd.Stderr = os.Stderr
+	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr                         // progress; only the medians go to standard output
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // it then stops its brokers
 	if err := cmd.Run(); err != nil {
 		return err
