@@ -29,8 +29,8 @@ const (
 	laterEvery, allEvery = 10 * time.Second, 5 * time.Minute
 	// loadFilesMax limits how many files one sweep reads for the first time.
 	loadFilesMax = 256
-	// A sweep frees freeBytesMin, or one part in freeSteps of all that waits if that is more. A device
-	// that is told of free space at once needs 0.4 ms per MiB, and every sync waits for it.
+	// A sweep frees freeBytesMin, or one part in freeSteps of all that waits if that is more. With the
+	// mount option discard, freeing takes the device 0.4 ms per MiB, and every sync waits for it.
 	freeBytesMin, freeSteps = 8 << 20, 50
 )
 
