@@ -309,3 +309,46 @@ func TestGrowingPartitionsAreNotAskedAgain(t *testing.T) {
 		t.Errorf("the sweep has synced %d folders", asked)
 	}
 }
+
+// placeOfNewest returns the place of the newest entry of partition 0, and false if it has none.
+func (w *world) placeOfNewest() (shared.Place, bool) {
+	e := w.entries[0][len(w.entries[0])-1]
+	places := w.store.Borrow(idOf(0), e.Index, 1, func(int) shared.Key { return shared.KeyOf(e.Index, e.Term, e.Data) })
+	defer w.store.Return(places)
+	if places == nil {
+		return shared.Place{}, false
+	}
+	return places[0], true
+}
+
+// A segment cannot refer to an entry before the journal has flushed it.
+func TestOnlyDurableEntriesHaveAPlace(t *testing.T) {
+	w := filledWorld(t)
+	w.must(w.produce(0, largeBytes))
+	if at, ok := w.placeOfNewest(); ok {
+		t.Errorf("before the flush, the entry is at %+v", at)
+	}
+	w.must(w.flush())
+	if _, ok := w.placeOfNewest(); !ok {
+		t.Error("after the flush, the entry has no place")
+	}
+}
+
+// The CRC of a batch covers neither its offset nor its leader epoch. If they differ from the
+// reference, the batch is damaged or is another one, and no reader gets it.
+func TestBatchMustMatchItsReference(t *testing.T) {
+	const lastOffsetByte, lastEpochByte = 7, 15
+	w := filledWorld(t)
+	w.must(errors.Join(w.produce(0, largeBytes), w.flush(), w.writeSegments(0)))
+	at, _ := w.placeOfNewest()
+	_, _, end := w.logs[0].End()
+	for _, changed := range []int64{lastOffsetByte, lastEpochByte} {
+		w.disk.Clear()
+		w.disk.Add(disk.Rule{FlipBit: 8 * (at.Position + changed), When: func(c disk.Call) bool {
+			return c.Op == disk.OpRead && strings.HasPrefix(c.Name, "journal/")
+		}})
+		if batches, err := w.logs[0].Read(end-1, 1, end); !errors.Is(err, segment.ErrCorrupt) {
+			t.Errorf("with another byte %d, the read returns %d batches and %v", changed, len(batches), err)
+		}
+	}
+}
