@@ -202,7 +202,8 @@ func (r *runner) startGuest(ctx context.Context) error {
 	}
 	if program.Code, err = r.client.loadCode(ctx, r.t); err == nil {
 		registry := &schemas.Registry{Read: r.client.readSchemas, Register: r.client.registerSchema}
-		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print})
+		// A throttled record keeps its slot ten times as long. That must not delay other transforms.
+		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print, Throttle: r.s.slots.nobodyWaits})
 	}
 	if err != nil {
 		release()

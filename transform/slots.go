@@ -104,6 +104,12 @@ func (s *slots) add(processes int, bytes int64) bool {
 	return true
 }
 
+func (s *slots) nobodyWaits() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.places) == 0
+}
+
 func (s *slots) used() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -80,7 +80,7 @@ func (g *Guest) compile(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if g.child, err = spawn(&g.limits); err != nil {
+	if g.child, err = spawn(&g.limits, g.host.Throttle); err != nil {
 		return fmt.Errorf("start a process for the transform: %w; the broker must be allowed to run its own binary", err)
 	}
 	g.child.begin(ctx, stepCompile, 0)

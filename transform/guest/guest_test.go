@@ -43,7 +43,7 @@ func tryStart(t testing.TB, p *Program, change ...func(*limits)) (*testGuest, er
 	}
 	g := &testGuest{t: t, registry: &testRegistry{}}
 	var err error
-	g.Guest, err = start(t.Context(), p, Host{g.registry, func(stderr bool, line string) {
+	g.Guest, err = start(t.Context(), p, Host{Registry: g.registry, Log: func(stderr bool, line string) {
 		g.lines = append(g.lines, map[bool]string{false: "out: ", true: "err: "}[stderr]+line)
 	}}, l)
 	if err == nil {

@@ -29,14 +29,15 @@ type process struct {
 	messages *bufio.Reader
 	shared   *shared
 
+	throttle  func() bool // see Host.Throttle
 	watch     watch
 	lastCheck time.Time
 	gone      bool // it has ended
 	killed    bool // it has ended because the parent found it over a limit
 }
 
-func spawn(l *limits) (_ *process, err error) {
-	p := &process{limits: l}
+func spawn(l *limits, throttle func() bool) (_ *process, err error) {
+	p := &process{limits: l, throttle: throttle}
 	if p.cmd, err = confine.Command(context.Background(), childFlag); err != nil {
 		return nil, err
 	}

@@ -157,13 +157,17 @@ type Registry interface {
 // and return that error, so that no record is blamed.
 var ErrUnavailable = errors.New("the schema registry is unavailable")
 
-// Host is what the code can reach. Either field may be nil. Both are called on the goroutine that
+// Host is what the code can reach. Each field may be nil. All are called on the goroutine that
 // called Start or Run.
 type Host struct {
 	Registry Registry
 	// Log gets valid UTF-8 without control characters, except tabs. Lines are limited in size and
 	// rate.
 	Log func(stderr bool, line string)
+	// Throttle is asked once a record has used 100 ms of CPU time. While it returns true, the record
+	// gets only a tenth of a core, so that an endless loop does not slow the rest of the machine. It
+	// has an effect only on Linux.
+	Throttle func() bool
 }
 
 // Header is a header of a record. The Key of an output's header is never nil.

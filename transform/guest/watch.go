@@ -5,6 +5,7 @@ package guest
 import (
 	"context"
 	"fmt"
+	"syscall"
 	"time"
 
 	"tidewater/internal/confine"
@@ -14,6 +15,11 @@ const (
 	checkEvery = 10 * time.Millisecond
 	// sliceTime is when the parent asks the child to end a slice, so that the caller can commit.
 	sliceTime = 50 * time.Millisecond
+	// With Host.Throttle, a record has fullSpeedTime of CPU without a pause. After that, each
+	// millisecond of CPU costs pauseFactor milliseconds of pause.
+	fullSpeedTime, pauseFactor = 100 * time.Millisecond, 9
+	// pauseMax bounds one pause, in case the checks were far apart.
+	pauseMax = 200 * time.Millisecond
 )
 
 type step int
@@ -37,6 +43,7 @@ type watch struct {
 	seen     bool
 	cpuBegan time.Duration
 	waited   time.Duration
+	paidFor  time.Duration // the CPU time that is free, or has had its pause
 	calls    int
 }
 
@@ -79,7 +86,7 @@ func (p *process) check() error {
 	}
 	cpu, measured := confine.CPUTime(p.cmd.Process.Pid)
 	if !w.seen {
-		w.seen, w.cpuBegan, w.waited = true, cpu, 0
+		w.seen, w.cpuBegan, w.waited, w.paidFor = true, cpu, 0, fullSpeedTime
 		return nil
 	}
 	// A long gap between checks is not the child's time: the registry was slow, or the machine
@@ -95,7 +102,25 @@ func (p *process) check() error {
 	if w.waited > p.limits.StallTime {
 		return fmt.Errorf("the transform's process made no progress for %v; check whether the machine is overloaded", p.limits.StallTime)
 	}
+	if p.throttle != nil && measured && w.step == stepRecords && used > w.paidFor {
+		if p.throttle() {
+			p.pause(min(pauseFactor*(used-w.paidFor), pauseMax))
+		}
+		w.paidFor = used
+	}
 	return nil
+}
+
+// pause takes the child off the CPU for a time. A low priority does not do that: the child then
+// still shares caches, and on a virtual machine real cores, with the broker.
+func (p *process) pause(d time.Duration) {
+	_ = p.cmd.Process.Signal(syscall.SIGSTOP) // fails if it has ended, which the next read finds
+	select {
+	case <-time.After(d):
+	case <-p.watch.ctx.Done():
+	}
+	_ = p.cmd.Process.Signal(syscall.SIGCONT)
+	p.lastCheck = time.Now()
 }
 
 func (p *process) checkMemory() error {
