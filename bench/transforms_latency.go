@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ const (
 	// transformRate is in records per second. The first second of a run does not count.
 	transformRate = 10_000
 	outputMsAim   = 250
+	// endlessTurns is how often the endless loop is switched on and off.
+	endlessTurns = 5
 )
 
 // paced sends transformRate records a second to a topic, and returns when each was sent and acked.
@@ -111,20 +114,22 @@ func (w *transformWorld) nextToEndlessLoop(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var p99 [2]float64
-	for i := range p99 {
-		if i == 1 {
-			if _, err := api.Call(ctx, w.k, api.Request{Verb: api.Resume, Name: "endless", From: "earliest"}); err != nil {
-				return err
-			}
+	var p99 [2][]float64 // without the loop, and with it
+	steps := [2]api.Request{{Verb: api.Pause, Name: "endless"}, {Verb: api.Resume, Name: "endless", From: "earliest"}}
+	for turn := range 2 * endlessTurns {
+		if _, err := api.Call(ctx, w.k, steps[turn%2]); err != nil {
+			return err
 		}
-		sent, acked, err := w.paced(ctx, "other", (w.b.seconds/2+2)*transformRate)
+		sent, acked, err := w.paced(ctx, "other", (w.b.seconds/6+2)*transformRate)
 		if err != nil {
 			return err
 		}
-		p99[i] = percentile(between(sent, acked), 99)
+		p99[turn%2] = append(p99[turn%2], percentile(between(sent, acked), 99))
 	}
-	r := newResult("transforms", "acks of another topic at %d records/s", transformRate)
-	r.add("p99 alone", "ms", p99[0]).add("next to an endless loop", "ms", p99[1]).add("ratio", "×", p99[1]/p99[0])
-	return w.b.results.add(r.aim(p99[1] < 2*p99[0], "under twice the p99"))
+	r := newResult("transforms", "acks of another topic at %d records/s, medians of %d turns", transformRate, endlessTurns)
+	alone, beside := percentile(slices.Sorted(slices.Values(p99[0])), 50), percentile(slices.Sorted(slices.Values(p99[1])), 50)
+	r.add("p99 alone", "ms", alone).add("next to an endless loop", "ms", beside).add("ratio", "×", beside/alone)
+	return errors.Join(w.b.results.sample("transforms", "p99 alone", "ms", p99[0]),
+		w.b.results.sample("transforms", "p99 next to an endless loop", "ms", p99[1]),
+		w.b.results.add(r.aim(beside < 2*alone, "under twice the p99")))
 }
