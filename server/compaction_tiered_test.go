@@ -42,11 +42,11 @@ func TestCompactedTopicBecomesTiered(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		whole, _, err := partition.Borrow(t.Context(), h.Partition, 1, 20, 1)
+		whole, _, err := partition.Borrow(t.Context(), h.Partition, 1, 20, 1, nil)
 		if err != nil || len(whole) == 0 || record.Batch(whole[0]).BaseOffset() != 0 {
 			return errors.Join(errors.New("offset 1 is not inside a hole"), err, ns.all[0].seal())
 		}
-		cut, _, err := bucket.Source{Partition: h.Partition}.Borrow(t.Context(), 1, 20, 1)
+		cut, _, err := bucket.Source{Partition: h.Partition}.Borrow(t.Context(), 1, 20, 1, nil)
 		if err == nil && record.Batch(cut[0]).BaseOffset() != 1 {
 			t.Fatalf("the upload begins at offset %d, want 1", record.Batch(cut[0]).BaseOffset())
 		}

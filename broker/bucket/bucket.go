@@ -27,6 +27,10 @@ import (
 	"tidewater/tiering/restore"
 )
 
+// An upload of batches that the log has no extents for holds its object in memory. Up to 16 run at
+// a time, so together they have at most a quarter of Config.Memory, or 32 MiB.
+const heldShare, heldBytesMin = 64, 2 << 20
+
 // Config is what this package needs of its broker.
 type Config struct {
 	// URL is the bucket as the operator wrote it, for messages.
@@ -192,6 +196,7 @@ func (b *Bucket) newArchive(a archived) *archive.Partition {
 	return archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
 		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return partition.Expired(a.p) },
+		HeldBytesMax: max(heldBytesMin, b.cfg.Memory/heldShare),
 	})
 }
 

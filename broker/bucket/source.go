@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tidewater/broker/log/partition"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 )
@@ -37,8 +38,8 @@ func (s Source) Sealed(from record.Offset) []archive.Segment {
 func (s Source) BytesFrom(from record.Offset) int64 { return partition.BytesFrom(s.Partition, from) }
 
 // Borrow implements archive.Source.
-func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
-	batches, release, err := partition.Borrow(ctx, s.Partition, from, limit, bytesMax)
+func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) ([][]byte, func(), error) {
+	batches, release, err := partition.Borrow(ctx, s.Partition, from, limit, bytesMax, ahead)
 	// The log may have been compacted before it was tiered. Each replica did that by itself, so the
 	// uploads of an earlier leader can end inside a hole of this one.
 	if len(batches) > 0 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
@@ -20,8 +21,8 @@ type faultySource struct {
 	change func(from record.Offset, batches [][]byte) [][]byte
 }
 
-func (s *faultySource) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
-	batches, release, err := s.Log.Borrow(ctx, from, limit, bytesMax)
+func (s *faultySource) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) ([][]byte, func(), error) {
+	batches, release, err := s.Log.Borrow(ctx, from, limit, bytesMax, ahead)
 	return s.change(from, batches), release, err
 }
 

@@ -14,7 +14,7 @@
 //     begin where the one before it ends. A segment that fails a check is not archived, and the
 //     error says where it failed.
 //   - An upload has no copy of its segment. It reads the batches once, into the request, if the log
-//     knows their checksum (read_once.go). Otherwise it reads them twice (body.go). The object is
+//     knows their checksum (read_once.go). Otherwise it holds a smaller object. The object is
 //     created only if the bytes match that checksum.
 //   - SetArchived is called only after the manifest was read back, the fence accepts it, and its
 //     objects exist in full size.

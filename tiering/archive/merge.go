@@ -181,23 +181,23 @@ func (p *Partition) storeMerged(ctx context.Context, sources []manifest.Entry, w
 		return manifest.Entry{}, p.skip(last, err)
 	}
 	b := manifest.SegmentBuilder{Dir: p.cfg.Dir, Base: first.Base, Limit: last.Next()}
-	body := segmentBody{resume: last.Next()} // all batches are held
+	var held [][]byte
 	for i := range sources {
 		batches, err := p.readSegment(ctx, &sources[i], &b)
 		if err != nil {
 			return manifest.Entry{}, p.skip(&sources[i], err)
 		}
-		body.held = append(body.held, batches...)
+		held = append(held, batches...)
 	}
-	return p.putChecked(ctx, &b, &body, writer, manifest.Index{
+	return p.putChecked(ctx, &b, held, writer, manifest.Index{
 		Epochs: atEnd.Epochs, ProducersAtBase: atBase.ProducersAtBase, ProducersAtEnd: atEnd.ProducersAtEnd,
 	})
 }
 
 // putChecked stores a segment that is held in memory and its index, and reads both back.
-func (p *Partition) putChecked(ctx context.Context, b *manifest.SegmentBuilder, body *segmentBody, writer string, x manifest.Index) (manifest.Entry, error) {
+func (p *Partition) putChecked(ctx context.Context, b *manifest.SegmentBuilder, batches [][]byte, writer string, x manifest.Index) (manifest.Entry, error) {
 	header, index, entry := b.Finish(writer, x)
-	stream := body.stream(header, &entry)
+	stream := heldBody(header, batches, &entry)
 	p.cfg.Limiter.charge(entry.Length)
 	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, stream); err != nil {
 		return entry, err

@@ -47,8 +47,8 @@ type Config struct {
 	// ObjectBytesMax bounds a segment object, and so what a failed request has to send again. A longer
 	// local segment becomes several objects. One batch, or a quarter, may be added. 0 is 64 MiB.
 	ObjectBytesMax int64
-	// HeldBytesMax is how many bytes of an object stay in memory between their check and their upload.
-	// The rest is read a second time. It applies only without Segment.Extents. 0 is 2 MiB.
+	// HeldBytesMax bounds an object for which Segment.Extents has no extent, because such an object
+	// is held in memory. One batch may be added. 0 is 2 MiB.
 	HeldBytesMax int64
 	// SegmentsPerRunMax bounds how many objects one manifest adds, and so how long one RunOnce takes. 0
 	// is 4.
@@ -103,8 +103,8 @@ type Partition struct {
 	whole   bool     // in this term, the manifests named all that the log has recorded as archived
 	deleted []string // keys deleted from the bucket that the manifest still lists as retired
 	looked  time.Time
-	// uploadFailed: the last upload has failed, so the next one checks its batches first.
-	uploadFailed bool
+	// suspectEnd is the end of the last segment in which an upload has found a fault.
+	suspectEnd record.Offset
 	// mergeFrom is the offset below which nothing is merged any more. It belongs to PrepareMerge.
 	mergeFrom record.Offset
 

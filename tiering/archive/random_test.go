@@ -42,7 +42,7 @@ func newRandom(t *testing.T, seed uint64) *random {
 		return objstore.Effect{}
 	}}
 	r.reps[0], r.reps[1] = archivetest.New(1), archivetest.New(1)
-	r.reps[1].ExtentBatches = 1 + int(seed%3) // one replica reads each batch once, and the other twice
+	r.reps[1].ExtentBatches = 1 + int(seed%3) // the other replica has no extents
 	r.reps[1].Lead(1, false)
 	r.boot(0)
 	r.boot(1)
@@ -61,7 +61,7 @@ func (r *random) boot(n int) {
 	r.calm = true
 	r.parts[n] = r.partition(r.reps[n], func(c *archive.Config) {
 		c.ObjectBytesMax, c.EntriesMax, c.KeepManifests, c.Grace = 2<<10, 6, 3, time.Minute
-		c.HeldBytesMax = 512 // some objects are read once, others twice
+		c.HeldBytesMax = 512 // it ends some objects, and ObjectBytesMax the others
 	})
 	r.tails[n] = r.world.tails(int32(n), archive.Faults{}, archive.Hosted{Source: r.reps[n], Archive: r.parts[n]})
 	r.calm = calm

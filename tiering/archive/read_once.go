@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -17,8 +18,8 @@ import (
 // and header of an object follow from these, so the batches are read only into the request. They
 // are checked on the way, and their index is built.
 //
-// The rule is the same as with two reads: a batch that fails its check is not sent. The request is
-// then incomplete, and the store creates no object.
+// A batch that fails its check is not sent. The request is then incomplete, and the store creates
+// no object.
 
 // nextExtent returns the batches of the next object, which begins at from and ends at limit at the
 // latest. ok is false if the extents do not describe such an object.
@@ -27,29 +28,37 @@ func nextExtent(extents []logio.Extent, from, limit record.Offset, bytesGoal int
 	if first < 0 {
 		return e, false
 	}
+	// An object ends only between extents, so it may be a little longer than the goal.
+	bytesMax := bytesGoal + bytesGoal/4
 	e = extents[first]
 	for _, next := range extents[first+1:] {
-		if e.Bytes >= bytesGoal || e.Next >= limit || next.Base != e.Next {
+		if e.Bytes >= bytesGoal || next.Base != e.Next || next.Next > limit || e.Bytes+next.Bytes > bytesMax {
 			break
 		}
 		e = e.Join(next)
 	}
-	// An object ends only between extents, so it may be a little longer than the goal.
-	full := e.Bytes >= bytesGoal && e.Next < limit
-	return e, (full || e.Next == limit) && e.Bytes <= bytesGoal+bytesGoal/4
+	return e, e.Next <= limit && e.Bytes <= bytesMax
 }
 
-// storeNext stores the next object of a segment, with one read if it can. The arguments are those
-// of store.
+// storeNext stores the next object of a segment. The arguments are those of storeHeld.
 func (p *Partition) storeNext(ctx context.Context, s Segment, least, from, limit record.Offset) (u upload, err error) {
-	if e, ok := nextExtent(s.Extents, from, limit, p.cfg.ObjectBytesMax); ok && !p.uploadFailed {
+	if from < p.suspectEnd {
+		return p.storeHeld(ctx, least, from, limit)
+	}
+	if e, ok := nextExtent(s.Extents, from, limit, p.cfg.ObjectBytesMax); ok {
 		u, err = p.storeExtent(ctx, e)
 	} else {
-		u, err = p.store(ctx, least, from, limit)
+		// End where the next extent begins, so that the objects from there on need no memory.
+		if next := slices.IndexFunc(s.Extents, func(e logio.Extent) bool { return e.Base > from }); next >= 0 {
+			limit = min(limit, s.Extents[next].Base)
+		}
+		u, err = p.storeHeld(ctx, least, from, limit)
 	}
-	// After a failure, check the batches first. A damaged segment would otherwise be sent up to its
-	// damage with each attempt, and a wrong extent would stop the archive.
-	p.uploadFailed = err != nil
+	// If the segment is to blame, check its rest before it is sent. A damaged one would otherwise be
+	// sent up to its damage with each attempt, and a wrong extent would stop the archive.
+	if errors.Is(err, record.ErrCorrupt) || errors.Is(err, logio.ErrStorage) || errors.Is(err, objstore.ErrChanged) {
+		p.suspectEnd = s.Next
+	}
 	return u, err
 }
 

@@ -1,6 +1,7 @@
 package archive_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -170,4 +171,71 @@ func TestSegmentsFromBeforeARestartAreReadOnce(t *testing.T) {
 	if w.wantCold(w.log, 36); source.reads != 6 {
 		t.Errorf("%d reads, want one for every two batches", source.reads)
 	}
+}
+
+// The log start is inside an extent. Only the batches up to the next extent are held in memory.
+func TestUploadFromInsideAnExtentReadsEachBatchOnce(t *testing.T) {
+	w := newWorld(t)
+	source, _ := w.describedSource()
+	w.log.Trim(9)
+	p := w.partition(source, func(c *archive.Config) { c.HeldBytesMax = int64(len(w.log.Bytes(0, 12))) })
+	res, err := p.RunOnce(t.Context())
+	w.must(err)
+	if !bytes.Equal(w.cold(), w.log.Bytes(9, 30)) || source.batches != 7 || source.lentMax > 1 || res.Segments != 2 {
+		t.Errorf("%d objects, %d batches read, %d reads borrowed at once; want 2, 7 and 1", res.Segments, source.batches, source.lentMax)
+	}
+}
+
+// A segment stays damaged near its end. The bucket gets the batches before the damage, and further
+// attempts send nothing.
+func TestDamagedSegmentIsNotSentAgainAndAgain(t *testing.T) {
+	w := newWorld(t)
+	sent := 0
+	w.store = &objstore.Fault{Store: w.mem, Before: func(c objstore.Call) {
+		if c.Write() && strings.HasSuffix(c.Key, ".segment") {
+			sent++
+		}
+	}}
+	source, p := w.describedSource()
+	source.change = func(_ int, batches [][]byte) ([][]byte, error) {
+		if b := batches[0]; record.Batch(b).BaseOffset() == 18 {
+			b[len(b)-2] ^= 1
+		}
+		return batches, nil
+	}
+	for range 20 {
+		_, _ = p.RunOnce(t.Context()) // most fail
+	}
+	if end, _ := w.log.Archived(); end != 18 || sent > 7 {
+		t.Errorf("archived up to %d with %d requests, want 18 with at most 7", end, sent)
+	}
+}
+
+// A store that refuses an upload says nothing about the segment, which stays one object.
+func TestRefusedUploadDoesNotSplitTheSegment(t *testing.T) {
+	w := newWorld(t)
+	w.store = &refusingStore{Store: w.mem}
+	_, p := w.describedSource()
+	if _, err := p.RunOnce(t.Context()); !errors.Is(err, objstore.ErrDenied) {
+		t.Fatalf("error is %v, want %v", err, objstore.ErrDenied)
+	}
+	res, err := p.RunOnce(t.Context())
+	w.must(err)
+	if w.wantCold(w.log, 30); res.Segments != 1 {
+		t.Errorf("%d objects, want 1", res.Segments)
+	}
+}
+
+// refusingStore denies its first stream.
+type refusingStore struct {
+	objstore.Store
+	refused bool
+}
+
+func (s *refusingStore) PutStreamIfAbsent(ctx context.Context, key string, body objstore.Stream) error {
+	if !s.refused {
+		s.refused = true
+		return objstore.ErrDenied
+	}
+	return s.Store.PutStreamIfAbsent(ctx, key, body)
 }

@@ -108,15 +108,30 @@ func (p *Partition) temporary(ctx context.Context, marks Marks, err error) bool 
 // storeAgain stores the records of a lost object again, from the log start on. This may take
 // several objects.
 func (p *Partition) storeAgain(ctx context.Context, marks Marks, e *manifest.Entry) ([]manifest.Entry, error) {
-	var again []manifest.Entry
-	least, from := e.Base, max(e.Base, marks.LogStart)
-	for from < e.Next() {
-		u, err := p.store(ctx, least, from, e.Next())
+	// The same offsets must have the same bytes. If they differ, the log is not the one that was
+	// archived, and must not replace it.
+	if e.Base >= marks.LogStart {
+		// Most lost objects are older than the disk's records. They must not cost a request, or a part of
+		// the upload limit.
+		_, release, err := borrow(ctx, p.cfg.Source, e.Base, e.Next(), 1, nil)
 		if err != nil {
 			return nil, err
 		}
-		// The same offsets must have the same bytes. If they differ, the log is not the one that was
-		// archived, and must not replace it. With other bounds there is no checksum to compare.
+		release()
+		u, err := p.storeExtent(ctx, logio.Extent{Base: e.Base, Next: e.Next(), Bytes: e.Length, CRC: e.CRC, Epoch: e.LastEpoch})
+		if errors.Is(err, objstore.ErrChanged) {
+			err = fmt.Errorf("%w: the log's records are not those of the lost object: %w", record.ErrCorrupt, err)
+		}
+		return []manifest.Entry{u.entry}, err
+	}
+	var again []manifest.Entry
+	least, from := e.Base, marks.LogStart
+	for from < e.Next() {
+		u, err := p.storeHeld(ctx, least, from, e.Next())
+		if err != nil {
+			return nil, err
+		}
+		// Only an object with the same bounds has a checksum to compare.
 		if n := &u.entry; n.Base == e.Base && n.Last == e.Last && n.CRC != e.CRC {
 			return nil, fmt.Errorf("%w: CRC-32C of the log's records is %08x, the lost object had %08x", record.ErrCorrupt, n.CRC, e.CRC)
 		}

@@ -89,7 +89,7 @@ func (r *Rewrite) Store(ctx context.Context, batches [][]byte, x manifest.Index)
 			return err
 		}
 	}
-	entry, err := r.p.putChecked(ctx, &b, &segmentBody{held: batches, resume: b.Next()}, r.name, x)
+	entry, err := r.p.putChecked(ctx, &b, batches, r.name, x)
 	if err != nil {
 		return err
 	}

@@ -48,8 +48,8 @@ type Source interface {
 	// Borrow returns whole committed batches, starting with the one that contains from. None begins at
 	// or above limit. It returns about bytesMax bytes but at least one batch, and none if from is the
 	// end. The batches are read-only, in buffers that the Source uses again: unless Borrow fails, the
-	// caller calls release once, and does not use them afterwards.
-	Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error)
+	// caller calls release once, and does not use them afterwards. ahead may be nil.
+	Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) (batches [][]byte, release func(), err error)
 	// OpenedBefore returns the transactions that are open in the log up to next, as far as it is
 	// known when they began.
 	OpenedBefore(next record.Offset) []logio.OpenTransaction

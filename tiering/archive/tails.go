@@ -352,7 +352,7 @@ func (t *Tails) addBatches(ctx context.Context, src Source, x *manifest.Extent, 
 	}
 	start := len(tail.Data)
 	for x.Next < x.HighWatermark && len(tail.Data)-start < budget {
-		batches, release, err := src.Borrow(ctx, x.Next, x.HighWatermark, budget-(len(tail.Data)-start))
+		batches, release, err := src.Borrow(ctx, x.Next, x.HighWatermark, budget-(len(tail.Data)-start), nil)
 		if err == nil {
 			err = appendBatches(tail, start, x, batches)
 			release()

@@ -3,7 +3,9 @@ package archive
 import (
 	"context"
 	"fmt"
+	"slices"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -75,7 +77,8 @@ func (p *Partition) upload(ctx context.Context, marks Marks, next *manifest.Mani
 		// none.
 		limit := p.uploadEnd(marks, s)
 		for from < limit {
-			if len(stored) == p.cfg.SegmentsPerRunMax {
+			// A failure makes orphans of all objects of its run. So a suspect segment gets a run for each.
+			if len(stored) == p.cfg.SegmentsPerRunMax || len(stored) > 0 && from < p.suspectEnd {
 				res.More = true
 				return stored, nil
 			}
@@ -149,20 +152,19 @@ func (p *Partition) manifestsLost(m *manifest.Manifest, next record.Offset) erro
 		ErrManifestsLost, p.cfg.Dir.ManifestPrefix(), m.End, next)
 }
 
-// store reads [from, limit), or as much of it as one object may hold, checks it, and stores object
-// and index.
+// storeHeld reads [from, limit), or as much of it as may stay in memory, checks it, and stores
+// object and index. The key and the header of an object depend on all its batches, but are sent
+// before them. So without an extent, the batches wait in memory until the last one is read.
 //
 // from is the log start if that is inside the segment, and DeleteRecords may have moved that into
 // the middle of a batch. Batches are stored whole, so the object then begins before from, but never
 // below least: those offsets are in the bucket already.
-func (p *Partition) store(ctx context.Context, least, from, limit record.Offset) (upload, error) {
+func (p *Partition) storeHeld(ctx context.Context, least, from, limit record.Offset) (upload, error) {
 	b := manifest.SegmentBuilder{Dir: p.cfg.Dir, Base: from, Limit: limit}
-	// The second read begins at from, too: the base of the first batch may be below the log start.
-	body := segmentBody{source: p.cfg.Source, resume: from}
-	defer body.release()
-	for b.Next() < limit && b.Len() < p.cfg.ObjectBytesMax {
-		want := int(min(readBytes, p.cfg.ObjectBytesMax-b.Len()))
-		batches, release, err := borrow(ctx, p.cfg.Source, b.Next(), limit, want)
+	var held [][]byte
+	var ahead logio.ReadAhead
+	for most := min(p.cfg.HeldBytesMax, p.cfg.ObjectBytesMax); b.Next() < limit && b.Len() < most; {
+		batches, release, err := borrow(ctx, p.cfg.Source, b.Next(), limit, int(min(readBytes, most-b.Len())), &ahead)
 		if err != nil {
 			return upload{}, err
 		}
@@ -177,18 +179,21 @@ func (p *Partition) store(ctx context.Context, least, from, limit record.Offset)
 				return upload{}, fmt.Errorf("archive %s-%d: %w", p.cfg.Dir.Topic, p.cfg.Dir.ID.Partition, err)
 			}
 		}
-		// Len only grows, so the held batches are the first ones, without a gap.
-		if b.Len() <= p.cfg.HeldBytesMax {
-			body.hold(batches, release)
-		} else {
-			release()
-		}
+		// Hold a copy: the buffer of a read takes several times the memory of its batches.
+		held = append(held, slices.Concat(batches...))
+		release()
 	}
 	h, err := p.history(ctx, b.Base, b.Next())
 	if err != nil {
 		return upload{}, err
 	}
-	return p.put(ctx, &b, &body, h)
+	// Both names are new, so an object never has two contents.
+	header, index, entry := b.Finish(p.w.NextName(), h.index())
+	p.cfg.Limiter.charge(entry.Length)
+	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, heldBody(header, held, &entry)); err != nil {
+		return upload{}, err
+	}
+	return upload{entry: entry, history: h}, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
 }
 
 // history returns the producer state and the epochs for the index of an object. With them, a
@@ -199,16 +204,4 @@ func (p *Partition) history(ctx context.Context, base, end record.Offset) (Histo
 		return h, fmt.Errorf("read state at offsets %d and %d: %w", base, end, err)
 	}
 	return h, nil
-}
-
-// put stores the segment, then its index. Both names are new (NextName), so an object never has two
-// contents.
-func (p *Partition) put(ctx context.Context, b *manifest.SegmentBuilder, body *segmentBody, h History) (upload, error) {
-	header, index, entry := b.Finish(p.w.NextName(), h.index())
-	u := upload{entry: entry, history: h}
-	p.cfg.Limiter.charge(entry.Length)
-	if err := manifest.PutNewStream(ctx, p.cfg.Store, entry.Key, body.stream(header, &entry)); err != nil {
-		return u, err
-	}
-	return u, manifest.PutNew(ctx, p.cfg.Store, entry.Index, index)
 }

@@ -153,8 +153,8 @@ func (s *diskSource) Marks() archive.Marks {
 
 func (s *diskSource) Sealed(record.Offset) []archive.Segment { return []archive.Segment{s.sealed} }
 
-func (s *diskSource) Borrow(_ context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
-	lease := &segment.Lease{}
+func (s *diskSource) Borrow(_ context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) ([][]byte, func(), error) {
+	lease := &segment.Lease{Ahead: ahead}
 	batches, err := s.segments.ReadLeased(from, bytesMax, limit, lease)
 	return batches, lease.Release, err
 }

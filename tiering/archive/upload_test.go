@@ -62,12 +62,12 @@ func TestUploadDoesNotCopyTheSegment(t *testing.T) {
 // as the next read into the same buffer does.
 type lendingSource struct {
 	*archivetest.Log
-	reads, lent, lentMax int
+	reads, batches, lent, lentMax int
 	// change, if not nil, may alter the result of a read. Reads count from 1.
 	change func(read int, batches [][]byte) ([][]byte, error)
 }
 
-func (s *lendingSource) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
+func (s *lendingSource) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, _ *logio.ReadAhead) ([][]byte, func(), error) {
 	s.reads++
 	own, err := s.Batches(ctx, from, limit, bytesMax)
 	var batches [][]byte
@@ -81,6 +81,7 @@ func (s *lendingSource) Borrow(ctx context.Context, from, limit record.Offset, b
 		return nil, nil, err
 	}
 	s.lent++
+	s.batches += len(batches)
 	s.lentMax = max(s.lentMax, s.lent)
 	return batches, func() {
 		s.lent--
@@ -90,32 +91,32 @@ func (s *lendingSource) Borrow(ctx context.Context, from, limit record.Offset, b
 	}, nil
 }
 
-// lending seals ten batches, which take five reads. The archive holds the first heldReads of them.
+// lending seals ten batches without extents, which take five reads. An object holds heldReads.
 func (w *world) lending(heldReads int) (*lendingSource, *archive.Partition) {
 	w.fill(w.log, 10)
 	w.log.Roll()
 	source := &lendingSource{Log: w.log}
 	return source, w.partition(source, func(c *archive.Config) {
-		c.HeldBytesMax = 1 + int64(len(w.log.Bytes(0, record.Offset(6*heldReads))))
+		c.HeldBytesMax = int64(len(w.log.Bytes(0, record.Offset(6*heldReads))))
 	})
 }
 
-// An upload reads again only what it does not hold, borrows one read more than it holds, and uses
+// Without extents, too, each batch is read once. The upload borrows one read at a time, and uses
 // no batch after its release.
-func TestUploadBorrowsFewBatches(t *testing.T) {
-	for held := range 6 {
+func TestUploadWithoutExtentsReadsEachBatchOnce(t *testing.T) {
+	for held := 1; held <= 5; held++ {
 		w := newWorld(t)
 		source, p := w.lending(held)
 		w.run(p)
 		w.wantCold(w.log, 30)
-		if source.reads != 10-held || source.lentMax > held+1 || source.lent != 0 {
-			t.Errorf("%d of 5 reads held: %d reads, %d borrowed at once, %d not released", held, source.reads, source.lentMax, source.lent)
+		if source.batches != 10 || source.lentMax > 1 || source.lent != 0 {
+			t.Errorf("%d of 5 reads held: %d batches read, %d reads borrowed at once, %d not released", held, source.batches, source.lentMax, source.lent)
 		}
 	}
 }
 
-// The source fails or changes at one of the second reads. No object and no manifest is left, and
-// the next run archives the segment.
+// The source fails or returns wrong batches at one of the reads. No object and no manifest is left,
+// and the next run archives the segment.
 func TestSourceThatFailsDuringTheUploadLeavesNothing(t *testing.T) {
 	for name, tt := range map[string]struct {
 		change func([][]byte) ([][]byte, error)
@@ -123,22 +124,17 @@ func TestSourceThatFailsDuringTheUploadLeavesNothing(t *testing.T) {
 	}{
 		"error":   {func([][]byte) ([][]byte, error) { return nil, logio.ErrClosed }, logio.ErrClosed},
 		"nothing": {func([][]byte) ([][]byte, error) { return nil, nil }, record.ErrCorrupt},
-		"gap":     {func(b [][]byte) ([][]byte, error) { return b[1:], nil }, objstore.ErrChanged},
-		"repeat":  {func(b [][]byte) ([][]byte, error) { return [][]byte{b[0], b[0], b[1]}, nil }, objstore.ErrChanged},
-		"other epoch": {func(b [][]byte) ([][]byte, error) {
-			record.Batch(b[1]).SetEpoch(4)
-			return b, nil
-		}, objstore.ErrChanged},
-		"other records with a valid CRC": {func(b [][]byte) ([][]byte, error) {
+		"gap":     {func(b [][]byte) ([][]byte, error) { return b[1:], nil }, record.ErrCorrupt},
+		"repeat":  {func(b [][]byte) ([][]byte, error) { return [][]byte{b[0], b[0], b[1]}, nil }, record.ErrCorrupt},
+		"damage": {func(b [][]byte) ([][]byte, error) {
 			b[1][len(b[1])-2] ^= 1
-			record.Batch(b[1]).SetCRC()
 			return b, nil
-		}, objstore.ErrChanged},
+		}, record.ErrCorrupt},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for at := 6; at <= 9; at++ {
+			for at := 1; at <= 5; at++ {
 				w := newWorld(t)
-				source, p := w.lending(1)
+				source, p := w.lending(5)
 				source.change = func(read int, batches [][]byte) ([][]byte, error) {
 					if read == at {
 						return tt.change(batches)
@@ -160,7 +156,7 @@ func TestSourceThatFailsDuringTheUploadLeavesNothing(t *testing.T) {
 	}
 }
 
-// Records are deleted between the two reads, up to the middle of a batch. The upload fails, and the
+// Records are deleted during the request, up to the middle of a batch. The upload fails, and the
 // next one begins with that batch, although its first offset cannot be read.
 func TestLogStartMovesDuringTheUpload(t *testing.T) {
 	w := newWorld(t)
@@ -169,7 +165,7 @@ func TestLogStartMovesDuringTheUpload(t *testing.T) {
 			w.log.Trim(7)
 		}
 	}}
-	_, p := w.lending(0)
+	_, p := w.describedSource()
 	if _, err := p.RunOnce(t.Context()); !errors.Is(err, logio.ErrOffsetOutOfRange) {
 		t.Fatalf("error is %v, want %v", err, logio.ErrOffsetOutOfRange)
 	}
@@ -202,7 +198,7 @@ func TestTakenSegmentKeyIsReadBack(t *testing.T) {
 	for flip, want := range []error{nil, manifest.ErrFenced} {
 		w := newWorld(t)
 		w.store = takenStore{w.mem, func(body []byte) { body[len(body)-1] ^= byte(flip) }}
-		source, p := w.lending(1)
+		source, p := w.lending(5)
 		_, err := p.RunOnce(t.Context())
 		if end, _ := w.log.Archived(); !errors.Is(err, want) || (end == 30) != (want == nil) || source.lent != 0 {
 			t.Errorf("error is %v, want %v; archived up to %d, %d reads not released", err, want, end, source.lent)

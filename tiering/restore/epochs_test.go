@@ -5,6 +5,7 @@ import (
 	"context"
 	"testing"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/archive/archivetest"
@@ -90,7 +91,7 @@ type producerLog struct {
 	id int64
 }
 
-func (l producerLog) Borrow(context.Context, record.Offset, record.Offset, int) ([][]byte, func(), error) {
+func (l producerLog) Borrow(context.Context, record.Offset, record.Offset, int, *logio.ReadAhead) ([][]byte, func(), error) {
 	b := record.Builder{Producer: &record.Producer{ID: l.id}}
 	b.Add(1, nil, []byte("value"))
 	batch, err := b.Build(0)

@@ -96,6 +96,7 @@ type gathering struct {
 	batches   [][]byte
 	bytes     [logio.SourceCount]int64
 	full      bool // the next batch did not fit
+	ahead     *logio.ReadAhead
 	borrowed
 }
 
@@ -185,7 +186,7 @@ func (p *Partition) gather(ctx context.Context, g *gathering) error {
 // gatherLocal reads from the segments on this disk. Memory has the log from tail on.
 func (p *Partition) gatherLocal(g *gathering, tail record.Offset) error {
 	if g.lease == nil {
-		g.lease = &segment.Lease{}
+		g.lease = &segment.Lease{Ahead: g.ahead}
 	}
 	batches, err := p.segments.ReadLeased(g.at, g.left, min(g.limit, tail), g.lease)
 	if err == nil && len(batches) == 0 && tail < g.limit {
@@ -288,14 +289,14 @@ func (p *Partition) gatherRemote(ctx context.Context, g *gathering) error {
 // limit. It returns about bytesMax bytes, but at least one batch, and nothing at the end of what is
 // committed.
 func (p *Partition) Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
-	batches, _, err := Borrow(ctx, p, from, limit, bytesMax)
+	batches, _, err := Borrow(ctx, p, from, limit, bytesMax, nil)
 	return batches, err
 }
 
 // Borrow is p.Batches for a caller that needs the batches only for a while. release lets other
 // reads use their buffers, which saves an allocation for each read from the disk. The batches must
-// not be used afterwards. After an error there is nothing to release.
-func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesMax int) (batches [][]byte, release func(), err error) {
+// not be used afterwards. After an error there is nothing to release. ahead may be nil.
+func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) (_ [][]byte, release func(), err error) {
 	p.mu.Lock()
 	o, closed := p.offsets(), p.closed
 	p.mu.Unlock()
@@ -305,7 +306,7 @@ func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesM
 	if from < o.LogStart || from > o.HighWatermark {
 		return nil, nil, fmt.Errorf("%w: %s: offset %d, committed is [%d, %d)", logio.ErrOffsetOutOfRange, p.Name(), from, o.LogStart, o.HighWatermark)
 	}
-	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true}
+	g := gathering{at: from, limit: min(limit, o.HighWatermark), left: bytesMax, minOne: true, ahead: ahead}
 	err = p.gather(ctx, &g)
 	return g.batches, g.release, err
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/logio"
 )
 
 // readBufferBytes fits what a consumer requests from a partition by default, 1 MiB, plus the bytes
@@ -24,6 +25,9 @@ var readBuffers = [...]readBuffer{{32 << 10, 256 << 10, 16, false}, {256 << 10, 
 // Lease holds the buffers with the batches of one or more reads. Release lets other reads use them
 // again. Without Release, the garbage collector frees them. A Lease has one caller at a time.
 type Lease struct {
+	// Ahead, if not nil, lets a read continue where the one before has ended.
+	Ahead *logio.ReadAhead
+
 	cache *Cache
 	bufs  [][]byte
 	rest  []byte // of the last buffer that carve has begun

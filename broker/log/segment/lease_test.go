@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"tidewater/internal/disk"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -139,6 +140,73 @@ func TestCarvedBatchesShareALargeBuffer(t *testing.T) {
 		}
 		if held > readBuffers[0].bytes+readBufferBytes {
 			t.Errorf("batches of %d KiB hold %d KiB", kib, held>>10)
+		}
+	}
+}
+
+// countingFS counts the bytes that are read from its files.
+type countingFS struct {
+	disk.FS
+	bytes *int
+}
+
+type countingFile struct {
+	disk.File
+	bytes *int
+}
+
+func (c countingFS) Open(name string) (disk.File, error) {
+	f, err := c.FS.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return countingFile{f, c.bytes}, nil
+}
+
+func (c countingFile) ReadAt(b []byte, at int64) (int, error) {
+	*c.bytes += len(b)
+	return c.File.ReadAt(b, at)
+}
+
+// Reads in order that share a ReadAhead get each block of the file once, whatever the size of the
+// batches is.
+func TestReadsInOrderReadEachBlockOnce(t *testing.T) {
+	for _, batchBytes := range []int{100, 10_000, 300_000} {
+		mem, s, read := disk.NewMem(0), newStory(batchBytes), 0
+		l := openLog(t, mem, nil)
+		for range 8 {
+			appendAll(t, l, s.add(t, 1+min(600_000/batchBytes, 2000)))
+		}
+		if err := errors.Join(l.Roll(), l.Close()); err != nil {
+			t.Fatal(err)
+		}
+		l = openLog(t, countingFS{mem, &read}, nil)
+		if _, err := l.Read(0, 1, s.next); err != nil { // loads the index
+			t.Fatal(err)
+		}
+		read = 0
+		var ahead logio.ReadAhead
+		for want := s.batches(0, s.next); len(want) > 0; {
+			lease := Lease{Ahead: &ahead}
+			got, err := l.ReadLeased(want[0].BaseOffset(), 512<<10, s.next, &lease)
+			if err != nil || len(got) == 0 {
+				t.Fatalf("%d batches: %v", len(got), err)
+			}
+			for i, b := range got {
+				if !bytes.Equal(b, want[i]) {
+					t.Fatalf("the batch at offset %d is not the one that was appended", want[i].BaseOffset())
+				}
+				clear(b) // as the next user of the buffer may
+			}
+			lease.Release()
+			want = want[len(got):]
+		}
+		size := int64(0)
+		for _, in := range l.Segments() {
+			size += in.Bytes
+		}
+		if read == 0 || int64(read) > size {
+			t.Errorf("batches of %d bytes: read %d bytes of %d", batchBytes, read, size)
 		}
 	}
 }

@@ -104,9 +104,13 @@ func (l *Log) readPart(p *part, r *collector) error {
 	w := l.walk(h, p, startAt(points, r.offset), ahead)
 	r.lease.cache = l.cache.Cache
 	w.lease = r.lease
+	w.resume(r.lease.Ahead, r.offset)
 	err = r.take(w, p)
 	if failed := r.fetch(w, l.cfg.SideBySide); failed != nil {
 		return failed
+	}
+	if err == nil {
+		w.suspend(r.lease.Ahead)
 	}
 	if err != io.EOF {
 		return err

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"tidewater/broker/log/shared"
 	"tidewater/internal/disk"
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
 
@@ -72,6 +74,7 @@ func (w *walker) load(pos, n int64) error {
 	// Direct I/O requires whole blocks.
 	from := alignDown(pos)
 	to := min(alignUp(max(pos+n, from+w.ahead)), w.size)
+	kept := w.blocksFrom(from)
 	switch {
 	case w.reuse && int64(cap(w.buf)) >= to-from:
 		w.buf = w.buf[:to-from]
@@ -80,8 +83,10 @@ func (w *walker) load(pos, n int64) error {
 	default:
 		w.buf = disk.Alloc(int(to - from))
 	}
-	got, err := w.file.ReadAt(w.buf, from)
-	if got < len(w.buf) {
+	// A batch may begin in the old buffer. Copy that part, which is cheaper than another read.
+	have := copy(w.buf, kept)
+	got, err := w.file.ReadAt(w.buf[have:], from+int64(have))
+	if got += have; got < len(w.buf) {
 		// The buffer is partly overwritten, so it must not serve later views. A short read without an I/O
 		// error means that the file is shorter than the log expects.
 		w.buf = w.buf[:0]
@@ -92,6 +97,32 @@ func (w *walker) load(pos, n int64) error {
 	}
 	w.bufPos = from
 	return nil
+}
+
+// blocksFrom returns what the buffer has from the start of a block on.
+func (w *walker) blocksFrom(start int64) []byte {
+	if !w.holds(start, 1) {
+		return nil
+	}
+	return w.buf[start-w.bufPos:]
+}
+
+// suspend saves the place of the walk, and the blocks that it has read but not used. a may be nil.
+func (w *walker) suspend(a *logio.ReadAhead) {
+	if a != nil {
+		*a = logio.ReadAhead{File: w.name, FileSum: w.fileSum, Next: w.next, Position: w.pos, ChunkEnd: w.end,
+			Blocks: slices.Clone(w.blocksFrom(alignDown(w.pos)))}
+	}
+}
+
+// resume continues a suspended walk, if that was in the same file and has ended before offset.
+func (w *walker) resume(a *logio.ReadAhead, offset record.Offset) {
+	if a == nil || a.File != w.name || a.FileSum != w.fileSum || a.Next != offset {
+		return
+	}
+	w.pos, w.end, w.next = a.Position, a.ChunkEnd, a.Next
+	w.buf, w.bufPos = a.Blocks, alignDown(a.Position)
+	*a = logio.ReadAhead{} // if these blocks are damaged, the next attempt asks the disk
 }
 
 // header reads the chunk header at pos.

@@ -246,7 +246,7 @@ func (l *Log) Batches(_ context.Context, from, limit record.Offset, bytesMax int
 }
 
 // Borrow implements archive.Source.
-func (l *Log) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, func(), error) {
+func (l *Log) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, _ *logio.ReadAhead) ([][]byte, func(), error) {
 	batches, err := l.Batches(ctx, from, limit, bytesMax)
 	return batches, func() {}, err
 }
