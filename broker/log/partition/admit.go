@@ -34,6 +34,11 @@ func admit(r logio.AppendRequest, s *topicconfig.Settings, budget *Budget, nowMs
 	if len(b) > s.MaxMessageBytes && !r.Internal {
 		return nil, fmt.Errorf("%w: batch of %d bytes, at most %d", logio.ErrTooLarge, len(b), s.MaxMessageBytes)
 	}
+	// Such a batch would never find room, and its client would try again for ever.
+	if int64(len(b)) > budget.pendingMax && !r.Internal {
+		return nil, fmt.Errorf("%w: batch of %d bytes, and this broker's memory holds at most %d: send smaller batches, or raise its setting memory",
+			logio.ErrTooLarge, len(b), budget.pendingMax)
+	}
 	timeless := b.BaseTimestamp() == -1 && b.MaxTimestamp() == -1
 	if (s.LogAppendTime || timeless) && !b.Control() {
 		b.SetLogAppendTime(nowMs)

@@ -186,7 +186,7 @@ func TestManyLargeBodiesTakeTheMemoryOfOne(t *testing.T) {
 	if testrace.Enabled {
 		t.Skip("decompresses gigabytes, and measures memory")
 	}
-	budget := NewBudget(1, 1)
+	budget := NewBudget(1<<30, 1)
 	body := zeros(190 << 20)
 	batch := withBody(t, record.None, 1, body)
 	binary.BigEndian.PutUint16(batch[21:], uint16(record.Zstd))
@@ -233,7 +233,7 @@ func TestLargeBodiesTakeTurns(t *testing.T) {
 	}
 	small, large, settings := of(1<<20), of(record.PromptBytes), testSettings()
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBudget(1, 1)
+		b := NewBudget(1<<30, 1)
 		var others fair.Share
 		b.opening.large.Join(&others, fair.Client{User: "another"})
 		if !others.TryTake(largeOpeningsMax) {

@@ -238,3 +238,17 @@ func TestOwnAppendsPassMemoryThatOthersFill(t *testing.T) {
 		t.Errorf("a client's append does not wait: %+v", client)
 	}
 }
+
+// A batch that is larger than all memory for appends gets an error that no client retries.
+func TestBatchThatCanNeverFitIsRefused(t *testing.T) {
+	w := newWorld(t)
+	w.budget = NewBudget(20_000, 1<<20)
+	w.open()
+	for bytes, want := range map[int]error{19_000: nil, 21_000: logio.ErrTooLarge} {
+		var got *logio.AppendResult
+		w.p.Append(logio.AppendRequest{Batch: w.batch(1, bytes, nil), Acks: logio.AcksAll, Done: func(r logio.AppendResult) { got = &r }})
+		if w.step(); got == nil || !errors.Is(got.Err, want) {
+			t.Errorf("%d bytes: %+v, want the error %v", bytes, got, want)
+		}
+	}
+}
