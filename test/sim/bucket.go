@@ -63,7 +63,8 @@ func (g *backingStore) Put(ctx context.Context, key string, body []byte) error {
 // PutIfAbsent implements objstore.Store.
 func (g *backingStore) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 	err := g.Mem.PutIfAbsent(ctx, key, body)
-	if err == nil {
+	// A paused writer may create a deleted number. Its next check fences it.
+	if err == nil && !g.belowBoundary(key) {
 		g.stored(key, body)
 	}
 	return err
@@ -87,8 +88,6 @@ func (g *backingStore) stored(key string, body []byte) {
 		return
 	case g != g.w.backingStore:
 		return // a mover's copy, or a late write that does not count
-	case g.belowBoundary(key):
-		return // a paused writer has created a deleted number, and its next check fences it
 	}
 	sum := crc32.ChecksumIEEE(body)
 	if had, ok := g.sums[key]; ok && had != sum {

@@ -15,7 +15,8 @@
 //	                       /flights~<topic id>/0/<base>-<last>-<epoch>-<writer>.index
 //
 // Invariants:
-//   - Objects are immutable. A key is never reused for different bytes.
+//   - Objects are immutable. A key is never reused for different bytes, except that a fenced writer
+//     may create a deleted manifest again. Such a manifest does not count.
 //   - Manifest N+1 counts (is valid) only if, after it was created, N still exists and no manifest
 //     or boundary exists above N+1. Manifests are deleted in ascending order, and only below a
 //     boundary that was written first.

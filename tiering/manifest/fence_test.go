@@ -113,6 +113,49 @@ func TestReaderDoesNotFollowAStrayManifest(t *testing.T) {
 	}
 }
 
+// The reader's own manifest is deleted with the next ones, and a late request creates it again.
+func TestReaderLeavesAManifestThatWasCreatedAgain(t *testing.T) {
+	ctx := t.Context()
+	mem := objstore.NewMem(time.Now)
+	w := openWriter(t, mem, 5, "a")
+	must(t, grow(ctx, w))
+	r := manifest.NewReader(mem, testDir())
+	must(t, r.Load(ctx))
+	for range 59 {
+		must(t, grow(ctx, w))
+		must(t, w.Collect(ctx))
+	}
+	must(t, mem.PutIfAbsent(ctx, testDir().Manifest(1), r.Current().AppendTo(nil)))
+	for range 32 {
+		_, err := r.Poll(ctx)
+		must(t, err)
+	}
+	if r.Current().Number != 60 {
+		t.Fatalf("reader is at %d, want 60", r.Current().Number)
+	}
+}
+
+func TestReaderSkipsTheManifestsThatItHasMissed(t *testing.T) {
+	ctx := t.Context()
+	mem, gets := objstore.NewMem(time.Now), 0
+	w := openWriter(t, mem, 5, "a")
+	must(t, grow(ctx, w))
+	r := manifest.NewReader(&objstore.Fault{Store: mem, Before: func(c objstore.Call) {
+		if c.Op == objstore.OpGet {
+			gets++
+		}
+	}}, testDir())
+	must(t, r.Load(ctx))
+	for range 59 {
+		must(t, grow(ctx, w))
+	}
+	news, err := r.Poll(ctx)
+	must(t, err)
+	if !news || r.Current().Number != 60 || gets > 10 {
+		t.Fatalf("reader is at %d after %d reads, want 60 after at most 10", r.Current().Number, gets)
+	}
+}
+
 // A writer finds that its manifest number exists. Its own bytes, after a lost reply, mean success.
 // Another writer's bytes mean ErrConflict for an older epoch and ErrFenced for a newer one.
 func TestTakenNumberIsOwnConflictOrFence(t *testing.T) {

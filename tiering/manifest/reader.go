@@ -14,6 +14,7 @@ type Reader struct {
 	dir    Dir
 	cur    *Manifest
 	lowest uint64 // the lowest manifest number in the last listing
+	quiet  int    // polls in a row that have found no next manifest
 }
 
 // NewReader returns a Reader without a manifest. Call Load or Poll to read one.
@@ -25,6 +26,10 @@ func (r *Reader) Current() *Manifest { return r.cur }
 // listRaces limits the attempts of Load. An attempt fails if the writer deletes the listed manifest
 // before Load reads it.
 const listRaces = 4
+
+// A Poll that has read stepsMax manifests lists them, in order to skip the others. So does one in
+// quietPollsMax that find nothing new.
+const stepsMax, quietPollsMax = 8, 32
 
 // Load lists the manifests and reads the newest. It returns objstore.ErrNotFound if there is none.
 func (r *Reader) Load(ctx context.Context) error {
@@ -60,7 +65,7 @@ func (r *Reader) Poll(ctx context.Context) (bool, error) {
 		return err == nil, err
 	}
 	had := r.cur.Number
-	for {
+	for range stepsMax {
 		next, err := r.read(ctx, r.cur.Number+1)
 		missing := errors.Is(err, objstore.ErrNotFound)
 		if err != nil && !missing {
@@ -78,14 +83,36 @@ func (r *Reader) Poll(ctx context.Context) (bool, error) {
 			return r.cur.Number != had, nil
 		case err != nil:
 			return r.cur.Number != had, fmt.Errorf("check manifest %d of %s: %w", r.cur.Number, r.dir.ID, err)
+		case missing && r.cur.Number == had:
+			return r.pollQuiet(ctx)
 		case missing:
-			return r.cur.Number != had, nil
+			return true, nil
 		}
 		if next.Epoch < r.cur.Epoch {
 			return false, fmt.Errorf("manifest %d of %s: %w: epoch %d after %d", next.Number, r.dir.ID, ErrCorrupt, next.Epoch, r.cur.Epoch)
 		}
-		r.cur = next
+		r.cur, r.quiet = next, 0
 	}
+	return true, r.Load(ctx)
+}
+
+// pollQuiet ends a Poll that has found the current manifest, and none after it. That usually means
+// that it is the newest. But both may have been deleted, and a fenced writer or a late request may
+// have created the current number again. Only a listing shows that, and it costs as much as a dozen
+// reads.
+func (r *Reader) pollQuiet(ctx context.Context) (bool, error) {
+	if r.quiet++; r.quiet < quietPollsMax {
+		return false, nil
+	}
+	newest, err := Newest(ctx, r.store, r.dir.ManifestPrefix(), r.cur.Number)
+	if err != nil {
+		return false, err
+	}
+	if r.quiet = 0; newest <= r.cur.Number {
+		return false, nil
+	}
+	err = r.Load(ctx)
+	return err == nil, err
 }
 
 func (r *Reader) read(ctx context.Context, n uint64) (*Manifest, error) {
