@@ -10,14 +10,17 @@ import (
 // description is the graph of a streams group's processors, which tools show (KIP-1331). The group
 // does not need it, so it is not in the log: a new coordinator asks a member for it again.
 type description struct {
-	// encoded is the request that brought it. Decoded, it would take several times the memory.
-	encoded []byte
-	bytes   int64     // what the group is charged for it
-	askAt   time.Time // when a member may be asked for it next
+	// graph never changes, and all answers share it. A copy for each would take up to twenty times
+	// the memory of its encoding.
+	graph *kmsg.StreamsGroupDescribeResponseGroupTopologyDescription
+	bytes int64     // what the group is charged for it
+	askAt time.Time // when a member may be asked for it next
 }
 
 const (
-	descriptionBytesMax = 1 << 20
+	// descriptionBytesMax limits the memory of a description. nodeBytes and subtopologyBytes are that
+	// of its parts without their texts.
+	descriptionBytesMax, nodeBytes, subtopologyBytes = 1 << 20, 112, 48
 	// descriptionAskEvery keeps all members from sending the same description at once.
 	descriptionAskEvery = 30 * time.Second
 
@@ -28,7 +31,7 @@ const (
 // askForDescription reports whether the answer to a heartbeat is to request the description.
 func (s *streams) askForDescription(now time.Time, version int16, m *streamsMember) bool {
 	d := &s.description
-	if version < 1 || d.encoded != nil || m.topology != s.topology.Epoch || now.Before(d.askAt) {
+	if version < 1 || d.graph != nil || m.topology != s.topology.Epoch || now.Before(d.askAt) {
 		return false
 	}
 	d.askAt = now.Add(descriptionAskEvery)
@@ -56,27 +59,48 @@ func (s *streamsGroup) storeDescription(req *kmsg.StreamsGroupTopologyDescriptio
 		return refuse(kerr.InvalidRequest, "The description is of topology epoch %d, which is not that of the group.", req.TopologyEpoch)
 	}
 	d := &s.description
-	encoded := (&kmsg.StreamsGroupTopologyDescriptionUpdateRequest{TopologyDescription: req.TopologyDescription}).AppendTo(nil)
-	more := int64(len(encoded)) - d.bytes
+	graph, bytes := graphOf(&req.TopologyDescription)
 	switch {
-	case len(encoded) > descriptionBytesMax:
-		return refuse(kerr.StreamsTopologyDescriptionUpdateFailed, "The description takes %d bytes, at most %d are kept.", len(encoded), descriptionBytesMax)
-	case !s.c.room.fits(s.g.itself.host, more):
+	case bytes > descriptionBytesMax:
+		return refuse(kerr.StreamsTopologyDescriptionUpdateFailed, "The description takes %d bytes, at most %d are kept.", bytes, descriptionBytesMax)
+	case !s.c.room.fits(s.g.itself.host, bytes-d.bytes):
 		return refuse(kerr.StreamsTopologyDescriptionUpdateFailed, "The coordinator has no memory left for the description.")
 	}
-	s.g.grow(more)
-	d.encoded, d.bytes = encoded, d.bytes+more
+	s.g.grow(bytes - d.bytes)
+	d.graph, d.bytes = graph, bytes
 	return nil
+}
+
+// graphOf returns the description in a request, and its memory. It removes unknown tags, which would
+// keep the whole request in memory.
+func graphOf(d *kmsg.TopologyDescription) (graph *kmsg.StreamsGroupDescribeResponseGroupTopologyDescription, bytes int64) {
+	add := func(n *kmsg.TopologyDescriptionNode) {
+		n.UnknownTags = kmsg.Tags{}
+		bytes += nodeBytes + size(n.Name) + sizeOf(n.SinkTopic) + size(n.SourceTopics...) + size(n.Stores...) + size(n.Successors...)
+	}
+	for i := range d.Subtopologies {
+		sub := &d.Subtopologies[i]
+		sub.UnknownTags = kmsg.Tags{}
+		bytes += subtopologyBytes + size(sub.SubtopologyID)
+		for j := range sub.Nodes {
+			add(&sub.Nodes[j])
+		}
+	}
+	for i := range d.GlobalStores {
+		store := &d.GlobalStores[i]
+		store.UnknownTags = kmsg.Tags{}
+		add(&store.Source)
+		add(&store.Processor)
+	}
+	return &kmsg.StreamsGroupDescribeResponseGroupTopologyDescription{Subtopologies: d.Subtopologies, GlobalStores: d.GlobalStores}, bytes
 }
 
 // describe returns the description for StreamsGroupDescribe, and its status.
 func (d *description) describe() (*kmsg.StreamsGroupDescribeResponseGroupTopologyDescription, int8) {
-	var req kmsg.StreamsGroupTopologyDescriptionUpdateRequest
-	if d.encoded == nil || req.ReadFrom(d.encoded) != nil {
+	if d.graph == nil {
 		return nil, descriptionNotStored
 	}
-	all := &req.TopologyDescription
-	return &kmsg.StreamsGroupDescribeResponseGroupTopologyDescription{Subtopologies: all.Subtopologies, GlobalStores: all.GlobalStores}, descriptionAvailable
+	return d.graph, descriptionAvailable
 }
 
 // describedTopics returns the topics that a description names. It can have more than the topology,

@@ -46,14 +46,23 @@ func TestTopologyDescription(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}
+	// These nodes have 350 kB in a request, and over 5 MB in memory.
+	many := &kmsg.StreamsGroupTopologyDescriptionUpdateRequest{Group: "g", MemberID: "a"}
+	many.TopologyDescription.Subtopologies = []kmsg.TopologyDescriptionSubtopology{{Nodes: make([]kmsg.TopologyDescriptionNode, 50_000)}}
+	if code := ask(many).(*kmsg.StreamsGroupTopologyDescriptionUpdateResponse).ErrorCode; code != kerr.StreamsTopologyDescriptionUpdateFailed.Code {
+		t.Errorf("a description with very many nodes: %v", kerr.ErrorForCode(code))
+	}
 	if g := describe(); g.TopologyDescriptionStatus != descriptionNotStored {
-		t.Errorf("before the update: %+v", g)
+		t.Errorf("before the update, the status is %d", g.TopologyDescriptionStatus)
 	}
 	if err := update("g", "a", 0, "sink"); err != nil {
 		t.Fatal(err)
 	}
 	if g := describe(); g.TopologyDescriptionStatus != descriptionAvailable || g.TopologyDescription.Subtopologies[0].Nodes[0].Name != "sink" {
 		t.Errorf("after the update: %+v", g)
+	}
+	if describe().TopologyDescription != describe().TopologyDescription {
+		t.Error("each answer has its own copy of the description")
 	}
 	w.rights = []string{"g", "in"}
 	if g := describe(); g.ErrorCode != kerr.TopicAuthorizationFailed.Code || g.TopologyDescription != nil {
