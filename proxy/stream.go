@@ -54,7 +54,7 @@ func (c *cluster) produceStream() (any, error) {
 	defer context.AfterFunc(c.closing, func() { _ = s.control.SetReadDeadline(time.Now()) })()
 	c.w.Header().Set("Content-Type", mediaJSON)
 	for answered := false; ; answered = true {
-		results, err := s.step(answered)
+		results, err := s.step()
 		switch {
 		case errors.Is(err, io.EOF) && answered:
 			return streamed{}, nil
@@ -81,16 +81,14 @@ func (s *stream) closeConnection() {
 }
 
 // step waits for objects, and writes them. An error ends the stream.
-func (s *stream) step(again bool) (results []any, err error) {
+func (s *stream) step() (results []any, err error) {
 	objects, err := s.next()
 	if err != nil {
 		return nil, err
 	}
-	// A stream outlives passwords and tokens.
-	if again {
-		if err := s.logIn(); err != nil {
-			return nil, err
-		}
+	// A stream outlives passwords and tokens. White space can delay even its first object for ever.
+	if err := s.logIn(); err != nil {
+		return nil, err
 	}
 	s.renew(requestTimeout)
 	return s.produceObjects(objects), nil

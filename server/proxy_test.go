@@ -228,6 +228,22 @@ func TestProxyCommitsOnlyWhatIsConfirmed(t *testing.T) {
 	p.want("GET "+path+"/records?"+longPoll, "", `404 {"error_code":40401`)
 }
 
+// A new topic does not get the position in a deleted one. Its consumers would skip records.
+func TestProxyCommitsNothingToANewTopicOfTheSameName(t *testing.T) {
+	t.Parallel()
+	n := openNode(t, withProxy(testConfig(t.TempDir())))
+	n.topic("t", 1, nil)
+	p, all := proxyOf(n), `{"partitions":[{"topic":"t","partition":0}]}`
+	p.want("POST /topics/t", `{"records":[{"value":"old"},{"value":"old"}]}`, "200")
+	path := p.consumer("g", "c", `,"format":"json"`, "")
+	p.want("POST "+path+"/assignments", all, "204")
+	p.want("GET "+path+"/records?"+longPoll, "", "200", `"offset":1`)
+	n.delete("t")
+	n.topic("t", 1, nil)
+	p.want("DELETE "+path, "", "204") // confirms the records, and commits
+	p.want("GET "+p.consumer("g", "c", "", "")+"/offsets", all, `200 {"offsets":[]}`)
+}
+
 // Instances share a group, wait for records, and end when idle.
 func TestProxyConsumersShareAGroup(t *testing.T) {
 	t.Parallel()
@@ -491,6 +507,26 @@ func TestProxyHasTheSecurityOfKafka(t *testing.T) {
 		t.Errorf("she has to wait for %d s", wait)
 	}
 	admin.want("POST /topics/hers", one, `200 {"offsets":[{"partition":0,`)
+
+	// She is deleted before the first record of her stream. The proxy asks for the body after the login.
+	conn, err := tls.Dial("tcp", n.ProxyAddr(), &tls.Config{RootCAs: s.pool})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	fmt.Fprintf(conn, "POST %s/hers/records HTTP/1.1\r\nHost: localhost\r\nAuthorization: %s\r\nContent-Type: application/json\r\n"+
+		"Content-Length: 2\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n", topics, her.headers["Authorization"])
+	answers := bufio.NewReader(conn)
+	if line, err := answers.ReadString('\n'); !strings.Contains(line, "100 Continue") {
+		t.Fatal(line, err)
+	}
+	if _, err := adm.AlterUserSCRAMs(t.Context(), []kadm.DeleteSCRAM{{User: "her", Mechanism: kadm.ScramSha256}}, nil); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(conn, "{}")
+	if rest, err := io.ReadAll(answers); !strings.Contains(string(rest), `"error_code":40101`) {
+		t.Errorf("the stream of a deleted user is answered with %s, %v", rest, err)
+	}
 }
 
 func TestProxyOnAReadReplica(t *testing.T) {

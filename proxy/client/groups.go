@@ -8,6 +8,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/kafka"
+	"tidewater/internal/record"
 	"tidewater/proxy/fault"
 )
 
@@ -91,14 +92,16 @@ type Offset struct {
 }
 
 // Commit stores offsets. A consumer that is no member can do so only in a group without members.
+// It names topics by id, or a new topic would get the offsets of a deleted one with the same name.
 func (c *Client) Commit(ctx context.Context, m *Member, offsets []Offset) error {
-	req := &kmsg.OffsetCommitRequest{Version: 9, Group: m.Group, Generation: -1}
+	req := &kmsg.OffsetCommitRequest{Version: 10, Group: m.Group, Generation: -1}
+	names := map[record.TopicID]string{}
 	if m.Epoch > 0 {
 		req.Generation, req.MemberID = m.Epoch, m.ID
 	}
 	for i, o := range offsets {
 		if i == 0 || o.Topic.ID != offsets[i-1].Topic.ID {
-			req.Topics = append(req.Topics, kmsg.OffsetCommitRequestTopic{Topic: o.Topic.Name})
+			req.Topics, names[o.Topic.ID] = append(req.Topics, kmsg.OffsetCommitRequestTopic{TopicID: o.Topic.ID}), o.Topic.Name
 		}
 		t := &req.Topics[len(req.Topics)-1]
 		t.Partitions = append(t.Partitions,
@@ -119,7 +122,7 @@ func (c *Client) Commit(ctx context.Context, m *Member, offsets []Offset) error 
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode != 0 {
-					return fault.Kafka("commit for group "+m.Group+" in topic "+t.Topic, p.ErrorCode, nil)
+					return fault.Kafka("commit for group "+m.Group+" in topic "+names[t.TopicID], p.ErrorCode, nil)
 				}
 			}
 		}
