@@ -74,7 +74,7 @@ func (e *exchange) Step(said []byte) (answer []byte, login *auth.Login, err erro
 // acceptTicket checks the client's first message (RFC 4120 3.2.3).
 func (e *exchange) acceptTicket(said []byte) ([]byte, error) {
 	var request messages.APReq
-	if message, ok := unframe(requestKind, said); !ok || request.Unmarshal(message) != nil {
+	if message, ok := unframe(requestKind, said); !ok || !fewElements(message) || request.Unmarshal(message) != nil {
 		return nil, errors.New("it is not a Kerberos 5 AP-REQ; SPNEGO and NTLM are not supported")
 	}
 	keys, now := e.acceptor.keys(), e.acceptor.now()

@@ -279,6 +279,24 @@ func TestShortCiphertextsAreRefused(t *testing.T) {
 	}
 }
 
+// The library takes 10 ms for a name with 60,000 parts, which anybody can send. Such a message
+// never reaches it.
+func TestMessagesWithManyElementsAreNotParsed(t *testing.T) {
+	a, _ := open(t, brokerKey)
+	request := newLogin().Request()
+	request.Ticket.SName.NameString = make([]string, 60_000)
+	token := kerberostest.Token(request)
+	// The library also parses a ticket whose tag says that it has no elements.
+	disguised := bytes.Replace(token, []byte{0xa3, 0x83}, []byte{0x83, 0x83}, 1)
+	if bytes.Equal(token, disguised) {
+		t.Fatal("the message lacks the tag of its ticket")
+	}
+	for _, said := range [][]byte{token, disguised} {
+		_, err := send(a, said)
+		wantRefusal(t, err, "not a Kerberos 5 AP-REQ")
+	}
+}
+
 func TestPanicsAndHugeMessagesAreRefusals(t *testing.T) {
 	a, _ := open(t, brokerKey)
 	e := &exchange{acceptor: a, next: func(said []byte) ([]byte, error) { return said[:1], nil }}

@@ -32,6 +32,34 @@ func unframe(kind string, token []byte) (message []byte, ok bool) {
 	return bytes.CutPrefix(outer.Bytes, []byte(kerberosOID+kind))
 }
 
+// elementsMax limits the ASN.1 elements of a client's first message, which has about 40. An element
+// takes two bytes, and the library takes 10 ms for as many as fit into a message.
+const elementsMax = 256
+
+// fewElements reports whether a message is ASN.1 with at most elementsMax elements.
+func fewElements(message []byte) bool {
+	unread := [][]byte{message}
+	for range elementsMax {
+		var element asn1.RawValue
+		rest, err := asn1.Unmarshal(unread[0], &element)
+		if err != nil {
+			return false
+		}
+		if unread = unread[1:]; len(rest) > 0 {
+			unread = append(unread, rest)
+		}
+		// All tags of Kerberos are explicit. The library looks into that of the ticket even if it is
+		// marked as primitive.
+		if (element.IsCompound || element.Class != asn1.ClassUniversal) && len(element.Bytes) > 0 {
+			unread = append(unread, element.Bytes)
+		}
+		if len(unread) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // The "checksum" of an authenticator has the client's flags for the context (RFC 4121 4.1.1).
 const (
 	contextBytes   = 24
