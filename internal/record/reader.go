@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"slices"
 )
 
 // Header is a record header. Value nil and empty differ, as in Kafka.
@@ -114,7 +115,7 @@ func (r *Reader) decode() error {
 	if c.bad || count < 0 || count > min(int64(len(c.b)), headersMax) || !r.place(ts, delta) {
 		return fmt.Errorf("%w: record fields", ErrCorrupt)
 	}
-	r.rec.Headers = r.rec.Headers[:0]
+	r.rec.Headers = slices.Grow(r.rec.Headers[:0], int(count))
 	for range count {
 		k := c.bytes()
 		v := c.bytes()
