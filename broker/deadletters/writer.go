@@ -2,6 +2,7 @@ package deadletters
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -13,8 +14,9 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/share"
+	"tidewater/broker/kafka"
 	"tidewater/broker/loopback"
-	"tidewater/internal/limit/parallel"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/observe/problem"
 	"tidewater/security/auth"
@@ -53,9 +55,7 @@ type pause struct {
 }
 
 const (
-	// partitionsAtOnce also bounds the memory: each decompresses one batch at a time.
-	partitionsAtOnce = 4
-	// stepTimeout limits the work for one batch of letters, and so the delay of other groups.
+	// stepTimeout limits the work for one batch of letters.
 	stepTimeout = 5 * time.Second
 	// The pause after an error is as long as the errors have lasted, within these bounds.
 	retryMin, retryMax = 200 * time.Millisecond, 10 * time.Second
@@ -72,27 +72,59 @@ func (w *Writer) Open(cfg Config) { w.cfg = cfg }
 
 // Run writes letters until ctx ends.
 func (w *Writer) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	all, ended := &turns{known: map[share.Key]bool{}}, make(chan *line, partitionsAtOnce)
+	again := time.After(0)
+	look := func() {
 		due, some := w.due()
-		if len(due) > 0 {
-			// Each gets one batch in a round, so that a group with many letters delays no other.
-			_ = parallel.AtMost(partitionsAtOnce)(ctx, len(due), func(ctx context.Context, i int) error {
-				w.step(ctx, due[i])
-				return nil
-			})
-			continue
+		for _, p := range due {
+			w.enqueue(all, p)
 		}
-		var again <-chan time.Time
-		if some {
+		if again = nil; some {
 			again = time.After(retryMin)
+		}
+	}
+	for ctx.Err() == nil {
+		for l := all.start(); l != nil; l = all.start() {
+			workers.Go(func() {
+				w.step(ctx, l.source)
+				ended <- l
+			})
 		}
 		select {
 		case <-ctx.Done():
+		case l := <-ended:
+			// Each turn is one batch. A search for due ones after each would pass over all share-partitions.
+			if all.end(l); l.source.WaitingLetters() > 0 {
+				w.enqueue(all, l.source)
+			}
 		case <-again:
+			look()
 		case <-w.cfg.Shares.LettersAdded():
+			look()
 		}
 	}
 	return nil
+}
+
+// enqueue gives a share-partition a turn, unless it has one or a pause.
+func (w *Writer) enqueue(all *turns, p *share.Partition) {
+	key := p.Key()
+	w.mu.Lock()
+	last := w.pauses[key]
+	w.mu.Unlock()
+	if all.known[key] || last.until.After(time.Now()) {
+		return
+	}
+	// All that have failed count as one user. Their broker may hang, and they must not delay the other
+	// letters of their users.
+	var user kafka.DeadLetterUser
+	if last.err == nil {
+		props := w.cfg.Controller.View().ResourceConfigs(cluster.Resource{Kind: cluster.Group, Name: key.Group})
+		_ = json.Unmarshal([]byte(props[kafkaconfig.DeadLetterUser]), &user) // the step reports that error
+	}
+	all.add(string(user.Principal), key, p)
 }
 
 // due returns the share-partitions that have letters and no pause. some reports whether any has
