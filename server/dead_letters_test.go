@@ -144,6 +144,17 @@ func TestDeadLettersHaveTheRightsOfTheirUser(t *testing.T) {
 	// user.
 	allow(acl(kadm.OpWrite).Topics("dlq.jobs"))
 	must(setWorkers(ctx, n.client, kafkaconfig.DeadLetterTopic, "dlq.jobs", "share.auto.offset.reset", "earliest"))
+	refused := func(k *kgo.Client) {
+		t.Helper()
+		if err := setWorkers(ctx, k, kafkaconfig.DeadLetterCopy, "true"); !errors.Is(err, kerr.InvalidConfig) {
+			t.Errorf("copy records to a topic that another user has named: %v", err)
+		}
+	}
+	refused(ada)
+	// The administrator does not lend them by a change of one property, either.
+	must(setWorkers(ctx, ada, kafkaconfig.DeadLetterTopic, "dlq.jobs"))
+	refused(n.client)
+	must(setWorkers(ctx, n.client, kafkaconfig.DeadLetterCopy, "false"))
 	must(setWorkers(ctx, ada, kafkaconfig.DeadLetterCopy, "true"))
 	must(setWorkers(ctx, ada, kafkaconfig.DeadLetterUser, `{"principal":"User:admin"}`))
 	rejectJobs(t, n, root, `{"n":0}`)
@@ -190,6 +201,42 @@ func TestDeadLettersWaitForTheirTopic(t *testing.T) {
 	rejectJobs(t, n, nil, "d")
 	must(setWorkers(ctx, n.client, kafkaconfig.DeadLetterTopic, ""))
 	until(t, "the discarded letter is logged", func() error { return unless(strings.Contains(n.logged.String(), "first=3 last=3"), "not yet") })
+}
+
+// Waiting letters that end with the state of their group are logged, also if no leader has them in
+// memory.
+func TestDeadLettersAreLoggedWhenTheirStateEnds(t *testing.T) {
+	t.Parallel()
+	cfg, ctx := testConfig(t.TempDir()), t.Context()
+	n := openNode(t, cfg)
+	n.topic("jobs", 1, nil)
+	n.topic("dlq.jobs", 1, takesLetters())
+	if err := setWorkers(ctx, n.client, kafkaconfig.DeadLetterTopic, "dlq.jobs", "share.auto.offset.reset", "earliest"); err != nil {
+		t.Fatal(err)
+	}
+	n.delete("dlq.jobs")
+	rejectJobs(t, n, nil, "a", "b")
+	n.close()
+	n = openNode(t, cfg)
+	until(t, "the offsets are reset", func() error {
+		resp, err := (&kmsg.AlterShareGroupOffsetsRequest{GroupID: "workers", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
+			{Topic: "jobs", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 2}}},
+		}}).RequestWith(ctx, n.client)
+		if err != nil {
+			return err
+		}
+		return code(resp.ErrorCode)
+	})
+	rejectJobs(t, n, nil, "c")
+	until(t, "the group is deleted", func() error {
+		_, err := n.admin.DeleteGroup(ctx, "workers")
+		return err
+	})
+	for _, want := range []string{"group=workers topic=jobs partition=0 first=0 last=1 letters=2", "first=2 last=2 letters=1"} {
+		if n.logged.count(want) != 1 {
+			t.Errorf("the log lacks %q", want)
+		}
+	}
 }
 
 // The leader of a source partition writes to a leader on another broker.

@@ -45,11 +45,11 @@ func TestUsersLeaveAReserve(t *testing.T) {
 	made := 0
 	for ; made < 1000 && full == nil; made++ {
 		full = c.AlterResourceConfigs(user, Resource{Group, fmt.Sprintf("%0200d", made)},
-			[]ConfigOp{{Kind: ConfigSet, Name: "consumer.session.timeout.ms", Value: "50000"}}, false)
+			[]ConfigOp{{Kind: ConfigSet, Name: "consumer.session.timeout.ms", Value: "50000"}}, nil, false)
 	}
 	refused(fmt.Sprintf("%d groups with properties", made), full)
 	if err := c.AlterResourceConfigs(user, Resource{Group, fmt.Sprintf("%0200d", 0)},
-		[]ConfigOp{{Kind: ConfigDelete, Name: "consumer.session.timeout.ms"}}, false); err != nil {
+		[]ConfigOp{{Kind: ConfigDelete, Name: "consumer.session.timeout.ms"}}, nil, false); err != nil {
 		t.Errorf("a user removes properties: %v", err)
 	}
 	if err := c.AlterACLs(admin, []auth.ACL{sampleACL()}, nil); err != nil {

@@ -84,9 +84,16 @@ func (v *View) Resources(k ResourceKind) []string {
 	return names
 }
 
-// AlterResourceConfigs applies ops to a resource's properties, all or none.
-func (c *Controller) AlterResourceConfigs(ctx context.Context, r Resource, ops []ConfigOp, validateOnly bool) error {
-	return c.setResource(ctx, r, validateOnly, func(own map[string]string) (map[string]string, error) { return r.applied(own, ops) })
+// AlterResourceConfigs applies ops to a resource's properties, all or none. finish may be nil. It
+// gets the resulting properties, and can change or refuse them. No other change comes in between.
+func (c *Controller) AlterResourceConfigs(ctx context.Context, r Resource, ops []ConfigOp, finish func(map[string]string) error, validateOnly bool) error {
+	return c.setResource(ctx, r, validateOnly, func(own map[string]string) (map[string]string, error) {
+		props, err := r.applied(own, ops)
+		if err == nil && finish != nil {
+			err = finish(props)
+		}
+		return props, err
+	})
 }
 
 // ReplaceResourceConfigs replaces all properties of a resource by props.

@@ -17,7 +17,7 @@ func TestResourceConfigs(t *testing.T) {
 	g := Resource{Group, "g"}
 	set := func(validateOnly bool, ops ...ConfigOp) {
 		t.Helper()
-		if err := c.AlterResourceConfigs(ctx, g, ops, validateOnly); err != nil {
+		if err := c.AlterResourceConfigs(ctx, g, ops, nil, validateOnly); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -43,7 +43,7 @@ func TestResourceConfigs(t *testing.T) {
 	if err := c.ReplaceResourceConfigs(ctx, metrics, map[string]string{"metrics": "a.,b."}, false); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.AlterResourceConfigs(ctx, metrics, []ConfigOp{{ConfigAppend, "metrics", "c."}, {ConfigSubtract, "metrics", "a."}}, false); err != nil {
+	if err := c.AlterResourceConfigs(ctx, metrics, []ConfigOp{{ConfigAppend, "metrics", "c."}, {ConfigSubtract, "metrics", "a."}}, nil, false); err != nil {
 		t.Fatal(err)
 	}
 	if got := c.View().ResourceConfigs(metrics)["metrics"]; got != "b.,c." {
@@ -97,7 +97,7 @@ func TestResourceConfigsAreRefused(t *testing.T) {
 		}
 	}
 	if err := c.AlterResourceConfigs(context.Background(), Resource{Group, "g"},
-		[]ConfigOp{{ConfigAppend, "consumer.session.timeout.ms", "1"}}, false); !errors.Is(err, ErrInvalidConfig) {
+		[]ConfigOp{{ConfigAppend, "consumer.session.timeout.ms", "1"}}, nil, false); !errors.Is(err, ErrInvalidConfig) {
 		t.Errorf("append to a number: %v", err)
 	}
 }

@@ -3,11 +3,13 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/security/auth"
 )
 
@@ -78,11 +80,13 @@ func (s *Server) changeConfigs(ctx context.Context, r *request, res kmsg.Increme
 		return s.alterLoggers(res.ResourceName, ops, validateOnly)
 	}
 	other, err := resourceOf(res.ResourceType, res.ResourceName)
-	if err == nil && other.Kind == cluster.Group {
-		ops, err = signDeadLetterOps(s.cfg.View(), r, other, ops)
-	}
 	if err != nil {
 		return err
 	}
-	return s.cfg.Cluster.AlterResourceConfigs(ctx, other, ops, validateOnly)
+	var sign func(props map[string]string) error
+	if other.Kind == cluster.Group {
+		ops = slices.DeleteFunc(ops, func(op cluster.ConfigOp) bool { return op.Name == kafkaconfig.DeadLetterUser })
+		sign = func(props map[string]string) error { return signChangedDeadLetters(s.cfg.View(), r, named, props) }
+	}
+	return s.cfg.Cluster.AlterResourceConfigs(ctx, other, ops, sign, validateOnly)
 }

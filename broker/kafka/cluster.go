@@ -58,7 +58,7 @@ type ConfigAdmin interface {
 // ResourceAdmin changes the properties of groups and client metrics:
 // *cluster.Controller.
 type ResourceAdmin interface {
-	AlterResourceConfigs(ctx context.Context, r cluster.Resource, ops []cluster.ConfigOp, validateOnly bool) error
+	AlterResourceConfigs(ctx context.Context, r cluster.Resource, ops []cluster.ConfigOp, finish func(map[string]string) error, validateOnly bool) error
 	ReplaceResourceConfigs(ctx context.Context, r cluster.Resource, props map[string]string, validateOnly bool) error
 }
 

@@ -3,7 +3,6 @@ package kafka
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -14,10 +13,10 @@ import (
 	"tidewater/security/auth"
 )
 
-// The dead letters of a share group are written with the rights of the user who last set one of
-// their properties. Otherwise a user who may configure a group could write to any topic, and copy
-// the records of topics that only the group's members may read. The checks here give an early
-// answer. Package deadletters repeats them for each write.
+// The dead letters of a share group are written with the rights of the user who named their topic.
+// Otherwise a user who may configure a group could write to any topic, and copy the records of
+// topics that only the group's members may read. The checks here give an early answer. Package
+// deadletters repeats them for each write.
 
 // signDeadLetters checks the dead-letter topic in all properties of a group, and adds the user.
 func signDeadLetters(v View, r *request, props map[string]string) error {
@@ -44,29 +43,23 @@ func signDeadLetters(v View, r *request, props map[string]string) error {
 	return err
 }
 
-// signDeadLetterOps is signDeadLetters for a change of some properties of a group.
-func signDeadLetterOps(v View, r *request, group cluster.Resource, ops []cluster.ConfigOp) ([]cluster.ConfigOp, error) {
-	ops = slices.DeleteFunc(ops, func(op cluster.ConfigOp) bool { return op.Name == kafkaconfig.DeadLetterUser })
-	topic, touched := v.ResourceConfigs(group)[kafkaconfig.DeadLetterTopic], false
-	for _, op := range ops {
-		touched = touched || op.Name == kafkaconfig.DeadLetterTopic || op.Name == kafkaconfig.DeadLetterCopy
-		if op.Name == kafkaconfig.DeadLetterTopic {
-			if topic = op.Value; op.Kind == cluster.ConfigDelete {
-				topic = ""
-			}
-		}
+// signChangedDeadLetters is signDeadLetters after a change of the named properties only.
+func signChangedDeadLetters(v View, r *request, named map[string]bool, props map[string]string) error {
+	if named[kafkaconfig.DeadLetterTopic] {
+		return signDeadLetters(v, r, props)
 	}
-	if !touched {
-		return ops, nil
+	topic := props[kafkaconfig.DeadLetterTopic]
+	if topic == "" || !named[kafkaconfig.DeadLetterCopy] || !(kafkaconfig.Group{Own: props}).Bool(kafkaconfig.DeadLetterCopy) {
+		return nil
 	}
-	// The view may be old. The user is replaced in any case, so no change borrows another's rights.
-	props := map[string]string{kafkaconfig.DeadLetterTopic: topic}
-	err := signDeadLetters(v, r, props)
-	op := cluster.ConfigOp{Kind: cluster.ConfigSet, Name: kafkaconfig.DeadLetterUser, Value: props[kafkaconfig.DeadLetterUser]}
-	if op.Value == "" {
-		op.Kind = cluster.ConfigDelete
+	// With two users, one would choose where the records go or that they are copied, and the other's
+	// right to read them would apply.
+	var user DeadLetterUser
+	if json.Unmarshal([]byte(props[kafkaconfig.DeadLetterUser]), &user) != nil || user.Principal != r.who.Principal {
+		return refuse(kerr.InvalidConfig, fmt.Sprintf("another user has named the dead-letter topic: to copy records with your rights, set %s in the same request",
+			kafkaconfig.DeadLetterTopic))
 	}
-	return append(ops, op), err
+	return signDeadLetters(v, r, props)
 }
 
 // DeadLetterUser is the value of the property kafkaconfig.DeadLetterUser. Its fields are those of

@@ -225,8 +225,16 @@ func (c *fakeCluster) Resources(k cluster.ResourceKind) (names []string) {
 	return names
 }
 
-func (c *fakeCluster) AlterResourceConfigs(ctx context.Context, r cluster.Resource, ops []cluster.ConfigOp, validateOnly bool) error {
-	return c.ReplaceResourceConfigs(ctx, r, applied(c.ResourceConfigs(r), ops), validateOnly)
+func (c *fakeCluster) AlterResourceConfigs(ctx context.Context, r cluster.Resource, ops []cluster.ConfigOp,
+	finish func(map[string]string) error, validateOnly bool,
+) error {
+	props := applied(c.ResourceConfigs(r), ops)
+	if finish != nil {
+		if err := finish(props); err != nil {
+			return err
+		}
+	}
+	return c.ReplaceResourceConfigs(ctx, r, props, validateOnly)
 }
 
 func (c *fakeCluster) ReplaceResourceConfigs(_ context.Context, r cluster.Resource, props map[string]string, validateOnly bool) error {

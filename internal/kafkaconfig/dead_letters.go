@@ -25,7 +25,7 @@ func deadLetterProperties() []Definition {
 		topic.named(DeadLetterTopic, "", "The topic that gets a dead letter for each record that this share group rejects, or gets too often."),
 		boolean().named(DeadLetterCopy, "false", "Whether a dead letter of this share group has the key and the value of its record."),
 		anyText(topicconfig.String, "any text").named(DeadLetterUser, "",
-			"The user who last set a property for dead letters, and with whose rights they are written. "+
+			"The user who named the dead-letter topic, and with whose rights the letters are written. "+
 				"The broker sets it, and ignores the value in a request."),
 	}
 }

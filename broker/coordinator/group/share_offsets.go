@@ -76,6 +76,7 @@ func partitionsOf(req *kmsg.AlterShareGroupOffsetsRequest) (n int64) {
 // partition's leader that its own state is outdated.
 func (s *shareGroup) setStart(r ref, start record.Offset, now time.Time) {
 	old := s.stateOf(r, now)
+	s.logDiscardedLetters(r)
 	name, _ := s.c.cfg.topicName(r.topic)
 	leaderEpoch := old.LeaderEpoch
 	if _, lost := s.c.cfg.LostFrom(name, r.partition, leaderEpoch); lost {
@@ -143,6 +144,7 @@ func (c *core) deleteShareOffsets(now time.Time, cl Client, req *kmsg.DeleteShar
 func (s *shareGroup) forget(goes func(ref) bool) (some bool) {
 	for r := range s.kept { // a set
 		if goes(r) {
+			s.logDiscardedLetters(r)
 			delete(s.kept, r)
 			s.g.grow(-shareStateBytes)
 			s.g.touch(shareStateKey, stateName(r))
@@ -150,6 +152,21 @@ func (s *shareGroup) forget(goes func(ref) bool) (some bool) {
 		}
 	}
 	return some
+}
+
+// logDiscardedLetters logs the dead letters that wait in a state which is about to be removed or
+// replaced. Only the coordinator can do that: after a restart, no leader has them in memory.
+func (s *shareGroup) logDiscardedLetters(r ref) {
+	first, last, letters := s.kept[r].WaitingLetters()
+	if letters == 0 {
+		return
+	}
+	topic, there := s.c.cfg.topicName(r.topic)
+	if !there {
+		topic = r.topic.String()
+	}
+	s.c.cfg.Log.Warn("discarded dead letters, because their share group, its offsets or their source topic were deleted or reset",
+		"group", s.g.id, "topic", topic, "partition", r.partition, "first", first, "last", last, "letters", letters)
 }
 
 // keptLong is how old the state of a partition must be before it is removed because its topic does

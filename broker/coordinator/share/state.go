@@ -64,6 +64,21 @@ func (s *State) Completed() int64 {
 	return n
 }
 
+// WaitingLetters returns how many records wait for their dead letters, and the first and the last
+// of them.
+func (s *State) WaitingLetters() (first, last record.Offset, n int64) {
+	for _, b := range s.Batches {
+		if b.Delivery != Archiving {
+			continue
+		}
+		if n == 0 {
+			first = b.First
+		}
+		last, n = b.Last, n+int64(b.Last-b.First+1)
+	}
+	return first, last, n
+}
+
 // Lower removes what the state has about offsets from the end of a log on, and reports whether
 // there was anything. It replaces batches instead of changing them.
 func (s *State) Lower(end record.Offset) (some bool) {
