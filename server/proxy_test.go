@@ -508,7 +508,7 @@ func TestProxyHasTheSecurityOfKafka(t *testing.T) {
 	}
 	admin.want("POST /topics/hers", one, `200 {"offsets":[{"partition":0,`)
 
-	// She is deleted before the first record of her stream. The proxy asks for the body after the login.
+	// She is deleted before the first record of her stream. The proxy reads after the login.
 	conn, err := tls.Dial("tcp", n.ProxyAddr(), &tls.Config{RootCAs: s.pool})
 	if err != nil {
 		t.Fatal(err)

@@ -56,8 +56,8 @@ func signChangedDeadLetters(v View, r *request, named map[string]bool, props map
 	// right to read them would apply.
 	var user DeadLetterUser
 	if json.Unmarshal([]byte(props[kafkaconfig.DeadLetterUser]), &user) != nil || user.Principal != r.who.Principal {
-		return refuse(kerr.InvalidConfig, fmt.Sprintf("another user has named the dead-letter topic: to copy records with your rights, set %s in the same request",
-			kafkaconfig.DeadLetterTopic))
+		return refuse(kerr.InvalidConfig, "another user has named the dead-letter topic: to copy records with your rights, set "+
+			kafkaconfig.DeadLetterTopic+" in the same request")
 	}
 	return signDeadLetters(v, r, props)
 }

@@ -71,8 +71,8 @@ func (s *streamsGroup) storeDescription(req *kmsg.StreamsGroupTopologyDescriptio
 	return nil
 }
 
-// graphOf returns the description in a request, and its memory. It removes unknown tags, which would
-// keep the whole request in memory.
+// graphOf returns the description in a request, and its memory. It removes unknown tags, which
+// would keep the whole request in memory.
 func graphOf(d *kmsg.TopologyDescription) (graph *kmsg.StreamsGroupDescribeResponseGroupTopologyDescription, bytes int64) {
 	add := func(n *kmsg.TopologyDescriptionNode) {
 		n.UnknownTags = kmsg.Tags{}
