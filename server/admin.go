@@ -39,7 +39,7 @@ func (b *Broker) openAdmin(context.Context) error {
 	b.cfg.WarnIfOpen(b.log, b.cfg.LoginOption() != "", b.cfg.ConsoleAllowRemote)
 	h := b.guard("admin", admin.NewHandler(admin.Config{
 		TokenFile: b.cfg.AdminTokenFile, Loopback: clientnet.IsLoopback(b.cfg.AdminAddr), Log: b.log, Lines: b.lines, Ready: b.readiness,
-		Metrics: b.registry, Cluster: b.adminCluster, Role: b.adminRole, Bundle: b.cfg.Bundle, Audit: b.audit,
+		Metrics: b.registry, Cluster: b.adminCluster, Role: b.adminRole, Bundle: b.cfg.Bundle, Audit: b.audit, Kerberos: b.cfg.UsesKerberos(),
 	}))
 	// The console serves browsers, so it has checks of its own.
 	b.console = b.newConsole()

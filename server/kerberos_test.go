@@ -216,6 +216,13 @@ func TestKerberosLeavesNoHTTPPortOpen(t *testing.T) {
 	b.want("/access/account", "", http.StatusOK, "You act as User:admin")
 }
 
+func TestKerberosClosesALoopbackAdminAddressWithoutAToken(t *testing.T) {
+	n := openNode(t, withKerberos(t, newWorld(t).config()))
+	n.wantStatus(http.MethodGet, "/v1/cluster", "", http.StatusForbidden, "set admin-token-file")
+	n.wantStatus(http.MethodGet, "/debug/pprof/", "", http.StatusForbidden, "set admin-token-file")
+	n.wantStatus(http.MethodGet, "/health/live", "", http.StatusOK, "")
+}
+
 // The HTTP ports take client certificates if kafka-addr does, and Kerberos is on another listener.
 func TestKerberosNextToClientCertificates(t *testing.T) {
 	t.Parallel()

@@ -20,6 +20,7 @@ type Config struct {
 	// only a Loopback address, which other machines cannot reach, serves the rest.
 	TokenFile string
 	Loopback  bool
+	Kerberos  bool // clients log in with tickets, so Loopback does not replace the token
 	Log       *slog.Logger
 	Lines     *loglimit.Lines // of Log, for lines that clients can cause
 	Bundle    *bundle.Source  // nil serves no log and no settings
@@ -58,7 +59,7 @@ func NewHandler(cfg Config) http.Handler {
 		cfg.Bundle.Handle(guarded)
 	}
 	cfg.handleCluster(guarded)
-	g := guard{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit}
+	g := guard{tokenFile: cfg.TokenFile, loopback: cfg.Loopback, kerberos: cfg.Kerberos, log: cfg.Log, lines: cfg.Lines, audit: cfg.Audit}
 	open.Handle("/", g.before(guarded))
 	return open
 }

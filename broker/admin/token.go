@@ -20,7 +20,7 @@ import (
 // Who may use the admin address. Health and metrics are open to everybody who reaches it: probes
 // and scrapers have no secrets. Everything else, reads included, requires the token. Without a
 // token the address decides: on loopback everything is open, as it is for everybody who may read
-// the data directory; on other addresses nothing is.
+// the data directory; on other addresses nothing is. With Kerberos, loopback is closed, too.
 
 // Bounds of a token: shorter ones are guessed, longer files are none.
 const tokenMin, tokenMax = 16, 4 << 10
@@ -31,6 +31,7 @@ type guard struct {
 	// holds at once. Empty: there is none.
 	tokenFile string
 	loopback  bool
+	kerberos  bool
 	log       *slog.Logger
 	lines     *loglimit.Lines // of log
 	audit     *auditlog.Log
@@ -55,6 +56,10 @@ func ReadToken(path string) (string, error) {
 // errNoToken is the answer of an address that is open to other machines and has no token.
 var errNoToken = errors.New("this broker's admin-addr is open to other machines and has no token, so it only serves /health/ and /metrics: " +
 	"set admin-token-file on the brokers and use --token-file with the tidewater command, or set admin-addr to a loopback address")
+
+// errKerberos is the answer of a broker with Kerberos and without a token.
+var errKerberos = errors.New("this broker has Kerberos logins and no admin token, so its admin-addr only serves /health/ and /metrics: " +
+	"set admin-token-file on the brokers and use --token-file with the tidewater command")
 
 // before puts the guard before a handler.
 func (g *guard) before(h http.Handler) http.Handler {
@@ -91,7 +96,10 @@ func (g *guard) before(h http.Handler) http.Handler {
 // admit answers whether a request may pass, with the status of a refusal.
 func (g *guard) admit(r *http.Request) (int, error) {
 	if g.tokenFile == "" {
-		if !g.loopback {
+		switch {
+		case g.kerberos:
+			return http.StatusForbidden, errKerberos
+		case !g.loopback:
 			return http.StatusForbidden, errNoToken
 		}
 		return http.StatusOK, nil
