@@ -155,7 +155,7 @@ func (b *Broker) controllerConfig() cluster.Config {
 		DefaultPartitions: b.cfg.DefaultPartitions, DefaultReplicationFactor: b.cfg.DefaultReplicationFactor, Log: b.log,
 		DelegationLifetime: b.cfg.DelegationTokenMaxLifetime, DelegationExpiry: b.cfg.DelegationTokenExpiryTime,
 		BrokerConfigs: b.cfg.KafkaProperties, EvenAfter: b.cfg.BalanceAfter, NoCatalog: b.cfg.CatalogAddr == "", NoTables: !b.role.tiered,
-		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, FirstLevel: b.cfg.firstLevel,
+		CheckCatalogs: b.cfg.CheckCatalogs, CheckPolicy: b.cfg.CheckPolicy, FirstLevel: b.cfg.firstLevel, NoBucket: b.cfg.Bucket == "",
 	}
 	if !b.member.Alone() {
 		cfg.Peers, cfg.Groups, cfg.Space = b.member.Peers(), cluster.GroupsOn(b.dataDirs), b.dataDirs.Space

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
 	"tidewater/broker/topics"
 	"tidewater/internal/observe/metrics"
@@ -15,7 +16,10 @@ import (
 
 // topicsPart creates, changes and deletes topics.
 func (b *Broker) topicsPart() Part {
-	return Part{Name: "topics", Open: b.openTopics, Loops: func() []Loop { return []Loop{{"topics", b.topicFollower.Run}} }}
+	return Part{Name: "topics", Open: b.openTopics, Loops: func() []Loop { return []Loop{{"topics", b.topicFollower.Run}} },
+		Problems: func() []admin.Source {
+			return []admin.Source{admin.Timeless(admin.ProblemBucket, b.topicFollower.Problems)}
+		}}
 }
 
 func (b *Broker) openTopics(context.Context) error {

@@ -89,6 +89,8 @@ type Config struct {
 	NoCatalog bool
 	// NoTables means that this broker has no bucket to write tables to.
 	NoTables bool
+	// NoBucket means that this broker has no bucket at all, so no topic can become tiered.
+	NoBucket bool
 	// CheckCatalogs finds why a topic cannot use the external catalogs that it names. It may be nil.
 	CheckCatalogs func(*topicconfig.Iceberg) []topicconfig.Fault
 	// CheckPolicy finds why a topic cannot get a policy. If that hashes, it returns the id of the key.

@@ -48,6 +48,12 @@ func (p planner) createClientTopic(s TopicSpec) (*CreateTopic, error) {
 // permitted checks that the client may change a topic's settings from old to now, and returns the
 // topic's own properties.
 func (p planner) permitted(own map[string]string, old, now topicconfig.Settings) (map[string]string, error) {
+	// A topic that is tiered already can still be changed: an older build has let it in.
+	if p.cfg.NoBucket && now.Tiered && !old.Tiered {
+		return nil, &ConfigError{Faults: []topicconfig.Fault{{Name: "remote.storage.enable", Value: "true",
+			Reason:  "this cluster has no bucket, so its topics can be neither tiered nor tables",
+			Allowed: "false, or true after all brokers have the setting bucket"}}}
+	}
 	own, err := p.withinRights(own, old, now)
 	// The rights come first, because the faults name the broker's catalogs and their namespaces.
 	if err == nil && p.cfg.CheckCatalogs != nil && now.Iceberg.Catalog+now.Iceberg.Publish != "" && now.Iceberg.ChangesCatalog(&old.Iceberg) {
