@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +13,8 @@ import (
 
 // placeTimeout bounds how long a start waits for brokers that do not answer.
 const placeTimeout = 2 * time.Second
+
+var errJoinOnly = errors.New("join-only is set: start a broker that has the cluster's data, or restore the cluster from its bucket")
 
 // Past is what a command on the stopped broker has decided about its cluster.
 type Past struct {
@@ -48,6 +51,9 @@ func (m *Member) Find(ctx context.Context, past Past) (err error) {
 	if m.Alone() {
 		m.Place = *place
 		return nil
+	}
+	if m.cfg.JoinOnly && past.JoinOnly == nil {
+		past.JoinOnly = errJoinOnly
 	}
 	// The joiner answers brokers that look for a cluster. If this broker has none, it looks itself.
 	joiner := cluster.NewJoiner(cluster.JoinConfig{Registration: m.registration(), Seeds: seeds, Peers: m.Peers(), Save: m.Save,

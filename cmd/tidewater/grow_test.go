@@ -100,7 +100,8 @@ func TestRestoredClusterGrows(t *testing.T) {
 	})
 	replica.end(syscall.SIGTERM)
 	bs.keys[0]["data-dir"] = filepath.Join(bs.dir, "restored")
-	out := must(t, "", "restore", "--take-over", "--config", bs.config(0), "--format", "json")
+	refused(t, []string{"restore", "--take-over", "--incarnation", "2", "--config", bs.config(0)}, "is at incarnation 1, not 2")
+	out := must(t, "", "restore", "--take-over", "--incarnation", "1", "--config", bs.config(0), "--format", "json")
 	var report struct{ Records int64 }
 	if err := json.Unmarshal([]byte(out), &report); err != nil || report.Records != 60 {
 		t.Fatalf("%d records are restored, %v", report.Records, err)
@@ -121,6 +122,30 @@ func TestRestoredClusterGrows(t *testing.T) {
 	bs.fill("t", 60, 80)
 	bs.all[0].end(syscall.SIGKILL)
 	bs.holds("t", 80, 1, 2)
+	refused(t, []string{"restore", "--take-over", "--incarnation", "1", "--config", bs.config(0), "--data-dir", t.TempDir()}, "is at incarnation 2, not 1")
+}
+
+// With join-only, a broker that has lost its disk founds no cluster. A restore can use its
+// directory afterwards.
+func TestJoinOnlyBrokerWaitsForARestore(t *testing.T) {
+	t.Parallel()
+	bs := newBrokers(t, 1, 1)
+	bs.withBucket("bucket", ".9")
+	bs.start(0)
+	until(t, "the bucket has the cluster", func() error {
+		_, _, err := cli(t, "", "restore", "--dry-run", "--config", bs.config(0))
+		return err
+	})
+	bs.all[0].end(syscall.SIGTERM)
+	bs.keys[0]["data-dir"], bs.keys[0]["join-only"] = filepath.Join(bs.dir, "empty"), true
+	waiting := bs.launch(0)
+	waiting.says(t, "join-only is set")
+	waiting.end(syscall.SIGTERM)
+	must(t, "", "restore", "--take-over", "--config", bs.config(0))
+	bs.start(0)
+	if s := bs.whole(0, 1); s.Incarnation != 2 {
+		t.Errorf("incarnation %d, want 2", s.Incarnation)
+	}
 }
 
 // Shows that five brokers of 'tidewater dev' work as a cluster of five, stand

@@ -116,6 +116,8 @@ func addRestoreFlags(c *cobra.Command, opts *offline.RestoreOptions) {
 	c.Flags().BoolVar(&opts.KeepPartial, "keep-partial-transactions", false,
 		"keep committed transactions of which the bucket lacks records, instead of aborting them; consumers then see parts of transactions")
 	c.Flags().BoolVar(&opts.TakeOver, "take-over", false, "restore even if the cluster wrote to the bucket within the last minute; fences its brokers")
+	c.Flags().Uint32Var(&opts.Replaces, "incarnation", 0,
+		"fail unless the cluster is at this incarnation, so that a script that runs twice does not fence the restored cluster; 0 accepts any")
 	c.Flags().BoolVar(&opts.WithoutPasswords, "without-passwords", false,
 		"restore even if metadata-key-file lacks the key of the users' passwords; these users need new ones")
 	c.Flags().BoolVar(&opts.Rehearse, "rehearse", false, "practise a restore: write nothing to the bucket; a broker on the directory only serves reads")

@@ -131,6 +131,8 @@ type RestoreOptions struct {
 	KeepPartial bool
 	// TakeOver restores although the old cluster wrote to the bucket a moment ago.
 	TakeOver bool
+	// Replaces is the incarnation that the restore may fence. If it is 0, that is the newest one.
+	Replaces uint32
 	// WithoutPasswords goes on if the keys cannot decrypt the users' passwords.
 	WithoutPasswords bool
 	// Rehearse writes nothing to the bucket. What a restore would write there goes to
@@ -193,8 +195,8 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", dir, err)
 	}
-	// After a failback, a broker that has waited for its seeds leaves an identity without a cluster.
-	if id, found, err := datadir.LoadIdentity(dir); err != nil || found && (id.Known() || len(failbackReports(dir)) == 0) {
+	// A broker that has only waited for its seeds leaves an identity without a cluster.
+	if id, found, err := datadir.LoadIdentity(dir); err != nil || found && id.Known() {
 		return nil, errors.Join(err, fmt.Errorf("data directory %s already belongs to a cluster: a restore needs an empty directory", dir))
 	}
 	locked, err := datadir.Lock(cfg.Dirs) // it fails if a further directory is not empty

@@ -31,6 +31,10 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 	if err != nil {
 		return l, err
 	}
+	if want := r.cfg.Replaces; want != 0 && want != l.Incarnation {
+		return l, fmt.Errorf("cluster %s is at incarnation %d, not %d, so nothing was restored or fenced; "+
+			"name incarnation %[2]d only if you want to replace that one", cluster.FormatID(l.ClusterID), l.Incarnation, want)
+	}
 	m, err := manifest.NewestMetadata(ctx, r.store, l)
 	if err != nil {
 		return l, err
