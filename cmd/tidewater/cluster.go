@@ -21,7 +21,7 @@ func clusterCommand() *cobra.Command {
 		Short: "Show cluster health, change its properties, put brokers into maintenance, decommission brokers",
 	}
 	addAdmin(c)
-	c.AddCommand(clusterStatus(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties())
+	c.AddCommand(clusterStatus(), clusterCheck(), clusterBrokers(), clusterMaintenance(), clusterDecommission(), clusterProperties())
 	return c
 }
 

@@ -40,10 +40,14 @@ func TestClusterIsOperated(t *testing.T) {
 		return nil
 	})
 
+	until(t, "a restart is safe", func() error { _, _, err := cli(t, "", "cluster", "check", "--ids-below", "4", bs.admin(0)); return err })
+	refused(t, []string{"cluster", "check", "--ids-below", "3", "--hint", "call Ada", bs.admin(0)}, "cluster decommission 3", "call Ada")
+
 	// Maintenance takes the lead away, and its end gives it back.
 	must(t, "", "cluster", "maintenance", "on", "2", bs.admin(0))
 	refused(t, []string{"cluster", "maintenance", "on", "3", bs.admin(0)}, "8 partitions would lose their majority without broker 3",
 		"in maintenance", "[2]", "--force")
+	refused(t, []string{"cluster", "check", bs.admin(0)}, "broker 2 is in the state maintenance")
 	if s, err := bs.status(0); err != nil || s.Brokers[1].Led != 0 || s.Brokers[1].State != "maintenance" {
 		t.Errorf("after maintenance on: %+v, %v", s.Brokers, err)
 	}
@@ -105,6 +109,8 @@ func TestClusterIsOperated(t *testing.T) {
 	})
 	refused(t, []string{"cluster", "maintenance", "on", "2", bs.admin(0)}, "the controller and 8 partitions would lose their majority without broker 2",
 		"down", "[3]", "--force")
+	refused(t, []string{"cluster", "check", bs.admin(0)}, "broker 3 is offline", "8 partitions are under-replicated")
+	must(t, "", "cluster", "check", "--allow-down", bs.admin(0))
 	must(t, "", "cluster", "maintenance", "on", "2", "--force", bs.admin(0))
 	if out := must(t, "", "partition", "list", "--under-replicated", bs.admin(0), "-o", "json"); strings.Count(out, `"missing":[3]`) != 8 {
 		t.Errorf("not 8 partitions are listed:\n%s", out)
