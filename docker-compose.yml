@@ -5,8 +5,8 @@
 #   docker compose down          (with -v the data goes, too)
 #
 # Kafka on 127.0.0.1:9092, 9093 and 9094, console and metrics on 9644, 9645 and 9646. Broker 1 serves the schema registry
-# on 8081 and the catalog on 8181 (every broker could), which tells engines to read from 9000, the store. That one is for
-# development: one directory, fixed keys.
+# on 8081, the HTTP proxy on 8082 and the catalog on 8181 (every broker could), which tells engines to read from 9000, the
+# store. That one is for development: one directory, fixed keys.
 # Profiles add Prometheus, Grafana, Trino and Spark: see their services below.
 # `make docker-test` brings all up beside nothing else, uses it, restarts it, and takes it away again.
 
@@ -24,6 +24,7 @@ x-settings: &settings
   TIDEWATER_BUCKET_ACCESS_KEY: tidewater
   TIDEWATER_BUCKET_SECRET_KEY: tidewater
   TIDEWATER_REGISTRY_ADDR: 0.0.0.0:8081
+  TIDEWATER_PROXY_ADDR: 0.0.0.0:8082
   TIDEWATER_CATALOG_ADDR: 0.0.0.0:8181
   TIDEWATER_CATALOG_ACCESS_KEY: tidewater-readonly
   TIDEWATER_CATALOG_SECRET_KEY: tidewater
@@ -50,7 +51,7 @@ services:
       TIDEWATER_RPC_ADVERTISED: broker-1:33145
       TIDEWATER_KAFKA_ADDR: 0.0.0.0:9092
       TIDEWATER_KAFKA_ADVERTISED: 127.0.0.1:9092
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8081:8081", "127.0.0.1:8181:8181", "127.0.0.1:9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8081:8081", "127.0.0.1:8082:8082", "127.0.0.1:8181:8181", "127.0.0.1:9644:9644"]
     volumes: [broker-1:/data]
 
   broker-2:

@@ -107,6 +107,9 @@ compat-java: build ## the same for Kafka's tools, Kafka Connect, MirrorMaker 2 a
 helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
 	./test/e2e/helm
 
+kubernetes: ## the image and the chart of a release on a real Kubernetes node, under load; needs root, apt and micromamba (ONLY=Chart)
+	./test/kubernetes/run $(ONLY)
+
 package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt
 	./test/e2e/package
 
@@ -114,4 +117,4 @@ docker-test: build ## the image and docker-compose.yml: up, restarts, a kill, lo
 	./test/e2e/docker
 
 .PHONY: test-upgrade harness hostile planted e2e test-all sim-restores race-packages race-brokers together failover moves monitoring console-test
-.PHONY: docs-test oidc-test connect-test proxy-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test package-test docker-test
+.PHONY: docs-test oidc-test connect-test proxy-test migrate-test debezium stores catalogs rck engines products compat compat-clients compat-c compat-java helm-test kubernetes package-test docker-test

@@ -13,6 +13,7 @@ import (
 
 	certs "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 	policy "k8s.io/api/policy/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -43,7 +44,8 @@ const image = "image: {repository: registry.example/tidewater}\n"
 // decode fails on unknown kinds, unknown or repeated fields, and values of a wrong type.
 func decode(text []byte) (chart, error) {
 	scheme := runtime.NewScheme()
-	if err := errors.Join(core.AddToScheme(scheme), apps.AddToScheme(scheme), policy.AddToScheme(scheme), certs.AddToScheme(scheme)); err != nil {
+	if err := errors.Join(core.AddToScheme(scheme), apps.AddToScheme(scheme), batch.AddToScheme(scheme), policy.AddToScheme(scheme),
+		certs.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
 	strict := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
@@ -87,6 +89,8 @@ podAnnotations: {port: 9644}
 envFrom: [{secretRef: {name: bucket}}]
 tls: {issuerRef: {name: company, kind: ClusterIssuer}}
 auth: {existingSecret: admin, metadataKeySecret: keys}
+external: {domain: kafka.example, port: 443, annotations: {lb: internal}, sourceRanges: [192.0.2.0/24]}
+keyFiles: {policy-key-file: {secret: keys}, sasl-kerberos-keytab: {secret: kerberos, key: brokers.keytab}}
 zones: {whenUnsatisfiable: ScheduleAnyway}
 oneBrokerPerNode: false
 nodeSelector: {disk: ssd}
@@ -99,7 +103,7 @@ func TestObjectsAreValidAndFitTogether(t *testing.T) {
 	for name, c := range map[string]struct {
 		values  string
 		objects int
-	}{"defaults": {"", 11}, "open": {"tls: {enabled: false}\nauth: {enabled: false}", 7}, "every value": {everyValue, 7}} {
+	}{"defaults": {"", 12}, "open": {"tls: {enabled: false}\nauth: {enabled: false}", 8}, "every value": {everyValue, 13}} {
 		t.Run(name, func(t *testing.T) {
 			all := render(t, c.values)
 			if len(all) != c.objects {
@@ -145,9 +149,19 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		image + "brokers: 2":             "want 3 or more",
 		image + "tls: {enabled: false}":  "auth.enabled needs tls.enabled",
 		image + "settings: {seeds: [a]}": "the chart sets this key",
-		image + "settings: {bucket-secret-key: a}":          "must not have secrets",
-		image + "settings: {console-oidc-client-secret: a}": "must not have secrets",
-		"image: {repository: r, tag: 1.10}":                 "write it in quotes",
+		image + "settings: {bucket-secret-key: a}":                         "must not have secrets",
+		image + "settings: {console-oidc-client-secret: a}":                "must not have secrets",
+		image + "settings: {kafka-properties: {ssl.key.password: a}}":      "must not have secrets",
+		image + "settings: {kafka-properties: 'a=1,sasl.jaas.config=b'}":   "must not have secrets",
+		image + "settings: {connect-clusters: ['a=https://me:pw@host']}":   "must not have secrets",
+		image + "bucket: 's3://key:secret@logs'":                           "must not have secrets",
+		image + "bucket: 'abfss://logs@a.dfs.core.windows.net?sv=1&sig=a'": "must not have secrets",
+		image + "keyFiles: {memory: {secret: a}}":                          "want a setting that names a file",
+		image + "keyFiles: {policy-key-file: {key: a}}":                    "name the Secret",
+		image + "external: {domain: a, type: NodePort}":                    "want LoadBalancer or ClusterIP",
+		image + "external: {domain: a}\nauth: {enabled: false}":            "needs auth.enabled",
+		image + "keyFiles: {metadata-key-file: {secret: a}}":               "use the values auth and tls",
+		"image: {repository: r, tag: 1.10}":                                "write it in quotes",
 	} {
 		if _, err := helm(values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", values, err, want)

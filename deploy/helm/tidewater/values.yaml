@@ -8,7 +8,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# At least 3. Decommission a broker before you lower this number.
+# At least 3. Decommission a broker before you lower this number; otherwise the upgrade is refused.
 brokers: 3
 clusterDomain: cluster.local
 
@@ -26,13 +26,18 @@ podAnnotations: {}
 envFrom: []
 # Further variables, such as a secret setting: {name: TIDEWATER_CONSOLE_OIDC_CLIENT_SECRET, valueFrom: {secretKeyRef: ...}}.
 env: []
-# Files for the brokers: a private authority, bucket-keys-file, connect-keys-file. Both lists are as in a pod.
+# Settings that name a file with secrets, each with its Secret: {policy-key-file: {secret: NAME, key: KEY}}.
+# The same for sasl-kerberos-keytab, bucket-keys-file, connect-keys-file and others. The key is the setting's name if empty.
+keyFiles: {}
+# Further files for the brokers, such as a private authority. Both lists are as in a pod.
 extraVolumes: []
 extraVolumeMounts: []
 
 tls:
-  # TLS at all ports, with a certificate from cert-manager.
+  # TLS at all ports.
   enabled: true
+  # A Secret with tls.crt, tls.key and ca.crt. If empty, cert-manager issues the certificate.
+  existingSecret: ""
   # An issuer that fills ca.crt, as {name: NAME, kind: ClusterIssuer}. If empty, the chart creates an authority.
   issuerRef: {}
 
@@ -44,6 +49,21 @@ auth:
   existingSecret: ""
   # A Secret with the key metadata-keys. Without it, a restore does not bring back the users' passwords.
   metadataKeySecret: ""
+
+# A listener for Kafka clients outside Kubernetes, with TLS and logins. Each broker gets a Service, and the name POD.DOMAIN.
+external:
+  # Empty disables the listener.
+  domain: ""
+  port: 9094
+  # LoadBalancer, or ClusterIP behind a gateway that routes TLS by name.
+  type: LoadBalancer
+  annotations: {}
+  # The networks that may connect to a load balancer. All may if empty.
+  sourceRanges: []
+
+proxy:
+  # The HTTP proxy at port 8082, with the same TLS and logins as Kafka clients.
+  enabled: true
 
 zones:
   # DoNotSchedule spreads the brokers evenly over the zones, and needs nodes with a zone. ScheduleAnyway only prefers that.

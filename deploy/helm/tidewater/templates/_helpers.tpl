@@ -30,6 +30,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ .Values.auth.existingSecret | default (printf "%s-admin" (include "tidewater.name" .)) }}
 {{- end -}}
 
+{{- define "tidewater.tlsSecret" -}}
+{{ .Values.tls.existingSecret | default (printf "%s-tls" (include "tidewater.name" .)) }}
+{{- end -}}
+
 {{/* The settings that all brokers share. The StatefulSet sets the others as variables. */}}
 {{- define "tidewater.settings" -}}
 {{- $name := include "tidewater.name" . -}}
@@ -39,6 +43,9 @@ kafka-addr: ":9092"
 admin-addr: ":9644"
 registry-addr: ":8081"
 catalog-addr: ":8181"
+{{- if .Values.proxy.enabled }}
+proxy-addr: ":8082"
+{{- end }}
 rpc-addr: ":33145"
 # The first three brokers found the cluster. Later ones join it.
 seeds:
@@ -62,6 +69,9 @@ authorization: true
 {{- end }}
 {{- if .Values.auth.metadataKeySecret }}
 metadata-key-file: /etc/tidewater/keys/metadata-keys
+{{- end }}
+{{- range $setting, $_ := .Values.keyFiles }}
+{{ $setting }}: /etc/tidewater/files/{{ $setting }}
 {{- end }}
 {{- end -}}
 

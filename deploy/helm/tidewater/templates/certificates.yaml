@@ -1,4 +1,4 @@
-{{- if .Values.tls.enabled }}
+{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
 {{- $name := include "tidewater.name" . }}
 {{- if not .Values.tls.issuerRef }}
 apiVersion: cert-manager.io/v1
@@ -51,5 +51,8 @@ spec:
     - {{ include "tidewater.host" . }}
     - {{ $name }}
     - localhost
+    {{- with .Values.external.domain }}
+    - "*.{{ . }}"
+    {{- end }}
   issuerRef: {{- .Values.tls.issuerRef | default (dict "name" (printf "%s-ca" $name) "kind" "Issuer") | toYaml | nindent 4 }}
 {{- end }}

@@ -1,11 +1,26 @@
+{{- range $setting, $file := .Values.keyFiles -}}
+{{- if or (not (regexMatch "^[a-z-]+-(file|keytab|ca)$" $setting)) (not (kindIs "map" $file)) -}}
+{{- fail (printf "keyFiles.%s: want a setting that names a file, with its Secret, as in policy-key-file: {secret: NAME}" $setting) -}}
+{{- end -}}
+{{- if has $setting (list "admin-token-file" "sasl-users-file" "metadata-key-file" "rpc-ca") -}}
+{{- fail (printf "keyFiles.%s: the chart sets this key: use the values auth and tls" $setting) -}}
+{{- end -}}
+{{- end -}}
 {{- $own := include "tidewater.settings" . | fromYaml -}}
 {{- $settings := deepCopy .Values.settings -}}
 {{- range $key, $_ := $settings -}}
 {{- if or (hasKey $own $key) (has $key (list "node-id" "rack" "kafka-advertised" "rpc-advertised")) -}}
 {{- fail (printf "settings.%s: the chart sets this key: remove it, and see values.yaml for the value that controls it" $key) -}}
 {{- end -}}
-{{- if regexMatch "(secret|secret-key|password|token)$" $key -}}
-{{- fail (printf "settings.%s: a ConfigMap must not have secrets: use workload identity, or a Secret in env, envFrom or extraVolumes" $key) -}}
+{{- end -}}
+{{- if and .Values.external.domain (hasKey $settings "kafka-listeners") -}}
+{{- fail "settings.kafka-listeners: external.domain sets this key: remove one of them" -}}
+{{- end -}}
+{{- /* A secret is the value of a key with such a name, at any depth, or a password or signature in a URL. */ -}}
+{{- $secret := `(?i)(secret|secret[-._]key|password|token|jaas\.config)"?[:=]|://[^/"@]*:[^/"@]*@|(\?|u0026)sig=` -}}
+{{- range $key, $value := merge (dict "bucket" .Values.bucket) $settings -}}
+{{- if regexMatch $secret (toJson (dict $key $value)) -}}
+{{- fail (printf "setting %s: a ConfigMap must not have secrets: use workload identity, or a Secret in keyFiles, env or envFrom" $key) -}}
 {{- end -}}
 {{- end -}}
 {{- /* The broker also accepts a list as one text with commas. */ -}}

@@ -25,6 +25,9 @@ spec:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: admin, port: 9644, targetPort: admin}
     - {name: registry, port: 8081, targetPort: registry}
+    {{- if .Values.proxy.enabled }}
+    - {name: proxy, port: 8082, targetPort: proxy}
+    {{- end }}
     {{- if .Values.bucket }}
     - {name: catalog, port: 8181, targetPort: catalog}
     {{- end }}

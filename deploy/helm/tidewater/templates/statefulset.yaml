@@ -79,6 +79,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - {name: TIDEWATER_KAFKA_ADVERTISED, value: "$(POD_NAME).{{ include "tidewater.domain" . }}:9092"}
             - {name: TIDEWATER_RPC_ADVERTISED, value: "$(POD_NAME).{{ include "tidewater.domain" . }}:33145"}
+            {{- with .Values.external.domain }}
+            - name: TIDEWATER_KAFKA_LISTENERS
+              value: "external=SASL_SSL://0.0.0.0:9094?advertised=$(POD_NAME).{{ . }}:{{ int $.Values.external.port }}"
+            {{- end }}
             - {name: TIDEWATER_PROFILES_FILE, value: /etc/tidewater/config/profiles.yaml}
             - {name: TIDEWATER_PROFILE, value: pod}
             {{- with .Values.env }}
@@ -93,6 +97,12 @@ spec:
             - {name: registry, containerPort: 8081}
             - {name: catalog, containerPort: 8181}
             - {name: rpc, containerPort: 33145}
+            {{- if .Values.proxy.enabled }}
+            - {name: proxy, containerPort: 8082}
+            {{- end }}
+            {{- if .Values.external.domain }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
           lifecycle:
             preStop:
               exec:
@@ -129,6 +139,9 @@ spec:
             {{- if .Values.auth.metadataKeySecret }}
             - {name: keys, mountPath: /etc/tidewater/keys, readOnly: true}
             {{- end }}
+            {{- if .Values.keyFiles }}
+            - {name: key-files, mountPath: /etc/tidewater/files, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -139,11 +152,22 @@ spec:
           secret: {secretName: {{ include "tidewater.secret" . }}, defaultMode: 288} # 0440
         {{- if .Values.tls.enabled }}
         - name: tls
-          secret: {secretName: {{ $name }}-tls, defaultMode: 288}
+          secret: {secretName: {{ include "tidewater.tlsSecret" . }}, defaultMode: 288}
         {{- end }}
         {{- with .Values.auth.metadataKeySecret }}
         - name: keys
           secret: {secretName: {{ . }}, defaultMode: 288}
+        {{- end }}
+        {{- with .Values.keyFiles }}
+        - name: key-files
+          projected:
+            defaultMode: 288
+            sources:
+              {{- range $setting, $file := . }}
+              - secret:
+                  name: {{ required (printf "keyFiles.%s.secret: name the Secret" $setting) $file.secret | quote }}
+                  items: [{key: {{ $file.key | default $setting | quote }}, path: {{ $setting }}}]
+              {{- end }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
