@@ -107,7 +107,7 @@ compat-java: build ## the same for Kafka's tools, Kafka Connect, MirrorMaker 2 a
 helm-test: build ## the Helm chart: render, decode strictly, and restart its three brokers in chroots; needs root, and helm or micromamba
 	./test/e2e/helm
 
-kubernetes: ## the image and the chart of a release on a real Kubernetes node, under load; needs root, apt and micromamba (ONLY=Chart)
+kubernetes: ## the image, the chart and the operator of a release on a real Kubernetes node, under load; needs root, apt and micromamba (ONLY=Chart)
 	./test/kubernetes/run $(ONLY)
 
 package-test: ## the Debian package in a chroot: install, verify the unit, run, upgrade, purge; needs root and apt

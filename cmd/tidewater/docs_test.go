@@ -52,7 +52,8 @@ var (
 )
 
 // foreignFlags are the flags of other programs that pages name on their own.
-var foreignFlags = strings.Fields("--cap-add --delete-config --delete-offsets --describe --entity-default --entity-name --execute --expire --list --no-block")
+var foreignFlags = strings.Fields("--cap-add --delete-config --delete-offsets --describe --entity-default --entity-name --execute --expire --list " +
+	"--no-block --no-hooks")
 
 // hasFlag reports whether a command, or one below it, has the flag.
 func hasFlag(c *cobra.Command, name string) bool {

@@ -1,4 +1,4 @@
-// Package kubernetes tests the image and the Helm chart of a release on a real
+// Package kubernetes tests the image, the Helm chart and the operator of a release on a real
 // Kubernetes node, under the load of a client.
 //
 // The script run builds the release, and the script node starts the node in namespaces of its own.

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// rule is one ACL of a principal.
+type rule struct {
+	resource   kmsg.ACLResourceType
+	name, host string
+	pattern    kmsg.ACLResourcePatternType
+	operation  kmsg.ACLOperation
+	permission kmsg.ACLPermissionType
+}
+
+// rules returns the ACLs of a user. The membership in a role is an ACL, too.
+func (s UserSpec) rules() (map[rule]bool, error) {
+	all := map[rule]bool{}
+	allow := rule{host: "*", pattern: kmsg.ACLResourcePatternTypeLiteral, permission: kmsg.ACLPermissionTypeAllow}
+	for _, role := range s.Roles {
+		r := allow
+		r.resource, r.name, r.operation = kmsg.ACLResourceTypeUser, "Role:"+role, kmsg.ACLOperationAll
+		all[r] = true
+	}
+	for i, acl := range s.ACLs {
+		r := allow
+		var resourceErr, operationErr error
+		r.resource, resourceErr = kmsg.ParseACLResourceType(acl.Resource)
+		if r.name = acl.Name; r.resource == kmsg.ACLResourceTypeCluster {
+			r.name = cmp.Or(r.name, "kafka-cluster")
+		} else if r.name == "" {
+			return nil, invalid(`spec.acls[%d].name: name the resource, or write "*" for all`, i)
+		}
+		if acl.Prefix {
+			r.pattern = kmsg.ACLResourcePatternTypePrefixed
+		}
+		if acl.Deny {
+			r.permission = kmsg.ACLPermissionTypeDeny
+		}
+		for _, operation := range acl.Operations {
+			r.operation, operationErr = kmsg.ParseACLOperation(operation)
+			if err := errors.Join(resourceErr, operationErr); err != nil {
+				return nil, invalid("spec.acls[%d]: %v", i, err)
+			}
+			all[r] = true
+		}
+	}
+	return all, nil
+}
+
+// setACLs replaces the ACLs of a principal. It creates before it deletes, so that a client keeps a
+// right that both the old and the new ACLs give.
+func (s *session) setACLs(ctx context.Context, principal string, want map[rule]bool) error {
+	describe := kmsg.DescribeACLsRequest{Principal: &principal, ResourceType: kmsg.ACLResourceTypeAny,
+		ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny}
+	described, err := describe.RequestWith(ctx, s.kafka)
+	if err == nil && described.ErrorCode == kerr.SecurityDisabled.Code && len(want) == 0 {
+		return nil
+	} else if err == nil {
+		err = codeError(described.ErrorCode, described.ErrorMessage)
+	}
+	if err != nil {
+		return err
+	}
+	var create kmsg.CreateACLsRequest
+	var remove kmsg.DeleteACLsRequest
+	exists := map[rule]bool{}
+	for _, resource := range described.Resources {
+		for _, a := range resource.ACLs {
+			r := rule{resource.ResourceType, resource.ResourceName, a.Host, resource.ResourcePatternType, a.Operation, a.PermissionType}
+			if exists[r] = true; !want[r] {
+				remove.Filters = append(remove.Filters, kmsg.DeleteACLsRequestFilter{Principal: &principal, ResourceType: r.resource,
+					ResourceName: &r.name, Host: &r.host, ResourcePatternType: r.pattern, Operation: r.operation, PermissionType: r.permission})
+			}
+		}
+	}
+	for r := range want {
+		if !exists[r] {
+			create.Creations = append(create.Creations, kmsg.CreateACLsRequestCreation{Principal: principal, ResourceType: r.resource,
+				ResourceName: r.name, Host: r.host, ResourcePatternType: r.pattern, Operation: r.operation, PermissionType: r.permission})
+		}
+	}
+	if len(create.Creations) > 0 {
+		created, err := create.RequestWith(ctx, s.kafka)
+		for i := 0; err == nil && i < len(created.Results); i++ {
+			err = codeError(created.Results[i].ErrorCode, created.Results[i].ErrorMessage)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if len(remove.Filters) == 0 {
+		return nil
+	}
+	removed, err := remove.RequestWith(ctx, s.kafka)
+	for i := 0; err == nil && i < len(removed.Results); i++ {
+		err = codeError(removed.Results[i].ErrorCode, removed.Results[i].ErrorMessage)
+	}
+	return err
+}
+
+func codeError(code int16, message *string) error {
+	return answered(nil, kerr.ErrorForCode(code), *cmp.Or(message, new("")))
+}

@@ -1,0 +1,227 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// The pauses between two passes. The state of brokers cannot be watched, so the operator polls.
+const (
+	busyEvery = 3 * time.Second
+	idleEvery = 15 * time.Second
+)
+
+// clusters is the controller of Cluster resources.
+type clusters struct{ *operator }
+
+// pass is one look at a cluster, and at most one step of each kind.
+type pass struct {
+	*operator
+	cluster *Cluster
+	release *release
+	stored  *stored[state]
+	state   *state // the value of stored
+
+	set    apps.StatefulSet // without a UID if there is none
+	pods   map[string]*core.Pod
+	claims map[string]*core.PersistentVolumeClaim
+	// admin and view are nil if no controller answers. unanswered then says why.
+	admin      *admin
+	view       *view
+	unanswered error
+}
+
+// Reconcile implements reconcile.Reconciler.
+func (c clusters) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
+	cluster := &Cluster{}
+	if err := c.Get(ctx, request.NamespacedName, cluster); err != nil || cluster.DeletionTimestamp != nil {
+		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+	before, p, next := clone(cluster), &pass{operator: c.operator, cluster: cluster}, idleEvery
+	err := p.observe(ctx)
+	if p.admin != nil {
+		defer p.admin.close()
+	}
+	if err == nil {
+		err = p.act(ctx)
+		cluster.Status.ClusterID, cluster.Status.Incarnation = p.state.ClusterID, p.state.Incarnation
+		setCondition(ctx, c.operator, cluster, "Healthy", p.health())
+	}
+	if setCondition(ctx, c.operator, cluster, "Ready", err); err != nil {
+		next = busyEvery
+	}
+	if err := saveStatus(ctx, c.operator, before, cluster); err != nil {
+		return ctrl.Result{}, err
+	}
+	return ctrl.Result{RequeueAfter: next}, nil
+}
+
+// observe reads the cluster's objects, and asks its brokers.
+func (p *pass) observe(ctx context.Context) (err error) {
+	if p.release, err = p.chart.release(p.cluster); err != nil {
+		return err
+	}
+	if err := p.getOwn(ctx, "StatefulSet", p.release.name, &p.set); err != nil {
+		return err
+	}
+	if p.stored, err = load[state](ctx, p.operator, p.release.name+"-state"); err != nil {
+		return err
+	}
+	if p.state = &p.stored.value; p.state.Volumes == nil {
+		p.state.Volumes = map[int]types.UID{}
+	}
+	var pods core.PodList
+	var claims core.PersistentVolumeClaimList
+	if err := errors.Join(p.List(ctx, &pods, p.selector()), p.List(ctx, &claims)); err != nil {
+		return err
+	}
+	p.pods, p.claims = map[string]*core.Pod{}, map[string]*core.PersistentVolumeClaim{}
+	for i := range pods.Items {
+		if pod := &pods.Items[i]; controlledBy(pod, p.set.UID) {
+			p.pods[pod.Name] = pod
+		}
+	}
+	for i := range claims.Items {
+		p.claims[claims.Items[i].Name] = &claims.Items[i]
+	}
+	if p.state.Brokers == 0 {
+		p.state.Brokers = max(p.cluster.Spec.Brokers, len(p.pods))
+	}
+	if p.admin, p.view, p.unanswered = p.connect(ctx, p.release, p.running()); p.view == nil {
+		return nil
+	}
+	return p.remember()
+}
+
+func controlledBy(o client.Object, uid types.UID) bool {
+	owner := meta.GetControllerOf(o)
+	return owner != nil && owner.UID == uid
+}
+
+func (p *pass) selector() client.MatchingLabels {
+	return client.MatchingLabels{"app.kubernetes.io/name": "tidewater", "app.kubernetes.io/instance": p.cluster.Name}
+}
+
+// getOwn reads an object if it exists, and fails if it does not belong to this Cluster.
+func (p *pass) getOwn(ctx context.Context, kind, name string, into client.Object) error {
+	if err := p.Get(ctx, client.ObjectKey{Name: name}, into); err != nil {
+		return client.IgnoreNotFound(err)
+	}
+	if !controlledBy(into, p.cluster.UID) {
+		return blocked("NameInUse", "the %s %s does not belong to this Cluster: give the Cluster another name", kind, name)
+	}
+	return nil
+}
+
+// running returns the brokers that may answer, the ready ones first.
+func (p *pass) running() []int {
+	var ready, others []int
+	for _, pod := range p.brokerPods() {
+		if pod.ready {
+			ready = append(ready, pod.id)
+		} else if pod.running {
+			others = append(others, pod.id)
+		}
+	}
+	return append(ready, others...)
+}
+
+// remember notes which cluster runs, and on which volumes.
+func (p *pass) remember() error {
+	if id := p.state.ClusterID; id != "" && id != p.view.Cluster {
+		return blocked("OtherCluster", "the brokers belong to cluster %s, not %s: delete the ConfigMap %s to accept that",
+			p.view.Cluster, id, p.stored.object.Name)
+	}
+	p.state.ClusterID, p.state.Incarnation = p.view.Cluster, p.view.Incarnation
+	for _, b := range p.view.Brokers {
+		if !strings.HasPrefix(b.RPC, p.release.host(b.ID)+":") {
+			continue // it runs somewhere else
+		}
+		// A registered broker always has a pod, whatever has lowered the number.
+		p.state.Brokers = max(p.state.Brokers, b.ID+1)
+		if claim := p.claims[p.release.claim(b.ID)]; claim != nil && b.Up {
+			p.state.Volumes[b.ID] = claim.UID
+		}
+	}
+	return nil
+}
+
+// act takes the next steps. It returns nil if the cluster is as its resource says.
+func (p *pass) act(ctx context.Context) error {
+	// Wrong values must be found before any step.
+	if _, err := p.release.render(p.state.Brokers); err != nil {
+		return err
+	}
+	if err := p.restore(ctx); err != nil {
+		return err
+	}
+	resizing := p.resize(ctx)
+	if err := p.stored.save(ctx, p.operator); err != nil {
+		return err
+	}
+	if err := p.apply(ctx, p.state.Brokers); err != nil {
+		return err
+	}
+	rolling := p.roll(ctx)
+	if p.volumesLost() {
+		return blocked("VolumesLost", "all volumes of cluster %s are gone, and the brokers wait. To restore it from its bucket, set "+
+			"spec.restore to {clusterID: %q, incarnation: %d}. To begin an empty cluster instead, delete the ConfigMap %s and the pods",
+			p.state.ClusterID, p.state.ClusterID, p.state.Incarnation, p.stored.object.Name)
+	}
+	return cmp.Or(resizing, rolling, p.restoreRefused())
+}
+
+// used reports whether the claim of a broker is the one on which that broker has run.
+func (p *pass) used(broker int) bool {
+	claim := p.claims[p.release.claim(broker)]
+	return claim != nil && claim.UID == p.state.Volumes[broker]
+}
+
+// volumesLost reports whether the cluster has existed, and none of its brokers' claims is left.
+func (p *pass) volumesLost() bool {
+	for broker := range p.state.Brokers {
+		if p.used(broker) {
+			return false
+		}
+	}
+	return p.state.ClusterID != ""
+}
+
+// health returns what `tidewater cluster status` would list as problems.
+func (p *pass) health() error {
+	v := p.view
+	if v == nil {
+		return blocked("NoController", "%v", p.unanswered)
+	}
+	var all []string
+	if v.Lost > 0 {
+		all = append(all, fmt.Sprintf("%d partitions have lost their majority", v.Lost))
+	}
+	for _, b := range v.Brokers {
+		if !b.Up {
+			all = append(all, fmt.Sprintf("broker %d is offline", b.ID))
+		}
+	}
+	if v.UnderReplicated > 0 {
+		all = append(all, fmt.Sprintf("%d partitions are under-replicated", v.UnderReplicated))
+	}
+	for _, problem := range v.Problems {
+		all = append(all, fmt.Sprintf("broker %d: %s. Remedy: %s", problem.Broker, problem.Cause, problem.Remedy))
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return blocked("Problems", "%s", strings.Join(slices.Compact(all), "; "))
+}

@@ -1,0 +1,202 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+	"github.com/twmb/franz-go/pkg/sr"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
+)
+
+const (
+	// contentsEvery is how soon a changed password, or a change by hand, is noticed.
+	contentsEvery = 30 * time.Second
+	// contentsRetry is the pause after a pass in which a resource has failed.
+	contentsRetry = 10 * time.Second
+	// finalizer is only on resources whose deletion deletes data.
+	finalizer = "tidewater.dev/delete-data"
+)
+
+// contents is the controller of the Topics, Users and Schemas of a cluster.
+type contents struct{ *operator }
+
+// session is one pass over the contents of a cluster.
+type session struct {
+	*operator
+	cluster string
+	// unusable is why the clients below are nil. gone is set if the Cluster does not exist.
+	unusable error
+	gone     bool
+	admin    *admin
+	view     *view
+	kafka    *kgo.Client
+	kadm     *kadm.Client
+	registry *sr.Client
+	// failed is set if a resource is not ready.
+	failed bool
+}
+
+// handlers do the work for one kind. name is the name in the cluster.
+type handlers[S any] struct {
+	// allowed returns why no resource may own a name.
+	allowed func(name string) error
+	apply   func(ctx context.Context, name string, r *Resource[S]) error
+	delete  func(ctx context.Context, name string) error
+}
+
+// Reconcile implements reconcile.Reconciler.
+func (c contents) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
+	s := &session{operator: c.operator, cluster: request.Name}
+	if s.unusable = s.open(ctx); s.admin != nil {
+		defer s.admin.close()
+	}
+	if s.kafka != nil {
+		defer s.kafka.Close()
+	}
+	// Schemas come first, because the table of a topic may need them.
+	schemas, schemasErr := syncAll(ctx, s, handlers[SchemaSpec]{apply: s.applySchema, delete: s.deleteSchema})
+	topics, topicsErr := syncAll(ctx, s, handlers[TopicSpec]{allowed: topicAllowed, apply: s.applyTopic, delete: s.deleteTopic})
+	users, usersErr := s.syncUsers(ctx)
+	if err := errors.Join(schemasErr, topicsErr, usersErr); err != nil {
+		// An error would let the pauses grow to a quarter of an hour.
+		ctrl.LoggerFrom(ctx).Error(err, "pass failed; retrying")
+		s.failed = true
+	}
+	switch {
+	case s.gone && len(schemas)+len(topics)+len(users) == 0 && !s.failed:
+		return ctrl.Result{}, nil
+	case s.failed || s.unusable != nil:
+		return ctrl.Result{RequeueAfter: contentsRetry}, nil
+	}
+	return ctrl.Result{RequeueAfter: contentsEvery}, nil
+}
+
+func (s *session) open(ctx context.Context) error {
+	cluster := &Cluster{}
+	err := s.Get(ctx, client.ObjectKey{Name: s.cluster}, cluster)
+	if s.gone = apierrors.IsNotFound(err); s.gone {
+		return blocked("NoCluster", "spec.cluster: this namespace has no Cluster %s", s.cluster)
+	} else if err != nil {
+		return err
+	}
+	r, err := s.chart.release(cluster)
+	if err == nil && cluster.Status.ClusterID == "" {
+		err = errors.New("it has not started")
+	}
+	if err == nil {
+		s.admin, s.view, err = s.connect(ctx, r, []int{0, 1, 2})
+	}
+	if err != nil {
+		return working("ClusterUnavailable", "the Cluster %s does not answer: %v", s.cluster, err)
+	}
+	kafka := []kgo.Opt{kgo.SeedBrokers(r.host(s.admin.broker) + ":9092"), kgo.ClientID(operatorName), kgo.DialTLSConfig(s.admin.tls)}
+	registry := []sr.ClientOpt{sr.URLs(s.admin.url(8081)), sr.HTTPClient(s.admin.http)}
+	if r.auth {
+		password := strings.TrimRight(string(s.admin.secret["admin-password"]), "\r\n")
+		kafka = append(kafka, kgo.SASL(scram.Auth{User: "admin", Pass: password}.AsSha512Mechanism()))
+		registry = append(registry, sr.BasicAuth("admin", password))
+	}
+	if s.kafka, err = kgo.NewClient(kafka...); err != nil {
+		return err
+	}
+	s.kadm = kadm.NewClient(s.kafka)
+	s.registry, err = sr.NewClient(registry...)
+	return err
+}
+
+// syncAll works on all resources of one kind that name the cluster. It returns their names in the
+// cluster, and nil only if it could not list them.
+func syncAll[S contentSpec](ctx context.Context, s *session, h handlers[S]) (map[string]string, error) {
+	var list List[S]
+	if err := s.List(ctx, &list); err != nil {
+		return nil, err
+	}
+	all := slices.DeleteFunc(list.Items, func(r Resource[S]) bool { return r.Spec.content().Cluster != s.cluster })
+	slices.SortFunc(all, byClaim)
+	owners := map[string]string{} // the resource for each name in the cluster
+	var errs []error
+	for i := range all {
+		r := &all[i]
+		name := cmp.Or(r.Spec.content().Name, r.Name)
+		var refused error
+		if owner, owned := owners[name]; owned {
+			refused = blocked("NameInUse", "the resource %s owns the name %s: delete one of the two", owner, name)
+		} else if owners[name] = r.Name; h.allowed != nil && s.unusable == nil {
+			refused = h.allowed(name)
+		}
+		errs = append(errs, syncOne(ctx, s, h, name, r, refused))
+	}
+	return owners, errors.Join(errs...)
+}
+
+// byClaim puts first the resource that owns a name, and else the oldest one.
+func byClaim[S any](a, b Resource[S]) int {
+	switch {
+	case a.Status.Owner && !b.Status.Owner:
+		return -1
+	case b.Status.Owner && !a.Status.Owner:
+		return 1
+	}
+	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+}
+
+// syncOne applies a resource or deletes its data, unless it is refused, and writes its status.
+func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name string, r *Resource[S], refused error) error {
+	work, stop := context.WithTimeout(ctx, changeTimeout)
+	defer stop()
+	err := cmp.Or(refused, s.unusable)
+	deletes := r.Spec.deletesData() && refused == nil && !s.gone
+	if r.DeletionTimestamp == nil {
+		// Only a resource that has been applied, or is about to be, has data of its own.
+		if err := setFinalizer(ctx, s, r, deletes && (err == nil || r.Status.Owner)); err != nil {
+			return err
+		}
+	} else {
+		if deletes = deletes && controllerutil.ContainsFinalizer(r, finalizer); deletes && err == nil {
+			err = h.delete(work, name)
+		}
+		if !deletes || err == nil {
+			return setFinalizer(ctx, s, r, false)
+		}
+	}
+	before := clone(r)
+	if err == nil {
+		r.Status.Owner = true
+		err = h.apply(work, name, r)
+	} else if refused != nil {
+		r.Status.Owner = false
+	}
+	s.failed = s.failed || err != nil
+	setCondition(ctx, s.operator, r, "Ready", err)
+	return saveStatus(ctx, s.operator, before, r)
+}
+
+func setFinalizer[S any](ctx context.Context, s *session, r *Resource[S], on bool) error {
+	before := clone(r)
+	if on && !controllerutil.AddFinalizer(r, finalizer) || !on && !controllerutil.RemoveFinalizer(r, finalizer) {
+		return nil
+	}
+	return client.IgnoreNotFound(s.Patch(ctx, r, client.MergeFromWithOptions(before, client.MergeFromWithOptimisticLock{})))
+}
+
+// answered returns the error of a request or of its result, with the broker's explanation.
+func answered(requestErr, resultErr error, message string) error {
+	switch {
+	case resultErr != nil:
+		return blocked("Refused", "%s", cmp.Or(message, resultErr.Error()))
+	case requestErr != nil:
+		return fmt.Errorf("ask the cluster: %w", requestErr)
+	}
+	return nil
+}

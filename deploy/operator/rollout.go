@@ -1,0 +1,169 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// brokerPod is what a rollout needs to know about the pod of a broker.
+type brokerPod struct {
+	id  int
+	uid types.UID // empty if the pod does not exist or is being deleted
+	// outdated is set if the pod has an older template.
+	outdated bool
+	// Each of these implies those before it. A started broker has reached its controller once. An
+	// available one has been ready for so long that clients have found it.
+	running, started, ready, available bool
+}
+
+func (p *pass) brokerPods() []brokerPod {
+	all := make([]brokerPod, p.state.Brokers)
+	for id := range all {
+		b, pod := &all[id], p.pods[p.release.pod(id)]
+		if b.id = id; pod == nil || pod.DeletionTimestamp != nil {
+			continue
+		}
+		b.uid, b.outdated = pod.UID, pod.Labels[apps.StatefulSetRevisionLabel] != p.set.Status.UpdateRevision
+		for _, c := range pod.Status.ContainerStatuses {
+			if c.Name == "broker" {
+				b.running, b.started = c.State.Running != nil, c.Started != nil && *c.Started
+			}
+		}
+		for _, c := range pod.Status.Conditions {
+			if c.Type == core.PodReady && c.Status == core.ConditionTrue {
+				b.ready, b.available = true, time.Since(c.LastTransitionTime.Time) >= time.Duration(p.set.Spec.MinReadySeconds)*time.Second
+			}
+		}
+	}
+	return all
+}
+
+// isDown reports whether deleting a pod takes nothing from the cluster. Kubernetes and the cluster
+// must agree, because each of them can miss a broker for a moment.
+func isDown(pod brokerPod, v *view) bool {
+	if v == nil {
+		return !pod.started && !pod.ready
+	}
+	b := v.broker(pod.id)
+	return !pod.ready && (b == nil || !b.Up)
+}
+
+// nextRestart returns the pod to replace next, or what the cluster waits for, or neither if all is
+// done. maintained is the pod that the operator has put into maintenance. v may be nil.
+func nextRestart(pods []brokerPod, v *view, maintained types.UID) (*brokerPod, error) {
+	var next *brokerPod
+	for i := range pods {
+		pod := &pods[i]
+		// A pod that is down comes first. Its new template may be the repair.
+		if pod.outdated && isDown(*pod, v) {
+			return pod, nil
+		}
+		if pod.outdated && (next == nil || next.uid != maintained) {
+			next = pod
+		}
+	}
+	if v == nil {
+		return nil, working("Waiting", "no controller answers; see the condition Healthy and the brokers' logs")
+	}
+	for _, b := range v.Brokers {
+		if b.State != "active" && (next == nil || b.ID != next.id || b.State != "maintenance") {
+			return nil, working("Waiting", "broker %d is in the state %s; no broker restarts until it is active", b.ID, b.State)
+		}
+	}
+	for _, pod := range pods {
+		// The next pod need not be ready itself: its restart may be the repair.
+		if (next == nil || pod.id != next.id) && (!pod.available || v.broker(pod.id) == nil) {
+			return nil, working("Waiting", "broker %d is not ready; no broker restarts until it is", pod.id)
+		}
+	}
+	return next, nil
+}
+
+// roll takes the next step of a rollout. It returns nil if all pods are up to date and ready.
+func (p *pass) roll(ctx context.Context) error {
+	if p.set.Status.ObservedGeneration != p.set.Generation {
+		return working("Waiting", "Kubernetes has not seen the new StatefulSet yet")
+	}
+	pods := p.brokerPods()
+	next, waiting := nextRestart(pods, p.view, p.state.Maintenance)
+	if next != nil && isDown(*next, p.view) {
+		return p.replace(ctx, next.id, "is down")
+	}
+	if next != nil && p.state.Brokers > p.cluster.Spec.Brokers {
+		next = nil // the view of this pass may not show the decommission that it has begun
+	}
+	if err := p.endMaintenance(ctx, pods, next); err != nil {
+		return err
+	}
+	if next == nil {
+		return waiting
+	}
+	return p.restart(ctx, next)
+}
+
+// endMaintenance ends the maintenance of a pod that is not the next one any more. A pod that was
+// replaced has ended its maintenance with its startup probe.
+func (p *pass) endMaintenance(ctx context.Context, pods []brokerPod, next *brokerPod) error {
+	uid := p.state.Maintenance
+	if uid == "" || p.view == nil || next != nil && next.uid == uid {
+		return nil
+	}
+	if id := slices.IndexFunc(pods, func(pod brokerPod) bool { return pod.uid == uid }); id >= 0 {
+		if err := p.admin.setMode(ctx, id, "maintenance", false); err != nil && !isNotFound(err) {
+			return fmt.Errorf("end the maintenance of broker %d: %w", id, err)
+		}
+	}
+	p.state.Maintenance = ""
+	return p.stored.save(ctx, p.operator)
+}
+
+// restart replaces the pod of a running broker when it has accepted maintenance and leads nothing.
+func (p *pass) restart(ctx context.Context, pod *brokerPod) error {
+	first := p.state.Maintenance != pod.uid
+	p.state.Maintenance = pod.uid
+	if err := p.stored.save(ctx, p.operator); err != nil {
+		return err
+	}
+	if err := p.admin.setMode(ctx, pod.id, "maintenance", true); err != nil {
+		return blocked("MaintenanceRefused", "broker %d is not restarted: %v", pod.id, err)
+	}
+	var partitions []partition
+	if err := p.admin.do(ctx, http.MethodGet, "/v1/partitions", nil, &partitions); err != nil {
+		return err
+	}
+	led, few := 0, []string{}
+	for _, x := range partitions {
+		if len(x.Replicas)-max(len(x.Adding)-len(x.Removing), 0) < 3 {
+			if slices.Contains(x.Replicas, pod.id) && p.cluster.Spec.ReadReplica == nil {
+				few = append(few, fmt.Sprint(x.Topic, "-", x.Partition))
+			}
+		} else if x.Leader == pod.id {
+			led++
+		}
+	}
+	if first && len(few) > 0 {
+		p.event(ctx, p.cluster, false, "FewReplicas", fmt.Sprintf("%d partitions have fewer than three replicas, "+
+			"and are unavailable while broker %d restarts: %s", len(few), pod.id, strings.Join(few, ", ")))
+	}
+	// The pod goes in a later pass than the one that begins the maintenance. That pass has checked
+	// the other brokers again.
+	if first || led > 0 {
+		return working("Restarting", "broker %d is in maintenance, and hands over its partitions", pod.id)
+	}
+	return p.replace(ctx, pod.id, "leads nothing")
+}
+
+func (p *pass) replace(ctx context.Context, id int, why string) error {
+	if err := p.deleteExactly(ctx, p.pods[p.release.pod(id)]); err != nil {
+		return err
+	}
+	return working("Restarting", "broker %d %s, and gets a new pod", id, why)
+}

@@ -1,0 +1,128 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func topicAllowed(name string) error {
+	if strings.HasPrefix(name, "__") || name == "_schemas" {
+		return invalid("spec.name: the topic %s belongs to the brokers: choose another name", name)
+	}
+	return nil
+}
+
+// properties returns all properties that the resource names. tiered and table mean the same as the
+// flags of `tidewater topic create`.
+func (s TopicSpec) properties() map[string]string {
+	all := map[string]string{}
+	if s.Tiered || s.Table != nil {
+		all["remote.storage.enable"], all["retention.ms"] = "true", "-1"
+	}
+	if s.Table != nil {
+		all["tidewater.iceberg.mode"] = cmp.Or(s.Table.Mode, "auto")
+		if s.Table.JSONSchema != "" {
+			all["tidewater.iceberg.json.schema"] = s.Table.JSONSchema
+		}
+	}
+	maps.Copy(all, s.Properties)
+	return all
+}
+
+func (s *session) applyTopic(ctx context.Context, name string, r *Topic) error {
+	want := r.Spec.properties()
+	var partitions []partition
+	err := s.admin.do(ctx, http.MethodGet, "/v1/partitions?topic="+url.QueryEscape(name), nil, &partitions)
+	if isNotFound(err) {
+		properties := map[string]*string{}
+		for key, value := range want {
+			properties[key] = &value
+		}
+		made, err := s.kadm.CreateTopic(ctx, cmp.Or(r.Spec.Partitions, -1), cmp.Or(r.Spec.Replicas, -1), properties, name)
+		if err == nil {
+			r.Status.Properties = slices.Sorted(maps.Keys(want))
+		}
+		return answered(err, made.Err, made.ErrMessage)
+	} else if err != nil {
+		return err
+	}
+	count := int(r.Spec.Partitions)
+	if count != 0 && count < len(partitions) {
+		return invalid("spec.partitions: the topic has %d partitions, and cannot have fewer: set %[1]d or more", len(partitions))
+	}
+	if err := s.setProperties(ctx, name, want, r.Status.Properties); err != nil {
+		return err
+	}
+	r.Status.Properties = slices.Sorted(maps.Keys(want))
+	if count > len(partitions) {
+		grown, err := s.kadm.UpdatePartitions(ctx, count, name)
+		if err := answered(err, grown[name].Err, grown[name].ErrMessage); err != nil {
+			return err
+		}
+	}
+	// A partition that moves has more replicas for a while.
+	differs := func(p partition) bool {
+		return len(p.Adding)+len(p.Removing) == 0 && len(p.Replicas) != int(r.Spec.Replicas)
+	}
+	if r.Spec.Replicas == 0 || !slices.ContainsFunc(partitions, differs) {
+		return nil
+	}
+	return s.admin.do(ctx, http.MethodPut, "/v1/topics/"+url.PathEscape(name)+"/replicas", map[string]int16{"replicas": r.Spec.Replicas}, nil)
+}
+
+// setProperties sets the wanted properties of a topic, and resets those that the resource named
+// earlier. All others stay as they are.
+func (s *session) setProperties(ctx context.Context, name string, want map[string]string, earlier []string) error {
+	described, err := s.kadm.DescribeTopicConfigs(ctx, name)
+	if err != nil {
+		return err
+	}
+	topic, err := described.On(name, nil)
+	if err := answered(err, topic.Err, topic.ErrMessage); err != nil {
+		return err
+	}
+	own := map[string]string{}
+	for _, c := range topic.Configs {
+		if c.Source == kmsg.ConfigSourceDynamicTopicConfig {
+			own[c.Key] = c.MaybeValue()
+		}
+	}
+	var changes []kadm.AlterConfig
+	for key, value := range want {
+		if old, set := own[key]; !set || old != value {
+			changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: key, Value: &value})
+		}
+	}
+	for _, key := range earlier {
+		if _, named := want[key]; !named {
+			changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: key})
+		}
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	altered, err := s.kadm.AlterTopicConfigs(ctx, changes, name)
+	if err != nil {
+		return err
+	}
+	result, err := altered.On(name, nil)
+	return answered(err, result.Err, result.ErrMessage)
+}
+
+func (s *session) deleteTopic(ctx context.Context, name string) error {
+	deleted, err := s.kadm.DeleteTopic(ctx, name)
+	if errors.Is(deleted.Err, kerr.UnknownTopicOrPartition) {
+		return nil
+	}
+	return answered(err, deleted.Err, deleted.ErrMessage)
+}
