@@ -72,6 +72,9 @@ func fetch(ctx context.Context, dir string, pom []byte) error {
 	return os.Rename(asked, filepath.Join(dir, "pom.xml"))
 }
 
+// Libs returns the directory with the jars of the broker and the tools.
+func (k *Kafka) Libs() string { return filepath.Join(k.dir, "libs") }
+
 func (k *Kafka) writeLogging() error { return os.WriteFile(k.logging(), logging, 0o644) }
 
 func need(program, install string) (string, error) {
@@ -82,5 +85,4 @@ func need(program, install string) (string, error) {
 	return path, nil
 }
 
-func (k *Kafka) libs() string    { return filepath.Join(k.dir, "libs") }
 func (k *Kafka) logging() string { return filepath.Join(k.dir, "log4j2.xml") }

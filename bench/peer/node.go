@@ -80,7 +80,7 @@ func (k *Kafka) Tool(class string, args ...string) *exec.Cmd {
 func (k *Kafka) command(heap, level, class string, args ...string) *exec.Cmd {
 	return exec.Command(k.java, append([]string{"-Xms" + heap, "-Xmx" + heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
 		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
-		"-Dlog4j2.configurationFile=" + k.logging(), "-Dbench.level=" + level, "-cp", filepath.Join(k.libs(), "*"), class}, args...)...)
+		"-Dlog4j2.configurationFile=" + k.logging(), "-Dbench.level=" + level, "-cp", filepath.Join(k.Libs(), "*"), class}, args...)...)
 }
 
 // Data returns the node's log directory (log.dirs).

@@ -45,7 +45,7 @@ func buildLibrdkafka(ctx context.Context, dir string) ([]string, error) {
 	if _, err := buildConfluent(ctx, dir); err != nil {
 		return nil, err
 	}
-	run, err := java("librdkafka.py")(ctx, dir) // some tests call Kafka's scripts
+	run, err := kafkaTools("librdkafka.py")(ctx, dir) // some tests call Kafka's scripts
 	if err != nil {
 		return nil, err
 	}

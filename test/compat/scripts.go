@@ -33,8 +33,7 @@ func scripts(dir string) error {
 
 // scriptEnvironment tells a script of the brokers, and where jars are.
 func scriptEnvironment(_ context.Context, w *world) ([]string, error) {
-	env := []string{"BROKERS=" + w.list(), "REPLICAS=" + strconv.Itoa(w.nodes),
-		"KAFKA_JARS=" + filepath.Join(w.tools, "kafka"), "SPARK_JARS=" + filepath.Join(w.tools, "spark")}
+	env := []string{"BROKERS=" + w.list(), "REPLICAS=" + strconv.Itoa(w.nodes), "SPARK_JARS=" + filepath.Join(w.tools, "spark")}
 	if w.second != nil {
 		env = append(env, "SECOND_BROKERS="+w.second.list())
 	}
@@ -69,9 +68,8 @@ func javaScript(script string) func(context.Context, string) ([]string, error) {
 	}
 }
 
-// java prepares a script that runs programs of Kafka's; they are of the
-// reference's version.
-func java(script string) func(context.Context, string) ([]string, error) {
+// kafkaTools prepares a script that runs Kafka's command line tools, of the reference's version.
+func kafkaTools(script string) func(context.Context, string) ([]string, error) {
 	return func(ctx context.Context, dir string) ([]string, error) {
 		run, err := python(script)(ctx, dir)
 		if err != nil {
@@ -81,7 +79,24 @@ func java(script string) func(context.Context, string) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		return run, jars(ctx, dir, "kafka", "-Dkafka.version="+k.Version)
+		return append([]string{"env", "KAFKA_JARS=" + k.Libs()}, run...), nil
+	}
+}
+
+// kafkaConnect prepares a script that runs Kafka Connect or MirrorMaker, of the version in
+// kafka.xml.
+func kafkaConnect(script string) func(context.Context, string) ([]string, error) {
+	return func(ctx context.Context, dir string) ([]string, error) {
+		run, err := python(script)(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		// Jars of an earlier version must not stay on the class path.
+		libs := filepath.Join(dir, "kafka")
+		if err := os.RemoveAll(libs); err != nil {
+			return nil, err
+		}
+		return append([]string{"env", "KAFKA_JARS=" + libs}, run...), jars(ctx, dir, "kafka")
 	}
 }
 
@@ -95,9 +110,9 @@ func spark(ctx context.Context, dir string) ([]string, error) {
 
 // jars gets what the project file of a name depends on into a directory of that
 // name.
-func jars(ctx context.Context, dir, name string, more ...string) error {
-	return command(ctx, dir, append([]string{"mvn", "-q", "-B", "-f", name + ".xml", "dependency:copy-dependencies",
-		"-DincludeScope=runtime", "-DoutputDirectory=" + filepath.Join(dir, name)}, more...)...)
+func jars(ctx context.Context, dir, name string) error {
+	return command(ctx, dir, "mvn", "-q", "-B", "-f", name+".xml", "dependency:copy-dependencies",
+		"-DincludeScope=runtime", "-DoutputDirectory="+filepath.Join(dir, name))
 }
 
 // gatherKafka gets the reference, where `make bench-kafka` keeps it, too.

@@ -66,9 +66,9 @@ func suites() []suite {
 		{name: "kafkajs", prepare: javaScript("kafkajs.js"), environment: scriptEnvironment},
 		{name: "confluent-javascript", prepare: buildConfluent, environment: scriptEnvironment},
 		{name: "librdkafka", unbalanced: true, only: librdkafkaTests, settings: librdkafkaSettings, prepare: buildLibrdkafka, environment: scriptEnvironment},
-		{name: "kafka-tools", prepare: java("kafka_tools.py"), environment: scriptEnvironment, known: []string{"metadata_version"}},
-		{name: "connect", prepare: java("connect.py"), environment: scriptEnvironment},
-		{name: "mirrormaker", second: true, prepare: java("mirror.py"), environment: scriptEnvironment},
+		{name: "kafka-tools", prepare: kafkaTools("kafka_tools.py"), environment: scriptEnvironment},
+		{name: "connect", prepare: kafkaConnect("connect.py"), environment: scriptEnvironment},
+		{name: "mirrormaker", second: true, prepare: kafkaConnect("mirror.py"), environment: scriptEnvironment},
 		{name: "spark", prepare: spark, environment: scriptEnvironment},
 	}
 }

@@ -1,5 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Kafka Connect, MirrorMaker 2 and the tools: what the scripts of Kafka have on their class path. -->
+<!-- Kafka Connect, MirrorMaker 2 and the tools: what the scripts of Kafka have on their class path.
+     The version is behind that of bench/peer/pom.xml, because connect-file, connect-mirror and
+     connect-basic-auth-extension 4.4.0 could not be installed. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tidewater</groupId>
@@ -7,7 +9,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <kafka.version>4.4.0</kafka.version>
+    <kafka.version>4.3.1</kafka.version>
     <log4j.version>2.25.1</log4j.version>
   </properties>
   <dependencies>
