@@ -51,12 +51,8 @@ func groupDescribe() *cobra.Command {
 		Short:             "Show a group's committed offsets, lag and members",
 		Args:              cobra.ExactArgs(1),
 		RunE: onCluster(func(c *cobra.Command, adm *kadm.Client, args []string) error {
-			lags, err := adm.Lag(c.Context(), args[0])
+			group, err := groupLag(c.Context(), adm, args[0])
 			if err != nil {
-				return fmt.Errorf("describe group %s: %w", args[0], err)
-			}
-			group := lags[args[0]]
-			if err := group.Error(); err != nil {
 				return fmt.Errorf("describe group %s: %w", args[0], err)
 			}
 			r, err := newRows(c, "Topic", "Partition", "Committed", "End", "Lag", "Member", "State")
