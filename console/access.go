@@ -46,6 +46,9 @@ func usersPage(v *visit) error {
 	case v.cluster.Authorizer == nil:
 		h.Tone, h.Headline = "warn", "Every client that logs in may do everything. Set authorization to enforce ACLs."
 	}
+	if slices.Contains(v.cluster.Logins.Mechanisms, auth.GSSAPI) {
+		h.Detail += " Clients can also log in with Kerberos (GSSAPI). The KDC has those users."
+	}
 	p := accessPage("Users")
 	rows, pages := paginate(v, users.Sorted())
 	p.Data = map[string]any{"Health": h, "Rows": rows, "Pager": pages}

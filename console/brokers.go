@@ -3,6 +3,9 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
 	"slices"
 
 	"tidewater/broker/admin"
@@ -62,7 +65,22 @@ func brokersPage(v *visit) error {
 	}
 	return v.render("brokers", page{Title: "Brokers", Section: "/brokers", Live: true, Data: map[string]any{
 		"Health": clusterVerdict(status, len(found)), "Findings": found, "Status": status, "Brokers": brokers, "Disks": disks,
+		"Proxy": v.reachable(v.cluster.Proxy),
 	}})
+}
+
+// reachable returns the URL of one of this broker's servers as the visitor can use it, or nil if
+// listening is empty or no URL.
+func (v *visit) reachable(listening string) *url.URL {
+	u, err := url.Parse(listening)
+	if err != nil || listening == "" {
+		return nil
+	}
+	// A server that listens on all addresses is at the host by which the browser came.
+	if addr, err := netip.ParseAddr(u.Hostname()); err == nil && addr.IsUnspecified() {
+		u.Host = net.JoinHostPort((&url.URL{Host: v.r.Host}).Hostname(), u.Port())
+	}
+	return u
 }
 
 func newDiskRow(broker int32, d report.Disk) diskRow {

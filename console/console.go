@@ -105,6 +105,8 @@ type Cluster struct {
 	Browser *tables.Browser
 	// Catalog returns the URL at which this broker's Iceberg catalog listens; nil if it has none.
 	Catalog func() string
+	// Proxy is the URL at which this broker's HTTP proxy listens; empty if it has none.
+	Proxy string
 	// Schemas answers a GET request to the schema registry.
 	Schemas func(ctx context.Context, path string) (schema.Answer, error)
 	// CheckSchema asks the registry whether a subject would accept the schema in body.

@@ -13,7 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/admin"
+	"tidewater/broker/cluster"
 	"tidewater/console/report"
+	"tidewater/internal/kafkaconfig"
 	"tidewater/security/auth"
 )
 
@@ -204,8 +207,13 @@ func groupPage(v *visit) error {
 		row.Why = lagFactsOf(g, row, len(rows), rs, topics[row.Topic]).reason()
 	}
 	p := page{Title: shorten(id, 200), Section: "/groups", Parent: &link{Text: "Groups", URL: "/groups"}}
+	health := groupVerdict(g, rows, total, rs.Latest(report.LagOf(id)), err)
+	var problems []finding
+	if g != nil && g.Type == "share" {
+		health, problems = v.withDeadLetters(health, id)
+	}
 	data := map[string]any{
-		"Health": groupVerdict(g, rows, total, rs.Latest(report.LagOf(id)), err), "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
+		"Health": health, "Findings": problems, "Rows": shown, "Pager": pages, "Missing": missingNote(rs), "Spans": spans,
 		"Charts": lagCharts(v, id, highest, span),
 	}
 	if g != nil {
@@ -217,6 +225,28 @@ func groupPage(v *visit) error {
 	}
 	p.Data = data
 	return v.render("group", p.withCharts())
+}
+
+// withDeadLetters adds the dead-letter topic of a share group to its verdict, and returns why its
+// letters wait. The topic is a property of the group, so the visitor needs the right to read those.
+func (v *visit) withDeadLetters(h verdict, id string) (verdict, []finding) {
+	if !v.may(auth.DescribeConfigs, auth.Group, id) {
+		return h, nil
+	}
+	topic := v.cluster.View().ResourceConfigs(cluster.Resource{Kind: cluster.Group, Name: id})[kafkaconfig.DeadLetterTopic]
+	if topic == "" {
+		h.Detail += " It has no dead-letter topic."
+		return h, nil
+	}
+	h.Detail += " Its dead-letter topic is " + topic + "."
+	if v.may(auth.Read, auth.Topic, topic) && v.cluster.View().TopicByName(topic) != nil {
+		h.Next = &link{Text: "See the dead letters", URL: "/topics/" + topic + "/messages"}
+	}
+	problems := slices.DeleteFunc(v.problems(admin.ProblemDeadLetters), func(f finding) bool { return !strings.Contains(f.Cause, "share group "+id+" wait") })
+	if len(problems) > 0 {
+		h.Tone = "warn"
+	}
+	return h, problems
 }
 
 // partitionColours are those of the lines in the chart of a group's partitions.

@@ -5,10 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -194,13 +191,9 @@ func (v *visit) duckDB(t *scan.Table, text string) string {
 	if v.cluster.Catalog == nil {
 		return ""
 	}
-	endpoint, err := url.Parse(v.cluster.Catalog())
-	if err != nil {
+	endpoint := v.reachable(v.cluster.Catalog())
+	if endpoint == nil {
 		return ""
-	}
-	// A catalog that listens on all addresses is at the host by which the browser came.
-	if addr, err := netip.ParseAddr(endpoint.Hostname()); err == nil && addr.IsUnspecified() {
-		endpoint.Host = net.JoinHostPort((&url.URL{Host: v.r.Host}).Hostname(), endpoint.Port())
 	}
 	login := "AUTHORIZATION_TYPE 'none'"
 	if v.console.cfg.Login == PasswordLogin {

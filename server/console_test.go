@@ -202,7 +202,7 @@ func TestConsoleFollowsACLs(t *testing.T) {
 	root := newBrowser(n)
 	root.logIn("admin", "admin's")
 	root.want("/access/acls", "", http.StatusOK, "User:billing")
-	root.want("/access", "", http.StatusOK, "billing SCRAM-SHA-512")
+	root.want("/access", "", http.StatusOK, "billing SCRAM-SHA-512", "!Kerberos")
 	if _, err := n.admin.AlterUserSCRAMs(t.Context(), nil,
 		[]kadm.UpsertSCRAM{{User: "billing", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "new"}}); err != nil {
 		t.Fatal(err)

@@ -214,6 +214,8 @@ func TestKerberosLeavesNoHTTPPortOpen(t *testing.T) {
 	b := newBrowser(n)
 	b.logIn("admin", "pencil")
 	b.want("/access/account", "", http.StatusOK, "You act as User:admin")
+	b.want("/access", "", http.StatusOK, "log in with Kerberos")
+	b.want("/brokers", "", http.StatusOK, "produce and consume at http://"+n.ProxyAddr())
 }
 
 func TestKerberosClosesALoopbackAdminAddressWithoutAToken(t *testing.T) {

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 
+	"tidewater/console"
 	"tidewater/proxy"
 )
 
@@ -15,6 +16,11 @@ func (b *Broker) proxyPart() Part {
 				Others: b.member.Others, Registry: b.schemas.Do, Authorizer: b.gate.Authorizer(), Audit: b.audit, Memory: b.cfg.Memory})
 			handler := b.proxy.Handler(proxy.Door{Security: b.httpSecurity, Hosts: b.cfg.httpHosts(), Lines: b.lines})
 			return b.serveClients("proxy", b.cfg.ProxyAddr, b.cfg.ProxyIfFree, handler)
+		},
+		Console: func(c *console.Cluster) {
+			if addr := b.ProxyAddr(); addr != "" {
+				c.Proxy = b.cfg.HTTPScheme() + "://" + addr
+			}
 		},
 	}
 }
