@@ -78,6 +78,8 @@ func (r *together) check() {
 		}
 	}
 	r.checkTransforms()
+	r.checkProxies()
+	r.checkShareLetters()
 	r.checkViews(r.source)
 	r.checkViews(r.replica)
 	r.checkOtherCatalogs()
@@ -100,7 +102,8 @@ func (r *together) check() {
 func (r *together) compare(n *node, served func(*topicModel) bool) error {
 	var have, want []string
 	for _, t := range n.controller.View().Topics() {
-		if _, output := r.transforms[t.Name]; !output && !t.Internal && t.Name != schema.Topic {
+		letters := t.Name == workersLetters && r.shareLetters != nil
+		if _, output := r.transforms[t.Name]; !output && !letters && !t.Internal && t.Name != schema.Topic {
 			have = append(have, t.Name)
 		}
 	}

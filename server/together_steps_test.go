@@ -34,7 +34,8 @@ var togetherActions = []func(*together) bool{
 	(*together).kill, (*together).restore, (*together).restoreAt, (*together).restoreAt, (*together).promote, (*together).promote,
 	(*together).restoreTopic, (*together).remount, (*together).moveBucket, (*together).drill, (*together).switchMask,
 	(*together).produceLarge, (*together).produceLarge, (*together).deployTransform, (*together).deployTransform,
-	(*together).interruptTransform, (*together).interruptTransform,
+	(*together).interruptTransform, (*together).interruptTransform, (*together).produceOverHTTP, (*together).consumeOverHTTP,
+	(*together).rejectRecords, (*together).rejectRecords, (*together).rejectRecords,
 }
 
 func anyTopic(*topicModel) bool     { return true }
@@ -115,7 +116,7 @@ func (r *together) produceLarge() bool {
 		return false
 	}
 	r.say("produce large batches to %s", name)
-	r.appendRecords(name, t, largeRecords, largeRecordBytes)
+	r.appendRecords(name, t, largeRecords, largeRecordBytes, r.send)
 	r.eventually("the source has a shared file", func() error { return unless(slices.Max(r.source.journalVersions()) > 1, "not yet") })
 	return true
 }
@@ -139,14 +140,20 @@ func (r *together) switchMask() bool {
 }
 
 // append produces some records, and lets a group on each side read the log.
-func (r *together) append(name string, t *topicModel) { r.appendRecords(name, t, 1+r.rng.IntN(8), 0) }
+func (r *together) append(name string, t *topicModel) {
+	r.appendRecords(name, t, 1+r.rng.IntN(8), 0, r.send)
+}
 
-// appendRecords is append with the number of records, and the bytes that each value has in
-// addition.
-func (r *together) appendRecords(name string, t *topicModel, count, padding int) {
-	// A new client has not seen another topic of this name, or other offsets.
-	k, adm := openClient(r.t, r.source.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(largeRecordBytes*3/2))
+// send produces with a new client, which has not seen another topic of this name, or other offsets.
+func (r *together) send(records []*kgo.Record) {
+	k, _ := openClient(r.t, r.source.KafkaAddr(), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(largeRecordBytes*3/2))
 	defer k.Close()
+	r.must(k.ProduceSync(r.t.Context(), records...).FirstErr())
+}
+
+// appendRecords is append with the number of records, the bytes that each value has in addition,
+// and the way to send them.
+func (r *together) appendRecords(name string, t *topicModel, count, padding int, send func([]*kgo.Record)) {
 	var records []*kgo.Record
 	for range count {
 		// In mode auto, these values add columns, and the sixth makes a column of doubles take over.
@@ -162,7 +169,9 @@ func (r *together) appendRecords(name string, t *topicModel, count, padding int)
 			t.rows = append(slices.DeleteFunc(t.rows, func(old int) bool { return r.upserts != "" && keyOf(old) == keyOf(offset) }), offset)
 		}
 	}
-	r.must(k.ProduceSync(r.t.Context(), records...).FirstErr())
+	send(records)
+	k, adm := openClient(r.t, r.source.KafkaAddr())
+	defer k.Close()
 	commit := func(adm *kadm.Client, group string, at int) {
 		var offsets kadm.Offsets
 		offsets.Add(kadm.Offset{Topic: name, At: int64(at), LeaderEpoch: r.source.epochOf(name, 0)})
@@ -302,6 +311,9 @@ func (r *together) compact() bool {
 	return t != nil
 }
 
+// disturb takes one of the operators' steps that keep all tiered records.
+func (r *together) disturb() bool { return oneOf(r, r.kill, r.restore, r.promote, r.moveBucket)() }
+
 // kill stops a broker without its last upload, and starts it again.
 func (r *together) kill() bool {
 	n := oneOf(r, &r.source, &r.replica)
@@ -359,6 +371,7 @@ func (r *together) succeeded(report *offline.RestoreReport) {
 		}
 		if !t.tiered {
 			t.values, t.start, t.offset = nil, 0, min(t.offset, 0)
+			delete(r.rejected, t.id)
 		}
 	}
 }

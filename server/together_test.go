@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidewater/internal/record"
+	"tidewater/internal/testrace"
 )
 
 // The test of all features together. A seed chooses a sequence of what operators and users do, on a
@@ -23,6 +24,8 @@ import (
 //	together_tables_test.go      the steps of engines, and replays
 //	together_views_test.go       the steps for views
 //	together_transforms_test.go  the steps and the comparison for transforms
+//	together_proxy_test.go       the steps and the comparison for the HTTP proxy
+//	together_shares_test.go      the steps and the comparison for dead letters of a share group
 //	together_others_test.go      the steps and the comparison for an external catalog and Glue
 //	together_check_test.go       the comparison
 //
@@ -90,11 +93,30 @@ func TestUpsertTableIsPromoted(t *testing.T) {
 	}
 }
 
+// A consumer over HTTP and the dead letters of a share group continue on each successor of their
+// cluster.
+func TestProxyAndDeadLettersMeetOtherFeatures(t *testing.T) {
+	testrace.SkipSlow(t)
+	r := newTogether(newMoveWorld(t), 1)
+	r.topics["t"] = &topicModel{id: r.source.topic("t", 1, tiered()), tiered: true, offset: -1}
+	for _, step := range []func() bool{r.produceOverHTTP, r.rejectRecords, r.consumeOverHTTP, r.restoreAt, r.rejectRecords, r.remount, r.rejectRecords} {
+		if !step() {
+			t.Fatal("a step found nothing to do")
+		}
+		r.remember()
+	}
+}
+
 // model is what a cluster must have. Each topic has one partition.
 type model struct {
 	topics     map[string]*topicModel
 	schemas    map[string]int // ids by subject
 	transforms map[string]transformModel
+	// rejected has the offset below which the share group has rejected all records of a topic.
+	rejected map[record.TopicID]int
+	// shareLetters has topic, offset and value of each of its letters. It is nil while the group has
+	// no dead-letter topic.
+	shareLetters map[string]bool
 }
 
 // topicModel is what a topic must have.
@@ -123,7 +145,8 @@ type topicModel struct {
 }
 
 func (m model) clone() model {
-	out := model{topics: map[string]*topicModel{}, schemas: maps.Clone(m.schemas), transforms: maps.Clone(m.transforms)}
+	out := model{topics: map[string]*topicModel{}, schemas: maps.Clone(m.schemas), transforms: maps.Clone(m.transforms),
+		rejected: maps.Clone(m.rejected), shareLetters: maps.Clone(m.shareLetters)}
 	for name, t := range m.topics {
 		out.topics[name] = t.clone()
 	}
@@ -188,7 +211,8 @@ func newTogether(w *moveWorld, seed uint64) *together {
 		others = openOtherCatalogs(w)
 	}
 	r := &together{moveWorld: w, others: others, rng: rand.New(rand.NewPCG(seed, 0)), bucket: w.configIn("").Bucket, epochs: map[string]int32{},
-		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}, transforms: map[string]transformModel{}}, views: map[string]string{}}
+		model: model{topics: map[string]*topicModel{}, schemas: map[string]int{}, transforms: map[string]transformModel{}, rejected: map[record.TopicID]int{}},
+		views: map[string]string{}}
 	r.upserts = []string{"3", "", "", "2"}[seed%4]
 	// With a long grace period, deleted topics can come back. With a short one, they must leave the
 	// bucket.
@@ -227,7 +251,7 @@ func (r *together) config(dir string) Config {
 	c.Bucket, c.DeleteGrace, c.TailEvery = r.bucket, r.grace, 100*time.Millisecond
 	c.journalFileBytes = togetherFileBytes
 	// A promote listens on the same ports again.
-	c.AdminAddr, c.CatalogAddr, c.RegistryAddr = ownAddr(), ownAddr(), ownAddr()
+	c.AdminAddr, c.CatalogAddr, c.RegistryAddr, c.ProxyAddr = ownAddr(), ownAddr(), ownAddr(), ownAddr()
 	c.KafkaProperties = oneOf(r, nil, map[string]string{"log.retention.ms": "1"}, map[string]string{"log.retention.bytes": "1"},
 		map[string]string{"log.cleanup.policy": "compact", "log.cleaner.max.compaction.lag.ms": "1"})
 	return r.withOtherCatalogs(c)

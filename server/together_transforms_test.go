@@ -69,7 +69,7 @@ func (r *together) interruptTransform() bool {
 		r.append(input, t)
 		x.do(api.Resume, "")
 		x.k.Close()
-		return oneOf(r, r.kill, r.restore, r.promote, r.moveBucket)()
+		return r.disturb()
 	}
 	return false
 }
