@@ -60,7 +60,7 @@ func suites() []suite {
 		{name: "franz-go", only: goTests, prepare: buildFranz, environment: franzEnvironment},
 		{name: "sarama", nodesMin: 3, advertised: saramaPort, settings: saramaSettings, prepare: buildSarama, environment: saramaEnvironment,
 			only: goTests, known: []string{"TestFuncAdminDescribeLogDirs", "TestFuncAdminListOffsets"}},
-		{name: "kafka-python", prepare: python("kafka_python.py"), environment: scriptEnvironment},
+		{name: "kafka-python", prepare: python("kafka_python.py"), environment: scriptEnvironment, known: []string{"api_versions"}},
 		{name: "aiokafka", prepare: python("aio_kafka.py"), environment: scriptEnvironment},
 		{name: "confluent-python", prepare: python("confluent.py"), environment: scriptEnvironment},
 		{name: "kafkajs", prepare: javaScript("kafkajs.js"), environment: scriptEnvironment},

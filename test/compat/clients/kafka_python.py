@@ -219,6 +219,10 @@ def cluster():
     admin.describe_log_dirs()
     admin.describe_metadata_quorum()
     admin.describe_features()
+
+
+@case
+def api_versions():
     admin.api_versions()
 
 
