@@ -11,5 +11,5 @@
 // NAME-state (state.go) and NAME-users (user.go). The operator writes there before it acts, so it
 // may be killed at any time.
 //
-// docs/decisions/0051-kubernetes.md has the reasons.
+// docs/decisions/0050-kubernetes.md has the reasons.
 package main
