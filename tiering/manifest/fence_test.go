@@ -151,8 +151,8 @@ func TestReaderSkipsTheManifestsThatItHasMissed(t *testing.T) {
 	}
 	news, err := r.Poll(ctx)
 	must(t, err)
-	if !news || r.Current().Number != 60 || gets > 10 {
-		t.Fatalf("reader is at %d after %d reads, want 60 after at most 10", r.Current().Number, gets)
+	if !news || r.Current().Number != 60 || gets > 11 {
+		t.Fatalf("reader is at %d after %d reads, want 60 after at most 11", r.Current().Number, gets)
 	}
 }
 

@@ -65,7 +65,7 @@ func (r *Reader) Poll(ctx context.Context) (bool, error) {
 		return err == nil, err
 	}
 	had := r.cur.Number
-	for range stepsMax {
+	for steps := 1; ; steps++ {
 		next, err := r.read(ctx, r.cur.Number+1)
 		missing := errors.Is(err, objstore.ErrNotFound)
 		if err != nil && !missing {
@@ -91,9 +91,12 @@ func (r *Reader) Poll(ctx context.Context) (bool, error) {
 		if next.Epoch < r.cur.Epoch {
 			return false, fmt.Errorf("manifest %d of %s: %w: epoch %d after %d", next.Number, r.dir.ID, ErrCorrupt, next.Epoch, r.cur.Epoch)
 		}
-		r.cur, r.quiet = next, 0
+		if r.cur, r.quiet = next, 0; steps%stepsMax == 0 {
+			if _, err := r.skipToListed(ctx); err != nil {
+				return true, err
+			}
+		}
 	}
-	return true, r.Load(ctx)
 }
 
 // pollQuiet ends a Poll that has found the current manifest, and none after it. That usually means
@@ -104,15 +107,25 @@ func (r *Reader) pollQuiet(ctx context.Context) (bool, error) {
 	if r.quiet++; r.quiet < quietPollsMax {
 		return false, nil
 	}
+	r.quiet = 0
+	return r.skipToListed(ctx)
+}
+
+// skipToListed reads the newest manifest in a listing, and reports whether there was a newer one.
+// Unlike Load it never goes back, even if the listing is late.
+func (r *Reader) skipToListed(ctx context.Context) (bool, error) {
 	newest, err := Newest(ctx, r.store, r.dir.ManifestPrefix(), r.cur.Number)
-	if err != nil {
+	if err != nil || newest <= r.cur.Number {
 		return false, err
 	}
-	if r.quiet = 0; newest <= r.cur.Number {
-		return false, nil
+	m, err := r.read(ctx, newest)
+	if errors.Is(err, objstore.ErrNotFound) {
+		return false, nil // the writer has deleted it meanwhile
+	} else if err != nil {
+		return false, err
 	}
-	err = r.Load(ctx)
-	return err == nil, err
+	r.cur = m
+	return true, nil
 }
 
 func (r *Reader) read(ctx context.Context, n uint64) (*Manifest, error) {
