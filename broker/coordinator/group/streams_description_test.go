@@ -61,7 +61,7 @@ func TestTopologyDescription(t *testing.T) {
 	if g := describe(); g.TopologyDescriptionStatus != descriptionAvailable || g.TopologyDescription.Subtopologies[0].Nodes[0].Name != "sink" {
 		t.Errorf("after the update: %+v", g)
 	}
-	if describe().TopologyDescription != describe().TopologyDescription {
+	if first, second := describe(), describe(); first.TopologyDescription != second.TopologyDescription {
 		t.Error("each answer has its own copy of the description")
 	}
 	w.rights = []string{"g", "in"}
