@@ -84,23 +84,18 @@ func waitTiered(ctx context.Context, k *kgo.Client, topic string, limit time.Dur
 		return err
 	}
 	err = run.Wait(ctx, limit, "the log to be in the bucket", func() (bool, error) {
-		have, err = tieredRecords(ctx, k, topic)
-		return have == want, err
+		offsets, err := kadm.NewClient(k).ListOffsetsAfterMilli(ctx, logio.TimeLatestTiered, topic)
+		if err = errors.Join(err, offsets.Error()); err != nil {
+			return false, fmt.Errorf("list offsets of %s: %w", topic, err)
+		}
+		have = 0
+		offsets.Each(func(o kadm.ListedOffset) { have += o.Offset + 1 }) // the last tiered offset is inclusive, -1 for none
+		return have == want, nil
 	})
 	if err != nil {
 		err = fmt.Errorf("%w: %d of %d offsets", err, have, want)
 	}
 	return err
-}
-
-// tieredRecords returns how many offsets of a topic the manifests in the bucket name.
-func tieredRecords(ctx context.Context, k *kgo.Client, topic string) (sum int64, _ error) {
-	offsets, err := kadm.NewClient(k).ListOffsetsAfterMilli(ctx, logio.TimeLatestTiered, topic)
-	if err = errors.Join(err, offsets.Error()); err != nil {
-		return 0, fmt.Errorf("list offsets of %s: %w", topic, err)
-	}
-	offsets.Each(func(o kadm.ListedOffset) { sum += o.Offset + 1 }) // the last tiered offset is inclusive, -1 for none
-	return sum, nil
 }
 
 // waitTrimmed waits until the hot tier of each partition is empty.

@@ -55,8 +55,8 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 	}
 	readBefore := processIO(p.PID(), "read_bytes")
 	var meter errgroup.Group
-	var missing, unconfirmed []float64
-	meter.Go(func() (err error) { missing, unconfirmed, err = c.secondsBehind(ctx); return err })
+	var behind []float64
+	meter.Go(func() (err error) { behind, err = c.secondsBehind(ctx); return err })
 	_, err = c.send(ctx, generator.Random, rate, float64(b.seconds))
 	if err = errors.Join(err, meter.Wait()); err != nil {
 		return err
@@ -79,34 +79,27 @@ func uploadsRow(ctx context.Context, b *bench, partitions int32, rate float64) (
 	r.add("to the store", "bytes per byte", sent/produced)
 	r.add("from the disk", "bytes per byte", float64(processIO(p.PID(), "read_bytes")-readBefore)/produced)
 	r.add("requests", "per GB", used.requests/produced*1e9).add("which cost", "$ per TB", used.dollars/produced*1e12)
-	return b.results.add(r.addSpread("not in the bucket", "s", missing).addSpread("not confirmed in the bucket", "s", unconfirmed))
+	return b.results.add(r.addSpread("not confirmed in the bucket", "s", behind))
 }
 
-// secondsBehind returns, for many moments after the warm-up, how many seconds of records a restore
-// would miss, and how many the broker has not confirmed in the bucket. The two differ for a busy
-// partition: a restore finds its manifest at once, and the broker confirms that with the next tail
-// object.
-func (c *busyCluster) secondsBehind(ctx context.Context) (missing, unconfirmed []float64, _ error) {
+// secondsBehind returns, for many moments after the warm-up, how many seconds of records the broker
+// has not confirmed in the bucket.
+func (c *busyCluster) secondsBehind(ctx context.Context) (behind []float64, _ error) {
 	if err := pause(ctx, busyWarmUp); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	var produced []float64
 	began := time.Now()
 	for time.Since(began) < c.b.runFor() {
-		// The end of the manifests is read first, so a slow look can only make the figure worse.
-		tiered, err1 := tieredRecords(ctx, c.k, busyTopic)
-		all, err2 := records(ctx, c.k, busyTopic)
-		m, err3 := metrics(ctx, c.ports.admin)
-		if err := errors.Join(err1, err2, err3, pause(ctx, behindEvery)); err != nil {
-			return nil, nil, err
+		m, err := metrics(ctx, c.ports.admin)
+		if err = errors.Join(err, pause(ctx, behindEvery)); err != nil {
+			return nil, err
 		}
-		lag := m["tidewater_bucket_lag_records"]
-		missing, unconfirmed = append(missing, min(lag, float64(all-tiered))), append(unconfirmed, lag)
-		produced = append(produced, m["tidewater_produce_records_total"])
+		behind, produced = append(behind, m["tidewater_bucket_lag_records"]), append(produced, m["tidewater_produce_records_total"])
 	}
 	perSecond := (produced[len(produced)-1] - produced[0]) / (time.Since(began) - behindEvery).Seconds()
-	for i := range produced {
-		missing[i], unconfirmed[i] = missing[i]/perSecond, unconfirmed[i]/perSecond
+	for i := range behind {
+		behind[i] /= perSecond
 	}
-	return missing, unconfirmed, nil
+	return behind, nil
 }
