@@ -68,7 +68,8 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 	f.IntVar(&s.BucketCheckRequestsPerHour, "bucket-check-requests-per-hour", s.BucketCheckRequestsPerHour,
 		"maximum request rate of the background check for missing and damaged objects, which one broker runs; 0 disables the check")
 	f.Var((*setting.Bytes)(&s.CacheBytes), "cache-bytes", "maximum size of the disk cache for data read from the bucket")
-	f.DurationVar(&s.TailEvery, "tail-every", s.TailEvery, "interval between uploads of the newest records to the bucket; a restore can lose this much")
+	f.DurationVar(&s.TailEvery, "tail-every", s.TailEvery,
+		"interval between uploads of the newest records to the bucket; a restore can lose this much, and the time of an upload")
 	f.DurationVar(&s.RestoreWindow, "restore-window", s.RestoreWindow,
 		"how far back 'restore --at' can go; segments that retention removes stay in the bucket this long; 0 uses delete-grace")
 	f.DurationVar(&s.DeleteGrace, "delete-grace", s.DeleteGrace, "how long unreferenced objects stay in the bucket before they are deleted")
