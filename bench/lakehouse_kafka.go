@@ -43,7 +43,7 @@ func (l *lakehouse) gatherKafka(ctx context.Context, chosen []lakeRow, cache str
 	if !slices.ContainsFunc(chosen, func(r lakeRow) bool { return strings.HasPrefix(r.job.name, kafkaJobPrefix) }) {
 		return nil
 	}
-	if l.kafka, err = peer.Gather(ctx, cache); err != nil {
+	if l.kafka, err = peer.GatherForSink(ctx, cache); err != nil {
 		return err
 	}
 	l.sink, err = peer.GatherSink(ctx, cache)

@@ -27,12 +27,22 @@ type Kafka struct {
 
 // Gather returns the Kafka version that pom.xml names. It downloads it into dir unless a complete
 // copy is already there.
-func Gather(ctx context.Context, dir string) (*Kafka, error) {
+func Gather(ctx context.Context, dir string) (*Kafka, error) { return gather(ctx, dir, pom) }
+
+// GatherForSink is Gather for the newest Kafka in which the Iceberg sink runs. The sink needs the
+// class AppInfoParser in a package that Kafka 4.4 has moved it out of.
+func GatherForSink(ctx context.Context, dir string) (*Kafka, error) {
+	return gather(ctx, dir, kafkaVersion.ReplaceAll(pom, []byte("<kafka.version>4.3.1</kafka.version>")))
+}
+
+var kafkaVersion = regexp.MustCompile(`<kafka.version>(.*)</kafka.version>`)
+
+func gather(ctx context.Context, dir string, pom []byte) (*Kafka, error) {
 	java, err := need("java", "a Java runtime: apt-get install default-jre-headless")
 	if err != nil {
 		return nil, err
 	}
-	version := regexp.MustCompile(`<kafka.version>(.*)</kafka.version>`).FindSubmatch(pom)
+	version := kafkaVersion.FindSubmatch(pom)
 	if version == nil {
 		return nil, errors.New("pom.xml names no version of Kafka")
 	}
