@@ -285,6 +285,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
 		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: parallel.AtMost(requestsAtOnce),
+		Source: r.cfg.Replaces, // another restore may have become complete since the check in source
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote
