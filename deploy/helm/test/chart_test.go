@@ -161,6 +161,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		image + "external: {domain: a, type: NodePort}":                    "want LoadBalancer or ClusterIP",
 		image + "external: {domain: a}\nauth: {enabled: false}":            "needs auth.enabled",
 		image + "keyFiles: {metadata-key-file: {secret: a}}":               "use the values auth and tls",
+		image + `storage: {size: "1Gi\n---\nkind: Job"}`:                   "storage.size: want only letters",
 		"image: {repository: r, tag: 1.10}":                                "write it in quotes",
 	} {
 		if _, err := helm(values); err == nil || !strings.Contains(err.Error(), want) {

@@ -1,6 +1,6 @@
 {{- /*
-Helm runs these Jobs before it changes anything, and stops if they fail. A rollback is usually a repair, so it may run while a
-broker is down. Argo CD renders each sync as an install, and would run a pre-upgrade hook before the cluster exists.
+Helm runs these Jobs before it changes anything, and stops if they fail. A rollback restarts brokers like an upgrade, so it has
+the same check. Argo CD renders each sync as an install, and would run a pre-upgrade hook before the cluster exists.
 */}}
 {{- $name := include "tidewater.name" . }}
 {{- $scheme := ternary "https" "http" .Values.tls.enabled }}
@@ -46,9 +46,9 @@ spec:
             - --admin-ca=/etc/tidewater/ca.crt
             {{- end }}
             - --ids-below={{ int $.Values.brokers }}
-            - --allow-down={{ eq $action "rollback" }}
             - >-
               --hint=Nothing was changed. If this {{ $action }} is the repair, repeat it with --no-hooks; partitions may then be unavailable.
+              Never do that to change the values tls or auth: old and new pods would not reach each other.
               {{- if eq $action "rollback" }}
               Otherwise roll back to the revision that 'helm history' shows as deployed, because Helm refuses upgrades until then.
               {{- end }}

@@ -1,3 +1,12 @@
+{{- /* The templates paste these values into YAML as they are. */ -}}
+{{- $pasted := dict "clusterDomain" .Values.clusterDomain "image.pullPolicy" .Values.image.pullPolicy "storage.size" .Values.storage.size
+  "tls.existingSecret" .Values.tls.existingSecret "auth.existingSecret" .Values.auth.existingSecret "external.domain" .Values.external.domain
+  "auth.metadataKeySecret" .Values.auth.metadataKeySecret "zones.whenUnsatisfiable" .Values.zones.whenUnsatisfiable -}}
+{{- range $key, $value := $pasted -}}
+{{- if not (regexMatch "^[-+.A-Za-z0-9]*$" (toString (default "" $value))) -}}
+{{- fail (printf "%s: want only letters, digits, dots and hyphens" $key) -}}
+{{- end -}}
+{{- end -}}
 {{- range $setting, $file := .Values.keyFiles -}}
 {{- if or (not (regexMatch "^[a-z-]+-(file|keytab|ca)$" $setting)) (not (kindIs "map" $file)) -}}
 {{- fail (printf "keyFiles.%s: want a setting that names a file, with its Secret, as in policy-key-file: {secret: NAME}" $setting) -}}

@@ -25,13 +25,13 @@ spec:
       labels:
         {{- include "tidewater.selector" . | nindent 8 }}
         {{- range $key, $value := .Values.podLabels }}
-        {{ $key }}: {{ include "tidewater.text" $value | quote }}
+        {{ $key | quote }}: {{ include "tidewater.text" $value | quote }}
         {{- end }}
       annotations:
         # Changed settings restart the brokers.
         checksum/settings: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data | toJson | sha256sum | quote }}
         {{- range $key, $value := .Values.podAnnotations }}
-        {{ $key }}: {{ include "tidewater.text" $value | quote }}
+        {{ $key | quote }}: {{ include "tidewater.text" $value | quote }}
         {{- end }}
     spec:
       serviceAccountName: {{ $name }}
