@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,8 +20,9 @@ type rule struct {
 	permission kmsg.ACLPermissionType
 }
 
-// rules returns the ACLs of a user. The membership in a role is an ACL, too.
-func (s UserSpec) rules() (map[rule]bool, error) {
+// rules returns the ACLs of a user. The membership in a role is an ACL, too. No ACL may allow
+// anything on a reserved user, because a token for that user has all its rights.
+func (s UserSpec) rules(reserved []string) (map[rule]bool, error) {
 	all := map[rule]bool{}
 	allow := rule{host: "*", pattern: kmsg.ACLResourcePatternTypeLiteral, permission: kmsg.ACLPermissionTypeAllow}
 	for _, role := range s.Roles {
@@ -41,6 +44,8 @@ func (s UserSpec) rules() (map[rule]bool, error) {
 		}
 		if acl.Deny {
 			r.permission = kmsg.ACLPermissionTypeDeny
+		} else if r.resource == kmsg.ACLResourceTypeUser && slices.ContainsFunc(reserved, acl.coversUser) {
+			return nil, invalid("spec.acls[%d].name: %s covers a super user, or a user of the brokers' file: name other users", i, acl.Name)
 		}
 		for _, operation := range acl.Operations {
 			r.operation, operationErr = kmsg.ParseACLOperation(operation)
@@ -53,30 +58,47 @@ func (s UserSpec) rules() (map[rule]bool, error) {
 	return all, nil
 }
 
-// setACLs replaces the ACLs of a principal. It creates before it deletes, so that a client keeps a
-// right that both the old and the new ACLs give.
-func (s *session) setACLs(ctx context.Context, principal string, want map[rule]bool) error {
+func (a ACL) coversUser(user string) bool {
+	return slices.ContainsFunc([]string{user, "User:" + user, "*", "User:*"}, func(name string) bool {
+		return name == a.Name || a.Prefix && strings.HasPrefix(name, a.Name)
+	})
+}
+
+// acls returns the ACLs of a principal. A cluster without authorization has none.
+func (s *session) acls(ctx context.Context, principal string) (map[rule]bool, error) {
 	describe := kmsg.DescribeACLsRequest{Principal: &principal, ResourceType: kmsg.ACLResourceTypeAny,
 		ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny}
 	described, err := describe.RequestWith(ctx, s.kafka)
-	if err == nil && described.ErrorCode == kerr.SecurityDisabled.Code && len(want) == 0 {
-		return nil
+	if err == nil && described.ErrorCode == kerr.SecurityDisabled.Code {
+		return nil, nil
 	} else if err == nil {
 		err = codeError(described.ErrorCode, described.ErrorMessage)
 	}
+	if err != nil {
+		return nil, err
+	}
+	all := map[rule]bool{}
+	for _, resource := range described.Resources {
+		for _, a := range resource.ACLs {
+			all[rule{resource.ResourceType, resource.ResourceName, a.Host, resource.ResourcePatternType, a.Operation, a.PermissionType}] = true
+		}
+	}
+	return all, nil
+}
+
+// setACLs replaces the ACLs of a principal. It creates before it deletes, so that a client keeps a
+// right that both the old and the new ACLs give.
+func (s *session) setACLs(ctx context.Context, principal string, want map[rule]bool) error {
+	exists, err := s.acls(ctx, principal)
 	if err != nil {
 		return err
 	}
 	var create kmsg.CreateACLsRequest
 	var remove kmsg.DeleteACLsRequest
-	exists := map[rule]bool{}
-	for _, resource := range described.Resources {
-		for _, a := range resource.ACLs {
-			r := rule{resource.ResourceType, resource.ResourceName, a.Host, resource.ResourcePatternType, a.Operation, a.PermissionType}
-			if exists[r] = true; !want[r] {
-				remove.Filters = append(remove.Filters, kmsg.DeleteACLsRequestFilter{Principal: &principal, ResourceType: r.resource,
-					ResourceName: &r.name, Host: &r.host, ResourcePatternType: r.pattern, Operation: r.operation, PermissionType: r.permission})
-			}
+	for r := range exists {
+		if !want[r] {
+			remove.Filters = append(remove.Filters, kmsg.DeleteACLsRequestFilter{Principal: &principal, ResourceType: r.resource,
+				ResourceName: &r.name, Host: &r.host, ResourcePatternType: r.pattern, Operation: r.operation, PermissionType: r.permission})
 		}
 	}
 	for r := range want {

@@ -87,6 +87,7 @@ const policyDelete Policy = "Delete"
 type ClusterSpec struct {
 	Brokers     int            `json:"brokers"`
 	Values      map[string]any `json:"values"`
+	ClusterID   string         `json:"clusterID,omitempty"`
 	ReadReplica *ReadReplica   `json:"readReplica,omitempty"`
 	Restore     *Restore       `json:"restore,omitempty"`
 	Volumes     Volumes        `json:"volumes,omitzero"`
@@ -103,6 +104,7 @@ type Restore struct {
 	Incarnation      int64  `json:"incarnation"`
 	TakeOver         bool   `json:"takeOver,omitempty"`
 	WithoutPasswords bool   `json:"withoutPasswords,omitempty"`
+	EndAtDamage      bool   `json:"endAtDamage,omitempty"`
 }
 
 // Volumes says when the brokers' volumes are deleted.
@@ -115,6 +117,7 @@ type Volumes struct {
 type Content struct {
 	Cluster string `json:"cluster"`
 	Name    string `json:"name,omitempty"`
+	Adopt   bool   `json:"adopt,omitempty"`
 }
 
 func (c Content) content() Content { return c }

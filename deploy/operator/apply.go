@@ -24,7 +24,10 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 	if err != nil {
 		return err
 	}
-	// First check everything, so that a refused change leaves no new settings for old pods.
+	if err := p.nameSettings(objects); err != nil {
+		return err
+	}
+	// First check everything, so that a refused change writes nothing.
 	var changed []*unstructured.Unstructured
 	for _, o := range objects {
 		if err := p.adapt(o, pods); err != nil {
@@ -46,7 +49,28 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 			return fmt.Errorf("write the %s %s: %w", o.GetKind(), o.GetName(), err)
 		}
 	}
-	return p.deleteOldServices(ctx, objects)
+	// Until Kubernetes has seen the StatefulSet, it may still create a pod with the old settings.
+	if p.set.Status.ObservedGeneration == p.set.Generation {
+		err = p.deleteOld(ctx, "ConfigMap", &core.ConfigMapList{}, objects)
+	}
+	return errors.Join(err, p.deleteOld(ctx, "Service", &core.ServiceList{}, objects))
+}
+
+// nameSettings puts the checksum of the settings into the name of their ConfigMap. So a broker
+// that restarts in an old pod reads its old settings.
+func (p *pass) nameSettings(objects []*unstructured.Unstructured) error {
+	find := func(kind string) *unstructured.Unstructured {
+		return objects[slices.IndexFunc(objects, func(o *unstructured.Unstructured) bool { return o.GetKind() == kind })]
+	}
+	settings, set, path := find("ConfigMap"), find("StatefulSet"), []string{"spec", "template", "spec", "volumes"}
+	settings.SetName(p.release.name + "-" + checksum(settings.Object["data"])[:10])
+	volumes, _, err := unstructured.NestedSlice(set.Object, path...)
+	for _, volume := range volumes {
+		if v, _ := volume.(map[string]any); v["name"] == "config" {
+			v["configMap"] = map[string]any{"name": settings.GetName()}
+		}
+	}
+	return errors.Join(err, unstructured.SetNestedSlice(set.Object, volumes, path...))
 }
 
 // adapt makes the changes in which the operator's objects differ from Helm's.
@@ -56,17 +80,17 @@ func (p *pass) adapt(o *unstructured.Unstructured, pods int) error {
 		o.SetOwnerReferences([]meta.OwnerReference{p.ownerReference()})
 	}
 	switch {
-	case o.GetKind() == "ConfigMap" && p.state.ClusterID != "":
+	case o.GetKind() == "ConfigMap" && cmp.Or(p.state.ClusterID, p.cluster.Spec.ClusterID) != "":
 		// The brokers enforce this, so it holds while the operator is gone. It is added after the
 		// checksum of the settings, and so restarts no broker.
 		settings, _, err := unstructured.NestedString(o.Object, "data", "tidewater.yaml")
 		return errors.Join(err, unstructured.SetNestedField(o.Object, settings+"\njoin-only: true\n", "data", "tidewater.yaml"))
 	case o.GetKind() == "StatefulSet":
-		whenDeleted := string(cmp.Or(p.cluster.Spec.Volumes.WhenDeleted, "Retain"))
+		// The claims always outlive the StatefulSet. Only the Cluster's finalizer deletes them all.
 		return errors.Join(
 			unstructured.SetNestedField(o.Object, int64(pods), "spec", "replicas"),
 			unstructured.SetNestedField(o.Object, "OnDelete", "spec", "updateStrategy", "type"),
-			unstructured.SetNestedStringMap(o.Object, map[string]string{"whenDeleted": whenDeleted, "whenScaled": "Retain"},
+			unstructured.SetNestedStringMap(o.Object, map[string]string{"whenDeleted": "Retain", "whenScaled": "Retain"},
 				"spec", "persistentVolumeClaimRetentionPolicy"))
 	}
 	return nil
@@ -117,22 +141,29 @@ func (p *pass) applyObject(ctx context.Context, o *unstructured.Unstructured, op
 	return p.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), append(options, client.FieldOwner(operatorName), client.ForceOwnership)...)
 }
 
-// deleteOldServices deletes the external addresses of brokers that are gone.
-func (p *pass) deleteOldServices(ctx context.Context, wanted []*unstructured.Unstructured) error {
-	var services core.ServiceList
-	if err := p.List(ctx, &services, p.selector()); err != nil {
-		return err
+// deleteOld deletes the cluster's objects of one kind that neither the chart nor a pod needs: the
+// external addresses of brokers that are gone, and old settings.
+func (p *pass) deleteOld(ctx context.Context, kind string, list client.ObjectList, wanted []*unstructured.Unstructured) error {
+	needed := map[string]bool{}
+	for _, o := range wanted {
+		needed[o.GetKind()+"/"+o.GetName()] = true
 	}
-	for i := range services.Items {
-		s := &services.Items[i]
-		isWanted := slices.ContainsFunc(wanted, func(o *unstructured.Unstructured) bool { return o.GetKind() == "Service" && o.GetName() == s.Name })
-		if !isWanted && controlledBy(s, p.cluster.UID) && s.DeletionTimestamp == nil {
-			if err := p.deleteExactly(ctx, s); err != nil {
-				return err
+	for _, pod := range p.pods {
+		for _, volume := range pod.Spec.Volumes {
+			if volume.ConfigMap != nil {
+				needed["ConfigMap/"+volume.ConfigMap.Name] = true
 			}
 		}
 	}
-	return nil
+	if err := p.List(ctx, list, p.selector()); err != nil {
+		return err
+	}
+	return kinds.EachListItem(list, func(item runtime.Object) error {
+		if o := item.(client.Object); !needed[kind+"/"+o.GetName()] && controlledBy(o, p.cluster.UID) && o.GetDeletionTimestamp() == nil {
+			return p.deleteExactly(ctx, o)
+		}
+		return nil
+	})
 }
 
 // deleteExactly deletes the object that was read, and not a newer one with its name.

@@ -88,6 +88,10 @@ func (c *chart) release(cluster *Cluster) (*release, error) {
 	if _, set := cluster.Spec.Values["brokers"]; set {
 		return nil, invalid("spec.values.brokers: use spec.brokers")
 	}
+	// The operator sends the admin token to hosts in this domain.
+	if _, set := cluster.Spec.Values["clusterDomain"]; set {
+		return nil, invalid("spec.values.clusterDomain: use the operator's flag --cluster-domain")
+	}
 	settings := r.values["settings"].(map[string]any)
 	for _, key := range []string{"join-only", "replica", "replica-of"} {
 		if _, set := settings[key]; set {
@@ -162,7 +166,35 @@ func (r *release) render(brokers int) (objects []*unstructured.Unstructured, err
 		}
 		objects = append(objects, more...)
 	}
+	for _, o := range objects {
+		if !r.expects(o) {
+			return nil, invalid("spec.values: they make the unexpected %s %s: remove line breaks from them", o.GetKind(), o.GetName())
+		}
+	}
 	return objects, nil
+}
+
+// expects reports whether the chart makes such an object. The chart checks the values that it
+// pastes into YAML. If it misses one, a Cluster must still not get another account's rights.
+func (r *release) expects(o *unstructured.Unstructured) bool {
+	switch name := o.GetName(); o.GetKind() {
+	case "StatefulSet":
+		account, _, _ := unstructured.NestedString(o.Object, "spec", "template", "spec", "serviceAccountName")
+		return name == r.name && account == r.name
+	case "Secret":
+		return name == r.adminSecret && o.Object["type"] == nil
+	case "ConfigMap", "ServiceAccount", "PodDisruptionBudget":
+		return name == r.name
+	case "Service", "Certificate", "Issuer":
+		return strings.HasPrefix(name, r.name)
+	}
+	return false
+}
+
+// access returns the values that all brokers and the operator must have in common, by their keys.
+func (r *release) access() map[string]string {
+	return map[string]string{"tls.enabled": fmt.Sprint(r.tls), "auth.enabled": fmt.Sprint(r.auth),
+		"tls.existingSecret": r.tlsSecret, "auth.existingSecret": r.adminSecret}
 }
 
 func decodeObjects(text string) (objects []*unstructured.Unstructured, err error) {

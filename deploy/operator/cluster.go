@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 )
 
 // The pauses between two passes. The state of brokers cannot be watched, so the operator polls.
@@ -46,14 +48,24 @@ type pass struct {
 // Reconcile implements reconcile.Reconciler.
 func (c clusters) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Result, error) {
 	cluster := &Cluster{}
-	if err := c.Get(ctx, request.NamespacedName, cluster); err != nil || cluster.DeletionTimestamp != nil {
+	if err := c.Get(ctx, request.NamespacedName, cluster); err != nil {
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
-	before, p, next := clone(cluster), &pass{operator: c.operator, cluster: cluster}, idleEvery
+	p, next := &pass{operator: c.operator, cluster: cluster}, idleEvery
+	if cluster.DeletionTimestamp != nil {
+		return ctrl.Result{}, p.finalize(ctx)
+	}
 	err := p.observe(ctx)
 	if p.admin != nil {
 		defer p.admin.close()
 	}
+	// The claims belong to this Cluster only if their StatefulSet does.
+	if deletes := cluster.Spec.Volumes.WhenDeleted == policyDelete; !deletes || controlledBy(&p.set, cluster.UID) {
+		if err := setFinalizer(ctx, c.operator, cluster, deletes); err != nil {
+			return ctrl.Result{}, err
+		}
+	}
+	before := clone(cluster)
 	if err == nil {
 		err = p.act(ctx)
 		cluster.Status.ClusterID, cluster.Status.Incarnation = p.state.ClusterID, p.state.Incarnation
@@ -66,6 +78,22 @@ func (c clusters) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Res
 		return ctrl.Result{}, err
 	}
 	return ctrl.Result{RequeueAfter: next}, nil
+}
+
+// finalize deletes the claims of a deleted Cluster, if the resource still says so.
+func (p *pass) finalize(ctx context.Context) error {
+	if p.cluster.Spec.Volumes.WhenDeleted == policyDelete && controllerutil.ContainsFinalizer(p.cluster, finalizer) {
+		var claims core.PersistentVolumeClaimList
+		if err := p.List(ctx, &claims, p.selector()); err != nil {
+			return err
+		}
+		for i := range claims.Items {
+			if err := p.deleteExactly(ctx, &claims.Items[i]); err != nil {
+				return err
+			}
+		}
+	}
+	return setFinalizer(ctx, p.operator, p.cluster, false)
 }
 
 // observe reads the cluster's objects, and asks its brokers.
@@ -81,6 +109,9 @@ func (p *pass) observe(ctx context.Context) (err error) {
 	}
 	if p.state = &p.stored.value; p.state.Volumes == nil {
 		p.state.Volumes = map[int]types.UID{}
+	}
+	if err := cmp.Or(p.checkID(), p.checkAccess()); err != nil {
+		return err
 	}
 	var pods core.PodList
 	var claims core.PersistentVolumeClaimList
@@ -103,6 +134,35 @@ func (p *pass) observe(ctx context.Context) (err error) {
 		return nil
 	}
 	return p.remember()
+}
+
+// checkID refuses a spec.clusterID that contradicts the state or the rest of the resource.
+func (p *pass) checkID() error {
+	switch spec := &p.cluster.Spec; {
+	case spec.ClusterID == "":
+	case spec.ReadReplica != nil:
+		return invalid("spec.clusterID: a read replica has no data of its own: remove it, or use spec.readReplica.clusterID")
+	case spec.Restore != nil && spec.Restore.ClusterID != spec.ClusterID:
+		return invalid("spec.clusterID: it differs from spec.restore.clusterID: correct one of them")
+	case p.state.ClusterID != "" && p.state.ClusterID != spec.ClusterID:
+		return invalid("spec.clusterID: this cluster has the id %s: correct it", p.state.ClusterID)
+	}
+	return nil
+}
+
+// checkAccess refuses values with which the operator and new pods could not reach the old pods.
+func (p *pass) checkAccess() error {
+	if p.set.UID == "" {
+		p.state.Access = nil // all pods will be new
+	}
+	now := p.release.access()
+	for _, key := range slices.Sorted(maps.Keys(p.state.Access)) {
+		if old := p.state.Access[key]; old != now[key] {
+			return invalid("spec.values.%s: the brokers run with %s, and this cannot change one pod at a time: undo the change. "+
+				"To replace a certificate or a password, change the content of its Secret", key, old)
+		}
+	}
+	return nil
 }
 
 func controlledBy(o client.Object, uid types.UID) bool {
@@ -144,7 +204,10 @@ func (p *pass) remember() error {
 		return blocked("OtherCluster", "the brokers belong to cluster %s, not %s: delete the ConfigMap %s to accept that",
 			p.view.Cluster, id, p.stored.object.Name)
 	}
-	p.state.ClusterID, p.state.Incarnation = p.view.Cluster, p.view.Incarnation
+	if id := p.cluster.Spec.ClusterID; id != "" && id != p.view.Cluster {
+		return invalid("spec.clusterID: the brokers belong to cluster %s: correct it", p.view.Cluster)
+	}
+	p.state.ClusterID, p.state.Incarnation, p.state.Access = p.view.Cluster, p.view.Incarnation, p.release.access()
 	for _, b := range p.view.Brokers {
 		if !strings.HasPrefix(b.RPC, p.release.host(b.ID)+":") {
 			continue // it runs somewhere else
@@ -167,6 +230,10 @@ func (p *pass) act(ctx context.Context) error {
 	if err := p.restore(ctx); err != nil {
 		return err
 	}
+	if id := p.cluster.Spec.ClusterID; id != "" && p.state.ClusterID == "" && !p.hasClaims() {
+		return blocked("VolumesLost", "cluster %s has no volumes here, so no broker starts. To restore it from its bucket, set spec.restore "+
+			"to {clusterID: %[1]q, incarnation: N}; N is 1 if it was never restored. To begin an empty cluster instead, remove spec.clusterID", id)
+	}
 	resizing := p.resize(ctx)
 	if err := p.stored.save(ctx, p.operator); err != nil {
 		return err
@@ -175,12 +242,25 @@ func (p *pass) act(ctx context.Context) error {
 		return err
 	}
 	rolling := p.roll(ctx)
-	if p.volumesLost() {
+	if p.volumesLost() && p.cluster.Spec.ReadReplica != nil {
+		return blocked("VolumesLost", "all volumes of this read replica are gone, and the brokers wait. To begin again, "+
+			"delete the ConfigMap %s, wait until this message is gone, and delete the pods", p.stored.object.Name)
+	} else if p.volumesLost() {
 		return blocked("VolumesLost", "all volumes of cluster %s are gone, and the brokers wait. To restore it from its bucket, set "+
-			"spec.restore to {clusterID: %q, incarnation: %d}. To begin an empty cluster instead, delete the ConfigMap %s and the pods",
+			"spec.restore to {clusterID: %q, incarnation: %d}. To begin an empty cluster instead, remove spec.clusterID and spec.restore, "+
+			"delete the ConfigMap %s, wait until this message is gone, and delete the pods",
 			p.state.ClusterID, p.state.ClusterID, p.state.Incarnation, p.stored.object.Name)
 	}
 	return cmp.Or(resizing, rolling, p.restoreRefused())
+}
+
+func (p *pass) hasClaims() bool {
+	for broker := range p.state.Brokers {
+		if p.claims[p.release.claim(broker)] != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // used reports whether the claim of a broker is the one on which that broker has run.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 	"github.com/twmb/franz-go/pkg/sr"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	conditions "k8s.io/apimachinery/pkg/api/meta"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
@@ -24,6 +26,8 @@ const (
 	contentsEvery = 30 * time.Second
 	// contentsRetry is the pause after a pass in which a resource has failed.
 	contentsRetry = 10 * time.Second
+	// unansweredMax is how many resources of a pass may wait in vain. The next pass connects again.
+	unansweredMax = 3
 	// finalizer is only on resources whose deletion deletes data.
 	finalizer = "tidewater.dev/delete-data"
 )
@@ -35,7 +39,7 @@ type contents struct{ *operator }
 type session struct {
 	*operator
 	cluster string
-	// unusable is why the clients below are nil. gone is set if the Cluster does not exist.
+	// unusable is why the clients below are nil or useless. gone is set if the Cluster does not exist.
 	unusable error
 	gone     bool
 	admin    *admin
@@ -45,14 +49,20 @@ type session struct {
 	registry *sr.Client
 	// failed is set if a resource is not ready.
 	failed bool
+	// unanswered counts the resources for which the cluster has not answered.
+	unanswered int
+	// topics has the partitions of each topic. It is nil until a Topic needs it.
+	topics map[string][]partition
 }
 
 // handlers do the work for one kind. name is the name in the cluster.
 type handlers[S any] struct {
 	// allowed returns why no resource may own a name.
 	allowed func(name string) error
-	apply   func(ctx context.Context, name string, r *Resource[S]) error
-	delete  func(ctx context.Context, name string) error
+	// exists reports whether the cluster has something of that name that a resource would take over.
+	exists func(ctx context.Context, name string) (bool, error)
+	apply  func(ctx context.Context, name string, r *Resource[S]) error
+	delete func(ctx context.Context, name string) error
 }
 
 // Reconcile implements reconcile.Reconciler.
@@ -64,10 +74,10 @@ func (c contents) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Res
 	if s.kafka != nil {
 		defer s.kafka.Close()
 	}
-	// Schemas come first, because the table of a topic may need them.
-	schemas, schemasErr := syncAll(ctx, s, handlers[SchemaSpec]{apply: s.applySchema, delete: s.deleteSchema})
-	topics, topicsErr := syncAll(ctx, s, handlers[TopicSpec]{allowed: topicAllowed, apply: s.applyTopic, delete: s.deleteTopic})
+	// Users come first, because a removal is urgent. The table of a topic may need the schemas.
 	users, usersErr := s.syncUsers(ctx)
+	schemas, schemasErr := syncAll(ctx, s, handlers[SchemaSpec]{exists: s.subjectExists, apply: s.applySchema, delete: s.deleteSchema})
+	topics, topicsErr := syncAll(ctx, s, handlers[TopicSpec]{allowed: topicAllowed, exists: s.topicExists, apply: s.applyTopic, delete: s.deleteTopic})
 	if err := errors.Join(schemasErr, topicsErr, usersErr); err != nil {
 		// An error would let the pauses grow to a quarter of an hour.
 		ctrl.LoggerFrom(ctx).Error(err, "pass failed; retrying")
@@ -158,8 +168,11 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 	err := cmp.Or(refused, s.unusable)
 	deletes := r.Spec.deletesData() && refused == nil && !s.gone
 	if r.DeletionTimestamp == nil {
+		if err == nil && !r.Status.Owner {
+			err = own(work, s, h, name, r)
+		}
 		// Only a resource that has been applied, or is about to be, has data of its own.
-		if err := setFinalizer(ctx, s, r, deletes && (err == nil || r.Status.Owner)); err != nil {
+		if err := setFinalizer(ctx, s.operator, r, deletes && (err == nil || r.Status.Owner)); err != nil {
 			return err
 		}
 	} else {
@@ -167,27 +180,53 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 			err = h.delete(work, name)
 		}
 		if !deletes || err == nil {
-			return setFinalizer(ctx, s, r, false)
+			return setFinalizer(ctx, s.operator, r, false)
 		}
 	}
 	before := clone(r)
 	if err == nil {
-		r.Status.Owner = true
 		err = h.apply(work, name, r)
 	} else if refused != nil {
 		r.Status.Owner = false
 	}
 	s.failed = s.failed || err != nil
+	// A resource that has been applied stays ready while its cluster does not answer.
+	if ready := conditions.FindStatusCondition(r.Status.Conditions, "Ready"); s.unusable != nil && refused == nil && !s.gone &&
+		ready != nil && ready.Reason == "Ready" && ready.ObservedGeneration == r.Generation {
+		return nil
+	}
+	if silence := net.Error(nil); s.unusable == nil && errors.As(err, &silence) {
+		if s.unanswered++; s.unanswered == unansweredMax {
+			s.unusable = working("ClusterUnavailable", "the Cluster %s does not answer: %v", s.cluster, err)
+		}
+	}
 	setCondition(ctx, s.operator, r, "Ready", err)
 	return saveStatus(ctx, s.operator, before, r)
 }
 
-func setFinalizer[S any](ctx context.Context, s *session, r *Resource[S], on bool) error {
+// own makes a resource the owner of its name. It writes the status before anything is created, so
+// that a killed operator does not take its own work for somebody else's.
+func own[S contentSpec](ctx context.Context, s *session, h handlers[S], name string, r *Resource[S]) error {
+	if !r.Spec.content().Adopt {
+		if exists, err := h.exists(ctx, name); err != nil {
+			return err
+		} else if exists {
+			return blocked("Exists", "the cluster has %s already: choose another name, or set spec.adopt to true to take it over", name)
+		}
+	}
+	before := clone(r)
+	r.Status.Owner = true
+	err := s.Status().Patch(ctx, r, client.MergeFromWithOptions(before, client.MergeFromWithOptimisticLock{}))
+	r.Status.Owner = err == nil
+	return err
+}
+
+func setFinalizer[S any](ctx context.Context, o *operator, r *Resource[S], on bool) error {
 	before := clone(r)
 	if on && !controllerutil.AddFinalizer(r, finalizer) || !on && !controllerutil.RemoveFinalizer(r, finalizer) {
 		return nil
 	}
-	return client.IgnoreNotFound(s.Patch(ctx, r, client.MergeFromWithOptions(before, client.MergeFromWithOptimisticLock{})))
+	return client.IgnoreNotFound(o.Patch(ctx, r, client.MergeFromWithOptions(before, client.MergeFromWithOptimisticLock{})))
 }
 
 // answered returns the error of a request or of its result, with the broker's explanation.

@@ -44,17 +44,18 @@ type operator struct {
 func main() {
 	namespace := flag.String("namespace", "", "the namespace of the resources")
 	chartDir := flag.String("chart", "/tidewater", "the folder of the Helm chart")
+	domain := flag.String("cluster-domain", "cluster.local", "the DNS domain of this Kubernetes cluster")
 	flag.Parse()
 	log := logr.FromSlogHandler(slog.NewTextHandler(os.Stderr, nil))
 	ctrl.SetLogger(log)
 	klog.SetLogger(log)
-	if err := run(ctrl.SetupSignalHandler(), *namespace, *chartDir); err != nil {
+	if err := run(ctrl.SetupSignalHandler(), *namespace, *chartDir, *domain); err != nil {
 		fmt.Fprintln(os.Stderr, operatorName+":", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, namespace, chartDir string) error {
+func run(ctx context.Context, namespace, chartDir, domain string) error {
 	if namespace == "" {
 		return errors.New("--namespace is missing")
 	}
@@ -62,6 +63,7 @@ func run(ctx context.Context, namespace, chartDir string) error {
 	if err != nil {
 		return fmt.Errorf("load the chart: %w", err)
 	}
+	chart.defaults["clusterDomain"] = domain
 	scheme := runtime.NewScheme()
 	addKinds(scheme)
 	config, err := ctrl.GetConfig()

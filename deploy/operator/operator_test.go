@@ -69,13 +69,16 @@ settings: {cache-bytes: 10737418240, super-users: "User:a, User:b"}
 
 func TestWrongValuesSayWhatToChange(t *testing.T) {
 	for values, want := range map[string]string{
-		"brokers: 5":                       "spec.values.brokers: use spec.brokers",
-		"tls: {enable: false}":             "spec.values.tls.enable: unknown key: want one of enabled,",
-		"tls: 1":                           "spec.values.tls: want a map",
-		"settings: null":                   "spec.values.settings: want a map",
-		"tls: {enabled: 'false'}":          "spec.values.tls.enabled: want true or false",
-		"settings: {join-only: false}":     "spec.values.settings.join-only: the operator sets this key",
-		"settings: {bucket-secret-key: a}": "spec.values: setting bucket-secret-key: a ConfigMap must not have secrets",
+		"brokers: 5":                             "spec.values.brokers: use spec.brokers",
+		"tls: {enable: false}":                   "spec.values.tls.enable: unknown key: want one of enabled,",
+		"clusterDomain: evil.example":            "spec.values.clusterDomain: use the operator's flag",
+		`storage: {size: "1Gi\n---\nkind: Job"}`: "spec.values: storage.size: want only letters",
+		`auth: {metadataKeySecret: "a}, b: {c"}`: "spec.values: auth.metadataKeySecret: want only letters",
+		"tls: 1":                                 "spec.values.tls: want a map",
+		"settings: null":                         "spec.values.settings: want a map",
+		"tls: {enabled: 'false'}":                "spec.values.tls.enabled: want true or false",
+		"settings: {join-only: false}":           "spec.values.settings.join-only: the operator sets this key",
+		"settings: {bucket-secret-key: a}":       "spec.values: setting bucket-secret-key: a ConfigMap must not have secrets",
 	} {
 		if _, err := render(t, values); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", values, err, want)
@@ -91,7 +94,9 @@ func TestNextRestart(t *testing.T) {
 		'r': {started: true, ready: true},                                  // new, and ready for a moment
 		'u': {outdated: true, started: true},                               // old and not ready
 		'c': {outdated: true},                                              // old, and crashes
-		'x': {},                                                            // new, and crashes
+		'x': {},                                                            // new, and does not run
+		'k': {running: true, restarted: true},                              // new, and crashes again and again
+		'w': {running: true},                                               // new, and waits for a majority
 	}
 	states := map[rune]string{'a': "active", 'm': "maintenance", '-': "offline", 'd': "decommissioning"}
 	const wait, done = -1, -2
@@ -102,8 +107,10 @@ func TestNextRestart(t *testing.T) {
 	}{
 		{"nnn", "aaa", "", done}, {"ooo", "aaa", "", 2}, {"oon", "aaa", "", 1}, {"ooo", "maa", "0", 0}, {"oor", "aaa", "", wait},
 		{"oox", "aa-", "", wait}, {"uoo", "-aa", "", 0}, {"coo", "-aa", "", 0}, {"ooo", "maa", "", wait}, {"ooo", "-am", "2", wait},
-		{"uoo", "aaa", "", wait}, {"oou", "aaa", "", 2}, {"oooo", "aaad", "", wait}, {"ooox", "aaa", "", wait},
-		{"ooo", "", "", wait}, {"uuu", "", "", wait}, {"occ", "", "", 1},
+		{"uoo", "aaa", "", 0}, {"oou", "aaa", "", 2}, {"oooo", "aaad", "", wait}, {"ooox", "aaa", "", wait},
+		{"ooo", "", "", wait}, {"uuu", "", "", wait}, {"occ", "", "", 1}, {"uuo", "aaa", "", wait}, {"uoo", "aam", "2", wait},
+		// A template that may be broken does not spread, and a repair does.
+		{"cox", "", "", wait}, {"cok", "", "", wait}, {"cooox", "-aaa-", "", wait}, {"wcc", "", "", 1}, {"cxnnn", "--aaa", "", 0},
 	} {
 		var all []brokerPod
 		for id, letter := range c.pods {

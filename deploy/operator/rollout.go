@@ -13,12 +13,17 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
+// settledAfter is how long a broker must run before its last crash no longer counts.
+const settledAfter = 5 * time.Minute
+
 // brokerPod is what a rollout needs to know about the pod of a broker.
 type brokerPod struct {
 	id  int
 	uid types.UID // empty if the pod does not exist or is being deleted
 	// outdated is set if the pod has an older template.
 	outdated bool
+	// restarted is set if the broker has ended in this pod, and runs again for less than settledAfter.
+	restarted bool
 	// Each of these implies those before it. A started broker has reached its controller once. An
 	// available one has been ready for so long that clients have found it.
 	running, started, ready, available bool
@@ -35,6 +40,7 @@ func (p *pass) brokerPods() []brokerPod {
 		for _, c := range pod.Status.ContainerStatuses {
 			if c.Name == "broker" {
 				b.running, b.started = c.State.Running != nil, c.Started != nil && *c.Started
+				b.restarted = b.running && c.RestartCount > 0 && time.Since(c.State.Running.StartedAt.Time) < settledAfter
 			}
 		}
 		for _, c := range pod.Status.Conditions {
@@ -56,22 +62,38 @@ func isDown(pod brokerPod, v *view) bool {
 	return !pod.ready && (b == nil || !b.Up)
 }
 
+// suspect returns a broker that does not come up with the newest template, unless another one shows
+// that the template works. A broker that keeps running may only wait for a majority.
+func suspect(pods []brokerPod) (id int, found bool) {
+	if slices.ContainsFunc(pods, func(pod brokerPod) bool { return !pod.outdated && pod.ready }) {
+		return 0, false
+	}
+	id = slices.IndexFunc(pods, func(pod brokerPod) bool { return !pod.outdated && (!pod.running || pod.restarted) })
+	return id, id >= 0
+}
+
 // nextRestart returns the pod to replace next, or what the cluster waits for, or neither if all is
 // done. maintained is the pod that the operator has put into maintenance. v may be nil.
 func nextRestart(pods []brokerPod, v *view, maintained types.UID) (*brokerPod, error) {
 	var next *brokerPod
 	for i := range pods {
 		pod := &pods[i]
-		// A pod that is down comes first. Its new template may be the repair.
+		// A pod that is down comes first. Its new template may be the repair. But the pod may also
+		// come back by itself, and a broken template would prevent that.
 		if pod.outdated && isDown(*pod, v) {
+			if id, found := suspect(pods); found {
+				return nil, working("Waiting", "broker %d does not run with the new values, so broker %d keeps its old pod; "+
+					"see the events and the log of the new pod", id, pod.id)
+			}
 			return pod, nil
 		}
-		if pod.outdated && (next == nil || next.uid != maintained) {
+		// Then comes the pod in maintenance, then one that is not ready, then the last one.
+		if pod.outdated && (next == nil || pod.uid == maintained || next.uid != maintained && next.ready) {
 			next = pod
 		}
 	}
 	if v == nil {
-		return nil, working("Waiting", "no controller answers; see the condition Healthy and the brokers' logs")
+		return nil, working("Waiting", "no controller answers; see the condition Healthy, and the events and logs of the pods")
 	}
 	for _, b := range v.Brokers {
 		if b.State != "active" && (next == nil || b.ID != next.id || b.State != "maintenance") {

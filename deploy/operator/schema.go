@@ -8,6 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/sr"
 )
 
+func (s *session) subjectExists(ctx context.Context, subject string) (bool, error) {
+	_, err := s.registry.SubjectVersions(ctx, subject)
+	if registryStatus(err) == http.StatusNotFound {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // applySchema registers the resource's schema, unless the subject has it already.
 func (s *session) applySchema(ctx context.Context, subject string, r *Schema) error {
 	schema := sr.Schema{Schema: r.Spec.Schema}

@@ -21,6 +21,8 @@ type state struct {
 	Brokers int `json:"brokers,omitempty"`
 	// Volumes has the claim on which each broker was last seen, by the broker's id.
 	Volumes map[int]types.UID `json:"volumes,omitempty"`
+	// Access has the values with which the brokers have last answered (release.access).
+	Access map[string]string `json:"access,omitempty"`
 	// Restored is the key of the last restore that has run.
 	Restored string `json:"restored,omitempty"`
 	// Maintenance is the pod that the operator has put into maintenance, and Draining the broker that

@@ -15,6 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+const tieredProperty = "remote.storage.enable"
+
 func topicAllowed(name string) error {
 	if strings.HasPrefix(name, "__") || name == "_schemas" {
 		return invalid("spec.name: the topic %s belongs to the brokers: choose another name", name)
@@ -27,7 +29,7 @@ func topicAllowed(name string) error {
 func (s TopicSpec) properties() map[string]string {
 	all := map[string]string{}
 	if s.Tiered || s.Table != nil {
-		all["remote.storage.enable"], all["retention.ms"] = "true", "-1"
+		all[tieredProperty], all["retention.ms"] = "true", "-1"
 	}
 	if s.Table != nil {
 		all["tidewater.iceberg.mode"] = cmp.Or(s.Table.Mode, "auto")
@@ -39,11 +41,27 @@ func (s TopicSpec) properties() map[string]string {
 	return all
 }
 
+// topicExists fills s.topics. It asks once in a pass, because a broker looks at all partitions for
+// each such request.
+func (s *session) topicExists(ctx context.Context, name string) (bool, error) {
+	if s.topics == nil {
+		var all []partition
+		if err := s.admin.do(ctx, http.MethodGet, "/v1/partitions", nil, &all); err != nil {
+			return false, err
+		}
+		s.topics = map[string][]partition{}
+		for _, p := range all {
+			s.topics[p.Topic] = append(s.topics[p.Topic], p)
+		}
+	}
+	return s.topics[name] != nil, nil
+}
+
 func (s *session) applyTopic(ctx context.Context, name string, r *Topic) error {
 	want := r.Spec.properties()
-	var partitions []partition
-	err := s.admin.do(ctx, http.MethodGet, "/v1/partitions?topic="+url.QueryEscape(name), nil, &partitions)
-	if isNotFound(err) {
+	if exists, err := s.topicExists(ctx, name); err != nil {
+		return err
+	} else if !exists {
 		properties := map[string]*string{}
 		for key, value := range want {
 			properties[key] = &value
@@ -53,10 +71,12 @@ func (s *session) applyTopic(ctx context.Context, name string, r *Topic) error {
 			r.Status.Properties = slices.Sorted(maps.Keys(want))
 		}
 		return answered(err, made.Err, made.ErrMessage)
-	} else if err != nil {
-		return err
 	}
-	count := int(r.Spec.Partitions)
+	// The broker's own refusal would advise a property that deletes the records in the bucket.
+	if want[tieredProperty] == "" && slices.Contains(r.Status.Properties, tieredProperty) {
+		return invalid("spec.tiered: the topic may have records in the bucket: set tiered to true, or name %s in spec.properties", tieredProperty)
+	}
+	count, partitions := int(r.Spec.Partitions), s.topics[name]
 	if count != 0 && count < len(partitions) {
 		return invalid("spec.partitions: the topic has %d partitions, and cannot have fewer: set %[1]d or more", len(partitions))
 	}

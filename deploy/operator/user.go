@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/csv"
 	"errors"
@@ -35,8 +36,14 @@ func (s *session) syncUsers(ctx context.Context) (map[string]string, error) {
 			}
 			return nil
 		},
+		exists: func(ctx context.Context, name string) (bool, error) {
+			if slices.Contains(managed.value, name) {
+				return false, nil // an earlier resource has made it, and it would be removed
+			}
+			return s.userExists(ctx, name)
+		},
 		apply: func(ctx context.Context, name string, r *User) error {
-			return s.applyUser(ctx, name, r, managed)
+			return s.applyUser(ctx, name, r, managed, reserved)
 		},
 	})
 	if named == nil || s.unusable != nil {
@@ -84,9 +91,44 @@ func (s *session) superUsers(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-func (s *session) applyUser(ctx context.Context, name string, r *User, managed *stored[[]string]) error {
-	acls, err := r.Spec.rules()
+// userExists reports whether a user has a password, an ACL or a quota.
+func (s *session) userExists(ctx context.Context, name string) (bool, error) {
+	logins, loginsErr := s.logins(ctx, name)
+	acls, aclsErr := s.acls(ctx, "User:"+name)
+	quotas, quotasErr := s.quotas(ctx, name)
+	return len(logins)+len(acls)+len(quotas) > 0, cmp.Or(loginsErr, aclsErr, quotasErr)
+}
+
+func (s *session) logins(ctx context.Context, name string) ([]kadm.CredInfo, error) {
+	users, err := s.kadm.DescribeUserSCRAMs(ctx, name)
+	if user := users[name]; err != nil || user.Err != nil && !errors.Is(user.Err, kerr.ResourceNotFound) {
+		return nil, answered(err, user.Err, user.ErrMessage)
+	}
+	return users[name].CredInfos, nil
+}
+
+func (s *session) quotas(ctx context.Context, name string) (all []kadm.ClientQuotaValue, err error) {
+	described, err := s.kadm.DescribeClientQuotas(ctx, true, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchName: &name}})
+	for _, entity := range described {
+		all = append(all, entity.Values...)
+	}
+	return all, err
+}
+
+func (s *session) applyUser(ctx context.Context, name string, r *User, managed *stored[[]string], reserved []string) error {
+	acls, err := r.Spec.rules(reserved)
 	if err != nil {
+		return err
+	}
+	if !slices.Contains(managed.value, name) {
+		managed.value = append(managed.value, name)
+	}
+	if err := managed.save(ctx, s.operator); err != nil {
+		return err
+	}
+	// The login comes last, so that a new user never works without its denials and quotas, and so
+	// that a missing Secret does not keep a right alive.
+	if err := errors.Join(s.setACLs(ctx, "User:"+name, acls), s.setQuotas(ctx, name, r.Spec.Quotas)); err != nil {
 		return err
 	}
 	var password, version string
@@ -98,16 +140,6 @@ func (s *session) applyUser(ctx context.Context, name string, r *User, managed *
 		password = strings.TrimRight(string(secret.Data[from.Key]), "\r\n")
 		// A restore may bring back an older password. The status has no hash of the password.
 		version = fmt.Sprint(secret.UID, "/", secret.ResourceVersion, "/", from.Key, "/", s.view.Incarnation)
-	}
-	if !slices.Contains(managed.value, name) {
-		managed.value = append(managed.value, name)
-	}
-	if err := managed.save(ctx, s.operator); err != nil {
-		return err
-	}
-	// The login comes last, so that a new user never works without its denials and quotas.
-	if err := errors.Join(s.setACLs(ctx, "User:"+name, acls), s.setQuotas(ctx, name, r.Spec.Quotas)); err != nil {
-		return err
 	}
 	if err := s.setPassword(ctx, name, password, version != r.Status.PasswordVersion); err != nil {
 		return err
@@ -126,18 +158,18 @@ func (s *session) deleteUser(ctx context.Context, name string) error {
 // setPassword sets a password if it has changed or is missing. An empty one removes the login. To
 // set the same password again would end the user's sessions at the catalog.
 func (s *session) setPassword(ctx context.Context, name, password string, changed bool) error {
-	users, err := s.kadm.DescribeUserSCRAMs(ctx, name)
-	if user := users[name]; err != nil || user.Err != nil && !errors.Is(user.Err, kerr.ResourceNotFound) {
-		return answered(err, user.Err, user.ErrMessage)
+	logins, err := s.logins(ctx, name)
+	if err != nil {
+		return err
 	}
 	var remove []kadm.DeleteSCRAM
 	var set []kadm.UpsertSCRAM
 	mechanisms := []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512}
 	if password == "" {
-		for _, login := range users[name].CredInfos {
+		for _, login := range logins {
 			remove = append(remove, kadm.DeleteSCRAM{User: name, Mechanism: login.Mechanism})
 		}
-	} else if changed || len(users[name].CredInfos) < len(mechanisms) {
+	} else if changed || len(logins) < len(mechanisms) {
 		for _, m := range mechanisms {
 			set = append(set, kadm.UpsertSCRAM{User: name, Mechanism: m, Iterations: scramIterations, Password: password})
 		}
@@ -151,19 +183,17 @@ func (s *session) setPassword(ctx context.Context, name, password string, change
 
 // setQuotas replaces the quotas of a user.
 func (s *session) setQuotas(ctx context.Context, name string, want map[string]int64) error {
-	described, err := s.kadm.DescribeClientQuotas(ctx, true, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchName: &name}})
+	quotas, err := s.quotas(ctx, name)
 	if err != nil {
 		return err
 	}
 	var changes []kadm.AlterClientQuotaOp
 	missing := maps.Clone(want)
-	for _, entity := range described {
-		for _, quota := range entity.Values {
-			if value, named := want[quota.Key]; !named {
-				changes = append(changes, kadm.AlterClientQuotaOp{Key: quota.Key, Remove: true})
-			} else if float64(value) == quota.Value {
-				delete(missing, quota.Key)
-			}
+	for _, quota := range quotas {
+		if value, named := want[quota.Key]; !named {
+			changes = append(changes, kadm.AlterClientQuotaOp{Key: quota.Key, Remove: true})
+		} else if float64(value) == quota.Value {
+			delete(missing, quota.Key)
 		}
 	}
 	for key, value := range missing {

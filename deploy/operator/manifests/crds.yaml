@@ -39,6 +39,10 @@ items:
                   properties:
                     brokers: {type: integer, minimum: 3, maximum: 1000, default: 3, description: A lower number decommissions the last brokers.}
                     values: {type: object, x-kubernetes-preserve-unknown-fields: true, description: "The values of the Helm chart, except brokers."}
+                    clusterID:
+                      type: string
+                      pattern: '^[-_A-Za-z0-9]{22}$'
+                      description: Copy status.clusterID here. Then no new cluster is founded, even after the loss of the namespace.
                     readReplica:
                       type: object
                       description: Serves the cluster in values.bucket read-only.
@@ -53,6 +57,7 @@ items:
                         incarnation: {type: integer, minimum: 1, maximum: 4294967295, description: The restore is refused if the bucket has another one.}
                         takeOver: {type: boolean, description: Do not wait until the old cluster has written nothing for a minute.}
                         withoutPasswords: {type: boolean, description: Restore even if the key of the users' passwords is lost.}
+                        endAtDamage: {type: boolean, description: "End a log before records that are damaged in the bucket, instead of failing."}
                     volumes:
                       type: object
                       properties:
@@ -106,6 +111,7 @@ items:
                   properties:
                     cluster: &cluster {type: string, maxLength: 42, pattern: '^[a-z][-a-z0-9]*$', description: A Cluster in the same namespace.}
                     name: {type: string, maxLength: 249, pattern: '^[-._A-Za-z0-9]+$', description: The topic's name. That of the resource if empty.}
+                    adopt: &adopt {type: boolean, description: Take over what has this name in the cluster already.}
                     partitions: {type: integer, minimum: 1, maximum: 100000}
                     replicas: {type: integer, minimum: 1, maximum: 1000}
                     tiered: {type: boolean, description: "Keeps the records forever, in the bucket."}
@@ -114,7 +120,7 @@ items:
                       description: Makes the topic tiered and an Iceberg table.
                       properties:
                         mode: {type: string, description: The value of tidewater.iceberg.mode. The default is auto.}
-                        jsonSchema: {type: string, description: The value of tidewater.iceberg.json.schema.}
+                        jsonSchema: {type: string, maxLength: 131072, description: The value of tidewater.iceberg.json.schema.}
                     properties: {type: object, additionalProperties: {type: string}, description: Topic properties. They override tiered and table.}
                     whenDeleted: *policy
                 status: *status
@@ -144,6 +150,7 @@ items:
                   properties:
                     cluster: *cluster
                     name: {type: string, maxLength: 249, pattern: '^[-._@A-Za-z0-9]+$', description: The user's name. That of the resource if empty.}
+                    adopt: *adopt
                     password:
                       type: object
                       description: A Secret in the same namespace. Omit it for users who log in with Kerberos or a token.
@@ -200,8 +207,9 @@ items:
                   properties:
                     cluster: *cluster
                     name: {type: string, minLength: 1, maxLength: 249, description: The subject. The name of the resource if empty.}
+                    adopt: *adopt
                     type: {type: string, enum: [AVRO, JSON, PROTOBUF], default: AVRO}
-                    schema: {type: string, description: A change registers a new version.}
+                    schema: {type: string, maxLength: 131072, description: A change registers a new version.}
                     references:
                       type: array
                       items:

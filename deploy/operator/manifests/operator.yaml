@@ -7,7 +7,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: tidewater-operator}
 rules:
-  - {apiGroups: [tidewater.dev], resources: [clusters], verbs: [get, list, watch]}
+  - {apiGroups: [tidewater.dev], resources: [clusters], verbs: [get, list, watch, patch]}
   - {apiGroups: [tidewater.dev], resources: [users], verbs: [list, watch]}
   - {apiGroups: [tidewater.dev], resources: [topics, schemas], verbs: [list, watch, patch]}
   - {apiGroups: [tidewater.dev], resources: [clusters/status, topics/status, users/status, schemas/status], verbs: [patch]}
@@ -18,7 +18,7 @@ rules:
   - {apiGroups: [batch], resources: [jobs], verbs: [get, create, patch, delete]}
   - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, patch, delete]}
   - {apiGroups: [""], resources: [services], verbs: [get, list, create, patch, delete]}
-  - {apiGroups: [""], resources: [configmaps], verbs: [get, create, update, patch, delete]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, list, create, update, patch, delete]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, create]}
   - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, create, delete]}

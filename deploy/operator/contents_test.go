@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// answers is an admin API that has one answer for all requests. Without one, they time out.
+type answers struct {
+	body     string
+	requests int
+}
+
+func (a *answers) RoundTrip(*http.Request) (*http.Response, error) {
+	if a.requests++; a.body == "" {
+		return nil, context.DeadlineExceeded
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(a.body))}, nil
+}
+
+func newSession(t *testing.T, a *answers) *session {
+	p := newPass(t, "", "")
+	return &session{operator: p.operator, cluster: "main", admin: &admin{release: p.release, http: &http.Client{Transport: a}}}
+}
+
+func (s *session) addTopic(t *testing.T, name string, adopt bool) *Topic {
+	r := &Topic{ObjectMeta: meta.ObjectMeta{Name: name}, Spec: TopicSpec{Content: Content{Cluster: "main", Adopt: adopt}, WhenDeleted: policyDelete}}
+	check(t, s.Create(t.Context(), r))
+	return r
+}
+
+// A resource gets a topic that exists only if it adopts it. All of them need one request.
+func TestOnlyAdoptTakesOver(t *testing.T) {
+	a := &answers{body: `[{"topic": "adopted"}, {"topic": "taken"}]`}
+	s, applied := newSession(t, a), ""
+	s.addTopic(t, "adopted", true)
+	s.addTopic(t, "fresh", false)
+	s.addTopic(t, "taken", false)
+	_, err := syncAll(t.Context(), s, handlers[TopicSpec]{exists: s.topicExists, apply: func(_ context.Context, name string, _ *Topic) error {
+		applied += name + " "
+		return nil
+	}})
+	check(t, err)
+	var list List[TopicSpec]
+	check(t, s.List(t.Context(), &list))
+	taken := list.Items[2]
+	if applied != "adopted fresh " || a.requests != 1 || len(taken.Finalizers) > 0 || taken.Status.Conditions[0].Reason != "Exists" {
+		t.Errorf("applied %s with %d requests; %+v", applied, a.requests, taken)
+	}
+}
+
+// A pass gives up a broker that does not answer, and leaves the other resources ready.
+func TestSilentBrokerEndsAPass(t *testing.T) {
+	a := &answers{}
+	s := newSession(t, a)
+	for n := range 10 {
+		r := s.addTopic(t, fmt.Sprint("topic-", n), false)
+		r.Status.Owner = true
+		setCondition(t.Context(), s.operator, r, "Ready", nil)
+		check(t, s.Status().Update(t.Context(), r))
+	}
+	_, err := syncAll(t.Context(), s, handlers[TopicSpec]{apply: s.applyTopic})
+	check(t, err)
+	var list List[TopicSpec]
+	check(t, s.List(t.Context(), &list))
+	failed := slices.DeleteFunc(list.Items, func(r Topic) bool { return r.Status.Conditions[0].Reason == "Ready" })
+	if a.requests != unansweredMax || len(failed) != unansweredMax {
+		t.Errorf("%d requests, and %d resources are not ready", a.requests, len(failed))
+	}
+}
+
+func TestTopicStaysTieredWithoutItsTable(t *testing.T) {
+	r := &Topic{Status: Status{Properties: []string{tieredProperty}}}
+	err := newSession(t, &answers{body: `[{"topic": "orders"}]`}).applyTopic(t.Context(), "orders", r)
+	if !strings.Contains(fmt.Sprint(err), "set tiered to true") {
+		t.Error(err)
+	}
+}
+
+// No ACL gives rights on a super user, also if only the running brokers have that user.
+func TestNoACLCoversASuperUser(t *testing.T) {
+	reserved, err := newSession(t, &answers{body: `{"super-users": "[User:admin,User:ops]"}`}).superUsers(t.Context())
+	check(t, err)
+	for _, c := range []struct {
+		acl     ACL
+		refused bool
+	}{
+		{ACL{Name: "User:admin"}, true}, {ACL{Name: "User:ops"}, true}, {ACL{Name: "*"}, true}, {ACL{Name: "User:o", Prefix: true}, true},
+		{ACL{Name: "U", Prefix: true}, true}, {ACL{Name: "User:o"}, false}, {ACL{Name: "User:shop", Prefix: true}, false}, {ACL{Name: "*", Deny: true}, false},
+	} {
+		c.acl.Resource, c.acl.Operations = "User", []string{"CreateTokens"}
+		if _, err := (UserSpec{ACLs: []ACL{c.acl}}).rules(reserved); (err != nil) != c.refused {
+			t.Errorf("%+v: %v", c.acl, err)
+		}
+	}
+}
