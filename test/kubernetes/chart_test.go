@@ -23,6 +23,10 @@ func (c cluster) helm(action string, brokers int, tag string, more ...string) (s
 	return run(values, "helm", append([]string{action, c.name, released("tidewater-1.0.0.tgz"), "--namespace", c.namespace, "--values=-"}, more...)...)
 }
 
+func (c cluster) rollback(revision string) (string, error) {
+	return run("", "helm", "rollback", c.name, revision, "--namespace", c.namespace)
+}
+
 // createKeytab makes one keytab with the principals of five brokers.
 func (c cluster) createKeytab() {
 	keys := keytab.New()
@@ -77,11 +81,13 @@ func TestChart(t *testing.T) {
 		c.check(unless(has(maps, secret) != nil, "a ConfigMap has a secret"))
 	}
 
-	c.step("an upgrade while a broker is cut off")
+	c.step("an upgrade and a rollback while a broker is cut off")
 	reconnect := c.cutOff(0)
 	c.refusedByHelm(func() (string, error) { return c.helm("upgrade", 3, "v1.0.1") }, "broker 0 is offline")
+	c.refusedByHelm(func() (string, error) { return c.rollback("1") }, "broker 0 is offline")
 	reconnect()
 	c.awaitPods(3, "v1.0.0")
+	c.must(c.rollback("1")) // the deployed revision, as the hook advises
 
 	c.step("upgrade")
 	c.must(c.helm("upgrade", 3, "v1.0.1"))
@@ -93,17 +99,19 @@ func TestChart(t *testing.T) {
 	c.awaitPods(5, "v1.0.1")
 	c.exec("topic create wide -p 20")
 	c.refusedByHelm(func() (string, error) { return c.helm("upgrade", 3, "v1.0.1") }, "cluster decommission 3", "cluster decommission 4")
-	c.refusedByHelm(func() (string, error) { return run("", "helm", "rollback", c.name, "1", "--namespace", c.namespace) }, "cluster decommission 4")
-	c.must(run("", "helm", "rollback", c.name, "4", "--namespace", c.namespace)) // the deployed revision, as the hook advises
+	c.refusedByHelm(func() (string, error) { return c.rollback("1") }, "cluster decommission 4")
+	c.must(c.rollback("6")) // the deployed revision
 	c.check(watch.result())
 
 	// This also shows that the watch notices a lost majority.
 	c.step("override the check, and repair the damage")
-	c.must(c.helm("upgrade", 3, "v1.0.1", "--no-hooks"))
-	c.until("a majority is lost", func() error { return unless(watch.result() != nil, "none is") })
-	watch.stop()
-	c.must(c.helm("upgrade", 5, "v1.0.1", "--no-hooks"))
-	c.awaitPods(5, "v1.0.1")
+	load.outage(func() {
+		c.must(c.helm("upgrade", 3, "v1.0.1", "--no-hooks"))
+		c.until("a majority is lost", func() error { return unless(watch.result() != nil, "none is") })
+		watch.stop()
+		c.must(c.helm("upgrade", 5, "v1.0.1", "--no-hooks"))
+		c.awaitPods(5, "v1.0.1")
+	})
 
 	c.step("decommission, and shrink to 3")
 	watch = c.startWatch()

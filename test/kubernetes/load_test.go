@@ -24,22 +24,33 @@ func (c cluster) client(user, password string, more ...kgo.Opt) *kgo.Client {
 	return k
 }
 
+const (
+	// clientTimeout replaces the client's defaults of 10 s. With those, it waits 20 to 30 s for a
+	// broker that is cut off, although the partition has a new leader after a second.
+	clientTimeout = 2 * time.Second
+	// ackWaitMax leaves room for a few such timeouts, on a busy machine.
+	ackWaitMax = 15 * time.Second
+)
+
 // load produces 50 numbered records a second, with acks=all.
 type load struct {
 	cluster
 	topic string
 	stop  func()
 
-	mu      sync.Mutex
-	sent    int
-	acked   map[int]time.Time
+	mu     sync.Mutex
+	sent   int
+	acked  map[int]time.Time
+	failed error
+	// slowest is the longest wait for an ack, of the records that were sent after since.
 	slowest time.Duration
-	failed  error
+	since   time.Time
 }
 
 func (c cluster) startLoad(topic, user, password string) *load {
 	l := &load{cluster: c, topic: topic, acked: map[int]time.Time{}}
-	k := c.client(user, password, kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(250*time.Millisecond), kgo.MaxBufferedRecords(1<<20))
+	k := c.client(user, password, kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(250*time.Millisecond), kgo.MaxBufferedRecords(1<<20),
+		kgo.ProduceRequestTimeout(clientTimeout), kgo.RequestTimeoutOverhead(clientTimeout), kgo.DialTimeout(clientTimeout))
 	ctx, cancel := context.WithCancel(c.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -49,7 +60,9 @@ func (c cluster) startLoad(topic, user, password string) *load {
 				l.mu.Lock()
 				defer l.mu.Unlock()
 				if l.sent++; err == nil {
-					l.acked[n], l.slowest = time.Now(), max(l.slowest, time.Since(begin))
+					if l.acked[n] = time.Now(); begin.After(l.since) {
+						l.slowest = max(l.slowest, time.Since(begin))
+					}
 				} else if l.failed == nil {
 					l.failed = err
 				}
@@ -76,6 +89,27 @@ func (l *load) count() int {
 	defer l.mu.Unlock()
 	l.check(l.failed)
 	return len(l.acked)
+}
+
+// checkWaits fails the test, but lets it go on, if an ack has taken too long.
+func (l *load) checkWaits() {
+	l.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.Logf("the slowest ack took %s", l.slowest.Round(time.Millisecond)); l.slowest > ackWaitMax {
+		l.Errorf("an ack may take at most %s", ackWaitMax)
+	}
+}
+
+// outage runs a step in which the test itself takes a majority away. Its acks may take any time.
+func (l *load) outage(step func()) {
+	l.Helper()
+	l.checkWaits()
+	step()
+	l.flows()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.slowest, l.since = 0, time.Now()
 }
 
 // flows waits for further acks.
@@ -124,6 +158,7 @@ func (c cluster) read(topic, user, password string, more ...kgo.Opt) map[int]boo
 // verify fails unless found has all records that were acked before a time. The load has stopped.
 func (l *load) verify(found map[int]bool, before time.Time) {
 	l.Helper()
+	l.checkWaits()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	missing := 0
@@ -133,7 +168,7 @@ func (l *load) verify(found map[int]bool, before time.Time) {
 			l.check(unless(!at.Before(before), "record %d is lost, and was acked %s too early for that", n, before.Sub(at)))
 		}
 	}
-	l.Logf("%d of %d records were acked, the slowest after %s; %d of them are missing", len(l.acked), l.sent, l.slowest.Round(time.Millisecond), missing)
+	l.Logf("%d of %d records were acked; %d of them are missing", len(l.acked), l.sent, missing)
 }
 
 // watch counts how often a partition of three or more replicas lacks a majority. It does not rely

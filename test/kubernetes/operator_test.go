@@ -126,6 +126,20 @@ func (s *site) signal(pid string, signal syscall.Signal) {
 	s.check(syscall.Kill(n, signal))
 }
 
+// crash ends a broker with SIGKILL, and waits until it is ready again in the same pod.
+func (c cluster) crash(id int) {
+	c.Helper()
+	var before, now object
+	c.check(get(c.path("pods/"+c.pod(id)), &before))
+	c.signal(c.processes()[c.pod(id)], syscall.SIGKILL)
+	c.until("the broker is back", func() error {
+		now = object{}
+		c.check(get(c.path("pods/"+c.pod(id)), &now))
+		c.check(unless(now.Metadata.UID == before.Metadata.UID && now.Metadata.DeletionTimestamp == "", "pod %d was replaced", id))
+		return unless(now.isReady() && !slices.Equal(now.Status.ContainerStatuses, before.Status.ContainerStatuses), "%+v", now.Status)
+	})
+}
+
 // The operator rolls out changes, grows and shrinks under load. No partition loses its majority.
 func TestOperatorChangesACluster(t *testing.T) {
 	c := withOperator(t, "changes")
@@ -144,10 +158,19 @@ func TestOperatorChangesACluster(t *testing.T) {
 	c.await("clusters/main", "Ready")
 	c.awaitPods(3, "v1.0.1")
 	c.awaitEvent("fewer than three replicas", "alone-")
-	c.check(watch.result())
 
-	c.step("a wrong setting stops at one broker, and its correction replaces that one")
+	c.step("values that would cut the operator off, or add an object")
 	before := c.pods()
+	for values, want := range map[string]string{
+		`{"tls": {"existingSecret": "other"}}`:         "the brokers run with tls",
+		`{"storage": {"size": "1Gi\n---\nkind: Job"}}`: "storage.size: want only letters",
+	} {
+		c.kubectl("patch", "cluster", "main", "--type=merge", "-p", `{"spec": {"values": `+values+`}}`)
+		c.await("clusters/main", "Invalid", want)
+		c.putMain(3, "v1.0.1", "", "")
+	}
+
+	c.step("a wrong setting stops at one broker, also if another one crashes, and its correction replaces that one")
 	c.putMain(3, "v1.0.1", "no-such-setting: 1", "")
 	c.until("a broker fails", func() error {
 		out, _ := c.tryKubectl("", "logs", c.pod(2))
@@ -155,6 +178,10 @@ func TestOperatorChangesACluster(t *testing.T) {
 	})
 	time.Sleep(15 * time.Second) // five passes, in which nothing may happen
 	c.await("clusters/main", "Waiting", "broker 2")
+	c.check(watch.result())
+	watch.stop()
+	load.outage(func() { c.crash(0) })
+	watch = c.startWatch()
 	c.putMain(3, "v1.0.1", "", "")
 	c.await("clusters/main", "Ready")
 	c.check(unless(slices.Equal(c.replaced(before), []int{2}), "the pods %v were replaced", c.replaced(before)))
@@ -169,6 +196,10 @@ func TestOperatorChangesACluster(t *testing.T) {
 	c.awaitEvent("broker 0 is offline")
 	c.exec("topic create two")
 	c.says(0, "partition list two", "two    1")
+	c.until("the old settings are gone", func() error {
+		names := strings.Fields(c.kubectl("get", "configmaps", "-o", "name", "-l", "app.kubernetes.io/name=tidewater"))
+		return unless(len(names) == 1, "%v", names)
+	})
 
 	load.flows()
 	c.check(watch.result())
@@ -230,9 +261,21 @@ func TestOperatorResizesACluster(t *testing.T) {
 	c.awaitPods(3, "v1.0.0")
 	load.verify(c.read("orders", "shop", "first"), time.Now())
 
-	c.step("delete the Cluster with its volumes, and the namespace")
-	c.putMain(3, "v1.0.0", "", "volumes: {whenDeleted: Delete}")
+	c.step("the volumes outlive the StatefulSet, and go with the Cluster; delete the namespace")
+	c.putMain(3, "v1.0.0", "", fmt.Sprintf("clusterID: %q, volumes: {whenDeleted: Delete}", id))
 	c.await("clusters/main", "Ready")
+	claims := func() string {
+		return c.kubectl("get", "pvc", "-o", "jsonpath={.items[*].metadata['uid','deletionTimestamp']}")
+	}
+	kept, before := claims(), c.pods()
+	c.kubectl("delete", "statefulset", c.name)
+	for id := range 3 {
+		c.until("the pod is new", func() error {
+			uid := c.pods()[id].Metadata.UID
+			return unless(uid != "" && uid != before[id].Metadata.UID, "pod %d is not", id)
+		})
+	}
+	c.check(unless(kept != "" && claims() == kept, "the claims were %s, and are %s", kept, claims()))
 	c.kubectl("delete", "cluster", "main")
 	c.kubectl("wait", "--for=delete", "pvc/data-"+c.pod(0), "--timeout=4m")
 	c.kubectl("delete", "namespace", c.namespace, "--timeout=4m")
@@ -294,9 +337,12 @@ func TestOperatorRestoresACluster(t *testing.T) {
 	load.verify(found, killed.Add(-2*time.Second))
 	c.tableHas("orders", len(found))
 
-	c.step("the same resource under another name fences nobody")
+	c.step("without its state, the same resource founds no cluster and fences nobody")
 	c.kubectl("delete", "configmap/copy-tidewater-state", "pvc/data-"+replica.pod(0), "pvc/data-"+replica.pod(1), "pvc/data-"+replica.pod(2))
-	c.put("Cluster", "copy", restore+", values: {"+c.values("v1.0.0", "")+"}")
+	again := fmt.Sprintf("clusterID: %q, values: {%s}", id, c.values("v1.0.0", ""))
+	c.put("Cluster", "copy", again)
+	c.await("clusters/copy", "VolumesLost", "no broker starts")
+	c.put("Cluster", "copy", restore+", "+again)
 	c.await("clusters/copy", "RestoreFailed", "is at incarnation 2, not 1")
 	c.check(unless(len(replica.pods()) == 0, "brokers have started without the restore"))
 	c.check(c.produce("orders", "shop", "first", 10))
@@ -366,8 +412,11 @@ func (c cluster) changeTopics() {
 	c.put("Topic", "clicks", "cluster: main, name: web.clicks, partitions: 1")
 	c.await("topics/clicks", "Invalid", "set 3 or more")
 	c.kubectl("delete", "topic", "clicks")
-	// The topic is still there, so a new resource finds its three partitions.
+	// The topic is still there. A new resource can delete it only if it adopts it.
 	c.put("Topic", "clicks", "cluster: main, name: web.clicks, whenDeleted: Delete")
+	c.await("topics/clicks", "Exists", "spec.adopt")
+	c.kubectl("delete", "topic", "clicks")
+	c.put("Topic", "clicks", "cluster: main, name: web.clicks, whenDeleted: Delete, adopt: true")
 	c.await("topics/clicks", "Ready")
 	c.says(0, "topic describe web.clicks", "1234567")
 	c.kubectl("delete", "topic", "clicks")
@@ -385,6 +434,9 @@ func (c cluster) changeSchemas() {
 	c.await("schemas/order", "Invalid", "spec.compatibility")
 	put(id+note, "compatibility: FORWARD")
 	c.await("schemas/order", "Ready")
+	c.kubectl("delete", "schema", "order")
+	put(id, "whenDeleted: Delete")
+	c.await("schemas/order", "Exists")
 	c.kubectl("delete", "schema", "order")
 	c.put("Schema", "other", `cluster: main, type: JSON, schema: '{"type": "object"}', whenDeleted: Delete`)
 	c.await("schemas/other", "Ready")
@@ -418,11 +470,22 @@ func (c cluster) changeUsers() {
 	c.check(has(fmt.Sprint(c.produce("orders", "ada", "one", 0)), "SASL_AUTHENTICATION_FAILED"))
 	c.gone("acl list", "ada.")
 	c.hasQuotas("consumer_byte_rate=2000000")
-	for name, reason := range map[string]string{"admin": "Invalid", "ops": "Invalid", "shop": "NameInUse"} {
+	c.exec("role add-member readers grace")
+	for name, reason := range map[string]string{"admin": "Invalid", "ops": "Invalid", "shop": "NameInUse", "grace": "Exists"} {
 		c.put("User", "thief", login+"name: "+name)
 		c.await("users/thief", reason, name)
 		c.kubectl("delete", "user", "thief")
 	}
+	c.put("User", "thief", login+`acls: [{resource: User, name: "User:admin", operations: [CreateTokens]}]`)
+	c.await("users/thief", "Invalid", "covers a super user")
+	c.kubectl("delete", "user", "thief")
+
+	// The ACLs follow the resource also without the Secret.
+	c.kubectl("delete", "secret", "ada")
+	c.put("User", "ada", login+"acls: [{resource: Group, name: leftover, operations: [Read]}], quotas: {consumer_byte_rate: 2000000}")
+	c.await("users/ada", "Invalid", "spec.password")
+	c.says(0, "acl list", "leftover", "User:grace")
+	c.gone("role describe readers", "User:ada")
 
 	c.kubectl("delete", "user", "ada")
 	c.gone("user list", "ada")

@@ -233,9 +233,10 @@ type object struct {
 		Containers []struct{ Image string }
 	}
 	Status struct {
-		PodIP, ClusterID string
-		Incarnation      int
-		Conditions       []struct {
+		PodIP, ClusterID  string
+		Incarnation       int
+		ContainerStatuses []struct{ RestartCount int }
+		Conditions        []struct {
 			Type, Status, Reason, Message string
 			ObservedGeneration            int
 		}
