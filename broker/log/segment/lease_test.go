@@ -210,3 +210,18 @@ func TestReadsInOrderReadEachBlockOnce(t *testing.T) {
 		}
 	}
 }
+
+// A read that does not continue the last one gets its own batches, and not those that were read
+// ahead.
+func TestReadAheadServesOnlyTheNextOffset(t *testing.T) {
+	l, s := openLog(t, disk.NewMem(0), nil), newStory(10_000)
+	appendAll(t, l, s.add(t, 100))
+	want := s.batches(0, s.next)
+	var ahead logio.ReadAhead
+	for _, first := range []int{50, 10, 10, 60} {
+		got, err := l.ReadLeased(want[first].BaseOffset(), 100_000, s.next, &Lease{Ahead: &ahead})
+		if err != nil || len(got) == 0 || !bytes.Equal(got[0], want[first]) {
+			t.Fatalf("the read from batch %d does not begin with it: %d batches, error %v", first, len(got), err)
+		}
+	}
+}
