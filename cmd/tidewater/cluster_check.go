@@ -12,7 +12,6 @@ import (
 
 func clusterCheck() *cobra.Command {
 	var idsBelow int32
-	var allowDown bool
 	var hint string
 	c := &cobra.Command{
 		Use:   "check",
@@ -27,8 +26,8 @@ for scripts, and for the hook of the Helm chart.`,
 			var reasons []string
 			if err := a.get(c.Context(), "/v1/cluster", &s); err != nil {
 				reasons = []string{err.Error()}
-			} else if reasons = stillRegistered(&s, idsBelow); !allowDown {
-				reasons = append(reasons, unsafeToRestart(&s)...)
+			} else {
+				reasons = append(stillRegistered(&s, idsBelow), unsafeToRestart(&s)...)
 			}
 			if len(reasons) > 0 {
 				return errors.New(strings.TrimSpace("the change is not safe:\n  " + strings.Join(reasons, "\n  ") + "\n" + hint))
@@ -37,7 +36,6 @@ for scripts, and for the hook of the Helm chart.`,
 		}),
 	}
 	c.Flags().Int32Var(&idsBelow, "ids-below", 0, "also fail if a broker with this ID or a higher one is registered; 0 disables this check")
-	c.Flags().BoolVar(&allowDown, "allow-down", false, "check only --ids-below")
 	c.Flags().StringVar(&hint, "hint", "", "text to print after the reasons of a failure")
 	return c
 }

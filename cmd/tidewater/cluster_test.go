@@ -110,7 +110,6 @@ func TestClusterIsOperated(t *testing.T) {
 	refused(t, []string{"cluster", "maintenance", "on", "2", bs.admin(0)}, "the controller and 8 partitions would lose their majority without broker 2",
 		"down", "[3]", "--force")
 	refused(t, []string{"cluster", "check", bs.admin(0)}, "broker 3 is offline", "8 partitions are under-replicated")
-	must(t, "", "cluster", "check", "--allow-down", bs.admin(0))
 	must(t, "", "cluster", "maintenance", "on", "2", "--force", bs.admin(0))
 	if out := must(t, "", "partition", "list", "--under-replicated", bs.admin(0), "-o", "json"); strings.Count(out, `"missing":[3]`) != 8 {
 		t.Errorf("not 8 partitions are listed:\n%s", out)
