@@ -20,7 +20,8 @@
 //	groups     How long do 1,000 groups of 10 members take to rebalance, all at once?
 //	translate  How many MB/s and records/s become table rows, per core?
 //	transforms What does a transform cost per record, and how soon is its output there, next to a
-//	           client that does the same? Does one that loops for ever slow down producers?
+//	           client that does the same? It includes runaways.
+//	runaways   Does endless looping, recursion, allocation or output of a transform slow producers?
 //	policies   How many records per CPU-second does the broker take with rules, and with masks?
 //	proxy      How many records per CPU-second does the broker take and serve over HTTP?
 //	tables     What do 100 and 1,000 quiet tables cost, next to the same topics without tables?
@@ -141,7 +142,7 @@ func figures() []figure {
 		{[]string{"partitions"}, manyTopics},
 		{[]string{"connections"}, connections},
 		{[]string{"groups"}, groups},
-		{[]string{"transforms"}, transforms},
+		{[]string{"transforms", "runaways"}, transforms},
 		{[]string{"produce", "fetch"}, produceAndFetch},
 		{[]string{"translate"}, translate},
 		{[]string{"upserts"}, upserts},

@@ -52,6 +52,17 @@ func transforms(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	defer w.k.Close()
+	if err := w.fill(ctx, "few", fewRecords); err != nil {
+		return err
+	}
+	if b.wants("transforms") {
+		err = w.speeds(ctx)
+	}
+	return errors.Join(err, w.nextToRunaways(ctx))
+}
+
+// speeds measures what working code costs, and how soon its output is there.
+func (w *transformWorld) speeds(ctx context.Context) (err error) {
 	code := map[string][]byte{}
 	if code["rust"], err = os.ReadFile(rustCopy); err != nil {
 		return fmt.Errorf("%w: run bench in the root of the repository", err)
@@ -61,10 +72,10 @@ func transforms(ctx context.Context, b *bench) (err error) {
 			return err
 		}
 	}
-	if err := errors.Join(w.fill(ctx, "many", manyRecords), w.fill(ctx, "few", fewRecords)); err != nil {
+	if err := w.fill(ctx, "many", manyRecords); err != nil {
 		return err
 	}
-	return errors.Join(w.costs(ctx, code), w.outputLatency(ctx, code["rust"]), w.nextToEndlessLoop(ctx))
+	return errors.Join(w.costs(ctx, code), w.outputLatency(ctx, code["rust"]))
 }
 
 // buildTemplate returns the code of `tidewater transform init`, which drops the field password.

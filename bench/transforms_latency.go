@@ -20,8 +20,10 @@ const (
 	// transformRate is in records per second. The first second of a run does not count.
 	transformRate = 10_000
 	outputMsAim   = 250
-	// endlessTurns is how often the endless loop is switched on and off.
+	// endlessTurns is how often runaway code is switched on and off.
 	endlessTurns = 5
+	// startsAllowance is the time for each transform between a switch and the measurement.
+	startsAllowance = 50 * time.Millisecond
 )
 
 // paced sends transformRate records a second to a topic, and returns when each was sent and acked.
@@ -107,17 +109,57 @@ func (w *transformWorld) outputLatency(ctx context.Context, code []byte) error {
 	return w.b.results.add(r.aim(percentile(ms, 99) <= outputMsAim, "p99 at most %d ms", outputMsAim))
 }
 
-// nextToEndlessLoop measures the producer of another topic without and with a transform that loops
-// for ever on each record.
-func (w *transformWorld) nextToEndlessLoop(ctx context.Context) error {
-	err := errors.Join(createTopic(ctx, w.k, "other", transformPartitions), w.deploy(ctx, "endless", "few", []byte(`function transform() { for (;;); }`)))
-	if err != nil {
+// runaways is code that never finishes a record, and how many transforms run it. A broker has 32
+// processes, so 40 loops also wait for each other.
+var runaways = []struct {
+	name, what, body string
+	count            int
+}{
+	{"loop", "an endless loop", "for (;;);", 1},
+	{"recursion", "endless recursion", "transform();", 1},
+	{"allocation", "endless allocation", "const all = []; for (;;) all.push(new Uint8Array(1 << 20).fill(1));", 1},
+	{"output", "output beyond the limit", `return Array(1e5).fill({value: "x".repeat(1000)});`, 1},
+	{"loops", "40 endless loops", "for (;;);", 40},
+}
+
+// nextToRunaways measures the producer of another topic without and with transforms that run away
+// on each record. They have dead-letter topics, so they never stop.
+func (w *transformWorld) nextToRunaways(ctx context.Context) error {
+	if err := createTopic(ctx, w.k, "other", transformPartitions); err != nil {
 		return err
 	}
-	var p99 [2][]float64 // without the loop, and with it
-	steps := [2]api.Request{{Verb: api.Pause, Name: "endless"}, {Verb: api.Resume, Name: "endless", From: "earliest"}}
+	for _, code := range runaways {
+		var names []string
+		for i := range code.count {
+			names = append(names, fmt.Sprint(code.name, "-", i))
+			if err := w.deploy(ctx, names[i], "few", []byte("function transform() { "+code.body+" }")); err != nil {
+				return err
+			}
+		}
+		if err := w.nextTo(ctx, code.what, names); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nextTo switches transforms off and on in turns, and leaves them off.
+func (w *transformWorld) nextTo(ctx context.Context, what string, names []string) error {
+	all := func(req api.Request) (err error) {
+		for i := 0; i < len(names) && err == nil; i++ {
+			req.Name = names[i]
+			_, err = api.Call(ctx, w.k, req)
+		}
+		return err
+	}
+	var p99 [2][]float64 // without the transforms, and with them
+	steps := [2]api.Request{{Verb: api.Pause}, {Verb: api.Resume, From: "earliest"}}
 	for turn := range 2 * endlessTurns {
-		if _, err := api.Call(ctx, w.k, steps[turn%2]); err != nil {
+		if err := all(steps[turn%2]); err != nil {
+			return err
+		}
+		// Each process that starts has some time at full speed, as that of any transform has.
+		if err := pause(ctx, time.Duration(len(names))*startsAllowance); err != nil {
 			return err
 		}
 		sent, acked, err := w.paced(ctx, "other", (w.b.seconds/6+2)*transformRate)
@@ -126,10 +168,10 @@ func (w *transformWorld) nextToEndlessLoop(ctx context.Context) error {
 		}
 		p99[turn%2] = append(p99[turn%2], percentile(between(sent, acked), 99))
 	}
-	r := newResult("transforms", "acks of another topic at %d records/s, medians of %d turns", transformRate, endlessTurns)
+	r := newResult("transforms", "acks of another topic at %d records/s next to %s, medians of %d turns", transformRate, what, endlessTurns)
 	alone, beside := percentile(slices.Sorted(slices.Values(p99[0])), 50), percentile(slices.Sorted(slices.Values(p99[1])), 50)
-	r.add("p99 alone", "ms", alone).add("next to an endless loop", "ms", beside).add("ratio", "×", beside/alone)
-	return errors.Join(w.b.results.sample("transforms", "p99 alone", "ms", p99[0]),
-		w.b.results.sample("transforms", "p99 next to an endless loop", "ms", p99[1]),
+	r.add("p99 alone", "ms", alone).add("next to it", "ms", beside).add("ratio", "×", beside/alone)
+	return errors.Join(all(steps[0]), w.b.results.sample("transforms", "p99 without "+what, "ms", p99[0]),
+		w.b.results.sample("transforms", "p99 next to "+what, "ms", p99[1]),
 		w.b.results.add(r.aim(beside < 2*alone, "under twice the p99")))
 }

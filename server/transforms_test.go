@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -637,6 +638,33 @@ func TestRefusedTransformKeepsNoSlot(t *testing.T) {
 	if letters := refused.do(api.Describe, "").Transforms[0].Counts.DeadLetters; letters > 1000 {
 		t.Errorf("the other one has waited for %d dead letters", letters)
 	}
+}
+
+// An endless loop has the only process. It stays throttled, so it is far from its limit of time
+// when it has to give the process up. A test of the loop ends, too.
+func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux reports the CPU time of a child that runs")
+	}
+	const endless = `function transform() { console.log("looping"); for (;;); }`
+	cfg := testConfig(t.TempDir())
+	cfg.TransformMemory = 200 << 20 // one process
+	n := openNode(t, cfg)
+	n.topic("in", 1, nil)
+	sendTo(t, n.client, "in", 0, "a")
+	loops := transformsAt(t, n, "loops")
+	code, _ := api.Pack([]byte(endless))
+	test := api.Request{Verb: api.Test, Count: 1, Deployment: &api.Deployment{Input: "in", Outputs: []string{"out"}, Code: code}}
+	_, err := api.Call(t.Context(), loops.k, test)
+	wantRefusal(t, err, "too slow for a test")
+
+	loops.deploy(endless, "earliest", api.Deployment{})
+	until(t, "the loop runs", func() error { return unless(strings.Contains(fmt.Sprint(loops.do(api.Logs, "")), "looping"), "no line") })
+	other := transformsAt(t, n, "other")
+	other.deploy(upperScript, "earliest", api.Deployment{Input: "in", Outputs: []string{"other"}})
+	other.untilDone()
+	loops.until("it says why it waits", func(t api.Transform) bool { return strings.Contains(fmt.Sprint(t.Retrying), "other transforms needed its process") })
 }
 
 // The policies of the outputs and of the dead-letter topic apply to what a transform writes.

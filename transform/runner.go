@@ -50,6 +50,7 @@ type runner struct {
 	startedAt time.Time
 	usedAt    time.Time // when its last round began
 	served    bool      // a task has had the child in this round
+	yielded   bool      // the child has to end after this round (slots.yield)
 }
 
 func startRunner(ctx context.Context, s *Service, t *cluster.Transform, h *history) *runner {
@@ -163,6 +164,9 @@ func (r *runner) round(ctx context.Context, due []*task) {
 
 // offerSlot ends the child if it has had its turn, and another transform needs its slot.
 func (r *runner) offerSlot() {
+	if r.yielded {
+		r.endGuest()
+	}
 	if r.guest != nil && time.Since(r.startedAt) > turnMin {
 		select {
 		case <-r.s.slots.wanted:
@@ -202,11 +206,11 @@ func (r *runner) startGuest(ctx context.Context) error {
 	}
 	if program.Code, err = r.client.loadCode(ctx, r.t); err == nil {
 		registry := &schemas.Registry{Read: r.client.readSchemas, Register: r.client.registerSchema}
-		// A throttled record keeps its slot ten times as long. That must not delay other transforms.
-		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print, Throttle: r.s.slots.nobodyWaits})
+		r.guest, err = guest.Start(ctx, program, guest.Host{Registry: registry, Log: r.history.print, Throttle: r.throttle})
 	}
 	if err != nil {
 		release()
+		r.yielded = false
 		if failure := (*guest.Failure)(nil); errors.As(err, &failure) {
 			return &stop{"its code fails when it starts: deploy a corrected version, or resume the transform", failure.Reason}
 		}
@@ -216,11 +220,19 @@ func (r *runner) startGuest(ctx context.Context) error {
 	return nil
 }
 
+// throttle implements guest.Host.Throttle. Throttled code keeps its slot much longer, so it ends
+// if another transform starves for that. Its task tries again later.
+func (r *runner) throttle(ctx context.Context, used time.Duration) error {
+	err := r.s.throttle.pause(ctx, r.t.User.Principal, used, r.s.slots.yield)
+	r.yielded = r.yielded || errors.Is(err, errYielded)
+	return err
+}
+
 func (r *runner) endGuest() {
 	if r.guest != nil {
 		r.guest.Close()
 		r.release()
-		r.guest = nil
+		r.guest, r.yielded = nil, false
 	}
 }
 

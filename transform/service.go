@@ -53,9 +53,10 @@ type Config struct {
 
 // Service runs the transforms whose input this broker leads, and answers calls about all of them.
 type Service struct {
-	cfg   Config
-	kafka *loopback.Caller
-	slots *slots
+	cfg      Config
+	kafka    *loopback.Caller
+	slots    *slots
+	throttle throttle
 	// largeBatches has a token for each large batch that is decompressed.
 	largeBatches chan struct{}
 	// deploys and tests limit the calls that run code. More users may test, so those cannot delay a

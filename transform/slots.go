@@ -3,13 +3,19 @@ package transform
 import (
 	"context"
 	"sync"
+	"time"
 
 	"tidewater/internal/loop"
 	"tidewater/security/auth"
 )
 
-// processesMax limits the child processes of a broker.
-const processesMax = 32
+const (
+	// processesMax limits the child processes of a broker.
+	processesMax = 32
+	// starveAfter is how long the first in line waits until throttled code has to end for it. A
+	// transform that is not throttled offers its slot earlier.
+	starveAfter = turnMin + roundMax
+)
 
 // slots limits the child processes and their memory. If there are more transforms than fit, they
 // take turns: the first in line sends on wanted, and a runner that receives from it ends its child.
@@ -25,6 +31,7 @@ type slots struct {
 	processes int
 	bytes     int64
 	places    map[waiter]*place
+	starvesAt time.Time // of the first in line; zero if there is none
 }
 
 // waiter is who has a place in the line. A deploy or a test is a call: a person waits for it, so it
@@ -62,6 +69,8 @@ func (s *slots) acquire(ctx context.Context, who waiter, bytes int64) (release f
 			return nil, ctx.Err()
 		}
 	}
+	s.setStarvesAt(time.Now().Add(starveAfter))
+	defer s.setStarvesAt(time.Time{})
 	for ask := s.wanted; !s.add(1, bytes); {
 		select {
 		case ask <- struct{}{}:
@@ -104,10 +113,22 @@ func (s *slots) add(processes int, bytes int64) bool {
 	return true
 }
 
-func (s *slots) nobodyWaits() bool {
+func (s *slots) setStarvesAt(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.places) == 0
+	s.starvesAt = at
+}
+
+// yield returns errYielded if the first in line has waited too long. The caller must then release
+// its slot. Only one caller gets the error, because one slot may be enough.
+func (s *slots) yield() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.starvesAt.IsZero() || time.Now().Before(s.starvesAt) {
+		return nil
+	}
+	s.starvesAt = time.Now().Add(turnMin)
+	return errYielded
 }
 
 func (s *slots) used() int {

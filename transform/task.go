@@ -141,12 +141,12 @@ func (k *task) transform(ctx context.Context, in *input) (outputs []guest.Output
 	}
 	k.r.guestMu.Lock()
 	defer k.r.guestMu.Unlock()
-	if time.Since(k.r.usedAt) > roundMax && k.r.served {
+	if k.r.yielded || time.Since(k.r.usedAt) > roundMax && k.r.served {
 		return nil, 0, errRoundOver
 	}
 	k.r.served = true
 	outputs = make([]guest.Output, 0, len(in.records))
-	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && time.Since(began) < workMax; {
+	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && time.Since(began) < workMax && !k.r.yielded; {
 		more, n, err := k.r.guest.Run(ctx, k.partition, in.records[done:], outputs)
 		for i := len(outputs); i < len(more); i++ {
 			more[i].From += done

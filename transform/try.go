@@ -22,6 +22,9 @@ import (
 const (
 	// testTimeout limits a test, which has one of the broker's processes.
 	testTimeout = 30 * time.Second
+	// testPausesMax is how long the throttle may pause a test. A person waits for it, so an endless
+	// loop ends then, long before its limit of CPU time.
+	testPausesMax = 5 * time.Second
 	// A test has up to testRecordsMax records, from the first testPartitionsMax partitions that
 	// have any.
 	testRecordsMax, testPartitionsMax = 100, 32
@@ -53,12 +56,31 @@ func (c *caller) withCode(ctx context.Context, turns *fair.Limit, as *client, pr
 		return fmt.Errorf("all processes for transforms are busy; try again, or raise transform-memory: %w", err)
 	}
 	defer release()
-	started, err := trial.Start(ctx, program, as.readSchemas)
+	started, err := trial.Start(ctx, program, as.readSchemas, c.throttle())
 	if err != nil {
 		return &stop{"the code does not start", printable(err.Error(), detailBytesMax)}
 	}
 	defer started.Close()
 	return use(started)
+}
+
+// throttle returns guest.Host.Throttle for a call. A deploy has none: it only starts the code once,
+// and must accept all code that starts within its limit.
+func (c *caller) throttle() func(context.Context, time.Duration) error {
+	if c.req.Verb != api.Test {
+		return nil
+	}
+	var paused time.Duration
+	return func(ctx context.Context, used time.Duration) error {
+		began := time.Now()
+		defer func() { paused += time.Since(began) }()
+		return c.s.throttle.pause(ctx, c.who.Principal, used, func() error {
+			if paused+time.Since(began) > testPausesMax {
+				return errors.New("the code is too slow for a test on a broker: look for an endless loop, use fewer records, or test on a file")
+			}
+			return nil
+		})
+	}
 }
 
 // test runs code on the newest records of a topic.

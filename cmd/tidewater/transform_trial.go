@@ -87,7 +87,7 @@ func tryOnFile(c *cobra.Command, p *guest.Program, file string) (all []api.Tried
 	if err != nil {
 		return nil, err
 	}
-	t, err := trial.Start(c.Context(), p, askRegistry(registry))
+	t, err := trial.Start(c.Context(), p, askRegistry(registry), nil)
 	if err != nil {
 		return nil, fmt.Errorf("the code does not start: %w", unreached(err))
 	}

@@ -184,6 +184,8 @@ func (c *child) fail(err error) {
 	kind := byte(kindFailed)
 	if f.memory {
 		kind = kindFailedMemory
+	} else if f.thrown {
+		kind = kindThrown
 	}
 	c.send(kind, []byte(f.reason[:min(len(f.reason), lineBytesMax)]))
 }

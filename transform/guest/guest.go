@@ -17,9 +17,10 @@ type Guest struct {
 
 	mu      sync.Mutex // keeps Close from unmapping the memory that a Run uses
 	closed  bool
-	child   *process // nil after it has ended
-	waiting bool     // the code has started, and waits for input
-	worked  bool     // the code has finished a record since it started
+	child   *process      // nil after it has ended
+	waiting bool          // the code has started, and waits for input
+	worked  bool          // the code has finished a record since it started
+	unpaid  time.Duration // see payForCrash
 
 	logPace, registryPace pace
 }
@@ -115,6 +116,7 @@ func (g *Guest) runSlice(ctx context.Context, partition int32, in []Record, out 
 		g.endChild()
 		return out, 0, err
 	}
+	began := time.Now()
 	if err := g.prepare(ctx); err != nil {
 		return out, 0, fmt.Errorf("start the transform's code again: %w", err)
 	}
@@ -145,6 +147,9 @@ func (g *Guest) runSlice(ctx context.Context, partition int32, in []Record, out 
 	if child.gone || failed.memory {
 		g.endChild()
 	}
+	if done == 0 && !failed.thrown && !child.watch.paused {
+		g.payForCrash(ctx, time.Since(began))
+	}
 	switch {
 	case failed.memory && g.worked:
 		// Earlier records may have filled the memory. The record gets another try in a new child.
@@ -155,6 +160,15 @@ func (g *Guest) runSlice(ctx context.Context, partition int32, in []Record, out 
 		return out, done, nil
 	}
 	return out, done, &Failure{done, failed.reason}
+}
+
+// payForCrash throttles code that crashes on record after record. Endless allocation, recursion or
+// output ends before a record is slow enough for the throttle, and would still take a whole core.
+func (g *Guest) payForCrash(ctx context.Context, took time.Duration) {
+	if g.unpaid += took; g.host.Throttle != nil && g.unpaid >= checkEvery {
+		_ = g.host.Throttle(ctx, min(g.unpaid, chargeMax)) // the crash is the result, even if the pause ends early
+		g.unpaid = 0
+	}
 }
 
 // exchange sends a message, and serves the child until that has done the work. It returns a *fault
@@ -171,8 +185,8 @@ func (g *Guest) exchange(ctx context.Context, kind byte, body []byte) error {
 		switch kind {
 		case kindDone:
 			return nil
-		case kindFailed, kindFailedMemory:
-			return &fault{reason: plainLine(body), memory: kind == kindFailedMemory}
+		case kindFailed, kindFailedMemory, kindThrown:
+			return &fault{reason: plainLine(body), memory: kind == kindFailedMemory, thrown: kind == kindThrown}
 		case kindStdout, kindStderr:
 			g.log(kind == kindStderr, plainLine(body))
 		case kindGetSchema, kindGetSubject, kindCreate:

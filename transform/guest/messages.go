@@ -28,6 +28,7 @@ const (
 	kindDone         = iota + 16
 	kindFailed       // the reason
 	kindFailedMemory // the reason
+	kindThrown       // the reason
 	kindStdout       // a line
 	kindStderr       // a line
 	kindGetSchema    // the id

@@ -29,14 +29,14 @@ type process struct {
 	messages *bufio.Reader
 	shared   *shared
 
-	throttle  func() bool // see Host.Throttle
+	throttle  func(context.Context, time.Duration) error // see Host.Throttle
 	watch     watch
 	lastCheck time.Time
 	gone      bool // it has ended
 	killed    bool // it has ended because the parent found it over a limit
 }
 
-func spawn(l *limits, throttle func() bool) (_ *process, err error) {
+func spawn(l *limits, throttle func(context.Context, time.Duration) error) (_ *process, err error) {
 	p := &process{limits: l, throttle: throttle}
 	if p.cmd, err = confine.Command(context.Background(), childFlag); err != nil {
 		return nil, err

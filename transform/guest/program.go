@@ -164,10 +164,13 @@ type Host struct {
 	// Log gets valid UTF-8 without control characters, except tabs. Lines are limited in size and
 	// rate.
 	Log func(stderr bool, line string)
-	// Throttle is asked once a record has used 100 ms of CPU time. While it returns true, the record
-	// gets only a tenth of a core, so that an endless loop does not slow the rest of the machine. It
-	// has an effect only on Linux.
-	Throttle func() bool
+	// Throttle gets the time that slow code has used, and blocks for as long as the code has to
+	// pause. So runaway code does not slow the rest of the machine. It is called in two cases:
+	//   - About every 10 ms, once a record has used 100 ms of CPU time, or the start a second. Start or
+	//     Run then returns its error. This needs Linux.
+	//   - After crashes and broken limits without a finished record between them. An error that the
+	//     code throws or returns does not count. The error of Throttle then only ends the pause.
+	Throttle func(ctx context.Context, used time.Duration) error
 }
 
 // Header is a header of a record. The Key of an output's header is never nil.
@@ -201,9 +204,14 @@ func (f *Failure) Error() string { return f.Reason }
 type fault struct {
 	reason string
 	memory bool // the code reached its limit of memory
+	thrown bool // the code itself threw or returned the error
 }
 
 func (f *fault) Error() string { return f.reason }
+
+func thrownf(format string, args ...any) *fault {
+	return &fault{reason: fmt.Sprintf(format, args...), thrown: true}
+}
 
 func faultf(format string, args ...any) *fault { return &fault{reason: fmt.Sprintf(format, args...)} }
 

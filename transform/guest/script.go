@@ -101,10 +101,10 @@ func (s *script) explain(err error) error {
 	})
 	for _, frame := range thrown.Stack() {
 		if frame.SrcName() == scriptName {
-			return faultf("the script threw in line %d: %s", frame.Position().Line, text)
+			return thrownf("the script threw in line %d: %s", frame.Position().Line, text)
 		}
 	}
-	return faultf("the script threw: %s", text)
+	return thrownf("the script threw: %s", text)
 }
 
 // set defines a property. Unlike an assignment, it runs no setter, and __proto__ is a plain name.

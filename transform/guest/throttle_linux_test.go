@@ -9,14 +9,17 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/internal/loop"
 	"tidewater/internal/testwait"
 )
+
+func pauseNineTimes(ctx context.Context, used time.Duration) error { return loop.Sleep(ctx, 9*used) }
 
 // The kernel reports the child as stopped and as running in turns, so the loop is paused and goes
 // on. The end of the context kills it also during a pause.
 func TestThrottlePausesAnEndlessLoop(t *testing.T) {
 	g := started(t, onRecord("for (;;) {}"), func(l *limits) { l.RecordTime = testwait.Max })
-	g.child.throttle = func() bool { return true }
+	g.child.throttle = pauseNineTimes
 	stat := fmt.Sprintf("/proc/%d/stat", g.child.cmd.Process.Pid)
 	ctx, cancel := context.WithTimeout(t.Context(), testwait.Max)
 	defer cancel()
@@ -36,8 +39,46 @@ func TestThrottlePausesAnEndlessLoop(t *testing.T) {
 
 func TestThrottledLoopStillReachesItsLimit(t *testing.T) {
 	g := started(t, onRecord("while (record.value === 'loop') {} return record"), func(l *limits) { l.RecordTime = fullSpeedTime * 3 / 2 })
-	g.child.throttle = func() bool { return true }
+	g.child.throttle = pauseNineTimes
 	_, _, err := g.all(recordsOf("loop"))
 	wantFailure(t, err, "endless loop")
 	wantEqual(t, g.values("a"), []string{"a"})
+}
+
+// The throttle's error ends a loop, in a record and in the start. No record gets the blame.
+func TestThrottleEndsALoop(t *testing.T) {
+	errEnough := errors.New("enough")
+	host := Host{Throttle: func(context.Context, time.Duration) error { return errEnough }}
+	if _, err := Start(t.Context(), programOf([]byte("for (;;) {}")), host); !errors.Is(err, errEnough) {
+		t.Errorf("the start's error is %v", err)
+	}
+	g := started(t, onRecord("while (record.value === 'loop') {} return record"))
+	g.child.throttle = host.Throttle
+	if _, done, err := g.Run(t.Context(), 0, recordsOf("loop"), nil); done != 0 || !errors.Is(err, errEnough) {
+		t.Errorf("%d records are done, and the error is %v", done, err)
+	}
+	wantEqual(t, g.values("a"), []string{"a"})
+}
+
+// Code that runs away on each record is throttled, although each record ends soon. Code that
+// refuses each record is not.
+func TestRepeatedCrashesAreThrottled(t *testing.T) {
+	for body, want := range map[string]bool{
+		"const all = []; for (;;) all.push('x'.repeat(1 << 20))": true,
+		"return Array(100).fill({value: 'x'.repeat(1 << 20)})":   true,
+		"transform()":       true,
+		"throw 'a bad one'": false,
+	} {
+		g := started(t, onRecord(body))
+		throttled := false
+		g.host.Throttle = func(context.Context, time.Duration) error { throttled = true; return nil }
+		for i := 0; i < 500 && !throttled; i++ {
+			if _, _, err := g.all(recordsOf("a")); err == nil {
+				t.Fatalf("%s: no failure", body)
+			}
+		}
+		if throttled != want {
+			t.Errorf("%s: throttled is %v, want %v", body, throttled, want)
+		}
+	}
 }

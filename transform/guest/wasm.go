@@ -108,7 +108,7 @@ func (m *module) explain(err error) *fault {
 	}
 	complaint := &m.record.complaint
 	if text, ok := complaint.returned(); ok {
-		return faultf("the code returned an error: %s", text)
+		return thrownf("the code returned an error: %s", text)
 	}
 	exit, exited := errors.AsType[*sys.ExitError](err)
 	said := ""

@@ -15,11 +15,10 @@ const (
 	checkEvery = 10 * time.Millisecond
 	// sliceTime is when the parent asks the child to end a slice, so that the caller can commit.
 	sliceTime = 50 * time.Millisecond
-	// With Host.Throttle, a record has fullSpeedTime of CPU without a pause. After that, each
-	// millisecond of CPU costs pauseFactor milliseconds of pause.
-	fullSpeedTime, pauseFactor = 100 * time.Millisecond, 9
-	// pauseMax bounds one pause, in case the checks were far apart.
-	pauseMax = 200 * time.Millisecond
+	// A record and a start have this much CPU time before Host.Throttle is called.
+	fullSpeedTime, fullSpeedStartTime = 100 * time.Millisecond, time.Second
+	// chargeMax bounds the time that Host.Throttle gets at once.
+	chargeMax = 250 * time.Millisecond
 )
 
 type step int
@@ -37,6 +36,7 @@ type watch struct {
 	began   time.Time
 	records int  // in the slice
 	stopped bool // the child was asked to end the slice
+	paused  bool // by Host.Throttle
 
 	// The record at work, and what it has used since a check first saw it.
 	record   int
@@ -87,6 +87,9 @@ func (p *process) check() error {
 	cpu, measured := confine.CPUTime(p.cmd.Process.Pid)
 	if !w.seen {
 		w.seen, w.cpuBegan, w.waited, w.paidFor = true, cpu, 0, fullSpeedTime
+		if w.step == stepStart {
+			w.paidFor = fullSpeedStartTime
+		}
 		return nil
 	}
 	// A long gap between checks is not the child's time: the registry was slow, or the machine
@@ -102,25 +105,22 @@ func (p *process) check() error {
 	if w.waited > p.limits.StallTime {
 		return fmt.Errorf("the transform's process made no progress for %v; check whether the machine is overloaded", p.limits.StallTime)
 	}
-	if p.throttle != nil && measured && w.step == stepRecords && used > w.paidFor {
-		if p.throttle() {
-			p.pause(min(pauseFactor*(used-w.paidFor), pauseMax))
-		}
-		w.paidFor = used
+	if p.throttle != nil && measured && w.step != stepCompile && used > w.paidFor {
+		unpaid := min(used-w.paidFor, chargeMax)
+		w.paidFor, w.paused = used, true
+		return p.pause(unpaid)
 	}
 	return nil
 }
 
-// pause takes the child off the CPU for a time. A low priority does not do that: the child then
-// still shares caches, and on a virtual machine real cores, with the broker.
-func (p *process) pause(d time.Duration) {
+// pause takes the child off the CPU while Host.Throttle blocks. A low priority does not do that:
+// the child then still shares caches, and on a virtual machine real cores, with the broker.
+func (p *process) pause(used time.Duration) error {
 	_ = p.cmd.Process.Signal(syscall.SIGSTOP) // fails if it has ended, which the next read finds
-	select {
-	case <-time.After(d):
-	case <-p.watch.ctx.Done():
-	}
+	err := p.throttle(p.watch.ctx, used)
 	_ = p.cmd.Process.Signal(syscall.SIGCONT)
 	p.lastCheck = time.Now()
+	return err
 }
 
 func (p *process) checkMemory() error {

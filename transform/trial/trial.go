@@ -5,6 +5,7 @@ package trial
 import (
 	"context"
 	"errors"
+	"time"
 
 	"tidewater/transform/api"
 	"tidewater/transform/guest"
@@ -18,12 +19,12 @@ type Trial struct {
 	printed []string // since the last record
 }
 
-// Start starts the code in a child process. read reaches the schema registry. The caller must call
-// Close.
-func Start(ctx context.Context, p *guest.Program, read schemas.Ask) (_ *Trial, err error) {
+// Start starts the code in a child process. read reaches the schema registry. throttle is
+// guest.Host.Throttle, and may be nil. The caller must call Close.
+func Start(ctx context.Context, p *guest.Program, read schemas.Ask, throttle func(context.Context, time.Duration) error) (_ *Trial, err error) {
 	t := &Trial{outputs: p.Outputs}
 	log := func(_ bool, line string) { t.printed = append(t.printed, line) } // the guest limits the lines
-	t.guest, err = guest.Start(ctx, p, guest.Host{Registry: &schemas.Registry{Read: read}, Log: log})
+	t.guest, err = guest.Start(ctx, p, guest.Host{Registry: &schemas.Registry{Read: read}, Log: log, Throttle: throttle})
 	return t, err
 }
 

@@ -1,0 +1,80 @@
+package transform
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidewater/security/auth"
+)
+
+func neverYield() error { return nil }
+
+// However many endless loops a user has, they get a tenth of a core. Another user's loop gets its
+// own tenth.
+func TestLoopsOfOneUserShareATenthOfACore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const step, loops = 10 * time.Millisecond, 31
+		var throttle throttle
+		var many, one atomic.Int64
+		var all sync.WaitGroup
+		end := time.Now().Add(100 * time.Second)
+		spin := func(user auth.Principal, cpu *atomic.Int64) {
+			for time.Now().Before(end) {
+				time.Sleep(step)
+				cpu.Add(int64(step))
+				_ = throttle.pause(t.Context(), user, step, neverYield)
+			}
+		}
+		for range loops {
+			all.Go(func() { spin("many", &many) })
+		}
+		all.Go(func() { spin("one", &one) })
+		all.Wait()
+		for _, cpu := range []time.Duration{time.Duration(many.Load()), time.Duration(one.Load())} {
+			if cpu < 10*time.Second || cpu > 10*time.Second+loops*step {
+				t.Errorf("a user got %v of CPU time in 100 s", cpu)
+			}
+		}
+	})
+}
+
+// Endless loops have all processes. They stay throttled, and one of them ends for a transform that
+// waits. While other transforms take turns, none ends.
+func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Service{slots: newSlots(3)}
+		var yielded atomic.Int64
+		var all sync.WaitGroup
+		for range 2 {
+			release, _ := s.slots.acquire(t.Context(), waiter{user: "loops"}, 1)
+			all.Go(func() {
+				defer release()
+				if err := s.throttle.pause(t.Context(), "loops", time.Minute, s.slots.yield); errors.Is(err, errYielded) {
+					yielded.Add(1)
+				}
+			})
+		}
+		var turns sync.WaitGroup
+		for range 10 {
+			turns.Go(func() {
+				release, _ := s.slots.acquire(t.Context(), waiter{user: "quick"}, 1)
+				time.Sleep(roundMax)
+				release()
+			})
+		}
+		if turns.Wait(); yielded.Load() != 0 {
+			t.Fatal("slow code was ended although the line moved")
+		}
+		began := time.Now()
+		release, _ := s.slots.acquire(t.Context(), waiter{user: "large"}, 2)
+		if waited := time.Since(began); yielded.Load() != 1 || waited > starveAfter+yieldLookEvery {
+			t.Errorf("%d loops ended, and the transform waited %v", yielded.Load(), waited)
+		}
+		release()
+		all.Wait()
+	})
+}
