@@ -108,6 +108,7 @@ type Bucket struct {
 	// segments is Config.Store for the archives of partitions. Their uploads are paced.
 	segments objstore.Store
 	limiter  archive.Limiter
+	sealed   chan struct{} // wakes the archive loop
 	// passes counts the archive loop's passes over all partitions. passFailed is about the last one.
 	passes     atomic.Int64
 	passFailed atomic.Bool
@@ -147,7 +148,7 @@ func (c *Config) window() time.Duration { return max(c.RestoreWindow, c.DeleteGr
 
 // pacing delays the uploads of segments only a little, because the records of a busy partition
 // reach the bucket in segments and not in tail objects.
-var pacing = pace.LaneConfig{Speedup: 2, Allowed: 32 << 20, Budget: 300 * time.Millisecond}
+var pacing = pace.LaneConfig{Speedup: 4, Allowed: 64 << 20, Budget: 300 * time.Millisecond}
 
 // Open opens the cache. It asks the bucket nothing.
 func Open(cfg Config) (*Bucket, error) {
@@ -155,7 +156,7 @@ func Open(cfg Config) (*Bucket, error) {
 	b.notTiered, b.earlier = map[record.PartitionID]*untieredPartition{}, newEarlier(&b.cfg)
 	b.segments = objstore.Paced{Store: cfg.Store, Step: cfg.Pacer.Lane(pacing).Step}
 	b.compaction.lane = cfg.Pacer.Lane(compactPacing)
-	b.handover = newHandover(b)
+	b.handover, b.sealed = newHandover(b), make(chan struct{}, 1)
 	b.housekeeper, b.keeping = archive.NewHousekeeper(b.housekeeperConfig()), make(chan struct{}, 1)
 	b.limiter.Limits, b.limiter.Now = b.limits, cfg.Now
 	return b, b.openCache()

@@ -40,7 +40,11 @@ type ledLog struct {
 func (b *Bucket) ledHere() (logs []ledLog) {
 	for _, a := range b.hosted() {
 		if o, leading := a.p.Marks(); leading && !partition.CopyDisabled(a.p) {
-			logs = append(logs, ledLog{a.p.ID(), o.HighWatermark, max(b.ownEnd(a.p.ID()), o.Archived, o.LogStart)})
+			log := ledLog{a.p.ID(), o.HighWatermark, max(b.ownEnd(a.p.ID()), o.Archived, o.LogStart)}
+			if log.there < log.committed {
+				log.there = max(log.there, b.archives.ManifestEnd(log.id))
+			}
+			logs = append(logs, log)
 		}
 	}
 	return logs

@@ -22,7 +22,7 @@ const (
 	// tailLookEvery is the pause between two looks for new records to upload, once the last tail
 	// object is old enough. Read replicas look less often while there is none.
 	tailLookEvery = 250 * time.Millisecond
-	// archiveEvery is the pause between two looks for sealed segments.
+	// archiveEvery is the pause between two looks for sealed segments, unless UploadSealed ends it.
 	archiveEvery = 200 * time.Millisecond
 	rootEvery    = time.Second
 	keepEvery    = time.Second
@@ -118,39 +118,42 @@ func (b *Bucket) Loops() []func(context.Context) error {
 				return err
 			}
 			return nil
-		})),
+		})).Run,
 		b.loop("tail", min(b.cfg.TailEvery, tailLookEvery), b.watch("uploading the newest records to the bucket has failed", func(ctx context.Context) error {
 			if !b.Connected() {
 				return b.Connect(ctx)
 			}
 			return b.UploadTail(ctx, b.cfg.TailEvery)
-		})),
-		b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
-			ctx, work := b.cfg.Tracer.Begin(ctx, "upload segments")
-			err := errors.Join(b.archives.RunWith(ctx, archiveWorkers(b.limits())), b.discard(ctx))
-			work.End(err)
-			b.passFailed.Store(err != nil)
-			b.passes.Add(1)
-			return err
-		})),
+		})).Run,
+	}
+	segments := b.loop("archive", archiveEvery, b.watch("uploading segments to the bucket has failed", func(ctx context.Context) error {
+		ctx, work := b.cfg.Tracer.Begin(ctx, "upload segments")
+		err := errors.Join(b.archives.RunWith(ctx, archiveWorkers(b.limits())), b.discard(ctx))
+		work.End(err)
+		b.passFailed.Store(err != nil)
+		b.passes.Add(1)
+		return err
+	}))
+	segments.Wake = b.sealed
+	loops = append(loops, segments.Run,
 		b.loop("merge", CleanupEvery(b.cfg.DeleteGrace), func(ctx context.Context) (err error) {
 			late := b.cfg.Scheduler.Do(ctx, scheduler.Compact, "", func() { err = b.mergeSegments(ctx) })
 			return cmp.Or(late, err)
-		}),
-		b.loop("housekeeper", keepEvery, b.keepHouse),
-		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }),
-		b.loop("deleted topics", keepEvery, b.saveDeleted),
+		}).Run,
+		b.loop("housekeeper", keepEvery, b.keepHouse).Run,
+		b.loop("handover", handoverEvery, func(ctx context.Context) error { return b.handover.Step(ctx, b.savedAsLeader) }).Run,
+		b.loop("deleted topics", keepEvery, b.saveDeleted).Run,
 		b.loop("earlier incarnations", CleanupEvery(b.cfg.DeleteGrace), func(ctx context.Context) error {
 			if !b.Connected() || b.Fenced() {
 				return nil
 			}
 			return b.earlier.step(ctx)
-		}),
+		}).Run,
 		scrubber{&b.cfg, &b.archives}.run,
 		func(ctx context.Context) error {
 			return loop.Every(ctx, lagEvery, func() { b.lag.step(time.Now(), b.ledHere()) })
 		},
-	}
+	)
 	if b.cfg.Network != nil {
 		var tried time.Time
 		loops = append(loops, func(ctx context.Context) error {
@@ -161,11 +164,14 @@ func (b *Bucket) Loops() []func(context.Context) error {
 }
 
 // loop returns a loop that does a step again and again.
-func (b *Bucket) loop(name string, every time.Duration, step func(context.Context) error) func(context.Context) error {
+func (b *Bucket) loop(name string, every time.Duration, step func(context.Context) error) loop.Retry {
 	return loop.Retry{Every: every, Step: step, Outage: archive.Outage, Failed: func(err error, pause time.Duration) {
 		b.cfg.Log.Warn("tiering step failed; retrying", "loop", name, "wait", pause, "error", err)
-	}}.Run
+	}}
 }
+
+// UploadSealed implements replicas.Bucket.
+func (b *Bucket) UploadSealed() { loop.Wake(b.sealed) }
 
 // keepHouse saves the cluster's metadata once, and a cut when it is due, if this broker leads the
 // controller.

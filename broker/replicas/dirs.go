@@ -33,6 +33,7 @@ type Dir struct {
 	// pending are the replicas at which the segments loop looks in its next round. It looks at those in
 	// later once in laterEvery.
 	pending, later replicaSet
+	sealed         atomic.Bool // a replica has sealed a segment in this round of the segments loop
 	space          space
 	brake          brake
 	freeing        loglimit.Repeated // of FreeSpace

@@ -107,6 +107,8 @@ type Bucket interface {
 	// Discard deletes the objects of a partition that is no longer tiered from now on, until Drop.
 	Discard(topic string, p *partition.Partition)
 	Drop(record.PartitionID)
+	// UploadSealed makes the archive look for sealed segments now. It does not block.
+	UploadSealed()
 	// Fenced reports whether a newer incarnation of the cluster owns the bucket.
 	Fenced() bool
 	// Stopped reports whether a promote has stopped the writes of this cluster.

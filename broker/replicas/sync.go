@@ -290,6 +290,7 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		Cache: ps.files, SideBySide: sideBySide, Settings: r.settings, Budget: ps.Budget, Corruption: &ps.Corruption, Now: time.Now, Log: ps.cfg.Log,
 		// h.Partition is set below. Nothing calls Wake before the group has started.
 		Wake:     func() { d.pending.add(h) },
+		Sealed:   func() { d.sealed.Store(true) },
 		Restored: first, Closed: func() error { return cluster.RefusesRecords(ps.view(), id.Topic) },
 	}
 	if g, ok := d.Host.Recovered(id); ok {

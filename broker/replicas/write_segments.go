@@ -69,6 +69,11 @@ func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 		began := time.Now()
 		err := w.write(ctx, due, atATime)
 		atATime = writersAfter(atATime, time.Since(began))
+		// Busy partitions are sealed together. If the first seal began a pass of the archive, the
+		// others would have to wait for the end of that pass.
+		if d.sealed.Swap(false) && w.ps.cfg.Bucket != nil {
+			w.ps.cfg.Bucket.UploadSealed()
+		}
 		if err != nil && w.ps.cfg.Network != nil {
 			end(fmt.Errorf("writing segments in data directory %s failed; the broker stops so that other brokers take over its partitions: "+
 				"check the disk, then restart: %w", d.Path, err))

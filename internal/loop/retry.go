@@ -13,6 +13,8 @@ const outagePauseMax = 15 * time.Second
 type Retry struct {
 	Every time.Duration // the pause after a step that succeeds
 	Step  func(context.Context) error
+	// Wake ends a pause early, unless that follows a failure. It may be nil.
+	Wake <-chan struct{}
 	// Outage reports whether an error keeps the step from doing any of its work. Then the pause grows
 	// up to outagePauseMax.
 	Outage func(error) bool
@@ -23,7 +25,7 @@ type Retry struct {
 // Run calls Step at once and after each pause, until the context ends. Its error is always nil, as
 // that of Every.
 func (r Retry) Run(ctx context.Context) error {
-	pause := r.Every
+	pause, wake := r.Every, r.Wake
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -31,10 +33,11 @@ func (r Retry) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-timer.C:
+		case <-wake:
 		}
 		switch err := r.Step(ctx); {
 		case err == nil:
-			pause = r.Every
+			pause, wake = r.Every, r.Wake
 		case ctx.Err() != nil:
 			return nil
 		default:
@@ -42,7 +45,7 @@ func (r Retry) Run(ctx context.Context) error {
 			if r.Outage(err) {
 				longest = outagePauseMax
 			}
-			pause = min(max(pause, 100*time.Millisecond)*2, longest)
+			pause, wake = min(max(pause, 100*time.Millisecond)*2, longest), nil
 			r.Failed(err, pause)
 		}
 		timer.Reset(pause)

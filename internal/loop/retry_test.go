@@ -68,3 +68,26 @@ func TestLoopDoesNotWaitLongForOnePartition(t *testing.T) {
 		<-done
 	})
 }
+
+// Wake ends the pause after a success. A store that fails is not asked more often because of it.
+func TestWakeEndsOnlyThePauseAfterASuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var steps atomic.Int32
+		wake := make(chan struct{}, 1)
+		l := Retry{Every: time.Second, Wake: wake, Outage: isOutage, Failed: func(error, time.Duration) {}, Step: func(context.Context) error {
+			if steps.Add(1) > 2 {
+				return errOutage
+			}
+			return nil
+		}}
+		go func() { _ = l.Run(ctx) }()
+		for _, want := range []int32{1, 2, 3, 3, 3} {
+			if synctest.Wait(); steps.Load() != want {
+				t.Fatalf("%d steps, want %d", steps.Load(), want)
+			}
+			Wake(wake)
+		}
+	})
+}

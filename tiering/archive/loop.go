@@ -79,6 +79,19 @@ func (s *Set) List() []Hosted {
 	return s.list
 }
 
+// ManifestEnd returns the exclusive end of a partition's newest manifest, or 0 if that is not known
+// in the term that this broker leads. A restore gets these records, also before the log has
+// recorded them as archived.
+func (s *Set) ManifestEnd(id record.PartitionID) record.Offset {
+	list := s.List()
+	if i, found := slices.BinarySearchFunc(list, id, compareHosted); found {
+		if _, end, known := list[i].Archive.Manifest(); known {
+			return end
+		}
+	}
+	return 0
+}
+
 // RunOnce runs every partition once, in order.
 func (s *Set) RunOnce(ctx context.Context) error {
 	var faults []error

@@ -65,6 +65,8 @@ type Config struct {
 	// Wake is called when the first record waits for a WriteSegments, and when anything but time may
 	// have made that step due (Partition.Due). It must not block, or call the partition. May be nil.
 	Wake func()
+	// Sealed is called when WriteSegments has sealed a segment. It must not block. May be nil.
+	Sealed func()
 	// Fenced reports whether a newer incarnation of the cluster owns the bucket. Then nothing is
 	// acknowledged any more. nil: never.
 	Fenced func() bool

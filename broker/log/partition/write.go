@@ -229,6 +229,9 @@ func (p *Partition) seal() error {
 	p.mu.Lock()
 	p.sealWanted = false
 	p.mu.Unlock()
+	if p.cfg.Sealed != nil {
+		p.cfg.Sealed()
+	}
 	return nil
 }
 
