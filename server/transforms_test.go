@@ -659,12 +659,18 @@ func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
 	_, err := api.Call(t.Context(), loops.k, test)
 	wantRefusal(t, err, "too slow for a test")
 
-	loops.deploy(endless, "earliest", api.Deployment{})
-	until(t, "the loop runs", func() error { return unless(strings.Contains(fmt.Sprint(loops.do(api.Logs, "")), "looping"), "no line") })
+	n.topic("in2", 1, nil)
 	other := transformsAt(t, n, "other")
-	other.deploy(upperScript, "earliest", api.Deployment{Input: "in", Outputs: []string{"other"}})
+	other.deploy(upperScript, "earliest", api.Deployment{Input: "in2", Outputs: []string{"other"}})
+	loops.deploy(endless, "earliest", api.Deployment{})
+	until(t, "the loop runs", func() error {
+		return unless(strings.Contains(fmt.Sprint(loops.do(api.Logs, "")), "looping"), "no line")
+	})
+	sendTo(t, n.client, "in2", 0, "b")
+	loops.until("it says why it waits", func(t api.Transform) bool {
+		return strings.Contains(fmt.Sprint(t.Retrying), "other transforms needed its process")
+	})
 	other.untilDone()
-	loops.until("it says why it waits", func(t api.Transform) bool { return strings.Contains(fmt.Sprint(t.Retrying), "other transforms needed its process") })
 }
 
 // The policies of the outputs and of the dead-letter topic apply to what a transform writes.

@@ -50,7 +50,7 @@ type runner struct {
 	startedAt time.Time
 	usedAt    time.Time // when its last round began
 	served    bool      // a task has had the child in this round
-	yielded   bool      // the child has to end after this round (slots.yield)
+	tenure    tenure
 }
 
 func startRunner(ctx context.Context, s *Service, t *cluster.Transform, h *history) *runner {
@@ -162,9 +162,10 @@ func (r *runner) round(ctx context.Context, due []*task) {
 	r.each(ctx, due, func(k *task) error { return k.step(ctx) })
 }
 
-// offerSlot ends the child if it has had its turn, and another transform needs its slot.
+// offerSlot ends the child if it has yielded. It also does if the child has had its turn, and
+// another transform needs its slot.
 func (r *runner) offerSlot() {
-	if r.yielded {
+	if r.s.slots.endRound(&r.tenure) {
 		r.endGuest()
 	}
 	if r.guest != nil && time.Since(r.startedAt) > turnMin {
@@ -210,7 +211,6 @@ func (r *runner) startGuest(ctx context.Context) error {
 	}
 	if err != nil {
 		release()
-		r.yielded = false
 		if failure := (*guest.Failure)(nil); errors.As(err, &failure) {
 			return &stop{"its code fails when it starts: deploy a corrected version, or resume the transform", failure.Reason}
 		}
@@ -223,16 +223,14 @@ func (r *runner) startGuest(ctx context.Context) error {
 // throttle implements guest.Host.Throttle. Throttled code keeps its slot much longer, so it ends
 // if another transform starves for that. Its task tries again later.
 func (r *runner) throttle(ctx context.Context, used time.Duration) error {
-	err := r.s.throttle.pause(ctx, r.t.User.Principal, used, r.s.slots.yield)
-	r.yielded = r.yielded || errors.Is(err, errYielded)
-	return err
+	return r.s.throttle.pause(ctx, r.t.User.Principal, used, func() error { return r.s.slots.yield(&r.tenure) })
 }
 
 func (r *runner) endGuest() {
 	if r.guest != nil {
 		r.guest.Close()
 		r.release()
-		r.guest, r.yielded = nil, false
+		r.guest = nil
 	}
 }
 

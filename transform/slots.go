@@ -27,11 +27,12 @@ type slots struct {
 	line     chan struct{} // has the token of the first in line; Go wakes senders in order
 	freed    chan struct{} // wakes the first in line
 
-	mu        sync.Mutex
-	processes int
-	bytes     int64
-	places    map[waiter]*place
-	starvesAt time.Time // of the first in line; zero if there is none
+	mu         sync.Mutex
+	processes  int
+	bytes      int64
+	places     map[waiter]*place
+	starvesAt  time.Time // of the first in line; zero if there is none
+	protecting bool      // a tenure is protected
 }
 
 // waiter is who has a place in the line. A deploy or a test is a call: a person waits for it, so it
@@ -119,16 +120,41 @@ func (s *slots) setStarvesAt(at time.Time) {
 	s.starvesAt = at
 }
 
+// tenure is the state of a transform whose throttled code may have to give up its slot.
+type tenure struct {
+	yielded   bool // it has to release its slot after this round
+	lostWork  bool // it has yielded since it was last protected
+	protected bool // it keeps its slot until the end of this round
+}
+
 // yield returns errYielded if the first in line has waited too long. The caller must then release
 // its slot. Only one caller gets the error, because one slot may be enough.
-func (s *slots) yield() error {
+//
+// Slow code begins its record again after a yield, so it might never finish. Therefore one
+// transform at a time is protected in its next attempt.
+func (s *slots) yield(t *tenure) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.starvesAt.IsZero() || time.Now().Before(s.starvesAt) {
+	switch {
+	case t.protected || s.starvesAt.IsZero() || time.Now().Before(s.starvesAt):
+		return nil
+	case t.lostWork && !s.protecting:
+		s.protecting, t.protected, t.lostWork = true, true, false
 		return nil
 	}
-	s.starvesAt = time.Now().Add(turnMin)
+	s.starvesAt, t.yielded, t.lostWork = time.Now().Add(turnMin), true, true
 	return errYielded
+}
+
+// endRound ends a transform's protection, and reports whether it has yielded in the round.
+func (s *slots) endRound(t *tenure) (yielded bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t.protected {
+		s.protecting = false
+	}
+	yielded, t.yielded, t.protected = t.yielded, false, false
+	return yielded
 }
 
 func (s *slots) used() int {

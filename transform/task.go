@@ -106,9 +106,9 @@ func (k *task) step(ctx context.Context) error {
 		return nil // the task is among the first of the next round
 	}
 	k.notBefore = began
-	// The records before one that stops the transform are committed first. So the position is at
-	// that record.
-	if why := (*stop)(nil); err == nil || errors.As(err, &why) && done > 0 {
+	// The records before one that stops the transform, or is too slow, are committed first. So the
+	// position is at that record.
+	if why := (*stop)(nil); err == nil || (errors.As(err, &why) || errors.Is(err, errYielded)) && done > 0 {
 		if err := k.commit(ctx, in, 0, done, outputs); errors.Is(err, errRoundOver) {
 			k.succeeded()
 			return nil // the next round reads the rest again
@@ -141,12 +141,12 @@ func (k *task) transform(ctx context.Context, in *input) (outputs []guest.Output
 	}
 	k.r.guestMu.Lock()
 	defer k.r.guestMu.Unlock()
-	if k.r.yielded || time.Since(k.r.usedAt) > roundMax && k.r.served {
+	if k.r.tenure.yielded || time.Since(k.r.usedAt) > roundMax && k.r.served {
 		return nil, 0, errRoundOver
 	}
 	k.r.served = true
 	outputs = make([]guest.Output, 0, len(in.records))
-	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && time.Since(began) < workMax && !k.r.yielded; {
+	for began, bytes := time.Now(), 0; done < len(in.records) && bytes < outputBytesMax && time.Since(began) < workMax; {
 		more, n, err := k.r.guest.Run(ctx, k.partition, in.records[done:], outputs)
 		for i := len(outputs); i < len(more); i++ {
 			more[i].From += done

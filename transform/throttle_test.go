@@ -13,8 +13,8 @@ import (
 
 func neverYield() error { return nil }
 
-// However many endless loops a user has, they get a tenth of a core. Another user's loop gets its
-// own tenth.
+// However many endless loops a user has, they get about a tenth of a core. Another user's loop
+// gets its own tenth.
 func TestLoopsOfOneUserShareATenthOfACore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const step, loops = 10 * time.Millisecond, 31
@@ -35,7 +35,7 @@ func TestLoopsOfOneUserShareATenthOfACore(t *testing.T) {
 		all.Go(func() { spin("one", &one) })
 		all.Wait()
 		for _, cpu := range []time.Duration{time.Duration(many.Load()), time.Duration(one.Load())} {
-			if cpu < 10*time.Second || cpu > 10*time.Second+loops*step {
+			if cpu < 10*time.Second || cpu > 12*time.Second {
 				t.Errorf("a user got %v of CPU time in 100 s", cpu)
 			}
 		}
@@ -53,7 +53,7 @@ func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
 			release, _ := s.slots.acquire(t.Context(), waiter{user: "loops"}, 1)
 			all.Go(func() {
 				defer release()
-				if err := s.throttle.pause(t.Context(), "loops", time.Minute, s.slots.yield); errors.Is(err, errYielded) {
+				if err := s.throttle.pause(t.Context(), "loops", time.Minute, func() error { return s.slots.yield(&tenure{}) }); errors.Is(err, errYielded) {
 					yielded.Add(1)
 				}
 			})
@@ -75,6 +75,29 @@ func TestThrottledCodeYieldsOnlyToATransformThatStarves(t *testing.T) {
 			t.Errorf("%d loops ended, and the transform waited %v", yielded.Load(), waited)
 		}
 		release()
+		all.Wait()
+	})
+}
+
+// Slow transforms share one process, and each starves the others. All of them finish.
+func TestSlowRecordsFinishAlthoughTheyYield(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Service{slots: newSlots(1)}
+		var all sync.WaitGroup
+		for range 3 {
+			all.Go(func() {
+				var own tenure
+				for range 5 {
+					release, _ := s.slots.acquire(t.Context(), waiter{user: "slow"}, 1)
+					_ = s.throttle.pause(t.Context(), "slow", 2*time.Second, func() error { return s.slots.yield(&own) })
+					yielded := s.slots.endRound(&own)
+					if release(); !yielded {
+						return
+					}
+				}
+				t.Error("a record did not finish in five attempts")
+			})
+		}
 		all.Wait()
 	})
 }

@@ -76,7 +76,8 @@ func (c *caller) throttle() func(context.Context, time.Duration) error {
 		defer func() { paused += time.Since(began) }()
 		return c.s.throttle.pause(ctx, c.who.Principal, used, func() error {
 			if paused+time.Since(began) > testPausesMax {
-				return errors.New("the code is too slow for a test on a broker: look for an endless loop, use fewer records, or test on a file")
+				return errors.New("the code is too slow for a test on a broker, which throttles all your slow code together: " +
+					"look for an endless loop, use fewer records, or test on a file")
 			}
 			return nil
 		})

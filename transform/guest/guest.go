@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,7 +21,7 @@ type Guest struct {
 	child   *process      // nil after it has ended
 	waiting bool          // the code has started, and waits for input
 	worked  bool          // the code has finished a record since it started
-	unpaid  time.Duration // see payForCrash
+	unpaid  time.Duration // see payForCrashes
 
 	logPace, registryPace pace
 }
@@ -112,7 +113,7 @@ func (g *Guest) Run(ctx context.Context, partition int32, in []Record, out []Out
 }
 
 func (g *Guest) runSlice(ctx context.Context, partition int32, in []Record, out []Output) (_ []Output, done int, err error) {
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), g.payForCrashes(ctx)); err != nil {
 		g.endChild()
 		return out, 0, err
 	}
@@ -147,8 +148,8 @@ func (g *Guest) runSlice(ctx context.Context, partition int32, in []Record, out 
 	if child.gone || failed.memory {
 		g.endChild()
 	}
-	if done == 0 && !failed.thrown && !child.watch.paused {
-		g.payForCrash(ctx, time.Since(began))
+	if !failed.thrown {
+		g.unpaid += time.Since(began) - child.watch.throttled
 	}
 	switch {
 	case failed.memory && g.worked:
@@ -162,13 +163,15 @@ func (g *Guest) runSlice(ctx context.Context, partition int32, in []Record, out 
 	return out, done, &Failure{done, failed.reason}
 }
 
-// payForCrash throttles code that crashes on record after record. Endless allocation, recursion or
+// payForCrashes throttles code that crashes again and again. Endless allocation, recursion or
 // output ends before a record is slow enough for the throttle, and would still take a whole core.
-func (g *Guest) payForCrash(ctx context.Context, took time.Duration) {
-	if g.unpaid += took; g.host.Throttle != nil && g.unpaid >= checkEvery {
-		_ = g.host.Throttle(ctx, min(g.unpaid, chargeMax)) // the crash is the result, even if the pause ends early
-		g.unpaid = 0
+func (g *Guest) payForCrashes(ctx context.Context) error {
+	if g.host.Throttle == nil || g.unpaid < checkEvery {
+		return nil
 	}
+	unpaid := min(g.unpaid, chargeMax)
+	g.unpaid = 0
+	return g.host.Throttle(ctx, unpaid)
 }
 
 // exchange sends a message, and serves the child until that has done the work. It returns a *fault

@@ -165,11 +165,12 @@ type Host struct {
 	// rate.
 	Log func(stderr bool, line string)
 	// Throttle gets the time that slow code has used, and blocks for as long as the code has to
-	// pause. So runaway code does not slow the rest of the machine. It is called in two cases:
-	//   - About every 10 ms, once a record has used 100 ms of CPU time, or the start a second. Start or
-	//     Run then returns its error. This needs Linux.
-	//   - After crashes and broken limits without a finished record between them. An error that the
-	//     code throws or returns does not count. The error of Throttle then only ends the pause.
+	// pause. So runaway code does not slow the rest of the machine. Start and Run return its error.
+	// It is called in two cases:
+	//   - About every 10 ms, once a record has used 100 ms of CPU time, or the start a second. This
+	//     needs Linux.
+	//   - Before the next record after crashes and broken limits, with the time that they took. An
+	//     error that the code throws or returns does not count.
 	Throttle func(ctx context.Context, used time.Duration) error
 }
 

@@ -60,25 +60,26 @@ func TestThrottleEndsALoop(t *testing.T) {
 	wantEqual(t, g.values("a"), []string{"a"})
 }
 
-// Code that runs away on each record is throttled, although each record ends soon. Code that
-// refuses each record is not.
+// Code that runs away on every second record is throttled, although each record ends soon. Code
+// that refuses these records is not.
 func TestRepeatedCrashesAreThrottled(t *testing.T) {
+	errEnough := errors.New("enough")
 	for body, want := range map[string]bool{
 		"const all = []; for (;;) all.push('x'.repeat(1 << 20))": true,
 		"return Array(100).fill({value: 'x'.repeat(1 << 20)})":   true,
-		"transform()":       true,
+		"transform(record)": true,
 		"throw 'a bad one'": false,
 	} {
-		g := started(t, onRecord(body))
-		throttled := false
-		g.host.Throttle = func(context.Context, time.Duration) error { throttled = true; return nil }
-		for i := 0; i < 500 && !throttled; i++ {
-			if _, _, err := g.all(recordsOf("a")); err == nil {
+		g := started(t, onRecord("if (record.value === 'good') return record\n"+body))
+		g.host.Throttle = func(context.Context, time.Duration) error { return errEnough }
+		var err error
+		for i := 0; i < 500 && !errors.Is(err, errEnough); i++ {
+			if _, _, err = g.all(recordsOf("good", "bad")); err == nil {
 				t.Fatalf("%s: no failure", body)
 			}
 		}
-		if throttled != want {
-			t.Errorf("%s: throttled is %v, want %v", body, throttled, want)
+		if errors.Is(err, errEnough) != want {
+			t.Errorf("%s: the last error is %v; want a throttle: %v", body, err, want)
 		}
 	}
 }

@@ -36,7 +36,8 @@ type watch struct {
 	began   time.Time
 	records int  // in the slice
 	stopped bool // the child was asked to end the slice
-	paused  bool // by Host.Throttle
+	// throttled is the CPU time that Host.Throttle has got, plus the pauses for it.
+	throttled time.Duration
 
 	// The record at work, and what it has used since a check first saw it.
 	record   int
@@ -107,7 +108,7 @@ func (p *process) check() error {
 	}
 	if p.throttle != nil && measured && w.step != stepCompile && used > w.paidFor {
 		unpaid := min(used-w.paidFor, chargeMax)
-		w.paidFor, w.paused = used, true
+		w.paidFor = used
 		return p.pause(unpaid)
 	}
 	return nil
@@ -117,7 +118,9 @@ func (p *process) check() error {
 // the child then still shares caches, and on a virtual machine real cores, with the broker.
 func (p *process) pause(used time.Duration) error {
 	_ = p.cmd.Process.Signal(syscall.SIGSTOP) // fails if it has ended, which the next read finds
+	began := time.Now()
 	err := p.throttle(p.watch.ctx, used)
+	p.watch.throttled += used + time.Since(began)
 	_ = p.cmd.Process.Signal(syscall.SIGCONT)
 	p.lastCheck = time.Now()
 	return err
