@@ -67,9 +67,8 @@ lint: ## gofmt, vet, staticcheck, the tree's own rules
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION) ./...
 	$(GO) test -timeout 90m ./test/lint
 
-bench: build ## what Tidewater does alone: produce, fetch, start, restore and more; then bench-hot-tier (bench/README.md)
-	$(GO) run ./bench -binary bin/tidewater
-	$(MAKE) bench-hot-tier
+bench: ## bench-hot-tier and bench-alone; the second runs even if the first fails (QUICK=1, BEFORE=binary; bench/README.md)
+	$(MAKE) -k -j1 bench-hot-tier bench-alone
 
 # The public address of releases. There is none yet.
 DOWNLOAD_URL ?=

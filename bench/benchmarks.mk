@@ -1,4 +1,7 @@
-# The comparisons with other systems (README.md). The Makefile includes this file.
+# The benchmarks (README.md). The Makefile includes this file.
+
+bench-alone: build ## what Tidewater does alone: produce, fetch, start, restore and more (QUICK=1, ONLY=idle,cold)
+	$(GO) run ./bench -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
 bench-kafka: build ## Tidewater beside Apache Kafka in one run, with ratios (QUICK=1, ONLY=produce,latency)
 	$(GO) run ./bench kafka -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
@@ -10,11 +13,11 @@ bench-bucket: build ## cold reads, loss, promote and large restores next to thei
 	$(GO) run ./bench bucket -binary bin/tidewater $(if $(QUICK),-quick) $(if $(ONLY),-only $(ONLY))
 
 comma := ,
-TURNS = $(GO) run ./bench turns -out bench/results/$(shell date -u +%F)
+TURNS = $(GO) run ./bench turns $(if $(QUICK),-runs 1) -out bench/results/$(shell date -u +%F)
 bench-hot-tier: build ## produce next to Apache Kafka, as medians of three runs; with BEFORE=binary also latency, failover, loss and lag next to that
-	$(TURNS)-produce -- kafka -brokers tidewater,kafka -only produce-16,produce-1000-128
-	$(if $(BEFORE),$(TURNS)-latency -before $(BEFORE) -- kafka -brokers tidewater -only latency-10-0$(comma)latency-50-5$(comma)three-latency-50-5$(comma)three-failover)
-	$(if $(BEFORE),$(TURNS)-loss -before $(BEFORE) -- bucket -only loss)
-	$(if $(BEFORE),$(TURNS)-lag -before $(BEFORE) -- -only lag)
+	$(TURNS)-produce -- kafka $(if $(QUICK),-quick) -brokers tidewater,kafka -only produce-16,produce-1000-128
+	$(if $(BEFORE),$(TURNS)-latency -before $(BEFORE) -- kafka $(if $(QUICK),-quick) -brokers tidewater -only latency-10-0$(comma)latency-50-5$(comma)three-latency-50-5$(comma)three-failover)
+	$(if $(BEFORE),$(TURNS)-loss -before $(BEFORE) -- bucket $(if $(QUICK),-quick) -only loss)
+	$(if $(BEFORE),$(TURNS)-lag -before $(BEFORE) -- $(if $(QUICK),-quick) -only lag)
 
-.PHONY: bench-hot-tier bench-kafka bench-lakehouse bench-bucket
+.PHONY: bench-alone bench-hot-tier bench-kafka bench-lakehouse bench-bucket

@@ -111,7 +111,10 @@ func figuresCommand(ctx context.Context) error {
 	})
 	flag.IntVar(&b.tableHistory, "table-history", 100, "least commits of each table before the figure tables measures; a day has 100")
 	flag.BoolVar(&b.tableUpserts, "table-upserts", false, "the tables of the figure tables have one row for each of 100 keys")
-	flag.Parse()
+	flag.BoolVar(&b.quick, "quick", false, "runs of 6 s, 20 tables and a tenth of the upserts, for development; overrides those flags")
+	if flag.Parse(); b.quick {
+		b.seconds, b.tableCounts, b.tableHistory = 6, []int{20}, 1
+	}
 	return b.run(ctx, only)
 }
 
@@ -124,7 +127,7 @@ type bench struct {
 	tableCounts      []int    // the numbers of topics in the figure tables
 	tableHistory     int      // the commits of each table before that figure
 	tableUpserts     bool     // its tables have one row per key
-	quick            bool     // a flag of the command bucket
+	quick            bool     // see scaled
 	memoryDir        string   // a directory in memory, for the store's files
 	results          *results
 }

@@ -50,7 +50,7 @@ type upsertRun struct {
 }
 
 func upsertVersion(ctx context.Context, b *bench, version int) (err error) {
-	u := &upsertRun{keys: upsertKeys, random: rand.New(rand.NewPCG(1, 2))}
+	u := &upsertRun{keys: b.scaled(upsertKeys), random: rand.New(rand.NewPCG(1, 2))}
 	u.name = fmt.Sprintf("format version %d, %d keys", version, u.keys)
 	if u.world, err = b.newWorld(); err != nil {
 		return err
@@ -113,8 +113,8 @@ func (u *upsertRun) million(ctx context.Context) error {
 // hour measures the changes of an hour.
 func (u *upsertRun) hour(ctx context.Context) error {
 	before, err := metrics(ctx, u.ports.admin)
-	m, n := startMeter(u.broker), upsertsPerMinute
-	for minute := 0; err == nil && minute < upsertMinutes; minute++ {
+	m, n, minutes := startMeter(u.broker), upsertsPerMinute, u.b.scaled(upsertMinutes)
+	for minute := 0; err == nil && minute < minutes; minute++ {
 		err = u.commit(ctx, n, u.anyKey)
 	}
 	if err != nil {
@@ -125,8 +125,8 @@ func (u *upsertRun) hour(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r := newResult("upserts", "%s, %d loads after %d random upserts each", u.name, upsertMinutes, n)
-	r.add("broker", "CPU-s per million", used.cpu[0]*1e6/float64(n*upsertMinutes)).add("in", "s", used.took.Seconds())
+	r := newResult("upserts", "%s, %d loads after %d random upserts each", u.name, minutes, n)
+	r.add("broker", "CPU-s per million", used.cpu[0]*1e6/float64(n*minutes)).add("in", "s", used.took.Seconds())
 	r.add("to the store", "requests in all", storeUseOf(before, after, 1).requests)
 	return u.b.results.add(used.addOther(r))
 }
