@@ -2,9 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -23,10 +26,7 @@ func endsOf(ctx context.Context, k *kgo.Client, topic string, f consumeFlags) (*
 	if f.committed {
 		list = adm.ListCommittedOffsets // records after it are not returned before their transaction ends
 	}
-	ends, err := list(ctx, topic)
-	if err == nil {
-		err = ends.Error()
-	}
+	ends, err := fromLeaders(ctx, func() (kadm.ListedOffsets, error) { return list(ctx, topic) })
 	if err != nil {
 		return nil, fmt.Errorf("list end offsets of %s: %w", topic, err)
 	}
@@ -52,20 +52,33 @@ func endsOf(ctx context.Context, k *kgo.Client, topic string, f consumeFlags) (*
 
 // firstOffsets is where each partition will begin to be read.
 func firstOffsets(ctx context.Context, adm *kadm.Client, topic string, f consumeFlags) (kadm.ListedOffsets, error) {
-	var starts kadm.ListedOffsets
-	var err error
-	if f.at.IsZero() {
-		starts, err = adm.ListStartOffsets(ctx, topic)
-	} else {
-		starts, err = adm.ListOffsetsAfterMilli(ctx, f.at.UnixMilli(), topic)
-	}
-	if err == nil {
-		err = starts.Error()
-	}
+	starts, err := fromLeaders(ctx, func() (kadm.ListedOffsets, error) {
+		if f.at.IsZero() {
+			return adm.ListStartOffsets(ctx, topic)
+		}
+		return adm.ListOffsetsAfterMilli(ctx, f.at.UnixMilli(), topic)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("list start offsets of %s: %w", topic, err)
 	}
 	return starts, nil
+}
+
+// leaderWaitMax is longer than the 5 seconds for which the client keeps metadata.
+const leaderWaitMax, leaderPause = 10 * time.Second, 100 * time.Millisecond
+
+// fromLeaders lists offsets again while a partition changes its leader. The client does not.
+func fromLeaders(ctx context.Context, list func() (kadm.ListedOffsets, error)) (kadm.ListedOffsets, error) {
+	for end := time.Now().Add(leaderWaitMax); ; time.Sleep(leaderPause) {
+		offsets, err := list()
+		if err == nil {
+			err = offsets.Error()
+		}
+		moving := errors.Is(err, kerr.OffsetNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) || errors.Is(err, kerr.LeaderNotAvailable)
+		if !moving || ctx.Err() != nil || time.Now().After(end) {
+			return offsets, err
+		}
+	}
 }
 
 func (r *remaining) done() bool { return r != nil && len(r.next) == 0 }
