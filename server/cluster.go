@@ -86,7 +86,7 @@ func (b *Broker) membershipPart() Part {
 				}
 			}
 			past := b.plans.Past()
-			past.JoinOnly = b.origin.JoinOnly
+			past.JoinOnly, past.CheckFounding = b.origin.JoinOnly, b.origin.CheckFounding
 			return b.member.Find(ctx, past)
 		},
 		Loops: func() []Loop { return []Loop{{"leaders", b.member.Report}} },

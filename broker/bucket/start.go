@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
+	"tidewater/tiering/restore"
 )
 
 // StartTimeout bounds a request to the bucket that the start of a broker waits for.
@@ -28,6 +30,34 @@ func CheckNew(ctx context.Context, store objstore.Store) error {
 		return fmt.Errorf("list the bucket: %w", err)
 	}
 	return nil
+}
+
+// CheckUnused refuses a bucket from which another cluster than own could be restored, and a bucket
+// that does not answer. The Kubernetes operator looks for the words "the bucket already has".
+func CheckUnused(ctx context.Context, store objstore.Store, own [16]byte) error {
+	ctx, stop := context.WithTimeout(ctx, StartTimeout)
+	defer stop()
+	all, err := restore.Clusters(ctx, store, "")
+	if err != nil {
+		return fmt.Errorf("check that the bucket is unused: %w", err)
+	}
+	var found []string
+	for _, id := range all {
+		if id == own || len(found) == lostAmongMax {
+			continue
+		}
+		switch l, err := restore.Find(ctx, store, "", id, ReadTopics); {
+		case err == nil:
+			found = append(found, fmt.Sprintf("cluster %s at incarnation %d", manifest.ClusterName(id), l.Incarnation))
+		case !errors.Is(err, restore.ErrNothing):
+			return fmt.Errorf("check that the bucket is unused: %w", err)
+		}
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the bucket already has %s: if its disks are lost, run 'tidewater restore --replica-of ID --incarnation N'; "+
+		"for a new, empty cluster, choose another prefix in the bucket, or set require-unused-bucket to false", strings.Join(found, ", and "))
 }
 
 // ConnectAtStart tries Connect once. It fails only if the broker must not start. Otherwise a loop

@@ -32,6 +32,9 @@ type JoinConfig struct {
 	// JoinOnly, if not nil, is why this broker takes no part in founding a cluster. It waits until a
 	// seed has one.
 	JoinOnly error
+	// CheckFounding, if not nil, runs before this broker becomes one of the first voters of a cluster.
+	// Its error ends Join.
+	CheckFounding func(ctx context.Context, cluster [16]byte) error
 	// Every (500 ms) is the pause between two rounds.
 	Every  time.Duration
 	Random io.Reader    // crypto/rand
@@ -77,7 +80,8 @@ func (j *Joiner) Hello(context.Context, int32, []byte) ([]byte, error) {
 }
 
 // Join asks the seeds until this broker has a membership. It saves the membership and returns it.
-// ErrFenced says what an operator must do. Other errors are tried again until ctx ends.
+// ErrFenced and the errors of CheckFounding say what an operator must do. Other errors are tried
+// again until ctx ends.
 func (j *Joiner) Join(ctx context.Context) (Membership, error) {
 	if m := j.member.Load(); m != nil {
 		return *m, nil
@@ -88,7 +92,7 @@ func (j *Joiner) Join(ctx context.Context) (Membership, error) {
 		if err == nil {
 			return m, nil
 		}
-		if errors.Is(err, ErrFenced) || errors.Is(err, errNotSaved) {
+		if errors.Is(err, ErrFenced) || errors.Is(err, errNotSaved) || errors.Is(err, errNotFounded) {
 			return Membership{}, err
 		}
 		if why := err.Error(); why != last {
@@ -118,6 +122,11 @@ func (j *Joiner) round(ctx context.Context) (Membership, error) {
 		if m, err = j.register(ctx, d.via); err != nil {
 			return m, err
 		}
+	} else if j.cfg.CheckFounding != nil {
+		// Each first voter checks, because the founder may have other settings.
+		if err := j.cfg.CheckFounding(ctx, m.ClusterID); err != nil {
+			return m, fmt.Errorf("%w: %w", errNotFounded, err)
+		}
 	}
 	if err := j.cfg.Save(m); err != nil {
 		return m, fmt.Errorf("%w: %w", errNotSaved, err)
@@ -129,6 +138,8 @@ func (j *Joiner) round(ctx context.Context) (Membership, error) {
 // errNotSaved: it is not known whether the membership is durable. The broker must stop, because it
 // can neither use it nor ignore it.
 var errNotSaved = errors.New("save membership")
+
+var errNotFounded = errors.New("no new cluster is founded")
 
 // seedAnswer is the answer of one seed.
 type seedAnswer struct {

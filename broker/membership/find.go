@@ -25,6 +25,8 @@ type Past struct {
 	Recovered func(cluster.Membership) cluster.Membership
 	// JoinOnly is why the broker must not found a cluster with its seeds, nil if it may.
 	JoinOnly error
+	// CheckFounding is that of cluster.JoinConfig.
+	CheckFounding func(ctx context.Context, cluster [16]byte) error
 }
 
 // Find finds the broker's cluster: that of its data directory, or a new one of its own. With seeds,
@@ -57,7 +59,7 @@ func (m *Member) Find(ctx context.Context, past Past) (err error) {
 	}
 	// The joiner answers brokers that look for a cluster. If this broker has none, it looks itself.
 	joiner := cluster.NewJoiner(cluster.JoinConfig{Registration: m.registration(), Seeds: seeds, Peers: m.Peers(), Save: m.Save,
-		JoinOnly: past.JoinOnly, Log: m.cfg.Log}, place)
+		JoinOnly: past.JoinOnly, CheckFounding: past.CheckFounding, Log: m.cfg.Log}, place)
 	m.Network.Handle(cluster.MethodHello, joiner.Hello)
 	m.New = m.New || place == nil
 	if m.Place, err = joiner.Join(ctx); err != nil {

@@ -28,6 +28,8 @@ type Settings struct {
 	Seeds []string
 	// JoinOnly keeps a broker with an empty data directory from founding a cluster with its seeds.
 	JoinOnly bool
+	// RequireUnusedBucket keeps it from founding one in a bucket that has another cluster.
+	RequireUnusedBucket bool
 	// RPCCert, RPCKey and RPCCA are PEM files for TLS between brokers: this broker's certificate for
 	// both sides, its key, and the trusted CAs. Set all or none.
 	RPCCert string
@@ -81,6 +83,8 @@ func (s *Settings) Flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.Seeds, "seeds", s.Seeds, "rpc addresses of the brokers that form a new cluster, including this one; a list, the same on every broker")
 	f.BoolVar(&s.JoinOnly, "join-only", s.JoinOnly,
 		"never found a new cluster: with an empty data directory, wait until a seed has one; set it after the first start")
+	f.BoolVar(&s.RequireUnusedBucket, "require-unused-bucket", s.RequireUnusedBucket,
+		"found a new cluster only if the bucket has no other one, and exit otherwise; needs seeds; may be set before the first start")
 	f.StringVar(&s.RPCCert, "rpc-cert", s.RPCCert, "PEM file: certificate for connections between brokers; reloaded when it changes")
 	f.StringVar(&s.RPCKey, "rpc-key", s.RPCKey, "PEM file: private key of rpc-cert")
 	f.StringVar(&s.RPCCA, "rpc-ca", s.RPCCA, "PEM file: CA certificates that sign the brokers' certificates")
@@ -104,6 +108,7 @@ func (s *Settings) Validate() error {
 	}
 	f.When(len(seeds) != len(s.Seeds), "seeds: an address is listed twice")
 	f.When(s.JoinOnly && len(s.Seeds) == 0, "join-only: the broker needs seeds, through which it joins")
+	f.When(s.RequireUnusedBucket && len(s.Seeds) == 0, "require-unused-bucket: the broker needs seeds; a single broker may list itself")
 	f.When(len(s.Seeds) > 0 && s.RPCAddr == "", "rpc-addr: a broker with seeds requires an address for the other brokers")
 	host, _, err := net.SplitHostPort(withPort(s.RPCAddr))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()

@@ -148,6 +148,37 @@ func TestJoinOnlyBrokerWaitsForARestore(t *testing.T) {
 	}
 }
 
+// With require-unused-bucket, brokers found the first cluster of a bucket and no second one.
+func TestUsedBucketGetsNoNewCluster(t *testing.T) {
+	t.Parallel()
+	bs := newBrokers(t, 3, 3)
+	bs.withBucket("bucket", ".9")
+	for _, keys := range bs.keys {
+		keys["require-unused-bucket"] = true
+	}
+	bs.start(0, 1, 2)
+	id := bs.whole(0, 3).Cluster
+	until(t, "the bucket has the cluster", func() error {
+		_, _, err := cli(t, "", "restore", "--dry-run", "--config", bs.config(0))
+		return err
+	})
+	for _, p := range bs.all {
+		p.end(syscall.SIGKILL)
+	}
+	for i, keys := range bs.keys {
+		keys["data-dir"] = filepath.Join(bs.dir, fmt.Sprint("empty", i))
+		bs.launch(i)
+	}
+	refusal := "the bucket already has cluster " + id + " at incarnation 1"
+	bs.all[0].ends(t, refusal)
+
+	// A founder without the setting gets no majority.
+	bs.keys[0]["require-unused-bucket"] = false
+	bs.launch(0)
+	bs.all[1].ends(t, refusal)
+	bs.all[2].ends(t, refusal)
+}
+
 // Shows that five brokers of 'tidewater dev' work as a cluster of five, stand
 // the loss of one, start it again, and end together.
 func TestDevRunsFiveNodes(t *testing.T) {

@@ -43,6 +43,8 @@ type Origin struct {
 	Joins     *membership.Promoted
 	// JoinOnly is why the broker must not found a cluster, nil if it may.
 	JoinOnly error
+	// CheckFounding, if not nil, may refuse a new cluster at the moment of its founding.
+	CheckFounding func(ctx context.Context, cluster [16]byte) error
 }
 
 // Run finishes a promote in the data directory, and calls open to start the broker.
@@ -89,6 +91,9 @@ func (s Start) once(ctx context.Context, open func(context.Context, Origin) erro
 		return err
 	}
 	if !o.Replica && s.Bucket != "" {
+		if s.RPC.RequireUnusedBucket {
+			o.CheckFounding = s.checkBucketUnused
+		}
 		o.JoinOnly = offline.RefuseFounding(s.DataDir)
 		if err := cmp.Or(s.checkFounding(o.JoinOnly), s.checkLeftBehind(ctx)); err != nil {
 			return err
@@ -153,6 +158,14 @@ func (s Start) checkFounding(refusal error) error {
 			"if you do want a new, empty cluster, move the failback-N folders out of the directory", s.DataDir)
 	}
 	return nil
+}
+
+func (s Start) checkBucketUnused(ctx context.Context, cluster [16]byte) error {
+	store, err := s.OpenStore()
+	if err != nil {
+		return err
+	}
+	return bucket.CheckUnused(ctx, store, cluster)
 }
 
 // checkLeftBehind refuses the start of a writable broker whose read replica was promoted while it
