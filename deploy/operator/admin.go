@@ -53,6 +53,9 @@ func (v *view) broker(id int) *broker {
 	return nil
 }
 
+// isUp reports whether a controller answers, and hears from a broker. v may be nil.
+func (v *view) isUp(id int) bool { return v != nil && v.broker(id) != nil && v.broker(id).Up }
+
 type partition struct {
 	Topic                      string
 	Partition, Leader          int

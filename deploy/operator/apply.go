@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 
+	apps "k8s.io/api/apps/v1"
 	core "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	kinds "k8s.io/apimachinery/pkg/api/meta"
@@ -20,11 +21,8 @@ import (
 
 // apply makes the cluster's objects match the chart, with that many pods. It updates p.set.
 func (p *pass) apply(ctx context.Context, pods int) error {
-	objects, err := p.release.render(p.state.Brokers)
+	objects, err := p.render()
 	if err != nil {
-		return err
-	}
-	if err := p.nameSettings(objects); err != nil {
 		return err
 	}
 	// First check everything, so that a refused change writes nothing.
@@ -32,6 +30,13 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 	for _, o := range objects {
 		if err := p.adapt(o, pods); err != nil {
 			return err
+		}
+		if o.GetKind() == "StatefulSet" && p.holdsBack() {
+			// Kubernetes must still accept the new template.
+			if _, err := p.check(ctx, o.DeepCopy()); err != nil {
+				return err
+			}
+			o.Object["spec"].(map[string]any)["template"] = map[string]any(*clone(&p.state.Proven))
 		}
 		if write, err := p.check(ctx, o); err != nil {
 			return err
@@ -43,6 +48,7 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 		if o.GetKind() == "Secret" {
 			err = p.Create(ctx, o)
 		} else if err = p.applyObject(ctx, o); err == nil && o.GetKind() == "StatefulSet" {
+			p.set = apps.StatefulSet{}
 			err = runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &p.set)
 		}
 		if err != nil {
@@ -56,21 +62,17 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 	return errors.Join(err, p.deleteOld(ctx, "Service", &core.ServiceList{}, objects))
 }
 
-// nameSettings puts the checksum of the settings into the name of their ConfigMap. So a broker
-// that restarts in an old pod reads its old settings.
-func (p *pass) nameSettings(objects []*unstructured.Unstructured) error {
-	find := func(kind string) *unstructured.Unstructured {
-		return objects[slices.IndexFunc(objects, func(o *unstructured.Unstructured) bool { return o.GetKind() == kind })]
-	}
-	settings, set, path := find("ConfigMap"), find("StatefulSet"), []string{"spec", "template", "spec", "volumes"}
-	settings.SetName(p.release.name + "-" + checksum(settings.Object["data"])[:10])
-	volumes, _, err := unstructured.NestedSlice(set.Object, path...)
-	for _, volume := range volumes {
-		if v, _ := volume.(map[string]any); v["name"] == "config" {
-			v["configMap"] = map[string]any{"name": settings.GetName()}
+// render returns the chart's objects, and sets p.template. Each pod has the checksum of its
+// template, because the StatefulSet's revisions do not say which one is wanted.
+func (p *pass) render() ([]*unstructured.Unstructured, error) {
+	objects, err := p.release.render(p.state.Brokers)
+	for _, o := range objects {
+		if o.GetKind() == "StatefulSet" {
+			p.template = o.Object["spec"].(map[string]any)["template"].(map[string]any)
+			err = unstructured.SetNestedField(p.template, checksum(p.template), "metadata", "annotations", checksumAnnotation)
 		}
 	}
-	return errors.Join(err, unstructured.SetNestedSlice(set.Object, volumes, path...))
+	return objects, err
 }
 
 // adapt makes the changes in which the operator's objects differ from Helm's.
@@ -141,15 +143,19 @@ func (p *pass) applyObject(ctx context.Context, o *unstructured.Unstructured, op
 	return p.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), append(options, client.FieldOwner(operatorName), client.ForceOwnership)...)
 }
 
-// deleteOld deletes the cluster's objects of one kind that neither the chart nor a pod needs: the
+// deleteOld deletes the cluster's objects of one kind that no template and no pod needs: the
 // external addresses of brokers that are gone, and old settings.
 func (p *pass) deleteOld(ctx context.Context, kind string, list client.ObjectList, wanted []*unstructured.Unstructured) error {
 	needed := map[string]bool{}
 	for _, o := range wanted {
 		needed[o.GetKind()+"/"+o.GetName()] = true
 	}
+	specs := []core.PodSpec{p.state.Proven.typed().Spec}
 	for _, pod := range p.pods {
-		for _, volume := range pod.Spec.Volumes {
+		specs = append(specs, pod.Spec)
+	}
+	for _, spec := range specs {
+		for _, volume := range spec.Volumes {
 			if volume.ConfigMap != nil {
 				needed["ConfigMap/"+volume.ConfigMap.Name] = true
 			}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"text/template"
@@ -78,6 +79,8 @@ type release struct {
 	// name is that of the StatefulSet, and domain that of its pods.
 	name, domain, adminSecret, tlsSecret string
 	tls, auth                            bool
+	// access has the values that all brokers and the operator must have in common, by their keys.
+	access map[string]string
 }
 
 func (c *chart) release(cluster *Cluster) (*release, error) {
@@ -107,13 +110,14 @@ func (c *chart) release(cluster *Cluster) (*release, error) {
 	r.tls, r.auth = r.values["tls"].(map[string]any)["enabled"] == true, r.values["auth"].(map[string]any)["enabled"] == true
 	r.data = map[string]any{"Values": r.values, "Chart": map[string]any{"AppVersion": version}, "Template": map[string]any{"BasePath": ""},
 		"Release": map[string]any{"Name": cluster.Name, "Namespace": cluster.Namespace, "Service": operatorName}}
-	for name, into := range map[string]*string{"name": &r.name, "domain": &r.domain, "secret": &r.adminSecret, "tlsSecret": &r.tlsSecret} {
+	var access string
+	for name, into := range map[string]*string{"name": &r.name, "domain": &r.domain, "secret": &r.adminSecret, "tlsSecret": &r.tlsSecret, "access": &access} {
 		var err error
 		if *into, err = c.include("tidewater."+name, r.data); err != nil {
 			return nil, renderError(err)
 		}
 	}
-	return r, nil
+	return r, json.Unmarshal([]byte(access), &r.access)
 }
 
 // merge adds a user's values to the defaults. Unlike Helm, it refuses misspelled keys.
@@ -183,18 +187,14 @@ func (r *release) expects(o *unstructured.Unstructured) bool {
 		return name == r.name && account == r.name
 	case "Secret":
 		return name == r.adminSecret && o.Object["type"] == nil
-	case "ConfigMap", "ServiceAccount", "PodDisruptionBudget":
+	case "ConfigMap":
+		return regexp.MustCompile("^" + regexp.QuoteMeta(r.name) + "-[0-9a-f]{10}$").MatchString(name)
+	case "ServiceAccount", "PodDisruptionBudget":
 		return name == r.name
 	case "Service", "Certificate", "Issuer":
 		return strings.HasPrefix(name, r.name)
 	}
 	return false
-}
-
-// access returns the values that all brokers and the operator must have in common, by their keys.
-func (r *release) access() map[string]string {
-	return map[string]string{"tls.enabled": fmt.Sprint(r.tls), "auth.enabled": fmt.Sprint(r.auth),
-		"tls.existingSecret": r.tlsSecret, "auth.existingSecret": r.adminSecret}
 }
 
 func decodeObjects(text string) (objects []*unstructured.Unstructured, err error) {

@@ -35,6 +35,8 @@ type pass struct {
 	release *release
 	stored  *stored[state]
 	state   *state // the value of stored
+	// template is that of the resource's values. The StatefulSet may have an older one.
+	template podTemplate
 
 	set    apps.StatefulSet // without a UID if there is none
 	pods   map[string]*core.Pod
@@ -155,9 +157,8 @@ func (p *pass) checkAccess() error {
 	if p.set.UID == "" {
 		p.state.Access = nil // all pods will be new
 	}
-	now := p.release.access()
 	for _, key := range slices.Sorted(maps.Keys(p.state.Access)) {
-		if old := p.state.Access[key]; old != now[key] {
+		if old := p.state.Access[key]; old != p.release.access[key] {
 			return invalid("spec.values.%s: the brokers run with %s, and this cannot change one pod at a time: undo the change. "+
 				"To replace a certificate or a password, change the content of its Secret", key, old)
 		}
@@ -207,7 +208,7 @@ func (p *pass) remember() error {
 	if id := p.cluster.Spec.ClusterID; id != "" && id != p.view.Cluster {
 		return invalid("spec.clusterID: the brokers belong to cluster %s: correct it", p.view.Cluster)
 	}
-	p.state.ClusterID, p.state.Incarnation, p.state.Access = p.view.Cluster, p.view.Incarnation, p.release.access()
+	p.state.ClusterID, p.state.Incarnation, p.state.Access = p.view.Cluster, p.view.Incarnation, p.release.access
 	for _, b := range p.view.Brokers {
 		if !strings.HasPrefix(b.RPC, p.release.host(b.ID)+":") {
 			continue // it runs somewhere else
@@ -224,15 +225,26 @@ func (p *pass) remember() error {
 // act takes the next steps. It returns nil if the cluster is as its resource says.
 func (p *pass) act(ctx context.Context) error {
 	// Wrong values must be found before any step.
-	if _, err := p.release.render(p.state.Brokers); err != nil {
+	if _, err := p.render(); err != nil {
 		return err
+	}
+	p.followTrial(time.Now())
+	inBucket := p.clustersInBucket()
+	if inBucket != "" {
+		p.state.Unfounded = true // a restore deletes the pods that say so
+		if err := p.stored.save(ctx, p.operator); err != nil {
+			return err
+		}
+	} else if slices.ContainsFunc(p.brokerPods(), func(pod brokerPod) bool { return pod.started }) {
+		p.state.Unfounded = false
 	}
 	if err := p.restore(ctx); err != nil {
 		return err
 	}
 	if id := p.cluster.Spec.ClusterID; id != "" && p.state.ClusterID == "" && !p.hasClaims() {
 		return blocked("VolumesLost", "cluster %s has no volumes here, so no broker starts. To restore it from its bucket, set spec.restore "+
-			"to {clusterID: %[1]q, incarnation: N}; N is 1 if it was never restored. To begin an empty cluster instead, remove spec.clusterID", id)
+			"to {clusterID: %[1]q, incarnation: N}; N is 1 if it was never restored. To begin an empty cluster instead, remove spec.clusterID, "+
+			"and choose another prefix in spec.values.bucket", id)
 	}
 	resizing := p.resize(ctx)
 	if err := p.stored.save(ctx, p.operator); err != nil {
@@ -242,16 +254,32 @@ func (p *pass) act(ctx context.Context) error {
 		return err
 	}
 	rolling := p.roll(ctx)
-	if p.volumesLost() && p.cluster.Spec.ReadReplica != nil {
-		return blocked("VolumesLost", "all volumes of this read replica are gone, and the brokers wait. To begin again, "+
-			"delete the ConfigMap %s, wait until this message is gone, and delete the pods", p.stored.object.Name)
-	} else if p.volumesLost() {
-		return blocked("VolumesLost", "all volumes of cluster %s are gone, and the brokers wait. To restore it from its bucket, set "+
-			"spec.restore to {clusterID: %q, incarnation: %d}. To begin an empty cluster instead, remove spec.clusterID and spec.restore, "+
-			"delete the ConfigMap %s, wait until this message is gone, and delete the pods",
-			p.state.ClusterID, p.state.ClusterID, p.state.Incarnation, p.stored.object.Name)
+	if err := p.lostVolumes(inBucket); err != nil {
+		return err
+	}
+	if why := (*unready)(nil); errors.As(rolling, &why) && why.reason == "Waiting" {
+		rolling = cmp.Or(p.brokerFailure(ctx), rolling)
 	}
 	return cmp.Or(resizing, rolling, p.restoreRefused())
+}
+
+// lostVolumes says what to do if the brokers wait on empty volumes. inBucket is clustersInBucket.
+func (p *pass) lostVolumes(inBucket string) error {
+	switch {
+	case inBucket != "":
+		return blocked("VolumesLost", "the volumes are empty, and the bucket has %s, so the brokers found no new one. To restore it, set "+
+			"spec.restore to {clusterID: ID, incarnation: N} with these values. To begin an empty cluster instead, choose another prefix "+
+			"in spec.values.bucket", inBucket)
+	case !p.volumesLost():
+		return nil
+	case p.cluster.Spec.ReadReplica != nil:
+		return blocked("VolumesLost", "all volumes of this read replica are gone, and the brokers wait. To begin again, "+
+			"delete the ConfigMap %s, wait until this message is gone, and delete the pods", p.stored.object.Name)
+	}
+	return blocked("VolumesLost", "all volumes of cluster %s are gone, and the brokers wait. To restore it from its bucket, set "+
+		"spec.restore to {clusterID: %q, incarnation: %d}. To begin an empty cluster instead, remove spec.clusterID and spec.restore, "+
+		"delete the ConfigMap %s, and then choose another prefix in spec.values.bucket",
+		p.state.ClusterID, p.state.ClusterID, p.state.Incarnation, p.stored.object.Name)
 }
 
 func (p *pass) hasClaims() bool {

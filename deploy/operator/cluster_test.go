@@ -47,9 +47,8 @@ func (p *pass) reconcile(t *testing.T) {
 
 // adapted returns the settings and the StatefulSet as the operator would write them.
 func (p *pass) adapted(t *testing.T) (settings core.ConfigMap, set apps.StatefulSet) {
-	objects, err := p.release.render(3)
+	objects, err := p.render()
 	check(t, err)
-	check(t, p.nameSettings(objects))
 	for _, o := range objects {
 		check(t, p.adapt(o, 3))
 		if into := map[string]any{"ConfigMap": &settings, "StatefulSet": &set}[o.GetKind()]; into != nil {
@@ -121,9 +120,10 @@ func TestVolumesGoOnlyOnRequest(t *testing.T) {
 }
 
 func TestAccessOfRunningBrokersCannotChange(t *testing.T) {
-	old := newPass(t, "", "").release.access()
+	old := newPass(t, "", "").release.access
 	for values, refused := range map[string]bool{
 		"tls: {existingSecret: new}": true, "auth: {existingSecret: new}": true, "auth: {enabled: false}": true,
+		"tls: {issuerRef: {name: other}}":              true,
 		"auth: {existingSecret: main-tidewater-admin}": false, "settings: {memory: 1GiB}": false,
 	} {
 		p := newPass(t, "", values)
@@ -143,6 +143,8 @@ func TestForeignObjectsAreRefused(t *testing.T) {
 {kind: Secret, metadata: {name: main-tidewater-admin}, type: kubernetes.io/service-account-token}
 ---
 {kind: StatefulSet, metadata: {name: main-tidewater}, spec: {template: {spec: {serviceAccountName: tidewater-operator}}}}
+---
+{kind: ConfigMap, metadata: {name: main-tidewater-state}}
 ---
 {kind: Service, metadata: {name: other}}`)
 	check(t, err)

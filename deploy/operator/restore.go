@@ -32,7 +32,7 @@ func (p *pass) restoreWanted() bool {
 
 // restoreDue reports whether a restore is wanted, and the cluster is new or has lost all volumes.
 func (p *pass) restoreDue() bool {
-	return p.restoreWanted() && (p.state.ClusterID == "" && len(p.pods) == 0 || p.volumesLost())
+	return p.restoreWanted() && (p.state.ClusterID == "" && (len(p.pods) == 0 || p.state.Unfounded) || p.volumesLost())
 }
 
 // restoreRefused is for a cluster that has data: a restore never stops its brokers.
@@ -57,7 +57,7 @@ func (p *pass) restore(ctx context.Context) error {
 	if !wanted && job.UID == "" {
 		return nil
 	}
-	for id := 1; wanted && p.state.ClusterID == "" && id < p.state.Brokers; id++ {
+	for id := 1; wanted && p.state.ClusterID == "" && !p.state.Unfounded && id < p.state.Brokers; id++ {
 		if p.claims[p.release.claim(id)] != nil {
 			return blocked("RestoreRefused", "the claim %s may have the data of a cluster: delete it, or remove spec.restore", p.release.claim(id))
 		}

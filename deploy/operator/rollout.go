@@ -20,8 +20,8 @@ const settledAfter = 5 * time.Minute
 type brokerPod struct {
 	id  int
 	uid types.UID // empty if the pod does not exist or is being deleted
-	// outdated is set if the pod has an older template.
-	outdated bool
+	// outdated is set if the pod has an older template, and unproven if that is not the proven one.
+	outdated, unproven bool
 	// restarted is set if the broker has ended in this pod, and runs again for less than settledAfter.
 	restarted bool
 	// Each of these implies those before it. A started broker has reached its controller once. An
@@ -36,7 +36,11 @@ func (p *pass) brokerPods() []brokerPod {
 		if b.id = id; pod == nil || pod.DeletionTimestamp != nil {
 			continue
 		}
-		b.uid, b.outdated = pod.UID, pod.Labels[apps.StatefulSetRevisionLabel] != p.set.Status.UpdateRevision
+		// The revision differs after a change by hand, such as `kubectl rollout restart`.
+		sum := pod.Annotations[checksumAnnotation]
+		edited := !p.onTrial() && sum == p.set.Spec.Template.Annotations[checksumAnnotation] && p.set.Status.ObservedGeneration == p.set.Generation &&
+			pod.Labels[apps.StatefulSetRevisionLabel] != p.set.Status.UpdateRevision
+		b.uid, b.outdated, b.unproven = pod.UID, sum != p.template.checksum() || edited, sum != p.state.Proven.checksum()
 		for _, c := range pod.Status.ContainerStatuses {
 			if c.Name == "broker" {
 				b.running, b.started = c.State.Running != nil, c.Started != nil && *c.Started
@@ -58,8 +62,7 @@ func isDown(pod brokerPod, v *view) bool {
 	if v == nil {
 		return !pod.started && !pod.ready
 	}
-	b := v.broker(pod.id)
-	return !pod.ready && (b == nil || !b.Up)
+	return !pod.ready && !v.isUp(pod.id)
 }
 
 // suspect returns a broker that does not come up with the newest template, unless another one shows
@@ -75,6 +78,12 @@ func suspect(pods []brokerPod) (id int, found bool) {
 // nextRestart returns the pod to replace next, or what the cluster waits for, or neither if all is
 // done. maintained is the pod that the operator has put into maintenance. v may be nil.
 func nextRestart(pods []brokerPod, v *view, maintained types.UID) (*brokerPod, error) {
+	// The pod of a failed trial will not come back by itself, so it has nothing to lose.
+	if id := slices.IndexFunc(pods, func(pod brokerPod) bool { return pod.outdated && pod.unproven && isDown(pod, v) }); id >= 0 {
+		if _, found := suspect(pods); !found {
+			return &pods[id], nil
+		}
+	}
 	var next *brokerPod
 	for i := range pods {
 		pod := &pods[i]
@@ -93,7 +102,7 @@ func nextRestart(pods []brokerPod, v *view, maintained types.UID) (*brokerPod, e
 		}
 	}
 	if v == nil {
-		return nil, working("Waiting", "no controller answers; see the condition Healthy, and the events and logs of the pods")
+		return nil, working("Waiting", "no controller answers; see the condition Healthy, the events of the StatefulSet and of its pods, and their logs")
 	}
 	for _, b := range v.Brokers {
 		if b.State != "active" && (next == nil || b.ID != next.id || b.State != "maintenance") {
@@ -116,8 +125,17 @@ func (p *pass) roll(ctx context.Context) error {
 	}
 	pods := p.brokerPods()
 	next, waiting := nextRestart(pods, p.view, p.state.Maintenance)
+	switch t := p.state.Trial; {
+	case t.Pod != "":
+		return working("Restarting", "broker %d gets a new pod", t.Broker)
+	case time.Since(t.Gone) < createAgainAfter:
+		next, waiting = nil, blocked("BrokerFailed", "Kubernetes has created no pod with the new values, so broker %d has the old ones: "+
+			"the events of the StatefulSet %s say what to change", t.Broker, p.set.Name)
+	case p.onTrial():
+		next, waiting = nextOnTrial(pods, p.view, next, waiting)
+	}
 	if next != nil && isDown(*next, p.view) {
-		return p.replace(ctx, next.id, "is down")
+		return p.replace(ctx, next, "is down")
 	}
 	if next != nil && p.state.Brokers > p.cluster.Spec.Brokers {
 		next = nil // the view of this pass may not show the decommission that it has begun
@@ -180,12 +198,17 @@ func (p *pass) restart(ctx context.Context, pod *brokerPod) error {
 	if first || led > 0 {
 		return working("Restarting", "broker %d is in maintenance, and hands over its partitions", pod.id)
 	}
-	return p.replace(ctx, pod.id, "leads nothing")
+	return p.replace(ctx, pod, "leads nothing")
 }
 
-func (p *pass) replace(ctx context.Context, id int, why string) error {
-	if err := p.deleteExactly(ctx, p.pods[p.release.pod(id)]); err != nil {
+func (p *pass) replace(ctx context.Context, pod *brokerPod, why string) error {
+	if p.onTrial() && pod.outdated {
+		if err := p.offer(ctx, pod); err != nil {
+			return err
+		}
+	}
+	if err := p.deleteExactly(ctx, p.pods[p.release.pod(pod.id)]); err != nil {
 		return err
 	}
-	return working("Restarting", "broker %d %s, and gets a new pod", id, why)
+	return working("Restarting", "broker %d %s, and gets a new pod", pod.id, why)
 }

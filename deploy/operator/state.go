@@ -23,6 +23,11 @@ type state struct {
 	Volumes map[int]types.UID `json:"volumes,omitempty"`
 	// Access has the values with which the brokers have last answered (release.access).
 	Access map[string]string `json:"access,omitempty"`
+	// Unfounded is set if the brokers have refused to found a cluster. So their volumes have none.
+	Unfounded bool `json:"unfounded,omitempty"`
+	// Proven is the newest template with which a broker has worked, and Trial that of a newer one.
+	Proven podTemplate `json:"proven,omitempty"`
+	Trial  trial       `json:"trial,omitzero"`
 	// Restored is the key of the last restore that has run.
 	Restored string `json:"restored,omitempty"`
 	// Maintenance is the pod that the operator has put into maintenance, and Draining the broker that

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -89,6 +90,12 @@ func TestChart(t *testing.T) {
 	c.awaitPods(3, "v1.0.0")
 	c.must(c.rollback("1")) // the deployed revision, as the hook advises
 
+	c.step("values that would cut the brokers off from each other")
+	for _, value := range []string{"tls.existingSecret", "auth.existingSecret", "clusterDomain"} {
+		_, err := c.helm("upgrade", 3, "v1.0.0", "--no-hooks", "--set", value+"=other")
+		c.check(has(fmt.Sprint(err), value+": the brokers run with", "--set override="))
+	}
+
 	c.step("upgrade")
 	c.must(c.helm("upgrade", 3, "v1.0.1"))
 	c.awaitPods(3, "v1.0.1")
@@ -122,8 +129,17 @@ func TestChart(t *testing.T) {
 	load.flows()
 	c.check(watch.result())
 
-	c.step("compare the log and the table with the acks")
+	c.step("install again, with fewer brokers than claims")
 	load.stop()
+	watch.stop()
+	c.must(run("", "helm", "uninstall", c.name, "--namespace", c.namespace))
+	c.until("the pods are gone", func() error { return unless(len(c.pods()) == 0, "%d are left", len(c.pods())) })
+	refusal, _ := c.helm("install", 3, "v1.0.1")
+	c.check(has(refusal, "the claim data-tidewater-3 would get no broker", "--set override="))
+	c.must(c.helm("install", 3, "v1.0.1", "--set", regexp.MustCompile(`override=unsafe-\w+`).FindString(refusal)))
+	c.awaitPods(3, "v1.0.1")
+
+	c.step("compare the log and the table with the acks")
 	load.verify(c.read("orders", "admin", password), time.Now())
 	c.tableHas("orders", load.count())
 	c.step("done")

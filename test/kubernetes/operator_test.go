@@ -76,6 +76,14 @@ func (c cluster) putMain(brokers int, tag, settings, more string) {
 	c.put("Cluster", "main", fmt.Sprintf("brokers: %d, values: {%s, external: {domain: kafka.example}}, %s", brokers, c.values(tag, settings), more))
 }
 
+// change gives the Cluster the values of v1.0.1 with a JSON merge patch, in one step.
+func (c cluster) change(patch string) {
+	c.Helper()
+	plain := fmt.Sprintf("apiVersion: tidewater.dev/v1alpha1\nkind: Cluster\nmetadata: {name: main}\nspec: {values: {%s, external: {domain: kafka.example}}}",
+		c.values("v1.0.1", ""))
+	c.apply(c.must(c.tryKubectl(plain, "patch", "--local", "-f", "-", "-o", "yaml", "--type=merge", "-p", `{"spec": {"values": `+patch+`}}`)))
+}
+
 func (s *site) putPassword(password string) {
 	s.apply("apiVersion: v1\nkind: Secret\nmetadata: {name: shop}\nstringData: {password: " + password + "}")
 }
@@ -170,21 +178,37 @@ func TestOperatorChangesACluster(t *testing.T) {
 		c.putMain(3, "v1.0.1", "", "")
 	}
 
-	c.step("a wrong setting stops at one broker, also if another one crashes, and its correction replaces that one")
-	c.putMain(3, "v1.0.1", "no-such-setting: 1", "")
-	c.until("a broker fails", func() error {
-		out, _ := c.tryKubectl("", "logs", c.pod(2))
-		return has(out, "no-such-setting")
+	c.step("wrong values stop one broker, and the status says why")
+	for values, want := range map[string]string{
+		`{"image": {"tag": "v9"}}`:                        "cannot get the image registry.example/tidewater:v9",
+		`{"auth": {"metadataKeySecret": "nowhere"}}`:      "needs the Secret nowhere",
+		`{"envFrom": [{"secretRef": {"name": "never"}}]}`: `secret "never" not found`,
+		`{"nodeSelector": {"disk": "none"}}`:              "fits on no node",
+		`{"settings": {"no-such-setting": 1}}`:            `unknown key "no-such-setting"`,
+	} {
+		c.change(values)
+		c.await("clusters/main", "BrokerFailed", "broker 2", want)
+	}
+
+	c.step("a broker that runs and never joins; the others crash or lose their pod, and come back as they were")
+	c.change(`{"env": [{"name": "TIDEWATER_RPC_NAMES", "value": "nobody.example"}]}`)
+	c.until("the broker runs", func() error {
+		out, _ := c.tryKubectl("", "get", "pod", c.pod(2), "-o", "jsonpath={.spec.containers[0].env} {.status.phase}")
+		return has(out, "nobody.example", "Running")
 	})
 	time.Sleep(15 * time.Second) // five passes, in which nothing may happen
-	c.await("clusters/main", "Waiting", "broker 2")
+	c.await("clusters/main", "Waiting", "broker 2 does not work with the new values")
 	c.check(watch.result())
 	watch.stop()
-	load.outage(func() { c.crash(0) })
-	watch = c.startWatch()
-	c.putMain(3, "v1.0.1", "", "")
+	load.outage(func() {
+		c.crash(0)
+		c.kubectl("delete", "pod", c.pod(1), "--grace-period=5")
+		c.until("broker 1 is back", func() error { pod := c.pods()[1]; return unless(pod.isReady(), "%+v", pod.Status) })
+	})
+	c.change(`{}`)
 	c.await("clusters/main", "Ready")
-	c.check(unless(slices.Equal(c.replaced(before), []int{2}), "the pods %v were replaced", c.replaced(before)))
+	watch = c.startWatch()
+	c.check(unless(slices.Equal(c.replaced(before), []int{1, 2}), "the pods %v were replaced", c.replaced(before)))
 
 	c.step("change a setting while a broker is cut off")
 	before = c.pods()
@@ -192,6 +216,17 @@ func TestOperatorChangesACluster(t *testing.T) {
 	c.putMain(3, "v1.0.1", "default-partitions: 2", "")
 	c.until("a pod is replaced", func() error { return unless(len(c.replaced(before)) > 0, "none is") })
 	c.check(unless(slices.Equal(c.replaced(before), []int{0}), "the pods %v were replaced first", c.replaced(before)))
+
+	c.step("a cut that lasts stops the rollout")
+	c.until("the second pod is ready", func() error {
+		pod := c.pods()[2]
+		return unless(pod.Metadata.UID != before[2].Metadata.UID && pod.isReady(), "%+v", pod.Status)
+	})
+	reconnect := c.cutOff(0)
+	time.Sleep(40 * time.Second) // Kubernetes notices the cut after 15 seconds
+	c.await("clusters/main", "Waiting", "broker 0")
+	c.check(unless(slices.Equal(c.replaced(before), []int{0, 2}), "the pods %v were replaced", c.replaced(before)))
+	reconnect()
 	c.await("clusters/main", "Ready")
 	c.awaitEvent("broker 0 is offline")
 	c.exec("topic create two")

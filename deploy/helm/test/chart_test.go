@@ -178,6 +178,15 @@ func TestOnlyChangesRestartBrokers(t *testing.T) {
 	}
 }
 
+// Helm neither changes nor deletes the settings of a pod that runs.
+func TestOldPodsKeepTheirSettings(t *testing.T) {
+	old, next := render(t, ""), render(t, "settings: {no-such-setting: 1}")
+	name := "ConfigMap/" + old.brokers().Spec.Template.Spec.Volumes[0].ConfigMap.Name
+	if next[name] != nil || old[name].(*core.ConfigMap).Annotations["helm.sh/resource-policy"] != "keep" {
+		t.Errorf("an upgrade changes or deletes the %s", name)
+	}
+}
+
 // Files can be mounted, numbers keep their digits, and a list may be one text.
 func TestValuesArriveAsTheyWereWritten(t *testing.T) {
 	text, err := helm(`
@@ -204,7 +213,7 @@ settings: {http-hosts: "console.example, other.example", super-users: "User:ops"
 		volumes[len(volumes)-1].Name != "company" {
 		t.Errorf("variables %v, mounts %v, volumes %v", c.Env, c.VolumeMounts, volumes)
 	}
-	settings := all["ConfigMap/tidewater"].(*core.ConfigMap).Data["tidewater.yaml"]
+	settings := all["ConfigMap/"+volumes[0].ConfigMap.Name].(*core.ConfigMap).Data["tidewater.yaml"]
 	if !strings.Contains(settings, "- console.example\n- other.example\n") || !strings.Contains(settings, "- User:admin\n- User:ops") {
 		t.Errorf("settings:\n%s", settings)
 	}

@@ -11,6 +11,8 @@ image:
 # At least 3. Decommission a broker before you lower this number; otherwise the upgrade is refused.
 brokers: 3
 clusterDomain: cluster.local
+# Accepts one change that the chart has refused. The refusal names the word.
+override: ""
 
 # For tiered topics and tables: s3://NAME?region=R, gs://NAME or abfss://CONTAINER@ACCOUNT.dfs.core.windows.net.
 bucket: ""
@@ -86,3 +88,5 @@ resources:
 # Further keys of tidewater.yaml (docs/reference/settings.md).
 settings:
   memory: 2GiB
+  # Brokers with empty volumes found no new cluster in a bucket that has one. Set false to let several clusters share a prefix.
+  require-unused-bucket: true

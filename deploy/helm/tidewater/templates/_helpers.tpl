@@ -75,6 +75,39 @@ metadata-key-file: /etc/tidewater/keys/metadata-keys
 {{- end }}
 {{- end -}}
 
+{{/* The files of the ConfigMap. It takes the chart's data as top, and the further settings. */}}
+{{- define "tidewater.files" -}}
+{{- $scheme := ternary "https" "http" .top.Values.tls.enabled -}}
+tidewater.yaml: |
+  {{- include "tidewater.settings" .top | nindent 2 }}
+  {{- toYaml .settings | nindent 2 }}
+# For the hooks, and for commands in `kubectl exec`.
+profiles.yaml: |
+  profiles:
+    pod:
+      brokers: localhost:9092
+      admin: {{ $scheme }}://localhost:9644
+      registry: {{ $scheme }}://localhost:8081
+      catalog: {{ $scheme }}://localhost:8181
+      token-file: /etc/tidewater/admin/admin-token
+      {{- if .top.Values.tls.enabled }}
+      tls-ca: /etc/tidewater/tls/ca.crt
+      admin-ca: /etc/tidewater/tls/ca.crt
+      {{- end }}
+      {{- if .top.Values.auth.enabled }}
+      user: admin
+      password-file: /etc/tidewater/admin/admin-password
+      {{- end }}
+{{- end -}}
+
+{{/* The values that all brokers must have in common to reach each other, by their keys. */}}
+{{- define "tidewater.access" -}}
+{{- $issued := and .Values.tls.enabled (not .Values.tls.existingSecret) -}}
+{{- toJson (dict "clusterDomain" .Values.clusterDomain "tls.enabled" (toString .Values.tls.enabled) "auth.enabled" (toString .Values.auth.enabled)
+  "tls.existingSecret" (include "tidewater.tlsSecret" .) "auth.existingSecret" (include "tidewater.secret" .)
+  "tls.issuerRef" (toJson (ternary (.Values.tls.issuerRef | default dict) dict $issued))) -}}
+{{- end -}}
+
 {{/* A value as text. Helm reads all numbers as floats, and would print 20261226 as 2.0261226e+07. */}}
 {{- define "tidewater.text" -}}
 {{- if and (kindIs "float64" .) (eq (float64 (int64 .)) .) }}{{ int64 . }}{{ else }}{{ . }}{{ end -}}

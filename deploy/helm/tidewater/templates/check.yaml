@@ -48,7 +48,6 @@ spec:
             - --ids-below={{ int $.Values.brokers }}
             - >-
               --hint=Nothing was changed. If this {{ $action }} is the repair, repeat it with --no-hooks; partitions may then be unavailable.
-              Never do that to change the values tls or auth: old and new pods would not reach each other.
               {{- if eq $action "rollback" }}
               Otherwise roll back to the revision that 'helm history' shows as deployed, because Helm refuses upgrades until then.
               {{- end }}

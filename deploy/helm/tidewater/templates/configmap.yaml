@@ -43,30 +43,13 @@
 {{- if .Values.auth.enabled -}}
 {{- $_ := set $settings "super-users" (prepend (get $settings "super-users" | default list) "User:admin") -}}
 {{- end -}}
-{{- $scheme := ternary "https" "http" .Values.tls.enabled -}}
+{{- $files := include "tidewater.files" (dict "top" . "settings" $settings) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "tidewater.name" . }}
+  # New settings get a new name. So they restart the brokers, and a broker that restarts in an old pod reads its old settings.
+  name: {{ include "tidewater.name" . }}-{{ sha256sum $files | trunc 10 }}
   labels: {{- include "tidewater.labels" . | nindent 4 }}
-data:
-  tidewater.yaml: |
-    {{- include "tidewater.settings" . | nindent 4 }}
-    {{- toYaml $settings | nindent 4 }}
-  # For the hooks, and for commands in `kubectl exec`.
-  profiles.yaml: |
-    profiles:
-      pod:
-        brokers: localhost:9092
-        admin: {{ $scheme }}://localhost:9644
-        registry: {{ $scheme }}://localhost:8081
-        catalog: {{ $scheme }}://localhost:8181
-        token-file: /etc/tidewater/admin/admin-token
-        {{- if .Values.tls.enabled }}
-        tls-ca: /etc/tidewater/tls/ca.crt
-        admin-ca: /etc/tidewater/tls/ca.crt
-        {{- end }}
-        {{- if .Values.auth.enabled }}
-        user: admin
-        password-file: /etc/tidewater/admin/admin-password
-        {{- end }}
+  # Helm would delete the old ConfigMap while pods need it.
+  annotations: {helm.sh/resource-policy: keep}
+data: {{- $files | nindent 2 }}

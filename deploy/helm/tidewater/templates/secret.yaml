@@ -7,6 +7,8 @@ kind: Secret
 metadata:
   name: {{ include "tidewater.secret" . }}
   labels: {{- include "tidewater.labels" . | nindent 4 }}
+  # Like the volumes, the passwords outlive the release.
+  annotations: {helm.sh/resource-policy: keep}
 data:
   admin-token: {{ get $old "admin-token" | default (randAlphaNum 32 | b64enc) | quote }}
   admin-password: {{ $password | b64enc | quote }}

@@ -9,6 +9,8 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "tidewater.labels" . | nindent 4 }}
+  # For guard.yaml.
+  annotations: {tidewater.dev/access: {{ include "tidewater.access" . | quote }}}
 spec:
   replicas: {{ int .Values.brokers }}
   serviceName: {{ $name }}-brokers
@@ -27,12 +29,12 @@ spec:
         {{- range $key, $value := .Values.podLabels }}
         {{ $key | quote }}: {{ include "tidewater.text" $value | quote }}
         {{- end }}
+      {{- with .Values.podAnnotations }}
       annotations:
-        # Changed settings restart the brokers.
-        checksum/settings: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data | toJson | sha256sum | quote }}
-        {{- range $key, $value := .Values.podAnnotations }}
+        {{- range $key, $value := . }}
         {{ $key | quote }}: {{ include "tidewater.text" $value | quote }}
         {{- end }}
+      {{- end }}
     spec:
       serviceAccountName: {{ $name }}
       # Variables for services would begin with TIDEWATER_, like the settings.
@@ -69,6 +71,8 @@ spec:
           image: {{ include "tidewater.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/tidewater, broker]
+          # The pod's status then says why the broker has ended.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -147,7 +151,7 @@ spec:
             {{- end }}
       volumes:
         - name: config
-          configMap: {name: {{ $name }}}
+          configMap: {name: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).metadata.name }}}
         - name: admin
           secret: {secretName: {{ include "tidewater.secret" . }}, defaultMode: 288} # 0440
         {{- if .Values.tls.enabled }}
