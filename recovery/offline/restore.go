@@ -196,7 +196,8 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 		return nil, fmt.Errorf("open data directory %s: %w", dir, err)
 	}
 	// A broker that has only waited for its seeds leaves an identity without a cluster.
-	if id, found, err := datadir.LoadIdentity(dir); err != nil || found && id.Known() {
+	id, hasID, err := datadir.LoadIdentity(dir)
+	if err != nil || hasID && id.Known() {
 		return nil, errors.Join(err, fmt.Errorf("data directory %s already belongs to a cluster: a restore needs an empty directory", dir))
 	}
 	locked, err := datadir.Lock(cfg.Dirs) // it fails if a further directory is not empty
@@ -206,6 +207,12 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*RestoreReport, error) {
 	defer locked.Unlock()
 	if err := onlyRestored(dir); err != nil {
 		return nil, err
+	}
+	// By the directory's id, a repeated restore recognizes an incarnation as its own.
+	if !hasID && cfg.Replaces != 0 {
+		if err := (datadir.Identity{NodeID: cfg.Dirs.Node, Disk: locked.Identity.Disk}).Save(dir); err != nil {
+			return nil, err
+		}
 	}
 	r := restorer{cfg: cfg, fs: local, disk: locked.Identity.Disk, store: cfg.Store}
 	// An interrupted rehearsal may have left objects. They must not look like the bucket's.
@@ -255,6 +262,8 @@ type restorer struct {
 	disk  datadir.DiskID // names the new directory
 	store objstore.Store
 	empty []string // see RestoreReport.Empty
+	// replaces is restore.Config.Replaces.
+	replaces uint32
 	// locked are RestoreReport.NewPasswords.
 	locked []string
 	// overlay is the store of a rehearsal, else nil.
@@ -280,12 +289,13 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 	}
 	c := restore.Config{
 		Store: r.store, ClusterID: source.ClusterID, Topics: r.cfg.Topics, Discarded: r.cfg.Discarded, Deleted: r.cfg.Deleted,
-		Writer: fmt.Sprintf("%016x", rand.Uint64()),
+		Writer: fmt.Sprintf("%s%016x", r.writerPrefix(), rand.Uint64()),
 		Fence: func(ctx context.Context, l manifest.Layout, metadata []byte) error {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},
 		EndAtDamage: r.cfg.EndAtDamage, Now: time.Now, AtOnce: parallel.AtMost(requestsAtOnce),
-		Source: r.cfg.Replaces, // another restore may have become complete since the check in source
+		// Another restore may have become complete since the checks in source.
+		Source: source.Incarnation, Replaces: r.replaces,
 	}
 	if r.cfg.promoted != 0 {
 		c.Source, c.Reason = r.cfg.promoted, manifest.ReasonPromote
@@ -368,7 +378,14 @@ func (r *restorer) save(ctx context.Context, found *restored.Cluster) (*RestoreR
 	if err := plan.Save(r.cfg.Dirs.First); err != nil {
 		return nil, err
 	}
+	// A restore that names no incarnation may have fenced this one. If it takes its root after this
+	// check, it finds this incarnation complete, and fails. So at most one of the two succeeds.
 	l := found.Plan.Layout
+	if err := manifest.CheckRoot(ctx, r.store, l); errors.Is(err, manifest.ErrFenced) {
+		return nil, fmt.Errorf("%w: %w", restore.ErrOtherSource, err)
+	} else if err != nil {
+		return nil, err
+	}
 	id := datadir.Identity{ClusterID: l.ClusterID, Cluster: cluster.FormatID(l.ClusterID),
 		Incarnation: uint64(l.Incarnation), NodeID: r.cfg.Dirs.Node, Disk: r.disk, InBucket: true, Rehearsal: r.cfg.Rehearse}
 	if r.overlay != nil {

@@ -31,9 +31,10 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 	if err != nil {
 		return l, err
 	}
-	if want := r.cfg.Replaces; want != 0 && want != l.Incarnation {
-		return l, fmt.Errorf("cluster %s is at incarnation %d, not %d, so nothing was restored or fenced; "+
-			"name incarnation %[2]d only if you want to replace that one", cluster.FormatID(l.ClusterID), l.Incarnation, want)
+	if r.cfg.Replaces != 0 {
+		if r.replaces, err = r.checkReplaces(ctx, l); err != nil {
+			return l, err
+		}
 	}
 	m, err := manifest.NewestMetadata(ctx, r.store, l)
 	if err != nil {
@@ -66,6 +67,31 @@ func (r *restorer) source(ctx context.Context) (manifest.Layout, error) {
 	}
 	return l, nil
 }
+
+// checkReplaces returns the incarnation that the restore may fence. That is the one that it names,
+// or one that the same command has made for this directory before it died.
+func (r *restorer) checkReplaces(ctx context.Context, source manifest.Layout) (uint32, error) {
+	l, err := restore.Standing(ctx, r.store, source)
+	if err != nil || l.Incarnation == r.cfg.Replaces {
+		return l.Incarnation, err
+	}
+	root, err := manifest.ReadRoot(ctx, r.store, l)
+	if err != nil {
+		return 0, err
+	}
+	// This directory belongs to no cluster, so its restore has not succeeded. But the directory may be
+	// a copy, and brokers may run on the original.
+	if strings.HasPrefix(root.Writer, r.writerPrefix()) {
+		if age, err := restore.Quiet(ctx, r.store, l); err != nil || age == restore.Never {
+			return l.Incarnation, err
+		}
+	}
+	return 0, fmt.Errorf("cluster %s is at incarnation %d, not %d, so nothing was restored or fenced; "+
+		"name incarnation %[2]d only if you want to replace that one", cluster.FormatID(l.ClusterID), l.Incarnation, r.cfg.Replaces)
+}
+
+// writerPrefix is the same for all runs of one command in one directory.
+func (r *restorer) writerPrefix() string { return fmt.Sprintf("%x-%d-", r.disk[:], r.cfg.Replaces) }
 
 // openSecrets decrypts the secrets of cluster metadata, which stays in the data directory until the
 // cluster has started. It notes the users whose passwords are not there.

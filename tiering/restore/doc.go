@@ -25,6 +25,7 @@
 // Invariants: a restore that dies before step 7 leaves an incomplete incarnation, which the
 // next one passes over. After step 7, the next one continues from the new incarnation, and reports
 // the same losses. A restore changes and deletes no object of the old incarnation.
+// Of two restores with Config.Replaces, the loser never fences the winner (exclusive.go).
 // Every group starts above FloorTerm, the counters above all that was seen.
 //
 // A restore to a past time goes by a restore point instead (moment.go, past.go, rewind.go). A new

@@ -76,7 +76,7 @@ func (plan *Plan) lose(parts []manifest.LostPart) {
 	})...)
 }
 
-// storeLosses stores the losses for a later restore.
+// storeLosses stores the losses for a later restore. From then on, none can cancel this one.
 func (plan *Plan) storeLosses(ctx context.Context, cfg Config) error {
 	l := manifest.Losses{Header: plan.Layout.Header(), NewestTail: plan.NewestTail, Unlisted: plan.Unlisted, Parts: plan.Lost, Late: plan.Late}
 	for i := range plan.Partitions {
@@ -84,8 +84,10 @@ func (plan *Plan) storeLosses(ctx context.Context, cfg Config) error {
 			l.Gaps = append(l.Gaps, manifest.Gap{Partition: p.Dir.ID, Behind: p.Behind})
 		}
 	}
-	if err := manifest.PutNew(ctx, cfg.Store, plan.Layout.Losses(), l.AppendTo(nil)); err != nil {
+	if found, err := manifest.Create(ctx, cfg.Store, plan.Layout.Losses(), l.AppendTo(nil)); err != nil {
 		return fmt.Errorf("store losses of the restore: %w", err)
+	} else if found {
+		return fmt.Errorf("%w: it has cancelled incarnation %d", ErrOtherSource, plan.Layout.Incarnation)
 	}
 	return plan.storeAborted(ctx, cfg)
 }

@@ -18,7 +18,8 @@ import (
 // ErrNothing: the bucket holds no complete cluster to restore.
 var ErrNothing = errors.New("bucket holds nothing to restore")
 
-// ErrOtherSource reports that Config.Source is not the newest incarnation.
+// ErrOtherSource reports that Config.Source is not the newest incarnation, or that another restore
+// has won the race for its place.
 var ErrOtherSource = errors.New("another promote or restore came first")
 
 // Topic is one topic of the cluster metadata that is tiered.
@@ -51,6 +52,9 @@ type Config struct {
 	// Source, if not 0, is the incarnation to continue. Run fails with ErrOtherSource if the
 	// newest complete one is another.
 	Source uint32
+	// Replaces, if not 0, is the result of Standing for Source. Run then fences no later incarnation
+	// whose restore has succeeded or still can: it fails with ErrOtherSource instead (exclusive.go).
+	Replaces uint32
 	// Reason is manifest.ReasonRestore if zero.
 	Reason manifest.Reason
 	// Fence, if not nil, is called when the incarnation l is taken and before
@@ -212,7 +216,7 @@ func Run(ctx context.Context, cfg Config) (*Plan, error) {
 	if cfg.At != nil {
 		parent = cfg.At.Source
 	}
-	layout, err := manifest.TakeIncarnation(ctx, cfg.Store, source, parent.Incarnation, cfg.Reason, cfg.Writer)
+	layout, err := cfg.take(ctx, source, parent.Incarnation)
 	if err != nil {
 		return nil, err
 	}
