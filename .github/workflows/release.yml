@@ -1,5 +1,5 @@
 # Builds and publishes a release when a tag such as v1.2.3 is pushed. The files go to the releases of this repository, and
-# the image to its container registry. A tag such as v1.2.3-rc.1 makes a pre-release.
+# the images to its container registry. A tag such as v1.2.3-rc.1 makes a pre-release.
 name: release
 on:
   push:
@@ -23,6 +23,7 @@ jobs:
       - uses: azure/setup-helm@v4
       - run: sudo apt-get update && sudo apt-get install -y buildah mmdebstrap
       - run: make test
+      - run: go -C deploy/operator test . && go test -tags kubernetes -run TestOperatorNotice ./test/lint
       - run: make release VERSION="$GITHUB_REF_NAME"
       - name: Test the package and the chart
         run: |
@@ -51,12 +52,13 @@ jobs:
         with:
           name: dist
       - run: sha256sum --check SHA256SUMS
-      - name: Publish the image
+      - name: Publish the images
         run: |
           skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           skopeo copy --all "oci-archive:$(echo tidewater_*_image.tar)" "docker://ghcr.io/${GH_REPO,,}:$GITHUB_REF_NAME"
+          skopeo copy --all "oci-archive:$(echo tidewater-operator_*_image.tar)" "docker://ghcr.io/${GH_REPO,,}-operator:$GITHUB_REF_NAME"
       - name: Publish the files
         run: |
-          flags=(--verify-tag --generate-notes --notes "Image: ghcr.io/${GH_REPO,,}:$GITHUB_REF_NAME")
+          flags=(--verify-tag --generate-notes --notes "Images: ghcr.io/${GH_REPO,,}:$GITHUB_REF_NAME and ghcr.io/${GH_REPO,,}-operator:$GITHUB_REF_NAME")
           [[ $GITHUB_REF_NAME != *-* ]] || flags+=(--prerelease)
           gh release create "$GITHUB_REF_NAME" "${flags[@]}" tidewater* SHA256SUMS

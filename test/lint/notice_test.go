@@ -51,8 +51,12 @@ var refusedLicences = []string{"GNU GENERAL PUBLIC", "GNU AFFERO", "GNU LESSER",
 
 // TestNotice shows that NOTICE names every module linked into bin/tidewater,
 // and no other, with the licence that the module's own files state.
-func TestNotice(t *testing.T) {
-	list := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}", "tidewater/cmd/tidewater")
+func TestNotice(t *testing.T) { checkNotice(t, root, "./cmd/tidewater", noticeHead) }
+
+// checkNotice compares the NOTICE in the folder of a module with the modules of one of its
+// programs. The last line of head is the command that rewrites the file.
+func checkNotice(t *testing.T, dir, program, head string) {
+	list := exec.Command("go", "-C", dir, "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}", program)
 	list.Env = append(os.Environ(), "CGO_ENABLED=0") // as `make build` has it
 	out, err := list.Output()
 	if err != nil {
@@ -70,7 +74,7 @@ func TestNotice(t *testing.T) {
 		width = max(width, len(modules[i]))
 	}
 	var want strings.Builder
-	want.WriteString(noticeHead)
+	want.WriteString(head)
 	var names []string
 	for name := range lines {
 		names = append(names, name)
@@ -79,7 +83,7 @@ func TestNotice(t *testing.T) {
 	for _, name := range names {
 		fmt.Fprintf(&want, "%-*s  %s\n", width, name, lines[name])
 	}
-	path := filepath.Join(root, "NOTICE")
+	path := filepath.Join(dir, "NOTICE")
 	if *rewriteNotice {
 		if err := os.WriteFile(path, []byte(want.String()), 0o644); err != nil {
 			t.Fatal(err)
@@ -90,7 +94,7 @@ func TestNotice(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := firstDifference(want.String(), string(got)); diff != "" {
-		t.Errorf("NOTICE %s; look at the licence, then: go test ./test/lint -run TestNotice -rewrite-notice", diff)
+		t.Errorf("NOTICE %s; look at the licence, then: %s", diff, strings.TrimSpace(head[strings.LastIndex(head, "go test"):]))
 	}
 }
 
