@@ -64,9 +64,9 @@ func (a ACL) coversUser(user string) bool {
 	})
 }
 
-// acls returns the ACLs of a principal. A cluster without authorization has none.
-func (s *session) acls(ctx context.Context, principal string) (map[rule]bool, error) {
-	describe := kmsg.DescribeACLsRequest{Principal: &principal, ResourceType: kmsg.ACLResourceTypeAny,
+// acls returns all ACLs, by principal. A cluster without authorization has none.
+func (s *session) acls(ctx context.Context) (map[string]map[rule]bool, error) {
+	describe := kmsg.DescribeACLsRequest{ResourceType: kmsg.ACLResourceTypeAny,
 		ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny}
 	described, err := describe.RequestWith(ctx, s.kafka)
 	if err == nil && described.ErrorCode == kerr.SecurityDisabled.Code {
@@ -77,10 +77,13 @@ func (s *session) acls(ctx context.Context, principal string) (map[rule]bool, er
 	if err != nil {
 		return nil, err
 	}
-	all := map[rule]bool{}
+	all := map[string]map[rule]bool{}
 	for _, resource := range described.Resources {
 		for _, a := range resource.ACLs {
-			all[rule{resource.ResourceType, resource.ResourceName, a.Host, resource.ResourcePatternType, a.Operation, a.PermissionType}] = true
+			if all[a.Principal] == nil {
+				all[a.Principal] = map[rule]bool{}
+			}
+			all[a.Principal][rule{resource.ResourceType, resource.ResourceName, a.Host, resource.ResourcePatternType, a.Operation, a.PermissionType}] = true
 		}
 	}
 	return all, nil
@@ -89,10 +92,7 @@ func (s *session) acls(ctx context.Context, principal string) (map[rule]bool, er
 // setACLs replaces the ACLs of a principal. It creates before it deletes, so that a client keeps a
 // right that both the old and the new ACLs give.
 func (s *session) setACLs(ctx context.Context, principal string, want map[rule]bool) error {
-	exists, err := s.acls(ctx, principal)
-	if err != nil {
-		return err
-	}
+	exists := s.access.acls[principal]
 	var create kmsg.CreateACLsRequest
 	var remove kmsg.DeleteACLsRequest
 	for r := range exists {

@@ -91,6 +91,9 @@ type ClusterSpec struct {
 	ReadReplica *ReadReplica   `json:"readReplica,omitempty"`
 	Restore     *Restore       `json:"restore,omitempty"`
 	Volumes     Volumes        `json:"volumes,omitzero"`
+
+	// Administrators are the users whose resources may have rights that lead to a super user's.
+	Administrators []string `json:"administrators,omitempty"`
 }
 
 // ReadReplica makes a cluster serve the bucket of another one.

@@ -28,12 +28,18 @@ const (
 	contentsRetry = 10 * time.Second
 	// unansweredMax is how many resources of a pass may wait in vain. The next pass connects again.
 	unansweredMax = 3
+	// unavailable is the reason of resources whose cluster does not answer.
+	unavailable = "ClusterUnavailable"
 	// finalizer is only on resources whose deletion deletes data.
 	finalizer = "tidewater.dev/delete-data"
 )
 
-// contents is the controller of the Topics, Users and Schemas of a cluster.
-type contents struct{ *operator }
+// contents is a controller of the Users of a cluster, or of its Topics and Schemas. Users have
+// their own, because a removal must not wait for a thousand new topics.
+type contents struct {
+	*operator
+	sync func(s *session, ctx context.Context) (resources int, err error)
+}
 
 // session is one pass over the contents of a cluster.
 type session struct {
@@ -47,16 +53,25 @@ type session struct {
 	kafka    *kgo.Client
 	kadm     *kadm.Client
 	registry *sr.Client
-	// failed is set if a resource is not ready.
-	failed bool
+	// administrators are those of the Cluster's spec.
+	administrators []string
+	// failed is set if a resource is not ready, and more if one is left for the next pass.
+	failed, more bool
 	// unanswered counts the resources for which the cluster has not answered.
 	unanswered int
 	// topics has the partitions of each topic. It is nil until a Topic needs it.
 	topics map[string][]partition
+	// properties has the properties that are set for each topic of a resource.
+	properties map[string]map[string]string
+	access     access
 }
 
 // handlers do the work for one kind. name is the name in the cluster.
 type handlers[S any] struct {
+	// changesMax, if not 0, limits the new and changed resources of a pass.
+	changesMax int
+	// begin, if not nil, gets the names of all resources that stay, before any is applied.
+	begin func(ctx context.Context, names []string) error
 	// allowed returns why no resource may own a name.
 	allowed func(name string) error
 	// exists reports whether the cluster has something of that name that a resource would take over.
@@ -74,22 +89,29 @@ func (c contents) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Res
 	if s.kafka != nil {
 		defer s.kafka.Close()
 	}
-	// Users come first, because a removal is urgent. The table of a topic may need the schemas.
-	users, usersErr := s.syncUsers(ctx)
-	schemas, schemasErr := syncAll(ctx, s, handlers[SchemaSpec]{exists: s.subjectExists, apply: s.applySchema, delete: s.deleteSchema})
-	topics, topicsErr := syncAll(ctx, s, handlers[TopicSpec]{allowed: topicAllowed, exists: s.topicExists, apply: s.applyTopic, delete: s.deleteTopic})
-	if err := errors.Join(schemasErr, topicsErr, usersErr); err != nil {
+	resources, err := c.sync(s, ctx)
+	if err != nil {
 		// An error would let the pauses grow to a quarter of an hour.
 		ctrl.LoggerFrom(ctx).Error(err, "pass failed; retrying")
 		s.failed = true
 	}
 	switch {
-	case s.gone && len(schemas)+len(topics)+len(users) == 0 && !s.failed:
+	case s.gone && resources == 0 && !s.failed:
 		return ctrl.Result{}, nil
+	case s.more && err == nil:
+		return ctrl.Result{RequeueAfter: time.Millisecond}, nil
 	case s.failed || s.unusable != nil:
 		return ctrl.Result{RequeueAfter: contentsRetry}, nil
 	}
 	return ctrl.Result{RequeueAfter: contentsEvery}, nil
+}
+
+// syncTopics begins with the schemas, because the table of a topic may need them.
+func (s *session) syncTopics(ctx context.Context) (resources int, err error) {
+	schemas, schemasErr := syncAll(ctx, s, handlers[SchemaSpec]{exists: s.subjectExists, apply: s.applySchema, delete: s.deleteSchema})
+	topics, topicsErr := syncAll(ctx, s, handlers[TopicSpec]{begin: s.readProperties, allowed: topicAllowed, exists: s.topicExists,
+		apply: s.applyTopic, delete: s.deleteTopic})
+	return schemas + topics, errors.Join(schemasErr, topicsErr)
 }
 
 func (s *session) open(ctx context.Context) error {
@@ -100,6 +122,7 @@ func (s *session) open(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
+	s.administrators = cluster.Spec.Administrators
 	r, err := s.chart.release(cluster)
 	if err == nil && cluster.Status.ClusterID == "" {
 		err = errors.New("it has not started")
@@ -108,7 +131,7 @@ func (s *session) open(ctx context.Context) error {
 		s.admin, s.view, err = s.connect(ctx, r, []int{0, 1, 2})
 	}
 	if err != nil {
-		return working("ClusterUnavailable", "the Cluster %s does not answer: %v", s.cluster, err)
+		return working(unavailable, "the Cluster %s does not answer: %v", s.cluster, err)
 	}
 	kafka := []kgo.Opt{kgo.SeedBrokers(r.host(s.admin.broker) + ":9092"), kgo.ClientID(operatorName), kgo.DialTLSConfig(s.admin.tls)}
 	registry := []sr.ClientOpt{sr.URLs(s.admin.url(8081)), sr.HTTPClient(s.admin.http)}
@@ -125,29 +148,50 @@ func (s *session) open(ctx context.Context) error {
 	return err
 }
 
-// syncAll works on all resources of one kind that name the cluster. It returns their names in the
-// cluster, and nil only if it could not list them.
-func syncAll[S contentSpec](ctx context.Context, s *session, h handlers[S]) (map[string]string, error) {
+// syncAll works on all resources of one kind that name the cluster, and returns their number.
+func syncAll[S contentSpec](ctx context.Context, s *session, h handlers[S]) (int, error) {
 	var list List[S]
 	if err := s.List(ctx, &list); err != nil {
-		return nil, err
+		return 0, err
 	}
 	all := slices.DeleteFunc(list.Items, func(r Resource[S]) bool { return r.Spec.content().Cluster != s.cluster })
 	slices.SortFunc(all, byClaim)
-	owners := map[string]string{} // the resource for each name in the cluster
+	if h.begin != nil && s.unusable == nil {
+		var names []string
+		for i := range all {
+			if all[i].DeletionTimestamp == nil {
+				names = append(names, nameInCluster(&all[i]))
+			}
+		}
+		work, stop := context.WithTimeout(ctx, changeTimeout)
+		defer stop()
+		s.unusable = h.begin(work, names)
+	}
+	owners, changes := map[string]string{}, 0 // the resource for each name in the cluster
 	var errs []error
 	for i := range all {
 		r := &all[i]
-		name := cmp.Or(r.Spec.content().Name, r.Name)
+		name := nameInCluster(r)
 		var refused error
 		if owner, owned := owners[name]; owned {
 			refused = blocked("NameInUse", "the resource %s owns the name %s: delete one of the two", owner, name)
 		} else if owners[name] = r.Name; h.allowed != nil && s.unusable == nil {
 			refused = h.allowed(name)
 		}
+		ready := conditions.FindStatusCondition(r.Status.Conditions, "Ready")
+		if h.changesMax > 0 && r.DeletionTimestamp == nil && (ready == nil || ready.ObservedGeneration != r.Generation || ready.Reason == unavailable) {
+			if changes++; changes > h.changesMax && s.unusable == nil {
+				s.more = true
+				continue
+			}
+		}
 		errs = append(errs, syncOne(ctx, s, h, name, r, refused))
 	}
-	return owners, errors.Join(errs...)
+	return len(all), errors.Join(errs...)
+}
+
+func nameInCluster[S contentSpec](r *Resource[S]) string {
+	return cmp.Or(r.Spec.content().Name, r.Name)
 }
 
 // byClaim puts first the resource that owns a name, and else the oldest one.
@@ -197,7 +241,7 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 	}
 	if silence := net.Error(nil); s.unusable == nil && errors.As(err, &silence) {
 		if s.unanswered++; s.unanswered == unansweredMax {
-			s.unusable = working("ClusterUnavailable", "the Cluster %s does not answer: %v", s.cluster, err)
+			s.unusable = working(unavailable, "the Cluster %s does not answer: %v", s.cluster, err)
 		}
 	}
 	setCondition(ctx, s.operator, r, "Ready", err)

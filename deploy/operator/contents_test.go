@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
 )
 
 // answers is an admin API that has one answer for all requests. Without one, they time out.
@@ -98,6 +99,66 @@ func TestNoACLCoversASuperUser(t *testing.T) {
 		c.acl.Resource, c.acl.Operations = "User", []string{"CreateTokens"}
 		if _, err := (UserSpec{ACLs: []ACL{c.acl}}).rules(reserved); (err != nil) != c.refused {
 			t.Errorf("%+v: %v", c.acl, err)
+		}
+	}
+}
+
+// No User gets a right that leads to a super user, unless the Cluster names it.
+func TestOnlyAdministratorsEscalate(t *testing.T) {
+	rules := func(spec string) map[rule]bool {
+		var user UserSpec
+		check(t, yaml.Unmarshal([]byte("{"+spec+"}"), &user))
+		all, err := user.rules(nil)
+		check(t, err)
+		return all
+	}
+	const alter = "acls: [{resource: Cluster, operations: [Alter]}]"
+	s := &session{administrators: []string{"boss"}, access: access{
+		reserved: []string{"admin"},
+		acls: map[string]map[rule]bool{
+			"Role:admins": rules(alter), "User:grace": rules("roles: [admins]"),
+			"Role:readers": rules(`roles: [readers], acls: [{resource: Topic, name: "*", operations: [All]}]`),
+		},
+		tokens: map[string][]string{"renews-admin": {"admin"}, "renews-grace": {"grace"}, "ada": {"shop"}},
+	}}
+	for spec, refused := range map[string]bool{
+		alter: true,
+		`acls: [{resource: Cluster, name: "*", operations: [All]}]`:                            true,
+		"acls: [{resource: Cluster, name: k, prefix: true, operations: [Describe, Alter]}]":    true,
+		`acls: [{resource: User, name: "User:grace", operations: [CreateTokens]}]`:             true,
+		`acls: [{resource: User, name: "User:g", prefix: true, operations: [DescribeTokens]}]`: true,
+		`acls: [{resource: DelegationToken, name: "*", operations: [Describe]}]`:               true,
+		`acls: [{resource: User, name: "Role:admins", operations: [All]}]`:                     true,
+		"roles: [readers, admins]": true,
+		"roles: [readers]":         false,
+		"acls: [{resource: Cluster, operations: [All], deny: true}]":                     false,
+		"acls: [{resource: Cluster, operations: [Describe, Create, IdempotentWrite]}]":   false,
+		`acls: [{resource: User, name: "Transform:a", prefix: true, operations: [All]}]`: false,
+	} {
+		if err := s.checkRights("ada", rules(spec)); (err != nil) != refused {
+			t.Errorf("%s: %v", spec, err)
+		}
+		check(t, s.checkRights("boss", rules(spec)))
+	}
+	for _, name := range []string{"renews-admin", "renews-grace"} {
+		if s.checkRights(name, nil) == nil {
+			t.Errorf("%s may read the token of an administrator", name)
+		}
+	}
+}
+
+// A pass leaves new resources above its limit to the next one, which begins with removals again.
+func TestPassLimitsItsChanges(t *testing.T) {
+	s := newSession(t, &answers{})
+	for n := range 3 {
+		s.addTopic(t, fmt.Sprint("topic-", n), true)
+	}
+	for _, want := range []int{2, 3} {
+		applied := 0
+		s.more = false
+		_, err := syncAll(t.Context(), s, handlers[TopicSpec]{changesMax: 2, apply: func(context.Context, string, *Topic) error { applied++; return nil }})
+		if check(t, err); applied != want || s.more != (want < 3) {
+			t.Errorf("applied %d, want %d; more: %t", applied, want, s.more)
 		}
 	}
 }

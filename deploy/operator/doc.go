@@ -5,7 +5,7 @@
 //	                               ▸ admin API: maintenance, decommission ▸ deletes one pod
 //	Topic, User, Schema ▸ contents ▸ Kafka API, admin API, schema registry
 //
-// Both controllers work on one cluster in each pass, and keep nothing in memory between passes. A
+// All controllers work on one cluster in each pass, and keep nothing in memory between passes. A
 // pass reads from the API server and not from a cache, because an old list of pods could cause a
 // second restart. What must outlive a Cluster resource is in two ConfigMaps without an owner:
 // NAME-state (state.go) and NAME-users (user.go). The operator writes there before it acts, so it

@@ -34,7 +34,7 @@ const (
 	clustersAtOnce = 4
 )
 
-// operator is what both controllers need.
+// operator is what all controllers need.
 type operator struct {
 	client.Client // without a cache
 	events        events.EventRecorder
@@ -91,8 +91,9 @@ func run(ctx context.Context, namespace, chartDir, domain string) error {
 		manager.AddHealthzCheck("ping", healthz.Ping),
 		builder.ControllerManagedBy(manager).Named("clusters").WithOptions(options).WithEventFilter(changed).For(&Cluster{}).Complete(clusters{o}),
 		builder.ControllerManagedBy(manager).Named("contents").WithOptions(options).WithEventFilter(changed).For(&Cluster{}).
-			Watches(&Topic{}, toCluster[TopicSpec]()).Watches(&User{}, toCluster[UserSpec]()).Watches(&Schema{}, toCluster[SchemaSpec]()).
-			Complete(contents{o}),
+			Watches(&Topic{}, toCluster[TopicSpec]()).Watches(&Schema{}, toCluster[SchemaSpec]()).Complete(contents{o, (*session).syncTopics}),
+		builder.ControllerManagedBy(manager).Named("users").WithOptions(options).WithEventFilter(changed).For(&Cluster{}).
+			Watches(&User{}, toCluster[UserSpec]()).Complete(contents{o, (*session).syncUsers}),
 	)
 	if err != nil {
 		return err

@@ -100,26 +100,38 @@ func (s *session) applyTopic(ctx context.Context, name string, r *Topic) error {
 	return s.admin.do(ctx, http.MethodPut, "/v1/topics/"+url.PathEscape(name)+"/replicas", map[string]int16{"replicas": r.Spec.Replicas}, nil)
 }
 
+// readProperties fills s.properties with one request. A topic that does not exist has none.
+func (s *session) readProperties(ctx context.Context, names []string) error {
+	var describe kmsg.DescribeConfigsRequest
+	for _, name := range names {
+		describe.Resources = append(describe.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name})
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	described, err := describe.RequestWith(ctx, s.kafka)
+	if err != nil {
+		return answered(err, nil, "")
+	}
+	s.properties = map[string]map[string]string{}
+	for _, topic := range described.Resources {
+		own := map[string]string{}
+		for _, c := range topic.Configs {
+			if c.Source == kmsg.ConfigSourceDynamicTopicConfig {
+				own[c.Name] = *cmp.Or(c.Value, new(""))
+			}
+		}
+		s.properties[topic.ResourceName] = own
+	}
+	return nil
+}
+
 // setProperties sets the wanted properties of a topic, and resets those that the resource named
 // earlier. All others stay as they are.
 func (s *session) setProperties(ctx context.Context, name string, want map[string]string, earlier []string) error {
-	described, err := s.kadm.DescribeTopicConfigs(ctx, name)
-	if err != nil {
-		return err
-	}
-	topic, err := described.On(name, nil)
-	if err := answered(err, topic.Err, topic.ErrMessage); err != nil {
-		return err
-	}
-	own := map[string]string{}
-	for _, c := range topic.Configs {
-		if c.Source == kmsg.ConfigSourceDynamicTopicConfig {
-			own[c.Key] = c.MaybeValue()
-		}
-	}
 	var changes []kadm.AlterConfig
 	for key, value := range want {
-		if old, set := own[key]; !set || old != value {
+		if old, set := s.properties[name][key]; !set || old != value {
 			changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: key, Value: &value})
 		}
 	}

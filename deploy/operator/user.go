@@ -12,55 +12,72 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// scramIterations is what `tidewater user set` uses.
-const scramIterations = 8192
+const (
+	// scramIterations is what `tidewater user set` uses.
+	scramIterations = 8192
+	// userChangesMax limits the new or changed Users of a pass, and so the wait of a removal.
+	userChangesMax = 20
+)
 
 // syncUsers applies the User resources, and removes the users whose resources are gone. A list of
 // names stands in for finalizers, which would block the deletion of the operator's namespace.
-func (s *session) syncUsers(ctx context.Context) (map[string]string, error) {
+func (s *session) syncUsers(ctx context.Context) (resources int, err error) {
 	var managed *stored[[]string]
-	var reserved []string
-	if s.unusable == nil {
-		var loadErr, reservedErr error
-		managed, loadErr = load[[]string](ctx, s.operator, s.admin.release.name+"-users")
-		reserved, reservedErr = s.superUsers(ctx)
-		s.unusable = errors.Join(loadErr, reservedErr)
-	}
-	named, err := syncAll(ctx, s, handlers[UserSpec]{
+	var removeErr error
+	resources, err = syncAll(ctx, s, handlers[UserSpec]{
+		changesMax: userChangesMax,
+		begin: func(ctx context.Context, names []string) (err error) {
+			if managed, err = load[[]string](ctx, s.operator, s.admin.release.name+"-users"); err != nil || len(names)+len(managed.value) == 0 {
+				return err
+			}
+			if err = s.readAccess(ctx); err == nil {
+				removeErr = s.removeUsers(ctx, managed, names)
+			}
+			return err
+		},
 		allowed: func(name string) error {
-			if slices.Contains(reserved, name) {
+			if slices.Contains(s.access.reserved, name) {
 				return invalid("spec.name: %s is a super user, or a user of the brokers' file: choose another name", name)
 			}
 			return nil
 		},
-		exists: func(ctx context.Context, name string) (bool, error) {
-			if slices.Contains(managed.value, name) {
-				return false, nil // an earlier resource has made it, and it would be removed
-			}
-			return s.userExists(ctx, name)
+		exists: func(_ context.Context, name string) (bool, error) {
+			has := len(s.access.logins[name].CredInfos)+len(s.access.acls["User:"+name])+len(s.access.quotas[name]) > 0
+			return has && !slices.Contains(managed.value, name), nil // else an earlier resource has made it
 		},
-		apply: func(ctx context.Context, name string, r *User) error {
-			return s.applyUser(ctx, name, r, managed, reserved)
-		},
+		apply: func(ctx context.Context, name string, r *User) error { return s.applyUser(ctx, name, r, managed) },
 	})
-	if named == nil || s.unusable != nil {
-		return named, err
-	}
-	errs := []error{err}
+	return resources, errors.Join(err, removeErr)
+}
+
+// removeUsers removes the managed users that no resource names. It also removes those that could
+// become super users without permission, whatever their resources say. If one of these is valid,
+// the same pass creates its user again.
+func (s *session) removeUsers(ctx context.Context, managed *stored[[]string], names []string) error {
+	var errs []error
 	managed.value = slices.DeleteFunc(managed.value, func(name string) bool {
-		if reserved := slices.Contains(reserved, name); reserved || named[name] != "" {
-			return reserved
+		if slices.Contains(s.access.reserved, name) {
+			return true
 		}
-		ctx, stop := context.WithTimeout(ctx, changeTimeout)
-		defer stop()
+		if slices.Contains(names, name) && s.checkRights(name, s.access.acls["User:"+name]) == nil {
+			return false
+		}
 		err := s.deleteUser(ctx, name)
 		errs = append(errs, err)
 		return err == nil
 	})
-	return named, errors.Join(append(errs, managed.save(ctx, s.operator))...)
+	return errors.Join(append(errs, managed.save(ctx, s.operator))...)
+}
+
+// checkRights refuses ACLs with which a user could become a super user, unless the Cluster allows
+// that for this user.
+func (s *session) checkRights(name string, acls map[rule]bool) error {
+	if how := s.access.escalation(name, acls); how != "" && !slices.Contains(s.administrators, name) {
+		return blocked("NotAllowed", "with %s, the user would be an administrator: remove that, or add %s to spec.administrators of the Cluster", how, name)
+	}
+	return nil
 }
 
 // superUsers returns the names that no resource may own: the super users of a running broker and
@@ -91,33 +108,9 @@ func (s *session) superUsers(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// userExists reports whether a user has a password, an ACL or a quota.
-func (s *session) userExists(ctx context.Context, name string) (bool, error) {
-	logins, loginsErr := s.logins(ctx, name)
-	acls, aclsErr := s.acls(ctx, "User:"+name)
-	quotas, quotasErr := s.quotas(ctx, name)
-	return len(logins)+len(acls)+len(quotas) > 0, cmp.Or(loginsErr, aclsErr, quotasErr)
-}
-
-func (s *session) logins(ctx context.Context, name string) ([]kadm.CredInfo, error) {
-	users, err := s.kadm.DescribeUserSCRAMs(ctx, name)
-	if user := users[name]; err != nil || user.Err != nil && !errors.Is(user.Err, kerr.ResourceNotFound) {
-		return nil, answered(err, user.Err, user.ErrMessage)
-	}
-	return users[name].CredInfos, nil
-}
-
-func (s *session) quotas(ctx context.Context, name string) (all []kadm.ClientQuotaValue, err error) {
-	described, err := s.kadm.DescribeClientQuotas(ctx, true, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchName: &name}})
-	for _, entity := range described {
-		all = append(all, entity.Values...)
-	}
-	return all, err
-}
-
-func (s *session) applyUser(ctx context.Context, name string, r *User, managed *stored[[]string], reserved []string) error {
-	acls, err := r.Spec.rules(reserved)
-	if err != nil {
+func (s *session) applyUser(ctx context.Context, name string, r *User, managed *stored[[]string]) error {
+	acls, err := r.Spec.rules(s.access.reserved)
+	if err = cmp.Or(err, s.checkRights(name, acls)); err != nil {
 		return err
 	}
 	if !slices.Contains(managed.value, name) {
@@ -149,19 +142,19 @@ func (s *session) applyUser(ctx context.Context, name string, r *User, managed *
 }
 
 func (s *session) deleteUser(ctx context.Context, name string) error {
-	if err := s.setPassword(ctx, name, "", true); err != nil {
+	if err := errors.Join(s.setPassword(ctx, name, "", true), s.setACLs(ctx, "User:"+name, nil), s.setQuotas(ctx, name, nil)); err != nil {
 		return err
 	}
-	return errors.Join(s.setACLs(ctx, "User:"+name, nil), s.setQuotas(ctx, name, nil))
+	delete(s.access.logins, name)
+	delete(s.access.acls, "User:"+name)
+	delete(s.access.quotas, name)
+	return nil
 }
 
 // setPassword sets a password if it has changed or is missing. An empty one removes the login. To
 // set the same password again would end the user's sessions at the catalog.
 func (s *session) setPassword(ctx context.Context, name, password string, changed bool) error {
-	logins, err := s.logins(ctx, name)
-	if err != nil {
-		return err
-	}
+	logins := s.access.logins[name].CredInfos
 	var remove []kadm.DeleteSCRAM
 	var set []kadm.UpsertSCRAM
 	mechanisms := []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512}
@@ -183,13 +176,9 @@ func (s *session) setPassword(ctx context.Context, name, password string, change
 
 // setQuotas replaces the quotas of a user.
 func (s *session) setQuotas(ctx context.Context, name string, want map[string]int64) error {
-	quotas, err := s.quotas(ctx, name)
-	if err != nil {
-		return err
-	}
 	var changes []kadm.AlterClientQuotaOp
 	missing := maps.Clone(want)
-	for _, quota := range quotas {
+	for _, quota := range s.access.quotas[name] {
 		if value, named := want[quota.Key]; !named {
 			changes = append(changes, kadm.AlterClientQuotaOp{Key: quota.Key, Remove: true})
 		} else if float64(value) == quota.Value {

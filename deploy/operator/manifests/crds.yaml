@@ -43,6 +43,10 @@ items:
                       type: string
                       pattern: '^[-_A-Za-z0-9]{22}$'
                       description: Copy status.clusterID here. Then no new cluster is founded, even after the loss of the namespace.
+                    administrators:
+                      type: array
+                      items: {type: string}
+                      description: The users whose resources may have rights with which they can become super users, such as Alter on the cluster.
                     readReplica:
                       type: object
                       description: Serves the cluster in values.bucket read-only.

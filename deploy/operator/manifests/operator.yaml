@@ -11,18 +11,18 @@ rules:
   - {apiGroups: [tidewater.dev], resources: [users], verbs: [list, watch]}
   - {apiGroups: [tidewater.dev], resources: [topics, schemas], verbs: [list, watch, patch]}
   - {apiGroups: [tidewater.dev], resources: [clusters/status, topics/status, users/status, schemas/status], verbs: [patch]}
-  # Kubernetes requires delete to set the owner of an object.
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [get, create, patch, delete]}
-  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch, delete]}
-  - {apiGroups: [cert-manager.io], resources: [certificates, issuers], verbs: [get, create, patch, delete]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [get, create, patch]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch]}
+  - {apiGroups: [cert-manager.io], resources: [certificates, issuers], verbs: [get, create, patch]}
   - {apiGroups: [batch], resources: [jobs], verbs: [get, create, patch, delete]}
-  - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, patch, delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, patch]}
   - {apiGroups: [""], resources: [services], verbs: [get, list, create, patch, delete]}
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list, create, update, patch, delete]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, create]}
   - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, create, delete]}
-  - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, patch]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [create, patch]}
+  - {apiGroups: [""], resources: [events], verbs: [create]} # of the leader election
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [tidewater-operator], verbs: [get, update]}
 ---
