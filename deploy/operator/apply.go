@@ -19,30 +19,12 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// apply makes the cluster's objects match the chart, with that many pods. It updates p.set.
+// apply makes the cluster's objects match the chart, with that many pods. It updates p.set. A
+// refused change writes nothing.
 func (p *pass) apply(ctx context.Context, pods int) error {
-	objects, err := p.render()
+	objects, changed, err := p.plan(ctx, pods)
 	if err != nil {
 		return err
-	}
-	// First check everything, so that a refused change writes nothing.
-	var changed []*unstructured.Unstructured
-	for _, o := range objects {
-		if err := p.adapt(o, pods); err != nil {
-			return err
-		}
-		if o.GetKind() == "StatefulSet" && p.holdsBack() {
-			// Kubernetes must still accept the new template.
-			if _, err := p.check(ctx, o.DeepCopy()); err != nil {
-				return err
-			}
-			o.Object["spec"].(map[string]any)["template"] = map[string]any(*clone(&p.state.Proven))
-		}
-		if write, err := p.check(ctx, o); err != nil {
-			return err
-		} else if write {
-			changed = append(changed, o)
-		}
 	}
 	for _, o := range changed {
 		if o.GetKind() == "Secret" {
@@ -62,12 +44,44 @@ func (p *pass) apply(ctx context.Context, pods int) error {
 	return errors.Join(err, p.deleteOld(ctx, "Service", &core.ServiceList{}, objects))
 }
 
-// render returns the chart's objects, and sets p.template. Each pod has the checksum of its
-// template, because the StatefulSet's revisions do not say which one is wanted.
+// plan returns the cluster's objects with that many pods, and those that have to be written. It
+// fails if any of them would be refused.
+func (p *pass) plan(ctx context.Context, pods int) (objects, changed []*unstructured.Unstructured, err error) {
+	if objects, err = p.render(); err != nil {
+		return nil, nil, err
+	}
+	if old := p.state.ProvenSettings; p.holdsBack() && old != nil && old.GetName() != p.settings.GetName() {
+		objects = append([]*unstructured.Unstructured{old.DeepCopy()}, objects...)
+	}
+	for _, o := range objects {
+		if err := p.adapt(o, pods); err != nil {
+			return nil, nil, err
+		}
+		if o.GetKind() == "StatefulSet" && p.holdsBack() {
+			// Kubernetes must still accept the new template.
+			if _, err := p.check(ctx, o.DeepCopy()); err != nil {
+				return nil, nil, err
+			}
+			o.Object["spec"].(map[string]any)["template"] = map[string]any(*clone(&p.state.Proven))
+		}
+		if write, err := p.check(ctx, o); err != nil {
+			return nil, nil, err
+		} else if write {
+			changed = append(changed, o)
+		}
+	}
+	return objects, changed, nil
+}
+
+// render returns the chart's objects, and sets p.template and p.settings. Each pod has the
+// checksum of its template, because the StatefulSet's revisions do not say which one is wanted.
 func (p *pass) render() ([]*unstructured.Unstructured, error) {
 	objects, err := p.release.render(p.state.Brokers)
 	for _, o := range objects {
-		if o.GetKind() == "StatefulSet" {
+		switch o.GetKind() {
+		case "ConfigMap":
+			p.settings = o.DeepCopy()
+		case "StatefulSet":
 			p.template = o.Object["spec"].(map[string]any)["template"].(map[string]any)
 			err = unstructured.SetNestedField(p.template, checksum(p.template), "metadata", "annotations", checksumAnnotation)
 		}

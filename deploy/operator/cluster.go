@@ -13,6 +13,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	core "k8s.io/api/core/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -35,8 +36,9 @@ type pass struct {
 	release *release
 	stored  *stored[state]
 	state   *state // the value of stored
-	// template is that of the resource's values. The StatefulSet may have an older one.
+	// template and settings are those of the resource's values. The StatefulSet may have older ones.
 	template podTemplate
+	settings *unstructured.Unstructured // a ConfigMap
 
 	set    apps.StatefulSet // without a UID if there is none
 	pods   map[string]*core.Pod
@@ -85,17 +87,34 @@ func (c clusters) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.Res
 // finalize deletes the claims of a deleted Cluster, if the resource still says so.
 func (p *pass) finalize(ctx context.Context) error {
 	if p.cluster.Spec.Volumes.WhenDeleted == policyDelete && controllerutil.ContainsFinalizer(p.cluster, finalizer) {
-		var claims core.PersistentVolumeClaimList
-		if err := p.List(ctx, &claims, p.selector()); err != nil {
+		if err := p.deleteClaims(ctx); err != nil {
 			return err
-		}
-		for i := range claims.Items {
-			if err := p.deleteExactly(ctx, &claims.Items[i]); err != nil {
-				return err
-			}
 		}
 	}
 	return setFinalizer(ctx, p.operator, p.cluster, false)
+}
+
+// deleteClaims deletes the claims with the Cluster's name, if they are its own. The finalizer does
+// not prove that, because a manifest that was exported has it, too.
+func (p *pass) deleteClaims(ctx context.Context) error {
+	r, err := p.chart.release(&Cluster{ObjectMeta: p.cluster.ObjectMeta}) // the values may be invalid
+	if err != nil {
+		return err
+	}
+	var claims core.PersistentVolumeClaimList
+	err = client.IgnoreNotFound(p.Get(ctx, client.ObjectKey{Name: r.name}, &p.set))
+	if err = cmp.Or(err, p.List(ctx, &claims, p.selector())); err != nil {
+		return err
+	}
+	if own := controlledBy(&p.set, p.cluster.UID) || p.set.UID == "" && p.cluster.Status.ClusterID != ""; !own {
+		return nil
+	}
+	for i := range claims.Items {
+		if err := p.deleteExactly(ctx, &claims.Items[i]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // observe reads the cluster's objects, and asks its brokers.
@@ -160,7 +179,7 @@ func (p *pass) checkAccess() error {
 	for _, key := range slices.Sorted(maps.Keys(p.state.Access)) {
 		if old := p.state.Access[key]; old != p.release.access[key] {
 			return invalid("spec.values.%s: the brokers run with %s, and this cannot change one pod at a time: undo the change. "+
-				"To replace a certificate or a password, change the content of its Secret", key, old)
+				"To replace a certificate, change the content of its Secret; for the password, change both its keys admin-password and users", key, old)
 		}
 	}
 	return nil
@@ -175,12 +194,15 @@ func (p *pass) selector() client.MatchingLabels {
 	return client.MatchingLabels{"app.kubernetes.io/name": "tidewater", "app.kubernetes.io/instance": p.cluster.Name}
 }
 
-// getOwn reads an object if it exists, and fails if it does not belong to this Cluster.
+// getOwn reads an object if it exists, and fails if it does not belong to this Cluster. What an
+// earlier Cluster of this name has left without an owner belongs to it.
 func (p *pass) getOwn(ctx context.Context, kind, name string, into client.Object) error {
 	if err := p.Get(ctx, client.ObjectKey{Name: name}, into); err != nil {
 		return client.IgnoreNotFound(err)
 	}
-	if !controlledBy(into, p.cluster.UID) {
+	labels := into.GetLabels()
+	orphan := meta.GetControllerOf(into) == nil && labels[managedByLabel] == operatorName && labels["app.kubernetes.io/instance"] == p.cluster.Name
+	if !orphan && !controlledBy(into, p.cluster.UID) {
 		return blocked("NameInUse", "the %s %s does not belong to this Cluster: give the Cluster another name", kind, name)
 	}
 	return nil
@@ -246,6 +268,12 @@ func (p *pass) act(ctx context.Context) error {
 			"to {clusterID: %[1]q, incarnation: N}; N is 1 if it was never restored. To begin an empty cluster instead, remove spec.clusterID, "+
 			"and choose another prefix in spec.values.bucket", id)
 	}
+	// If the values are refused, the number of brokers that came with them must not change either.
+	if p.state.Brokers != p.cluster.Spec.Brokers {
+		if _, _, err := p.plan(ctx, p.state.Brokers); err != nil {
+			return err
+		}
+	}
 	resizing := p.resize(ctx)
 	if err := p.stored.save(ctx, p.operator); err != nil {
 		return err
@@ -310,7 +338,9 @@ func (p *pass) volumesLost() bool {
 // health returns what `tidewater cluster status` would list as problems.
 func (p *pass) health() error {
 	v := p.view
-	if v == nil {
+	if v == nil && p.state.ClusterID == "" {
+		return working("NoController", "the cluster has not started yet: %v", p.unanswered)
+	} else if v == nil {
 		return blocked("NoController", "%v", p.unanswered)
 	}
 	var all []string

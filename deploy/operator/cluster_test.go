@@ -102,7 +102,9 @@ func TestVolumesGoOnlyOnRequest(t *testing.T) {
 			t.Error("the claims go with the StatefulSet")
 		}
 		if !c.owned {
-			set.OwnerReferences = nil
+			// Helm has made the StatefulSet, and the manifest of the Cluster has the finalizer.
+			set.OwnerReferences, set.Labels[managedByLabel] = nil, "Helm"
+			check(t, setFinalizer(ctx, p.operator, p.cluster, true))
 		}
 		check(t, p.Create(ctx, &set))
 		check(t, p.Create(ctx, &core.PersistentVolumeClaim{ObjectMeta: meta.ObjectMeta{Name: p.release.claim(0), Labels: p.selector()}}))
@@ -116,6 +118,18 @@ func TestVolumesGoOnlyOnRequest(t *testing.T) {
 		if len(claims.Items) != c.left || len(all.Items) > 0 {
 			t.Errorf("%+v: %d claims and %d Clusters are left", c, len(claims.Items), len(all.Items))
 		}
+	}
+}
+
+// A Cluster takes over what one of its name has left with --cascade=orphan.
+func TestOrphansAreAdopted(t *testing.T) {
+	p := newPass(t, "", "tls: {existingSecret: tls}")
+	_, set := p.adapted(t)
+	set.OwnerReferences = nil
+	check(t, p.Create(t.Context(), &set))
+	p.reconcile(t)
+	if check(t, p.Get(t.Context(), client.ObjectKeyFromObject(&set), &set)); !controlledBy(&set, p.cluster.UID) {
+		t.Errorf("the StatefulSet has no owner: %+v", p.cluster.Status.Conditions)
 	}
 }
 

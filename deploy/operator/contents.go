@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 	"github.com/twmb/franz-go/pkg/sr"
@@ -211,8 +212,9 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 	defer stop()
 	err := cmp.Or(refused, s.unusable)
 	deletes := r.Spec.deletesData() && refused == nil && !s.gone
+	claims := err == nil && !r.Status.Owner
 	if r.DeletionTimestamp == nil {
-		if err == nil && !r.Status.Owner {
+		if claims {
 			err = own(work, s, h, name, r)
 		}
 		// Only a resource that has been applied, or is about to be, has data of its own.
@@ -220,7 +222,8 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 			return err
 		}
 	} else {
-		if deletes = deletes && controllerutil.ContainsFinalizer(r, finalizer); deletes && err == nil {
+		// The finalizer alone proves nothing: a manifest that was exported has it, too.
+		if deletes = deletes && r.Status.Owner && controllerutil.ContainsFinalizer(r, finalizer); deletes && err == nil {
 			err = h.delete(work, name)
 		}
 		if !deletes || err == nil {
@@ -229,7 +232,9 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 	}
 	before := clone(r)
 	if err == nil {
-		err = h.apply(work, name, r)
+		if err = h.apply(work, name, r); claims && madeNothing(work, h, name, r, err) {
+			r.Status.Owner = false
+		}
 	} else if refused != nil {
 		r.Status.Owner = false
 	}
@@ -246,6 +251,16 @@ func syncOne[S contentSpec](ctx context.Context, s *session, h handlers[S], name
 	}
 	setCondition(ctx, s.operator, r, "Ready", err)
 	return saveStatus(ctx, s.operator, before, r)
+}
+
+// madeNothing reports whether the cluster has refused a resource, and has nothing of that name. The
+// resource must not stay the owner then: it would take over or delete what somebody else creates.
+func madeNothing[S contentSpec](ctx context.Context, h handlers[S], name string, r *Resource[S], applied error) bool {
+	if why := (*unready)(nil); !errors.As(applied, &why) || r.Spec.content().Adopt {
+		return false
+	}
+	exists, err := h.exists(ctx, name)
+	return err == nil && !exists
 }
 
 // own makes a resource the owner of its name. It writes the status before anything is created, so
@@ -276,6 +291,10 @@ func setFinalizer[S any](ctx context.Context, o *operator, r *Resource[S], on bo
 // answered returns the error of a request or of its result, with the broker's explanation.
 func answered(requestErr, resultErr error, message string) error {
 	switch {
+	case errors.Is(resultErr, kerr.RequestTimedOut): // no refusal: the change may still be made
+		return fmt.Errorf("ask the cluster: %w", resultErr)
+	case errors.Is(requestErr, kerr.SaslAuthenticationFailed):
+		return blocked("LoginFailed", "the brokers refuse the password of admin: in its Secret, the keys admin-password and users must agree")
 	case resultErr != nil:
 		return blocked("Refused", "%s", cmp.Or(message, resultErr.Error()))
 	case requestErr != nil:

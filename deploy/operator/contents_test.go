@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -54,6 +55,34 @@ func TestOnlyAdoptTakesOver(t *testing.T) {
 	taken := list.Items[2]
 	if applied != "adopted fresh " || a.requests != 1 || len(taken.Finalizers) > 0 || taken.Status.Conditions[0].Reason != "Exists" {
 		t.Errorf("applied %s with %d requests; %+v", applied, a.requests, taken)
+	}
+}
+
+// A resource deletes nothing that it has not made: not after a refusal, and not because its
+// manifest has a finalizer.
+func TestOnlyTheOwnerDeletes(t *testing.T) {
+	s, deleted := newSession(t, &answers{body: "[]"}), ""
+	h := handlers[TopicSpec]{
+		exists: s.topicExists,
+		apply: func(_ context.Context, name string, _ *Topic) error {
+			if name == "refused" {
+				return blocked("Refused", "too many replicas")
+			}
+			return nil
+		},
+		delete: func(_ context.Context, name string) error { deleted += name; return nil },
+	}
+	all := []*Topic{s.addTopic(t, "made", false), s.addTopic(t, "refused", false)}
+	_, err := syncAll(t.Context(), s, h)
+	exported := s.addTopic(t, "exported", false)
+	check(t, errors.Join(err, setFinalizer(t.Context(), s.operator, exported, true)))
+	for _, r := range append(all, exported) {
+		check(t, s.Delete(t.Context(), r))
+	}
+	_, err = syncAll(t.Context(), s, h)
+	var left List[TopicSpec]
+	if check(t, errors.Join(err, s.List(t.Context(), &left))); deleted != "made" || len(left.Items) > 0 {
+		t.Errorf("deleted %q, and %d resources are left", deleted, len(left.Items))
 	}
 }
 

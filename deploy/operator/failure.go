@@ -47,8 +47,13 @@ func (p *pass) brokerFailure(ctx context.Context) error {
 
 func (p *pass) podFailure(ctx context.Context, pod *core.Pod) string {
 	for _, c := range pod.Status.Conditions {
-		if c.Type == core.PodScheduled && c.Reason == core.PodReasonUnschedulable {
-			return "fits on no node: add one, or change resources, storage, zones, nodeSelector or oneBrokerPerNode in spec.values: " + c.Message
+		switch text := strings.ToLower(strings.ReplaceAll(c.Message, " ", "")); {
+		case c.Type != core.PodScheduled || c.Reason != core.PodReasonUnschedulable:
+		case strings.Contains(text, "persistentvolume") || strings.Contains(text, "storageclass"):
+			return "gets no volume: see the events of its claim. To correct spec.values.storage of a new cluster, delete the Cluster " +
+				"and the claims that are Pending, and create it again: " + c.Message
+		default:
+			return "fits on no node: add one, or change resources, zones, nodeSelector or oneBrokerPerNode in spec.values: " + c.Message
 		}
 	}
 	for _, c := range pod.Status.ContainerStatuses {

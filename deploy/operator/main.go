@@ -71,7 +71,8 @@ func run(ctx context.Context, namespace, chartDir, domain string) error {
 		return err
 	}
 	manager, err := ctrl.NewManager(config, ctrl.Options{
-		Scheme: scheme, Cache: cache.Options{DefaultNamespaces: map[string]cache.Config{namespace: {}}},
+		Scheme: scheme, Cache: cache.Options{DefaultNamespaces: map[string]cache.Config{namespace: {}},
+			DefaultTransform: cache.TransformStripManagedFields()},
 		Metrics: metrics.Options{BindAddress: ":8080"}, HealthProbeBindAddress: ":8081",
 		LeaderElection: true, LeaderElectionID: operatorName, LeaderElectionNamespace: namespace, LeaderElectionReleaseOnCancel: true,
 		// Twice the defaults, so that a slow API server does not end the operator.

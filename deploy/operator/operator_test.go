@@ -69,16 +69,19 @@ settings: {cache-bytes: 10737418240, super-users: "User:a, User:b"}
 
 func TestWrongValuesSayWhatToChange(t *testing.T) {
 	for values, want := range map[string]string{
-		"brokers: 5":                             "spec.values.brokers: use spec.brokers",
-		"tls: {enable: false}":                   "spec.values.tls.enable: unknown key: want one of enabled,",
-		"clusterDomain: evil.example":            "spec.values.clusterDomain: use the operator's flag",
-		`storage: {size: "1Gi\n---\nkind: Job"}`: "spec.values: storage.size: want only letters",
-		`auth: {metadataKeySecret: "a}, b: {c"}`: "spec.values: auth.metadataKeySecret: want only letters",
-		"tls: 1":                                 "spec.values.tls: want a map",
-		"settings: null":                         "spec.values.settings: want a map",
-		"tls: {enabled: 'false'}":                "spec.values.tls.enabled: want true or false",
-		"settings: {join-only: false}":           "spec.values.settings.join-only: the operator sets this key",
-		"settings: {bucket-secret-key: a}":       "spec.values: setting bucket-secret-key: a ConfigMap must not have secrets",
+		"brokers: 5":                                             "spec.values.brokers: use spec.brokers",
+		"tls: {enable: false}":                                   "spec.values.tls.enable: unknown key: want one of enabled,",
+		"clusterDomain: evil.example":                            "spec.values.clusterDomain: use the operator's flag",
+		`storage: {size: "1Gi\n---\nkind: Job"}`:                 "spec.values: storage.size: want only letters",
+		`auth: {metadataKeySecret: "a}, b: {c"}`:                 "spec.values: auth.metadataKeySecret: want only letters",
+		"external: {domain: b.other.SVC.local}":                  "spec.values: external.domain: want a domain outside",
+		`bucket: "s3://key:ab/cd@logs"`:                          "spec.values: setting bucket: a ConfigMap must not have secrets",
+		`settings: {kafka-properties: ["ssl.key.password = x"]}`: "spec.values: setting kafka-properties: a ConfigMap must not",
+		"tls: 1":                           "spec.values.tls: want a map",
+		"settings: null":                   "spec.values.settings: want a map",
+		"tls: {enabled: 'false'}":          "spec.values.tls.enabled: want true or false",
+		"settings: {join-only: false}":     "spec.values.settings.join-only: the operator sets this key",
+		"settings: {bucket-secret-key: a}": "spec.values: setting bucket-secret-key: a ConfigMap must not have secrets",
 	} {
 		if _, err := render(t, values); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", values, err, want)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -40,8 +41,8 @@ func (p *pass) restoreRefused() error {
 	if !p.restoreWanted() {
 		return nil
 	}
-	return blocked("RestoreRefused", "spec.restore: this cluster has volumes with data, so nothing is restored: remove spec.restore, "+
-		"or delete all claims and pods of the brokers")
+	// The message does not advise deleting the volumes: the restore may be refused even then.
+	return blocked("RestoreRefused", "spec.restore: this cluster has volumes with data, so nothing is restored: remove spec.restore")
 }
 
 // restore takes the next step of a restore. It returns nil if the brokers may run.
@@ -104,8 +105,18 @@ func (p *pass) followRestore(ctx context.Context, job *batch.Job, changed bool) 
 	}
 	for _, pod := range pods.Items {
 		remove = remove && pod.Status.Phase != core.PodRunning && pod.Status.Phase != core.PodSucceeded
+		if pod.Status.Phase == core.PodPending {
+			if why := p.podFailure(ctx, &pod); why != "" {
+				result = blocked("RestoreFailed", "the pod of the restore %s", why)
+			}
+		}
 		for _, c := range pod.Status.ContainerStatuses {
-			if end := c.State.Terminated; end != nil && end.ExitCode != 0 {
+			switch end := c.State.Terminated; {
+			case end == nil || end.ExitCode == 0:
+			case strings.Contains(end.Message, "already belongs to a cluster"):
+				result = blocked("RestoreRefused", "the claim %s has a cluster, perhaps from an earlier attempt that has succeeded: "+
+					"keep the claim, and remove spec.restore to start that cluster", p.release.claim(0))
+			default:
 				result = blocked("RestoreFailed", "the restore has ended with code %d, and is tried again: %s", end.ExitCode, lastLine(end.Message))
 			}
 		}
@@ -124,11 +135,15 @@ func lastLine(text string) string {
 }
 
 // finishRestore notes that a restore has run, so that it never runs again. The Job's log names
-// what the bucket lacked, so the Job stays until another restore needs its name.
+// what the bucket lacked, so the Job stays until another restore needs its name, or its claim is
+// deleted.
 func (p *pass) finishRestore(ctx context.Context, job *batch.Job) error {
 	if key := job.Annotations[restoreAnnotation]; job.Annotations[notedAnnotation] == "" {
 		p.state.Restored, p.state.Brokers, p.state.Draining = key, brokersMin, 0
-		p.state.ClusterID, _, _ = strings.Cut(key, "/")
+		// The new incarnation is higher still if attempts have failed. The brokers will report it.
+		id, incarnation, _ := strings.Cut(key, "/")
+		replaced, _ := strconv.ParseInt(incarnation, 10, 64) // Restore.key has written it
+		p.state.ClusterID, p.state.Incarnation = id, replaced+1
 		if claim := p.claims[p.release.claim(0)]; claim != nil {
 			p.state.Volumes[0] = claim.UID
 		}
@@ -143,7 +158,8 @@ func (p *pass) finishRestore(ctx context.Context, job *batch.Job) error {
 		}
 		p.event(ctx, p.cluster, true, "Restored", fmt.Sprintf("the log of the Job %s says what was restored", job.Name))
 	}
-	if p.restoreDue() {
+	// Kubernetes deletes no claim while a pod names it, even one that has ended.
+	if claim := p.claims[p.release.claim(0)]; p.restoreDue() || claim != nil && claim.DeletionTimestamp != nil {
 		if err := p.deleteExactly(ctx, job); err != nil {
 			return err
 		}
@@ -169,6 +185,7 @@ func (p *pass) restoreJob() *batch.Job {
 	}
 	return &batch.Job{
 		ObjectMeta: meta.ObjectMeta{Name: p.release.name + "-restore", OwnerReferences: []meta.OwnerReference{p.ownerReference()},
+			Labels:      map[string]string{managedByLabel: operatorName, "app.kubernetes.io/instance": p.cluster.Name},
 			Annotations: map[string]string{restoreAnnotation: r.key(), checksumAnnotation: checksum(pod)}},
 		Spec: batch.JobSpec{BackoffLimit: new(int32(0)), Template: pod},
 	}

@@ -106,7 +106,8 @@ func nextRestart(pods []brokerPod, v *view, maintained types.UID) (*brokerPod, e
 	}
 	for _, b := range v.Brokers {
 		if b.State != "active" && (next == nil || b.ID != next.id || b.State != "maintenance") {
-			return nil, working("Waiting", "broker %d is in the state %s; no broker restarts until it is active", b.ID, b.State)
+			return nil, working("Waiting", "broker %d is in the state %s; no broker restarts until it is active. If this lasts, see "+
+				"'tidewater cluster maintenance off' and 'tidewater cluster decommission --cancel'", b.ID, b.State)
 		}
 	}
 	for _, pod := range pods {
@@ -133,6 +134,14 @@ func (p *pass) roll(ctx context.Context) error {
 			"the events of the StatefulSet %s say what to change", t.Broker, p.set.Name)
 	case p.onTrial():
 		next, waiting = nextOnTrial(pods, p.view, next, waiting)
+	}
+	// Only its pod keeps a deleted claim. That deletion may be a mistake, which a rollout must not
+	// complete for all brokers.
+	for _, pod := range pods {
+		if claim := p.claims[p.release.claim(pod.id)]; pod.uid != "" && claim != nil && claim.DeletionTimestamp != nil {
+			next, waiting = nil, blocked("VolumeDeleted", "the claim %s is deleted, and its data goes with the pod of broker %d, so no broker "+
+				"restarts: save that data, and then delete the pod yourself", claim.Name, pod.id)
+		}
 	}
 	if next != nil && isDown(*next, p.view) {
 		return p.replace(ctx, next, "is down")

@@ -7,6 +7,7 @@ import (
 
 	core "k8s.io/api/core/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
@@ -28,6 +29,8 @@ type state struct {
 	// Proven is the newest template with which a broker has worked, and Trial that of a newer one.
 	Proven podTemplate `json:"proven,omitempty"`
 	Trial  trial       `json:"trial,omitzero"`
+	// ProvenSettings is the ConfigMap that Proven mounts, if that is known.
+	ProvenSettings *unstructured.Unstructured `json:"provenSettings,omitempty"`
 	// Restored is the key of the last restore that has run.
 	Restored string `json:"restored,omitempty"`
 	// Maintenance is the pod that the operator has put into maintenance, and Draining the broker that
@@ -42,12 +45,15 @@ type stored[T any] struct {
 	object core.ConfigMap
 }
 
-const storedKey = "tidewater-operator.json"
+const (
+	storedKey      = "tidewater-operator.json"
+	managedByLabel = "app.kubernetes.io/managed-by"
+)
 
 func load[T any](ctx context.Context, o *operator, name string) (*stored[T], error) {
 	s := &stored[T]{}
 	if err := o.Get(ctx, client.ObjectKey{Name: name}, &s.object); err != nil {
-		s.object.ObjectMeta = meta.ObjectMeta{Name: name, Labels: map[string]string{"app.kubernetes.io/managed-by": operatorName}}
+		s.object.ObjectMeta = meta.ObjectMeta{Name: name, Labels: map[string]string{managedByLabel: operatorName}}
 		return s, client.IgnoreNotFound(err)
 	}
 	if err := json.Unmarshal([]byte(s.object.Data[storedKey]), &s.value); err != nil {

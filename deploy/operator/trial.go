@@ -59,12 +59,15 @@ func (p *pass) holdsBack() bool { return p.onTrial() && p.state.Trial.Pod == "" 
 // followTrial begins and ends a trial. It changes only the state.
 func (p *pass) followTrial(now time.Time) {
 	s, sum := p.state, p.template.checksum()
-	if p.set.UID == "" || p.volumesLost() {
-		s.Proven = nil // no broker is left to protect
+	// A StatefulSet that is deleted during a trial comes back with the proven template.
+	if p.set.UID == "" && s.Trial.Template != sum || p.volumesLost() {
+		s.Proven, s.ProvenSettings = nil, nil // no broker is left to protect
+	} else if s.Proven == nil {
+		s.Proven = p.workingTemplate()
 	}
 	works := func(pod brokerPod) bool { return !pod.outdated && pod.available && p.view.isUp(pod.id) }
 	if slices.ContainsFunc(p.brokerPods(), works) || p.cluster.Annotations[skipTrialAnnotation] == fmt.Sprint(p.cluster.Generation) {
-		s.Proven = p.template
+		s.Proven, s.ProvenSettings = p.template, p.settings
 	}
 	if s.Trial.Template != sum || s.Proven == nil || s.Proven.checksum() == sum {
 		s.Trial = trial{}
@@ -88,6 +91,18 @@ func (p *pass) followTrial(now time.Time) {
 	}
 }
 
+// workingTemplate returns the StatefulSet's template if a ready pod has it, and otherwise nil. It
+// stands in for the proven one after the loss of the state.
+func (p *pass) workingTemplate() podTemplate {
+	for _, pod := range p.brokerPods() {
+		if pod.ready && p.pods[p.release.pod(pod.id)].Annotations[checksumAnnotation] == p.set.Spec.Template.Annotations[checksumAnnotation] {
+			template, _ := runtime.DefaultUnstructuredConverter.ToUnstructured(&p.set.Spec.Template) // it came from JSON
+			return template
+		}
+	}
+	return nil
+}
+
 // nextOnTrial limits the choice of nextRestart to what a trial allows.
 func nextOnTrial(pods []brokerPod, v *view, next *brokerPod, waiting error) (*brokerPod, error) {
 	fresh := slices.DeleteFunc(slices.Clone(pods), func(pod brokerPod) bool { return pod.uid == "" || pod.outdated })
@@ -98,7 +113,7 @@ func nextOnTrial(pods []brokerPod, v *view, next *brokerPod, waiting error) (*br
 	if len(fresh) > 1 && !slices.ContainsFunc(fresh, func(pod brokerPod) bool { return !isDown(pod, v) }) {
 		return &fresh[0], nil
 	}
-	return nil, working("Waiting", "broker %d does not work with the new values yet, so the others keep the old ones; "+
+	return nil, working("Waiting", "broker %d tries the new values, and the others keep the old ones until it works; "+
 		"if this lasts, see its log", fresh[0].id)
 }
 

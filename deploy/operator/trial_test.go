@@ -1,17 +1,24 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
 )
 
 // stage plays Kubernetes and the brokers for the passes over one Cluster.
@@ -126,6 +133,93 @@ func TestBrokenTemplateStaysOnOneBroker(t *testing.T) {
 	s.settles("good better better")
 }
 
+// A trial that fails stays on its broker if somebody deletes what the operator keeps for it.
+func TestFailedTrialSurvivesDeletions(t *testing.T) {
+	for name, remove := range map[string]func(*stage){
+		"state": func(s *stage) { *s.state = state{Brokers: 3} },
+		"StatefulSet": func(s *stage) {
+			check(t, s.Delete(t.Context(), &s.set))
+			s.set = apps.StatefulSet{}
+		},
+		"settings": func(s *stage) { check(t, s.DeleteAllOf(t.Context(), &core.ConfigMap{}, s.selector())) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newRunningStage(t)
+			s.run(0, 1)
+			s.setTag("bad")
+			s.release.values["settings"] = map[string]any{"no-such-setting": 1}
+			s.settles("good good bad")
+			remove(s)
+			s.settles("good good bad")
+			mounted := s.create(0).Spec.Volumes[0].ConfigMap.Name // an eviction
+			check(t, s.Get(t.Context(), client.ObjectKey{Name: mounted}, &core.ConfigMap{}))
+			if image := s.pods[s.release.pod(0)].Spec.Containers[0].Image; image != "r:good" {
+				t.Errorf("a second broker gets %s", image)
+			}
+		})
+	}
+}
+
+func TestRestoreSaysWhyItsPodDoesNotStart(t *testing.T) {
+	s := newStage(t)
+	pod := s.pods[s.release.pod(0)].DeepCopy()
+	pod.ObjectMeta = meta.ObjectMeta{Name: "restore", Labels: map[string]string{batch.ControllerUidLabel: "job"}}
+	pod.Status.Phase = core.PodPending
+	check(t, s.Create(t.Context(), pod))
+	why := s.followRestore(t.Context(), &batch.Job{ObjectMeta: meta.ObjectMeta{UID: "job"}}, false).(*unready)
+	if why.reason != "RestoreFailed" || !strings.Contains(why.message, "the pod of the restore needs the") {
+		t.Errorf("%s: %s", why.reason, why.message)
+	}
+}
+
+// The Job of a restore does not keep its claim from being deleted. The next restore replaces what
+// it has made.
+func TestVolumesCanBeLostAgainAfterARestore(t *testing.T) {
+	s := newStage(t)
+	s.cluster.Spec.Restore = &Restore{ClusterID: someID, Incarnation: 2}
+	job := s.restoreJob()
+	check(t, s.Create(t.Context(), job))
+	claim := &core.PersistentVolumeClaim{ObjectMeta: meta.ObjectMeta{UID: "restored"}}
+	s.claims = map[string]*core.PersistentVolumeClaim{s.release.claim(0): claim}
+	check(t, s.finishRestore(t.Context(), job))
+	claim.DeletionTimestamp = new(meta.Now())
+	if _ = s.finishRestore(t.Context(), job); s.Get(t.Context(), client.ObjectKeyFromObject(job), job) == nil {
+		t.Error("the Job stays")
+	}
+	s.claims = nil
+	if why := fmt.Sprint(s.lostVolumes("")); !strings.Contains(why, "incarnation: 3}") {
+		t.Error(why)
+	}
+}
+
+// No pod is replaced while that would complete the deletion of a claim.
+func TestRolloutKeepsDeletedClaims(t *testing.T) {
+	s := newRunningStage(t)
+	s.run(0, 1)
+	s.claims = map[string]*core.PersistentVolumeClaim{s.release.claim(2): {ObjectMeta: meta.ObjectMeta{DeletionTimestamp: new(meta.Now())}}}
+	s.setTag("next")
+	if s.settles("good good good"); s.step().(*unready).reason != "VolumeDeleted" {
+		t.Error(s.step())
+	}
+	s.claims = nil
+	s.settles("good good next")
+}
+
+// A shrink does not begin if the values that come with it are refused.
+func TestRefusedChangeDecommissionsNoBroker(t *testing.T) {
+	s, requests := newRunningStage(t), &answers{body: "{}"}
+	s.admin = &admin{release: s.release, http: &http.Client{Transport: requests}}
+	s.state.Brokers, s.view.Brokers = 4, append(s.view.Brokers, broker{ID: 3, State: "active", Up: true})
+	s.Client = interceptor.NewClient(s.Client.(client.WithWatch), interceptor.Funcs{
+		Apply: func(context.Context, client.WithWatch, runtime.ApplyConfiguration, ...client.ApplyOption) error {
+			return apierrors.NewInvalid(schema.GroupKind{Kind: "StatefulSet"}, s.set.Name, nil)
+		},
+	})
+	if why := s.step().(*unready); why.reason != "Invalid" || requests.requests > 0 || s.state.Draining != 0 {
+		t.Errorf("%s, after %d requests to the cluster", why.reason, requests.requests)
+	}
+}
+
 func TestSecondPodOfATrialIsTakenBack(t *testing.T) {
 	s := newRunningStage(t)
 	s.run(0, 1)
@@ -190,12 +284,15 @@ func TestStatusHasTheReasonOfThePod(t *testing.T) {
 			State: core.ContainerState{Waiting: &core.ContainerStateWaiting{Reason: reason, Message: message}}}}}
 	}
 	full := core.PodCondition{Type: core.PodScheduled, Reason: core.PodReasonUnschedulable, Message: "Insufficient memory"}
+	unbound := full
+	unbound.Message = "0/1 nodes are available: pod has unbound immediate PersistentVolumeClaims."
 	for want, status := range map[string]core.PodStatus{
 		"broker 1 cannot get the image r:good: correct spec.values.image: not found": waits("ErrImagePull", "not found"),
 		`secret "bucket" not found`:           waits("CreateContainerConfigError", `secret "bucket" not found`),
 		"broker 1 needs the Secret tls":       waits("ContainerCreating", ""),
 		"Insufficient memory":                 {Conditions: []core.PodCondition{full}},
 		"code 1: unknown key a unknown key b": ended("Error", "level=INFO\ntidewater: unknown key a\nunknown key b\n"),
+		"gets no volume":                      {Conditions: []core.PodCondition{unbound}},
 		"has run out of memory":               ended("OOMKilled", ""),
 	} {
 		s := newStage(t)

@@ -197,7 +197,7 @@ func TestOperatorChangesACluster(t *testing.T) {
 		return has(out, "nobody.example", "Running")
 	})
 	time.Sleep(15 * time.Second) // five passes, in which nothing may happen
-	c.await("clusters/main", "Waiting", "broker 2 does not work with the new values")
+	c.await("clusters/main", "Waiting", "broker 2 tries the new values")
 	c.check(watch.result())
 	watch.stop()
 	load.outage(func() {

@@ -116,7 +116,7 @@ items:
                     cluster: &cluster {type: string, maxLength: 42, pattern: '^[a-z][-a-z0-9]*$', description: A Cluster in the same namespace.}
                     name: {type: string, maxLength: 249, pattern: '^[-._A-Za-z0-9]+$', description: The topic's name. That of the resource if empty.}
                     adopt: &adopt {type: boolean, description: Take over what has this name in the cluster already.}
-                    partitions: {type: integer, minimum: 1, maximum: 100000}
+                    partitions: {type: integer, minimum: 1, maximum: 10000}
                     replicas: {type: integer, minimum: 1, maximum: 1000}
                     tiered: {type: boolean, description: "Keeps the records forever, in the bucket."}
                     table:
@@ -125,7 +125,11 @@ items:
                       properties:
                         mode: {type: string, description: The value of tidewater.iceberg.mode. The default is auto.}
                         jsonSchema: {type: string, maxLength: 131072, description: The value of tidewater.iceberg.json.schema.}
-                    properties: {type: object, additionalProperties: {type: string}, description: Topic properties. They override tiered and table.}
+                    properties:
+                      type: object
+                      maxProperties: 200
+                      additionalProperties: {type: string, maxLength: 131072}
+                      description: Topic properties. They override tiered and table.
                     whenDeleted: *policy
                 status: *status
 
@@ -164,24 +168,27 @@ items:
                         key: {type: string, default: password}
                     acls:
                       type: array
+                      maxItems: 1000
                       items:
                         type: object
                         required: [resource, operations]
                         properties:
                           resource: {type: string, enum: [Topic, Group, Cluster, TransactionalId, User]}
-                          name: {type: string}
+                          name: &name {type: string, maxLength: 1000}
                           prefix: {type: boolean, description: The ACL covers all names that begin with name.}
                           operations:
                             type: array
                             minItems: 1
+                            maxItems: 13
                             items:
                               type: string
                               enum: [All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs,
                                 IdempotentWrite, CreateTokens, DescribeTokens]
                           deny: {type: boolean}
-                    roles: {type: array, items: {type: string, minLength: 1}}
+                    roles: {type: array, maxItems: 100, items: {type: string, minLength: 1, maxLength: 249}}
                     quotas:
                       type: object
+                      maxProperties: 10
                       description: Kafka's quotas by name, such as producer_byte_rate.
                       additionalProperties: {type: integer, format: int64, minimum: 1, maximum: 1000000000000000}
                 status: *status
@@ -216,12 +223,13 @@ items:
                     schema: {type: string, maxLength: 131072, description: A change registers a new version.}
                     references:
                       type: array
+                      maxItems: 100
                       items:
                         type: object
                         required: [name, subject, version]
                         properties:
-                          name: {type: string}
-                          subject: {type: string}
+                          name: *name
+                          subject: *name
                           version: {type: integer, minimum: 1, maximum: 2147483647}
                     compatibility:
                       type: string

@@ -1,4 +1,4 @@
-# The operator for one namespace. Apply crds.yaml first. docs/operations/operator-rights.md explains each right.
+# The operator for one namespace. Apply the CRDs first. docs/operations/operator-rights.md explains each right.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: tidewater-operator}

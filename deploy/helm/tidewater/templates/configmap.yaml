@@ -7,6 +7,10 @@
 {{- fail (printf "%s: want only letters, digits, dots and hyphens" $key) -}}
 {{- end -}}
 {{- end -}}
+{{- /* The certificate has this domain, so it could name the brokers of another namespace. */ -}}
+{{- if regexMatch "(^|[.])svc([.]|$)" (lower (toString (default "" .Values.external.domain))) -}}
+{{- fail "external.domain: want a domain outside Kubernetes, without the label svc" -}}
+{{- end -}}
 {{- range $setting, $file := .Values.keyFiles -}}
 {{- if or (not (regexMatch "^[a-z-]+-(file|keytab|ca)$" $setting)) (not (kindIs "map" $file)) -}}
 {{- fail (printf "keyFiles.%s: want a setting that names a file, with its Secret, as in policy-key-file: {secret: NAME}" $setting) -}}
@@ -26,7 +30,7 @@
 {{- fail "settings.kafka-listeners: external.domain sets this key: remove one of them" -}}
 {{- end -}}
 {{- /* A secret is the value of a key with such a name, at any depth, or a password or signature in a URL. */ -}}
-{{- $secret := `(?i)(secret|secret[-._]key|password|token|jaas\.config)"?[:=]|://[^/"@]*:[^/"@]*@|(\?|u0026)sig=` -}}
+{{- $secret := `(?i)(secret|secret[-._]key|password|token|jaas\.config)"? *[:=]|://[^/"@]*:[^"@?]*@|(\?|u0026)sig=` -}}
 {{- range $key, $value := merge (dict "bucket" .Values.bucket) $settings -}}
 {{- if regexMatch $secret (toJson (dict $key $value)) -}}
 {{- fail (printf "setting %s: a ConfigMap must not have secrets: use workload identity, or a Secret in keyFiles, env or envFrom" $key) -}}

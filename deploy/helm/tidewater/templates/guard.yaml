@@ -12,7 +12,7 @@ object. lookup finds nothing without Kubernetes, as in Argo CD, and in the opera
     {{- end }}
   {{- end }}
   {{- if $reasons }}
-    {{- $reasons = append $reasons "Undo the change. To replace a certificate or a password, change the content of its Secret." }}
+    {{- $reasons = append $reasons "Undo the change. To replace a certificate, change the content of its Secret." }}
     {{- $reasons = append $reasons "To change tls or auth with an outage, uninstall and install again: the volumes stay." }}
   {{- end }}
 {{- else }}
