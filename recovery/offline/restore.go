@@ -289,7 +289,7 @@ func (r *restorer) find(ctx context.Context) (*restored.Cluster, error) {
 	}
 	c := restore.Config{
 		Store: r.store, ClusterID: source.ClusterID, Topics: r.cfg.Topics, Discarded: r.cfg.Discarded, Deleted: r.cfg.Deleted,
-		Writer: fmt.Sprintf("%s%016x", r.writerPrefix(), rand.Uint64()),
+		Brokers: registeredBrokers, Writer: fmt.Sprintf("%s%016x", r.writerPrefix(), rand.Uint64()),
 		Fence: func(ctx context.Context, l manifest.Layout, metadata []byte) error {
 			return r.cfg.FenceTables(ctx, r.store, l, metadata)
 		},

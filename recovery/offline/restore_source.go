@@ -90,6 +90,18 @@ func (r *restorer) checkReplaces(ctx context.Context, source manifest.Layout) (u
 		"name incarnation %[2]d only if you want to replace that one", cluster.FormatID(l.ClusterID), l.Incarnation, r.cfg.Replaces)
 }
 
+// registeredBrokers is restore.Config.Brokers.
+func registeredBrokers(metadata []byte) (ids []int32, _ error) {
+	v, err := cluster.DecodeSupportedView(metadata)
+	if err != nil {
+		return nil, fmt.Errorf("read cluster metadata: %w", err)
+	}
+	for _, b := range v.Brokers() {
+		ids = append(ids, b.ID)
+	}
+	return ids, nil
+}
+
 // writerPrefix is the same for all runs of one command in one directory.
 func (r *restorer) writerPrefix() string { return fmt.Sprintf("%x-%d-", r.disk[:], r.cfg.Replaces) }
 

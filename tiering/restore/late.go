@@ -42,3 +42,16 @@ func (plan *Plan) addLate(p *Partition, extents []extent) {
 		}
 	}
 }
+
+// forgetUnregistered removes late brokers that have left the cluster. Other brokers had all their
+// partitions by then. One stays if the bucket shows no later leader of a partition that it led.
+func (plan *Plan) forgetUnregistered(cfg Config) error {
+	if cfg.Brokers == nil || len(plan.Late) == 0 {
+		return nil
+	}
+	registered, err := cfg.Brokers(plan.Blob)
+	plan.Late = slices.DeleteFunc(plan.Late, func(b manifest.LateBroker) bool {
+		return len(b.Partitions) == 0 && !slices.Contains(registered, b.Node)
+	})
+	return err
+}

@@ -47,6 +47,8 @@ type Config struct {
 	// Deleted, if not nil, returns the deleted topics of the metadata blob. The bucket may not have
 	// their marks yet.
 	Deleted func(blob []byte) ([]record.TopicID, error)
+	// Brokers, if not nil, returns the registered brokers of the metadata blob.
+	Brokers func(blob []byte) ([]int32, error)
 	// Writer is unique to this restore.
 	Writer string
 	// Source, if not 0, is the incarnation to continue. Run fails with ErrOtherSource if the
@@ -260,6 +262,9 @@ func (plan *Plan) logs(ctx context.Context, cfg Config) (*Plan, error) {
 	plan.NewestTail, plan.Late = tails.newest, tails.late()
 	plan.Settled = !tails.ran && plan.Source.Incarnation > 1
 	if err := plan.partitions(ctx, cfg, topics, tails); err != nil {
+		return nil, err
+	}
+	if err := plan.forgetUnregistered(cfg); err != nil {
 		return nil, err
 	}
 	if cfg.point() != nil {
