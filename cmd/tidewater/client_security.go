@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -71,11 +72,19 @@ func userAndPassword(c *cobra.Command) (user, password string, err error) {
 	if path == "" {
 		return "", "", usageError{errors.New("--password-file: name the file with the password of --user " + user)}
 	}
+	// A command may make several clients, and a pipe can be read only once.
+	if password, known := c.Context().Value(loginPassword{}).(string); known {
+		return user, password, nil
+	}
 	if password, err = readPassword(path); err != nil {
 		return "", "", usageError{fmt.Errorf("--password-file: %w", err)}
 	}
+	c.SetContext(context.WithValue(c.Context(), loginPassword{}, password))
 	return user, password, nil
 }
+
+// loginPassword is the key of the user's password in a command's context.
+type loginPassword struct{}
 
 // readPassword reads a file with a password. "-" is the terminal or standard input.
 func readPassword(path string) (string, error) {

@@ -76,8 +76,8 @@ func printStatus(c *cobra.Command, s *admin.ClusterStatus) error {
 	}
 	fmt.Fprintf(w, "Cluster     %s, incarnation %d, feature level %d (seen by broker %d)\nController  %s\n",
 		s.Cluster, s.Incarnation, s.FeatureLevel, s.Asked, controller)
-	fmt.Fprintf(w, "Partitions  %d of %d topics; %d under-replicated, %d leaderless, %d without a majority\n",
-		s.Partitions, s.Topics, s.UnderReplicated, s.Leaderless, s.Lost)
+	fmt.Fprintf(w, "Partitions  %d in %s; %d under-replicated, %d leaderless, %d without a majority\n",
+		s.Partitions, count(s.Topics, "topic"), s.UnderReplicated, s.Leaderless, s.Lost)
 	fmt.Fprintf(w, "Balance     %s; %d to %d replicas and %d to %d preferred leaders per broker\n", balance, b.ReplicasMin, b.ReplicasMax, b.LedMin, b.LedMax)
 	if s.Tables != nil {
 		fmt.Fprintf(w, "Tables      %s\n", tableAges(s.Tables))

@@ -26,7 +26,7 @@ func TestClusterIsOperated(t *testing.T) {
 
 	until(t, "another broker has the same status", func() error { // leaders may still move
 		out := must(t, "", "cluster", "status", bs.admin(2))
-		for _, want := range []string{"Controller  broker", "8 of 1 topics; 0 under-replicated, 0 leaderless", "active"} {
+		for _, want := range []string{"Controller  broker", "8 in 1 topic; 0 under-replicated, 0 leaderless", "active"} {
 			if !strings.Contains(out, want) {
 				return fmt.Errorf("status does not say %q:\n%s", want, out)
 			}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,6 +30,7 @@ func fillConfig(c *cobra.Command, path string) error {
 	if err != nil {
 		return err
 	}
+	path = cmp.Or(path, configFile) // for messages
 	var faults []error
 	known := flagNames(c)
 	warnOfVariables(c, known)
