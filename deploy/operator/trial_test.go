@@ -34,7 +34,8 @@ func newStage(t *testing.T) *stage {
 	s.setTag("good")
 	_, s.set = s.adapted(t)
 	s.set.UID, s.pods = "set", map[string]*core.Pod{}
-	s.stored = &stored[state]{value: state{Brokers: 3}, object: core.ConfigMap{ObjectMeta: meta.ObjectMeta{Name: "state", UID: "state"}}}
+	s.stored = &stored[state]{object: core.ConfigMap{ObjectMeta: meta.ObjectMeta{Name: "state", UID: "state"}}}
+	s.stored.value = state{Brokers: 3, Volumes: map[int]types.UID{}}
 	s.state = &s.stored.value
 	check(t, errors.Join(s.Create(t.Context(), &s.set), s.Create(t.Context(), &s.stored.object)))
 	for id := range 3 {

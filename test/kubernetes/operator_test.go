@@ -196,7 +196,9 @@ func TestOperatorChangesACluster(t *testing.T) {
 		out, _ := c.tryKubectl("", "get", "pod", c.pod(2), "-o", "jsonpath={.spec.containers[0].env} {.status.phase}")
 		return has(out, "nobody.example", "Running")
 	})
-	time.Sleep(15 * time.Second) // five passes, in which nothing may happen
+	c.await("clusters/main", "Waiting", "broker 2 tries the new values")
+	c.kubectl("delete", "configmap", c.name+"-state") // the operator must find the good values again
+	time.Sleep(15 * time.Second)                      // five passes, in which nothing may happen
 	c.await("clusters/main", "Waiting", "broker 2 tries the new values")
 	c.check(watch.result())
 	watch.stop()
@@ -275,6 +277,11 @@ func TestOperatorResizesACluster(t *testing.T) {
 	c.putMain(4, "v1.0.0", "", "volumes: {whenDecommissioned: Delete}")
 	c.await("clusters/main", "Ready")
 	c.awaitPods(4, "v1.0.0")
+
+	c.step("a new Cluster takes over the orphans of its name")
+	c.kubectl("delete", "clusters/main", "--cascade=orphan")
+	c.putMain(4, "v1.0.0", "", "volumes: {whenDecommissioned: Delete}")
+	c.await("clusters/main", "Ready")
 	c.check(unless(len(c.replaced(before)) == 0, "the pods %v were replaced", c.replaced(before)))
 
 	c.step("the cluster runs without the operator")
