@@ -191,21 +191,24 @@ func controlledBy(o client.Object, uid types.UID) bool {
 }
 
 func (p *pass) selector() client.MatchingLabels {
-	return client.MatchingLabels{"app.kubernetes.io/name": "tidewater", "app.kubernetes.io/instance": p.cluster.Name}
+	return client.MatchingLabels{"app.kubernetes.io/name": "tidewater", instanceLabel: p.cluster.Name}
 }
 
-// getOwn reads an object if it exists, and fails if it does not belong to this Cluster. What an
-// earlier Cluster of this name has left without an owner belongs to it.
+// getOwn reads an object if it exists, and fails if it does not belong to this Cluster.
 func (p *pass) getOwn(ctx context.Context, kind, name string, into client.Object) error {
 	if err := p.Get(ctx, client.ObjectKey{Name: name}, into); err != nil {
 		return client.IgnoreNotFound(err)
 	}
-	labels := into.GetLabels()
-	orphan := meta.GetControllerOf(into) == nil && labels[managedByLabel] == operatorName && labels["app.kubernetes.io/instance"] == p.cluster.Name
-	if !orphan && !controlledBy(into, p.cluster.UID) {
-		return blocked("NameInUse", "the %s %s does not belong to this Cluster: give the Cluster another name", kind, name)
+	switch labels := into.GetLabels(); {
+	case controlledBy(into, p.cluster.UID):
+		return nil
+	case meta.GetControllerOf(into) == nil && labels[managedByLabel] == operatorName && labels[instanceLabel] == p.cluster.Name:
+		// To give an object an owner, the operator would need the right to delete it.
+		return blocked("Orphans", "an earlier Cluster of this name has left the %s %s. Delete all such objects at once; pods and volumes stay: "+
+			"kubectl delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,jobs --cascade=orphan -l %s=%s,%s=%s "+
+			"(with cert-manager, also certificates and issuers)", kind, name, managedByLabel, operatorName, instanceLabel, p.cluster.Name)
 	}
-	return nil
+	return blocked("NameInUse", "the %s %s does not belong to this Cluster: give the Cluster another name", kind, name)
 }
 
 // running returns the brokers that may answer, the ready ones first.

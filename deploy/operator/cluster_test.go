@@ -121,18 +121,6 @@ func TestVolumesGoOnlyOnRequest(t *testing.T) {
 	}
 }
 
-// A Cluster takes over what one of its name has left with --cascade=orphan.
-func TestOrphansAreAdopted(t *testing.T) {
-	p := newPass(t, "", "tls: {existingSecret: tls}")
-	_, set := p.adapted(t)
-	set.OwnerReferences = nil
-	check(t, p.Create(t.Context(), &set))
-	p.reconcile(t)
-	if check(t, p.Get(t.Context(), client.ObjectKeyFromObject(&set), &set)); !controlledBy(&set, p.cluster.UID) {
-		t.Errorf("the StatefulSet has no owner: %+v", p.cluster.Status.Conditions)
-	}
-}
-
 func TestAccessOfRunningBrokersCannotChange(t *testing.T) {
 	old := newPass(t, "", "").release.access
 	for values, refused := range map[string]bool{

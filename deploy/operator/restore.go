@@ -185,7 +185,7 @@ func (p *pass) restoreJob() *batch.Job {
 	}
 	return &batch.Job{
 		ObjectMeta: meta.ObjectMeta{Name: p.release.name + "-restore", OwnerReferences: []meta.OwnerReference{p.ownerReference()},
-			Labels:      map[string]string{managedByLabel: operatorName, "app.kubernetes.io/instance": p.cluster.Name},
+			Labels:      map[string]string{managedByLabel: operatorName, instanceLabel: p.cluster.Name},
 			Annotations: map[string]string{restoreAnnotation: r.key(), checksumAnnotation: checksum(pod)}},
 		Spec: batch.JobSpec{BackoffLimit: new(int32(0)), Template: pod},
 	}

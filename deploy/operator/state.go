@@ -48,6 +48,7 @@ type stored[T any] struct {
 const (
 	storedKey      = "tidewater-operator.json"
 	managedByLabel = "app.kubernetes.io/managed-by"
+	instanceLabel  = "app.kubernetes.io/instance"
 )
 
 func load[T any](ctx context.Context, o *operator, name string) (*stored[T], error) {

@@ -278,9 +278,13 @@ func TestOperatorResizesACluster(t *testing.T) {
 	c.await("clusters/main", "Ready")
 	c.awaitPods(4, "v1.0.0")
 
-	c.step("a new Cluster takes over the orphans of its name")
+	c.step("a new Cluster says how to replace the orphans of its name, and keeps their pods")
 	c.kubectl("delete", "clusters/main", "--cascade=orphan")
 	c.putMain(4, "v1.0.0", "", "volumes: {whenDecommissioned: Delete}")
+	const remedy = "delete statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,jobs --cascade=orphan " +
+		"-l app.kubernetes.io/managed-by=tidewater-operator,app.kubernetes.io/instance=main"
+	c.await("clusters/main", "Orphans", remedy)
+	c.kubectl(strings.Fields(remedy)...)
 	c.await("clusters/main", "Ready")
 	c.check(unless(len(c.replaced(before)) == 0, "the pods %v were replaced", c.replaced(before)))
 
