@@ -641,7 +641,7 @@ func TestRefusedTransformKeepsNoSlot(t *testing.T) {
 }
 
 // An endless loop has the only process. It stays throttled, so it is far from its limit of time
-// when it has to give the process up. A test of the loop ends, too.
+// when it has to give the process up.
 func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
@@ -654,11 +654,6 @@ func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
 	n.topic("in", 1, nil)
 	sendTo(t, n.client, "in", 0, "a")
 	loops := transformsAt(t, n, "loops")
-	code, _ := api.Pack([]byte(endless))
-	test := api.Request{Verb: api.Test, Count: 1, Deployment: &api.Deployment{Input: "in", Outputs: []string{"out"}, Code: code}}
-	_, err := api.Call(t.Context(), loops.k, test)
-	wantRefusal(t, err, "too slow for a test")
-
 	n.topic("in2", 1, nil)
 	other := transformsAt(t, n, "other")
 	other.deploy(upperScript, "earliest", api.Deployment{Input: "in2", Outputs: []string{"other"}})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/security/auth"
+	"tidewater/transform/api"
 )
 
 func neverYield() error { return nil }
@@ -99,5 +100,23 @@ func TestSlowRecordsFinishAlthoughTheyYield(t *testing.T) {
 			})
 		}
 		all.Wait()
+	})
+}
+
+// A person waits for a test, so its endless loop ends after some seconds. A deploy has no throttle.
+func TestThrottleEndsATest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &caller{client: &client{s: &Service{}}, req: api.Request{Verb: api.Test}}
+		throttle, began := c.throttle(), time.Now()
+		var err error
+		for i := 0; i < 300 && err == nil; i++ {
+			err = throttle(t.Context(), 10*time.Millisecond)
+		}
+		if took := time.Since(began); err == nil || took < testPausesMax || took > testPausesMax+yieldLookEvery {
+			t.Errorf("after %v, the error is %v", took, err)
+		}
+		if c.req.Verb = api.Deploy; c.throttle() != nil {
+			t.Error("a deploy is throttled")
+		}
 	})
 }
