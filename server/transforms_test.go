@@ -647,12 +647,14 @@ func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux reports the CPU time of a child that runs")
 	}
-	const endless = `function transform() { console.log("looping"); for (;;); }`
+	const endless = `function transform(r) {
+		if (r.value === "a") return r
+		console.log("looping"); for (;;); }`
 	cfg := testConfig(t.TempDir())
 	cfg.TransformMemory = 200 << 20 // one process
 	n := openNode(t, cfg)
 	n.topic("in", 1, nil)
-	sendTo(t, n.client, "in", 0, "a")
+	sendTo(t, n.client, "in", 0, "a", "loop")
 	loops := transformsAt(t, n, "loops")
 	n.topic("in2", 1, nil)
 	other := transformsAt(t, n, "other")
@@ -666,6 +668,14 @@ func TestEndlessLoopGivesUpItsProcess(t *testing.T) {
 		return strings.Contains(fmt.Sprint(t.Retrying), "other transforms needed its process")
 	})
 	other.untilDone()
+	// The record in the loop is neither skipped nor blamed, and the one before it is not doubled.
+	known := loops.until("its position is known", func(t api.Transform) bool { return len(t.Positions) > 0 && t.Positions[0].Next >= 0 })
+	if at := known.Positions[0].Next; at > 1 {
+		t.Errorf("the position is %d, behind the record in the loop", at)
+	}
+	if out := committedRecords(t, n, "out", 0); len(out) > 1 {
+		t.Errorf("the output has %d records", len(out))
+	}
 }
 
 // The policies of the outputs and of the dead-letter topic apply to what a transform writes.
