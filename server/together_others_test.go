@@ -203,7 +203,7 @@ func (r *together) compareExternal(name string, t *topicModel, used map[string]b
 		return err
 	}
 	offsets, err := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
-	if now := uint64(r.source.bucket.Layout().Incarnation); err != nil || offsets.Owner().Incarnation != now {
+	if now := uint64(r.source.bucket.Layout().Incarnation); err != nil || offsets.Owner.Incarnation != now {
 		return fmt.Errorf("%s has the offsets %s, and is not fenced for incarnation %d: %w", table.Ident, offsets, now, err)
 	}
 	if err := r.compareRows(scan.At(theirs.tableFiles(), table.Ident, table.Metadata), t); err != nil {

@@ -43,7 +43,7 @@ func (t *table) elsewhere() (e Elsewhere, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case t.external != "" && len(status.Offsets.Owners) > 0: // before, the number in its name is unknown
+	case t.external != "" && status.Offsets.Loaded(): // before, the number in its name is unknown
 		e.Table = status.Table.String()
 	case t.external != "":
 	case p.to == "":

@@ -117,7 +117,7 @@ func (o *others) publishIfDue(one *table, now time.Time) {
 	p := &one.publication
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next := publishRun{to: p.to, began: now, commits: status.Commits, loaded: len(status.Offsets.Owners) > 0}
+	next := publishRun{to: p.to, began: now, commits: status.Commits, loaded: status.Offsets.Loaded()}
 	if next.to == "" && !o.catalogs.Has(external.Glue) || !p.due(next, cmp.Or(o.t.cfg.PublishPause, publishPauseMin)) {
 		return
 	}

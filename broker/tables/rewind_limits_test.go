@@ -33,7 +33,7 @@ func rewindOf(t *testing.T, store objstore.Store, names ...string) (*Rewind, *se
 	}
 	for i, name := range names {
 		id := record.TopicID{byte(i + 1)}
-		offsets := commit.Offsets{Owners: []commit.Owner{{Topic: id, Incarnation: 1}}, Marks: map[int32]commit.Mark{0: {End: 2}}}
+		offsets := commit.Offsets{Owner: commit.Owner{Topic: id, Incarnation: 1}, Marks: map[int32]commit.Mark{0: {End: 2}}}
 		_, err := tables.CreateTable(t.Context(), catalog.CreateRequest{Ident: Ident(name, "topics"),
 			Schema:     ice.NewSchema(0, ice.NestedField{ID: 1, Name: "v", Type: ice.PrimitiveTypes.String}),
 			Properties: ice.Properties{"format-version": "2", commit.PropertyOffsets: offsets.String()}})

@@ -427,7 +427,7 @@ func (t *table) ends() map[int32]commit.Mark {
 // stores. It returns nil if the committer has not read them yet, or if they belong to an older
 // topic of the same name.
 func EndsOf(o *commit.Offsets, topic record.TopicID) map[int32]commit.Mark {
-	if len(o.Owners) == 0 || o.Owner().Topic != topic {
+	if o.Owner.Topic != topic {
 		return nil
 	}
 	return o.Marks

@@ -26,7 +26,7 @@ import (
 // changed.
 //
 // The restore removes the rows before a broker serves the table (Match). The committer does it for
-// a table that has lost records, and after a restore by an older build.
+// a table that has lost records, and for one that the restore could not change.
 
 // errLogUnread reports that the log could not say which records are aborted. It is no fault of a
 // table, and a later round tries again.
@@ -158,13 +158,12 @@ func (c *Committer) readAborted(ctx context.Context, sources []translate.Source,
 func (c *Committer) settleAborted(ctx context.Context, found divergence) error {
 	forks, uncommitted := map[*table]map[int32]Fork{}, divergence{}
 	for _, t := range c.tables() {
-		// In a shared table a row may be of an older topic, so its offset proves nothing.
-		if !t.restored() || c.cfg.Forks == nil || len(t.offsets.Owners) > 1 || len(t.offsets.Marks) == 0 {
+		if !t.restored() || c.cfg.Forks == nil || len(t.offsets.Marks) == 0 {
 			continue
 		}
 		// Dead letters count by their own owner: a copy may have replaced the topic's table alone.
 		var err error
-		if forks[t], _, err = c.cfg.Forks(ctx, t.offsets.Owner().Incarnation); err != nil {
+		if forks[t], _, err = c.cfg.Forks(ctx, t.offsets.Owner.Incarnation); err != nil {
 			return fmt.Errorf("compare table %s with its restored log: %w", t.ident, err)
 		}
 		for p, first := range firstUnlisted(t.offsets.Marks, forks[t]) {
@@ -219,7 +218,7 @@ func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 	if !t.restored() || !losesAborted(t) {
 		return false, nil
 	}
-	forks, _, err := t.cfg.Forks(ctx, t.offsets.Owner().Incarnation)
+	forks, _, err := t.cfg.Forks(ctx, t.offsets.Owner.Incarnation)
 	if err != nil {
 		return false, err
 	}
@@ -252,7 +251,7 @@ func removeListed(ctx context.Context, t *table) (left bool, _ error) {
 // that log and keeps the transactions would not notice that their rows are missing.
 func offsetsWithoutAborted(t *table) Offsets {
 	next := t.offsets.clone()
-	next.claim(t.cfg.Owner)
+	next.Owner = t.cfg.Owner
 	return next
 }
 

@@ -91,7 +91,7 @@ func TestAbortedTransactionGoesWithoutItsFirstRow(t *testing.T) {
 	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))
 }
 
-// The fork of an older build does not list the records, and the log no longer says which of the
+// The fork does not list the records, and the log no longer says which of the
 // first rows are aborted. None of them stays.
 func TestAbortedTransactionGoesAfterItsRecords(t *testing.T) {
 	w := withAbortedTransaction(t, func(*world) {})

@@ -125,7 +125,7 @@ func (t *table) apply(ctx context.Context, c *change) error {
 func (t *table) attempt(ctx context.Context, c *change) error {
 	next := t.offsets.clone()
 	if !c.sameOwner {
-		next.claim(t.cfg.Owner)
+		next.Owner = t.cfg.Owner
 	}
 	next.Seq++
 	maps.Copy(next.Marks, c.to)
@@ -139,7 +139,7 @@ func (t *table) attempt(ctx context.Context, c *change) error {
 	snapshot.Summary.Properties[SummaryHash] = next.Hash()
 	properties := ice.Properties{PropertyOffsets: next.String()}
 	for key, value := range liveTable {
-		// The table may have been created by an older build, or an engine may have removed a property.
+		// An engine may have removed a property.
 		if _, set := t.meta.Properties()[key]; !set {
 			properties[key] = value
 		}
@@ -310,7 +310,7 @@ func (t *table) create(ctx context.Context, sc *ice.Schema, spec specText, more 
 		"write.parquet.compression-codec":            "zstd",
 		"write.metadata.delete-after-commit.enabled": "true",
 		"write.metadata.previous-versions-max":       "30",
-		PropertyOffsets:                              Offsets{Owners: []Owner{t.cfg.Owner}}.String(),
+		PropertyOffsets:                              Offsets{Owner: t.cfg.Owner}.String(),
 	}
 	maps.Copy(properties, liveTable)
 	maps.Copy(properties, more)

@@ -459,9 +459,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 			continue
 		}
 		// After a crash the dead-letter table may have letters from this range already (Decided).
-		// Shared: earlier builds let topics of the same name share that table, so an offset in it
-		// may be that of an older topic's record.
-		r := translate.Range{Source: s, From: from, To: to, Shared: c.dead != nil && len(c.dead.offsets.Owners) > 1}
+		r := translate.Range{Source: s, From: from, To: to}
 		// The markers of all stable transactions are below the high watermark of the same moment.
 		if r.Marked = c.uploaded[id.Partition]; end >= o.HighWatermark {
 			r.Marked = o.LastStable

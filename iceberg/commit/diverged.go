@@ -45,7 +45,7 @@ type Fork struct {
 	// earlier incarnation may have committed them.
 	Uncommitted []record.Offset
 	// Aborted has the records of these transactions, by the offsets in Uncommitted. For an offset that
-	// it lacks, only the log has them: older builds made no such list.
+	// it lacks, only the log has them: a restore limits the size of the list.
 	Aborted map[record.Offset][]translate.Span
 	// Base is the newest incarnation that both logs continue, or that one of them belongs to.
 	Base uint64
@@ -213,7 +213,7 @@ func (c *Committer) compareRestored(ctx context.Context) (divergence, error) {
 // Once the topic's table has passed them in a later incarnation, those restores are settled. A stop
 // for them would make Accept remove all rows since.
 func (c *Committer) fitsIncarnation(t *table) uint64 {
-	own := t.offsets.Owner().Incarnation
+	own := t.offsets.Owner.Incarnation
 	if c.cfg.External {
 		return own // each restore makes a commit to both tables
 	}
@@ -222,11 +222,11 @@ func (c *Committer) fitsIncarnation(t *table) uint64 {
 			return own
 		}
 	}
-	return max(own, c.main.offsets.Owner().Incarnation)
+	return max(own, c.main.offsets.Owner.Incarnation)
 }
 
 // restored reports whether the table's offsets are from an earlier incarnation.
-func (t *table) restored() bool { return t.offsets.Owner().Incarnation < t.cfg.Owner.Incarnation }
+func (t *table) restored() bool { return t.offsets.Owner.Incarnation < t.cfg.Owner.Incarnation }
 
 // compareForks adds the partitions in which a table's marks have passed the fork to found.
 func compareForks(marks map[int32]Mark, forks map[int32]Fork, found divergence) {
@@ -339,8 +339,8 @@ func (t *table) compareMark(ctx context.Context, s translate.Source, o logio.Off
 			return err
 		}
 		// Epochs never decrease along a log, so a higher one is wrong anywhere below the mark. A lower
-		// one is wrong right before the mark, unless an earlier build has moved the mark back.
-		lower := epoch >= 0 && epoch < m.Epoch && end == m.End && t.meta.Properties()[PropertyReused] == ""
+		// one is wrong right before the mark.
+		lower := epoch >= 0 && epoch < m.Epoch && end == m.End
 		if epoch <= m.Epoch && !lower {
 			return nil
 		}

@@ -186,7 +186,7 @@ func TestAcceptRemovesOnlyReportedRows(t *testing.T) {
 // Dead letters keep the incarnation of their last commit, which may be many restores ago. Shows
 // that these restores do not stop a table that has continued since.
 func TestOldDeadLettersDoNotStopATable(t *testing.T) {
-	// An earlier build has missed the loss. Accept would remove all rows since, also those whose
+	// A committer has missed the loss. Accept would remove all rows since, also those whose
 	// records retention has deleted.
 	t.Run("missed loss", func(t *testing.T) {
 		w := divergedWorld(t)
@@ -406,17 +406,15 @@ func TestRollbackDoesNotHideADivergence(t *testing.T) {
 	w.wantMatch()
 }
 
-// Accept cannot remove rows from a table that an older topic has shared. Shows that it says what to
+// Accept cannot remove rows from a table that lists a data file twice. Shows that it says what to
 // do, and that this works.
 func TestDivergedTableThatCannotGoBackIsReplaced(t *testing.T) {
 	w := newWorld(t, 1, false)
-	c := w.committer()
-	w.drain(c)
-	w.inherit(c)
 	appendEach(w.parts[0], 1, "a", "b")
 	w.drain(w.committer())
+	w.list(w.files()[0].DataFile)
 	w.restore(1)
-	c = w.committer()
+	c := w.committer()
 	w.wantStop(c, "from offset 1.")
 	if err := c.Resolve(t.Context(), Accept); !errors.Is(err, ErrNoChoice) || !strings.Contains(err.Error(), "rename or drop") {
 		t.Fatalf("Accept returns %v", err)

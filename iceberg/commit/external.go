@@ -193,7 +193,7 @@ func (x *external) whyLeave(ctx context.Context, t *table) (string, error) {
 	if !t.restored() || cfg.Forks == nil {
 		return "", nil
 	}
-	forks, _, err := cfg.Forks(ctx, t.offsets.Owner().Incarnation)
+	forks, _, err := cfg.Forks(ctx, t.offsets.Owner.Incarnation)
 	if _, pasts := descent(forks); len(pasts) > 0 {
 		return fmt.Sprintf("%s is from before a restore to a past time", t.ident), nil
 	}

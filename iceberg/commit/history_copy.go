@@ -52,7 +52,7 @@ func shapeUpdates(like icetable.Metadata) (updates []icetable.Update) {
 // createLike creates an empty table with the columns, partitions, order and properties of another.
 // It does so by a commit, because Catalog.CreateTable assigns new field ids.
 func createLike(ctx context.Context, t *table, like icetable.Metadata) error {
-	properties := ice.Properties{PropertyOffsets: Offsets{Owners: []Owner{t.cfg.Owner}}.String()}
+	properties := ice.Properties{PropertyOffsets: Offsets{Owner: t.cfg.Owner}.String()}
 	for key, value := range like.Properties() {
 		// A path would send the files of engines to the old table's folder.
 		if key == PropertyUpsert || key == PropertySettings ||
@@ -116,10 +116,8 @@ func (x *historyCopy) plan(ctx context.Context, c *Committer, k tableKind, into 
 			return err
 		}
 	}
-	// Earlier builds let topics of the same name share a table. Offsets do not say whose rows are
-	// whose.
-	if from == nil || len(from.offsets.Owners) > 1 {
-		into.cfg.Log.Warn("no table has the history of this topic alone; the new table gets only the records of the log", "table", into.cfg.Ident.String())
+	if from == nil {
+		into.cfg.Log.Warn("no table has the history of this topic; the new table gets only the records of the log", "table", into.cfg.Ident.String())
 		x.planned = true
 		return nil
 	}
@@ -323,7 +321,7 @@ func (p *pieces) Read(into []byte) (int, error) {
 
 // commit adds all copies and their offsets to the table, in its first snapshot.
 func (x *historyCopy) commit(ctx context.Context, t *table) error {
-	id, next := int64(t.cfg.Random()>>1), Offsets{Seq: 1, Owners: []Owner{t.cfg.Owner}, Marks: x.history.marks}
+	id, next := int64(t.cfg.Random()>>1), Offsets{Seq: 1, Owner: t.cfg.Owner, Marks: x.history.marks}
 	manifests, err := listAdded(ctx, t, id, x.files)
 	if err != nil {
 		return err

@@ -263,7 +263,7 @@ func (h *inheritance) passesMissingLetters(ctx context.Context, rows *table) (bo
 	}
 	var missing divergence
 	dead, err := h.findOwn(ctx, deadTable)
-	if err == nil && dead != nil && dead.restored() && dead.offsets.Owner().Incarnation > rows.offsets.Owner().Incarnation {
+	if err == nil && dead != nil && dead.restored() && dead.offsets.Owner.Incarnation > rows.offsets.Owner.Incarnation {
 		missing, err = h.own().missingLetters(ctx, dead)
 	}
 	if err != nil && Passing(ctx, err) { // the steps of the dead letters report their other faults

@@ -58,19 +58,15 @@ type keptBranch struct {
 	// by is the incarnation that made the branch, and seq the sequence number of its head.
 	by  uint64
 	seq int64
-	// atMs is the time of the change. It is 0 in names of an earlier build, whose max-ref-age-ms
-	// counts.
+	// atMs is the time of the change.
 	atMs int64
 	// nextSeq is the sequence number of main's head after a user's change, and otherwise 0.
 	nextSeq int64
 }
 
 func (b keptBranch) String() string {
-	name := fmt.Sprintf("%s%s-%d-%d", keptPrefix, b.change, b.by, b.seq)
-	if b.atMs > 0 {
-		name += fmt.Sprintf("-%d", b.atMs)
-	}
-	if b.atMs > 0 && b.nextSeq > 0 {
+	name := fmt.Sprintf("%s%s-%d-%d-%d", keptPrefix, b.change, b.by, b.seq, b.atMs)
+	if b.nextSeq > 0 {
 		name += fmt.Sprintf("-%d", b.nextSeq)
 	}
 	return name
@@ -191,7 +187,7 @@ func (c *Committer) lostByRestore(ctx context.Context, d divergence) (bool, erro
 	if !c.main.restored() || c.cfg.Forks == nil {
 		return false, nil
 	}
-	forks, known, err := c.cfg.Forks(ctx, c.main.offsets.Owner().Incarnation)
+	forks, known, err := c.cfg.Forks(ctx, c.main.offsets.Owner.Incarnation)
 	for p, at := range d {
 		known = known && at >= slices.Min(append([]record.Offset{forks[p].End}, forks[p].Uncommitted...))
 	}

@@ -105,13 +105,14 @@ func TestBranchOfARemovalExpiresWithTheRestoreWindow(t *testing.T) {
 func TestNamesOfKeptBranches(t *testing.T) {
 	for name, want := range map[string]keptBranch{
 		"tidewater-before-rollback-2-17-1700000000000-9": {beforeRollback, 2, 17, 1_700_000_000_000, 9},
-		"tidewater-before-abort-2-17":                    {beforeAbort, 2, 17, 0, 0}, // of an earlier build
+		"tidewater-before-abort-2-17-5":                  {beforeAbort, 2, 17, 5, 0},
+		"tidewater-before-abort-2-17":                    {},
 		"tidewater-before-abort-2":                       {},
 		"tidewater-before-abort-2-17-x":                  {},
 		"tidewater-before-abort-2-17-5-5-5":              {},
-		"tidewater-before-abort-02-17":                   {},
-		"tidewater-before-lunch-2-17":                    {},
-		"abort-2-17":                                     {},
+		"tidewater-before-abort-02-17-5":                 {},
+		"tidewater-before-lunch-2-17-5":                  {},
+		"abort-2-17-5":                                   {},
 	} {
 		if got, ok := parseKept(name); ok != (want != keptBranch{}) || ok && got != want {
 			t.Errorf("%s is %+v (%t), want %+v", name, got, ok, want)

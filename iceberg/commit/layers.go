@@ -1,7 +1,6 @@
 package commit
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -119,7 +118,7 @@ func undoAll(ctx context.Context, t *table, pasts []Past) (first undo, _ error) 
 // undoAt finds the changes that a restore takes back, as far as the table has their snapshots.
 // The times of our own snapshots do not matter: their later rows are left out by offset.
 func undoAt(ctx context.Context, t *table, past Past) (undo, error) {
-	none := undo{foreign: t.offsets.Owner().Incarnation > past.Source}
+	none := undo{foreign: t.offsets.Owner.Incarnation > past.Source}
 	if past.At.IsZero() {
 		return none, nil
 	}
@@ -245,7 +244,7 @@ func (r *rewind) tryHandover(ctx context.Context, s *icetable.Snapshot, atMs int
 	}
 	r.changed, r.handover, r.handoverMs, r.foreign, r.missed = append(r.changed, s), s, atMs, false, false
 	if r.kept.head != nil && r.kept.head.SnapshotID == s.SnapshotID {
-		r.undoneMs = cmp.Or(r.kept.atMs, math.MaxInt64)
+		r.undoneMs = r.kept.atMs
 	}
 	return nil
 }
@@ -304,7 +303,7 @@ func writerAt(ctx context.Context, t *table, s *icetable.Snapshot) (uint64, erro
 	if !known {
 		return 0, err
 	}
-	return offsets.Owner().Incarnation, nil
+	return offsets.Owner.Incarnation, nil
 }
 
 // layer is the part of one snapshot that a restored topic gets.
@@ -368,7 +367,7 @@ func (h *history) add(l *layer) {
 // undo returns what the new log takes back in the origin's table t, the forks of that table, and
 // the first of the restores.
 func (o *Origin) undo(ctx context.Context, t *table) (_ undo, _ map[int32]Fork, first Past, _ error) {
-	forks, err := o.Forks(ctx, t.offsets.Owner().Incarnation)
+	forks, err := o.Forks(ctx, t.offsets.Owner.Incarnation)
 	if err != nil {
 		return undo{}, nil, Past{}, err
 	}
@@ -382,7 +381,7 @@ func (o *Origin) undo(ctx context.Context, t *table) (_ undo, _ map[int32]Fork, 
 // Only translation makes dead letters, so the topic's table must not get rows from there on.
 func (o *Origin) missingLetters(ctx context.Context, dead *table) (divergence, error) {
 	missing := divergence{}
-	if dead == nil || dead.offsets.Owner().Incarnation <= 1 {
+	if dead == nil || dead.offsets.Owner.Incarnation <= 1 {
 		return missing, nil
 	}
 	u, forks, _, err := o.undo(ctx, dead)
@@ -420,8 +419,8 @@ func (o *Origin) history(ctx context.Context, t *table, limits divergence) (*his
 		// the earlier log.
 		if i < len(u.before) {
 			then, known, err := offsetsAt(ctx, t, s.SnapshotID)
-			if err == nil && known && then.Owner().Incarnation <= source {
-				forks, err = o.Forks(ctx, then.Owner().Incarnation)
+			if err == nil && known && then.Owner.Incarnation <= source {
+				forks, err = o.Forks(ctx, then.Owner.Incarnation)
 				// The snapshot reaches further than the table, after a rollback or a loss of records.
 				maps.Copy(marks, then.Marks)
 			}

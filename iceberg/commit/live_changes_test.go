@@ -85,37 +85,6 @@ func TestDeadLettersOutliveTheirSettings(t *testing.T) {
 	}
 }
 
-// A table that was rolled back holds rows of an older topic of that name, whose offsets
-// say nothing of how far the present one is: nothing is passed over silently.
-func TestRowsOfAnOlderTopicAreNotTheTruth(t *testing.T) {
-	w := newWorld(t, 1, false)
-	w.parts[0].AppendValues("a", "b", "c", "d")
-	c := w.committer()
-	w.drain(c)
-	w.inherit(c)
-	c = w.committer()
-	w.parts[0].AppendValues("new")
-	w.drain(c)
-	first := c.main.meta.CurrentSnapshot().SnapshotID
-	w.parts[0].AppendValues("newer")
-	w.drain(c)
-	_, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{
-		icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, first, icetable.BranchRef, 0, 0, 0)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c = w.committer()
-	if err := c.Resolve(context.Background(), Retranslate); err == nil {
-		w.drain(c)
-		w.equal("table", w.rows(ident()), want(0, upTo(4)...), want(0, 0, 1))
-	}
-	if err := w.catalog.DropTable(context.Background(), ident(), false); err != nil {
-		t.Fatal(err)
-	}
-	w.drain(w.committer())
-	w.equal("recreated table", w.rows(ident()), want(0, 0, 1))
-}
-
 // The column that a table is partitioned by leaves the topic's schema, or the whole mode
 // is another: the column stays, is null from now on, and the table goes on.
 func TestPartitionColumnLeavesTheSchema(t *testing.T) {
@@ -135,23 +104,6 @@ func TestPartitionColumnLeavesTheSchema(t *testing.T) {
 		w.drain(c)
 		w.equal("table", w.rows(ident()), want(0, upTo(3)...))
 	}
-}
-
-// A topic goes on in the tables of an older one, as earlier builds had it. A round of it is cut off
-// between the commit of dead letters and that of the table: the older topic's dead letters are not
-// taken for its own, and its records have their rows.
-func TestDeadLettersOfAnOlderTopic(t *testing.T) {
-	w := newWorld(t, 1, true)
-	w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`, `{"carrier": "AA"}`, `bad`)
-	c := w.committer()
-	w.drain(c)
-	w.inherit(c)
-	w.parts[0].AppendValues(`bad`, `{"carrier": "UA"}`)
-	w.tear()
-	w.parts[0].AppendValues(`{"carrier": "AA"}`, `{"carrier": "B6"}`)
-	w.drain(w.committer())
-	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 1, 3), want(0, 0))
-	w.equal("table", w.rows(ident()), want(0, 0, 2), want(0, 1, 2, 3))
 }
 
 // Somebody drops the table, or its dead letters, while the broker runs: the next record

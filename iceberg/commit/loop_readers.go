@@ -263,7 +263,7 @@ func (r *reader) served() bool {
 	if len(r.goal) == 0 && !r.complete {
 		return false
 	}
-	if len(offsets.Owners) == 0 {
+	if !offsets.Loaded() {
 		// There is no table. That is right if it waits for its first values, and the log has none.
 		return r.demand.ended > r.afterUpload && !r.schedule.unfinished
 	}

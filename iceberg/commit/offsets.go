@@ -28,10 +28,6 @@ const (
 // PropertyDiverged is set while a table has rows of records that the log has lost (diverged.go).
 const PropertyDiverged = "tidewater.diverged"
 
-// PropertyReused is on tables in which earlier builds kept such rows for good. The log has given
-// their offsets to other records, so a row does not say which record is at its offset.
-const PropertyReused = "tidewater.offsets-reused"
-
 const offsetsVersion = "v1"
 
 // Owner is the log a table is made from.
@@ -58,32 +54,24 @@ func (m Mark) backTo(end record.Offset) Mark {
 // Offsets is what a table says of itself: how far it is, in which log. Seq
 // grows by one with each snapshot of ours that adds rows or moves offsets.
 type Offsets struct {
-	Seq uint64
-	// Owners has one, the owner. Earlier builds had topics of the same name share a table:
-	// theirs come before it, and their rows may be in the table.
-	Owners []Owner
-	Marks  map[int32]Mark
+	Seq   uint64
+	Owner Owner
+	Marks map[int32]Mark
 }
 
-// Owner is the present owner.
-func (o Offsets) Owner() Owner { return o.Owners[len(o.Owners)-1] }
+// Loaded reports whether the offsets were read from a table. The zero value was not.
+func (o Offsets) Loaded() bool { return o.Owner != Owner{} }
 
 func (o Offsets) clone() Offsets {
-	return Offsets{Seq: o.Seq, Owners: slices.Clone(o.Owners), Marks: maps.Clone(o.Marks)}
+	return Offsets{Seq: o.Seq, Owner: o.Owner, Marks: maps.Clone(o.Marks)}
 }
 
 // String returns the property's text:
 //
-//	v1 <seq> <topic>@<incarnation>[,…] [<partition>:<start>-<end>@<epoch> …]
+//	v1 <seq> <topic>@<incarnation> [<partition>:<start>-<end>@<epoch> …]
 func (o Offsets) String() string {
 	var s strings.Builder
-	fmt.Fprintf(&s, "%s %d ", offsetsVersion, o.Seq)
-	for i, owner := range o.Owners {
-		if i > 0 {
-			s.WriteByte(',')
-		}
-		s.WriteString(owner.String())
-	}
+	fmt.Fprintf(&s, "%s %d %s", offsetsVersion, o.Seq, o.Owner)
 	for _, p := range slices.Sorted(maps.Keys(o.Marks)) {
 		m := o.Marks[p]
 		fmt.Fprintf(&s, " %d:%d-%d@%d", p, m.Start, m.End, m.Epoch)
@@ -111,12 +99,8 @@ func ParseOffsets(s string) (Offsets, error) {
 	if o.Seq, err = strconv.ParseUint(words[1], 10, 64); err != nil {
 		return Offsets{}, fmt.Errorf("parse offsets: sequence number: %w", err)
 	}
-	for _, w := range strings.Split(words[2], ",") {
-		owner, err := parseOwner(w)
-		if err != nil {
-			return Offsets{}, fmt.Errorf("parse offsets: %w", err)
-		}
-		o.Owners = append(o.Owners, owner)
+	if o.Owner, err = parseOwner(words[2]); err != nil {
+		return Offsets{}, fmt.Errorf("parse offsets: %w", err)
 	}
 	for _, w := range words[3:] {
 		p, m, err := parseMark(w)
@@ -154,6 +138,3 @@ func parseMark(s string) (int32, Mark, error) {
 	}
 	return int32(p), Mark{Start: record.Offset(a), End: record.Offset(b), Epoch: record.LeaderEpoch(e)}, nil
 }
-
-// claim makes owner, which is of the same topic, the table's owner.
-func (o *Offsets) claim(owner Owner) { o.Owners[len(o.Owners)-1] = owner }

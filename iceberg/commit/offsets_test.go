@@ -9,7 +9,7 @@ import (
 )
 
 func sample() Offsets {
-	return Offsets{Seq: 12, Owners: []Owner{{Topic: record.TopicID{1, 2}, Incarnation: 1}, {Topic: record.TopicID{3}, Incarnation: 2}},
+	return Offsets{Seq: 12, Owner: Owner{Topic: record.TopicID{3}, Incarnation: 2},
 		Marks: map[int32]Mark{10: {Start: 5, End: 5, Epoch: -1}, 0: {Start: 0, End: 1100, Epoch: 3}, 2: {Start: 7, End: 9_000_000_000, Epoch: 2147483647}}}
 }
 

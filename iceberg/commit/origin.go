@@ -145,7 +145,7 @@ func (o *Origin) table(ctx context.Context, cfg *Config, k tableKind) (found *ta
 		if t == nil {
 			continue
 		}
-		writer := t.offsets.Owner().Incarnation
+		writer := t.offsets.Owner.Incarnation
 		forks, err := o.Forks(ctx, writer)
 		if err != nil {
 			return nil, err
@@ -174,7 +174,7 @@ func outdated(ctx context.Context, t *table) (bool, error) {
 	if !t.restored() || t.cfg.Forks == nil {
 		return false, nil
 	}
-	forks, known, err := t.cfg.Forks(ctx, t.offsets.Owner().Incarnation)
+	forks, known, err := t.cfg.Forks(ctx, t.offsets.Owner.Incarnation)
 	if err != nil || !known {
 		return false, err
 	}
@@ -190,7 +190,7 @@ func outdated(ctx context.Context, t *table) (bool, error) {
 		return !lost && aborted && !losesAborted(t), nil
 	}
 	// After an earlier restore, the table may have other records at the same offsets.
-	if lost || aborted || t.offsets.Owner().Incarnation > pasts[0].Source {
+	if lost || aborted || t.offsets.Owner.Incarnation > pasts[0].Source {
 		return true, nil
 	}
 	u, err := undoAll(ctx, t, pasts)

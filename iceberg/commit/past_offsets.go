@@ -59,7 +59,7 @@ func listedOffsets(list []byte) (_ Offsets, found bool) {
 }
 
 // offsetsAt returns the offsets that the table had in a snapshot: those of the newest snapshot of
-// ours among it and its ancestors. known is false if that has expired, or is of an older build.
+// ours among it and its ancestors. known is false if that has expired, or does not list them.
 func offsetsAt(ctx context.Context, t *table, id int64) (_ Offsets, known bool, _ error) {
 	s := newestOfOurs(t, id)
 	if s == nil {

@@ -72,7 +72,7 @@ func (r *replay) run(ctx context.Context, job Job) (Report, error) {
 		return Report{}, nil
 	}
 	if !truncatable(&c.main) || !truncatable(c.dead) {
-		return Report{}, fmt.Errorf("%w: table %s has rows of an earlier topic of that name, so an offset does not identify a record",
+		return Report{}, fmt.Errorf("%w: table %s or its dead letters have format version 1; upgrade them to version 2",
 			ErrInvalidJob, c.cfg.Ident)
 	}
 	if !job.Continue || r.examined == nil {

@@ -132,10 +132,6 @@ func (t *table) resolve(ctx context.Context, choice Choice, c *change) error {
 	case Accept:
 		// The offsets are right, whatever rows the table has.
 	case Retranslate:
-		if len(t.offsets.Owners) > 1 {
-			return fmt.Errorf("resolve table %s: it has rows of older topics of that name, so that rows do not say how far it is: "+
-				"use %s, or drop the table to have all of the log translated again", t.ident, Accept)
-		}
 		// The rows are right. Continue where the table was when it had them.
 		reached, err := reached(ctx, t)
 		if err != nil {

@@ -73,7 +73,7 @@ func (t *table) set(meta icetable.Metadata) error {
 	if _, err := t.fs.Key(meta.Location() + "/x"); err != nil {
 		return t.stopped(err.Error())
 	}
-	switch owner := offsets.Owner(); {
+	switch owner := offsets.Owner; {
 	case owner.Topic != t.cfg.Owner.Topic:
 		return &takenError{ident: t.ident, meta: meta, owner: owner.Topic}
 	case owner.Incarnation > t.cfg.Owner.Incarnation:

@@ -69,7 +69,7 @@ func OwnerOf(meta icetable.Metadata) (record.TopicID, bool) {
 	if err != nil {
 		return record.TopicID{}, false
 	}
-	return offsets.Owner().Topic, true
+	return offsets.Owner.Topic, true
 }
 
 // DeadLetters loads the table of a topic's dead letters. The error is catalog.ErrNoTable if there

@@ -32,8 +32,7 @@ var ErrChanged = errors.New("another writer has changed the table")
 
 // truncatable reports whether rows can be removed from a table by their offsets.
 func truncatable(t *table) bool {
-	// Rows of older topics have the same offsets.
-	return len(t.offsets.Owners) == 1 && t.meta.Version() >= 2 && t.checkAncestry() == nil
+	return t.meta.Version() >= 2 && t.checkAncestry() == nil
 }
 
 // goesBack reports whether the table returns to an earlier snapshot instead of losing rows

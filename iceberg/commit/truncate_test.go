@@ -88,21 +88,6 @@ func TestTruncatedTableContinues(t *testing.T) {
 	w.equal("the dead letters", w.rows(w.deadIdent()), letters)
 }
 
-// Offsets do not say which rows are meant if the table has rows of an older topic.
-func TestSharedTableIsNotTruncated(t *testing.T) {
-	w := newWorld(t, 1, false)
-	c := w.committer()
-	w.parts[0].AppendValues("a", "b")
-	w.drain(c)
-	w.inherit(c)
-	w.parts[0].AppendValues("c", "d")
-	w.drain(w.committer())
-	if err := w.truncate(map[int32]record.Offset{0: 1}); !errors.Is(err, ErrChanged) {
-		t.Errorf("the truncation returns %v, want ErrChanged", err)
-	}
-	w.equal("the table", w.rows(ident()), want(0, 0, 0, 1, 1))
-}
-
 // clone returns a world with the same logs and a copy of the bucket, which has our own catalog.
 func (w *world) clone() *world {
 	c, ctx := *w, w.t.Context()

@@ -31,7 +31,7 @@ func (w *world) hostileHead(c *Committer, parent int64, list string) {
 	}
 }
 
-// An earlier build has accepted a snapshot that is its own parent. The table stops, and an operator
+// Another catalog has accepted a snapshot that is its own parent. The table stops, and an operator
 // can resume it.
 func TestSnapshotThatIsItsOwnParentStopsTheTable(t *testing.T) {
 	w := newWorld(t, 1, false)

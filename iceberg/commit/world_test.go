@@ -153,23 +153,6 @@ func (w *world) again() {
 	}
 }
 
-// inherit deletes the topic, makes it again, and has it go on in the tables of c, as earlier
-// builds did.
-func (w *world) inherit(c *Committer) {
-	w.t.Helper()
-	w.again()
-	c.cfg.Owner = w.owner
-	for _, t := range []*table{&c.main, c.dead} {
-		if t == nil {
-			continue
-		}
-		t.offsets.Owners, t.offsets.Marks = append(t.offsets.Owners, w.owner), map[int32]Mark{}
-		if err := t.attempt(context.Background(), &change{snapshot: int64(c.cfg.Random() >> 1)}); err != nil {
-			w.t.Fatal(err)
-		}
-	}
-}
-
 // drain runs rounds until nothing moves.
 func (w *world) drain(c *Committer) {
 	w.t.Helper()

@@ -76,8 +76,7 @@ type block struct{ read, possible [blockOffsets / 64]uint64 }
 func NewIndex(t *scan.Table, owner commit.Owner, test Test, limits Limits) *Index {
 	properties := t.Metadata.Properties()
 	offsets, err := commit.ParseOffsets(properties[commit.PropertyOffsets])
-	if err != nil || len(offsets.Owners) != 1 || offsets.Owner() != owner ||
-		properties[commit.PropertyReused] != "" || properties[commit.PropertyDiverged] != "" {
+	if err != nil || offsets.Owner != owner || properties[commit.PropertyDiverged] != "" {
 		return nil
 	}
 	s, _ := newSource(t, nil, limits.inBroker()) // the current snapshot cannot be missing
@@ -148,15 +147,8 @@ func (x *Index) list(ctx context.Context) error {
 	if err := x.source.open(ctx); err != nil {
 		return err
 	}
-	var withoutRow int64 // offsets
-	for _, m := range x.marks {
-		withoutRow += int64(m.End - m.Start)
-	}
 	return x.source.each(ctx, 0, func(_ ice.ManifestFile, e ice.ManifestEntry) (bool, error) {
 		if f := e.DataFile(); x.source.wrote(f) {
-			if withoutRow -= f.Count(); withoutRow < 0 {
-				return false, errReused
-			}
 			p := newPart(fileStatistics(f, x.columns[:2]))
 			p.path, p.size, p.rows = f.FilePath(), f.FileSizeBytes(), f.Count()
 			for i, c := range x.columns {
@@ -206,11 +198,7 @@ func (x *Index) open(ctx context.Context, p *part) error {
 	return nil
 }
 
-var (
-	errIndexFull = errors.New("the index has reached its limit of memory")
-	// errReused is for tables that lack commit.PropertyReused only because an older build wrote them.
-	errReused = errors.New("the table has more rows than offsets, so some are of records that the log has lost")
-)
+var errIndexFull = errors.New("the index has reached its limit of memory")
 
 // read notes the rows of a row group. If its statistics rule out all rows, it reads only their
 // partitions and offsets.

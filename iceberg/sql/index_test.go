@@ -114,38 +114,10 @@ func TestIndexIsOnlyForTheLogOfItsTable(t *testing.T) {
 	if restored := (commit.Owner{Topic: owner.Topic, Incarnation: 2}); NewIndex(w.table(), restored, test, roomy) != nil {
 		t.Error("a restored log uses a table that no committer has checked against it")
 	}
-	for _, p := range []ice.Properties{{commit.PropertyDiverged: "0:0"}, {commit.PropertyDiverged: "", commit.PropertyReused: "true"}} {
-		w.engine(func(tx *icetable.Transaction) error { return tx.SetProperties(p) })
-		w.wantSkipped(test, 0, "r")
-	}
-}
-
-// An older build has accepted a log that ends before its table, and has left no property.
-func TestIndexNoticesReusedOffsetsWithoutTheProperty(t *testing.T) {
-	for name, c := range map[string]struct {
-		old   []string
-		later func(w *world)
-	}{
-		"before the new record has a row": {[]string{`{"n": 1}`, `{"s": 5}`, `{"s": 5}`}, func(w *world) { w.parts[0].AppendValues(`{"n": 7}`) }},
-		"the new record is a dead letter": {[]string{`{"n": 1}`, `{"n": 1}`, `{"n": 1}`}, func(w *world) { w.commit(`{"n": 7, "s": 5}`) }},
-	} {
-		w := newWorld(t)
-		w.parts[0].AppendValues(c.old...)
-		w.commit(`{"n": 1}`, `{"n": 1}`)
-		w.parts[0].Cut(3)
-		// That build has moved the offsets back, and has kept the rows.
-		offsets, err := commit.ParseOffsets(w.table().Metadata.Properties()[commit.PropertyOffsets])
-		w.must(err)
-		offsets.Marks[0] = commit.Mark{End: 3, Epoch: 1}
-		w.engine(func(tx *icetable.Transaction) error {
-			return tx.SetProperties(ice.Properties{commit.PropertyOffsets: offsets.String()})
-		})
-		w.must(w.committer().Resolve(t.Context(), commit.Accept))
-		c.later(w)
-		if n := NewIndex(w.table(), owner, is("value.n", "=", 7.0), roomy).Skip(t.Context(), 0, 3, false); n != 0 {
-			t.Errorf("%s: the row of a lost record rules out the new one", name)
-		}
-	}
+	w.engine(func(tx *icetable.Transaction) error {
+		return tx.SetProperties(ice.Properties{commit.PropertyDiverged: "0:0"})
+	})
+	w.wantSkipped(test, 0, "r")
 }
 
 func TestIndexUsesStatisticsAndStopsAtItsLimits(t *testing.T) {

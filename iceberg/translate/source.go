@@ -69,9 +69,6 @@ type Range struct {
 	// of a crash between its commit and the table's commit. These records are not translated or
 	// validated again.
 	Decided map[record.Offset]bool
-	// Shared means that the dead-letter table also has rows of earlier topics. A record in Decided
-	// then counts as decided only if it does not fit the table.
-	Shared bool
 }
 
 // Request is one round.

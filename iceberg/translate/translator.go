@@ -304,10 +304,8 @@ func isAborted(b record.Batch, aborted []logio.AbortedTxn) bool {
 
 func (r *round) record(ctx context.Context, a *Range, rec *record.Record) error {
 	partition := r.done.Partition.Partition
-	// Skip a record that is already a dead letter. In a shared dead-letter table, the row at this
-	// offset may belong to an earlier topic, so try the record first.
-	decided := a.Decided[rec.Offset]
-	if decided && !a.Shared {
+	// Skip a record that is already a dead letter.
+	if a.Decided[rec.Offset] {
 		r.done.ValueBytes += int64(len(rec.Key) + len(rec.Value))
 		if r.done.Decided++; r.request.Decided != nil {
 			return r.request.Decided(partition, rec)
@@ -319,11 +317,7 @@ func (r *round) record(ctx context.Context, a *Range, rec *record.Record) error 
 		return err
 	}
 	r.done.ValueBytes += int64(len(rec.Key) + len(rec.Value))
-	switch {
-	case !ok && decided:
-		r.done.Decided++
-		return nil
-	case !ok:
+	if !ok {
 		return r.invalid(rec, reason)
 	}
 	r.done.Rows++

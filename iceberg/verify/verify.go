@@ -203,16 +203,10 @@ func (v *verifier) ranges() error {
 	if err != nil {
 		return err
 	}
-	for _, o := range offsets.Owners {
-		if o.Topic != offsets.Owner().Topic {
-			return fmt.Errorf("it holds rows of an earlier topic of that name (%s), which this log does not have; "+
-				"drop the table to rebuild it from this log alone", o.Topic)
-		}
-	}
 	for _, s := range v.cfg.Sources {
 		id := s.ID()
-		if id.Topic != offsets.Owner().Topic {
-			return fmt.Errorf("it is made from topic %s, not from %s", offsets.Owner().Topic, id.Topic)
+		if id.Topic != offsets.Owner.Topic {
+			return fmt.Errorf("it is made from topic %s, not from %s", offsets.Owner.Topic, id.Topic)
 		}
 		m, ok := offsets.Marks[id.Partition]
 		if !ok {

@@ -113,7 +113,7 @@ func (w *world) plant(p translate.Source, ranges ...[2]record.Offset) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	offsets := commit.Offsets{Seq: 1, Owners: []commit.Owner{{Topic: topicID, Incarnation: 1}}, Marks: map[int32]commit.Mark{0: {End: 13}}}
+	offsets := commit.Offsets{Seq: 1, Owner: commit.Owner{Topic: topicID, Incarnation: 1}, Marks: map[int32]commit.Mark{0: {End: 13}}}
 	w.list(got.Files, func(m ice.ManifestFile) ice.ManifestFile { return m }, ice.Properties{commit.PropertyOffsets: offsets.String()})
 }
 

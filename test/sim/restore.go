@@ -257,7 +257,7 @@ func (w *world) checkTableHeld(ctx context.Context) {
 		w.violate(rows, "read the table's offsets: %v", err)
 		return
 	}
-	if w.shape.External && o.Owner().Incarnation != uint64(w.active.layout.Incarnation) {
+	if w.shape.External && o.Owner.Incarnation != uint64(w.active.layout.Incarnation) {
 		return // the old cluster may commit until the new one has fenced it
 	}
 	for _, p := range w.parts[:w.shape.Partitions] {

@@ -117,7 +117,7 @@ func compareUpserts(ctx context.Context, w *world, table *scan.Table) error {
 		return err
 	}
 	// A restore may have aborted transactions. The table fits again before the new cluster adds rows.
-	if w.shape.Transactions > 0 && o.Owner().Incarnation != uint64(w.active.layout.Incarnation) {
+	if w.shape.Transactions > 0 && o.Owner.Incarnation != uint64(w.active.layout.Incarnation) {
 		return nil
 	}
 	got, err := readRows(ctx, table)
