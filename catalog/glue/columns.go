@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/apache/iceberg-go"
-	"github.com/aws/aws-sdk-go-v2/service/glue/types"
 )
 
 // These are Glue's limits for a column. One that exceeds them would fail the whole request.
@@ -14,13 +13,13 @@ const nameBytesMax, typeBytesMax = 255, 131_072
 
 // columnsOf returns the columns that Glue's console and Lake Formation show. Engines read the
 // schema from the metadata file.
-func columnsOf(schema *iceberg.Schema) (columns []types.Column) {
+func columnsOf(schema *iceberg.Schema) (columns []column) {
 	for _, f := range schema.Fields() {
 		name, hive := strings.ToLower(f.Name), hiveType(f.Type)
 		if len(name) > nameBytesMax || len(hive) > typeBytesMax || strings.ContainsFunc(name+hive, func(r rune) bool { return r < ' ' }) {
 			continue
 		}
-		columns = append(columns, types.Column{Name: &name, Type: &hive, Parameters: map[string]string{
+		columns = append(columns, column{Name: name, Type: hive, Parameters: map[string]string{
 			"iceberg.field.id": strconv.Itoa(f.ID), "iceberg.field.optional": strconv.FormatBool(!f.Required), "iceberg.field.current": "true"}})
 	}
 	return columns

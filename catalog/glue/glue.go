@@ -1,12 +1,14 @@
 // Package glue reads and writes the entries of Iceberg tables in the AWS Glue Data Catalog. Such an
 // entry is a pointer to a metadata file. iceberg/publish decides what it points to.
 //
+// It sends signed JSON requests itself (api.go), because AWS's client for Glue is slow to build.
+//
 // The package has no goroutines or locks. A Client is safe for concurrent use.
 package glue
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -16,9 +18,6 @@ import (
 
 	"github.com/apache/iceberg-go"
 	"github.com/aws/aws-sdk-go-v2/aws"
-	sigv4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
-	awsglue "github.com/aws/aws-sdk-go-v2/service/glue"
-	"github.com/aws/aws-sdk-go-v2/service/glue/types"
 
 	"tidewater/catalog"
 )
@@ -26,7 +25,7 @@ import (
 // MetadataLocation is the parameter of a table that has its pointer.
 const MetadataLocation = "metadata_location"
 
-// timeout bounds a call, with the retries of the library.
+// timeout bounds a call, with its retries.
 const timeout = 30 * time.Second
 
 // Config says where Glue is.
@@ -39,35 +38,17 @@ type Config struct {
 
 // Client is one Data Catalog.
 type Client struct {
-	api *awsglue.Client
-	id  *string
-
+	cfg    Config
 	outage atomic.Pointer[outage] // the last one
 }
 
 // New returns a client. It makes no request.
 func New(cfg Config) *Client {
-	return &Client{id: optional(cfg.CatalogID),
-		api: awsglue.New(awsglue.Options{Region: cfg.Region, BaseEndpoint: optional(cfg.Endpoint), Credentials: cfg.Keys, HTTPClient: cfg.HTTP,
-			HTTPSignerV4: newSigners{}})}
-}
-
-// newSigners signs each request with a new signer. A signer keeps what it derives from a secret key
-// until the day ends, also if an operator corrects that key.
-type newSigners struct{}
-
-// SignHTTP implements awsglue.HTTPSignerV4.
-func (newSigners) SignHTTP(ctx context.Context, keys aws.Credentials, r *http.Request, payloadHash, service, region string, at time.Time,
-	options ...func(*sigv4.SignerOptions),
-) error {
-	return sigv4.NewSigner().SignHTTP(ctx, keys, r, payloadHash, service, region, at, options...)
-}
-
-func optional(text string) *string {
-	if text == "" {
-		return nil
-	}
-	return &text
+	cfg.Endpoint = cmp.Or(cfg.Endpoint, endpointOf(cfg.Region)+"/")
+	// Glue never redirects, and the target of a redirect must not get the session token.
+	cfg.HTTP = new(*cmp.Or(cfg.HTTP, http.DefaultClient))
+	cfg.HTTP.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &Client{cfg: cfg}
 }
 
 // Name is the name of a table in Glue.
@@ -88,35 +69,29 @@ type Entry struct {
 	// Version changes with each update.
 	Version string
 	// Description and comments are what users have written about the table and its columns.
-	description *string
-	comments    map[string]*string
+	description string
+	comments    map[string]string
 }
 
 // Get returns a table's entry, or nil if there is none.
 func (c *Client) Get(ctx context.Context, name Name) (*Entry, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	got, err := c.api.GetTable(ctx, &awsglue.GetTableInput{CatalogId: c.id, DatabaseName: &name.Database, Name: &name.Table})
+	got, err := c.call(ctx, "GetTable", request{DatabaseName: name.Database, Name: name.Table})
 	if c.note(err); isMissing(err) || err == nil && got.Table == nil {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("get table %s: %w", name, err)
 	}
-	e := &Entry{Parameters: got.Table.Parameters, Version: aws.ToString(got.Table.VersionId), description: got.Table.Description,
-		comments: map[string]*string{}}
-	if storage := got.Table.StorageDescriptor; storage != nil {
-		for _, column := range storage.Columns {
-			e.comments[aws.ToString(column.Name)] = column.Comment
-		}
+	e := &Entry{Parameters: got.Table.Parameters, Version: got.Table.VersionID, description: got.Table.Description, comments: map[string]string{}}
+	for _, column := range got.Table.StorageDescriptor.Columns {
+		e.comments[column.Name] = column.Comment
 	}
 	return e, nil
 }
 
-func isMissing(err error) bool {
-	_, missing := errors.AsType[*types.EntityNotFoundException](err)
-	return missing
-}
+func isMissing(err error) bool { return isException(err, "EntityNotFoundException") }
 
 // Table is what Put stores.
 type Table struct {
@@ -133,13 +108,13 @@ type Table struct {
 func (c *Client) Put(ctx context.Context, name Name, old *Entry, t Table) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	input := &types.TableInput{Name: &name.Table, TableType: aws.String("EXTERNAL_TABLE"), Parameters: map[string]string{},
-		StorageDescriptor: &types.StorageDescriptor{Location: &t.Location, Columns: columnsOf(t.Schema)}}
+	input := &tableInput{Name: name.Table, TableType: "EXTERNAL_TABLE", Parameters: map[string]string{},
+		StorageDescriptor: storageDescriptor{Location: t.Location, Columns: columnsOf(t.Schema)}}
 	if old != nil {
 		maps.Copy(input.Parameters, old.Parameters)
 		input.Description = old.description
 		for i, column := range input.StorageDescriptor.Columns {
-			input.StorageDescriptor.Columns[i].Comment = old.comments[*column.Name]
+			input.StorageDescriptor.Columns[i].Comment = old.comments[column.Name]
 		}
 	}
 	maps.Copy(input.Parameters, t.Parameters)
@@ -149,8 +124,7 @@ func (c *Client) Put(ctx context.Context, name Name, old *Entry, t Table) error 
 		err = c.create(ctx, name, input)
 	} else {
 		// Without SkipArchive, Glue keeps each version until the account's quota is used up.
-		_, err = c.api.UpdateTable(ctx, &awsglue.UpdateTableInput{CatalogId: c.id, DatabaseName: &name.Database, TableInput: input,
-			VersionId: optional(old.Version), SkipArchive: aws.Bool(true)})
+		_, err = c.call(ctx, "UpdateTable", request{DatabaseName: name.Database, TableInput: input, VersionID: old.Version, SkipArchive: true})
 	}
 	if c.note(err); err != nil {
 		return fmt.Errorf("write table %s: %w", name, err)
@@ -159,16 +133,16 @@ func (c *Client) Put(ctx context.Context, name Name, old *Entry, t Table) error 
 }
 
 // create makes the database only if it is missing, so the broker needs no right to that otherwise.
-func (c *Client) create(ctx context.Context, name Name, input *types.TableInput) error {
-	request := &awsglue.CreateTableInput{CatalogId: c.id, DatabaseName: &name.Database, TableInput: input}
-	if _, err := c.api.CreateTable(ctx, request); !isMissing(err) {
+func (c *Client) create(ctx context.Context, name Name, input *tableInput) error {
+	table := request{DatabaseName: name.Database, TableInput: input}
+	if _, err := c.call(ctx, "CreateTable", table); !isMissing(err) {
 		return err
 	}
-	_, err := c.api.CreateDatabase(ctx, &awsglue.CreateDatabaseInput{CatalogId: c.id, DatabaseInput: &types.DatabaseInput{Name: &name.Database}})
-	if _, exists := errors.AsType[*types.AlreadyExistsException](err); err != nil && !exists {
+	_, err := c.call(ctx, "CreateDatabase", request{DatabaseInput: &databaseInput{Name: name.Database}})
+	if err != nil && !isException(err, "AlreadyExistsException") {
 		return err
 	}
-	_, err = c.api.CreateTable(ctx, request)
+	_, err = c.call(ctx, "CreateTable", table)
 	return err
 }
 
@@ -176,7 +150,7 @@ func (c *Client) create(ctx context.Context, name Name, input *types.TableInput)
 func (c *Client) Delete(ctx context.Context, name Name) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, err := c.api.DeleteTable(ctx, &awsglue.DeleteTableInput{CatalogId: c.id, DatabaseName: &name.Database, Name: &name.Table})
+	_, err := c.call(ctx, "DeleteTable", request{DatabaseName: name.Database, Name: name.Table})
 	if err != nil && !isMissing(err) {
 		return fmt.Errorf("delete table %s: %w", name, err)
 	}

@@ -1,12 +1,6 @@
 package glue
 
-import (
-	"context"
-	"errors"
-	"time"
-
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
-)
+import "time"
 
 // outagePause is how long Away reports an outage after the last request that has met it.
 const outagePause = 5 * time.Second
@@ -28,11 +22,7 @@ func (c *Client) Away() error {
 
 // note keeps the error of a request if it shows an outage.
 func (c *Client) note(err error) {
-	var answer interface{ ErrorCode() string }
-	if err == nil || errors.Is(err, context.Canceled) {
-		return
-	}
-	if !errors.As(err, &answer) || retry.IsErrorRetryables(retry.DefaultRetryables).IsErrorRetryable(err).Bool() {
+	if transient(err) {
 		c.outage.Store(&outage{err, time.Now()})
 	}
 }

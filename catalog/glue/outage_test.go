@@ -1,15 +1,12 @@
 package glue
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/aws/aws-sdk-go-v2/aws"
 )
 
 type answer struct {
@@ -32,9 +29,7 @@ func TestOnlyAnOutagePausesRequests(t *testing.T) {
 		{400, `{"__type": "AccessDeniedException"}`}: false, {400, `{"__type": "EntityNotFoundException"}`}: false, {200, "{}"}: false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := New(Config{Region: "r", HTTP: &http.Client{Transport: a}, Keys: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
-				return aws.Credentials{AccessKeyID: "a", SecretAccessKey: "b"}, nil
-			})})
+			c := New(Config{Region: "r", HTTP: &http.Client{Transport: a}, Keys: testKeys})
 			if _, err := c.Get(t.Context(), Name{"topics", "t"}); (c.Away() != nil) != away {
 				t.Errorf("%v: after the error %v, Away returns %v", a, err, c.Away())
 			}

@@ -47,7 +47,10 @@ func must(t *testing.T, err error) {
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, clock: time.Now().Add(-100 * time.Hour).Truncate(time.Second), glue: gluetest.New(t), log: icebergtest.NewPartition(record.TopicID{1}, 0)}
 	now := func() time.Time { return w.clock }
-	client := glue.New(glue.Config{Endpoint: w.glue.URL, Region: "here", Keys: aws.AnonymousCredentials{}, HTTP: &http.Client{}})
+	keys := aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+		return aws.Credentials{AccessKeyID: "a", SecretAccessKey: "b"}, nil
+	})
+	client := glue.New(glue.Config{Endpoint: w.glue.URL, Region: "here", Keys: keys, HTTP: &http.Client{}})
 	w.Publisher = Publisher{Catalog: icebergtest.NewCatalog("s3://lake/tables"), FS: tablefs.FS{Store: objstore.NewMem(now), Root: "s3://lake"},
 		Ident: catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "Web-Clicks"}, Owner: commit.Owner{Topic: record.TopicID{1}, Incarnation: 2},
 		Glue: func(string) (*glue.Client, error) { return client, nil }, Now: now}

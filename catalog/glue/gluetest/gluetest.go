@@ -26,7 +26,7 @@ type Server struct {
 // Fault is what happens to a request.
 type Fault int
 
-// The faults. Both errors are of a kind that the client library does not retry.
+// The faults. Both errors are of a kind that the client does not retry.
 const (
 	None Fault = iota
 	Denied
