@@ -4,7 +4,8 @@ GO ?= go
 # One static binary; tests and linters take the packages as they were built for
 # it, so that nothing is compiled twice. Only the race detector needs cgo.
 export CGO_ENABLED = 0
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+# The linker drops the data for debuggers, so the compiler need not write it. Stack traces and profiles do not use it.
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 STATICCHECK_VERSION := v0.8.2
 # With the tag, Pebble uses the same zstd as the binary, and compiles no C.
 RACE_FLAGS = -race -tags pebblegozstd
@@ -16,7 +17,7 @@ help: ## this list
 	@$(call list,Makefile,18)
 
 build: ## bin/tidewater, static
-	$(GO) build -ldflags "-s -w" -o bin/tidewater ./cmd/tidewater
+	@GO="$(GO)" ./cmd/tidewater/build
 
 demo: build ## the main job, end to end, on embedded defaults (KEEP=1 leaves it running)
 	$(GO) run ./demo -binary bin/tidewater $(if $(KEEP),-keep)
