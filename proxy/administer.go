@@ -7,9 +7,11 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/loopback"
 	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
 )
@@ -41,7 +43,7 @@ func (x *exchange) cluster() (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &cluster{x, client.Text(resp.ClusterID), resp.ControllerID}, nil
+	return &cluster{x, loopback.Text(resp.ClusterID), resp.ControllerID}, nil
 }
 
 // inCluster checks the cluster's id in the path.
@@ -153,17 +155,13 @@ func (c *cluster) createTopic() (any, error) {
 	for _, p := range r.Configs {
 		asked.Configs = append(asked.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: p.Name, Value: p.Value})
 	}
-	resp, err := client.Call[*kmsg.CreateTopicsResponse](c.ctx, c.kafka,
-		&kmsg.CreateTopicsRequest{Version: 7, Topics: []kmsg.CreateTopicsRequestTopic{asked}, TimeoutMillis: changeTimeoutMs, ValidateOnly: r.ValidateOnly})
+	got, err := c.kafka.Loopback.CreateTopic(c.ctx, asked, changeTimeoutMs*time.Millisecond, r.ValidateOnly)
 	if err != nil {
-		return nil, err
-	}
-	got := resp.Topics[0] // a response has each topic of its request
-	if err := fault.Kafka("create topic", got.ErrorCode, got.ErrorMessage); err != nil {
-		if e := fault.Of(err); e.Code == fault.NoTopic {
+		e := fault.Of(err)
+		if e.Code == fault.NoTopic {
 			e.Code = fault.BadRequest // the name is invalid
 		}
-		return nil, err
+		return nil, e
 	}
 	if !r.ValidateOnly {
 		c.status = http.StatusCreated
@@ -187,7 +185,7 @@ func (c *cluster) addPartitions() (any, error) {
 		&kmsg.CreatePartitionsRequest{Version: 3, Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: t.Name, Count: r.Partitions}},
 			TimeoutMillis: changeTimeoutMs})
 	if err == nil {
-		err = fault.Kafka("topic "+t.Name, resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
+		err = loopback.CodeError("topic "+t.Name, resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 	}
 	return c.describeTopic(t.Name, t.Internal, int(r.Partitions), len(t.Partitions[0].Replicas)), err
 }
@@ -200,7 +198,7 @@ func (c *cluster) deleteTopic() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, fault.Kafka("topic "+name, resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
+	return nil, loopback.CodeError("topic "+name, resp.Topics[0].ErrorCode, resp.Topics[0].ErrorMessage)
 }
 
 func (c *cluster) describeConfig(p kmsg.DescribeConfigsResponseResourceConfig) object {
@@ -279,5 +277,5 @@ func (c *cluster) alter(properties []property, validateOnly bool) error {
 	if err != nil {
 		return err
 	}
-	return fault.Kafka("topic "+asked.ResourceName, resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+	return loopback.CodeError("topic "+asked.ResourceName, resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/loopback"
 	"tidewater/proxy/client"
-	"tidewater/proxy/fault"
 )
 
 func (x *exchange) listBrokers() (any, error) {
@@ -47,7 +47,7 @@ func (x *exchange) configs(topic string) ([]kmsg.DescribeConfigsResponseResource
 		return nil, err
 	}
 	r := resp.Resources[0] // a response has each resource of its request
-	return r.Configs, fault.Kafka("topic "+topic, r.ErrorCode, r.ErrorMessage)
+	return r.Configs, loopback.CodeError("topic "+topic, r.ErrorCode, r.ErrorMessage)
 }
 
 func (x *exchange) getTopic() (any, error) {

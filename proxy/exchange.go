@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/broker/loopback"
 	"tidewater/broker/registry"
 	"tidewater/internal/httpserver/webguard"
 	"tidewater/internal/observe/loglimit"
@@ -335,5 +336,5 @@ func (x *exchange) place() (*client.Place, error) {
 	if err != nil {
 		return nil, fault.New(fault.NoPartition, "a partition is a number from 0 on")
 	}
-	return &client.Place{Topic: t, Partition: int32(n), Position: client.Unknown}, t.Check(int32(n))
+	return &client.Place{Topic: t, Partition: int32(n), Position: loopback.NoPosition}, t.Check(int32(n))
 }

@@ -15,7 +15,7 @@ func (b *Broker) deadLettersPart() Part {
 		Name: "dead letters", Metrics: w.Metrics,
 		Open: func(context.Context) error {
 			w.Open(deadletters.Config{
-				Node: b.cfg.NodeID, Shares: b.coordinators.Shares, Controller: b.controller, Leader: b.coordinators.LeaderOf, Log: b.log,
+				Shares: b.coordinators.Shares, Controller: b.controller, Leader: b.coordinators.LeaderOf, Log: b.log,
 				Kafka: loopback.NewCaller(b.cfg.NodeID, b.kafka, b.member.Calls()), Authorizer: b.gate.Authorizer(), Password: b.gate.Users().Stamp,
 			})
 			return nil

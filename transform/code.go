@@ -32,13 +32,13 @@ func (c *client) storeCode(ctx context.Context, name string, packed []byte) (at 
 	if err != nil {
 		return 0, err
 	}
-	err = retry(ctx, callPatience, func() (err error) { // a second copy does no harm
+	err = retryFor(callPatience).Do(ctx, func() (err error) { // a second copy does no harm
 		if topic = c.s.cfg.Controller.View().Topic(topic.ID); topic == nil {
-			return final{cluster.ErrUnknownTopic}
+			return cluster.ErrUnknownTopic
 		}
 		at, err = c.produce(ctx, nil, outBatch{topic: topic, batch: batch})
 		if refused := (*refusal)(nil); errors.As(err, &refused) {
-			return final{fmt.Errorf("%w: %s", err, refused.reason)}
+			return fmt.Errorf("%w: %s", err, refused.reason)
 		}
 		return err
 	})
@@ -75,7 +75,7 @@ func (c *client) loadCode(ctx context.Context, t *cluster.Transform) ([]byte, er
 	if topic == nil {
 		return nil, errCodeMissing
 	}
-	fetched, err := c.fetch(ctx, c.s.cfg.Leader(topic, 0), record.PartitionID{Topic: topic.ID}, t.CodeOffset, 1)
+	fetched, err := c.fetch(ctx, c.s.cfg.Leader(topic, 0), topic.Ref(), 0, t.CodeOffset, 1)
 	if errors.Is(err, kerr.OffsetOutOfRange) {
 		return nil, errCodeMissing
 	} else if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
+	"tidewater/broker/loopback"
 	"tidewater/internal/limit/parallel"
 	"tidewater/security/auth"
 )
@@ -139,7 +140,7 @@ func (c *caller) setAt(ctx context.Context, t cluster.Transform, at []position) 
 // deleteGroup deletes a group that no transform names. If that fails, a few offsets stay, which
 // nothing reads.
 func (c *caller) deleteGroup(ctx context.Context, t *cluster.Transform) {
-	if node, err := c.coordinator(ctx, groupCoordinator, t.Group()); err == nil {
-		_, _ = call[*kmsg.DeleteGroupsResponse](ctx, c.client, node, &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{t.Group()}})
+	if node, err := c.kafka.FindCoordinator(ctx, loopback.GroupCoordinator, t.Group()); err == nil {
+		_, _ = loopback.Call[*kmsg.DeleteGroupsResponse](ctx, c.kafka, node, &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{t.Group()}})
 	}
 }

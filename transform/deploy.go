@@ -148,7 +148,7 @@ func (c *caller) bindTopics(v *cluster.View, t *cluster.Transform, d *api.Deploy
 			return fmt.Errorf("topic %s is not copied to the bucket, so after a restore the output would not match the input: "+
 				"set remote.storage.enable=true on it, or accept that with --allow-untiered", name)
 		default:
-			refs[i] = cluster.TopicRef{ID: topic.ID, Name: name}
+			refs[i] = topic.Ref()
 		}
 	}
 	t.Input, t.Outputs, t.DeadLetter = refs[0], refs[1:1+len(d.Outputs)], cluster.TopicRef{}
@@ -183,19 +183,11 @@ func (c *caller) createOutputs(ctx context.Context, t *cluster.Transform) error 
 			continue
 		}
 		topic := c.outputFor(input, ref.Name, ref == &t.DeadLetter)
-		resp, err := call[*kmsg.CreateTopicsResponse](ctx, c.client, c.s.cfg.Node, &kmsg.CreateTopicsRequest{Version: 7,
-			TimeoutMillis: int32(requestTimeout.Milliseconds()), Topics: []kmsg.CreateTopicsRequestTopic{topic}})
-		if err != nil {
-			return err
-		}
-		if len(resp.Topics) != 1 {
-			return errIncomplete
-		}
-		made := &resp.Topics[0]
-		if made.ErrorCode == kerr.TopicAuthorizationFailed.Code {
+		made, err := c.kafka.CreateTopic(ctx, topic, requestTimeout, false)
+		if errors.Is(err, kerr.TopicAuthorizationFailed) {
 			return denied("topic %s does not exist, and %s lacks the right to create it", ref.Name, c.who.Principal)
 		}
-		if err := codeError("create topic "+ref.Name, made.ErrorCode, made.ErrorMessage); err != nil {
+		if err != nil {
 			return err
 		}
 		ref.ID, c.resp.Created = made.TopicID, append(c.resp.Created, ref.Name)

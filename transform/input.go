@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
+	"tidewater/broker/loopback"
+	"tidewater/internal/fetch"
 	"tidewater/internal/record"
 	"tidewater/transform/guest"
 )
@@ -28,6 +30,15 @@ type position struct {
 	// epoch is that of the record before next, -1 if it is not known. With it, the group
 	// coordinator lowers a position whose records were lost.
 	epoch record.LeaderEpoch
+}
+
+func positionOf(p loopback.Position) position {
+	return position{record.Offset(p.Offset), record.LeaderEpoch(p.Epoch)}
+}
+
+// in returns the position together with its partition, for a request.
+func (p position) in(topic cluster.TopicRef, partition int32) loopback.PartitionOffset {
+	return loopback.PartitionOffset{Topic: topic, Partition: partition, Position: loopback.Position{Offset: int64(p.next), Epoch: int32(p.epoch)}}
 }
 
 // input is the committed records from a position on.
@@ -55,8 +66,8 @@ func (in *input) after(n int) position {
 }
 
 // readInput reads from a partition at its leader. The caller calls release.
-func (c *client) readInput(ctx context.Context, leader int32, id record.PartitionID, from record.Offset) (*input, error) {
-	fetched, err := c.fetch(ctx, leader, id, from, fetchBytes)
+func (c *client) readInput(ctx context.Context, leader int32, topic cluster.TopicRef, partition int32, from record.Offset) (*input, error) {
+	fetched, err := c.fetch(ctx, leader, topic, partition, from, fetchBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -86,21 +97,12 @@ var errNothingFetched = errors.New("a Fetch returned no records: the transform's
 // decode adds the committed records from in.end on, until the input is full. It calls awaitLarge
 // before it decompresses a batch that exceeds inputBytesMax.
 func (in *input) decode(fetched *kmsg.FetchResponseTopicPartition, awaitLarge func() error) error {
-	aborted := fetched.AbortedTransactions
-	slices.SortFunc(aborted, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
-		return cmp.Compare(a.FirstOffset, b.FirstOffset)
-	})
-	aborting := map[int64]bool{} // the producers whose open transaction is aborted
+	isAborted := fetch.AbortFilter(fetched.AbortedTransactions)
 	for b, err := range record.Batches(fetched.RecordBatches) {
 		if err != nil {
 			return fmt.Errorf("read the batch at offset %d: %w", in.end.next, err)
 		}
-		for ; len(aborted) > 0 && record.Offset(aborted[0].FirstOffset) <= b.LastOffset(); aborted = aborted[1:] {
-			aborting[aborted[0].ProducerID] = true
-		}
-		if b.Control() {
-			delete(aborting, b.ProducerID())
-		} else if !b.Transactional() || !aborting[b.ProducerID()] {
+		if !isAborted(b) && !b.Control() {
 			if whole, err := in.add(b, awaitLarge); !whole {
 				return err
 			}

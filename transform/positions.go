@@ -6,9 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"tidewater/broker/cluster"
+	"tidewater/broker/loopback"
 	"tidewater/internal/record"
 	"tidewater/transform/api"
 )
@@ -91,15 +90,12 @@ func (c *caller) keepPositions(ctx context.Context, t *cluster.Transform, at []p
 
 // allPositions is positions for the first partitions of the input.
 func (c *client) allPositions(ctx context.Context, t *cluster.Transform, partitions int, stable bool) (at []position, _ error) {
-	all := make([]int32, partitions)
+	all := make([]loopback.PartitionOffset, partitions)
 	for p := range all {
-		all[p] = int32(p)
+		all[p] = loopback.PartitionOffset{Topic: t.Input, Partition: int32(p)}
 	}
-	err := retry(ctx, callPatience, func() error {
-		node, err := c.coordinator(ctx, groupCoordinator, t.Group())
-		if err == nil {
-			at, err = c.positions(ctx, node, t, all, stable)
-		}
+	err := c.kafka.AtCoordinator(ctx, retryFor(callPatience), loopback.GroupCoordinator, t.Group(), func(node int32) (err error) {
+		at, err = c.positions(ctx, node, t, all, stable)
 		return err
 	})
 	return at, err
@@ -108,36 +104,14 @@ func (c *client) allPositions(ctx context.Context, t *cluster.Transform, partiti
 // storePositions gives a transform a new group with the positions.
 func (c *caller) storePositions(ctx context.Context, t *cluster.Transform, at []position) error {
 	t.Run, t.Partitions = rand.Uint64(), int32(len(at))
-	offsets := make([]kmsg.OffsetCommitRequestTopicPartition, len(at))
+	offsets := make([]loopback.PartitionOffset, len(at))
 	for p := range at {
-		offsets[p] = kmsg.OffsetCommitRequestTopicPartition{Partition: int32(p), Offset: int64(at[p].next), LeaderEpoch: int32(at[p].epoch)}
+		offsets[p] = at[p].in(t.Input, int32(p))
 	}
 	user := c.s.newClient(t.User, t.Name)
 	for some := range slices.Chunk(offsets, offsetsPerCommit) {
-		req := kmsg.NewPtrOffsetCommitRequest()
-		req.Version, req.Group, req.Topics = 8, t.Group(), []kmsg.OffsetCommitRequestTopic{{Topic: t.Input.Name, Partitions: some}}
-		if err := retry(ctx, callPatience, func() error { return user.commitOffsets(ctx, req) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *client) commitOffsets(ctx context.Context, req *kmsg.OffsetCommitRequest) error {
-	node, err := c.coordinator(ctx, groupCoordinator, req.Group)
-	if err != nil {
-		return err
-	}
-	resp, err := call[*kmsg.OffsetCommitResponse](ctx, c, node, req)
-	if err != nil {
-		return err
-	}
-	if len(resp.Topics) != 1 {
-		return errIncomplete
-	}
-	for _, p := range resp.Topics[0].Partitions {
-		if err := codeError("store the position", p.ErrorCode, nil); err != nil {
-			return err
+		if err := user.kafka.CommitOffsets(ctx, retryFor(callPatience), &loopback.GroupMember{Group: t.Group()}, some); err != nil {
+			return fmt.Errorf("store the position: %w", err)
 		}
 	}
 	return nil
@@ -146,34 +120,26 @@ func (c *client) commitOffsets(ctx context.Context, req *kmsg.OffsetCommitReques
 // listOffsets returns the offsets of committed records for a time of ListOffsets, by partition. It
 // asks for the given number of partitions, or with 0 for all.
 func (c *client) listOffsets(ctx context.Context, ref cluster.TopicRef, time int64, partitions int) (at []position, _ error) {
-	err := retry(ctx, callPatience, func() error {
+	err := retryFor(callPatience).Do(ctx, func() error {
 		topic := c.s.cfg.Controller.View().Topic(ref.ID)
 		if topic == nil {
-			return final{fmt.Errorf("%w: %s", cluster.ErrUnknownTopic, ref.Name)}
+			return fmt.Errorf("%w: %s", cluster.ErrUnknownTopic, ref.Name)
 		}
 		if partitions == 0 {
 			partitions = len(topic.Partitions)
 		}
 		at = slices.Repeat([]position{kept}, partitions)
-		byLeader := map[int32][]kmsg.ListOffsetsRequestTopicPartition{}
+		byLeader := map[int32][]loopback.PartitionOffset{}
 		for p := range int32(partitions) {
 			node := c.s.cfg.Leader(topic, p)
-			byLeader[node] = append(byLeader[node], kmsg.ListOffsetsRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, Timestamp: time})
+			byLeader[node] = append(byLeader[node], loopback.PartitionOffset{Topic: ref, Partition: p})
 		}
 		for node, asked := range byLeader { // order does not matter
-			resp, err := call[*kmsg.ListOffsetsResponse](ctx, c, node, &kmsg.ListOffsetsRequest{Version: 6, ReplicaID: -1, IsolationLevel: readCommitted,
-				Topics: []kmsg.ListOffsetsRequestTopic{{Topic: ref.Name, Partitions: asked}}})
-			if err != nil {
-				return err
-			}
-			if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(asked) {
-				return errIncomplete
-			}
-			for _, p := range resp.Topics[0].Partitions {
-				if err := codeError(fmt.Sprintf("find an offset in %s-%d", ref.Name, p.Partition), p.ErrorCode, nil); err != nil {
-					return err
+			for i, found := range c.kafka.ListOffsets(ctx, node, time, true, asked) {
+				if found.Err != nil {
+					return fmt.Errorf("find an offset: %w", found.Err)
 				}
-				at[p.Partition] = position{record.Offset(p.Offset), record.LeaderEpoch(p.LeaderEpoch)}
+				at[asked[i].Partition] = positionOf(found.Position)
 			}
 		}
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"tidewater/broker/cluster"
-	"tidewater/internal/record"
+	"tidewater/broker/loopback"
 	"tidewater/transform/guest"
 )
 
@@ -46,17 +46,14 @@ func transactionalID(t *cluster.Transform, partition int32) string {
 // afterwards, and its open transaction is aborted.
 func fence(ctx context.Context, c *client, t *cluster.Transform, partition int32, patience time.Duration) (*session, error) {
 	s, id := &session{client: c, t: t, partition: partition}, transactionalID(t, partition)
-	err := retry(ctx, patience, func() (err error) {
-		if s.txnNode, err = c.coordinator(ctx, transactionCoordinator, id); err != nil {
-			return err
-		}
-		resp, err := call[*kmsg.InitProducerIDResponse](ctx, c, s.txnNode, &kmsg.InitProducerIDRequest{Version: 5,
+	err := c.kafka.AtCoordinator(ctx, retryFor(patience), loopback.TransactionCoordinator, id, func(node int32) error {
+		resp, err := loopback.Call[*kmsg.InitProducerIDResponse](ctx, c.kafka, node, &kmsg.InitProducerIDRequest{Version: 5,
 			TransactionalID: &id, TransactionTimeoutMillis: int32(transactionTimeout.Milliseconds()), ProducerID: -1, ProducerEpoch: -1})
 		if err != nil {
 			return err
 		}
-		s.producer, s.epoch = resp.ProducerID, resp.ProducerEpoch
-		return codeError("begin a session", resp.ErrorCode, nil)
+		s.txnNode, s.producer, s.epoch = node, resp.ProducerID, resp.ProducerEpoch
+		return loopback.CodeError("begin a session", resp.ErrorCode, nil)
 	})
 	return s, err
 }
@@ -78,13 +75,10 @@ func openSession(ctx context.Context, c *client, t *cluster.Transform, partition
 	if now := (cluster.Transforms{View: v}).Get(t.Name); now == nil || now.Revision != t.Revision {
 		return nil, cluster.ErrTransformChanged
 	}
-	err = retry(ctx, openPatience, func() (err error) {
-		if s.groupNode, err = c.coordinator(ctx, groupCoordinator, t.Group()); err != nil {
-			return err
-		}
-		at, err := c.positions(ctx, s.groupNode, t, []int32{partition}, true)
+	err = c.kafka.AtCoordinator(ctx, retryFor(openPatience), loopback.GroupCoordinator, t.Group(), func(node int32) error {
+		at, err := c.positions(ctx, node, t, []loopback.PartitionOffset{{Topic: t.Input, Partition: partition}}, true)
 		if err == nil {
-			s.at = at[0]
+			s.groupNode, s.at = node, at[0]
 		}
 		return err
 	})
@@ -131,7 +125,7 @@ func (s *session) produce(ctx context.Context, b outBatch) error {
 }
 
 func (s *session) commitPosition(ctx context.Context, at position) error {
-	resp, err := call[*kmsg.TxnOffsetCommitResponse](ctx, s.client, s.groupNode, &kmsg.TxnOffsetCommitRequest{Version: 5,
+	resp, err := loopback.Call[*kmsg.TxnOffsetCommitResponse](ctx, s.client.kafka, s.groupNode, &kmsg.TxnOffsetCommitRequest{Version: 5,
 		TransactionalID: transactionalID(s.t, s.partition), Group: s.t.Group(), ProducerID: s.producer, ProducerEpoch: s.epoch, Generation: -1,
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: s.t.Input.Name,
 			Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: s.partition, Offset: int64(at.next), LeaderEpoch: int32(at.epoch)}}}}})
@@ -139,22 +133,23 @@ func (s *session) commitPosition(ctx context.Context, at position) error {
 		return err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return errIncomplete
+		return loopback.ErrIncomplete
 	}
-	return codeError("commit the position", resp.Topics[0].Partitions[0].ErrorCode, nil)
+	return loopback.CodeError("commit the position", resp.Topics[0].Partitions[0].ErrorCode, nil)
 }
 
 func (s *session) end(ctx context.Context, commit bool) error {
-	return retry(ctx, openPatience, func() error { // the previous transaction may still be ending
-		resp, err := call[*kmsg.EndTxnResponse](ctx, s.client, s.txnNode, &kmsg.EndTxnRequest{Version: 5,
+	// The previous transaction may still be ending. Any other error ends the session.
+	retry := retryFor(openPatience)
+	retry.Retriable = func(err error) bool { return errors.Is(err, kerr.ConcurrentTransactions) }
+	return retry.Do(ctx, func() error {
+		resp, err := loopback.Call[*kmsg.EndTxnResponse](ctx, s.client.kafka, s.txnNode, &kmsg.EndTxnRequest{Version: 5,
 			TransactionalID: transactionalID(s.t, s.partition), ProducerID: s.producer, ProducerEpoch: s.epoch, Commit: commit})
 		if err == nil {
-			err = codeError("end the transaction", resp.ErrorCode, nil)
+			err = loopback.CodeError("end the transaction", resp.ErrorCode, nil)
 		}
 		if err == nil {
 			s.producer, s.epoch = resp.ProducerID, resp.ProducerEpoch
-		} else if !errors.Is(err, kerr.ConcurrentTransactions) {
-			return final{err}
 		}
 		return err
 	})
@@ -162,27 +157,14 @@ func (s *session) end(ctx context.Context, commit bool) error {
 
 // positions returns the positions of a transform in some partitions; next is -1 for one that is
 // missing. With stable, it fails while a transaction may still change one.
-func (c *client) positions(ctx context.Context, node int32, t *cluster.Transform, partitions []int32, stable bool) ([]position, error) {
-	resp, err := call[*kmsg.OffsetFetchResponse](ctx, c, node, &kmsg.OffsetFetchRequest{Version: 7, Group: t.Group(), RequireStable: stable,
-		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Input.Name, Partitions: partitions}}})
-	if err == nil {
-		err = codeError("read the position", resp.ErrorCode, nil)
-	}
+func (c *client) positions(ctx context.Context, node int32, t *cluster.Transform, partitions []loopback.PartitionOffset, stable bool) ([]position, error) {
+	committed, err := c.kafka.FetchOffsets(ctx, node, t.Group(), stable, partitions)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read the position: %w", err)
 	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(partitions) {
-		return nil, errIncomplete
-	}
-	all := make([]position, len(partitions))
-	for i, p := range resp.Topics[0].Partitions {
-		if err := codeError("read the position", p.ErrorCode, nil); err != nil {
-			return nil, err
-		}
-		if p.Partition != partitions[i] {
-			return nil, errIncomplete
-		}
-		if all[i] = (position{record.Offset(p.Offset), record.LeaderEpoch(p.LeaderEpoch)}); p.Offset < 0 && p.Partition >= t.Partitions {
+	all := make([]position, len(committed))
+	for i, p := range committed {
+		if all[i] = positionOf(p.Position); p.Offset < 0 && p.Partition >= t.Partitions {
 			all[i].next = 0 // the partition is newer than the position
 		}
 	}

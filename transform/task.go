@@ -96,7 +96,7 @@ func (k *task) unwatch() {
 // prepare looks for more.
 func (k *task) step(ctx context.Context) error {
 	began := time.Now()
-	in, err := k.r.client.readInput(ctx, k.r.s.cfg.Node, k.id(), k.session.at.next)
+	in, err := k.r.client.readInput(ctx, k.r.s.cfg.Node, k.r.t.Input, k.partition, k.session.at.next)
 	if err != nil {
 		return err
 	}

@@ -141,7 +141,7 @@ func sizeOf(r api.Record) int {
 
 // newest returns the newest committed records of a topic, oldest first.
 func (c *caller) newest(ctx context.Context, topic *cluster.Topic) (records []api.Record, _ error) {
-	ref := cluster.TopicRef{ID: topic.ID, Name: topic.Name}
+	ref := topic.Ref()
 	ends, err := c.listOffsets(ctx, ref, api.Latest, len(topic.Partitions))
 	if err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (c *caller) newest(ctx context.Context, topic *cluster.Topic) (records []ap
 			continue
 		}
 		read++
-		in, err := c.readInput(ctx, c.s.cfg.Leader(topic, p), record.PartitionID{Topic: topic.ID, Partition: p}, from)
+		in, err := c.readInput(ctx, c.s.cfg.Leader(topic, p), ref, p, from)
 		if err != nil {
 			return nil, err
 		}

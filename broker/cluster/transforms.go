@@ -101,6 +101,9 @@ type TopicRef struct {
 	Name string
 }
 
+// Ref returns the id and the name of the topic.
+func (t *Topic) Ref() TopicRef { return TopicRef{t.ID, t.Name} }
+
 // Group returns the group that has the transform's position.
 func (t *Transform) Group() string {
 	return fmt.Sprintf("%s%s.%016x", auth.TransformPrefix, t.Name, t.Run)

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,6 +13,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinator/share"
 	"tidewater/broker/kafka"
+	"tidewater/broker/loopback"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
@@ -68,7 +67,7 @@ func (d *delivery) run(ctx context.Context) error {
 			return fmt.Errorf("read %s-%d: %w", d.sourceTopic, key.Partition, err)
 		}
 	}
-	if err := d.send(ctx, letters); !refused(err) {
+	if err := d.send(ctx, letters); !loopback.BatchRefused(err) {
 		return err
 	}
 	return d.sendSingly(ctx, letters[:min(len(letters), singlesMax)])
@@ -124,19 +123,12 @@ func (d *delivery) prepare(ctx context.Context, v *cluster.View, props kafkaconf
 }
 
 func (d *delivery) create(ctx context.Context, name string) error {
-	resp, err := d.call(ctx, d.w.cfg.Node, &kmsg.CreateTopicsRequest{Version: 7, TimeoutMillis: int32(stepTimeout.Milliseconds()),
-		Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: -1, ReplicationFactor: -1,
-			Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: topicconfig.TakesDeadLetters, Value: new("true")}}}}})
-	if err != nil {
-		return err
-	}
-	for _, t := range resp.(*kmsg.CreateTopicsResponse).Topics {
-		err = kerr.ErrorForCode(t.ErrorCode)
-	}
+	_, err := d.client().CreateTopic(ctx, kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: topicconfig.TakesDeadLetters, Value: new("true")}}}, stepTimeout, false)
 	// Another partition of the group may have created it first.
 	v := d.w.cfg.Controller.View()
 	if d.topic = v.TopicByName(name); d.topic == nil {
-		return fmt.Errorf("create topic %s as %s: %w", name, d.user.Principal, cmp.Or(err, error(kerr.UnknownTopicOrPartition)))
+		return fmt.Errorf("as %s: %w", d.user.Principal, cmp.Or(err, loopback.CodeError("create topic "+name, kerr.UnknownTopicOrPartition.Code, nil)))
 	}
 	return kafka.CheckDeadLetterTopic(v, name)
 }
@@ -146,7 +138,7 @@ func (d *delivery) create(ctx context.Context, name string) error {
 func (d *delivery) sendSingly(ctx context.Context, letters []letter) error {
 	for i := range letters {
 		err := d.send(ctx, letters[i:i+1])
-		if refused(err) && (letters[i].key != nil || letters[i].value != nil) {
+		if loopback.BatchRefused(err) && (letters[i].key != nil || letters[i].value != nil) {
 			letters[i].omit(err.Error())
 			err = d.send(ctx, letters[i:i+1])
 		}
@@ -157,11 +149,6 @@ func (d *delivery) sendSingly(ctx context.Context, letters []letter) error {
 	return nil
 }
 
-// refused reports whether the records themselves are the cause of an error of send.
-func refused(err error) bool {
-	return slices.ContainsFunc([]error{kerr.InvalidRecord, kerr.MessageTooLarge, kerr.RecordListTooLarge}, func(e error) bool { return errors.Is(err, e) })
-}
-
 // send produces letters in one batch, and archives their records.
 func (d *delivery) send(ctx context.Context, letters []letter) error {
 	batch, err := d.build(letters)
@@ -169,12 +156,9 @@ func (d *delivery) send(ctx context.Context, letters []letter) error {
 		return err
 	}
 	partition := d.source.Key().Partition % int32(len(d.topic.Partitions))
-	resp, err := d.call(ctx, d.w.cfg.Leader(d.topic, partition), &kmsg.ProduceRequest{Version: 13, Acks: -1, TimeoutMillis: int32(stepTimeout.Milliseconds()),
-		Topics: []kmsg.ProduceRequestTopic{{TopicID: d.topic.ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}}}}})
-	if err == nil {
-		err = produceError(resp.(*kmsg.ProduceResponse))
-	}
-	if err != nil {
+	results := d.client().Produce(ctx, d.w.cfg.Leader(d.topic, partition), d.topic.Ref(), loopback.ProduceOptions{Timeout: stepTimeout},
+		kmsg.ProduceRequestTopicPartition{Partition: partition, Records: batch})
+	if err := results[0].Err; err != nil { // a policy's message never has a value
 		return fmt.Errorf("write to topic %s as %s: %w", d.topic.Name, d.user.Principal, err)
 	}
 	written := make([]share.Letter, len(letters))
@@ -189,25 +173,7 @@ func (d *delivery) send(ctx context.Context, letters []letter) error {
 	return nil
 }
 
-func produceError(resp *kmsg.ProduceResponse) error {
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return errors.New("the response does not match the request")
-	}
-	p := &resp.Topics[0].Partitions[0]
-	if err := kerr.TypedErrorForCode(p.ErrorCode); err != nil && p.ErrorMessage != nil {
-		return fmt.Errorf("%s (%w)", *p.ErrorMessage, err) // a policy's message never has a value
-	}
-	return kerr.ErrorForCode(p.ErrorCode)
-}
-
-func (d *delivery) call(ctx context.Context, node int32, req kmsg.Request) (kmsg.Response, error) {
-	if node == cluster.NoLeader {
-		return nil, kerr.LeaderNotAvailable
-	}
-	resp, err := d.w.cfg.Kafka.Call(ctx, d.user, clientID, node, req)
-	if t, ok := resp.(kmsg.ThrottleResponse); ok {
-		ms, _ := t.Throttle()
-		d.throttle = max(d.throttle, time.Duration(ms)*time.Millisecond)
-	}
-	return resp, err
+// client sends requests as the group's user. The Writer waits for that user's quota after the step.
+func (d *delivery) client() loopback.Client {
+	return d.w.cfg.Kafka.Client(d.user, clientID, stepTimeout, func(wait time.Duration) { d.throttle = max(d.throttle, wait) })
 }

@@ -24,7 +24,6 @@ import (
 
 // Config is what a Writer needs of its broker. The functions must be safe for concurrent use.
 type Config struct {
-	Node       int32
 	Shares     *share.Shares
 	Controller *cluster.Controller
 	Kafka      *loopback.Caller

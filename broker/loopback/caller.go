@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -24,9 +25,22 @@ func NewCaller(node int32, server *kafka.Server, network rpc.Network) *Caller {
 	return &Caller{New(node, server, network)}
 }
 
-// Call sends a request in the version that it has, and returns the response. An error leaves open
-// whether the broker has carried out the request.
-func (c *Caller) Call(ctx context.Context, who auth.Client, clientID string, node int32, req kmsg.Request) (kmsg.Response, error) {
+// Client returns a client that acts as a user. timeout limits each request. The client never waits
+// for a quota: it reports each throttle time to throttled, and the feature chooses when to wait.
+func (c *Caller) Client(who auth.Client, clientID string, timeout time.Duration, throttled func(time.Duration)) Client {
+	return Client{Node: c.relay.node, Send: func(ctx context.Context, node int32, req kmsg.Request) (kmsg.Response, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		resp, err := c.send(ctx, who, clientID, node, req)
+		if wait := ThrottleTime(resp); wait > 0 {
+			throttled(wait)
+		}
+		return resp, err
+	}}
+}
+
+// send waits for the user's share of the requests to a broker, and sends one.
+func (c *Caller) send(ctx context.Context, who auth.Client, clientID string, node int32, req kmsg.Request) (kmsg.Response, error) {
 	r := c.relay
 	if !r.up(node) {
 		return nil, fmt.Errorf("broker %d is down", node)
@@ -42,7 +56,8 @@ func (c *Caller) Call(ctx context.Context, who auth.Client, clientID string, nod
 	return r.Send(ctx, who, clientID, node, req)
 }
 
-// Send is Caller.Call without its limits: the caller has to limit its requests to each broker.
+// Send sends a request as a user, and returns the response. The caller has to limit its requests to
+// each broker.
 func (r *Relay) Send(ctx context.Context, who auth.Client, clientID string, node int32, req kmsg.Request) (kmsg.Response, error) {
 	if !r.up(node) {
 		return nil, fmt.Errorf("broker %d is down", node)

@@ -1,18 +1,3 @@
-// Package loopback connects the console's Kafka clients with the brokers of its cluster, without
-// the listeners for clients. So the console needs no password, certificate or advertised address.
-//
-//	kgo.Client ▸ pipe ▸ Relay ▸ kafka.AnswerRelayed                          this broker
-//	                         └▸ rpc.Kafka ▸ Relay.Answer ▸ kafka.AnswerRelayed   another one
-//
-// Each request carries the principal, the groups and the address of the person who is logged in,
-// and the broker that answers checks the ACLs. Brokers trust each other with that, as they do with
-// Raft messages.
-//
-// Transforms use a Caller instead, which sends single requests without a client (caller.go). The
-// HTTP proxy sends such requests with Relay.Send.
-//
-// Each connection has one goroutine, which ends when the client is closed. Nothing is stored.
-// limits.go bounds the requests in progress, and the memory for their answers.
 package loopback
 
 import (

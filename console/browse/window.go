@@ -1,14 +1,12 @@
 package browse
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
+	"tidewater/internal/fetch"
 	"tidewater/internal/record"
 )
 
@@ -61,26 +59,18 @@ func (p *partition) fetch(ctx context.Context, log Log, offset int64) ([]batch, 
 		return nil, err
 	}
 	p.fetchBytes = min(4*p.fetchBytes, fetchBytesMax)
-	slices.SortFunc(got.Aborted, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
-		return cmp.Compare(a.FirstOffset, b.FirstOffset)
-	})
 	var batches []batch
-	aborting := map[int64]bool{} // producers between the start of an aborted transaction and its marker
+	isAborted := fetch.AbortFilter(got.Aborted)
 	for b, err := range record.Batches(got.Batches) {
 		if err != nil {
 			break // the end of a fetch may be part of a batch
 		}
-		for ; len(got.Aborted) > 0 && got.Aborted[0].FirstOffset <= int64(b.LastOffset()); got.Aborted = got.Aborted[1:] {
-			aborting[got.Aborted[0].ProducerID] = true
-		}
 		state := Plain
-		switch {
-		case b.Control():
-			delete(aborting, b.ProducerID())
-		case !b.Transactional():
+		switch aborted := isAborted(b); {
+		case b.Control() || !b.Transactional():
 		case !committed:
 			state = Undecided
-		case aborting[b.ProducerID()]:
+		case aborted:
 			state = Aborted
 		default:
 			state = Committed

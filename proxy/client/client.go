@@ -1,11 +1,12 @@
-// Package client sends the Kafka requests of the HTTP proxy, each with the rights of the client
-// that caused it. It keeps no connection, reads nothing ahead, and buffers no record between two
-// HTTP requests. All supported builds serve the versions that it uses.
+// Package client adds to loopback.Client what only the HTTP proxy needs: its quotas and lanes, the
+// metadata of topics, the choice of partitions, and requests to several leaders. It keeps no
+// connection, reads nothing ahead, and buffers no record between two HTTP requests.
 //
-//	proxy, consumer ▸ Client ▸ quota, lane ▸ loopback ▸ the Kafka API of any broker
+//	proxy, consumer ▸ Client ▸ loopback.Client ▸ quota, lane ▸ the Kafka API of any broker
 //
-// Its errors are those of package fault. All types are safe for concurrent use. A call that needs
-// several brokers asks them at once, and returns when its goroutines have ended.
+// Each request has the rights of the HTTP client that caused it, and fault.Of has the answer for
+// each error. Brokers and Client are safe for concurrent use. A call that needs several brokers
+// asks them at once, and returns when its goroutines have ended.
 package client
 
 import (
@@ -19,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/loopback"
 	"tidewater/internal/loop"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/limits"
@@ -79,12 +81,18 @@ func (b *Brokers) lane(node int32) *limits.Lane {
 
 // Client sends requests as one user.
 type Client struct {
-	Who     auth.Client
-	brokers *Brokers
+	Who auth.Client
+	// Loopback sends single requests as Who, within the proxy's limits.
+	Loopback loopback.Client
+	brokers  *Brokers
 }
 
 // As returns the client of a user.
-func (b *Brokers) As(who auth.Client) *Client { return &Client{who, b} }
+func (b *Brokers) As(who auth.Client) *Client {
+	c := &Client{Who: who, brokers: b}
+	c.Loopback = loopback.Client{Node: b.node, Send: c.send}
+	return c
+}
 
 // throttledFor returns how long a broker has asked the client to wait.
 func (c *Client) throttledFor(node int32, api int16) time.Duration {
@@ -104,70 +112,67 @@ func overQuota(wait time.Duration) error {
 func (c *Client) exchange(ctx context.Context, node int32, req kmsg.Request) (kmsg.Response, error) {
 	b := c.brokers
 	resp, err := b.send(ctx, c.Who, node, req)
-	if t, ok := resp.(kmsg.ThrottleResponse); ok {
-		if ms, _ := t.Throttle(); ms > 0 {
-			key, until := connection{c.Who.Principal, c.Who.Host, node, req.Key()}, time.Now().Add(time.Duration(ms)*time.Millisecond)
-			b.mu.Lock()
-			if until.After(b.throttled[key]) {
-				b.throttled[key] = until
-			}
-			b.mu.Unlock()
+	if wait := loopback.ThrottleTime(resp); wait > 0 {
+		key, until := connection{c.Who.Principal, c.Who.Host, node, req.Key()}, time.Now().Add(wait)
+		b.mu.Lock()
+		if until.After(b.throttled[key]) {
+			b.throttled[key] = until
 		}
+		b.mu.Unlock()
 	}
 	return resp, err
 }
 
-// call sends a request when the client's quota and the broker's lane allow it. Each request has a
+// send sends a request when the client's quota and the broker's lane allow it. Each request has a
 // connection of its own, so only this wait enforces quotas.
-func call[R kmsg.Response](ctx context.Context, c *Client, node int32, req kmsg.Request) (none R, _ error) {
-	if node < 0 {
-		return none, fault.Kafka(kmsg.NameForKey(req.Key()), kerr.LeaderNotAvailable.Code, nil)
+func (c *Client) send(ctx context.Context, node int32, req kmsg.Request) (kmsg.Response, error) {
+	if fetch, ok := req.(*kmsg.FetchRequest); ok {
+		// A Fetch does not wait for a quota: the caller holds memory, and asks again anyway.
+		if wait := c.throttledFor(node, req.Key()); wait > 0 {
+			return nil, overQuota(wait)
+		}
+		// The leader waits for records only if the lane has room for one more waiting request.
+		if fetch.MaxWaitMillis > 0 {
+			if done := c.brokers.lane(node).Wait(&c.Who); done != nil {
+				defer done()
+				return c.exchange(ctx, node, req)
+			}
+			fetch.MaxWaitMillis = 0
+		}
 	}
 	for wait := c.throttledFor(node, req.Key()); wait > 0; wait = c.throttledFor(node, req.Key()) {
 		// The request itself needs time, too.
 		if end, ok := ctx.Deadline(); ok && wait > time.Until(end)/2 || loop.Sleep(ctx, wait) != nil {
-			return none, overQuota(wait)
+			return nil, overQuota(wait)
 		}
 	}
 	done, err := c.brokers.lane(node).Call(ctx, &c.Who)
 	if err != nil {
-		return none, err
+		return nil, err
 	}
 	defer done()
-	resp, err := c.exchange(ctx, node, req)
-	if err != nil {
-		return none, err
-	}
-	return resp.(R), nil
+	return c.exchange(ctx, node, req)
 }
 
 // Call sends a request that every broker answers, once.
 func Call[R kmsg.Response](ctx context.Context, c *Client, req kmsg.Request) (R, error) {
-	return call[R](ctx, c, c.brokers.node, req)
+	return loopback.Call[R](ctx, c.Loopback, c.brokers.node, req)
 }
 
-// passing reports whether an error ends by itself, like an election.
-func passing(err error) bool { return err != nil && fault.Of(err).Code == fault.Unavailable }
+// transient reports whether an error ends by itself, like an election.
+func transient(err error) bool { return err != nil && fault.Of(err).Code == fault.Unavailable }
 
-// retry repeats do while its error is passing and ctx lasts.
-func retry(ctx context.Context, do func() error) error {
-	for {
-		if err := do(); !passing(err) || loop.Sleep(ctx, retryPause) != nil {
-			return err
-		}
+// retry repeats a request while its error is transient and its context lasts.
+var retry = loopback.RetryPolicy{Retriable: transient, Pause: retryPause}
+
+// leaderError makes an unknown topic a transient error. A leader learns of a new topic later than
+// this broker may, so only the metadata decide that a topic does not exist.
+func leaderError(err error) error {
+	if e, ok := errors.AsType[*loopback.Error](err); ok && (e.Code == kerr.UnknownTopicID || e.Code == kerr.UnknownTopicOrPartition) {
+		return &loopback.Error{Subject: e.Subject, Code: kerr.LeaderNotAvailable, Message: e.Message}
 	}
+	return err
 }
-
-// leaderError is fault.Kafka for the answer of a partition's leader. A leader learns of a new topic
-// later than this broker may, so only the metadata decide that a topic does not exist.
-func leaderError(about string, code int16, message *string) error {
-	if code == kerr.UnknownTopicID.Code || code == kerr.UnknownTopicOrPartition.Code {
-		code = kerr.LeaderNotAvailable.Code
-	}
-	return fault.Kafka(about, code, message)
-}
-
-var errIncomplete = errors.New("a broker's response does not match the request")
 
 // eachLeader groups items by their leaders, and calls do for all groups at once.
 func eachLeader[T any](items []T, leader func(T) int32, do func(node int32, own []T, leaders int)) {

@@ -3,16 +3,15 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/loopback"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 	"tidewater/proxy/fault"
@@ -131,24 +130,12 @@ func (c *Client) partition(t *Topic, records []Record) (queues []*queue) {
 
 // produce sends the next batch of each queue to their leader.
 func (c *Client) produce(ctx context.Context, node int32, t *Topic, queues []*queue) {
-	topic := kmsg.ProduceRequestTopic{TopicID: t.ID}
-	for _, q := range queues {
-		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: q.Partition, Records: q.build()})
-	}
-	resp, err := call[*kmsg.ProduceResponse](ctx, c, node,
-		&kmsg.ProduceRequest{Version: 13, Acks: -1, TimeoutMillis: int32(commitTimeout.Milliseconds()), Topics: []kmsg.ProduceRequestTopic{topic}})
-	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(queues)) {
-		err = errIncomplete
-	}
+	batches := make([]kmsg.ProduceRequestTopicPartition, len(queues))
 	for i, q := range queues {
-		switch q.failure = nil; {
-		case err == nil:
-			q.finish(&resp.Topics[0].Partitions[i]) // the response has the order of the request
-		case passing(err):
-			q.failure = err
-		default:
-			q.fail(len(q.records), err)
-		}
+		batches[i] = kmsg.ProduceRequestTopicPartition{Partition: q.Partition, Records: q.build()}
+	}
+	for i, got := range c.Loopback.Produce(ctx, node, t.TopicRef, loopback.ProduceOptions{Timeout: commitTimeout}, batches...) {
+		queues[i].finish(got)
 	}
 }
 
@@ -173,9 +160,9 @@ func (q *queue) build() record.Batch {
 }
 
 // finish applies the leader's answer to the batch in flight.
-func (q *queue) finish(got *kmsg.ProduceResponseTopicPartition) {
+func (q *queue) finish(got loopback.ProduceResult) {
 	batch := q.records[:q.sent]
-	if got.ErrorCode == 0 {
+	if q.failure = nil; got.Err == nil {
 		for i, r := range batch {
 			if r.Offset = got.BaseOffset + int64(i); got.LogAppendTime > 0 {
 				r.Timestamp = got.LogAppendTime
@@ -184,12 +171,13 @@ func (q *queue) finish(got *kmsg.ProduceResponseTopicPartition) {
 		q.records = q.records[q.sent:]
 		return
 	}
-	err := leaderError(q.String(), got.ErrorCode, got.ErrorMessage)
-	tooLarge := errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge)
-	switch {
-	case passing(err):
+	switch err := leaderError(got.Err); {
+	case transient(err):
 		q.failure = err
-	case q.rebuilds < rebuildsMax && tooLarge && len(batch) > 1:
+	case got.ProduceResponseTopicPartition == nil:
+		// The request did not reach the leader, and those for the later batches would not either.
+		q.fail(len(q.records), err)
+	case q.rebuilds < rebuildsMax && loopback.BatchTooLarge(err) && len(batch) > 1:
 		// The topic's max.message.bytes is below the default.
 		size := 0
 		for _, r := range batch {
@@ -200,12 +188,12 @@ func (q *queue) finish(got *kmsg.ProduceResponseTopicPartition) {
 		// A policy refuses the whole batch, and names the records at fault. The others go again.
 		for _, named := range got.ErrorRecords {
 			if i := int(named.RelativeOffset); i >= 0 && i < len(batch) {
-				batch[i].Err = fault.Kafka(q.String(), got.ErrorCode, cmp.Or(named.ErrorMessage, got.ErrorMessage))
+				batch[i].Err = loopback.CodeError(q.String(), got.ErrorCode, cmp.Or(named.ErrorMessage, got.ErrorMessage))
 			}
 		}
 		q.rebuilds, q.records = q.rebuilds+1, slices.DeleteFunc(q.records, func(r *Record) bool { return r.Err != nil })
 	case len(got.ErrorRecords) > 0:
-		q.fail(q.sent, fault.Kafka(q.String(), got.ErrorCode, new(fmt.Sprintf("too many records of this request were refused: %v", err))))
+		q.fail(q.sent, loopback.CodeError(q.String(), got.ErrorCode, new(fmt.Sprintf("too many records of this request were refused: %v", err))))
 	default:
 		q.fail(q.sent, err)
 	}
@@ -213,8 +201,9 @@ func (q *queue) finish(got *kmsg.ProduceResponseTopicPartition) {
 
 // fail gives up the first n records.
 func (q *queue) fail(n int, err error) {
+	answer := fault.Of(err) // once for all records
 	for _, r := range q.records[:n] {
-		r.Err = err
+		r.Err = answer
 	}
 	q.records = q.records[n:]
 }

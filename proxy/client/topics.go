@@ -6,14 +6,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/cluster"
+	"tidewater/broker/loopback"
 	"tidewater/internal/record"
 	"tidewater/proxy/fault"
 )
 
 // Topic is the metadata of a topic. It has one user at a time.
 type Topic struct {
-	Name       string
-	ID         record.TopicID
+	cluster.TopicRef
 	Internal   bool
 	Partitions []kmsg.MetadataResponseTopicPartition // by number
 }
@@ -44,7 +45,7 @@ func (c *Client) metadata(ctx context.Context, topics []kmsg.MetadataRequestTopi
 }
 
 func topicOf(t *kmsg.MetadataResponseTopic) *Topic {
-	return &Topic{Name: *t.Topic, ID: t.TopicID, Internal: t.IsInternal, Partitions: t.Partitions}
+	return &Topic{TopicRef: cluster.TopicRef{ID: t.TopicID, Name: *t.Topic}, Internal: t.IsInternal, Partitions: t.Partitions}
 }
 
 // Topics returns all topics that the user may describe.
@@ -85,15 +86,15 @@ func (c *Client) Refresh(ctx context.Context, t *Topic) error {
 }
 
 func (c *Client) lookUp(ctx context.Context, about string, asked kmsg.MetadataRequestTopic, create bool) (t *Topic, _ error) {
-	err := retry(ctx, func() error {
+	err := retry.Do(ctx, func() error {
 		resp, err := c.metadata(ctx, []kmsg.MetadataRequestTopic{asked}, create)
 		if err != nil {
 			return err
 		}
 		if len(resp.Topics) != 1 {
-			return errIncomplete
+			return loopback.ErrIncomplete
 		}
-		if err = fault.Kafka("topic "+about, resp.Topics[0].ErrorCode, nil); err == nil {
+		if err = loopback.CodeError("topic "+about, resp.Topics[0].ErrorCode, nil); err == nil {
 			t = topicOf(&resp.Topics[0])
 		}
 		return err
@@ -101,21 +102,11 @@ func (c *Client) lookUp(ctx context.Context, about string, asked kmsg.MetadataRe
 	return t, err
 }
 
-// Position is the offset of the next record to read, and the leader epoch of the record before it.
-// Each is -1 if it is unknown.
-type Position struct {
-	Offset int64
-	Epoch  int32
-}
-
-// Unknown is the position of a partition that has none yet.
-var Unknown = Position{-1, -1}
-
 // Place is a position in a partition.
 type Place struct {
 	Topic     *Topic
 	Partition int32
-	Position
+	loopback.Position
 }
 
 // ID names the partition.
@@ -129,29 +120,16 @@ func (p *Place) String() string {
 
 func (p *Place) leader() int32 { return p.Topic.leader(p.Partition) }
 
-type namedPartition struct {
-	topic     string
-	partition int32
+func (p *Place) partitionOffset() loopback.PartitionOffset {
+	return loopback.PartitionOffset{Topic: p.Topic.TopicRef, Partition: p.Partition, Position: p.Position}
 }
 
-func byName(places []*Place) map[namedPartition]*Place {
-	index := make(map[namedPartition]*Place, len(places))
-	for _, p := range places {
-		index[namedPartition{p.Topic.Name, p.Partition}] = p
+func offsetsOf(places []*Place) []loopback.PartitionOffset {
+	offsets := make([]loopback.PartitionOffset, len(places))
+	for i, p := range places {
+		offsets[i] = p.partitionOffset()
 	}
-	return index
-}
-
-// topicRuns calls do for each run of places in the same topic.
-func topicRuns(places []*Place, do func(t *Topic, run []*Place)) {
-	for len(places) > 0 {
-		n := 1
-		for n < len(places) && places[n].Topic.ID == places[0].Topic.ID {
-			n++
-		}
-		do(places[0].Topic, places[:n])
-		places = places[n:]
-	}
+	return offsets
 }
 
 // RefreshAll is Refresh for the topics of places. It returns the first error.
@@ -180,57 +158,24 @@ const (
 // Seek moves places to an edge of their logs. With committed, the end is the last stable offset.
 // After an error, some places may have moved. No partition may be there twice.
 func (c *Client) Seek(ctx context.Context, places []*Place, edge Edge, committed bool) error {
-	return retry(ctx, func() error {
+	return retry.Do(ctx, func() error {
 		failures := make(chan error, len(places))
 		eachLeader(places, (*Place).leader, func(node int32, own []*Place, _ int) {
-			if err := c.listOffsets(ctx, node, own, edge, committed); err != nil {
-				failures <- err
+			for i, found := range c.Loopback.ListOffsets(ctx, node, int64(edge), committed, offsetsOf(own)) {
+				if found.Err != nil {
+					failures <- leaderError(found.Err)
+				} else {
+					own[i].Position = loopback.Position{Offset: found.Offset, Epoch: -1}
+				}
 			}
 		})
 		close(failures)
 		err := <-failures
-		if passing(err) {
+		if transient(err) {
 			if stale := c.RefreshAll(ctx, places); stale != nil {
 				return stale
 			}
 		}
 		return err
 	})
-}
-
-func isolation(committed bool) int8 {
-	if committed {
-		return 1
-	}
-	return 0
-}
-
-func (c *Client) listOffsets(ctx context.Context, node int32, places []*Place, edge Edge, committed bool) (failure error) {
-	req := &kmsg.ListOffsetsRequest{Version: 7, ReplicaID: -1, IsolationLevel: isolation(committed)}
-	topicRuns(places, func(t *Topic, run []*Place) {
-		asked := kmsg.ListOffsetsRequestTopic{Topic: t.Name}
-		for _, p := range run {
-			asked.Partitions = append(asked.Partitions,
-				kmsg.ListOffsetsRequestTopicPartition{Partition: p.Partition, CurrentLeaderEpoch: -1, Timestamp: int64(edge)})
-		}
-		req.Topics = append(req.Topics, asked)
-	})
-	resp, err := call[*kmsg.ListOffsetsResponse](ctx, c, node, req)
-	if err != nil {
-		return err
-	}
-	index := byName(places)
-	for _, t := range resp.Topics {
-		for _, got := range t.Partitions {
-			switch p := index[namedPartition{t.Topic, got.Partition}]; {
-			case p == nil:
-				return errIncomplete
-			case got.ErrorCode != 0:
-				failure = leaderError(p.String(), got.ErrorCode, nil)
-			default:
-				p.Position = Position{got.Offset, -1}
-			}
-		}
-	}
-	return failure
 }

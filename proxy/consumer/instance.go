@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/loopback"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 	"tidewater/proxy/client"
@@ -36,7 +37,7 @@ type instance struct {
 	removed bool
 	memory  fair.Share
 
-	member              client.Member
+	member              loopback.GroupMember
 	topics              []string // of the subscription
 	pattern             string
 	beatAt, committedAt time.Time
@@ -55,17 +56,18 @@ type instance struct {
 // partition has the position of the next fetch, and the others of the package comment.
 type partition struct {
 	client.Place
-	confirmed, committed client.Position
+	confirmed, committed loopback.Position
 	// lost says that the log does not have the offset, so auto.offset.reset applies.
 	lost bool
 }
 
 func newPartition(t *client.Topic, number int32) *partition {
-	return &partition{Place: client.Place{Topic: t, Partition: number, Position: client.Unknown}, confirmed: client.Unknown, committed: client.Unknown}
+	return &partition{Place: client.Place{Topic: t, Partition: number, Position: loopback.NoPosition},
+		confirmed: loopback.NoPosition, committed: loopback.NoPosition}
 }
 
 // seek sets a position that needs no confirmation.
-func (p *partition) seek(to client.Position) { p.Position, p.confirmed, p.lost = to, to, false }
+func (p *partition) seek(to loopback.Position) { p.Position, p.confirmed, p.lost = to, to, false }
 
 func placesOf(partitions []*partition) []*client.Place {
 	places := make([]*client.Place, len(partitions))
@@ -269,7 +271,7 @@ func (in *instance) locate(ctx context.Context) error {
 func (in *instance) seekEdge(ctx context.Context, partitions []*partition, edge client.Edge) error {
 	places := make([]*client.Place, len(partitions))
 	for i, p := range partitions {
-		places[i] = &client.Place{Topic: p.Topic, Partition: p.Partition, Position: client.Unknown}
+		places[i] = &client.Place{Topic: p.Topic, Partition: p.Partition, Position: loopback.NoPosition}
 	}
 	err := in.kafka.Seek(ctx, places, edge, in.committed)
 	for i, p := range partitions {

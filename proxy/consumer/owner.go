@@ -5,8 +5,8 @@ import (
 	"crypto/rand"
 	"time"
 
+	"tidewater/broker/loopback"
 	"tidewater/internal/loop"
-	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/limits"
 )
@@ -58,7 +58,7 @@ func (s *Service) create(ctx context.Context, c *Call) (Answer, error) {
 	}
 	in := &instance{
 		s: s, turn: make(chan struct{}, 1), options: o, kafka: s.cfg.Brokers.As(c.Who), used: time.Now(),
-		member: client.Member{Group: c.Group, ID: c.id()}, cursor: rand.Text(),
+		member: loopback.GroupMember{Group: c.Group, ID: c.id()}, cursor: rand.Text(),
 	}
 	// This checks the right to the group. It also creates __consumer_offsets, which the first poll
 	// would otherwise wait for.

@@ -1,7 +1,6 @@
 package consumer
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -13,8 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/broker/loopback"
+	"tidewater/internal/fetch"
 	"tidewater/internal/record"
-	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
 	"tidewater/proxy/limits"
@@ -97,7 +97,7 @@ func (in *instance) read(ctx context.Context, want Want) (Answer, error) {
 			order = append(order, p)
 		}
 	}
-	fetched := in.kafka.Fetch(ctx, placesOf(order), client.Reading{
+	fetched := in.kafka.Fetch(ctx, placesOf(order), loopback.FetchOptions{
 		Committed: in.committed, Bytes: min(want.Room.fetchBytes(), want.Bytes), BatchBytes: want.Room.bytes(), Wait: want.Wait,
 	})
 	pg := &page{in: in, want: want, Answer: Answer{Format: in.format}}
@@ -133,14 +133,14 @@ var (
 )
 
 // addPartition adds what a leader has answered for one partition. An error ends the page.
-func (pg *page) addPartition(ctx context.Context, p *partition, got client.Fetched) error {
+func (pg *page) addPartition(ctx context.Context, p *partition, got loopback.FetchResult) error {
 	switch {
 	case errors.Is(got.Err, kerr.OffsetOutOfRange):
 		p.lost, pg.Moved = true, true
 		return pg.in.prepare(ctx)
 	case errors.Is(got.Err, kerr.UnknownLeaderEpoch):
 		// The log has never reached the epoch of the committed offset, so it is another one.
-		p.seek(client.Position{Offset: p.Offset, Epoch: -1})
+		p.seek(loopback.Position{Offset: p.Offset, Epoch: -1})
 		pg.in.stale = true
 		return nil
 	case errors.Is(got.Err, kerr.MessageTooLarge):
@@ -156,7 +156,7 @@ func (pg *page) addPartition(ctx context.Context, p *partition, got client.Fetch
 	case got.DivergingEpoch.Epoch >= 0:
 		// The log has lost records that the consumer has read, as after a restore. Others have their
 		// offsets now.
-		p.seek(client.Position{Offset: min(p.Offset, got.DivergingEpoch.EndOffset), Epoch: -1})
+		p.seek(loopback.Position{Offset: min(p.Offset, got.DivergingEpoch.EndOffset), Epoch: -1})
 		pg.Moved = true
 		return nil
 	}
@@ -169,26 +169,17 @@ func (pg *page) addPartition(ctx context.Context, p *partition, got client.Fetch
 }
 
 func (pg *page) addBatches(ctx context.Context, p *partition, got *kmsg.FetchResponseTopicPartition) error {
-	aborted := got.AbortedTransactions
-	slices.SortFunc(aborted, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
-		return cmp.Compare(a.FirstOffset, b.FirstOffset)
-	})
-	aborting := map[int64]bool{} // the producers whose open transaction is aborted
+	isAborted := fetch.AbortFilter(got.AbortedTransactions)
 	for b, err := range record.Batches(got.RecordBatches) {
 		if err != nil {
 			return unreadable(p, err)
 		}
-		for ; len(aborted) > 0 && aborted[0].FirstOffset <= int64(b.LastOffset()); aborted = aborted[1:] {
-			aborting[aborted[0].ProducerID] = true
-		}
-		if b.Control() {
-			delete(aborting, b.ProducerID())
-		} else if !b.Transactional() || !aborting[b.ProducerID()] {
+		if !isAborted(b) && !b.Control() {
 			if err := pg.addBatch(ctx, p, b); err != nil {
 				return pg.explain(p, err)
 			}
 		}
-		p.Position = client.Position{Offset: max(p.Offset, int64(b.NextOffset())), Epoch: int32(b.Epoch())}
+		p.Position = loopback.Position{Offset: max(p.Offset, int64(b.NextOffset())), Epoch: int32(b.Epoch())}
 	}
 	return nil
 }
@@ -235,7 +226,7 @@ func (pg *page) addBatch(ctx context.Context, p *partition, b record.Batch) erro
 			return err
 		}
 		pg.Body, pg.Records, pg.bytes = body, pg.Records+1, pg.bytes+size
-		p.Position = client.Position{Offset: int64(r.Offset) + 1, Epoch: int32(b.Epoch())}
+		p.Position = loopback.Position{Offset: int64(r.Offset) + 1, Epoch: int32(b.Epoch())}
 	}
 	return pg.reader.Err()
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"tidewater/broker/loopback"
 	"tidewater/internal/record"
 	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
@@ -204,7 +205,8 @@ func (in *instance) lookUp(ctx context.Context, list []named) (found []client.Of
 				return nil, err
 			}
 		}
-		o := client.Offset{Place: client.Place{Topic: topics[n.Topic], Partition: *n.Partition, Position: client.Unknown}, Metadata: client.Text(n.Metadata)}
+		o := client.Offset{Place: client.Place{Topic: topics[n.Topic], Partition: *n.Partition, Position: loopback.NoPosition},
+			Metadata: loopback.Text(n.Metadata)}
 		if err := o.Topic.Check(o.Partition); err != nil {
 			return nil, err
 		}
@@ -292,7 +294,7 @@ func (in *instance) commit(ctx context.Context, c *Call) error {
 		// As in Confluent's proxy, the client names the last record that it has processed.
 		offsets[i].Offset++
 		if p := own[offsets[i].ID()]; p != nil {
-			if p.committed = client.Unknown; p.Offset == offsets[i].Offset {
+			if p.committed = loopback.NoPosition; p.Offset == offsets[i].Offset {
 				offsets[i].Epoch = p.Epoch
 			}
 		}

@@ -1,5 +1,5 @@
 // Package fault has the errors that the HTTP proxy answers with. Their codes are those of
-// Confluent's REST Proxy, because clients act on them. It is a leaf without state.
+// Confluent's REST Proxy, because clients act on them. It has no state.
 package fault
 
 import (
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"tidewater/broker/loopback"
 )
 
 // Code is an HTTP status, or a status times 100 plus a number.
@@ -84,8 +86,13 @@ func New(code Code, format string, args ...any) *Error {
 // Of returns the answer for any error. One without a code comes from the network or a deadline.
 func Of(err error) *Error {
 	var e *Error
+	var kafka *loopback.Error
 	switch {
 	case errors.As(err, &e):
+		return e
+	case errors.As(err, &kafka):
+		e = New(codeOf(kafka.Code), "%v", kafka)
+		e.kafka = kafka.Code
 		return e
 	case errors.Is(err, context.DeadlineExceeded):
 		return New(Unavailable, "the cluster did not answer in time; try again")
@@ -97,22 +104,6 @@ func Of(err error) *Error {
 func Temporary(err error) bool {
 	code := Of(err).Code
 	return code == Unavailable || code == TooMany
-}
-
-// Kafka returns the error for a code of the Kafka API, nil for 0. about names what the code refers
-// to. message is the broker's, and may be nil.
-func Kafka(about string, code int16, message *string) error {
-	if code == 0 {
-		return nil
-	}
-	cause := kerr.TypedErrorForCode(code)
-	text := cause.Description
-	if message != nil && *message != "" {
-		text = *message
-	}
-	e := New(codeOf(cause), "%s: %s (%s)", about, text, cause.Message)
-	e.kafka = cause
-	return e
 }
 
 func codeOf(cause *kerr.Error) Code {
