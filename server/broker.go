@@ -20,7 +20,7 @@ import (
 	"tidewater/broker/bucket/checker"
 	"tidewater/broker/bucket/moving"
 	"tidewater/broker/cluster"
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/broker/membership"
 	"tidewater/broker/registry"
@@ -104,7 +104,7 @@ type Broker struct {
 	httpTLS       *tls.Config
 	tables        *tables.Tables
 	partitions    *replicas.Set
-	coordinators  *coordination.Coordinators
+	coordinators  *coordinatorhost.Coordinators
 	topics        *topics.Admin
 	topicFollower *topics.Follower // updates tables, bucket and groups when topics change
 	schemas       *registry.Registry

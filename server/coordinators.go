@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
@@ -29,7 +29,7 @@ func (b *Broker) coordinatorsPart() Part {
 			c := b.coordinators
 			return []Loop{
 				{"groups", c.Groups.Run}, {"shares", c.Shares.Run}, {"transactions", c.Transactions.Run},
-				periodic("group lags", coordination.LagsEvery, func() { c.UpdateLags(b.done) }),
+				periodic("group lags", coordinatorhost.LagsEvery, func() { c.UpdateLags(b.done) }),
 			}
 		},
 		Metrics: func() metrics.Collector { return b.coordinators.Metrics() },
@@ -37,7 +37,7 @@ func (b *Broker) coordinatorsPart() Part {
 }
 
 func (b *Broker) openCoordinators(context.Context) (err error) {
-	b.coordinators, err = coordination.Open(coordination.Config{
+	b.coordinators, err = coordinatorhost.Open(coordinatorhost.Config{
 		Node: b.cfg.NodeID, Running: b.done, Log: b.log, Properties: b.cfg.KafkaProperties, Memory: b.cfg.Memory,
 		GroupDelay: kafkaconfig.Broker(b.cfg.KafkaProperties).GroupDelay(b.cfg.GroupInitialDelay),
 		View:       b.controller.View, Fresh: b.controller.Fresh, ProducerID: kafka.ProducerIDs(b.controller), Source: b.role.sourceGroups,
@@ -45,7 +45,7 @@ func (b *Broker) openCoordinators(context.Context) (err error) {
 		Past: func(topic string) func(int32) record.Offset {
 			return b.plans.Restore.PastEnds(topic, b.controller.View)
 		},
-		Replica: func(id record.PartitionID) (coordination.Replica, error) { return b.partitions.Get(id) },
+		Replica: func(id record.PartitionID) (coordinatorhost.Replica, error) { return b.partitions.Get(id) },
 		Offsets: func(id record.PartitionID) (logio.Offsets, error) {
 			p, err := b.role.readable(id)
 			if err != nil {

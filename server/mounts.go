@@ -6,7 +6,7 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
@@ -22,7 +22,7 @@ func (b *Broker) mountsPart() Part {
 		Name: "mounts", Absent: b.cfg.Bucket == "", Open: b.openMounts,
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Closed.Answer(b.mounts.AnswerClosed))
-			n.Handle(rpc.TopicOffsets.Answer(coordination.TopicOffsets{Coordinators: b.coordinators}.Answer))
+			n.Handle(rpc.TopicOffsets.Answer(coordinatorhost.TopicOffsets{Coordinators: b.coordinators}.Answer))
 		},
 		Loops: func() []Loop { return []Loop{{"topic jobs", b.mounts.Run}} },
 		Admin: func(c *admin.Cluster) { c.TopicJobs = b.mounts.Admin() },
@@ -30,7 +30,7 @@ func (b *Broker) mountsPart() Part {
 }
 
 func (b *Broker) openMounts(context.Context) error {
-	offsets := coordination.TopicOffsets{Coordinators: b.coordinators}
+	offsets := coordinatorhost.TopicOffsets{Coordinators: b.coordinators}
 	createOffsetsTopic := func(ctx context.Context) error { // as the first group would
 		if b.controller.View().TopicByName(cluster.ConsumerOffsetsTopic) != nil {
 			return nil

@@ -12,7 +12,7 @@ import (
 	"tidewater/broker/admin"
 	"tidewater/broker/bucket"
 	"tidewater/broker/bucket/moving"
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/membership"
 	"tidewater/broker/peer"
 	"tidewater/broker/replicas"
@@ -26,7 +26,7 @@ import (
 func TestReferenceOfMetrics(t *testing.T) {
 	// This broker has everything that has metrics. Nobody reads their values, so nothing has to run.
 	b := &Broker{member: &membership.Member{Network: &peer.Network{}}, dataDirs: &replicas.Dirs{}, partitions: &replicas.Set{},
-		coordinators: &coordination.Coordinators{}, bucket: &bucket.Bucket{}, buckets: &moving.Buckets{}, tables: &tables.Tables{}, replica: &mirror.Mirror{},
+		coordinators: &coordinatorhost.Coordinators{}, bucket: &bucket.Bucket{}, buckets: &moving.Buckets{}, tables: &tables.Tables{}, replica: &mirror.Mirror{},
 		took: admin.NewDurations(), meter: storemeter.New(), cfg: Default()}
 	b.cfg.Bucket, b.cfg.SASLMechanisms = "s3://any", []string{"GSSAPI"}
 	described := regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", (?:unit: "", )?constLabels: {}, variableLabels: {([^}]*)}`)

@@ -7,8 +7,8 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
-	"tidewater/broker/coordination"
 	"tidewater/broker/coordinator/group"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
@@ -150,9 +150,9 @@ func (b following) leader(id record.PartitionID) (int32, record.LeaderEpoch, boo
 	return b.hostedLeader(id)
 }
 
-// sourceGroups returns coordination.Config.Source. Clients come after openMirror.
-func (b following) sourceGroups() *coordination.Source {
-	return &coordination.Source{
+// sourceGroups returns coordinatorhost.Config.Source. Clients come after openMirror.
+func (b following) sourceGroups() *coordinatorhost.Source {
+	return &coordinatorhost.Source{
 		Inherited: func(name string) group.Inheritance { return b.replica.Inherited(name) },
 		Followed: func(topic string, partition int32) (group.FollowedLog, bool) {
 			return b.replica.FollowedLog(topic, partition)

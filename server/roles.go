@@ -6,7 +6,7 @@ import (
 
 	"tidewater/broker/access"
 	"tidewater/broker/admin"
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -67,7 +67,7 @@ type role struct {
 
 	// These are nil except on a read replica.
 	sourceUsers  *access.Source
-	sourceGroups *coordination.Source
+	sourceGroups *coordinatorhost.Source
 	promote      failover.PromoteFunc
 	findJoin     failover.JoinFunc
 }

@@ -11,7 +11,7 @@ import (
 
 	"tidewater/broker/access"
 	"tidewater/broker/cluster"
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/membership"
 	"tidewater/broker/replicas"
 	"tidewater/internal/record"
@@ -141,7 +141,7 @@ func (p *Plans) ImportMetadata(ctx context.Context, m *membership.Member, s Succ
 //
 // The broker calls it after each change of a view or a leader, and soon again if it reports that it
 // waits for the groups.
-func (p *Plans) ForgetRestore(node int32, view func() *cluster.View, set *replicas.Set, c *coordination.Coordinators) (waits bool, _ error) {
+func (p *Plans) ForgetRestore(node int32, view func() *cluster.View, set *replicas.Set, c *coordinatorhost.Coordinators) (waits bool, _ error) {
 	if p.Restore == nil {
 		return false, nil
 	}

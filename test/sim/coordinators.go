@@ -8,10 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	controller "tidewater/broker/cluster"
-	"tidewater/broker/coordination"
 	"tidewater/broker/coordinator"
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/coordinator/txn"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
@@ -159,12 +159,12 @@ func (proc *process) ask(req kmsg.Request, done func(kmsg.Response)) {
 	proc.lead()
 }
 
-// mark implements txn.Config.Mark with the broker's marker code (broker/coordination). Some markers
+// mark implements txn.Config.Mark with the broker's marker code (broker/coordinatorhost). Some markers
 // are delayed, so that they arrive after newer ones of the same sender.
 func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
 	w := proc.w
 	leaders := map[int32]*process{}
-	router := coordination.Router{Fault: w.cfg.Markers, Lead: func(p txn.Place) (int32, record.LeaderEpoch, bool) {
+	router := coordinatorhost.Router{Fault: w.cfg.Markers, Lead: func(p txn.Place) (int32, record.LeaderEpoch, bool) {
 		to := leaderOf(proc.reach(), w.place(p).slot)
 		if to == nil {
 			return controller.NoLeader, 0, true
@@ -190,7 +190,7 @@ func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []t
 	for i := range to {
 		leader := leaders[to[i].Leader]
 		proc.send(leader, w.late(), func(answer func(func())) {
-			marking := coordination.NewMarking(to[i].Request(m))
+			marking := coordinatorhost.NewMarking(to[i].Request(m))
 			marking.Start(leader.endHere, func() {
 				answer(func() {
 					answers[i] = marking.Response()

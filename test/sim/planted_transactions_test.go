@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"tidewater/broker/coordination"
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/coordinator/share"
 	"tidewater/broker/coordinator/txn"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/log/partition"
 	"tidewater/internal/cleaner"
 	"tidewater/tiering/compact"
@@ -48,7 +48,7 @@ func TestPlantedTransactionFaults(t *testing.T) {
 		{"abort marker compacted away", Config{Shape: transacting(func(*Shape) {}), Parts: partition.Fault{Compact: cleaner.Fault{DropMarkers: true}}},
 			[]Rule{lost, rest}},
 		// A partition that had no leader when the transaction ended never gets its marker.
-		{"no marker for a partition without a leader", Config{Shape: transacting(moves), Markers: coordination.Fault{SkipUnled: true}},
+		{"no marker for a partition without a leader", Config{Shape: transacting(moves), Markers: coordinatorhost.Fault{SkipUnled: true}},
 			[]Rule{torn, lost, rest}},
 		// The copier resumes after records whose copies were aborted.
 		{"offsets of an aborted transaction count", Config{Shape: transacting((*Shape).copy), Groups: group.Fault{CountAborted: true}}, []Rule{lost}},
@@ -74,7 +74,7 @@ func TestPlantedTransactionFaults(t *testing.T) {
 				t.Skip("-seed selects a single history")
 			}
 			caught(t, seedsMax, c.cfg, func(cfg *Config) {
-				cfg.Parts, cfg.Txns, cfg.Groups, cfg.Shares, cfg.Markers = partition.Fault{}, txn.Fault{}, group.Fault{}, share.Fault{}, coordination.Fault{}
+				cfg.Parts, cfg.Txns, cfg.Groups, cfg.Shares, cfg.Markers = partition.Fault{}, txn.Fault{}, group.Fault{}, share.Fault{}, coordinatorhost.Fault{}
 				cfg.Tiered = compact.Fault{}
 			}, c.rules...)
 		})

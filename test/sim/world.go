@@ -13,10 +13,10 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/broker/bucket"
-	"tidewater/broker/coordination"
 	"tidewater/broker/coordinator/group"
 	"tidewater/broker/coordinator/share"
 	"tidewater/broker/coordinator/txn"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/partition"
@@ -54,7 +54,7 @@ type Config struct {
 	Bucket     bucket.Fault
 	Commit     commit.Faults
 	Txns       txn.Fault
-	Markers    coordination.Fault
+	Markers    coordinatorhost.Fault
 	Tables     tables.Fault
 	Moves      dirmove.Fault
 	Groups     group.Fault

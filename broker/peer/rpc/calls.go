@@ -77,7 +77,7 @@ var (
 	// __consumer_offsets that it leads. Both messages are JSON.
 	GroupOffsets = Call[[]byte, []byte]{0x69, raw, raw}
 	// TopicOffsets reads or adds the offsets in one topic of the groups in a partition of
-	// __consumer_offsets. Both messages are JSON (package broker/coordination).
+	// __consumer_offsets. Both messages are JSON (package broker/coordinatorhost).
 	TopicOffsets = Call[[]byte, []byte]{0x6a, raw, raw}
 	// Kafka has a broker answer a Kafka request of the console. The names are the principal, its IP
 	// address, the request, and the principal's groups. Request and answer begin with their length.

@@ -14,7 +14,7 @@ import (
 
 	"tidewater/broker/bucket"
 	"tidewater/broker/cluster"
-	"tidewater/broker/coordination"
+	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/replicas"
@@ -28,7 +28,7 @@ import (
 type Broker struct {
 	Controller   *cluster.Controller
 	Replicas     *replicas.Set
-	Coordinators *coordination.Coordinators
+	Coordinators *coordinatorhost.Coordinators
 	Kafka        *kafka.Server
 	// Partition returns a log as clients see it.
 	Partition func(record.PartitionID) (kafka.Partition, error)

@@ -31,8 +31,9 @@ const module = "tidewater/"
 func Names() []string {
 	return []string{
 		Root, "broker", "broker.access", "broker.admin", "broker.bucket", "broker.bucket.checker", "broker.bucket.moving",
-		"broker.cluster", "broker.coordination", "broker.coordinator", "broker.coordinator.group", "broker.coordinator.share",
-		"broker.coordinator.txn", "broker.deadletters", "broker.kafka", "broker.log.journal", "broker.log.multiraft", "broker.log.partition",
+		"broker.cluster", "broker.coordinator", "broker.coordinator.group", "broker.coordinator.share",
+		"broker.coordinator.txn", "broker.coordinatorhost",
+		"broker.deadletters", "broker.kafka", "broker.log.journal", "broker.log.multiraft", "broker.log.partition",
 		"broker.log.shared", "broker.membership", "broker.peer", "broker.policies", "broker.registry",
 		"broker.replicas", "broker.tables", "broker.topics", "catalog.server",
 		"console", "iceberg.commit", "iceberg.translate", "internal.disk", "internal.httpserver", "readreplica.mirror",

@@ -1,4 +1,4 @@
-package coordination
+package coordinatorhost
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-// Package coordination connects this broker's coordinators with the partitions that hold their
+// Package coordinatorhost connects this broker's coordinators with the partitions that hold their
 // state, and with the coordinators and partitions of other brokers.
 //
 // The coordinators themselves (groups in broker/coordinator/group, transactions in
@@ -19,4 +19,4 @@
 // starts one goroutine for each transaction that ends, and one for each broker it asks; Close waits
 // for them. All methods are safe for concurrent use. No lock is held during calls. Nothing here
 // survives a crash: the coordinators' logs do.
-package coordination
+package coordinatorhost
