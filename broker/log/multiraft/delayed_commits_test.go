@@ -126,7 +126,7 @@ func TestBusyGroupTellsWithEntries(t *testing.T) {
 func TestPromptGroupTellsAtOnce(t *testing.T) {
 	c := newTold(t)
 	for _, m := range c.members {
-		_ = m.node.Do(groupID(0), func(g *Group) { g.prompt = true })
+		_ = m.node.Do(groupID(0), func(g *Group) { g.delayed.prompt = true })
 	}
 	for range 3 {
 		for range 4 {

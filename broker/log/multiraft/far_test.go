@@ -201,13 +201,13 @@ func TestNewLeaderWaitsForALongLease(t *testing.T) {
 	vote := raftpb.Message{Type: raftpb.MsgVoteResp, From: 2, Term: 5}
 	voter.sendPromise(&vote)
 	next.hearPromise(&vote)
-	if wait, want := time.Duration(next.waitUntil-now), 750*time.Millisecond; wait != want {
+	if wait, want := time.Duration(next.promises.waitUntil-now), 750*time.Millisecond; wait != want {
 		t.Errorf("the new leader waits for %v, want %v", wait, want)
 	}
 	// The old leader's lease ends in time, even if its heartbeat is answered late.
 	now += int64(300 * time.Millisecond)
 	far.hearAnswer(&raftpb.Message{Type: raftpb.MsgHeartbeatResp, From: 2, Term: 5, Context: beat.Context})
-	if end := next.waitUntil; !far.lease.holds(now) || !far.lease.holds(end-1) || far.lease.holds(end) {
+	if end := next.promises.waitUntil; !far.lease.holds(now) || !far.lease.holds(end-1) || far.lease.holds(end) {
 		t.Errorf("the lease ends at %v, want %v", far.lease.until.Load(), end)
 	}
 }

@@ -49,13 +49,7 @@ type Group struct {
 	// heldBack are messages that report their commit (holdsBack).
 	unsettled []uint64
 	heldBack  []raftpb.Message
-	// putOff are appends without entries, at most one per member, that wait for entries or a tick
-	// (delayed_commits.go). busy is whether such messages wait at present. proposed counts the
-	// proposals in this tick. prompt: they never wait.
-	putOff   []raftpb.Message
-	busy     bool
-	prompt   bool
-	proposed int
+	delayed   delayedCommits
 
 	uncommitted    int64 // size of the entries above applied, in bytes
 	unreleased     int64 // size of the entries above mark, in bytes
@@ -74,39 +68,17 @@ type Group struct {
 	reads    []read
 	readID   uint64
 
-	// lease is until when clients may read from this leader. answers are the newest answers to its
-	// heartbeats. ceding is the number of ticks during which another replica may take over after a
-	// transfer.
-	lease   *lease
-	answers []answered
-	ceding  int
-	ceded   int64 // when ceding ended last
-	// promise is the end of this replica's promise to the leader of term promisedTo. waitUntil is the
-	// end of the promises of the replicas that elected this one in waitTerm. waiting: only these
-	// promises keep it from being Ready. See lease.go.
-	promise, waitUntil   int64
-	promisedTo, waitTerm uint64
-	waiting              bool
-	// doubted: another replica may lead without this leader's knowledge, so it is not Ready until a
-	// majority confirms it. doubts counts how often that began, doubtAsked is whether the majority was
-	// asked.
-	doubted, doubtAsked bool
-	doubts              uint64
-	// leaderQuiesced: this replica agreed to quiesce and has not heard its leader since. So the leader
-	// may still depend on this broker's answers. woke is when this leader last woke.
-	leaderQuiesced bool
-	woke           int64
+	// lease is until when clients may read from this leader. The three fields after it decide when a
+	// lease may begin or continue (lease.go).
+	lease        *lease
+	renewal      leaseRenewal
+	promises     leasePromises
+	confirmation termConfirmation
 
-	// quiesced: no clock, no heartbeats (quiesce.go). idle counts the ticks without work, sinceBeat
-	// those since the last heartbeat was sent. grace is how many ticks the Raft clock of a woken leader
-	// still waits. campaignIn is the number of ticks until this replica starts an election, tries how
-	// often it did so since there was a leader.
-	quiesced                                  bool
-	idle, sinceBeat, grace, campaignIn, tries int
-	// quiesceAsked is the time at which the leader asked its members to quiesce. It is 0 once the
-	// leader has sent any of them another message. agreed are the members that are quiesced.
-	quiesceAsked uint64
-	agreed       []uint64
+	quiescence quiescence
+	// campaignIn is the number of ticks until this replica starts an election. tries counts its
+	// elections since there was a leader.
+	campaignIn, tries int
 
 	// replication is nil unless this leader was asked about entries in memory. askedReplicated: an
 	// append message of the leader requested a report. See replicated.go.
@@ -171,7 +143,7 @@ func (g *Group) Propose(data []byte) (record.Index, error) {
 	// Add the entry to this log at once, so that the caller gets its index. Raft returns the same entry
 	// with its next Ready, and accept skips it.
 	index := g.log.last() + 1
-	g.proposed++
+	g.delayed.proposed++
 	g.shard.stats.proposals.Add(1)
 	g.shard.touch(g)
 	if err := g.enter(raftpb.Entry{Index: index, Term: g.lead.Term, Data: data}); err != nil {
@@ -269,7 +241,7 @@ func (g *Group) Entries(lo, hi record.Index, bytesMax int) []Entry {
 
 // enter appends one entry to the log and calls the machine.
 func (g *Group) enter(e raftpb.Entry) error {
-	g.idle = 0
+	g.quiescence.idle = 0
 	g.log.append(e)
 	g.noteChange(&e)
 	n := int64(len(e.Data))
@@ -331,11 +303,11 @@ func (g *Group) stop(err error) {
 	g.lead = Leadership{Term: g.lead.Term, Leader: -1}
 	s := g.shard
 	s.forgetEntries(g)
-	g.heldBack, g.putOff, g.replication = nil, nil, nil
+	g.heldBack, g.delayed.messages, g.replication = nil, nil, nil
 	// The entries are gone, but LastIndex must not be below Committed.
 	g.log.markIndex = max(g.log.markIndex, g.applied)
-	if g.quiesced {
-		g.quiesced = false
+	if g.quiescence.quiesced {
+		g.quiescence.quiesced = false
 		s.stats.quiesced.Add(-1)
 	}
 	s.forget(g)

@@ -105,7 +105,7 @@ func (s *shard) halt(id record.PartitionID, keep func(*Halted, error)) {
 	}
 	// Nothing is in flight: what is in memory is also durable. Take a copy of the state, as a restart
 	// would find it.
-	h := &Halted{quiesced: g.quiesced}
+	h := &Halted{quiesced: g.quiescence.quiesced}
 	if !g.lead.Leading {
 		h.leader = g.soft.Lead
 	}

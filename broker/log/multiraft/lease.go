@@ -97,6 +97,33 @@ func (g *Group) relyOnBrokers() {
 	g.lease.quiesced.Store(&others)
 }
 
+// leaseRenewal is the state from which a leader renews its lease.
+type leaseRenewal struct {
+	answers []answered // at most one for each member
+	// ceding is the number of ticks during which another replica may take over after a transfer.
+	ceding int
+	ceded  int64 // when ceding ended last
+}
+
+// leasePromises are the promises that keep a new leader from serving during an old leader's lease.
+type leasePromises struct {
+	// until is the end of this replica's promise to the leader of term.
+	until int64
+	term  uint64
+	// waitUntil is the end of the promises of the replicas that elected this one in waitTerm.
+	waitUntil int64
+	waitTerm  uint64
+	waiting   bool // only these promises keep this leader from being Ready
+}
+
+// termConfirmation is the state of a leader that another replica may have replaced without its
+// knowledge (lost_broker.go).
+type termConfirmation struct {
+	needed bool   // the leader is not Ready until a majority confirms its term
+	asked  bool   // the leader waits for that answer
+	round  uint64 // counts the doubts, so that an answer to an earlier one is ignored
+}
+
 // answered is the newest heartbeat that a member has answered.
 type answered struct {
 	member uint64
@@ -104,9 +131,9 @@ type answered struct {
 	lease  int64 // how long a lease this heartbeat requested, in ns
 }
 
-// answerOf returns the position of a member in g.answers, or -1.
-func (g *Group) answerOf(member uint64) int {
-	return slices.IndexFunc(g.answers, func(a answered) bool { return a.member == member })
+// answerOf returns the position of a member in the answers, or -1.
+func (r *leaseRenewal) answerOf(member uint64) int {
+	return slices.IndexFunc(r.answers, func(a answered) bool { return a.member == member })
 }
 
 // stampBytes is the size of each number in the context of a heartbeat:
@@ -198,16 +225,16 @@ func (g *Group) hearAnswer(m *raftpb.Message) {
 	if len(m.Context)%stampBytes != 0 {
 		m.Context = nil // Raft would take it for the id of a ReadIndex
 	}
-	if !ok || !g.lead.Leading || m.Term != g.lead.Term || sent < g.ceded {
+	if !ok || !g.lead.Leading || m.Term != g.lead.Term || sent < g.renewal.ceded {
 		return
 	}
-	i := g.answerOf(m.From)
+	i := g.renewal.answerOf(m.From)
 	if i < 0 {
-		i = len(g.answers)
-		g.answers = append(g.answers, answered{member: m.From})
+		i = len(g.renewal.answers)
+		g.renewal.answers = append(g.renewal.answers, answered{member: m.From})
 	}
-	if sent >= g.answers[i].sent {
-		g.answers[i].sent, g.answers[i].lease = sent, lease
+	if sent >= g.renewal.answers[i].sent {
+		g.renewal.answers[i].sent, g.renewal.answers[i].lease = sent, lease
 	}
 	g.renewLease()
 }
@@ -216,14 +243,14 @@ func (g *Group) hearAnswer(m *raftpb.Message) {
 func (g *Group) renewLease() {
 	// The lease of a quiesced leader depends on brokers. While leadership is being transferred there is
 	// no lease.
-	if !g.lead.Leading || g.quiesced || g.ceding > 0 {
+	if !g.lead.Leading || g.quiescence.quiesced || g.renewal.ceding > 0 {
 		return
 	}
 	// Once a majority answered a heartbeat that was sent after the group woke, the brokers' answers are
 	// not needed. Set the lease first and clear the brokers afterwards, so that readers always find at
 	// least one of the two limits.
 	g.lease.until.Store(g.majorityAt(answered.until))
-	if g.answeredSince() >= g.woke {
+	if g.answeredSince() >= g.quiescence.woke {
 		g.lease.quiesced.Store(nil)
 	}
 }
@@ -257,8 +284,8 @@ func (g *Group) majorityOf(voters []uint64, at func(answered) int64) int64 {
 		t := int64(0)
 		if id == g.replica {
 			t = forever
-		} else if i := g.answerOf(id); i >= 0 {
-			t = at(g.answers[i])
+		} else if i := g.renewal.answerOf(id); i >= 0 {
+			t = at(g.renewal.answers[i])
 		}
 		times = append(times, t)
 	}
@@ -278,21 +305,21 @@ func (g *Group) leaseFrom(since int64) {
 
 // newLead prepares the lease of a leader at the start of its term.
 func (g *Group) newLead() {
-	g.answers, g.ceding, g.ceded = g.answers[:0], 0, 0
-	g.doubted, g.doubtAsked = false, false
+	g.renewal.answers, g.renewal.ceding, g.renewal.ceded = g.renewal.answers[:0], 0, 0
+	g.confirmation.needed, g.confirmation.asked = false, false
 	// The lease can begin now, although nobody has answered yet. The leader serves reads only when it
 	// is Ready, so after a majority has acknowledged the first entry of the term. With this entry each
 	// of them began its promise (hearLeader), which is later than now.
 	g.leaseFrom(max(g.answeredSince(), g.shard.state.now()))
 	g.lease.quiesced.Store(nil)
-	g.leaderQuiesced = false
-	g.electedIn(g.hard.Term)
+	g.quiescence.leaderQuiesced = false
+	g.promises.electedIn(g.hard.Term)
 	// This replica voted for itself, so its own promise to the old leader counts, too.
-	g.waitUntil = max(g.waitUntil, g.promise)
+	g.promises.waitUntil = max(g.promises.waitUntil, g.promises.until)
 	// There is no other leader to wait for: nobody else can have been elected since this replica became
 	// the only voter.
 	if len(g.conf.Voters) == 1 && len(g.conf.VotersOutgoing) == 0 {
-		g.waitUntil = 0
+		g.promises.waitUntil = 0
 	}
 }
 
@@ -303,7 +330,7 @@ const transferContext = "CampaignTransfer"
 // promiseLease begins a new promise, because this replica may just have answered its leader. A
 // promise never gets shorter.
 func (g *Group) promiseLease(lease int64) {
-	g.promise = max(g.promise, g.shard.state.now()+lease)
+	g.promises.until = max(g.promises.until, g.shard.state.now()+lease)
 }
 
 // hearLeader renews the promise to the leader that sent m. Each heartbeat renews it. So does the
@@ -311,11 +338,11 @@ func (g *Group) promiseLease(lease int64) {
 // answered.
 func (g *Group) hearLeader(m *raftpb.Message) {
 	// The leader's clock runs, so it does not depend on this broker's answers.
-	g.leaderQuiesced = g.leaderQuiesced && m.Term < g.hard.Term
-	if m.Term < g.hard.Term || m.Type != raftpb.MsgHeartbeat && m.Term == g.promisedTo {
+	g.quiescence.leaderQuiesced = g.quiescence.leaderQuiesced && m.Term < g.hard.Term
+	if m.Term < g.hard.Term || m.Type != raftpb.MsgHeartbeat && m.Term == g.promises.term {
 		return
 	}
-	g.promisedTo = m.Term
+	g.promises.term = m.Term
 	_, lease, _ := g.stampOf(m.Context)
 	g.promiseLease(lease)
 }
@@ -323,7 +350,7 @@ func (g *Group) hearLeader(m *raftpb.Message) {
 // sendPromise adds to a vote how many milliseconds are left of the promise to the old leader,
 // rounded up. A duration works without synchronized clocks. Raft does not use the Index of a vote.
 func (g *Group) sendPromise(m *raftpb.Message) {
-	if left := g.promise - g.shard.state.now(); left > 0 && !m.Reject {
+	if left := g.promises.until - g.shard.state.now(); left > 0 && !m.Reject {
 		m.Index = uint64((left + int64(time.Millisecond) - 1) / int64(time.Millisecond))
 	}
 }
@@ -333,25 +360,25 @@ func (g *Group) hearPromise(m *raftpb.Message) {
 	if m.Reject || m.Term != g.hard.Term {
 		return
 	}
-	g.electedIn(m.Term)
+	g.promises.electedIn(m.Term)
 	// The time counts from the arrival of the vote, so the wait ends later than the promise. No promise
 	// is longer than leaseTicksMax; the extra millisecond is from rounding up.
 	left := min(m.Index, uint64(g.longestLease()/int64(time.Millisecond))+1)
-	g.waitUntil = max(g.waitUntil, g.shard.state.now()+int64(left)*int64(time.Millisecond))
+	g.promises.waitUntil = max(g.promises.waitUntil, g.shard.state.now()+int64(left)*int64(time.Millisecond))
 }
 
 // electedIn discards the promises from votes of earlier terms.
-func (g *Group) electedIn(term uint64) {
-	if g.waitTerm != term {
-		g.waitTerm, g.waitUntil = term, 0
+func (p *leasePromises) electedIn(term uint64) {
+	if p.waitTerm != term {
+		p.waitTerm, p.waitUntil = term, 0
 	}
 }
 
 // tellReady makes the leader Ready once all promises to earlier leaders have ended, unless it is in
 // doubt (doubt). Until the promises have ended, tickGroup calls it again.
 func (g *Group) tellReady() {
-	g.waiting = g.shard.state.now() < g.waitUntil && !g.shard.cfg.Fault.StaleReads
-	if !g.waiting && !g.doubted {
+	g.promises.waiting = g.shard.state.now() < g.promises.waitUntil && !g.shard.cfg.Fault.StaleReads
+	if !g.promises.waiting && !g.confirmation.needed {
 		g.lead.Ready = true
 		g.callLead()
 	}
@@ -361,18 +388,18 @@ func (g *Group) tellReady() {
 // promises for it. Answers to heartbeats do not renew the lease until the other replica must have
 // become leader, or the message to it was lost.
 func (g *Group) cede() {
-	g.ceding = 2 * electionTicks
+	g.renewal.ceding = 2 * electionTicks
 	g.lease.until.Store(0)
 }
 
 // tickCeding ends the time in which another replica may take over. Answers to heartbeats that were
 // sent before its end do not count afterwards: the voter may have forgotten its promise since.
 func (g *Group) tickCeding() {
-	if g.ceding == 0 {
+	if g.renewal.ceding == 0 {
 		return
 	}
-	if g.ceding--; g.ceding == 0 {
-		g.answers, g.ceded = g.answers[:0], g.shard.state.now()
+	if g.renewal.ceding--; g.renewal.ceding == 0 {
+		g.renewal.answers, g.renewal.ceded = g.renewal.answers[:0], g.shard.state.now()
 	}
 }
 
@@ -382,7 +409,7 @@ func (g *Group) tickCeding() {
 // two heartbeats.
 func (g *Group) refused() {
 	g.lease.asked.Store(false)
-	if g.stopped == nil && g.quiesced && g.lead.Leading && g.leaseLength() > g.shortLease() {
+	if g.stopped == nil && g.quiescence.quiesced && g.lead.Leading && g.leaseLength() > g.shortLease() {
 		g.wake()
 	}
 }
@@ -410,7 +437,7 @@ func (l *lease) tellRefused() bool { return l.until.Load() == forever && !l.aske
 // apart: a new leader's first message may have been handled in the same pass, which updates the
 // promise at once and the stored term only at its end.
 func (g *Group) endsPromise(m *raftpb.Message) bool {
-	known := max(g.hard.Term, g.promisedTo)
+	known := max(g.hard.Term, g.promises.term)
 	if m.Type == raftpb.MsgTimeoutNow { // from the leader, in its own term
 		return m.Term >= known
 	}

@@ -46,8 +46,8 @@ func TestLeaseBeginsWhenItsHeartbeatWasSent(t *testing.T) {
 	}
 	// The same replica leads again. What was answered before does not count.
 	g.newLead()
-	if len(g.answers) > 0 {
-		t.Errorf("answers to heartbeats of an earlier term count: %+v", g.answers)
+	if len(g.renewal.answers) > 0 {
+		t.Errorf("answers to heartbeats of an earlier term count: %+v", g.renewal.answers)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestWokenLeaderDependsOnBrokersUntilItIsAnswered(t *testing.T) {
 	now := int64(1000 * time.Second)
 	g := leaderAt(&now)
 	g.relyOnBrokers()
-	g.woke = now
+	g.quiescence.woke = now
 	g.hearAnswer(answerTo(2, 5, now-1))
 	if g.lease.quiesced.Load() == nil {
 		t.Error("an answer from before the rest ended it")
@@ -95,13 +95,13 @@ func TestNewLeaderWaitsForTheLongestPromise(t *testing.T) {
 	vote(5, 50*time.Millisecond)
 	vote(4, 10*time.Millisecond)
 	vote(5, 20*time.Millisecond)
-	if left := time.Duration(g.waitUntil - now); left != 50*time.Millisecond {
+	if left := time.Duration(g.promises.waitUntil - now); left != 50*time.Millisecond {
 		t.Errorf("the leader waits for %v, want 50ms", left)
 	}
-	g.promise = now + int64(60*time.Millisecond)
+	g.promises.until = now + int64(60*time.Millisecond)
 	g.newLead()
-	if g.waitUntil != g.promise {
-		t.Errorf("the leader waits for %v, want its own promise of 60ms", time.Duration(g.waitUntil-now))
+	if g.promises.waitUntil != g.promises.until {
+		t.Errorf("the leader waits for %v, want its own promise of 60ms", time.Duration(g.promises.waitUntil-now))
 	}
 }
 
@@ -113,10 +113,10 @@ func TestPromiseBeginsWithTheFirstMessageOfATerm(t *testing.T) {
 	g := leaderAt(&now)
 	g.lead = Leadership{Term: 5}
 	g.hearLeader(&raftpb.Message{Type: raftpb.MsgApp, From: 2, Term: 6})
-	if g.promise != now+leaseTime {
-		t.Errorf("after the first message of a term the promise lasts %v, want %v", time.Duration(g.promise-now), time.Duration(leaseTime))
+	if g.promises.until != now+leaseTime {
+		t.Errorf("after the first message of a term the promise lasts %v, want %v", time.Duration(g.promises.until-now), time.Duration(leaseTime))
 	}
-	now = g.promise - 1
+	now = g.promises.until - 1
 	vote := raftpb.Message{Type: raftpb.MsgVoteResp}
 	if g.sendPromise(&vote); vote.Index != 1 {
 		t.Errorf("a vote names %d ms of a promise that has not ended, want 1", vote.Index)
@@ -136,7 +136,7 @@ func TestRestartedReplicaKeepsItsPromise(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := n.shard(groupID(2)).groups[groupID(2)]
-	if left := g.promise - g.shard.state.now(); left != g.longestLease() {
+	if left := g.promises.until - g.shard.state.now(); left != g.longestLease() {
 		t.Errorf("after a restart the promise lasts %v, want %v", time.Duration(left), time.Duration(g.longestLease()))
 	}
 }
@@ -161,14 +161,14 @@ func TestLeaderRestsOnlyOnNewAnswers(t *testing.T) {
 		w.beats(2 * heartbeatTicks)
 		m := w.leaderOf(0)
 		g := m.node.shard(groupID(0)).groups[groupID(0)]
-		g.quiesceAsked, g.agreed, g.writesInFlight = c.asked, nil, c.writes
+		g.quiescence.asked, g.quiescence.agreed, g.writesInFlight = c.asked, nil, c.writes
 		for _, o := range w.members {
 			if o != m {
 				g.hearQuiesced(&raftpb.Message{From: uint64(o.id), RejectHint: c.heard})
 			}
 		}
-		if g.quiesced != c.rests {
-			t.Errorf("%s: the leader rests: %v, want %v", c.name, g.quiesced, c.rests)
+		if g.quiescence.quiesced != c.rests {
+			t.Errorf("%s: the leader rests: %v, want %v", c.name, g.quiescence.quiesced, c.rests)
 		}
 	}
 }
@@ -194,8 +194,8 @@ func TestFollowerRestsOnlyWithItsLeadersLog(t *testing.T) {
 		m := raftpb.Message{Type: raftpb.MsgHeartbeat, From: uint64(leader.id), To: g.replica, Term: g.hard.Term, Index: g.log.last(),
 			LogTerm: leader.tape[0].lead.Term, Commit: g.applied, RejectHint: 7, Context: []byte(quiesceContext)}
 		change(g, &m)
-		if g.receiveQuiesce(&m); g.quiesced != (name == "") {
-			t.Errorf("%q: the follower rests: %v", name, g.quiesced)
+		if g.receiveQuiesce(&m); g.quiescence.quiesced != (name == "") {
+			t.Errorf("%q: the follower rests: %v", name, g.quiescence.quiesced)
 		}
 	}
 }

@@ -61,8 +61,8 @@ func (g *Group) doubt() {
 	g.wake()
 	// Each doubt needs a confirmation of its own: one that was requested earlier says nothing about the
 	// time since.
-	g.doubts++
-	g.doubted = true
+	g.confirmation.round++
+	g.confirmation.needed = true
 	if g.lead.Ready {
 		g.lead.Ready = false
 		g.callLead()
@@ -73,18 +73,18 @@ func (g *Group) doubt() {
 // askMajority ends the doubt when a majority confirms this leader. Nothing else ends it in the same
 // term, in particular no commit: the answers that led to it may have been on their way for long.
 func (g *Group) askMajority() {
-	term, doubts := g.lead.Term, g.doubts
-	g.doubtAsked = true
+	term, doubts := g.lead.Term, g.confirmation.round
+	g.confirmation.asked = true
 	g.ReadIndex(func(_ record.Index, err error) {
 		// The answer may come in a later term, or after another doubt.
-		if !g.lead.Leading || g.lead.Term != term || g.doubts != doubts {
+		if !g.lead.Leading || g.lead.Term != term || g.confirmation.round != doubts {
 			return
 		}
 		// With too many reads in the queue, tickGroup asks again.
-		if g.doubtAsked = false; err != nil {
+		if g.confirmation.asked = false; err != nil {
 			return
 		}
-		g.doubted = false
+		g.confirmation.needed = false
 		// A new leader also needs a committed entry of its term (apply).
 		if committed, err := g.log.Term(g.applied); err == nil && committed == term {
 			g.tellReady()

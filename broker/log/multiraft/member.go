@@ -164,11 +164,11 @@ func (g *Group) Members() []Member {
 // timeout, until the next answer. In a quiesced group there are no heartbeats, so the state of the
 // member's broker counts.
 func (g *Group) answersNow(replica uint64) bool {
-	if replica == g.replica || g.quiesced {
+	if replica == g.replica || g.quiescence.quiesced {
 		return replica == g.replica || g.shard.isUp(g.brokerOf(replica))
 	}
-	i := g.answerOf(replica)
-	return i >= 0 && g.shard.state.now()-g.answers[i].sent < max(g.answers[i].lease, electionTicks*int64(g.shard.cfg.TickEvery))
+	i := g.renewal.answerOf(replica)
+	return i >= 0 && g.shard.state.now()-g.renewal.answers[i].sent < max(g.renewal.answers[i].lease, electionTicks*int64(g.shard.cfg.TickEvery))
 }
 
 // transfer is a transfer of leadership in progress.
@@ -211,7 +211,7 @@ func (g *Group) Transfer(to uint64, done func(error)) {
 // The lease of an earlier leader may still run until its promises end.
 func (g *Group) handOver() {
 	t := g.transfer
-	if t == nil || t.begun || g.shard.state.now() < g.waitUntil {
+	if t == nil || t.begun || g.shard.state.now() < g.promises.waitUntil {
 		return
 	}
 	t.begun = true

@@ -35,7 +35,7 @@ func (s *shard) peerUp(node int32, boot uint64) {
 	s.peers[node] = peer{boot: boot, up: true}
 	// A quiesced leader did not wait for a replica on a dead broker. That replica may lack entries.
 	for _, g := range s.order {
-		if g.stopped == nil && g.quiesced && g.lead.Leading && g.holds(node) {
+		if g.stopped == nil && g.quiescence.quiesced && g.lead.Leading && g.holds(node) {
 			s.wakeLater(g)
 		}
 	}
@@ -52,7 +52,7 @@ func (s *shard) peerDown(node int32) {
 	for _, g := range s.order {
 		switch {
 		case g.stopped != nil:
-		case g.quiesced && !g.lead.Leading && g.lead.Leader == node:
+		case g.quiescence.quiesced && !g.lead.Leading && g.lead.Leader == node:
 			// The quiesced leader relies on the answers of this broker, which may have answered a heartbeat
 			// just now.
 			g.promiseLease(g.shortLease())
@@ -60,7 +60,7 @@ func (s *shard) peerDown(node int32) {
 		default:
 			// Something woke this replica already, but its leader may still be quiesced and rely on this
 			// broker.
-			if g.leaderQuiesced && g.lead.Leader == node {
+			if g.quiescence.leaderQuiesced && g.lead.Leader == node {
 				g.promiseLease(g.shortLease())
 			}
 			g.losePeer(node)
@@ -84,7 +84,7 @@ func (g *Group) holds(node int32) bool {
 // nobody, and step down.
 func (s *shard) wakeLeaders() {
 	for _, g := range s.order {
-		if g.stopped == nil && g.quiesced && g.lead.Leading {
+		if g.stopped == nil && g.quiescence.quiesced && g.lead.Leading {
 			s.wakeLater(g)
 		}
 	}
@@ -103,7 +103,7 @@ func (s *shard) spreadWakes() {
 func (s *shard) wakeSome() {
 	n := min(s.wakesPerTick, len(s.waking))
 	for _, g := range s.waking[:n] {
-		if g.stopped != nil || !g.quiesced {
+		if g.stopped != nil || !g.quiescence.quiesced {
 			continue
 		}
 		// A follower whose leader is lost looks for another one, but not at once: the leader may only be

@@ -133,7 +133,7 @@ func TestHandoverKeepsPromiseToOldLeader(t *testing.T) {
 // A late message of an earlier transfer must not void the promise to the leader that came after it,
 // also if that leader's first message was handled a moment ago and its term is not stored yet.
 func TestLateTransferKeepsPromiseToNewerLeader(t *testing.T) {
-	g := &Group{promisedTo: 6}
+	g := &Group{promises: leasePromises{term: 6}}
 	g.hard.Term = 4
 	for _, c := range []struct {
 		m    raftpb.Message

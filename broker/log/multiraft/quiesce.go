@@ -43,6 +43,25 @@ import (
 // If PeerDown leaves a leader without a majority of live brokers, quiesced or not, the leader is no
 // longer Ready, and asks the members to confirm its term. It is Ready again when a majority has.
 
+// quiescence is a replica's state in this protocol.
+type quiescence struct {
+	quiesced bool // the replica has no clock, and sends no heartbeats
+	// idle counts the ticks without work, and sinceBeat those since the last heartbeat was sent.
+	idle, sinceBeat int
+
+	// asked is the time at which the leader asked its members to quiesce. It is 0 once the leader has
+	// sent any of them another message. agreed are the members that are quiesced.
+	asked  uint64
+	agreed []uint64
+	// woke is when the leader last woke. grace is how many ticks its Raft clock still waits.
+	woke  int64
+	grace int
+
+	// leaderQuiesced says that a follower agreed to quiesce, and has not heard its leader since. So
+	// the leader may still depend on this broker's answers.
+	leaderQuiesced bool
+}
+
 // Contexts of the heartbeats about quiescence. They are handled before Raft gets a message.
 const (
 	// From a leader: can you quiesce? From a follower: yes, my clock has stopped.
@@ -61,20 +80,20 @@ const quiesceRetryTicks = 10
 
 // tickGroup advances the clock of a group that is not quiesced.
 func (g *Group) tickGroup() {
-	g.idle++
-	g.sinceBeat++
+	g.quiescence.idle++
+	g.quiescence.sinceBeat++
 	g.tickCeding()
 	g.tickBusy()
 	g.tickCampaign()
 	// The promises to an earlier leader may have ended (lease.go).
-	if g.waiting {
+	if g.promises.waiting {
 		g.tellReady()
 	}
-	if g.doubted && !g.doubtAsked {
+	if g.confirmation.needed && !g.confirmation.asked {
 		g.askMajority()
 	}
 	// This replica wakes its leader until it hears from it: messages can be lost.
-	if g.leaderQuiesced && g.idle%heartbeatTicks == 0 {
+	if g.quiescence.leaderQuiesced && g.quiescence.idle%heartbeatTicks == 0 {
 		g.wakeLeader()
 	}
 	if g.transfer != nil {
@@ -89,8 +108,8 @@ func (g *Group) tickGroup() {
 		return
 	}
 	// A woken leader first waits for answers, see wakeGraceTicks.
-	if g.grace > 0 && g.lead.Leading {
-		g.grace--
+	if g.quiescence.grace > 0 && g.lead.Leading {
+		g.quiescence.grace--
 	} else {
 		g.node.Tick()
 	}
@@ -99,9 +118,9 @@ func (g *Group) tickGroup() {
 	g.shard.touch(g)
 	// Do not ask close to a heartbeat. The heartbeat, or its answers, would wake the replicas that have
 	// just agreed.
-	calm := g.sinceBeat >= 2 && g.sinceBeat < heartbeatTicks
-	if g.idle >= quiesceTicks && g.lead.Leading && calm {
-		g.idle = quiesceTicks - quiesceRetryTicks
+	calm := g.quiescence.sinceBeat >= 2 && g.quiescence.sinceBeat < heartbeatTicks
+	if g.quiescence.idle >= quiesceTicks && g.lead.Leading && calm {
+		g.quiescence.idle = quiesceTicks - quiesceRetryTicks
 		g.askQuiesce()
 	}
 }
@@ -117,7 +136,7 @@ func (g *Group) mayQuiesce() bool {
 	//   - an entry is not durable, not committed or not applied,
 	//   - a joint configuration still has to be left,
 	//   - there is no majority: only the leader's clock tells it to step down.
-	if !g.lead.Ready || g.transfer != nil || g.ceding > 0 || len(g.reads)+len(g.sent) > 0 || g.writesInFlight > 0 ||
+	if !g.lead.Ready || g.transfer != nil || g.renewal.ceding > 0 || len(g.reads)+len(g.sent) > 0 || g.writesInFlight > 0 ||
 		g.log.last() != g.applied || len(g.conf.VotersOutgoing) > 0 || !g.majorityUp(s.isUp) {
 		return false
 	}
@@ -140,12 +159,12 @@ func (g *Group) askQuiesce() {
 	}
 	// The time identifies this request in the answers. It is sent in RejectHint, which is free, since
 	// Raft never gets these messages. Any other message to a member clears
-	// quiesceAsked (shard.pass), because it wakes members that have agreed.
-	g.quiesceAsked, g.agreed = uint64(g.shard.state.now()), g.agreed[:0]
+	// that time (shard.pass), because it wakes members that have agreed.
+	g.quiescence.asked, g.quiescence.agreed = uint64(g.shard.state.now()), g.quiescence.agreed[:0]
 	for _, id := range members(&g.conf) {
 		if id != g.replica && g.shard.isUp(g.brokerOf(id)) {
 			g.shard.send(g, raftpb.Message{Type: raftpb.MsgHeartbeat, From: g.replica, To: id, Term: g.hard.Term,
-				Index: g.applied, LogTerm: term, Commit: g.applied, RejectHint: g.quiesceAsked, Context: []byte(quiesceContext)})
+				Index: g.applied, LogTerm: term, Commit: g.applied, RejectHint: g.quiescence.asked, Context: []byte(quiesceContext)})
 		}
 	}
 	// Without followers on live brokers, nobody has to agree.
@@ -155,8 +174,8 @@ func (g *Group) askQuiesce() {
 // hearQuiesced counts a follower that stopped its clock. Answers to an earlier request do not
 // count: the follower may have been woken since.
 func (g *Group) hearQuiesced(m *raftpb.Message) {
-	if g.quiesceAsked != 0 && m.RejectHint == g.quiesceAsked && g.mayQuiesce() {
-		g.agreed = append(g.agreed, m.From)
+	if g.quiescence.asked != 0 && m.RejectHint == g.quiescence.asked && g.mayQuiesce() {
+		g.quiescence.agreed = append(g.quiescence.agreed, m.From)
 		g.quiesceWithAll()
 	}
 }
@@ -164,7 +183,7 @@ func (g *Group) hearQuiesced(m *raftpb.Message) {
 // quiesceWithAll stops the leader's clock once all members on live brokers have stopped theirs.
 func (g *Group) quiesceWithAll() {
 	for _, id := range members(&g.conf) {
-		if id != g.replica && g.shard.isUp(g.brokerOf(id)) && !slices.Contains(g.agreed, id) {
+		if id != g.replica && g.shard.isUp(g.brokerOf(id)) && !slices.Contains(g.quiescence.agreed, id) {
 			return
 		}
 	}
@@ -173,9 +192,9 @@ func (g *Group) quiesceWithAll() {
 
 // quiesce stops the clock of this replica.
 func (g *Group) quiesce() {
-	g.quiesced = true
+	g.quiescence.quiesced = true
 	// From now on, the leader of this follower relies on the answers of this broker.
-	g.leaderQuiesced = !g.lead.Leading
+	g.quiescence.leaderQuiesced = !g.lead.Leading
 	if g.lead.Leading {
 		// Record the brokers before the lease becomes endless: readers on other goroutines check the
 		// lease first, then the brokers.
@@ -208,7 +227,7 @@ func (g *Group) receiveQuiesce(m *raftpb.Message) bool {
 		g.handle()
 		// A follower that is quiesced already does not answer. If its first answer was lost, the leader's
 		// next heartbeat wakes it, and the leader asks again later.
-		if g.stopped != nil || m.Term < g.hard.Term || g.quiesced {
+		if g.stopped != nil || m.Term < g.hard.Term || g.quiescence.quiesced {
 			return true
 		}
 		// To the leader, this is a follower's "yes".
@@ -237,20 +256,20 @@ func (g *Group) receiveQuiesce(m *raftpb.Message) bool {
 
 // wake starts the clock again. A leader also wakes its followers.
 func (g *Group) wake() {
-	if !g.quiesced || g.stopped != nil {
+	if !g.quiescence.quiesced || g.stopped != nil {
 		return
 	}
-	g.quiesced, g.idle = false, 0
+	g.quiescence.quiesced, g.quiescence.idle = false, 0
 	g.shard.stats.quiesced.Add(-1)
 	g.shard.clock(g)
 	if !g.lead.Leading {
 		return
 	}
-	g.grace, g.woke = wakeGraceTicks, g.shard.state.now()
+	g.quiescence.grace, g.quiescence.woke = wakeGraceTicks, g.shard.state.now()
 	// Another leader may have been elected while this one was quiesced. So until a majority answers
 	// the heartbeats below, this leader serves reads only if it has a lease and the brokers of a
 	// majority answer, as while it was quiesced (renewLease).
-	g.leaseFrom(max(g.answeredSince(), g.woke))
+	g.leaseFrom(max(g.answeredSince(), g.quiescence.woke))
 	for _, id := range members(&g.conf) {
 		if id != g.replica {
 			g.shard.send(g, raftpb.Message{Type: raftpb.MsgHeartbeat, From: g.replica, To: id, Term: g.hard.Term})

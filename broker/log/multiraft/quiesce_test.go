@@ -462,7 +462,7 @@ func TestMembersAtRestAnswer(t *testing.T) {
 	for n := range groups {
 		node := c.leaderOf(n).node
 		g := node.shard(groupID(n)).groups[groupID(n)]
-		if !g.quiesced {
+		if !g.quiescence.quiesced {
 			t.Errorf("group %d does not rest", n)
 		}
 		for _, m := range g.Members() {

@@ -96,10 +96,10 @@ func (g *Group) tellLead(soft *etcdraft.SoftState) {
 	// too.
 	lost := g.lead.Leading && (!l.Leading || l.Term != g.lead.Term)
 	if lost {
-		g.heldBack, g.putOff, g.replication, g.busy, g.waiting = nil, nil, nil, false, false
+		g.heldBack, g.delayed.messages, g.replication, g.delayed.busy, g.promises.waiting = nil, nil, nil, false, false
 	}
 	began := l.Leading && (!g.lead.Leading || l.Term != g.lead.Term)
-	g.lead, g.idle = l, 0
+	g.lead, g.quiescence.idle = l, 0
 	if began {
 		g.newLead()
 	}

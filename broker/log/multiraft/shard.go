@@ -148,7 +148,7 @@ func (s *shard) receive(m Message) {
 		g.hearPromise(&m.Message)
 	case raftpb.MsgTimeoutNow:
 		if g.endsPromise(&m.Message) {
-			g.promise = 0
+			g.promises.until = 0
 		}
 	case raftpb.MsgApp:
 		g.hearLeader(&m.Message)
@@ -169,18 +169,18 @@ func (s *shard) receive(m Message) {
 			_ = g.node.ForgetLeader()
 		}
 		if g.endsPromise(&m.Message) {
-			g.promise = 0
+			g.promises.until = 0
 		}
 	case raftpb.MsgHeartbeatResp:
 		g.hearAnswer(&m.Message)
 		// This answers a heartbeat that was sent before the group quiesced. It is no reason to wake.
-		if g.quiesced {
+		if g.quiescence.quiesced {
 			g.step(m.Message)
 			return
 		}
 	}
 	// Another replica than the leader wakes this one. The leader may not know that, and must wake, too.
-	if g.quiesced && m.From != g.soft.Lead {
+	if g.quiescence.quiesced && m.From != g.soft.Lead {
 		g.wakeLeader()
 	}
 	g.wake()
@@ -205,10 +205,10 @@ func (s *shard) tick() {
 	keep := all[:0]
 	// A group may stop or quiesce during its tick. Then it leaves the list.
 	for _, g := range all {
-		if g.stopped == nil && !g.single() && !g.quiesced {
+		if g.stopped == nil && !g.single() && !g.quiescence.quiesced {
 			g.tickGroup()
 		}
-		if g.stopped != nil || g.single() || g.quiesced {
+		if g.stopped != nil || g.single() || g.quiescence.quiesced {
 			g.ticking = false
 			continue
 		}
@@ -229,7 +229,7 @@ func (s *shard) tellTicking() {
 // clock starts the group's clock if it needs one. A group of one needs none: it leads from its
 // start, and no other replica can replace it.
 func (s *shard) clock(g *Group) {
-	if !g.ticking && !g.single() && !g.quiesced {
+	if !g.ticking && !g.single() && !g.quiescence.quiesced {
 		g.ticking = true
 		s.ticking = append(s.ticking, g)
 		s.tellTicking()
@@ -306,11 +306,11 @@ func (s *shard) send(g *Group, m raftpb.Message) {
 // pass sends a message at once, and adds what Raft does not know.
 func (s *shard) pass(g *Group, m raftpb.Message) {
 	if string(m.Context) != quiesceContext {
-		g.quiesceAsked = 0 // this message wakes members that agreed to quiesce
+		g.quiescence.asked = 0 // this message wakes members that agreed to quiesce
 	}
 	switch m.Type {
 	case raftpb.MsgHeartbeat:
-		g.sinceBeat = 0
+		g.quiescence.sinceBeat = 0
 		g.stamp(&m)
 	case raftpb.MsgVoteResp:
 		g.sendPromise(&m)
