@@ -38,7 +38,7 @@ func (b *Broker) openAdmin(context.Context) error {
 	}
 	b.cfg.WarnIfOpen(b.log, b.cfg.LoginOption() != "", b.cfg.ConsoleAllowRemote)
 	h := b.guard("admin", admin.NewHandler(admin.Config{
-		TokenFile: b.cfg.AdminTokenFile, Loopback: clientnet.IsLoopback(b.cfg.AdminAddr), Log: b.log, Lines: b.lines, Ready: b.readiness,
+		TokenFile: b.cfg.AdminTokenFile, Loopback: clientnet.IsLoopback(b.cfg.AdminAddr), Log: b.log, Lines: b.lines, Ready: b.Readiness,
 		Metrics: b.registry, Cluster: b.adminCluster, Role: b.adminRole, Bundle: b.cfg.Bundle, Audit: b.audit, Kerberos: b.cfg.UsesKerberos(),
 	}))
 	// The console serves browsers, so it has checks of its own.

@@ -51,7 +51,7 @@ func TestNewDiskIsReadyWhenItVotes(t *testing.T) {
 	t.Parallel()
 	ns := openNodes(t, threeOf(t, testConfig))
 	ns.again(2, ns.all[2].wipe)
-	until(t, "it is ready", ns.all[2].readiness)
+	until(t, "it is ready", ns.all[2].Readiness)
 	q, err := ns.all[0].controller.Quorum(t.Context())
 	if err != nil || len(q.Voters) != 3 || q.Voters[0].Node == cluster.NoLeader {
 		t.Errorf("it is called ready while the lost disk has the vote: if the next broker is emptied now, the controller's majority is gone: %+v, %v", q, err)

@@ -217,10 +217,10 @@ func (b *Broker) Done() <-chan struct{} { return b.done.Done() }
 // Err returns why Done was closed, nil before.
 func (b *Broker) Err() error { return context.Cause(b.done) }
 
-// readiness returns why clients should use other brokers, and a rolling restart should not go on to
+// Readiness returns why clients should use other brokers, and a rolling restart should not go on to
 // the next broker; nil if there is no reason. That other brokers are down is none: this broker can
 // still serve partitions with a majority, and needs clients for that.
-func (b *Broker) readiness() error {
+func (b *Broker) Readiness() error {
 	if !b.ready.Load() {
 		return errStarting
 	}
@@ -232,9 +232,6 @@ func (b *Broker) readiness() error {
 	}
 	return nil
 }
-
-// Readiness returns the check behind /health/ready. It returns why b is not ready, or nil.
-func Readiness(b *Broker) func() error { return b.readiness }
 
 // ClusterID returns the cluster's id in the form for clients.
 func (b *Broker) ClusterID() string { return b.identity.Cluster }

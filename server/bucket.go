@@ -177,10 +177,10 @@ func (b *Broker) tieringPart() Part {
 			n.Handle(rpc.Ends.Answer(b.bucket.AnswerEnds))
 			n.Handle(rpc.Table.Answer(b.bucket.AnswerEnds))
 			n.Handle(rpc.Reach.Answer(b.bucket.AnswerReach))
-			n.Handle(rpc.Hurry.Answer(replicas.EarlySealing{Set: b.partitions}.Hurry))
+			n.Handle(rpc.Hurry.Answer(b.partitions.AnswerHurry))
 		},
 		Loops: func() []Loop {
-			all := []Loop{{"freeing", b.partitions.FreeSpace}, {"pacer", b.pacer.Run}, {"early sealing", replicas.EarlySealing{Set: b.partitions}.Run}}
+			all := []Loop{{"freeing", b.partitions.FreeSpace}, {"pacer", b.pacer.Run}, {"early sealing", b.partitions.SealEarly}}
 			for _, run := range b.bucket.Loops() {
 				all = append(all, Loop{"bucket", run})
 			}

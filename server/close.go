@@ -30,9 +30,9 @@ const lastUploadTimeout = 2 * time.Second
 // Shutdown uploads the newest records of tiered topics and the newest metadata, and then closes b.
 // An operator who stops the clients and then the brokers expects a restore to have everything. The
 // upload comes first, because only leaders upload, and Close transfers leadership.
-func Shutdown(b *Broker) error { return shutdown(b, lastUploadTimeout) }
+func (b *Broker) Shutdown() error { return b.shutdown(lastUploadTimeout) }
 
-func shutdown(b *Broker, uploadTimeout time.Duration) error {
+func (b *Broker) shutdown(uploadTimeout time.Duration) error {
 	if b.bucket != nil && b.bucket.Connected() && !b.bucket.Fenced() && b.Err() == nil {
 		ctx, stop := context.WithTimeout(context.Background(), uploadTimeout)
 		defer stop()

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"tidewater/broker/bucket"
-	"tidewater/broker/log/partition"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -42,7 +41,7 @@ func TestCompactedTopicBecomesTiered(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		whole, _, err := partition.Borrow(t.Context(), h.Partition, 1, 20, 1, nil)
+		whole, _, err := h.Borrow(t.Context(), 1, 20, 1, nil)
 		if err != nil || len(whole) == 0 || record.Batch(whole[0]).BaseOffset() != 0 {
 			return errors.Join(errors.New("offset 1 is not inside a hole"), err, ns.all[0].seal())
 		}

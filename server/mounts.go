@@ -6,7 +6,6 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
-	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer"
 	"tidewater/broker/peer/rpc"
@@ -22,7 +21,7 @@ func (b *Broker) mountsPart() Part {
 		Name: "mounts", Absent: b.cfg.Bucket == "", Open: b.openMounts,
 		Calls: func(n *peer.Network) {
 			n.Handle(rpc.Closed.Answer(b.mounts.AnswerClosed))
-			n.Handle(rpc.TopicOffsets.Answer(coordinatorhost.TopicOffsets{Coordinators: b.coordinators}.Answer))
+			n.Handle(rpc.TopicOffsets.Answer(b.coordinators.AnswerTopicOffsets))
 		},
 		Loops: func() []Loop { return []Loop{{"topic jobs", b.mounts.Run}} },
 		Admin: func(c *admin.Cluster) { c.TopicJobs = b.mounts.Admin() },
@@ -30,7 +29,6 @@ func (b *Broker) mountsPart() Part {
 }
 
 func (b *Broker) openMounts(context.Context) error {
-	offsets := coordinatorhost.TopicOffsets{Coordinators: b.coordinators}
 	createOffsetsTopic := func(ctx context.Context) error { // as the first group would
 		if b.controller.View().TopicByName(cluster.ConsumerOffsetsTopic) != nil {
 			return nil
@@ -40,7 +38,7 @@ func (b *Broker) openMounts(context.Context) error {
 	b.mounts = mount.New(mount.Config{
 		Node: b.cfg.NodeID, Store: b.bucket.Store(), Layout: b.bucket.Layout(), Controller: cluster.Mounts{Controller: b.controller},
 		Network: b.member.Calls(), Dir: filepath.Join(b.cfg.DataDir, datadir.CopyingDir), Log: b.log, GuardRelease: b.tables.Final.Unmount,
-		Groups:  &mount.Groups{Read: offsets.Read, Add: offsets.Add, CreateTopic: createOffsetsTopic},
+		Groups:  &mount.Groups{Read: b.coordinators.ReadTopicOffsets, Add: b.coordinators.AddTopicOffsets, CreateTopic: createOffsetsTopic},
 		Schemas: &mount.Schemas{Export: b.schemas.Export, Carry: b.schemas.Carry},
 		Replica: func(id record.PartitionID) *partition.Partition {
 			if h, err := b.partitions.Get(id); err == nil {

@@ -147,7 +147,7 @@ func (ns *nodes) ready(i int) {
 			}
 		}
 	}
-	until(ns.t, "the broker is ready", ns.all[i].readiness)
+	until(ns.t, "the broker is ready", ns.all[i].Readiness)
 	for _, h := range ns.all[i].partitions.All() {
 		if m, _ := h.Marks(); m.LogEnd+replicas.StepEntries < committed[h.ID()] {
 			ns.t.Errorf("%s is called ready: it ends at %d, and %d was committed", h.Name(), m.LogEnd, committed[h.ID()])
@@ -552,7 +552,7 @@ func TestWipedBrokerComesBack(t *testing.T) {
 		ns.all[2].wipe()
 		l.more(t, 50)
 	})
-	until(t, "it is ready", func() error { return ns.all[2].readiness() })
+	until(t, "it is ready", func() error { return ns.all[2].Readiness() })
 	if lost := ns.all[2].partitions.Lost(); len(lost) > 0 {
 		t.Errorf("it is called ready while %v count on replicas of the lost disk: if the next broker is emptied now, their majority is gone", lost)
 	}

@@ -25,7 +25,7 @@ func (b *Broker) partitionsPart() Part {
 			n.Handle(rpc.Read.Answer(tables.AnswerRead(b.partitions)))
 			n.Handle(rpc.InStep.Answer(b.partitions.InStep))
 			n.Handle(rpc.Settled.Answer(b.partitions.Settled))
-			n.Handle(rpc.Trimmed.Answer(replicas.AnswerTrimmed(b.partitions)))
+			n.Handle(rpc.Trimmed.Answer(b.partitions.AnswerTrimmed))
 			n.HandleStream(rpc.AnswerSegments(b.partitions.ServeSegments))
 		},
 		Loops: func() (all []Loop) {

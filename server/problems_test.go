@@ -26,7 +26,7 @@ func (n *node) problemsOfKind(kind admin.ProblemKind) []admin.Problem {
 func TestStatusListsProblemsOfAllBrokers(t *testing.T) {
 	w := newWorld(t)
 	ns := openNodes(t, threeOf(t, w.configIn))
-	until(t, "the brokers are ready", func() error { return ns.all[1].readiness() })
+	until(t, "the brokers are ready", func() error { return ns.all[1].Readiness() })
 	until(t, "all brokers answer in time", func() error {
 		got := ns.all[0].adminCluster().Status(t.Context()).Problems
 		if slices.ContainsFunc(got, func(p admin.Problem) bool { return p.Kind == admin.ProblemUnanswered }) {
@@ -53,7 +53,7 @@ func TestStatusListsProblemsOfAllBrokers(t *testing.T) {
 	if n := ns.all[1].values("problems")["bucket"]; n != 1 {
 		t.Errorf("the metric counts %v problems", n)
 	}
-	if err := ns.all[1].readiness(); err != nil {
+	if err := ns.all[1].Readiness(); err != nil {
 		t.Errorf("without its bucket the broker is not ready: %v", err)
 	}
 	w.way.set(nil)

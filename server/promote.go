@@ -19,7 +19,7 @@ func OpenPromoted(ctx context.Context, replica *Broker, log *slog.Logger) (*Brok
 	// The system may have chosen the ports.
 	cfg.KafkaAddr, cfg.AdminAddr = withPort(cfg.KafkaAddr, replica.KafkaAddr()), withPort(cfg.AdminAddr, replica.AdminAddr())
 	cfg.CatalogAddr = withPort(cfg.CatalogAddr, replica.CatalogAddr())
-	if err := errors.Join(following{replica}.stage(ctx), replica.Close()); err != nil {
+	if err := errors.Join(replica.stagePromote(ctx), replica.Close()); err != nil {
 		return nil, fmt.Errorf("promote: %w; start the read replica again, and run 'tidewater replica promote' again", err)
 	}
 	return Open(ctx, cfg, log)

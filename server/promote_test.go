@@ -464,7 +464,7 @@ func TestPromoteSurvivesACrashAtEveryWrite(t *testing.T) {
 	if err := replica.tryPromote(patient()); err != nil {
 		t.Fatal(err)
 	}
-	if err := (following{replica.Broker}).stage(t.Context()); err != nil {
+	if err := replica.Broker.stagePromote(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	replica.close()

@@ -23,15 +23,14 @@ import (
 	"tidewater/recovery/offline"
 )
 
+// This file has the wiring that only a read replica has. Except for the parts and sourceGroups, its
+// methods need an open mirror.
+
 // followEvery is how often a read replica looks for news.
 const followEvery = 250 * time.Millisecond
 
-// following is the wiring that only a read replica has. Its methods but the parts and sourceGroups
-// need an open mirror.
-type following struct{ *Broker }
-
 // mirrorPart follows the source's bucket, and runs promotes.
-func (b following) mirrorPart() Part {
+func (b *Broker) mirrorPart() Part {
 	return Part{
 		Name: "mirror", Open: b.openMirror,
 		Calls: func(n *peer.Network) { n.Handle(rpc.GroupOffsets.Answer(b.failover().Groups.Answer)) },
@@ -54,7 +53,7 @@ func (b following) mirrorPart() Part {
 }
 
 // openMirror finds the cluster that a read replica follows, and reads it once.
-func (b following) openMirror(ctx context.Context) error {
+func (b *Broker) openMirror(ctx context.Context) error {
 	layout, err := mirror.Find(ctx, b.bucket.Store(), b.cfg.Bucket, b.cfg.ReplicaOf)
 	if err != nil {
 		return err
@@ -94,8 +93,8 @@ func (b following) openMirror(ctx context.Context) error {
 	return nil
 }
 
-// catalogPart serves the source's tables, read-only.
-func (b following) catalogPart() Part {
+// replicaCatalogPart serves the source's tables, read-only.
+func (b *Broker) replicaCatalogPart() Part {
 	var catalog *tables.ReadOnly
 	return Part{
 		Name: "source catalog", Absent: b.cfg.CatalogAddr == "",
@@ -116,14 +115,14 @@ func (b following) catalogPart() Part {
 	}
 }
 
-func (b following) describe() *admin.Role {
+func (b *Broker) describeReplica() *admin.Role {
 	r := admin.RoleOf(admin.RoleReadReplica, b.replica.SourceView())
 	r.LagSeconds, r.Promoting = b.replica.Lag().Seconds(), b.Promotion.Status().State == failover.PromotionRunning
 	return r
 }
 
-// served returns a followed partition only if this broker leads it.
-func (b following) served(id record.PartitionID) (kafka.Partition, error) {
+// servedByReplica returns a followed partition only if this broker leads it.
+func (b *Broker) servedByReplica(id record.PartitionID) (kafka.Partition, error) {
 	p := b.replica.Partition(id)
 	if p == nil {
 		return b.hosted(id)
@@ -135,15 +134,15 @@ func (b following) served(id record.PartitionID) (kafka.Partition, error) {
 	return log, nil
 }
 
-// readable also returns a followed partition that another broker leads.
-func (b following) readable(id record.PartitionID) (kafka.Partition, error) {
+// readableOnReplica also returns a followed partition that another broker leads.
+func (b *Broker) readableOnReplica(id record.PartitionID) (kafka.Partition, error) {
 	if p := b.replica.Partition(id); p != nil {
 		return p, nil
 	}
 	return b.hosted(id)
 }
 
-func (b following) leader(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
+func (b *Broker) replicaLeader(id record.PartitionID) (int32, record.LeaderEpoch, bool) {
 	if node, epoch, ok := b.replica.Leaders.Of(id); ok {
 		return node, epoch, true
 	}
@@ -151,7 +150,7 @@ func (b following) leader(id record.PartitionID) (int32, record.LeaderEpoch, boo
 }
 
 // sourceGroups returns coordinatorhost.Config.Source. Clients come after openMirror.
-func (b following) sourceGroups() *coordinatorhost.Source {
+func (b *Broker) sourceGroups() *coordinatorhost.Source {
 	return &coordinatorhost.Source{
 		Inherited: func(name string) group.Inheritance { return b.replica.Inherited(name) },
 		Followed: func(topic string, partition int32) (group.FollowedLog, bool) {
@@ -164,7 +163,7 @@ func (b following) sourceGroups() *coordinatorhost.Source {
 }
 
 // failover returns the broker as a promote needs it.
-func (b following) failover() *failover.Replica {
+func (b *Broker) failover() *failover.Replica {
 	return &failover.Replica{
 		DataDir: b.cfg.DataDir, Cluster: b.identity.Cluster, Topics: b.cfg.ReplicaTopics, Member: b.member, Roles: b.roles,
 		Groups: &failover.Groups{
@@ -173,16 +172,16 @@ func (b following) failover() *failover.Replica {
 	}
 }
 
-func (b following) promote(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error) {
+func (b *Broker) promoteReplica(ctx context.Context, o offline.PromoteOptions, progress func(string)) (*offline.PromoteReport, error) {
 	return b.failover().Promote(ctx, b.cfg.restoreConfig(b.pinnedStore(), b.replica.SourceID(), b.log), o, progress)
 }
 
-func (b following) findJoin(ctx context.Context) (*offline.Join, error) {
+func (b *Broker) findPromoteJoin(ctx context.Context) (*offline.Join, error) {
 	return offline.FindJoin(ctx, b.bucket.Store(), b.replica.Layout(), b.identity.Cluster)
 }
 
-// stage ends the service of a promoted read replica, and prepares its next start.
-func (b following) stage(ctx context.Context) error {
+// stagePromote ends the service of a promoted read replica, and prepares its next start.
+func (b *Broker) stagePromote(ctx context.Context) error {
 	b.ready.Store(false)
 	return b.failover().Stage(ctx, b.Promotion, b.kafka.Close)
 }

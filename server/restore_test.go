@@ -13,7 +13,6 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
-	"tidewater/broker/log/partition"
 	"tidewater/internal/record"
 	"tidewater/recovery/offline"
 	"tidewater/tiering/manifest"
@@ -37,7 +36,7 @@ func (n *node) untilInBucket() {
 			if err != nil {
 				return err
 			}
-			if h.Tiered() && !partition.CopyDisabled(h.Partition) && ends[h.ID()] < o.HighWatermark {
+			if h.Tiered() && !h.CopyDisabled() && ends[h.ID()] < o.HighWatermark {
 				return fmt.Errorf("cut %d holds %s to %d of %d", cut.Number, h.Name(), ends[h.ID()], o.HighWatermark)
 			}
 		}
@@ -125,7 +124,7 @@ func TestRestoreContinuesAndFencesTheOldCluster(t *testing.T) {
 		old.values("bucket_fenced")[""] != 1 {
 		t.Errorf("the status of the fenced cluster lists %+v", p)
 	}
-	if err := old.readiness(); err != nil {
+	if err := old.Readiness(); err != nil {
 		t.Errorf("a fenced cluster, which still serves reads, is not ready: %v", err)
 	}
 	old.close()

@@ -106,14 +106,14 @@ func (b *Broker) writable() role {
 
 // readReplica is the role of a broker that serves the bucket of another cluster.
 func (b *Broker) readReplica() role {
-	r, f := b.ownLogs(admin.RoleReadReplica), following{b}
-	r.parts = append(b.commonParts(), f.mirrorPart(), f.catalogPart(), b.bucketMovesPart())
+	r := b.ownLogs(admin.RoleReadReplica)
+	r.parts = append(b.commonParts(), b.mirrorPart(), b.replicaCatalogPart(), b.bucketMovesPart())
 	r.readOnly, r.follows, r.tiered = true, true, false
-	r.describe, r.served, r.readable, r.leader = f.describe, f.served, f.readable, f.leader
+	r.describe, r.served, r.readable, r.leader = b.describeReplica, b.servedByReplica, b.readableOnReplica, b.replicaLeader
 	r.sourceUsers = &access.Source{Keys: b.keys, Open: b.cfg.OpenToAll(), Log: b.log}
-	r.sourceGroups, r.promote = f.sourceGroups(), f.promote
+	r.sourceGroups, r.promote = b.sourceGroups(), b.promoteReplica
 	if b.cfg.RPCAddr != "" {
-		r.findJoin = f.findJoin
+		r.findJoin = b.findPromoteJoin
 	}
 	return r
 }

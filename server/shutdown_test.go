@@ -20,7 +20,7 @@ func TestShutdownUploadsTheNewestRecords(t *testing.T) {
 	old.fill("new", 0, 0, 1)
 	old.client.Close()
 	old.closed = true
-	if err := shutdown(old.Broker, time.Minute); err != nil { // a busy machine may need more than the default
+	if err := old.Broker.shutdown(time.Minute); err != nil { // a busy machine may need more than the default
 		t.Fatal(err)
 	}
 	cfg, _ = w.restore()

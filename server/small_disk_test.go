@@ -14,7 +14,6 @@ import (
 
 	"tidewater/broker/admin"
 	"tidewater/broker/log/partition"
-	"tidewater/broker/replicas"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -78,8 +77,8 @@ func TestOpenSegmentsLeaveAShortDisk(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if o, _ := h.Marks(); !ok(partition.UsageOf(h.Partition), o) {
-					return fmt.Errorf("%s: %+v, %+v", h.Name(), partition.UsageOf(h.Partition), o)
+				if o, _ := h.Marks(); !ok(h.Usage(), o) {
+					return fmt.Errorf("%s: %+v, %+v", h.Name(), h.Usage(), o)
 				}
 			}
 			return nil
@@ -172,7 +171,7 @@ func TestSegmentsThatATableNeedsAreFreedLast(t *testing.T) {
 		})
 	}
 	// A busy partition is passed over, so the order in which segments go is not always this one.
-	if first := replicas.NextToFree(n.partitions, n.dirs[0]); first == nil || first.ID() != n.part("plain").ID() {
+	if first := n.partitions.NextToFree(n.dirs[0]); first == nil || first.ID() != n.part("plain").ID() {
 		t.Error("the table's segments would go first")
 	}
 	for _, topic := range []string{"plain", "older"} {

@@ -69,7 +69,7 @@ func TestFullDiskOfOneBrokerStopsNobody(t *testing.T) {
 		}
 		return nil
 	})
-	if err := ns.all[0].readiness(); err != nil {
+	if err := ns.all[0].Readiness(); err != nil {
 		t.Errorf("a broker with a full disk is not ready: %v", err)
 	}
 

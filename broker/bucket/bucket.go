@@ -196,7 +196,7 @@ func (b *Bucket) newArchive(a archived) *archive.Partition {
 	b.archivesMade++
 	return archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
-		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return partition.Expired(a.p) },
+		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return a.p.Expired() },
 		HeldBytesMax: max(heldBytesMin, b.cfg.Memory/heldShare),
 	})
 }

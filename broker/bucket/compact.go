@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tidewater/broker/log/partition"
-	"tidewater/internal/cleaner"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
@@ -49,7 +48,7 @@ type compacted struct {
 func CompactorConfig(p *partition.Partition, a *archive.Partition, limits *partition.Compaction) compact.Config {
 	return compact.Config{
 		Archive: a, DecidedBefore: partition.DecidedBefore, ReadersLag: remote.ManifestAgeMax,
-		Log:          func() cleaner.Tiered { return partition.ForTieredCompaction(p) },
+		Log:          p.ForTieredCompaction,
 		Trimmed:      func(ctx context.Context) record.Offset { return limits.Settled(ctx, p) },
 		KeysBytesMax: limits.KeysBytesMax, Salt: limits.Salt, Pace: limits.Pace,
 	}
@@ -76,7 +75,7 @@ func (b *Bucket) Compact(ctx context.Context, p *partition.Partition, limits *pa
 
 // compactorOf returns the compactor of a partition, or nil if this broker does not compact it.
 func (b *Bucket) compactorOf(p *partition.Partition, limits *partition.Compaction) *compacted {
-	if _, leading := p.Marks(); !leading || !partition.Compacted(p) {
+	if _, leading := p.Marks(); !leading || !p.Compacted() {
 		return nil
 	}
 	list, parts := b.archives.List(), b.compaction.parts

@@ -4,7 +4,6 @@ import (
 	"sync"
 	"time"
 
-	"tidewater/broker/log/partition"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
@@ -39,7 +38,7 @@ type ledLog struct {
 // disabled: the bucket is not meant to have their records.
 func (b *Bucket) ledHere() (logs []ledLog) {
 	for _, a := range b.hosted() {
-		if o, leading := a.p.Marks(); leading && !partition.CopyDisabled(a.p) {
+		if o, leading := a.p.Marks(); leading && !a.p.CopyDisabled() {
 			log := ledLog{a.p.ID(), o.HighWatermark, max(b.ownEnd(a.p.ID()), o.Archived, o.LogStart)}
 			if log.there < log.committed {
 				log.there = max(log.there, b.archives.ManifestEnd(log.id))

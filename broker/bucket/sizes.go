@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"tidewater/broker/log/partition"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
@@ -16,10 +15,10 @@ func (b *Bucket) TieredSizes() map[record.PartitionID]logio.TieredSize {
 	sizes := map[record.PartitionID]logio.TieredSize{}
 	for _, a := range b.hosted() {
 		if _, leading := a.p.Marks(); leading {
-			u := partition.UsageOf(a.p)
+			u := a.p.Usage()
 			size := logio.TieredSize{BucketBytes: -1, WaitingBytes: u.WaitingBytes}
 			if end := b.End(a.p.ID()); end > u.Archived {
-				size.TailBytes = max(u.WaitingBytes-partition.BytesFrom(a.p, end), 0)
+				size.TailBytes = max(u.WaitingBytes-a.p.BytesFrom(end), 0)
 			}
 			sizes[a.p.ID()] = size
 		}

@@ -20,7 +20,7 @@ func (s Source) Marks() archive.Marks {
 	end, manifest := s.Partition.Archived()
 	return archive.Marks{
 		Offsets: o, Leading: leading, Forgotten: end == 0 && manifest > 0,
-		CopyDisabled: partition.CopyDisabled(s.Partition), Compacted: partition.Compacted(s.Partition),
+		CopyDisabled: s.CopyDisabled(), Compacted: s.Compacted(),
 	}
 }
 
@@ -34,12 +34,9 @@ func (s Source) Sealed(from record.Offset) []archive.Segment {
 	return out
 }
 
-// BytesFrom implements archive.Source.
-func (s Source) BytesFrom(from record.Offset) int64 { return partition.BytesFrom(s.Partition, from) }
-
 // Borrow implements archive.Source.
 func (s Source) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) ([][]byte, func(), error) {
-	batches, release, err := partition.Borrow(ctx, s.Partition, from, limit, bytesMax, ahead)
+	batches, release, err := s.Partition.Borrow(ctx, from, limit, bytesMax, ahead)
 	// The log may have been compacted before it was tiered. Each replica did that by itself, so the
 	// uploads of an earlier leader can end inside a hole of this one.
 	if len(batches) > 0 {

@@ -24,10 +24,6 @@ const (
 	addAtOnce = 100
 )
 
-// TopicOffsets reads and adds the offsets of all groups in a topic, on whichever brokers coordinate
-// them. After an error the caller can try again.
-type TopicOffsets struct{ *Coordinators }
-
 // offsetsRequest and offsetsAnswer are the messages of rpc.TopicOffsets.
 type offsetsRequest struct {
 	Partition int32              `json:"partition"`
@@ -40,11 +36,11 @@ type offsetsAnswer struct {
 	Kept    []string           `json:"kept,omitempty"`
 }
 
-// Read returns the offsets of all groups in a topic, without those of share groups.
-func (c TopicOffsets) Read(ctx context.Context, topic string) (group.TopicOffsets, error) {
+// ReadTopicOffsets returns the offsets of all groups in a topic, without those of share groups.
+func (c *Coordinators) ReadTopicOffsets(ctx context.Context, topic string) (group.TopicOffsets, error) {
 	found := group.TopicOffsets{}
 	for n := range c.partitionsOf(cluster.ConsumerOffsetsTopic) {
-		a, err := c.ask(ctx, offsetsRequest{Partition: n, Topic: topic})
+		a, err := c.askTopicOffsets(ctx, offsetsRequest{Partition: n, Topic: topic})
 		if err != nil {
 			return nil, err
 		}
@@ -53,9 +49,9 @@ func (c TopicOffsets) Read(ctx context.Context, topic string) (group.TopicOffset
 	return found, nil
 }
 
-// Add commits offsets in a topic where their groups have none. It returns the groups that have kept
-// other offsets, sorted. __consumer_offsets must exist.
-func (c TopicOffsets) Add(ctx context.Context, topic string, offsets group.TopicOffsets) (kept []string, err error) {
+// AddTopicOffsets commits offsets in a topic where their groups have none. It returns the groups
+// that have kept other offsets, sorted. __consumer_offsets must exist.
+func (c *Coordinators) AddTopicOffsets(ctx context.Context, topic string, offsets group.TopicOffsets) (kept []string, err error) {
 	partitions := c.partitionsOf(cluster.ConsumerOffsetsTopic)
 	if partitions == 0 {
 		return nil, fmt.Errorf("%s does not exist yet", cluster.ConsumerOffsetsTopic)
@@ -69,7 +65,7 @@ func (c TopicOffsets) Add(ctx context.Context, topic string, offsets group.Topic
 		byPartition[n][id] = list
 	}
 	for n, add := range byPartition {
-		a, err := c.ask(ctx, offsetsRequest{Partition: n, Topic: topic, Add: add})
+		a, err := c.askTopicOffsets(ctx, offsetsRequest{Partition: n, Topic: topic, Add: add})
 		if err != nil {
 			return nil, err
 		}
@@ -79,13 +75,13 @@ func (c TopicOffsets) Add(ctx context.Context, topic string, offsets group.Topic
 	return slices.Compact(kept), nil
 }
 
-// ask sends a request to the leader of its partition.
-func (c TopicOffsets) ask(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
+// askTopicOffsets sends a request to the leader of its partition.
+func (c *Coordinators) askTopicOffsets(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
 	ctx, stop := context.WithTimeout(ctx, topicOffsetsTimeout)
 	defer stop()
 	switch leader := c.LeaderOf(c.cfg.View().TopicByName(cluster.ConsumerOffsetsTopic), r.Partition); {
 	case leader == c.cfg.Node:
-		a, err = c.answer(ctx, r)
+		a, err = c.localTopicOffsets(ctx, r)
 	case leader == cluster.NoLeader || c.cfg.Network == nil:
 		err = errors.New("it has no leader")
 	default:
@@ -103,12 +99,12 @@ func (c TopicOffsets) ask(ctx context.Context, r offsetsRequest) (a offsetsAnswe
 	return a, nil
 }
 
-// Answer answers rpc.TopicOffsets.
-func (c TopicOffsets) Answer(ctx context.Context, from int32, request []byte) ([]byte, error) {
-	return rpc.JSON(c.answer)(ctx, from, request)
+// AnswerTopicOffsets answers rpc.TopicOffsets.
+func (c *Coordinators) AnswerTopicOffsets(ctx context.Context, from int32, request []byte) ([]byte, error) {
+	return rpc.JSON(c.localTopicOffsets)(ctx, from, request)
 }
 
-func (c TopicOffsets) answer(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
+func (c *Coordinators) localTopicOffsets(ctx context.Context, r offsetsRequest) (a offsetsAnswer, err error) {
 	if r.Add == nil {
 		a.Offsets, err = c.Groups.OffsetsIn(r.Partition, r.Topic)
 		return a, err

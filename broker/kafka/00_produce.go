@@ -157,7 +157,7 @@ func (s *Server) checkPart(r *request, call *produceCall, t producedTopic, i int
 	policed := err == nil && s.cfg.Policies != nil && topicconfig.MayHavePolicy(topic.whole.Configs)
 	if err == nil {
 		p.replayed = policed && call.replay && s.cfg.Policies.Hashes(topic.whole)
-		err = admitProduced(s, r, call, p, topic.name)
+		err = s.admitProduced(r, call, p, topic.name)
 	}
 	if err != nil {
 		if p.flow != nil {
@@ -302,7 +302,7 @@ func (p *produceCall) wait(ctx context.Context) {
 func (c *conn) finishProduce(ctx context.Context, x *exchange) answer {
 	x.produce.wait(ctx)
 	if c.s.cfg.Tracer != nil {
-		traceProduce(c.s, x)
+		c.s.traceProduce(x)
 	}
 	if x.produce.acks != logio.AcksNone {
 		c.out = c.s.appendProduceAnswer(ctx, c.out, &x.request, x.produce)

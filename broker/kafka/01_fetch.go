@@ -147,7 +147,7 @@ func (c *conn) finishFetch(ctx context.Context, x *exchange) answer {
 	}
 	f.count(c.s)
 	if c.s.cfg.Tracer != nil {
-		traceFetch(c.s, x, f, err)
+		c.s.traceFetch(x, f, err)
 	}
 	return answer{parts: parts}
 }

@@ -153,7 +153,7 @@ func (s *Server) topicOrCreate(ctx context.Context, r *request, name string, cre
 	ctx, cancel := context.WithTimeout(ctx, autoCreateTimeout)
 	defer cancel()
 	r.use.stop()
-	t, err := autoCreate(ctx, s, r, cluster.TopicSpec{Name: name, Partitions: -1, ReplicationFactor: -1})
+	t, err := s.autoCreate(ctx, r, cluster.TopicSpec{Name: name, Partitions: -1, ReplicationFactor: -1})
 	r.use.start()
 	if errors.Is(err, cluster.ErrTopicExists) {
 		if t := s.cfg.View().TopicByName(name); t != nil {

@@ -91,7 +91,7 @@ func (s *Server) makeInternal(ctx context.Context, r *request, missing []group.I
 	defer r.use.start()
 	var failed []string
 	for _, t := range missing {
-		_, err := autoCreate(ctx, s, r, cluster.TopicSpec{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: t.ReplicationFactor, Configs: t.Configs})
+		_, err := s.autoCreate(ctx, r, cluster.TopicSpec{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: t.ReplicationFactor, Configs: t.Configs})
 		if err != nil && !errors.Is(err, cluster.ErrTopicExists) {
 			failed = append(failed, fmt.Sprintf("%s (%v)", t.Name, err))
 		}

@@ -31,7 +31,7 @@ const (
 
 // handleAudited answers a request whose API can change the cluster, and records its changes before
 // the response is written. It returns nil if the connection must end. Only the writer calls it.
-func handleAudited(c *conn, x *exchange, live, patience context.Context) kmsg.Response {
+func (c *conn) handleAudited(x *exchange, live, patience context.Context) kmsg.Response {
 	log, r := c.s.cfg.Audit, &x.request
 	change := changeOf(r, changePatience)
 	change.Named = x.decoded.bytes / namedBytes
@@ -55,7 +55,7 @@ func handleAudited(c *conn, x *exchange, live, patience context.Context) kmsg.Re
 		}
 		return record.TopicID(id).String()
 	}
-	resp := handle(c, x, live, patience)
+	resp := c.handle(x, live, patience)
 	c.commits.Note(r.msg, resp, time.Now())
 	log.RecordAll(auditlog.KafkaEvents(auditlog.KafkaCall{Actor: change.Actor, Request: r.msg, Response: resp, TopicName: topicName}))
 	done()
@@ -100,7 +100,7 @@ func changeOf(r *request, patience time.Duration) auditlog.Change {
 }
 
 // autoCreate creates a topic at its first use, within the client's budget, and records the attempt.
-func autoCreate(ctx context.Context, s *Server, r *request, spec cluster.TopicSpec) (*cluster.Topic, error) {
+func (s *Server) autoCreate(ctx context.Context, r *request, spec cluster.TopicSpec) (*cluster.Topic, error) {
 	recorded, refusal := s.cfg.Audit.Admit(ctx, changeOf(r, autoCreatePatience))
 	if refusal != nil {
 		s.lines.Warn(r.from.ip, "refused a change to protect the audit log", "user", r.who.Principal, "api", apiName(r.key), "error", refusal)
@@ -126,7 +126,7 @@ func autoCreate(ctx context.Context, s *Server, r *request, spec cluster.TopicSp
 // change. So is a replay to a topic that hashes, because it is exempt from a part of the policy.
 
 // admitProduced is Admit for a partition of a Produce. A request is admitted once.
-func admitProduced(s *Server, r *request, call *produceCall, p *producedPartition, topic string) error {
+func (s *Server) admitProduced(r *request, call *produceCall, p *producedPartition, topic string) error {
 	if s.cfg.Audit == nil || topic != s.cfg.KeptTopic && !p.replayed {
 		return nil
 	}
@@ -145,7 +145,7 @@ func admitProduced(s *Server, r *request, call *produceCall, p *producedPartitio
 
 // recordProduced waits for the appends of a Produce that admitProduced has admitted, and records
 // them. The reader calls it, so neither acks=0 nor a closed connection avoids the event.
-func recordProduced(s *Server, r *request, call *produceCall) {
+func (s *Server) recordProduced(r *request, call *produceCall) {
 	defer call.recorded()
 	ctx, stop := context.WithTimeout(s.cutting, changePatience)
 	defer stop()

@@ -105,7 +105,7 @@ func (c *conn) receive(ctx context.Context, f frame) (*exchange, error) {
 	}
 	if x.produce != nil {
 		if x.produce.recorded != nil {
-			recordProduced(c.s, &x.request, x.produce)
+			c.s.recordProduced(&x.request, x.produce)
 		}
 		c.throttleProduce(x)
 	}
@@ -177,11 +177,11 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 	case x.key == int16(kmsg.Fetch):
 		return c.finishFetch(patience, x)
 	default:
-		respond := handle
+		respond := c.handle
 		if c.s.cfg.Audit != nil && auditlog.RecordsKafka(x.key) && !c.commits.Routine(x.msg, time.Now()) && !x.routineByProxy() {
-			respond = handleAudited
+			respond = c.handleAudited
 		}
-		resp := respond(c, x, live, patience)
+		resp := respond(x, live, patience)
 		if resp == nil {
 			return answer{cut: true}
 		}
@@ -192,7 +192,7 @@ func (x *exchange) finish(c *conn, live, patience context.Context) answer {
 
 // handle waits for the memory and the turn that a request needs, and calls its handler. It returns
 // nil if the connection must end.
-func handle(c *conn, x *exchange, live, patience context.Context) kmsg.Response {
+func (c *conn) handle(x *exchange, live, patience context.Context) kmsg.Response {
 	if !c.awaitAnswerMemory(live, c.s.answerEstimate(x)) {
 		return nil
 	}

@@ -71,7 +71,7 @@ var errRelayedClosed = errors.New("the broker is closing, or this client has too
 // AnswerRelayed answers one request for a client that the caller has authenticated. Request and
 // response begin with their length, as on the wire. The request must have a response, unlike a
 // Produce with acks=0. In responses, the host of each broker is its id.
-func AnswerRelayed(ctx context.Context, s *Server, who *auth.Client, request []byte) ([]byte, error) {
+func (s *Server) AnswerRelayed(ctx context.Context, who *auth.Client, request []byte) ([]byte, error) {
 	from, _ := netip.ParseAddr(who.Host) // a client without an address counts under the zero value
 	near, far := net.Pipe()
 	defer near.Close()

@@ -44,7 +44,7 @@ func (t *throttledConsumers) add(c Consumer, until time.Time) {
 
 // ThrottledConsumers returns up to 256 consumers that have waited for a quota in the 30 seconds
 // before now, in no order.
-func ThrottledConsumers(s *Server, now time.Time) []Consumer {
+func (s *Server) ThrottledConsumers(now time.Time) []Consumer {
 	t := &s.throttled
 	t.mu.Lock()
 	defer t.mu.Unlock()

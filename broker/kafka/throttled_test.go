@@ -13,10 +13,10 @@ func TestThrottledConsumersAreBoundedAndExpire(t *testing.T) {
 		s.throttled.add(Consumer{ClientID: fmt.Sprint(i, strings.Repeat("x", 1000))}, now)
 	}
 	s.throttled.add(Consumer{ClientID: "last"}, now.Add(time.Minute))
-	if got := ThrottledConsumers(s, now); len(got) != throttledMax || len(got[0].ClientID) > ThrottledIDBytesMax {
+	if got := s.ThrottledConsumers(now); len(got) != throttledMax || len(got[0].ClientID) > ThrottledIDBytesMax {
 		t.Errorf("%d consumers are remembered, one with an id of %d bytes", len(got), len(got[0].ClientID))
 	}
-	if got := ThrottledConsumers(s, now.Add(time.Minute)); len(got) != 1 || got[0].ClientID != "last" {
+	if got := s.ThrottledConsumers(now.Add(time.Minute)); len(got) != 1 || got[0].ClientID != "last" {
 		t.Errorf("a minute later: %v", got)
 	}
 }

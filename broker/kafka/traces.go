@@ -47,7 +47,7 @@ func (f *spanFacts) attributes(r *request) ([]attribute.KeyValue, error) {
 }
 
 // traceProduce records a Produce whose wait has ended, so that the logs do not change it any more.
-func traceProduce(s *Server, x *exchange) {
+func (s *Server) traceProduce(x *exchange) {
 	s.cfg.Tracer.Request("produce", x.came, func() ([]attribute.KeyValue, error) {
 		var facts spanFacts
 		for i := range x.produce.parts {
@@ -59,7 +59,7 @@ func traceProduce(s *Server, x *exchange) {
 }
 
 // traceFetch records a Fetch, unless it found no records and no error: idle consumers poll.
-func traceFetch(s *Server, x *exchange, f *fetch, err error) {
+func (s *Server) traceFetch(x *exchange, f *fetch, err error) {
 	if f.size == 0 && !f.failed && err == nil {
 		return
 	}

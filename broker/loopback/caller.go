@@ -45,7 +45,7 @@ func (c *Caller) send(ctx context.Context, who auth.Client, clientID string, nod
 	if !r.up(node) {
 		return nil, fmt.Errorf("broker %d is down", node)
 	}
-	from, _ := netip.ParseAddr(who.Host) // as in kafka.AnswerRelayed
+	from, _ := netip.ParseAddr(who.Host) // as in Server.AnswerRelayed
 	var turn fair.Share
 	r.limits.of(node).calls.Join(&turn, fair.Client{Address: from, User: string(who.Principal)})
 	defer turn.Leave()
@@ -70,7 +70,7 @@ func (r *Relay) Send(ctx context.Context, who auth.Client, clientID string, node
 	var answer []byte
 	var err error
 	if node == r.node {
-		answer, err = kafka.AnswerRelayed(ctx, r.server, &who, request)
+		answer, err = r.server.AnswerRelayed(ctx, &who, request)
 	} else {
 		answer, err = call.Ask(ctx, r.network, node, append([]string{string(who.Principal), who.Host, string(request)}, who.Groups...))
 	}
@@ -99,5 +99,5 @@ func (c *Caller) Answer(ctx context.Context, _ int32, parts []string) ([]byte, e
 		return nil, err
 	}
 	who.ForTransform = true
-	return kafka.AnswerRelayed(ctx, c.relay.server, who, request)
+	return c.relay.server.AnswerRelayed(ctx, who, request)
 }

@@ -3,8 +3,8 @@
 // address.
 //
 //	transforms, dead letters ▸ Client ▸ Caller ▸┐
-//	HTTP proxy ▸ Client ▸ the proxy's limits ──▸┼ Relay ▸ kafka.AnswerRelayed        this broker
-//	console ▸ kgo.Client ▸ pipe ───────────────▸┘      └▸ rpc ▸ kafka.AnswerRelayed  another one
+//	HTTP proxy ▸ Client ▸ the proxy's limits ──▸┼ Relay ▸ Server.AnswerRelayed        this broker
+//	console ▸ kgo.Client ▸ pipe ───────────────▸┘      └▸ rpc ▸ Server.AnswerRelayed  another one
 //
 // Client has the one implementation of the requests to leaders (leader.go) and coordinators
 // (coordinator.go), of error codes and of retries (client.go). Each feature supplies Client.Send

@@ -134,7 +134,7 @@ func (d *dialer) ask(node int32, request []byte) ([]byte, error) {
 func (d *dialer) send(node int32, request []byte) ([]byte, error) {
 	r := d.relay
 	if node == r.node {
-		return kafka.AnswerRelayed(d.ctx, r.server, &auth.Client{Principal: d.who, Host: d.from.String(), Groups: d.groups}, request)
+		return r.server.AnswerRelayed(d.ctx, &auth.Client{Principal: d.who, Host: d.from.String(), Groups: d.groups}, request)
 	}
 	return rpc.Kafka.Ask(d.ctx, r.network, node, append([]string{string(d.who), d.from.String(), string(request)}, d.groups...))
 }
@@ -153,7 +153,7 @@ func (r *Relay) Answer(ctx context.Context, _ int32, parts []string) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	return kafka.AnswerRelayed(ctx, r.server, who, request)
+	return r.server.AnswerRelayed(ctx, who, request)
 }
 
 // fromParts decodes the names of rpc.Kafka and rpc.TransformKafka.

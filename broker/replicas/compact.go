@@ -23,22 +23,19 @@ const (
 	inUsePause = 5 * time.Millisecond
 )
 
-// compactor compacts the replicas of compacted topics, one after the other. Each replica is
-// compacted for itself, whether or not it leads.
-type compactor struct{ ps *Set }
-
-// run compacts until the context ends.
-func (c *compactor) run(ctx context.Context) error {
-	cfg := &c.ps.cfg
+// runCompaction compacts the replicas of compacted topics, one after the other, until ctx ends.
+// Each replica is compacted for itself, whether or not it leads.
+func (ps *Set) runCompaction(ctx context.Context) error {
+	cfg := &ps.cfg
 	if cfg.CompactionBytesPerSecond == 0 {
 		return nil
 	}
 	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
-	limits := &c.ps.Compaction
-	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, c.settled
+	limits := &ps.Compaction
+	limits.KeysBytesMax, limits.Pace, limits.Settled = cfg.Memory/keysShare, p.wait, ps.settledEverywhere
 	limits.Salt = keysSalt
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
-		for _, h := range c.ps.All() {
+		for _, h := range ps.All() {
 			h.ForgetArchive()
 			err := guard.Call(func() error {
 				if err := h.Compact(ctx, limits); err != nil {
@@ -46,27 +43,28 @@ func (c *compactor) run(ctx context.Context) error {
 				}
 				return h.Join(ctx, limits)
 			})
-			c.ps.stepped(ctx, h, "compaction", &h.compacting, err)
+			ps.stepped(ctx, h, "compaction", &h.compacting, err)
 		}
 	})
 }
 
-// runInBucket compacts the tiered partitions that this broker leads, until the context ends. It is
-// a job of its own, so that a slow bucket does not delay the compaction of local topics.
-func (c *compactor) runInBucket(ctx context.Context) error {
-	cfg := &c.ps.cfg
+// runBucketCompaction compacts the tiered partitions that this broker leads, until the context
+// ends. It is a job of its own, so that a slow bucket does not delay the compaction of local
+// topics.
+func (ps *Set) runBucketCompaction(ctx context.Context) error {
+	cfg := &ps.cfg
 	if cfg.CompactionBytesPerSecond == 0 || cfg.Bucket == nil {
 		return nil
 	}
 	p := pace{bytesPerSecond: cfg.CompactionBytesPerSecond}
-	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: c.trimmed, Salt: keysSalt}
+	limits := &partition.Compaction{KeysBytesMax: cfg.Memory / keysShare, Pace: p.wait, Settled: ps.trimmedEverywhere, Salt: keysSalt}
 	return cfg.Scheduler.Every(ctx, scheduler.Compact, compactEvery, func() {
-		if c.ps.view().FeatureLevel() < cluster.LevelTieredCompaction {
+		if ps.view().FeatureLevel() < cluster.LevelTieredCompaction {
 			return
 		}
-		for _, h := range c.ps.All() {
+		for _, h := range ps.All() {
 			err := guard.Call(func() error { return cfg.Bucket.Compact(ctx, h.Partition, limits) })
-			c.ps.stepped(ctx, h, "compaction in the bucket", &h.compactingBucket, err)
+			ps.stepped(ctx, h, "compaction in the bucket", &h.compactingBucket, err)
 		}
 	})
 }

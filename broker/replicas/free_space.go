@@ -34,14 +34,14 @@ func (ps *Set) FreeSpace(ctx context.Context) error {
 	return loop.Every(ctx, freeEvery, func() {
 		for _, d := range ps.dirs.all {
 			if d.space.lacks() > 0 && time.Since(d.freeFailed) >= freeRetryAfter {
-				freeIn(ctx, ps, d)
+				ps.freeIn(ctx, d)
 			}
 		}
 	})
 }
 
 // freeIn is one round of FreeSpace in a directory.
-func freeIn(ctx context.Context, ps *Set, d *Dir) {
+func (ps *Set) freeIn(ctx context.Context, d *Dir) {
 	// Count what the last round has left in shared files. The loop of the sweeps logs their errors.
 	_ = sharedFiles{ps, d}.sweep(ctx, shared.Exact)
 	d.look(time.Now()) // the last look may be from before the last round
@@ -81,19 +81,19 @@ type spare struct {
 // belong to, until need bytes are free. Segments that a table has yet to read go last: the table
 // then reads them from the bucket, which is slower.
 func (ps *Set) FreeSegments(ctx context.Context, d *Dir, need int64) (freed int64, err error) {
-	return freeOldest(ctx, sparesIn(ps, d), need, func(s spare) (int64, error) { return s.free(ctx) })
+	return freeOldest(ctx, ps.sparesIn(d), need, func(s spare) (int64, error) { return s.free(ctx) })
 }
 
 // NextToFree returns the replica whose segment FreeSegments tries first, nil if there is none.
-func NextToFree(ps *Set, d *Dir) *Replica {
-	if spares := sparesIn(ps, d); len(spares) > 0 {
+func (ps *Set) NextToFree(d *Dir) *Replica {
+	if spares := ps.sparesIn(d); len(spares) > 0 {
 		return spares[0].of
 	}
 	return nil
 }
 
 // sparesIn returns the segments of a directory that may be removed, in the order of their removal.
-func sparesIn(ps *Set, d *Dir) []spare {
+func (ps *Set) sparesIn(d *Dir) []spare {
 	var spares []spare
 	for _, h := range ps.In(d) {
 		own := h.Spares()
@@ -101,7 +101,7 @@ func sparesIn(ps *Set, d *Dir) []spare {
 			continue
 		}
 		newest := int64(0)
-		tableEnd, read := tableEndIn(ps, h)
+		tableEnd, read := ps.tableEndIn(h)
 		for _, s := range own {
 			// A partition gives up its segments from the front, so none is older than the one
 			// before.
@@ -147,7 +147,7 @@ func compareSpares(x, y spare) int {
 // tableEndIn returns the offset from which a table will read this replica, and false if none does.
 // A table reads from the broker that writes it, which leads partition 0, or from a partition's
 // leader.
-func tableEndIn(ps *Set, h *Replica) (record.Offset, bool) {
+func (ps *Set) tableEndIn(h *Replica) (record.Offset, bool) {
 	writer, _ := ps.Leader(record.PartitionID{Topic: h.ID().Topic})
 	if ps.cfg.Pin == nil || writer != ps.cfg.Node && !h.Leadership().Leading {
 		return 0, false

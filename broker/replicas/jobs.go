@@ -23,11 +23,10 @@ type Job struct {
 // partition. A job that waits for the bucket or for other brokers has its own loop, so that no
 // write waits with it.
 func (ps *Set) Jobs() []Job {
-	w := segmentWriter{ps}
 	var jobs []Job
 	for _, d := range ps.dirs.all {
 		// One loop for each disk: a slow disk must not delay the others.
-		jobs = append(jobs, Job{"segments", func(ctx context.Context) error { return w.run(ctx, d) }},
+		jobs = append(jobs, Job{"segments", func(ctx context.Context) error { return ps.runSegmentWriter(ctx, d) }},
 			Job{"shared files", sharedFiles{ps, d}.run})
 	}
 	jobs = append(jobs,
@@ -35,8 +34,8 @@ func (ps *Set) Jobs() []Job {
 		Job{"retention", ps.retain},
 		Job{"repair", (&repairer{ps: ps}).run},
 		Job{"moves", ps.Moves.run},
-		Job{"compaction", (&compactor{ps: ps}).run},
-		Job{"bucket compaction", (&compactor{ps: ps}).runInBucket},
+		Job{"compaction", ps.runCompaction},
+		Job{"bucket compaction", ps.runBucketCompaction},
 	)
 	if ps.cfg.Network != nil {
 		jobs = append(jobs, Job{"followers", ps.watchFollowers})

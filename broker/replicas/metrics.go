@@ -43,7 +43,7 @@ func (ps *Set) Metrics() metrics.Collector {
 		metrics.Gauge("partitions_hosted", "Partitions that have a replica on this broker.", func() float64 { return float64(len(ps.All())) }),
 		metrics.Gauge("partitions_led", "Partitions that this broker leads.", sum(ps, func(r *Replica) int { return int(metrics.Flag(r.Leadership().Ready)) })),
 	)
-	return slices.Concat(c, ps.dirs.metrics(), queueMetrics(ps))
+	return slices.Concat(c, ps.dirs.metrics(), ps.queueMetrics())
 }
 
 // metrics returns the metrics that exist for each data directory.

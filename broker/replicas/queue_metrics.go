@@ -10,7 +10,7 @@ import (
 
 // queueMetrics returns what waits in the Raft groups, and how far followers and committed readers
 // are behind.
-func queueMetrics(ps *Set) metrics.Collector {
+func (ps *Set) queueMetrics() metrics.Collector {
 	queue := func(name, help string, length func(multiraft.Queues) int) metrics.Family {
 		return metrics.Gauges(name, help, []string{"dir"}, func() (out []metrics.Sample) {
 			for _, d := range ps.dirs.all {
@@ -34,7 +34,7 @@ func queueMetrics(ps *Set) metrics.Collector {
 			func() float64 { return float64(r().Installs) }),
 		metrics.Gauges("follower_lag_entries", "Committed entries, about one per record batch, "+
 			"that another broker lacks in the partitions that this broker leads. Checked every ten seconds; 0 for a broker that is down.",
-			[]string{"peer"}, func() []metrics.Sample { return followerLags(ps) }),
+			[]string{"peer"}, ps.followerLags),
 		metrics.Gauge("unstable_records",
 			"Records that read_committed consumers cannot read yet because of open transactions, in the partitions that this broker leads.",
 			sum(ps, func(r *Replica) int {
@@ -47,7 +47,7 @@ func queueMetrics(ps *Set) metrics.Collector {
 }
 
 // followerLags returns a sample for each other broker.
-func followerLags(ps *Set) (out []metrics.Sample) {
+func (ps *Set) followerLags() (out []metrics.Sample) {
 	v := ps.view()
 	byNode := map[int32]record.Index{}
 	for f, entries := range ps.followers.lags() {

@@ -32,33 +32,31 @@ const (
 	hurryMarksMax = 10_000
 )
 
-// EarlySealing makes segments ready to leave a disk that runs short of space.
-type EarlySealing struct{ Set *Set }
-
-// Run checks all data directories once a second, until ctx ends.
-func (e EarlySealing) Run(ctx context.Context) error {
+// SealEarly makes segments ready to leave a disk that runs short of space. It checks all data
+// directories once a second, until ctx ends.
+func (ps *Set) SealEarly(ctx context.Context) error {
 	return loop.Every(ctx, sealEvery, func() {
 		asks := map[int32][]rpc.PartitionMark{} // by leader
-		for _, d := range e.Set.dirs.all {
-			e.sealIn(d, asks)
+		for _, d := range ps.dirs.all {
+			ps.sealIn(d, asks)
 		}
-		e.askLeaders(ctx, asks)
+		ps.askLeadersToSeal(ctx, asks)
 	})
 }
 
 // sealIn seals the large open segments of a directory that has little left to free. It adds what
 // other brokers have to upload to asks.
-func (e EarlySealing) sealIn(d *Dir, asks map[int32][]rpc.PartitionMark) {
+func (ps *Set) sealIn(d *Dir, asks map[int32][]rpc.PartitionMark) {
 	free, total := d.space.read()
 	// Begin before the first limit is reached, since an upload takes time.
 	want := TightBytes(total) / 4 * 5
 	if free >= want {
 		return
 	}
-	all := e.Set.In(d)
+	all := ps.In(d)
 	usages := make([]partition.Usage, len(all))
 	for i, h := range all {
-		usages[i] = partition.UsageOf(h.Partition)
+		usages[i] = h.Usage()
 		free += usages[i].SpareBytes
 	}
 	if free >= want || len(all) == 0 {
@@ -79,17 +77,17 @@ func (e EarlySealing) sealIn(d *Dir, asks map[int32][]rpc.PartitionMark) {
 			continue
 		}
 		if l := h.Leadership(); l.Leading {
-			partition.Hurry(h.Partition, u.SealedEnd)
-		} else if l.Leader >= 0 && l.Leader != e.Set.cfg.Node {
+			h.Hurry(u.SealedEnd)
+		} else if l.Leader >= 0 && l.Leader != ps.cfg.Node {
 			asks[l.Leader] = append(asks[l.Leader], rpc.PartitionMark{ID: h.ID(), End: u.SealedEnd})
 		}
 	}
 }
 
-// askLeaders sends rpc.Hurry to each leader. It ignores failures: the next round asks again, and a
-// broker of an older build uploads in its own time.
-func (e EarlySealing) askLeaders(ctx context.Context, asks map[int32][]rpc.PartitionMark) {
-	if e.Set.cfg.Network == nil {
+// askLeadersToSeal sends rpc.Hurry to each leader. It ignores failures: the next round asks again,
+// and a broker of an older build uploads in its own time.
+func (ps *Set) askLeadersToSeal(ctx context.Context, asks map[int32][]rpc.PartitionMark) {
+	if ps.cfg.Network == nil {
 		return
 	}
 	ctx, stop := context.WithTimeout(ctx, hurryTimeout)
@@ -98,18 +96,18 @@ func (e EarlySealing) askLeaders(ctx context.Context, asks map[int32][]rpc.Parti
 	for node, all := range asks {
 		asking.Go(func() {
 			for marks := range slices.Chunk(all, hurryMarksMax) {
-				_, _ = rpc.Hurry.Ask(ctx, e.Set.cfg.Network, node, rpc.EndsRequest{Marks: marks})
+				_, _ = rpc.Hurry.Ask(ctx, ps.cfg.Network, node, rpc.EndsRequest{Marks: marks})
 			}
 		})
 	}
 	asking.Wait()
 }
 
-// Hurry answers rpc.Hurry.
-func (e EarlySealing) Hurry(_ context.Context, _ int32, r rpc.EndsRequest) (rpc.None, error) {
+// AnswerHurry answers rpc.Hurry.
+func (ps *Set) AnswerHurry(_ context.Context, _ int32, r rpc.EndsRequest) (rpc.None, error) {
 	for _, m := range r.Marks {
-		if h, err := e.Set.Get(m.ID); err == nil && h.Leadership().Leading {
-			partition.Hurry(h.Partition, m.End)
+		if h, err := ps.Get(m.ID); err == nil && h.Leadership().Leading {
+			h.Hurry(m.End)
 		}
 	}
 	return rpc.None{}, nil

@@ -319,12 +319,12 @@ func (ps *Set) openFiles(r *absent) (*opening, error) {
 		return nil, fmt.Errorf("data directory %s: %w", d.Path, err)
 	}
 	h.Partition = p
-	return &opening{h, groupOf(ps, r, p, first)}, nil
+	return &opening{h, ps.groupOf(r, p, first)}, nil
 }
 
 // groupOf returns the configuration of a replica's Raft group. first is what the partition begins
 // with, or nil.
-func groupOf(ps *Set, r *absent, p *partition.Partition, first *partition.Restored) multiraft.GroupConfig {
+func (ps *Set) groupOf(r *absent, p *partition.Partition, first *partition.Restored) multiraft.GroupConfig {
 	t, id := r.topic, p.ID()
 	// Clients know terms as leader epochs and ignore older ones. So the terms of a new group begin
 	// above the last epoch that is known to the controller or, after a restore, to the bucket.

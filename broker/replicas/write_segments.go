@@ -39,16 +39,14 @@ const (
 	memoryShares, pendingShare, spillShare, entriesShare = 8, 3, 2, 4
 )
 
-// segmentWriter copies committed batches from the Raft log to segments. The journal can then
-// delete its files, and a start has less to replay.
-type segmentWriter struct{ ps *Set }
-
-// run writes the segments of one directory. In each round it looks at the partitions that have
-// woken it, and less often at the others, since some writes are due by time alone.
+// runSegmentWriter copies committed batches from the Raft log to the segments of one directory. The
+// journal can then delete its files, and a start has less to replay. In each round it looks at the
+// partitions that have woken it, and less often at the others, since some writes are due by time
+// alone.
 //
-// In a cluster, run returns an error when a sync of the disk has failed, and the broker stops.
+// In a cluster, it returns an error when a sync of the disk has failed, and the broker stops.
 // Partitions that it leads would otherwise refuse every append until the next start.
-func (w segmentWriter) run(ctx context.Context, d *Dir) error {
+func (ps *Set) runSegmentWriter(ctx context.Context, d *Dir) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	var lookedAll, lookedLater time.Time
@@ -56,25 +54,25 @@ func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 	err := loop.Every(ctx, segmentsEvery, func() {
 		if now := time.Now(); now.Sub(lookedLater) >= laterEvery {
 			lookedLater = now
-			d.pending.add(slices.DeleteFunc(d.later.take(), w.gone)...)
+			d.pending.add(slices.DeleteFunc(d.later.take(), ps.gone)...)
 			if now.Sub(lookedAll) >= allEvery {
 				lookedAll = now
-				d.pending.add(w.ps.In(d)...)
+				d.pending.add(ps.In(d)...)
 			}
 		}
-		due, pressed := w.due(d)
+		due, pressed := ps.dueForSegments(d)
 		if pressed {
 			atATime = segmentWorkers
 		}
 		began := time.Now()
-		err := w.write(ctx, due, atATime)
+		err := ps.writeSegments(ctx, due, atATime)
 		atATime = writersAfter(atATime, time.Since(began))
 		// Busy partitions are sealed together. If the first seal began a pass of the archive, the
 		// others would have to wait for the end of that pass.
-		if d.sealed.Swap(false) && w.ps.cfg.Bucket != nil {
-			w.ps.cfg.Bucket.UploadSealed()
+		if d.sealed.Swap(false) && ps.cfg.Bucket != nil {
+			ps.cfg.Bucket.UploadSealed()
 		}
-		if err != nil && w.ps.cfg.Network != nil {
+		if err != nil && ps.cfg.Network != nil {
 			end(fmt.Errorf("writing segments in data directory %s failed; the broker stops so that other brokers take over its partitions: "+
 				"check the disk, then restart: %w", d.Path, err))
 		}
@@ -86,8 +84,8 @@ func (w segmentWriter) run(ctx context.Context, d *Dir) error {
 }
 
 // gone reports whether a replica was closed. Partition.Due is always true for such a replica.
-func (w segmentWriter) gone(h *Replica) bool {
-	now, _ := w.ps.Get(h.ID()) // nil with an error
+func (ps *Set) gone(h *Replica) bool {
+	now, _ := ps.Get(h.ID()) // nil with an error
 	return now != h
 }
 
@@ -122,20 +120,20 @@ func writersAfter(n int, took time.Duration) int {
 	return n
 }
 
-// due returns the partitions to write to segments. First come those that keep the oldest files of
-// the journal in use, as the journal says, then those whose oldest record has waited longest.
-// pressed reports that memory or the journal fills up.
-func (w segmentWriter) due(d *Dir) (due []*Replica, pressed bool) {
-	pending, _ := w.ps.Budget.Use()
+// dueForSegments returns the partitions to write to segments. First come those that keep the oldest
+// files of the journal in use, as the journal says, then those whose oldest record has waited
+// longest. pressed reports that memory or the journal fills up.
+func (ps *Set) dueForSegments(d *Dir) (due []*Replica, pressed bool) {
+	pending, _ := ps.Budget.Use()
 	full := d.Host.Stats().Full
-	spill := spillBytes(pending, w.ps.dirs.Stats().Uncommitted, pendingMax(w.ps.cfg.Memory), full)
-	if n := int64(len(w.ps.dirs.all)); !full && n > 1 {
+	spill := spillBytes(pending, ps.dirs.Stats().Uncommitted, pendingMax(ps.cfg.Memory), full)
+	if n := int64(len(ps.dirs.all)); !full && n > 1 {
 		spill = (spill + n - 1) / n // the others do their part
 	}
 	pressed = spill > 0
 	sinceMs := map[*Replica]int64{}
 	for _, id := range d.Host.Pinning() {
-		if h, err := w.ps.Get(id); err == nil {
+		if h, err := ps.Get(id); err == nil {
 			sinceMs[h] = -1
 		}
 	}
@@ -208,13 +206,13 @@ func spillBytes(pending, uncommitted, pendingMax int64, journalFull bool) int64 
 	return writable - from + from/memoryShares // a little more, so that the next round need not do it again
 }
 
-// write writes partitions to their segments, atATime of them at the same time: the slow part is
-// the sync, which takes the disk as long for many files as for one. It returns an error only if
-// segments are dead; stepped logs the others.
-func (w segmentWriter) write(ctx context.Context, due []*Replica, atATime int) error {
+// writeSegments writes partitions to their segments, atATime of them at the same time: the slow
+// part is the sync, which takes the disk as long for many files as for one. It returns an error
+// only if segments are dead; stepped logs the others.
+func (ps *Set) writeSegments(ctx context.Context, due []*Replica, atATime int) error {
 	left, err := inRound(due, atATime, func(h *Replica) error {
 		err := h.WriteSegments(ctx, false)
-		w.ps.stepped(ctx, h, "segment", &h.writing, err)
+		ps.stepped(ctx, h, "segment", &h.writing, err)
 		if errors.Is(err, disk.ErrFull) {
 			h.on.space.refused(time.Now())
 		}

@@ -84,7 +84,7 @@ func (l *limitedCatalog) CommitTable(ctx context.Context, ident catalog.Ident, r
 	if err != nil || l.own == nil { // an external table counts again when it is loaded
 		return m, location, err
 	}
-	if err := l.hold(ident, server.MetadataBytes(l.own, ident)); err != nil {
+	if err := l.hold(ident, l.own.MetadataBytes(ident)); err != nil {
 		return nil, "", fmt.Errorf("%w: %w", catalog.ErrUnknown, err)
 	}
 	return m, location, nil

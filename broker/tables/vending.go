@@ -124,14 +124,14 @@ func (r *ReadOnly) Problems() []problem.Problem { return vendingProblems(r.t.pla
 // Browser shows the catalog to the console. It checks no ACL.
 type Browser struct{ Tables *Tables }
 
-// Views returns all views, as server.ViewReader does.
+// Views returns all views, as server.Server.AllViews does.
 func (b *Browser) Views(ctx context.Context) ([]catalog.Ident, error) {
-	return server.ViewReader{Server: b.Tables.place().catalog}.All(ctx)
+	return b.Tables.place().catalog.AllViews(ctx)
 }
 
 // View returns the metadata of a view, or nil if there is none.
 func (b *Browser) View(ctx context.Context, ident catalog.Ident) (iceview.Metadata, error) {
-	return server.ViewReader{Server: b.Tables.place().catalog}.Load(ctx, ident)
+	return b.Tables.place().catalog.LoadView(ctx, ident)
 }
 
 // VendsKeys reports whether engines get keys for single tables.

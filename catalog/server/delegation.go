@@ -43,9 +43,6 @@ const stagedParameter = "staged"
 // errNoFolder: the client has the rights to a table, but its folder cannot be opened safely.
 var errNoFolder = fmt.Errorf("%w: the catalog grants no access to the files of this table", catalog.ErrDenied)
 
-// delegation serves the access to the files of tables.
-type delegation struct{ s *Server }
-
 // Delegated is access to the files of a table that a client gets, or was refused.
 type Delegated struct {
 	Table catalog.Ident
@@ -70,38 +67,38 @@ type storageCredential struct {
 	Config map[string]string `json:"config"`
 }
 
-// chosen returns how the client of a request gets access, or "" if it gets none. Sessions come
-// first, because they cost the catalog less.
-func (d delegation) chosen(r *http.Request) string {
+// chosenDelegation returns how the client of a request gets access, or "" if it gets none. Sessions
+// come first, because they cost the catalog less.
+func (s *Server) chosenDelegation(r *http.Request) string {
 	wanted := strings.FieldsFunc(strings.Join(r.Header.Values(delegationHeader), ","), func(c rune) bool { return c == ',' || c == ' ' })
 	switch {
-	case d.s.cfg.Sessions != nil && slices.Contains(wanted, bySession):
+	case s.cfg.Sessions != nil && slices.Contains(wanted, bySession):
 		return bySession
-	case d.s.cfg.Signer != nil && slices.Contains(wanted, bySigning):
+	case s.cfg.Signer != nil && slices.Contains(wanted, bySigning):
 		return bySigning
 	}
 	return ""
 }
 
-// addTo adds the access that a client has requested to the answer for the table e.
-func (d delegation) addTo(answer *loadedJSON, r *http.Request, ident catalog.Ident, e *entry) error {
-	how := d.chosen(r)
+// addDelegation adds the access that a client has requested to the answer for the table e.
+func (s *Server) addDelegation(answer *loadedJSON, r *http.Request, ident catalog.Ident, e *entry) error {
+	how := s.chosenDelegation(r)
 	if how == "" {
 		return nil
 	}
 	grant, staged, err := vend.Grant{}, "", error(nil)
 	if e.raw == nil {
 		staged = path.Base(e.metadata.Location())
-		grant, err = d.grantStaged(r, ident, e.metadata.Location())
+		grant, err = s.grantStaged(r, ident, e.metadata.Location())
 	} else {
-		grant, err = d.grant(r, ident, e)
+		grant, err = s.grant(r, ident, e)
 	}
 	var credential storageCredential
 	if err == nil && how == bySession {
-		credential, err = d.session(r, ident, grant, staged)
+		credential, err = s.vendSession(r, ident, grant, staged)
 	}
 	if errors.Is(err, errNoFolder) {
-		d.s.cfg.Log.Warn("an engine gets no access to the files of a table", "table", loglimit.Cut(ident.String()), "error", err)
+		s.cfg.Log.Warn("an engine gets no access to the files of a table", "table", loglimit.Cut(ident.String()), "error", err)
 	}
 	if errors.Is(err, catalog.ErrDenied) {
 		return nil // the engine may have a key of its own
@@ -123,19 +120,19 @@ func (d delegation) addTo(answer *loadedJSON, r *http.Request, ident catalog.Ide
 	return nil
 }
 
-// recorded passes access to Config.Delegated, before the client gets it. err is the error that the
-// client gets instead, if any. recorded returns the error for the answer.
-func (d delegation) recorded(r *http.Request, access Delegated, err error) error {
+// recordDelegation passes access to Config.Delegated, before the client gets it. err is the error
+// that the client gets instead, if any. recorded returns the error for the answer.
+func (s *Server) recordDelegation(r *http.Request, access Delegated, err error) error {
 	access.User, access.Administrator = r.Context().Value(clientKey{}).(Client).User() // ServeHTTP sets it
 	_, ofStore := errors.AsType[storeFailure](err)
 	switch {
 	case err == nil:
-		if err := d.s.cfg.Delegated(r, access); err != nil {
+		if err := s.cfg.Delegated(r, access); err != nil {
 			return fmt.Errorf("%w: %w", ErrTooManyRequests, err)
 		}
 	case errors.Is(err, catalog.ErrDenied) && !ofStore:
 		access.Grant, access.Refused = vend.Grant{}, true
-		_ = d.s.cfg.Delegated(r, access) // the request is refused anyway
+		_ = s.cfg.Delegated(r, access) // the request is refused anyway
 	}
 	return err
 }
@@ -151,26 +148,26 @@ func vendError(err error) error {
 	return err
 }
 
-// session returns the keys for a grant, with the path at which the client renews them.
-func (d delegation) session(r *http.Request, ident catalog.Ident, grant vend.Grant, staged string) (storageCredential, error) {
+// vendSession returns the keys for a grant, with the path at which the client renews them.
+func (s *Server) vendSession(r *http.Request, ident catalog.Ident, grant vend.Grant, staged string) (storageCredential, error) {
 	who := fair.Client{Address: clientnet.Addr(r.RemoteAddr)}
 	who.User, who.Admin = r.Context().Value(clientKey{}).(Client).User() // the grant has found the client
-	session, err := d.s.cfg.Sessions.For(r.Context(), who, grant)
+	session, err := s.cfg.Sessions.For(r.Context(), who, grant)
 	if errors.Is(err, catalog.ErrDenied) {
 		return storageCredential{}, fmt.Errorf("%w: %w", errNoFolder, err)
 	}
 	if err == nil {
 		grant.Write = session.Write
-		err = d.recorded(r, Delegated{Table: ident, Method: bySession, Grant: grant}, nil)
+		err = s.recordDelegation(r, Delegated{Table: ident, Method: bySession, Grant: grant}, nil)
 	}
 	if err != nil {
 		return storageCredential{}, vendError(err)
 	}
 	config := map[string]string{}
-	maps.Copy(config, d.s.cfg.ClientConfig) // some engines take the store's address only from here
+	maps.Copy(config, s.cfg.ClientConfig) // some engines take the store's address only from here
 	maps.Copy(config, session.Properties)
 	config[session.RenewalProperty] = endpointOf(ident, "credentials", staged)
-	return storageCredential{d.s.cfg.uri(grant.Folder), config}, nil
+	return storageCredential{s.cfg.uri(grant.Folder), config}, nil
 }
 
 // endpointOf returns the path of a table's endpoint, relative to the catalog's URI.
@@ -184,43 +181,43 @@ func endpointOf(ident catalog.Ident, last, staged string) string {
 }
 
 // getCredentials returns a session for a table. Engines call it before their last one expires.
-func (d delegation) getCredentials(r *http.Request) (int, any, error) {
-	if d.s.cfg.Sessions == nil {
+func (s *Server) getCredentials(r *http.Request) (int, any, error) {
+	if s.cfg.Sessions == nil {
 		return 0, nil, fmt.Errorf("%w: this catalog has no credentials for engines: start the brokers with catalog-credentials=sts", catalog.ErrInvalid)
 	}
-	grant, err := d.grantOfRequest(r)
+	grant, err := s.grantOfRequest(r)
 	if err != nil {
-		return 0, nil, d.recorded(r, Delegated{Table: identOf(r), Method: bySession}, err)
+		return 0, nil, s.recordDelegation(r, Delegated{Table: identOf(r), Method: bySession}, err)
 	}
-	credential, err := d.session(r, identOf(r), grant, r.URL.Query().Get(stagedParameter))
+	credential, err := s.vendSession(r, identOf(r), grant, r.URL.Query().Get(stagedParameter))
 	return http.StatusOK, map[string]any{"storage-credentials": []storageCredential{credential}}, err
 }
 
 // postSign signs a request for a file of a table.
-func (d delegation) postSign(r *http.Request) (int, any, error) {
-	if d.s.cfg.Signer == nil {
+func (s *Server) postSign(r *http.Request) (int, any, error) {
+	if s.cfg.Signer == nil {
 		return 0, nil, fmt.Errorf("%w: this catalog signs no requests: start the brokers with catalog-credentials=sign", catalog.ErrInvalid)
 	}
-	grant, err := d.grantOfRequest(r)
+	grant, err := s.grantOfRequest(r)
 	var request vend.Request
 	var signed vend.Signed
 	if err == nil {
 		err = decode(r, &request)
 	}
 	if err == nil {
-		signed, err = d.s.cfg.Signer.Sign(r.Context(), grant, request)
+		signed, err = s.cfg.Signer.Sign(r.Context(), grant, request)
 		err = vendError(err)
 	}
 	grant.Write = request.Writes()
-	return http.StatusOK, signed, d.recorded(r, Delegated{Table: identOf(r), Method: bySigning, Grant: grant}, err)
+	return http.StatusOK, signed, s.recordDelegation(r, Delegated{Table: identOf(r), Method: bySigning, Grant: grant}, err)
 }
 
 // grantOfRequest returns the grant for the table in the path of a request.
-func (d delegation) grantOfRequest(r *http.Request) (vend.Grant, error) {
+func (s *Server) grantOfRequest(r *http.Request) (vend.Grant, error) {
 	ident, staged := identOf(r), r.URL.Query().Get(stagedParameter)
-	e, err := d.s.allowed(r, ident, Read)
+	e, err := s.allowed(r, ident, Read)
 	if err == nil {
-		return d.grant(r, ident, e)
+		return s.grant(r, ident, e)
 	}
 	if staged == "" || !errors.Is(err, catalog.ErrNoTable) && !errors.Is(err, catalog.ErrDenied) {
 		return vend.Grant{}, err
@@ -229,45 +226,45 @@ func (d delegation) grantOfRequest(r *http.Request) (vend.Grant, error) {
 	if err := mayOnTable(r, Create, ident, nil); err != nil {
 		return vend.Grant{}, err
 	}
-	free, err := d.s.vacant(r.Context(), ident, aTable)
+	free, err := s.vacant(r.Context(), ident, aTable)
 	if err == nil {
-		err = d.s.fenced(free)
+		err = s.fenced(free)
 	}
 	if err != nil {
 		return vend.Grant{}, err
 	}
-	home, err := d.s.places.home(r.Context(), ident.Namespace)
+	home, err := s.places.home(r.Context(), ident.Namespace)
 	if err != nil {
 		return vend.Grant{}, err
 	}
-	return d.grantStaged(r, ident, d.s.cfg.uri(home+"/"+staged))
+	return s.grantStaged(r, ident, s.cfg.uri(home+"/"+staged))
 }
 
 // grant returns what the client of a request may do with the files of the table e.
-func (d delegation) grant(r *http.Request, ident catalog.Ident, e *entry) (vend.Grant, error) {
+func (s *Server) grant(r *http.Request, ident catalog.Ident, e *entry) (vend.Grant, error) {
 	if err := mayOnTable(r, Read, ident, e); err != nil {
 		return vend.Grant{}, err
 	}
 	// A registered file may be anywhere, and have a name that writers could overwrite. Its location
 	// counts only after the catalog has written it to a file of its own.
 	location := e.metadata.Location()
-	if d.s.places.metadataIn(e.record.Metadata, location) != inLocation || !strings.HasSuffix(e.record.Metadata, ".metadata.json") {
+	if s.places.metadataIn(e.record.Metadata, location) != inLocation || !strings.HasSuffix(e.record.Metadata, ".metadata.json") {
 		return vend.Grant{}, fmt.Errorf("%w: its metadata file was registered from another place; commit any change to the table", errNoFolder)
 	}
-	folder, err := d.ownFolder(r.Context(), ident, location)
-	write := !d.s.cfg.ReadOnly && d.s.fenced(e.record) == nil && mayOnTable(r, Write, ident, e) == nil
+	folder, err := s.ownFolder(r.Context(), ident, location)
+	write := !s.cfg.ReadOnly && s.fenced(e.record) == nil && mayOnTable(r, Write, ident, e) == nil
 	return vend.Grant{Folder: folder, Write: write}, err
 }
 
 // grantStaged is grant for a table that the client may create, and that has no pointer yet.
-func (d delegation) grantStaged(r *http.Request, ident catalog.Ident, location string) (vend.Grant, error) {
-	folder, err := d.ownFolder(r.Context(), ident, location)
+func (s *Server) grantStaged(r *http.Request, ident catalog.Ident, location string) (vend.Grant, error) {
+	folder, err := s.ownFolder(r.Context(), ident, location)
 	if err != nil {
 		return vend.Grant{}, err
 	}
 	// A dropped table is not among the others, but its files may still be there.
-	free, err := d.s.places.freeFolder(r.Context(), ident.Namespace, location)
-	if err == nil && (!free || d.s.cfg.ReadOnly) {
+	free, err := s.places.freeFolder(r.Context(), ident.Namespace, location)
+	if err == nil && (!free || s.cfg.ReadOnly) {
 		err = fmt.Errorf("%w: %.300s is no folder for a new table; leave the location out", errNoFolder, location)
 	}
 	return vend.Grant{Folder: folder, Write: true}, err
@@ -275,26 +272,26 @@ func (d delegation) grantStaged(r *http.Request, ident catalog.Ident, location s
 
 // ownFolder returns the key of a table's location, or errNoFolder unless only this table can have
 // files there.
-func (d delegation) ownFolder(ctx context.Context, ident catalog.Ident, location string) (string, error) {
+func (s *Server) ownFolder(ctx context.Context, ident catalog.Ident, location string) (string, error) {
 	// Older brokers give namespaces folders that are named like those of tables.
-	if err := d.s.cfg.Upgraded(); err != nil {
+	if err := s.cfg.Upgraded(); err != nil {
 		return "", fmt.Errorf("%w: %w", errNoFolder, err)
 	}
-	key, ok := d.s.places.tableFolder(location)
+	key, ok := s.places.tableFolder(location)
 	if !ok {
 		return "", fmt.Errorf("%w: its location %.300s is not named like the folders that the catalog chooses; "+
 			"create the table without a location, or give the engine a key of its own", errNoFolder, location)
 	}
-	if err := d.s.refreshFolders(ctx); err != nil {
+	if err := s.refreshFolders(ctx); err != nil {
 		return "", err
 	}
 	// The reading may be minutes old, and have this table under its name before a rename.
-	for _, dir := range d.s.known.overlapping(key+"/", d.s.tableSeries(ident).dir) {
-		other, err := series{store: d.s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
+	for _, dir := range s.known.overlapping(key+"/", s.tableSeries(ident).dir) {
+		other, err := series{store: s.cfg.Store, dir: dir, format: tableFormat}.latest(ctx, record{})
 		if err != nil {
 			return "", err
 		}
-		if other.corrupt != nil || (!other.Dropped || len(other.RenamedTo) > 0) && overlap(d.s.places.folderOf(other), key+"/") {
+		if other.corrupt != nil || (!other.Dropped || len(other.RenamedTo) > 0) && overlap(s.places.folderOf(other), key+"/") {
 			return "", fmt.Errorf("%w: another table has a folder in or around %.300s; drop or move one of them", errNoFolder, location)
 		}
 	}

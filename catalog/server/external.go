@@ -26,12 +26,9 @@ type ExternalTable struct {
 	Catalog string
 }
 
-// externals serves these tables.
-type externals struct{ s *Server }
-
-// get answers with no content if the name is not that of an external table.
-func (x externals) get(r *http.Request) (int, any, error) {
-	cfg, ident := &x.s.cfg, identOf(r)
+// getExternal answers with no content if the name is not that of an external table.
+func (s *Server) getExternal(r *http.Request) (int, any, error) {
+	cfg, ident := &s.cfg, identOf(r)
 	// The name alone decides the topic. A table that has it in this catalog may be another topic's.
 	on := targetOf(ident, nil)
 	if cfg.External == nil || may(r, Read, on) != nil {
@@ -50,44 +47,44 @@ func (x externals) get(r *http.Request) (int, any, error) {
 	return http.StatusOK, map[string]any{"metadata-location": t.MetadataLocation, "metadata": t.Metadata, "config": t.Config}, nil
 }
 
-func (x externals) wanted(r *http.Request) bool {
-	return x.s.cfg.ExternalTables != nil && r.Header.Get(catalog.HeaderExternal) != ""
+func (s *Server) wantsExternal(r *http.Request) bool {
+	return s.cfg.ExternalTables != nil && r.Header.Get(catalog.HeaderExternal) != ""
 }
 
-// below returns the tables in and below a namespace that a client wants and may describe.
-func (x externals) below(r *http.Request, n catalog.Namespace) []ExternalTable {
-	if !x.wanted(r) {
+// externalsBelow returns the tables in and below a namespace that a client wants and may describe.
+func (s *Server) externalsBelow(r *http.Request, n catalog.Namespace) []ExternalTable {
+	if !s.wantsExternal(r) {
 		return nil
 	}
-	return slices.DeleteFunc(x.s.cfg.ExternalTables(), func(t ExternalTable) bool {
+	return slices.DeleteFunc(s.cfg.ExternalTables(), func(t ExternalTable) bool {
 		has := t.Ident.Namespace
 		return len(has) < len(n) || !slices.Equal(has[:len(n)], n) || may(r, Describe, targetOf(t.Ident, nil)) != nil
 	})
 }
 
-// load answers the load of a table.
-func (x externals) load(w http.ResponseWriter, r *http.Request) {
-	if x.wanted(r) {
-		switch status, answer, err := x.get(r); {
+// getAnyTable answers the load of a table.
+func (s *Server) getAnyTable(w http.ResponseWriter, r *http.Request) {
+	if s.wantsExternal(r) {
+		switch status, answer, err := s.getExternal(r); {
 		case err != nil:
-			x.s.fail(w, r, err)
+			s.fail(w, r, err)
 			return
 		case answer != nil && r.Method == http.MethodHead:
 			w.WriteHeader(http.StatusNoContent)
 			return
 		case answer != nil:
-			x.s.writeJSON(w, r, status, answer)
+			s.writeJSON(w, r, status, answer)
 			return
 		}
 	}
-	x.s.getTable(w, r)
+	s.getTable(w, r)
 }
 
-// refuseChange returns an error if the client loads one of the tables from an external catalog. A
-// change would go to the table that the topic has left here, or make one that stays hidden.
-func (x externals) refuseChange(r *http.Request, idents ...catalog.Ident) error {
+// refuseIfExternal returns an error if the client loads one of the tables from an external catalog.
+// A change would go to the table that the topic has left here, or make one that stays hidden.
+func (s *Server) refuseIfExternal(r *http.Request, idents ...catalog.Ident) error {
 	for _, ident := range idents {
-		for _, t := range x.below(r, ident.Namespace) {
+		for _, t := range s.externalsBelow(r, ident.Namespace) {
 			if t.Ident.String() == ident.String() {
 				return fmt.Errorf("%w: table %s is in catalog %s; change it there", catalog.ErrInvalid, ident, t.Catalog)
 			}
@@ -97,19 +94,19 @@ func (x externals) refuseChange(r *http.Request, idents ...catalog.Ident) error 
 }
 
 // unlessExternal applies refuseChange to the table in a request's path.
-func (x externals) unlessExternal(change answer) answer {
+func (s *Server) unlessExternal(change answer) answer {
 	return func(r *http.Request) (int, any, error) {
-		if err := x.refuseChange(r, identOf(r)); err != nil {
+		if err := s.refuseIfExternal(r, identOf(r)); err != nil {
 			return 0, nil, err
 		}
 		return change(r)
 	}
 }
 
-// listNamespaces adds the namespaces of external tables to those of this catalog.
-func (x externals) listNamespaces(r *http.Request, parent catalog.Namespace) ([]catalog.Namespace, error) {
-	found, err := x.s.listNamespaces(r.Context(), parent)
-	more := x.below(r, parent)
+// listAllNamespaces adds the namespaces of external tables to those of this catalog.
+func (s *Server) listAllNamespaces(r *http.Request, parent catalog.Namespace) ([]catalog.Namespace, error) {
+	found, err := s.listNamespaces(r.Context(), parent)
+	more := s.externalsBelow(r, parent)
 	if err != nil && (len(more) == 0 || !errors.Is(err, catalog.ErrNoNamespace)) {
 		return nil, err
 	}
@@ -122,11 +119,11 @@ func (x externals) listNamespaces(r *http.Request, parent catalog.Namespace) ([]
 	return found, nil
 }
 
-// getNamespace also finds a namespace that has only external tables.
-func (x externals) getNamespace(r *http.Request) (int, any, error) {
-	status, answer, err := x.s.getNamespace(r)
+// getAnyNamespace also finds a namespace that has only external tables.
+func (s *Server) getAnyNamespace(r *http.Request) (int, any, error) {
+	status, answer, err := s.getNamespace(r)
 	switch n := namespaceOf(r); {
-	case !errors.Is(err, catalog.ErrNoNamespace) || len(x.below(r, n)) == 0:
+	case !errors.Is(err, catalog.ErrNoNamespace) || len(s.externalsBelow(r, n)) == 0:
 		return status, answer, err
 	case r.Method == http.MethodHead:
 		return http.StatusNoContent, nil, nil
@@ -135,14 +132,14 @@ func (x externals) getNamespace(r *http.Request) (int, any, error) {
 	}
 }
 
-// getTables lists an external table in place of the one that its topic has left here.
-func (x externals) getTables(r *http.Request) (int, any, error) {
+// getAllTables lists an external table in place of the one that its topic has left here.
+func (s *Server) getAllTables(r *http.Request) (int, any, error) {
 	n := namespaceOf(r)
-	more := x.below(r, n)
+	more := s.externalsBelow(r, n)
 	if len(more) == 0 {
-		return x.s.getTables(r)
+		return s.getTables(r)
 	}
-	own, err := x.s.list(r.Context(), n, aTable, func(on Target) bool { return may(r, Describe, on) == nil })
+	own, err := s.list(r.Context(), n, aTable, func(on Target) bool { return may(r, Describe, on) == nil })
 	if err != nil && !errors.Is(err, catalog.ErrNoNamespace) {
 		return 0, nil, err
 	}

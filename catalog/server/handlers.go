@@ -80,7 +80,7 @@ func (s *Server) getNamespaces(r *http.Request) (int, any, error) {
 	if p := r.URL.Query().Get("parent"); p != "" {
 		parent = strings.Split(p, levelSeparator)
 	}
-	found, err := externals{s}.listNamespaces(r, parent)
+	found, err := s.listAllNamespaces(r, parent)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -189,7 +189,7 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 	if err := mayOnTable(r, Create, ident, nil); err != nil {
 		return 0, nil, err
 	}
-	if err := (externals{s}).refuseChange(r, ident); err != nil {
+	if err := s.refuseIfExternal(r, ident); err != nil {
 		return 0, nil, err
 	}
 	if err := mayOwn(r, ident, nil, request.Properties); err != nil {
@@ -212,7 +212,7 @@ func (s *Server) postTable(r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	return delegation{s}.created(r, ident, e)
+	return s.createdAnswer(r, ident, e)
 }
 
 func (s *Server) postRegister(r *http.Request) (int, any, error) {
@@ -232,7 +232,7 @@ func (s *Server) postRegister(r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	return delegation{s}.created(r, ident, e)
+	return s.createdAnswer(r, ident, e)
 }
 
 // commitJSON is a commit of one table. In a transaction it names the table.
@@ -300,7 +300,7 @@ func (s *Server) postTransaction(r *http.Request) (int, any, error) {
 		if seen[ident.String()] {
 			return 0, nil, fmt.Errorf("%w: a transaction changes table %s twice", catalog.ErrInvalid, ident)
 		}
-		if err := (externals{s}).refuseChange(r, ident); err != nil {
+		if err := s.refuseIfExternal(r, ident); err != nil {
 			return 0, nil, err
 		}
 		seen[ident.String()] = true
@@ -342,7 +342,7 @@ func (s *Server) postRename(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	from, to := request.Source.ident(), request.Destination.ident()
-	if err := (externals{s}).refuseChange(r, from, to); err != nil {
+	if err := s.refuseIfExternal(r, from, to); err != nil {
 		return 0, nil, err
 	}
 	if err := s.renameAllowed(r, from, to); err != nil {

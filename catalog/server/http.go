@@ -57,35 +57,33 @@ func timely(a answer) answer {
 func (s *Server) newRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	on := func(pattern string, a answer) { mux.HandleFunc(pattern, s.handle(a)) }
-	x := externals{s}
 	on("GET /v1/config", s.getConfig)
 	on("POST "+tokenPath, s.postToken)
 	on("GET /v1/namespaces", s.getNamespaces)
 	on("POST /v1/namespaces", s.postNamespace)
-	on("GET /v1/namespaces/{namespace}", x.getNamespace) // HEAD too
+	on("GET /v1/namespaces/{namespace}", s.getAnyNamespace) // HEAD too
 	on("DELETE /v1/namespaces/{namespace}", s.deleteNamespace)
 	on("POST /v1/namespaces/{namespace}/properties", s.postProperties)
-	on("GET /v1/namespaces/{namespace}/tables", x.getTables)
+	on("GET /v1/namespaces/{namespace}/tables", s.getAllTables)
 	on("POST /v1/namespaces/{namespace}/tables", s.postTable)
 	on("POST /v1/namespaces/{namespace}/register", s.postRegister)
-	mux.HandleFunc("GET /v1/namespaces/{namespace}/tables/{table}", x.load)
-	on("POST /v1/namespaces/{namespace}/tables/{table}", x.unlessExternal(s.postCommit))
-	on("DELETE /v1/namespaces/{namespace}/tables/{table}", x.unlessExternal(s.deleteTable))
+	mux.HandleFunc("GET /v1/namespaces/{namespace}/tables/{table}", s.getAnyTable)
+	on("POST /v1/namespaces/{namespace}/tables/{table}", s.unlessExternal(s.postCommit))
+	on("DELETE /v1/namespaces/{namespace}/tables/{table}", s.unlessExternal(s.deleteTable))
 	on("POST /v1/namespaces/{namespace}/tables/{table}/metrics", s.postMetrics)
 	on("POST /v1/namespaces/{namespace}/tables/{table}/replay", replays{s.allowed, s.cfg.Replay}.post)
-	on("GET /v1/namespaces/{namespace}/tables/{table}/external", x.get)
-	on("GET /v1/namespaces/{namespace}/tables/{table}/credentials", timely(delegation{s}.getCredentials))
-	on("POST /v1/namespaces/{namespace}/tables/{table}/sign", timely(delegation{s}.postSign))
+	on("GET /v1/namespaces/{namespace}/tables/{table}/external", s.getExternal)
+	on("GET /v1/namespaces/{namespace}/tables/{table}/credentials", timely(s.getCredentials))
+	on("POST /v1/namespaces/{namespace}/tables/{table}/sign", timely(s.postSign))
 	on("POST /v1/tables/rename", s.postRename)
 	on("POST /v1/transactions/commit", s.postTransaction)
-	v := views{s}
-	on("GET /v1/namespaces/{namespace}/views", v.getAll)
-	on("POST /v1/namespaces/{namespace}/views", v.post)
-	on("POST /v1/namespaces/{namespace}/register-view", v.postRegister)
-	on("GET /v1/namespaces/{namespace}/views/{view}", timely(v.get)) // HEAD too
-	on("POST /v1/namespaces/{namespace}/views/{view}", v.postCommit)
-	on("DELETE /v1/namespaces/{namespace}/views/{view}", v.delete)
-	on("POST /v1/views/rename", v.postRename)
+	on("GET /v1/namespaces/{namespace}/views", s.getViews)
+	on("POST /v1/namespaces/{namespace}/views", s.postView)
+	on("POST /v1/namespaces/{namespace}/register-view", s.postRegisterView)
+	on("GET /v1/namespaces/{namespace}/views/{view}", timely(s.getView)) // HEAD too
+	on("POST /v1/namespaces/{namespace}/views/{view}", s.postViewCommit)
+	on("DELETE /v1/namespaces/{namespace}/views/{view}", s.deleteView)
+	on("POST /v1/views/rename", s.postRenameView)
 	return mux
 }
 

@@ -36,17 +36,17 @@ type loadedJSON struct {
 	Credentials []storageCredential `json:"storage-credentials,omitempty"`
 }
 
-// loaded builds the answer for the table e, with the access that the client has requested. raw are
-// its metadata, or nil if it is staged and has no file yet.
-func (d delegation) loaded(r *http.Request, ident catalog.Ident, e *entry, raw []byte) (_ *loadedJSON, err error) {
+// loadedAnswer builds the answer for the table e, with the access that the client has requested.
+// raw are its metadata, or nil if it is staged and has no file yet.
+func (s *Server) loadedAnswer(r *http.Request, ident catalog.Ident, e *entry, raw []byte) (_ *loadedJSON, err error) {
 	if raw == nil {
 		if raw, err = json.Marshal(e.metadata); err != nil {
 			return nil, fmt.Errorf("encode table metadata: %w", err)
 		}
 	}
 	answer := &loadedJSON{Location: e.record.Metadata, Metadata: raw, Config: map[string]string{}}
-	maps.Copy(answer.Config, d.s.cfg.ClientConfig)
-	err = d.addTo(answer, r, ident, e)
+	maps.Copy(answer.Config, s.cfg.ClientConfig)
+	err = s.addDelegation(answer, r, ident, e)
 	// Without a slash after the store's address, ClickHouse repeats the table's folder in the path of
 	// its metadata file (ClickHouse issue 93283).
 	if endpoint := answer.Config["s3.endpoint"]; endpoint != "" && strings.HasPrefix(r.UserAgent(), "ClickHouse") {
@@ -55,12 +55,12 @@ func (d delegation) loaded(r *http.Request, ident catalog.Ident, e *entry, raw [
 	return answer, err
 }
 
-// created is the answer to create and register.
-func (d delegation) created(r *http.Request, ident catalog.Ident, e *entry) (int, any, error) {
-	answer, err := d.loaded(r, ident, e, e.raw)
+// createdAnswer is the answer to create and register.
+func (s *Server) createdAnswer(r *http.Request, ident catalog.Ident, e *entry) (int, any, error) {
+	answer, err := s.loadedAnswer(r, ident, e, e.raw)
 	if err != nil && answer != nil && e.raw != nil {
 		// The table exists now. An error would say that nothing was done, and the next load says the cause.
-		d.s.cfg.Log.Warn("an engine gets no access to the files of its new table", "table", ident.String(), "error", err)
+		s.cfg.Log.Warn("an engine gets no access to the files of its new table", "table", ident.String(), "error", err)
 		err = nil
 	}
 	return http.StatusOK, answer, err
@@ -90,7 +90,7 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 	}
 	refsOnly := r.URL.Query().Get("snapshots") == "refs"
 	// An answer without a body would renew no access.
-	if (delegation{s}).chosen(r) == "" {
+	if s.chosenDelegation(r) == "" {
 		etag := fmt.Sprintf("%q", fmt.Sprintf("%s-%t", e.record.Commit, refsOnly))
 		w.Header().Set("ETag", etag)
 		if r.Header.Get("If-None-Match") == etag {
@@ -101,7 +101,7 @@ func (s *Server) getTable(w http.ResponseWriter, r *http.Request) {
 	var answer *loadedJSON
 	raw, err := forReaders(e, refsOnly)
 	if err == nil {
-		answer, err = delegation{s}.loaded(r, ident, e, raw)
+		answer, err = s.loadedAnswer(r, ident, e, raw)
 	}
 	if err != nil {
 		s.fail(w, r, err)

@@ -225,7 +225,7 @@ func (s *Server) LoadTable(ctx context.Context, ident catalog.Ident) (*catalog.T
 
 // MetadataBytes returns catalog.Table.MetadataBytes if the table is in the cache, as it is after a
 // commit, else 0. It reads nothing.
-func MetadataBytes(s *Server, ident catalog.Ident) int64 {
+func (s *Server) MetadataBytes(ident catalog.Ident) int64 {
 	if e, _ := s.cache.get(s.tableSeries(ident).dir); e != nil {
 		return e.bytes
 	}

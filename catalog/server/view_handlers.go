@@ -39,30 +39,31 @@ func answerView(verb string, ident catalog.Ident, e *viewEntry, err error) (int,
 	return http.StatusOK, map[string]any{"metadata-location": e.record.Metadata, "metadata": json.RawMessage(e.raw), "config": struct{}{}}, nil
 }
 
-func (v views) getAll(r *http.Request) (int, any, error) {
-	found, err := v.s.list(r.Context(), namespaceOf(r), aView, func(on Target) bool { return may(r, Describe, on) == nil })
+func (s *Server) getViews(r *http.Request) (int, any, error) {
+	found, err := s.list(r.Context(), namespaceOf(r), aView, func(on Target) bool { return may(r, Describe, on) == nil })
 	return http.StatusOK, identifiers(found), err
 }
 
-// get answers load and exists. Engines look for a view with the name of each table that they read,
-// and fail on status 403. So a view that the client may not describe is missing, as in a list.
-func (v views) get(r *http.Request) (int, any, error) {
+// getView answers load and exists. Engines look for a view with the name of each table that they
+// read, and fail on status 403. So a view that the client may not describe is missing, as in a
+// list.
+func (s *Server) getView(r *http.Request) (int, any, error) {
 	ident := viewOf(r)
 	if denied := mayOnView(r, ident, Read); denied != nil || r.Method == http.MethodHead {
 		err := aView.missing(ident)
 		if mayOnView(r, ident, Describe) == nil {
-			_, err = v.pointer(r.Context(), ident)
+			_, err = s.viewPointer(r.Context(), ident)
 		}
 		if r.Method == http.MethodHead {
 			return http.StatusNoContent, nil, err
 		}
 		return answerView("load", ident, nil, cmp.Or(err, denied))
 	}
-	e, err := v.load(r.Context(), ident)
+	e, err := s.loadView(r.Context(), ident)
 	return answerView("load", ident, e, err)
 }
 
-func (v views) post(r *http.Request) (int, any, error) {
+func (s *Server) postView(r *http.Request) (int, any, error) {
 	var request struct {
 		Name       string             `json:"name"`
 		Location   string             `json:"location"`
@@ -81,15 +82,15 @@ func (v views) post(r *http.Request) (int, any, error) {
 	if request.Schema == nil || request.Version == nil {
 		return 0, nil, fmt.Errorf("%w: a view needs a schema and a view-version", catalog.ErrInvalid)
 	}
-	id, location := v.s.cfg.UUID(), v.s.places.requested(request.Location)
+	id, location := s.cfg.UUID(), s.places.requested(request.Location)
 	if location != "" {
-		if err := v.s.mayPlace(r, ident, location); err != nil {
+		if err := s.mayPlace(r, ident, location); err != nil {
 			return 0, nil, err
 		}
 	}
-	e, err := v.add(r.Context(), ident, func(free record) (_ *viewEntry, err error) {
+	e, err := s.addView(r.Context(), ident, func(free record) (_ *viewEntry, err error) {
 		if location == "" {
-			if location, err = v.s.places.defaultLocation(r.Context(), ident, id.String()); err != nil {
+			if location, err = s.places.defaultLocation(r.Context(), ident, id.String()); err != nil {
 				return nil, err
 			}
 		}
@@ -99,12 +100,12 @@ func (v views) post(r *http.Request) (int, any, error) {
 		if err != nil {
 			return nil, err
 		}
-		return v.write(r.Context(), ident, free, m)
+		return s.writeView(r.Context(), ident, free, m)
 	})
 	return answerView("create", ident, e, err)
 }
 
-func (v views) postRegister(r *http.Request) (int, any, error) {
+func (s *Server) postRegisterView(r *http.Request) (int, any, error) {
 	var request struct {
 		Name     string `json:"name"`
 		Metadata string `json:"metadata-location"`
@@ -116,20 +117,20 @@ func (v views) postRegister(r *http.Request) (int, any, error) {
 	if err := mayOnTable(r, AnyFile, ident, nil); err != nil {
 		return 0, nil, err
 	}
-	e, err := v.add(r.Context(), ident, func(free record) (*viewEntry, error) {
-		e, err := v.read(r.Context(), request.Metadata)
+	e, err := s.addView(r.Context(), ident, func(free record) (*viewEntry, error) {
+		e, err := s.readView(r.Context(), request.Metadata)
 		if errors.Is(err, errBadMetadata) {
 			err = fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
 		}
 		if err != nil {
 			return nil, err
 		}
-		return e, v.point(r.Context(), ident, free, request.Metadata, e)
+		return e, s.pointToView(r.Context(), ident, free, request.Metadata, e)
 	})
 	return answerView("register", ident, e, err)
 }
 
-func (v views) postCommit(r *http.Request) (int, any, error) {
+func (s *Server) postViewCommit(r *http.Request) (int, any, error) {
 	var request viewChange
 	if err := decode(r, &request); err != nil {
 		return 0, nil, err
@@ -139,22 +140,22 @@ func (v views) postCommit(r *http.Request) (int, any, error) {
 	if err := mayOnView(r, ident, Write, Read); err != nil {
 		return 0, nil, err
 	}
-	request.Updates = withoutLocalMoves(v.s.places, request.Updates)
-	e, err := v.commit(r.Context(), ident, request, func(location string) error { return v.s.mayPlace(r, ident, location) })
+	request.Updates = withoutLocalMoves(s.places, request.Updates)
+	e, err := s.commitView(r.Context(), ident, request, func(location string) error { return s.mayPlace(r, ident, location) })
 	return answerView("commit", ident, e, err)
 }
 
-func (v views) delete(r *http.Request) (int, any, error) {
+func (s *Server) deleteView(r *http.Request) (int, any, error) {
 	if err := mayOnView(r, viewOf(r), Drop); err != nil {
 		return 0, nil, err
 	}
-	if err := v.drop(r.Context(), viewOf(r)); err != nil {
+	if err := s.dropView(r.Context(), viewOf(r)); err != nil {
 		return 0, nil, fmt.Errorf("drop view %s: %w", viewOf(r), err)
 	}
 	return http.StatusNoContent, nil, nil
 }
 
-func (v views) postRename(r *http.Request) (int, any, error) {
+func (s *Server) postRenameView(r *http.Request) (int, any, error) {
 	var request renameJSON
 	if err := decode(r, &request); err != nil {
 		return 0, nil, err
@@ -166,7 +167,7 @@ func (v views) postRename(r *http.Request) (int, any, error) {
 		err = mayOnTable(r, Create, to, nil)
 	}
 	if err == nil {
-		err = v.s.rename(r.Context(), from, to, aView, uuid.Nil)
+		err = s.rename(r.Context(), from, to, aView, uuid.Nil)
 	}
 	if err != nil {
 		return 0, nil, fmt.Errorf("rename view %s to %s: %w", from, to, err)

@@ -31,10 +31,6 @@ const (
 	viewUpdatesMax = 100
 )
 
-// views stores the views of a server. Their metadata are not cached: engines load a view once for
-// each query, and nobody commits to it all the time.
-type views struct{ s *Server }
-
 // viewEntry is a view as the store has it.
 type viewEntry struct {
 	record   record
@@ -42,13 +38,9 @@ type viewEntry struct {
 	raw      []byte // the metadata file
 }
 
-// ViewReader reads the views of a catalog inside its process. It checks no ACL.
-type ViewReader struct{ Server *Server }
-
-// All returns the views of all namespaces, sorted by name. Like OtherFolders, it may lack what
-// other servers have changed in the last minutes.
-func (r ViewReader) All(ctx context.Context) (all []catalog.Ident, _ error) {
-	s := r.Server
+// AllViews returns the views of all namespaces, sorted by name. Like OtherFolders, it may lack what
+// other servers have changed in the last minutes. It checks no ACL.
+func (s *Server) AllViews(ctx context.Context) (all []catalog.Ident, _ error) {
 	if err := s.refreshFolders(ctx); err != nil {
 		return nil, err
 	}
@@ -65,9 +57,9 @@ func (r ViewReader) All(ctx context.Context) (all []catalog.Ident, _ error) {
 	return all, nil
 }
 
-// Load returns the metadata of a view, or nil if no view has the name.
-func (r ViewReader) Load(ctx context.Context, ident catalog.Ident) (view.Metadata, error) {
-	e, err := views{r.Server}.load(ctx, ident)
+// LoadView returns the metadata of a view, or nil if no view has the name. It checks no ACL.
+func (s *Server) LoadView(ctx context.Context, ident catalog.Ident) (view.Metadata, error) {
+	e, err := s.loadView(ctx, ident)
 	if errors.Is(err, errNoView) {
 		return nil, nil
 	}
@@ -77,14 +69,14 @@ func (r ViewReader) Load(ctx context.Context, ident catalog.Ident) (view.Metadat
 	return e.metadata, nil
 }
 
-// pointer returns the newest pointer of a name that a view has.
-func (v views) pointer(ctx context.Context, ident catalog.Ident) (record, error) {
+// viewPointer returns the newest pointer of a name that a view has.
+func (s *Server) viewPointer(ctx context.Context, ident catalog.Ident) (record, error) {
 	if err := ident.Validate(); err != nil {
 		return record{}, err
 	}
 	// Server.current would read the metadata if a table has the name.
-	series := v.s.tableSeries(ident)
-	_, known := v.s.cache.get(series.dir)
+	series := s.tableSeries(ident)
+	_, known := s.cache.get(series.dir)
 	r, err := series.latest(ctx, known.record)
 	if err == nil && !r.holds(aView) {
 		err = aView.missing(ident)
@@ -92,15 +84,16 @@ func (v views) pointer(ctx context.Context, ident catalog.Ident) (record, error)
 	return r, err
 }
 
-// load returns the view with a name.
-func (v views) load(ctx context.Context, ident catalog.Ident) (*viewEntry, error) {
-	r, err := v.pointer(ctx, ident)
+// loadView returns the view with a name. Its metadata are not cached: engines load a view once for
+// each query, and nobody commits to it all the time.
+func (s *Server) loadView(ctx context.Context, ident catalog.Ident) (*viewEntry, error) {
+	r, err := s.viewPointer(ctx, ident)
 	if err != nil {
 		return nil, err
 	}
-	e, err := v.read(ctx, r.Metadata)
+	e, err := s.readView(ctx, r.Metadata)
 	if err == nil {
-		e.record, err = r, v.s.places.checkUnmoved(r, e.metadata.Location())
+		e.record, err = r, s.places.checkUnmoved(r, e.metadata.Location())
 	}
 	if errors.Is(err, errBadMetadata) {
 		return nil, worded{fmt.Errorf("%w: %s", catalog.ErrUnreadable, err.Error()),
@@ -109,14 +102,14 @@ func (v views) load(ctx context.Context, ident catalog.Ident) (*viewEntry, error
 	return e, err
 }
 
-// read reads a metadata file into an entry without a pointer.
-func (v views) read(ctx context.Context, uri string) (*viewEntry, error) {
-	key, err := v.s.cfg.key(uri)
+// readView reads a metadata file into an entry without a pointer.
+func (s *Server) readView(ctx context.Context, uri string) (*viewEntry, error) {
+	key, err := s.cfg.key(uri)
 	if err != nil {
-		return nil, fmt.Errorf("%w %s is not below %s/", errBadMetadata, uri, v.s.cfg.Root)
+		return nil, fmt.Errorf("%w %s is not below %s/", errBadMetadata, uri, s.cfg.Root)
 	}
 	e := &viewEntry{}
-	info, err := v.s.cfg.Store.Head(ctx, key)
+	info, err := s.cfg.Store.Head(ctx, key)
 	if err == nil {
 		if info.Size > viewReadMax {
 			return nil, fmt.Errorf("%w %s has %d bytes, and %d are the limit for a view", errBadMetadata, uri, info.Size, viewReadMax)
@@ -124,7 +117,7 @@ func (v views) read(ctx context.Context, uri string) (*viewEntry, error) {
 		if err := partOf(ctx).load(viewMemory, info.Size); err != nil {
 			return nil, err
 		}
-		e.raw, err = v.s.cfg.Store.Get(ctx, key, 0, viewReadMax)
+		e.raw, err = s.cfg.Store.Get(ctx, key, 0, viewReadMax)
 	}
 	if errors.Is(err, objstore.ErrNotFound) {
 		return nil, fmt.Errorf("%w %s does not exist", errBadMetadata, uri)
@@ -148,9 +141,9 @@ func (v views) read(ctx context.Context, uri string) (*viewEntry, error) {
 // viewMemory is the name under which a request counts the memory for its view.
 const viewMemory = "view"
 
-// write writes a metadata file for m, and then the pointer after old.
-func (v views) write(ctx context.Context, ident catalog.Ident, old record, m view.Metadata) (*viewEntry, error) {
-	if err := v.s.fenced(old); err != nil {
+// writeView writes a metadata file for m, and then the pointer after old.
+func (s *Server) writeView(ctx context.Context, ident catalog.Ident, old record, m view.Metadata) (*viewEntry, error) {
+	if err := s.fenced(old); err != nil {
 		return nil, err
 	}
 	raw, err := json.Marshal(m)
@@ -167,31 +160,31 @@ func (v views) write(ctx context.Context, ident catalog.Ident, old record, m vie
 	if err != nil {
 		return nil, fmt.Errorf("%w: the view's metadata would not be readable: %w", catalog.ErrInvalid, err)
 	}
-	uri, err := v.s.writeMetadata(ctx, m.Location(), raw, old.Number+1)
+	uri, err := s.writeMetadata(ctx, m.Location(), raw, old.Number+1)
 	if err != nil {
 		return nil, err
 	}
 	e := &viewEntry{metadata: m, raw: raw}
-	return e, v.point(ctx, ident, old, uri, e)
+	return e, s.pointToView(ctx, ident, old, uri, e)
 }
 
-// point writes the pointer after old for the view e, whose metadata file is at uri.
-func (v views) point(ctx context.Context, ident catalog.Ident, old record, uri string, e *viewEntry) error {
-	e.record = v.s.newRecord(tableFormat, old.Number+1)
+// pointToView writes the pointer after old for the view e, whose metadata file is at uri.
+func (s *Server) pointToView(ctx context.Context, ident catalog.Ident, old record, uri string, e *viewEntry) error {
+	e.record = s.newRecord(tableFormat, old.Number+1)
 	e.record.View, e.record.Metadata, e.record.Table = true, uri, e.metadata.ViewUUID().String()
-	e.record.MetadataIn = v.s.places.metadataIn(uri, e.metadata.Location())
-	return v.s.point(ctx, ident, &entry{record: e.record})
+	e.record.MetadataIn = s.places.metadataIn(uri, e.metadata.Location())
+	return s.point(ctx, ident, &entry{record: e.record})
 }
 
-// add gives a free name to a new view. put writes the pointer after the one that it gets.
-func (v views) add(ctx context.Context, ident catalog.Ident, put func(free record) (*viewEntry, error)) (*viewEntry, error) {
-	if err := v.s.cfg.Upgraded(); err != nil {
+// addView gives a free name to a new view. put writes the pointer after the one that it gets.
+func (s *Server) addView(ctx context.Context, ident catalog.Ident, put func(free record) (*viewEntry, error)) (*viewEntry, error) {
+	if err := s.cfg.Upgraded(); err != nil {
 		return nil, fmt.Errorf("%w: views are not available yet: %w", catalog.ErrInvalid, err)
 	}
 	for range attemptsMax {
-		free, err := v.s.vacant(ctx, ident, aView)
+		free, err := s.vacant(ctx, ident, aView)
 		if err == nil {
-			err = v.s.fenced(free)
+			err = s.fenced(free)
 		}
 		if err != nil {
 			return nil, err
@@ -210,14 +203,14 @@ type viewChange struct {
 	Updates      view.Updates      `json:"updates"`
 }
 
-// commit applies a change if its requirements are met. mayPlace checks a new location.
-func (v views) commit(ctx context.Context, ident catalog.Ident, c viewChange, mayPlace func(string) error) (*viewEntry, error) {
+// commitView applies a change if its requirements are met. mayPlace checks a new location.
+func (s *Server) commitView(ctx context.Context, ident catalog.Ident, c viewChange, mayPlace func(string) error) (*viewEntry, error) {
 	if len(c.Updates) > viewUpdatesMax {
 		return nil, fmt.Errorf("%w: the commit has %d updates, and %d are the limit: split it", catalog.ErrInvalid, len(c.Updates), viewUpdatesMax)
 	}
 	placed := "" // a commit that lost a race has its metadata file there when it is tried again
 	for range attemptsMax {
-		old, err := v.load(ctx, ident)
+		old, err := s.loadView(ctx, ident)
 		if err != nil {
 			return nil, err
 		}
@@ -231,7 +224,7 @@ func (v views) commit(ctx context.Context, ident catalog.Ident, c viewChange, ma
 			}
 			placed = location
 		}
-		if e, err := v.write(ctx, ident, old.record, next); !errors.Is(err, catalog.ErrConflict) {
+		if e, err := s.writeView(ctx, ident, old.record, next); !errors.Is(err, catalog.ErrConflict) {
 			return e, err
 		}
 	}
@@ -274,20 +267,20 @@ func buildView(build func() (view.Metadata, error)) (m view.Metadata, err error)
 	return m, nil
 }
 
-// drop takes a view out of the catalog, also one that cannot be read. Its metadata files stay.
-func (v views) drop(ctx context.Context, ident catalog.Ident) error {
+// dropView takes a view out of the catalog, also one that cannot be read. Its metadata files stay.
+func (s *Server) dropView(ctx context.Context, ident catalog.Ident) error {
 	for range attemptsMax {
-		old, err := v.pointer(ctx, ident)
+		old, err := s.viewPointer(ctx, ident)
 		if err == nil {
-			err = v.s.fenced(old)
+			err = s.fenced(old)
 		}
 		if err != nil {
 			return err
 		}
-		r := v.s.newRecord(tableFormat, old.Number+1)
+		r := s.newRecord(tableFormat, old.Number+1)
 		r.pointLike(old)
 		r.Dropped = true
-		if err := v.s.point(ctx, ident, &entry{record: r}); !errors.Is(err, catalog.ErrConflict) {
+		if err := s.point(ctx, ident, &entry{record: r}); !errors.Is(err, catalog.ErrConflict) {
 			return err
 		}
 	}

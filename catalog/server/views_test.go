@@ -307,13 +307,13 @@ func TestViewsOfAllNamespaces(t *testing.T) {
 	for _, name := range []string{"dropped", "renamed"} {
 		expect(t, s, 200, "POST "+views, newView(name, "select 1"))
 	}
-	if _, err := (server.ViewReader{Server: s}).All(t.Context()); err != nil {
+	if _, err := s.AllViews(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	expect(t, s, 204, "DELETE "+views+"/dropped", "")
 	expect(t, s, 204, "POST /v1/views/rename", renaming("renamed", "v"))
 	for _, s := range []*server.Server{s, open(t, store, nil)} {
-		if all, err := (server.ViewReader{Server: s}).All(t.Context()); fmt.Sprint(all) != "[n.v n.é/..a b]" || err != nil {
+		if all, err := s.AllViews(t.Context()); fmt.Sprint(all) != "[n.v n.é/..a b]" || err != nil {
 			t.Errorf("got %v, %v", all, err)
 		}
 	}

@@ -125,7 +125,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 		return err
 	}
 	banner(c.OutOrStdout(), b)
-	stopNotifying := notifyWhenReady(log, server.Readiness(b))
+	stopNotifying := notifyWhenReady(log, b.Readiness)
 	defer stopNotifying()
 	settle(cfg.Memory)
 	spareProcessor()
@@ -136,7 +136,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 		}
 		fmt.Fprintln(c.OutOrStdout(), promotedBanner(b))
 		stopNotifying()
-		defer notifyWhenReady(log, server.Readiness(b))()
+		defer notifyWhenReady(log, b.Readiness)()
 	case <-c.Context().Done():
 	case <-b.Done():
 	}
@@ -147,7 +147,7 @@ func serve(c *cobra.Command, cfg server.Config, banner func(io.Writer, *server.B
 		err = b.Err()
 	}
 	notify(log, "STOPPING=1")
-	closed := ignoreCanceled(server.Shutdown(b))
+	closed := ignoreCanceled(b.Shutdown())
 	if errors.Is(closed, err) {
 		return closed // Close also returns why the broker stopped
 	}

@@ -17,7 +17,8 @@ import (
 var layers = map[string][]string{
 	"": {"cmd", "test", "bench", "demo", "server", "recovery", "readreplica", "console", "proxy", "transform", "broker", "policy", "schema",
 		"iceberg", "tiering", "catalog", "security", "internal"},
-	"broker": {"deadletters", "admin loopback coordinatorhost membership", "kafka topics tables registry policies bucket access", "auditlog replicas", "cluster",
+	"broker": {"deadletters", "admin loopback coordinatorhost membership", "kafka topics tables registry policies bucket access", "auditlog replicas",
+		"cluster",
 		"peer coordinator", "log"},
 	"server":             {"preflight", "."},
 	"broker/log":         {"partition", "multiraft", "journal segment", "shared"},

@@ -76,7 +76,7 @@ func (w *world) pendingWork() string {
 	if w.restoring {
 		return "the restore has not finished"
 	}
-	if why := cmp.Or(promotePending(w), w.mounts.pending()); why != "" {
+	if why := cmp.Or(w.promotePending(), w.mounts.pending()); why != "" {
 		return why
 	}
 	for _, n := range w.active.nodes {
@@ -354,7 +354,7 @@ func (w *world) auditBucket(ctx context.Context, proc *process, p *hosted) {
 	}
 	keys := map[string]record.Offset{}
 	err = r.Scan(ctx, r.Start(), r.End(), func(b record.Batch) error {
-		auditCompacted(w, p.model, r.Manifest(), b, keys)
+		w.auditCompacted(p.model, r.Manifest(), b, keys)
 		p.model.shown(w, cold, "the bucket", b)
 		return nil
 	})

@@ -104,7 +104,7 @@ func (g *backingStore) stored(key string, body []byte) {
 	case strings.Contains(key, "/manifest/") && !strings.Contains(key, "/tail/") && !strings.Contains(key, "boundary"):
 		g.manifest(key, body)
 	case g.w.shape.Upserts > 0 && strings.Contains(key, "/"+topicName+".table/"):
-		checkUpserts(context.Background(), g.w)
+		g.w.checkUpserts(context.Background())
 	}
 }
 

@@ -81,7 +81,7 @@ func (b *bucketMoves) operate() {
 }
 
 func (b *bucketMoves) start(command func(*task)) {
-	b.commands = append(b.commands, startTask(b.w, nil, command))
+	b.commands = append(b.commands, b.w.startTask(nil, command))
 }
 
 // move is 'tidewater bucket move' to the bucket that does not decide.

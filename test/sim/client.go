@@ -157,7 +157,7 @@ func (w *world) makeBatch(t *model, b record.Builder, alien bool) record.Batch {
 				value = nil
 			}
 		} else if w.shape.Upserts > 0 && t.id.Topic == w.ids.topic {
-			key, value = upsertRecord(w, t, value)
+			key, value = w.upsertRecord(t, value)
 		}
 		b.Add(w.now.UnixMilli(), key, value)
 	}

@@ -50,7 +50,7 @@ func (c *bucketCompactor) open(h archive.Hosted) {
 	proc := c.proc
 	limits := proc.newCompaction()
 	limits.Settled = func(_ context.Context, p *partition.Partition) record.Offset {
-		return proc.lowest(p.ID(), partition.Trimmed)
+		return proc.lowest(p.ID(), (*partition.Partition).Trimmed)
 	}
 	cfg := bucket.CompactorConfig(h.Source.(bucket.Source).Partition, h.Archive, limits)
 	cfg.Store, cfg.Now, cfg.ReadersLag = proc.bucket, proc.node.clock, manifestAgeMax
@@ -61,7 +61,7 @@ func (c *bucketCompactor) open(h archive.Hosted) {
 // auditCompacted checks that no key occurs twice in the part of the bucket that counts as
 // compacted: its tombstones are about to go. keys has the offsets of the keys in the batches before
 // b.
-func auditCompacted(w *world, t *model, m *manifest.Manifest, b record.Batch, keys map[string]record.Offset) {
+func (w *world) auditCompacted(t *model, m *manifest.Manifest, b record.Batch, keys map[string]record.Offset) {
 	if b.Control() || b.BaseOffset() >= m.Compaction.CleanTo {
 		return
 	}

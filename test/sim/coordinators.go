@@ -159,8 +159,8 @@ func (proc *process) ask(req kmsg.Request, done func(kmsg.Response)) {
 	proc.lead()
 }
 
-// mark implements txn.Config.Mark with the broker's marker code (broker/coordinatorhost). Some markers
-// are delayed, so that they arrive after newer ones of the same sender.
+// mark implements txn.Config.Mark with the broker's marker code (broker/coordinatorhost). Some
+// markers are delayed, so that they arrive after newer ones of the same sender.
 func (proc *process) mark(m logio.Marker, places []txn.Place, done func(left []txn.Place)) {
 	w := proc.w
 	leaders := map[int32]*process{}

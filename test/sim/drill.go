@@ -36,7 +36,7 @@ func drill(ctx context.Context, t *task) {
 	}
 	found, err := restored.Run(ctx, restored.Config{Cache: cache, Metadata: fullMetadata,
 		Restore: restore.Config{Store: store, ClusterID: w.ids.cluster, Writer: "drill", Now: w.clock,
-			Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil }}})
+			Topics: func([]byte) ([]restore.Topic, error) { return w.restoreTopics(), nil }}})
 	for i := 0; err == nil && i < len(found.Plan.Partitions); i++ {
 		p := &found.Plan.Partitions[i]
 		m := w.model(p.Dir.ID)

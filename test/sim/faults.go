@@ -30,7 +30,7 @@ func (w *world) newFaults() {
 		w.again(s.FenceEvery, func() { w.newWriter(copierID) })
 	}
 	w.again(s.RestoreEvery, func() { w.lose(w.rng.IntN(10) < s.ZombieShare) })
-	w.again(s.PromoteEvery, func() { beginPromote(w) })
+	w.again(s.PromoteEvery, func() { w.beginPromote() })
 	w.again(s.BucketMoveEvery, w.bucketMoves.operate)
 	w.again(s.MountEvery, w.mounts.begin)
 	w.again(s.PartitionEvery, w.partition)

@@ -150,7 +150,7 @@ func (m *mounts) unmount(ctx context.Context) {
 	if !w.closing && w.rng.IntN(4) == 0 {
 		proc.arm(1 + w.rng.IntN(200))
 	}
-	m.unmounts = append(m.unmounts, startTask(w, proc, func(t *task) { runJob(ctx, t, proc.node.c.controller, r) }))
+	m.unmounts = append(m.unmounts, w.startTask(proc, func(t *task) { runJob(ctx, t, proc.node.c.controller, r) }))
 }
 
 // mount starts a job on each target that has none, and reports whether the mount is complete. The
@@ -175,7 +175,7 @@ func (m *mounts) mount(ctx context.Context) (complete bool) {
 	}
 	for _, c := range m.targets {
 		if !c.job.running() {
-			c.job = startTask(w, nil, func(job *task) {
+			c.job = w.startTask(nil, func(job *task) {
 				if !w.closing && w.rng.IntN(3) == 0 {
 					job.fuse = 1 + w.rng.IntN(150)
 				}
@@ -285,7 +285,7 @@ func (m *mounts) activate(ctx context.Context, c *target, created *controller.To
 			return
 		}
 		old.mountedEnd = &first.Next
-		checkMounted(w, old, max(old.sentAckEnd, old.hw))
+		w.checkMounted(old, max(old.sentAckEnd, old.hw))
 		next.knownBatches, next.logStart, next.floor = maps.Clone(old.knownBatches), old.logStart, record.LeaderEpoch(first.FloorTerm)
 		next.cut(w, 0, first.LogStart, first.Next, nil)
 	}
@@ -304,7 +304,7 @@ func (m *mounts) activate(ctx context.Context, c *target, created *controller.To
 	w.active = w.newCluster(c.layout, nil)
 	w.active.controller, w.active.mounted = c.realController, true
 	w.active.boot()
-	startProducers(w)
+	w.startProducers()
 	if w.shape.Replica {
 		w.newReplica()
 	}
@@ -312,7 +312,7 @@ func (m *mounts) activate(ctx context.Context, c *target, created *controller.To
 
 // checkMounted checks that the mounted partition reaches an offset up to which the old one has
 // acked or served records. It does nothing until the topic is mounted.
-func checkMounted(w *world, old *model, end record.Offset) {
+func (w *world) checkMounted(old *model, end record.Offset) {
 	if old.mountedEnd != nil && end > *old.mountedEnd {
 		w.violate(mounted, "%d: the old cluster has acked or served offsets up to %d, and the mounted log ends at %d", old.slot, end, *old.mountedEnd)
 	}

@@ -29,12 +29,12 @@ func (c *Config) window() time.Duration {
 
 // restorePast restores a copy of the bucket to a random past time, and checks the result. The
 // history itself goes on undisturbed.
-func restorePast(ctx context.Context, w *world) {
+func (w *world) restorePast(ctx context.Context) {
 	if w.closing || w.restoring || w.restores > 0 {
 		return // the reference logs follow the restored cluster from here on
 	}
-	w.after(w.cfg.PastEvery, func() { restorePast(ctx, w) })
-	store, err := copyBucket(ctx, w)
+	w.after(w.cfg.PastEvery, func() { w.restorePast(ctx) })
+	store, err := w.copyBucket(ctx)
 	if err != nil {
 		w.violate(held, "copy the bucket: %v", err)
 		return
@@ -49,25 +49,25 @@ func restorePast(ctx context.Context, w *world) {
 		found, err = restored.Run(ctx, restored.Config{Cache: cache, Fault: w.cfg.Restore,
 			Metadata: fullMetadata,
 			Restore: restore.Config{Store: store, ClusterID: w.ids.cluster, Writer: "past", Now: w.clock, At: at,
-				Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil }}})
+				Topics: func([]byte) ([]restore.Topic, error) { return w.restoreTopics(), nil }}})
 	}
 	if err == nil {
 		w.say("restored a copy to a past time")
-		err = checkPast(ctx, w, store, cache, found.Plan)
+		err = w.checkPast(ctx, store, cache, found.Plan)
 	}
 	if err != nil {
 		w.violate(held, "restore to a past time: %v", err)
 	}
 }
 
-func copyBucket(ctx context.Context, w *world) (objstore.Store, error) {
+func (w *world) copyBucket(ctx context.Context) (objstore.Store, error) {
 	to := objstore.NewMem(w.clock)
 	return to, eachObject(ctx, w.backingStore.Mem, func(key string, body []byte) error { return to.Put(ctx, key, bytes.Clone(body)) })
 }
 
 // checkPast checks that each transaction with a visible batch was committed by its writer, and that
 // all its batches are visible which the bucket has.
-func checkPast(ctx context.Context, w *world, store objstore.Store, cache *remote.Cache, plan *restore.Plan) error {
+func (w *world) checkPast(ctx context.Context, store objstore.Store, cache *remote.Cache, plan *restore.Plan) error {
 	shown, logs := map[place]bool{}, map[int32]*restore.Partition{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]

@@ -92,7 +92,7 @@ type promoter struct {
 }
 
 // beginPromote starts a promote of the active cluster, unless one runs.
-func beginPromote(w *world) {
+func (w *world) beginPromote() {
 	numbers, err := manifest.Numbers(context.Background(), w.backingStore.Mem, w.active.layout.MetadataPrefix(), 1)
 	if w.promoting || w.restoring || err != nil || len(numbers) == 0 {
 		return
@@ -147,7 +147,7 @@ func (p *promoter) await(ctx context.Context) {
 	}
 	answers, err := p.steps.Answers(ctx, p.stop)
 	switch {
-	case err == nil && restore.Missing(answers, restoreTopics(w)) == nil:
+	case err == nil && restore.Missing(answers, w.restoreTopics()) == nil:
 		p.decide(ctx, restore.Step{Action: restore.Promote, Writer: p.name, Complete: true}, answers)
 	case w.now.Before(p.deadline):
 		p.next(p.await)
@@ -187,7 +187,7 @@ func (p *promoter) decide(ctx context.Context, want restore.Step, answers []rest
 }
 
 // promotePending is pendingWork for promotes.
-func promotePending(w *world) string {
+func (w *world) promotePending() string {
 	if w.shape.PromoteEvery == 0 {
 		return ""
 	}
@@ -202,7 +202,7 @@ func promotePending(w *world) string {
 func noteAck(proc *process, t *model, b record.Batch, base record.Offset) {
 	if c, next := proc.node.c, base+record.Offset(b.RecordCount()); !c.zombie || c.unmounted {
 		t.sentAckEnd = max(t.sentAckEnd, next)
-		checkMounted(proc.w, t, next)
+		proc.w.checkMounted(t, next)
 	}
 	if proc.w.shape.PromoteEvery == 0 || !t.topic.tiered {
 		return

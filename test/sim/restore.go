@@ -120,7 +120,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 				}
 				return tables.TakeOver(ctx, tableIdent())
 			},
-			Topics: func([]byte) ([]restore.Topic, error) { return restoreTopics(w), nil },
+			Topics: func([]byte) ([]restore.Topic, error) { return w.restoreTopics(), nil },
 		}})
 	if err != nil {
 		if errors.Is(err, restore.ErrNothing) || errors.Is(err, manifest.ErrCorrupt) {
@@ -140,7 +140,7 @@ func (w *world) restore(ctx context.Context) (c *cluster, err error) {
 }
 
 // restoreTopics returns the topics that a restore brings back.
-func restoreTopics(w *world) (topics []restore.Topic) {
+func (w *world) restoreTopics() (topics []restore.Topic) {
 	for _, t := range w.tiered() {
 		topics = append(topics, restore.Topic{Name: t.name, ID: t.id, Partitions: t.partitions})
 	}

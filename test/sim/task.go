@@ -26,7 +26,7 @@ type task struct {
 var errKilled = errors.New("the task was killed")
 
 // startTask schedules run as a task of proc, which may be nil.
-func startTask(w *world, proc *process, run func(*task)) *task {
+func (w *world) startTask(proc *process, run func(*task)) *task {
 	t := &task{w: w, proc: proc}
 	var next func() (time.Duration, bool)
 	next, t.stop = iter.Pull(func(yield func(time.Duration) bool) {
@@ -85,7 +85,7 @@ func (t *task) touch(c objstore.Call, after bool) {
 }
 
 // stopTasks unwinds the tasks that still sleep when a history ends.
-func stopTasks(w *world) {
+func (w *world) stopTasks() {
 	for _, t := range w.tasks {
 		t.stop()
 	}

@@ -198,7 +198,7 @@ func (proc *process) newCommitter(store pinned, sources func() []translate.Sourc
 	if err != nil {
 		return nil, err
 	}
-	keys, err := openKeys(w)
+	keys, err := w.openKeys()
 	if err != nil {
 		return nil, err
 	}

@@ -35,7 +35,7 @@ func (s *Shape) upsert(version int) {
 }
 
 // upsertRecord returns a key of a partition. value is nil for one in five records.
-func upsertRecord(w *world, t *model, value []byte) (key, _ []byte) {
+func (w *world) upsertRecord(t *model, value []byte) (key, _ []byte) {
 	if w.rng.IntN(5) == 0 {
 		value = nil
 	}
@@ -44,7 +44,7 @@ func upsertRecord(w *world, t *model, value []byte) (key, _ []byte) {
 
 // openKeys returns the key indexes for a committer, or nil. One in four committers has none, as on
 // a full disk.
-func openKeys(w *world) (*upsert.Shared, error) {
+func (w *world) openKeys() (*upsert.Shared, error) {
 	if w.shape.Upserts == 0 || w.rng.IntN(4) == 0 {
 		return nil, nil
 	}
@@ -56,7 +56,7 @@ func openKeys(w *world) (*upsert.Shared, error) {
 }
 
 // closeKeys closes the key indexes when a history ends.
-func closeKeys(w *world) {
+func (w *world) closeKeys() {
 	for _, keys := range w.keys {
 		if err := keys.Close(); err != nil {
 			w.violate(sane, "close key indexes: %v", err)
@@ -98,20 +98,20 @@ type rowID struct {
 }
 
 // checkUpserts compares the table with a map of the visible records between its offsets.
-func checkUpserts(ctx context.Context, w *world) {
+func (w *world) checkUpserts(ctx context.Context) {
 	table, err := scan.Open(ctx, w.tables, w.backingStore.direct().files(), tableIdent())
 	if errors.Is(err, catalog.ErrNoTable) {
 		return
 	}
 	if err == nil {
-		err = compareUpserts(ctx, w, table)
+		err = w.compareUpserts(ctx, table)
 	}
 	if err != nil && !w.failed() {
 		w.violate(latest, "%v", err)
 	}
 }
 
-func compareUpserts(ctx context.Context, w *world, table *scan.Table) error {
+func (w *world) compareUpserts(ctx context.Context, table *scan.Table) error {
 	o, err := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
 	if err != nil {
 		return err

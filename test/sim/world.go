@@ -283,8 +283,8 @@ func Run(ctx context.Context, cfg Config) *Report {
 // play runs the history to its end, or to the first violation or panic.
 func (w *world) play(ctx context.Context) {
 	defer w.mounts.close()
-	defer closeKeys(w)
-	defer stopTasks(w)
+	defer w.closeKeys()
+	defer w.stopTasks()
 	defer func() {
 		if r := recover(); r != nil {
 			if _, ok := r.(over); !ok {
@@ -294,10 +294,10 @@ func (w *world) play(ctx context.Context) {
 	}()
 	w.begin(ctx)
 	if w.cfg.PastEvery > 0 {
-		w.after(w.cfg.PastEvery, func() { restorePast(ctx, w) })
+		w.after(w.cfg.PastEvery, func() { w.restorePast(ctx) })
 	}
 	if w.cfg.DrillDir != "" {
-		w.again(2*time.Second, func() { startTask(w, nil, func(t *task) { drill(ctx, t) }) })
+		w.again(2*time.Second, func() { w.startTask(nil, func(t *task) { drill(ctx, t) }) })
 	}
 	w.runUntil(w.start.Add(w.shape.Length))
 	if !w.failed() {
@@ -370,7 +370,7 @@ func (w *world) begin(ctx context.Context) {
 	}
 	w.active = w.newCluster(l, nil)
 	w.active.boot()
-	startProducers(w)
+	w.startProducers()
 	for n := range w.shape.Transactions {
 		w.newWriter(fmt.Sprintf("writer-%d", n+1))
 	}
@@ -390,7 +390,7 @@ func (w *world) begin(ctx context.Context) {
 }
 
 // startProducers starts the plain producers of the active cluster.
-func startProducers(w *world) {
+func (w *world) startProducers() {
 	for _, t := range w.parts {
 		for n := 1 + w.rng.IntN(2); n > 0 && !t.topic.internal && !t.topic.copy; n-- {
 			w.newProducer(int(t.slot), true)

@@ -129,7 +129,7 @@ func (c *Coordinator) Submit(cl Client, req kmsg.Request, done func(kmsg.Respons
 	case *kmsg.StreamsGroupDescribeRequest:
 		c.describeStreams(cl, r, done)
 	case *kmsg.StreamsGroupTopologyDescriptionUpdateRequest:
-		c.with(cl, auth.Read, r.Group, func(k *core) { k.answer(done, updateDescription(k, r)) })
+		c.with(cl, auth.Read, r.Group, func(k *core) { k.answer(done, k.updateDescription(r)) })
 	case *kmsg.DescribeGroupsRequest:
 		c.describe(cl, r, done)
 	case *kmsg.ListGroupsRequest:

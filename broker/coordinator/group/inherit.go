@@ -130,7 +130,7 @@ func (c *Coordinator) Adopt(ctx context.Context, id string, offsets []Commit) (a
 	}
 	o, err := coordinator.Wait(ctx, func(done func(outcome)) {
 		c.With(id, func(k *core) {
-			adopt(k, c.cfg.Now(), id, offsets, func(all bool, code int16) { k.tell(func() { done(outcome{all, code}) }) })
+			k.adopt(c.cfg.Now(), id, offsets, func(all bool, code int16) { k.tell(func() { done(outcome{all, code}) }) })
 		})
 	})
 	if err != nil {
@@ -140,7 +140,7 @@ func (c *Coordinator) Adopt(ctx context.Context, id string, offsets []Commit) (a
 }
 
 // adopt is Adopt in the core of the group.
-func adopt(c *core, now time.Time, id string, offsets []Commit, done func(all bool, code int16)) {
+func (c *core) adopt(now time.Time, id string, offsets []Commit, done func(all bool, code int16)) {
 	code, g := c.blocked(id), c.groups[id]
 	switch {
 	case code != 0 || g == nil:

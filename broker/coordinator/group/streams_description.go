@@ -39,7 +39,7 @@ func (s *streams) askForDescription(now time.Time, version int16, m *streamsMemb
 }
 
 // updateDescription handles StreamsGroupTopologyDescriptionUpdate.
-func updateDescription(c *core, req *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) kmsg.Response {
+func (c *core) updateDescription(req *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) kmsg.Response {
 	r := req.ResponseKind().(*kmsg.StreamsGroupTopologyDescriptionUpdateResponse)
 	s, no := described[*streamsGroup](c, req.Group, refusalOf(c.blocked(req.Group)))
 	if no == nil {

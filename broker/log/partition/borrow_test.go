@@ -19,7 +19,7 @@ func TestBorrowedBufferIsReusedAfterRelease(t *testing.T) {
 	w.close()
 	w.open()
 	borrow := func() (record.Batch, func()) {
-		batches, release, err := Borrow(t.Context(), w.p, 0, 1, 1<<20, nil)
+		batches, release, err := w.p.Borrow(t.Context(), 0, 1, 1<<20, nil)
 		if err != nil || len(batches) != 1 || !bytes.Equal(batches[0][record.HeaderBytes:], want[record.HeaderBytes:]) {
 			t.Fatalf("borrowed %d batches, want the one that was appended: %v", len(batches), err)
 		}
@@ -64,7 +64,7 @@ func TestBatchesFromTheBucketAreReleasedByTheCaller(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, release, err := Borrow(t.Context(), w.p, 0, 1, 1<<20, nil)
+	_, release, err := w.p.Borrow(t.Context(), 0, 1, 1<<20, nil)
 	if err != nil || b.lent != 2 {
 		t.Fatalf("%d results are in use, want 2: %v", b.lent, err)
 	}

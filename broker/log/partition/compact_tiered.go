@@ -11,14 +11,14 @@ import (
 // they were written, until local retention removes them.
 
 // Compacted reports whether the topic is compacted in the bucket.
-func Compacted(p *Partition) bool {
+func (p *Partition) Compacted() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.settings.CompactedInBucket()
 }
 
 // ForTieredCompaction returns what compaction in the bucket needs of the leader's log.
-func ForTieredCompaction(p *Partition) cleaner.Tiered {
+func (p *Partition) ForTieredCompaction() cleaner.Tiered {
 	p.mu.Lock()
 	txns := &p.live.producers.txns
 	t := cleaner.Tiered{
@@ -39,7 +39,7 @@ func ForTieredCompaction(p *Partition) cleaner.Tiered {
 
 // Trimmed returns the offset below which this replica has no record on its disk, 0 if that is not
 // known. A tombstone in the bucket must stay while any replica can serve an older value of its key.
-func Trimmed(p *Partition) record.Offset {
+func (p *Partition) Trimmed() record.Offset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stopped != nil || p.closed || p.prepared != nil {

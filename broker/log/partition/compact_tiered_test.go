@@ -61,12 +61,12 @@ func TestTieredCompactionEndsAtTheDisk(t *testing.T) {
 	k.p.Configure(k.settings)
 	b.archive(t, k.p)
 	k.step()
-	if end, settled := ForTieredCompaction(k.p).End, k.p.Settled(); end != 0 || Trimmed(k.p) != 0 || settled != 0 {
-		t.Errorf("with all on the disk: end %d, trimmed %d, settled %d", end, Trimmed(k.p), settled)
+	if end, settled := k.p.ForTieredCompaction().End, k.p.Settled(); end != 0 || k.p.Trimmed() != 0 || settled != 0 {
+		t.Errorf("with all on the disk: end %d, trimmed %d, settled %d", end, k.p.Trimmed(), settled)
 	}
 	k.retain()
-	if end, want := ForTieredCompaction(k.p).End, k.offsets().LocalLogStart; want == 0 || end != want || Trimmed(k.p) != want {
-		t.Errorf("end %d, trimmed %d, want %d", end, Trimmed(k.p), want)
+	if end, want := k.p.ForTieredCompaction().End, k.offsets().LocalLogStart; want == 0 || end != want || k.p.Trimmed() != want {
+		t.Errorf("end %d, trimmed %d, want %d", end, k.p.Trimmed(), want)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestTopicWithTableIsNotCompactedInBucket(t *testing.T) {
 		"remote.storage.enable": "true", "tidewater.iceberg.mode": "key_value", "cleanup.policy": "compact",
 	})
 	w.open()
-	if Compacted(w.p) || w.settings.LocalRetention != w.settings.Retention {
-		t.Errorf("compacted: %v, local retention: %v", Compacted(w.p), w.settings.LocalRetention)
+	if w.p.Compacted() || w.settings.LocalRetention != w.settings.Retention {
+		t.Errorf("compacted: %v, local retention: %v", w.p.Compacted(), w.settings.LocalRetention)
 	}
 }

@@ -289,14 +289,14 @@ func (p *Partition) gatherRemote(ctx context.Context, g *gathering) error {
 // limit. It returns about bytesMax bytes, but at least one batch, and nothing at the end of what is
 // committed.
 func (p *Partition) Batches(ctx context.Context, from, limit record.Offset, bytesMax int) ([][]byte, error) {
-	batches, _, err := Borrow(ctx, p, from, limit, bytesMax, nil)
+	batches, _, err := p.Borrow(ctx, from, limit, bytesMax, nil)
 	return batches, err
 }
 
 // Borrow is p.Batches for a caller that needs the batches only for a while. release lets other
 // reads use their buffers, which saves an allocation for each read from the disk. The batches must
 // not be used afterwards. After an error there is nothing to release. ahead may be nil.
-func Borrow(ctx context.Context, p *Partition, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) (_ [][]byte, release func(), err error) {
+func (p *Partition) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) (_ [][]byte, release func(), err error) {
 	p.mu.Lock()
 	o, closed := p.offsets(), p.closed
 	p.mu.Unlock()

@@ -59,7 +59,7 @@ func (p *Partition) proposeLogStart(ctx context.Context, s *topicconfig.Settings
 
 // Expired returns the offset below which retention on this replica has given up the records of p.
 // If the log starts above it, a client may have deleted the rest.
-func Expired(p *Partition) record.Offset {
+func (p *Partition) Expired() record.Offset {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.expired
@@ -114,7 +114,7 @@ func (p *Partition) Shorten(before, kept record.Offset) (done bool, err error) {
 	if !tiered || o.Archived >= kept {
 		p.moveLogStart(before)
 	} else {
-		Hurry(p, kept) // only sealed segments go to the bucket
+		p.Hurry(kept) // only sealed segments go to the bucket
 	}
 	return false, nil
 }

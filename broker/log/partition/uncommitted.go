@@ -4,7 +4,7 @@ import "time"
 
 // Uncommitted returns for how long the oldest entry that is not committed has been in a replica's
 // log, 0 if all are committed. On the leader, a producer with acks=all waits for that entry.
-func Uncommitted(p *Partition) time.Duration {
+func (p *Partition) Uncommitted() time.Duration {
 	nowMs := p.nowMs()
 	p.mu.Lock()
 	defer p.mu.Unlock()

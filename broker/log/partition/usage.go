@@ -21,8 +21,8 @@ type Usage struct {
 	Archived, SealedEnd record.Offset
 }
 
-// UsageOf returns what a replica keeps on its disk. It reads nothing from disk or bucket.
-func UsageOf(p *Partition) Usage {
+// Usage returns what a replica keeps on its disk. It reads nothing from disk or bucket.
+func (p *Partition) Usage() Usage {
 	p.mu.Lock()
 	tiered, disabled, o, pending := p.settings.Tiered, p.settings.CopyDisabled, p.offsets(), p.tail.pendingBytes
 	p.mu.Unlock()
@@ -54,17 +54,17 @@ func UsageOf(p *Partition) Usage {
 // Hurry makes the leader upload the records below end soon, whatever the topic's copy lag is. It
 // seals the active segment only if that has some of them, so calling it again with the same end
 // seals no further segment.
-func Hurry(p *Partition, end record.Offset) {
+func (p *Partition) Hurry(end record.Offset) {
 	p.mu.Lock()
 	p.urgentEnd = max(p.urgentEnd, end)
 	p.mu.Unlock()
-	if u := UsageOf(p); u.Uploads && max(u.Archived, u.SealedEnd) < end {
+	if u := p.Usage(); u.Uploads && max(u.Archived, u.SealedEnd) < end {
 		p.Seal()
 	}
 }
 
 // CopyDisabled reports whether the topic has stopped its uploads (remote.log.copy.disable).
-func CopyDisabled(p *Partition) bool {
+func (p *Partition) CopyDisabled() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.settings.CopyDisabled
@@ -72,7 +72,7 @@ func CopyDisabled(p *Partition) bool {
 
 // BytesFrom returns about how many bytes of batches the log has from an offset on. Within a segment
 // it estimates them from the offsets.
-func BytesFrom(p *Partition, from record.Offset) (bytes int64) {
+func (p *Partition) BytesFrom(from record.Offset) (bytes int64) {
 	p.mu.Lock()
 	o, pending := p.offsets(), p.tail.pendingBytes
 	p.mu.Unlock()

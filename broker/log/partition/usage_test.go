@@ -26,20 +26,20 @@ func TestUsageFollowsTheUpload(t *testing.T) {
 	first := w.batch(1, 500, nil)
 	w.append(first)
 	w.write(false)
-	if u := UsageOf(w.p); u.OpenBytes == 0 || u.SpareBytes != 0 || u.WaitingBytes != int64(len(first)) || u.LocalBytes != w.p.LocalBytes() {
+	if u := w.p.Usage(); u.OpenBytes == 0 || u.SpareBytes != 0 || u.WaitingBytes != int64(len(first)) || u.LocalBytes != w.p.LocalBytes() {
 		t.Errorf("with an open segment: %+v", u)
 	}
-	Hurry(w.p, 1)
+	w.p.Hurry(1)
 	w.write(false)
 	second := w.batch(1, 700, nil)
 	w.append(second)
-	Hurry(w.p, 1)
+	w.p.Hurry(1)
 	w.write(false)
-	if u := UsageOf(w.p); u.SealedEnd != 1 || u.SpareBytes != 0 || u.WaitingBytes != int64(len(first)+len(second)) {
+	if u := w.p.Usage(); u.SealedEnd != 1 || u.SpareBytes != 0 || u.WaitingBytes != int64(len(first)+len(second)) {
 		t.Errorf("with a sealed segment: %+v", u)
 	}
 	b.archive(t, w.p)
-	if u := UsageOf(w.p); u.SpareBytes != w.p.Spares()[0].Bytes || u.WaitingBytes != int64(len(second)) {
+	if u := w.p.Usage(); u.SpareBytes != w.p.Spares()[0].Bytes || u.WaitingBytes != int64(len(second)) {
 		t.Errorf("with an archived segment: %+v", u)
 	}
 }
@@ -69,7 +69,7 @@ func TestCopyLagDelaysSealedSegments(t *testing.T) {
 		"age":   func(w *world) { w.now = w.now.Add(time.Hour) },
 		"bytes": func(w *world) { w.append(w.batch(1, 5000, nil)) },
 		"seal":  func(w *world) { w.p.Seal() },
-		"hurry": func(w *world) { Hurry(w.p, 1) },
+		"hurry": func(w *world) { w.p.Hurry(1) },
 	} {
 		w, _ := tieredWorld(t, func(w *world) { w.settings.CopyLag, w.settings.CopyLagBytes = time.Minute, 5000 })
 		w.append(w.batch(1, 6000, nil))

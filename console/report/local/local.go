@@ -16,7 +16,6 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/coordinatorhost"
 	"tidewater/broker/kafka"
-	"tidewater/broker/log/partition"
 	"tidewater/broker/replicas"
 	"tidewater/broker/tables"
 	"tidewater/console/report"
@@ -71,13 +70,13 @@ func (b *Broker) hosted(id record.PartitionID, tiered map[record.PartitionID]log
 	if err != nil {
 		return false
 	}
-	memoryStart, memoryBytes := partition.InMemory(h.Partition)
+	memoryStart, memoryBytes := h.InMemory()
 	p.DiskBytes, p.MemoryBytes = h.LocalBytes(), memoryBytes
 	o, leading := h.Marks()
 	if p.LogEnd = cmp.Or(int64(o.LogEnd), -1); !leading {
 		return true
 	}
-	p.Undecided, p.Waiting = int64(o.HighWatermark-o.LastStable), partition.Uncommitted(h.Partition)
+	p.Undecided, p.Waiting = int64(o.HighWatermark-o.LastStable), h.Uncommitted()
 	p.Leads, p.Bytes = true, p.DiskBytes
 	p.Start, p.LocalStart, p.MemoryStart, p.End = int64(o.LogStart), int64(o.LocalLogStart), int64(memoryStart), int64(o.HighWatermark)
 	if size, ok := tiered[id]; ok {
@@ -157,7 +156,7 @@ func (b *Broker) Readings() (all []report.Reading) {
 
 // Throttled implements report.Config.Throttled.
 func (b *Broker) Throttled() (all []report.Consumer) {
-	for _, c := range kafka.ThrottledConsumers(b.Kafka, time.Now()) {
+	for _, c := range b.Kafka.ThrottledConsumers(time.Now()) {
 		all = append(all, report.Consumer(c))
 	}
 	return all
