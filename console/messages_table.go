@@ -12,7 +12,7 @@ import (
 
 	"tidewater/console/browse"
 	"tidewater/console/filter"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/sql"
 	"tidewater/schema/decode"
 )
@@ -65,7 +65,7 @@ func (m *messageReader) openIndex(ctx context.Context) *sql.Index {
 	if err != nil {
 		return nil
 	}
-	return sql.NewIndex(table, commit.Owner{Topic: t.ID, Incarnation: c.View().Identity().Incarnation}, test, queryLimits)
+	return sql.NewIndex(table, snapshot.Owner{Topic: t.ID, Incarnation: c.View().Identity().Incarnation}, test, queryLimits)
 }
 
 // The part of JavaScript that a table can help with. A filter must consist of nothing else, since

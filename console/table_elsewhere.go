@@ -10,8 +10,8 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/catalog"
 	"tidewater/console/report"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/topicconfig"
 )
 
@@ -84,7 +84,7 @@ func (v *visit) loadTable(t *cluster.Topic) (rows, dead *scan.Table, err error) 
 		return nil, nil, err
 	}
 	if rows.Ident = tables.Ident(t.Name, s.Namespace); dead != nil {
-		dead.Ident = catalog.Ident{Namespace: rows.Ident.Namespace, Name: rows.Ident.Name + commit.DeadSuffix}
+		dead.Ident = catalog.Ident{Namespace: rows.Ident.Namespace, Name: rows.Ident.Name + snapshot.DeadSuffix}
 	}
 	return rows, dead, nil
 }

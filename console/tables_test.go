@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -32,9 +33,15 @@ func TestRowsAreCountedAfterAnEnginesRewrite(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c, err := commit.New(commit.Config{Catalog: engine.Catalog, FS: engine.FS, Ident: engine.Table, Owner: commit.Owner{Topic: log.ID().Topic, Incarnation: 1},
-		Topic: commit.Topic{Mode: mode.KeyValue{}, Upsert: mode.ByKey{}}, Sources: func() []translate.Source { return []translate.Source{log} },
-		BucketEnd: func(record.PartitionID) record.Offset { return log.End() }, Now: time.Now, Random: rand.Uint64})
+	c, err := commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: engine.Catalog, FS: engine.FS, Ident: engine.Table, Owner: snapshot.Owner{Topic: log.ID().Topic, Incarnation: 1},
+			Sources: func() []translate.Source { return []translate.Source{log} },
+			Now:     time.Now, Random: rand.Uint64,
+		},
+		Topic:     commit.Topic{Mode: mode.KeyValue{}, Upsert: mode.ByKey{}},
+		BucketEnd: func(record.PartitionID) record.Offset { return log.End() },
+	})
 	must(err)
 	for _, key := range "aab" {
 		log.Append(icebergtest.Rec{Key: []byte{byte(key)}, Value: []byte("value")})

@@ -13,7 +13,7 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/broker/tables"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
 
@@ -57,7 +57,7 @@ func TestTableAheadOfItsRestoredLogWaitsForTheOperator(t *testing.T) {
 		return unless(len(all) == 1 && strings.Contains(all[0].Cause, "partition 0 from offset 3") &&
 			strings.Contains(all[0].Remedy, "table resolve"), fmt.Sprint(all))
 	})
-	if err := n.tables.Resolve(t.Context(), tables.Ident("t", "topics"), commit.Accept); err != nil {
+	if err := n.tables.Resolve(t.Context(), tables.Ident("t", "topics"), snapshot.Accept); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the table matches the log", func() error {

@@ -20,7 +20,8 @@ import (
 	"tidewater/catalog/external"
 	"tidewater/catalog/glue/gluetest"
 	"tidewater/catalog/rest"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
 	"tidewater/recovery/offline"
@@ -84,7 +85,7 @@ func TestFencedClusterCommitsNothingInAnExternalCatalog(t *testing.T) {
 		_, _, err := old.tables.Inspect(t.Context(), old.controller.View().TopicByName("t"))
 		return err
 	})
-	_, err := old.tables.Maintain(t.Context(), tables.Ident("t", "topics"), commit.Job{Kind: commit.JobOptimize}) // it runs a round first
+	_, err := old.tables.Maintain(t.Context(), tables.Ident("t", "topics"), maintain.Job{Kind: maintain.JobOptimize}) // it runs a round first
 	if err := errors.Join(refusals(), c.has("t", 3), unless(err != nil && posts.Load() == 0, "it has written")); err != nil {
 		t.Error(err)
 	}
@@ -156,7 +157,7 @@ func TestLongestTopicNamesWorkInOtherCatalogs(t *testing.T) {
 			if err != nil || table.Metadata.CurrentSnapshot().Summary.Properties["total-records"] != fmt.Sprint(count) {
 				t.Fatalf("the table of %s: %+v, %v", name[len(stem):], table, err)
 			}
-			if _, err := commit.DeadLetters(t.Context(), commands, ident, n.idOf(name).Topic); err != nil {
+			if _, err := snapshot.DeadLetters(t.Context(), commands, ident, n.idOf(name).Topic); err != nil {
 				t.Fatalf("verify does not find the dead letters: %v", err)
 			}
 		}

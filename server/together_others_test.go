@@ -19,6 +19,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/tablefile"
 	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
@@ -202,7 +203,7 @@ func (r *together) compareExternal(name string, t *topicModel, used map[string]b
 	if err != nil {
 		return err
 	}
-	offsets, err := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
+	offsets, err := snapshot.ParseOffsets(table.Metadata.Properties()[snapshot.PropertyOffsets])
 	if now := uint64(r.source.bucket.Layout().Incarnation); err != nil || offsets.Owner.Incarnation != now {
 		return fmt.Errorf("%s has the offsets %s, and is not fenced for incarnation %d: %w", table.Ident, offsets, now, err)
 	}

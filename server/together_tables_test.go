@@ -10,8 +10,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/broker/tables"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
 )
 
@@ -93,7 +93,7 @@ func (r *together) expireSnapshots() bool {
 		age := icetable.NewSetPropertiesUpdate(map[string]string{icetable.MaxSnapshotAgeMsKey: "0"})
 		_, _, err := e.Catalog.CommitTable(r.t.Context(), e.Table, nil, []icetable.Update{age})
 		if err == nil {
-			_, err = r.source.tables.Maintain(r.t.Context(), e.Table, commit.Job{Kind: commit.JobExpire, Keep: 1})
+			_, err = r.source.tables.Maintain(r.t.Context(), e.Table, maintain.Job{Kind: maintain.JobExpire, Keep: 1})
 		}
 		return err
 	})
@@ -160,7 +160,7 @@ func (r *together) replay() bool {
 	slices.Sort(t.rows)
 	t.letters = nil
 	r.eventually("the replay moves the letters", func() error {
-		for job := (commit.Job{Kind: commit.JobReplay}); ; job.Continue = true {
+		for job := (maintain.Job{Kind: maintain.JobReplay}); ; job.Continue = true {
 			report, err := r.source.tables.Maintain(r.t.Context(), tables.Ident(name, t.namespace), job)
 			if err != nil {
 				return err

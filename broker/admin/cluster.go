@@ -16,6 +16,8 @@ import (
 	"tidewater/broker/tables"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/httpserver"
 )
 
@@ -30,8 +32,8 @@ type Cluster struct {
 	Bill       *bill.Service // the same
 	// ResolveTable carries out what a person chose for a table that stopped, and MaintainTable does a
 	// maintenance job. Both are nil if this broker writes no tables.
-	ResolveTable  func(ctx context.Context, table catalog.Ident, choice commit.Choice) error
-	MaintainTable func(ctx context.Context, table catalog.Ident, job commit.Job) (commit.Report, error)
+	ResolveTable  func(ctx context.Context, table catalog.Ident, choice snapshot.Choice) error
+	MaintainTable func(ctx context.Context, table catalog.Ident, job maintain.Job) (maintain.Report, error)
 	// TableAges is nil except on a read replica that serves a catalog.
 	TableAges func() *tables.Ages
 }
@@ -99,9 +101,9 @@ func statusCode(err error) int {
 	switch {
 	case errors.Is(err, cluster.ErrUnknownBroker), errors.Is(err, cluster.ErrUnknownTopic):
 		return http.StatusNotFound
-	case errors.Is(err, errInput), errors.Is(err, cluster.ErrInvalidReplicationFactor), errors.Is(err, commit.ErrInvalidJob):
+	case errors.Is(err, errInput), errors.Is(err, cluster.ErrInvalidReplicationFactor), errors.Is(err, maintain.ErrInvalidJob):
 		return http.StatusBadRequest
-	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, commit.ErrNoChoice), errors.Is(err, commit.ErrNotReady):
+	case errors.Is(err, cluster.ErrInvalidRequest), errors.Is(err, cluster.ErrMoving), errors.Is(err, snapshot.ErrNoChoice), errors.Is(err, commit.ErrNotReady):
 		return http.StatusConflict
 	case errors.Is(err, cluster.ErrNotController), errors.Is(err, cluster.ErrNotReady), errors.Is(err, cluster.ErrUnknownOutcome):
 		return http.StatusServiceUnavailable
@@ -199,7 +201,7 @@ func (c *Cluster) setReplicas(r *http.Request) (any, error) {
 // resolveTable carries out what a person chose for a table that stopped.
 func (c *Cluster) resolveTable(r *http.Request) (any, error) {
 	var want struct {
-		Choice commit.Choice `json:"choice"`
+		Choice snapshot.Choice `json:"choice"`
 	}
 	ident, err := c.tableRequest(r, &want)
 	if err != nil {
@@ -213,9 +215,9 @@ func (c *Cluster) resolveTable(r *http.Request) (any, error) {
 // maintainTable does a maintenance job, and returns its report. A GET returns the progress of an
 // optimization: it changes nothing, so it is not logged.
 func (c *Cluster) maintainTable(r *http.Request) (any, error) {
-	var job commit.Job
+	var job maintain.Job
 	if r.Method != http.MethodPut {
-		job.Kind = commit.JobProgress
+		job.Kind = maintain.JobProgress
 	}
 	ident, err := c.tableRequest(r, &job)
 	if err != nil {

@@ -10,19 +10,20 @@ import (
 	"time"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/observe/loglimit"
 )
 
 // Shows that a job on a table is logged, and the questions about its progress are not.
 func TestProgressOfATableJobIsNotLogged(t *testing.T) {
 	var logged strings.Builder
-	var jobs []commit.JobKind
+	var jobs []maintain.JobKind
 	log, mux := slog.New(slog.NewTextHandler(&logged, nil)), http.NewServeMux()
-	c := &Cluster{ResolveTable: func(context.Context, catalog.Ident, commit.Choice) error { return nil },
-		MaintainTable: func(_ context.Context, _ catalog.Ident, job commit.Job) (commit.Report, error) {
+	c := &Cluster{ResolveTable: func(context.Context, catalog.Ident, snapshot.Choice) error { return nil },
+		MaintainTable: func(_ context.Context, _ catalog.Ident, job maintain.Job) (maintain.Report, error) {
 			jobs = append(jobs, job.Kind)
-			return commit.Report{Running: true}, nil
+			return maintain.Report{Running: true}, nil
 		}}
 	(&Config{Cluster: func() *Cluster { return c }}).handleCluster(mux)
 	h := (&guard{loopback: true, log: log, lines: loglimit.New(log, time.Now)}).before(mux)
@@ -35,7 +36,7 @@ func TestProgressOfATableJobIsNotLogged(t *testing.T) {
 			t.Errorf("%s: %d %s; the log has %q", method, w.Code, w.Body, &logged)
 		}
 	}
-	if len(jobs) != 2 || jobs[0] != commit.JobProgress || jobs[1] != commit.JobOptimize {
+	if len(jobs) != 2 || jobs[0] != maintain.JobProgress || jobs[1] != maintain.JobOptimize {
 		t.Errorf("the jobs are %v", jobs)
 	}
 }

@@ -16,7 +16,8 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/external"
 	"tidewater/catalog/server"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/tiering/manifest"
 )
@@ -72,7 +73,7 @@ func (t *Tables) openCatalog(p *place) (*server.Server, error) {
 
 // keepForRestore returns the updates that keep a topic's table as it was before a user's commit.
 func (t *Tables) keepForRestore(ident catalog.Ident, before, after icetable.Metadata) []icetable.Update {
-	id, _ := commit.OwnerOf(after)
+	id, _ := snapshot.OwnerOf(after)
 	topic := t.cfg.View().Topic(id)
 	if topic == nil {
 		return nil
@@ -81,7 +82,7 @@ func (t *Tables) keepForRestore(ident catalog.Ident, before, after icetable.Meta
 	if !s.Iceberg.On() {
 		return nil
 	}
-	return commit.KeepBeforeChange(ident, Ident(topic.Name, s.Iceberg.Namespace), before, after, uint64(t.cfg.Layout.Incarnation), time.Now())
+	return history.KeepBeforeChange(ident, Ident(topic.Name, s.Iceberg.Namespace), before, after, uint64(t.cfg.Layout.Incarnation), time.Now())
 }
 
 // catalogConfig configures the catalog of a cluster's incarnation.
@@ -152,7 +153,7 @@ type tableNames struct {
 // ownerNameOf returns the name of the topic that a table's metadata name. It is "" if the topic was
 // deleted, or an engine has made the table.
 func (t *Tables) ownerNameOf(m icetable.Metadata) string {
-	if id, ok := commit.OwnerOf(m); ok {
+	if id, ok := snapshot.OwnerOf(m); ok {
 		if topic := t.cfg.View().Topic(id); topic != nil {
 			return topic.Name
 		}
@@ -185,7 +186,7 @@ func (t *Tables) topicNamed(ident catalog.Ident) string {
 			if !s.Iceberg.On() {
 				continue
 			}
-			for i, name := range commit.Names(Ident(topic.Name, s.Iceberg.Namespace), topic.ID) {
+			for i, name := range snapshot.Names(Ident(topic.Name, s.Iceberg.Namespace), topic.ID) {
 				// The first is the table's, which counts more than the dead letters of another
 				// topic.
 				if _, taken := t.names.topics[name.String()]; i == 0 || !taken {
@@ -205,7 +206,7 @@ func TakeOver(ctx context.Context, bucket *objstore.Config, store objstore.Store
 	for _, t := range topics {
 		// A topic with faults may still have a table.
 		if s := t.OwnSettings(); s.Iceberg.On() {
-			names = append(names, commit.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID)...)
+			names = append(names, snapshot.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID)...)
 		}
 	}
 	tables, err := server.New(catalogConfig(bucket, store, l))

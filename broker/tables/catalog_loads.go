@@ -7,6 +7,8 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/loop"
 )
 
@@ -26,7 +28,7 @@ func (c catalogLoads) freshen(ctx context.Context, on server.Load) error {
 		return nil
 	}
 	if on.Metadata != nil {
-		id, ofTopic := commit.OwnerOf(on.Metadata)
+		id, ofTopic := snapshot.OwnerOf(on.Metadata)
 		if !ofTopic {
 			return nil
 		}
@@ -52,7 +54,7 @@ func (c catalogLoads) confirmOwner(ctx context.Context, on server.Load) error {
 	if on.Metadata == nil {
 		return nil
 	}
-	id, ofTopic := commit.OwnerOf(on.Metadata)
+	id, ofTopic := snapshot.OwnerOf(on.Metadata)
 	if owner := c.t.cfg.View().Topic(id); !ofTopic || owner != nil && c.t.cfg.Settings(owner).Iceberg.On() {
 		return nil
 	}
@@ -77,7 +79,7 @@ func (c catalogLoads) replay(ctx context.Context, r server.Replay) (catalog.Repl
 	if topic == nil || r.Metadata != nil && !ownedBy(r.Metadata, topic.ID) || !c.t.cfg.Settings(topic).Iceberg.On() {
 		return catalog.Replayed{}, fmt.Errorf("%w: no topic writes this table; name the topic's table, not that of its dead letters", catalog.ErrInvalid)
 	}
-	report, err := c.t.Maintain(ctx, r.Ident(), commit.Job{Kind: commit.JobReplay, Continue: r.Continue, User: r.User})
+	report, err := c.t.Maintain(ctx, r.Ident(), maintain.Job{Kind: maintain.JobReplay, Continue: r.Continue, User: r.User})
 	if err != nil {
 		// The command repeats the request for a while, and then shows the error.
 		return catalog.Replayed{}, fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)

@@ -12,14 +12,14 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog/server"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
 
 // A broker has just started, and its view has no topics yet. It must not take a topic's table for
 // that of a deleted topic, and return it as it is. An engine's table needs no controller.
 func TestLoadWithAnOldViewFails(t *testing.T) {
-	ofTopic := ice.Properties{commit.PropertyOffsets: commit.Offsets{Owner: commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}}.String()}
+	ofTopic := ice.Properties{snapshot.PropertyOffsets: snapshot.Offsets{Owner: snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 1}}.String()}
 	for name, test := range map[string]struct {
 		properties  ice.Properties
 		fresh, want error

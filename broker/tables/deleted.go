@@ -8,7 +8,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -20,8 +21,8 @@ import (
 //	tidewater.iceberg.delete=true    the same for the time of --delete-grace; then the controller's
 //	                                 leader removes them, and the catalog deletes their files
 
-// mayHave implements commit.Config.MayHave. It asks the controller's leader, since this broker may
-// be cut off and the topic deleted.
+// mayHave implements snapshot.Config.MayHave. It asks the controller's leader, since this broker
+// may be cut off and the topic deleted.
 func (t *Tables) mayHave(ctx context.Context, topic record.TopicID, name catalog.Ident, other record.TopicID) error {
 	v, err := t.cfg.Fresh(ctx)
 	if err != nil {
@@ -69,7 +70,7 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 		return fmt.Errorf("%w: the restored topic %s is still copying the table", cluster.ErrNotReady, heir)
 	}
 	ident := Ident(d.Name, d.Namespace)
-	for _, name := range append(commit.Names(ident, d.Topic), commit.CopyNames(ident, d.Topic)...) {
+	for _, name := range append(snapshot.Names(ident, d.Topic), history.CopyNames(ident, d.Topic)...) {
 		table, err := t.Catalog().LoadTable(ctx, name)
 		if catalog.Unusable(err) {
 			continue
@@ -77,7 +78,7 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 		if err != nil {
 			return err
 		}
-		if owner, ok := commit.OwnerOf(table.Metadata); !ok || owner != d.Topic {
+		if owner, ok := snapshot.OwnerOf(table.Metadata); !ok || owner != d.Topic {
 			continue
 		}
 		t.others.unlist(ctx, d.Topic, ident, table.Metadata)

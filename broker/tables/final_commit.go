@@ -12,6 +12,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
 	"tidewater/internal/observe/problem"
@@ -215,9 +216,9 @@ func (f *FinalCommit) missing(ctx context.Context, r *removal) (missing []string
 	ctx, cancel := context.WithTimeout(ctx, partOfTime(ctx, gapWait))
 	defer cancel()
 	goal, _ := f.t.leaders.goal(ctx, topic.ID, "")
-	var marks map[int32]commit.Mark
+	var marks map[int32]snapshot.Mark
 	if v, err := f.t.others.view(ctx, topic); err == nil {
-		offsets, _ := commit.ParseOffsets(v.table.Metadata.Properties()[commit.PropertyOffsets])
+		offsets, _ := snapshot.ParseOffsets(v.table.Metadata.Properties()[snapshot.PropertyOffsets])
 		marks = EndsOf(&offsets, topic.ID)
 	}
 	for n := range int32(len(topic.Partitions)) {

@@ -8,7 +8,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/catalog/server"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
@@ -29,7 +29,7 @@ func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store,
 		if !s.Iceberg.On() {
 			continue
 		}
-		for _, name := range commit.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID) {
+		for _, name := range snapshot.Names(Ident(t.Name, s.Iceberg.Namespace), t.ID) {
 			table, err := tables.LoadTable(ctx, name)
 			if catalog.Unusable(err) {
 				continue
@@ -38,7 +38,7 @@ func Folders(ctx context.Context, bucket *objstore.Config, store objstore.Store,
 				return nil, fmt.Errorf("load table %s: %w", name, err)
 			}
 			// The name may belong to the table of another topic.
-			if owner, ok := commit.OwnerOf(table.Metadata); ok && owner == t.ID {
+			if owner, ok := snapshot.OwnerOf(table.Metadata); ok && owner == t.ID {
 				folder := strings.TrimPrefix(table.Metadata.Location(), bucket.Root()+"/")
 				folders[strings.TrimSuffix(folder, "/")+"/"] = owner
 			}

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -16,7 +16,7 @@ import (
 
 // Forks says how much of each log is the same as in an earlier incarnation. It is nil if the bucket
 // does not say.
-type Forks map[record.TopicID]map[int32]commit.Fork
+type Forks map[record.TopicID]map[int32]history.Fork
 
 // ReadForks reads how much of the logs of incarnation l is the same as in another one.
 func ReadForks(ctx context.Context, store objstore.Store, l manifest.Layout, incarnation uint64) (Forks, error) {
@@ -27,18 +27,18 @@ func ReadForks(ctx context.Context, store objstore.Store, l manifest.Layout, inc
 	forks := Forks{}
 	for id, s := range shared {
 		if forks[id.Topic] == nil {
-			forks[id.Topic] = map[int32]commit.Fork{}
+			forks[id.Topic] = map[int32]history.Fork{}
 		}
-		f := commit.Fork{End: s.End, Uncommitted: s.Uncommitted, Aborted: abortedSpans(s.Aborted), Base: uint64(s.Base)}
+		f := history.Fork{End: s.End, Uncommitted: s.Uncommitted, Aborted: abortedSpans(s.Aborted), Base: uint64(s.Base)}
 		for _, p := range s.Pasts {
-			f.Pasts = append(f.Pasts, commit.Past{Source: uint64(p.Source), At: time.UnixMilli(p.AtMs), Restored: time.UnixMilli(p.RestoredMs)})
+			f.Pasts = append(f.Pasts, history.Past{Source: uint64(p.Source), At: time.UnixMilli(p.AtMs), Restored: time.UnixMilli(p.RestoredMs)})
 		}
 		forks[id.Topic][id.Partition] = f
 	}
 	return forks, nil
 }
 
-// abortedSpans returns commit.Fork.Aborted for the list of a restore.
+// abortedSpans returns history.Fork.Aborted for the list of a restore.
 func abortedSpans(list manifest.AbortedRecords) map[record.Offset][]translate.Span {
 	all := map[record.Offset][]translate.Span{}
 	for first, spans := range list { // the order does not matter
@@ -62,8 +62,8 @@ type forkCache struct {
 	known map[uint64]Forks // at most one for each restore that the cluster has had
 }
 
-// of is commit.Config.Forks for a topic.
-func (c *forkCache) of(ctx context.Context, topic record.TopicID, incarnation uint64) (_ map[int32]commit.Fork, known bool, err error) {
+// of is history.Config.Forks for a topic.
+func (c *forkCache) of(ctx context.Context, topic record.TopicID, incarnation uint64) (_ map[int32]history.Fork, known bool, err error) {
 	if err := c.turn.Acquire(ctx, 1); err != nil {
 		return nil, false, err
 	}

@@ -6,8 +6,8 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 )
 
 // Inspect loads a topic's table, and that of its dead letters, which may be nil. The error is
@@ -18,7 +18,7 @@ func (t *Tables) Inspect(ctx context.Context, topic *cluster.Topic) (rows, dead 
 		return nil, nil, err
 	}
 	rows = scan.At(v.files, v.table.Ident, v.table.Metadata)
-	letters, err := commit.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
+	letters, err := snapshot.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
 	switch {
 	case errors.Is(err, catalog.ErrNoTable):
 		return rows, nil, nil

@@ -10,6 +10,8 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/catalog"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 )
 
 // An operator may send a request about a table to any broker. That broker carries it out if it
@@ -17,7 +19,7 @@ import (
 // request cannot go in circles while the writer changes.
 
 // Resolve carries out an operator's choice for a table that stopped.
-func (t *Tables) Resolve(ctx context.Context, ident catalog.Ident, choice commit.Choice) error {
+func (t *Tables) Resolve(ctx context.Context, ident catalog.Ident, choice snapshot.Choice) error {
 	if loop := t.loopOf(ident); loop != nil {
 		return loop.Resolve(ctx, choice)
 	}
@@ -35,11 +37,11 @@ func (t *Tables) answerResolve(ctx context.Context, _ int32, names []string) (rp
 	if err != nil {
 		return rpc.None{}, err
 	}
-	return rpc.None{}, loop.Resolve(ctx, commit.Choice(choice))
+	return rpc.None{}, loop.Resolve(ctx, snapshot.Choice(choice))
 }
 
 // Maintain does a maintenance job on a table and on its dead-letter table.
-func (t *Tables) Maintain(ctx context.Context, ident catalog.Ident, job commit.Job) (report commit.Report, err error) {
+func (t *Tables) Maintain(ctx context.Context, ident catalog.Ident, job maintain.Job) (report maintain.Report, err error) {
 	if err := job.Validate(); err != nil {
 		return report, err
 	}
@@ -68,7 +70,7 @@ func (t *Tables) answerMaintain(ctx context.Context, _ int32, names []string) ([
 	if err != nil {
 		return nil, err
 	}
-	var job commit.Job
+	var job maintain.Job
 	if err := json.Unmarshal([]byte(request), &job); err != nil {
 		return nil, fmt.Errorf("%w: %w", rpc.ErrMessage, err)
 	}

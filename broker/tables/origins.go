@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidewater/catalog/server"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
 	"tidewater/internal/record"
 	"tidewater/tiering/manifest"
 )
@@ -58,8 +58,8 @@ func (o origins) read(ctx context.Context, topic record.TopicID) (found *origin,
 	return found, nil
 }
 
-// of is commit.Config.Origin for a topic.
-func (o origins) of(ctx context.Context, topic record.TopicID) (*commit.Origin, error) {
+// of is history.Config.Origin for a topic.
+func (o origins) of(ctx context.Context, topic record.TopicID) (*history.Origin, error) {
 	from, err := o.read(ctx, topic)
 	if from == nil {
 		return nil, err
@@ -73,12 +73,12 @@ func (o origins) of(ctx context.Context, topic record.TopicID) (*commit.Origin, 
 	if err != nil {
 		return nil, fmt.Errorf("open the catalog of cluster %s: %w", from.Cluster, err)
 	}
-	past := commit.Past{Source: uint64(from.Incarnation)}
+	past := history.Past{Source: uint64(from.Incarnation)}
 	if from.AtMs != 0 {
 		past.At = time.UnixMilli(from.AtMs)
 	}
-	return &commit.Origin{Catalog: tables, Ident: Ident(from.Topic, from.Namespace), Topic: from.topic, Past: past, Newest: uint64(newest),
-		Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, error) {
+	return &history.Origin{Catalog: tables, Ident: Ident(from.Topic, from.Namespace), Topic: from.topic, Past: past, Newest: uint64(newest),
+		Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, error) {
 			return o.forks(ctx, from, incarnation)
 		},
 		Done: func(ctx context.Context) error { return manifest.ForgetOrigin(ctx, store, o.layout, topic) },
@@ -86,7 +86,7 @@ func (o origins) of(ctx context.Context, topic record.TopicID) (*commit.Origin, 
 }
 
 // forks returns how much of the new topic's logs is the same as the old topic's in an incarnation.
-func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (map[int32]commit.Fork, error) {
+func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (map[int32]history.Fork, error) {
 	var between Forks
 	if incarnation != uint64(from.Incarnation) {
 		var err error
@@ -95,9 +95,9 @@ func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (m
 			return nil, err
 		}
 	}
-	forks := map[int32]commit.Fork{}
+	forks := map[int32]history.Fork{}
 	for p, log := range from.Logs {
-		f := commit.Fork{End: log.End, Uncommitted: log.Uncommitted, Aborted: abortedSpans(log.Aborted), Base: min(incarnation, uint64(from.Incarnation))}
+		f := history.Fork{End: log.End, Uncommitted: log.Uncommitted, Aborted: abortedSpans(log.Aborted), Base: min(incarnation, uint64(from.Incarnation))}
 		if between != nil {
 			other := between[from.topic][p]
 			f.End, f.Uncommitted = min(f.End, other.End), slices.Concat(f.Uncommitted, other.Uncommitted)

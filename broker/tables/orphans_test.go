@@ -10,7 +10,9 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -28,11 +30,17 @@ func TestOrphansGoAlthoughTheBrokerIsOftenStarted(t *testing.T) {
 		if err := store.Put(t.Context(), orphan, []byte("deleted rows")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(commit.OrphanAge)
-		c, err := commit.New(commit.Config{Catalog: tables, FS: tablefs.FS{Store: store, Root: "s3://lake"},
-			Ident: Ident("t", "topics"), Topic: commit.Topic{Mode: mode.KeyValue{}},
-			Owner: commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}, Sources: func() []translate.Source { return []translate.Source{part} },
-			BucketEnd: func(record.PartitionID) record.Offset { return part.End() }, Now: time.Now, Random: rand.Uint64})
+		time.Sleep(maintain.OrphanAge)
+		c, err := commit.New(commit.Config{
+			Config: snapshot.Config{
+				Catalog: tables, FS: tablefs.FS{Store: store, Root: "s3://lake"}, Ident: Ident("t", "topics"),
+				Owner:   snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 1},
+				Sources: func() []translate.Source { return []translate.Source{part} },
+				Now:     time.Now, Random: rand.Uint64,
+			},
+			Topic:     commit.Topic{Mode: mode.KeyValue{}},
+			BucketEnd: func(record.PartitionID) record.Offset { return part.End() },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

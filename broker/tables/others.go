@@ -14,6 +14,7 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 )
@@ -36,12 +37,12 @@ func openOthers(t *Tables) (*others, error) {
 	return &others{t: t, catalogs: catalogs, publishing: publishing}, err
 }
 
-func (o *others) owner(topic record.TopicID) commit.Owner {
-	return commit.Owner{Topic: topic, Incarnation: uint64(o.t.cfg.Layout.Incarnation)}
+func (o *others) owner(topic record.TopicID) snapshot.Owner {
+	return snapshot.Owner{Topic: topic, Incarnation: uint64(o.t.cfg.Layout.Incarnation)}
 }
 
 func ownedBy(meta icetable.Metadata, topic record.TopicID) bool {
-	owner, _ := commit.OwnerOf(meta)
+	owner, _ := snapshot.OwnerOf(meta)
 	return owner == topic
 }
 
@@ -57,6 +58,7 @@ func (o *others) mayWrite() error {
 
 // session starts a topic's session in a catalog. With a nil mayWrite it only reads.
 func (o *others) session(topic record.TopicID, name string, ident catalog.Ident, mayWrite func() error) (*external.Session, error) {
+	// The other catalog chooses a table's location. Reserved keeps it away from this cluster's objects.
 	return o.catalogs.Session(external.SessionConfig{Catalog: name, Namespace: ident.Namespace, Reserved: o.t.place().files.Root,
 		Owns: func(meta icetable.Metadata) bool { return ownedBy(meta, topic) }, MayWrite: mayWrite})
 }
@@ -78,6 +80,7 @@ func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err e
 		if err != nil {
 			return nil, err
 		}
+		// There the table's name may have a number, so it is found by its owner.
 		v = &view{catalog: session, files: session.Files(), session: session}
 		if v.table, err = commit.FindExternal(ctx, session, ident, topic.ID); err != nil {
 			return nil, err
@@ -117,6 +120,7 @@ func (o *others) list() (all []server.ExternalTable) {
 // can write.
 func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, error) {
 	t := o.t
+	// Without a table and without an error, the cluster's own catalog answers the load.
 	name := t.topicNamed(on.Ident())
 	if name == "" { // also on a read replica that has no view yet
 		return nil, nil
@@ -125,6 +129,7 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 	if topic == nil || t.cfg.Settings(topic).Iceberg.Catalog == "" {
 		return nil, nil
 	}
+	// A topic also has the names of renamed tables. In an external catalog no table is renamed.
 	first := t.tableOf(topic).Name
 	if on.Table != first && !commit.NamesDeadLetters(on.Table, t.tableOf(topic), topic.ID) {
 		return nil, fmt.Errorf("%w: %s", catalog.ErrNoTable, on.Ident())
@@ -132,12 +137,14 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 	if err := o.reaches(topic); err != nil {
 		return nil, err
 	}
+	// Commit first and load afterwards, so that the client gets each record that was acked before.
 	if err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records: %s", catalog.ErrUnavailable, err.Error())
 	}
 	v, err := o.view(ctx, topic)
+	// The name of the dead letters follows from the table's real name, with its number.
 	if err == nil && on.Table != first {
-		v.table, err = commit.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
+		v.table, err = snapshot.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
 	}
 	if errors.Is(err, catalog.ErrNoTable) {
 		return nil, err
@@ -147,6 +154,7 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 	if v.session == nil { // the topic has just been changed
 		return nil, nil
 	}
+	// The client learns where the files are, and reads them with its own credentials.
 	v.table.Config = v.session.Place(v.table)
 	return v.table, nil
 }

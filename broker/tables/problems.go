@@ -9,7 +9,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/external"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/observe/problem"
 	"tidewater/internal/tablefile"
 	"tidewater/internal/topicconfig"
@@ -85,7 +85,7 @@ func notices(tables []*table, now time.Time) (out []problem.Problem) {
 		if s, _ := one.loop.Status(); now.Sub(s.Notice.Since).Abs() < noticeShown {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", s.Table, s.Notice.Text),
 				Remedy: "tell those who query the table. This notice ends after a week, or with the next commit after the table property " +
-					commit.PropertyNotice + " is removed"})
+					snapshot.PropertyNotice + " is removed"})
 		}
 	}
 	return out
@@ -114,7 +114,7 @@ func (t *Tables) failing(now time.Time) (out []fault) {
 func failure(ident catalog.Ident, err error) problem.Problem {
 	p := problem.Problem{Cause: fmt.Sprintf("writing table %s has failed: %v", ident, err),
 		Remedy: "fix the cause; the broker retries automatically. Until then, retention keeps the records that the table lacks"}
-	var stopped *commit.StoppedError
+	var stopped *snapshot.StoppedError
 	switch {
 	case errors.As(err, &stopped) && len(stopped.Choices) > 0:
 		p.Cause, p.Remedy = stopped.Cause(), stopped.Remedy()

@@ -12,6 +12,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/objstore"
@@ -37,10 +38,16 @@ func (h hangingCatalog) EnsureNamespace(context.Context, catalog.Namespace, map[
 func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		id, hang := record.TopicID{1}, make(chan struct{})
-		c, err := commit.New(commit.Config{Catalog: hangingCatalog{until: hang}, FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
-			Ident: Ident("orders", "topics"), Owner: commit.Owner{Topic: id}, Topic: commit.Topic{Mode: mode.KeyValue{}},
-			Now: time.Now, Random: func() uint64 { return 1 },
-			Sources: func() []translate.Source { return nil }, BucketEnd: func(record.PartitionID) record.Offset { return 0 }})
+		c, err := commit.New(commit.Config{
+			Config: snapshot.Config{
+				Catalog: hangingCatalog{until: hang}, FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
+				Ident: Ident("orders", "topics"), Owner: snapshot.Owner{Topic: id}, Now: time.Now,
+				Random:  func() uint64 { return 1 },
+				Sources: func() []translate.Source { return nil },
+			},
+			Topic:     commit.Topic{Mode: mode.KeyValue{}},
+			BucketEnd: func(record.PartitionID) record.Offset { return 0 },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
 )
@@ -44,7 +44,7 @@ type Ages struct {
 type tableAge struct {
 	topic   string
 	checked time.Time // zero before the first check
-	ends    map[int32]commit.Mark
+	ends    map[int32]snapshot.Mark
 	lacking bool
 	age     time.Duration // 0 unless the table is lacking
 	// complete is when the table was last seen to have all records; zero if it never was.
@@ -90,7 +90,7 @@ func (r *ReadOnly) check(ctx context.Context, topic *cluster.Topic, one *tableAg
 	}
 	since := one.complete
 	if one.ends = nil; err == nil {
-		offsets, _ := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets]) // an engine's table has none
+		offsets, _ := snapshot.ParseOffsets(table.Metadata.Properties()[snapshot.PropertyOffsets]) // an engine's table has none
 		one.ends = EndsOf(&offsets, topic.ID)
 		if committed := time.UnixMilli(table.Metadata.LastUpdatedMillis()); committed.After(since) {
 			since = committed
@@ -103,7 +103,7 @@ func (r *ReadOnly) check(ctx context.Context, topic *cluster.Topic, one *tableAg
 }
 
 // lacks reports whether the log has stable records beyond the ends of a table.
-func (r *ReadOnly) lacks(topic *cluster.Topic, ends map[int32]commit.Mark) bool {
+func (r *ReadOnly) lacks(topic *cluster.Topic, ends map[int32]snapshot.Mark) bool {
 	for n := range int32(len(topic.Partitions)) {
 		if o, ok := r.log(record.PartitionID{Topic: topic.ID, Partition: n}); ok && max(ends[n].End, o.LogStart) < o.LastStable {
 			return true

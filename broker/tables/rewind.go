@@ -13,7 +13,8 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/catalog/server"
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/guard"
 	"tidewater/internal/kafkaconfig"
 	"tidewater/internal/objstore"
@@ -47,7 +48,7 @@ func RestoreWindow(v *cluster.View) time.Duration {
 
 // each calls fn for the topics that have a table. Only an outage of the store is an error. Other
 // errors of fn become faults, each with the name of its table.
-func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults []string, _ error) {
+func (r *Rewind) each(ctx context.Context, fn func(*snapshot.Config, *history.Config) error) (faults []string, _ error) {
 	metadata, removals := &metadataStore{Store: r.Store}, &removalClock{limit: r.RemovalTime}
 	config := catalogConfig(r.Bucket, metadata, r.Layout)
 	config.KeepOldMetadata = true
@@ -63,19 +64,20 @@ func (r *Rewind) each(ctx context.Context, fn func(commit.Config) error) (faults
 		if err != nil {
 			continue // it has no table
 		}
-		cfg := commit.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root()}, Ident: ident,
-			Owner: commit.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64, Log: slog.New(slog.DiscardHandler),
-			RemovalTime: removals.start, RestoreWindow: func() time.Duration { return r.RestoreWindow },
-			Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
+		cfg := &snapshot.Config{Catalog: tables, FS: tablefs.FS{Store: r.Store, Root: r.Bucket.Root()}, Ident: ident,
+			Owner: snapshot.Owner{Topic: t.ID, Incarnation: uint64(r.Layout.Incarnation)}, Now: time.Now, Random: rand.Uint64,
+			Log: slog.New(slog.DiscardHandler), RestoreWindow: func() time.Duration { return r.RestoreWindow }}
+		past := &history.Config{RemovalTime: removals.start,
+			Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 				return forks.of(ctx, t.ID, incarnation)
 			}}
 		metadata.smallOnly = metadata.read.Load() >= cmp.Or(r.largeMetadataBytes, largeMetadataBytesMax)
 		// The files of users can make Iceberg's library panic.
-		err = guard.Call(func() error { return fn(cfg) })
+		err = guard.Call(func() error { return fn(cfg, past) })
 		if errors.Is(err, errLargeMetadata) {
 			err = errLargeMetadata
 		}
-		if err != nil && commit.Outage(ctx, err) {
+		if err != nil && snapshot.Outage(ctx, err) {
 			return nil, fmt.Errorf("tables of topic %s: %w", t.Name, err)
 		}
 		if err != nil {
@@ -97,8 +99,8 @@ func (r *Rewind) Match(ctx context.Context) (renamed, moved, faults []string, er
 	for _, t := range r.Topics {
 		restored[t.ID] = true
 	}
-	faults, err = r.each(ctx, func(cfg commit.Config) error {
-		names, renames, err := commit.Match(ctx, cfg, restored)
+	faults, err = r.each(ctx, func(cfg *snapshot.Config, past *history.Config) error {
+		names, renames, err := history.Match(ctx, cfg, past, restored)
 		renamed, moved = append(renamed, names...), append(moved, renames...)
 		return err
 	})

@@ -29,7 +29,7 @@ type removalClock struct {
 	used  time.Duration
 }
 
-// start is commit.Config.RemovalTime.
+// start is history.Config.RemovalTime.
 func (c *removalClock) start(ctx context.Context) (context.Context, context.CancelFunc) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.limit, min(removalTimeMax, removalsTimeMax-c.used)))

@@ -14,7 +14,8 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/catalog"
 	"tidewater/catalog/server"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -33,10 +34,10 @@ func rewindOf(t *testing.T, store objstore.Store, names ...string) (*Rewind, *se
 	}
 	for i, name := range names {
 		id := record.TopicID{byte(i + 1)}
-		offsets := commit.Offsets{Owner: commit.Owner{Topic: id, Incarnation: 1}, Marks: map[int32]commit.Mark{0: {End: 2}}}
+		offsets := snapshot.Offsets{Owner: snapshot.Owner{Topic: id, Incarnation: 1}, Marks: map[int32]snapshot.Mark{0: {End: 2}}}
 		_, err := tables.CreateTable(t.Context(), catalog.CreateRequest{Ident: Ident(name, "topics"),
 			Schema:     ice.NewSchema(0, ice.NestedField{ID: 1, Name: "v", Type: ice.PrimitiveTypes.String}),
-			Properties: ice.Properties{"format-version": "2", commit.PropertyOffsets: offsets.String()}})
+			Properties: ice.Properties{"format-version": "2", snapshot.PropertyOffsets: offsets.String()}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,12 +55,12 @@ func update(t *testing.T, tables catalog.Catalog, name string, updates ...icetab
 
 // abortFirstRows is Rewind.Match for a restore that has aborted the first record of each topic.
 func abortFirstRows(t *testing.T, r *Rewind) (renamed, faults []string) {
-	fork := commit.Fork{End: 2, Uncommitted: []record.Offset{0}, Aborted: map[record.Offset][]translate.Span{0: {{From: 0, To: 1}}}}
-	faults, err := r.each(t.Context(), func(cfg commit.Config) error {
-		cfg.Forks = func(context.Context, uint64) (map[int32]commit.Fork, bool, error) {
-			return map[int32]commit.Fork{0: fork}, true, nil
+	fork := history.Fork{End: 2, Uncommitted: []record.Offset{0}, Aborted: map[record.Offset][]translate.Span{0: {{From: 0, To: 1}}}}
+	faults, err := r.each(t.Context(), func(cfg *snapshot.Config, past *history.Config) error {
+		past.Forks = func(context.Context, uint64) (map[int32]history.Fork, bool, error) {
+			return map[int32]history.Fork{0: fork}, true, nil
 		}
-		names, _, err := commit.Match(t.Context(), cfg, nil)
+		names, _, err := history.Match(t.Context(), cfg, past, nil)
 		renamed = append(renamed, names...)
 		return err
 	})
@@ -124,7 +125,7 @@ func TestRewindDeletesNoMetadataFile(t *testing.T) {
 			t.Errorf("the restore deletes %s", call.Key)
 		}
 	}
-	faults, err := r.each(t.Context(), func(cfg commit.Config) error {
+	faults, err := r.each(t.Context(), func(cfg *snapshot.Config, past *history.Config) error {
 		update(t, cfg.Catalog, "t", icetable.NewSetPropertiesUpdate(ice.Properties{"a": "b"}))
 		return nil
 	})

@@ -23,7 +23,10 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/limit/fair"
@@ -298,21 +301,27 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 func newCommitter(t *Tables, of *table, want commit.Topic) (*commit.Committer, error) {
 	id, p := of.id, of.place
 	cfg := commit.Config{
-		Catalog: p.catalog, FS: p.files, Ident: of.ident, Topic: want, Owner: t.others.owner(id),
-		Sources:   func() []translate.Source { return t.sources(id) },
-		Translate: translate.Config{Large: t.large, Step: of.step}, Spread: t.tasks.spread(of),
-		MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
-			return t.mayHave(ctx, id, name, other)
+		Config: snapshot.Config{
+			Catalog: p.catalog, FS: p.files, Ident: of.ident, Owner: t.others.owner(id),
+			Sources:   func() []translate.Source { return t.sources(id) },
+			Translate: translate.Config{Large: t.large, Step: of.step},
+			MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
+				return t.mayHave(ctx, id, name, other)
+			},
+			RestoreWindow: func() time.Duration { return RestoreWindow(t.cfg.View()) },
+			Now:           time.Now, Random: rand.Uint64, Log: t.cfg.Log,
 		},
+		History: history.Config{
+			Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
+				return t.forks.of(ctx, id, incarnation)
+			},
+			Origin:        func(ctx context.Context) (*history.Origin, error) { return origins{p, t.cfg.Layout}.of(ctx, id) },
+			LeaderOffsets: t.logs.LeaderOffsets,
+		},
+		Maintain: maintain.Config{OtherFolders: p.catalog.OtherFolders},
+		Topic:    want, Spread: t.tasks.spread(of),
 		HasUpsert: func(ctx context.Context, name string) error { return hasUpsert(ctx, &t.cfg, id, name) },
-		Keys:      t.keys,
-		Forks: func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
-			return t.forks.of(ctx, id, incarnation)
-		},
-		Origin:        func(ctx context.Context) (*commit.Origin, error) { return origins{p, t.cfg.Layout}.of(ctx, id) },
-		RestoreWindow: func() time.Duration { return RestoreWindow(t.cfg.View()) },
-		LeaderOffsets: t.logs.LeaderOffsets, OtherFolders: p.catalog.OtherFolders,
-		BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart, Now: time.Now, Random: rand.Uint64, Log: t.cfg.Log,
+		Keys:      t.keys, BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart,
 	}
 	if of.external != "" {
 		session, err := t.others.session(id, of.external, of.ident, t.others.mayWrite)
@@ -320,7 +329,7 @@ func newCommitter(t *Tables, of *table, want commit.Topic) (*commit.Committer, e
 			return nil, err
 		}
 		cfg.Catalog, cfg.FS = session, session.Files()
-		cfg.External, cfg.RestoreWindow, cfg.OtherFolders = true, nil, nil
+		cfg.External, cfg.RestoreWindow, cfg.Maintain.OtherFolders = true, nil, nil
 	}
 	limited := limitCatalog(cfg.Catalog, t.metadata, id.String())
 	if of.external == "" {
@@ -418,7 +427,7 @@ func (t *Tables) Pin(id record.PartitionID) (record.Offset, bool) {
 
 // ends returns how far the table is with each partition of its topic, and nil while that is
 // unknown.
-func (t *table) ends() map[int32]commit.Mark {
+func (t *table) ends() map[int32]snapshot.Mark {
 	status, _ := t.loop.Status() // the offsets hold, whatever the last round's error was
 	return EndsOf(&status.Offsets, t.id)
 }
@@ -426,7 +435,7 @@ func (t *table) ends() map[int32]commit.Mark {
 // EndsOf returns how far a table is with each partition of a topic, by the offsets that the table
 // stores. It returns nil if the committer has not read them yet, or if they belong to an older
 // topic of the same name.
-func EndsOf(o *commit.Offsets, topic record.TopicID) map[int32]commit.Mark {
+func EndsOf(o *snapshot.Offsets, topic record.TopicID) map[int32]snapshot.Mark {
 	if o.Owner.Topic != topic {
 		return nil
 	}

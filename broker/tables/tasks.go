@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/cluster"
 	"tidewater/broker/peer/rpc"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
@@ -143,7 +144,7 @@ func (s *tasks) worker(task *commit.Task) (commit.Worker, error) {
 	}
 	want, err := rowsOf(new(t.cfg.Settings(topic)), t.cfg.Schemas)
 	w := commit.Worker{
-		Owner: commit.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)}, Topic: want, Random: rand.Uint64,
+		Owner: snapshot.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)}, Topic: want, Random: rand.Uint64,
 		Translate: translate.Config{FS: t.place().files, Log: t.cfg.Log, Large: t.large}, Pace: commit.HalfSpeed(time.Now),
 		Source: func(n int32) translate.Source {
 			return t.logs.Source(record.PartitionID{Topic: topic.ID, Partition: n})

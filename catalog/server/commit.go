@@ -228,8 +228,8 @@ func apply(cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
 
 // setUpdatedAt sets the time of the last change of metadata that have just been built. The library
 // takes the snapshot's time, which may lie before a change of columns or properties: by the clock
-// of an engine, or because snapshots of topics are dated back (iceberg/commit). A table's time must
-// not run backwards.
+// of an engine, or because snapshots of topics are dated back (iceberg/snapshot). A table's time
+// must not run backwards.
 func setUpdatedAt(m table.Metadata, ms int64) {
 	// The library exports the field, but not its type.
 	reflect.ValueOf(m).Elem().FieldByName("LastUpdatedMS").SetInt(ms)

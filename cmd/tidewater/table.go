@@ -18,8 +18,8 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/rest"
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 )
 
@@ -168,7 +168,7 @@ func loadTable(ctx context.Context, c catalog.Catalog, name string) (*catalog.Ta
 type noTableError struct{ names []string }
 
 func (e noTableError) Error() string {
-	if strings.HasSuffix(e.names[0], commit.DeadSuffix) {
+	if strings.HasSuffix(e.names[0], snapshot.DeadSuffix) {
 		return fmt.Sprintf("table %s does not exist (a topic in mode auto gets it with its first dead letter; see 'tidewater table list')", e.names[0])
 	}
 	help := tableHelp
@@ -381,7 +381,7 @@ back to. Then rebuild makes a new table from the log, and keeps the old one.
 
 The broker's log names the stopped tables, and the metric tidewater_tables_failing counts them.`,
 		Args:      cobra.ExactArgs(2),
-		ValidArgs: []string{string(commit.Retranslate), string(commit.Accept), string(commit.Rebuild)},
+		ValidArgs: []string{string(snapshot.Retranslate), string(snapshot.Accept), string(snapshot.Rebuild)},
 		RunE: onAdmin(func(c *cobra.Command, a *adminClient, args []string) error {
 			name, err := a.putTable(c.Context(), args[0], "choice", map[string]string{"choice": args[1]}, nil)
 			if err == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
 )
 
 // progressEvery is how often 'table optimize' asks how far the broker is.
@@ -31,7 +31,7 @@ func (a *adminClient) putTable(ctx context.Context, name, resource string, body,
 
 // jobCommand completes a command that runs a maintenance job. describe returns the line that
 // reports the result.
-func jobCommand(c *cobra.Command, job *commit.Job, describe func(table string, r commit.Report) string) *cobra.Command {
+func jobCommand(c *cobra.Command, job *maintain.Job, describe func(table string, r maintain.Report) string) *cobra.Command {
 	c.Args = cobra.ExactArgs(1)
 	c.Flags().BoolVar(&job.DryRun, "dry-run", false, "show what the command would do, and change nothing")
 	addAdmin(c)
@@ -63,7 +63,7 @@ func jobCommand(c *cobra.Command, job *commit.Job, describe func(table string, r
 }
 
 // runJob sends a job, and waits until it has ended. It prints the progress of a long one.
-func runJob(c *cobra.Command, a *adminClient, name string, job commit.Job) (table string, r commit.Report, err error) {
+func runJob(c *cobra.Command, a *adminClient, name string, job maintain.Job) (table string, r maintain.Report, err error) {
 	table, err = a.putTable(c.Context(), name, "job", job, &r)
 	shown := int64(0)
 	for err == nil && r.Running {
@@ -78,18 +78,18 @@ func runJob(c *cobra.Command, a *adminClient, name string, job commit.Job) (tabl
 		}
 		err = a.get(c.Context(), "/v1/tables/"+url.PathEscape(table)+"/job", &r)
 		if said := (*errAdmin)(nil); errors.As(err, &said) && said.status == http.StatusMethodNotAllowed { // an older broker
-			_, err = a.putTable(c.Context(), table, "job", commit.Job{Kind: commit.JobProgress}, &r)
+			_, err = a.putTable(c.Context(), table, "job", maintain.Job{Kind: maintain.JobProgress}, &r)
 		}
 	}
 	return table, r, err
 }
 
-func filesAndBytes(r commit.Report) string {
+func filesAndBytes(r maintain.Report) string {
 	return fmt.Sprintf("%s (%s)", count(r.Files, "file"), humanize.Bytes(uint64(r.Bytes)))
 }
 
 // did returns the verb for a job's report: what the job did, or would do in a dry run.
-func did(job *commit.Job, verb string) string {
+func did(job *maintain.Job, verb string) string {
 	if job.DryRun {
 		return "would " + verb
 	}
@@ -97,7 +97,7 @@ func did(job *commit.Job, verb string) string {
 }
 
 // gcNote returns the line that says why a job has left a table alone, if it has.
-func gcNote(r commit.Report) string {
+func gcNote(r maintain.Report) string {
 	if r.External {
 		return "\nthe broker deletes no file of a table in an external catalog: use that catalog's maintenance"
 	}
@@ -108,7 +108,7 @@ func gcNote(r commit.Report) string {
 }
 
 func tableOptimize() *cobra.Command {
-	job := &commit.Job{Kind: commit.JobOptimize}
+	job := &maintain.Job{Kind: maintain.JobOptimize}
 	return jobCommand(&cobra.Command{
 		Use:   "optimize TABLE",
 		Short: "Merge a table's small data files now",
@@ -118,7 +118,7 @@ with tidewater.iceberg.compaction=false. Producers and queries continue meanwhil
 
 Files that an engine wrote, and files with rows that an engine deleted, stay as they are.`,
 		Example: "  tidewater table optimize topics.flights --dry-run",
-	}, job, func(table string, r commit.Report) string {
+	}, job, func(table string, r maintain.Report) string {
 		if r.Files == 0 {
 			return fmt.Sprintf("table %s has no small files to merge", table)
 		}
@@ -127,7 +127,7 @@ Files that an engine wrote, and files with rows that an engine deleted, stay as 
 }
 
 func tableExpire() *cobra.Command {
-	job := &commit.Job{Kind: commit.JobExpire}
+	job := &maintain.Job{Kind: maintain.JobExpire}
 	c := jobCommand(&cobra.Command{
 		Use:   "expire TABLE",
 		Short: "Remove a table's old snapshots now",
@@ -138,7 +138,7 @@ No row is removed, but time travel to a removed snapshot is no longer possible. 
 or a branch needs stay. 'tidewater table clean' deletes the data files that only the removed
 snapshots had.`,
 		Example: "  tidewater table expire topics.flights --older-than 10m --keep 5",
-	}, job, func(table string, r commit.Report) string {
+	}, job, func(table string, r maintain.Report) string {
 		line := fmt.Sprintf("%s %s of table %s", did(job, "remove"), count(r.Snapshots, "snapshot"), table)
 		if r.Refs > 0 {
 			line += fmt.Sprintf("\ntags and branches that have expired: %s %d", did(job, "remove"), r.Refs)
@@ -151,7 +151,7 @@ snapshots had.`,
 }
 
 func tableClean() *cobra.Command {
-	job := &commit.Job{Kind: commit.JobClean}
+	job := &maintain.Job{Kind: maintain.JobClean}
 	c := jobCommand(&cobra.Command{
 		Use:   "clean TABLE",
 		Short: "Delete the files of a table that no snapshot refers to",
@@ -161,7 +161,7 @@ hours; this command does so now.
 A query that is running may still read such a file. So a file is deleted only if an earlier search
 found it unused at least 30 minutes ago, unless you pass --now.`,
 		Example: "  tidewater table clean topics.flights --older-than 2h --now",
-	}, job, func(table string, r commit.Report) string {
+	}, job, func(table string, r maintain.Report) string {
 		if r.Refused {
 			return fmt.Sprintf("kept the unused files of table %s: the bucket does not allow deletes; --dry-run counts them", table)
 		}
@@ -171,7 +171,7 @@ found it unused at least 30 minutes ago, unless you pass --now.`,
 		}
 		return line + gcNote(r)
 	})
-	c.Flags().Duration("older-than", commit.OrphanAge,
+	c.Flags().Duration("older-than", maintain.OrphanAge,
 		"delete only files that were written longer ago than this; at least 1h, and longer than any engine's write takes")
 	c.Flags().BoolVar(&job.Now, "now", false, "do not wait 30 minutes for running queries; they may fail")
 	return c

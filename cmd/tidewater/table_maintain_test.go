@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
 )
 
 // An operator maintains a table through each of three brokers, of which only one writes it. Log and
@@ -21,11 +21,11 @@ func TestTableIsMaintainedThroughAnyBroker(t *testing.T) {
 		"-c", "tidewater.iceberg.mode=key_value", "-c", "tidewater.iceberg.compaction=false", "-c", "tidewater.iceberg.target.lag.ms=1000")
 	catalog := "--catalog=http://" + bs.keys[0]["catalog-addr"].(string)
 	// job repeats a command until its report is as wanted: leaders may still change.
-	job := func(broker int, wanted func(commit.Report) bool, args ...string) {
+	job := func(broker int, wanted func(maintain.Report) bool, args ...string) {
 		t.Helper()
 		until(t, fmt.Sprint(args, " through broker ", broker+1), func() error {
 			out, bad, err := cli(t, "", slices.Concat([]string{"table"}, args, []string{"-o", "json", bs.admin(broker)})...)
-			var r commit.Report
+			var r maintain.Report
 			if err != nil || json.Unmarshal([]byte(out), &r) != nil || !wanted(r) {
 				return fmt.Errorf("%v: %s%s", err, out, bad)
 			}
@@ -44,16 +44,16 @@ func TestTableIsMaintainedThroughAnyBroker(t *testing.T) {
 			return nil
 		})
 		bs.fill("shop.orders", written, written+1, 0)
-		job(broker, func(r commit.Report) bool { return r.Files == 2 }, "optimize", "shop.orders", "--dry-run")
-		job(broker, func(r commit.Report) bool { return !r.Running }, "optimize", "shop.orders")
-		job(broker, func(r commit.Report) bool { return r.Files == 0 }, "optimize", "shop.orders", "--dry-run")
+		job(broker, func(r maintain.Report) bool { return r.Files == 2 }, "optimize", "shop.orders", "--dry-run")
+		job(broker, func(r maintain.Report) bool { return !r.Running }, "optimize", "shop.orders")
+		job(broker, func(r maintain.Report) bool { return r.Files == 0 }, "optimize", "shop.orders", "--dry-run")
 	}
 	// Four records and three merges made seven snapshots.
 	expire := []string{"expire", "topics.shop_orders", "--keep", "1", "--older-than", "0s"}
-	job(1, func(r commit.Report) bool { return r.Snapshots == 6 }, append(expire, "--dry-run")...)
-	job(1, func(commit.Report) bool { return true }, expire...)
-	job(1, func(r commit.Report) bool { return r.Snapshots == 0 }, append(expire, "--dry-run")...)
-	job(2, func(r commit.Report) bool { return r.Files == 0 }, "clean", "shop.orders", "--now") // all files are young
+	job(1, func(r maintain.Report) bool { return r.Snapshots == 6 }, append(expire, "--dry-run")...)
+	job(1, func(maintain.Report) bool { return true }, expire...)
+	job(1, func(r maintain.Report) bool { return r.Snapshots == 0 }, append(expire, "--dry-run")...)
+	job(2, func(r maintain.Report) bool { return r.Files == 0 }, "clean", "shop.orders", "--now") // all files are young
 	until(t, "log and table agree", func() error {
 		out, bad, err := cli(t, "", "verify", "shop.orders", bs.kafka(0), catalog)
 		if err != nil {

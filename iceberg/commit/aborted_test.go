@@ -11,7 +11,9 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -43,7 +45,7 @@ func withAbortedTransaction(t *testing.T, change func(*world)) *world {
 	change(w)
 	write(false)
 	w.restore(9)
-	w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1}}
+	w.forks[0] = history.Fork{End: 9, Uncommitted: []record.Offset{1}}
 	return w
 }
 
@@ -56,13 +58,13 @@ func TestAbortedTransactionBringsNoDeletedRowBack(t *testing.T) {
 		"past time": func(w *world) *Committer {
 			later := time.Now().Add(time.Second)
 			w.parts[0].Cut(8)
-			w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []Past{{Source: 1, At: later, Restored: later}}}
+			w.forks[0] = history.Fork{End: 8, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []history.Past{{Source: 1, At: later, Restored: later}}}
 			w.parts[0].AppendValues("x")
 			return w.committer()
 		},
 		"lost record": func(w *world) *Committer {
 			w.parts[0].Cut(8)
-			w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{1}}
+			w.forks[0] = history.Fork{End: 8, Uncommitted: []record.Offset{1}}
 			w.parts[0].AppendValues("x")
 			c := w.committer()
 			w.wantStop(c, "the log has lost records")
@@ -106,7 +108,7 @@ func TestAbortedTransactionWaitsForItsLog(t *testing.T) {
 	w := withAbortedTransaction(t, func(*world) {})
 	whole, c := w.parts[0], w.committer()
 	w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
-	if _, err := c.RunOnce(t.Context()); !errors.Is(err, errLogUnread) || ends(c)[0] != 9 || c.Status().Offsets.Marks[0].End != 1 {
+	if _, err := c.RunOnce(t.Context()); !errors.Is(err, snapshot.ErrLogUnread) || ends(c)[0] != 9 || c.Status().Offsets.Marks[0].End != 1 {
 		t.Fatalf("the round returns %v, and the status is %v", err, c.Status().Offsets)
 	}
 	w.parts[0] = whole
@@ -134,7 +136,7 @@ func TestAbortedTransactionLosesItsDeadLetters(t *testing.T) {
 		w.update(icetable.NewUpgradeFormatVersionUpdate(version))
 		write(false)
 		w.restore(5)
-		w.forks[0] = Fork{End: 5, Uncommitted: []record.Offset{0}}
+		w.forks[0] = history.Fork{End: 5, Uncommitted: []record.Offset{0}}
 		w.drain(w.committer())
 		w.equal("the table", w.rows(ident()), want(0, 3))
 		w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 2))
@@ -155,7 +157,7 @@ func (w *world) match() ([]string, error) {
 		w.t.Fatal(err)
 	}
 	cfg.Sources = nil
-	replaced, _, err := Match(w.t.Context(), cfg, nil)
+	replaced, _, err := history.Match(w.t.Context(), &cfg.Config, &cfg.History, nil)
 	return replaced, err
 }
 
@@ -168,14 +170,14 @@ func TestRestoreLeavesNoAbortedRowAndLosesNoOther(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/past %v", way, past), func(t *testing.T) {
 				w := withAbortedTransaction(t, func(w *world) { remove(w, 4) })
 				if later := time.Now().Add(time.Second); past {
-					w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []Past{{Source: 1, At: later, Restored: later}}}
+					w.forks[0] = history.Fork{End: 9, Uncommitted: []record.Offset{1}, Base: 1, Pasts: []history.Past{{Source: 1, At: later, Restored: later}}}
 				}
 				w.listAborted()
 				replaced, err := w.match()
 				if err != nil || past != (len(replaced) > 0) {
 					t.Fatalf("the restore renames %v: %v", replaced, err)
 				}
-				if _, err := w.tables().LoadTable(t.Context(), ident()); !noTable(err) {
+				if _, err := w.tables().LoadTable(t.Context(), ident()); !snapshot.NoTable(err) {
 					w.equal("the table after the restore", w.rows(ident()), want(0, 0, 2, 5, 7, 8))
 				}
 				w.parts[0].Trim(9)
@@ -196,7 +198,7 @@ func TestRestoreHidesAbortedRowsThatItCannotRemove(t *testing.T) {
 			_ = w.mem.Delete(t.Context(), key)
 		}
 		replaced, err := w.match()
-		if _, errLoad := w.tables().LoadTable(t.Context(), ident()); err != nil || len(replaced) != 1 || !noTable(errLoad) {
+		if _, errLoad := w.tables().LoadTable(t.Context(), ident()); err != nil || len(replaced) != 1 || !snapshot.NoTable(errLoad) {
 			t.Fatalf("the restore renames %v: %v; a load returns %v", replaced, err, errLoad)
 		}
 		if missing {
@@ -219,7 +221,7 @@ func TestRestoreFailsIfTheBucketKeepsAbortedRows(t *testing.T) {
 		}
 		return e
 	}
-	if replaced, err := w.match(); err == nil || !Outage(t.Context(), err) || len(replaced) > 0 {
+	if replaced, err := w.match(); err == nil || !snapshot.Outage(t.Context(), err) || len(replaced) > 0 {
 		t.Fatalf("the restore renames %v: %v", replaced, err)
 	}
 	w.store.Rule = nil
@@ -275,7 +277,7 @@ func TestTableWithoutSequenceNumbersStops(t *testing.T) {
 	w.drain(w.committer())
 	w.useUpSequence()
 	w.parts[0].AppendValues("b")
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := w.committer().RunOnce(t.Context()); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, "sequence number") {
 		t.Fatalf("the round returns %v", err)
 	}
@@ -293,7 +295,7 @@ func TestAbortedRowsComeBackWithTheirTransaction(t *testing.T) {
 		"the restore removes them":   func(w *world) { w.listAborted(); match(w) },
 		"the committer removes them": func(w *world) { w.drain(w.committer()) },
 		"the fork lists only some": func(w *world) {
-			w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1, 3}, Aborted: map[record.Offset][]translate.Span{1: {{From: 1, To: 2}}}}
+			w.forks[0] = history.Fork{End: 9, Uncommitted: []record.Offset{1, 3}, Aborted: map[record.Offset][]translate.Span{1: {{From: 1, To: 2}}}}
 			match(w)
 		},
 	} {
@@ -303,10 +305,10 @@ func TestAbortedRowsComeBackWithTheirTransaction(t *testing.T) {
 			remove(w)
 			w.parts[0], w.owner.Incarnation = committed, 3
 			cfg, later := w.config(), time.Now().Add(time.Second)
-			cfg.Forks = func(_ context.Context, incarnation uint64) (map[int32]Fork, bool, error) {
+			cfg.History.Forks = func(_ context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 				// The log of incarnation 2 differs from the transaction's first record on.
 				end := map[uint64]record.Offset{1: 9, 2: 1}[incarnation]
-				return map[int32]Fork{0: {End: end, Base: 1, Pasts: []Past{{Source: 1, At: later, Restored: later}}}}, true, nil
+				return map[int32]history.Fork{0: {End: end, Base: 1, Pasts: []history.Past{{Source: 1, At: later, Restored: later}}}}, true, nil
 			}
 			c, err := New(cfg)
 			if err != nil {
@@ -322,7 +324,7 @@ func TestAbortedRowsComeBackWithTheirTransaction(t *testing.T) {
 func TestRestoreLeavesTableWithLostRecordsAlone(t *testing.T) {
 	w := withAbortedTransaction(t, func(*world) {})
 	w.parts[0].Cut(8)
-	w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{1}}
+	w.forks[0] = history.Fork{End: 8, Uncommitted: []record.Offset{1}}
 	w.listAborted()
 	if replaced, err := w.match(); err != nil || len(replaced) > 0 {
 		t.Fatalf("the restore renames %v: %v", replaced, err)
@@ -339,7 +341,7 @@ func TestRestoreLeavesTableWithLostRecordsAlone(t *testing.T) {
 // lists the second one. So no committed row has to go.
 func TestListedTransactionCostsNoRowsBehindAnUnlistedOne(t *testing.T) {
 	w := withAbortedTransaction(t, func(w *world) { w.delete(offsetIs(1)) })
-	w.forks[0] = Fork{End: 9, Uncommitted: []record.Offset{1, 3}, Aborted: map[record.Offset][]translate.Span{3: {{From: 3, To: 4}}}}
+	w.forks[0] = history.Fork{End: 9, Uncommitted: []record.Offset{1, 3}, Aborted: map[record.Offset][]translate.Span{3: {{From: 3, To: 4}}}}
 	w.parts[0].Trim(9)
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))

@@ -18,8 +18,9 @@ const (
 	absentPause = time.Minute
 )
 
-// absences has the partitions that did not answer in the last plan. The zero value has none.
-type absences struct {
+// absentPartitions has the partitions that did not answer in the last plan. The zero value has
+// none.
+type absentPartitions struct {
 	since map[int32]time.Time // of the first failure in a row
 	// waiting and leftOut are errors of the present plan: of a partition for which the round has to
 	// wait, and of one that it leaves out.
@@ -27,16 +28,16 @@ type absences struct {
 	answered         bool // a partition of the present plan
 }
 
-func (a *absences) beginPlan() { a.waiting, a.leftOut, a.answered = nil, nil, false }
+func (a *absentPartitions) beginPlan() { a.waiting, a.leftOut, a.answered = nil, nil, false }
 
 // present notes that a partition has answered.
-func (a *absences) present(id record.PartitionID) {
+func (a *absentPartitions) present(id record.PartitionID) {
 	a.answered = true
 	delete(a.since, id.Partition)
 }
 
 // absent notes that a partition has failed to answer.
-func (a *absences) absent(now time.Time, id record.PartitionID, err error) {
+func (a *absentPartitions) absent(now time.Time, id record.PartitionID, err error) {
 	since, known := a.since[id.Partition]
 	if !known {
 		if a.since == nil {
@@ -52,7 +53,7 @@ func (a *absences) absent(now time.Time, id record.PartitionID, err error) {
 }
 
 // endPlan returns the error of the round, or nil if it can continue with the other partitions.
-func (a *absences) endPlan() error {
+func (a *absentPartitions) endPlan() error {
 	if a.waiting == nil && !a.answered {
 		return a.leftOut
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/apache/arrow-go/v18/arrow"
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
@@ -14,11 +15,10 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
-
-	"github.com/apache/arrow-go/v18/arrow"
 )
 
 // auto gives the topic mode auto, with the registry of registered_test.go.
@@ -217,7 +217,10 @@ func TestTakeoverKeepsDeletesAndPartitions(t *testing.T) {
 // Their numbers must not read as null.
 func TestTakeoverIsRepeatedForOlderFiles(t *testing.T) {
 	for name, goBack := range map[string]func(w *world, snapshot *icetable.Snapshot){
-		"rollback": func(w *world, s *icetable.Snapshot) { w.rollBack(ident(), s.SnapshotID); w.resolve(Retranslate) },
+		"rollback": func(w *world, s *icetable.Snapshot) {
+			w.rollBack(ident(), s.SnapshotID)
+			w.resolve(snapshot.Retranslate)
+		},
 		"restore": func(w *world, _ *icetable.Snapshot) {
 			w.restore(1)
 			c := w.committer()
@@ -247,9 +250,9 @@ func TestTakeoverIsRepeatedForAnEnginesInsert(t *testing.T) {
 	c := w.committer()
 	w.commitEach(c, `{"price": 10}`)
 	before, cfg := w.load(ident()), w.config()
-	engine := &table{cfg: &cfg, ident: ident(), fs: cfg.FS, meta: before}
-	copier := rewriter{from: scan.At(engine.fs, engine.ident, before), into: engine}
-	files, err := copier.writeAny(t.Context(), scan.NewPart(w.files()[0]), before.PartitionSpecByID(0))
+	engine := &snapshot.Table{Config: &cfg.Config, Ident: ident(), Meta: before}
+	copier := snapshot.Rewriter{From: scan.At(engine.Config.FS, engine.Ident, before), Into: engine}
+	files, _, err := copier.Rewrite(t.Context(), scan.NewPart(w.files()[0]), nil, false) // without a spec, the library writes it
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -323,7 +326,7 @@ func TestSpecMustFitAnInferredColumn(t *testing.T) {
 	w.topic.PartitionSpec = "day(at)"
 	w.parts[0].AppendValues(`{"at": "2026-01-02T03:04:05Z"}`)
 	_, err := w.committer().RunOnce(t.Context())
-	if _, stopped := errors.AsType[*StoppedError](err); !stopped || !strings.Contains(err.Error(), "fix the type") {
+	if _, stopped := errors.AsType[*snapshot.StoppedError](err); !stopped || !strings.Contains(err.Error(), "fix the type") {
 		t.Errorf("the round returns %v", err)
 	}
 }
@@ -363,7 +366,7 @@ func TestTakeoverWithUpserts(t *testing.T) {
 		}
 		w.wantColumns("n double")
 		w.wantValues(0, 1)
-		if n, _ := property(w.load(ident()).CurrentSnapshot(), "total-delete-files"); n != "1" {
+		if n, _ := snapshot.SummaryValue(w.load(ident()).CurrentSnapshot(), "total-delete-files"); n != "1" {
 			t.Errorf("format version %d: %s delete files", version, n)
 		}
 	}

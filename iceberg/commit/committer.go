@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/mode"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
@@ -31,65 +32,48 @@ import (
 
 // Committer keeps one topic's table up to date with its log. One caller at a time; Loop runs it.
 type Committer struct {
-	cfg      Config
-	main     table
-	dead     *table // nil while the topic has made no dead letters
-	spreader spreader
-	// inheritance gives the tables of a restored topic their history.
-	inheritance inheritance
-	refusal     refusal
-	absences    absences
-	replay      replay
-	upserter    upserter
-	external    external
+	cfg        Config
+	tables     *snapshot.Tables
+	history    *history.Reconciler
+	maintainer *maintain.Maintainer
+
+	dispatcher taskDispatcher
+	evolver    schemaEvolver
+	refusal    catalogRefusals
+	absences   absentPartitions
+	replay     letterReplay
+	upserter   upserter
+	external   externalNames
 
 	ready bool // the tables were loaded and checked, and have the wanted schema
 	// unloaded is the identity of the tables while their metadata are dropped (unload.go), else "".
 	unloaded string
-	// takenOver: no takeover was due when the table was last checked, since it was prepared.
-	// takenOverAt was main's head then.
-	takenOver   bool
-	takenOverAt int64
-	notice      Notice
 	// hasLetters: a round has met a dead letter, so the topic needs the table for them.
 	hasLetters bool
 	// stopping: the records before an invalid one have been translated.
 	stopping bool
 	// bucketLacks: the last plan found stable records that the bucket does not have.
 	bucketLacks bool
-	pending     *pending
-	wanted      []*columns.Type // types of values for which the table has no columns yet
-	next        *Topic          // from Configure; applied when nothing is pending
-	turn        int             // which partition is the first in a round
-	// compared has, by partition, the leader epoch in which the log was found to fit the tables.
-	compared map[int32]record.LeaderEpoch
-	// uncommitted has the offsets from which the log has to say which rows are aborted.
-	uncommitted divergence
+	pending     *pendingRound
+	next        *Topic // from Configure; applied when nothing is pending
+	turn        int    // which partition is the first in a round
 	// uploaded has, by partition, an earlier last stable offset whose high watermark is in the bucket.
 	// A Loop sets it for one round.
 	uploaded map[int32]record.Offset
 
-	letters, dropped int64     // records that got no row in the table since New
-	commits          int64     // rounds that were committed since New
-	uncarried        int64     // see Status
-	skipped          int64     // see Status
-	keysMovedAt      time.Time // see Status
-	merged           Merges
-	lettersFirst     bool  // the last planned merge was of the topic's table
-	expired, deleted int64 // snapshots and orphans that were removed since New
+	letters, dropped int64 // records that got no row in the table since New
+	commits          int64 // rounds that were committed since New
 
-	optimization *optimization // the last one; nil if there was none
-	// unused has the orphans of both tables that wait for their deletion, and when each was found.
-	unused map[string]time.Time
 }
 
-// pending is a round whose files are written, and whose commits are not all known to be in their
-// tables.
-type pending struct {
-	dead *change // nil if there are no dead letters to commit
+// pendingRound is a round whose files are written, and whose commits are not all known to be in
+// their tables.
+type pendingRound struct {
+	dead *snapshot.Change // nil if there are no dead letters to commit
 	// letters and dropped count the records that get no row in the table.
 	letters, dropped int64
-	main             *change
+	main             *snapshot.Change
+	upserts          *upsertDeletes // nil if each record adds a row
 	done             []translate.Done
 }
 
@@ -114,15 +98,19 @@ func New(cfg Config) (*Committer, error) {
 	if _, err := parseSpec(cfg.Topic.PartitionSpec); err != nil {
 		return nil, err
 	}
-	c := &Committer{cfg: cfg, compared: map[int32]record.LeaderEpoch{}}
-	c.main = table{cfg: &c.cfg, ident: cfg.Ident, fs: cfg.FS}
-	c.inheritance.c, c.replay.c, c.external.c = c, c, c
+	c := &Committer{cfg: cfg}
 	tc := cfg.Translate
-	tc.FS, tc.Log = cfg.FS, cfg.Log
-	tc.Name = func() string { return name(cfg.Random) }
-	c.spreader = spreader{cfg: &c.cfg, local: translate.New(tc), wait: waitInPlace}
-	c.upserter.c = c
-	c.take(cfg.Topic)
+	tc.FS, tc.Log, tc.Name = cfg.FS, cfg.Log, c.cfg.NewName
+	translator := translate.New(tc)
+	c.tables = snapshot.NewTables(&c.cfg.Config)
+	c.history = history.New(&c.cfg.History, c.tables, translator)
+	c.maintainer = maintain.New(&c.cfg.Maintain, c.tables)
+	c.dispatcher = taskDispatcher{cfg: &c.cfg, local: translator, wait: waitInPlace, mergeWait: waitInPlace}
+	c.evolver = schemaEvolver{translator: translator}
+	c.replay = letterReplay{cfg: &c.cfg, tables: c.tables, translator: translator, evolver: &c.evolver}
+	c.upserter = upserter{cfg: &c.cfg, tables: c.tables, dispatcher: &c.dispatcher}
+	c.external = externalNames{cfg: &c.cfg, tables: c.tables, history: c.history}
+	c.applyTopic(cfg.Topic)
 	return c, nil
 }
 
@@ -131,16 +119,16 @@ func New(cfg Config) (*Committer, error) {
 // does not change.
 func (c *Committer) Configure(topic Topic) { c.next = &topic }
 
-// take applies the topic's properties. The tables have to be checked against them again.
-func (c *Committer) take(topic Topic) {
+// applyTopic applies the topic's properties. The tables have to be checked against them again.
+func (c *Committer) applyTopic(topic Topic) {
 	c.upserter.configure(&topic)
 	c.cfg.Topic = topic
-	c.ready, c.wanted, c.replay.examined = false, nil, nil
-	c.dead = nil
+	c.ready, c.evolver.wanted, c.replay.examined = false, nil, nil
+	c.tables.Dead = nil
 }
 
 // Offsets returns how far the table was when it was last loaded.
-func (c *Committer) Offsets() Offsets { return c.main.offsets.clone() }
+func (c *Committer) Offsets() snapshot.Offsets { return c.tables.Main.Offsets.Clone() }
 
 // RunOnce does one round. Retry after ErrMoved and after errors of the catalog or the store. A
 // *StoppedError and a *translate.InvalidRecordError need an operator.
@@ -161,7 +149,7 @@ func (c *Committer) RunOnce(ctx context.Context) (Round, error) {
 func (c *Committer) round(ctx context.Context) (Round, error) {
 	// The files of a pending round were written for the old properties, so commit them first.
 	if c.next != nil && c.pending == nil {
-		c.take(*c.next)
+		c.applyTopic(*c.next)
 		c.next = nil
 	}
 	if !c.ready {
@@ -170,15 +158,15 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		// the next round tries again.
 		if err := c.prepare(ctx); errors.Is(err, errNoValues) {
 			return Round{}, nil
-		} else if errors.Is(err, errCopying) {
+		} else if errors.Is(err, history.ErrCopying) {
 			return Round{Behind: true}, nil
 		} else if err != nil {
 			return Round{}, err
 		}
-		c.ready, c.takenOver = true, false
+		c.ready, c.evolver.takenOver = true, false
 	}
 	if c.pending == nil {
-		if err := c.addColumns(ctx); err != nil {
+		if err := c.evolver.addColumns(ctx, c.tables.Main, c.cfg.Topic.Mode); err != nil {
 			return Round{}, err
 		}
 		behind, err := c.translate(ctx)
@@ -186,7 +174,7 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 			return Round{Behind: behind, AwaitsUpload: c.bucketLacks}, err
 		}
 		round, err := c.finish(ctx)
-		round.Behind = behind || err == nil && mayTakeOver(&c.main, c.takenOverAt)
+		round.Behind = behind || err == nil && mayTakeOver(c.tables.Main, c.evolver.takenOverAt)
 		return round, err
 	}
 	round, err := c.finish(ctx)
@@ -201,15 +189,16 @@ func (c *Committer) prepare(ctx context.Context) error {
 	}
 	spec, err := parseSpec(c.cfg.Topic.PartitionSpec)
 	if err != nil {
-		return c.main.stopped(err.Error())
+		return c.tables.Main.Stopped(err.Error())
 	}
 	// The tables stay unloaded meanwhile, so that retention keeps all records.
-	find, compare := c.inheritance.run, c.compareRestored
-	if c.cfg.External {
-		find, compare = c.external.choose, c.external.takeOver
-	}
-	if err := find(ctx); err != nil {
+	if err := c.history.Inherit(ctx); err != nil {
 		return err
+	}
+	if c.cfg.External {
+		if err := c.external.choose(ctx); err != nil {
+			return err
+		}
 	}
 	if err := c.prepareMain(ctx, spec); err != nil {
 		return err
@@ -217,11 +206,7 @@ func (c *Committer) prepare(ctx context.Context) error {
 	if err := c.prepareDead(ctx); err != nil {
 		return err
 	}
-	found, err := compare(ctx)
-	if err != nil {
-		return err
-	}
-	if err := c.checkStopped(ctx, found); err != nil {
+	if err := c.history.Check(ctx); err != nil {
 		return err
 	}
 	return c.replay.finish(ctx)
@@ -231,10 +216,10 @@ func (c *Committer) prepare(ctx context.Context) error {
 // topic no longer makes dead letters: after a crash that table may be ahead of the topic's table
 // (decided).
 func (c *Committer) prepareDead(ctx context.Context) error {
-	c.dead = nil
-	letters := &table{cfg: &c.cfg, fs: c.cfg.FS}
-	err := c.findDead(ctx, letters)
-	var stopped *StoppedError
+	c.tables.Dead = nil
+	letters := &snapshot.Table{Config: c.tables.Config}
+	err := c.tables.FindDead(ctx, letters)
+	var stopped *snapshot.StoppedError
 	none := errors.Is(err, catalog.ErrNoTable)
 	switch {
 	case none && c.cfg.Topic.DeadOnDemand && !c.hasLetters:
@@ -242,12 +227,12 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 	// The topic needs the table, and has none. If an earlier topic's dead letters have its name, they
 	// are renamed first.
 	case c.cfg.Topic.deadLetters() && none:
-		free, errRoom := c.makeRoomForDead(ctx)
+		free, errRoom := c.tables.FreeDeadName(ctx)
 		if errRoom != nil {
 			return errRoom
 		}
 		if free {
-			letters.ident = deadIdent(c.main.ident)
+			letters.Ident = snapshot.DeadIdent(c.tables.Main.Ident)
 		}
 		err = c.create(ctx, letters, columns.DeadLetterSchema(), nil)
 	case !c.cfg.Topic.deadLetters() && (none || errors.As(err, &stopped)):
@@ -256,69 +241,77 @@ func (c *Committer) prepareDead(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.dead = letters
+	c.tables.Dead = letters
 	if !c.cfg.Topic.deadLetters() {
 		return nil
 	}
-	if err := letters.checkAncestry(); err != nil {
+	if err := letters.CheckAncestry(); err != nil {
 		return err
 	}
-	return letters.evolve(ctx, columns.DeadLetterValue())
+	return evolve(ctx, letters, columns.DeadLetterValue())
 }
 
 // prepareMain loads or creates the topic's table.
 func (c *Committer) prepareMain(ctx context.Context, spec specText) error {
-	err := c.main.load(ctx)
-	var taken *takenError
+	err := c.tables.Main.Load(ctx)
+	var taken *snapshot.NameTakenError
 	// A table of an earlier topic may have the name. It is renamed, and this topic gets a new table.
 	if errors.As(err, &taken) {
-		if err := c.makeRoom(ctx, taken); err != nil {
+		if err := c.tables.FreeName(ctx, taken); err != nil {
 			return err
 		}
-		err = c.main.load(ctx)
+		err = c.tables.Main.Load(ctx)
 	}
 	if err == nil {
 		err = c.upserter.replaceIfUnlike(ctx)
 	}
 	if errors.Is(err, catalog.ErrNoTable) {
-		err = c.create(ctx, &c.main, columns.TableSchema(c.cfg.Topic.Mode.Columns()), spec)
+		err = c.create(ctx, c.tables.Main, columns.TableSchema(c.cfg.Topic.Mode.Columns()), spec)
 	}
 	// An existing table is used only if its snapshots match its offsets. Each commit checks this again
 	// (apply); here it saves a round of work.
 	if err == nil {
-		err = c.main.checkAncestry()
+		err = c.tables.Main.CheckAncestry()
 	}
 	if err == nil {
-		err = c.main.adapt(ctx)
+		err = adapt(ctx, c.tables.Main, c.cfg.Topic)
 	}
 	if err != nil {
 		return err
 	}
-	return c.main.evolve(ctx, c.cfg.Topic.Mode.Columns())
+	return evolve(ctx, c.tables.Main, c.cfg.Topic.Mode.Columns())
 }
 
 // create creates a table and loads it.
-func (c *Committer) create(ctx context.Context, t *table, sc *ice.Schema, spec specText) error {
-	// The topic may have been deleted without this broker knowing, if it is cut off from the others.
-	// It must not create the table again, so ask for the cluster's newest state.
-	if c.cfg.MayHave != nil {
-		if err := c.cfg.MayHave(ctx, t.ident, record.TopicID{}); err != nil {
-			return fmt.Errorf("create table %s: %w", t.ident, err)
-		}
+func (c *Committer) create(ctx context.Context, t *snapshot.Table, sc *ice.Schema, spec specText) error {
+	// A topic that was deleted must not get its table again.
+	if err := c.cfg.MayWrite(ctx, t.Ident); err != nil {
+		return fmt.Errorf("create table %s: %w", t.Ident, err)
 	}
 	var properties ice.Properties
-	if t == &c.main {
+	if t == c.tables.Main {
 		properties = c.cfg.Topic.tableProperties()
 		c.external.announce(properties)
 	}
-	err := t.create(ctx, sc, spec, properties)
+	// Only here must sc have the columns of spec. Later the topic's schema may drop them, and they stay
+	// in the table.
+	bound, err := spec.bind(sc)
+	if err != nil && !c.cfg.Topic.Mode.ColumnsFromValues() {
+		return t.Stopped(err.Error())
+	} else if err != nil {
+		// The values bring the columns, so find these in the first values of the log.
+		if sc, bound, err = firstColumns(ctx, &c.cfg, t, sc, spec); err != nil {
+			return err
+		}
+	}
+	err = t.Create(ctx, sc, bound, properties)
 	// Another committer of the topic may have created the table at the same time, or the reply was
 	// lost. In both cases the table exists, and load checks whose it is.
 	if err != nil && !errors.Is(err, catalog.ErrExists) && !errors.Is(err, catalog.ErrUnknown) {
 		return err
 	}
 	// If there is no table after all, the catalog's first answer says why.
-	if errLoad := t.load(ctx); err == nil || !noTable(errLoad) {
+	if errLoad := t.Load(ctx); err == nil || !snapshot.NoTable(errLoad) {
 		return errLoad
 	}
 	return err
@@ -331,10 +324,10 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	if err != nil || len(ranges) == 0 {
 		return false, err
 	}
-	if c.upserter.stopped(&c.main) != nil {
+	if c.upserter.stopped(c.tables.Main) != nil {
 		return false, c.upserter.missed
 	}
-	if err := c.main.chooseSpec(ctx); err != nil {
+	if err := c.tables.Main.ChooseSpec(ctx); err != nil {
 		return false, err
 	}
 	// The translator limits the table partitions of a round, and the first range may use them all. So
@@ -343,18 +336,18 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 	first := c.turn % len(ranges)
 	ranges, asked = slices.Concat(ranges[first:], ranges[:first]), slices.Concat(asked[first:], asked[:first])
 	request := translate.Request{
-		Table:   c.main.target(),
+		Table:   c.tables.Main.Target(),
 		Mode:    c.cfg.Topic.Mode,
 		Invalid: c.cfg.Topic.Invalid,
 		Ranges:  ranges,
 		// The range of one busy partition must not keep the others waiting.
 		RangeBytesMax: max(c.cfg.RoundBytes/int64(len(ranges)), 1),
 	}
-	if c.cfg.Topic.deadLetters() && c.dead != nil {
-		if err := c.dead.chooseSpec(ctx); err != nil {
+	if c.cfg.Topic.deadLetters() && c.tables.Dead != nil {
+		if err := c.tables.Dead.ChooseSpec(ctx); err != nil {
 			return false, err
 		}
-		request.Dead = new(c.dead.target())
+		request.Dead = new(c.tables.Dead.Target())
 	}
 	result, keys, again, err := c.upserter.write(ctx, request)
 	_, invalid := errors.AsType[*translate.InvalidRecordError](err)
@@ -377,7 +370,7 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 		return false, err
 	}
 	moved := false
-	if err := c.checkLost(result.Done); err != nil {
+	if err := checkLost(&c.cfg, result.Done); err != nil {
 		return false, err // no snapshot refers to the files; they are orphans
 	}
 	// A range can end early: at its limit of bytes, or before a value that needs new columns.
@@ -392,10 +385,10 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 			return false, err
 		}
 	}
-	c.wanted = result.Wanted
+	c.evolver.wanted = result.Wanted
 	// A round without progress waits for the next interval. Repeating it at once would only load the
 	// machine.
-	return behind && moved || len(c.wanted) > 0 || again, nil
+	return behind && moved || len(c.evolver.wanted) > 0 || again, nil
 }
 
 // checkLost refuses a round that passes deleted records while the bucket does not have the new log
@@ -404,13 +397,13 @@ func (c *Committer) translate(ctx context.Context) (behind bool, err error) {
 // Records may be deleted before the table has them. If the cluster were restored in the next
 // moment, the old log start would bring them back, and the table would lack them. The next tail
 // object has the new log start, so a later round succeeds.
-func (c *Committer) checkLost(done []translate.Done) error {
+func checkLost(cfg *Config, done []translate.Done) error {
 	for _, d := range done {
-		if d.Lost == 0 || c.cfg.BucketStart == nil {
+		if d.Lost == 0 || cfg.BucketStart == nil {
 			continue
 		}
 		start := d.From + record.Offset(d.Lost)
-		if known := c.cfg.BucketStart(d.Partition); known < start {
+		if known := cfg.BucketStart(d.Partition); known < start {
 			return fmt.Errorf("translate partition %s: records before offset %d were deleted, the bucket knows of those before %d so far",
 				d.Partition, start, known)
 		}
@@ -418,16 +411,10 @@ func (c *Committer) checkLost(done []translate.Done) error {
 	return nil
 }
 
-// target describes to the translator how files for the table are written.
-func (t *table) target() translate.Target {
-	return translate.Target{Schema: t.meta.CurrentSchema(), Spec: *t.spec, Location: t.meta.Location(),
-		Partitions: t.partitionNames(), Settled: mode.Settled(t.meta.Schemas())}
-}
-
 // plan returns, for each partition, what the table lacks and may get. asked has the ends of the
 // ranges.
 func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked []record.Offset, err error) {
-	found := divergence{}
+	found := snapshot.PartitionOffsets{}
 	c.bucketLacks = false
 	c.absences.beginPlan()
 	for _, s := range c.cfg.Sources() {
@@ -441,7 +428,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 			continue
 		}
 		c.absences.present(id)
-		if err := c.compareElected(ctx, s, o, found); err != nil {
+		if err := c.history.CompareElected(ctx, s, o, found); err != nil {
 			return nil, nil, err
 		}
 		// Below the last stable offset the outcome of every transaction is known.
@@ -451,7 +438,7 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		}
 		// A partition that is not in the table yet begins at its first record.
 		from := o.LogStart
-		if m, ok := c.main.offsets.Marks[id.Partition]; ok {
+		if m, ok := c.tables.Main.Offsets.Marks[id.Partition]; ok {
 			from = m.End
 		}
 		c.bucketLacks = c.bucketLacks || max(to, from) < o.LastStable
@@ -470,44 +457,42 @@ func (c *Committer) plan(ctx context.Context) (ranges []translate.Range, asked [
 		ranges = append(ranges, r)
 		asked = append(asked, to)
 	}
-	if err := c.checkDiverged(ctx, found); err != nil {
+	if err := c.history.CheckDiverged(ctx, found); err != nil {
 		return nil, nil, err
 	}
 	return ranges, asked, c.absences.endPlan()
 }
 
 // changes returns the commits of a round.
-func (c *Committer) changes(ctx context.Context, result translate.Result, keys *upsert.Round) (*pending, error) {
-	p := &pending{done: result.Done}
-	p.main = c.change(&c.main, result.Files, result.Done)
+func (c *Committer) changes(ctx context.Context, result translate.Result, keys *upsert.Round) (*pendingRound, error) {
+	p := &pendingRound{done: result.Done}
+	p.main = c.change(c.tables.Main, result.Files, result.Done)
 	var lost, dropped int64
 	for _, d := range result.Done {
 		lost += d.Lost
 		dropped += d.Dropped
 	}
-	p.main.summary, p.main.properties = ice.Properties{}, ice.Properties{}
-	noteSettings(&c.main, p.main)
+	p.main.Summary, p.main.Properties = ice.Properties{}, ice.Properties{}
+	noteSettings(c.tables.Main, c.cfg.Topic.Mode, p.main)
 	if lost > 0 {
-		p.main.summary[SummaryLost] = fmt.Sprint(lost)
-		c.external.reportLost(p.main.properties, lost)
+		p.main.Summary[snapshot.SummaryLost] = fmt.Sprint(lost)
+		c.external.reportLost(p.main.Properties, lost)
 	}
 	if dropped > 0 {
-		p.main.summary[SummaryDropped] = fmt.Sprint(dropped)
+		p.main.Summary[snapshot.SummaryDropped] = fmt.Sprint(dropped)
 	}
-	p.dropped = dropped
-	for _, f := range result.DeadFiles {
-		p.letters += f.Count()
-	}
+	p.dropped, p.letters = dropped, snapshot.TotalsOf(result.DeadFiles).Rows
 	if len(result.DeadFiles) > 0 {
-		p.dead = c.change(c.dead, result.DeadFiles, result.Done)
+		p.dead = c.change(c.tables.Dead, result.DeadFiles, result.Done)
 	}
 	if keys == nil {
 		return p, nil
 	}
-	if err := c.upserter.checkMissed(ctx, &c.main, result.Done, p.main); err != nil {
+	if err := c.upserter.checkMissed(ctx, c.tables.Main, result.Done, p.main); err != nil {
 		return nil, err
 	}
-	if err := c.upserter.plan(ctx, &c.main, keys, p.main); err != nil {
+	var err error
+	if p.upserts, err = c.upserter.plan(ctx, c.tables.Main, keys, p.main); err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -516,23 +501,23 @@ func (c *Committer) changes(ctx context.Context, result translate.Result, keys *
 // change returns the commit that moves table t to the end of done. The dead-letter table may be
 // there already, after a crash between the two commits: its offsets never go back. The id of the
 // snapshot is chosen here, so that a retry can see whether an earlier attempt was applied
-// (change.go).
-func (c *Committer) change(t *table, files []ice.DataFile, done []translate.Done) *change {
-	out := &change{snapshot: int64(c.cfg.Random() >> 1), table: t.meta.TableUUID(), files: files, from: map[int32]record.Offset{}, to: map[int32]Mark{}}
+// (snapshot/change.go).
+func (c *Committer) change(t *snapshot.Table, files []ice.DataFile, done []translate.Done) *snapshot.Change {
+	out := &snapshot.Change{ID: c.cfg.NewID(), TableUUID: t.Meta.TableUUID(), Files: files, From: map[int32]record.Offset{}, To: map[int32]snapshot.Mark{}}
 	for _, d := range done {
 		p := d.Partition.Partition
-		m, ok := t.offsets.Marks[p]
+		m, ok := t.Offsets.Marks[p]
 		if !ok {
-			m = Mark{Start: d.From, End: d.From, Epoch: -1}
+			m = snapshot.Mark{Start: d.From, End: d.From, Epoch: -1}
 		}
 		// The commit is valid only while the partitions stand here: otherwise another committer was
 		// faster.
-		out.from[p] = m.End
+		out.From[p] = m.End
 		// The epoch belongs to the end. It is unknown if the round has only passed deleted records.
 		if d.To > m.End {
 			m.End, m.Epoch = d.To, d.Epoch
 		}
-		out.to[p] = m
+		out.To[p] = m
 	}
 	return out
 }
@@ -542,26 +527,23 @@ func (c *Committer) change(t *table, files []ice.DataFile, done []translate.Done
 func (c *Committer) finish(ctx context.Context) (Round, error) {
 	p := c.pending
 	if p.dead != nil {
-		if err := c.apply(ctx, c.dead, p.dead); err != nil {
+		if err := c.apply(ctx, c.tables.Dead, p.dead); err != nil {
 			return Round{}, err
 		}
 		// If the next commit fails, the retry must not commit the letters again.
 		p.dead = nil
 	}
-	if err := c.apply(ctx, &c.main, p.main); err != nil {
+	if err := c.apply(ctx, c.tables.Main, p.main); err != nil {
 		return Round{}, err
 	}
-	if x := p.main.upserts; x != nil {
-		x.committed(&c.main, p.main)
-		if x.plan.Moved > 0 {
-			c.keysMovedAt = c.cfg.Now()
-		}
+	if p.upserts != nil {
+		p.upserts.committed(c.tables.Main, p.main)
 	}
 	c.pending = nil
 	c.commits++
 	c.letters += p.letters
 	c.dropped += p.dropped
-	if err := c.expire(ctx); err != nil {
+	if err := c.maintainer.Expire(ctx); err != nil {
 		return Round{Moved: true, Done: p.done}, err
 	}
 	return Round{Moved: true, Done: p.done}, nil
@@ -569,11 +551,11 @@ func (c *Committer) finish(ctx context.Context) (Round, error) {
 
 // apply commits one change. After most errors the round stays pending, since the commit may be in
 // the table.
-func (c *Committer) apply(ctx context.Context, t *table, change *change) error {
-	err := t.apply(ctx, change)
-	var stopped *StoppedError
-	var taken *takenError
-	if errors.Is(err, ErrMoved) || errors.As(err, &stopped) || errors.As(err, &taken) {
+func (c *Committer) apply(ctx context.Context, t *snapshot.Table, change *snapshot.Change) error {
+	err := t.Apply(ctx, change)
+	var stopped *snapshot.StoppedError
+	var taken *snapshot.NameTakenError
+	if errors.Is(err, snapshot.ErrMoved) || errors.As(err, &stopped) || errors.As(err, &taken) {
 		// The change does not fit the table any more. Drop it, and start from the table's state. If an
 		// attempt was applied after all, the offsets there include it.
 		c.pending, c.ready = nil, false

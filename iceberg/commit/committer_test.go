@@ -106,10 +106,10 @@ func TestConfigure(t *testing.T) {
 	c.Configure(compile(`{"type": "object", "properties": {"carrier": {"type": "string"}, "extra": {"type": "string"}}}`))
 	w.parts[0].AppendValues(`{"extra": "known"}`)
 	w.drain(c)
-	table := scan.At(w.fs(), ident(), c.main.meta)
+	table := scan.At(w.fs(), ident(), c.tables.Main.Meta)
 	groups, err := table.CountBy(context.Background(), "extra", nil)
-	if err != nil || len(groups) != 2 || len(c.main.meta.Schemas()) != 2 {
-		t.Fatalf("groups %v, %d schemas: %v", groups, len(c.main.meta.Schemas()), err)
+	if err != nil || len(groups) != 2 || len(c.tables.Main.Meta.Schemas()) != 2 {
+		t.Fatalf("groups %v, %d schemas: %v", groups, len(c.tables.Main.Meta.Schemas()), err)
 	}
 	// A filter on a column that old files lack.
 	if n, err := table.Count(context.Background(), ice.EqualTo(ice.Reference("extra"), "known")); n != 1 || err != nil {
@@ -118,7 +118,7 @@ func TestConfigure(t *testing.T) {
 	c.Configure(compile(`{"type": "object", "properties": {"carrier": {"type": "integer"}}}`))
 	w.parts[0].AppendValues(`{"carrier": 16}`)
 	w.drain(c)
-	if n, err := scan.At(w.fs(), ident(), c.main.meta).Count(context.Background(), ice.EqualTo(ice.Reference("carrier__long"), int64(16))); n != 1 ||
+	if n, err := scan.At(w.fs(), ident(), c.tables.Main.Meta).Count(context.Background(), ice.EqualTo(ice.Reference("carrier__long"), int64(16))); n != 1 ||
 		err != nil {
 		t.Fatalf("%d rows, %v", n, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/internal/objstore"
 )
 
@@ -56,8 +57,8 @@ func TestUpkeepOfAQuietTableTakesFewRequests(t *testing.T) {
 		t.Errorf("%d files were merged with %d reads", merged, gets[".parquet"])
 	}
 	clear(gets)
-	w.clock = w.clock.Add(2 * OrphanAge)
-	report, err := c.Maintain(t.Context(), Job{Kind: JobClean, Now: true})
+	w.clock = w.clock.Add(2 * maintain.OrphanAge)
+	report, err := c.Maintain(t.Context(), maintain.Job{Kind: maintain.JobClean, Now: true})
 	if err != nil || report.Files != 0 || gets[".avro"] > commits/2 {
 		t.Errorf("%+v after %d reads: %v", report, gets[".avro"], err)
 	}

@@ -13,6 +13,8 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/testrace"
 )
@@ -145,7 +147,7 @@ func catalogFaults(t *testing.T, step int, scenario func(*world) (steps []func()
 				step()
 				for range 9 {
 					_, _ = c.RunOnce(context.Background())
-					if c.cfg.MergeFiles = w.merges; w.merges > 0 {
+					if c.cfg.Maintain.MergeFiles = w.merges; w.merges > 0 {
 						_, _ = c.MergeSmallFiles(context.Background())
 					}
 				}
@@ -209,7 +211,7 @@ func TestZombieCommitterLosesTheRace(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.drain(w.committer())
-		if _, err := zombie.RunOnce(context.Background()); !errors.Is(err, ErrMoved) {
+		if _, err := zombie.RunOnce(context.Background()); !errors.Is(err, snapshot.ErrMoved) {
 			t.Fatalf("the zombie got %v, want ErrMoved", err)
 		}
 		w.drain(zombie)
@@ -231,7 +233,7 @@ func TestEveryMoveMakesASnapshot(t *testing.T) {
 	p.EndTxn(1, false)
 	c := w.committer()
 	w.drain(c)
-	if n := len(c.main.meta.Snapshots()); n != 1 || ends(c)[0] != 2 {
+	if n := len(c.tables.Main.Meta.Snapshots()); n != 1 || ends(c)[0] != 2 {
 		t.Fatalf("%d snapshots at %v", n, ends(c))
 	}
 }
@@ -246,7 +248,7 @@ func TestLateCommitterKeepsTheStart(t *testing.T) {
 	w.drain(w.committer())
 	w.parts[0].Trim(2)
 	w.parts[0].AppendValues("c")
-	if _, err := late.RunOnce(t.Context()); err != nil && !errors.Is(err, ErrMoved) {
+	if _, err := late.RunOnce(t.Context()); err != nil && !errors.Is(err, snapshot.ErrMoved) {
 		t.Fatal(err)
 	}
 	w.drain(late)
@@ -259,12 +261,12 @@ func TestLateCommitterKeepsTheStart(t *testing.T) {
 // An outside tool rolls main back: the table stops with a named choice; either
 // choice ends in order (ATTACKS 14b).
 func TestRollbackIsFound(t *testing.T) {
-	for _, choice := range []Choice{Retranslate, Accept} {
+	for _, choice := range []snapshot.Choice{snapshot.Retranslate, snapshot.Accept} {
 		w := newWorld(t, 1, true)
 		c := w.committer()
 		w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`)
 		w.drain(c)
-		first := c.main.meta.CurrentSnapshot().SnapshotID
+		first := c.tables.Main.Meta.CurrentSnapshot().SnapshotID
 		w.parts[0].AppendValues(`{"carrier": "AA"}`)
 		w.drain(c)
 		_, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{
@@ -274,8 +276,8 @@ func TestRollbackIsFound(t *testing.T) {
 		}
 		w.parts[0].AppendValues(`{"carrier": "B6"}`)
 		for _, c := range []*Committer{c, w.committer()} {
-			var stopped *StoppedError
-			if _, err := c.RunOnce(context.Background()); !errors.As(err, &stopped) && !errors.Is(err, ErrMoved) {
+			var stopped *snapshot.StoppedError
+			if _, err := c.RunOnce(context.Background()); !errors.As(err, &stopped) && !errors.Is(err, snapshot.ErrMoved) {
 				t.Fatalf("got %v, want a stop", err)
 			}
 			_, err := c.RunOnce(context.Background())
@@ -287,7 +289,7 @@ func TestRollbackIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.drain(c)
-		if choice == Retranslate {
+		if choice == snapshot.Retranslate {
 			w.equal("table", w.rows(ident()), want(0, 0, 2, 3))
 		} else {
 			w.equal("table", w.rows(ident()), want(0, 0, 3))
@@ -302,7 +304,7 @@ func TestRolledBackDeadLettersNameTheirTable(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues(`bad`)
 	w.drain(c)
-	first := c.dead.meta.CurrentSnapshot().SnapshotID
+	first := c.tables.Dead.Meta.CurrentSnapshot().SnapshotID
 	w.parts[0].AppendValues(`worse`)
 	w.drain(c)
 	_, _, err := w.catalog.CommitTable(context.Background(), w.deadIdent(), nil, []icetable.Update{
@@ -310,7 +312,7 @@ func TestRolledBackDeadLettersNameTheirTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := w.committer().RunOnce(context.Background()); !errors.As(err, &stopped) || !strings.Contains(err.Error(), "resolve "+ident().String()+" ") {
 		t.Fatalf("got %v, want a choice for table %s", err, ident())
 	}
@@ -326,7 +328,7 @@ func TestIncarnations(t *testing.T) {
 	w.drain(old)
 	w.parts[0].Cut(2)
 	w.owner.Incarnation = 2
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := w.committer().RunOnce(context.Background()); !errors.As(err, &stopped) {
 		t.Fatalf("a log shorter than its table: got %v", err)
 	}
@@ -355,7 +357,7 @@ func TestForeignTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.parts[0].AppendValues("a")
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := w.committer().RunOnce(context.Background()); !errors.As(err, &stopped) {
 		t.Fatalf("got %v, want a stop", err)
 	}
@@ -366,22 +368,22 @@ func TestForeignTable(t *testing.T) {
 func TestManyCommitsStayCheap(t *testing.T) {
 	w := newWorld(t, 1, false)
 	c := w.committer()
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 5, 12
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 5, 12
 	const rounds = 120
 	for range rounds {
 		w.parts[0].AppendValues("x")
 		w.drain(c)
 	}
-	s := c.main.meta.CurrentSnapshot()
+	s := c.tables.Main.Meta.CurrentSnapshot()
 	manifests, err := s.Manifests(w.fs().IO(context.Background()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(manifests) > 3*manifestTier || len(c.main.meta.Snapshots()) > 12+expireBatch {
-		t.Fatalf("%d manifests, %d snapshots", len(manifests), len(c.main.meta.Snapshots()))
+	if len(manifests) > 3*manifestTier || len(c.tables.Main.Meta.Snapshots()) > 12+expireBatch {
+		t.Fatalf("%d manifests, %d snapshots", len(manifests), len(c.tables.Main.Meta.Snapshots()))
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(rounds)...))
-	if got, _ := property(s, "total-records"); got != fmt.Sprint(rounds) {
+	if got, _ := snapshot.SummaryValue(s, "total-records"); got != fmt.Sprint(rounds) {
 		t.Fatalf("total-records is %s", got)
 	}
 	// An orphan of a failed round goes by age, nothing else does.
@@ -389,7 +391,7 @@ func TestManyCommitsStayCheap(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.clock = w.clock.Add(48 * time.Hour)
-	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files < 1 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); r.Files < 1 {
 		t.Fatal("no orphan was deleted")
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(rounds)...))

@@ -12,8 +12,10 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/verify"
 	"tidewater/internal/objstore"
@@ -45,10 +47,14 @@ func TestTableStaysSmall(t *testing.T) {
 	files := tablefs.FS{Store: store, Root: "s3://lake"}
 	sources := []translate.Source{log}
 	c, err := commit.New(commit.Config{
-		Catalog: tables, FS: files, Ident: ident, Owner: commit.Owner{Topic: topic, Incarnation: 1}, Topic: rows,
-		Sources:   func() []translate.Source { return sources },
+		Config: snapshot.Config{
+			Catalog: tables, FS: files, Ident: ident, Owner: snapshot.Owner{Topic: topic, Incarnation: 1},
+			Sources: func() []translate.Source { return sources },
+			Now:     now, Random: random.Uint64,
+		},
+		Maintain:  maintain.Config{MergeBytes: 4 << 20},
+		Topic:     rows,
 		BucketEnd: func(record.PartitionID) record.Offset { return log.End() },
-		Now:       now, Random: random.Uint64, MergeBytes: 4 << 20,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +76,7 @@ func TestTableStaysSmall(t *testing.T) {
 			}
 		}
 		if minute%60 == 59 { // replaced files are orphans, and would fill the memory
-			if _, err := c.Maintain(ctx, commit.Job{Kind: commit.JobClean, OlderThan: new(commit.OrphanAgeMin)}); err != nil {
+			if _, err := c.Maintain(ctx, maintain.Job{Kind: maintain.JobClean, OlderThan: new(maintain.OrphanAgeMin)}); err != nil {
 				t.Fatal(err)
 			}
 		}

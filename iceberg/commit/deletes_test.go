@@ -10,6 +10,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
 )
 
@@ -58,7 +59,7 @@ func TestRowsThatAnEngineDeletedStayDeleted(t *testing.T) {
 			w.clock = w.clock.Add(30 * 24 * time.Hour)
 			w.parts[0].AppendValues("x")
 			w.drain(c)
-			w.maintain(c, Job{Kind: JobClean, Now: true})
+			w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true})
 			left = append(left, 35)
 			w.equal("table", w.rows(ident()), want(0, left...))
 			table, err := scan.Open(t.Context(), w.tables(), w.fs(), ident())

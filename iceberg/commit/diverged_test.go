@@ -10,7 +10,9 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -19,7 +21,7 @@ import (
 
 func (w *world) accept(c *Committer) {
 	w.t.Helper()
-	if err := c.Resolve(w.t.Context(), Accept); err != nil {
+	if err := c.Resolve(w.t.Context(), snapshot.Accept); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -27,8 +29,9 @@ func (w *world) accept(c *Committer) {
 // wantStop fails unless the next round stops for a reason that has the text, and offers Accept.
 func (w *world) wantStop(c *Committer, text string) {
 	w.t.Helper()
-	var stopped *StoppedError
-	if _, err := c.RunOnce(w.t.Context()); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, text) || !slices.Contains(stopped.Choices, Accept) {
+	var stopped *snapshot.StoppedError
+	if _, err := c.RunOnce(w.t.Context()); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, text) ||
+		!slices.Contains(stopped.Choices, snapshot.Accept) {
 		w.t.Fatalf("the round returns %v, want a stop with %q", err, text)
 	}
 }
@@ -48,10 +51,10 @@ func (w *world) wantMatch() {
 // restore begins the next incarnation, whose logs end at ends.
 func (w *world) restore(ends ...record.Offset) {
 	w.owner.Incarnation++
-	w.forks = map[int32]Fork{}
+	w.forks = map[int32]history.Fork{}
 	for p, end := range ends {
 		w.parts[p].Cut(end)
-		w.forks[int32(p)] = Fork{End: end}
+		w.forks[int32(p)] = history.Fork{End: end}
 	}
 }
 
@@ -102,8 +105,8 @@ func TestDivergedTableStopsUntilAccepted(t *testing.T) {
 				w.accept(c)
 				w.drain(c)
 				w.wantMatch()
-				if text, ok := c.main.meta.Properties()[PropertyDiverged]; ok {
-					t.Errorf("the table still has %s=%q", PropertyDiverged, text)
+				if text, ok := c.tables.Main.Meta.Properties()[snapshot.PropertyDiverged]; ok {
+					t.Errorf("the table still has %s=%q", snapshot.PropertyDiverged, text)
 				}
 			})
 		}
@@ -160,9 +163,9 @@ func TestStoppedTableFindsFurtherLosses(t *testing.T) {
 // The operator has copied the rows that the table reported. Shows that Accept removes no others,
 // and that it works once the table has reported them.
 func TestAcceptRemovesOnlyReportedRows(t *testing.T) {
-	for name, resolver := range map[string]func(*Committer) func(context.Context, Choice) error{
-		"committer": func(c *Committer) func(context.Context, Choice) error { return c.Resolve },
-		"loop": func(c *Committer) func(context.Context, Choice) error {
+	for name, resolver := range map[string]func(*Committer) func(context.Context, snapshot.Choice) error{
+		"committer": func(c *Committer) func(context.Context, snapshot.Choice) error { return c.Resolve },
+		"loop": func(c *Committer) func(context.Context, snapshot.Choice) error {
 			// Only the task runs, so that no round reports the loss before it.
 			return newLoop(t, c, LoopConfig{}).Resolve
 		},
@@ -170,11 +173,11 @@ func TestAcceptRemovesOnlyReportedRows(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w, c := stoppedWorld(t)
 			rows, resolve := w.texts(), resolver(c)
-			if err := resolve(t.Context(), Accept); err == nil || !strings.Contains(err.Error(), "partition 1 from offset 2.") {
+			if err := resolve(t.Context(), snapshot.Accept); err == nil || !strings.Contains(err.Error(), "partition 1 from offset 2.") {
 				t.Errorf("Accept returns %v, want the further loss", err)
 			}
 			w.equal("the table", w.texts(), rows)
-			if err := resolve(t.Context(), Accept); err != nil {
+			if err := resolve(t.Context(), snapshot.Accept); err != nil {
 				t.Fatal(err)
 			}
 			w.drain(c)
@@ -191,8 +194,8 @@ func TestOldDeadLettersDoNotStopATable(t *testing.T) {
 	t.Run("missed loss", func(t *testing.T) {
 		w := divergedWorld(t)
 		missed := w.committer()
-		missed.cfg.Forks = func(context.Context, uint64) (map[int32]Fork, bool, error) {
-			return map[int32]Fork{0: {End: 4}}, true, nil
+		missed.cfg.History.Forks = func(context.Context, uint64) (map[int32]history.Fork, bool, error) {
+			return map[int32]history.Fork{0: {End: 4}}, true, nil
 		}
 		w.parts[0].Cut(4)
 		appendEach(w.parts[0], 66, `{"carrier": "B6"}`, `{"carrier": "WN"}`)
@@ -246,7 +249,7 @@ func TestTransactionThatLostItsMarker(t *testing.T) {
 		w.drain(w.committer())
 		begin()
 		w.restore(2)
-		w.bucket, w.forks[0] = nil, Fork{End: 2, Uncommitted: []record.Offset{1}}
+		w.bucket, w.forks[0] = nil, history.Fork{End: 2, Uncommitted: []record.Offset{1}}
 		w.parts[0].EndTxn(7, false)
 		c := w.committer()
 		if committed {
@@ -312,7 +315,9 @@ func TestHealthyTableIsNotStopped(t *testing.T) {
 			p.AppendValues("c")
 			w.restore(3)
 			restored := w.committer()
-			restored.cfg.Forks = func(context.Context, uint64) (map[int32]Fork, bool, error) { return nil, false, logio.ErrStorage }
+			restored.cfg.History.Forks = func(context.Context, uint64) (map[int32]history.Fork, bool, error) {
+				return nil, false, logio.ErrStorage
+			}
 			for _, c := range []*Committer{c, restored} {
 				if _, err := c.RunOnce(w.t.Context()); !errors.Is(err, logio.ErrStorage) {
 					w.t.Fatalf("the round returns %v, want the bucket's error", err)
@@ -391,11 +396,11 @@ func TestAcceptSurvivesACrashAtEveryWrite(t *testing.T) {
 func TestRollbackDoesNotHideADivergence(t *testing.T) {
 	w := divergedWorld(t)
 	c := w.committer()
-	if err := c.main.load(t.Context()); err != nil {
+	if err := c.tables.Main.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	back := icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, *c.main.meta.CurrentSnapshot().ParentSnapshotID, icetable.BranchRef, 0, 0, 0)
-	if err := c.main.send(t.Context(), nil, []icetable.Update{back}); err != nil {
+	back := icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, *c.tables.Main.Meta.CurrentSnapshot().ParentSnapshotID, icetable.BranchRef, 0, 0, 0)
+	if err := c.tables.Main.Send(t.Context(), nil, []icetable.Update{back}); err != nil {
 		t.Fatal(err)
 	}
 	w.wantStop(c, "rolled the table back")
@@ -416,13 +421,13 @@ func TestDivergedTableThatCannotGoBackIsReplaced(t *testing.T) {
 	w.restore(1)
 	c := w.committer()
 	w.wantStop(c, "from offset 1.")
-	if err := c.Resolve(t.Context(), Accept); !errors.Is(err, ErrNoChoice) || !strings.Contains(err.Error(), "rename or drop") {
+	if err := c.Resolve(t.Context(), snapshot.Accept); !errors.Is(err, snapshot.ErrNoChoice) || !strings.Contains(err.Error(), "rename or drop") {
 		t.Fatalf("Accept returns %v", err)
 	}
 	w.wantStop(c, "from offset 1.")
 	aside := ident()
 	aside.Name = "lost"
-	if err := w.catalog.RenameTable(t.Context(), ident(), aside, c.main.meta.TableUUID()); err != nil {
+	if err := w.catalog.RenameTable(t.Context(), ident(), aside, c.tables.Main.Meta.TableUUID()); err != nil {
 		t.Fatal(err)
 	}
 	w.drain(c)
@@ -435,10 +440,10 @@ func TestDivergedPropertyFormat(t *testing.T) {
 	c := w.committer()
 	w.drain(c)
 	for text, valid := range map[string]bool{"0:3 12:9007199254740993": true, "0": false, "0:-1": false} {
-		if err := c.main.send(t.Context(), nil, []icetable.Update{icetable.NewSetPropertiesUpdate(ice.Properties{"tidewater.diverged": text})}); err != nil {
+		if err := c.tables.Main.Commit(t.Context(), icetable.NewSetPropertiesUpdate(ice.Properties{"tidewater.diverged": text})); err != nil {
 			t.Fatal(err)
 		}
-		if d, err := c.main.storedDivergence(); (err == nil) != valid || valid && (d.String() != text || d[0] != 3) {
+		if d, err := c.tables.Main.Divergence(); (err == nil) != valid || valid && (d.String() != text || d[0] != 3) {
 			t.Errorf("%q is read as %v, error %v", text, d, err)
 		}
 	}

@@ -14,6 +14,10 @@ func TestTablesLetEnginesChangeRowsWhileTheyAreWritten(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues("x")
 	w.drain(c)
+	liveTable := ice.Properties{}
+	for _, statement := range []string{"delete", "update", "merge"} {
+		liveTable["write."+statement+".isolation-level"], liveTable["write."+statement+".mode"] = "snapshot", "merge-on-read"
+	}
 	properties := func() ice.Properties {
 		loaded, err := w.tables().LoadTable(t.Context(), ident())
 		if err != nil {

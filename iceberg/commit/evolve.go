@@ -9,23 +9,25 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
+	"tidewater/iceberg/translate"
 )
 
 // evolve adds the columns that the table lacks for values of that type, by a commit of its own. A
 // conflict is left to the next round.
-func (t *table) evolve(ctx context.Context, value *columns.Type) error {
-	return t.reshape(ctx, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
-		return columns.Evolve(current, lastColumnID, value, t.partitionNames())
+func evolve(ctx context.Context, t *snapshot.Table, value *columns.Type) error {
+	return reshape(ctx, t, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
+		return columns.Evolve(current, lastColumnID, value, t.PartitionNames())
 	})
 }
 
-// widen gives the table the columns of these types of values. One that does not fit beside
+// addTypes gives the table the columns of these types of values. One that does not fit beside
 // those before it is passed over: its values will be dead letters.
-func (t *table) widen(ctx context.Context, types []*columns.Type) error {
-	return t.reshape(ctx, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
+func addTypes(ctx context.Context, t *snapshot.Table, types []*columns.Type) error {
+	return reshape(ctx, t, func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error) {
 		wide := false
 		for _, value := range types {
-			next, changed, err := columns.Evolve(current, lastColumnID, value, t.partitionNames())
+			next, changed, err := columns.Evolve(current, lastColumnID, value, t.PartitionNames())
 			if err == nil && changed {
 				current, wide = next, true
 				lastColumnID = max(lastColumnID, next.HighestFieldID())
@@ -35,34 +37,22 @@ func (t *table) widen(ctx context.Context, types []*columns.Type) error {
 	})
 }
 
-// partitionNames returns the names of the fields of all partition specs that the table has or had.
-// Iceberg refuses a column of such a name, unless the field is that column itself.
-func (t *table) partitionNames() []string {
-	var names []string
-	for _, spec := range t.meta.PartitionSpecs() {
-		for _, f := range spec.Fields() {
-			names = append(names, f.Name)
-		}
-	}
-	return names
-}
-
 // reshape commits the schema that evolved returns for the table's, if that is another.
-func (t *table) reshape(ctx context.Context, evolved func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error)) error {
-	want, changed, err := evolved(t.meta.CurrentSchema(), t.meta.LastColumnID())
+func reshape(ctx context.Context, t *snapshot.Table, evolved func(current *ice.Schema, lastColumnID int) (*ice.Schema, bool, error)) error {
+	want, changed, err := evolved(t.Meta.CurrentSchema(), t.Meta.LastColumnID())
 	if err != nil {
-		return t.stopped(err.Error())
+		return t.Stopped(err.Error())
 	}
 	if !changed {
 		return nil
 	}
-	requirements := append(t.requirements(), icetable.AssertLastAssignedFieldID(t.meta.LastColumnID()))
-	err = t.send(ctx, requirements, setSchema(t.meta, want))
-	if err != nil && undecided(err) {
-		if errLoad := t.load(ctx); errLoad != nil {
+	requirements := append(t.Requirements(), icetable.AssertLastAssignedFieldID(t.Meta.LastColumnID()))
+	err = t.Send(ctx, requirements, setSchema(t.Meta, want))
+	if err != nil && snapshot.Undecided(err) {
+		if errLoad := t.Load(ctx); errLoad != nil {
 			return errLoad
 		}
-		if _, changed, _ = evolved(t.meta.CurrentSchema(), t.meta.LastColumnID()); !changed {
+		if _, changed, _ = evolved(t.Meta.CurrentSchema(), t.Meta.LastColumnID()); !changed {
 			return nil
 		}
 	}
@@ -91,26 +81,38 @@ func (a schemaAddition) MarshalJSON() ([]byte, error) {
 	return json.Marshal(map[string]any{"action": a.Action(), "schema": a.schema, "last-column-id": a.lastColumnID})
 }
 
+// schemaEvolver changes the columns of the topic's table when values require it.
+type schemaEvolver struct {
+	translator *translate.Translator
+	wanted     []*columns.Type // types of values for which the table has no columns yet
+	// takenOver: no takeover was due when the table was last checked, since it was prepared.
+	// takenOverAt was main's head then.
+	takenOver   bool
+	takenOverAt int64
+	notice      Notice
+}
+
 // addColumns gives the table the columns before which the last round has stopped. That is a commit
 // of its own, so that the schema has them before any file does.
-func (c *Committer) addColumns(ctx context.Context) error {
-	if err := c.main.widen(ctx, c.wanted); err != nil {
+func (e *schemaEvolver) addColumns(ctx context.Context, t *snapshot.Table, m mode.Mode) error {
+	if err := addTypes(ctx, t, e.wanted); err != nil {
 		return err
 	}
-	if !c.takenOver || len(c.wanted) > 0 || mayTakeOver(&c.main, c.takenOverAt) {
-		if err := takeOver(ctx, &c.main, c.spreader.local); err != nil {
+	// The check reads manifests. Only a start, new columns or an engine's rows can make it necessary.
+	if !e.takenOver || len(e.wanted) > 0 || mayTakeOver(t, e.takenOverAt) {
+		if err := takeOver(ctx, t, e.translator); err != nil {
 			return err
 		}
 	}
-	t, grown := &c.main, len(c.wanted) > 0
-	c.wanted, c.takenOver, c.takenOverAt = nil, true, head(t.meta)
-	if grown && c.cfg.Topic.Mode.Columns().Overflow && (columns.Full(t.meta.CurrentSchema()) || mode.Settled(t.meta.Schemas())) {
+	grown := len(e.wanted) > 0
+	e.wanted, e.takenOver, e.takenOverAt = nil, true, snapshot.Head(t.Meta)
+	if grown && m.Columns().Overflow && (columns.Full(t.Meta.CurrentSchema()) || mode.Settled(t.Meta.Schemas())) {
 		text := "new fields go to the column " + columns.ColumnOverflow + ", because the table has too many columns, or has changed them too often. " +
 			"Check whether a producer uses ids as the names of fields"
-		if err := t.send(ctx, t.requirements(), []icetable.Update{notify(t, text)}); err != nil {
+		if err := t.Commit(ctx, notify(t, text)); err != nil {
 			return err
 		}
 	}
-	c.notice = noticeOf(t.meta)
+	e.notice = noticeOf(t.Meta)
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
+	"tidewater/iceberg/snapshot"
 )
 
 // A user who may write to a topic's table commits a snapshot that names files of another table.
@@ -18,7 +19,7 @@ func TestExpiryDeletesNothingOfOtherTables(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues("x")
 	w.drain(c)
-	m := c.main.meta
+	m := c.tables.Main.Meta
 	parent := m.CurrentSnapshot()
 	key, err := w.fs().Key(parent.ManifestList)
 	if err != nil {
@@ -43,11 +44,11 @@ func TestExpiryDeletesNothingOfOtherTables(t *testing.T) {
 		w.parts[0].AppendValues("y")
 		w.drain(c)
 	}
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-	if err := c.expire(t.Context()); err != nil {
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
+	if err := c.maintainer.Expire(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if c.main.meta.SnapshotByID(7) != nil {
+	if c.tables.Main.Meta.SnapshotByID(7) != nil {
 		t.Fatal("the snapshot did not expire")
 	}
 	if _, err := w.store.Head(t.Context(), others); err != nil {
@@ -64,18 +65,18 @@ func TestExpirySparesATableInTheSameFolder(t *testing.T) {
 	w := newWorld(t, 1, false)
 	w.real = true
 	c := w.committer()
-	c.cfg.OtherFolders = w.tables().(*server.Server).OtherFolders
+	c.cfg.Maintain.OtherFolders = w.tables().(*server.Server).OtherFolders
 	for range expireBatch + 2 {
 		w.parts[0].AppendValues("x")
 		w.drain(c)
 	}
-	first := c.main.ancestry(head(c.main.meta))[expireBatch]
-	other := catalog.CreateRequest{Ident: named("other"), Schema: c.main.meta.CurrentSchema(), Location: c.main.meta.Location()}
+	first := icetable.AncestorsOf(snapshot.Head(c.tables.Main.Meta), c.tables.Main.Meta.SnapshotByID)[expireBatch]
+	other := catalog.CreateRequest{Ident: named("other"), Schema: c.tables.Main.Meta.CurrentSchema(), Location: c.tables.Main.Meta.Location()}
 	if _, err := w.tables().CreateTable(t.Context(), other); err != nil {
 		t.Fatal(err)
 	}
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-	if err := c.expire(t.Context()); err != nil || c.main.meta.SnapshotByID(first.SnapshotID) != nil {
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
+	if err := c.maintainer.Expire(t.Context()); err != nil || c.tables.Main.Meta.SnapshotByID(first.SnapshotID) != nil {
 		t.Fatalf("the snapshot did not expire: %v", err)
 	}
 	if _, err := w.fs().Read(t.Context(), first.ManifestList); err != nil {

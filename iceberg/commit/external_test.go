@@ -12,7 +12,10 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
 
@@ -120,7 +123,7 @@ func TestExternalTableLosesOnlyAbortedRows(t *testing.T) {
 	w.restore(3)
 	p.EndTxn(7, false)
 	p.Trim(1)
-	w.forks[0] = Fork{End: 3, Uncommitted: []record.Offset{1}}
+	w.forks[0] = history.Fork{End: 3, Uncommitted: []record.Offset{1}}
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 0, 2))
 }
@@ -155,7 +158,7 @@ func TestNewExternalTableGetsTheNextNumber(t *testing.T) {
 		w.drain(c)
 		name := numbered(ident(), number)
 		w.equal(name.Name, w.rows(name), want(0, rows...))
-		w.equal("its dead letters", w.rows(deadIdent(name)), want(0, 0))
+		w.equal("its dead letters", w.rows(snapshot.DeadIdent(name)), want(0, 0))
 		if found, err := FindExternal(t.Context(), w.catalog, ident(), w.owner.Topic); err != nil || found.Ident.Name != name.Name {
 			t.Fatalf("readers find %v: %v", found, err)
 		}
@@ -173,7 +176,7 @@ func TestNewExternalTableGetsTheNextNumber(t *testing.T) {
 	appendEach(w.parts[0], 1, "letter", goodFlight, goodFlight)
 	step(1, 1, 2)
 	w.restore(2)
-	w.forks[0] = Fork{End: 2, Base: 1, Pasts: []Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
+	w.forks[0] = history.Fork{End: 2, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
 	step(2, 1)
 	w.again()
 	appendEach(w.parts[0], 1, "letter", goodFlight, goodFlight, goodFlight)
@@ -187,7 +190,7 @@ func TestExternalTableNeedsNoHistory(t *testing.T) {
 	w.drain(w.committer())
 	theirs := *w.load(ident()).CurrentSnapshot()
 	theirs.SnapshotID, theirs.SequenceNumber, theirs.Summary = 7, theirs.SequenceNumber+1, &icetable.Summary{Operation: icetable.OpAppend}
-	w.update(icetable.NewAddSnapshotUpdate(&theirs), moveMain(w.load(ident()), 7))
+	w.update(icetable.NewAddSnapshotUpdate(&theirs), icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, 7, icetable.BranchRef, 0, 0, 0))
 	w.expireUntagged()
 	w.parts[0].AppendValues(goodFlight)
 	w.drain(w.committer())
@@ -241,10 +244,10 @@ func TestExternalUpsertTableGoesBackOrIsRebuilt(t *testing.T) {
 				return
 			}
 			_, err := c.RunOnce(t.Context())
-			if stopped, ok := errors.AsType[*StoppedError](err); !ok || !slices.Equal(stopped.Choices, []Choice{Rebuild}) {
+			if stopped, ok := errors.AsType[*snapshot.StoppedError](err); !ok || !slices.Equal(stopped.Choices, []snapshot.Choice{snapshot.Rebuild}) {
 				w.t.Fatalf("the round returns %v", err)
 			}
-			if err := c.Resolve(t.Context(), Rebuild); err != nil {
+			if err := c.Resolve(t.Context(), snapshot.Rebuild); err != nil {
 				w.t.Fatal(err)
 			}
 			w.drain(c)
@@ -259,7 +262,7 @@ func TestExternalUpsertTableGoesBackOrIsRebuilt(t *testing.T) {
 func TestExternalTableLosesNoFile(t *testing.T) {
 	w := newExternal(t, 1)
 	c := w.committer()
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
 	for range expireBatch + 2 {
 		w.parts[0].AppendValues(goodFlight)
 		w.drain(c)
@@ -269,9 +272,9 @@ func TestExternalTableLosesNoFile(t *testing.T) {
 		return len(page.Objects)
 	}
 	files := count()
-	w.clock = w.clock.Add(2 * OrphanAge)
-	for _, kind := range []JobKind{JobExpire, JobClean} {
-		if _, err := c.Maintain(t.Context(), Job{Kind: kind, Now: true}); err != nil {
+	w.clock = w.clock.Add(2 * maintain.OrphanAge)
+	for _, kind := range []maintain.JobKind{maintain.JobExpire, maintain.JobClean} {
+		if _, err := c.Maintain(t.Context(), maintain.Job{Kind: kind, Now: true}); err != nil {
 			t.Fatal(err)
 		}
 	}

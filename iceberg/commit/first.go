@@ -9,6 +9,7 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
@@ -24,14 +25,14 @@ var errNoValues = errors.New("the table is made with the first values, for its p
 // errEnough ends a look at the log.
 var errEnough = errors.New("enough was read")
 
-// excerpt is a partition of which a bounded part is read.
-type excerpt struct {
+// limitedSource is a partition of which a bounded part is read.
+type limitedSource struct {
 	translate.Source
 	left *int
 }
 
 // Read implements translate.Source.
-func (s excerpt) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+func (s limitedSource) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	if *s.left <= 0 {
 		return logio.ReadResult{}, errEnough
 	}
@@ -44,12 +45,12 @@ func (s excerpt) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResul
 
 // firstColumns adds the columns of the log's first values to sc, until those of spec are there:
 // a table is partitioned when it is created, and has no columns yet if the values bring them.
-func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText) (*ice.Schema, *ice.PartitionSpec, error) {
-	builder, err := columns.NewBuilder(sc, t.cfg.Topic.Mode.Columns())
+func firstColumns(ctx context.Context, cfg *Config, t *snapshot.Table, sc *ice.Schema, spec specText) (*ice.Schema, *ice.PartitionSpec, error) {
+	builder, err := columns.NewBuilder(sc, cfg.Topic.Mode.Columns())
 	if err != nil {
 		return nil, nil, err
 	}
-	rows := t.cfg.Topic.Rows().Rows(builder, mode.Table{Schema: sc})
+	rows := cfg.Topic.Rows().Rows(builder, mode.Table{Schema: sc})
 	bound, why := spec.bind(sc)
 	seen, left := 0, firstBytesMax
 	look := func(rec *record.Record) error {
@@ -71,13 +72,13 @@ func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText)
 		}
 		return nil
 	}
-	for _, s := range t.cfg.Sources() {
-		end := t.cfg.BucketEnd(s.ID())
+	for _, s := range cfg.Sources() {
+		end := cfg.BucketEnd(s.ID())
 		o, err := s.Offsets()
 		if err != nil {
 			return nil, nil, fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
 		}
-		err = translate.SomeRecords(ctx, excerpt{s, &left}, o.LogStart, min(o.LastStable, end), look)
+		err = translate.SomeRecords(ctx, limitedSource{s, &left}, o.LogStart, min(o.LastStable, end), look)
 		if errors.Is(err, errEnough) {
 			break
 		}
@@ -89,9 +90,9 @@ func (t *table) firstColumns(ctx context.Context, sc *ice.Schema, spec specText)
 	case why == nil:
 		return sc, bound, nil
 	case errors.Is(why, errTransform):
-		return nil, nil, t.stopped(why.Error() + "; change tidewater.iceberg.partition.spec, or fix the type with tidewater.iceberg.json.schema")
+		return nil, nil, t.Stopped(why.Error() + "; change tidewater.iceberg.partition.spec, or fix the type with tidewater.iceberg.json.schema")
 	case seen == 0:
 		return nil, nil, errNoValues
 	}
-	return nil, nil, t.stopped(why.Error() + ": none of the first values has it; change tidewater.iceberg.partition.spec, or write such a value")
+	return nil, nil, t.Stopped(why.Error() + ": none of the first values has it; change tidewater.iceberg.partition.spec, or write such a value")
 }

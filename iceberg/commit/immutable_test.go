@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/iceberg/maintain"
 	"tidewater/internal/objstore"
 )
 
@@ -21,14 +22,14 @@ func TestMaintenanceInAnImmutableBucket(t *testing.T) {
 	w.commits(c, 4)
 	w.merge(c)
 	w.clock = w.clock.Add(48 * time.Hour)
-	if r := w.maintain(c, Job{Kind: JobExpire, Keep: 1}); r.Snapshots == 0 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobExpire, Keep: 1}); r.Snapshots == 0 {
 		t.Error("no snapshot expired")
 	}
-	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); !r.Refused || r.Files != 0 || c.Status().Deleted != 0 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); !r.Refused || r.Files != 0 || c.Status().Deleted != 0 {
 		t.Errorf("report is %+v, and the status counts %d deleted files", r, c.Status().Deleted)
 	}
 	w.store.Rule = nil
-	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Refused || r.Files < 4 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); r.Refused || r.Files < 4 {
 		t.Errorf("with the right to delete, the report is %+v", r)
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(4)...))

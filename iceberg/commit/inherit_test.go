@@ -1,7 +1,6 @@
 package commit
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +17,9 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -34,7 +35,7 @@ func offsetIs(offset int64) ice.BooleanExpression {
 func (w *world) restoreTo(at time.Time, ends ...record.Offset) {
 	w.restore(ends...)
 	for p, f := range w.forks {
-		f.Base, f.Pasts = 1, []Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
+		f.Base, f.Pasts = 1, []history.Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
 		w.forks[p] = f
 		w.parts[p].Trim(f.End)
 	}
@@ -133,7 +134,7 @@ func TestRestoredTopicGetsItsHistory(t *testing.T) {
 			remove(w, 3)
 			remove(w, 5)
 			old, texts := w.load(ident()), w.texts()
-			w.update(icetable.NewSetSnapshotRefUpdate("audit", head(old), icetable.TagRef, 0, 0, 0))
+			w.update(icetable.NewSetSnapshotRefUpdate("audit", snapshot.Head(old), icetable.TagRef, 0, 0, 0))
 			w.restoreTo(time.Now().Add(time.Second), 7)
 			w.drain(w.committer())
 			w.equal("the values", w.texts(), texts[:5])
@@ -160,7 +161,7 @@ func TestTruncationKeepsDeletedRowsOut(t *testing.T) {
 			w.parts[0].AppendValues("a", "b", "c", "d", "e")
 			w.drain(w.committer())
 			remove(w, 1)
-			if err := w.truncate(divergence{0: 3}); err != nil {
+			if err := w.truncate(snapshot.PartitionOffsets{0: 3}); err != nil {
 				t.Fatal(err)
 			}
 			w.bucket = map[int32]record.Offset{0: 4}
@@ -184,7 +185,7 @@ func TestRestoreGoesBackBeforeADelete(t *testing.T) {
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 1, 2, 3))
 
-	other.forks = map[int32]Fork{0: {End: 4, Base: 1, Pasts: []Past{{Source: 1, At: at, Restored: at.Add(time.Millisecond)}}}}
+	other.forks = map[int32]history.Fork{0: {End: 4, Base: 1, Pasts: []history.Past{{Source: 1, At: at, Restored: at.Add(time.Millisecond)}}}}
 	other.drain(other.committer())
 	other.equal("the table that was changed since", other.rows(ident()), want(0, 1, 3))
 }
@@ -212,13 +213,15 @@ func (w *world) mount(end record.Offset, pending *bool) func() *Committer {
 	*pending = true
 	return func() *Committer {
 		c := w.committer()
-		c.cfg.Origin = func(context.Context) (*Origin, error) {
+		c.cfg.History.Origin = func(context.Context) (*history.Origin, error) {
 			if !*pending {
 				return nil, nil
 			}
-			return &Origin{Catalog: w.tables(), Ident: ident(), Topic: old, Past: Past{Source: 1}, Newest: 1,
-				Forks: func(context.Context, uint64) (map[int32]Fork, error) { return map[int32]Fork{0: {End: end}}, nil },
-				Done:  func(context.Context) error { *pending = false; return nil }}, nil
+			return &history.Origin{Catalog: w.tables(), Ident: ident(), Topic: old, Past: history.Past{Source: 1}, Newest: 1,
+				Forks: func(context.Context, uint64) (map[int32]history.Fork, error) {
+					return map[int32]history.Fork{0: {End: end}}, nil
+				},
+				Done: func(context.Context) error { *pending = false; return nil }}, nil
 		}
 		return c
 	}
@@ -237,7 +240,7 @@ func TestHistorySurvivesACrashAtEveryWrite(t *testing.T) {
 		w, pending := full.clone(), false
 		committer, old := w.committer, named("flights__before_restore_2")
 		if mounted {
-			committer, old = w.mount(4, &pending), asideNames(ident(), full.owner.Topic)[0]
+			committer, old = w.mount(4, &pending), snapshot.AsideNames(ident(), full.owner.Topic)[0]
 		} else {
 			w.parts = []*icebergtest.Partition{icebergtest.NewPartition(w.owner.Topic, 0)}
 			w.parts[0].Skip(4)
@@ -307,29 +310,13 @@ func TestUndoneRestoreGetsTheFirstHistory(t *testing.T) {
 	w.drain(w.committer())
 	w.restoreTo(time.Now(), 4)
 	c := w.committer()
-	c.cfg.RoundBytes = 1 // a file in each round
-	c.cfg.Forks = func(_ context.Context, incarnation uint64) (map[int32]Fork, bool, error) {
-		return map[int32]Fork{0: {End: map[uint64]record.Offset{1: 4, 2: 2}[incarnation], Base: 1, Pasts: w.forks[0].Pasts}}, true, nil
+	c.cfg.History.CopyBytes = 1 // a file in each round
+	c.cfg.History.Forks = func(_ context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
+		return map[int32]history.Fork{0: {End: map[uint64]record.Offset{1: 4, 2: 2}[incarnation], Base: 1, Pasts: w.forks[0].Pasts}}, true, nil
 	}
 	w.drain(c)
 	w.equal("the table", w.texts(), texts[:4])
 	w.equal("the table in between", w.rows(named("flights__before_restore_3")), want(0, upTo(5)...))
-}
-
-// A file that is larger than the memory for it is copied whole, and only if it has its listed size.
-func TestLargeFileIsCopiedInPieces(t *testing.T) {
-	w := newWorld(t, 1, false)
-	cfg, body := w.config(), bytes.Repeat([]byte("0123456"), copyPieceBytes/6)
-	if err := w.mem.Put(t.Context(), "from", body); err != nil {
-		t.Fatal(err)
-	}
-	for size, fits := range map[int]bool{len(body): true, len(body) - 1: false, len(body) + 1: false} {
-		to := w.fs().Location(fmt.Sprint(size))
-		err := copyObject(t.Context(), &cfg, "from", to, int64(size))
-		if got, _ := w.fs().Read(t.Context(), to); (err == nil) != fits || bytes.Equal(got, body) != fits {
-			t.Errorf("a listed size of %d: the copy has %d bytes, error %v", size, len(got), err)
-		}
-	}
 }
 
 // A restore has brought a topic back whose names a later topic had taken, and has ended before it
@@ -419,7 +406,7 @@ func TestHistoryOfAnAdvancingTableMissesNoDeadLetter(t *testing.T) {
 		w.parts[0] = icebergtest.NewPartition(w.owner.Topic, 0)
 		w.parts[0].Skip(6)
 		w.parts[0].AppendValues("bad", `{"carrier": "DL"}`)
-		c.cfg.Ident, c.main.ident, c.cfg.RoundBytes = named("copy"), named("copy"), 1 // a file in each round
+		c.cfg.Ident, c.tables.Main.Ident, c.cfg.History.CopyBytes = named("copy"), named("copy"), 1 // a file in each round
 		for rounds = 0; pending; rounds++ {
 			if rounds == advanceAt {
 				w.drain(live)
@@ -431,6 +418,6 @@ func TestHistoryOfAnAdvancingTableMissesNoDeadLetter(t *testing.T) {
 		w.drain(c)
 		when := fmt.Sprintf("after an advance before round %d, ", advanceAt)
 		w.equal(when+"the table", w.rows(named("copy")), want(0, 0, 2, 4, 7))
-		w.equal(when+"the dead letters", w.rows(named("copy"+DeadSuffix)), want(0, 1, 3, 5, 6))
+		w.equal(when+"the dead letters", w.rows(named("copy"+snapshot.DeadSuffix)), want(0, 1, 3, 5, 6))
 	}
 }

@@ -12,7 +12,10 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 )
 
 // Incarnation 2 has lost the records from offset 2 on, and an operator has accepted that.
@@ -66,7 +69,7 @@ func TestRowsThatARecoveryHasLostGetNoBranch(t *testing.T) {
 	w.drain(w.committer())
 	w.restore(3)
 	c := w.committer()
-	w.update(icetable.NewSetPropertiesUpdate(ice.Properties{PropertyDiverged: "0:1"}))
+	w.update(icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyDiverged: "0:1"}))
 	w.accept(c)
 	w.equal("the table", w.rows(ident()), want(0, 0))
 	for name := range w.load(ident()).Refs() {
@@ -79,43 +82,18 @@ func TestRowsThatARecoveryHasLostGetNoBranch(t *testing.T) {
 // The snapshot before a removal stays for the restore window, however old it was at the removal.
 // The window at the time of the expiry counts.
 func TestBranchOfARemovalExpiresWithTheRestoreWindow(t *testing.T) {
-	w := newWorld(t, 1, true)
-	w.parts[0].AppendValues(goodValue, goodValue)
-	w.drain(w.committer())
-	before := head(w.load(ident()))
+	w := withAbortedTransaction(t, func(*world) {})
 	removed, c := time.Now().Add(3*testWindow), w.committer()
+	c.cfg.Now, c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = func() time.Time { return removed }, 1, 1
 	w.drain(c)
-	c.cfg.Now, c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = func() time.Time { return removed }, 1, 1
-	w.update(keepHead(&c.main, beforeAbort)[0])
-	w.parts[0].AppendValues(goodValue)
-	w.drain(w.committer())
-	if err := c.main.load(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	c.tables.Dead = nil                                     // only the topic's table counts
+	older := int64(len(c.tables.Main.Meta.Snapshots())) - 2 // than the removal and the snapshot before it
 	for _, window := range []time.Duration{testWindow, 7 * testWindow, time.Hour} {
 		c.cfg.RestoreWindow = func() time.Duration { return window }
-		for after, expires := range map[time.Duration]bool{window - time.Minute: false, window + time.Minute: true} {
-			if x := c.main.due(removed.Add(after), Job{}); slices.Contains(x.snapshots, before) != expires || (len(x.refs) == 1) != expires {
+		for after, expires := range map[time.Duration]int64{window - time.Minute: 0, window + time.Minute: 1} {
+			if x := w.expiring(c, removed.Add(after)); x.Snapshots != older+expires || x.Refs != expires {
 				t.Errorf("%s after the removal, with a window of %s, this expires: %+v", after, window, x)
 			}
-		}
-	}
-}
-
-func TestNamesOfKeptBranches(t *testing.T) {
-	for name, want := range map[string]keptBranch{
-		"tidewater-before-rollback-2-17-1700000000000-9": {beforeRollback, 2, 17, 1_700_000_000_000, 9},
-		"tidewater-before-abort-2-17-5":                  {beforeAbort, 2, 17, 5, 0},
-		"tidewater-before-abort-2-17":                    {},
-		"tidewater-before-abort-2":                       {},
-		"tidewater-before-abort-2-17-x":                  {},
-		"tidewater-before-abort-2-17-5-5-5":              {},
-		"tidewater-before-abort-02-17-5":                 {},
-		"tidewater-before-lunch-2-17-5":                  {},
-		"abort-2-17-5":                                   {},
-	} {
-		if got, ok := parseKept(name); ok != (want != keptBranch{}) || ok && got != want {
-			t.Errorf("%s is %+v (%t), want %+v", name, got, ok, want)
 		}
 	}
 }
@@ -131,7 +109,7 @@ func (w *world) rollBack(id catalog.Ident, to int64) {
 }
 
 // resolve applies a choice with a new committer, and lets that catch up.
-func (w *world) resolve(choice Choice) {
+func (w *world) resolve(choice snapshot.Choice) {
 	w.t.Helper()
 	c := w.committer()
 	if err := c.Resolve(w.t.Context(), choice); err != nil {
@@ -140,9 +118,9 @@ func (w *world) resolve(choice Choice) {
 	w.drain(c)
 }
 
-func (w *world) keptNames() (names []string) {
+func (w *world) keptNames(change string) (names []string) {
 	for name := range w.load(ident()).Refs() {
-		if strings.HasPrefix(name, keptPrefix) {
+		if strings.HasPrefix(name, "tidewater-before-"+change) {
 			names = append(names, name)
 		}
 	}
@@ -161,20 +139,20 @@ func TestRestoreUndoesARollbackWhoseSnapshotsHaveExpired(t *testing.T) {
 		"retranslate": {rows: []int{0, 2, 3}, then: func(w *world, first int64) {
 			add(w)
 			w.rollBack(ident(), first)
-			w.resolve(Retranslate)
+			w.resolve(snapshot.Retranslate)
 		}},
-		"accept": {rows: []int{0, 2, 3}, then: func(w *world, first int64) { add(w); w.rollBack(ident(), first); w.resolve(Accept) }},
+		"accept": {rows: []int{0, 2, 3}, then: func(w *world, first int64) { add(w); w.rollBack(ident(), first); w.resolve(snapshot.Accept) }},
 		"twice": {rows: []int{0, 2, 3}, then: func(w *world, first int64) {
 			w.rollBack(ident(), first)
 			add(w)
 			w.rollBack(ident(), first)
-			w.resolve(Retranslate)
+			w.resolve(snapshot.Retranslate)
 		}},
 		"an operator expires an idle table": {rows: []int{0, 2}, then: func(w *world, first int64) {
 			w.rollBack(ident(), first)
 			c := w.committer()
 			w.drain(c)
-			if _, err := c.Maintain(w.t.Context(), Job{Kind: JobExpire, Keep: 1, OlderThan: new(time.Duration)}); err != nil {
+			if _, err := c.Maintain(w.t.Context(), maintain.Job{Kind: maintain.JobExpire, Keep: 1, OlderThan: new(time.Duration)}); err != nil {
 				w.t.Fatal(err)
 			}
 		}},
@@ -182,7 +160,7 @@ func TestRestoreUndoesARollbackWhoseSnapshotsHaveExpired(t *testing.T) {
 			w.restore(3)
 			add(w)
 			w.rollBack(ident(), first)
-			w.resolve(Retranslate)
+			w.resolve(snapshot.Retranslate)
 			w.parts[0].Cut(3)
 			w.parts[0].AppendValues(goodValue)
 		}},
@@ -191,7 +169,7 @@ func TestRestoreUndoesARollbackWhoseSnapshotsHaveExpired(t *testing.T) {
 			w := inPast(t)
 			w.parts[0].AppendValues(goodValue, goodValue, goodValue)
 			w.drain(w.committer())
-			first := head(w.load(ident()))
+			first := snapshot.Head(w.load(ident()))
 			w.delete(offsetIs(1))
 			at := w.moment()
 			test.then(w, first)
@@ -207,7 +185,7 @@ func TestRestoreKeepsAnEarlierRollbackWithABranch(t *testing.T) {
 	w := inPast(t)
 	w.parts[0].AppendValues(goodValue, goodValue)
 	w.drain(w.committer())
-	first := head(w.load(ident()))
+	first := snapshot.Head(w.load(ident()))
 	w.delete(offsetIs(1))
 	w.rollBack(ident(), first)
 	w.parts[0].AppendValues(goodValue)
@@ -223,17 +201,17 @@ func TestDroppedBranchOfARollbackStaysAway(t *testing.T) {
 	w := inPast(t)
 	add := func() { w.parts[0].AppendValues(goodValue); w.drain(w.committer()) }
 	add()
-	first := head(w.load(ident()))
+	first := snapshot.Head(w.load(ident()))
 	add()
 	w.rollBack(ident(), first)
-	w.resolve(Retranslate)
-	names := w.keptNames()
+	w.resolve(snapshot.Retranslate)
+	names := w.keptNames("")
 	if len(names) != 1 {
 		t.Fatalf("the table has the branches %v, want one", names)
 	}
 	w.update(icetable.NewRemoveSnapshotRefUpdate(names[0]))
-	if add(); len(w.keptNames()) > 0 {
-		t.Errorf("the table has the branches %v", w.keptNames())
+	if add(); len(w.keptNames("")) > 0 {
+		t.Errorf("the table has the branches %v", w.keptNames(""))
 	}
 }
 
@@ -241,7 +219,11 @@ func TestDroppedBranchOfARollbackStaysAway(t *testing.T) {
 // a branch.
 func TestBranchesOfUsersChangesAreBounded(t *testing.T) {
 	w := inPast(t)
-	add := func() int64 { w.parts[0].AppendValues(goodValue); w.drain(w.committer()); return head(w.load(ident())) }
+	add := func() int64 {
+		w.parts[0].AppendValues(goodValue)
+		w.drain(w.committer())
+		return snapshot.Head(w.load(ident()))
+	}
 	first, _, third := add(), add(), add()
 	for range keptMax + 5 {
 		for _, to := range []int64{first, third} {
@@ -251,25 +233,10 @@ func TestBranchesOfUsersChangesAreBounded(t *testing.T) {
 			w.load(ident())
 		}
 	}
-	for _, change := range []string{beforeCommit, beforeRollback} {
-		if n := len(keptOf(&table{meta: w.load(ident())}, change)); n != keptMax {
+	for _, change := range []string{"commit", "rollback"} {
+		if n := len(w.keptNames(change)); n != keptMax {
 			t.Errorf("the table has %d branches for the change %q, want %d", n, change, keptMax)
 		}
-	}
-}
-
-// The branches that stay cover the whole window, and the newest changes.
-func TestThinningDropsTheBranchesOfABurst(t *testing.T) {
-	var all, want []keptSnapshot
-	for hour := range int64(keptMax - keptNewest) {
-		for ms := range int64(20) {
-			all = append(all, keptSnapshot{keptBranch: keptBranch{atMs: hour*3_600_000 + ms}})
-		}
-		want = append(want, all[len(all)-20])
-	}
-	want = append(want, all[len(all)-keptNewest:]...)
-	if got, _ := thin(all); !slices.Equal(got, want) {
-		t.Errorf("these stay: %v", got)
 	}
 }
 
@@ -313,15 +280,15 @@ func TestRestoreUndoesADeleteInAnIdleTable(t *testing.T) {
 	w.parts[0].AppendValues(goodValue)
 	w.drain(c)
 	w.expireAll(ident())
-	if _, err := c.Maintain(t.Context(), Job{Kind: JobExpire, Keep: 1, OlderThan: new(time.Duration)}); err != nil {
+	if _, err := c.Maintain(t.Context(), maintain.Job{Kind: maintain.JobExpire, Keep: 1, OlderThan: new(time.Duration)}); err != nil {
 		t.Fatal(err)
 	}
 	w.restore(6)
 	w.drain(w.backToFirst(at, 6, 6))
 	w.equal("the table", w.rows(ident()), want(0, 2, 3, 4, 5))
 
-	if x := c.main.due(time.Now().Add(testWindow+time.Hour), Job{}); len(x.refs) != 3 {
-		t.Errorf("after the window, these branches expire: %v; want two, and one for the offsets", x.refs)
+	if x := w.expiring(c, time.Now().Add(testWindow+time.Hour)); x.Refs != 3 {
+		t.Errorf("after the window, %d branches expire; want two, and one for the offsets", x.Refs)
 	}
 }
 
@@ -357,14 +324,14 @@ func TestWhichCommitsGetABranch(t *testing.T) {
 	w.drain(c)
 	w.merge(c)
 	w.update(icetable.NewSetPropertiesUpdate(ice.Properties{"a": "b"}))
-	if names := w.keptNames(); len(names) > 0 {
+	if names := w.keptNames(""); len(names) > 0 {
 		t.Errorf("commits of the broker and a new property have the branches %v", names)
 	}
 	before := w.load(ident())
 	w.delete(offsetIs(0))
 	old := catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + "__before_restore_2"}
-	if updates := KeepBeforeChange(old, ident(), before, w.load(ident()), 1, time.Now()); len(updates) > 0 || len(w.keptNames()) != 1 {
-		t.Errorf("a delete has the branches %v, and %d updates in an old table", w.keptNames(), len(updates))
+	if updates := history.KeepBeforeChange(old, ident(), before, w.load(ident()), 1, time.Now()); len(updates) > 0 || len(w.keptNames("")) != 1 {
+		t.Errorf("a delete has the branches %v, and %d updates in an old table", w.keptNames(""), len(updates))
 	}
 }
 
@@ -374,7 +341,7 @@ func TestRollbackAfterARecoveryIsNotUndone(t *testing.T) {
 	w := inPast(t)
 	appendEach(w.parts[0], 1, goodValue)
 	w.drain(w.committer())
-	first := head(w.load(ident()))
+	first := snapshot.Head(w.load(ident()))
 	w.parts[0].AppendValues(`{"carrier": "lost"}`)
 	w.drain(w.committer())
 	w.parts[0].Cut(1)
@@ -382,7 +349,7 @@ func TestRollbackAfterARecoveryIsNotUndone(t *testing.T) {
 	w.wantStop(w.committer(), "")
 	at := w.moment()
 	w.rollBack(ident(), first)
-	w.resolve(Retranslate)
+	w.resolve(snapshot.Retranslate)
 	w.drain(w.backToFirst(at, 3, 3))
 	w.wantMatch()
 }
@@ -400,7 +367,7 @@ func TestRollbackDoesNotMakeARestoreARecovery(t *testing.T) {
 	w.delete(offsetIs(0))
 	at := w.moment()
 	w.delete(offsetIs(1))
-	deleted := head(w.load(ident()))
+	deleted := snapshot.Head(w.load(ident()))
 	write(4)
 	w.rollBack(ident(), deleted)
 	w.restore(2)
@@ -437,53 +404,13 @@ func TestBranchAfterAnAcceptDoesNotHideItsBranch(t *testing.T) {
 		w.moment()
 	}
 	w.delete(offsetIs(0))
-	if _, err := c.Maintain(t.Context(), Job{Kind: JobExpire}); err != nil {
+	if _, err := c.Maintain(t.Context(), maintain.Job{Kind: maintain.JobExpire}); err != nil {
 		t.Fatal(err)
 	}
 	w.expireAll(ident())
 	appendEach(w.parts[0], 1, goodValue, goodValue)
 	w.drain(w.backToFirst(at, 5, 3))
 	w.equal("the table", w.rows(ident()), want(0, 0, 1, 2, 3))
-}
-
-// A user moves main back and forth between two snapshots, which may be large. A walk holds each of
-// them once.
-func TestStepsShareTheirSnapshots(t *testing.T) {
-	w := inPast(t)
-	add := func() int64 { w.parts[0].AppendValues(goodValue); w.drain(w.committer()); return head(w.load(ident())) }
-	ids := []int64{add(), add()}
-	for i := range 9 {
-		w.rollBack(ident(), ids[i%2])
-	}
-	all, copies := indexed(&table{meta: w.load(ident())}), map[*icetable.Snapshot]bool{}
-	for s := range stepsOf(all, all.meta.SnapshotByID(ids[0]), slices.Collect(all.meta.SnapshotLogs())) {
-		copies[s.to] = true
-	}
-	if len(copies) != 2 {
-		t.Errorf("the steps hold %d snapshots, want 2", len(copies))
-	}
-}
-
-// A user makes more branches with our names than a commit can remove.
-func TestForgedBranchesDoNotGrowACommit(t *testing.T) {
-	s := icetable.Snapshot{SnapshotID: 1, SequenceNumber: 1, Summary: &icetable.Summary{Properties: ice.Properties{}}}
-	meta := &linked{Metadata: newTableMetadata(t), snapshots: []icetable.Snapshot{s}, refs: map[string]icetable.SnapshotRef{}}
-	meta.refs[icetable.MainBranch] = icetable.SnapshotRef{SnapshotID: 1}
-	for i := range int64(1000) {
-		for _, change := range []string{beforeCommit, beforeAccept} {
-			meta.refs[keptBranch{change, 1, 1, i + 1, 0}.String()] = icetable.SnapshotRef{SnapshotID: 1}
-		}
-	}
-	forged := &table{cfg: new(newWorld(t, 1, true).config()), meta: meta, recovering: true}
-	if n, m := len(advance(forged, &s)), len(keepHead(forged, beforeAccept)); max(n, m) > droppedMax+2 {
-		t.Errorf("the commits have %d and %d updates", n, m)
-	}
-}
-
-func newTableMetadata(t *testing.T) icetable.Metadata {
-	w := newWorld(t, 1, true)
-	w.drain(w.committer())
-	return w.load(ident())
 }
 
 // An engine changes an idle table in a commit of two snapshots, and expires all that it can. The
@@ -508,9 +435,9 @@ func TestLaterBranchDoesNotRedateADelete(t *testing.T) {
 	w := inPast(t)
 	w.parts[0].AppendValues(goodValue, goodValue, goodValue)
 	w.drain(w.committer())
-	first := head(w.load(ident()))
+	first := snapshot.Head(w.load(ident()))
 	w.delete(offsetIs(0))
-	w.update(icetable.NewRemoveSnapshotRefUpdate(w.keptNames()[0]))
+	w.update(icetable.NewRemoveSnapshotRefUpdate(w.keptNames("")[0]))
 	at := w.moment()
 	w.rollBack(ident(), first)
 	w.moment()

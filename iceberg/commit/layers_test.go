@@ -11,7 +11,9 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -116,7 +118,7 @@ func TestKeptTransactionHasItsRowsAndLetters(t *testing.T) {
 
 			write(false)
 			w.restore(8)
-			w.forks[0] = Fork{End: 8, Uncommitted: []record.Offset{2}, Aborted: map[record.Offset][]translate.Span{2: {{From: 2, To: 4}}}}
+			w.forks[0] = history.Fork{End: 8, Uncommitted: []record.Offset{2}, Aborted: map[record.Offset][]translate.Span{2: {{From: 2, To: 4}}}}
 			if _, err := w.match(); err != nil {
 				t.Fatal(err)
 			}
@@ -140,9 +142,9 @@ func TestKeptTransactionHasItsRowsAndLetters(t *testing.T) {
 // Its log equals those of the incarnations 1 and 2 up to the two offsets.
 func (w *world) backToFirst(at time.Time, first, second record.Offset) *Committer {
 	w.owner.Incarnation = 3
-	c, pasts := w.committer(), []Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
-	c.cfg.Forks = func(_ context.Context, incarnation uint64) (map[int32]Fork, bool, error) {
-		return map[int32]Fork{0: {End: map[uint64]record.Offset{1: first, 2: second}[incarnation], Base: 1, Pasts: pasts}}, true, nil
+	c, pasts := w.committer(), []history.Past{{Source: 1, At: at, Restored: time.Now().Add(time.Second)}}
+	c.cfg.History.Forks = func(_ context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
+		return map[int32]history.Fork{0: {End: map[uint64]record.Offset{1: first, 2: second}[incarnation], Base: 1, Pasts: pasts}}, true, nil
 	}
 	return c
 }
@@ -163,7 +165,7 @@ func TestTableGoesBackForMissingLetters(t *testing.T) {
 	at := w.moment()
 	write(false)
 	w.restore(4)
-	w.forks[0] = Fork{End: 4, Uncommitted: []record.Offset{1}}
+	w.forks[0] = history.Fork{End: 4, Uncommitted: []record.Offset{1}}
 	w.drain(w.committer())
 	w.keepHeadOnly(w.deadIdent())
 	write(true)
@@ -209,33 +211,19 @@ func TestRollbackDoesNotRedateADelete(t *testing.T) {
 	w.parts[0].AppendValues(goodValue, goodValue)
 	w.drain(w.committer())
 	w.delete(offsetIs(0))
-	deleted := head(w.load(ident()))
+	deleted := snapshot.Head(w.load(ident()))
 	w.parts[0].AppendValues(goodValue)
 	w.drain(w.committer())
-	between, at := head(w.load(ident())), w.moment()
+	between, at := snapshot.Head(w.load(ident())), w.moment()
 	w.clock = time.Now()
 	w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, deleted, icetable.BranchRef, 0, 0, 0))
-	for _, name := range w.keptNames() {
+	for _, name := range w.keptNames("") {
 		w.update(icetable.NewRemoveSnapshotRefUpdate(name))
 	}
 	w.update(icetable.NewRemoveSnapshotsUpdate([]int64{between}, false))
 	w.restoreTo(at, 2)
 	w.drain(w.committer())
 	w.equal("the table", w.rows(ident()), want(0, 1))
-}
-
-// A second plan reuses no copy of a file if other rows of it have to be left out now.
-func TestLayerKeyCoversWhatIsLeftOut(t *testing.T) {
-	keys := map[string]bool{}
-	for _, l := range []*layer{
-		{}, {cut: map[int32]record.Offset{0: 5}}, {cut: map[int32]record.Offset{0: 4}}, {starts: map[int32]record.Offset{0: 5}},
-		{aborted: rowSpans{0: {{From: 1, To: 2}}}},
-	} {
-		if l.seal(); keys[l.key] {
-			t.Errorf("%+v has the key of another layer", l)
-		}
-		keys[l.key] = true
-	}
 }
 
 // A restore undoes a rollback after its time, also one past a snapshot of the broker. It keeps an
@@ -254,7 +242,7 @@ func TestRestoreUndoesALaterRollback(t *testing.T) {
 			w := inPast(t)
 			w.parts[0].AppendValues(goodValue, goodValue, goodValue)
 			w.drain(w.committer())
-			first := head(w.load(ident()))
+			first := snapshot.Head(w.load(ident()))
 			w.delete(offsetIs(1))
 			for _, value := range test.more {
 				w.parts[0].AppendValues(value)

@@ -14,8 +14,10 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 	"tidewater/internal/tablefile"
 )
@@ -107,7 +109,7 @@ func TestFileAboveTheLimitsFailsNoRestore(t *testing.T) {
 			w.parts[0].AppendTxn(7, icebergtest.Rec{Value: []byte("c")})
 			w.restore(3)
 			w.parts[0].EndTxn(7, false)
-			w.forks[0] = Fork{End: 3, Uncommitted: []record.Offset{2}}
+			w.forks[0] = history.Fork{End: 3, Uncommitted: []record.Offset{2}}
 			c := w.committer()
 			_, err := c.RunOnce(t.Context())
 			if !needsOperator(err) || !strings.Contains(err.Error(), "drop") {
@@ -167,7 +169,7 @@ func TestRewrittenFileKeepsItsPartition(t *testing.T) {
 	w.update(icetable.NewAddPartitionSpecUpdate(new(ice.NewPartitionSpecID(1,
 		ice.PartitionField{SourceIDs: []int{2}, FieldID: 1000, Name: "offset", Transform: ice.IdentityTransform{}})), false),
 		icetable.NewSetDefaultSpecUpdate(-1))
-	if err := w.truncate(divergence{0: 90}); err != nil {
+	if err := w.truncate(snapshot.PartitionOffsets{0: 90}); err != nil {
 		t.Fatal(err)
 	}
 	w.equal("the table", w.rows(ident()), want(0, upTo(90)[1:]...))

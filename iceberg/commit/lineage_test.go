@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/internal/record"
 	"tidewater/internal/testrace"
@@ -23,7 +24,7 @@ type tableState struct {
 // life is one incarnation: how it left its source, and its states in the middle and at its end.
 type life struct {
 	source       uint64
-	fork         Fork
+	fork         history.Fork
 	middle, last tableState
 }
 
@@ -31,8 +32,8 @@ type life struct {
 type lives []life
 
 // forks is Config.Forks for the newest incarnation.
-func (l lives) forks(_ context.Context, theirs uint64) (map[int32]Fork, bool, error) {
-	f, ours := Fork{End: math.MaxInt64}, uint64(len(l)-1)
+func (l lives) forks(_ context.Context, theirs uint64) (map[int32]history.Fork, bool, error) {
+	f, ours := history.Fork{End: math.MaxInt64}, uint64(len(l)-1)
 	for ours != theirs {
 		left := l[max(ours, theirs)]
 		f.End, f.Base = min(f.End, left.fork.End), left.source
@@ -42,7 +43,7 @@ func (l lives) forks(_ context.Context, theirs uint64) (map[int32]Fork, bool, er
 			theirs = left.source
 		}
 	}
-	return map[int32]Fork{0: f}, true, nil
+	return map[int32]history.Fork{0: f}, true, nil
 }
 
 // distinctNow returns a time that no snapshot of an engine has. The engine's clock is the real one.
@@ -72,7 +73,7 @@ func (l lives) restoreEach(before *world, further int, path string) {
 		next, want := life{source: uint64(len(l) - 1)}, l[len(l)-1].last
 		if source > 0 {
 			next.source, want = source, l[source].middle
-			next.fork.Pasts = []Past{{Source: source, At: want.at, Restored: distinctNow()}}
+			next.fork.Pasts = []history.Past{{Source: source, At: want.at, Restored: distinctNow()}}
 		}
 		next.fork.End = want.end
 		next.middle = tableState{distinctNow(), want.end, want.texts}
@@ -85,8 +86,8 @@ func (l lives) restoreEach(before *world, further int, path string) {
 		w.parts[0].Skip(want.end)
 		w.parts[0].Trim(want.end)
 		c := w.committer()
-		c.cfg.Forks = now.forks
-		if _, _, err := Match(w.t.Context(), c.cfg, nil); err != nil {
+		c.cfg.History.Forks = now.forks
+		if _, _, err := history.Match(w.t.Context(), &c.cfg.Config, &c.cfg.History, nil); err != nil {
 			w.t.Fatal(err)
 		}
 		if further > 0 {

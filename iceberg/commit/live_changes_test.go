@@ -15,8 +15,10 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -39,7 +41,7 @@ func TestWaitingFilesAreNoOrphans(t *testing.T) {
 		t.Fatal("committed without a catalog")
 	}
 	w.clock = w.clock.Add(48 * time.Hour)
-	if _, err := c.Maintain(t.Context(), Job{Kind: JobClean, Now: true}); !errors.Is(err, ErrNotReady) {
+	if _, err := c.Maintain(t.Context(), maintain.Job{Kind: maintain.JobClean, Now: true}); !errors.Is(err, ErrNotReady) {
 		t.Fatalf("cleaning during a pending round got %v, want %v", err, ErrNotReady)
 	}
 	w.catalog.Before = nil
@@ -109,7 +111,7 @@ func TestPartitionColumnLeavesTheSchema(t *testing.T) {
 // Somebody drops the table, or its dead letters, while the broker runs: the next record
 // creates it again, with all of the log, as the advice to drop it promises.
 func TestTableIsDroppedWhileRunning(t *testing.T) {
-	for _, dropped := range []string{"", DeadSuffix} {
+	for _, dropped := range []string{"", snapshot.DeadSuffix} {
 		w := newWorld(t, 1, true)
 		c := w.committer()
 		w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`, `{"carrier": "AA"}`)
@@ -182,7 +184,7 @@ func TestColumnIsDroppedWhileRunning(t *testing.T) {
 	w.parts[0].AppendValues(`{"carrier": "UA", "delay": 1}`)
 	w.drain(c)
 	var fields []ice.NestedField
-	for _, f := range c.main.meta.CurrentSchema().Fields() {
+	for _, f := range c.tables.Main.Meta.CurrentSchema().Fields() {
 		if f.Name != "delay" {
 			fields = append(fields, f)
 		}
@@ -242,7 +244,7 @@ func TestTableIsUpgraded(t *testing.T) {
 	}
 	w.drain(c)
 	w.equal("table", w.rows(ident()), want(0, upTo(14)...))
-	manifests, err := c.main.meta.CurrentSnapshot().Manifests(w.fs().IO(context.Background()))
+	manifests, err := c.tables.Main.Meta.CurrentSnapshot().Manifests(w.fs().IO(context.Background()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -292,7 +294,7 @@ func TestSnapshotsAreKeptAsTheTableSays(t *testing.T) {
 		w.parts[0].AppendValues("a")
 		w.drain(c)
 	}
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 2, 4
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 2, 4
 	for _, said := range []struct {
 		age, least string
 		kept       int
@@ -301,11 +303,11 @@ func TestSnapshotsAreKeptAsTheTableSays(t *testing.T) {
 		if _, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{properties}); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.main.load(context.Background()); err != nil {
+		if err := c.tables.Main.Load(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		// The library gives tables the true time.
-		if kept := all - len(c.main.due(time.Now().Add(time.Minute), Job{}).snapshots); kept != said.kept {
+		if kept := all - int(w.expiring(c, time.Now().Add(time.Minute)).Snapshots); kept != said.kept {
 			t.Errorf("%+v: %d snapshots are kept", said, kept)
 		}
 	}
@@ -321,26 +323,28 @@ func TestTagIsSetWhileSnapshotsExpire(t *testing.T) {
 		w.parts[0].AppendValues("a")
 		w.drain(c)
 	}
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
-	old := c.main.due(w.clock, Job{}).snapshots[0]
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
+	old := c.tables.Main.Meta.Snapshots()[3].SnapshotID
 	tag := icetable.NewSetSnapshotRefUpdate("audit", old, icetable.TagRef, 0, 0, 0)
 	if _, _, err := w.tables().CommitTable(context.Background(), ident(), nil, []icetable.Update{tag}); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := c.expire(context.Background()); err != nil {
+		if err := c.maintainer.Expire(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	tagged := map[string]int64{}
-	for name, ref := range c.main.meta.Refs() {
+	for name, ref := range c.tables.Main.Meta.Refs() {
 		tagged[name] = ref.SnapshotID
 	}
-	if n := len(c.main.meta.Snapshots()); tagged["audit"] != old || c.main.meta.SnapshotByID(old) == nil || n == 15 {
+	if n := len(c.tables.Main.Meta.Snapshots()); tagged["audit"] != old || c.tables.Main.Meta.SnapshotByID(old) == nil || n == 15 {
 		t.Fatalf("%v and %d snapshots are left, want %d among them", tagged, n, old)
 	}
-	if err := c.main.eachFile(context.Background(), func(string) bool { return true }); err != nil {
-		t.Fatal(err)
+	for _, s := range c.tables.Main.Meta.Snapshots() {
+		if _, err := c.tables.Main.Rows().AsOf(&s).Parts(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
@@ -353,14 +357,14 @@ func TestMetadataColumnsAreDropped(t *testing.T) {
 		c := w.committer()
 		w.parts[0].Append(icebergtest.Rec{Value: []byte(`bad`), Headers: []record.Header{{Key: "h"}}})
 		w.drain(c)
-		for _, table := range []*table{&c.main, c.dead} {
+		for _, table := range []*snapshot.Table{c.tables.Main, c.tables.Dead} {
 			var fields []ice.NestedField
-			for _, f := range table.meta.CurrentSchema().Fields() {
+			for _, f := range table.Meta.CurrentSchema().Fields() {
 				if f.Name != name {
 					fields = append(fields, f)
 				}
 			}
-			_, _, err := w.catalog.CommitTable(context.Background(), table.ident, nil, []icetable.Update{
+			_, _, err := w.catalog.CommitTable(context.Background(), table.Ident, nil, []icetable.Update{
 				icetable.NewAddSchemaUpdate(ice.NewSchema(7, fields...)), icetable.NewSetCurrentSchemaUpdate(-1)})
 			if err != nil {
 				t.Fatal(err)
@@ -394,7 +398,7 @@ func TestResolveWithoutDeadLetters(t *testing.T) {
 	if err := w.catalog.DropTable(context.Background(), w.deadIdent(), false); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Resolve(context.Background(), Accept); err != nil {
+	if err := c.Resolve(context.Background(), snapshot.Accept); err != nil {
 		t.Fatal(err)
 	}
 	w.drain(c)
@@ -411,7 +415,7 @@ func TestReasonOfDeadLettersIsChanged(t *testing.T) {
 		w.parts[0].AppendValues(`bad`)
 		w.drain(c)
 		var fields []ice.NestedField
-		for _, f := range c.dead.meta.CurrentSchema().Fields() {
+		for _, f := range c.tables.Dead.Meta.CurrentSchema().Fields() {
 			if f.Name == columns.ColumnReason {
 				f.Name = to
 			}
@@ -442,7 +446,7 @@ func TestFormerDeadLettersLoseTheirReason(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues(`bad`)
 	w.drain(c)
-	fields := c.dead.meta.CurrentSchema().Fields()
+	fields := c.tables.Dead.Meta.CurrentSchema().Fields()
 	_, _, err := w.catalog.CommitTable(context.Background(), w.deadIdent(), nil, []icetable.Update{
 		icetable.NewAddSchemaUpdate(ice.NewSchema(7, fields[:len(fields)-1]...)), icetable.NewSetCurrentSchemaUpdate(-1)})
 	if err != nil {
@@ -472,7 +476,7 @@ func TestFilesUnderAnotherSchemeAreNoOrphans(t *testing.T) {
 	w.parts[0].AppendValues("b")
 	w.drain(c)
 	w.clock = w.clock.Add(48 * time.Hour)
-	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files != 0 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); r.Files != 0 {
 		t.Errorf("%d files were deleted", r.Files)
 	}
 	w.equal("table", w.rows(ident()), want(0, 0, 1))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidewater/catalog"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
@@ -93,10 +94,10 @@ type Loop struct {
 	// faultySince is the same without outages; zero after one.
 	faultySince time.Time
 	unloadAt    time.Time // zero once that job is queued
-	schedule    schedule
-	gathered    gathered
-	demand      demand
-	upkeep      upkeep
+	schedule    roundSchedule
+	gathered    backlogEstimate
+	demand      readerState
+	upkeep      upkeepSchedule
 }
 
 // NewLoop makes the shell of c, which it owns from now on. The first Tick starts its work, which
@@ -108,10 +109,11 @@ func NewLoop(ctx context.Context, c *Committer, cfg LoopConfig) *Loop {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	now := c.cfg.Now()
 	l := &Loop{cfg: cfg, c: c, serial: cfg.Scheduler.Serial(), merges: cfg.Scheduler.Serial(), status: c.Status(),
-		schedule: schedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
+		schedule: roundSchedule{lag: cfg.TargetLag, phase: c.cfg.Random(), due: now},
 		upkeep:   newUpkeep(now, cfg.UpkeepSpread, c.cfg.Random())}
-	if c.spreader.wait = l.serial.Yield; c.cfg.External {
-		c.cfg.Catalog = yielding{c.cfg.Catalog, l.serial.Yield}
+	c.dispatcher.wait, c.dispatcher.mergeWait = l.serial.Yield, l.merges.Yield
+	if c.cfg.External {
+		c.cfg.Catalog = yieldingCatalog{c.cfg.Catalog, l.serial.Yield}
 	}
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	return l
@@ -132,7 +134,7 @@ func (l *Loop) Close() {
 // needsOperator reports whether trying again is of no use until somebody changed
 // something: the table, the topic's properties, a record.
 func needsOperator(err error) bool {
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	var invalid *translate.InvalidRecordError
 	return errors.As(err, &stopped) || errors.As(err, &invalid) || errors.Is(err, tablefile.ErrRefused) || errors.Is(err, catalog.ErrUnreadable)
 }
@@ -172,7 +174,7 @@ func (l *Loop) round(ctx context.Context) (round Round, err error) {
 	if l.err == nil {
 		l.failingSince, l.logged = began, nil
 	}
-	if err == nil || outage(err) {
+	if err == nil || snapshot.Unreachable(err) {
 		l.faultySince = time.Time{}
 	} else if l.faultySince.IsZero() {
 		l.faultySince = began

@@ -15,7 +15,7 @@ import (
 // has grown by some records, it reads the newest batch, and takes the others to be like it.
 
 const (
-	lookEvery = 500 * time.Millisecond
+	backlogCheckEvery = 500 * time.Millisecond
 	// sampleRecords of the default maximum size are the default GatherBytes.
 	sampleRecords = 32
 	// misjudgedPause follows a round that found far less than the estimate, as it does while a large
@@ -24,8 +24,8 @@ const (
 	sampleTimeout  = 2 * time.Second
 )
 
-// gathered estimates the size of the records that the bucket has, and the table lacks.
-type gathered struct {
+// backlogEstimate estimates the size of the records that the bucket has, and the table lacks.
+type backlogEstimate struct {
 	lookAt time.Time
 	queued bool // a sample
 	enough bool // the estimate has made a round due
@@ -39,7 +39,7 @@ type gathered struct {
 	recordBytes int64
 }
 
-func (g *gathered) roundEnded(now time.Time, round Round, gatherBytes int64) {
+func (g *backlogEstimate) roundEnded(now time.Time, round Round, gatherBytes int64) {
 	bytes, each := averageBytes(round.Done)
 	if g.enough && bytes < gatherBytes/4 {
 		g.lookAt = now.Add(misjudgedPause)
@@ -49,19 +49,19 @@ func (g *gathered) roundEnded(now time.Time, round Round, gatherBytes int64) {
 	}
 }
 
-// growth is what the bucket has gained since the last estimate.
-type growth struct {
+// logGrowth is what the bucket has gained since the last estimate.
+type logGrowth struct {
 	ends    map[int32]record.Offset
 	records record.Offset
 	busiest translate.Source
 }
 
 // growth does no I/O.
-func (l *Loop) growth() growth {
+func (l *Loop) growth() logGrowth {
 	l.mu.Lock()
 	marks, counted := l.status.Offsets.Marks, l.gathered.counted // both are replaced, never changed
 	l.mu.Unlock()
-	g, most := growth{ends: map[int32]record.Offset{}}, record.Offset(0)
+	g, most := logGrowth{ends: map[int32]record.Offset{}}, record.Offset(0)
 	for _, s := range l.c.cfg.Sources() {
 		p := s.ID().Partition
 		g.ends[p] = l.c.cfg.BucketEnd(s.ID())
@@ -77,14 +77,14 @@ func (l *Loop) growth() growth {
 	return g
 }
 
-// look makes a round due if enough has gathered, and queues a sample if that is not known.
-func (l *Loop) look(now time.Time) {
+// checkBacklog makes a round due if enough has gathered, and queues a sample if that is not known.
+func (l *Loop) checkBacklog(now time.Time) {
 	g := &l.gathered
 	l.mu.Lock()
 	// A failed round has its own pause, and an estimate cannot bring a round forward that is near.
-	skip := now.Before(g.lookAt) || g.queued || l.err != nil || l.schedule.due.Sub(now) < lookEvery
+	skip := now.Before(g.lookAt) || g.queued || l.err != nil || l.schedule.due.Sub(now) < backlogCheckEvery
 	if !skip {
-		g.lookAt = now.Add(lookEvery)
+		g.lookAt = now.Add(backlogCheckEvery)
 	}
 	l.mu.Unlock()
 	if skip {

@@ -7,6 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 )
 
 // operator is the user of the jobs that operators start. No principal has this name.
@@ -19,29 +23,29 @@ const operator = " operator"
 const (
 	upkeepEvery  = 6 * time.Hour
 	upkeepFirst  = 10 * time.Minute
-	upkeepSecond = UnusedFor + time.Minute
+	upkeepSecond = maintain.UnusedFor + time.Minute
 )
 
-// upkeep says when a table is expired and cleaned next.
-type upkeep struct {
+// upkeepSchedule says when a table is expired and cleaned next.
+type upkeepSchedule struct {
 	due    time.Time
 	pause  time.Duration // after that
 	queued bool
 }
 
-func newUpkeep(now time.Time, spread time.Duration, random uint64) upkeep {
+func newUpkeep(now time.Time, spread time.Duration, random uint64) upkeepSchedule {
 	spread = min(max(spread, upkeepFirst), upkeepEvery)
-	return upkeep{due: now.Add(upkeepFirst + time.Duration(random%uint64(spread))), pause: upkeepSecond}
+	return upkeepSchedule{due: now.Add(upkeepFirst + time.Duration(random%uint64(spread))), pause: upkeepSecond}
 }
 
 // runUpkeep is the job that removes old snapshots and deletes orphans.
 func (l *Loop) runUpkeep() {
-	var cleaned Report
+	var cleaned maintain.Report
 	err := l.guarded(func() error {
 		l.c.reload(l.ctx)
-		_, err := l.c.Maintain(l.ctx, Job{Kind: JobExpire}) // an idle table has no commits that do it
+		_, err := l.c.Maintain(l.ctx, maintain.Job{Kind: maintain.JobExpire}) // an idle table has no commits that do it
 		if err == nil {
-			cleaned, err = l.c.Maintain(l.ctx, Job{Kind: JobClean})
+			cleaned, err = l.c.Maintain(l.ctx, maintain.Job{Kind: maintain.JobClean})
 		}
 		return err
 	})
@@ -56,35 +60,35 @@ func (l *Loop) runUpkeep() {
 	defer l.mu.Unlock()
 	switch {
 	case notReady:
-		l.upkeep = upkeep{due: l.c.cfg.Now().Add(upkeepFirst), pause: l.upkeep.pause}
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(upkeepFirst), pause: l.upkeep.pause}
 	case err == nil && cleaned.Waiting == 0: // a second search would have nothing to delete
-		l.upkeep = upkeep{due: l.c.cfg.Now().Add(upkeepEvery), pause: upkeepEvery}
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(upkeepEvery), pause: upkeepEvery}
 	default:
-		l.upkeep = upkeep{due: l.c.cfg.Now().Add(l.upkeep.pause), pause: upkeepEvery}
+		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(l.upkeep.pause), pause: upkeepEvery}
 	}
 }
 
 // Resolve carries out a person's choice for a stopped table; ErrNoChoice if there is
 // none to make. It looks at the table first: without new records nobody has since it was
 // changed.
-func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
+func (l *Loop) Resolve(ctx context.Context, choice snapshot.Choice) error {
 	return l.do(ctx, operator, func(ctx context.Context) error {
 		l.c.reload(ctx)
 		l.c.ready = false
-		reported, _ := l.c.main.storedDivergence() // the round reports the error
+		reported, _ := l.c.tables.Main.Divergence() // the round reports the error
 		_, why := l.round(ctx)
-		var stopped *StoppedError
+		var stopped *snapshot.StoppedError
 		if why != nil && !errors.As(why, &stopped) {
 			return why
 		}
 		if stopped == nil || len(stopped.Choices) == 0 {
-			return fmt.Errorf("%w: table %s is not stopped for one", ErrNoChoice, l.c.cfg.Ident)
+			return fmt.Errorf("%w: table %s is not stopped for one", snapshot.ErrNoChoice, l.c.cfg.Ident)
 		}
 		if !slices.Contains(stopped.Choices, choice) {
-			return fmt.Errorf("%w: %q; %w", ErrNoChoice, choice, why)
+			return fmt.Errorf("%w: %q; %w", snapshot.ErrNoChoice, choice, why)
 		}
-		if now, _ := l.c.main.storedDivergence(); now.exceeds(reported) {
-			return unreported(why)
+		if now, _ := l.c.tables.Main.Divergence(); now.Exceeds(reported) {
+			return history.Unreported(why)
 		}
 		if err := l.c.Resolve(ctx, choice); err != nil {
 			return err
@@ -96,15 +100,15 @@ func (l *Loop) Resolve(ctx context.Context, choice Choice) error {
 
 // Maintain does a job between two rounds: see Committer.Maintain. If ctx ends first, a job that has
 // been queued is still done.
-func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
-	result := make(chan Report, 1) // the task may end after the caller has left
+func (l *Loop) Maintain(ctx context.Context, job maintain.Job) (maintain.Report, error) {
+	result := make(chan maintain.Report, 1) // the task may end after the caller has left
 	err := l.do(ctx, cmp.Or(job.User, operator), func(ctx context.Context) error {
 		l.c.reload(ctx)
 		// The last round may have failed for a passing reason, and the next one may be far away.
 		if !l.c.ready || l.configured.Load() != nil {
 			if _, err := l.round(ctx); err != nil {
-				l.c.optimization.fail(err)
-				if job.Kind != JobProgress {
+				l.c.maintainer.FailOptimization(err)
+				if job.Kind != maintain.JobProgress {
 					return fmt.Errorf("%w: %w", ErrNotReady, err)
 				}
 			}
@@ -118,7 +122,7 @@ func (l *Loop) Maintain(ctx context.Context, job Job) (Report, error) {
 		return err
 	})
 	if err != nil {
-		return Report{}, err
+		return maintain.Report{}, err
 	}
 	return <-result, nil
 }

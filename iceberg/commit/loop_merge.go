@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"tidewater/iceberg/maintain"
 	"tidewater/internal/guard"
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/loop"
@@ -25,14 +26,13 @@ const (
 )
 
 // runMerge is the job that writes the files of a merge. It leaves their commit to another job.
-func (l *Loop) runMerge(m *Merge) {
-	m.wait = l.merges.Yield
+func (l *Loop) runMerge(m *maintain.Merge) {
 	// What clients stored in a topic must not end the broker.
 	err := guard.Call(func() error { return m.Write(l.ctx, HalfSpeed(l.c.cfg.Now)) })
 	l.serial.Submit(scheduler.Commit, "", func() {
 		l.replace(l.ctx, m, err)
 		l.publish()
-		if l.keepsUp() || l.c.optimization.running() {
+		if l.keepsUp() || l.c.maintainer.Optimizing() {
 			l.planMerge(l.ctx)
 		}
 		l.limitLoaded()
@@ -52,10 +52,10 @@ func HalfSpeed(now func() time.Time) func(context.Context) error {
 // planMerge queues the next merge, if there is one and none is being written.
 func (l *Loop) planMerge(ctx context.Context) {
 	paused := l.c.cfg.Now().Before(l.mergeAfter) || l.cfg.Loaded.tables.Load() > loadedMax+mergingMax
-	if l.merging || paused && !l.c.optimization.running() {
+	if l.merging || paused && !l.c.maintainer.Optimizing() {
 		return
 	}
-	var m *Merge
+	var m *maintain.Merge
 	err := l.guarded(func() (err error) {
 		m, err = l.c.PlanMerge(ctx)
 		return err
@@ -70,13 +70,13 @@ func (l *Loop) planMerge(ctx context.Context) {
 }
 
 // replace commits a merge, unless writing it has failed with err.
-func (l *Loop) replace(ctx context.Context, m *Merge, err error) {
+func (l *Loop) replace(ctx context.Context, m *maintain.Merge, err error) {
 	l.merging = false
-	if l.c.cfg.Topic.KeepFiles && !l.c.optimization.running() {
+	if l.c.cfg.Topic.KeepFiles && !l.c.maintainer.Optimizing() {
 		return // the property was changed meanwhile
 	}
 	if err != nil && ctx.Err() == nil {
-		m.giveUp(err)
+		m.Failed(err)
 	}
 	if err == nil {
 		err = l.guarded(func() error { return l.c.CommitMerge(ctx, m) })
@@ -89,10 +89,10 @@ func (l *Loop) replace(ctx context.Context, m *Merge, err error) {
 // mergeFailed logs why there was no merge. Nothing is lost: a later plan chooses the same files.
 func (l *Loop) mergeFailed(ctx context.Context, err error) {
 	l.mergeAfter = l.c.cfg.Now().Add(mergeRetry)
-	l.c.optimization.fail(err)
+	l.c.maintainer.FailOptimization(err)
 	switch {
 	case ctx.Err() != nil:
-	case errors.Is(err, errStale):
+	case errors.Is(err, maintain.ErrStale):
 		l.cfg.Log.Info("dropped a merge of small files, since another writer changed them", "table", l.c.cfg.Ident.String())
 	default:
 		l.cfg.Log.Warn("failed to merge small files; retrying", "table", l.c.cfg.Ident.String(), "err", err)

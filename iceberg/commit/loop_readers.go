@@ -12,7 +12,6 @@ import (
 	"tidewater/internal/limit/scheduler"
 	"tidewater/internal/logio"
 	"tidewater/internal/loop"
-	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
 
@@ -55,8 +54,8 @@ type Demand struct {
 	Final bool `json:"final,omitempty"`
 }
 
-// demand is the state that the readers of a table share.
-type demand struct {
+// readerState is the state that the readers of a table share.
+type readerState struct {
 	begun, ended int64     // rounds
 	next         time.Time // no round for a reader before
 	// completeAt is the last time at which the log had no stable record that the table lacks now.
@@ -65,8 +64,8 @@ type demand struct {
 	uploaded map[int32]record.Offset
 }
 
-// reader is one call of Freshen.
-type reader struct {
+// freshenCall is one call of Freshen.
+type freshenCall struct {
 	*Loop
 	Demand
 	// goal has the partitions that have answered, and complete is set once all have.
@@ -85,7 +84,7 @@ type reader struct {
 func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 	began := l.c.cfg.Now()
 	l.mu.Lock()
-	r, age := reader{Loop: l, Demand: d, after: l.demand.begun, afterUpload: math.MaxInt64}, began.Sub(l.demand.completeAt)
+	r, age := freshenCall{Loop: l, Demand: d, after: l.demand.begun, afterUpload: math.MaxInt64}, began.Sub(l.demand.completeAt)
 	l.mu.Unlock()
 	if d.AgeMax > 0 && age < d.AgeMax {
 		return nil
@@ -121,14 +120,8 @@ func (l *Loop) Freshen(ctx context.Context, d Demand) error {
 // ReadersWait reports whether a call of Freshen is waiting. Rounds should then run at full speed.
 func (l *Loop) ReadersWait() bool { return l.readers.Load() > 0 }
 
-// outage reports whether a round has failed for a cause outside the table.
-func outage(err error) bool {
-	return errors.Is(err, objstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
-		errors.Is(err, logio.ErrNotAvailable) || errors.Is(err, logio.ErrNotLeader)
-}
-
 // whyNot returns the error that ends the attempts after one has failed with err, or nil.
-func (r *reader) whyNot(err error) error {
+func (r *freshenCall) whyNot(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -147,7 +140,7 @@ func (r *reader) whyNot(err error) error {
 }
 
 // attempt takes each step once. It returns nil if the table has reached the goal.
-func (r *reader) attempt(ctx context.Context) error {
+func (r *freshenCall) attempt(ctx context.Context) error {
 	// If a partition does not answer, the reader fails. The table still gets the records of the others,
 	// because an operator may force the deletion of the topic next.
 	absent := r.completeGoal(ctx)
@@ -174,7 +167,7 @@ func (r *reader) attempt(ctx context.Context) error {
 }
 
 // completeGoal asks for the offsets of the partitions that the goal lacks.
-func (r *reader) completeGoal(ctx context.Context) error {
+func (r *freshenCall) completeGoal(ctx context.Context) error {
 	if r.complete {
 		return nil
 	}
@@ -194,7 +187,7 @@ func (r *reader) completeGoal(ctx context.Context) error {
 
 // upload brings the goal into the bucket. It takes the high watermarks along, because the markers
 // of stable transactions may lie above the last stable offsets.
-func (r *reader) upload(ctx context.Context) error {
+func (r *freshenCall) upload(ctx context.Context) error {
 	if r.checkBucket() != nil {
 		// The upload may fail only for a partition that the goal lacks.
 		failed := r.cfg.Upload(ctx, r.User)
@@ -215,7 +208,7 @@ func (r *reader) upload(ctx context.Context) error {
 }
 
 // checkBucket returns an error unless the bucket is known to hold the goal.
-func (r *reader) checkBucket() error {
+func (r *freshenCall) checkBucket() error {
 	for id, o := range r.goal {
 		if end := r.c.cfg.BucketEnd(id); end < o.HighWatermark {
 			return fmt.Errorf("the bucket has partition %d up to offset %d of %d", id.Partition, end, o.HighWatermark)
@@ -225,7 +218,7 @@ func (r *reader) checkBucket() error {
 }
 
 // pause returns how long the reader has to wait for its round.
-func (r *reader) pause() time.Duration {
+func (r *freshenCall) pause() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.Final && r.err == nil {
@@ -235,7 +228,7 @@ func (r *reader) pause() time.Duration {
 }
 
 // runRound is the reader's job. Of the readers that wait together, the first one does the work.
-func (r *reader) runRound(ctx context.Context) error {
+func (r *freshenCall) runRound(ctx context.Context) error {
 	if r.served() || r.pause() > 0 {
 		_, err := r.Status()
 		return err
@@ -256,7 +249,7 @@ func (r *reader) runRound(ctx context.Context) error {
 }
 
 // served reports whether the table has all that the reader needs.
-func (r *reader) served() bool {
+func (r *freshenCall) served() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	compared, offsets := r.demand.ended > r.after, &r.status.Offsets

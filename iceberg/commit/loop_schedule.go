@@ -17,8 +17,8 @@ const (
 	leadMax = 30 * time.Second
 )
 
-// schedule says when a table's next round is due, if no reader asks for one before.
-type schedule struct {
+// roundSchedule says when a table's next round is due, if no reader asks for one before.
+type roundSchedule struct {
 	lag time.Duration
 	// phase is random. It spreads the rounds of tables that have started together.
 	phase   uint64
@@ -33,12 +33,12 @@ type schedule struct {
 
 // after returns the first regular time for a round after t. These times are fixed, so that long
 // rounds do not add to the lag twice, and a client that loads all tables does not align them.
-func (s *schedule) after(t time.Time) time.Time {
+func (s *roundSchedule) after(t time.Time) time.Time {
 	interval := uint64(s.lag - min(s.lag/2, leadMax))
 	return t.Add(time.Duration(interval - (uint64(t.UnixNano())+s.phase%interval)%interval))
 }
 
-func (s *schedule) roundEnded(began, now time.Time, round Round, err error) {
+func (s *roundSchedule) roundEnded(began, now time.Time, round Round, err error) {
 	switch {
 	case needsOperator(err):
 		s.due = now.Add(backoffMax)
@@ -78,7 +78,7 @@ func (l *Loop) SetTargetLag(lag time.Duration) {
 // Tick queues the work that is due, and returns when the next round will be. It does no I/O. Call
 // it by then, and about once a second.
 func (l *Loop) Tick(now time.Time) (next time.Time) {
-	l.look(now)
+	l.checkBacklog(now)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if u := &l.upkeep; !u.queued && !now.Before(u.due) {

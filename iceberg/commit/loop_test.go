@@ -316,7 +316,7 @@ func TestGatheredBytesCauseACommit(t *testing.T) {
 		for _, step := range []struct{ bytes, commits int64 }{{10, 1}, {6000, 1}, {6000, 2}} {
 			w.parts[0].AppendTxn(1, slices.Repeat([]icebergtest.Rec{{Value: make([]byte, step.bytes)}}, 100)...)
 			w.parts[0].EndTxn(1, false)
-			time.Sleep(4 * lookEvery)
+			time.Sleep(4 * backlogCheckEvery)
 			if s, _ := l.Status(); s.Commits != step.commits {
 				t.Fatalf("%d commits after records of %d bytes, want %d", s.Commits, step.bytes, step.commits)
 			}
@@ -435,8 +435,8 @@ func TestTableCommitsAfterAStartAndAfterItWasIdle(t *testing.T) {
 		bucket.Store(8)
 		time.Sleep(2 * unloadAfter)
 		synctest.Wait()
-		if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 4 || s.Snapshots != 2 || c.main.meta != nil {
-			t.Fatalf("%+v, %v; the metadata are dropped: %v", s, err, c.main.meta == nil)
+		if s, err := l.Status(); err != nil || s.Offsets.Marks[0].End != 4 || s.Snapshots != 2 || c.tables.Main.Meta != nil {
+			t.Fatalf("%+v, %v; the metadata are dropped: %v", s, err, c.tables.Main.Meta == nil)
 		}
 		offset(w)
 		w.drain(w.committer())
@@ -523,7 +523,7 @@ func TestTableDropsItsMetadataInACrowd(t *testing.T) {
 			TargetLag: time.Hour, FreshenEvery: time.Millisecond, Loaded: &loaded, Upload: func(context.Context, string) error { return nil },
 		})
 		check := func(context.Context) error {
-			dropped, counted := c.main.meta == nil, loaded.tables.Load() > others
+			dropped, counted := c.tables.Main.Meta == nil, loaded.tables.Load() > others
 			if !l.merging && dropped != (others > 0) || dropped == counted {
 				return fmt.Errorf("the metadata are dropped: %v; the table counts: %v", dropped, counted)
 			}

@@ -10,11 +10,13 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/testwait"
 )
 
-func (w *world) maintain(c *Committer, job Job) Report {
+func (w *world) maintain(c *Committer, job maintain.Job) maintain.Report {
 	w.t.Helper()
 	r, err := c.Maintain(w.t.Context(), job)
 	if err != nil {
@@ -45,18 +47,18 @@ func TestOptimizeMergesTheFilesOfItsStart(t *testing.T) {
 	for range 3 {
 		add()
 	}
-	planned := w.maintain(c, Job{Kind: JobOptimize, DryRun: true})
+	planned := w.maintain(c, maintain.Job{Kind: maintain.JobOptimize, DryRun: true})
 	if n := w.merge(c); n != 0 || planned.Files != 6 || planned.Running {
 		t.Fatalf("a dry run reported %+v, and %d files were merged; want 6 files and no merge", planned, n)
 	}
-	if r := w.maintain(c, Job{Kind: JobOptimize}); !r.Running {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobOptimize}); !r.Running {
 		t.Fatalf("the start reported %+v", r)
 	}
 	add()
-	w.maintain(c, Job{Kind: JobOptimize}) // a second request joins the first
+	w.maintain(c, maintain.Job{Kind: maintain.JobOptimize}) // a second request joins the first
 	add()
 	w.merge(c)
-	if r := w.maintain(c, Job{Kind: JobProgress}); r != planned {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobProgress}); r != planned {
 		t.Errorf("the optimization reported %+v, its dry run %+v", r, planned)
 	}
 	if n := len(w.files()); n != 3 {
@@ -71,10 +73,10 @@ func TestOptimizeMergesItsOwnResults(t *testing.T) {
 	w := newWorld(t, 1, false)
 	c := w.committer()
 	w.commits(c, 8)
-	c.cfg.MergeBytes = 9 * w.files()[0].FileSizeBytes() / 2 // four files at a time
-	w.maintain(c, Job{Kind: JobOptimize})
+	c.cfg.Maintain.MergeBytes = 9 * w.files()[0].FileSizeBytes() / 2 // four files at a time
+	w.maintain(c, maintain.Job{Kind: maintain.JobOptimize})
 	w.merge(c)
-	if r := w.maintain(c, Job{Kind: JobProgress}); r.Files != 8 || r.Running || len(w.files()) != 1 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobProgress}); r.Files != 8 || r.Running || len(w.files()) != 1 {
 		t.Errorf("the optimization reported %+v and left %d files, want 8 merged into one", r, len(w.files()))
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(8)...))
@@ -96,10 +98,10 @@ func TestLoopOptimizes(t *testing.T) {
 	}
 	c.cfg.Now = time.Now
 	l, ctx := sweep(t, c, LoopConfig{TargetLag: 2 * time.Hour}), t.Context()
-	optimize := func() (Report, error) {
-		r, err := l.Maintain(ctx, Job{Kind: JobOptimize})
+	optimize := func() (maintain.Report, error) {
+		r, err := l.Maintain(ctx, maintain.Job{Kind: maintain.JobOptimize})
 		for end := time.Now().Add(testwait.Max); err == nil && r.Running && time.Now().Before(end); time.Sleep(time.Millisecond) {
-			r, err = l.Maintain(ctx, Job{Kind: JobProgress})
+			r, err = l.Maintain(ctx, maintain.Job{Kind: maintain.JobProgress})
 		}
 		return r, err
 	}
@@ -123,29 +125,29 @@ func TestExpireOnRequest(t *testing.T) {
 	// A snapshot is never older than the table's last change, which iceberg-go dates by the real clock.
 	// So the older snapshots are only seconds older.
 	w.clock = time.Now().Add(20 * time.Second)
-	age := w.clock.Sub(time.UnixMilli(c.main.meta.CurrentSnapshot().TimestampMs)) - time.Second
+	age := w.clock.Sub(time.UnixMilli(c.tables.Main.Meta.CurrentSnapshot().TimestampMs)) - time.Second
 	w.commits(c, 4)
-	first := c.main.meta.Snapshots()[0].SnapshotID
+	first := c.tables.Main.Meta.Snapshots()[0].SnapshotID
 	if _, _, err := w.tables().CommitTable(t.Context(), ident(), nil,
 		[]icetable.Update{icetable.NewSetSnapshotRefUpdate("audit", first, icetable.TagRef, 0, 0, 0)}); err != nil {
 		t.Fatal(err)
 	}
 	for _, step := range []struct {
-		job           Job
+		job           maintain.Job
 		removed, left int64
 	}{
-		{Job{}, 0, 8},
-		{Job{OlderThan: &age}, 0, 8}, // the table keeps 20 whatever their age
-		{Job{OlderThan: &age, Keep: 1, DryRun: true}, 3, 8},
-		{Job{OlderThan: &age, Keep: 1}, 3, 5},
-		{Job{OlderThan: new(time.Duration(0)), Keep: 2}, 2, 3},
+		{maintain.Job{}, 0, 8},
+		{maintain.Job{OlderThan: &age}, 0, 8}, // the table keeps 20 whatever their age
+		{maintain.Job{OlderThan: &age, Keep: 1, DryRun: true}, 3, 8},
+		{maintain.Job{OlderThan: &age, Keep: 1}, 3, 5},
+		{maintain.Job{OlderThan: new(time.Duration(0)), Keep: 2}, 2, 3},
 	} {
-		step.job.Kind = JobExpire
+		step.job.Kind = maintain.JobExpire
 		if r := w.maintain(c, step.job); r.Snapshots != step.removed || c.Status().Snapshots != step.left {
 			t.Errorf("%+v removed %d snapshots and left %d, want %d and %d", step.job, r.Snapshots, c.Status().Snapshots, step.removed, step.left)
 		}
 	}
-	if c.main.meta.SnapshotByID(first) == nil || c.Status().Expired != 5 {
+	if c.tables.Main.Meta.SnapshotByID(first) == nil || c.Status().Expired != 5 {
 		t.Errorf("the tagged snapshot is gone, or %d count as expired instead of 5", c.Status().Expired)
 	}
 	w.commits(w.committer(), 1)
@@ -160,25 +162,25 @@ func TestCleanWaitsForSnapshotsCommitsAndQueries(t *testing.T) {
 	c := merging(w.committer(), 4)
 	w.commits(c, 4)
 	w.merge(c)
-	clean := func(when string, job Job, files, waiting int64) {
+	clean := func(when string, job maintain.Job, files, waiting int64) {
 		t.Helper()
-		job.Kind = JobClean
+		job.Kind = maintain.JobClean
 		if r := w.maintain(c, job); r.Files != files || r.Waiting != waiting {
 			t.Errorf("%s: %d files deleted and %d waiting, want %d and %d", when, r.Files, r.Waiting, files, waiting)
 		}
 	}
 	w.clock = w.clock.Add(2 * time.Hour)
 	hour := new(time.Hour)
-	clean("old snapshots have the files", Job{OlderThan: hour, Now: true}, 0, 0)
-	w.maintain(c, Job{Kind: JobExpire, Keep: 1, OlderThan: hour})
-	clean("the files are not a day old", Job{Now: true}, 0, 0)
-	clean("a dry run", Job{OlderThan: hour, Now: true, DryRun: true}, 4, 0)
-	clean("the first search", Job{OlderThan: hour}, 0, 4)
-	w.clock = w.clock.Add(UnusedFor - time.Minute)
-	clean("a search that is too early", Job{OlderThan: hour}, 0, 4)
+	clean("old snapshots have the files", maintain.Job{OlderThan: hour, Now: true}, 0, 0)
+	w.maintain(c, maintain.Job{Kind: maintain.JobExpire, Keep: 1, OlderThan: hour})
+	clean("the files are not a day old", maintain.Job{Now: true}, 0, 0)
+	clean("a dry run", maintain.Job{OlderThan: hour, Now: true, DryRun: true}, 4, 0)
+	clean("the first search", maintain.Job{OlderThan: hour}, 0, 4)
+	w.clock = w.clock.Add(maintain.UnusedFor - time.Minute)
+	clean("a search that is too early", maintain.Job{OlderThan: hour}, 0, 4)
 	w.clock = w.clock.Add(time.Minute)
-	clean("half an hour after the first search", Job{OlderThan: hour}, 4, 0)
-	clean("afterwards", Job{OlderThan: hour, Now: true}, 0, 0)
+	clean("half an hour after the first search", maintain.Job{OlderThan: hour}, 4, 0)
+	clean("afterwards", maintain.Job{OlderThan: hour, Now: true}, 0, 0)
 	if n := c.Status().Deleted; n != 4 {
 		t.Errorf("the status counts %d deleted files, want 4", n)
 	}
@@ -191,29 +193,30 @@ func TestUnsafeJobsAreRefused(t *testing.T) {
 	w.clock = time.Now()
 	c := w.committer()
 	w.commits(c, 3)
-	for _, job := range []Job{{}, {Kind: JobClean, OlderThan: new(time.Minute)}, {Kind: JobExpire, Keep: -1}, {Kind: JobExpire, OlderThan: new(-time.Hour)}} {
-		if _, err := c.Maintain(t.Context(), job); !errors.Is(err, ErrInvalidJob) {
-			t.Errorf("%+v got %v, want %v", job, err, ErrInvalidJob)
+	for _, job := range []maintain.Job{{}, {Kind: maintain.JobClean, OlderThan: new(time.Minute)}, {Kind: maintain.JobExpire, Keep: -1},
+		{Kind: maintain.JobExpire, OlderThan: new(-time.Hour)}} {
+		if _, err := c.Maintain(t.Context(), job); !errors.Is(err, maintain.ErrInvalidJob) {
+			t.Errorf("%+v got %v, want %v", job, err, maintain.ErrInvalidJob)
 		}
 	}
-	before := slices.Clone(c.main.meta.Snapshots())
+	before := slices.Clone(c.tables.Main.Meta.Snapshots())
 	if _, _, err := w.tables().CommitTable(t.Context(), ident(), nil,
 		[]icetable.Update{icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, before[0].SnapshotID, icetable.BranchRef, 0, 0, 0)}); err != nil {
 		t.Fatal(err)
 	}
 	w.clock = time.Now().Add(time.Hour)
-	_, err := c.Maintain(t.Context(), Job{Kind: JobExpire, OlderThan: new(time.Duration(0)), Keep: 1})
-	if stopped := (*StoppedError)(nil); !errors.As(err, &stopped) || len(c.main.meta.Snapshots()) != len(before) {
-		t.Errorf("after a rollback expiry got %v and left %d of %d snapshots", err, len(c.main.meta.Snapshots()), len(before))
+	_, err := c.Maintain(t.Context(), maintain.Job{Kind: maintain.JobExpire, OlderThan: new(time.Duration(0)), Keep: 1})
+	if stopped := (*snapshot.StoppedError)(nil); !errors.As(err, &stopped) || len(c.tables.Main.Meta.Snapshots()) != len(before) {
+		t.Errorf("after a rollback expiry got %v and left %d of %d snapshots", err, len(c.tables.Main.Meta.Snapshots()), len(before))
 	}
 }
 
 // Jobs and reports travel between brokers of different builds, so their JSON does not change.
 func TestJobsKeepTheirJSON(t *testing.T) {
 	for want, message := range map[string]any{
-		`{"kind":"expire","dry_run":true,"older_than_ns":1000,"keep":2,"now":true}`: Job{Kind: JobExpire,
+		`{"kind":"expire","dry_run":true,"older_than_ns":1000,"keep":2,"now":true}`: maintain.Job{Kind: maintain.JobExpire,
 			DryRun: true, OlderThan: new(time.Microsecond), Keep: 2, Now: true},
-		`{"files":1,"bytes":2,"snapshots":3,"waiting":4,"running":true}`: Report{Files: 1, Bytes: 2, Snapshots: 3, Waiting: 4, Running: true},
+		`{"files":1,"bytes":2,"snapshots":3,"waiting":4,"running":true}`: maintain.Report{Files: 1, Bytes: 2, Snapshots: 3, Waiting: 4, Running: true},
 	} {
 		if got, err := json.Marshal(message); err != nil || string(got) != want {
 			t.Errorf("got %s, want %s: %v", got, want, err)
@@ -234,8 +237,8 @@ func TestOldMergeIsNotCommitted(t *testing.T) {
 	if err := m.Write(t.Context(), unpaced); err != nil {
 		t.Fatal(err)
 	}
-	w.clock = w.clock.Add(OrphanAgeMin + time.Minute)
-	if r := w.maintain(c, Job{Kind: JobClean, OlderThan: new(OrphanAgeMin), Now: true}); r.Files != 1 {
+	w.clock = w.clock.Add(maintain.OrphanAgeMin + time.Minute)
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, OlderThan: new(maintain.OrphanAgeMin), Now: true}); r.Files != 1 {
 		t.Fatalf("%d files were deleted, want the merged one", r.Files)
 	}
 	if err := c.CommitMerge(t.Context(), m); err == nil {
@@ -257,7 +260,7 @@ func TestSlowMergeCommitsWhatItHas(t *testing.T) {
 	if err != nil || m == nil {
 		t.Fatalf("no merge was planned: %v", err)
 	}
-	slow := func(context.Context) error { w.clock = w.clock.Add(mergeAgeMax / 2); return nil }
+	slow := func(context.Context) error { w.clock = w.clock.Add(maintain.MergeAgeMax / 2); return nil }
 	if err := errors.Join(m.Write(t.Context(), slow), c.CommitMerge(t.Context(), m)); err != nil || len(w.files()) != 5 {
 		t.Errorf("the table has %d files, want 5, since one table partition was merged: %v", len(w.files()), err)
 	}

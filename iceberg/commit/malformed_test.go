@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
@@ -30,7 +31,7 @@ func TestPanicOverAFileEndsNoProcess(t *testing.T) {
 				}
 			}
 		}
-		err := guard.Call(func() error { return w.truncate(divergence{0: 4}) })
+		err := guard.Call(func() error { return w.truncate(snapshot.PartitionOffsets{0: 4}) })
 		if reads < point {
 			w.store.Before = nil
 			w.equal("the table", w.rows(ident()), want(0, 2, 3))
@@ -60,7 +61,7 @@ func TestClaimedFilesTakeNoMemory(t *testing.T) {
 	if err := errors.Join(errRead, err, w.mem.Put(t.Context(), key, body)); err != nil || !changed {
 		t.Fatalf("the list was not changed: %v", err)
 	}
-	if err := w.truncate(divergence{0: 1}); err != nil {
+	if err := w.truncate(snapshot.PartitionOffsets{0: 1}); err != nil {
 		t.Fatal(err)
 	}
 	w.equal("the table", w.rows(ident()), want(0, 0))

@@ -18,7 +18,9 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/tablefile"
 )
@@ -63,7 +65,7 @@ func (w *world) deleteOffsets(c *Committer, offsets ...int64) {
 	if c == nil {
 		return
 	}
-	if err := c.main.load(w.t.Context()); err != nil {
+	if err := c.tables.Main.Load(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -83,7 +85,7 @@ func (w *world) hasAllBut(deleted ...int) {
 		}
 	}
 	for name, n := range totals {
-		if got, ok := property(w.load(ident()).CurrentSnapshot(), "total-"+name); ok && got != fmt.Sprint(n) {
+		if got, ok := snapshot.SummaryValue(w.load(ident()).CurrentSnapshot(), "total-"+name); ok && got != fmt.Sprint(n) {
 			w.t.Errorf("total-%s is %s, want %d", name, got, n)
 		}
 	}
@@ -118,7 +120,7 @@ func (w *world) hasFiles(data, deleteFiles int) {
 }
 
 // written plans and writes a merge.
-func (w *world) written(c *Committer) *Merge {
+func (w *world) written(c *Committer) *maintain.Merge {
 	w.t.Helper()
 	m, err := c.PlanMerge(w.t.Context())
 	if err != nil || m == nil {
@@ -173,7 +175,7 @@ func TestMergeTranslatesLaterDeletes(t *testing.T) {
 		w.hasAllBut(0, 1, 12, 14, 16, 23, 38)
 		w.hasFiles(2, 2)
 		// The rows are the same as before, so engines and restores must see no change of rows.
-		if op := c.main.meta.CurrentSnapshot().Summary.Operation; op != icetable.OpReplace {
+		if op := c.tables.Main.Meta.CurrentSnapshot().Summary.Operation; op != icetable.OpReplace {
 			w.t.Errorf("the operation is %s", op)
 		}
 		// Most engines look for a delete file only in the partition of the data file.
@@ -208,7 +210,7 @@ func TestCommitOfMergeReadsOnlyNewDeletes(t *testing.T) {
 		m := w.written(c)
 		w.deleteOffsets(c, 1)
 		w.store.Before = func(objstore.Call) { n++ }
-		if err := c.main.replace(t.Context(), m); err != nil {
+		if err := c.maintainer.CommitMerge(t.Context(), m); err != nil {
 			t.Fatal(err)
 		}
 		return n
@@ -221,7 +223,7 @@ func TestCommitOfMergeReadsOnlyNewDeletes(t *testing.T) {
 // A merge is dropped if its file lacks rows whose delete was rolled back.
 func TestMergeIsDroppedAfterARollback(t *testing.T) {
 	forEachDeleteKind(t, func(w *world, c *Committer) {
-		before := head(c.main.meta)
+		before := snapshot.Head(c.tables.Main.Meta)
 		for _, later := range [][]int{nil, {4}} {
 			w.deleteOffsets(c, 2)
 			m := w.written(c)
@@ -229,7 +231,7 @@ func TestMergeIsDroppedAfterARollback(t *testing.T) {
 			for _, offset := range later {
 				w.deleteOffsets(nil, int64(offset))
 			}
-			if err := c.CommitMerge(w.t.Context(), m); !errors.Is(err, errStale) {
+			if err := c.CommitMerge(w.t.Context(), m); !errors.Is(err, maintain.ErrStale) {
 				w.t.Fatalf("the merge after a rollback got %v", err)
 			}
 			w.hasAllBut(later...)
@@ -246,7 +248,7 @@ func TestFilesWithEqualityDeletesAreNotMerged(t *testing.T) {
 	w.addCommits(c, 4)
 	m := w.written(c)
 	w.deleteByValue(7)
-	if err := c.CommitMerge(t.Context(), m); !errors.Is(err, errStale) {
+	if err := c.CommitMerge(t.Context(), m); !errors.Is(err, maintain.ErrStale) {
 		t.Fatalf("the merge got %v", err)
 	}
 	w.addCommits(c, 4)
@@ -261,7 +263,7 @@ func TestFilesWithEqualityDeletesAreNotMerged(t *testing.T) {
 func TestFileWithManyDeletedRowsIsWrittenAgain(t *testing.T) {
 	forEachDeleteKind(t, func(w *world, c *Committer) {
 		w.merge(c)
-		c.cfg.MergeBytes = 100 // both files are large now, and have 20 rows each
+		c.cfg.Maintain.MergeBytes = 100 // both files are large now, and have 20 rows each
 		mergeLater := func() int {
 			if n := w.merge(c); n != 0 {
 				w.t.Fatalf("%d files were merged right after a delete", n)
@@ -294,14 +296,15 @@ func TestFileWithManyDeletedRowsIsWrittenAgain(t *testing.T) {
 func TestOptimizationDropsAllDeletedRows(t *testing.T) {
 	forEachDeleteKind(t, func(w *world, c *Committer) {
 		w.merge(c)
-		c.cfg.MergeBytes = 100
+		c.cfg.Maintain.MergeBytes = 100
 		w.deleteOffsets(nil, 7)
-		if r := w.maintain(c, Job{Kind: JobOptimize, DryRun: true}); r.Files == 0 {
+		if r := w.maintain(c, maintain.Job{Kind: maintain.JobOptimize, DryRun: true}); r.Files == 0 {
 			w.t.Error("the dry run reports no file")
 		}
-		w.maintain(c, Job{Kind: JobOptimize})
-		if n := w.merge(c); n != 1 || c.optimization.running() || c.optimization.report.Files != 1 {
-			w.t.Errorf("%d files were merged, want 1; the report is %+v", n, c.optimization.report)
+		w.maintain(c, maintain.Job{Kind: maintain.JobOptimize})
+		n := w.merge(c)
+		if report, _ := c.maintainer.Progress(); n != 1 || report.Running || report.Files != 1 {
+			w.t.Errorf("%d files were merged, want 1; the report is %+v", n, report)
 		}
 		w.hasAllBut(7)
 		w.hasFiles(2, 0)
@@ -371,7 +374,7 @@ func TestStoreFaultsWhileDeletesAreMerged(t *testing.T) {
 			w.store.Rule, failed = nil, calls >= from
 			w.hasAllBut(2, 3, 12)
 			w.drain(c)
-			w.maintain(c, Job{Kind: JobOptimize})
+			w.maintain(c, maintain.Job{Kind: maintain.JobOptimize})
 			w.merge(c)
 			w.hasAllBut(2, 3, 12)
 			w.hasFiles(1, 0)
@@ -442,7 +445,7 @@ func TestMergeFromBeforeRowIDsIsDropped(t *testing.T) {
 	w.update(icetable.NewUpgradeFormatVersionUpdate(3))
 	w.deleteOffsets(nil, 2)
 	before := w.lineage()
-	if err := c.CommitMerge(t.Context(), m); !errors.Is(err, errStale) {
+	if err := c.CommitMerge(t.Context(), m); !errors.Is(err, maintain.ErrStale) {
 		t.Fatalf("the merge got %v", err)
 	}
 	w.drain(c)
@@ -478,7 +481,7 @@ func TestTruncationKeepsRowIDs(t *testing.T) {
 	w, c := tableToMerge(t, deleteKinds["vectors"])
 	w.deleteOffsets(c, 22, 31)
 	before := w.lineage()
-	if err := w.truncate(divergence{0: 25}); err != nil {
+	if err := w.truncate(snapshot.PartitionOffsets{0: 25}); err != nil {
 		t.Fatal(err)
 	}
 	maps.DeleteFunc(before, func(offset int64, _ [2]int64) bool { return offset >= 25 })

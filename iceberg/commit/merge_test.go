@@ -12,14 +12,17 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
+	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/testwait"
 )
 
 // merging has c merge files in groups of n.
 func merging(c *Committer, n int) *Committer {
-	c.cfg.MergeFiles = n
+	c.cfg.Maintain.MergeFiles = n
 	return c
 }
 
@@ -62,11 +65,11 @@ func TestSmallFilesAreMerged(t *testing.T) {
 	if n := len(w.files()); n > 9 {
 		t.Errorf("%d files are left of 40", n)
 	}
-	s := c.main.meta.CurrentSnapshot()
-	if got, _ := property(s, "total-records"); got != "40" {
+	s := c.tables.Main.Meta.CurrentSnapshot()
+	if got, _ := snapshot.SummaryValue(s, "total-records"); got != "40" {
 		t.Errorf("total-records is %s, want 40", got)
 	}
-	if got, _ := property(s, "total-data-files"); got != fmt.Sprint(len(w.files())) {
+	if got, _ := snapshot.SummaryValue(s, "total-data-files"); got != fmt.Sprint(len(w.files())) {
 		t.Errorf("total-data-files is %s, want %d", got, len(w.files()))
 	}
 	if s := c.Status(); s.Files != int64(len(w.files())) || s.Merges.Files < 40 || s.Merges.Bytes == 0 || s.Merges.Waiting == 0 {
@@ -78,13 +81,13 @@ func TestSmallFilesAreMerged(t *testing.T) {
 	w.drain(c)
 	w.equal("table", w.rows(ident()), want(0, rows...), want(1, 0))
 	// The sources go with their snapshots, and nothing else does.
-	c.cfg.SnapshotsMin, c.cfg.SnapshotsMax = 1, 1
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
 	for range expireBatch + 1 {
 		w.parts[1].AppendValues(`bad`)
 		w.drain(c)
 	}
 	w.clock = w.clock.Add(48 * time.Hour)
-	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files < 40 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); r.Files < 40 {
 		t.Errorf("%d files were deleted, want the 40 sources and more", r.Files)
 	}
 	w.equal("table", w.rows(ident()), want(0, rows...), want(1, 0))
@@ -142,13 +145,13 @@ func TestAllPartitionsAndTablesAreMerged(t *testing.T) {
 		w.parts[0].AppendValues(values...)
 		w.drain(c)
 	}
-	for _, want := range []*table{&c.main, c.dead, &c.main} {
+	for _, want := range []*snapshot.Table{c.tables.Main, c.tables.Dead, c.tables.Main} {
 		m, err := c.PlanMerge(t.Context())
 		if err != nil || m == nil {
 			t.Fatalf("no merge was planned: %v", err)
 		}
-		if m.table != want || len(m.groups[0].files) != 6 {
-			t.Errorf("%d files of %s are merged first, want 6 of %s", len(m.groups[0].files), m.table.ident, want.ident)
+		if n := len(requestsOf(m)[0].Files); m.Table() != want || n != 6 {
+			t.Errorf("%d files of %s are merged first, want 6 of %s", n, m.Table().Ident, want.Ident)
 		}
 	}
 }
@@ -166,9 +169,9 @@ func TestOneMergeTakesManyPartitions(t *testing.T) {
 		}
 		w.drain(c)
 	}
-	before := len(c.main.meta.Snapshots())
-	if n := w.merge(c); n != carriers*commits || len(c.main.meta.Snapshots()) != before+1 {
-		t.Errorf("%d files were merged in %d snapshots, want %d in one", n, len(c.main.meta.Snapshots())-before, carriers*commits)
+	before := len(c.tables.Main.Meta.Snapshots())
+	if n := w.merge(c); n != carriers*commits || len(c.tables.Main.Meta.Snapshots()) != before+1 {
+		t.Errorf("%d files were merged in %d snapshots, want %d in one", n, len(c.tables.Main.Meta.Snapshots())-before, carriers*commits)
 	}
 	if s := c.Status(); s.Files != carriers || len(w.files()) != carriers {
 		t.Errorf("the table has %d files, by its summary %d; want %d", len(w.files()), s.Files, carriers)
@@ -223,7 +226,7 @@ func TestFilesOfEnginesAreNotMerged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	added := c.main.meta.Location() + "/data/00000-0-2f0c6e3c-5f0b-4d7c-8f4e-0b8b6f3f7a11-00001.parquet"
+	added := c.tables.Main.Meta.Location() + "/data/00000-0-2f0c6e3c-5f0b-4d7c-8f4e-0b8b6f3f7a11-00001.parquet"
 	if err := w.fs().Write(t.Context(), added, body); err != nil {
 		t.Fatal(err)
 	}
@@ -261,52 +264,13 @@ func TestFilesAreMergedOnce(t *testing.T) {
 	if n := w.merge(c); n != 4 {
 		t.Fatalf("%d files were merged, want 4", n)
 	}
-	if err := zombie.CommitMerge(t.Context(), m); !errors.Is(err, errStale) {
-		t.Errorf("the second merge of the same files got %v, want %v", err, errStale)
+	if err := zombie.CommitMerge(t.Context(), m); !errors.Is(err, maintain.ErrStale) {
+		t.Errorf("the second merge of the same files got %v, want %v", err, maintain.ErrStale)
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(8)...))
 	w.parts[0].AppendValues("c")
 	w.drain(zombie)
 	w.equal("table", w.rows(ident()), want(0, upTo(9)...))
-}
-
-// Files are merged with others of about their size, and large ones never again. What is left in a
-// table partition without new rows is merged, too, but a late record does not rewrite a large file.
-func TestWhichFilesAreMerged(t *testing.T) {
-	const kib, mib = 1 << 10, 1 << 20
-	w := newWorld(t, 1, false)
-	c := w.committer()
-	w.parts[0].AppendValues("a")
-	w.drain(c)
-	for name, test := range map[string]struct {
-		sizes map[int64]int // how many files have a size
-		quiet bool
-		want  int
-	}{
-		"few":                       {sizes: map[int64]int{38 * kib: 31}},
-		"enough of one size":        {sizes: map[int64]int{38 * kib: 32, 5 * mib: 3}, want: 32},
-		"enough, but of two sizes":  {sizes: map[int64]int{38 * kib: 20, 5 * mib: 20}},
-		"enough for a large file":   {sizes: map[int64]int{50 * mib: 3}, want: 2},
-		"many, after an upgrade":    {sizes: map[int64]int{38 * kib: 5000}, want: groupFilesMax},
-		"left in a quiet partition": {sizes: map[int64]int{38 * kib: 12, 500 * kib: 2}, quiet: true, want: 14},
-		"late record, quiet":        {sizes: map[int64]int{38 * kib: 1, 60 * mib: 1}, quiet: true},
-		"late records, quiet":       {sizes: map[int64]int{38 * kib: 4, 60 * mib: 1}, quiet: true, want: 4},
-		"one file, quiet":           {sizes: map[int64]int{38 * kib: 1}, quiet: true},
-	} {
-		var files []candidate
-		for size, n := range test.sizes {
-			for range n {
-				f := candidate{path: fmt.Sprint(len(files)), bytes: size, seq: c.main.meta.LastSequenceNumber()}
-				if test.quiet {
-					f.seq -= quietCommits
-				}
-				files = append(files, f)
-			}
-		}
-		if got := c.main.choose(files); len(got) != test.want {
-			t.Errorf("%s: %d files are merged, want %d", name, len(got), test.want)
-		}
-	}
 }
 
 // A running loop merges files beside its rounds, and stops doing so when the topic's property says.
@@ -332,7 +296,7 @@ func TestLoopMergesFiles(t *testing.T) {
 			}
 			if err := l.do(ctx, operator, func(context.Context) error {
 				last = nil
-				for _, s := range c.main.ancestry(head(c.main.meta)) {
+				for _, s := range icetable.AncestorsOf(snapshot.Head(c.tables.Main.Meta), c.tables.Main.Meta.SnapshotByID) {
 					last = append(last, s.Summary.Operation)
 				}
 				return nil
@@ -365,19 +329,24 @@ func TestFinalFilesHaveLargerRowGroups(t *testing.T) {
 		}
 		c.cfg.Translate.RowGroupBytes = 1000
 		m, err := c.PlanMerge(t.Context())
-		if err != nil || m == nil || m.groups[0].request.Final {
+		if err != nil || m == nil || requestsOf(m)[0].Final {
 			t.Fatalf("the plan for small files is %+v, %v", m, err)
 		}
 		if final {
-			c.cfg.MergeBytes = sizeOf(m.groups[0].files)
-			m.groups[0] = c.main.group(m.groups[0].files)
+			c.cfg.Maintain.MergeBytes = m.Bytes()
 		}
-		if err := m.Write(t.Context(), unpaced); err != nil {
-			t.Fatal(err)
+		if n := w.merge(c); n != files {
+			t.Fatalf("%d files were merged, want %d", n, files)
 		}
-		return len(m.results()[0].SplitOffsets())
+		return len(w.files()[0].SplitOffsets())
 	}
 	if small, final := rowGroups(false), rowGroups(true); small != files || final != files/5 {
 		t.Errorf("a small file has %d row groups and a final one %d, want %d and %d", small, final, files, files/5)
 	}
+}
+
+// requestsOf returns the requests for the groups of a merge without deletes.
+func requestsOf(m *maintain.Merge) (all []translate.MergeRequest) {
+	m.Delegate(func(r translate.MergeRequest) maintain.RemoteMerge { all = append(all, r); return nil })
+	return all
 }

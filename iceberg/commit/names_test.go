@@ -47,10 +47,10 @@ func TestColumnsAndPartitionFieldsAreToldApart(t *testing.T) {
 		c := w.committer()
 		w.parts[0].AppendValues(value)
 		w.drain(c)
-		javaOpens(t, c.main.meta)
+		javaOpens(t, c.tables.Main.Meta)
 
 		// An engine adds a partition field, and then values get a field of its name.
-		meta := c.main.meta
+		meta := c.tables.Main.Meta
 		carrier, _ := meta.CurrentSchema().FindFieldByName("carrier")
 		spec, err := ice.NewPartitionSpecOpts(ice.WithSpecID(7),
 			ice.AddPartitionFieldBySourceID(carrier.ID, "carrier_bucket", ice.BucketTransform{NumBuckets: 4}, meta.CurrentSchema(), nil))
@@ -64,10 +64,10 @@ func TestColumnsAndPartitionFieldsAreToldApart(t *testing.T) {
 		c.Configure(Topic{Mode: mode.JSON{Value: typed("ts", "ts_month", "carrier_bucket")}})
 		w.parts[0].AppendValues(value)
 		w.drain(c)
-		javaOpens(t, c.main.meta)
+		javaOpens(t, c.tables.Main.Meta)
 		w.equal(name, w.rows(ident()), want(0, 0, 1))
 		w.equal(name+", dead letters", w.rows(w.deadIdent()))
-		if got := columns.ColumnsOf(c.main.meta.CurrentSchema(), typed("ts", "ts_month", "carrier_bucket")); len(got) != 4 {
+		if got := columns.ColumnsOf(c.tables.Main.Meta.CurrentSchema(), typed("ts", "ts_month", "carrier_bucket")); len(got) != 4 {
 			t.Errorf("%s: values have columns %v", name, got)
 		}
 	}

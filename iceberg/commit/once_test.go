@@ -10,26 +10,10 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
-
-// A change fits a table only if it continues where the table ends. A table that lacks the
-// partition, because it was created again, takes only a change from the partition's start: it would
-// lack the rows before it.
-func TestChangeContinuesWhereTheTableEnds(t *testing.T) {
-	table := &table{offsets: Offsets{Marks: map[int32]Mark{0: {Start: 0, End: 5}}}}
-	for _, c := range []struct {
-		partition   int32
-		start, from record.Offset
-		fits        bool
-	}{{0, 0, 5, true}, {0, 0, 4, false}, {0, 0, 6, false}, {1, 3, 3, true}, {1, 0, 3, false}} {
-		change := &change{from: map[int32]record.Offset{c.partition: c.from}, to: map[int32]Mark{c.partition: {Start: c.start, End: 9}}}
-		if got := table.fits(change); got != c.fits {
-			t.Errorf("partition %d, change from %d with start %d: fits %v, want %v", c.partition, c.from, c.start, got, c.fits)
-		}
-	}
-}
 
 // After a crash the table of dead letters can be ahead of a round. Its offsets do not go back, or
 // its letters would be written twice.
@@ -39,7 +23,7 @@ func TestOffsetsOfDeadLettersNeverGoBack(t *testing.T) {
 	w.parts[0].AppendValues("a", "b", "c")
 	w.drain(c)
 	done := []translate.Done{{Partition: w.parts[0].ID(), From: 0, To: 2, Epoch: 0}}
-	if got := c.change(&c.main, nil, done).to[0]; got != (Mark{End: 3, Epoch: 1}) {
+	if got := c.change(c.tables.Main, nil, done).To[0]; got != (snapshot.Mark{End: 3, Epoch: 1}) {
 		t.Errorf("a round up to 2 moves a table from 3 to %+v", got)
 	}
 }
@@ -51,7 +35,7 @@ func TestTableThatDidNotStopKeepsItsOffsets(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`)
 	w.drain(c)
-	if err := c.Resolve(t.Context(), Retranslate); err != nil {
+	if err := c.Resolve(t.Context(), snapshot.Retranslate); err != nil {
 		t.Fatal(err)
 	}
 	if got := ends(c)[0]; got != 2 {
@@ -69,7 +53,7 @@ func TestCommitNamesItsTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.drain(w.committer())
-	if err := c.main.attempt(t.Context(), &change{snapshot: 1}); !errors.Is(err, catalog.ErrConflict) {
+	if err := c.tables.Main.Attempt(t.Context(), &snapshot.Change{ID: 1}); !errors.Is(err, catalog.ErrConflict) {
 		t.Errorf("the commit for the old table got %v, want %v", err, catalog.ErrConflict)
 	}
 }
@@ -113,17 +97,17 @@ func TestRowsOfOthersDoNotMoveATableForward(t *testing.T) {
 	if _, err := c.translate(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.main.attempt(t.Context(), &change{snapshot: 1, files: c.pending.main.files}); err != nil {
+	if err := c.tables.Main.Attempt(t.Context(), &snapshot.Change{ID: 1, Files: c.pending.main.Files}); err != nil {
 		t.Fatal(err)
 	}
 	offsets := c.Offsets()
 	offsets.Seq++
 	_, _, err := w.catalog.CommitTable(t.Context(), ident(), nil, []icetable.Update{
-		icetable.NewSetPropertiesUpdate(ice.Properties{PropertyOffsets: offsets.String()})})
+		icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyOffsets: offsets.String()})})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Resolve(t.Context(), Retranslate); err != nil {
+	if err := c.Resolve(t.Context(), snapshot.Retranslate); err != nil {
 		t.Fatal(err)
 	}
 	if got := ends(c)[0]; got != 2 {
@@ -136,9 +120,9 @@ func TestRowsOfOthersDoNotMoveATableForward(t *testing.T) {
 func TestTableOfAThirdTopicStays(t *testing.T) {
 	w := newWorld(t, 1, false)
 	w.drain(w.committer())
-	old, third := w.owner, Owner{Topic: record.TopicID{9}, Incarnation: 1}
+	old, third := w.owner, snapshot.Owner{Topic: record.TopicID{9}, Incarnation: 1}
 	cfg := w.config()
-	cfg.Ident, cfg.Owner = deadIdent(ident()), third
+	cfg.Ident, cfg.Owner = snapshot.DeadIdent(ident()), third
 	c, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -147,10 +131,10 @@ func TestTableOfAThirdTopicStays(t *testing.T) {
 	w.again()
 	w.live = map[record.TopicID]bool{w.owner.Topic: true, third.Topic: true}
 	w.drain(w.committer())
-	if found, err := DeadLetters(t.Context(), w.catalog, ident(), third.Topic); err != nil {
+	if found, err := snapshot.DeadLetters(t.Context(), w.catalog, ident(), third.Topic); err != nil {
 		t.Errorf("the third topic's table: %+v, %v", found, err)
 	}
-	if found, err := DeadLetters(t.Context(), w.catalog, ident(), old.Topic); !errors.Is(err, catalog.ErrNoTable) {
+	if found, err := snapshot.DeadLetters(t.Context(), w.catalog, ident(), old.Topic); !errors.Is(err, catalog.ErrNoTable) {
 		t.Errorf("dead letters of a topic that has none: %+v, %v", found, err)
 	}
 }

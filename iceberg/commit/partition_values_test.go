@@ -12,6 +12,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 )
 
 // A table is partitioned by a field of a struct, or by a column whose name Avro does not
@@ -40,7 +41,7 @@ func TestPartitionSpecIsCorrected(t *testing.T) {
 	w.topic.PartitionSpec = "carier"
 	c := w.committer()
 	w.parts[0].AppendValues(`{"carrier": "UA"}`)
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := c.RunOnce(context.Background()); !errors.As(err, &stopped) {
 		t.Fatalf("got %v", err)
 	}
@@ -49,7 +50,7 @@ func TestPartitionSpecIsCorrected(t *testing.T) {
 		c.Configure(w.topic)
 		w.drain(c)
 		w.equal("table", w.rows(ident()), want(0, 0))
-		if n, want := c.main.meta.PartitionSpec(), strings.Count(spec, ",")+1; n.NumFields() != want {
+		if n, want := c.tables.Main.Meta.PartitionSpec(), strings.Count(spec, ",")+1; n.NumFields() != want {
 			t.Fatalf("table by %s has spec %s", spec, n)
 		}
 		if err := w.catalog.DropTable(context.Background(), ident(), false); err != nil {
@@ -70,7 +71,7 @@ func TestEmptyTextIsAPartition(t *testing.T) {
 			w.parts[0].Append(icebergtest.Rec{Value: []byte(`{"carrier": ""}`), Key: []byte{}},
 				icebergtest.Rec{Value: []byte(`{"carrier": "UA"}`), Key: []byte("k")})
 			w.drain(c)
-			if c.main.meta.Version() != version {
+			if c.tables.Main.Meta.Version() != version {
 				_, _, err := w.catalog.CommitTable(context.Background(), ident(), nil, []icetable.Update{icetable.NewUpgradeFormatVersionUpdate(version)})
 				if err != nil {
 					t.Fatal(err)
@@ -78,7 +79,7 @@ func TestEmptyTextIsAPartition(t *testing.T) {
 				c = w.committer()
 				w.drain(c)
 			}
-			manifests, err := c.main.meta.CurrentSnapshot().Manifests(w.fs().IO(context.Background()))
+			manifests, err := c.tables.Main.Meta.CurrentSnapshot().Manifests(w.fs().IO(context.Background()))
 			if err != nil {
 				t.Fatal(err)
 			}

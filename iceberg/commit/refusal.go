@@ -20,8 +20,8 @@ const (
 	refusedPause = time.Hour
 )
 
-// refusal is the state of a committer whose last rounds the catalog has refused.
-type refusal struct {
+// catalogRefusals is the state of a committer whose last rounds the catalog has refused.
+type catalogRefusals struct {
 	rounds int
 	// stop is set from refusalsMax rounds on, with the time and the version of the tables then.
 	stop    error
@@ -31,8 +31,8 @@ type refusal struct {
 
 // tablesVersion returns a text that changes with each commit to one of the topic's tables.
 func tablesVersion(ctx context.Context, c *Committer) (version string) {
-	for _, t := range c.tables() {
-		if got, err := c.cfg.Catalog.LoadTable(ctx, t.ident); err == nil {
+	for _, t := range c.tables.All() {
+		if got, err := c.cfg.Catalog.LoadTable(ctx, t.Ident); err == nil {
 			version += got.MetadataLocation + "\n"
 		}
 	}
@@ -40,7 +40,7 @@ func tablesVersion(ctx context.Context, c *Committer) (version string) {
 }
 
 // check returns the stop as long as nothing has changed.
-func (r *refusal) check(ctx context.Context, c *Committer) error {
+func (r *catalogRefusals) check(ctx context.Context, c *Committer) error {
 	if r.stop == nil || c.next == nil && c.cfg.Now().Sub(r.at) < refusedPause && tablesVersion(ctx, c) == r.version {
 		return r.stop
 	}
@@ -53,20 +53,20 @@ func (r *refusal) check(ctx context.Context, c *Committer) error {
 }
 
 // note counts the result of a round, and returns the error to report for it.
-func (r *refusal) note(ctx context.Context, c *Committer, err error) error {
+func (r *catalogRefusals) note(ctx context.Context, c *Committer, err error) error {
 	if !errors.Is(err, catalog.ErrInvalid) {
-		*r = refusal{}
+		*r = catalogRefusals{}
 		return err
 	}
 	// Snapshots normally expire after a commit. Here they may be what keeps the commit from fitting.
-	if c.main.meta != nil && c.main.load(ctx) == nil && c.main.checkAncestry() == nil {
-		_ = c.expire(ctx) // the round's error says more
+	if c.tables.Main.Meta != nil && c.tables.Main.Load(ctx) == nil && c.tables.Main.CheckAncestry() == nil {
+		_ = c.maintainer.Expire(ctx) // the round's error says more
 	}
 	if r.rounds++; r.rounds < refusalsMax {
 		return err
 	}
 	r.at, r.version = c.cfg.Now(), tablesVersion(ctx, c)
-	r.stop = c.main.stopped(fmt.Sprintf("the catalog refuses its commit: %v. "+
+	r.stop = c.tables.Main.Stopped(fmt.Sprintf("the catalog refuses its commit: %v. "+
 		"The table continues when a change of the table or of the topic's properties removes the cause", err))
 	return r.stop
 }

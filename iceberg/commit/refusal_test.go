@@ -13,6 +13,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 )
 
 // A commit that the catalog refuses stops the table, and is not sent again until the table changes.
@@ -33,7 +34,7 @@ func TestRefusedCommitStopsTheTable(t *testing.T) {
 	for range 3 * refusalsMax {
 		_, err = c.RunOnce(t.Context())
 	}
-	if stopped := (*StoppedError)(nil); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, "too large") || sent != refusalsMax {
+	if stopped := (*snapshot.StoppedError)(nil); !errors.As(err, &stopped) || !strings.Contains(stopped.Reason, "too large") || sent != refusalsMax {
 		t.Fatalf("the commit was sent %d times, and the last round returned %v", sent, err)
 	}
 	w.catalog.Before = nil

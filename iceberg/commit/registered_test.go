@@ -12,6 +12,7 @@ import (
 
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 )
 
 // schemas are the registry of these tests, by id.
@@ -54,7 +55,7 @@ func registeredScenario(w *world) (steps []func(), rows, dead [][]string) {
 // columns returns the names and types of the table's columns behind the metadata.
 func columnNames(c *Committer) []string {
 	var out []string
-	for _, f := range c.main.meta.CurrentSchema().Fields()[5:] {
+	for _, f := range c.tables.Main.Meta.CurrentSchema().Fields()[5:] {
 		out = append(out, f.Name+" "+f.Type.String())
 	}
 	slices.Sort(out)
@@ -80,7 +81,7 @@ func TestColumnsFollowTheSchemasOfValues(t *testing.T) {
 	if got := columnNames(c); !slices.Equal(got, []string{"carrier string", "carrier__long long", "delay double", "flight long"}) {
 		t.Errorf("columns are %v", got)
 	}
-	if n := len(c.main.meta.Schemas()); n > 4 {
+	if n := len(c.tables.Main.Meta.Schemas()); n > 4 {
 		t.Errorf("the table had %d schemas", n)
 	}
 }
@@ -93,13 +94,13 @@ func TestTwoCommittersAddColumns(t *testing.T) {
 	slow, quick := w.committer(), w.committer()
 	w.drain(slow)
 	w.parts[0].Append(of(1, "\x04UA"), of(2, "\x04AA\x02"))
-	if _, err := slow.RunOnce(context.Background()); err != nil || len(slow.wanted) != 1 {
-		t.Fatalf("wants %v, %v", slow.wanted, err)
+	if _, err := slow.RunOnce(context.Background()); err != nil || len(slow.evolver.wanted) != 1 {
+		t.Fatalf("wants %v, %v", slow.evolver.wanted, err)
 	}
 	w.drain(quick)
 	w.parts[0].Append(of(3, "\x02\x00"))
 	for range 5 {
-		if _, err := slow.RunOnce(context.Background()); err != nil && !errors.Is(err, ErrMoved) && !undecided(err) {
+		if _, err := slow.RunOnce(context.Background()); err != nil && !errors.Is(err, snapshot.ErrMoved) && !snapshot.Undecided(err) {
 			t.Fatal(err)
 		}
 	}
@@ -158,11 +159,11 @@ func TestPartitionedByAColumnOfValues(t *testing.T) {
 	w.topic.PartitionSpec = "flight, truncate(2, carrier)"
 	c := w.committer()
 	w.drain(c)
-	if c.main.meta != nil {
+	if c.tables.Main.Meta != nil {
 		t.Fatal("there is a table, and no value says how it is partitioned")
 	}
 	w.parts[1].Append(of(1, "\x04UA"))
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := c.RunOnce(context.Background()); !errors.As(err, &stopped) ||
 		!strings.Contains(err.Error(), "no column flight: none of the first values has it") {
 		t.Fatalf("got %v", err)
@@ -176,7 +177,7 @@ func TestPartitionedByAColumnOfValues(t *testing.T) {
 	}
 	w.equal("table", w.rows(ident()), want(1, upTo(2+4*manifestTier)...))
 	w.equal("dead letters", w.rows(w.deadIdent()), want(0, 0))
-	if got := c.main.meta.PartitionSpec(); got.NumFields() != 2 {
+	if got := c.tables.Main.Meta.PartitionSpec(); got.NumFields() != 2 {
 		t.Errorf("the table is partitioned by %v", got)
 	}
 }

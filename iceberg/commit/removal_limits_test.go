@@ -8,17 +8,19 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 )
 
 // list adds files to the table's manifests.
 func (w *world) list(files ...ice.DataFile) {
 	cfg := w.config()
-	t := &table{cfg: &cfg, ident: ident(), fs: cfg.FS}
-	if err := t.load(w.t.Context()); err != nil {
+	t := cfg.Table(ident())
+	if err := t.Load(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
-	if err := t.apply(w.t.Context(), &change{snapshot: 7, files: files}); err != nil {
+	if err := t.Apply(w.t.Context(), &snapshot.Change{ID: 7, Files: files}); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -75,7 +77,7 @@ func TestRemovalMayRunOutOfTimeAtAnyRequest(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			cfg, requests, ended := w.config(), 0, false
-			cfg.RemovalTime = func(ctx context.Context) (context.Context, context.CancelFunc) {
+			cfg.History.RemovalTime = func(ctx context.Context) (context.Context, context.CancelFunc) {
 				ctx, end := context.WithCancel(ctx)
 				w.store.Before = func(objstore.Call) {
 					if requests++; requests == at {
@@ -91,9 +93,9 @@ func TestRemovalMayRunOutOfTimeAtAnyRequest(t *testing.T) {
 			if err := cfg.Validate(); err != nil {
 				t.Fatal(err)
 			}
-			replaced, _, err := Match(ctx, cfg, nil)
+			replaced, _, err := history.Match(ctx, &cfg.Config, &cfg.History, nil)
 			if inPlace = !ended; caller && ended {
-				if !Outage(ctx, err) || err == nil || len(replaced) > 0 {
+				if !snapshot.Outage(ctx, err) || err == nil || len(replaced) > 0 {
 					t.Fatalf("request %d: a cancelled restore renames %v: %v", at, replaced, err)
 				}
 				continue
@@ -102,7 +104,7 @@ func TestRemovalMayRunOutOfTimeAtAnyRequest(t *testing.T) {
 				t.Fatalf("request %d: the restore renames %v: %v", at, replaced, err)
 			}
 			if !inPlace {
-				w.equal("the renamed table", w.rows(rowsTable.beforeNames(ident(), w.owner.Topic, 2)[0]), want(0, 0, 1, 2, 3, 4, 5, 7, 8))
+				w.equal("the renamed table", w.rows(named("flights__before_restore_2")), want(0, 0, 1, 2, 3, 4, 5, 7, 8))
 				w.drain(w.committer())
 			}
 			w.equal("the table", w.rows(ident()), want(0, 0, 2, 4, 5, 7, 8))

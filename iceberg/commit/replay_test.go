@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -29,12 +30,12 @@ func (w *world) addLetters() *world {
 }
 
 // replay runs a replay to its end, and returns the sum of its reports.
-func (w *world) replay(c *Committer) (total Report, _ error) {
+func (w *world) replay(c *Committer) (total maintain.Report, _ error) {
 	if _, err := c.RunOnce(w.t.Context()); err != nil {
 		return total, err
 	}
 	for step := range 20 {
-		r, err := c.Maintain(w.t.Context(), Job{Kind: JobReplay, Continue: step > 0})
+		r, err := c.Maintain(w.t.Context(), maintain.Job{Kind: maintain.JobReplay, Continue: step > 0})
 		if total.Letters, total.Left = total.Letters+r.Letters, r.Left; err != nil || !r.Running {
 			return total, err
 		}

@@ -11,13 +11,16 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 )
 
-// PropertySettings says from which offsets on the rows of a table were made with the same mode and
-// fixed types. It has a word for these settings, and then offsets as in PropertyDiverged. Only a
-// table with columns.ColumnOverflow gets it, and only once its settings are not plainAuto.
-const PropertySettings = "tidewater.settings-since"
+// In mode auto a value's column depends on the fixed types that the topic had when the row was
+// written. verify knows only the present ones. So a table stores since when these apply, in
+// snapshot.PropertySettings:
+//
+//	log   ├── rows of earlier settings ──┼── rows of the present ones ──▶
+//	                                     ▲ the stored offset
 
 // plainAuto is the word for mode auto without fixed types.
 const plainAuto = "auto"
@@ -26,16 +29,20 @@ const plainAuto = "auto"
 func settingsWord(m mode.Mode) string {
 	switch fixed := m.Columns(); {
 	case !fixed.Overflow:
+		// Only mode auto has that column. All other modes share one word.
 		return "other"
 	case len(fixed.Fields) == 0:
 		return plainAuto
 	default:
+		// Fixed types can be long, and each commit writes the property again. So store their hash.
 		hash := sha256.New()
 		writeType(hash, fixed)
 		return fmt.Sprintf("%x", hash.Sum(nil)[:8])
 	}
 }
 
+// writeType writes a text that differs for any two types: quotes end a name, and parentheses a
+// type.
 func writeType(w io.Writer, t *columns.Type) {
 	fmt.Fprintf(w, "%s(", t)
 	for _, f := range t.Fields {
@@ -50,22 +57,26 @@ func writeType(w io.Writer, t *columns.Type) {
 
 // storedSettings splits a table's PropertySettings.
 func storedSettings(meta icetable.Metadata) (word, offsets string) {
-	word, offsets, _ = strings.Cut(meta.Properties()[PropertySettings], " ")
+	word, offsets, _ = strings.Cut(meta.Properties()[snapshot.PropertySettings], " ")
+	// Most tables never leave plainAuto, and so never get the property.
 	return cmp.Or(word, plainAuto), offsets
 }
 
 // noteSettings adds PropertySettings to the change of a round, if the settings have changed.
-func noteSettings(t *table, c *change) {
-	if _, has := t.meta.CurrentSchema().FindFieldByName(columns.ColumnOverflow); !has {
+func noteSettings(t *snapshot.Table, current mode.Mode, c *snapshot.Change) {
+	// A table without this column was never in mode auto.
+	if _, has := t.Meta.CurrentSchema().FindFieldByName(columns.ColumnOverflow); !has {
 		return
 	}
-	word := settingsWord(t.cfg.Topic.Mode)
-	if stored, _ := storedSettings(t.meta); stored != word {
-		since := divergence{}
-		for p, m := range t.offsets.Marks {
+	word := settingsWord(current)
+	if stored, _ := storedSettings(t.Meta); stored != word {
+		// The offsets are those before the round, whose rows are the first with the new settings. Rows and
+		// property are in one commit, so no crash separates them.
+		since := snapshot.PartitionOffsets{}
+		for p, m := range t.Offsets.Marks {
 			since[p] = m.End
 		}
-		c.properties[PropertySettings] = strings.TrimSpace(word + " " + since.String())
+		c.Properties[snapshot.PropertySettings] = strings.TrimSpace(word + " " + since.String())
 	}
 }
 
@@ -73,7 +84,9 @@ func noteSettings(t *table, c *change) {
 // been made with other settings than those of m.
 func EarlierSettings(meta icetable.Metadata, m mode.Mode) func(partition int32, offset record.Offset) bool {
 	word, offsets := storedSettings(meta)
-	since, _ := parseDivergence(offsets) // with a malformed one, all rows are compared
+	since, _ := snapshot.ParsePartitionOffsets(offsets) // with a malformed one, all rows are compared
+	// If the words differ, no round has used the settings of m yet, and all rows are earlier. A
+	// partition without an offset had no rows at the change.
 	changed := word != settingsWord(m)
 	return func(partition int32, offset record.Offset) bool { return changed || offset < since[partition] }
 }

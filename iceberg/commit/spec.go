@@ -1,17 +1,11 @@
 package commit
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	ice "github.com/apache/iceberg-go"
-	icetable "github.com/apache/iceberg-go/table"
-
-	"tidewater/iceberg/translate"
 )
 
 // specText is a parsed tidewater.iceberg.partition.spec: "(day(ts), carrier,
@@ -131,39 +125,4 @@ func partitionName(name string, source int, sc *ice.Schema) string {
 		}
 		name += "_part"
 	}
-}
-
-// chooseSpec sets the partition spec by which files are written: the table's own, if that can be
-// done. An engine may have given the table one that cannot. Iceberg lets files lie in any spec that
-// the table has, so the newest other one serves, and the rows stay complete. A table that has none
-// gets one without fields.
-func (t *table) chooseSpec(ctx context.Context) error {
-	specs := slices.Clone(t.meta.PartitionSpecs())
-	slices.SortFunc(specs, func(a, b ice.PartitionSpec) int { return cmp.Compare(b.ID(), a.ID()) })
-	var why error
-	for _, spec := range append([]ice.PartitionSpec{t.meta.PartitionSpec()}, specs...) {
-		err := translate.CheckSpec(spec, t.meta.CurrentSchema())
-		if err != nil {
-			why = cmp.Or(why, err)
-			continue
-		}
-		if why != nil && t.unwritten != t.meta.DefaultPartitionSpec() {
-			t.unwritten = t.meta.DefaultPartitionSpec()
-			t.cfg.Log.Warn("cannot use the table's partition spec; writing files with another of its specs",
-				"table", t.ident.String(), "spec", t.meta.DefaultPartitionSpec(), "written", spec.ID(), "err", why)
-		}
-		t.spec = &spec
-		return nil
-	}
-	plain := ice.NewPartitionSpecID(specs[0].ID() + 1)
-	if err := t.send(ctx, t.requirements(), []icetable.Update{icetable.NewAddPartitionSpecUpdate(&plain, false)}); err != nil {
-		return fmt.Errorf("add a partition spec without fields, since the table's own cannot be written (%w): %w", why, err)
-	}
-	for _, spec := range t.meta.PartitionSpecs() {
-		if spec.IsUnpartitioned() {
-			t.spec = &spec
-			return nil
-		}
-	}
-	return fmt.Errorf("the catalog did not add a partition spec without fields to table %s: %w", t.ident, why)
 }

@@ -11,6 +11,7 @@ import (
 
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 )
 
 // An engine partitions a topic's table by a uuid, a decimal and a fixed column, with each transform
@@ -39,11 +40,11 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 	for i, fields := range [][]field{{{"u", same}, {"u", bucket}}, {{"d", same}, {"d", bucket}, {"big", bucket}},
 		{{"d", truncate}}, {{"big", truncate}, {"u", same}},
 		{{"big", same}}, {{"f", same}, {"f", bucket}}, {{"d", same}, {"big", truncate}}} {
-		now := c.main.meta.PartitionSpec()
+		now := c.tables.Main.Meta.PartitionSpec()
 		opts := []ice.PartitionOption{ice.WithSpecID(now.ID() + 1)}
 		for j, f := range fields {
-			column, _ := c.main.meta.CurrentSchema().FindFieldByName(f.column)
-			opts = append(opts, ice.AddPartitionFieldBySourceID(column.ID, fmt.Sprintf("p%d_%d", i, j), f.by, c.main.meta.CurrentSchema(), nil))
+			column, _ := c.tables.Main.Meta.CurrentSchema().FindFieldByName(f.column)
+			opts = append(opts, ice.AddPartitionFieldBySourceID(column.ID, fmt.Sprintf("p%d_%d", i, j), f.by, c.tables.Main.Meta.CurrentSchema(), nil))
 		}
 		spec, err := ice.NewPartitionSpecOpts(opts...)
 		if err != nil {
@@ -57,8 +58,8 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 			add()
 		}
 		// The last has two decimals, which cannot be written: files go on in an older spec.
-		if now = c.main.meta.PartitionSpec(); now.NumFields() != len(fields) || (c.main.spec.ID() == now.ID()) != (i < 6) {
-			t.Fatalf("files are written by %v, the table has %v", c.main.spec, now)
+		if now = c.tables.Main.Meta.PartitionSpec(); now.NumFields() != len(fields) || (c.tables.Main.Spec.ID() == now.ID()) != (i < 6) {
+			t.Fatalf("files are written by %v, the table has %v", c.tables.Main.Spec, now)
 		}
 	}
 	w.equal("table", w.rows(ident()), want(0, upTo(n)...))
@@ -89,7 +90,7 @@ func TestResolveKeepsThePartitionsOfFiles(t *testing.T) {
 		w.parts[0].AppendValues(`{"carrier": "UA"}`)
 		w.drain(c)
 	}
-	if err := w.committer().Resolve(t.Context(), Accept); err != nil {
+	if err := w.committer().Resolve(t.Context(), snapshot.Accept); err != nil {
 		t.Fatal(err)
 	}
 	table, err := scan.Open(t.Context(), w.tables(), w.fs(), ident())

@@ -10,6 +10,7 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -22,7 +23,7 @@ import (
 // A leader only uploads files with new names. So whatever happens to it, it leaves at most orphans.
 // The owner takes an Output only for a Task of the present round, which has the table's present
 // location, schema, spec and settings. The commit then checks the uuid and the offsets, as for the
-// owner's own files (change.go). The owner translates the ranges of a failed Task itself.
+// owner's own files (snapshot/change.go). The owner translates the ranges of a failed Task itself.
 
 const (
 	// A leader gets a further Task for each coreFactor times Spread.Bytes. So only a backlog takes
@@ -61,12 +62,12 @@ type Assignment struct {
 	ranges []translate.Range
 }
 
-// spreader decides where the rounds and merges of a committer run.
-type spreader struct {
+// taskDispatcher decides where the rounds and merges of a committer run.
+type taskDispatcher struct {
 	cfg   *Config
 	local *translate.Translator
-	// wait runs a function that waits for other jobs.
-	wait func(func())
+	// wait runs a function with which a round waits for other jobs, and mergeWait one for a merge.
+	wait, mergeWait func(func())
 	// recordBytes is the average size of a record in the last round; 0 keeps the next one here.
 	recordBytes int64
 	pausedUntil time.Time
@@ -86,7 +87,7 @@ func averageBytes(done []translate.Done) (all, each int64) {
 
 // translate writes the files of a round. Result.Done has the order of the ranges. again reports
 // that the owner has to look for new columns in the next round.
-func (s *spreader) translate(ctx context.Context, request translate.Request) (result translate.Result, again bool, err error) {
+func (s *taskDispatcher) translate(ctx context.Context, request translate.Request) (result translate.Result, again bool, err error) {
 	rest := request
 	// Without an estimate the owner works alone, so that round should be short.
 	if s.cfg.Spread.Run != nil && s.recordBytes == 0 {
@@ -127,7 +128,7 @@ func (s *spreader) translate(ctx context.Context, request translate.Request) (re
 }
 
 // assign returns the tasks of a round, or none if the owner does it alone.
-func (s *spreader) assign(request *translate.Request) (assigned []*Assignment) {
+func (s *taskDispatcher) assign(request *translate.Request) (assigned []*Assignment) {
 	spread := &s.cfg.Spread
 	size := func(ranges []translate.Range) (bytes int64) {
 		for _, r := range ranges {
@@ -163,13 +164,13 @@ func (s *spreader) assign(request *translate.Request) (assigned []*Assignment) {
 	return assigned
 }
 
-func (s *spreader) assignment(node int32, table translate.Target) *Assignment {
-	return &Assignment{Node: node, Task: Task{ID: name(s.cfg.Random), Topic: s.cfg.Owner.Topic, Incarnation: s.cfg.Owner.Incarnation,
+func (s *taskDispatcher) assignment(node int32, table translate.Target) *Assignment {
+	return &Assignment{Node: node, Task: Task{ID: s.cfg.NewName(), Topic: s.cfg.Owner.Topic, Incarnation: s.cfg.Owner.Incarnation,
 		Settings: s.cfg.Topic.Settings, Table: table}}
 }
 
 // accept adds the output of a task to the result of its round, completely or not at all.
-func (s *spreader) accept(a *Assignment, result *translate.Result) error {
+func (s *taskDispatcher) accept(a *Assignment, result *translate.Result) error {
 	if a.Err != nil {
 		return a.Err
 	}
@@ -193,13 +194,9 @@ func (s *spreader) accept(a *Assignment, result *translate.Result) error {
 }
 
 // assignMerge gives a large merge to the leaders of the partitions in turn.
-func (s *spreader) assignMerge(m *Merge) {
-	spread, size := &s.cfg.Spread, int64(0)
-	for _, g := range m.groups {
-		size += sizeOf(g.files)
-	}
-	sources := s.cfg.Sources()
-	if spread.Run == nil || size < spread.Bytes || len(sources) == 0 {
+func (s *taskDispatcher) assignMerge(m *maintain.Merge) {
+	spread, sources := &s.cfg.Spread, s.cfg.Sources()
+	if spread.Run == nil || m.Bytes() < spread.Bytes || len(sources) == 0 {
 		return
 	}
 	s.merges++
@@ -207,44 +204,53 @@ func (s *spreader) assignMerge(m *Merge) {
 	if node == spread.Node {
 		return
 	}
-	table := m.table.target()
-	for _, g := range m.groups {
-		if !g.travels() {
-			continue
+	table, ident := m.Table().Target(), m.Table().Ident
+	m.Delegate(func(request translate.MergeRequest) maintain.RemoteMerge {
+		f := request.Files[0]
+		first, err := ice.NewDataFileBuilder(table.Spec, ice.EntryContentData, f.Path, ice.ParquetFile, request.Partition, nil, nil, f.Rows, f.Bytes)
+		var entries [][]byte
+		if err == nil {
+			entries, err = encodeFiles(&table, first.Build())
 		}
-		f := g.files[0]
-		first, err := ice.NewDataFileBuilder(table.Spec, ice.EntryContentData, f.path, ice.ParquetFile, f.values, nil, nil, f.rows, f.bytes)
 		if err != nil {
-			continue // the owner merges this group, and reports what is wrong
+			return nil // the owner merges this group, and reports what is wrong
 		}
-		if entries, err := encodeFiles(&table, first.Build()); err == nil {
-			g.assigned = s.assignment(node, table)
-			g.assigned.Task.Merge = &TaskMerge{Schemas: g.request.Schemas, Files: g.request.Files, Final: g.request.Final, First: entries[0]}
+		a := s.assignment(node, table)
+		a.Task.Merge = &TaskMerge{Schemas: request.Schemas, Files: request.Files, Final: request.Final, First: entries[0]}
+		// This runs at the same time as rounds, so it uses no state that they change.
+		return func(ctx context.Context) (translate.Merged, bool) {
+			s.mergeWait(func() { spread.Run(ctx, []*Assignment{a}) })
+			merged, err := a.merged()
+			if err != nil {
+				s.cfg.Log.Info("a broker failed to merge files; the table's owner does it", "table", ident.String(), "broker", node, "err", err)
+			}
+			return merged, err == nil
 		}
-	}
+	})
 }
 
-// writeElsewhere has another broker merge a group.
-func (m *Merge) writeElsewhere(ctx context.Context, g *group) error {
-	a := g.assigned
-	if m.wait(func() { m.table.cfg.Spread.Run(ctx, []*Assignment{a}) }); a.Err != nil {
-		return a.Err
+// merged checks and returns the result of a merge that another broker has run.
+func (a *Assignment) merged() (translate.Merged, error) {
+	merged := translate.Merged{Sources: a.Output.Sources, Schemas: a.Output.Schemas}
+	if a.Err != nil {
+		return merged, a.Err
 	}
 	files, err := decodeFiles(&a.Task.Table, a.Output.Files...)
 	if err != nil {
-		return err
+		return merged, err
 	}
-	g.merged = translate.Merged{Sources: a.Output.Sources, Schemas: a.Output.Schemas}
 	// The commit removes the sources, so the new file must have all their rows.
 	var rows int64
-	for _, f := range g.sources() {
-		rows += f.rows
+	for _, f := range a.Task.Merge.Files {
+		if slices.Contains(merged.Sources, f.Path) {
+			rows += f.Rows
+		}
 	}
 	if len(files) == 1 {
-		g.merged.File, rows = files[0], rows-files[0].Count()
+		merged.File, rows = files[0], rows-files[0].Count()
 	}
 	if a.Output.Task != a.Task.ID || rows != 0 {
-		return errOtherTask
+		return merged, errOtherTask
 	}
-	return nil
+	return merged, nil
 }

@@ -90,7 +90,7 @@ func TestLeadersTranslateAndMerge(t *testing.T) {
 			if got := play(w, c); !slices.Equal(got, alone) || merges[true] == 0 || merges[false] != 10 {
 				t.Errorf("after %d merges and %d translations, the partitions are\n%v, want\n%v", merges[true], merges[false], got, alone)
 			}
-			if accepted := c.spreader.pausedUntil.IsZero(); accepted != (name == "right") {
+			if accepted := c.dispatcher.pausedUntil.IsZero(); accepted != (name == "right") {
 				t.Errorf("the owner has accepted all answers: %v", accepted)
 			}
 		})

@@ -2,9 +2,17 @@ package commit
 
 import (
 	"strconv"
+	"strings"
 	"time"
 
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+
 	"tidewater/catalog"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
+	"tidewater/internal/logio"
 )
 
 // Status describes a table for operators.
@@ -12,7 +20,7 @@ type Status struct {
 	Table catalog.Ident
 	// Offsets end where the table diverges from the log or may have aborted rows, so that retention
 	// keeps the records from there.
-	Offsets Offsets
+	Offsets snapshot.Offsets
 	Pending bool
 	// LeftOut says why the last round did not include a partition. It is nil if it included all.
 	LeftOut error
@@ -23,7 +31,7 @@ type Status struct {
 	DeadLetters, Dropped int64
 	// Files is the number of live data files by the newest snapshot, without those of dead letters.
 	Files  int64
-	Merges Merges
+	Merges maintain.Merges
 	// Snapshots is the number of the table's snapshots. Expired and Deleted count the snapshots and
 	// the orphans that were removed since the committer was created, of dead letters too.
 	Snapshots, Expired, Deleted int64
@@ -39,24 +47,70 @@ type Status struct {
 
 // Status returns the state after the last round.
 func (c *Committer) Status() Status {
-	s := Status{Table: c.main.ident, Offsets: c.main.offsets.clone(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped, Merges: c.merged,
-		Commits: c.commits, Expired: c.expired, Deleted: c.deleted, LeftOut: c.absences.leftOut, Notice: c.notice}
-	if s.KeysMovedAt, s.Uncarried, s.Skipped = c.keysMovedAt, c.uncarried, c.skipped; c.upserter.keys != nil {
+	s := Status{Table: c.tables.Main.Ident, Offsets: c.history.SafeOffsets(), Pending: c.pending != nil, DeadLetters: c.letters, Dropped: c.dropped,
+		Commits: c.commits, LeftOut: c.absences.leftOut, Notice: c.evolver.notice,
+		KeysMovedAt: c.upserter.counts.keysMovedAt, Uncarried: c.upserter.counts.uncarried, Skipped: c.upserter.counts.skipped}
+	s.Merges, s.Expired, s.Deleted = c.maintainer.Counts()
+	if c.upserter.keys != nil {
 		s.NoKeyIndex = c.upserter.keys.Slow()
 	}
-	diverged, _ := c.main.storedDivergence() // a round reports the error
-	for _, d := range []divergence{diverged, c.uncommitted} {
-		for p, at := range d {
-			if m := s.Offsets.Marks[p]; m.End > at {
-				s.Offsets.Marks[p] = m.backTo(at)
-			}
-		}
-	}
-	if c.main.meta != nil && c.main.meta.CurrentSnapshot() != nil {
-		s.Snapshots = int64(len(c.main.meta.Snapshots()))
-		text, _ := property(c.main.meta.CurrentSnapshot(), "total-data-files")
+	if c.tables.Main.Meta != nil && c.tables.Main.Meta.CurrentSnapshot() != nil {
+		s.Snapshots = int64(len(c.tables.Main.Meta.Snapshots()))
+		text, _ := snapshot.SummaryValue(c.tables.Main.Meta.CurrentSnapshot(), "total-data-files")
 		s.Files, _ = strconv.ParseInt(text, 10, 64) // an engine may have left no total
 	}
-	s.Merges.Waiting = int64(c.main.small)
 	return s
+}
+
+// noticeBytesMax limits the text of a notice that is shown.
+const noticeBytesMax = 500
+
+// Notice reports that values are not in the column or table where users expect them, or that keys
+// may be missing after a restore. The zero value is none.
+type Notice struct {
+	Since time.Time
+	Text  string
+}
+
+func noticeOf(meta icetable.Metadata) Notice {
+	since, text, _ := strings.Cut(meta.Properties()[snapshot.PropertyNotice], " ")
+	ms, err := strconv.ParseInt(since, 10, 64)
+	if err != nil {
+		return Notice{}
+	}
+	return Notice{time.UnixMilli(ms), strings.ToValidUTF8(text[:min(len(text), noticeBytesMax)], "")}
+}
+
+// notify logs a notice, and returns the update that stores it.
+func notify(t *snapshot.Table, text string) icetable.Update {
+	t.Config.Log.Warn("values of a table are not in their usual column", "table", t.Ident.String(), "notice", text)
+	return icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyNotice: snapshot.NoticeText(t.Config.Now(), text)})
+}
+
+// Stopped returns the error with which a committer stops at a table, if the table's metadata and
+// the offsets of its logs show the cause. Only a committer finds other causes, such as an invalid
+// record. logs must have been read before meta.
+func Stopped(ident catalog.Ident, meta icetable.Metadata, logs map[int32]logio.Offsets) (err error) {
+	t := &snapshot.Table{Config: &snapshot.Config{Ident: ident}, Ident: ident, Meta: meta}
+	if t.Offsets, err = snapshot.ParseOffsets(meta.Properties()[snapshot.PropertyOffsets]); err != nil {
+		return t.Stopped(err.Error())
+	}
+	if err := t.CheckAncestry(); err != nil {
+		return err
+	}
+	if diverged, err := t.Divergence(); err != nil {
+		return err
+	} else if len(diverged) > 0 {
+		return history.StopDiverged(t, diverged)
+	}
+	missed := snapshot.PartitionOffsets{}
+	for p, m := range t.Offsets.Marks {
+		if snapshot.HasUpserts(meta) && m.Start < m.End && m.End < logs[p].LogStart {
+			missed.Add(p, m.End)
+		}
+	}
+	if len(missed) > 0 {
+		return stopMissed(t, missed)
+	}
+	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -143,20 +144,11 @@ func TestDeadLettersGetAFreeName(t *testing.T) {
 	w.parts[0].AppendValues(`{"carrier": "UA"}`, `bad`)
 	w.drain(w.committer())
 	w.equal("dead letters", w.rows(named("flights__dlq__01000000")), want(0, 1))
-	found, err := DeadLetters(t.Context(), w.catalog, ident(), w.owner.Topic)
+	found, err := snapshot.DeadLetters(t.Context(), w.catalog, ident(), w.owner.Topic)
 	if err != nil || found.Ident.Name != "flights__dlq__01000000" {
 		t.Fatalf("found %v, %v", found, err)
 	}
-	if _, err := DeadLetters(t.Context(), w.catalog, ident(), record.TopicID{9}); !errors.Is(err, catalog.ErrNoTable) {
+	if _, err := snapshot.DeadLetters(t.Context(), w.catalog, ident(), record.TopicID{9}); !errors.Is(err, catalog.ErrNoTable) {
 		t.Fatalf("the dead letters of a topic without any: %v", err)
-	}
-}
-
-// The names of tables that made room are not longer than catalogs take.
-func TestNamesHaveRoomForTheirSuffix(t *testing.T) {
-	for _, name := range Names(named(strings.Repeat("x", catalog.LevelBytesMax-len(DeadSuffix))), record.TopicID{1}) {
-		if err := name.Validate(); err != nil {
-			t.Error(err)
-		}
 	}
 }

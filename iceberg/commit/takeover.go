@@ -13,7 +13,10 @@ import (
 	"github.com/apache/iceberg-go/table/dv"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/guard"
 )
@@ -42,17 +45,17 @@ const (
 // takeover is one attempt to let double columns take over.
 type takeover struct {
 	*columns.Takeover
-	t      *table
+	t      *snapshot.Table
 	writer *translate.Translator
 	due    []columns.Pair
 }
 
-// takeOver completes all takeovers that are due. It also repeats earlier ones, for files that a
-// rollback or a restore has brought back, or that an engine has added.
-func takeOver(ctx context.Context, t *table, writer *translate.Translator) error {
+// takeOver completes all takeovers that are due. It also repeats earlier ones, for files
+// that a rollback or a restore has brought back, or that an engine has added.
+func takeOver(ctx context.Context, t *snapshot.Table, writer *translate.Translator) error {
 	// Each refusal ends at least one pair, so the loop is bounded by the table's columns.
 	for {
-		plan := columns.PlanTakeover(t.meta.CurrentSchema())
+		plan := columns.PlanTakeover(t.Meta.CurrentSchema())
 		if plan == nil {
 			return nil
 		}
@@ -63,11 +66,11 @@ func takeOver(ctx context.Context, t *table, writer *translate.Translator) error
 		case err == nil && updates == nil:
 			return nil
 		case err == nil:
-			return t.send(ctx, t.requirements(), updates)
-		case Passing(ctx, err):
+			return t.Commit(ctx, updates...)
+		case snapshot.Passing(ctx, err):
 			return err
 		case len(o.due) == 0:
-			t.cfg.Log.Warn("old data files lack a column that has replaced another one", "table", t.ident.String(), "err", err)
+			t.Config.Log.Warn("old data files lack a column that has replaced another one", "table", t.Ident.String(), "err", err)
 			return nil
 		}
 		if err := o.keepBoth(ctx, err); err != nil {
@@ -78,8 +81,8 @@ func takeOver(ctx context.Context, t *table, writer *translate.Translator) error
 
 // mayTakeOver reports whether an engine has added rows after a snapshot, to a table that has
 // replaced a column. The engine may have written its files while the table still had that column.
-func mayTakeOver(t *table, since int64) bool {
-	return gotRows(t, since) && columns.PlanTakeover(t.meta.CurrentSchema()) != nil
+func mayTakeOver(t *snapshot.Table, since int64) bool {
+	return history.GotRows(t, since) && columns.PlanTakeover(t.Meta.CurrentSchema()) != nil
 }
 
 // pairError is the reason against the takeover of one pair.
@@ -90,8 +93,8 @@ type pairError struct {
 
 // prepare writes the files, and returns the updates to commit. It returns none if nothing changes.
 func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ error) {
-	t, began := o.t, o.t.cfg.Now()
-	from := scan.At(t.fs, t.ident, withSchema{t.meta, o.Source})
+	t, began := o.t, o.t.Config.Now()
+	from := scan.At(t.Config.FS, t.Ident, snapshot.WithSchema{Metadata: t.Meta, Schema: o.Source})
 	parts, err := from.Parts(ctx)
 	if err != nil {
 		return nil, err
@@ -101,40 +104,39 @@ func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ er
 		return nil, err
 	}
 	if len(o.due) > 0 {
-		updates = setSchema(t.meta, o.Target)
+		updates = setSchema(t.Meta, o.Target)
 	}
 	if len(parts) == 0 {
 		return updates, nil
 	}
-	r := removal{t: t, snapshot: int64(t.cfg.Random() >> 1)}
-	r.deletes = deleteChange{t: t, snapshot: r.snapshot}
-	t.merging = nil // a planned merge loses its sources, and is dropped
+	r := t.NewOverwrite()
+	t.Pinned = nil // a planned merge loses its sources, and is dropped
 	for _, part := range parts {
 		files, err := o.rewrite(ctx, from, part)
 		if err != nil {
 			return nil, err
 		}
-		if age := t.cfg.Now().Sub(began); age > mergeAgeMax {
+		if age := t.Config.Now().Sub(began); age > maintain.MergeAgeMax {
 			return nil, fmt.Errorf("writing its files again has not ended after %s", age.Round(time.Second))
 		}
 		// A file without a live row leaves the table with its delete files.
 		all := dv.NewRoaringPositionBitmap()
 		all.SetRange(0, uint64(part.Count()))
-		r.marks, r.added = append(r.marks, marked{part, all}), append(r.added, files...)
+		r.Deletes, r.Added = append(r.Deletes, snapshot.FileDeletes{Part: part, Positions: all}), append(r.Added, files...)
 	}
-	// The rows and offsets stay the same, as in a merge. So readers of changes skip this snapshot. From
-	// format version 3 on, the rows get new ids, which is a change.
-	var s *icetable.Snapshot
-	if t.meta.Version() == 2 {
-		s, err = r.child(ctx, icetable.OpReplace, true)
-	} else {
-		s, err = r.child(ctx, icetable.OpOverwrite, false)
-	}
+	s, err := r.Snapshot(ctx, icetable.OpOverwrite, t.Offsets)
 	if err != nil {
 		return nil, err
 	}
+	// The rows and offsets stay the same, as in a merge. So readers of changes skip this snapshot. From
+	// format version 3 on, the rows get new ids, which is a change.
+	if t.Meta.Version() == 2 {
+		s.Summary.Operation = icetable.OpReplace
+		t.Offsets.Stamp(s.Summary)
+	}
+	t.Activity.Files += len(r.Added)
 	s.SchemaID = &o.Target.ID
-	return append(updates, advance(t, s)...), nil
+	return append(updates, t.Advance(s)...), nil
 }
 
 // concerns reports whether a file may have values in one of the long columns.
@@ -143,7 +145,7 @@ func (o *takeover) concerns(f *scan.Part) bool {
 	return slices.ContainsFunc(o.Pairs, func(p columns.Pair) bool {
 		n, counted := values[p.LongID]
 		// Our files count all their columns. An engine may leave the counts out.
-		return counted && (p.Due || n > nulls[p.LongID]) || !counted && p.Due && !Wrote(o.t.meta.Location(), f.FilePath())
+		return counted && (p.Due || n > nulls[p.LongID]) || !counted && p.Due && !snapshot.Wrote(o.t.Meta.Location(), f.FilePath())
 	})
 }
 
@@ -153,14 +155,14 @@ func (o *takeover) admit(parts []*scan.Part) error {
 		if p.Declared {
 			return pairError{p.DoubleID, errors.New("a schema or a user has declared the first")}
 		}
-		if usesColumn(o.t.meta, p.LongID) {
+		if usesColumn(o.t.Meta, p.LongID) {
 			return pairError{p.DoubleID, errors.New("the table is partitioned, sorted or identified by the first")}
 		}
 	}
 	if len(parts) == 0 {
 		return nil
 	}
-	if err := o.t.checkAncestry(); err != nil {
+	if err := o.t.CheckAncestry(); err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(o.Source.Fields(), func(f ice.NestedField) bool { return !columns.Writable(f.Type) }); i >= 0 {
@@ -197,20 +199,18 @@ func usesColumn(meta icetable.Metadata, id int) bool {
 
 // rewrite writes the rows of a file that are not deleted, with the columns of Target.
 func (o *takeover) rewrite(ctx context.Context, from *scan.Table, part *scan.Part) ([]ice.DataFile, error) {
-	for _, path := range slices.AppendSeq([]string{part.FilePath()}, part.DeletePaths()) {
-		if _, err := ownKey(ctx, from, path); err != nil {
-			return nil, err
-		}
+	if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
+		return nil, err
 	}
-	spec := o.t.meta.PartitionSpecByID(int(part.SpecID()))
+	spec := o.t.Meta.PartitionSpecByID(int(part.SpecID()))
 	if spec == nil {
-		return nil, ErrChanged
+		return nil, snapshot.ErrChanged
 	}
 	sc, err := o.columnsOf(part)
 	if err != nil {
 		return nil, err
 	}
-	target := translate.Target{Schema: sc, Spec: *spec, Location: o.t.meta.Location()}
+	target := translate.Target{Schema: sc, Spec: *spec, Location: o.t.Meta.Location()}
 	files, err := o.writer.WriteRows(ctx, target, part.Partition(), func(rows *columns.Builder, next func() error) error {
 		return from.ReadPart(ctx, part, nil, func(batch arrow.RecordBatch) error {
 			if err := o.Append(rows, batch); err != nil {
@@ -226,11 +226,7 @@ func (o *takeover) rewrite(ctx context.Context, from *scan.Table, part *scan.Par
 		return nil, err
 	}
 	// A safeguard, as in a merge: no row may be lost or doubled, whatever the cause.
-	var rows int64
-	for _, f := range files {
-		rows += f.Count()
-	}
-	if rows > part.Count() || rows < part.Count() && !part.Deletes() {
+	if rows := snapshot.TotalsOf(files).Rows; rows > part.Count() || rows < part.Count() && !part.Deletes() {
 		return nil, fmt.Errorf("file %s has %d rows, but its manifest says %d", part.FilePath(), rows, part.Count())
 	}
 	return files, nil
@@ -240,7 +236,7 @@ func (o *takeover) rewrite(ctx context.Context, from *scan.Table, part *scan.Par
 // column that it lacked, because verify learns from that which rows are older than a column.
 func (o *takeover) columnsOf(part *scan.Part) (*ice.Schema, error) {
 	counts := part.ValueCounts()
-	if len(counts) == 0 || !Wrote(o.t.meta.Location(), part.FilePath()) {
+	if len(counts) == 0 || !snapshot.Wrote(o.t.Meta.Location(), part.FilePath()) {
 		return o.Target, nil
 	}
 	keep := map[int]ice.Void{}
@@ -267,6 +263,6 @@ func (o *takeover) keepBoth(ctx context.Context, why error) error {
 	if len(pairs) > 1 {
 		text += fmt.Sprintf(". The same holds for %d more fields", len(pairs)-1)
 	}
-	updates := setSchema(t.meta, columns.KeepBoth(t.meta.CurrentSchema(), pairs))
-	return t.send(ctx, t.requirements(), append(updates, notify(t, text+". Have queries read both columns")))
+	updates := setSchema(t.Meta, columns.KeepBoth(t.Meta.CurrentSchema(), pairs))
+	return t.Commit(ctx, append(updates, notify(t, text+". Have queries read both columns"))...)
 }

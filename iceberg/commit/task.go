@@ -7,6 +7,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 	"github.com/apache/iceberg-go/codec"
 
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -69,7 +70,7 @@ type Output struct {
 // Worker runs the tasks of one table on any broker. It keeps no state, and never uses the catalog.
 type Worker struct {
 	// Owner and Topic are what this broker knows of the topic.
-	Owner Owner
+	Owner snapshot.Owner
 	Topic Topic
 	// Source returns a partition as this broker reads it.
 	Source func(partition int32) translate.Source
@@ -82,10 +83,10 @@ type Worker struct {
 
 // Run writes the files of a task. After an error, those that it has written are orphans.
 func (w Worker) Run(ctx context.Context, task *Task) (Output, error) {
-	if (Owner{Topic: task.Topic, Incarnation: task.Incarnation}) != w.Owner || task.Settings != w.Topic.Settings {
+	if (snapshot.Owner{Topic: task.Topic, Incarnation: task.Incarnation}) != w.Owner || task.Settings != w.Topic.Settings {
 		return Output{}, fmt.Errorf("the task is for another incarnation or other properties of topic %s than this broker has", w.Owner.Topic)
 	}
-	w.Translate.Name = func() string { return name(w.Random) }
+	w.Translate.Name = func() string { return snapshot.RandomName(w.Random) }
 	if task.Merge != nil {
 		return w.merge(ctx, task)
 	}
@@ -136,7 +137,7 @@ func decodeFiles(table *translate.Target, entries ...[]byte) (files []ice.DataFi
 		if err != nil {
 			return nil, fmt.Errorf("decode the entry of a data file: %w", err)
 		}
-		if !Wrote(table.Location, f.FilePath()) {
+		if !snapshot.Wrote(table.Location, f.FilePath()) {
 			return nil, fmt.Errorf("%s is no data file of the table at %s", f.FilePath(), table.Location)
 		}
 		files = append(files, f)

@@ -50,7 +50,7 @@ func TestSnapshotTimesDoNotRunBackwardsAfterAnEngine(t *testing.T) {
 		w.parts[0].AppendValues("x")
 		w.drain(c)
 		engine := w.clock.Add(ahead).UnixMilli()
-		m := c.main.meta
+		m := c.tables.Main.Meta
 		parent := m.CurrentSnapshot()
 		_, _, err := w.tables().CommitTable(t.Context(), ident(), nil, []icetable.Update{
 			icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, ParentSnapshotID: &parent.SnapshotID, SequenceNumber: m.LastSequenceNumber() + 1,

@@ -11,8 +11,10 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
 )
@@ -21,12 +23,12 @@ import (
 func (w *world) truncate(ends map[int32]record.Offset) error {
 	cfg := w.config()
 	for _, id := range []catalog.Ident{ident(), w.deadIdent()} {
-		t := &table{cfg: &cfg, ident: id, fs: cfg.FS}
-		err := t.load(w.t.Context())
+		t := cfg.Table(id)
+		err := t.Load(w.t.Context())
 		if err == nil {
-			err = t.truncate(w.t.Context(), ends)
+			err = history.Truncate(w.t.Context(), t, ends)
 		}
-		if err != nil && !noTable(err) {
+		if err != nil && !snapshot.NoTable(err) {
 			return err
 		}
 	}

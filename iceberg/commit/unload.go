@@ -3,9 +3,10 @@ package commit
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
+
+	"tidewater/iceberg/snapshot"
 )
 
 // The decoded metadata of a table with a day of snapshots take over 100 KB, and a quiet table needs
@@ -28,21 +29,21 @@ const (
 type Loaded struct{ tables atomic.Int32 }
 
 // identity returns a text that changes if the tables have to be prepared again.
-func identity(tables []*table) (text string) {
+func identity(tables []*snapshot.Table) (text string) {
 	for _, t := range tables {
-		text += fmt.Sprintln(t.meta.TableUUID(), t.meta.CurrentSchema().ID, t.offsets.Hash(), t.meta.Properties()[PropertyDiverged])
+		text += fmt.Sprintln(t.Meta.TableUUID(), t.Meta.CurrentSchema().ID, t.Offsets.Hash(), t.Meta.Properties()[snapshot.PropertyDiverged])
 	}
 	return text
 }
 
 // unload drops the metadata, unless work on them is unfinished. No merge may be in progress.
 func (c *Committer) unload() {
-	if !c.ready || c.pending != nil || c.unloaded != "" || c.optimization.running() {
+	if !c.ready || c.pending != nil || c.unloaded != "" || c.maintainer.Optimizing() {
 		return
 	}
-	c.unloaded = identity(c.tables())
-	for _, t := range c.tables() {
-		t.meta, t.spec = nil, nil
+	c.unloaded = identity(c.tables.All())
+	for _, t := range c.tables.All() {
+		t.Meta, t.Spec = nil, nil
 	}
 }
 
@@ -52,11 +53,11 @@ func (c *Committer) reload(ctx context.Context) {
 	if c.unloaded == "" {
 		return
 	}
-	for _, t := range c.tables() {
-		c.ready = c.ready && t.load(ctx) == nil && t.checkAncestry() == nil
+	for _, t := range c.tables.All() {
+		c.ready = c.ready && t.Load(ctx) == nil && t.CheckAncestry() == nil
 	}
-	if !c.ready || identity(c.tables()) != c.unloaded {
-		c.ready, c.dead = false, nil
+	if !c.ready || identity(c.tables.All()) != c.unloaded {
+		c.ready, c.tables.Dead = false, nil
 	}
 	c.unloaded = ""
 }
@@ -64,13 +65,13 @@ func (c *Committer) reload(ctx context.Context) {
 // staysUnloaded reports whether the metadata are dropped, and a round would only load them: the
 // table ends where each partition does, and no merge is due.
 func (c *Committer) staysUnloaded() bool {
-	if c.unloaded == "" || c.next != nil || slices.ContainsFunc(c.tables(), c.mayMerge) {
+	if c.unloaded == "" || c.next != nil || !c.cfg.Topic.KeepFiles && c.maintainer.MayMerge() {
 		return false
 	}
 	for _, s := range c.cfg.Sources() {
 		o, err := s.Offsets()
 		end := o.LogStart
-		if m, ok := c.main.offsets.Marks[s.ID().Partition]; ok {
+		if m, ok := c.tables.Main.Offsets.Marks[s.ID().Partition]; ok {
 			end = m.End
 		}
 		if err != nil || o.HighWatermark != end {

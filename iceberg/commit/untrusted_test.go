@@ -3,25 +3,24 @@ package commit
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/catalog"
 	"tidewater/catalog/server"
-	"tidewater/internal/objstore"
+	"tidewater/iceberg/maintain"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/tablefile"
 )
 
 // hostileHead makes a snapshot with this parent and manifest list the head of main, as a user can.
 func (w *world) hostileHead(c *Committer, parent int64, list string) {
 	w.t.Helper()
-	m := c.main.meta
+	m := c.tables.Main.Meta
 	if _, _, err := w.tables().CommitTable(w.t.Context(), ident(), nil, []icetable.Update{
 		icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, ParentSnapshotID: &parent, SequenceNumber: m.LastSequenceNumber() + 1,
 			TimestampMs: m.LastUpdatedMillis() + 1, ManifestList: list, Summary: &icetable.Summary{Operation: icetable.OpAppend}}),
@@ -38,18 +37,18 @@ func TestSnapshotThatIsItsOwnParentStopsTheTable(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues("x")
 	w.drain(c)
-	w.hostileHead(c, 7, c.main.meta.CurrentSnapshot().ManifestList)
+	w.hostileHead(c, 7, c.tables.Main.Meta.CurrentSnapshot().ManifestList)
 	w.parts[0].AppendValues("y")
 	c = w.committer()
-	var stopped *StoppedError
-	if _, err := c.RunOnce(t.Context()); !errors.As(err, &stopped) || c.main.has(8) {
+	var stopped *snapshot.StoppedError
+	if _, err := c.RunOnce(t.Context()); !errors.As(err, &stopped) || c.tables.Main.HasAncestor(8) {
 		t.Fatalf("the round: %v", err)
 	}
-	if err := c.Resolve(t.Context(), Accept); err != nil {
+	if err := c.Resolve(t.Context(), snapshot.Accept); err != nil {
 		t.Fatal(err)
 	}
 	w.drain(c)
-	w.maintain(c, Job{Kind: JobExpire, Keep: 1, OlderThan: new(time.Duration)})
+	w.maintain(c, maintain.Job{Kind: maintain.JobExpire, Keep: 1, OlderThan: new(time.Duration)})
 	w.equal("the table", w.rows(ident()), want(0, 0, 1))
 }
 
@@ -60,16 +59,16 @@ func TestMalformedListFailsOnlyItsTable(t *testing.T) {
 	c := w.committer()
 	w.parts[0].AppendValues("x")
 	w.drain(c)
-	list := c.main.meta.Location() + "/metadata/hostile.avro"
+	list := c.tables.Main.Meta.Location() + "/metadata/hostile.avro"
 	if err := w.fs().Write(t.Context(), list, []byte("Obj\x01")); err != nil {
 		t.Fatal(err)
 	}
-	w.hostileHead(c, head(c.main.meta), list)
+	w.hostileHead(c, snapshot.Head(c.tables.Main.Meta), list)
 	w.parts[0].AppendValues("y")
 	if _, err := w.committer().RunOnce(t.Context()); !errors.Is(err, tablefile.ErrRefused) {
 		t.Errorf("the round: %v", err)
 	}
-	if err := w.truncate(divergence{0: 0}); !errors.Is(err, tablefile.ErrRefused) {
+	if err := w.truncate(snapshot.PartitionOffsets{0: 0}); !errors.Is(err, tablefile.ErrRefused) {
 		t.Errorf("the truncation: %v", err)
 	}
 }
@@ -81,20 +80,20 @@ func TestCleanSparesOtherTables(t *testing.T) {
 		w.real = true
 		c := w.committer()
 		if place == "" { // the bucket shows the others
-			c.cfg.OtherFolders = w.tables().(*server.Server).OtherFolders
+			c.cfg.Maintain.OtherFolders = w.tables().(*server.Server).OtherFolders
 		}
 		w.parts[0].AppendValues("x")
 		w.drain(c)
-		location := c.main.meta.Location()
+		location := c.tables.Main.Meta.Location()
 		other := catalog.CreateRequest{Ident: catalog.Ident{Namespace: ident().Namespace, Name: "other"},
-			Schema: c.main.meta.CurrentSchema(), Location: location + place}
+			Schema: c.tables.Main.Meta.CurrentSchema(), Location: location + place}
 		_, err := w.tables().CreateTable(t.Context(), other)
 		theirs, orphan := other.Location+"/data/theirs.parquet", location+"/data/orphan.parquet"
 		if err := errors.Join(err, w.fs().Write(t.Context(), theirs, []byte("x")), w.fs().Write(t.Context(), orphan, []byte("x"))); err != nil {
 			t.Fatal(err)
 		}
-		w.clock = w.clock.Add(2 * OrphanAge)
-		w.maintain(c, Job{Kind: JobClean, Now: true})
+		w.clock = w.clock.Add(2 * maintain.OrphanAge)
+		w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true})
 		if _, err := w.fs().Read(t.Context(), theirs); err != nil {
 			t.Errorf("a file of the table at %q: %v", place, err)
 		}
@@ -137,8 +136,8 @@ func TestFirstSnapshotFollowsThoseOfBranches(t *testing.T) {
 	c := w.committer()
 	w.drain(c)
 	if _, _, err := w.tables().CommitTable(t.Context(), ident(), nil, []icetable.Update{
-		icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, SequenceNumber: 1000, TimestampMs: c.main.meta.LastUpdatedMillis(),
-			ManifestList: c.main.meta.Location() + "/metadata/audit.avro", Summary: &icetable.Summary{Operation: icetable.OpAppend}}),
+		icetable.NewAddSnapshotUpdate(&icetable.Snapshot{SnapshotID: 7, SequenceNumber: 1000, TimestampMs: c.tables.Main.Meta.LastUpdatedMillis(),
+			ManifestList: c.tables.Main.Meta.Location() + "/metadata/audit.avro", Summary: &icetable.Summary{Operation: icetable.OpAppend}}),
 		icetable.NewSetSnapshotRefUpdate("audit", 7, icetable.BranchRef, 0, 0, 0),
 	}); err != nil {
 		t.Fatal(err)
@@ -146,22 +145,4 @@ func TestFirstSnapshotFollowsThoseOfBranches(t *testing.T) {
 	w.parts[0].AppendValues("x")
 	w.drain(c)
 	w.equal("the table", w.rows(ident()), want(0, 0))
-}
-
-// A user's manifest list can name a manifest of the committer any number of times. Only one of
-// them comes from memory, so that the others count against the limit of what is read.
-func TestRepeatedManifestIsRead(t *testing.T) {
-	w := newWorld(t, 1, false)
-	c := w.committer()
-	w.parts[0].AppendValues("x")
-	w.drain(c)
-	own, reads := c.main.own.manifests[0], 0
-	w.store.Before = func(call objstore.Call) {
-		if call.Op == objstore.OpGet {
-			reads++
-		}
-	}
-	if _, err := c.main.merged(t.Context(), &change{snapshot: 7}, slices.Repeat([]ice.ManifestFile{own}, 20)); err != nil || reads != 19 {
-		t.Fatalf("the merge read %d of 20 manifests: %v", reads, err)
-	}
 }

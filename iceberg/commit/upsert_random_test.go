@@ -18,8 +18,10 @@ import (
 
 	"tidewater/iceberg/deletes"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -32,7 +34,7 @@ var upsertSeeds = flag.Uint64("upsert-seeds", 6, "seeds of TestUpsertTableEquals
 type keyed struct {
 	*world
 	keys    *upsert.Shared
-	faults  Faults
+	faults  snapshot.Faults
 	records []keyedRecord
 	millis  int64
 }
@@ -56,7 +58,7 @@ func newKeyed(t *testing.T, partitions, version int) *keyed {
 
 func (w *keyed) committer() *Committer {
 	cfg := w.config()
-	cfg.Keys, cfg.Faults, cfg.MergeFiles = w.keys, w.faults, 4
+	cfg.Keys, cfg.Faults, cfg.Maintain.MergeFiles = w.keys, w.faults, 4
 	cfg.HasUpsert = func(_ context.Context, name string) error {
 		if name != w.topic.UpsertName() {
 			return errors.New("by the newest state")
@@ -97,12 +99,12 @@ func (w *keyed) lose() {
 // differs compares the table with a map of the records below its offsets.
 func (w *keyed) differs() error {
 	table, err := scan.Open(w.t.Context(), w.tables(), w.fs(), ident())
-	if noTable(err) {
+	if snapshot.NoTable(err) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	offsets, _ := ParseOffsets(table.Metadata.Properties()[PropertyOffsets])
+	offsets, _ := snapshot.ParseOffsets(table.Metadata.Properties()[snapshot.PropertyOffsets])
 	model := map[string]string{}
 	for _, r := range w.records {
 		if r.offset >= offsets.Marks[r.partition].End {
@@ -140,7 +142,7 @@ func (w *keyed) checkDeleteFiles(table *scan.Table) error {
 		seen[path], seen[f.FilePath()] = true, true
 	}
 	for name, n := range map[string]int64{"records": rows, "data-files": int64(len(data)), "delete-files": int64(len(all))} {
-		if got, ok := property(table.Metadata.CurrentSnapshot(), "total-"+name); ok && got != fmt.Sprint(n) {
+		if got, ok := snapshot.SummaryValue(table.Metadata.CurrentSnapshot(), "total-"+name); ok && got != fmt.Sprint(n) {
 			return fmt.Errorf("total-%s is %s, want %d", name, got, n)
 		}
 	}
@@ -158,31 +160,31 @@ func (w *keyed) equalsModel() {
 // commits that later, unless Iceberg's Java library would find a conflict.
 func (w *keyed) rewrite(choose func() bool) (commit func()) {
 	ctx, cfg := w.t.Context(), w.config()
-	t := &table{cfg: &cfg, ident: ident(), fs: cfg.FS}
+	t := cfg.Table(ident())
 	must := func(err error) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
 	}
-	if t.load(ctx) != nil || t.meta.CurrentSnapshot() == nil {
+	if t.Load(ctx) != nil || t.Meta.CurrentSnapshot() == nil {
 		return func() {}
 	}
-	began, id := head(t.meta), t.meta.TableUUID()
-	r, copier := removal{t: t, snapshot: int64(cfg.Random() >> 1), files: map[string]bool{}}, rewriter{from: scan.At(t.fs, t.ident, t.meta), into: t}
-	parts, err := copier.from.Parts(ctx)
+	began, id := snapshot.Head(t.Meta), t.Meta.TableUUID()
+	r, copier := t.NewOverwrite(), snapshot.Rewriter{From: t.Rows(), Into: t}
+	parts, err := copier.From.Parts(ctx)
 	must(err)
 	for _, part := range parts {
 		if choose() {
-			files, err := copier.writeAny(ctx, part, t.meta.PartitionSpecByID(int(part.SpecID())))
+			files, _, err := copier.Rewrite(ctx, part, nil, false) // without a spec, the library writes it
 			must(err)
-			r.files[part.FilePath()], r.added = true, append(r.added, files...)
+			r.Replaced[part.FilePath()], r.Added = true, append(r.Added, files...)
 		}
 	}
 	return func() {
-		if t.load(ctx) != nil || t.meta.TableUUID() != id || !t.has(began) || len(r.files) == 0 {
+		if t.Load(ctx) != nil || t.Meta.TableUUID() != id || !t.HasAncestor(began) || len(r.Replaced) == 0 {
 			return
 		}
-		for s := range t.history() {
+		for s := range t.Ancestry() {
 			if s.SnapshotID == began {
 				break
 			}
@@ -190,18 +192,12 @@ func (w *keyed) rewrite(choose func() bool) (commit func()) {
 				return
 			}
 		}
-		manifests, err := r.manifests(ctx)
-		if errors.Is(err, ErrChanged) {
+		s, err := r.Snapshot(ctx, icetable.OpReplace, t.Offsets)
+		if errors.Is(err, snapshot.ErrChanged) {
 			return
 		}
 		must(err)
-		summary := r.summary(t.offsets)
-		summary.Operation = icetable.OpReplace
-		delete(summary.Properties, SummarySeq)
-		delete(summary.Properties, SummaryHash)
-		s, err := t.child(ctx, r.snapshot, 0, summary, t.offsets, manifests)
-		must(err)
-		must(t.send(ctx, t.requirements(), advance(t, s)))
+		must(t.Send(ctx, t.Requirements(), t.Advance(s)))
 	}
 }
 
@@ -212,8 +208,8 @@ type upsertRun struct {
 	c   *Committer
 	// moves: keys change their partitions. Each round then reads all records.
 	moves   bool
-	merge   *Merge // written, and not yet committed
-	outside func() // commits an engine's rewrite
+	merge   *maintain.Merge // written, and not yet committed
+	outside func()          // commits an engine's rewrite
 }
 
 func (r *upsertRun) restart() {
@@ -249,7 +245,7 @@ func (r *upsertRun) produce() {
 
 // round runs one round. Only another committer or a fault of the store may make it fail.
 func (r *upsertRun) round(c *Committer) error {
-	if _, err := c.RunOnce(r.t.Context()); err != nil && !Passing(r.t.Context(), err) {
+	if _, err := c.RunOnce(r.t.Context()); err != nil && !snapshot.Passing(r.t.Context(), err) {
 		return err
 	}
 	return nil
@@ -258,7 +254,7 @@ func (r *upsertRun) round(c *Committer) error {
 func (r *upsertRun) catchUp() error {
 	for range 100 {
 		round, err := r.c.RunOnce(r.t.Context())
-		if err != nil && !errors.Is(err, ErrMoved) {
+		if err != nil && !errors.Is(err, snapshot.ErrMoved) {
 			return err
 		}
 		if err := r.differs(); err != nil {
@@ -311,13 +307,13 @@ func (r *upsertRun) mergeStep() error {
 	var err error
 	if m := r.merge; m != nil {
 		r.merge = nil
-		if r.c.ready && r.c.pending == nil && slices.Contains(r.c.tables(), m.table) {
+		if r.c.ready && r.c.pending == nil && slices.Contains(r.c.tables.All(), m.Table()) {
 			err = r.c.CommitMerge(ctx, m)
 		}
 	} else if r.merge, err = r.c.PlanMerge(ctx); r.merge != nil {
 		err = r.merge.Write(ctx, unpaced)
 	}
-	if errors.Is(err, errStale) {
+	if errors.Is(err, maintain.ErrStale) {
 		return nil // another writer has replaced its files
 	}
 	return err
@@ -346,9 +342,9 @@ func (r *upsertRun) loseRecords() error {
 	r.restore(ends...)
 	r.lose()
 	r.restart()
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := r.c.RunOnce(r.t.Context()); errors.As(err, &stopped) {
-		if err := r.c.Resolve(r.t.Context(), Accept); err != nil {
+		if err := r.c.Resolve(r.t.Context(), snapshot.Accept); err != nil {
 			return err
 		}
 	}
@@ -368,19 +364,19 @@ func (r *upsertRun) missTombstone() error {
 	r.records = append(r.records, keyedRecord{0, r.parts[0].End(), "missed", ""})
 	r.parts[0].Remove(r.parts[0].End() - 1)
 	r.parts[0].Skip(r.parts[0].End() + 1)
-	var stopped *StoppedError
+	var stopped *snapshot.StoppedError
 	if _, err := r.c.RunOnce(r.t.Context()); !errors.As(err, &stopped) {
 		return err
 	}
 	r.records = slices.DeleteFunc(r.records, func(rec keyedRecord) bool { return rec.key == "missed" })
-	return r.c.Resolve(r.t.Context(), Retranslate)
+	return r.c.Resolve(r.t.Context(), snapshot.Retranslate)
 }
 
 func (r *upsertRun) upkeep() error {
 	if r.merge == nil && r.outside == nil && r.c.pending == nil && r.c.ready {
 		r.clock = r.clock.Add(time.Duration(r.rng.IntN(90)) * time.Minute)
 		r.expireUntagged()
-		_, err := r.c.Maintain(r.t.Context(), Job{Kind: JobClean, Now: true, OlderThan: new(time.Hour)})
+		_, err := r.c.Maintain(r.t.Context(), maintain.Job{Kind: maintain.JobClean, Now: true, OlderThan: new(time.Hour)})
 		return err
 	}
 	return nil
@@ -396,7 +392,7 @@ func (r *upsertRun) outsideStep() error {
 	return nil
 }
 
-func runUpserts(t *testing.T, seed uint64, faults Faults) error {
+func runUpserts(t *testing.T, seed uint64, faults snapshot.Faults) error {
 	r := &upsertRun{keyed: newKeyed(t, 2, 2+int(seed%2)), rng: rand.New(rand.NewPCG(seed, 0)), moves: seed%6 >= 4}
 	r.faults = faults
 	r.restart()
@@ -429,7 +425,7 @@ func TestUpsertTableEqualsAMap(t *testing.T) {
 		seeds = 2
 	}
 	for seed := range seeds {
-		if err := runUpserts(t, seed, Faults{}); err != nil {
+		if err := runUpserts(t, seed, snapshot.Faults{}); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
@@ -437,7 +433,8 @@ func TestUpsertTableEqualsAMap(t *testing.T) {
 
 func TestPlantedUpsertFaultsAreCaught(t *testing.T) {
 	testrace.SkipSlow(t)
-	planted := []Faults{{DeleteAsAppend: true}, {KeepPositions: true}, {DeleteInNewPartition: true}, {PassMissedRecords: true}, {TruncateUpserts: true}}
+	planted := []snapshot.Faults{{DeleteAsAppend: true}, {KeepPositions: true}, {DeleteInNewPartition: true}, {PassMissedRecords: true},
+		{TruncateUpserts: true}}
 	for _, faults := range planted {
 		caught := false
 		for seed := uint64(0); seed < 6 && !caught; seed++ {

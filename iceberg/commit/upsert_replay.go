@@ -9,6 +9,7 @@ import (
 
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/logio"
@@ -27,7 +28,7 @@ import (
 
 // lastLetters finds these letters.
 type lastLetters struct {
-	t         *table
+	t         *snapshot.Table
 	keyOf     func([]byte) []byte
 	changeOf  func(context.Context, *record.Record) (mode.Change, error)
 	truncated upsert.Truncated
@@ -45,9 +46,9 @@ type lastLetter struct {
 func (l *lastLetters) digest(key []byte) [sha256.Size]byte { return sha256.Sum256(l.keyOf(key)) }
 
 // replayable returns the letters in parts that may get a row in the topic's table t.
-func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
-	l := &lastLetters{t: t, keyOf: t.cfg.Topic.Upsert.Keys(), byKey: map[[sha256.Size]byte]lastLetter{}}
-	l.changeOf, l.truncated = t.cfg.Topic.Upsert.Changes(), TruncatedAt(t.meta)
+func replayable(ctx context.Context, upserts mode.Upsert, t *snapshot.Table, letters *scan.Table, parts []*scan.Part) (map[upsert.RowID]bool, error) {
+	l := &lastLetters{t: t, keyOf: upserts.Keys(), byKey: map[[sha256.Size]byte]lastLetter{}}
+	l.changeOf, l.truncated = upserts.Changes(), snapshot.TruncatedAt(t.Meta)
 	var keyless []lastLetter
 	for _, part := range parts {
 		err := letters.PartRecords(ctx, part, func(partition int32, rec *record.Record) error {
@@ -86,13 +87,13 @@ func replayable(ctx context.Context, t *table, letters *scan.Table, parts []*sca
 
 // readLog removes the letters whose keys have other records that may be later.
 func (l *lastLetters) readLog(ctx context.Context) error {
-	for _, s := range l.t.cfg.Sources() {
+	for _, s := range l.t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
 		if err != nil {
 			return err
 		}
-		want := l.t.offsets.Marks[p].End
+		want := l.t.Offsets.Marks[p].End
 		end, err := translate.Records(ctx, s, o.LogStart, want, func(rec *record.Record) error {
 			if rec.Key == nil {
 				c, err := l.changeOf(ctx, rec)
@@ -127,7 +128,7 @@ func (l *lastLetters) readRows(ctx context.Context) error {
 	if len(l.byKey) == 0 {
 		return nil
 	}
-	from := scan.At(l.t.fs, l.t.ident, l.t.meta)
+	from := l.t.Rows()
 	parts, err := ownParts(ctx, from)
 	for i := 0; err == nil && i < len(parts); i++ {
 		err = upsert.EachKey(ctx, from, parts[i], func(key []byte) { delete(l.byKey, l.digest(key)) })

@@ -13,8 +13,9 @@ import (
 
 	"tidewater/catalog"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
-	"tidewater/internal/logio"
 )
 
 // A table with one row per key must see the last record of each key. If it misses a tombstone, the
@@ -25,18 +26,6 @@ import (
 //	log     ├── deleted ──┼── compacted ──┼── as written ──┤
 //	table   ├── rows ──┤ ✗       ✗                            stops
 //	table   │ no rows                                         a new table may read all that is left
-
-const (
-	// PropertyUpsert has the value of tidewater.iceberg.upsert with which a table was created. Other
-	// tables lack it.
-	PropertyUpsert = "tidewater.upsert"
-	// PropertyCompacted has the offsets, as in PropertyDiverged, below which compaction may have
-	// removed records without harm to the table.
-	PropertyCompacted = "tidewater.compacted-below"
-)
-
-// hasUpserts reports whether the table has one row per key.
-func hasUpserts(meta icetable.Metadata) bool { return meta.Properties()[PropertyUpsert] != "" }
 
 // UpsertName returns the topic's value for PropertyUpsert.
 func (t Topic) UpsertName() string {
@@ -51,7 +40,7 @@ func (t Topic) UpsertName() string {
 func (t Topic) tableProperties() ice.Properties {
 	p := ice.Properties{"format-version": strconv.Itoa(max(t.FormatVersion, 2))}
 	if t.Upsert != nil {
-		p[PropertyUpsert] = t.Upsert.Name()
+		p[snapshot.PropertyUpsert] = t.Upsert.Name()
 	}
 	return p
 }
@@ -59,59 +48,59 @@ func (t Topic) tableProperties() ice.Properties {
 // replaceIfUnlike renames the topic's tables if their rows were made with another
 // tidewater.iceberg.upsert. It then returns catalog.ErrNoTable.
 func (u *upserter) replaceIfUnlike(ctx context.Context) error {
-	c, t := u.c, &u.c.main
-	had := t.meta.Properties()[PropertyUpsert]
-	if had == t.cfg.Topic.UpsertName() {
+	t := u.tables.Main
+	had := t.Meta.Properties()[snapshot.PropertyUpsert]
+	if had == u.cfg.Topic.UpsertName() {
 		return nil
 	}
-	if t.cfg.HasUpsert == nil {
-		return t.stopped(fmt.Sprintf("it was made with tidewater.iceberg.upsert=%s: rename or drop it", cmp.Or(had, "none")))
+	if u.cfg.HasUpsert == nil {
+		return t.Stopped(fmt.Sprintf("it was made with tidewater.iceberg.upsert=%s: rename or drop it", cmp.Or(had, "none")))
 	}
 	// The dead letters go first, so that a crash leaves the table to be found here again.
-	old := []*table{{cfg: t.cfg, fs: t.fs}, t}
-	if err := c.findDead(ctx, old[0]); errors.Is(err, catalog.ErrNoTable) {
+	old := []*snapshot.Table{{Config: t.Config}, t}
+	if err := u.tables.FindDead(ctx, old[0]); errors.Is(err, catalog.ErrNoTable) {
 		old = old[1:]
 	} else if err != nil {
 		return err
 	}
 	// This broker may be cut off, and have the old properties. The renames name the UUIDs from before
 	// this check, so they miss the tables of any later change.
-	if err := t.cfg.HasUpsert(ctx, t.cfg.Topic.UpsertName()); err != nil {
-		return fmt.Errorf("replace table %s: %w", t.ident, err)
+	if err := u.cfg.HasUpsert(ctx, u.cfg.Topic.UpsertName()); err != nil {
+		return fmt.Errorf("replace table %s: %w", t.Ident, err)
 	}
 	for _, o := range old {
-		id := o.meta.TableUUID()
-		to := rowsTable.with(o.ident, "__replaced_%x", id[:idDigits/2])
-		if err := t.cfg.Catalog.RenameTable(ctx, o.ident, to, id); err != nil {
-			return fmt.Errorf("rename table %s to %s: %w", o.ident, to, err)
+		id := o.Meta.TableUUID()
+		to := snapshot.WithSuffix(o.Ident, fmt.Sprintf("__replaced_%x", id[:snapshot.IDDigits/2]))
+		if err := t.Config.Catalog.RenameTable(ctx, o.Ident, to, id); err != nil {
+			return fmt.Errorf("rename table %s to %s: %w", o.Ident, to, err)
 		}
-		t.cfg.Log.Info("renamed a table, because its topic has another tidewater.iceberg.upsert", "table", o.ident.String(), "to", to.String())
+		t.Config.Log.Info("renamed a table, because its topic has another tidewater.iceberg.upsert", "table", o.Ident.String(), "to", to.String())
 	}
 	// Retention must keep all records for the new table.
-	t.meta, t.spec, t.offsets = nil, nil, Offsets{}
+	t.Meta, t.Spec, t.Offsets = nil, nil, snapshot.Offsets{}
 	return catalog.ErrNoTable
 }
 
 // adapt checks the topic's table against the properties that are not about its value columns.
-func (t *table) adapt(ctx context.Context) error {
-	if t.cfg.Topic.Upsert != nil {
+func adapt(ctx context.Context, t *snapshot.Table, topic Topic) error {
+	if topic.Upsert != nil {
 		// evolve would add the column again, with no values in the old rows.
 		for _, name := range []string{columns.ColumnKey, columns.ColumnTimestamp, columns.ColumnHeaders} {
-			first, _ := t.meta.Schemas()[0].FindFieldByName(name)
-			if now, ok := t.meta.CurrentSchema().FindFieldByName(name); !ok || now.ID != first.ID {
-				return t.stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the rows to replace: "+
+			first, _ := t.Meta.Schemas()[0].FindFieldByName(name)
+			if now, ok := t.Meta.CurrentSchema().FindFieldByName(name); !ok || now.ID != first.ID {
+				return t.Stopped(fmt.Sprintf("somebody dropped or renamed its column %s, by which it finds the rows to replace: "+
 					"rename the column back, or drop the table to rebuild it from the log", name))
 			}
 		}
 	}
-	if t.meta.Version() >= t.cfg.Topic.FormatVersion {
+	if t.Meta.Version() >= topic.FormatVersion {
 		return nil
 	}
-	return t.send(ctx, t.requirements(), []icetable.Update{icetable.NewUpgradeFormatVersionUpdate(t.cfg.Topic.FormatVersion)})
+	return t.Commit(ctx, icetable.NewUpgradeFormatVersionUpdate(topic.FormatVersion))
 }
 
 // stopped returns the error of a table that has missed records, or nil.
-func (u *upserter) stopped(t *table) error {
+func (u *upserter) stopped(t *snapshot.Table) error {
 	if u.missed != nil && !u.missedAt.sameOffsets(t) {
 		u.missed = nil
 	}
@@ -120,91 +109,80 @@ func (u *upserter) stopped(t *table) error {
 
 // checkMissed stops the table if records are missing in the ranges of a round. Otherwise it adds
 // the next PropertyCompacted to the round's change.
-func (u *upserter) checkMissed(ctx context.Context, t *table, done []translate.Done, c *change) error {
-	below, err := t.storedOffsets(PropertyCompacted)
+func (u *upserter) checkMissed(ctx context.Context, t *snapshot.Table, done []translate.Done, c *snapshot.Change) error {
+	below, err := t.OffsetsProperty(snapshot.PropertyCompacted)
 	if err != nil {
 		return err
 	}
-	logs, missed := logOffsets{t.cfg}, divergence{}
+	missed := snapshot.PartitionOffsets{}
 	for _, d := range done {
 		p := d.Partition.Partition
 		// A partition without rows has none that could be outdated. From now on compaction waits for it.
-		if m := t.offsets.Marks[p]; m.Start == m.End {
-			o, err := logs.of(p)
+		if m := t.Offsets.Marks[p]; m.Start == m.End {
+			o, err := t.Config.LogOffsets(p)
 			if err != nil {
 				return err
 			}
 			below[p] = o.HighWatermark
 		} else if d.Lost > 0 || d.CompactedEnd > below[p] {
-			missed.add(p, d.From)
+			missed.Add(p, d.From)
 		}
 		if below[p] <= d.To {
 			delete(below, p)
 		}
 	}
-	if len(missed) > 0 && !t.cfg.Faults.PassMissedRecords {
+	if len(missed) > 0 && !t.Config.Faults.PassMissedRecords {
 		// Another committer may have read these records since the table was loaded.
 		planned := versionOf(t)
-		if err := t.load(ctx); err != nil {
+		if err := t.Load(ctx); err != nil {
 			return err
 		} else if !planned.sameOffsets(t) {
-			return fmt.Errorf("commit table %s: %w", t.ident, ErrMoved)
+			return fmt.Errorf("commit table %s: %w", t.Ident, snapshot.ErrMoved)
 		}
 		u.missedAt, u.missed = versionOf(t), stopMissed(t, missed)
 		return u.missed
 	}
-	if text := below.String(); text != t.meta.Properties()[PropertyCompacted] {
-		c.properties[PropertyCompacted] = text
+	if text := below.String(); text != t.Meta.Properties()[snapshot.PropertyCompacted] {
+		c.Properties[snapshot.PropertyCompacted] = text
 	}
 	return nil
 }
 
-func stopMissed(t *table, missed divergence) error {
-	return t.stopped(fmt.Sprintf("retention or compaction has removed records that it has not read, in %s. "+
+func stopMissed(t *snapshot.Table, missed snapshot.PartitionOffsets) error {
+	return t.Stopped(fmt.Sprintf("retention or compaction has removed records that it has not read, in %s. "+
 		"So rows may be outdated, or may stay although their keys were deleted. The choice %s keeps these rows and continues; "+
-		"%s removes all rows and builds the table from the records that the log has", missed.describe(), Accept, Retranslate), Retranslate, Accept)
+		"%s removes all rows and builds the table from the records that the log has", missed.Describe(), snapshot.Accept, snapshot.Retranslate),
+		snapshot.Retranslate, snapshot.Accept)
 }
 
-// logOffsets reads the offsets of a topic's partitions.
-type logOffsets struct{ cfg *Config }
-
-func (l logOffsets) of(p int32) (o logio.Offsets, err error) {
-	err = logio.ErrNotAvailable
-	for _, s := range l.cfg.Sources() {
-		if s.ID().Partition == p {
-			o, err = s.Offsets()
-		}
+// resolveMissed applies an operator's choice if the table has stopped for missed records.
+func (u *upserter) resolveMissed(ctx context.Context, choice snapshot.Choice) (stopped bool, _ error) {
+	t := u.tables.Main
+	if u.stopped(t) == nil {
+		return false, nil
 	}
-	if err != nil {
-		return o, fmt.Errorf("%w: read offsets of partition %d: %w", errLogUnread, p, err)
+	if choice == snapshot.Retranslate {
+		return true, history.Clear(ctx, t)
 	}
-	return o, nil
-}
-
-// resolveMissed applies an operator's choice for a table that has missed records.
-func (u *upserter) resolveMissed(ctx context.Context, choice Choice) error {
-	c, t := u.c, &u.c.main
-	if choice == Retranslate {
-		return wayBack{t}.to(ctx, checkpoint{}, nil)
-	}
-	accept := &change{snapshot: int64(t.cfg.Random() >> 1), to: maps.Clone(t.offsets.Marks)}
-	below := divergence{}
+	// Accept moves the offsets past the deleted records, and allows what compaction has removed so far.
+	accept := &snapshot.Change{ID: t.Config.NewID(), To: maps.Clone(t.Offsets.Marks)}
+	below := snapshot.PartitionOffsets{}
 	var passed []translate.Done
-	for _, s := range t.cfg.Sources() {
+	for _, s := range t.Config.Sources() {
 		p := s.ID().Partition
 		o, err := s.Offsets()
 		if err != nil {
-			return fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
+			return true, fmt.Errorf("read offsets of partition %s: %w", s.ID(), err)
 		}
 		below[p] = o.HighWatermark
-		if m, ok := accept.to[p]; ok && m.End < o.LogStart {
+		if m, ok := accept.To[p]; ok && m.End < o.LogStart {
 			passed = append(passed, translate.Done{Partition: s.ID(), From: m.End, Lost: int64(o.LogStart - m.End)})
-			accept.to[p] = Mark{Start: m.Start, End: o.LogStart, Epoch: -1}
+			accept.To[p] = snapshot.Mark{Start: m.Start, End: o.LogStart, Epoch: -1}
 		}
 	}
-	if err := c.checkLost(passed); err != nil {
-		return err
+	if err := checkLost(u.cfg, passed); err != nil {
+		return true, err
 	}
-	accept.properties = ice.Properties{PropertyCompacted: below.String()}
-	return t.attempt(ctx, accept)
+	accept.Properties = ice.Properties{snapshot.PropertyCompacted: below.String()}
+	return true, t.Attempt(ctx, accept)
 }

@@ -9,14 +9,15 @@ import (
 	"time"
 
 	ice "github.com/apache/iceberg-go"
-	icetable "github.com/apache/iceberg-go/table"
 	"github.com/apache/iceberg-go/table/dv"
 	"github.com/google/uuid"
 
+	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/deletes"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
@@ -30,39 +31,7 @@ import (
 //	committed      update the key index
 //
 // One snapshot has the new rows, the deletes and the offsets. upsert_table.go has the reasons for
-// which such a table stops or is replaced, and upsert_back.go how it goes back.
-
-// The keys of a snapshot's summary. SummaryUpserts marks the commit of a round, and counts the keys
-// that it has changed. SummaryMoved counts those with records in several partitions.
-const (
-	SummaryUpserts = "tidewater.upserts"
-	SummaryMoved   = "tidewater.moved-keys"
-	// SummaryUncarried counts the unchanged values that are null, because no earlier row has them.
-	SummaryUncarried = "tidewater.uncarried-values"
-	// SummarySkipped counts the events that are older than the truncate of an earlier commit.
-	SummarySkipped = "tidewater.skipped-events"
-)
-
-// PropertyTruncated has the last truncate that the table has applied, as upsert.Truncated writes
-// it. Our snapshots have it in their summaries, too, for when the table goes back.
-const PropertyTruncated = "tidewater.truncated-at"
-
-// TruncatedAt returns the content of PropertyTruncated.
-func TruncatedAt(meta icetable.Metadata) upsert.Truncated {
-	return upsert.ParseTruncated(meta.Properties()[PropertyTruncated])
-}
-
-// truncatedIn returns the PropertyTruncated that a table had in a snapshot, which may be nil.
-func truncatedIn(t *table, s *icetable.Snapshot) string {
-	if s != nil {
-		s = newestOfOurs(t, s.SnapshotID)
-	}
-	if s == nil {
-		return ""
-	}
-	text, _ := property(s, PropertyTruncated)
-	return text
-}
+// which such a table stops or is replaced, and history/upsert_rollback.go how it goes back.
 
 // roundRecordsMax bounds the records of a round, each of which takes about 150 bytes until the
 // commit.
@@ -70,7 +39,11 @@ const roundRecordsMax = 1 << 20
 
 // upserter is the part of a committer that keeps one row per key.
 type upserter struct {
-	c    *Committer
+	cfg        *Config
+	tables     *snapshot.Tables
+	dispatcher *taskDispatcher
+	counts     upsertCounts
+
 	keys *upsert.Table // nil if each record adds a row
 	// indexed is the state of the table that keys describes.
 	indexed tableVersion
@@ -83,6 +56,12 @@ type upserter struct {
 	waitingSince time.Time
 }
 
+// upsertCounts has the figures of Status. They outlive the key index.
+type upsertCounts struct {
+	uncarried, skipped int64
+	keysMovedAt        time.Time
+}
+
 // tableVersion identifies a state of a table.
 type tableVersion struct {
 	table   uuid.UUID
@@ -90,18 +69,18 @@ type tableVersion struct {
 	head    int64
 }
 
-func versionOf(t *table) tableVersion {
-	return tableVersion{t.meta.TableUUID(), t.offsets.Hash(), head(t.meta)}
+func versionOf(t *snapshot.Table) tableVersion {
+	return tableVersion{t.Meta.TableUUID(), t.Offsets.Hash(), snapshot.Head(t.Meta)}
 }
 
 // sameOffsets reports whether no round has been committed to the table since it had this version.
-func (v tableVersion) sameOffsets(t *table) bool {
-	return v.table == t.meta.TableUUID() && v.offsets == t.offsets.Hash()
+func (v tableVersion) sameOffsets(t *snapshot.Table) bool {
+	return v.table == t.Meta.TableUUID() && v.offsets == t.Offsets.Hash()
 }
 
 // configure is called before the committer gets other properties.
 func (u *upserter) configure(next *Topic) {
-	cfg := &u.c.cfg
+	cfg := u.cfg
 	if next.UpsertName() != cfg.Topic.UpsertName() {
 		u.close()
 	}
@@ -120,7 +99,7 @@ func (u *upserter) close() {
 	if u.keys != nil {
 		u.keys.Forget()
 	}
-	*u = upserter{c: u.c}
+	*u = upserter{cfg: u.cfg, tables: u.tables, dispatcher: u.dispatcher, counts: u.counts}
 }
 
 // deleteWait is how long rounds wait for the delete of a changed primary key. It is below
@@ -133,7 +112,7 @@ var errEarlyInsert = errors.New("a primary key has changed, and the delete of th
 // waitsForDelete reports whether a round should be repeated later, with more records. It does not
 // wait for an old insert: a filter of the connector may have dropped the delete.
 func (u *upserter) waitsForDelete(p *upsert.Plan) bool {
-	now := u.c.cfg.Now()
+	now := u.cfg.Now()
 	if p.Early == 0 || now.Sub(time.UnixMilli(p.Early)) > 2*deleteWait {
 		return false
 	}
@@ -143,32 +122,10 @@ func (u *upserter) waitsForDelete(p *upsert.Plan) bool {
 	return now.Sub(u.waitingSince) < deleteWait
 }
 
-// gotRows reports whether another writer may have added rows since main's head was since, or has
-// brought deleted ones back. The key index lacks their keys.
-func gotRows(t *table, since int64) bool {
-	oldest := (*icetable.Snapshot)(nil)
-	for oldest = range t.history() {
-		if oldest.SnapshotID == since {
-			return false
-		}
-		if s := (step{to: oldest}); !s.ours() && s.changesRows() && !onlyDeletes(oldest) {
-			return true
-		}
-	}
-	return since != 0 || oldest != nil && oldest.ParentSnapshotID != nil
-}
-
-// onlyDeletes reports whether the summary of a snapshot says that it has added no rows.
-func onlyDeletes(s *icetable.Snapshot) bool {
-	_, deletes := property(s, "added-delete-files")
-	rows, _ := property(s, "added-records")
-	return s.Summary != nil && (s.Summary.Operation == icetable.OpDelete || deletes && (rows == "" || rows == "0"))
-}
-
 // write writes the files of a round of any table. round is nil if each record adds a row. again is
 // that of spreader.translate.
 func (u *upserter) write(ctx context.Context, request translate.Request) (result translate.Result, round *upsert.Round, again bool, err error) {
-	spreader := &u.c.spreader
+	spreader := u.dispatcher
 	if u.keys == nil && !request.EndAtInvalid {
 		result, again, err = spreader.translate(ctx, request)
 		return result, nil, again, err
@@ -178,15 +135,16 @@ func (u *upserter) write(ctx context.Context, request translate.Request) (result
 	}
 	result, err = spreader.local.Translate(ctx, request)
 	if errors.Is(err, upsert.ErrNoPosition) {
-		err = u.c.main.stopped(err.Error() + ": let the connector skip truncates, and delete the records up to this one; or use a topic with one partition")
+		err = u.tables.Main.Stopped(err.Error() +
+			": let the connector skip truncates, and delete the records up to this one; or use a topic with one partition")
 	}
 	return result, round, false, err
 }
 
 // begin returns a new round, and makes the request note its keys there.
 func (u *upserter) begin(request *translate.Request) *upsert.Round {
-	round := u.keys.Begin(len(u.c.cfg.Sources()), TruncatedAt(u.c.main.meta))
-	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.c.cfg.Topic.Upsert, Note: round.Note}
+	round := u.keys.Begin(len(u.cfg.Sources()), snapshot.TruncatedAt(u.tables.Main.Meta))
+	request.Mode = mode.Upserting{Mode: request.Mode, Upsert: u.cfg.Topic.Upsert, Note: round.Note}
 	request.RangeRecordsMax = int64(max(roundRecordsMax>>u.shorter/len(request.Ranges), 1))
 	// A record that is a dead letter already has the same effect as a new one.
 	request.Decided = func(partition int32, rec *record.Record) error {
@@ -196,7 +154,9 @@ func (u *upserter) begin(request *translate.Request) *upsert.Round {
 }
 
 // rows returns the table for reading its files.
-func (u *upserter) rows(t *table) *scan.Table { return scan.At(u.keys.Files(t.fs), t.ident, t.meta) }
+func (u *upserter) rows(t *snapshot.Table) *scan.Table {
+	return scan.At(u.keys.Files(t.Config.FS), t.Ident, t.Meta)
+}
 
 // ownParts returns the data files of a table. It refuses files that the table does not own: the
 // deletes that the broker writes would tell which keys these have.
@@ -204,35 +164,36 @@ func ownParts(ctx context.Context, from *scan.Table) ([]*scan.Part, error) {
 	parts, err := from.Parts(ctx)
 	for i := 0; err == nil && i < len(parts); i++ {
 		if path := parts[i].FilePath(); i > 0 && parts[i-1].FilePath() == path {
-			return nil, fmt.Errorf("%w: it lists file %s twice", ErrChanged, path)
+			return nil, fmt.Errorf("%w: it lists file %s twice", snapshot.ErrChanged, path)
 		}
-		_, err = ownKey(ctx, from, parts[i].FilePath())
+		_, err = snapshot.OwnKey(ctx, from, parts[i].FilePath())
 	}
 	return parts, err
 }
 
-// upserts is what the commit of a round deletes.
-type upserts struct {
+// upsertDeletes is what the commit of a round deletes.
+type upsertDeletes struct {
 	u    *upserter
 	plan *upsert.Plan
 	head int64 // of main at the plan
 	// own has the rows of the round's own files that later records of the round replace.
-	own []marked
+	own []snapshot.FileDeletes
 	// first has the rows that the first attempt has found in the table (Faults.KeepPositions).
-	first []marked
+	first []snapshot.FileDeletes
 }
 
 // plan adds the deletes of a round to its change.
-func (u *upserter) plan(ctx context.Context, t *table, round *upsert.Round, c *change) (err error) {
-	if !u.indexed.sameOffsets(t) || gotRows(t, u.indexed.head) {
+func (u *upserter) plan(ctx context.Context, t *snapshot.Table, round *upsert.Round, c *snapshot.Change) (_ *upsertDeletes, err error) {
+	// The index lacks the keys of rows that another committer or an engine has added.
+	if !u.indexed.sameOffsets(t) || history.GotRows(t, u.indexed.head) {
 		u.keys.Forget()
 	}
 	u.indexed = versionOf(t)
 	from, ends := u.rows(t), map[int32]record.Offset{}
-	for p, m := range c.to {
+	for p, m := range c.To {
 		ends[p] = m.End
 	}
-	x := &upserts{u: u, head: head(t.meta)}
+	x := &upsertDeletes{u: u, head: snapshot.Head(t.Meta)}
 	now := upsert.Snapshot{
 		Rows:  from,
 		Parts: func(ctx context.Context) ([]*scan.Part, error) { return ownParts(ctx, from) },
@@ -241,48 +202,49 @@ func (u *upserter) plan(ctx context.Context, t *table, round *upsert.Round, c *c
 		},
 	}
 	if x.plan, err = round.Plan(ctx, now, ends); err != nil {
-		return fmt.Errorf("find the keys of new records in table %s: %w", t.ident, err)
+		return nil, fmt.Errorf("find the keys of new records in table %s: %w", t.Ident, err)
 	}
 	if u.waitsForDelete(x.plan) {
-		return errEarlyInsert
+		return nil, errEarlyInsert
 	}
 	if err := u.carry(ctx, now, x.plan, c); err != nil {
-		return fmt.Errorf("copy unchanged values in table %s: %w", t.ident, err)
+		return nil, fmt.Errorf("copy unchanged values in table %s: %w", t.Ident, err)
 	}
-	if at := x.plan.Truncated.String(); at != TruncatedAt(t.meta).String() {
-		c.properties[PropertyTruncated] = at
+	if at := x.plan.Truncated.String(); at != snapshot.TruncatedAt(t.Meta).String() {
+		c.Properties[snapshot.PropertyTruncated] = at
 	}
+	// A later record of the round may replace a row of its own files.
 	var files []ice.DataFile
-	for _, f := range c.files {
+	for _, f := range c.Files {
 		part := scan.NewPart(f)
 		positions, err := u.keys.InRound(ctx, from, part, x.plan)
 		switch {
 		case err != nil:
-			return err
+			return nil, err
 		case positions == nil:
 		case positions.Cardinality() == f.Count():
 			continue // the file stays an orphan
 		default:
-			x.own = append(x.own, marked{part, positions})
+			x.own = append(x.own, snapshot.FileDeletes{Part: part, Positions: positions})
 		}
 		files = append(files, f)
 	}
-	c.files, c.upserts = files, x
-	if c.summary[SummaryUpserts] = strconv.Itoa(x.plan.Keys()); x.plan.Moved > 0 {
-		c.summary[SummaryMoved] = strconv.FormatInt(x.plan.Moved, 10)
+	c.Files, c.Deletes, c.Updates = files, x.deletes, history.TagBefore
+	if c.Summary[snapshot.SummaryUpserts] = strconv.Itoa(x.plan.Keys()); x.plan.Moved > 0 {
+		c.Summary[snapshot.SummaryMoved] = strconv.FormatInt(x.plan.Moved, 10)
 	}
 	if x.plan.Skipped > 0 {
-		c.summary[SummarySkipped] = strconv.FormatInt(x.plan.Skipped, 10)
+		c.Summary[snapshot.SummarySkipped] = strconv.FormatInt(x.plan.Skipped, 10)
 	}
-	return nil
+	return x, nil
 }
 
 // carry gives the rows of a change the values that their updates have left out.
-func (u *upserter) carry(ctx context.Context, now upsert.Snapshot, plan *upsert.Plan, c *change) error {
+func (u *upserter) carry(ctx context.Context, now upsert.Snapshot, plan *upsert.Plan, c *snapshot.Change) error {
 	if plan.Carries() {
-		files, lost, err := u.keys.Carry(ctx, now, plan, c.files, roundRecordsMax>>u.shorter > 1,
+		files, lost, err := u.keys.Carry(ctx, now, plan, c.Files, roundRecordsMax>>u.shorter > 1,
 			func(fill func(*columns.Builder, func() error) error) ([]ice.DataFile, error) {
-				return u.c.spreader.local.WriteAnyRows(ctx, u.c.main.target(), fill)
+				return u.dispatcher.local.WriteAnyRows(ctx, u.tables.Main.Target(), fill)
 			})
 		for errors.Is(err, upsert.ErrCarriesTooMuch) && roundRecordsMax>>u.shorter > max(plan.Keys()/4, 1) {
 			u.shorter++
@@ -290,17 +252,17 @@ func (u *upserter) carry(ctx context.Context, now upsert.Snapshot, plan *upsert.
 		if err != nil {
 			return err
 		}
-		if c.files = files; lost > 0 {
-			c.summary[SummaryUncarried], u.c.uncarried = strconv.FormatInt(lost, 10), u.c.uncarried+lost
+		if c.Files = files; lost > 0 {
+			c.Summary[snapshot.SummaryUncarried], u.counts.uncarried = strconv.FormatInt(lost, 10), u.counts.uncarried+lost
 		}
 	}
 	u.shorter = max(u.shorter-1, 0)
 	return nil
 }
 
-// deletedIn is deletedOf for one file.
+// deletedIn is snapshot.DeletedPositions for one file.
 func deletedIn(ctx context.Context, from *scan.Table, part *scan.Part) (*dv.RoaringPositionBitmap, error) {
-	deleted, err := deletedOf(ctx, from, []*scan.Part{part})
+	deleted, err := snapshot.DeletedPositions(ctx, from, []*scan.Part{part})
 	if err != nil {
 		return nil, err
 	}
@@ -312,7 +274,7 @@ func deletedIn(ctx context.Context, from *scan.Table, part *scan.Part) (*dv.Roar
 // Each attempt calls it again. Another writer may have moved the rows to other files, where our
 // deletes would miss them. Or it may have deleted further rows, which the new delete files must
 // have.
-func (x *upserts) marks(ctx context.Context, from *scan.Table) (marks []marked, _ error) {
+func (x *upsertDeletes) marks(ctx context.Context, from *scan.Table) (marks []snapshot.FileDeletes, _ error) {
 	if !x.plan.Deletes() {
 		return nil, nil
 	}
@@ -332,76 +294,47 @@ func (x *upserts) marks(ctx context.Context, from *scan.Table) (marks []marked, 
 			return nil, err
 		}
 		if positions.Or(before); positions.Cardinality() > before.Cardinality() {
-			marks = append(marks, marked{part, positions})
+			marks = append(marks, snapshot.FileDeletes{Part: part, Positions: positions})
 		}
 	}
 	return marks, nil
 }
 
-// apply writes the delete files of one attempt. It returns the manifests of main's head with them.
-func (x *upserts) apply(ctx context.Context, d *deleteChange, c *change, manifests []ice.ManifestFile) ([]ice.ManifestFile, error) {
-	t, faults := d.t, &d.t.cfg.Faults
-	if gotRows(t, x.head) {
-		return nil, fmt.Errorf("commit table %s: %w, or another writer has added rows", t.ident, ErrMoved)
+// deletes returns the rows that one attempt deletes. It is the Deletes of the round's change.
+func (x *upsertDeletes) deletes(ctx context.Context) ([]snapshot.FileDeletes, tablefs.FS, error) {
+	t := x.u.tables.Main
+	// The plan does not know the keys of rows that came after it.
+	if history.GotRows(t, x.head) {
+		return nil, tablefs.FS{}, fmt.Errorf("commit table %s: %w, or another writer has added rows", t.Ident, snapshot.ErrMoved)
 	}
 	from := x.u.rows(t)
 	marks, err := x.marks(ctx, from)
 	if err != nil {
-		return nil, fmt.Errorf("commit table %s: %w", t.ident, err)
+		return nil, tablefs.FS{}, fmt.Errorf("commit table %s: %w", t.Ident, err)
 	}
-	if faults.KeepPositions && x.first != nil {
+	if t.Config.Faults.KeepPositions && x.first != nil {
 		marks = x.first
 	}
 	x.first = marks
-	if marks = slices.Concat(marks, x.own); len(marks) == 0 {
-		return manifests, nil
-	}
-	if faults.DeleteInNewPartition && len(c.files) > 0 {
-		d.partitionOf = c.files[0]
-	}
-	// The next plan may find a file with enough deleted rows.
-	t.settled = false
-	return d.mark(ctx, from.FS(), manifests, marks)
-}
-
-// summarize adds the deletes of an attempt to the summary of an append.
-func (d *deleteChange) summarize(s *icetable.Summary) {
-	if len(d.added)+len(d.emptied) == 0 {
-		return
-	}
-	// An engine that rewrites files looks for new deletes only in snapshots that are no appends. It
-	// would otherwise bring the deleted rows back.
-	if !d.t.cfg.Faults.DeleteAsAppend {
-		s.Operation = icetable.OpOverwrite
-	}
-	var rows, bytes int64
-	for _, f := range d.emptied {
-		rows, bytes = rows+f.Count(), bytes+f.FileSizeBytes()
-	}
-	p := s.Properties
-	for name, n := range map[[2]string]int64{
-		{"deleted-", "records"}: rows, {"deleted-", "data-files"}: int64(len(d.emptied)), {"removed-", "files-size"}: bytes,
-	} {
-		p[name[0]+name[1]] = strconv.FormatInt(n, 10)
-		if total, err := strconv.ParseInt(p["total-"+name[1]], 10, 64); err == nil {
-			p["total-"+name[1]] = strconv.FormatInt(total-n, 10)
-		}
-	}
-	deletes.Count(p, d.added, d.removed)
+	return slices.Concat(marks, x.own), from.FS(), nil
 }
 
 // committed updates the key index. The table has the change's snapshot, and perhaps later ones.
-func (x *upserts) committed(t *table, c *change) {
+func (x *upsertDeletes) committed(t *snapshot.Table, c *snapshot.Change) {
 	x.u.keys.Committed(x.plan)
 	x.u.waitingSince = time.Time{}
+	if x.plan.Moved > 0 {
+		x.u.counts.keysMovedAt = t.Config.Now()
+	}
 	if n := x.plan.Skipped; n > 0 {
-		x.u.c.skipped += n
-		t.cfg.Log.Warn("table skipped events that are older than its last truncate; if the source database was replaced, give the connector a new topic.prefix",
-			"table", t.ident.String(), "events", n, "truncate_lsn", x.plan.Truncated.Position)
+		x.u.counts.skipped += n
+		t.Config.Log.Warn("table skipped events that are older than its last truncate; "+
+			"if the source database was replaced, give the connector a new topic.prefix",
+			"table", t.Ident.String(), "events", n, "truncate_lsn", x.plan.Truncated.Position)
 	}
 	x.u.indexed = tableVersion{} // matches no table
-	if s := t.meta.SnapshotByID(c.snapshot); s != nil {
-		hash, _ := property(s, SummaryHash)
-		x.u.indexed = tableVersion{t.meta.TableUUID(), hash, c.snapshot}
+	if s := t.Meta.SnapshotByID(c.ID); s != nil {
+		hash, _ := snapshot.SummaryValue(s, snapshot.SummaryHash)
+		x.u.indexed = tableVersion{t.Meta.TableUUID(), hash, c.ID}
 	}
 }

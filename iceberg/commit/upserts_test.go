@@ -12,8 +12,11 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -58,7 +61,7 @@ func TestNewerTimestampWinsBetweenPartitions(t *testing.T) {
 		w.bucket = nil
 		w.drain(c)
 		w.equal("the table", w.rows(ident()), want(1, 0))
-		if moved, _ := property(w.load(ident()).CurrentSnapshot(), SummaryMoved); moved != "2" || c.Status().KeysMovedAt.IsZero() {
+		if moved, _ := snapshot.SummaryValue(w.load(ident()).CurrentSnapshot(), snapshot.SummaryMoved); moved != "2" || c.Status().KeysMovedAt.IsZero() {
 			t.Errorf("%q keys have moved, want 2", moved)
 		}
 	}
@@ -101,14 +104,14 @@ func TestRowThatComesBackIsReplaced(t *testing.T) {
 	w := newKeyed(t, 1, 2)
 	w.put(0, "a", "AA", "b", "AA")
 	w.drain(w.committer())
-	before := head(w.load(ident()))
+	before := snapshot.Head(w.load(ident()))
 	w.delete(offsetIs(0))
 	c := w.committer()
 	w.put(0, "b", "UA")
 	c.cfg.Catalog = &racingCatalog{w.tables(), []func(){func() {
 		w.update(icetable.NewSetSnapshotRefUpdate(icetable.MainBranch, before, icetable.BranchRef, 0, 0, 0))
 	}}}
-	if _, err := c.RunOnce(t.Context()); !errors.Is(err, ErrMoved) {
+	if _, err := c.RunOnce(t.Context()); !errors.Is(err, snapshot.ErrMoved) {
 		t.Fatalf("the round returns %v", err)
 	}
 	w.drain(c)
@@ -134,7 +137,7 @@ func TestMergeSucceedsWhileItsRowsAreReplaced(t *testing.T) {
 		w.equalsModel()
 		w.put(0, "2", "UA")
 		w.drain(c)
-		w.maintain(c, Job{Kind: JobOptimize})
+		w.maintain(c, maintain.Job{Kind: maintain.JobOptimize})
 		w.merge(c)
 		w.equalsModel()
 		w.hasFiles(2, 0)
@@ -161,7 +164,7 @@ func TestTableStopsAfterMissedRecords(t *testing.T) {
 		"retention":  func(p *icebergtest.Partition) { p.Trim(3) },
 		"compaction": func(p *icebergtest.Partition) { p.Remove(0); p.Remove(2) },
 	} {
-		for choice, rows := range map[Choice][]int{Accept: {0, 3}, Retranslate: {3}} {
+		for choice, rows := range map[snapshot.Choice][]int{snapshot.Accept: {0, 3}, snapshot.Retranslate: {3}} {
 			t.Run(name+"/"+string(choice), func(t *testing.T) {
 				w := newKeyed(t, 1, 2)
 				w.put(0, "a", "AA", "b", "AA")
@@ -193,7 +196,7 @@ func TestOutdatedOffsetsStopNoTable(t *testing.T) {
 	w.drain(w.committer())
 	w.parts[0].Trim(2)
 	w.put(0, "a", "UA")
-	if _, err := earlier.RunOnce(t.Context()); !errors.Is(err, ErrMoved) {
+	if _, err := earlier.RunOnce(t.Context()); !errors.Is(err, snapshot.ErrMoved) {
 		t.Fatalf("the round returns %v", err)
 	}
 	w.drain(earlier)
@@ -210,7 +213,7 @@ func TestNewTableReadsACompactedLog(t *testing.T) {
 	c := w.committer()
 	c.cfg.RoundBytes = 1
 	w.drain(c)
-	if w.equalsModel(); w.load(ident()).Properties()[PropertyCompacted] != "" || len(w.rows(ident())) != 5 {
+	if w.equalsModel(); w.load(ident()).Properties()[snapshot.PropertyCompacted] != "" || len(w.rows(ident())) != 5 {
 		t.Errorf("the table has the properties %v", w.load(ident()).Properties())
 	}
 }
@@ -233,7 +236,7 @@ func TestChangeOfUpsertMakesANewTable(t *testing.T) {
 	}
 	w.equal("the table", w.rows(ident()), want(0, 1))
 	w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 2))
-	w.equal("the old table", w.rows(rowsTable.with(ident(), "__replaced_%x", old[:4])), want(0, 0, 1))
+	w.equal("the old table", w.rows(named(fmt.Sprintf("flights__replaced_%x", old[:4]))), want(0, 0, 1))
 }
 
 // Without its keys a table would get a second row for each.
@@ -303,7 +306,7 @@ func TestReplacedRowsComeBackAfterARestore(t *testing.T) {
 		},
 		"past time": func(w *keyed) {
 			w.restore(8)
-			w.forks[0] = Fork{End: 8, Base: 1, Pasts: []Past{{Source: 1, At: w.clock.Add(-35 * time.Minute), Restored: time.Now()}}}
+			w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock.Add(-35 * time.Minute), Restored: time.Now()}}}
 		},
 		"aborted tombstone": func(w *keyed) {
 			w.restore(8)
@@ -312,7 +315,7 @@ func TestReplacedRowsComeBackAfterARestore(t *testing.T) {
 			for range 4 {
 				w.parts[0].AppendTxn(8, icebergtest.Rec{Key: []byte("open")})
 			}
-			w.forks[0] = Fork{End: 14, Uncommitted: []record.Offset{8}}
+			w.forks[0] = history.Fork{End: 14, Uncommitted: []record.Offset{8}}
 			if replaced, err := w.match(); err != nil || len(replaced) == 0 {
 				w.t.Fatalf("the restore renames %v: %v", replaced, err)
 			}
@@ -359,11 +362,11 @@ func TestGoingBackDropsLaterTags(t *testing.T) {
 func TestTableWithoutCheckpointKeepsItsOldRows(t *testing.T) {
 	for _, past := range []bool{false, true} {
 		w := withTags(t, 2)
-		for _, k := range keptOf(&table{meta: w.load(ident())}, beforeUpsert) {
-			w.update(k.drop())
+		for _, k := range w.keptNames("upsert") {
+			w.update(icetable.NewRemoveSnapshotRefUpdate(k))
 		}
 		if w.restore(8); past {
-			w.forks[0] = Fork{End: 8, Base: 1, Pasts: []Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
+			w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
 		}
 		c := w.committer()
 		if !past {
@@ -382,7 +385,7 @@ func TestTagWithoutItsLogIsReported(t *testing.T) {
 		for _, compacts := range []bool{false, true} {
 			w := withTags(t, 2)
 			if w.restore(8); past {
-				w.forks[0] = Fork{End: 8, Base: 1, Pasts: []Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
+				w.forks[0] = history.Fork{End: 8, Base: 1, Pasts: []history.Past{{Source: 1, At: w.clock, Restored: time.Now()}}}
 			}
 			if compacts {
 				w.parts[0].Remove(7)
@@ -411,7 +414,7 @@ func TestTagWithoutItsLogIsReported(t *testing.T) {
 // A table gets a tag only when it changes, and loses it after the restore window.
 func TestTagsFollowChangesAndExpire(t *testing.T) {
 	w := withTags(t, 2)
-	tags := func() int { return len(keptOf(&table{meta: w.load(ident())}, beforeUpsert)) }
+	tags := func() int { return len(w.keptNames("upsert")) }
 	c := w.committer()
 	w.clock = w.clock.Add(time.Hour)
 	if w.drain(c); tags() != 6 {
@@ -436,7 +439,7 @@ func TestReplacedDeleteFilesGoAfterAnHour(t *testing.T) {
 	w.drain(c)
 	w.clock = w.clock.Add(2 * time.Hour)
 	w.expireUntagged()
-	if r := w.maintain(c, Job{Kind: JobClean, Now: true}); r.Files != 2 {
+	if r := w.maintain(c, maintain.Job{Kind: maintain.JobClean, Now: true}); r.Files != 2 {
 		t.Errorf("%d files were deleted, want 2", r.Files)
 	}
 	w.equalsModel()
@@ -456,7 +459,7 @@ func TestReplayAppliesOnlyLastRecords(t *testing.T) {
 	w.topic.Mode = mode.KeyValue{}
 	c.Configure(w.topic)
 	w.drain(c)
-	for job := (Job{Kind: JobReplay}); w.maintain(c, job).Running; job.Continue = true {
+	for job := (maintain.Job{Kind: maintain.JobReplay}); w.maintain(c, job).Running; job.Continue = true {
 	}
 	w.equal("the table", w.rows(ident()), want(0, 1, 3, 7))
 	w.equal("the dead letters", w.rows(w.deadIdent()), want(0, 0, 2, 4, 6, 8, 9))

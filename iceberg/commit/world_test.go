@@ -17,9 +17,11 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
+	"tidewater/iceberg/history"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -43,15 +45,15 @@ type world struct {
 	external bool
 	parts    []*icebergtest.Partition
 	bucket   map[int32]record.Offset // nil: everything is in the bucket
-	owner    Owner
+	owner    snapshot.Owner
 	topic    Topic
 	live     map[record.TopicID]bool // topics that exist; nil: whoever asks does, and no other
-	forks    map[int32]Fork          // of the last restore; nil: the bucket does not have them
+	forks    map[int32]history.Fork  // of the last restore; nil: the bucket does not have them
 	merges   int                     // drain merges groups of so many files; 0: none
 }
 
 func newWorld(t *testing.T, partitions int, json bool) *world {
-	w := &world{t: t, clock: time.Unix(1_700_000_000, 0), owner: Owner{Topic: record.TopicID{1}, Incarnation: 1}}
+	w := &world{t: t, clock: time.Unix(1_700_000_000, 0), owner: snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 1}}
 	w.mem = objstore.NewMem(func() time.Time { return w.clock })
 	w.store = &objstore.Fault{Store: w.mem}
 	w.catalog = icebergtest.NewCatalog("s3://lake/tables")
@@ -82,7 +84,7 @@ func (w *world) tables() catalog.Catalog {
 	}
 	s, err := server.New(server.Config{Store: w.store, Root: "s3://lake", ClusterID: "c", Now: func() time.Time { return w.clock },
 		Amend: func(id catalog.Ident, before, after icetable.Metadata) []icetable.Update {
-			return KeepBeforeChange(id, ident(), before, after, w.owner.Incarnation, time.Now())
+			return history.KeepBeforeChange(id, ident(), before, after, w.owner.Incarnation, time.Now())
 		},
 		UUID: func() (u uuid.UUID) {
 			w.random++
@@ -97,42 +99,56 @@ func (w *world) tables() catalog.Catalog {
 
 const testWindow = 24 * time.Hour
 
+// The limits that the tests expect of packages snapshot, maintain and history.
+const (
+	manifestTier  = 8
+	expireBatch   = 10
+	mergeTriesMax = 3
+	keptMax       = 100
+)
+
 func (w *world) config() Config {
 	owner, window := w.owner.Topic, func() time.Duration { return testWindow }
 	if w.external {
 		window = nil
 	}
 	return Config{
-		External: w.external,
-		Catalog:  w.tables(), FS: w.fs(), Ident: ident(), Owner: w.owner, Topic: w.topic,
-		Sources: func() []translate.Source {
-			var out []translate.Source
-			for _, p := range w.parts {
-				out = append(out, p)
-			}
-			return out
+		Config: snapshot.Config{
+			External: w.external, Catalog: w.tables(), FS: w.fs(), Ident: ident(), Owner: w.owner,
+			Sources: func() []translate.Source {
+				var out []translate.Source
+				for _, p := range w.parts {
+					out = append(out, p)
+				}
+				return out
+			},
+			RestoreWindow: window,
+			MayHave: func(_ context.Context, _ catalog.Ident, other record.TopicID) error {
+				if w.live[other] || w.live != nil && !w.live[owner] {
+					return errors.New("by the newest state")
+				}
+				return nil
+			},
+			Now: func() time.Time { w.clock = w.clock.Add(time.Millisecond); return w.clock },
+			Random: func() uint64 {
+				w.random += 0x9e3779b97f4a7c15
+				z := (w.random ^ w.random>>30) * 0xbf58476d1ce4e5b9
+				z = (z ^ z>>27) * 0x94d049bb133111eb
+				return z ^ z>>31
+			},
 		},
+		History: history.Config{
+			Forks: func(context.Context, uint64) (map[int32]history.Fork, bool, error) {
+				return w.forks, w.forks != nil, nil
+			},
+			LeaderOffsets: func(id record.PartitionID) (logio.Offsets, error) { return w.parts[id.Partition].Offsets() },
+		},
+		Topic: w.topic,
 		BucketEnd: func(id record.PartitionID) record.Offset {
 			if w.bucket == nil {
 				return w.parts[id.Partition].End()
 			}
 			return w.bucket[id.Partition]
-		},
-		RestoreWindow: window,
-		Forks:         func(context.Context, uint64) (map[int32]Fork, bool, error) { return w.forks, w.forks != nil, nil },
-		LeaderOffsets: func(id record.PartitionID) (logio.Offsets, error) { return w.parts[id.Partition].Offsets() },
-		MayHave: func(_ context.Context, _ catalog.Ident, other record.TopicID) error {
-			if w.live[other] || w.live != nil && !w.live[owner] {
-				return errors.New("by the newest state")
-			}
-			return nil
-		},
-		Now: func() time.Time { w.clock = w.clock.Add(time.Millisecond); return w.clock },
-		Random: func() uint64 {
-			w.random += 0x9e3779b97f4a7c15
-			z := (w.random ^ w.random>>30) * 0xbf58476d1ce4e5b9
-			z = (z ^ z>>27) * 0x94d049bb133111eb
-			return z ^ z>>31
 		},
 	}
 }
@@ -162,7 +178,7 @@ func (w *world) drain(c *Committer) {
 			w.t.Fatal(err)
 		}
 		if w.merges > 0 {
-			c.cfg.MergeFiles = w.merges
+			c.cfg.Maintain.MergeFiles = w.merges
 			w.merge(c)
 		}
 		if !r.Moved && !r.Behind {
@@ -191,7 +207,7 @@ func (w *world) rows(id catalog.Ident) []string {
 }
 
 func (w *world) deadIdent() catalog.Ident {
-	return catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + DeadSuffix}
+	return catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + snapshot.DeadSuffix}
 }
 
 func want(partition int32, offsets ...int) []string {

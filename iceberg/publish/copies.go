@@ -12,7 +12,7 @@ import (
 
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/objstore"
 )
 
@@ -56,7 +56,7 @@ func pinned(meta icetable.Metadata, s *icetable.Snapshot) ([]byte, error) {
 	// To their maintenance, all of our newer files would look like orphans.
 	properties := maps.Clone(meta.Properties())
 	properties[icetable.GCEnabledKey] = "false"
-	delete(properties, commit.PropertyOffsets) // they may be those of a later snapshot
+	delete(properties, snapshot.PropertyOffsets) // they may be those of a later snapshot
 	fields["properties"] = properties
 	if s != nil {
 		fields["current-snapshot-id"], fields["snapshots"] = s.SnapshotID, []*icetable.Snapshot{s}

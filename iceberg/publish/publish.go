@@ -17,7 +17,7 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/glue"
 	"tidewater/catalog/tablefs"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/tablename"
 )
 
@@ -25,7 +25,7 @@ const (
 	// KeptFor is how long a pointer stays readable after Glue has got a newer one.
 	KeptFor = time.Hour
 	// Property is the table property that names the catalog to which the table is published.
-	Property  = commit.PropertyPublished
+	Property  = snapshot.PropertyPublished
 	tagPrefix = "tidewater-published-"
 	// tagAgeMs keeps the table's own limit for the age of tags away from ours: 100 years.
 	tagAgeMs = 100 * 365 * 24 * 3600 * 1000
@@ -42,7 +42,7 @@ type Publisher struct {
 	Catalog catalog.Catalog
 	FS      tablefs.FS
 	Ident   catalog.Ident
-	Owner   commit.Owner
+	Owner   snapshot.Owner
 	// Glue returns the client of a catalog by its name.
 	Glue func(name string) (*glue.Client, error)
 	Now  func() time.Time
@@ -57,7 +57,7 @@ func (p Publisher) Run(ctx context.Context, to string) error {
 		return err
 	}
 	meta := loaded.Metadata
-	if owner, _ := commit.OwnerOf(meta); owner != p.Owner.Topic {
+	if owner, _ := snapshot.OwnerOf(meta); owner != p.Owner.Topic {
 		return fmt.Errorf("%w: %s is not the topic's table yet", catalog.ErrNoTable, p.Ident)
 	}
 	// Users can write the property. A text that is no name must not get into errors and the log.

@@ -17,8 +17,10 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -52,12 +54,19 @@ func newWorld(t *testing.T) *world {
 	})
 	client := glue.New(glue.Config{Endpoint: w.glue.URL, Region: "here", Keys: keys, HTTP: &http.Client{}})
 	w.Publisher = Publisher{Catalog: icebergtest.NewCatalog("s3://lake/tables"), FS: tablefs.FS{Store: objstore.NewMem(now), Root: "s3://lake"},
-		Ident: catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "Web-Clicks"}, Owner: commit.Owner{Topic: record.TopicID{1}, Incarnation: 2},
+		Ident: catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "Web-Clicks"}, Owner: snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 2},
 		Glue: func(string) (*glue.Client, error) { return client, nil }, Now: now}
 	var err error
-	w.committer, err = commit.New(commit.Config{Catalog: w.Catalog, FS: w.FS, Ident: w.Ident, Owner: w.Owner, Topic: commit.Topic{Mode: mode.KeyValue{}},
-		Sources: func() []translate.Source { return []translate.Source{w.log} }, BucketEnd: func(record.PartitionID) record.Offset { return w.log.End() },
-		Now: now, Random: rand.Uint64, SnapshotsMin: 1, SnapshotsMax: 1})
+	w.committer, err = commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: w.Catalog, FS: w.FS, Ident: w.Ident, Owner: w.Owner,
+			Sources: func() []translate.Source { return []translate.Source{w.log} },
+			Now:     now, Random: rand.Uint64,
+		},
+		Maintain:  maintain.Config{SnapshotsMin: 1, SnapshotsMax: 1},
+		Topic:     commit.Topic{Mode: mode.KeyValue{}},
+		BucketEnd: func(record.PartitionID) record.Offset { return w.log.End() },
+	})
 	must(t, err)
 	return w
 }
@@ -69,7 +78,7 @@ func (w *world) commit(after time.Duration, values ...string) {
 	}
 	_, err := w.committer.RunOnce(w.t.Context())
 	must(w.t, err)
-	for _, job := range []commit.Job{{Kind: commit.JobExpire}, {Kind: commit.JobClean, Now: true, OlderThan: new(commit.OrphanAgeMin)}} {
+	for _, job := range []maintain.Job{{Kind: maintain.JobExpire}, {Kind: maintain.JobClean, Now: true, OlderThan: new(maintain.OrphanAgeMin)}} {
 		_, err := w.committer.Maintain(w.t.Context(), job)
 		must(w.t, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -34,11 +35,16 @@ func TestQueries(t *testing.T) {
 	fs := tablefs.FS{Store: objstore.NewMem(func() time.Time { return clock }), Root: "s3://lake"}
 	cat := icebergtest.NewCatalog("s3://lake/tables")
 	ident := catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "flights"}
-	c, err := commit.New(commit.Config{Catalog: cat, FS: fs, Ident: ident, Owner: commit.Owner{Topic: topic, Incarnation: 1},
+	c, err := commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: cat, FS: fs, Ident: ident, Owner: snapshot.Owner{Topic: topic, Incarnation: 1},
+			Sources: func() []translate.Source { return []translate.Source{parts[0], parts[1]} },
+			Now:     func() time.Time { return clock },
+			Random:  func() uint64 { n += 0x9e3779b97f4a7c15; return n },
+		},
 		Topic:     commit.Topic{Mode: mode.JSON{Value: value}},
-		Sources:   func() []translate.Source { return []translate.Source{parts[0], parts[1]} },
 		BucketEnd: func(id record.PartitionID) record.Offset { return parts[id.Partition].End() },
-		Now:       func() time.Time { return clock }, Random: func() uint64 { n += 0x9e3779b97f4a7c15; return n }})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

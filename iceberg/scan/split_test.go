@@ -13,6 +13,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -31,12 +32,18 @@ func TestCountCountsASplitFileOnce(t *testing.T) {
 	fs := tablefs.FS{Store: objstore.NewMem(now), Root: "s3://lake"}
 	cat := icebergtest.NewCatalog("s3://lake/tables")
 	ident := catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "events"}
-	c, err := commit.New(commit.Config{Catalog: cat, FS: fs, Ident: ident, Owner: commit.Owner{Topic: topic, Incarnation: 1},
+	c, err := commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: cat, FS: fs, Ident: ident, Owner: snapshot.Owner{Topic: topic, Incarnation: 1},
+			Sources:   func() []translate.Source { return []translate.Source{part} },
+			Translate: translate.Config{RowGroupBytes: 1},
+			// files split only between row groups
+			Now:    now,
+			Random: func() uint64 { n += 0x9e3779b97f4a7c15; return n },
+		},
 		Topic:     commit.Topic{Mode: mode.KeyValue{}},
-		Sources:   func() []translate.Source { return []translate.Source{part} },
 		BucketEnd: func(record.PartitionID) record.Offset { return part.End() },
-		Translate: translate.Config{RowGroupBytes: 1}, // files split only between row groups
-		Now:       now, Random: func() uint64 { n += 0x9e3779b97f4a7c15; return n }})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 )
@@ -157,7 +157,7 @@ func (s *source) inside(path string) bool {
 	return strings.HasPrefix(path, s.meta.Location()+"/") && !strings.Contains(path, "/../")
 }
 
-func (s *source) wrote(f ice.DataFile) bool { return commit.Wrote(s.meta.Location(), f.FilePath()) }
+func (s *source) wrote(f ice.DataFile) bool { return snapshot.Wrote(s.meta.Location(), f.FilePath()) }
 
 // fileStatistics returns what a manifest says about the columns of a file.
 func fileStatistics(f ice.DataFile, columns []column) []statistics {

@@ -11,8 +11,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 )
 
 // An Index rules out an offset only if it has read a row with that partition and offset, and the
@@ -38,7 +38,7 @@ const (
 type Index struct {
 	source *source
 	limits Limits
-	marks  map[int32]commit.Mark
+	marks  map[int32]snapshot.Mark
 	// columns begins with partition and offset.
 	plan
 	unread []*part
@@ -73,10 +73,10 @@ type block struct{ read, possible [blockOffsets / 64]uint64 }
 
 // NewIndex returns nil if the table cannot rule out records for this test, or if its rows may be of
 // other records than those that owner's log has at their offsets. Of limits, it uses the bytes.
-func NewIndex(t *scan.Table, owner commit.Owner, test Test, limits Limits) *Index {
+func NewIndex(t *scan.Table, owner snapshot.Owner, test Test, limits Limits) *Index {
 	properties := t.Metadata.Properties()
-	offsets, err := commit.ParseOffsets(properties[commit.PropertyOffsets])
-	if err != nil || offsets.Owner != owner || properties[commit.PropertyDiverged] != "" {
+	offsets, err := snapshot.ParseOffsets(properties[snapshot.PropertyOffsets])
+	if err != nil || offsets.Owner != owner || properties[snapshot.PropertyDiverged] != "" {
 		return nil
 	}
 	s, _ := newSource(t, nil, limits.inBroker()) // the current snapshot cannot be missing

@@ -8,8 +8,8 @@ import (
 	ice "github.com/apache/iceberg-go"
 	icetable "github.com/apache/iceberg-go/table"
 
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/snapshot"
 )
 
 func is(path, operator string, operand any) Test {
@@ -111,11 +111,11 @@ func TestIndexIsOnlyForTheLogOfItsTable(t *testing.T) {
 	w.commit(`{"n": 1}`)
 	test := is("value.n", "=", 7.0)
 	w.wantSkipped(test, 0, "-")
-	if restored := (commit.Owner{Topic: owner.Topic, Incarnation: 2}); NewIndex(w.table(), restored, test, roomy) != nil {
+	if restored := (snapshot.Owner{Topic: owner.Topic, Incarnation: 2}); NewIndex(w.table(), restored, test, roomy) != nil {
 		t.Error("a restored log uses a table that no committer has checked against it")
 	}
 	w.engine(func(tx *icetable.Transaction) error {
-		return tx.SetProperties(ice.Properties{commit.PropertyDiverged: "0:0"})
+		return tx.SetProperties(ice.Properties{snapshot.PropertyDiverged: "0:0"})
 	})
 	w.wantSkipped(test, 0, "r")
 }

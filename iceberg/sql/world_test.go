@@ -18,6 +18,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -25,7 +26,7 @@ import (
 
 var (
 	ident  = catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "t"}
-	owner  = commit.Owner{Topic: record.TopicID{1}, Incarnation: 1}
+	owner  = snapshot.Owner{Topic: record.TopicID{1}, Incarnation: 1}
 	roomy  = Limits{Rows: 1000, Groups: 1000, ReadBytes: 1 << 30, MemoryBytes: 32 << 20, DeletesBytes: 32 << 20}
 	fields = `"n": {"type": "integer"}, "x": {"type": "number"}, "s": {"type": "string"}, "ok": {"type": "boolean"},
 		"at": {"type": "object", "properties": {"city": {"type": "string"}}}`
@@ -68,11 +69,16 @@ func (w *world) committer() *commit.Committer {
 	w.t.Helper()
 	value, err := columns.Compile(`{"type": "object", "properties": {` + w.fields + `}}`)
 	w.must(err)
-	c, err := commit.New(commit.Config{Catalog: w.catalog, FS: w.fs, Ident: ident, Owner: owner,
-		Topic: commit.Topic{Mode: mode.JSON{Value: value}, Invalid: translate.DeadLetter}, Translate: translate.Config{RowGroupBytes: w.rowGroupBytes},
-		Sources:   func() []translate.Source { return []translate.Source{w.parts[0], w.parts[1]} },
+	c, err := commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: w.catalog, FS: w.fs, Ident: ident, Owner: owner, Translate: translate.Config{RowGroupBytes: w.rowGroupBytes},
+			Sources: func() []translate.Source { return []translate.Source{w.parts[0], w.parts[1]} },
+			Now:     time.Now,
+			Random:  func() uint64 { w.random += 0x9e3779b97f4a7c15; return w.random },
+		},
+		Topic:     commit.Topic{Mode: mode.JSON{Value: value}, Invalid: translate.DeadLetter},
 		BucketEnd: func(id record.PartitionID) record.Offset { return w.parts[id.Partition].End() },
-		Now:       time.Now, Random: func() uint64 { w.random += 0x9e3779b97f4a7c15; return w.random }})
+	})
 	w.must(err)
 	return c
 }

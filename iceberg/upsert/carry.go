@@ -52,7 +52,7 @@ type carry struct {
 // carried is the best value so far.
 type carried struct {
 	value arrow.Array // of one element; nil if there is none
-	rank  int         // lower is better
+	rank  int         // twice the index of its source, plus 1 for a deleted row; lower is better
 	ahead int64       // the position in the source as of which it is right
 }
 
@@ -82,6 +82,8 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 	for _, one := range p.carries {
 		c.byRow[one.row] = one
 	}
+	// First find the placeholders. A file without any stays as it is, but may have values for the
+	// others.
 	var same []ice.DataFile
 	var all, again []*scan.Part
 	for _, f := range files {
@@ -99,6 +101,8 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 	if len(again) == 0 {
 		return files, 0, nil
 	}
+	// Then read the values. The rows of the round come first, because they often have all of them, and
+	// the files of the table then need not be opened.
 	old, err := s.Parts(ctx)
 	if err == nil {
 		err = c.readValues(ctx, all, true)
@@ -109,6 +113,7 @@ func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.Data
 	if err != nil {
 		return nil, 0, err
 	}
+	// Last, write the files with placeholders again. Their first versions stay orphans.
 	written, err := write(func(rows *columns.Builder, next func() error) error {
 		for _, part := range again {
 			if err := c.copyRows(ctx, part, rows, next, &lost); err != nil {
@@ -143,6 +148,7 @@ func (c *carrier) writable() (names []string) {
 // eachBatch calls fn with the batches of a file, and the ids of their rows.
 func (c *carrier) eachBatch(ctx context.Context, part *scan.Part, names []string, fn func(b arrow.RecordBatch, ids []RowID) error) error {
 	var ids []RowID
+	// Whole includes the deleted rows, so that a caller can count positions.
 	return c.s.Rows.ReadPart(ctx, part.Whole(), names, func(b arrow.RecordBatch) error {
 		ids = ids[:0]
 		err := scan.EachOffset(b, func(partition int32, offset int64) error { ids = append(ids, RowID{partition, offset}); return nil })
@@ -166,6 +172,7 @@ func (c *carrier) findPlaceholders(ctx context.Context, part *scan.Part) (found 
 					if one.values == nil {
 						one.values = map[string]*carried{}
 					}
+					// This rank is worse than that of every source, so the first value that is found wins over it.
 					one.values[name], c.names[name], found = &carried{rank: 2 * len(one.from)}, true, true
 					if err := c.count(carriedCost); err != nil {
 						return err
@@ -190,18 +197,20 @@ var errReadAll = errors.New("all values were read")
 // readValues reads the values that the files of the round, or those of the table, have for the
 // placeholders.
 func (c *carrier) readValues(ctx context.Context, parts []*scan.Part, inRound bool) error {
-	uses := map[RowID][]use{}
+	requests := map[RowID][]use{}
 	for one := range maps.Values(c.byRow) { // the ranks decide, and not the order
 		for i, s := range one.from {
 			// The round's own rows are read first, and may have had all values.
 			if s.inRound == inRound && one.lacks(2*i) {
-				uses[s.row] = append(uses[s.row], use{one, i})
+				requests[s.row] = append(requests[s.row], use{one, i})
 			}
 		}
 	}
-	ids := slices.SortedFunc(maps.Keys(uses), RowID.compare)
+	ids := slices.SortedFunc(maps.Keys(requests), RowID.compare)
 	names := append(slices.Collect(maps.Keys(c.names)), columns.ColumnPartition, columns.ColumnOffset, columns.ColumnHeaders)
 	for _, part := range parts {
+		// The locator gives the positions without a read of the values, which may be large. So a file is
+		// skipped, or read only up to its last needed row.
 		last := int64(-1)
 		if err := c.t.locate(ctx, c.s.Rows, part, ids, func(position int64) { last = max(last, position) }); err != nil {
 			return err
@@ -215,7 +224,7 @@ func (c *carrier) readValues(ctx context.Context, parts []*scan.Part, inRound bo
 		position := int64(0)
 		err = c.eachBatch(ctx, part, names, func(b arrow.RecordBatch, ids []RowID) error {
 			for row, id := range ids {
-				for _, u := range uses[id] {
+				for _, u := range requests[id] {
 					if err := c.offer(u, b, row, deleted.Contains(uint64(position)+uint64(row))); err != nil {
 						return err
 					}
@@ -245,12 +254,14 @@ func (one *carry) lacks(rank int) bool {
 
 // offer gives a carry those values of a row that are better than its own.
 func (c *carrier) offer(u use, b arrow.RecordBatch, row int, deleted bool) error {
-	// An engine's UPDATE leaves a deleted row with the same id.
+	// An engine's UPDATE leaves a deleted row with the same id. The live one must win.
 	rank := 2 * u.index
 	if deleted {
 		rank++
 	}
 	s := u.from[u.index]
+	// For a row of the table, only its headers say as of which position in the source its values are
+	// right. Outside the bounds of sources.go, they belong to another version of the row.
 	if !s.inRound {
 		headers, ok := column(b, columns.ColumnHeaders).(*array.List)
 		if !ok {
@@ -264,6 +275,7 @@ func (c *carrier) offer(u use, b arrow.RecordBatch, row int, deleted bool) error
 	}
 	for name, best := range u.values { // the columns are independent, so the order does not matter
 		values := column(b, name)
+		// An earlier row of the round may have a placeholder itself. A source behind it has the value.
 		if rank >= best.rank || mode.IsPlaceholder(values, row) {
 			continue
 		}
@@ -292,6 +304,7 @@ func (c *carrier) count(bytes int) error {
 // copyRows adds the rows of a new file to a builder, with values in place of the placeholders.
 func (c *carrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.Builder, next func() error, lost *int64) error {
 	return c.eachBatch(ctx, part, c.writable(), func(b arrow.RecordBatch, ids []RowID) error {
+		// The function returns the replacement for one cell, or nil to keep the cell.
 		err := rows.AppendArrow(b, func(row, i int) arrow.Array {
 			name := b.ColumnName(i)
 			if !c.names[name] && name != columns.ColumnHeaders || c.byRow[ids[row]] == nil {
@@ -306,6 +319,7 @@ func (c *carrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.B
 			case v.value != nil:
 				return v.value
 			}
+			// No earlier row has the value. A placeholder would look like data, so write null.
 			*lost++
 			return array.MakeArrayOfNull(arrowmemory.DefaultAllocator, b.Column(i).DataType(), 1)
 		})
@@ -338,6 +352,7 @@ func (one *carry) headers(all *array.List, row int) arrow.Array {
 	names, values := headerArrays(all)
 	from, to := all.ValueOffsets(row)
 	for i := int(from); i < int(to); i++ {
+		// Both headers are found by their distance from the end, and the row's position must stay last.
 		if i == int(to)-1 {
 			add(valuesHeader, strconv.AppendInt(nil, ahead, 10), true)
 		}

@@ -14,6 +14,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/testrace"
 	"tidewater/internal/topicconfig"
 )
@@ -223,7 +224,7 @@ func TestFieldsOfKeysAgree(t *testing.T) {
 func TestLetterWithoutItsTableIsMissing(t *testing.T) {
 	a := newAutoTable(t, "")
 	a.add(`{"a": 1}`, "junk")
-	letters := catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + commit.DeadSuffix}
+	letters := catalog.Ident{Namespace: ident().Namespace, Name: ident().Name + snapshot.DeadSuffix}
 	if err := a.catalog.DropTable(t.Context(), letters, false); err != nil {
 		t.Fatal(err)
 	}

@@ -21,8 +21,10 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
@@ -126,14 +128,20 @@ func (d *database) sources() (all []translate.Source) {
 }
 
 func (d *database) committer() *commit.Committer {
-	c, err := commit.New(commit.Config{Catalog: d.catalog, FS: d.fs, Ident: ident(), Owner: commit.Owner{Topic: topicID, Incarnation: 1},
-		Topic: d.topic, Keys: d.keys, Sources: d.sources, Now: time.Now, Random: d.random, MergeFiles: 4,
+	c, err := commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: d.catalog, FS: d.fs, Ident: ident(), Owner: snapshot.Owner{Topic: topicID, Incarnation: 1}, Sources: d.sources,
+			Now: time.Now, Random: d.random,
+		},
+		Maintain: maintain.Config{MergeFiles: 4},
+		Topic:    d.topic, Keys: d.keys,
 		BucketEnd: func(id record.PartitionID) record.Offset {
 			if d.ends == nil {
 				return d.parts[id.Partition].End()
 			}
 			return d.ends[id.Partition]
-		}})
+		},
+	})
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -449,7 +457,7 @@ func TestTruncateWithoutAPosition(t *testing.T) {
 			continue
 		}
 		_, err := c.RunOnce(t.Context())
-		if stopped, ok := errors.AsType[*commit.StoppedError](err); !ok || !strings.Contains(stopped.Reason, "source.lsn") {
+		if stopped, ok := errors.AsType[*snapshot.StoppedError](err); !ok || !strings.Contains(stopped.Reason, "source.lsn") {
 			t.Errorf("the round returns %v", err)
 		}
 	}
@@ -532,10 +540,10 @@ func TestRetranslateKeepsALostTruncate(t *testing.T) {
 			if _, err = c.RunOnce(t.Context()); err == nil && stops > 0 {
 				break
 			}
-			if _, ok := errors.AsType[*commit.StoppedError](err); !ok || stops == 2 {
+			if _, ok := errors.AsType[*snapshot.StoppedError](err); !ok || stops == 2 {
 				t.Fatalf("the round returns %v", err)
 			}
-			if err := c.Resolve(t.Context(), commit.Retranslate); err != nil {
+			if err := c.Resolve(t.Context(), snapshot.Retranslate); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -576,7 +584,7 @@ func TestRetranslateRepeatsATruncate(t *testing.T) {
 	if _, _, err := d.catalog.CommitTable(t.Context(), ident(), nil, []icetable.Update{back}); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Resolve(t.Context(), commit.Retranslate); err != nil {
+	if err := c.Resolve(t.Context(), snapshot.Retranslate); err != nil {
 		t.Fatal(err)
 	}
 	d.drain(c)

@@ -28,7 +28,7 @@
 // In mode auto, each field must be in its column or in kafka_overflow. [] and {} equal null there,
 // because a row may be older than their column. kafka_key_fields is compared where it is not null.
 // A row from before a change of the mode or of the fixed types may lack fields, or have them in
-// other columns. It then counts as unchecked (commit.PropertySettings).
+// other columns. It then counts as unchecked (snapshot.PropertySettings).
 //
 // In a table with one row per key, a record must have a row only if it is the last of its key, and
 // no key may have two (keys.go).

@@ -11,9 +11,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tidewater/iceberg/columns"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
@@ -99,7 +99,7 @@ func (k *keyCheck) hash(key []byte) sum {
 // not fit into memory, it divides them, and reads both sides once for each share.
 func checkKeys(ctx context.Context, v *verifier) (*keyCheck, error) {
 	k := &keyCheck{v: v, keyOf: v.cfg.Upsert.Keys(), last: offsetSet{}, unchecked: offsetSet{}, second: xxhash.New()}
-	k.truncated = commit.TruncatedAt(v.cfg.Table.Metadata)
+	k.truncated = snapshot.TruncatedAt(v.cfg.Table.Metadata)
 	for todo := []share{{0, 1}}; len(todo) > 0; todo = todo[1:] {
 		s, keys, known := todo[0], map[sum]keyState{}, k.truncated
 		k.tombstones = map[sum]tombstone{}

@@ -12,6 +12,7 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -95,7 +96,7 @@ func TestWrongRowsOfKeysAreFound(t *testing.T) {
 			ranges = append(ranges, [2]record.Offset{offset, offset + 1})
 		}
 		w.plant(p, ranges...)
-		byKey := icetable.NewSetPropertiesUpdate(ice.Properties{commit.PropertyUpsert: "key"})
+		byKey := icetable.NewSetPropertiesUpdate(ice.Properties{snapshot.PropertyUpsert: "key"})
 		if _, _, err := w.catalog.CommitTable(t.Context(), ident(), nil, []icetable.Update{byKey}); err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/logio"
 	"tidewater/internal/observe/progress"
@@ -65,16 +66,16 @@ func Open(ctx context.Context, c catalog.Catalog, fs tablefs.FS, ident catalog.I
 	if err != nil {
 		return Config{}, err
 	}
-	if made := table.Metadata.Properties()[commit.PropertyUpsert]; made != topic.UpsertName() {
+	if made := table.Metadata.Properties()[snapshot.PropertyUpsert]; made != topic.UpsertName() {
 		return Config{}, fmt.Errorf("table %s was made with tidewater.iceberg.upsert=%s, and the broker has not replaced it yet; try again",
 			ident, cmp.Or(made, "none"))
 	}
 	cfg := Config{Table: table, Sources: sources, Mode: topic.Rows(), Invalid: topic.Invalid, Upsert: topic.Upsert, before: before}
-	owner, ok := commit.OwnerOf(table.Metadata)
+	owner, ok := snapshot.OwnerOf(table.Metadata)
 	if !ok {
 		return cfg, nil // Run reports the problem
 	}
-	dead, err := commit.DeadLetters(ctx, c, ident, owner)
+	dead, err := snapshot.DeadLetters(ctx, c, ident, owner)
 	if errors.Is(err, catalog.ErrNoTable) {
 		return cfg, nil
 	}
@@ -199,7 +200,7 @@ func (v *verifier) places() []*scan.Table {
 
 // ranges reads the committed offset ranges from the table's property.
 func (v *verifier) ranges() error {
-	offsets, err := commit.ParseOffsets(v.cfg.Table.Metadata.Properties()[commit.PropertyOffsets])
+	offsets, err := snapshot.ParseOffsets(v.cfg.Table.Metadata.Properties()[snapshot.PropertyOffsets])
 	if err != nil {
 		return err
 	}

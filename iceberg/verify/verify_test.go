@@ -17,7 +17,9 @@ import (
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -113,8 +115,8 @@ func (w *world) plant(p translate.Source, ranges ...[2]record.Offset) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	offsets := commit.Offsets{Seq: 1, Owner: commit.Owner{Topic: topicID, Incarnation: 1}, Marks: map[int32]commit.Mark{0: {End: 13}}}
-	w.list(got.Files, func(m ice.ManifestFile) ice.ManifestFile { return m }, ice.Properties{commit.PropertyOffsets: offsets.String()})
+	offsets := snapshot.Offsets{Seq: 1, Owner: snapshot.Owner{Topic: topicID, Incarnation: 1}, Marks: map[int32]snapshot.Mark{0: {End: 13}}}
+	w.list(got.Files, func(m ice.ManifestFile) ice.ManifestFile { return m }, ice.Properties{snapshot.PropertyOffsets: offsets.String()})
 }
 
 // list gives the table a snapshot of just these files, whose manifest is listed as change
@@ -161,11 +163,17 @@ const mergeFiles = 4
 func (w *world) committer(p *icebergtest.Partition, topic commit.Topic) *commit.Committer {
 	w.t.Helper()
 	clock := time.Unix(1_700_000_000, 0)
-	c, err := commit.New(commit.Config{Catalog: w.catalog, FS: w.fs, Ident: ident(), Owner: commit.Owner{Topic: topicID, Incarnation: 1}, Topic: topic,
-		Sources:    func() []translate.Source { return []translate.Source{p} },
-		BucketEnd:  func(record.PartitionID) record.Offset { return p.End() },
-		MergeFiles: mergeFiles,
-		Now:        func() time.Time { clock = clock.Add(time.Second); return clock }, Random: w.random})
+	c, err := commit.New(commit.Config{
+		Config: snapshot.Config{
+			Catalog: w.catalog, FS: w.fs, Ident: ident(), Owner: snapshot.Owner{Topic: topicID, Incarnation: 1},
+			Sources: func() []translate.Source { return []translate.Source{p} },
+			Now:     func() time.Time { clock = clock.Add(time.Second); return clock },
+			Random:  w.random,
+		},
+		Maintain:  maintain.Config{MergeFiles: mergeFiles},
+		Topic:     topic,
+		BucketEnd: func(record.PartitionID) record.Offset { return p.End() },
+	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -436,7 +444,7 @@ func TestFormerSettingsAgree(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := ident()
-	id.Name += commit.DeadSuffix
+	id.Name += snapshot.DeadSuffix
 	var fields []ice.NestedField
 	for _, f := range columns.DeadLetterSchema().Fields() {
 		if f.Name != columns.ColumnReason {

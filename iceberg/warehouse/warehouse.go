@@ -13,8 +13,8 @@ import (
 
 	ice "github.com/apache/iceberg-go"
 
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 )
 
 // Level says how bad a finding is.
@@ -160,7 +160,7 @@ func (c *checker) databricks() {
 	case c.positions > 0:
 		c.add(Error, fmt.Sprintf("the table has %d position delete files, so deleted rows would show", c.positions),
 			version3+", and run 'tidewater table optimize'")
-	case c.Metadata.Version() < 3 && c.Metadata.Properties()[commit.PropertyUpsert] != "":
+	case c.Metadata.Version() < 3 && c.Metadata.Properties()[snapshot.PropertyUpsert] != "":
 		c.add(Error, "the table has one row per key in format version 2, so replaced rows would show", version3)
 	case c.Metadata.Version() < 3:
 		c.add(Warning, "in format version 2, rows that an engine deletes would show", "before you delete rows, "+version3)

@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -52,11 +53,16 @@ func written(t *testing.T, upsert topicconfig.Upsert, version int) *scan.Table {
 	for _, key := range []string{"a", "b", "a"} {
 		log.Append(icebergtest.Rec{Key: []byte(key), Value: []byte("v")})
 	}
-	cfg := commit.Config{Catalog: tables, FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
-		Ident: catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "t"}, Owner: commit.Owner{Topic: record.TopicID{1}},
-		Topic:   commit.Topic{Mode: mode.KeyValue{}, Upsert: mode.NewUpsert(&topicconfig.Iceberg{Upsert: upsert}, nil), FormatVersion: version},
-		Sources: func() []translate.Source { return []translate.Source{log} }, BucketEnd: func(record.PartitionID) record.Offset { return log.End() },
-		Now: time.Now, Random: rand.Uint64}
+	cfg := commit.Config{
+		Config: snapshot.Config{
+			Catalog: tables, FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
+			Ident: catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "t"}, Owner: snapshot.Owner{Topic: record.TopicID{1}},
+			Sources: func() []translate.Source { return []translate.Source{log} },
+			Now:     time.Now, Random: rand.Uint64,
+		},
+		Topic:     commit.Topic{Mode: mode.KeyValue{}, Upsert: mode.NewUpsert(&topicconfig.Iceberg{Upsert: upsert}, nil), FormatVersion: version},
+		BucketEnd: func(record.PartitionID) record.Offset { return log.End() },
+	}
 	c, err := commit.New(cfg)
 	must(t, err)
 	_, err = c.RunOnce(t.Context())

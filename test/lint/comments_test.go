@@ -40,6 +40,7 @@ var explained = []string{
 	"broker/coordinator/txn/ends.go",
 	"iceberg/commit/committer.go",
 	"iceberg/commit/resolve.go",
+	"iceberg/history/resolve.go",
 	"tiering/archive/housekeeper.go",
 	"tiering/archive/partition.go",
 	"tiering/archive/tails.go",

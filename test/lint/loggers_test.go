@@ -16,7 +16,9 @@ func TestLoggers(t *testing.T) {
 			strings.HasPrefix(name, "cmd/") || strings.HasPrefix(name, "test/") {
 			continue // they make logs for others, or want none
 		}
-		if writes := slices.Contains(p.Imports, "log/slog"); writes != slices.Contains(loglevel.Names(), strings.ReplaceAll(name, "/", ".")) {
+		// Package history writes to the logger of its tables, and so needs no import.
+		writes := slices.Contains(p.Imports, "log/slog") || name == "iceberg/history"
+		if writes != slices.Contains(loglevel.Names(), strings.ReplaceAll(name, "/", ".")) {
 			t.Errorf("%s writes lines: %v; loglevel.Names says otherwise", name, writes)
 		}
 	}

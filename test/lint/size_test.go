@@ -27,7 +27,8 @@ var coreDirs = []string{
 	"broker/coordinator", "broker/coordinator/group", "broker/coordinator/txn",
 	"broker/replicas/dirmove",
 	"tiering/manifest", "tiering/archive", "tiering/remote", "tiering/restore",
-	"iceberg/mode", "iceberg/translate", "iceberg/deletes", "iceberg/upsert", "iceberg/commit", "test/sim",
+	"iceberg/mode", "iceberg/translate", "iceberg/deletes", "iceberg/upsert",
+	"iceberg/snapshot", "iceberg/history", "iceberg/maintain", "iceberg/commit", "test/sim",
 }
 
 // banned calls in coreDirs, each with what to use instead.

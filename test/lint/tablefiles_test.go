@@ -88,7 +88,7 @@ func TestTableFilesAreReadWithinLimits(t *testing.T) {
 // concurrentCalls are the functions of Iceberg's and Arrow's libraries that decode or compute in
 // goroutines of their own, with the files that may name them.
 var concurrentCalls = map[string][]string{
-	"PlanFiles": {"iceberg/scan/table.go"}, "WriteRecords": {"iceberg/commit/rewrite.go"},
+	"PlanFiles": {"iceberg/scan/table.go"}, "WriteRecords": {"iceberg/snapshot/rewrite.go"},
 	"AllManifests": nil, "NewTransaction": nil, "DeleteOrphanFiles": nil, "ReadRowGroups": nil, "ReadTable": nil,
 }
 
@@ -108,7 +108,8 @@ func TestBrokerDecodesTablesInItsOwnGoroutines(t *testing.T) {
 		for _, imp := range f.Imports {
 			name := strings.Trim(imp.Path.Value, `"`)
 			libraries = libraries || strings.HasPrefix(name, "github.com/apache/")
-			scans = scans || strings.HasSuffix(name, "iceberg/scan") || strings.HasPrefix(path, "iceberg/commit/")
+			scans = scans || strings.HasSuffix(name, "iceberg/scan") || strings.HasSuffix(name, "iceberg/snapshot") ||
+				slices.Contains([]string{"commit", "maintain", "history", "snapshot"}, f.Name.Name)
 			if strings.Contains(name, "/arrow/compute") || strings.HasSuffix(name, "iceberg/verify") {
 				t.Errorf("%s imports %s, which starts goroutines that do not recover from a panic", path, name)
 			}

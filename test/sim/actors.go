@@ -9,7 +9,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/partition"
 	"tidewater/broker/log/segment"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
 	"tidewater/tiering/manifest"
@@ -87,7 +87,7 @@ func (proc *process) every(name string, pause time.Duration, turn func() error) 
 			proc.arm(1 + proc.w.rng.IntN(20))
 		}
 		err, before := turn(), proc.tier.errs[name]
-		if _, ok := errors.AsType[*commit.StoppedError](err); ok {
+		if _, ok := errors.AsType[*snapshot.StoppedError](err); ok {
 			proc.burn(false) // the readers of data files turn the panic of a crash into a refused file
 		}
 		proc.tier.errs[name] = err
@@ -106,7 +106,7 @@ func (proc *process) every(name string, pause time.Duration, turn func() error) 
 // judge reports a violation for an actor's error that no injected fault explains. Other errors are
 // tolerated here, but must stop when the faults end: the epilogue waits for that.
 func (proc *process) judge(name string, err error) {
-	var stopped *commit.StoppedError
+	var stopped *snapshot.StoppedError
 	switch {
 	case errors.As(err, &stopped):
 		if !proc.node.c.zombie {
@@ -207,7 +207,7 @@ func (proc *process) commitTable(ctx context.Context) error {
 		proc.w.say("node %d.%d table: %s", proc.node.c.layout.Incarnation, proc.node.id, proc.tier.committer.Offsets())
 	}
 	proc.w.checkTableHeld(ctx)
-	if errors.Is(err, commit.ErrMoved) {
+	if errors.Is(err, snapshot.ErrMoved) {
 		return nil
 	}
 	return resolveStop(ctx, proc, err)

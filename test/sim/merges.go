@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/translate"
 )
 
@@ -20,7 +21,7 @@ import (
 // merger merges files with one committer.
 type merger struct {
 	committer *commit.Committer
-	written   *commit.Merge // waits for its commit
+	written   *maintain.Merge // waits for its commit
 }
 
 // turn commits the written merge, or writes the next one. It returns whether it has committed one.
@@ -70,7 +71,7 @@ func startMerges(ctx context.Context, proc *process) {
 			if _, err := outside.committer.RunOnce(ctx); err != nil {
 				return err
 			}
-			if _, err := outside.committer.Maintain(ctx, commit.Job{Kind: commit.JobOptimize}); err != nil {
+			if _, err := outside.committer.Maintain(ctx, maintain.Job{Kind: maintain.JobOptimize}); err != nil {
 				return err
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"tidewater/broker/log/journal"
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/log/partition"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/tiering/archive"
 )
 
@@ -105,8 +105,8 @@ func TestTrimBeforeArchivedIsCaught(t *testing.T) {
 // lost then, the restored log assigns the same offsets to different records.
 func TestTablePastBucketIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) { s.OutageEvery, s.RestoreEvery = 2*time.Second, 4*time.Second })
-	cfg := Config{Shape: s, Commit: commit.Faults{CommitPastBucket: true}}
-	clean := func(c *Config) { c.Commit = commit.Faults{} }
+	cfg := Config{Shape: s, Commit: snapshot.Faults{CommitPastBucket: true}}
+	clean := func(c *Config) { c.Commit = snapshot.Faults{} }
 	t.Run("in the bucket", func(t *testing.T) { caught(t, 20, cfg, clean, past) })
 	t.Run("after the restore", func(t *testing.T) {
 		cfg := cfg
@@ -157,11 +157,11 @@ func TestReportedSealIsCaught(t *testing.T) {
 // twice.
 func TestStaleMergeIsCaught(t *testing.T) {
 	s := shape(func(s *Shape) { s.Merges = true })
-	caught(t, 20, Config{Shape: s, Commit: commit.Faults{CommitStaleMerge: true}}, func(c *Config) { c.Commit = commit.Faults{} }, rows)
+	caught(t, 20, Config{Shape: s, Commit: snapshot.Faults{CommitStaleMerge: true}}, func(c *Config) { c.Commit = snapshot.Faults{} }, rows)
 }
 
 // The table's owner commits a leader's answer to an earlier task, so the table has its rows twice.
 func TestLateOutputIsCaught(t *testing.T) {
 	s := three(func(s *Shape) { s.TableTasks = true })
-	caught(t, 20, Config{Shape: s, Commit: commit.Faults{AcceptLateOutput: true}}, func(c *Config) { c.Commit = commit.Faults{} }, rows)
+	caught(t, 20, Config{Shape: s, Commit: snapshot.Faults{AcceptLateOutput: true}}, func(c *Config) { c.Commit = snapshot.Faults{} }, rows)
 }

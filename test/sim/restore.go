@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/disk"
 	"tidewater/internal/logio"
 	"tidewater/internal/objstore"
@@ -252,7 +252,7 @@ func (w *world) checkTableHeld(ctx context.Context) {
 	if err != nil {
 		return // the table does not exist yet
 	}
-	o, err := commit.ParseOffsets(t.Metadata.Properties()[commit.PropertyOffsets])
+	o, err := snapshot.ParseOffsets(t.Metadata.Properties()[snapshot.PropertyOffsets])
 	if err != nil {
 		w.violate(rows, "read the table's offsets: %v", err)
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 )
@@ -45,7 +46,7 @@ func (t tableTasks) run(ctx context.Context, a *commit.Assignment) {
 			continue
 		}
 		topic := leader.node.c.topic().id
-		worker := commit.Worker{Owner: commit.Owner{Topic: topic, Incarnation: uint64(leader.node.c.layout.Incarnation)}, Topic: w.shape.table(),
+		worker := commit.Worker{Owner: snapshot.Owner{Topic: topic, Incarnation: uint64(leader.node.c.layout.Incarnation)}, Topic: w.shape.table(),
 			Translate: translate.Config{FS: leader.tier.tableIn.files(), Log: w.log}, Random: w.rng.Uint64, Pace: context.Context.Err,
 			Source: func(n int32) translate.Source {
 				return leader.logs().Source(record.PartitionID{Topic: topic, Partition: n})

@@ -11,7 +11,10 @@ import (
 	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/iceberg/commit"
+	"tidewater/iceberg/history"
+	"tidewater/iceberg/maintain"
 	"tidewater/iceberg/mode"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/translate"
 	"tidewater/internal/record"
 	"tidewater/tiering/archive"
@@ -203,26 +206,28 @@ func (proc *process) newCommitter(store pinned, sources func() []translate.Sourc
 		return nil, err
 	}
 	return commit.New(commit.Config{
-		Catalog: catalog, FS: store.files(), Ident: tableIdent(),
-		Owner: commit.Owner{Topic: proc.node.c.topic().id, Incarnation: uint64(proc.node.c.layout.Incarnation)},
-		Topic: w.shape.table(), Keys: keys, External: w.shape.External,
-		Sources: sources, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log,
-		Forks: readForks(proc), SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2, Faults: w.cfg.Commit,
-		Spread: spreadOf(proc),
+		Config: snapshot.Config{
+			Catalog: catalog, FS: store.files(), Ident: tableIdent(),
+			Owner:    snapshot.Owner{Topic: proc.node.c.topic().id, Incarnation: uint64(proc.node.c.layout.Incarnation)},
+			External: w.shape.External, Sources: sources, Now: proc.node.clock, Random: w.rng.Uint64, Log: w.log, Faults: w.cfg.Commit,
+		},
+		History:  history.Config{Forks: readForks(proc)},
+		Maintain: maintain.Config{SnapshotsMin: 2, SnapshotsMax: 6, SnapshotAge: time.Second, MergeFiles: 2},
+		Topic:    w.shape.table(), Keys: keys, BucketEnd: proc.bucketEnd, BucketStart: proc.bucketStart, Spread: spreadOf(proc),
 	})
 }
 
-// readForks returns the process's commit.Config.Forks.
-func readForks(proc *process) func(context.Context, uint64) (map[int32]commit.Fork, bool, error) {
-	return func(ctx context.Context, incarnation uint64) (map[int32]commit.Fork, bool, error) {
+// readForks returns the process's history.Config.Forks.
+func readForks(proc *process) func(context.Context, uint64) (map[int32]history.Fork, bool, error) {
+	return func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 		shared, err := restore.SharedLogs(ctx, proc.w.backingStore.Mem, proc.node.c.layout, uint32(incarnation))
-		forks := map[int32]commit.Fork{}
+		forks := map[int32]history.Fork{}
 		for n := range int32(proc.w.shape.Partitions) {
 			s := shared[record.PartitionID{Topic: proc.w.ids.topic, Partition: n}]
 			if proc.w.cfg.UntruncatedTable {
 				s.Uncommitted = nil
 			}
-			forks[n] = commit.Fork{End: s.End, Uncommitted: s.Uncommitted}
+			forks[n] = history.Fork{End: s.End, Uncommitted: s.Uncommitted}
 		}
 		return forks, shared != nil, err
 	}

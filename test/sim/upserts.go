@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
 	"tidewater/iceberg/scan"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
 )
@@ -68,18 +68,18 @@ func (w *world) closeKeys() {
 // explains. Otherwise it returns the round's error.
 func resolveStop(ctx context.Context, proc *process, err error) error {
 	w := proc.w
-	stopped, ok := errors.AsType[*commit.StoppedError](err)
+	stopped, ok := errors.AsType[*snapshot.StoppedError](err)
 	if !ok || w.shape.Upserts == 0 || proc.node.c.zombie {
 		return err
 	}
-	var choice commit.Choice
+	var choice snapshot.Choice
 	switch {
 	// A client has deleted records that the table had not read.
-	case w.shape.DeleteEvery > 0 && slices.Contains(stopped.Choices, commit.Retranslate):
-		choice = commit.Retranslate
+	case w.shape.DeleteEvery > 0 && slices.Contains(stopped.Choices, snapshot.Retranslate):
+		choice = snapshot.Retranslate
 	// A restore has aborted transactions that the table has applied.
-	case w.shape.Transactions > 0 && w.restores > 0 && slices.Equal(stopped.Choices, []commit.Choice{commit.Accept}):
-		choice = commit.Accept
+	case w.shape.Transactions > 0 && w.restores > 0 && slices.Equal(stopped.Choices, []snapshot.Choice{snapshot.Accept}):
+		choice = snapshot.Accept
 	default:
 		return err
 	}
@@ -112,7 +112,7 @@ func (w *world) checkUpserts(ctx context.Context) {
 }
 
 func (w *world) compareUpserts(ctx context.Context, table *scan.Table) error {
-	o, err := commit.ParseOffsets(table.Metadata.Properties()[commit.PropertyOffsets])
+	o, err := snapshot.ParseOffsets(table.Metadata.Properties()[snapshot.PropertyOffsets])
 	if err != nil {
 		return err
 	}

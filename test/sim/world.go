@@ -24,7 +24,7 @@ import (
 	"tidewater/broker/replicas/dirmove"
 	"tidewater/broker/tables"
 	"tidewater/catalog/server"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/disk"
 	"tidewater/internal/record"
@@ -52,7 +52,7 @@ type Config struct {
 	Parts      partition.Fault
 	Archive    archive.Faults
 	Bucket     bucket.Fault
-	Commit     commit.Faults
+	Commit     snapshot.Faults
 	Txns       txn.Fault
 	Markers    coordinatorhost.Fault
 	Tables     tables.Fault

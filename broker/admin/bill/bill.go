@@ -17,7 +17,7 @@ import (
 	"tidewater/broker/peer/rpc"
 	"tidewater/broker/tables"
 	"tidewater/catalog"
-	"tidewater/iceberg/commit"
+	"tidewater/iceberg/snapshot"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore/storemeter"
 )
@@ -84,7 +84,7 @@ func (s *Service) own() map[string]storemeter.Requests {
 	for _, t := range s.View().Topics() {
 		owners[t.ID.String()] = t.Name
 		if settings := t.OwnSettings().Iceberg; settings.On() {
-			for _, table := range commit.Names(tables.Ident(t.Name, settings.Namespace), t.ID) {
+			for _, table := range snapshot.Names(tables.Ident(t.Name, settings.Namespace), t.ID) {
 				// A pointer has the whole name, and a folder the beginning of a long one.
 				namespace := strings.Join(table.Namespace, "/") + "/"
 				owners[namespace+table.Name], owners[namespace+table.Name[:min(len(table.Name), catalog.LevelBytesMax)]] = t.Name, t.Name

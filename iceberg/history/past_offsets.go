@@ -1,0 +1,80 @@
+package history
+
+import (
+	"context"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/iceberg/snapshot"
+	"tidewater/internal/record"
+)
+
+// offsetsAt returns the offsets that the table had in a snapshot: those of the newest snapshot of
+// ours among it and its ancestors. known is false if that has expired, or does not list them.
+func offsetsAt(ctx context.Context, t *snapshot.Table, id int64) (_ snapshot.Offsets, known bool, _ error) {
+	s := newestOfOurs(t, id)
+	if s == nil {
+		return snapshot.Offsets{}, false, nil
+	}
+	hash, _ := snapshot.SummaryValue(s, snapshot.SummaryHash)
+	offsets, found, err := t.ListedOffsets(ctx, s)
+	return offsets, found && offsets.Hash() == hash, err
+}
+
+// newestOfOurs returns the newest snapshot of ours among a snapshot and its ancestors, or nil.
+func newestOfOurs(t *snapshot.Table, id int64) *icetable.Snapshot {
+	for s := range t.AncestryOf(t.Meta.SnapshotByID(id)) {
+		if _, ours := snapshot.SummaryValue(s, snapshot.SummaryHash); ours {
+			return s
+		}
+		// The snapshots in between may have expired (kept.go).
+		if ours := t.Meta.SnapshotByName(offsetsBranch(s.SnapshotID)); ours != nil {
+			return ours
+		}
+	}
+	return nil
+}
+
+// endsAt returns the ends of the offsets that the table had in main's snapshot, or nil if they are
+// not known.
+func endsAt(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, error) {
+	offsets, known, err := offsetsAt(ctx, t, snapshot.Head(t.Meta))
+	if !known {
+		return nil, err
+	}
+	ends := map[int32]record.Offset{}
+	for p, m := range offsets.Marks {
+		ends[p] = m.End
+	}
+	return ends, nil
+}
+
+// reached returns, by partition, the first offset that main's snapshot has not passed. It does not
+// use the table's property, which a rollback leaves as it is.
+func reached(ctx context.Context, t *snapshot.Table) (map[int32]record.Offset, error) {
+	ends, err := endsAt(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	if ends == nil {
+		ends = map[int32]record.Offset{}
+	}
+	// An engine may have added rows since, for example from a snapshot that was rolled back.
+	last, err := t.Rows().MaxOffsets(ctx)
+	for p, offset := range last {
+		ends[p] = max(ends[p], record.Offset(offset)+1)
+	}
+	return ends, err
+}
+
+// truncatedIn returns the PropertyTruncated that a table had in a snapshot, which may be nil.
+func truncatedIn(t *snapshot.Table, s *icetable.Snapshot) string {
+	if s != nil {
+		s = newestOfOurs(t, s.SnapshotID)
+	}
+	if s == nil {
+		return ""
+	}
+	text, _ := snapshot.SummaryValue(s, snapshot.PropertyTruncated)
+	return text
+}

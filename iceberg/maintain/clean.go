@@ -1,0 +1,235 @@
+package maintain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/manifestfile"
+	"tidewater/iceberg/snapshot"
+	"tidewater/internal/objstore"
+)
+
+// An orphan is a file in a table's folder that no snapshot refers to: a merge has replaced it, or
+// its commit never happened. It is deleted when it is old enough that no commit can still add it,
+// and unused for long enough that no query can still read it.
+
+// unusedMax bounds how many unused files are remembered between two searches. A busy table replaces
+// 30,000 files a day.
+const unusedMax = 100_000
+
+// snapshotFileTypes are the endings of the files in metadata/ that belong to snapshots.
+var snapshotFileTypes = []string{".avro", ".stats", ".puffin", ".parquet", ".orc"}
+
+// ownDeletes matches the delete files that a committer writes, below the table's folder.
+var ownDeletes = regexp.MustCompile(`^data/[0-9a-f]{32}-deletes\.(parquet|puffin)$`)
+
+// clean does JobClean.
+func (mt *Maintainer) clean(ctx context.Context, job Job) (r Report, err error) {
+	if mt.tables.Config.External {
+		return Report{External: true}, nil
+	}
+	age := OrphanAge
+	if job.OlderThan != nil {
+		age = *job.OlderThan
+	}
+	unused := map[string]time.Time{} // the next mt.unused; files that are gone drop out
+	for _, t := range mt.tables.All() {
+		orphans, err := findOrphans(ctx, t, age)
+		if err != nil {
+			return r, err
+		}
+		// findOrphans has loaded the table again.
+		if !gcEnabled(t.Meta) {
+			r.Disabled = true
+			continue
+		}
+		folder := t.Config.FS.Folder(t.Meta.Location())
+		if orphans, err = mt.owned(ctx, t, folder, orphans); err != nil {
+			return r, fmt.Errorf("collect orphans of %s: %w", t.Ident, err)
+		}
+		now := mt.tables.Config.Now()
+		var keys []string
+		for _, o := range orphans {
+			since, known := mt.unused[o.Key]
+			if !known {
+				since = now
+			}
+			if job.Now || now.Sub(since) >= UnusedFor {
+				keys = append(keys, o.Key)
+				r.Files, r.Bytes = r.Files+1, r.Bytes+o.Size
+				continue
+			}
+			r.Waiting++
+			if len(unused) < unusedMax {
+				unused[o.Key] = since
+			}
+		}
+		if job.DryRun {
+			continue
+		}
+		deleted, err := folder.Delete(ctx, keys...)
+		mt.deleted += int64(deleted)
+		if errors.Is(err, objstore.ErrDeleteRefused) {
+			return Report{Refused: true}, nil
+		} else if err != nil {
+			return r, fmt.Errorf("delete orphans of %s: %w", t.Ident, err)
+		}
+	}
+	if !job.DryRun {
+		mt.unused = unused
+	}
+	return r, nil
+}
+
+// owned returns those of the objects that are the table's own. Another table may be inside its
+// folder, or have the same one.
+func (mt *Maintainer) owned(ctx context.Context, t *snapshot.Table, folder *tablefs.Folder, objects []objstore.Info) (own []objstore.Info, err error) {
+	if len(objects) > 0 && mt.cfg.OtherFolders != nil {
+		if folder.Others, err = mt.cfg.OtherFolders(ctx, t.Ident); err != nil {
+			return nil, err
+		}
+	}
+	for _, o := range objects {
+		if ok, err := folder.Owns(ctx, o.Key); err != nil {
+			return nil, err
+		} else if ok {
+			own = append(own, o)
+		}
+	}
+	return own, nil
+}
+
+// findOrphans returns the objects below data/ and metadata/ that no snapshot refers to and that are
+// older than age by the store's clock. Of metadata/ only manifests, their lists and statistics
+// count; the rest belongs to the catalog.
+func findOrphans(ctx context.Context, t *snapshot.Table, age time.Duration) ([]objstore.Info, error) {
+	now, err := t.Config.FS.Store.Now(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("collect orphans of %s: %w", t.Ident, err)
+	}
+	// List the old objects before loading the table. A file that is committed in between is in the
+	// loaded table; one that is written in between is too young to be listed.
+	prefix, err := t.Config.FS.Key(t.Meta.Location() + "/")
+	if err != nil {
+		return nil, err
+	}
+	old, err := olderThan(ctx, t, prefix, now, age)
+	if err != nil || len(old) == 0 {
+		return nil, err
+	}
+	if err := t.Load(ctx); err != nil {
+		return nil, err
+	}
+	// Manifests can name any number of files, so only the listed objects are kept in memory. Compare
+	// keys, not locations: s3a://lake/a names the same object as s3://lake/a.
+	unused := make(map[string]bool, len(old))
+	for _, o := range old {
+		unused[o.Key] = true
+	}
+	err = eachFile(ctx, t, func(location string) (more bool) {
+		if key, err := t.Config.FS.Key(location); err == nil { // others are not in this bucket
+			delete(unused, key)
+		}
+		return len(unused) > 0
+	})
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(old, func(o objstore.Info) bool { return !unused[o.Key] }), nil
+}
+
+// olderThan returns the committer's files that were last changed more than age ago.
+func olderThan(ctx context.Context, t *snapshot.Table, prefix string, now time.Time, age time.Duration) (old []objstore.Info, err error) {
+	for after := ""; ; {
+		page, err := t.Config.FS.Store.List(ctx, prefix, after, 1000)
+		if err != nil {
+			return nil, fmt.Errorf("list %s: %w", prefix, err)
+		}
+		for _, o := range page.Objects {
+			after = o.Key
+			dir := strings.TrimPrefix(o.Key, prefix)
+			mine := strings.HasPrefix(dir, "data/") || strings.HasPrefix(dir, "metadata/") && slices.Contains(snapshotFileTypes, path.Ext(o.Key))
+			before := now.Add(-age)
+			// With one row per key, each commit replaces delete files. Ours belong to a single attempt.
+			if ownDeletes.MatchString(dir) {
+				before = now.Add(-min(age, OrphanAgeMin))
+			}
+			if mine && o.LastModified.Before(before) {
+				old = append(old, o)
+			}
+		}
+		if !page.More {
+			return old, nil
+		}
+	}
+}
+
+// eachFile calls fn, once or more, for every file that a snapshot refers to, until fn returns
+// false.
+func eachFile(ctx context.Context, t *snapshot.Table, fn func(location string) (more bool)) error {
+	used, err := t.MetadataFiles(ctx, nil)
+	if err != nil {
+		return err
+	}
+	for location := range used {
+		if !fn(location) {
+			return nil
+		}
+	}
+	seen := map[string]bool{}
+	for _, s := range fullestFirst(t.Meta.Snapshots()) {
+		manifests, err := s.Manifests(t.Config.FS.IO(ctx))
+		if err != nil {
+			return fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+		}
+		for _, m := range manifests {
+			// Snapshots share most manifests: read each one once.
+			if seen[m.FilePath()] {
+				continue
+			}
+			seen[m.FilePath()] = true
+			// This leaves out the files that the snapshot deleted. Older snapshots that still have them list
+			// them, too.
+			for e, err := range manifestfile.Entries(t.Config.FS.IO(ctx), t.Meta, m) {
+				if err != nil {
+					return fmt.Errorf("read manifest %s: %w", m.FilePath(), err)
+				}
+				if !fn(e.DataFile().FilePath()) {
+					return nil
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// fullestFirst moves the snapshots to the end that are followed by an append. Their children have
+// all their files, so a search in a table without orphans ends after a few snapshots. Users write
+// the summaries, so these decide only the order: no file is an orphan before all snapshots were
+// read.
+func fullestFirst(all []icetable.Snapshot) []icetable.Snapshot {
+	appendedTo := map[int64]bool{}
+	for _, s := range all {
+		if s.ParentSnapshotID != nil && s.Summary != nil && s.Summary.Operation == icetable.OpAppend {
+			appendedTo[*s.ParentSnapshotID] = true
+		}
+	}
+	var first, last []icetable.Snapshot
+	for _, s := range all {
+		if appendedTo[s.SnapshotID] {
+			last = append(last, s)
+		} else {
+			first = append(first, s)
+		}
+	}
+	return append(first, last...)
+}

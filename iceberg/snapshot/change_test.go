@@ -1,0 +1,60 @@
+package snapshot
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	ice "github.com/apache/iceberg-go"
+
+	"tidewater/catalog"
+	"tidewater/catalog/tablefs"
+	"tidewater/iceberg/columns"
+	"tidewater/iceberg/icebergtest"
+	"tidewater/internal/objstore"
+	"tidewater/internal/record"
+)
+
+// A change fits a table only if it continues where the table ends. A table that lacks the
+// partition, because it was created again, takes only a change from the partition's start: it would
+// lack the rows before it.
+func TestChangeContinuesWhereTheTableEnds(t *testing.T) {
+	table := &Table{Offsets: Offsets{Marks: map[int32]Mark{0: {Start: 0, End: 5}}}}
+	for _, c := range []struct {
+		partition   int32
+		start, from record.Offset
+		fits        bool
+	}{{0, 0, 5, true}, {0, 0, 4, false}, {0, 0, 6, false}, {1, 3, 3, true}, {1, 0, 3, false}} {
+		change := &Change{From: map[int32]record.Offset{c.partition: c.from}, To: map[int32]Mark{c.partition: {Start: c.start, End: 9}}}
+		if got := table.fits(change); got != c.fits {
+			t.Errorf("partition %d, change from %d with start %d: fits %v, want %v", c.partition, c.from, c.start, got, c.fits)
+		}
+	}
+}
+
+// A user's manifest list can name a manifest of the committer any number of times. Only one of
+// them comes from memory, so that the others count against the limit of what is read.
+func TestRepeatedManifestIsRead(t *testing.T) {
+	store := &objstore.Fault{Store: objstore.NewMem(time.Now)}
+	cfg := Config{Catalog: icebergtest.NewCatalog("s3://lake/tables"), FS: tablefs.FS{Store: store, Root: "s3://lake"},
+		Owner: Owner{Topic: record.TopicID{1}, Incarnation: 1}, Now: time.Now, Random: rand.Uint64}
+	table, ctx := cfg.Table(catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "flights"}), t.Context()
+	file, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, "s3://lake/a.parquet", ice.ParquetFile, nil, nil, nil, 1, 1)
+	if err := errors.Join(err, table.Create(ctx, columns.DeadLetterSchema(), nil, nil), table.Load(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(table.ChooseSpec(ctx), table.Apply(ctx, &Change{ID: 1, Files: []ice.DataFile{file.Build()}})); err != nil {
+		t.Fatal(err)
+	}
+	own, reads := table.own.manifests[0], 0
+	store.Before = func(call objstore.Call) {
+		if call.Op == objstore.OpGet {
+			reads++
+		}
+	}
+	if _, err := table.merged(t.Context(), &Change{ID: 7}, slices.Repeat([]ice.ManifestFile{own}, 20)); err != nil || reads != 19 {
+		t.Fatalf("the merge read %d of 20 manifests: %v", reads, err)
+	}
+}

@@ -1,0 +1,154 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"unique"
+
+	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
+)
+
+// rememberedBytesMax is the size up to which the data files of a manifest stay in memory. The
+// manifests of tables with very many columns are larger.
+const rememberedBytesMax = 32 << 10
+
+// manifestCache has the contents of the newest manifest list and the smallest manifests that a
+// committer has written for a table, so that the next commits need not read them. Such files never
+// change, and their locations are never used again. So an entry is right whether its commit
+// succeeded or not. The zero value has nothing.
+type manifestCache struct {
+	list      string
+	manifests []ice.ManifestFile // of list; nil if it is too large to keep
+	// added has the data files of manifests of the lowest tier, by location. A merge ends that tier at
+	// manifestTier manifests.
+	added map[string][]ice.DataFile
+}
+
+// wroteManifest remembers a manifest that adds files.
+func (o *manifestCache) wroteManifest(m ice.ManifestFile, files []ice.DataFile) {
+	if len(files) >= manifestTier || m.Length() > rememberedBytesMax {
+		return
+	}
+	// A manifest is forgotten when a list omits it. This limit holds also if no list is written.
+	if o.added == nil || len(o.added) > 2*manifestTier {
+		o.added = map[string][]ice.DataFile{}
+	}
+	o.added[m.FilePath()] = files
+}
+
+// wroteList remembers a manifest list in place of the last one.
+func (o *manifestCache) wroteList(location string, manifests []ice.ManifestFile) {
+	o.list, o.manifests = location, manifests
+	maps.DeleteFunc(o.added, func(location string, _ []ice.DataFile) bool {
+		return !slices.ContainsFunc(manifests, func(m ice.ManifestFile) bool { return m.FilePath() == location })
+	})
+}
+
+// Manifests returns the manifests of a snapshot, in a slice that the caller may change.
+func (t *Table) Manifests(ctx context.Context, s *icetable.Snapshot) ([]ice.ManifestFile, error) {
+	if t.own.manifests != nil && t.own.list == s.ManifestList {
+		return slices.Clone(t.own.manifests), nil
+	}
+	manifests, err := s.Manifests(t.Config.FS.IO(ctx))
+	if err != nil {
+		return nil, fmt.Errorf("read manifest list %s: %w", s.ManifestList, err)
+	}
+	return manifests, nil
+}
+
+// takeEntries returns the entries with which a later manifest keeps the files of m, or nil if m has
+// to be read. It forgets m: a user's list may name m many times, and only reading has a limit.
+func (o *manifestCache) takeEntries(m ice.ManifestFile) (entries []ice.ManifestEntry) {
+	defer delete(o.added, m.FilePath())
+	if m.FirstRowID() != nil {
+		return nil // the table was upgraded, and only reading gives the files their row ids
+	}
+	for _, f := range o.added[m.FilePath()] {
+		// A file that a manifest adds inherits the snapshot and both sequence numbers from the list.
+		entries = append(entries, ice.NewManifestEntry(ice.EntryStatusEXISTING, new(m.SnapshotID()), new(m.SequenceNum()), new(m.SequenceNum()), f))
+	}
+	return entries
+}
+
+// manifestPathsBytesMax limits the memory for the locations of a table's manifests, each of which
+// takes handleBytes more for each snapshot that lists it. It is enough for 1,000 snapshots of
+// 7,000.
+const manifestPathsBytesMax, handleBytes = 64 << 20, 8
+
+// MetadataFiles returns the manifest lists, manifests and statistics files of the snapshots ids,
+// which are sorted. nil means all snapshots, and the table's earlier metadata files, too.
+func (t *Table) MetadataFiles(ctx context.Context, ids []int64) (map[string]bool, error) {
+	out := map[string]bool{}
+	wanted := func(id int64) bool {
+		_, found := slices.BinarySearch(ids, id)
+		return found || ids == nil
+	}
+	for f := range t.Meta.Statistics() {
+		if wanted(f.SnapshotID) {
+			out[f.StatisticsPath] = true
+		}
+	}
+	for f := range t.Meta.PartitionStatistics() {
+		if wanted(f.SnapshotID) {
+			out[f.StatisticsPath] = true
+		}
+	}
+	if ids == nil {
+		for f := range t.Meta.PreviousFiles() {
+			out[f.MetadataFile] = true
+		}
+	}
+	lists, bytes := map[string]bool{}, 0
+	for _, s := range t.Meta.Snapshots() {
+		if lists[s.ManifestList] = true; !wanted(s.SnapshotID) || s.ManifestList == "" {
+			continue
+		}
+		out[s.ManifestList] = true
+		manifests, err := t.manifestPaths(ctx, &s)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range manifests {
+			if bytes += handleBytes; !out[m.Value()] {
+				out[m.Value()], bytes = true, bytes+len(m.Value())
+			}
+		}
+		if bytes > manifestPathsBytesMax {
+			t.lists = nil
+			return nil, fmt.Errorf("the snapshots of table %s list more manifests than fit into %d bytes: "+
+				"expire snapshots and rewrite manifests with an engine", t.Ident, manifestPathsBytesMax)
+		}
+	}
+	// The cache keeps only the lists of snapshots that still exist.
+	maps.DeleteFunc(t.lists, func(list string, _ []unique.Handle[string]) bool { return !lists[list] })
+	return out, nil
+}
+
+// manifestPaths returns the manifests of a snapshot. A manifest list never changes, so it is read
+// once and kept as long as its snapshot exists.
+func (t *Table) manifestPaths(ctx context.Context, s *icetable.Snapshot) ([]unique.Handle[string], error) {
+	if known, ok := t.lists[s.ManifestList]; ok {
+		return known, nil
+	}
+	manifests, err := t.Manifests(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	return t.keepList(s, manifests), nil
+}
+
+// keepList keeps the locations of a snapshot's manifests, and returns them.
+func (t *Table) keepList(s *icetable.Snapshot, manifests []ice.ManifestFile) []unique.Handle[string] {
+	locations := make([]unique.Handle[string], len(manifests))
+	for i, m := range manifests {
+		locations[i] = unique.Make(m.FilePath())
+	}
+	if t.lists == nil {
+		t.lists = map[string][]unique.Handle[string]{}
+	}
+	t.lists[s.ManifestList] = locations
+	return locations
+}

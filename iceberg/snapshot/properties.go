@@ -1,0 +1,73 @@
+package snapshot
+
+import (
+	"fmt"
+	"time"
+
+	icetable "github.com/apache/iceberg-go/table"
+
+	"tidewater/catalog"
+	"tidewater/iceberg/upsert"
+)
+
+// The table property that holds Offsets, and the keys of a snapshot's summary.
+// docs/formats/table.md describes them.
+const (
+	PropertyOffsets  = catalog.PropertyOffsets
+	SummarySeq       = "tidewater.seq"
+	SummaryHash      = "tidewater.offsets-hash"
+	SummaryLost      = "tidewater.lost-offsets"
+	SummaryDropped   = "tidewater.dropped-records"
+	SummaryRecovered = "tidewater.recovered"
+)
+
+// PropertyDiverged is set while a table has rows of records that the log has lost .
+const PropertyDiverged = "tidewater.diverged"
+
+const (
+	// PropertyUpsert has the value of tidewater.iceberg.upsert with which a table was created. Other
+	// tables lack it.
+	PropertyUpsert = "tidewater.upsert"
+	// PropertyCompacted has the offsets, as in PropertyDiverged, below which compaction may have
+	// removed records without harm to the table.
+	PropertyCompacted = "tidewater.compacted-below"
+)
+
+// The keys of a snapshot's summary. SummaryUpserts marks the commit of a round, and counts the keys
+// that it has changed. SummaryMoved counts those with records in several partitions.
+const (
+	SummaryUpserts = "tidewater.upserts"
+	SummaryMoved   = "tidewater.moved-keys"
+	// SummaryUncarried counts the unchanged values that are null, because no earlier row has them.
+	SummaryUncarried = "tidewater.uncarried-values"
+	// SummarySkipped counts the events that are older than the truncate of an earlier commit.
+	SummarySkipped = "tidewater.skipped-events"
+)
+
+// HasUpserts reports whether the table has one row per key.
+func HasUpserts(meta icetable.Metadata) bool { return meta.Properties()[PropertyUpsert] != "" }
+
+// PropertyTruncated has the last truncate that the table has applied, as upsert.Truncated writes
+// it. Our snapshots have it in their summaries, too, for when the table goes back.
+const PropertyTruncated = "tidewater.truncated-at"
+
+// TruncatedAt returns the content of PropertyTruncated.
+func TruncatedAt(meta icetable.Metadata) upsert.Truncated {
+	return upsert.ParseTruncated(meta.Properties()[PropertyTruncated])
+}
+
+// PropertySettings says from which offsets on the rows of a table were made with the same mode and
+// fixed types. It has a word for these settings, and then offsets as in PropertyDiverged. Only a
+// table with columns.ColumnOverflow gets it, and only once its settings differ from mode auto
+// without fixed types.
+const PropertySettings = "tidewater.settings-since"
+
+// PropertyPublished names the Glue catalog to which package publish has published a table.
+const PropertyPublished = "tidewater.published-to"
+
+// PropertyNotice is the table property with the last notice: its time in milliseconds, a space, and
+// its text.
+const PropertyNotice = "tidewater.notice"
+
+// NoticeText returns a value for PropertyNotice.
+func NoticeText(at time.Time, text string) string { return fmt.Sprintf("%d %s", at.UnixMilli(), text) }
