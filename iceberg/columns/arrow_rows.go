@@ -8,7 +8,7 @@ import (
 // return another value for a cell, as an array of one element; it returns nil to keep the cell.
 // After an error the builder must not be used.
 func (b *Builder) AppendArrow(batch arrow.RecordBatch, replace func(row, column int) arrow.Array) error {
-	var plain Takeover // of no column
+	var plain Retyping // of no column
 	root := b.tree.root
 	columns := plain.bindFields(root.fields, root.columns, batch.Column)
 	for row := range int(batch.NumRows()) {

@@ -22,7 +22,7 @@
 // null value (a tombstone) is a row whose value columns are null.
 //
 // JSON without a schema brings its own columns (inferred.go), and Kafka Connect's JSON has its
-// schema in each value (connect.go). takeover.go plans how a column of doubles replaces one of
+// schema in each value (connect.go). retyping.go plans how a column of doubles replaces one of
 // whole numbers.
 //
 // The package is pure: no goroutine, clock or I/O. A Builder has one caller at a time. Nothing here

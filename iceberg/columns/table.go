@@ -139,7 +139,7 @@ func Evolve(current *ice.Schema, lastColumnID int, t *Type, partitions []string)
 	if !e.changed {
 		return current, false, nil
 	}
-	// Keys must leave room for values. Plain JSON stays below this, also with columns that take over.
+	// Keys must leave room for values. Plain JSON stays below this, also with columns that are retyped.
 	if i := slices.IndexFunc(fields, func(f ice.NestedField) bool { return f.Name == ColumnKeyFields }); t.OfKeys && i >= 0 &&
 		leaves(fields[i].Type) > 2*keyColumnsMax {
 		return current, false, fmt.Errorf("keys would have more than %d columns", 2*keyColumnsMax)
@@ -226,7 +226,7 @@ func (e *evolution) fields(have []ice.NestedField, want []Field, at place, own [
 			out = append(out, e.newField(&want[i], at))
 			continue
 		}
-		// The values of a schema need the column as it is, so no other one may take over any more.
+		// The values of a schema need the column as it is, so no other one may replace it any more.
 		if have[c].Doc == wholeComment && !want[i].Inferred {
 			out[c].Doc, e.changed = "", true
 		}

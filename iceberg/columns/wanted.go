@@ -43,7 +43,7 @@ func (in *Inferred) want() (lacks bool) {
 }
 
 // wantDouble notes a double column for a member whose numbers were whole so far. Such a column
-// replaces another one (Takeover), so it needs no room.
+// replaces another one (Retyping), so it needs no room.
 func (in *Inferred) wantDouble(member span) bool {
 	m := member.in.byName[member.name]
 	if m == nil || in.settled {

@@ -154,7 +154,7 @@ func TestEveryRecordBringsAField(t *testing.T) {
 	}
 }
 
-// autoScenario is like scenario. It has new columns, a takeover, and the first dead letter.
+// autoScenario is like scenario. It has new columns, a retyping, and the first dead letter.
 func autoScenario(w *world) (steps []func(), rows, dead [][]string) {
 	w.auto("")
 	p, q := w.parts[0], w.parts[1]
@@ -171,10 +171,10 @@ func autoScenario(w *world) (steps []func(), rows, dead [][]string) {
 }
 
 // After a crash, the field has one column with all its numbers. Every second call is taken.
-func TestCrashInsideATakeover(t *testing.T) { crashEverywhere(t, 2, autoScenario) }
+func TestCrashInsideARetyping(t *testing.T) { crashEverywhere(t, 2, autoScenario) }
 
-// A takeover that would round a number, or change a table's partitions, is refused and reported.
-func TestRefusedTakeoverKeepsBothColumns(t *testing.T) {
+// A retyping that would round a number, or change a table's partitions, is refused and reported.
+func TestRefusedRetypingKeepsBothColumns(t *testing.T) {
 	for _, c := range []struct{ spec, first, why string }{
 		{"", "9007199254740993", "cannot hold the number 9007199254740993"},
 		{"bucket(4, a)", "1", "partitioned"},
@@ -194,7 +194,7 @@ func TestRefusedTakeoverKeepsBothColumns(t *testing.T) {
 }
 
 // Rows that an engine has deleted stay deleted, and rows stay in their table partitions.
-func TestTakeoverKeepsDeletesAndPartitions(t *testing.T) {
+func TestRetypingKeepsDeletesAndPartitions(t *testing.T) {
 	w := newWorld(t, 1, false).auto("")
 	w.topic.PartitionSpec = "city"
 	c := w.committer()
@@ -213,9 +213,9 @@ func TestTakeoverKeepsDeletesAndPartitions(t *testing.T) {
 	}
 }
 
-// A table that goes back to a snapshot before the takeover has files without the double column.
+// A table that goes back to a snapshot before the retyping has files without the double column.
 // Their numbers must not read as null.
-func TestTakeoverIsRepeatedForOlderFiles(t *testing.T) {
+func TestRetypingIsRepeatedForOlderFiles(t *testing.T) {
 	for name, goBack := range map[string]func(w *world, snapshot *icetable.Snapshot){
 		"rollback": func(w *world, s *icetable.Snapshot) {
 			w.rollBack(ident(), s.SnapshotID)
@@ -243,9 +243,9 @@ func TestTakeoverIsRepeatedForOlderFiles(t *testing.T) {
 	}
 }
 
-// An engine writes a file with the long column during a takeover, and commits it afterwards. The
+// An engine writes a file with the long column during a retyping, and commits it afterwards. The
 // committer writes that file again as soon as it has seen it.
-func TestTakeoverIsRepeatedForAnEnginesInsert(t *testing.T) {
+func TestRetypingIsRepeatedForAnEnginesInsert(t *testing.T) {
 	w := newWorld(t, 1, false).auto("")
 	c := w.committer()
 	w.commitEach(c, `{"price": 10}`)
@@ -275,7 +275,7 @@ func envelope(field, kind string, value any) string {
 }
 
 // One stray fraction must not take the column away from the values of a schema.
-func TestDeclaredColumnIsNotTakenOver(t *testing.T) {
+func TestDeclaredColumnIsNotRetyped(t *testing.T) {
 	for _, first := range []string{`{"n": 1}`, envelope("n", "int64", 1), envelope("n", "int32", 1)} {
 		w := newWorld(t, 1, false).auto("")
 		c := w.committer()
@@ -299,8 +299,8 @@ func TestEveryEnvelopeBringsAField(t *testing.T) {
 	}
 }
 
-// A table without room for columns says so. All its long columns are still taken over, at once.
-func TestTakeoverInAFullTable(t *testing.T) {
+// A table without room for columns says so. All its long columns are still retyped, at once.
+func TestRetypingInAFullTable(t *testing.T) {
 	w := newWorld(t, 1, false).auto("")
 	c := w.committer()
 	var members []string
@@ -352,8 +352,8 @@ func TestRoundBindsFewSchemas(t *testing.T) {
 	w.equal("rows", w.rows(ident()), want(0, upTo(151)...))
 }
 
-// A takeover in a table with one row per key keeps replaced rows out. Later records find theirs.
-func TestTakeoverWithUpserts(t *testing.T) {
+// A retyping in a table with one row per key keeps replaced rows out. Later records find theirs.
+func TestRetypingWithUpserts(t *testing.T) {
 	for version := 2; version <= 3; version++ {
 		w := newWorld(t, 1, false).auto("")
 		w.topic.Upsert, w.topic.FormatVersion = mode.ByKey{}, version

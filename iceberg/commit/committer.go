@@ -163,7 +163,7 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 		} else if err != nil {
 			return Round{}, err
 		}
-		c.ready, c.evolver.takenOver = true, false
+		c.ready, c.evolver.retyped = true, false
 	}
 	if c.pending == nil {
 		if err := c.evolver.addColumns(ctx, c.tables.Main, c.cfg.Topic.Mode); err != nil {
@@ -174,7 +174,7 @@ func (c *Committer) round(ctx context.Context) (Round, error) {
 			return Round{Behind: behind, AwaitsUpload: c.bucketLacks}, err
 		}
 		round, err := c.finish(ctx)
-		round.Behind = behind || err == nil && mayTakeOver(c.tables.Main, c.evolver.takenOverAt)
+		round.Behind = behind || err == nil && mayRetype(c.tables.Main, c.evolver.retypedAt)
 		return round, err
 	}
 	round, err := c.finish(ctx)

@@ -85,11 +85,11 @@ func (a schemaAddition) MarshalJSON() ([]byte, error) {
 type schemaEvolver struct {
 	translator *translate.Translator
 	wanted     []*columns.Type // types of values for which the table has no columns yet
-	// takenOver: no takeover was due when the table was last checked, since it was prepared.
-	// takenOverAt was main's head then.
-	takenOver   bool
-	takenOverAt int64
-	notice      Notice
+	// retyped: no retyping was due when the table was last checked, since it was prepared.
+	// retypedAt was main's head then.
+	retyped   bool
+	retypedAt int64
+	notice    Notice
 }
 
 // addColumns gives the table the columns before which the last round has stopped. That is a commit
@@ -99,13 +99,13 @@ func (e *schemaEvolver) addColumns(ctx context.Context, t *snapshot.Table, m mod
 		return err
 	}
 	// The check reads manifests. Only a start, new columns or an engine's rows can make it necessary.
-	if !e.takenOver || len(e.wanted) > 0 || mayTakeOver(t, e.takenOverAt) {
-		if err := takeOver(ctx, t, e.translator); err != nil {
+	if !e.retyped || len(e.wanted) > 0 || mayRetype(t, e.retypedAt) {
+		if err := retype(ctx, t, e.translator); err != nil {
 			return err
 		}
 	}
 	grown := len(e.wanted) > 0
-	e.wanted, e.takenOver, e.takenOverAt = nil, true, snapshot.Head(t.Meta)
+	e.wanted, e.retyped, e.retypedAt = nil, true, snapshot.Head(t.Meta)
 	if grown && m.Columns().Overflow && (columns.Full(t.Meta.CurrentSchema()) || mode.Settled(t.Meta.Schemas())) {
 		text := "new fields go to the column " + columns.ColumnOverflow + ", because the table has too many columns, or has changed them too often. " +
 			"Check whether a producer uses ids as the names of fields"

@@ -50,7 +50,7 @@ func (w *world) wantReplay(c *Committer, moved, left int64) {
 	}
 }
 
-// Letters that fit become rows, with new columns and a takeover. The others stay.
+// Letters that fit become rows, with new columns and a retyping. The others stay.
 func TestReplayMovesTheLettersThatFit(t *testing.T) {
 	w := withLetters(t)
 	c := w.committer()

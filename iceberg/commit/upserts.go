@@ -123,17 +123,16 @@ func (u *upserter) waitsForDelete(p *upsert.Plan) bool {
 }
 
 // write writes the files of a round of any table. round is nil if each record adds a row. again is
-// that of spreader.translate.
+// that of taskDispatcher.translate.
 func (u *upserter) write(ctx context.Context, request translate.Request) (result translate.Result, round *upsert.Round, again bool, err error) {
-	spreader := u.dispatcher
 	if u.keys == nil && !request.EndAtInvalid {
-		result, again, err = spreader.translate(ctx, request)
+		result, again, err = u.dispatcher.translate(ctx, request)
 		return result, nil, again, err
 	}
 	if u.keys != nil {
 		round = u.begin(&request)
 	}
-	result, err = spreader.local.Translate(ctx, request)
+	result, err = u.dispatcher.local.Translate(ctx, request)
 	if errors.Is(err, upsert.ErrNoPosition) {
 		err = u.tables.Main.Stopped(err.Error() +
 			": let the connector skip truncates, and delete the records up to this one; or use a topic with one partition")

@@ -145,7 +145,7 @@ func (t *Table) Attempt(ctx context.Context, c *Change) error {
 		return err
 	}
 	properties := ice.Properties{PropertyOffsets: next.String()}
-	for key, value := range liveTable {
+	for key, value := range engineProperties {
 		// An engine may have removed a property.
 		if _, set := t.Meta.Properties()[key]; !set {
 			properties[key] = value
@@ -183,7 +183,7 @@ func SetProperties(all ice.Properties) (updates []icetable.Update) {
 // while it ran. With snapshot isolation it concerns the rows that existed when it began.
 // Merge-on-read records which rows are deleted. Copy-on-write would rewrite whole files, and Spark
 // refuses to if the table changes while it does so.
-var liveTable = ice.Properties{
+var engineProperties = ice.Properties{
 	"write.delete.isolation-level": "snapshot",
 	"write.update.isolation-level": "snapshot",
 	"write.merge.isolation-level":  "snapshot",
@@ -281,7 +281,7 @@ func (t *Table) Create(ctx context.Context, sc *ice.Schema, spec *ice.PartitionS
 		"write.metadata.previous-versions-max":       "30",
 		PropertyOffsets:                              Offsets{Owner: t.Config.Owner}.String(),
 	}
-	maps.Copy(properties, liveTable)
+	maps.Copy(properties, engineProperties)
 	maps.Copy(properties, more)
 	_, err := t.Config.Catalog.CreateTable(ctx, catalog.CreateRequest{Ident: t.Ident, Schema: sc, Spec: spec, Properties: properties})
 	if err != nil {

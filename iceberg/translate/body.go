@@ -12,10 +12,10 @@ import (
 	"tidewater/internal/rawbytes"
 )
 
-// body holds a file in pieces, from its encoding to the end of its upload. The pieces are never
-// joined: Go cannot interrupt one large copy, so a garbage collection that starts meanwhile would
-// stop the whole broker until the copy ends.
-type body struct {
+// fileBuffer holds a file in pieces, from its encoding to the end of its upload. The pieces are
+// never joined: Go cannot interrupt one large copy, so a garbage collection that starts meanwhile
+// would stop the whole broker until the copy ends.
+type fileBuffer struct {
 	pieces [][]byte
 	size   int
 	crc    uint32 // CRC-32C of all bytes
@@ -34,7 +34,7 @@ var pieces = sync.Pool{New: func() any { return (*[pieceBytesMax]byte)(rawbytes.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Write appends p. It never fails.
-func (b *body) Write(p []byte) (int, error) {
+func (b *fileBuffer) Write(p []byte) (int, error) {
 	written := len(p)
 	b.crc = crc32.Update(b.crc, castagnoli, p)
 	for len(p) > 0 {
@@ -59,10 +59,10 @@ func newPiece(size int) []byte {
 }
 
 // Tell returns the number of bytes written.
-func (b *body) Tell() int64 { return int64(b.size) }
+func (b *fileBuffer) Tell() int64 { return int64(b.size) }
 
 // stream returns everything that was written. The stream is valid until release is called.
-func (b *body) stream() objstore.Stream {
+func (b *fileBuffer) stream() objstore.Stream {
 	return objstore.Stream{Size: int64(b.size), CRC: b.crc, Open: func(context.Context) io.ReadCloser {
 		unread := net.Buffers(slices.Clone(b.pieces)) // reading changes the list
 		return io.NopCloser(&unread)
@@ -70,11 +70,11 @@ func (b *body) stream() objstore.Stream {
 }
 
 // release empties the body, and lets other files use its memory.
-func (b *body) release() {
+func (b *fileBuffer) release() {
 	for _, p := range b.pieces {
 		if cap(p) == pieceBytesMax {
 			pieces.Put((*[pieceBytesMax]byte)(p[:pieceBytesMax]))
 		}
 	}
-	*b = body{}
+	*b = fileBuffer{}
 }

@@ -56,7 +56,7 @@ func (w *chunkWriter) release() {
 // write writes column c as the next chunk of a row group. It returns a column that contains each
 // distinct value of c at least once, and is valid until the next call. It calls step after each
 // page.
-func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int,
+func (w *chunkWriter) write(to *fileBuffer, chunk *metadata.ColumnChunkMetaDataBuilder, c *columns.Column, group, column int,
 	step func(bytes int) error,
 ) (different *columns.Column, err error) {
 	path := chunk.Descr().Path()
@@ -67,7 +67,7 @@ func (w *chunkWriter) write(to *body, chunk *metadata.ColumnChunkMetaDataBuilder
 	}
 	// The page writer needs the codec, and the choice of codec needs a sample. So encode the first page
 	// before creating the page writer.
-	at := place{}
+	at := columnPosition{}
 	next := at.next(c)
 	w.fill(c, at, next, inDictionary)
 	codec := compress.Codecs.Zstd
@@ -156,7 +156,7 @@ func (w *chunkWriter) writePage(pager file.PageWriter, entries int, inDictionary
 }
 
 // fill encodes a part of column c as a page: levels, then values.
-func (w *chunkWriter) fill(c *columns.Column, from, to place, inDictionary bool) {
+func (w *chunkWriter) fill(c *columns.Column, from, to columnPosition, inDictionary bool) {
 	w.page = w.page[:0]
 	if c.MaxRep > 0 {
 		w.page = appendLevels(w.page, c.Rep[from.entry:to.entry], c.MaxRep)
@@ -181,12 +181,13 @@ func appendLevels(dst []byte, levels []int16, largest int16) []byte {
 	return dst
 }
 
-// place is a position between two entries of a column. value counts the non-null values before it.
-type place struct{ entry, value int }
+// columnPosition is a position between two entries of a column. value counts the non-null values
+// before it.
+type columnPosition struct{ entry, value int }
 
 // next returns the end of the page that begins here. Rows are not split.
-func (p place) next(c *columns.Column) place {
-	all := place{entries(c), c.Values()}
+func (p columnPosition) next(c *columns.Column) columnPosition {
+	all := columnPosition{entries(c), c.Values()}
 	if plainBytes(c) <= pageBytes {
 		return all
 	}

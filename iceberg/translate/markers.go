@@ -8,12 +8,12 @@ import (
 	"tidewater/internal/record"
 )
 
-// markers tracks where transactions end in the current range. The log returns a record as committed
-// once its transaction has a marker. But the range ends where the uploaded data ends, which may be
-// before that marker. A restore would abort such a transaction, although its rows are in the table.
-// So a range ends before the first transaction whose marker is outside the range. To find the
-// markers, the range is read a second time, starting at the first transaction.
-type markers struct {
+// markerFinder tracks where transactions end in the current range. The log returns a record as
+// committed once its transaction has a marker. But the range ends where the uploaded data ends,
+// which may be before that marker. A restore would abort such a transaction, although its rows are
+// in the table. So a range ends before the first transaction whose marker is outside the range. To
+// find the markers, the range is read a second time, starting at the first transaction.
+type markerFinder struct {
 	by   map[int64][]record.Offset // marker offsets by producer, ascending; passed ones are dropped
 	seen record.Offset             // end (exclusive) of the offsets that were searched for markers
 }
@@ -21,7 +21,7 @@ type markers struct {
 // within reports whether the transaction of a batch ends in the range. The caller must pass batches
 // in offset order, because within drops earlier markers: a producer of small transactions can have
 // a million markers in a round.
-func (m *markers) within(ctx context.Context, a *Range, b record.Batch, readBytes int) (bool, error) {
+func (m *markerFinder) within(ctx context.Context, a *Range, b record.Batch, readBytes int) (bool, error) {
 	m.seen = max(m.seen, b.NextOffset())
 	for {
 		// The producer's first marker after the batch ends the batch's transaction.
@@ -54,7 +54,7 @@ func (m *markers) within(ctx context.Context, a *Range, b record.Batch, readByte
 }
 
 // note records the markers in batches that were read from offset m.seen.
-func (m *markers) note(a *Range, read [][]byte) error {
+func (m *markerFinder) note(a *Range, read [][]byte) error {
 	for b, err := range record.Batches(read...) {
 		if err != nil {
 			return fmt.Errorf("batch after offset %d: %w", m.seen, err)

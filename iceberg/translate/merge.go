@@ -72,8 +72,8 @@ func (f MergeFile) groupBytesMax() int {
 // until its rows are copied. That halves the requests for the files of quiet tables.
 const keptOpenBytesMax = 32 << 10
 
-// source is a file whose columns were checked.
-type source struct {
+// mergeSource is a file whose columns were checked.
+type mergeSource struct {
 	MergeFile
 	open *tablefile.Parquet // nil if the file has to be opened again
 }
@@ -126,7 +126,7 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 	cfg.withDefaults()
 	out := Merged{Schemas: map[string]int{}}
 	shapes := newShapes(request.Schemas)
-	byShape := map[int][]source{}
+	byShape := map[int][]mergeSource{}
 	most := NoSchema
 	// Find the schema of each file from its footer. most is the schema with the most files so far.
 	for _, f := range request.Files {
@@ -134,7 +134,7 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 		if err != nil {
 			return out, &UnreadableError{f.Path, err}
 		}
-		id, one := shapes.of(r, f), source{MergeFile: f}
+		id, one := shapes.of(r, f), mergeSource{MergeFile: f}
 		if r.Size() <= keptOpenBytesMax {
 			one.open = r
 		}
@@ -157,15 +157,15 @@ func MergeFiles(ctx context.Context, cfg Config, request MergeRequest) (Merged, 
 	return out, nil
 }
 
-// shapes finds the schema that a file was written with.
-type shapes struct {
+// schemaMatcher finds the schema that a file was written with.
+type schemaMatcher struct {
 	schemas map[int]*ice.Schema
 	ids     []int // the newest first: two schemas may have the same columns
 	nodes   map[int]*pqschema.GroupNode
 }
 
-func newShapes(schemas []*ice.Schema) *shapes {
-	s := &shapes{schemas: map[int]*ice.Schema{}, nodes: map[int]*pqschema.GroupNode{}}
+func newShapes(schemas []*ice.Schema) *schemaMatcher {
+	s := &schemaMatcher{schemas: map[int]*ice.Schema{}, nodes: map[int]*pqschema.GroupNode{}}
 	for i := range schemas {
 		sc := schemas[len(schemas)-1-i]
 		node, err := parquetSchema(sc)
@@ -180,7 +180,7 @@ func newShapes(schemas []*ice.Schema) *shapes {
 
 // of returns the id of the schema whose columns the file has: names, field ids and types. Other
 // files, such as an engine's with its own layout of lists, are left as they are.
-func (s *shapes) of(r *tablefile.Parquet, f MergeFile) int {
+func (s *schemaMatcher) of(r *tablefile.Parquet, f MergeFile) int {
 	for g := range r.Meta.NumRowGroups() {
 		if r.Meta.RowGroup(g).TotalByteSize() > int64(f.groupBytesMax()) {
 			return NoSchema
@@ -214,8 +214,8 @@ func sameColumns(schema, file *pqschema.GroupNode) bool {
 
 // merge writes the live rows of files, which all have the columns of sc, into one file. It returns
 // nil if there are none.
-func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schema, files []source) (ice.DataFile, error) {
-	if slices.ContainsFunc(files, func(f source) bool { return f.Lineage != nil }) {
+func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schema, files []mergeSource) (ice.DataFile, error) {
+	if slices.ContainsFunc(files, func(f mergeSource) bool { return f.Lineage != nil }) {
 		sc = ice.SchemaWithRowLineage(sc)
 	}
 	rows, err1 := columns.NewBuilder(sc, &columns.Type{Kind: columns.Struct})
@@ -279,7 +279,7 @@ func merge(ctx context.Context, cfg Config, request *MergeRequest, sc *ice.Schem
 
 // copyRows adds all rows of a file to the builder. After each row group it calls next with the
 // position of the group's first row in the file.
-func copyRows(ctx context.Context, cfg *Config, f source, rows *columns.Builder, next func(position int64) error) (err error) {
+func copyRows(ctx context.Context, cfg *Config, f mergeSource, rows *columns.Builder, next func(position int64) error) (err error) {
 	r := f.open
 	if r == nil {
 		if r, err = cfg.FS.Parquet(ctx, f.Path); err != nil {

@@ -17,15 +17,16 @@ import (
 // truncate(16).
 const boundRunes = 16
 
-// metrics gathers a data file's column metrics by field id.
-type metrics struct {
+// columnMetrics gathers a data file's column metrics by field id.
+type columnMetrics struct {
 	sizes, values, nulls, nans map[int]int64
 	lower, upper               map[int][]byte
-	bounds                     []bound // by leaf
+	bounds                     []columnBounds // by leaf
 }
 
-// bound holds the minimum and maximum of a leaf column so far, in the fields that match its type.
-type bound struct {
+// columnBounds holds the minimum and maximum of a leaf column so far, in the fields that match its
+// type.
+type columnBounds struct {
 	set      bool
 	loInt    int64
 	hiInt    int64
@@ -34,16 +35,16 @@ type bound struct {
 	loD, hiD decimal128.Num
 }
 
-func newMetrics(leaves int) *metrics {
-	return &metrics{
+func newMetrics(leaves int) *columnMetrics {
+	return &columnMetrics{
 		sizes: map[int]int64{}, values: map[int]int64{}, nulls: map[int]int64{}, nans: map[int]int64{},
-		lower: map[int][]byte{}, upper: map[int][]byte{}, bounds: make([]bound, leaves),
+		lower: map[int][]byte{}, upper: map[int][]byte{}, bounds: make([]columnBounds, leaves),
 	}
 }
 
 // add updates the metrics with leaf column i of a row group. different contains each distinct value
 // of c at least once.
-func (m *metrics) add(i int, c, different *columns.Column) {
+func (m *columnMetrics) add(i int, c, different *columns.Column) {
 	n := int64(c.Values())
 	entries := n
 	if c.MaxDef > 0 {
@@ -81,7 +82,7 @@ func withoutNaN(c *columns.Column) []float64 {
 
 // add widens the bound to cover a column. For a Float or Double column, numbers holds the values
 // that are not NaN.
-func (b *bound) add(c *columns.Column, numbers []float64) {
+func (b *columnBounds) add(c *columns.Column, numbers []float64) {
 	switch {
 	case c.Kind == columns.Decimal:
 		for v := range c.Values() {
@@ -117,28 +118,28 @@ func extremes[T cmp.Ordered](v []T) (lo, hi T) {
 	return lo, hi
 }
 
-func (b *bound) int(lo, hi int64) {
+func (b *columnBounds) int(lo, hi int64) {
 	if !b.set {
 		b.loInt, b.hiInt, b.set = lo, hi, true
 	}
 	b.loInt, b.hiInt = min(b.loInt, lo), max(b.hiInt, hi)
 }
 
-func (b *bound) double(lo, hi float64) {
+func (b *columnBounds) double(lo, hi float64) {
 	if !b.set {
 		b.loF, b.hiF, b.set = lo, hi, true
 	}
 	b.loF, b.hiF = min(b.loF, lo), max(b.hiF, hi)
 }
 
-func (b *bound) decimal(v decimal128.Num) {
+func (b *columnBounds) decimal(v decimal128.Num) {
 	if !b.set {
 		b.loD, b.hiD, b.set = v, v, true
 	}
 	b.loD, b.hiD = decimal128.Min(b.loD, v), decimal128.Max(b.hiD, v)
 }
 
-func (b *bound) bytes(v []byte) {
+func (b *columnBounds) bytes(v []byte) {
 	if !b.set {
 		b.loS, b.hiS, b.set = bytes.Clone(v), bytes.Clone(v), true
 	}
@@ -151,7 +152,7 @@ func (b *bound) bytes(v []byte) {
 }
 
 // finish writes the bounds in Iceberg's single-value form.
-func (m *metrics) finish(leaves []*columns.Column) {
+func (m *columnMetrics) finish(leaves []*columns.Column) {
 	for i, c := range leaves {
 		b := &m.bounds[i]
 		if !b.set {
@@ -165,7 +166,7 @@ func (m *metrics) finish(leaves []*columns.Column) {
 	}
 }
 
-func (b *bound) encode(k columns.Kind) (lower, upper []byte) {
+func (b *columnBounds) encode(k columns.Kind) (lower, upper []byte) {
 	switch k {
 	case columns.Bool:
 		return []byte{byte(b.loInt)}, []byte{byte(b.hiInt)}

@@ -151,7 +151,7 @@ func TestMarkersArePassed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var m markers
+	var m markerFinder
 	for at := 0; at < len(r.Batches); at += 2 {
 		if in, err := m.within(t.Context(), &Range{Source: p, To: 200}, r.Batches[at], 1<<20); err != nil || !in {
 			t.Fatalf("transaction at %d: %t, %v", at, in, err)

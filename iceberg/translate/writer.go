@@ -181,9 +181,9 @@ func (w *writer) close(ctx context.Context) ([]ice.DataFile, error) {
 type dataFile struct {
 	name    string
 	tuple   map[int]any
-	body    body
+	body    fileBuffer
 	parquet *metadata.FileMetaDataBuilder
-	metrics *metrics
+	metrics *columnMetrics
 	rows    int64
 	splits  []int64
 }

@@ -40,17 +40,17 @@ const valuesHeader = "__debezium.values.lsn"
 // round may fit.
 var ErrCarriesTooMuch = errors.New("the unchanged values of the round's rows need too much memory")
 
-// carry is a row that may have placeholders.
-type carry struct {
+// partialRow is a row that may have placeholders.
+type partialRow struct {
 	row RowID
 	// from are the earlier rows that may have its values, the newest first.
-	from []source
+	from []valueSource
 	// values has an entry for each column with a placeholder, by name.
-	values map[string]*carried
+	values map[string]*carriedValue
 }
 
-// carried is the best value so far.
-type carried struct {
+// carriedValue is the best value so far.
+type carriedValue struct {
 	value arrow.Array // of one element; nil if there is none
 	rank  int         // twice the index of its source, plus 1 for a deleted row; lower is better
 	ahead int64       // the position in the source as of which it is right
@@ -62,11 +62,11 @@ func (p *Plan) Carries() bool { return len(p.carries) > 0 }
 // WriteFunc writes data files of a table. fill adds the rows, and calls next after each batch.
 type WriteFunc func(fill func(rows *columns.Builder, next func() error) error) ([]ice.DataFile, error)
 
-// carrier is the state of one Carry.
-type carrier struct {
+// valueCarrier is the state of one Carry.
+type valueCarrier struct {
 	t     *Table
 	s     Snapshot
-	byRow map[RowID]*carry
+	byRow map[RowID]*partialRow
 	// names are the columns that have placeholders, and bytes is the size of the values for them.
 	names   map[string]bool
 	bytes   int
@@ -78,7 +78,7 @@ type carrier struct {
 func (t *Table) Carry(ctx context.Context, s Snapshot, p *Plan, files []ice.DataFile, limited bool,
 	write WriteFunc,
 ) (_ []ice.DataFile, lost int64, _ error) {
-	c := &carrier{t: t, s: s, byRow: map[RowID]*carry{}, names: map[string]bool{}, limited: limited}
+	c := &valueCarrier{t: t, s: s, byRow: map[RowID]*partialRow{}, names: map[string]bool{}, limited: limited}
 	for _, one := range p.carries {
 		c.byRow[one.row] = one
 	}
@@ -136,7 +136,7 @@ func rowsOf(files []ice.DataFile) (n int64) {
 }
 
 // writable returns the names of the columns that a round writes.
-func (c *carrier) writable() (names []string) {
+func (c *valueCarrier) writable() (names []string) {
 	for _, f := range c.s.Rows.Metadata.CurrentSchema().Fields() {
 		if columns.Writable(f.Type) {
 			names = append(names, f.Name)
@@ -146,7 +146,7 @@ func (c *carrier) writable() (names []string) {
 }
 
 // eachBatch calls fn with the batches of a file, and the ids of their rows.
-func (c *carrier) eachBatch(ctx context.Context, part *scan.Part, names []string, fn func(b arrow.RecordBatch, ids []RowID) error) error {
+func (c *valueCarrier) eachBatch(ctx context.Context, part *scan.Part, names []string, fn func(b arrow.RecordBatch, ids []RowID) error) error {
 	var ids []RowID
 	// Whole includes the deleted rows, so that a caller can count positions.
 	return c.s.Rows.ReadPart(ctx, part.Whole(), names, func(b arrow.RecordBatch) error {
@@ -163,17 +163,17 @@ func (c *carrier) eachBatch(ctx context.Context, part *scan.Part, names []string
 }
 
 // findPlaceholders notes the columns in which the rows of a new file need values.
-func (c *carrier) findPlaceholders(ctx context.Context, part *scan.Part) (found bool, err error) {
+func (c *valueCarrier) findPlaceholders(ctx context.Context, part *scan.Part) (found bool, err error) {
 	err = c.eachBatch(ctx, part, c.writable(), func(b arrow.RecordBatch, ids []RowID) error {
 		for row, id := range ids {
 			one := c.byRow[id]
 			for i := 0; one != nil && i < int(b.NumCols()); i++ {
 				if name := b.ColumnName(i); name != columns.ColumnKey && mode.IsPlaceholder(b.Column(i), row) {
 					if one.values == nil {
-						one.values = map[string]*carried{}
+						one.values = map[string]*carriedValue{}
 					}
 					// This rank is worse than that of every source, so the first value that is found wins over it.
-					one.values[name], c.names[name], found = &carried{rank: 2 * len(one.from)}, true, true
+					one.values[name], c.names[name], found = &carriedValue{rank: 2 * len(one.from)}, true, true
 					if err := c.count(carriedCost); err != nil {
 						return err
 					}
@@ -185,9 +185,10 @@ func (c *carrier) findPlaceholders(ctx context.Context, part *scan.Part) (found 
 	return found, err
 }
 
-// use is a carry that may take values from a row, which has this index in its sources.
-type use struct {
-	*carry
+// valueRequest is a partial row that may take values from a row, which has this index in its
+// sources.
+type valueRequest struct {
+	*partialRow
 	index int
 }
 
@@ -196,13 +197,13 @@ var errReadAll = errors.New("all values were read")
 
 // readValues reads the values that the files of the round, or those of the table, have for the
 // placeholders.
-func (c *carrier) readValues(ctx context.Context, parts []*scan.Part, inRound bool) error {
-	requests := map[RowID][]use{}
+func (c *valueCarrier) readValues(ctx context.Context, parts []*scan.Part, inRound bool) error {
+	requests := map[RowID][]valueRequest{}
 	for one := range maps.Values(c.byRow) { // the ranks decide, and not the order
 		for i, s := range one.from {
 			// The round's own rows are read first, and may have had all values.
 			if s.inRound == inRound && one.lacks(2*i) {
-				requests[s.row] = append(requests[s.row], use{one, i})
+				requests[s.row] = append(requests[s.row], valueRequest{one, i})
 			}
 		}
 	}
@@ -242,8 +243,8 @@ func (c *carrier) readValues(ctx context.Context, parts []*scan.Part, inRound bo
 	return nil
 }
 
-// lacks reports whether a row of this rank could give the carry a better value.
-func (one *carry) lacks(rank int) bool {
+// lacks reports whether a row of this rank could give the partial row a better value.
+func (one *partialRow) lacks(rank int) bool {
 	for v := range maps.Values(one.values) {
 		if rank < v.rank {
 			return true
@@ -252,8 +253,8 @@ func (one *carry) lacks(rank int) bool {
 	return false
 }
 
-// offer gives a carry those values of a row that are better than its own.
-func (c *carrier) offer(u use, b arrow.RecordBatch, row int, deleted bool) error {
+// offer gives a partial row those values of a row that are better than its own.
+func (c *valueCarrier) offer(u valueRequest, b arrow.RecordBatch, row int, deleted bool) error {
 	// An engine's UPDATE leaves a deleted row with the same id. The live one must win.
 	rank := 2 * u.index
 	if deleted {
@@ -285,7 +286,7 @@ func (c *carrier) offer(u use, b arrow.RecordBatch, row int, deleted bool) error
 		if slice.Release(); err != nil {
 			return err
 		}
-		*best = carried{value, rank, s.ahead}
+		*best = carriedValue{value, rank, s.ahead}
 		if err := c.count(int(value.Data().SizeInBytes())); err != nil {
 			return err
 		}
@@ -294,7 +295,7 @@ func (c *carrier) offer(u use, b arrow.RecordBatch, row int, deleted bool) error
 }
 
 // count adds memory that the carrier holds.
-func (c *carrier) count(bytes int) error {
+func (c *valueCarrier) count(bytes int) error {
 	if c.bytes += bytes; c.limited && c.bytes > carriedBytesMax {
 		return ErrCarriesTooMuch
 	}
@@ -302,7 +303,7 @@ func (c *carrier) count(bytes int) error {
 }
 
 // copyRows adds the rows of a new file to a builder, with values in place of the placeholders.
-func (c *carrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.Builder, next func() error, lost *int64) error {
+func (c *valueCarrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.Builder, next func() error, lost *int64) error {
 	return c.eachBatch(ctx, part, c.writable(), func(b arrow.RecordBatch, ids []RowID) error {
 		// The function returns the replacement for one cell, or nil to keep the cell.
 		err := rows.AppendArrow(b, func(row, i int) arrow.Array {
@@ -330,8 +331,8 @@ func (c *carrier) copyRows(ctx context.Context, part *scan.Part, rows *columns.B
 	})
 }
 
-// headers returns the headers of the carry's row with valuesHeader, or nil if it needs none.
-func (one *carry) headers(all *array.List, row int) arrow.Array {
+// headers returns the headers of the partial row with valuesHeader, or nil if it needs none.
+func (one *partialRow) headers(all *array.List, row int) arrow.Array {
 	ahead := int64(0)
 	for v := range maps.Values(one.values) {
 		ahead = max(ahead, v.ahead)

@@ -12,7 +12,7 @@ import (
 // commit reads all manifests, and the delete files that the commits before it have written. None of
 // these ever changes.
 func (t *Table) Files(fs tablefs.FS) tablefs.FS {
-	fs.Store = &cachedStore{Store: fs.Store, memory: &t.shared.memory, root: fs.Root}
+	fs.Store = &cachedStore{Store: fs.Store, cache: &t.shared.cache, root: fs.Root}
 	return fs
 }
 
@@ -21,19 +21,19 @@ const objectBytesMax = 1 << 20
 
 type cachedStore struct {
 	objstore.Store
-	memory *memory
+	cache *lruCache
 	// root is part of each key in memory, since a bucket move changes the paths inside the objects.
 	root string
 }
 
 func (s *cachedStore) body(key string) ([]byte, bool) {
-	body, ok := s.memory.get(s.root + "/" + key).([]byte)
+	body, ok := s.cache.get(s.root + "/" + key).([]byte)
 	return body, ok
 }
 
 func (s *cachedStore) keep(key string, body []byte) {
 	if len(body) <= objectBytesMax {
-		s.memory.put(s.root+"/"+key, bytes.Clone(body), len(body)) // body may be part of a larger buffer
+		s.cache.put(s.root+"/"+key, bytes.Clone(body), len(body)) // body may be part of a larger buffer
 	}
 }
 

@@ -20,11 +20,11 @@ const batchKeys = 16 << 10
 
 var errNoRoom = errors.New("the key indexes have no room on the disk")
 
-// hash is the first 128 bits of a salted SHA-256 of a key. Producers do not know the salt, so they
-// cannot choose keys that collide.
-type hash [2]uint64
+// keyHash is the first 128 bits of a salted SHA-256 of a key. Producers do not know the salt, so
+// they cannot choose keys that collide.
+type keyHash [2]uint64
 
-func (h hash) compare(o hash) int {
+func (h keyHash) compare(o keyHash) int {
 	if h[0] != o[0] {
 		return cmp.Compare(h[0], o[0])
 	}
@@ -44,9 +44,9 @@ func (r RowID) compare(o RowID) int {
 	return cmp.Compare(r.Offset, o.Offset)
 }
 
-// entry is the last record of a key.
-type entry struct {
-	key    hash
+// indexEntry is the last record of a key.
+type indexEntry struct {
+	key    keyHash
 	row    RowID
 	millis int64 // its timestamp, -1 for none
 	// gone: it has left the key without a row. The entry stays, because an older record of the key may
@@ -60,12 +60,12 @@ type index struct {
 	shared *Shared
 	db     *pebble.DB // it is no longer shared.db after Free
 	id     uint64
-	keys   int64 // that it has reserved; it changes under shared.room.mu
+	keys   int64 // that it has reserved; it changes under shared.budget.mu
 	// evicted: a smaller index has got its room. It is set before the keys are deleted.
 	evicted atomic.Bool
 }
 
-func (x *index) appendKey(out []byte, h hash) []byte {
+func (x *index) appendKey(out []byte, h keyHash) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(out, x.id), h[0]), h[1])
 }
 
@@ -90,7 +90,7 @@ func (x *index) use(fn func() error) error {
 
 // find returns the entries of those keys that it has. The keys must be sorted: one iterator that
 // only moves forward is several times faster than a Get for each.
-func (x *index) find(keys []hash) (found []entry, err error) {
+func (x *index) find(keys []keyHash) (found []indexEntry, err error) {
 	err = x.use(func() error {
 		lower, upper := x.bounds()
 		it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
@@ -115,7 +115,7 @@ func (x *index) find(keys []hash) (found []entry, err error) {
 	return found, err
 }
 
-func appendEntry(out []byte, e entry) []byte {
+func appendEntry(out []byte, e indexEntry) []byte {
 	out = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(out, int64(e.row.Partition)), e.row.Offset), e.millis)
 	if e.gone {
 		out = append(out, 1)
@@ -124,23 +124,23 @@ func appendEntry(out []byte, e entry) []byte {
 }
 
 // decodeEntry reverses appendEntry. Pebble has checked the bytes against their checksum.
-func decodeEntry(h hash, value []byte) entry {
+func decodeEntry(h keyHash, value []byte) indexEntry {
 	var numbers [3]int64
 	for i := range numbers {
 		v, n := binary.Varint(value)
 		numbers[i], value = v, value[n:]
 	}
-	return entry{key: h, row: RowID{int32(numbers[0]), numbers[1]}, millis: numbers[2], gone: len(value) > 0}
+	return indexEntry{key: h, row: RowID{int32(numbers[0]), numbers[1]}, millis: numbers[2], gone: len(value) > 0}
 }
 
 // put stores entries, of which added have new keys. After an error the index must be dropped.
-func (x *index) put(entries []entry, added int64) error {
+func (x *index) put(entries []indexEntry, added int64) error {
 	return x.use(func() error {
 		// Other users of the disk may free or take space while an index grows.
 		if !x.shared.cfg.Room(int64(len(entries)) * KeyBytes) {
 			return errNoRoom
 		}
-		evicted, ok := x.shared.room.reserve(x, added)
+		evicted, ok := x.shared.budget.reserve(x, added)
 		if !ok {
 			return errNoRoom
 		}
@@ -171,7 +171,7 @@ func (x *index) put(entries []entry, added int64) error {
 // drop deletes the index, and gives its room to others.
 func (x *index) drop() {
 	// After a failure the keys stay until the restart. No other index gets their id.
-	x.shared.room.release(x)
+	x.shared.budget.release(x)
 	_ = x.use(x.deleteKeys)
 }
 

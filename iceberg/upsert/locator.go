@@ -24,16 +24,16 @@ const (
 	blocksMax = 1 << 20
 )
 
-type block struct {
+type locatorBlock struct {
 	window    int64 // the offsets divided by 64
 	bits      uint64
 	partition int32
 	position  uint32 // of the first row; tablefile.RowsMax is lower than its limit
 }
 
-func (b block) first() RowID { return RowID{b.partition, b.window << 6} }
+func (b locatorBlock) first() RowID { return RowID{b.partition, b.window << 6} }
 
-type locator []block
+type locator []locatorBlock
 
 // add appends the next row of the file.
 func (l locator) add(position int64, id RowID) locator {
@@ -42,11 +42,13 @@ func (l locator) add(position int64, id RowID) locator {
 		l[n].bits |= bit
 		return l
 	}
-	return append(l, block{window: window, bits: bit, partition: id.Partition, position: uint32(position)})
+	return append(l, locatorBlock{window: window, bits: bit, partition: id.Partition, position: uint32(position)})
 }
 
 func (l locator) sort() {
-	slices.SortFunc(l, func(a, b block) int { return cmp.Or(a.first().compare(b.first()), cmp.Compare(a.position, b.position)) })
+	slices.SortFunc(l, func(a, b locatorBlock) int {
+		return cmp.Or(a.first().compare(b.first()), cmp.Compare(a.position, b.position))
+	})
 }
 
 // find calls found with the position of each row that has one of the ids. Both l and ids are
@@ -91,7 +93,7 @@ func (t *Table) locate(ctx context.Context, from *scan.Table, part *scan.Part, i
 		return nil
 	}
 	key := "locator " + part.FilePath()
-	if l, ok := t.shared.memory.get(key).(locator); ok {
+	if l, ok := t.shared.cache.get(key).(locator); ok {
 		l.find(ids, found)
 		return nil
 	}
@@ -114,7 +116,7 @@ func (t *Table) locate(ctx context.Context, from *scan.Table, part *scan.Part, i
 	l.sort()
 	l.find(ids, found)
 	if whole {
-		t.shared.memory.put(key, slices.Clone(l), len(l)*blockBytes)
+		t.shared.cache.put(key, slices.Clone(l), len(l)*blockBytes)
 	}
 	return nil
 }

@@ -19,14 +19,14 @@ type Round struct {
 	t      *Table
 	events []event
 	// oldKeys has mode.Change.OldKey of the records that have one.
-	oldKeys    map[RowID]hash
+	oldKeys    map[RowID]keyHash
 	truncated  Truncated
 	partitions int
 }
 
 // event is one record of a round. Its key is zero if the record has none.
 type event struct {
-	entry
+	indexEntry
 	position int64
 	effect   mode.Effect
 	carries  bool
@@ -35,13 +35,13 @@ type event struct {
 // Begin starts a round of a topic with so many partitions. truncated is what the table has kept
 // of its last Plan.Truncated.
 func (t *Table) Begin(partitions int, truncated Truncated) *Round {
-	return &Round{t: t, oldKeys: map[RowID]hash{}, partitions: partitions, truncated: truncated}
+	return &Round{t: t, oldKeys: map[RowID]keyHash{}, partitions: partitions, truncated: truncated}
 }
 
 // Note adds a record. It is mode.Upserting.Note. The error wraps ErrNoPosition.
 func (r *Round) Note(partition int32, rec *record.Record, c mode.Change) error {
 	e := event{position: c.Position, effect: c.Effect, carries: c.Carries}
-	e.entry = entry{row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Row == nil}
+	e.indexEntry = indexEntry{row: RowID{partition, int64(rec.Offset)}, millis: -1, gone: c.Row == nil}
 	switch {
 	case c.Effect == mode.Truncate && c.Position == 0 && r.partitions > 1:
 		return fmt.Errorf("record at partition %d offset %d: %w", partition, rec.Offset, ErrNoPosition)
@@ -76,12 +76,12 @@ type Plan struct {
 	// Truncated includes the truncates of earlier rounds. truncates says that this one adds to them.
 	Truncated Truncated
 	truncates bool
-	carries   []*carry
-	removed   []removal // the next Table.removed
+	carries   []*partialRow
+	removed   []deletedRow // the next Table.removed
 
 	// winners are the new entries of the index, sorted by key. added of them have new keys, and gone
 	// is the growth of the entries without a row.
-	winners     []entry
+	winners     []indexEntry
 	added, gone int64
 }
 
@@ -98,22 +98,22 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 		}
 		return a.row.compare(b.row)
 	})
-	var keys []hash
+	var keys []keyHash
 	for i, e := range events {
 		if i == 0 || e.key != events[i-1].key {
 			keys = append(keys, e.key)
 		}
 	}
-	if p.winners = make([]entry, 0, len(keys)); len(r.oldKeys) > 0 {
+	if p.winners = make([]indexEntry, 0, len(keys)); len(r.oldKeys) > 0 {
 		keys = slices.AppendSeq(keys, maps.Values(r.oldKeys))
-		slices.SortFunc(keys, hash.compare)
+		slices.SortFunc(keys, keyHash.compare)
 		keys = slices.Compact(keys)
 	}
 	before, err := r.t.find(ctx, s, keys)
 	if err != nil {
 		return nil, err
 	}
-	h := &history{events: events, before: before, oldKeys: r.oldKeys, removed: r.t.removed}
+	h := &keyHistory{events: events, before: before, oldKeys: r.oldKeys, removed: r.t.removed}
 	p.carries, p.removed = h.carries(), h.removals()
 	p.Early = h.early
 	for _, key := range keys {
@@ -136,11 +136,11 @@ func (r *Round) Plan(ctx context.Context, s Snapshot, ends map[int32]record.Offs
 
 // decide adds one key to the plan. events are its records in the round, sorted by partition and
 // offset, and before is what the table has had of it.
-func (p *Plan) decide(events []event, before []entry) {
+func (p *Plan) decide(events []event, before []indexEntry) {
 	// Only the last record of each partition competes. It follows all that the table has of that
 	// partition, whatever the timestamps say.
-	winner, moved := events[len(events)-1].entry, false
-	compete := func(e entry) {
+	winner, moved := events[len(events)-1].indexEntry, false
+	compete := func(e indexEntry) {
 		moved = moved || e.row.Partition != winner.row.Partition
 		if e.millis > winner.millis || e.millis == winner.millis && e.row.compare(winner.row) > 0 {
 			winner = e
@@ -148,7 +148,7 @@ func (p *Plan) decide(events []event, before []entry) {
 	}
 	for i, e := range events[:len(events)-1] {
 		if e.row.Partition != events[i+1].row.Partition {
-			compete(e.entry)
+			compete(e.indexEntry)
 		}
 	}
 	inRound := winner
@@ -184,7 +184,7 @@ func (p *Plan) decide(events []event, before []entry) {
 }
 
 // lastRow returns the offset of the last row that a key has had in a partition, or -1.
-func lastRow(partition int32, events []event, before []entry) int64 {
+func lastRow(partition int32, events []event, before []indexEntry) int64 {
 	for _, e := range slices.Backward(events) {
 		if e.row.Partition == partition && !e.gone {
 			return e.row.Offset

@@ -41,8 +41,8 @@ type Config struct {
 // Shared has the key indexes and the cached locators of a broker's tables.
 type Shared struct {
 	cfg    Config
-	memory memory
-	room   room
+	cache  lruCache
+	budget keyBudget
 	lastID atomic.Uint64
 
 	// mu is held for reading while db is in use, and for writing while it is opened or closed.
@@ -61,11 +61,11 @@ func Open(cfg Config) (*Shared, error) {
 		cfg.Room = func(int64) bool { return true }
 	}
 	s := &Shared{cfg: cfg}
-	s.memory.init(cfg.MemoryBytes / 2)
+	s.cache.init(cfg.MemoryBytes / 2)
 	if cfg.Dir == "" {
 		return s, nil
 	}
-	s.room.keysMax = cfg.DiskBytes / KeyBytes
+	s.budget.keysMax = cfg.DiskBytes / KeyBytes
 	if err := cfg.FS.RemoveAll(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("remove old key indexes: %w", err)
 	}
@@ -73,7 +73,7 @@ func Open(cfg Config) (*Shared, error) {
 }
 
 // Bytes returns the part of Config.DiskBytes that is in use.
-func (s *Shared) Bytes() int64 { return s.room.used() * KeyBytes }
+func (s *Shared) Bytes() int64 { return s.budget.used() * KeyBytes }
 
 // Free deletes all key indexes, because the log needs their disk space. Tables build them again
 // when Config.Room allows it.
@@ -85,7 +85,7 @@ func (s *Shared) Free() error {
 	}
 	err := errors.Join(s.db.Close(), s.cfg.FS.RemoveAll(s.cfg.Dir))
 	s.db = nil
-	s.room.clear()
+	s.budget.clear()
 	return err
 }
 
@@ -99,7 +99,7 @@ func (s *Shared) Close() error {
 
 // newIndex returns an empty index, or errNoRoom if so many keys would not fit.
 func (s *Shared) newIndex(keys int64) (*index, error) {
-	if !s.room.fits(keys) || !s.cfg.Room(0) {
+	if !s.budget.fits(keys) || !s.cfg.Room(0) {
 		return nil, errNoRoom
 	}
 	s.mu.RLock()
@@ -160,29 +160,29 @@ func (pebbleLogger) Fatalf(format string, args ...any) {
 	panic("key index: " + fmt.Sprintf(format, args...))
 }
 
-// itemBytes is what an item of memory takes without its key and value.
+// itemBytes is what a cacheEntry takes without its key and value.
 const itemBytes = 192
 
-// memory keeps values that never change, and forgets the least recently used ones.
-type memory struct {
+// lruCache keeps values that never change, and forgets the least recently used ones.
+type lruCache struct {
 	mu              sync.Mutex
-	items           *simplelru.LRU[string, item]
+	items           *simplelru.LRU[string, cacheEntry]
 	bytes, bytesMax int64
 }
 
-type item struct {
+type cacheEntry struct {
 	value any
 	bytes int64
 }
 
-func (m *memory) init(bytesMax int64) {
+func (m *lruCache) init(bytesMax int64) {
 	m.bytesMax = bytesMax
 	// It fails only for a size below 1.
-	m.items, _ = simplelru.NewLRU(math.MaxInt, func(_ string, gone item) { m.bytes -= gone.bytes })
+	m.items, _ = simplelru.NewLRU(math.MaxInt, func(_ string, gone cacheEntry) { m.bytes -= gone.bytes })
 }
 
 // get returns nil if the key is not there.
-func (m *memory) get(key string) any {
+func (m *lruCache) get(key string) any {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	found, _ := m.items.Get(key)
@@ -190,14 +190,14 @@ func (m *memory) get(key string) any {
 }
 
 // put keeps a value, unless it would displace more than half of the others.
-func (m *memory) put(key string, value any, bytes int) {
+func (m *lruCache) put(key string, value any, bytes int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	size := int64(bytes + len(key) + itemBytes)
 	if size > m.bytesMax/2 || m.items.Contains(key) {
 		return
 	}
-	m.items.Add(key, item{value, size})
+	m.items.Add(key, cacheEntry{value, size})
 	for m.bytes += size; m.bytes > m.bytesMax; {
 		m.items.RemoveOldest()
 	}

@@ -32,8 +32,8 @@ const (
 	removalsMax = 4096
 )
 
-// source is an earlier row that may have the values for a placeholder.
-type source struct {
+// valueSource is an earlier row that may have the values for a placeholder.
+type valueSource struct {
 	row     RowID
 	inRound bool
 	// ahead is the highest position of the round's events on the way to the row.
@@ -43,31 +43,31 @@ type source struct {
 	positionMin, aheadMax int64
 }
 
-// change identifies an event of the source, however often Connect sends it.
-type change struct {
-	key      hash
+// eventID identifies an event of the source, however often Connect sends it.
+type eventID struct {
+	key      keyHash
 	position int64
 }
 
-func (c change) compare(o change) int {
+func (c eventID) compare(o eventID) int {
 	return cmp.Or(cmp.Compare(c.position, o.position), c.key.compare(o.key))
 }
 
-// removal is a delete, and the row that it has removed.
-type removal struct {
-	change
+// deletedRow is a delete, and the row that it has removed.
+type deletedRow struct {
+	eventID
 	row RowID
 }
 
-// history is what a round and its table have of each key. Both are sorted by key, and events then
-// by partition and offset.
-type history struct {
+// keyHistory is what a round and its table have of each key. Both are sorted by key, and events
+// then by partition and offset.
+type keyHistory struct {
 	events  []event
-	before  []entry
-	oldKeys map[RowID]hash
-	removed []removal // by earlier rounds, sorted
+	before  []indexEntry
+	oldKeys map[RowID]keyHash
+	removed []deletedRow // by earlier rounds, sorted
 	// first has the index of the first event of each change. The first use fills it.
-	first map[change]int
+	first map[eventID]int
 	// steps counts the events that were looked at in other keys and partitions. Any number of records
 	// can name the same old key.
 	steps int
@@ -75,20 +75,20 @@ type history struct {
 	early int64
 }
 
-func (h *history) exhausted() bool { return h.steps > oldKeysMax*len(h.events) }
+func (h *keyHistory) exhausted() bool { return h.steps > oldKeysMax*len(h.events) }
 
-func (h *history) inTable(key hash) []entry {
+func (h *keyHistory) inTable(key keyHash) []indexEntry {
 	before := h.before[sort.Search(len(h.before), func(i int) bool { return h.before[i].key.compare(key) >= 0 }):]
 	return before[:sort.Search(len(before), func(i int) bool { return before[i].key != key })]
 }
 
 // firstOf returns the index of the first event of a change.
-func (h *history) firstOf(c change) (int, bool) {
+func (h *keyHistory) firstOf(c eventID) (int, bool) {
 	if h.first == nil {
-		h.first = map[change]int{}
+		h.first = map[eventID]int{}
 		for i, e := range slices.Backward(h.events) {
 			if e.position > 0 {
-				h.first[change{e.key, e.position}] = i
+				h.first[eventID{e.key, e.position}] = i
 			}
 		}
 	}
@@ -97,12 +97,12 @@ func (h *history) firstOf(c change) (int, bool) {
 }
 
 // follows reports whether event i follows another one of its key in its partition.
-func (h *history) follows(i int) bool {
+func (h *keyHistory) follows(i int) bool {
 	return i > 0 && h.events[i-1].key == h.events[i].key && h.events[i-1].row.Partition == h.events[i].row.Partition
 }
 
 // previous returns the index of the key's event before event i, or -1 if the round has none.
-func (h *history) previous(i int) int {
+func (h *keyHistory) previous(i int) int {
 	if h.follows(i) {
 		return i - 1
 	}
@@ -119,13 +119,13 @@ func (h *history) previous(i int) int {
 }
 
 // carries returns the rows that need values.
-func (h *history) carries() (all []*carry) {
+func (h *keyHistory) carries() (all []*partialRow) {
 	last := true // no later row of the key and partition has been seen
 	for i, e := range slices.Backward(h.events) {
 		last = last || !h.follows(i+1)
 		// The last row before a delete counts, too. A changed primary key takes its values from there.
 		if last && e.carries {
-			all = append(all, &carry{row: e.row, from: h.sources(i)})
+			all = append(all, &partialRow{row: e.row, from: h.sources(i)})
 		}
 		last = last && e.gone
 	}
@@ -134,15 +134,15 @@ func (h *history) carries() (all []*carry) {
 
 // sources returns the rows that may have the values for event i, the best first. They end with the
 // first one that has no placeholder.
-func (h *history) sources(i int) (from []source) {
-	way := source{aheadMax: math.MaxInt64}
+func (h *keyHistory) sources(i int) (from []valueSource) {
+	way := valueSource{aheadMax: math.MaxInt64}
 	add := func(row RowID, inRound bool, positionMin int64) {
-		from = append(from, source{row, inRound, way.ahead, positionMin, way.aheadMax})
+		from = append(from, valueSource{row, inRound, way.ahead, positionMin, way.aheadMax})
 	}
 	for detours := 0; ; {
 		e := h.events[i]
 		oldKey, moved := h.oldKeys[e.row]
-		first, repeated := h.firstOf(change{e.key, e.position})
+		first, repeated := h.firstOf(eventID{e.key, e.position})
 		// Other events may lie between a repeated event and its first record, so go there directly.
 		if repeated && first < i && !h.events[first].gone {
 			i = first
@@ -157,8 +157,8 @@ func (h *history) sources(i int) (from []source) {
 					}
 				}
 				way.aheadMax = min(way.aheadMax, e.position)
-				removes := change{oldKey, e.position}
-				at, removed := slices.BinarySearchFunc(h.removed, removes, removal.compare)
+				removes := eventID{oldKey, e.position}
+				at, removed := slices.BinarySearchFunc(h.removed, removes, deletedRow.compare)
 				if removed {
 					add(h.removed[at].row, false, 0)
 				}
@@ -201,17 +201,17 @@ func (h *history) sources(i int) (from []source) {
 }
 
 // hasRow reports whether a key may still have the row that a delete is going to remove.
-func (h *history) hasRow(removes change) bool {
+func (h *keyHistory) hasRow(removes eventID) bool {
 	last := sort.Search(len(h.events), func(i int) bool { return h.events[i].key.compare(removes.key) > 0 }) - 1
 	if last >= 0 && h.events[last].key == removes.key {
 		return !h.events[last].gone && h.events[last].position < removes.position
 	}
-	return slices.ContainsFunc(h.inTable(removes.key), func(old entry) bool { return !old.gone })
+	return slices.ContainsFunc(h.inTable(removes.key), func(old indexEntry) bool { return !old.gone })
 }
 
 // removals returns the newest deletes of the earlier rounds and of this one, sorted. The insert of
 // a new key may come in a later round.
-func (h *history) removals() []removal {
+func (h *keyHistory) removals() []deletedRow {
 	all := slices.Clip(h.removed)
 	for i, e := range h.events {
 		if !e.gone || e.position == 0 {
@@ -219,17 +219,17 @@ func (h *history) removals() []removal {
 		}
 		if h.follows(i) {
 			if old := h.events[i-1]; !old.gone {
-				all = append(all, removal{change{e.key, e.position}, old.row})
+				all = append(all, deletedRow{eventID{e.key, e.position}, old.row})
 			}
 		} else if old := h.inTable(e.key); len(old) == 1 && !old[0].gone && old[0].row.Partition == e.row.Partition {
-			all = append(all, removal{change{e.key, e.position}, old[0].row})
+			all = append(all, deletedRow{eventID{e.key, e.position}, old[0].row})
 		}
 	}
 	if len(all) == len(h.removed) {
 		return all
 	}
 	// A repeated delete may remove another row, so the first one stays.
-	slices.SortStableFunc(all, func(a, b removal) int { return a.compare(b.change) })
-	all = slices.CompactFunc(all, func(a, b removal) bool { return a.change == b.change })
+	slices.SortStableFunc(all, func(a, b deletedRow) int { return a.compare(b.eventID) })
+	all = slices.CompactFunc(all, func(a, b deletedRow) bool { return a.eventID == b.eventID })
 	return slices.Clone(all[max(len(all)-removalsMax, 0):])
 }

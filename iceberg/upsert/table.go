@@ -38,7 +38,7 @@ type Table struct {
 	// slow is the last failure of the index, until there is one again.
 	slow error
 	// removed has the last deletes of Debezium (sources.go).
-	removed []removal
+	removed []deletedRow
 }
 
 const saltBytes = 16
@@ -50,13 +50,13 @@ func (s *Shared) NewTable(u mode.Upsert, salt [2]uint64, step func(context.Conte
 }
 
 // hash takes a result of keyOf.
-func (t *Table) hash(key []byte) hash {
+func (t *Table) hash(key []byte) keyHash {
 	t.salted = append(t.salted[:saltBytes], key...)
 	sum := sha256.Sum256(t.salted)
 	if cap(t.salted) > 4<<10 { // do not keep the memory of a long key
 		t.salted = slices.Clone(t.salted[:saltBytes])
 	}
-	return hash{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])}
+	return keyHash{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:])}
 }
 
 // Forget drops the index. The caller must call it when the table gets rows in any other way than by
@@ -87,7 +87,7 @@ type Snapshot struct {
 
 // find returns the last records of those of the sorted keys that the table has had, sorted by key.
 // A key has several only if an engine has added rows.
-func (t *Table) find(ctx context.Context, s Snapshot, keys []hash) (found []entry, _ error) {
+func (t *Table) find(ctx context.Context, s Snapshot, keys []keyHash) (found []indexEntry, _ error) {
 	for some := range slices.Chunk(keys, stepRows) {
 		if t.index == nil {
 			break
@@ -107,7 +107,7 @@ func (t *Table) find(ctx context.Context, s Snapshot, keys []hash) (found []entr
 }
 
 // scan is find without an index. It builds one if there is room.
-func (t *Table) scan(ctx context.Context, s Snapshot, keys []hash) (found []entry, err error) {
+func (t *Table) scan(ctx context.Context, s Snapshot, keys []keyHash) (found []indexEntry, err error) {
 	parts, err := s.Parts(ctx)
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []hash) (found []entr
 			building.drop()
 		}
 	}()
-	var read []entry
+	var read []indexEntry
 	flush := func() {
 		sortByKey(read)
 		rest := keys
@@ -141,7 +141,7 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []hash) (found []entr
 		read = read[:0]
 	}
 	for _, part := range parts {
-		err := t.eachKey(ctx, s, part, func(e entry) {
+		err := t.eachKey(ctx, s, part, func(e indexEntry) {
 			if read = append(read, e); len(read) == buildKeys {
 				flush()
 			}
@@ -159,8 +159,8 @@ func (t *Table) scan(ctx context.Context, s Snapshot, keys []hash) (found []entr
 	return found, nil
 }
 
-func sortByKey(entries []entry) {
-	slices.SortFunc(entries, func(a, b entry) int { return a.key.compare(b.key) })
+func sortByKey(entries []indexEntry) {
+	slices.SortFunc(entries, func(a, b indexEntry) int { return a.key.compare(b.key) })
 }
 
 var keyColumns = []string{columns.ColumnPartition, columns.ColumnOffset, columns.ColumnTimestamp, columns.ColumnKey}
@@ -176,7 +176,7 @@ func column(b arrow.RecordBatch, name string) arrow.Array {
 }
 
 // eachKey calls fn with each live row of a file that has a key.
-func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn func(entry)) error {
+func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn func(indexEntry)) error {
 	deleted, err := s.Deleted(ctx, part)
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ func (t *Table) eachKey(ctx context.Context, s Snapshot, part *scan.Part, fn fun
 		row := 0
 		err := scan.EachOffset(b, func(partition int32, offset int64) error {
 			if !keys.IsNull(row) && !deleted.Contains(position) {
-				e := entry{key: t.hash(t.keyOf(keys.Value(row))), row: RowID{partition, offset}, millis: -1}
+				e := indexEntry{key: t.hash(t.keyOf(keys.Value(row))), row: RowID{partition, offset}, millis: -1}
 				if !times.IsNull(row) {
 					e.millis = int64(times.Value(row)) / 1000
 				}

@@ -56,10 +56,10 @@ func TestLocatorFindsEveryRow(t *testing.T) {
 	}
 }
 
-func entries(n int) (all []entry, keys []hash) {
+func entries(n int) (all []indexEntry, keys []keyHash) {
 	for i := range n {
-		all = append(all, entry{key: hash{uint64(i), 1}, row: RowID{int32(i % 3), int64(i) << 20}, millis: int64(i) - 1, gone: i%2 == 0})
-		keys = append(keys, all[i].key, hash{uint64(i), 2})
+		all = append(all, indexEntry{key: keyHash{uint64(i), 1}, row: RowID{int32(i % 3), int64(i) << 20}, millis: int64(i) - 1, gone: i%2 == 0})
+		keys = append(keys, all[i].key, keyHash{uint64(i), 2})
 	}
 	return all, keys
 }
@@ -76,7 +76,7 @@ func TestIndexesAreSeparate(t *testing.T) {
 		indexes = append(indexes, x)
 	}
 	indexes[0].drop()
-	for i, want := range [][]entry{nil, all, nil} {
+	for i, want := range [][]indexEntry{nil, all, nil} {
 		if got, err := indexes[i].find(keys); err != nil || !slices.Equal(got, want) {
 			t.Errorf("index %d has %d entries, want %d: %v", i, len(got), len(want), err)
 		}
@@ -131,7 +131,7 @@ func TestLargestIndexGivesWay(t *testing.T) {
 	if _, err := large.find(keys); !errors.Is(err, errNoRoom) || !errors.Is(large.put(all[:1], 1), errNoRoom) {
 		t.Errorf("an evicted index answers: %v", err)
 	}
-	for x, want := range map[*index][]entry{medium: all[:30], small: all[:10]} {
+	for x, want := range map[*index][]indexEntry{medium: all[:30], small: all[:10]} {
 		if got, err := x.find(keys); err != nil || !slices.Equal(got, want) {
 			t.Errorf("an index has %d entries, want %d: %v", len(got), len(want), err)
 		}
@@ -160,7 +160,7 @@ func TestEvictionFailsTheReadThatIsUnderWay(t *testing.T) {
 }
 
 func TestMemoryForgetsTheLeastRecentlyUsed(t *testing.T) {
-	var m memory
+	var m lruCache
 	m.init(3 * (1000 + 1 + itemBytes))
 	for _, key := range []string{"a", "b", "c", "d"} {
 		m.put(key, key, 1000)

@@ -17,7 +17,7 @@ import (
 //	after    price double, id 12
 //
 // Comments are the only state. That of the long column says that no schema needs it. That of the
-// double column says that a takeover is due, that the table keeps both columns, or which ids the
+// double column says that a retyping is due, that the table keeps both columns, or which ids the
 // column has replaced. The ids are needed if the table goes back to a snapshot with the old files.
 const (
 	wholeComment    = "whole numbers so far; the first fraction makes it a column of doubles"
@@ -26,7 +26,7 @@ const (
 	replacedComment = "has replaced a column of whole numbers, with the field id "
 )
 
-// Pair is a column of whole numbers, and the double column that takes over.
+// Pair is a column of whole numbers, and the double column that replaces it.
 type Pair struct {
 	// Name is the full name of the first column, and Second that of the other.
 	Name, Second string
@@ -38,8 +38,8 @@ type Pair struct {
 	Declared bool
 }
 
-// Takeover says how the rows of a table change when double columns take over.
-type Takeover struct {
+// Retyping says how the rows of a table change when double columns replace long ones.
+type Retyping struct {
 	Pairs []Pair
 	// Source has both columns of each pair, and Target only the double ones.
 	Source, Target *ice.Schema
@@ -47,9 +47,9 @@ type Takeover struct {
 	older map[int]int
 }
 
-// PlanTakeover returns the pairs of a table's schema, or nil if it has none.
-func PlanTakeover(current *ice.Schema) *Takeover {
-	t := &Takeover{older: map[int]int{}}
+// PlanRetyping returns the pairs of a table's schema, or nil if it has none.
+func PlanRetyping(current *ice.Schema) *Retyping {
+	t := &Retyping{older: map[int]int{}}
 	source := mapStructs(current.Fields(), "", func(fields []ice.NestedField, at string) []ice.NestedField {
 		return t.addPairs(fields, at, current)
 	})
@@ -57,7 +57,7 @@ func PlanTakeover(current *ice.Schema) *Takeover {
 		return nil
 	}
 	t.Source = ice.NewSchema(current.ID, source...)
-	t.Target = ice.NewSchemaWithIdentifiers(current.ID, current.IdentifierFieldIDs, mapStructs(current.Fields(), "", t.takeOver)...)
+	t.Target = ice.NewSchemaWithIdentifiers(current.ID, current.IdentifierFieldIDs, mapStructs(current.Fields(), "", t.retype)...)
 	return t
 }
 
@@ -96,7 +96,7 @@ func idsOf(f *ice.NestedField, k Kind) []int {
 
 // addPairs finds the pairs among the fields of a struct. It returns the fields with the long
 // columns that were replaced.
-func (t *Takeover) addPairs(fields []ice.NestedField, at string, current *ice.Schema) []ice.NestedField {
+func (t *Retyping) addPairs(fields []ice.NestedField, at string, current *ice.Schema) []ice.NestedField {
 	for i, f := range fields {
 		double := idsOf(&f, Double)
 		if double == nil {
@@ -121,7 +121,7 @@ func (t *Takeover) addPairs(fields []ice.NestedField, at string, current *ice.Sc
 }
 
 // replaces reports whether a pair has the long column with this field id.
-func (t *Takeover) replaces(id int) bool {
+func (t *Retyping) replaces(id int) bool {
 	for _, long := range t.older {
 		if long == id {
 			return true
@@ -132,7 +132,7 @@ func (t *Takeover) replaces(id int) bool {
 
 // replacedIDs returns the ids in a comment. Users can write comments, so it returns nil if one of
 // the ids is in use.
-func (t *Takeover) replacedIDs(comment string, current *ice.Schema) (ids []int) {
+func (t *Retyping) replacedIDs(comment string, current *ice.Schema) (ids []int) {
 	text, ok := strings.CutPrefix(comment, replacedComment)
 	if !ok {
 		return nil
@@ -156,8 +156,8 @@ func longColumn(ids []int) ice.NestedField {
 	return ice.NestedField{ID: ids[0], Name: fmt.Sprintf("%s_%d", ColumnOverflow, ids[0]), Type: t}
 }
 
-// takeOver puts the double column of each due pair in the place of its long column.
-func (t *Takeover) takeOver(fields []ice.NestedField, _ string) []ice.NestedField {
+// retype puts the double column of each due pair in the place of its long column.
+func (t *Retyping) retype(fields []ice.NestedField, _ string) []ice.NestedField {
 	for i := len(fields) - 1; i >= 0; i-- {
 		id, paired := t.older[fields[i].ID]
 		first := slices.IndexFunc(fields, func(f ice.NestedField) bool { return f.ID == id })
@@ -172,7 +172,7 @@ func (t *Takeover) takeOver(fields []ice.NestedField, _ string) []ice.NestedFiel
 	return fields
 }
 
-// KeepBoth returns a table's schema in which the takeover of these pairs is not due any more.
+// KeepBoth returns a table's schema in which the retyping of these pairs is not due any more.
 func KeepBoth(current *ice.Schema, pairs []Pair) *ice.Schema {
 	fields := mapStructs(current.Fields(), "", func(fields []ice.NestedField, _ string) []ice.NestedField {
 		for i := range fields {

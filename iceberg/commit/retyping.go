@@ -22,7 +22,7 @@ import (
 )
 
 // A field of plain JSON that gets its first fraction has two columns for a moment
-// (columns.Takeover). The committer makes them one before it writes a row with the fraction:
+// (columns.Retyping). The committer makes them one before it writes a row with the fraction:
 //
 //	commit   add price__double
 //	write    each file that has price again, with doubles      a crash leaves orphans
@@ -33,33 +33,33 @@ import (
 // says so in PropertyNotice.
 
 const (
-	// takeoverBytesMax limits the data files that a takeover writes again. Readers wait for it.
-	takeoverBytesMax = 1 << 30
+	// retypingBytesMax limits the data files that a retyping writes again. Readers wait for it.
+	retypingBytesMax = 1 << 30
 	// fileBytesMin is what a smaller file counts as, for its requests.
 	fileBytesMin = 256 << 10
-	// A table that has replaced manyTakeovers columns may write only laterBytesMax for further ones.
+	// A table that has replaced manyRetypings columns may write only laterBytesMax for further ones.
 	// Otherwise a producer could have a gigabyte written again for each of a thousand fields.
-	manyTakeovers, laterBytesMax = 20, 32 << 20
+	manyRetypings, laterBytesMax = 20, 32 << 20
 )
 
-// takeover is one attempt to let double columns take over.
-type takeover struct {
-	*columns.Takeover
+// retyping is one attempt to let double columns replace long ones.
+type retyping struct {
+	*columns.Retyping
 	t      *snapshot.Table
 	writer *translate.Translator
 	due    []columns.Pair
 }
 
-// takeOver completes all takeovers that are due. It also repeats earlier ones, for files
+// retype completes all retypings that are due. It also repeats earlier ones, for files
 // that a rollback or a restore has brought back, or that an engine has added.
-func takeOver(ctx context.Context, t *snapshot.Table, writer *translate.Translator) error {
+func retype(ctx context.Context, t *snapshot.Table, writer *translate.Translator) error {
 	// Each refusal ends at least one pair, so the loop is bounded by the table's columns.
 	for {
-		plan := columns.PlanTakeover(t.Meta.CurrentSchema())
+		plan := columns.PlanRetyping(t.Meta.CurrentSchema())
 		if plan == nil {
 			return nil
 		}
-		o := &takeover{Takeover: plan, t: t, writer: writer, due: slices.DeleteFunc(slices.Clone(plan.Pairs), func(p columns.Pair) bool { return !p.Due })}
+		o := &retyping{Retyping: plan, t: t, writer: writer, due: slices.DeleteFunc(slices.Clone(plan.Pairs), func(p columns.Pair) bool { return !p.Due })}
 		var updates []icetable.Update
 		err := guard.Call(func() (err error) { updates, err = o.prepare(ctx); return err }) // it reads files that users wrote
 		switch {
@@ -79,20 +79,20 @@ func takeOver(ctx context.Context, t *snapshot.Table, writer *translate.Translat
 	}
 }
 
-// mayTakeOver reports whether an engine has added rows after a snapshot, to a table that has
+// mayRetype reports whether an engine has added rows after a snapshot, to a table that has
 // replaced a column. The engine may have written its files while the table still had that column.
-func mayTakeOver(t *snapshot.Table, since int64) bool {
-	return history.GotRows(t, since) && columns.PlanTakeover(t.Meta.CurrentSchema()) != nil
+func mayRetype(t *snapshot.Table, since int64) bool {
+	return history.GotRows(t, since) && columns.PlanRetyping(t.Meta.CurrentSchema()) != nil
 }
 
-// pairError is the reason against the takeover of one pair.
+// pairError is the reason against the retyping of one pair.
 type pairError struct {
 	doubleID int
 	error
 }
 
 // prepare writes the files, and returns the updates to commit. It returns none if nothing changes.
-func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ error) {
+func (o *retyping) prepare(ctx context.Context) (updates []icetable.Update, _ error) {
 	t, began := o.t, o.t.Config.Now()
 	from := scan.At(t.Config.FS, t.Ident, snapshot.WithSchema{Metadata: t.Meta, Schema: o.Source})
 	parts, err := from.Parts(ctx)
@@ -140,7 +140,7 @@ func (o *takeover) prepare(ctx context.Context) (updates []icetable.Update, _ er
 }
 
 // concerns reports whether a file may have values in one of the long columns.
-func (o *takeover) concerns(f *scan.Part) bool {
+func (o *retyping) concerns(f *scan.Part) bool {
 	values, nulls := f.ValueCounts(), f.NullValueCounts()
 	return slices.ContainsFunc(o.Pairs, func(p columns.Pair) bool {
 		n, counted := values[p.LongID]
@@ -150,7 +150,7 @@ func (o *takeover) concerns(f *scan.Part) bool {
 }
 
 // admit returns why the files must not be written again, or nil.
-func (o *takeover) admit(parts []*scan.Part) error {
+func (o *retyping) admit(parts []*scan.Part) error {
 	for _, p := range o.due {
 		if p.Declared {
 			return pairError{p.DoubleID, errors.New("a schema or a user has declared the first")}
@@ -168,8 +168,8 @@ func (o *takeover) admit(parts []*scan.Part) error {
 	if i := slices.IndexFunc(o.Source.Fields(), func(f ice.NestedField) bool { return !columns.Writable(f.Type) }); i >= 0 {
 		return fmt.Errorf("its column %s has a type that Tidewater cannot write", o.Source.Field(i).Name)
 	}
-	size, limit := int64(0), int64(takeoverBytesMax)
-	if len(o.due) > 0 && len(o.Pairs)-len(o.due) >= manyTakeovers {
+	size, limit := int64(0), int64(retypingBytesMax)
+	if len(o.due) > 0 && len(o.Pairs)-len(o.due) >= manyRetypings {
 		limit = laterBytesMax
 	}
 	for _, p := range parts {
@@ -198,7 +198,7 @@ func usesColumn(meta icetable.Metadata, id int) bool {
 }
 
 // rewrite writes the rows of a file that are not deleted, with the columns of Target.
-func (o *takeover) rewrite(ctx context.Context, from *scan.Table, part *scan.Part) ([]ice.DataFile, error) {
+func (o *retyping) rewrite(ctx context.Context, from *scan.Table, part *scan.Part) ([]ice.DataFile, error) {
 	if err := snapshot.CheckOwnFiles(ctx, from, part); err != nil {
 		return nil, err
 	}
@@ -234,7 +234,7 @@ func (o *takeover) rewrite(ctx context.Context, from *scan.Table, part *scan.Par
 
 // columnsOf returns the columns of Target that the new file for part gets. A file of ours gets no
 // column that it lacked, because verify learns from that which rows are older than a column.
-func (o *takeover) columnsOf(part *scan.Part) (*ice.Schema, error) {
+func (o *retyping) columnsOf(part *scan.Part) (*ice.Schema, error) {
 	counts := part.ValueCounts()
 	if len(counts) == 0 || !snapshot.Wrote(o.t.Meta.Location(), part.FilePath()) {
 		return o.Target, nil
@@ -252,7 +252,7 @@ func (o *takeover) columnsOf(part *scan.Part) (*ice.Schema, error) {
 }
 
 // keepBoth commits that the pairs which an error is about stay two columns.
-func (o *takeover) keepBoth(ctx context.Context, why error) error {
+func (o *retyping) keepBoth(ctx context.Context, why error) error {
 	t, pairs := o.t, o.due
 	if one, ok := errors.AsType[pairError](why); ok {
 		if i := slices.IndexFunc(pairs, func(p columns.Pair) bool { return p.DoubleID == one.doubleID }); i >= 0 {

@@ -6,9 +6,9 @@ import "sync"
 // 1, two tables of about one size would evict each other in turns.
 const evictionFactor = 2
 
-// room shares the budget of keys between the indexes of a broker. When it is used up, the largest
-// index gives way to a much smaller one. So one topic cannot make all other tables slow.
-type room struct {
+// keyBudget shares the budget of keys between the indexes of a broker. When it is used up, the
+// largest index gives way to a much smaller one. So one topic cannot make all other tables slow.
+type keyBudget struct {
 	keysMax int64 // with 0 there are no indexes
 
 	mu      sync.Mutex
@@ -16,21 +16,21 @@ type room struct {
 	indexes map[*index]bool
 }
 
-func (r *room) used() int64 {
+func (r *keyBudget) used() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.keys
 }
 
 // fits reports whether a new index could reserve so many keys.
-func (r *room) fits(keys int64) bool {
+func (r *keyBudget) fits(keys int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.keysMax > 0 && (keys <= r.keysMax-r.keys || r.victim(keys) != nil)
 }
 
 // victim returns the index that gives way to one with so many keys, or nil. Its room is enough.
-func (r *room) victim(keys int64) (largest *index) {
+func (r *keyBudget) victim(keys int64) (largest *index) {
 	for x := range r.indexes {
 		if x.keys/evictionFactor > keys && (largest == nil || x.keys > largest.keys || x.keys == largest.keys && x.id > largest.id) {
 			largest = x
@@ -40,7 +40,7 @@ func (r *room) victim(keys int64) (largest *index) {
 }
 
 // reserve adds keys to an index. The caller deletes the keys of evicted, unless it is nil.
-func (r *room) reserve(x *index, added int64) (evicted *index, ok bool) {
+func (r *keyBudget) reserve(x *index, added int64) (evicted *index, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if x.evicted.Load() {
@@ -62,13 +62,13 @@ func (r *room) reserve(x *index, added int64) (evicted *index, ok bool) {
 }
 
 // release frees the room of an index, if it still has any.
-func (r *room) release(x *index) {
+func (r *keyBudget) release(x *index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.remove(x)
 }
 
-func (r *room) remove(x *index) {
+func (r *keyBudget) remove(x *index) {
 	if r.indexes[x] {
 		delete(r.indexes, x)
 		r.keys -= x.keys
@@ -76,7 +76,7 @@ func (r *room) remove(x *index) {
 }
 
 // clear frees the room of all indexes.
-func (r *room) clear() {
+func (r *keyBudget) clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.keys, r.indexes = 0, nil

@@ -9,7 +9,7 @@ import (
 	ice "github.com/apache/iceberg-go"
 )
 
-// InexactError reports a whole number that a double column cannot take over.
+// InexactError reports a whole number that a double column cannot hold.
 type InexactError struct {
 	DoubleID int // as in Pair
 	Value    int64
@@ -21,7 +21,7 @@ func (e *InexactError) Error() string {
 
 // Append adds a batch with the columns of Source to a builder for Target. After an error the
 // builder must not be used.
-func (t *Takeover) Append(to *Builder, batch arrow.RecordBatch) error {
+func (t *Retyping) Append(to *Builder, batch arrow.RecordBatch) error {
 	columns := t.bindFields(to.tree.root.fields, t.Source.Fields(), batch.Column)
 	for row := range int(batch.NumRows()) {
 		for _, c := range columns {
@@ -44,7 +44,7 @@ type arrowColumn struct {
 }
 
 // bindFields binds nodes to the arrays of the fields with their ids.
-func (t *Takeover) bindFields(nodes []*node, fields []ice.NestedField, arrayOf func(int) arrow.Array) (bound []*arrowColumn) {
+func (t *Retyping) bindFields(nodes []*node, fields []ice.NestedField, arrayOf func(int) arrow.Array) (bound []*arrowColumn) {
 	find := func(n *node, id int) *arrowColumn {
 		i := slices.IndexFunc(fields, func(f ice.NestedField) bool { return f.ID == id })
 		return t.bind(n, fields[i].Type, arrayOf(i))
@@ -59,7 +59,7 @@ func (t *Takeover) bindFields(nodes []*node, fields []ice.NestedField, arrayOf f
 	return bound
 }
 
-func (t *Takeover) bind(n *node, typ ice.Type, values arrow.Array) *arrowColumn {
+func (t *Retyping) bind(n *node, typ ice.Type, values arrow.Array) *arrowColumn {
 	c := &arrowColumn{to: n, values: values}
 	switch typ := typ.(type) {
 	case *ice.StructType:
