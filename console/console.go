@@ -101,8 +101,8 @@ type Cluster struct {
 	Table func(context.Context, *cluster.Topic) (rows, dead *scan.Table, err error)
 	// FreshenTable commits the records that wait for these tables. It is set if Table is.
 	FreshenTable func(ctx context.Context, topic *cluster.Topic, user string) error
-	// Browser has the views of the catalog. It is set if Table is.
-	Browser *tables.Browser
+	// Tables has the catalog, whose methods check no ACL. It is set if Table is.
+	Tables *tables.Tables
 	// Catalog returns the URL at which this broker's Iceberg catalog listens; nil if it has none.
 	Catalog func() string
 	// Proxy is the URL at which this broker's HTTP proxy listens; empty if it has none.

@@ -99,7 +99,7 @@ func tableQueryPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin, Vended: v.cluster.Browser.VendsKeys(), External: v.cluster.Settings(t).Iceberg.Catalog}
+	a := &queryAnswer{Login: v.console.cfg.Login == PasswordLogin, Vended: v.cluster.Tables.VendsKeys(), External: v.cluster.Settings(t).Iceberg.Catalog}
 	wait, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
 	err = refuse(http.StatusTooManyRequests, "This broker runs %d queries at once, and %d for each person. "+
@@ -200,7 +200,7 @@ func (v *visit) duckDB(t *scan.Table, text string) string {
 		// DuckDB renews its login only if the address for that is given.
 		login = fmt.Sprintf("CLIENT_ID '%s', CLIENT_SECRET 'PASSWORD', OAUTH2_SERVER_URI '%s'",
 			strings.ReplaceAll(v.session.user, "'", "''"), endpoint.JoinPath("v1/oauth/tokens"))
-		if !v.cluster.Browser.VendsKeys() {
+		if !v.cluster.Tables.VendsKeys() {
 			login += ", ACCESS_DELEGATION_MODE 'none'" // without this mode, DuckDB ignores its secrets for the bucket
 		}
 	}

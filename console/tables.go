@@ -142,7 +142,7 @@ func tablesPage(v *visit) error {
 		h.Tone, h.Headline = "warn", "A table needs you."
 	}
 	var actions []link
-	if v.cluster.Browser != nil {
+	if v.cluster.Tables != nil {
 		actions = []link{{Text: "Views", URL: "/tables/views"}}
 	}
 	return v.render("tables", page{Title: "Tables", Section: "/tables", Actions: actions, Live: true, Data: map[string]any{

@@ -27,10 +27,10 @@ var errNoViews = refuse(http.StatusNotFound, "This cluster writes no tables, so 
 // viewsPage lists the views that the visitor may describe. A view has the ACLs of a topic with its
 // name, as in the catalog.
 func viewsPage(v *visit) error {
-	if v.cluster.Browser == nil {
+	if v.cluster.Tables == nil {
 		return errNoViews
 	}
-	all, err := v.cluster.Browser.Views(v.ctx)
+	all, err := v.cluster.Tables.Catalog().AllViews(v.ctx)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func viewsPage(v *visit) error {
 
 // viewPage shows the current version of a view.
 func viewPage(v *visit) error {
-	if v.cluster.Browser == nil {
+	if v.cluster.Tables == nil {
 		return errNoViews
 	}
 	query := v.r.URL.Query()
@@ -63,7 +63,7 @@ func viewPage(v *visit) error {
 	if err := v.awaitTableRead(); err != nil {
 		return err
 	}
-	m, err := v.cluster.Browser.View(v.ctx, ident)
+	m, err := v.cluster.Tables.Catalog().LoadView(v.ctx, ident)
 	if err != nil {
 		return err
 	}

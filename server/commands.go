@@ -106,7 +106,7 @@ func Restore(ctx context.Context, cfg Config, opts offline.RestoreOptions,
 // restoreConfig says how the cluster id is restored into this broker's data directories.
 func (c *Config) restoreConfig(store objstore.Store, id [16]byte, log *slog.Logger) offline.RestoreConfig {
 	keys := access.Keys{File: c.MetadataKeyFile, Log: log}
-	t := tables.Restoring{Bucket: c.Bucket, Window: max(c.RestoreWindow, c.DeleteGrace), RemovalTime: c.removalTime}
+	t := tables.Restorer{Bucket: c.Bucket, Window: max(c.RestoreWindow, c.DeleteGrace), RemovalTime: c.removalTime}
 	return offline.RestoreConfig{
 		Dirs: c.dataDirs(), Bucket: c.Bucket, Store: store, ClusterID: id, Keys: keys.Ring, Topics: bucket.ReadTopics, FenceTables: t.Fence,
 		Tables: func(s objstore.Store, plan *restore.Plan) (offline.Tables, error) {

@@ -44,7 +44,7 @@ func (b *Broker) tablesPart() Part {
 		},
 		Admin: func(c *admin.Cluster) { c.ResolveTable, c.MaintainTable = b.tables.Resolve, b.tables.Maintain },
 		Console: func(c *console.Cluster) {
-			c.Table, c.FreshenTable, c.Browser = b.tables.Inspect, b.tables.Freshen, &tables.Browser{Tables: b.tables}
+			c.Table, c.FreshenTable, c.Tables = b.tables.Inspect, b.tables.Freshen, b.tables
 		},
 	}
 }
@@ -60,14 +60,14 @@ func (b *Broker) openTables(context.Context) error {
 	cfg.Forks = func(ctx context.Context, incarnation uint64) (tables.Forks, error) {
 		return tables.ReadForks(ctx, b.bucket.Store(), b.bucket.Layout(), incarnation)
 	}
-	cfg.Keys = tables.Keys{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes, Memory: b.cfg.Memory}
+	cfg.Keys = tables.KeyIndexConfig{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes, Memory: b.cfg.Memory}
 	cfg.External, cfg.PublishPause = b.cfg.ExternalCatalogs, b.cfg.publishPause
 	cfg.Schemas = tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) })
 	cfg.Replica = func(id record.PartitionID) (tables.Replica, bool) {
 		h, err := b.partitions.Get(id)
 		return h, err == nil
 	}
-	cfg.Ends = tables.Ends{
+	cfg.Ends = tables.EndOffsets{
 		Bucket: b.bucket.End, BucketStart: b.bucket.Start, OfLeader: b.bucket.EndOfLeader, OfTable: b.bucket.TableEnd,
 		Upload: b.bucket.UploadTopic, Exchange: b.bucket.Exchange,
 	}
@@ -89,7 +89,7 @@ func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View
 	}
 	door := doors[0]
 	cfg := tables.Config{
-		Node: b.cfg.NodeID, Log: b.log, Layout: layout, Place: b.tablePlace, AwaitMove: b.buckets.Await, View: view, Settings: b.controller.Settings,
+		Node: b.cfg.NodeID, Log: b.log, Layout: layout, Warehouse: b.warehouse, AwaitMove: b.buckets.Await, View: view, Settings: b.controller.Settings,
 		Audit: b.audit,
 	}
 	if door.Logins != nil || door.CertificateName != nil || b.cfg.Authorization {
@@ -101,13 +101,13 @@ func (b *Broker) catalogConfig(layout manifest.Layout, view func() *cluster.View
 	return cfg, door, nil
 }
 
-// tablePlace returns the bucket in use, for the tables.
-func (b *Broker) tablePlace() tables.Place {
+// warehouse returns the bucket in use, for the tables.
+func (b *Broker) warehouse() tables.Warehouse {
 	o, left := b.buckets.Pinned()
 	_, step := b.buckets.Known()
-	return tables.Place{
+	return tables.Warehouse{
 		Bucket: o.Where, Store: b.deletes.Around(o.Store), Moved: step.Number > 0, Left: left,
-		Engines: tables.Engines{Endpoint: o.CatalogEndpoint, AccessKey: o.CatalogAccessKey, SecretKey: o.CatalogSecretKey, Role: o.CatalogRole,
+		Engines: tables.EngineAccess{Endpoint: o.CatalogEndpoint, AccessKey: o.CatalogAccessKey, SecretKey: o.CatalogSecretKey, Role: o.CatalogRole,
 			STSEndpoint: o.CatalogSTS, BrokerAccessKey: o.AccessKey, BrokerSecretKey: o.SecretKey, Settings: b.cfg.CatalogSettings},
 	}
 }

@@ -40,8 +40,8 @@ const (
 	delayMax = 10 * time.Second
 )
 
-// progress is how far a topic's table is, in the partitions that this broker leads.
-type progress struct {
+// tableProgress is how far a topic's table is, in the partitions that this broker leads.
+type tableProgress struct {
 	topic string
 	// ends has the table's end in each partition. backlog counts the records that it could have, and
 	// lacks.
@@ -65,7 +65,7 @@ type backpressure struct {
 // topicLimit is the state of one topic.
 type topicLimit struct {
 	ends    map[record.PartitionID]record.Offset
-	samples []sample // the oldest first
+	samples []progressSample // the oldest first
 	// limit is what producers may write, in records per second; 0 is no limit.
 	limit  float64
 	bucket rate.Bucket
@@ -74,15 +74,15 @@ type topicLimit struct {
 	delayed time.Duration
 }
 
-// sample is a look at which the table had advanced: how many records it had gained by then, and
-// its backlog.
-type sample struct {
+// progressSample is a look at which the table had advanced: how many records it had gained by then,
+// and its backlog.
+type progressSample struct {
 	at               time.Time
 	records, backlog record.Offset
 }
 
 // observe sets the limits from the progress of all table topics. It forgets other topics.
-func (b *backpressure) observe(now time.Time, all []progress) {
+func (b *backpressure) observe(now time.Time, all []tableProgress) {
 	var released []string
 	b.mu.Lock()
 	topics, active := map[string]*topicLimit{}, false
@@ -105,7 +105,7 @@ func (b *backpressure) observe(now time.Time, all []progress) {
 	}
 }
 
-func (p *topicLimit) observe(now time.Time, one progress) {
+func (p *topicLimit) observe(now time.Time, one tableProgress) {
 	// Compare partition by partition, since this broker may lead other ones than last time.
 	gained := record.Offset(0)
 	for id, end := range one.ends {
@@ -130,7 +130,7 @@ func (p *topicLimit) observe(now time.Time, one progress) {
 
 // advanced adds a sample, and drops those that do not show the table's rate.
 func (p *topicLimit) advanced(now time.Time, gained, backlog record.Offset) {
-	next := sample{at: now, backlog: backlog}
+	next := progressSample{at: now, backlog: backlog}
 	// A table that has taken all of its last backlog may have waited since: for records, for a reader
 	// or for its target lag. Only one that keeps leaving records behind works at full speed.
 	if n := len(p.samples); n > 0 && gained < p.samples[n-1].backlog && now.Sub(p.samples[n-1].at) <= roundMax {
@@ -207,9 +207,9 @@ func (t *Tables) ProduceDelay(topic string, records int) time.Duration {
 }
 
 // progress returns the progress of each table of which this broker leads partitions.
-func (t *Tables) progress() (all []progress) {
+func (t *Tables) progress() (all []tableProgress) {
 	t.eachLed(func(topic string, s *topicconfig.Iceberg, led []ledPartition) {
-		one := progress{topic: topic, ends: map[record.PartitionID]record.Offset{}, lagMax: s.MaxLag}
+		one := tableProgress{topic: topic, ends: map[record.PartitionID]record.Offset{}, lagMax: s.MaxLag}
 		if s.MaxLag >= 0 && s.TargetLagSet {
 			one.lagMax = max(s.MaxLag, s.TargetLag) // up to its target a table is behind on purpose
 		}

@@ -34,7 +34,8 @@ func (r *race) run(d time.Duration, producerRate, tableRate int) {
 			r.table = min(r.log, r.table+record.Offset(3*tableRate))
 		}
 		if r.now.UnixMilli()%watchEvery.Milliseconds() == 0 {
-			r.b.observe(r.now, []progress{{topic: "t", ends: map[record.PartitionID]record.Offset{{}: r.table}, backlog: r.log - r.table, lagMax: r.lagMax}})
+			r.b.observe(r.now, []tableProgress{{topic: "t", ends: map[record.PartitionID]record.Offset{{}: r.table}, backlog: r.log - r.table,
+				lagMax: r.lagMax}})
 		}
 	}
 }

@@ -22,8 +22,8 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Engines is what the catalog tells query engines about the bucket.
-type Engines struct {
+// EngineAccess is what the catalog tells query engines about the bucket.
+type EngineAccess struct {
 	// Endpoint is where engines reach the bucket. Empty is the broker's own endpoint.
 	Endpoint string
 	// AccessKey and SecretKey are a key for engines (catalog-access-key). Empty hands out none.
@@ -38,9 +38,9 @@ type Engines struct {
 }
 
 // openCatalog opens the catalog with the security of the cluster.
-func (t *Tables) openCatalog(p *place) (*server.Server, error) {
+func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	cfg := catalogConfig(&p.Bucket, p.Store, t.cfg.Layout)
-	cfg.ClientConfig, cfg.Moved = t.clientConfig(&p.Place), p.Moved
+	cfg.ClientConfig, cfg.Moved = t.clientConfig(&p.Warehouse), p.Moved
 	if t.cfg.Security != nil {
 		security := *t.cfg.Security
 		security.TopicOf = t.topicNameOf
@@ -55,17 +55,17 @@ func (t *Tables) openCatalog(p *place) (*server.Server, error) {
 		return nil
 	}
 	if !t.readOnly {
-		cfg.Freshen, cfg.Replay = catalogLoads{t}.freshen, catalogLoads{t}.replay
+		cfg.Freshen, cfg.Replay = t.freshenLoad, t.replay
 	}
 	// A broker that cannot reach such tables still says where they are.
-	cfg.External, cfg.ExternalTables = t.others.load, t.others.list
-	if !t.readOnly && t.others.catalogs.Has(external.REST) {
+	cfg.External, cfg.ExternalTables = t.external.load, t.external.list
+	if !t.readOnly && t.external.catalogs.Has(external.REST) {
 		cfg.ClientConfig[catalog.ConfigExternal] = "true"
 	}
 	cfg.ReadOnly = t.readOnly
 	cfg.Delegated = auditAccess(t.cfg.Audit)
 	// Tables must work all the same. The operator learns of the fault from the cluster's status.
-	if p.vending = delegate(&cfg, &p.Place); p.vending.fault != nil {
+	if p.vending = delegate(&cfg, &p.Warehouse); p.vending.fault != nil {
 		t.cfg.Log.Warn("catalog-credentials does not fit the bucket; engines may need credentials of their own", "error", p.vending.fault)
 	}
 	return server.New(cfg)
@@ -94,7 +94,7 @@ func catalogConfig(bucket *objstore.Config, store objstore.Store, l manifest.Lay
 }
 
 // clientConfig returns the properties with which engines reach the bucket. A directory needs none.
-func (t *Tables) clientConfig(p *Place) map[string]string {
+func (t *Tables) clientConfig(p *Warehouse) map[string]string {
 	b := &p.Bucket
 	if b.Dir != "" {
 		return map[string]string{}
@@ -121,7 +121,7 @@ func (t *Tables) clientConfig(p *Place) map[string]string {
 // engineKey returns the bucket key that the catalog hands out. The key opens every table, so it
 // would undo the ACLs. On a secured cluster only catalog-share-bucket-key hands it out, and only to
 // clients that logged in.
-func (t *Tables) engineKey(p *Place) (access, secret string) {
+func (t *Tables) engineKey(p *Warehouse) (access, secret string) {
 	e, s := &p.Engines, t.cfg.Security
 	switch {
 	case e.AccessKey == "":

@@ -12,13 +12,10 @@ import (
 	"tidewater/internal/loop"
 )
 
-// catalogLoads finds the topic of a table that a client of the catalog loads.
-type catalogLoads struct{ t *Tables }
-
-// freshen implements server.Config.Freshen.
-func (c catalogLoads) freshen(ctx context.Context, on server.Load) error {
-	t := c.t
-	if err := c.confirmOwner(ctx, on); err != nil {
+// freshenLoad implements server.Config.Freshen. It finds the topic of the table that a client
+// loads.
+func (t *Tables) freshenLoad(ctx context.Context, on server.Load) error {
+	if err := t.confirmOwner(ctx, on); err != nil {
 		t.loads.failed.Add(1)
 		return err
 	}
@@ -50,16 +47,16 @@ func (c catalogLoads) freshen(ctx context.Context, on server.Load) error {
 // confirmOwner updates this broker's view if that says that the topic of a table no longer writes
 // it. The reader would get the table as it is. But after a start, and while the broker is cut off,
 // the view may only be older than the topic.
-func (c catalogLoads) confirmOwner(ctx context.Context, on server.Load) error {
+func (t *Tables) confirmOwner(ctx context.Context, on server.Load) error {
 	if on.Metadata == nil {
 		return nil
 	}
 	id, ofTopic := snapshot.OwnerOf(on.Metadata)
-	if owner := c.t.cfg.View().Topic(id); !ofTopic || owner != nil && c.t.cfg.Settings(owner).Iceberg.On() {
+	if owner := t.cfg.View().Topic(id); !ofTopic || owner != nil && t.cfg.Settings(owner).Iceberg.On() {
 		return nil
 	}
 	for {
-		_, err := c.t.cfg.Fresh(ctx)
+		_, err := t.cfg.Fresh(ctx)
 		if err == nil {
 			return nil
 		}
@@ -70,16 +67,16 @@ func (c catalogLoads) confirmOwner(ctx context.Context, on server.Load) error {
 }
 
 // replay implements server.Config.Replay.
-func (c catalogLoads) replay(ctx context.Context, r server.Replay) (catalog.Replayed, error) {
+func (t *Tables) replay(ctx context.Context, r server.Replay) (catalog.Replayed, error) {
 	// The client has its rights to the table that has the name now, so that must be the topic's.
-	topic := c.t.topicOf(r.Ident())
-	if r.Metadata == nil && (topic == nil || c.t.cfg.Settings(topic).Iceberg.Catalog == "") {
+	topic := t.topicOf(r.Ident())
+	if r.Metadata == nil && (topic == nil || t.cfg.Settings(topic).Iceberg.Catalog == "") {
 		return catalog.Replayed{}, fmt.Errorf("%w: %s", catalog.ErrNoTable, r.Ident())
 	}
-	if topic == nil || r.Metadata != nil && !ownedBy(r.Metadata, topic.ID) || !c.t.cfg.Settings(topic).Iceberg.On() {
+	if topic == nil || r.Metadata != nil && !ownedBy(r.Metadata, topic.ID) || !t.cfg.Settings(topic).Iceberg.On() {
 		return catalog.Replayed{}, fmt.Errorf("%w: no topic writes this table; name the topic's table, not that of its dead letters", catalog.ErrInvalid)
 	}
-	report, err := c.t.Maintain(ctx, r.Ident(), maintain.Job{Kind: maintain.JobReplay, Continue: r.Continue, User: r.User})
+	report, err := t.Maintain(ctx, r.Ident(), maintain.Job{Kind: maintain.JobReplay, Continue: r.Continue, User: r.User})
 	if err != nil {
 		// The command repeats the request for a while, and then shows the error.
 		return catalog.Replayed{}, fmt.Errorf("%w: %w", catalog.ErrUnavailable, err)

@@ -16,8 +16,8 @@ import (
 // examplesMax is how many tables the problem of a catalog names.
 const examplesMax = 3
 
-// fault is the problem of one table.
-type fault struct {
+// tableProblem is the problem of one table.
+type tableProblem struct {
 	problem.Problem
 	table string
 	// shared says what has failed, if the cause is a catalog and may stop all its tables.
@@ -26,8 +26,8 @@ type fault struct {
 
 // perCatalog returns one problem for all faults that a catalog has caused, and the other faults as
 // they are. Otherwise an outage would push all other tables out of the cluster's status.
-func perCatalog(faults []fault) (out []problem.Problem) {
-	groups := map[string][]fault{}
+func perCatalog(faults []tableProblem) (out []problem.Problem) {
+	groups := map[string][]tableProblem{}
 	for _, f := range faults {
 		if f.shared == "" {
 			out = append(out, f.Problem)
@@ -36,7 +36,7 @@ func perCatalog(faults []fault) (out []problem.Problem) {
 		}
 	}
 	for shared, group := range groups {
-		slices.SortFunc(group, func(x, y fault) int { return cmp.Compare(x.table, y.table) })
+		slices.SortFunc(group, func(x, y tableProblem) int { return cmp.Compare(x.table, y.table) })
 		p := group[0].Problem
 		if len(group) > 1 {
 			p.Cause = fmt.Sprintf("%s for %d tables (%s). For example, %s", shared, len(group), examples(group), p.Cause)
@@ -47,7 +47,7 @@ func perCatalog(faults []fault) (out []problem.Problem) {
 }
 
 // examples names the first tables. The names are cut, so that the status has room for the error.
-func examples(group []fault) string {
+func examples(group []tableProblem) string {
 	var names []string
 	for _, f := range group[:min(len(group), examplesMax)] {
 		names = append(names, fmt.Sprintf("%.80s", f.table))
@@ -59,7 +59,7 @@ func examples(group []fault) string {
 }
 
 // sharedFailure returns fault.shared for the error of a table's round.
-func sharedFailure(one *table, err error) string {
+func sharedFailure(one *tableWriter, err error) string {
 	kinds := []error{catalog.ErrUnavailable, catalog.ErrUnknown, catalog.ErrDenied, catalog.ErrInvalid,
 		objstore.ErrUnavailable, objstore.ErrDenied, context.DeadlineExceeded}
 	if one.external == "" || !slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) }) {

@@ -18,14 +18,14 @@ func TestSecretWithoutAccessKeyIsNotHandedOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	tables := &Tables{cfg: Config{Security: &catalogauth.Config{}, Log: slog.New(slog.DiscardHandler)}}
-	if got := fmt.Sprint(tables.clientConfig(&Place{Bucket: bucket, Engines: Engines{SecretKey: "hunter2"}})); strings.Contains(got, "hunter2") {
+	if got := fmt.Sprint(tables.clientConfig(&Warehouse{Bucket: bucket, Engines: EngineAccess{SecretKey: "hunter2"}})); strings.Contains(got, "hunter2") {
 		t.Errorf("engines get %s", got)
 	}
 }
 
 // Engines get the region that the broker signs with, also if the bucket's URL names none.
 func TestEnginesGetARegion(t *testing.T) {
-	place := &Place{Bucket: objstore.Config{Bucket: "lake", Endpoint: "http://127.0.0.1:9000"}}
+	place := &Warehouse{Bucket: objstore.Config{Bucket: "lake", Endpoint: "http://127.0.0.1:9000"}}
 	if got := (&Tables{}).clientConfig(place); got["client.region"] != "us-east-1" {
 		t.Errorf("engines get %v", got)
 	}

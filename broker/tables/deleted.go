@@ -59,7 +59,7 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 	case <-t.stop(d.Topic):
 	case <-time.After(endWait):
 	}
-	heir, err := origins{t.place(), t.cfg.Layout}.heirOf(ctx, d.Topic, func(id record.TopicID) bool {
+	heir, err := originReader{t.warehouse(), t.cfg.Layout}.heirOf(ctx, d.Topic, func(id record.TopicID) bool {
 		topic := t.cfg.View().Topic(id)
 		return topic != nil && t.cfg.Settings(topic).Iceberg.On()
 	})
@@ -81,7 +81,7 @@ func (t *Tables) Drop(ctx context.Context, d *cluster.Deletion) error {
 		if owner, ok := snapshot.OwnerOf(table.Metadata); !ok || owner != d.Topic {
 			continue
 		}
-		t.others.unlist(ctx, d.Topic, ident, table.Metadata)
+		t.external.unlist(ctx, d.Topic, ident, table.Metadata)
 		if err := t.Catalog().RemoveTable(ctx, name, table.Metadata.TableUUID()); err != nil && !errors.Is(err, catalog.ErrNoTable) {
 			return err
 		}
@@ -96,7 +96,7 @@ func (t *Tables) Purge(ctx context.Context) error {
 		return nil
 	}
 	// A restored cluster may have taken the bucket over, and its tables with it.
-	if err := manifest.CheckRoot(ctx, t.place().Store, t.cfg.Layout); err != nil {
+	if err := manifest.CheckRoot(ctx, t.warehouse().Store, t.cfg.Layout); err != nil {
 		return err
 	}
 	_, err := t.Catalog().Purge(ctx, t.deleteGrace())

@@ -24,7 +24,7 @@
 //   - A table that cannot start, fails or hangs is a problem (problems.go). Its topic takes
 //     records, and other tables go on.
 //   - A table in an external catalog, and a publication, use only what the broker's configuration
-//     allows (others.go, publication.go).
+//     allows (external_catalogs.go, publication.go).
 //   - A table belongs to a topic's id, not to its name. A topic that is created again under the
 //     same name gets a table of its own.
 //

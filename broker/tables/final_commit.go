@@ -46,17 +46,17 @@ type FinalCommit struct {
 	t *Tables
 
 	mu   sync.Mutex
-	gaps []gap // the oldest first
+	gaps []missingRecords // the oldest first
 }
 
-// gap describes records that a table did not get.
-type gap struct {
+// missingRecords describes records that a table did not get.
+type missingRecords struct {
 	at    time.Time
 	cause string
 }
 
-// removal is an operation that takes records from a table.
-type removal struct {
+// recordRemoval is an operation that takes records from a table.
+type recordRemoval struct {
 	topic *cluster.Topic
 	event string // for messages
 	do    func() error
@@ -67,7 +67,7 @@ type removal struct {
 }
 
 // end returns the end of what the operation takes from a partition with these offsets.
-func (r *removal) end(partition int32, o logio.Offsets) record.Offset {
+func (r *recordRemoval) end(partition int32, o logio.Offsets) record.Offset {
 	switch {
 	case r.before == 0:
 		return o.HighWatermark
@@ -82,12 +82,12 @@ func (f *FinalCommit) Delete(ctx context.Context, topic *cluster.Topic, do func(
 	if f.t.cfg.Settings(topic).Iceberg.DeleteTable {
 		return do()
 	}
-	return f.run(ctx, &removal{topic: topic, event: "its topic was deleted", do: do})
+	return f.run(ctx, &recordRemoval{topic: topic, event: "its topic was deleted", do: do})
 }
 
 // Unmount runs the release of a topic that takes no more records.
 func (f *FinalCommit) Unmount(ctx context.Context, topic *cluster.Topic, do func() error) error {
-	return f.run(ctx, &removal{topic: topic, event: "its topic was unmounted", do: do})
+	return f.run(ctx, &recordRemoval{topic: topic, event: "its topic was unmounted", do: do})
 }
 
 // Trim runs a DeleteRecords that moves the log start of a partition to offset before.
@@ -100,7 +100,7 @@ func (f *FinalCommit) Trim(ctx context.Context, id record.PartitionID, before re
 	if o, err := f.t.logs.LeaderOffsets(id); err == nil && before > o.HighWatermark {
 		return fmt.Errorf("%w: the high watermark is %d", logio.ErrOffsetOutOfRange, o.HighWatermark)
 	}
-	return f.run(ctx, &removal{topic: topic, event: "they were deleted", do: do, trimmed: id.Partition, before: before})
+	return f.run(ctx, &recordRemoval{topic: topic, event: "they were deleted", do: do, trimmed: id.Partition, before: before})
 }
 
 // Alter runs a change of a topic's properties that results in next.
@@ -109,12 +109,12 @@ func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *top
 	switch {
 	case !old.On():
 	case !now.On():
-		return f.run(ctx, &removal{topic: topic, event: "it was switched off", do: do, forced: now.AllowIncomplete})
+		return f.run(ctx, &recordRemoval{topic: topic, event: "it was switched off", do: do, forced: now.AllowIncomplete})
 	case now.Mode != old.Mode || now.JSONSchema != old.JSONSchema || now.TimeType != old.TimeType || now.Invalid != old.Invalid || now.Upsert != old.Upsert,
 		now.UUIDAsString != old.UUIDAsString || now.FixedAsBinary != old.FixedAsBinary:
 		// The records that wait were written for the old properties, and may not fit the new ones. They
 		// stay in the log, and the change may be the repair of a failing table.
-		r := &removal{topic: topic, forced: now.AllowIncomplete || f.forced(topic)}
+		r := &recordRemoval{topic: topic, forced: now.AllowIncomplete || f.forced(topic)}
 		kind, err := f.commit(ctx, r)
 		if err != nil && kind != stallStopped && kind != stallFailing && !r.forced {
 			return f.refusal(topic, err)
@@ -123,7 +123,7 @@ func (f *FinalCommit) Alter(ctx context.Context, topic *cluster.Topic, next *top
 	return do()
 }
 
-func (f *FinalCommit) run(ctx context.Context, r *removal) error {
+func (f *FinalCommit) run(ctx context.Context, r *recordRemoval) error {
 	if !f.t.cfg.Settings(r.topic).Iceberg.On() {
 		return r.do()
 	}
@@ -148,7 +148,7 @@ func (f *FinalCommit) run(ctx context.Context, r *removal) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.gaps = append(f.gaps[max(len(f.gaps)+1-gapsMax, 0):],
-		gap{time.Now(), fmt.Sprintf("table %s lacked records when %s, at most these: %s", ident, r.event, strings.Join(missing, ", "))})
+		missingRecords{time.Now(), fmt.Sprintf("table %s lacked records when %s, at most these: %s", ident, r.event, strings.Join(missing, ", "))})
 	return nil
 }
 
@@ -159,18 +159,18 @@ func (f *FinalCommit) forced(topic *cluster.Topic) bool {
 }
 
 func (f *FinalCommit) refusal(topic *cluster.Topic, cause error) error {
-	return retriable(fmt.Sprintf("table %s lacks records of topic %s, so nothing was changed: %v. "+
+	return retriableError(fmt.Sprintf("table %s lacks records of topic %s, so nothing was changed: %v. "+
 		"Try again, or set tidewater.iceberg.allow.incomplete=true on the topic to continue without them", f.t.tableOf(topic), topic.Name, cause))
 }
 
-// retriable is an error that the Kafka API answers with REQUEST_TIMED_OUT.
-type retriable string
+// retriableError is an error that the Kafka API answers with REQUEST_TIMED_OUT.
+type retriableError string
 
-func (e retriable) Error() string { return string(e) }
-func (retriable) Unwrap() error   { return context.DeadlineExceeded }
+func (e retriableError) Error() string { return string(e) }
+func (retriableError) Unwrap() error   { return context.DeadlineExceeded }
 
 // commit returns nil when the table has the records that the operation would take now.
-func (f *FinalCommit) commit(ctx context.Context, r *removal) (stallKind, error) {
+func (f *FinalCommit) commit(ctx context.Context, r *recordRemoval) (stallKind, error) {
 	wait := partOfTime(ctx, finalWait)
 	// A client's short timeout must not cost a working table its rows.
 	if r.forced && wait < forcedWaitMin {
@@ -211,13 +211,13 @@ func partOfTime(ctx context.Context, most time.Duration) time.Duration {
 
 // missing describes the offsets that a topic's table lacks, by partition. If the bucket or a leader
 // does not answer, it names too many and never too few.
-func (f *FinalCommit) missing(ctx context.Context, r *removal) (missing []string) {
+func (f *FinalCommit) missing(ctx context.Context, r *recordRemoval) (missing []string) {
 	topic := r.topic
 	ctx, cancel := context.WithTimeout(ctx, partOfTime(ctx, gapWait))
 	defer cancel()
 	goal, _ := f.t.leaders.goal(ctx, topic.ID, "")
 	var marks map[int32]snapshot.Mark
-	if v, err := f.t.others.view(ctx, topic); err == nil {
+	if v, err := f.t.external.loadTable(ctx, topic); err == nil {
 		offsets, _ := snapshot.ParseOffsets(v.table.Metadata.Properties()[snapshot.PropertyOffsets])
 		marks = EndsOf(&offsets, topic.ID)
 	}
@@ -239,7 +239,7 @@ func (f *FinalCommit) missing(ctx context.Context, r *removal) (missing []string
 func (f *FinalCommit) problems(now time.Time) (out []problem.Problem) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.gaps = slices.DeleteFunc(f.gaps, func(g gap) bool { return now.Sub(g.at) > gapShown })
+	f.gaps = slices.DeleteFunc(f.gaps, func(g missingRecords) bool { return now.Sub(g.at) > gapShown })
 	for _, g := range f.gaps {
 		out = append(out, problem.Problem{Cause: g.cause,
 			Remedy: "to get them, switch the table on again, mount the topic, or restore it to an earlier time ('tidewater topic restore'). " +

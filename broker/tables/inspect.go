@@ -13,7 +13,7 @@ import (
 // Inspect loads a topic's table, and that of its dead letters, which may be nil. The error is
 // catalog.ErrNoTable if the topic has no table yet. It checks no ACL, and causes no commit.
 func (t *Tables) Inspect(ctx context.Context, topic *cluster.Topic) (rows, dead *scan.Table, err error) {
-	v, err := t.others.view(ctx, topic)
+	v, err := t.external.loadTable(ctx, topic)
 	if err != nil {
 		return nil, nil, err
 	}

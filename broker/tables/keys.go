@@ -18,8 +18,8 @@ import (
 // budget.
 const keysMemoryShare = 4
 
-// Keys is the room for the key indexes of tables with one row per key.
-type Keys struct {
+// KeyIndexConfig is the room for the key indexes of tables with one row per key.
+type KeyIndexConfig struct {
 	// Dir is the data directory that gets them, and Disk its file system.
 	Dir  string
 	Disk disk.FS
@@ -70,7 +70,7 @@ func hasUpsert(ctx context.Context, cfg *Config, id record.TopicID, name string)
 const movedKeysShown = 24 * time.Hour
 
 // keyProblems returns the problems of tables with one row per key.
-func keyProblems(tables []*table, now time.Time) (out []problem.Problem) {
+func keyProblems(tables []*tableWriter, now time.Time) (out []problem.Problem) {
 	for _, one := range tables {
 		s, _ := one.loop.Status()
 		if s.NoKeyIndex != nil {

@@ -11,7 +11,7 @@ import (
 // Shows that the age is that of the oldest missing record: constant while the table follows at a
 // distance, growing while it stands still, and never too low after marks were joined.
 func TestAgeOfTheOldestMissingRecord(t *testing.T) {
-	var a ages
+	var a lagAges
 	// The log gains one record a second, and the record at offset n is first seen at second n+1.
 	age := func(second, tableEnd int) int {
 		a.observe(time.Unix(int64(second), 0), func(fn func(string, []ledPartition)) {

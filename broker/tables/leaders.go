@@ -22,15 +22,15 @@ import (
 // each other how far tables and bucket are.
 const exchangeEvery = 500 * time.Millisecond
 
-// leaders is how the tables of this broker reach the leaders of their partitions.
-type leaders struct {
+// leaderClient is how the tables of this broker reach the leaders of their partitions.
+type leaderClient struct {
 	t *Tables
 	// calls bounds the calls for readers.
 	calls *fair.Limit
 }
 
 // run exchanges the progress of all tables until ctx ends.
-func (l leaders) run(ctx context.Context) error {
+func (l leaderClient) run(ctx context.Context) error {
 	var failed loglimit.Repeated
 	return loop.Every(ctx, exchangeEvery, func() {
 		if err := l.exchange(ctx); failed.Worth(err, time.Now()) && err != nil && ctx.Err() == nil {
@@ -41,7 +41,7 @@ func (l leaders) run(ctx context.Context) error {
 
 // exchange tells the leaders how far the tables are, so that their retention can go on, and learns
 // how far the bucket holds the partitions. It makes one call to each broker for all tables.
-func (l leaders) exchange(ctx context.Context) error {
+func (l leaderClient) exchange(ctx context.Context) error {
 	var r rpc.EndsRequest
 	nodes, v := map[int32]bool{}, l.t.cfg.View()
 	for _, one := range l.t.all() {
@@ -55,7 +55,7 @@ func (l leaders) exchange(ctx context.Context) error {
 	return l.ask(ctx, slices.Collect(maps.Keys(nodes)), r)
 }
 
-func (l leaders) ask(ctx context.Context, nodes []int32, r rpc.EndsRequest) error {
+func (l leaderClient) ask(ctx context.Context, nodes []int32, r rpc.EndsRequest) error {
 	if len(nodes) == 0 || l.t.cfg.Network == nil {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (l leaders) ask(ctx context.Context, nodes []int32, r rpc.EndsRequest) erro
 }
 
 // others returns the other brokers that lead partitions of a topic, which may be nil.
-func (l leaders) others(topic *cluster.Topic) (nodes []int32) {
+func (l leaderClient) others(topic *cluster.Topic) (nodes []int32) {
 	if topic == nil {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (t *Tables) leader(topic *cluster.Topic, n int32) int32 {
 }
 
 // goal implements commit.LoopConfig.Goal. With an error it returns the partitions that answered.
-func (l leaders) goal(ctx context.Context, id record.TopicID, user string) (goal commit.Goal, failed error) {
+func (l leaderClient) goal(ctx context.Context, id record.TopicID, user string) (goal commit.Goal, failed error) {
 	topic := l.t.cfg.View().Topic(id)
 	if topic == nil {
 		return nil, cluster.ErrUnknownTopic
@@ -123,7 +123,7 @@ func (l leaders) goal(ctx context.Context, id record.TopicID, user string) (goal
 }
 
 // upload implements commit.LoopConfig.Upload.
-func (l leaders) upload(ctx context.Context, id record.TopicID, user string) error {
+func (l leaderClient) upload(ctx context.Context, id record.TopicID, user string) error {
 	var remote error
 	var call sync.WaitGroup
 	if nodes := l.others(l.t.cfg.View().Topic(id)); len(nodes) > 0 {

@@ -70,7 +70,7 @@ func (l *Logs) Source(id record.PartitionID) translate.Source {
 	case r.Leadership().Leading:
 		return r
 	default:
-		return followed{r, l}
+		return followerLog{r, l}
 	}
 }
 
@@ -82,8 +82,8 @@ func (l *Logs) LeaderOffsets(id record.PartitionID) (logio.Offsets, error) {
 	return l.Remote(id).Offsets()
 }
 
-// followed is a log that another broker leads, read from the replica here.
-type followed struct {
+// followerLog is a log that another broker leads, read from the replica here.
+type followerLog struct {
 	Replica
 	logs *Logs
 }
@@ -93,7 +93,7 @@ type followed struct {
 // committer would take that for lost records, so this is an error. A replica without a leader
 // serves no reads, so it has no offsets either: the committer then continues with the other
 // partitions.
-func (f followed) Offsets() (logio.Offsets, error) {
+func (f followerLog) Offsets() (logio.Offsets, error) {
 	o, _ := f.Marks()
 	if f.Leadership().Leader < 0 {
 		return o, fmt.Errorf("%w: %s has no leader", logio.ErrNotAvailable, f.Name())
@@ -106,24 +106,24 @@ func (f followed) Offsets() (logio.Offsets, error) {
 }
 
 // Read implements translate.Source.
-func (f followed) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
+func (f followerLog) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	r.Follower = true
 	return f.Replica.Read(ctx, r)
 }
 
-// remote is a log without a replica here. It is read from its leader.
-type remote struct {
+// remoteLog is a log without a replica here. It is read from its leader.
+type remoteLog struct {
 	t  *Tables
 	id record.PartitionID
 }
 
-func (t *Tables) remote(id record.PartitionID) translate.Source { return remote{t, id} }
+func (t *Tables) remote(id record.PartitionID) translate.Source { return remoteLog{t, id} }
 
 // ID implements translate.Source.
-func (r remote) ID() record.PartitionID { return r.id }
+func (r remoteLog) ID() record.PartitionID { return r.id }
 
 // Offsets implements translate.Source.
-func (r remote) Offsets() (logio.Offsets, error) {
+func (r remoteLog) Offsets() (logio.Offsets, error) {
 	ctx, stop := context.WithTimeout(r.t.cfg.Running, remoteTimeout)
 	defer stop()
 	res, err := r.ask(ctx, rpc.ReadRequest{ID: r.id, Offset: -1})
@@ -131,11 +131,11 @@ func (r remote) Offsets() (logio.Offsets, error) {
 }
 
 // Read implements translate.Source.
-func (r remote) Read(ctx context.Context, want logio.ReadRequest) (logio.ReadResult, error) {
+func (r remoteLog) Read(ctx context.Context, want logio.ReadRequest) (logio.ReadResult, error) {
 	return r.ask(ctx, rpc.ReadRequest{ID: r.id, Offset: want.Offset, BytesMax: min(want.BytesMax, rpc.ReadBytesMax)})
 }
 
-func (r remote) ask(ctx context.Context, want rpc.ReadRequest) (logio.ReadResult, error) {
+func (r remoteLog) ask(ctx context.Context, want rpc.ReadRequest) (logio.ReadResult, error) {
 	p := r.t.cfg.View().PartitionOf(r.id)
 	if p == nil || p.Leader == cluster.NoLeader || r.t.cfg.Network == nil {
 		return logio.ReadResult{}, fmt.Errorf("%w: %s has no leader", logio.ErrNotAvailable, r.id)

@@ -74,7 +74,7 @@ func (t *Tables) Metrics() metrics.Collector {
 	)
 }
 
-func behind(tables []*table, now time.Time) (out []metrics.Sample) {
+func behind(tables []*tableWriter, now time.Time) (out []metrics.Sample) {
 	for _, one := range tables {
 		out = append(out, metrics.Of(one.loop.Behind(now).Seconds(), one.name))
 	}

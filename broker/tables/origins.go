@@ -18,10 +18,10 @@ import (
 // and none has its table yet.
 const originsMax = 16
 
-// origins reads which topics the mounted and restored topics of a cluster continue.
-type origins struct {
-	place  *place
-	layout manifest.Layout
+// originReader reads which topics the mounted and restored topics of a cluster continue.
+type originReader struct {
+	warehouse *openedWarehouse
+	layout    manifest.Layout
 }
 
 // origin is a manifest.Origin with typed values.
@@ -32,11 +32,11 @@ type origin struct {
 }
 
 // read returns the topic whose tables have the history of a topic, or nil if the topic needs none.
-func (o origins) read(ctx context.Context, topic record.TopicID) (found *origin, _ error) {
+func (o originReader) read(ctx context.Context, topic record.TopicID) (found *origin, _ error) {
 	l := o.layout
 	// The old topic may have been mounted or restored itself, and may never have got its table.
 	for range originsMax {
-		stored, err := manifest.ReadOrigin(ctx, o.place.Store, l, topic)
+		stored, err := manifest.ReadOrigin(ctx, o.warehouse.Store, l, topic)
 		if stored == nil {
 			return found, err
 		}
@@ -59,17 +59,17 @@ func (o origins) read(ctx context.Context, topic record.TopicID) (found *origin,
 }
 
 // of is history.Config.Origin for a topic.
-func (o origins) of(ctx context.Context, topic record.TopicID) (*history.Origin, error) {
+func (o originReader) of(ctx context.Context, topic record.TopicID) (*history.Origin, error) {
 	from, err := o.read(ctx, topic)
 	if from == nil {
 		return nil, err
 	}
-	store := o.place.Store
+	store := o.warehouse.Store
 	newest, err := manifest.NewestIncarnation(ctx, store, from.layout)
 	if err != nil {
 		return nil, err
 	}
-	tables, err := server.New(catalogConfig(&o.place.Bucket, store, from.layout))
+	tables, err := server.New(catalogConfig(&o.warehouse.Bucket, store, from.layout))
 	if err != nil {
 		return nil, fmt.Errorf("open the catalog of cluster %s: %w", from.Cluster, err)
 	}
@@ -86,12 +86,12 @@ func (o origins) of(ctx context.Context, topic record.TopicID) (*history.Origin,
 }
 
 // forks returns how much of the new topic's logs is the same as the old topic's in an incarnation.
-func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (map[int32]history.Fork, error) {
+func (o originReader) forks(ctx context.Context, from *origin, incarnation uint64) (map[int32]history.Fork, error) {
 	var between Forks
 	if incarnation != uint64(from.Incarnation) {
 		var err error
 		// Without the forks of the restores in between, the table counts as it did for its own committer.
-		if between, err = ReadForks(ctx, o.place.Store, from.layout, incarnation); err != nil {
+		if between, err = ReadForks(ctx, o.warehouse.Store, from.layout, incarnation); err != nil {
 			return nil, err
 		}
 	}
@@ -113,10 +113,10 @@ func (o origins) forks(ctx context.Context, from *origin, incarnation uint64) (m
 
 // heirOf returns a topic that has yet to copy the tables of a deleted one, or zero. Only topics
 // count for which copies is true.
-func (o origins) heirOf(ctx context.Context, deleted record.TopicID, copies func(record.TopicID) bool) (record.TopicID, error) {
+func (o originReader) heirOf(ctx context.Context, deleted record.TopicID, copies func(record.TopicID) bool) (record.TopicID, error) {
 	prefix := o.layout.OriginPrefix()
 	for after, more := "", true; more; {
-		page, err := o.place.Store.List(ctx, prefix, after, 0)
+		page, err := o.warehouse.Store.List(ctx, prefix, after, 0)
 		if err != nil {
 			return record.TopicID{}, fmt.Errorf("list the origins of restored topics: %w", err)
 		}

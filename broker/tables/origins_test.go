@@ -31,7 +31,7 @@ func TestOriginHasTheAbortedRecordsOfAllRestores(t *testing.T) {
 	if err := errors.Join(fork.Save(t.Context(), store, l), save(second, first, 3), save(third, second, 5)); err != nil {
 		t.Fatal(err)
 	}
-	all := origins{place: &place{Place: Place{Store: store}}, layout: l}
+	all := originReader{warehouse: &openedWarehouse{Warehouse: Warehouse{Store: store}}, layout: l}
 	from, err := all.read(t.Context(), third)
 	if err != nil {
 		t.Fatal(err)

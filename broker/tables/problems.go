@@ -30,7 +30,7 @@ const keepsRecords = "Until then, the topic takes records, and retention keeps t
 func (t *Tables) Problems() []problem.Problem {
 	now := time.Now()
 	out := slices.Concat(perCatalog(t.failing(now)), t.lagging(now), notices(t.all(), now), keyProblems(t.all(), now),
-		perCatalog(publicationFaults(t.all(), now)), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.placed.Load()))
+		perCatalog(publicationFaults(t.all(), now)), t.loads.problems(now), t.Final.problems(now), vendingProblems(t.opened.Load()))
 	t.backpressure.each(func(topic string, p *topicLimit) {
 		if p.logged {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("producers of topic %s are slowed, since its table does not keep up", topic),
@@ -80,7 +80,7 @@ func (t *Tables) lagging(now time.Time) (out []problem.Problem) {
 const noticeShown = 7 * 24 * time.Hour
 
 // notices returns a problem for each table with a recent commit.Notice.
-func notices(tables []*table, now time.Time) (out []problem.Problem) {
+func notices(tables []*tableWriter, now time.Time) (out []problem.Problem) {
 	for _, one := range tables {
 		if s, _ := one.loop.Status(); now.Sub(s.Notice.Since).Abs() < noticeShown {
 			out = append(out, problem.Problem{Cause: fmt.Sprintf("in table %s, %s", s.Table, s.Notice.Text),
@@ -91,7 +91,7 @@ func notices(tables []*table, now time.Time) (out []problem.Problem) {
 	return out
 }
 
-func (t *Tables) failing(now time.Time) (out []fault) {
+func (t *Tables) failing(now time.Time) (out []tableProblem) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.unstarted {
@@ -102,9 +102,9 @@ func (t *Tables) failing(now time.Time) (out []fault) {
 			p := problem.Problem{Cause: fmt.Sprintf("the work on table %s has not ended since %s", one.ident, since.UTC().Format(time.RFC3339)),
 				Remedy: "check that the bucket answers, and what engines have committed to the table; " +
 					"to end the work, set tidewater.iceberg.mode=disabled with tidewater.iceberg.allow.incomplete=true, and set both back. " + keepsRecords}
-			out = append(out, fault{Problem: p})
+			out = append(out, tableProblem{Problem: p})
 		} else if _, err := one.loop.Status(); err != nil {
-			out = append(out, fault{failure(one.ident, err), one.ident.String(), sharedFailure(one, err)})
+			out = append(out, tableProblem{failure(one.ident, err), one.ident.String(), sharedFailure(one, err)})
 		}
 	}
 	return out
@@ -129,8 +129,8 @@ func failure(ident catalog.Ident, err error) problem.Problem {
 
 // unstartable is the problem of a topic whose committer cannot start, or cannot use the topic's
 // properties.
-func unstartable(topic string, s *topicconfig.Iceberg, err error) fault {
-	f := fault{table: Ident(topic, s.Namespace).String()}
+func unstartable(topic string, s *topicconfig.Iceberg, err error) tableProblem {
+	f := tableProblem{table: Ident(topic, s.Namespace).String()}
 	change := "correct the topic's tidewater.iceberg properties with 'tidewater topic alter " + topic + "'"
 	if errors.Is(err, external.ErrNotAllowed) {
 		change = "correct the setting external-catalogs and restart the broker, or " + change

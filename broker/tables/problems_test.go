@@ -51,9 +51,9 @@ func TestRoundThatDoesNotEndHoldsUpNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		one := &table{id: id, ident: Ident("orders", "topics"), loop: testLoop(t, c), release: func() {}}
+		one := &tableWriter{id: id, ident: Ident("orders", "topics"), loop: testLoop(t, c), release: func() {}}
 		one.loop.Tick(time.Now())
-		tables := &Tables{cfg: Config{Log: slog.New(slog.DiscardHandler)}, topics: map[record.TopicID]*table{id: one},
+		tables := &Tables{cfg: Config{Log: slog.New(slog.DiscardHandler)}, topics: map[record.TopicID]*tableWriter{id: one},
 			ending: map[chan struct{}]catalog.Ident{}}
 		synctest.Wait()
 		if got := tables.failing(time.Now()); len(got) != 0 {

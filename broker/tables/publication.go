@@ -109,7 +109,7 @@ func (p *publication) due(next publishRun, pauseMin time.Duration) bool {
 }
 
 // publishIfDue starts a table's publication if it is due and the broker has room for it.
-func (o *others) publishIfDue(one *table, now time.Time) {
+func (o *externalCatalogs) publishIfDue(one *tableWriter, now time.Time) {
 	if o.t.cfg.Fenced() {
 		return
 	}
@@ -138,7 +138,7 @@ func (o *others) publishIfDue(one *table, now time.Time) {
 	p.done.Go(func() {
 		defer room.Release(1)
 		// Users write the metadata of tables.
-		err := guard.Call(func() error { return o.publisher(one.place, one.id, one.ident).Run(ctx, next.to) })
+		err := guard.Call(func() error { return o.publisher(one.warehouse, one.id, one.ident).Run(ctx, next.to) })
 		if p.end(next, err) && o.t.cfg.Running.Err() == nil {
 			o.t.cfg.Log.Warn("failed to publish a table; retrying", "table", one.ident.String(), "err", err)
 		}
@@ -177,21 +177,21 @@ func (p *publication) record(run publishRun, err error) (firstFailure bool) {
 	return firstFailure
 }
 
-func (o *others) publisher(p *place, topic record.TopicID, ident catalog.Ident) publish.Publisher {
+func (o *externalCatalogs) publisher(p *openedWarehouse, topic record.TopicID, ident catalog.Ident) publish.Publisher {
 	return publish.Publisher{Catalog: p.catalog, FS: p.files, Ident: ident, Owner: o.owner(topic), Now: time.Now,
 		Glue: func(name string) (*glue.Client, error) { return o.catalogs.Glue(name, ident.Namespace) }}
 }
 
 // unlist removes a deleted topic's table from Glue, before its files go. A failure does not hold up
 // the deletion.
-func (o *others) unlist(ctx context.Context, topic record.TopicID, ident catalog.Ident, meta icetable.Metadata) {
+func (o *externalCatalogs) unlist(ctx context.Context, topic record.TopicID, ident catalog.Ident, meta icetable.Metadata) {
 	from := meta.Properties()[publish.Property]
 	if from == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, unlistWait)
 	defer cancel()
-	if err := o.publisher(o.t.place(), topic, ident).Unlist(ctx, from); err != nil {
+	if err := o.publisher(o.t.warehouse(), topic, ident).Unlist(ctx, from); err != nil {
 		o.t.cfg.Log.Warn("failed to remove the table of a deleted topic from Glue; delete it there", "table", ident.String(), "err", err)
 	}
 }
@@ -207,7 +207,7 @@ func (p *publication) failing(now time.Time) (since time.Duration, to string, _ 
 	return now.Sub(p.failingSince), p.last.to, p.err
 }
 
-func publicationFaults(tables []*table, now time.Time) (out []fault) {
+func publicationFaults(tables []*tableWriter, now time.Time) (out []tableProblem) {
 	for _, one := range tables {
 		since, to, err := one.publication.failing(now)
 		if err == nil || since < publishGrace && !errors.Is(err, publish.ErrForeign) && !errors.Is(err, external.ErrNotAllowed) {
@@ -220,7 +220,7 @@ func publicationFaults(tables []*table, now time.Time) (out []fault) {
 			remedy = "correct the setting external-catalogs and restart the broker. If the topic is no longer published, " +
 				"delete the table in Glue, and remove the table property " + publish.Property
 		}
-		f := fault{table: one.ident.String()}
+		f := tableProblem{table: one.ident.String()}
 		f.Cause, f.Remedy = fmt.Sprintf("publishing table %s has failed: %v", one.ident, err), remedy
 		switch {
 		case errors.Is(err, publish.ErrForeign), errors.Is(err, catalog.ErrNoTable):
@@ -234,7 +234,7 @@ func publicationFaults(tables []*table, now time.Time) (out []fault) {
 	return out
 }
 
-func publicationDelays(tables []*table, now time.Time) (out []metrics.Sample) {
+func publicationDelays(tables []*tableWriter, now time.Time) (out []metrics.Sample) {
 	for _, one := range tables {
 		if since, _, err := one.publication.failing(now); err != nil {
 			out = append(out, metrics.Of(since.Seconds(), one.name))

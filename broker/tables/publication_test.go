@@ -12,10 +12,10 @@ import (
 
 // Each catalog that fails is one problem. A table with a fault of its own keeps its problem.
 func TestFailingPublicationsAreOneProblemPerCatalog(t *testing.T) {
-	var all []*table
+	var all []*tableWriter
 	now := time.Now()
 	fail := func(name, to string, err error) {
-		one := &table{ident: Ident(name, "topics")}
+		one := &tableWriter{ident: Ident(name, "topics")}
 		one.publication.record(publishRun{to: to, began: now.Add(-time.Minute)}, err)
 		all = append(all, one)
 	}

@@ -35,8 +35,9 @@ const (
 	callsMax = peer.CallsMaxDefault / 4
 )
 
-// stall says why waiting does not bring a table up to date. The zero value is a table that is.
-type stall struct {
+// stallReason says why waiting does not bring a table up to date. The zero value is a table that
+// is.
+type stallReason struct {
 	Kind  stallKind `json:"kind,omitempty"`
 	Cause string    `json:"cause,omitempty"`
 }
@@ -74,7 +75,7 @@ func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Dem
 	switch {
 	case err == nil:
 	case allowed:
-		s = stall{Kind: stallAllowed}
+		s = stallReason{Kind: stallAllowed}
 	default:
 		t.loads.failed.Add(1)
 		return fmt.Errorf("%w. If this lasts, see 'tidewater cluster status'", err)
@@ -84,12 +85,12 @@ func (t *Tables) freshen(ctx context.Context, topic *cluster.Topic, d commit.Dem
 }
 
 // catchUp has a topic's table committed, by whichever broker writes it. It retries until ctx ends.
-func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand) (stall, error) {
+func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand) (stallReason, error) {
 	var cause error
 	for {
 		topic := t.cfg.View().Topic(id)
 		if topic == nil || !t.cfg.Settings(topic).Iceberg.On() {
-			return stall{}, nil
+			return stallReason{}, nil
 		}
 		s, err := t.catchUpHere(ctx, id, d)
 		if writer := t.leader(topic, 0); errors.Is(err, errNoWriter) && writer >= 0 && writer != t.cfg.Node {
@@ -102,38 +103,38 @@ func (t *Tables) catchUp(ctx context.Context, id record.TopicID, d commit.Demand
 			cause = err
 		}
 		if loop.Sleep(ctx, writerPause) != nil {
-			return stall{}, cause
+			return stallReason{}, cause
 		}
 	}
 }
 
 var errNoWriter = errors.New("no broker writes the table at this moment, because partition 0 has no leader or has just got one")
 
-func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.Demand) (stall, error) {
+func (t *Tables) catchUpHere(ctx context.Context, id record.TopicID, d commit.Demand) (stallReason, error) {
 	t.mu.Lock()
 	running, fault := t.topics[id], t.unstarted[id].Cause
 	t.mu.Unlock()
 	switch {
 	case t.cfg.Fenced():
-		return stall{stallStopped, errFenced.Error()}, nil
+		return stallReason{stallStopped, errFenced.Error()}, nil
 	case running == nil && fault != "":
-		return stall{stallStopped, fault}, nil
+		return stallReason{stallStopped, fault}, nil
 	case running == nil:
-		return stall{}, errNoWriter
+		return stallReason{}, errNoWriter
 	}
 	switch err := running.loop.Freshen(ctx, d); {
 	case errors.Is(err, commit.ErrStopped):
-		return stall{stallStopped, err.Error()}, nil
+		return stallReason{stallStopped, err.Error()}, nil
 	case errors.Is(err, commit.ErrFailing):
-		return stall{stallFailing, err.Error()}, nil
+		return stallReason{stallFailing, err.Error()}, nil
 	case errors.Is(err, commit.ErrHeld):
-		return stall{stallHeld, err.Error()}, nil
+		return stallReason{stallHeld, err.Error()}, nil
 	default:
-		return stall{}, err
+		return stallReason{}, err
 	}
 }
 
-func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Topic, d commit.Demand) (s stall, err error) {
+func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Topic, d commit.Demand) (s stallReason, err error) {
 	if t.cfg.Network == nil {
 		return s, errNoWriter
 	}
@@ -152,7 +153,7 @@ func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Top
 		// an error of its handler is about the table: while that build starts, it knows no call at all.
 		_, err = rpc.Freshen.Ask(ctx, t.cfg.Network, writer, namesOf(t.tableOf(topic)))
 		if failed, ok := errors.AsType[*peer.Error](err); ok && failed.Code == peer.CodeFailed {
-			return stall{stallFailing, err.Error()}, nil
+			return stallReason{stallFailing, err.Error()}, nil
 		}
 		if err == nil {
 			return s, nil

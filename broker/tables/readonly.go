@@ -23,26 +23,26 @@ type ReadOnly struct {
 	ages atomic.Pointer[map[record.TopicID]tableAge]
 }
 
-// OpenReadOnly opens the catalog of a read replica. Of cfg it uses Log, Place, AwaitMove, Layout,
-// Security, Audit, View and Settings; Layout and View are the source's. log returns the offsets of
-// a partition on the replica, and false if it has none.
+// OpenReadOnly opens the catalog of a read replica. Of cfg it uses Log, Warehouse, AwaitMove,
+// Layout, Security, Audit, View and Settings; Layout and View are the source's. log returns the
+// offsets of a partition on the replica, and false if it has none.
 func OpenReadOnly(cfg Config, log func(record.PartitionID) (logio.Offsets, bool)) (*ReadOnly, error) {
-	writable := cfg.Place
-	cfg.Place = func() Place {
+	writable := cfg.Warehouse
+	cfg.Warehouse = func() Warehouse {
 		p := writable()
 		p.Store = objstore.NewReadOnly(p.Store, 0)
 		return p
 	}
 	r := &ReadOnly{t: &Tables{cfg: cfg, readOnly: true}, log: log}
 	var err error
-	if r.t.others, err = openOthers(r.t); err != nil {
+	if r.t.external, err = openExternalCatalogs(r.t); err != nil {
 		return nil, err
 	}
-	p, err := r.t.openPlace()
+	p, err := r.t.openWarehouse()
 	if err != nil {
 		return nil, err
 	}
-	r.t.placed.Store(p)
+	r.t.opened.Store(p)
 	r.ages.Store(&map[record.TopicID]tableAge{})
 	return r, nil
 }

@@ -10,15 +10,15 @@ import (
 	"tidewater/tiering/manifest"
 )
 
-// Restoring is what a restore does to the tables of a cluster. Its methods take the cluster's
+// Restorer is what a restore does to the tables of a cluster. Its methods take the cluster's
 // metadata as the bucket has them.
-type Restoring struct {
+type Restorer struct {
 	Bucket string // its URL
 	// Window is the least Rewind.RestoreWindow. RemovalTime is Rewind.RemovalTime.
 	Window, RemovalTime time.Duration
 }
 
-func (r Restoring) decode(metadata []byte) (*cluster.View, *objstore.Config, error) {
+func (r Restorer) decode(metadata []byte) (*cluster.View, *objstore.Config, error) {
 	v, err := cluster.DecodeView(metadata)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read cluster metadata: %w", err)
@@ -32,7 +32,7 @@ func (r Restoring) decode(metadata []byte) (*cluster.View, *objstore.Config, err
 
 // Fence takes the tables of every topic over from a broker that may still run: from then on it
 // commits nothing to them.
-func (r Restoring) Fence(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error {
+func (r Restorer) Fence(ctx context.Context, store objstore.Store, l manifest.Layout, metadata []byte) error {
 	v, bucket, err := r.decode(metadata)
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (r Restoring) Fence(ctx context.Context, store objstore.Store, l manifest.L
 }
 
 // Rewind returns the tables for a restore that may have to remove rows.
-func (r Restoring) Rewind(store objstore.Store, l manifest.Layout, metadata []byte) (*Rewind, error) {
+func (r Restorer) Rewind(store objstore.Store, l manifest.Layout, metadata []byte) (*Rewind, error) {
 	v, bucket, err := r.decode(metadata)
 	if err != nil {
 		return nil, err

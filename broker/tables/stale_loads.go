@@ -15,8 +15,8 @@ import (
 // staleShown is how long a load without the newest records stays a problem.
 const staleShown = time.Minute
 
-// loads counts the loads at this broker that did not get a table's newest records.
-type loads struct {
+// loadCounters counts the loads at this broker that did not get a table's newest records.
+type loadCounters struct {
 	failed, stale atomic.Int64
 
 	mu sync.Mutex
@@ -39,7 +39,7 @@ var staleCauses = map[stallKind]problem.Problem{
 		Remedy: "fix the other problems of these topics, and then remove tidewater.iceberg.allow.incomplete from them"},
 }
 
-func (l *loads) note(now time.Time, topic *cluster.Topic, s stall) {
+func (l *loadCounters) note(now time.Time, topic *cluster.Topic, s stallReason) {
 	if s.Kind != "" {
 		l.stale.Add(1)
 	}
@@ -54,7 +54,7 @@ func (l *loads) note(now time.Time, topic *cluster.Topic, s stall) {
 	}
 }
 
-func (l *loads) problems(now time.Time) (out []problem.Problem) {
+func (l *loadCounters) problems(now time.Time) (out []problem.Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	maps.DeleteFunc(l.last, func(_ string, load staleLoad) bool { return now.Sub(load.at) > staleShown })

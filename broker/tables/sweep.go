@@ -29,7 +29,7 @@ func (t *Tables) sweep(now time.Time) time.Duration {
 	pause := sweepPauseMax
 	for _, one := range t.all() {
 		pause = min(pause, one.loop.Tick(now).Sub(now))
-		t.others.publishIfDue(one, now)
+		t.external.publishIfDue(one, now)
 	}
 	return max(pause, sweepPauseMin)
 }

@@ -62,13 +62,13 @@ type Config struct {
 	// Scheduler runs all work of tables. Pacer makes rounds and merges yield to requests.
 	Scheduler *scheduler.Scheduler
 	Pacer     *pace.Pacer
-	Keys      Keys
+	Keys      KeyIndexConfig
 	// Tracer records the rounds; nil records none.
 	Tracer *tracing.Tracer
 
-	// Place returns the bucket in use. AwaitMove waits while a move pauses it, and reports whether a
-	// move was under way.
-	Place     func() Place
+	// Warehouse returns the bucket in use. AwaitMove waits while a move pauses it, and reports whether
+	// a move was under way.
+	Warehouse func() Warehouse
 	AwaitMove func(context.Context) bool
 	// Layout has the cluster's id and incarnation.
 	Layout manifest.Layout
@@ -101,12 +101,12 @@ type Config struct {
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
 	// Ends is what this broker knows of the bucket and of the tables of other brokers.
-	Ends Ends
+	Ends EndOffsets
 }
 
-// Ends is how far bucket and tables hold partitions, as far as this broker knows. All offsets are
-// exclusive ends, and 0 if nothing is known.
-type Ends struct {
+// EndOffsets is how far bucket and tables hold partitions, as far as this broker knows. All offsets
+// are exclusive ends, and 0 if nothing is known.
+type EndOffsets struct {
 	// Bucket and BucketStart return how far the bucket holds a partition, and which log start it
 	// has stored, whoever leads the partition.
 	Bucket, BucketStart func(record.PartitionID) record.Offset
@@ -126,20 +126,17 @@ type Ends struct {
 type Tables struct {
 	// Final guards the operations that take records from a table.
 	Final FinalCommit
-	// Elsewhere returns, by topic, the state in other catalogs of the tables that this broker writes or
-	// cannot start. It is nil on a read replica.
-	Elsewhere func() map[string]Elsewhere
 
-	leaders leaders
-	tasks   *tasks
-	others  *others
-	cfg     Config
-	placed  atomic.Pointer[place]
-	logs    Logs
-	large   *semaphore.Weighted // translate.Config.Large of all tables
-	lane    *pace.Lane          // of the rounds and merges of all tables
-	names   tableNames
-	forks   forkCache
+	leaders  leaderClient
+	tasks    *taskRunner
+	external *externalCatalogs
+	cfg      Config
+	opened   atomic.Pointer[openedWarehouse]
+	logs     Logs
+	large    *semaphore.Weighted // translate.Config.Large of all tables
+	lane     *pace.Lane          // of the rounds and merges of all tables
+	names    tableNames
+	forks    forkCache
 	// metadata is for the metadata of all tables that are written here.
 	metadata *fair.Limit
 	loaded   commit.Loaded
@@ -150,28 +147,28 @@ type Tables struct {
 	readOnly bool
 
 	backpressure backpressure
-	ages         ages
-	loads        loads
+	ages         lagAges
+	loads        loadCounters
 	// purgeRefused is when the bucket refused to delete the files of a dropped table, in Unix seconds.
 	purgeRefused atomic.Int64
 
 	mu     sync.Mutex
-	topics map[record.TopicID]*table
+	topics map[record.TopicID]*tableWriter
 	// unstarted has the tables that this broker should write and cannot start.
-	unstarted map[record.TopicID]fault
+	unstarted map[record.TopicID]tableProblem
 	// ending has a channel for each committer that was stopped, which is closed when it has ended.
 	ending map[chan struct{}]catalog.Ident
 }
 
-// table is one topic's committer.
-type table struct {
-	place *place
-	id    record.TopicID
-	topic *cluster.Topic // only Follow uses it
-	name  string         // of the topic
-	ident catalog.Ident
-	loop  *commit.Loop
-	lane  *pace.Lane
+// tableWriter is one topic's committer.
+type tableWriter struct {
+	warehouse *openedWarehouse
+	id        record.TopicID
+	topic     *cluster.Topic // only Follow uses it
+	name      string         // of the topic
+	ident     catalog.Ident
+	loop      *commit.Loop
+	lane      *pace.Lane
 	// external is the name of the catalog that has the table, or "" for the cluster's own.
 	external    string
 	files       tablefs.FS
@@ -183,23 +180,22 @@ type table struct {
 // Open opens the catalog in the bucket. Follow starts the committers.
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, large: semaphore.NewWeighted(1), writerCalls: fair.New(fair.Config{Max: callsMax}),
-		topics: map[record.TopicID]*table{}, metadata: newMetadataLimit(),
+		topics: map[record.TopicID]*tableWriter{}, metadata: newMetadataLimit(),
 		ending: map[chan struct{}]catalog.Ident{}}
 	t.backpressure.log, t.lane = cfg.Log, cfg.Pacer.Lane(pacing)
-	t.Final.t, t.leaders = t, leaders{t, fair.New(fair.Config{Max: callsMax})}
+	t.Final.t, t.leaders = t, leaderClient{t, fair.New(fair.Config{Max: callsMax})}
 	t.tasks = newTasks(t)
 	t.forks = newForkCache(cfg.Forks)
 	t.logs = Logs{Replica: cfg.Replica, BucketEnd: cfg.Ends.OfLeader, Remote: t.remote}
 	var err error
-	if t.others, err = openOthers(t); err != nil {
+	if t.external, err = openExternalCatalogs(t); err != nil {
 		return nil, err
 	}
-	t.Elsewhere = t.others.states
-	p, err := t.openPlace()
+	p, err := t.openWarehouse()
 	if err != nil {
 		return nil, err
 	}
-	t.placed.Store(p)
+	t.opened.Store(p)
 	t.keys, err = openKeys(&t.cfg)
 	return t, err
 }
@@ -214,12 +210,12 @@ func (t *Tables) Handle(n *peer.Network) {
 }
 
 // Catalog returns the catalog in the bucket that is in use.
-func (t *Tables) Catalog() *server.Server { return t.place().catalog }
+func (t *Tables) Catalog() *server.Server { return t.warehouse().catalog }
 
 // Follow starts, configures and stops committers until they match the view. It has one caller. It
 // waits for no committer, so a table that hangs holds up no other.
 func (t *Tables) Follow(_ context.Context, v *cluster.View) {
-	unstarted := map[record.TopicID]fault{}
+	unstarted := map[record.TopicID]tableProblem{}
 	for _, topic := range v.Topics() {
 		s := t.cfg.Settings(topic)
 		if !s.Iceberg.On() || s.ReadReplica != "" || !t.logs.Writes(topic.ID) {
@@ -244,13 +240,13 @@ func (t *Tables) Follow(_ context.Context, v *cluster.View) {
 }
 
 // all returns the tables that are written here.
-func (t *Tables) all() []*table {
+func (t *Tables) all() []*tableWriter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Collect(maps.Values(t.topics))
 }
 
-func (t *Tables) get(id record.TopicID) *table {
+func (t *Tables) get(id record.TopicID) *tableWriter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.topics[id]
@@ -262,8 +258,8 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 	if err != nil {
 		return err
 	}
-	p, ident, running := t.place(), Ident(topic.Name, s.Iceberg.Namespace), t.get(topic.ID)
-	if running != nil && (running.place != p || running.ident.String() != ident.String() || running.external != s.Iceberg.Catalog) {
+	p, ident, running := t.warehouse(), Ident(topic.Name, s.Iceberg.Namespace), t.get(topic.ID)
+	if running != nil && (running.warehouse != p || running.ident.String() != ident.String() || running.external != s.Iceberg.Catalog) {
 		t.stop(topic.ID) // the bucket has moved, or the topic has another namespace or catalog
 	} else if running != nil {
 		running.loop.SetTargetLag(s.Iceberg.TargetLag) // the cluster's default may have changed
@@ -276,9 +272,9 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 		running.loop.Tick(time.Now())
 		return nil
 	}
-	started := &table{place: p, id: topic.ID, topic: topic, name: topic.Name, ident: ident, lane: t.lane, external: s.Iceberg.Catalog}
+	started := &tableWriter{warehouse: p, id: topic.ID, topic: topic, name: topic.Name, ident: ident, lane: t.lane, external: s.Iceberg.Catalog}
 	started.publication.configure(&s.Iceberg)
-	c, err := newCommitter(t, started, want)
+	c, err := t.newCommitter(started, want)
 	if err != nil {
 		return fmt.Errorf("open table %s: %w", ident, err)
 	}
@@ -298,11 +294,11 @@ func (t *Tables) start(topic *cluster.Topic, s *topicconfig.Settings) error {
 }
 
 // newCommitter returns the committer of a table, and sets the table's files and release.
-func newCommitter(t *Tables, of *table, want commit.Topic) (*commit.Committer, error) {
-	id, p := of.id, of.place
+func (t *Tables) newCommitter(of *tableWriter, want commit.Topic) (*commit.Committer, error) {
+	id, p := of.id, of.warehouse
 	cfg := commit.Config{
 		Config: snapshot.Config{
-			Catalog: p.catalog, FS: p.files, Ident: of.ident, Owner: t.others.owner(id),
+			Catalog: p.catalog, FS: p.files, Ident: of.ident, Owner: t.external.owner(id),
 			Sources:   func() []translate.Source { return t.sources(id) },
 			Translate: translate.Config{Large: t.large, Step: of.step},
 			MayHave: func(ctx context.Context, name catalog.Ident, other record.TopicID) error {
@@ -315,7 +311,7 @@ func newCommitter(t *Tables, of *table, want commit.Topic) (*commit.Committer, e
 			Forks: func(ctx context.Context, incarnation uint64) (map[int32]history.Fork, bool, error) {
 				return t.forks.of(ctx, id, incarnation)
 			},
-			Origin:        func(ctx context.Context) (*history.Origin, error) { return origins{p, t.cfg.Layout}.of(ctx, id) },
+			Origin:        func(ctx context.Context) (*history.Origin, error) { return originReader{p, t.cfg.Layout}.of(ctx, id) },
 			LeaderOffsets: t.logs.LeaderOffsets,
 		},
 		Maintain: maintain.Config{OtherFolders: p.catalog.OtherFolders},
@@ -324,7 +320,7 @@ func newCommitter(t *Tables, of *table, want commit.Topic) (*commit.Committer, e
 		Keys:      t.keys, BucketEnd: t.cfg.Ends.Bucket, BucketStart: t.cfg.Ends.BucketStart,
 	}
 	if of.external != "" {
-		session, err := t.others.session(id, of.external, of.ident, t.others.mayWrite)
+		session, err := t.external.session(id, of.external, of.ident, t.external.mayWrite)
 		if err != nil {
 			return nil, err
 		}
@@ -353,7 +349,7 @@ func (t *Tables) sources(id record.TopicID) []translate.Source {
 }
 
 // step lets the table's work pause for requests, unless a query waits for that work.
-func (t *table) step(ctx context.Context, bytes int) error {
+func (t *tableWriter) step(ctx context.Context, bytes int) error {
 	if t.loop.ReadersWait() {
 		return nil
 	}
@@ -427,7 +423,7 @@ func (t *Tables) Pin(id record.PartitionID) (record.Offset, bool) {
 
 // ends returns how far the table is with each partition of its topic, and nil while that is
 // unknown.
-func (t *table) ends() map[int32]snapshot.Mark {
+func (t *tableWriter) ends() map[int32]snapshot.Mark {
 	status, _ := t.loop.Status() // the offsets hold, whatever the last round's error was
 	return EndsOf(&status.Offsets, t.id)
 }

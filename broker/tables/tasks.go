@@ -34,20 +34,20 @@ const (
 	translateCallsMax, mergeCallsMax = 24, 8
 )
 
-// tasks runs the tasks of busy tables: those of this broker's tables anywhere, and those of any
-// table here.
-type tasks struct {
+// taskRunner runs the tasks of busy tables: those of this broker's tables anywhere, and those of
+// any table here.
+type taskRunner struct {
 	t                          *Tables
 	translateCalls, mergeCalls *semaphore.Weighted
 	done                       atomic.Int64 // here
 }
 
-func newTasks(t *Tables) *tasks {
-	return &tasks{t: t, translateCalls: semaphore.NewWeighted(translateCallsMax), mergeCalls: semaphore.NewWeighted(mergeCallsMax)}
+func newTasks(t *Tables) *taskRunner {
+	return &taskRunner{t: t, translateCalls: semaphore.NewWeighted(translateCallsMax), mergeCalls: semaphore.NewWeighted(mergeCallsMax)}
 }
 
 // spread returns the commit.Spread of a table.
-func (s *tasks) spread(of *table) commit.Spread {
+func (s *taskRunner) spread(of *tableWriter) commit.Spread {
 	return commit.Spread{Node: s.t.cfg.Node, Bytes: spreadBytes, Cores: runtime.GOMAXPROCS(0),
 		Leader: func(id record.PartitionID) int32 {
 			v := s.t.cfg.View()
@@ -68,7 +68,7 @@ func (s *tasks) spread(of *table) commit.Spread {
 	}
 }
 
-func (s *tasks) run(ctx context.Context, a *commit.Assignment) (err error) {
+func (s *taskRunner) run(ctx context.Context, a *commit.Assignment) (err error) {
 	if a.Node == s.t.cfg.Node {
 		a.Output, err = s.runHere(ctx, &a.Task)
 		return err
@@ -98,7 +98,7 @@ func (s *tasks) run(ctx context.Context, a *commit.Assignment) (err error) {
 }
 
 // answer answers rpc.TableTask.
-func (s *tasks) answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
+func (s *taskRunner) answer(ctx context.Context, _ int32, request []byte) ([]byte, error) {
 	var task commit.Task
 	// Users write the schemas in it.
 	if err := guard.Call(func() error { return json.Unmarshal(request, &task) }); err != nil {
@@ -112,7 +112,7 @@ func (s *tasks) answer(ctx context.Context, _ int32, request []byte) ([]byte, er
 }
 
 // runHere runs a task as a job of this broker's scheduler, in which tables take turns.
-func (s *tasks) runHere(ctx context.Context, task *commit.Task) (out commit.Output, err error) {
+func (s *taskRunner) runHere(ctx context.Context, task *commit.Task) (out commit.Output, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.t.cfg.Running, cancel)()
@@ -136,7 +136,7 @@ func (s *tasks) runHere(ctx context.Context, task *commit.Task) (out commit.Outp
 	return out, err
 }
 
-func (s *tasks) worker(task *commit.Task) (commit.Worker, error) {
+func (s *taskRunner) worker(task *commit.Task) (commit.Worker, error) {
 	t := s.t
 	topic := t.cfg.View().Topic(task.Topic)
 	if topic == nil {
@@ -145,7 +145,7 @@ func (s *tasks) worker(task *commit.Task) (commit.Worker, error) {
 	want, err := rowsOf(new(t.cfg.Settings(topic)), t.cfg.Schemas)
 	w := commit.Worker{
 		Owner: snapshot.Owner{Topic: topic.ID, Incarnation: uint64(t.cfg.Layout.Incarnation)}, Topic: want, Random: rand.Uint64,
-		Translate: translate.Config{FS: t.place().files, Log: t.cfg.Log, Large: t.large}, Pace: commit.HalfSpeed(time.Now),
+		Translate: translate.Config{FS: t.warehouse().files, Log: t.cfg.Log, Large: t.large}, Pace: commit.HalfSpeed(time.Now),
 		Source: func(n int32) translate.Source {
 			return t.logs.Source(record.PartitionID{Topic: topic.ID, Partition: n})
 		},

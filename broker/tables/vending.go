@@ -1,17 +1,13 @@
 package tables
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	iceview "github.com/apache/iceberg-go/view"
-
 	"tidewater/broker/auditlog"
-	"tidewater/catalog"
 	"tidewater/catalog/server"
 	"tidewater/catalog/vend"
 	"tidewater/internal/clientnet"
@@ -20,8 +16,8 @@ import (
 	"tidewater/internal/observe/problem"
 )
 
-// vending is how a catalog gives engines access to the files of single tables.
-type vending struct {
+// credentialVending is how a catalog gives engines access to the files of single tables.
+type credentialVending struct {
 	// sessions and signer are nil if catalog-credentials omits them, or if fault says why not.
 	sessions *vend.Sessions
 	signer   *vend.Signer
@@ -29,7 +25,7 @@ type vending struct {
 }
 
 // delegate applies catalog-credentials to the configuration of a catalog.
-func delegate(cfg *server.Config, p *Place) (v vending) {
+func delegate(cfg *server.Config, p *Warehouse) (v credentialVending) {
 	e, bucket, warehouse := &p.Engines, p.Bucket, strings.Trim(cfg.Prefix, "/")
 	bucket.AccessKey, bucket.SecretKey = e.BrokerAccessKey, e.BrokerSecretKey
 	if slices.Contains(e.Settings.CatalogCredentials, credentialsSTS) {
@@ -60,7 +56,7 @@ func auditAccess(log *auditlog.Log) func(*http.Request, server.Delegated) error 
 }
 
 // status returns the zero value for a way that is off.
-func (v vending) status() (sessions, signatures vend.Status) {
+func (v credentialVending) status() (sessions, signatures vend.Status) {
 	if v.sessions != nil {
 		sessions = v.sessions.Status()
 	}
@@ -78,12 +74,12 @@ func vendingMetrics(tables func() *Tables) metrics.Collector {
 	return metrics.Collector{
 		metrics.Counters("catalog_sessions_total", "New sessions for engines, with catalog-credentials=sts. refused: a user has requested too many, "+
 			"or no policy can name the folder. failed: STS or the store has failed.", "outcome", func() []metrics.Sample {
-			sessions, _ := tables().placed.Load().vending.status()
+			sessions, _ := tables().opened.Load().vending.status()
 			return samples(sessions)
 		}),
 		metrics.Counters("catalog_signatures_total", "Requests of a table's readers and writers for a signature, with catalog-credentials=sign. "+
 			"refused: a rule forbids it. failed: the store or the broker's keys have failed.", "outcome", func() []metrics.Sample {
-			_, signatures := tables().placed.Load().vending.status()
+			_, signatures := tables().opened.Load().vending.status()
 			return samples(signatures)
 		}),
 	}
@@ -99,7 +95,7 @@ var stsRemedies = map[string]string{
 }
 
 // vendingProblems returns why engines get no access to tables, or cannot write.
-func vendingProblems(p *place) (out []problem.Problem) {
+func vendingProblems(p *openedWarehouse) (out []problem.Problem) {
 	const ends = ". This problem ends with the next success, or 10 minutes after the last failure"
 	add := func(holds bool, remedy, cause string, args ...any) {
 		if holds {
@@ -119,20 +115,7 @@ func vendingProblems(p *place) (out []problem.Problem) {
 }
 
 // Problems returns why engines get no access to tables.
-func (r *ReadOnly) Problems() []problem.Problem { return vendingProblems(r.t.placed.Load()) }
-
-// Browser shows the catalog to the console. It checks no ACL.
-type Browser struct{ Tables *Tables }
-
-// Views returns all views, as server.Server.AllViews does.
-func (b *Browser) Views(ctx context.Context) ([]catalog.Ident, error) {
-	return b.Tables.place().catalog.AllViews(ctx)
-}
-
-// View returns the metadata of a view, or nil if there is none.
-func (b *Browser) View(ctx context.Context, ident catalog.Ident) (iceview.Metadata, error) {
-	return b.Tables.place().catalog.LoadView(ctx, ident)
-}
+func (r *ReadOnly) Problems() []problem.Problem { return vendingProblems(r.t.opened.Load()) }
 
 // VendsKeys reports whether engines get keys for single tables.
-func (b *Browser) VendsKeys() bool { return b.Tables.place().vending.sessions != nil }
+func (t *Tables) VendsKeys() bool { return t.warehouse().vending.sessions != nil }

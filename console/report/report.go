@@ -84,7 +84,8 @@ type Report struct {
 	Bucket    *Bucket    `json:"bucket,omitempty"`
 }
 
-// Elsewhere is a table in an external catalog, or its publication to Glue: see tables.Elsewhere.
+// Elsewhere is a table in an external catalog, or its publication to Glue: see
+// tables.ExternalState.
 type Elsewhere struct {
 	Table     string    `json:"table,omitempty"`
 	Error     string    `json:"error,omitempty"`

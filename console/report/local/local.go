@@ -165,10 +165,10 @@ func (b *Broker) Throttled() (all []report.Consumer) {
 // Elsewhere implements report.Config.Elsewhere.
 func (b *Broker) Elsewhere(topic string) map[string]report.Elsewhere {
 	all := map[string]report.Elsewhere{}
-	if b.Tables == nil || b.Tables.Elsewhere == nil {
+	if b.Tables == nil {
 		return all
 	}
-	for name, e := range b.Tables.Elsewhere() {
+	for name, e := range b.Tables.ExternalStates() {
 		if topic == "" || name == topic {
 			all[name] = report.Elsewhere(e)
 		}

@@ -19,8 +19,8 @@ import (
 	"tidewater/internal/topicconfig"
 )
 
-// others connects the tables of a broker with its external catalogs.
-type others struct {
+// externalCatalogs connects the tables of a broker with its external catalogs.
+type externalCatalogs struct {
 	t        *Tables
 	catalogs *external.Catalogs
 	// publishing has room for the publications that may run at once, by catalog. So one that hangs
@@ -28,17 +28,17 @@ type others struct {
 	publishing map[string]*semaphore.Weighted
 }
 
-func openOthers(t *Tables) (*others, error) {
+func openExternalCatalogs(t *Tables) (*externalCatalogs, error) {
 	catalogs, err := external.Open(t.cfg.External)
 	publishing := map[string]*semaphore.Weighted{"": semaphore.NewWeighted(publishingMax)}
 	for _, e := range t.cfg.External {
 		publishing[e.Name] = semaphore.NewWeighted(publishingMax)
 	}
-	return &others{t: t, catalogs: catalogs, publishing: publishing}, err
+	return &externalCatalogs{t: t, catalogs: catalogs, publishing: publishing}, err
 }
 
-func (o *others) owner(topic record.TopicID) snapshot.Owner {
-	return snapshot.Owner{Topic: topic, Incarnation: uint64(o.t.cfg.Layout.Incarnation)}
+func (x *externalCatalogs) owner(topic record.TopicID) snapshot.Owner {
+	return snapshot.Owner{Topic: topic, Incarnation: uint64(x.t.cfg.Layout.Incarnation)}
 }
 
 func ownedBy(meta icetable.Metadata, topic record.TopicID) bool {
@@ -49,45 +49,45 @@ func ownedBy(meta icetable.Metadata, topic record.TopicID) bool {
 var errFenced = errors.New("a restored or promoted cluster has taken the table over")
 
 // mayWrite stops this cluster's commits before its successor has fenced it in each catalog.
-func (o *others) mayWrite() error {
-	if o.t.cfg.Fenced() {
+func (x *externalCatalogs) mayWrite() error {
+	if x.t.cfg.Fenced() {
 		return errFenced
 	}
 	return nil
 }
 
 // session starts a topic's session in a catalog. With a nil mayWrite it only reads.
-func (o *others) session(topic record.TopicID, name string, ident catalog.Ident, mayWrite func() error) (*external.Session, error) {
+func (x *externalCatalogs) session(topic record.TopicID, name string, ident catalog.Ident, mayWrite func() error) (*external.Session, error) {
 	// The other catalog chooses a table's location. Reserved keeps it away from this cluster's objects.
-	return o.catalogs.Session(external.SessionConfig{Catalog: name, Namespace: ident.Namespace, Reserved: o.t.place().files.Root,
+	return x.catalogs.Session(external.SessionConfig{Catalog: name, Namespace: ident.Namespace, Reserved: x.t.warehouse().files.Root,
 		Owns: func(meta icetable.Metadata) bool { return ownedBy(meta, topic) }, MayWrite: mayWrite})
 }
 
-// view is a topic's table for a reader, with the catalog and the store that have it.
-type view struct {
+// loadedTable is a topic's table for a reader, with the catalog and the store that have it.
+type loadedTable struct {
 	table   *catalog.Table
 	catalog catalog.Catalog
 	files   tablefs.FS
 	session *external.Session // nil in the cluster's own catalog
 }
 
-// view loads a topic's table from whichever catalog has it. The error is catalog.ErrNoTable if
+// loadTable loads a topic's table from whichever catalog has it. The error is catalog.ErrNoTable if
 // the topic has no table yet.
-func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err error) {
-	p, ident := o.t.place(), o.t.tableOf(topic)
-	if name := o.t.cfg.Settings(topic).Iceberg.Catalog; name != "" {
-		session, err := o.session(topic.ID, name, ident, nil)
+func (x *externalCatalogs) loadTable(ctx context.Context, topic *cluster.Topic) (v *loadedTable, err error) {
+	p, ident := x.t.warehouse(), x.t.tableOf(topic)
+	if name := x.t.cfg.Settings(topic).Iceberg.Catalog; name != "" {
+		session, err := x.session(topic.ID, name, ident, nil)
 		if err != nil {
 			return nil, err
 		}
 		// There the table's name may have a number, so it is found by its owner.
-		v = &view{catalog: session, files: session.Files(), session: session}
+		v = &loadedTable{catalog: session, files: session.Files(), session: session}
 		if v.table, err = commit.FindExternal(ctx, session, ident, topic.ID); err != nil {
 			return nil, err
 		}
 		return v, nil
 	}
-	v = &view{catalog: p.catalog, files: p.files}
+	v = &loadedTable{catalog: p.catalog, files: p.files}
 	if v.table, err = p.catalog.LoadTable(ctx, ident); err != nil {
 		return nil, fmt.Errorf("load table %s: %w", ident, err)
 	}
@@ -99,8 +99,8 @@ func (o *others) view(ctx context.Context, topic *cluster.Topic) (v *view, err e
 }
 
 // list implements server.Config.ExternalTables.
-func (o *others) list() (all []server.ExternalTable) {
-	view := o.t.cfg.View()
+func (x *externalCatalogs) list() (all []server.ExternalTable) {
+	view := x.t.cfg.View()
 	if view == nil { // a read replica has not read its source's metadata yet
 		return nil
 	}
@@ -109,7 +109,7 @@ func (o *others) list() (all []server.ExternalTable) {
 		if topic.Configs[topicconfig.TableCatalog] == "" {
 			continue
 		}
-		if s := o.t.cfg.Settings(topic).Iceberg; s.On() {
+		if s := x.t.cfg.Settings(topic).Iceberg; s.On() {
 			all = append(all, server.ExternalTable{Ident: Ident(topic.Name, s.Namespace), Catalog: s.Catalog})
 		}
 	}
@@ -118,8 +118,8 @@ func (o *others) list() (all []server.ExternalTable) {
 
 // load implements server.Config.External. It passes on none of the broker's credentials, since they
 // can write.
-func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, error) {
-	t := o.t
+func (x *externalCatalogs) load(ctx context.Context, on server.Load) (*catalog.Table, error) {
+	t := x.t
 	// Without a table and without an error, the cluster's own catalog answers the load.
 	name := t.topicNamed(on.Ident())
 	if name == "" { // also on a read replica that has no view yet
@@ -134,14 +134,14 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 	if on.Table != first && !commit.NamesDeadLetters(on.Table, t.tableOf(topic), topic.ID) {
 		return nil, fmt.Errorf("%w: %s", catalog.ErrNoTable, on.Ident())
 	}
-	if err := o.reaches(topic); err != nil {
+	if err := x.reaches(topic); err != nil {
 		return nil, err
 	}
 	// Commit first and load afterwards, so that the client gets each record that was acked before.
 	if err := t.freshen(ctx, topic, commit.Demand{User: on.User}); err != nil {
 		return nil, fmt.Errorf("%w: the table did not get its topic's newest records: %s", catalog.ErrUnavailable, err.Error())
 	}
-	v, err := o.view(ctx, topic)
+	v, err := x.loadTable(ctx, topic)
 	// The name of the dead letters follows from the table's real name, with its number.
 	if err == nil && on.Table != first {
 		v.table, err = snapshot.DeadLetters(ctx, v.catalog, v.table.Ident, topic.ID)
@@ -160,13 +160,13 @@ func (o *others) load(ctx context.Context, on server.Load) (*catalog.Table, erro
 }
 
 // reaches returns an error if this broker never contacts the external catalog of a topic.
-func (o *others) reaches(topic *cluster.Topic) error {
-	s := o.t.cfg.Settings(topic).Iceberg
-	if o.t.readOnly {
+func (x *externalCatalogs) reaches(topic *cluster.Topic) error {
+	s := x.t.cfg.Settings(topic).Iceberg
+	if x.t.readOnly {
 		return fmt.Errorf("%w: the table is in catalog %s, which a read replica does not contact; "+
 			"read it there, or through the source cluster", catalog.ErrInvalid, s.Catalog)
 	}
-	if err := o.t.cfg.External.Allow(external.REST, s.Catalog, s.Namespace); err != nil {
+	if err := x.t.cfg.External.Allow(external.REST, s.Catalog, s.Namespace); err != nil {
 		return fmt.Errorf("%w: the table is in catalog %s: %w", catalog.ErrInvalid, s.Catalog, err)
 	}
 	return nil

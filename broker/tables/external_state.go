@@ -7,8 +7,8 @@ import (
 	"tidewater/catalog/glue"
 )
 
-// Elsewhere is the state of a table that is in an external catalog, or is published to Glue.
-type Elsewhere struct {
+// ExternalState is the state of a table that is in an external catalog, or is published to Glue.
+type ExternalState struct {
 	// Table is its name there, or empty if that is unknown.
 	Table string
 	// Error says why the last commit or publication there has failed, or is empty.
@@ -18,11 +18,12 @@ type Elsewhere struct {
 	Published time.Time
 }
 
-// states implements Tables.Elsewhere.
-func (o *others) states() map[string]Elsewhere {
-	t, all := o.t, map[string]Elsewhere{}
+// ExternalStates returns, by topic, the state in other catalogs of the tables that this broker
+// writes or cannot start.
+func (t *Tables) ExternalStates() map[string]ExternalState {
+	all := map[string]ExternalState{}
 	for _, one := range t.all() {
-		if e, ok := one.elsewhere(); ok {
+		if e, ok := one.externalState(); ok {
 			all[one.name] = e
 		}
 	}
@@ -31,13 +32,13 @@ func (o *others) states() map[string]Elsewhere {
 	defer t.mu.Unlock()
 	for id, f := range t.unstarted {
 		if topic := view.Topic(id); topic != nil && f.shared != "" {
-			all[topic.Name] = Elsewhere{Error: f.Cause}
+			all[topic.Name] = ExternalState{Error: f.Cause}
 		}
 	}
 	return all
 }
 
-func (t *table) elsewhere() (e Elsewhere, ok bool) {
+func (t *tableWriter) externalState() (e ExternalState, ok bool) {
 	status, err := t.loop.Status()
 	p := &t.publication
 	p.mu.Lock()
