@@ -36,14 +36,14 @@ func (s *Server) topicAfter(old *entry, m table.Metadata) string {
 	return s.cfg.TopicOf(m)
 }
 
-// ownerOf returns the id of the last topic in the property tidewater.offsets, as text
+// ownerOf returns the id of the topic in the property tidewater.offsets, as text
 // (docs/formats/table.md).
 func ownerOf(m table.Metadata) string {
 	words := strings.SplitN(m.Properties()[catalog.PropertyOffsets], " ", 4)
 	if len(words) < 3 {
 		return ""
 	}
-	id, _, _ := strings.Cut(words[2][strings.LastIndexByte(words[2], ',')+1:], "@")
+	id, _, _ := strings.Cut(words[2], "@")
 	return id
 }
 
