@@ -12,6 +12,7 @@ import (
 	"tidewater/console/report/local"
 	"tidewater/console/watch"
 	"tidewater/internal/clientnet"
+	"tidewater/recovery/mount"
 )
 
 // consoleCallsMax limits the calls for reports and problems that the console has in progress to
@@ -83,10 +84,27 @@ func (b *Broker) newReports(network rpc.Network, watcher *watch.Watcher) *report
 	}
 	return report.New(report.Config{
 		Node: b.cfg.NodeID, Started: b.began, Network: network, Others: b.member.Others,
-		Dirs: b.partitions.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests, Jobs: b.mounts.Reported,
+		Dirs: b.partitions.Moves.Describe, Metrics: b.metrics(), Requests: b.took.Requests, Jobs: reportedJobs(b.mounts),
 		Partitions: own.Partitions, Time: own.Time, Awaited: own.Awaited, Readings: own.Readings, Throttled: own.Throttled, Elsewhere: own.Elsewhere,
 		WatchedLag: func() (float64, bool) { return watcher.Lag(b.ClusterID()) },
 	})
+}
+
+// reportedJobs lists the jobs of s for the console, without those that change nothing. s may be
+// nil.
+func reportedJobs(s *mount.Service) func() []report.Job {
+	return func() (all []report.Job) {
+		if s == nil {
+			return nil
+		}
+		for _, j := range s.Jobs() {
+			if r := j.Request; r.Action != mount.List && !r.DryRun {
+				all = append(all, report.Job{Began: j.Began, Action: string(r.Action), Topic: r.Topic, As: r.As,
+					Step: j.State.Step, Done: j.State.Done, Error: j.State.Error})
+			}
+		}
+		return all
+	}
 }
 
 // attachConsole completes c with the parts of the broker, and lets the console show it.
