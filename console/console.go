@@ -24,6 +24,7 @@ import (
 	"tidewater/internal/observe/loglimit"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema"
+	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
 
@@ -109,6 +110,8 @@ type Cluster struct {
 	Proxy string
 	// Schemas answers a GET request to the schema registry.
 	Schemas func(ctx context.Context, path string) (schema.Answer, error)
+	// SchemaCache has the compiled schemas of the broker.
+	SchemaCache *serde.Cache
 	// CheckSchema asks the registry whether a subject would accept the schema in body.
 	CheckSchema func(ctx context.Context, subject string, body []byte) (schema.Answer, error)
 	// Connect has a client for each Kafka Connect cluster.

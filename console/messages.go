@@ -69,7 +69,7 @@ type messageRow struct {
 // shownValue is a key or value, or its start.
 type shownValue struct {
 	Format   decode.Format
-	SchemaID int32
+	SchemaID string
 	Problem  string
 	Spans    []decode.Span
 	Whole    bool

@@ -3,8 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -16,6 +14,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/schema"
 	"tidewater/schema/decode"
+	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
 
@@ -62,7 +61,7 @@ func (v *visit) messageReader(topic string, q *messageQuery) (*messageReader, er
 	if err != nil {
 		return nil, err
 	}
-	return &messageReader{v: v, q: q, topic: topic, log: log, decoder: decode.New(v.schemaSources)}, nil
+	return &messageReader{v: v, q: q, topic: topic, log: log, decoder: decode.New(v.loadSchema)}, nil
 }
 
 // fromOtherSite reports whether another site has made the browser load this address. That site
@@ -72,18 +71,10 @@ func (v *visit) fromOtherSite() bool {
 	return site == "cross-site" || site == "same-site"
 }
 
-// schemaSources is a decode.Lookup.
-func (v *visit) schemaSources(_ context.Context, id int32) (s schema.Sources, err error) {
-	a, err := v.schemas(fmt.Sprintf("/schemas/ids/%d/sources", id))
-	switch {
-	case err != nil:
-		return s, err
-	case a.Status == http.StatusNotFound:
-		return s, errors.New("the schema registry has no such schema")
-	case a.Status != http.StatusOK:
-		return s, fmt.Errorf("the schema registry answers %d: %s", a.Status, a.Body)
-	}
-	return s, json.Unmarshal(a.Body, &s)
+// loadSchema is a decode.Lookup. Load asks the registry before it reads the cache, and that request
+// checks the visitor's rights.
+func (v *visit) loadSchema(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
+	return v.cluster.SchemaCache.Load(ctx, func(_ context.Context, path string) (schema.Answer, error) { return v.schemas(path) }, ref)
 }
 
 // read reads a page, and passes it to use before the visitor's turn ends.
@@ -126,7 +117,7 @@ func (m *messageReader) startFilter() error {
 }
 
 func (m *messageReader) decode(r *browse.Record) (key, value decode.Value) {
-	return m.decoder.DecodeKey(m.v.ctx, r.Key, m.q.Key), m.decoder.Decode(m.v.ctx, r.Value, m.q.Value)
+	return m.decoder.DecodeKey(m.v.ctx, serde.Key(&r.Record), m.q.Key), m.decoder.Decode(m.v.ctx, serde.Value(&r.Record), m.q.Value)
 }
 
 // match is a browse.Query.Match: the text must occur, and the filter must agree.

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 
@@ -16,21 +15,21 @@ const errAvro = flaw("does not fit its Avro schema")
 
 // avro reads a value of type t, and masks it.
 func (d *decoder) avro(name string, t *avro.Type, p place, depth int) error {
-	from := d.at
+	from := d.At
 	if p.removed() {
 		// Avro cannot leave out a field, so it gets an empty value.
 		if err := d.avro(name, t, place{}, depth); err != nil {
 			return err
 		}
-		if d.cut(from, d.at); !d.avroEmpty(t, 0) {
+		if d.cut(from, d.At); !d.avroEmpty(t, 0) {
 			d.refuse(p.hit)
 		}
 		return nil
 	}
 	switch t.Kind {
 	case "union":
-		i, ok := d.long()
-		if !ok || i < 0 || i >= int64(len(t.Branches)) {
+		i, ok := d.AvroBranch(len(t.Branches))
+		if !ok {
 			return errAvro
 		}
 		return d.avro(name, t.Branches[i], p, depth)
@@ -48,7 +47,7 @@ func (d *decoder) avro(name string, t *avro.Type, p place, depth int) error {
 	if err := d.avroScalar(name, t); err != nil || p.hit == nil || t.Kind == "null" {
 		return err
 	}
-	if d.cut(from, d.at); !d.avroMasked(t, p.hit, d.nodes[len(d.nodes)-1].text) {
+	if d.cut(from, d.At); !d.avroMasked(t, p.hit, d.nodes[len(d.nodes)-1].text) {
 		d.refuse(p.hit)
 	}
 	return nil
@@ -57,7 +56,7 @@ func (d *decoder) avro(name string, t *avro.Type, p place, depth int) error {
 func (d *decoder) avroRecord(name string, t *avro.Type, p place, depth int) error {
 	at, err := d.open(name, objectNode, depth)
 	for i := 0; i < len(t.Fields) && err == nil; i++ {
-		f := &t.Fields[i]
+		f := t.Fields[i]
 		err = d.avro(f.Name, f.Type, d.masker.enter(p, f.Name, f.Aliases...), depth+1)
 	}
 	if err == nil {
@@ -73,17 +72,23 @@ func (d *decoder) avroBlocks(name string, kind nodeKind, element *avro.Type, p p
 		return err
 	}
 	for {
-		count, end, ok := d.avroBlock(p.masked())
+		from := d.At
+		count, end, ok := d.AvroBlock()
 		if !ok {
 			return errAvro
 		}
 		if count == 0 {
 			break
 		}
+		// Masks change the size, so a masked block loses its claim of one.
+		if end >= 0 && p.masked() {
+			d.cut(from, d.At)
+			d.out = binary.AppendVarint(d.out, count)
+		}
 		for range count { // each adds a node, so nodesMax ends the loop
 			key, inner := "", p
 			if kind == objectNode {
-				if key, ok = d.avroBytes(); !ok || !utf8.ValidString(key) {
+				if key, ok = d.asText(d.AvroString()); !ok {
 					return errAvro
 				}
 				inner = d.masker.enter(p, key)
@@ -93,7 +98,7 @@ func (d *decoder) avroBlocks(name string, kind nodeKind, element *avro.Type, p p
 			}
 		}
 		// A reader that skips the block by its size would find other fields behind it.
-		if end >= 0 && d.at != end {
+		if end >= 0 && d.At != end {
 			return errAvro
 		}
 	}
@@ -105,95 +110,43 @@ func (d *decoder) avroBlocks(name string, kind nodeKind, element *avro.Type, p p
 	return nil
 }
 
-// avroBlock reads the head of a block. end is where the block claims to end, or -1. Masks change
-// the size, so a masked block loses that claim.
-func (d *decoder) avroBlock(masked bool) (count int64, end int, ok bool) {
-	from := d.at
-	if count, ok = d.long(); !ok || count >= 0 {
-		return count, -1, ok
-	}
-	size, ok := d.long()
-	if !ok || count == math.MinInt64 || size < 0 || size > int64(len(d.in)-d.at) {
-		return 0, 0, false
-	}
-	if masked {
-		d.cut(from, d.at)
-		d.out = binary.AppendVarint(d.out, -count)
-	}
-	return -count, d.at + int(size), true
-}
-
 func (d *decoder) avroScalar(name string, t *avro.Type) error {
-	var (
-		kind   nodeKind
-		text   string
-		number int64
-		ok     bool
-	)
+	kind, text, number, ok := nullNode, "", uint64(0), true
 	switch t.Kind {
-	case "null":
-		ok = true
 	case "boolean":
-		if text, ok = d.take(1); ok {
-			kind, number, ok = boolNode, int64(text[0]), text[0] <= 1
+		v, valid := d.AvroBool()
+		if kind, ok = boolNode, valid; v {
+			number = 1
 		}
 	case "int", "long":
-		number, ok = d.long()
-		kind, ok = intNode, ok && (t.Kind == "long" || number == int64(int32(number)))
+		v, valid := d.AvroInteger(t)
+		kind, number, ok = intNode, uint64(v), valid
 	case "float":
-		if text, ok = d.take(4); ok {
-			kind, number = doubleNode, int64(math.Float64bits(float64(math.Float32frombits(binary.LittleEndian.Uint32([]byte(text))))))
-		}
+		v, valid := d.AvroFloat()
+		kind, number, ok = doubleNode, math.Float64bits(float64(v)), valid
 	case "double":
-		if text, ok = d.take(8); ok {
-			kind, number = doubleNode, int64(binary.LittleEndian.Uint64([]byte(text)))
-		}
+		v, valid := d.AvroDouble()
+		kind, number, ok = doubleNode, math.Float64bits(v), valid
 	case "enum":
-		if number, ok = d.long(); ok && number >= 0 && number < int64(len(t.Symbols)) {
-			return d.add(name, stringNode, t.Symbols[number], 0)
-		}
-		return errAvro
+		kind = stringNode
+		text, ok = d.AvroSymbol(t.Symbols)
 	case "string":
-		text, ok = d.avroBytes()
-		kind, ok = stringNode, ok && utf8.ValidString(text)
-	case "bytes":
+		kind = stringNode
+		text, ok = d.asText(d.AvroString())
+	case "bytes", "fixed":
 		kind = bytesNode
-		text, ok = d.avroBytes()
-	case "fixed":
-		kind = bytesNode
-		text, ok = d.take(int64(t.Size))
+		if text, ok = d.asText(d.AvroOpaque(t)); t.Logical == "decimal" {
+			kind, number = decimalNode, uint64(t.Scale)
+		}
 	}
 	if !ok {
 		return errAvro
 	}
-	if kind == bytesNode && t.Logical == "decimal" {
-		kind, number = decimalNode, int64(t.Scale)
-	}
-	return d.add(name, kind, text, uint64(number))
+	return d.add(name, kind, text, number)
 }
 
-// long reads a number in zigzag encoding.
-func (d *decoder) long() (int64, bool) {
-	n, size := binary.Varint([]byte(d.in[d.at:min(d.at+binary.MaxVarintLen64, len(d.in))]))
-	d.at += max(size, 0)
-	return n, size > 0
-}
-
-func (d *decoder) take(n int64) (string, bool) {
-	if n < 0 || n > int64(len(d.in)-d.at) {
-		return "", false
-	}
-	d.at += int(n)
-	return d.in[d.at-int(n) : d.at], true
-}
-
-func (d *decoder) avroBytes() (string, bool) {
-	n, ok := d.long()
-	if !ok {
-		return "", false
-	}
-	return d.take(n)
-}
+// asText returns the bytes that were just read as a part of d.in, which needs no copy.
+func (d *decoder) asText(read []byte, ok bool) (string, bool) { return d.in[d.At-len(read) : d.At], ok }
 
 func (d *decoder) appendAvroBytes(text string) {
 	d.out = append(binary.AppendVarint(d.out, int64(len(text))), text...)
@@ -248,7 +201,7 @@ func (d *decoder) avroEmpty(t *avro.Type, depth int) bool {
 		d.out = binary.AppendVarint(d.out, int64(i))
 		return len(t.Branches) > 0 && d.avroEmpty(t.Branches[i], depth+1)
 	case "record":
-		return !slices.ContainsFunc(t.Fields, func(f avro.Field) bool { return !d.avroEmpty(f.Type, depth+1) })
+		return !slices.ContainsFunc(t.Fields, func(f *avro.Field) bool { return !d.avroEmpty(f.Type, depth+1) })
 	case "string", "bytes":
 		// An empty text is no value of a logical type.
 		text, known := map[string]string{"": "", "uuid": nilUUID, "decimal": "\x00"}[t.Logical]

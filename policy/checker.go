@@ -12,6 +12,7 @@ import (
 	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
+	"tidewater/schema/serde"
 	"tidewater/security/keyring"
 )
 
@@ -48,7 +49,9 @@ func (e tooLarge) Unwrap() error { return logio.ErrTooLarge }
 
 // Config is what a Checker needs.
 type Config struct {
-	Registry Registry
+	Registry serde.Registry
+	// Schemas caches the answers of Registry.
+	Schemas *serde.Cache
 	// MemoryBytes limits the estimated memory of all batches in work.
 	MemoryBytes int64
 	Now         func() time.Time
@@ -78,7 +81,8 @@ type turns struct {
 // NewChecker returns a Checker.
 func NewChecker(cfg Config) *Checker {
 	return &Checker{
-		cfg: cfg, schemas: newSchemas(cfg.Registry, cfg.Now), programs: newPrograms(), turns: map[fair.Client]*turns{},
+		cfg: cfg, schemas: &schemas{registry: cfg.Registry, cache: cfg.Schemas, now: cfg.Now},
+		programs: newPrograms(), turns: map[fair.Client]*turns{},
 		// Usual batches fit into Own, and never wait for memory.
 		memory: fair.New(fair.Config{Max: cfg.MemoryBytes, Own: memoryFactor * 4 * bodyBytesLeast}),
 		works:  sync.Pool{New: func() any { return new(work) }},

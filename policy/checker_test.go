@@ -15,6 +15,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
+	"tidewater/schema/serde"
 )
 
 func TestSchemaMustBeOfTheSubject(t *testing.T) {
@@ -151,7 +152,7 @@ func TestRegistryOutageIsRetriable(t *testing.T) {
 	if w.want(ids, valued(known), ""); w.asked.Load() != 2 {
 		t.Errorf("%d requests", w.asked.Load())
 	}
-	w.down, w.now = true, w.now.Add(2*freshFor)
+	w.down, w.now = true, w.now.Add(2*serde.FreshFor)
 	w.want(ids, valued(known), "")
 	for _, p := range []*Policy{ids, w.masks("a: remove"), w.policy(topicconfig.PolicyRules, "r: has(value.a)")} {
 		if _, err := w.store(p, valued(unknown)); !errors.Is(err, logio.ErrNotChecked) || len(p.Violations()) > 0 {
@@ -161,7 +162,7 @@ func TestRegistryOutageIsRetriable(t *testing.T) {
 	w.want(w.policy(topicconfig.PolicyValueSchema, "true", topicconfig.PolicyMode, "count"), valued(unknown), "")
 	w.want(w.policy(topicconfig.PolicyRules, "r: key == null", topicconfig.PolicyTrialRules, "r: has(value.a)"), valued(unknown), "")
 
-	w.down, w.now = false, w.now.Add(2*freshFor)
+	w.down, w.now = false, w.now.Add(2*serde.FreshFor)
 	w.want(ids, valued(unknown), "")
 	w.subjects[0] = nil
 	w.want(ids, valued(known), "not registered")

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"cel.dev/cel-go/common/types/ref"
+
+	"tidewater/schema/serde"
 )
 
 const (
@@ -54,9 +56,10 @@ type node struct {
 // original, and the masked copy. JSON and Avro are copied with edits, so all bytes that no mask
 // matches stay as they are.
 type decoder struct {
+	// Its Reason can quote the record, so it is never used.
+	serde.Reader
 	ctx   context.Context
-	in    string
-	at    int // the next byte of in
+	in    string // a copy of Data, which the texts of nodes are parts of
 	nodes []node
 	// repeated is set if an object has two fields with the same name.
 	repeated bool
@@ -76,7 +79,7 @@ type decoder struct {
 
 func (d *decoder) reset(ctx context.Context, in []byte, m *masker) {
 	clear(d.nodes)
-	*d = decoder{ctx: ctx, in: string(in), nodes: d.nodes[:0], masker: m, out: d.out[:0]}
+	*d = decoder{Reader: serde.Reader{Data: in}, ctx: ctx, in: string(in), nodes: d.nodes[:0], masker: m, out: d.out[:0]}
 }
 
 // decode reads all of a key or value. With a masker, out then has the masked data, unless misfit is
@@ -84,10 +87,10 @@ func (d *decoder) reset(ctx context.Context, in []byte, m *masker) {
 func (d *decoder) decode(ctx context.Context, e encoded, m *masker) (err error) {
 	d.reset(ctx, e.data, m)
 	switch {
-	case e.message != nil:
-		return d.protobuf(e.message, e.data)
-	case e.schema != nil && e.schema.avro != nil:
-		if err = d.avro("", e.schema.avro, m.root(), 0); err == nil && d.at < len(d.in) {
+	case e.Message != nil:
+		return d.protobuf(e.Message, e.data)
+	case e.Avro != nil:
+		if err = d.avro("", e.Avro, m.root(), 0); err == nil && !d.AvroEnd() {
 			err = errAvro
 		}
 	default:

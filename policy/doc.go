@@ -6,7 +6,7 @@
 //	policy.go   a topic's compiled policy, and its counters
 //	checker.go  one batch: turns, memory and limits
 //	record.go   one record: the order of the checks
-//	schemas.go  how a record names its schema; the cache of the registry's answers
+//	schemas.go  gets a record's schema, also during an outage of the registry
 //	decoder.go  the decoded value, and the masked copy; json.go, avro.go and protobuf.go fill them
 //	mask.go     which fields a mask matches; keyed hashes
 //	rules.go    CEL; values.go shows it a decoded value, and bounds.go limits its work

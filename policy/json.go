@@ -2,15 +2,10 @@ package policy
 
 import (
 	"encoding/json"
-	"strings"
 	"unicode/utf8"
 
 	"tidewater/internal/topicconfig"
 )
-
-// This file reads JSON as RFC 8259 defines it, and nothing more. Masks need the position of each
-// field and every occurrence of a name. encoding/json is too slow for that, and fastjson accepts
-// and writes invalid texts.
 
 const errJSON = flaw("is not JSON")
 
@@ -21,35 +16,16 @@ func (d *decoder) json() error {
 	if err := d.jsonValue("", d.masker.root(), 0); err != nil {
 		return err
 	}
-	if d.peek(); d.at < len(d.in) {
+	if !d.JSONEnd() {
 		return errJSON
 	}
 	return nil
 }
 
-// peek skips white space, and returns the next byte, or 0 at the end.
-func (d *decoder) peek() byte {
-	for ; d.at < len(d.in); d.at++ {
-		if c := d.in[d.at]; c > ' ' || c != ' ' && c != '\n' && c != '\r' && c != '\t' {
-			return c
-		}
-	}
-	return 0
-}
-
-// skip moves past the next byte if it is c.
-func (d *decoder) skip(c byte) bool {
-	if d.at < len(d.in) && d.in[d.at] == c {
-		d.at++
-		return true
-	}
-	return false
-}
-
 // jsonValue reads a value, and replaces or hashes it if a mask says so.
 func (d *decoder) jsonValue(name string, p place, depth int) (err error) {
-	first := d.peek()
-	from, at := d.at, len(d.nodes)
+	first := d.Peek()
+	from, at := d.At, len(d.nodes)
 	switch {
 	case first == '[':
 		return d.jsonList(name, p, depth)
@@ -63,7 +39,7 @@ func (d *decoder) jsonValue(name string, p place, depth int) (err error) {
 	if err != nil || p.hit == nil || first == 'n' {
 		return err
 	}
-	d.cut(from, d.at)
+	d.cut(from, d.At)
 	switch n := &d.nodes[at]; {
 	case p.hit.Action == topicconfig.MaskReplace:
 		d.out = append(d.out, p.hit.With...)
@@ -85,14 +61,13 @@ func (d *decoder) jsonList(name string, p place, depth int) error {
 	if err != nil {
 		return err
 	}
-	d.at++
-	for more := d.peek() != ']'; more; more = d.skip(',') {
+	d.At++
+	for more := d.Peek() != ']'; more; more = d.Accept(',') {
 		if err := d.jsonValue("", p, depth+1); err != nil {
 			return err
 		}
-		d.peek()
 	}
-	if !d.skip(']') {
+	if !d.Accept(']') {
 		return errJSON
 	}
 	d.close(at)
@@ -104,9 +79,9 @@ func (d *decoder) jsonObject(name string, p place, depth int) error {
 	if err != nil {
 		return err
 	}
-	d.at++
+	d.At++
 	// A field begins with the comma before it. The first field that is kept must have none.
-	for more, from, kept := d.peek() != '}', d.at, false; more; more = d.skip(',') {
+	for more, from, kept := d.Peek() != '}', d.At, false; more; more = d.Accept(',') {
 		field, err := d.jsonName()
 		if err != nil {
 			return err
@@ -122,12 +97,12 @@ func (d *decoder) jsonObject(name string, p place, depth int) error {
 			return err
 		}
 		if removed {
-			d.cut(from, d.at)
+			d.cut(from, d.At)
 		}
-		d.peek()
-		from, kept = d.at, kept || !removed
+		d.Peek()
+		from, kept = d.At, kept || !removed
 	}
-	if !d.skip('}') {
+	if !d.Accept('}') {
 		return errJSON
 	}
 	d.closeNamed(at)
@@ -136,93 +111,48 @@ func (d *decoder) jsonObject(name string, p place, depth int) error {
 
 // jsonName reads the name of a field, and the colon after it.
 func (d *decoder) jsonName() (string, error) {
-	if d.peek() != '"' {
+	if d.Peek() != '"' {
 		return "", errJSON
 	}
-	name, kind := d.jsonString()
-	if d.peek(); kind == nullNode || !d.skip(':') {
+	from := d.At
+	escaped, ok := d.SkipString()
+	switch to := d.At; {
+	case !ok || !d.Accept(':'):
 		return "", errJSON
+	case escaped:
+		return unescape(d.in[from:to]), nil
+	default:
+		return d.in[from+1 : to-1], nil
 	}
-	if kind == escapedNode {
-		name = unescape(name)
-	}
-	return name, nil
 }
 
 func (d *decoder) jsonScalar(name string, first byte) error {
-	word, kind, number := "null", nullNode, uint64(0)
-	switch from := d.at; first {
-	case '"':
-		text, kind := d.jsonString()
-		if kind == nullNode {
+	from := d.At
+	if first == '"' {
+		switch escaped, ok := d.SkipString(); {
+		case !ok:
 			return errJSON
+		case escaped:
+			return d.add(name, escapedNode, d.in[from:d.At], 0)
 		}
-		return d.add(name, kind, text, 0)
-	case 't':
-		word, kind, number = "true", boolNode, 1
-	case 'f':
-		word, kind = "false", boolNode
-	case 'n':
-	default:
-		if !d.jsonNumber() {
-			return errJSON
-		}
-		return d.add(name, numberNode, d.in[from:d.at], 0)
+		return d.add(name, stringNode, d.in[from+1:d.At-1], 0)
 	}
-	if !strings.HasPrefix(d.in[d.at:], word) {
+	if !d.SkipUnquoted(first) {
 		return errJSON
 	}
-	d.at += len(word)
-	return d.add(name, kind, word, number)
-}
-
-// jsonString reads a string from its first quote on. It returns nullNode if the string is invalid.
-func (d *decoder) jsonString() (text string, kind nodeKind) {
-	in, from, escaped := d.in, d.at, false
-	for i := from + 1; i < len(in); i++ {
-		switch c := in[i]; {
-		case c > '"' && c != '\\':
-		case c == '\\':
-			i, escaped = i+1, true
-		case c < ' ':
-			return "", nullNode
-		case c == '"':
-			if d.at = i + 1; !escaped {
-				return in[from+1 : i], stringNode
-			}
-			if !json.Valid([]byte(in[from:d.at])) {
-				return "", nullNode
-			}
-			return in[from:d.at], escapedNode
-		}
+	kind, number := numberNode, uint64(0)
+	switch first {
+	case 't':
+		kind, number = boolNode, 1
+	case 'f':
+		kind = boolNode
+	case 'n':
+		kind = nullNode
 	}
-	return "", nullNode
+	return d.add(name, kind, d.in[from:d.At], number)
 }
 
 func unescape(quoted string) (text string) {
-	_ = json.Unmarshal([]byte(quoted), &text) // jsonString has checked it
+	_ = json.Unmarshal([]byte(quoted), &text) // SkipString has checked it
 	return text
-}
-
-func (d *decoder) jsonNumber() bool {
-	d.skip('-')
-	if !d.skip('0') && !d.digits() || d.skip('.') && !d.digits() {
-		return false
-	}
-	if !d.skip('e') && !d.skip('E') {
-		return true
-	}
-	if !d.skip('+') {
-		d.skip('-')
-	}
-	return d.digits()
-}
-
-// digits skips digits, and reports whether there were any.
-func (d *decoder) digits() bool {
-	from := d.at
-	for d.at < len(d.in) && d.in[d.at]-'0' <= 9 {
-		d.at++
-	}
-	return d.at > from
 }

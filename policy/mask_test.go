@@ -21,6 +21,7 @@ import (
 	"tidewater/internal/topicconfig"
 	"tidewater/schema/language"
 	"tidewater/schema/protobuf"
+	"tidewater/schema/serde"
 	"tidewater/security/keyring"
 )
 
@@ -182,11 +183,11 @@ const protobufMasks = `card: remove; users.eMail: hash; users.age: replace 18; t
 const secondMessage = "\x02\x02"
 
 func orderType(t testing.TB) protoreflect.MessageDescriptor {
-	parsed, err := protobuf.Parse(protobufSchema, nil)
+	parsed, err := protobuf.ParseFile(protobufSchema, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return protobuf.File(parsed).Messages().Get(1)
+	return parsed.Messages().Get(1)
 }
 
 func protobufOrder(t testing.TB, of protoreflect.MessageDescriptor, text string) string {
@@ -244,7 +245,7 @@ func TestHeaderDoesNotEvadeAMask(t *testing.T) {
 	blob := w.register(language.Avro, `{"type":"record","name":"Blob","fields":[{"name":"all","type":{"type":"fixed","name":"F","size":`+
 		strconv.Itoa(len(value))+`}}]}`, "other-value")
 	named := func(id, value string) record.Record {
-		return record.Record{Value: []byte(value), Headers: []record.Header{{Key: valueSchemaHeader, Value: []byte(id)}}}
+		return record.Record{Value: []byte(value), Headers: []record.Header{{Key: serde.ValueHeader, Value: []byte(id)}}}
 	}
 	w.want(w.masks(avroMasks), named(blob, value), "has its schema in a header")
 	for _, mode := range []string{"enforce", "count"} {

@@ -8,6 +8,7 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 )
 
 // work applies a policy to one batch at a time. It keeps its buffers from batch to batch.
@@ -86,7 +87,7 @@ func (w *work) record(r *record.Record) {
 
 func (w *work) key(r *record.Record) {
 	p := w.policy
-	key, err := w.schemas.identify(w.ctx, r.Key, lastHeader(r, keySchemaHeader))
+	key, err := w.schemas.identify(w.ctx, serde.Key(r))
 	if err == nil {
 		err = w.checkSubject(key, p.cfg.Key.Strategy, "-key")
 	}
@@ -105,8 +106,8 @@ const errHeader = flaw("has its schema in a header, which counts only if " + top
 // value checks and masks a value. It returns why rules cannot read it.
 func (w *work) value(r *record.Record) error {
 	p, d := w.policy, &w.decoder
-	header := lastHeader(r, valueSchemaHeader)
-	value, err := w.schemas.identify(w.ctx, r.Value, header)
+	whole := serde.Value(r)
+	value, err := w.schemas.identify(w.ctx, whole)
 	subject := error(errHeader)
 	if p.cfg.Value.On {
 		if subject = err; err == nil {
@@ -117,7 +118,7 @@ func (w *work) value(r *record.Record) error {
 	if !p.decodes {
 		return nil
 	}
-	if header != nil && subject != nil {
+	if whole.Header != nil && subject != nil {
 		err = subject
 	}
 	if err == nil {
@@ -145,12 +146,12 @@ func (w *work) value(r *record.Record) error {
 
 // checkSubject returns nil if a key or value names a schema of its subject.
 func (w *work) checkSubject(e encoded, strategy topicconfig.Strategy, suffix string) error {
-	if e.schema == nil {
+	if e.Type == (serde.Type{}) {
 		return errNoID
 	}
 	name := subjectName{first: w.policy.topic, second: suffix}
 	if strategy != topicconfig.TopicName {
-		if name.second = e.recordName(); name.second == "" {
+		if name.second = e.RecordName(); name.second == "" {
 			return flaw("names a schema that has no record name or title")
 		}
 		if name.dash = "-"; strategy == topicconfig.RecordName {
@@ -168,8 +169,8 @@ func (w *work) checkPayload(e encoded) error {
 	if w.decoder.repeated {
 		return errRepeated
 	}
-	if e.schema != nil && e.schema.json != nil {
-		return e.schema.json.Validate(w.ctx, e.data)
+	if e.JSON != nil {
+		return e.JSON.Validate(w.ctx, e.data)
 	}
 	return nil
 }
@@ -184,23 +185,14 @@ func (w *work) finishMask(e encoded) error {
 		return flaw("has no fields") // it could be a secret, or a text with fields in it
 	}
 	// Avro and Protobuf fit by the way they are masked.
-	if e.schema != nil && e.schema.json != nil && string(d.out) != d.in {
-		if err := e.schema.json.Validate(w.ctx, d.out); err != nil {
+	if e.JSON != nil && string(d.out) != d.in {
+		if err := e.JSON.Validate(w.ctx, d.out); err != nil {
 			return fmt.Errorf("after the masks %w", err)
 		}
 	}
 	w.masked = append(append(w.masked[:0], e.prefix...), d.out...)
 	if w.masked == nil {
 		w.masked = []byte{} // an empty message is no tombstone
-	}
-	return nil
-}
-
-func lastHeader(r *record.Record, name string) []byte {
-	for i := len(r.Headers) - 1; i >= 0; i-- {
-		if h := r.Headers[i]; h.Key == name && h.Value != nil {
-			return h.Value
-		}
 	}
 	return nil
 }

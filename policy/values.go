@@ -2,7 +2,6 @@ package policy
 
 import (
 	"math"
-	"math/big"
 	"reflect"
 	"slices"
 	"strconv"
@@ -15,6 +14,7 @@ import (
 	"cel.dev/cel-go/interpreter"
 
 	"tidewater/internal/record"
+	"tidewater/schema/serde"
 )
 
 // variables are those of the rules for one record. Only what a rule reads is converted, and only
@@ -128,11 +128,7 @@ func showDecimal(unscaled string, scale int) ref.Val {
 	if len(unscaled) == 0 || len(unscaled) > bytesMax {
 		return types.Bytes(unscaled)
 	}
-	n := new(big.Int).SetBytes([]byte(unscaled))
-	if unscaled[0] >= 0x80 {
-		n.Sub(n, new(big.Int).Lsh(big.NewInt(1), uint(8*len(unscaled))))
-	}
-	f, _ := strconv.ParseFloat(n.String()+"e"+strconv.Itoa(-scale), 64) // as above
+	f, _ := strconv.ParseFloat(serde.Unscaled([]byte(unscaled)).String()+"e"+strconv.Itoa(-scale), 64) // as above
 	return types.Double(f)
 }
 

@@ -18,6 +18,7 @@ import (
 	"tidewater/internal/topicconfig"
 	"tidewater/schema"
 	"tidewater/schema/language"
+	"tidewater/schema/serde"
 	"tidewater/security/keyring"
 )
 
@@ -45,7 +46,8 @@ type world struct {
 
 func newWorld(t testing.TB) *world {
 	w := &world{t: t, now: time.Unix(1, 0), request: Request{Keys: ring(t, firstKey)}}
-	w.checker = NewChecker(Config{Registry: w.answer, MemoryBytes: 32 << 20, Now: func() time.Time { return w.now },
+	now := func() time.Time { return w.now }
+	w.checker = NewChecker(Config{Registry: w.answer, MemoryBytes: 32 << 20, Now: now, Schemas: serde.NewCache(now, serde.SchemaBytesMax),
 		Panicked: func(stack []byte) { t.Errorf("panic: %s", stack) }})
 	return w
 }

@@ -11,6 +11,7 @@ import (
 	"tidewater/proxy/client"
 	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
+	"tidewater/schema/serde"
 )
 
 const (
@@ -269,7 +270,7 @@ func (x *exchange) offsets(r *produceRequest, records []client.Record) (any, err
 			code = fault.Retriable
 		}
 		b = fmt.Appendf(b, `{"partition":null,"offset":null,"error_code":%d,"error":`, code)
-		b = append(format.AppendString(b, e.Message), '}')
+		b = append(serde.AppendQuoted(b, e.Message), '}')
 	}
 	return format.JSON(fmt.Appendf(b, `],"key_schema_id":%s,"value_schema_id":%s}`, r.key.schemaID(), r.value.schemaID())), nil
 }

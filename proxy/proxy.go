@@ -20,6 +20,7 @@ import (
 	"tidewater/proxy/consumer"
 	"tidewater/proxy/format"
 	"tidewater/proxy/limits"
+	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
 
@@ -39,6 +40,7 @@ type Config struct {
 	Network  rpc.Network
 	Others   func() []int32
 	Registry format.Registry
+	Schemas  *serde.Cache
 	// Authorizer and Audit may be nil.
 	Authorizer *auth.Authorizer
 	Audit      *auditlog.Log
@@ -73,7 +75,7 @@ func (p *Proxy) Open(cfg Config) {
 	p.brokers = client.New(cfg.Node, func(ctx context.Context, who auth.Client, node int32, req kmsg.Request) (kmsg.Response, error) {
 		return relay.Send(ctx, who, kafka.ProxyClientID, node, req)
 	})
-	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory/requestsShare)
+	p.schemas, p.memory = format.NewSchemas(cfg.Registry, cfg.Schemas, cfg.Authorizer, cfg.Audit), limits.NewMemory(cfg.Memory/requestsShare)
 	p.consumers = consumer.New(consumer.Config{
 		Node: cfg.Node, Network: cfg.Network, Others: cfg.Others, Brokers: p.brokers, Schemas: p.schemas, Memory: p.memory,
 		StateBytes: cfg.Memory / instancesShare, PerUser: cfg.ProxyConsumersMax, Idle: cfg.ProxyConsumerIdle,

@@ -28,6 +28,15 @@ type Answer struct {
 	Again bool
 }
 
+// Message returns the text of an answer that reports an error.
+func (a Answer) Message() string {
+	var refusal struct{ Message string }
+	if json.Unmarshal(a.Body, &refusal) != nil {
+		return string(a.Body)
+	}
+	return refusal.Message
+}
+
 // AnswerBytesMax limits an answer, which other brokers may forward.
 const AnswerBytesMax = 32 << 20
 

@@ -20,8 +20,10 @@ import (
 func (b *Broker) registryPart() Part {
 	return Part{
 		Name: "schema registry", Open: b.openRegistry,
-		Calls:   func(n *peer.Network) { n.Handle(rpc.Schemas.Answer(b.schemas.Answer)) },
-		Console: func(c *console.Cluster) { c.Schemas, c.CheckSchema = b.schemas.Get, b.schemas.Check },
+		Calls: func(n *peer.Network) { n.Handle(rpc.Schemas.Answer(b.schemas.Answer)) },
+		Console: func(c *console.Cluster) {
+			c.Schemas, c.CheckSchema, c.SchemaCache = b.schemas.Get, b.schemas.Check, b.schemas.Cache
+		},
 	}
 }
 

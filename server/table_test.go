@@ -46,7 +46,7 @@ func (n *node) agrees(topic string, rows int64) error {
 	for _, p := range log.Partitions {
 		sources = append(sources, fetched{p, ctx})
 	}
-	ident, want, err := tables.Of(topic, n.controller.View().TopicByName(topic).Configs, tables.Schemas(n.schemas.Get))
+	ident, want, err := tables.Of(topic, n.controller.View().TopicByName(topic).Configs, n.schemas.Load)
 	if err != nil {
 		n.t.Fatal(err)
 	}

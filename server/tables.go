@@ -15,7 +15,7 @@ import (
 	"tidewater/console"
 	"tidewater/internal/observe/metrics"
 	"tidewater/internal/record"
-	"tidewater/schema"
+	"tidewater/schema/serde"
 	"tidewater/tiering/manifest"
 )
 
@@ -62,7 +62,7 @@ func (b *Broker) openTables(context.Context) error {
 	}
 	cfg.Keys = tables.KeyIndexConfig{Disk: b.dirs[0].Disk, Dir: b.cfg.DataDir, Bytes: b.cfg.KeyIndexBytes, Memory: b.cfg.Memory}
 	cfg.External, cfg.PublishPause = b.cfg.ExternalCatalogs, b.cfg.publishPause
-	cfg.Schemas = tables.Schemas(func(ctx context.Context, path string) (schema.Answer, error) { return b.schemas.Get(ctx, path) })
+	cfg.Schemas = func(ctx context.Context, ref serde.Ref) (*serde.Schema, error) { return b.schemas.Load(ctx, ref) }
 	cfg.Replica = func(id record.PartitionID) (tables.Replica, bool) {
 		h, err := b.partitions.Get(id)
 		return h, err == nil

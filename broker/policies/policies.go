@@ -23,6 +23,7 @@ import (
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
 	"tidewater/policy"
+	"tidewater/schema/serde"
 	"tidewater/security/keyring"
 )
 
@@ -34,7 +35,8 @@ type Config struct {
 	Settings
 	Node       int32
 	Controller *cluster.Controller
-	Registry   policy.Registry
+	Registry   serde.Registry
+	Schemas    *serde.Cache
 	Replicas   *replicas.Set
 	// Network reaches the other brokers; nil in a cluster of one.
 	Network rpc.Network
@@ -74,9 +76,10 @@ type topicPolicy struct {
 // New returns the policies of a broker.
 func New(cfg Config) *Policies {
 	p := &Policies{cfg: cfg, topics: map[record.TopicID]*topicPolicy{}}
-	p.checker = policy.NewChecker(policy.Config{Registry: cfg.Registry, MemoryBytes: cfg.MemoryBytes, Now: time.Now, Panicked: func(stack []byte) {
-		cfg.Lines.Error(netip.Addr{}, "policy panicked; please report it", "stack", string(stack))
-	}})
+	p.checker = policy.NewChecker(policy.Config{Registry: cfg.Registry, Schemas: cfg.Schemas, MemoryBytes: cfg.MemoryBytes, Now: time.Now,
+		Panicked: func(stack []byte) {
+			cfg.Lines.Error(netip.Addr{}, "policy panicked; please report it", "stack", string(stack))
+		}})
 	p.readKeys()
 	return p
 }

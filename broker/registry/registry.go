@@ -15,6 +15,7 @@ import (
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema"
+	"tidewater/schema/serde"
 )
 
 // Config is what the registry needs of its broker. The functions must be safe for concurrent use.
@@ -40,6 +41,9 @@ type Config struct {
 
 // Registry reaches the schema registry, on whichever broker it answers.
 type Registry struct {
+	// Cache has the compiled schemas of this broker, for tables, policies, proxy and console.
+	Cache *serde.Cache
+
 	cfg    Config
 	here   *schema.Registry // answers if this broker leads the topic
 	memory *memory
@@ -47,7 +51,7 @@ type Registry struct {
 
 // New returns the registry of a broker.
 func New(cfg Config) *Registry {
-	r := &Registry{cfg: cfg, memory: newMemory()}
+	r := &Registry{Cache: serde.NewCache(time.Now, serde.SchemaBytesMax), cfg: cfg, memory: newMemory()}
 	r.here = schema.New(schema.Config{Incarnation: cfg.Incarnation, Log: r.log, Create: r.create, Now: time.Now, Logger: cfg.Log})
 	return r
 }
@@ -78,6 +82,11 @@ func (r *Registry) Get(ctx context.Context, path string) (schema.Answer, error) 
 	ctx, stop := context.WithTimeout(ctx, timeout)
 	defer stop()
 	return r.ask(ctx, []string{http.MethodGet, path, "", ""})
+}
+
+// Load returns a schema as the registry has it now. The caller has checked the ACLs.
+func (r *Registry) Load(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
+	return r.Cache.Load(ctx, r.Get, ref)
 }
 
 // Check asks whether a subject would accept a schema, and if not, why. body is the schema as the

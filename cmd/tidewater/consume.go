@@ -116,7 +116,7 @@ func consume(c *cobra.Command, topic string, f consumeFlags, start kgo.Offset) e
 	if end.done() && f.time != "" {
 		fmt.Fprintf(c.ErrOrStderr(), "no record is from %s or later: nothing to print\n", f.time)
 	}
-	by, err := newShown(c)
+	by, err := newRecordDecoder(c)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func consume(c *cobra.Command, topic string, f consumeFlags, start kgo.Offset) e
 	return err
 }
 
-func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *shown, end *remaining) error {
+func poll(c *cobra.Command, k *kgo.Client, f consumeFlags, by *recordDecoder, end *remaining) error {
 	left := f.count
 	for left != 0 && !end.done() {
 		fetches := k.PollFetches(c.Context())

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -20,7 +20,7 @@ import (
 	"tidewater/internal/fetch"
 	"tidewater/internal/logio"
 	"tidewater/internal/topicconfig"
-	"tidewater/schema"
+	"tidewater/schema/serde"
 )
 
 func verifyCommand() *cobra.Command {
@@ -112,17 +112,10 @@ func verifyTopic(c *cobra.Command, topic string) error {
 }
 
 // schemasOf asks a registry for schemas as the table's committer does.
-func schemasOf(registry *sr.Client) mode.Schemas {
-	return func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
-		var got schema.Sources
-		err := registry.Do(ctx, http.MethodGet, tables.SourcesPath(name), nil, &got)
-		if refused := (*sr.ResponseError)(nil); errors.As(err, &refused) {
-			return mode.Written{}, tables.NoSources(refused.StatusCode, refused.Error())
-		}
-		if err != nil {
-			return mode.Written{}, unreached(err)
-		}
-		return tables.WrittenSchema(&got)
+func schemasOf(client *sr.Client) mode.Schemas {
+	cache := serde.NewCache(time.Now, serde.SchemaBytesMax)
+	return func(ctx context.Context, ref serde.Ref) (*serde.Schema, error) {
+		return cache.Lookup(ctx, registryOf(client), ref)
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 
 	"tidewater/internal/record"
 	"tidewater/internal/testrace"
+	"tidewater/schema/language"
+	"tidewater/schema/serde"
 )
 
 const everyAvro = `{"type": "record", "name": "all", "namespace": "x", "fields": [
@@ -37,9 +39,21 @@ const everyAvro = `{"type": "record", "name": "all", "namespace": "x", "fields":
 	{"name": "map", "type": {"type": "map", "values": {"type": "array", "items": "four"}}},
 	{"name": "nulls", "type": {"type": "array", "items": "null"}}, {"name": "empty", "type": {"type": "record", "name": "empty", "fields": []}}]}`
 
+func parseAndCompileAvro(text string, references []string) (*Compiled, error) {
+	s := serde.Schema{Text: text}
+	for _, r := range references {
+		s.References = append(s.References, language.Source{Text: r})
+	}
+	root, err := s.Avro()
+	if err != nil {
+		return nil, err
+	}
+	return CompileAvro(root, false)
+}
+
 func compileAvro(t testing.TB, text string, references ...string) *Compiled {
 	t.Helper()
-	a, err := CompileAvro(text, references)
+	a, err := parseAndCompileAvro(text, references)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +148,8 @@ func TestEveryAvroTypeHasItsColumn(t *testing.T) {
 
 // Nanoseconds are cut off towards the past, as those of JSON are, also at the end of time.
 func TestNanosecondsAreCutOff(t *testing.T) {
-	micros := primitiveLayout(&avro.SchemaNode{Type: "long", LogicalType: "timestamp-nanos"}).micros
+	micros := compileAvro(t, `{"type": "record", "name": "r", "fields": [
+		{"name": "a", "type": {"type": "long", "logicalType": "timestamp-nanos"}}]}`).root.parts[0].unit.Micros
 	for v, want := range map[int64]int64{0: 0, 999: 0, 1000: 1, -1: -1, -1000: -1, -1001: -2,
 		math.MaxInt64: math.MaxInt64 / 1000, math.MinInt64: math.MinInt64/1000 - 1} {
 		if got, ok := micros(v); !ok || got != want {
@@ -158,11 +173,11 @@ func TestAvroRefusals(t *testing.T) {
 		field(`"other"`): "cannot be read",
 		field(double):    "more than 8000 types",
 	} {
-		if _, err := CompileAvro(text, nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseAndCompileAvro(text, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.200s\n gives %v, want %q", text, err, want)
 		}
 	}
-	if _, err := CompileAvro(field(`"x.P"`), []string{`{"type": "record", "name": "x.P", "fields": [{"name": "c", "type": "x.Q"}]}`}); err == nil ||
+	if _, err := parseAndCompileAvro(field(`"x.P"`), []string{`{"type": "record", "name": "x.P", "fields": [{"name": "c", "type": "x.Q"}]}`}); err == nil ||
 		!strings.Contains(err.Error(), `unknown type "x.Q"`) {
 		t.Errorf("a reference that lacks its own gives %v", err)
 	}

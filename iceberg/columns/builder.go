@@ -245,7 +245,8 @@ func (b *Builder) AppendJSON(partition int32, r *record.Record) (reason string, 
 // its row is taken back.
 func (b *Builder) rescue(w *walk, reason *string, ok *bool) {
 	if p := recover(); p != nil {
-		w.problem, w.path = fmt.Sprintf("a fault in Tidewater keeps it from being read (panic: %v)", p), w.path[:0]
+		w.Reset(nil) // drops an earlier failure and its path
+		w.Fail("a fault in Tidewater keeps it from being read (panic: %v)", p)
 		*reason, *ok = b.end(w, false)
 	}
 }
@@ -287,7 +288,7 @@ func (b *Builder) end(w *walk, ok bool) (string, bool) {
 	default:
 		b.Undo()
 	}
-	return w.reason(), false
+	return w.Reason(), false
 }
 
 // AppendTombstone adds a row of a record without a value: every column but the metadata is null.

@@ -33,29 +33,29 @@ type ChangeEvents struct {
 // JSON reads an event in JSON. reason is empty if it is one.
 func (e *ChangeEvents) JSON(value []byte) (event ChangeEvent, reason string) {
 	p := &e.json
-	if p.begin(value); p.space() != '{' {
+	if p.begin(value); p.Peek() != '{' {
 		return event, "it is no JSON object"
 	}
-	ok := p.each(func(name []byte, _ int) bool {
-		field, from := string(name), p.i
-		if field == "source" && p.space() == '{' {
-			return p.each(func(name []byte, _ int) (ok bool) {
-				if string(name) != "lsn" || p.space()-'0' > 9 {
-					return p.skip(0)
+	ok := p.Each(func(name []byte, _ int) bool {
+		field, from := string(name), p.At
+		if field == "source" && p.Peek() == '{' {
+			return p.Each(func(name []byte, _ int) (ok bool) {
+				if string(name) != "lsn" || p.Peek()-'0' > 9 {
+					return p.Skip(0)
 				}
 				event.LSN, ok = p.integer()
 				return ok
 			})
 		}
-		ok := p.skip(0)
+		ok := p.Skip(0)
 		if ok && field == RowField && value[from] == '{' {
-			event.After = value[from:p.i]
+			event.After = value[from:p.At]
 		} else if ok && field == "op" && value[from] == '"' {
-			event.Op = value[from+1 : p.i-1]
+			event.Op = value[from+1 : p.At-1]
 		}
 		return ok
 	})
-	if !ok || !p.end() {
+	if !ok || !p.JSONEnd() {
 		return event, "it is not valid JSON"
 	}
 	return event, ""
@@ -78,26 +78,26 @@ func (e *ChangeEvents) Avro(schema *AvroEvent, value []byte) (event ChangeEvent,
 	w := &e.avro
 	w.begin(value)
 	ok := w.eachField(schema.root, func(name string, s *step) (ok bool) {
-		from := w.i
+		from := w.At
 		switch {
 		case name == "op" && s.wire == wireBytes:
-			event.Op, ok = w.bytes(s.layout)
+			event.Op, ok = w.AvroBytes()
 		case name == "source" && s.wire == wireRecord:
 			ok = w.eachField(s, func(name string, s *step) (ok bool) {
 				if name != "lsn" || s.wire != wireLong {
 					return w.value(s, 0)
 				}
-				event.LSN, ok = w.long()
+				event.LSN, ok = w.AvroLong()
 				return ok
 			})
 		default:
 			if ok = w.value(s, 0); name == RowField && s.wire == wireRecord {
-				event.After = value[from:w.i]
+				event.After = value[from:w.At]
 			}
 		}
 		return ok
 	})
-	if !ok || w.i < len(value) {
+	if !ok || w.At < len(value) {
 		return event, "it was not written with its schema"
 	}
 	return event, ""
@@ -108,8 +108,8 @@ func (e *ChangeEvents) Avro(schema *AvroEvent, value []byte) (event ChangeEvent,
 func (w *avroWalk) eachField(record *step, read func(name string, s *step) bool) bool {
 	for i, s := range record.parts {
 		if s.wire == wireUnion {
-			n, ok := w.long()
-			if !ok || n < 0 || n >= int64(len(s.parts)) {
+			n, ok := w.AvroBranch(len(s.parts))
+			if !ok {
 				return false
 			}
 			s = s.parts[n]

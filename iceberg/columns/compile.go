@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/valyala/fastjson"
+
+	"tidewater/schema/serde"
 )
 
 // Limits for a JSON Schema, so that a topic property cannot create a table that no engine can open.
@@ -214,10 +216,10 @@ const connectDecimal = "org.apache.kafka.connect.data.Decimal"
 
 func decimalOf(s together) *Type {
 	scale, err := strconv.Atoi(string(s.get("connect.parameters").GetStringBytes("scale")))
-	if err != nil || scale < 0 || scale > decimalDigitsMax {
+	if err != nil || scale < 0 || scale > serde.DecimalDigitsMax {
 		return anyValue()
 	}
-	return &Type{Kind: Decimal, Precision: decimalDigitsMax, Scale: scale}
+	return &Type{Kind: Decimal, Precision: serde.DecimalDigitsMax, Scale: scale}
 }
 
 func stringKind(s together) Kind {

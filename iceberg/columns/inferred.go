@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"tidewater/internal/record"
+	"tidewater/schema/serde"
 )
 
 // JSON without a schema. Each member of an object goes to the first of its field's columns that
@@ -239,10 +240,10 @@ func (in *Inferred) begin(partition int32, r *record.Record) bool {
 }
 
 func (in *Inferred) parse() bool {
-	if in.p.space() != '{' {
+	if in.p.Peek() != '{' {
 		return in.p.noObject()
 	}
-	return in.object(in.root, 0) && in.p.end()
+	return in.object(in.root, 0) && in.p.JSONEnd()
 }
 
 // object reads the object at the cursor into o.
@@ -253,7 +254,7 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 	if o == in.root && in.overflow != nil {
 		in.overflow.seen = instance // writeOverflow fills it
 	}
-	ok := p.each(func(name []byte, from int) bool {
+	ok := p.Each(func(name []byte, from int) bool {
 		// Most producers write the fields in the same order each time.
 		var m *member
 		if next < len(o.members) && o.members[next].name == string(name) {
@@ -265,15 +266,15 @@ func (in *Inferred) object(o *inferredStruct, rep int16) bool {
 			return in.without(o, name, from)
 		}
 		if m.seen == instance {
-			return p.fail("is given twice") || p.under(m.name)
+			return p.Fail("is given twice") || p.Under(m.name)
 		}
 		m.seen, next = instance, m.index+1
-		if !m.fixed && p.space() == 'n' {
-			return p.literal("null") // missing sets its columns to null
+		if !m.fixed && p.Peek() == 'n' {
+			return p.Literal("null") // missing sets its columns to null
 		}
 		column, ok := in.member(m, rep)
 		if !ok {
-			return p.under(m.name)
+			return p.Under(m.name)
 		}
 		if column == nil {
 			return in.without(o, []byte(m.name), from)
@@ -292,7 +293,7 @@ func (in *Inferred) member(m *member, rep int16) (column *node, ok bool) {
 		c := &m.columns[0]
 		return c.node, in.value(c.node, c.object, rep)
 	}
-	if c := p.space(); c == '-' || c-'0' <= 9 {
+	if c := p.Peek(); c == '-' || c-'0' <= 9 {
 		return in.number(m, rep)
 	}
 	s, ok := p.shape()
@@ -306,31 +307,31 @@ func (in *Inferred) member(m *member, rep int16) (column *node, ok bool) {
 
 // number is member for a number, which it reads only once.
 func (in *Inferred) number(m *member, rep int16) (column *node, ok bool) {
-	p, at := in.p, in.p.i
-	var d decimal
-	if !p.digits(&d) {
+	p, at := in.p, in.p.At
+	var d serde.Number
+	if !p.Number(&d) {
 		return nil, false
 	}
 	for i := range m.columns {
 		switch c := &m.columns[i]; c.kind {
 		case Long:
-			if v, ok := d.exactLong(); ok {
+			if v, ok := d.ExactLong(); ok {
 				return c.node, p.addNumber(c.leaf, rep, v)
 			}
 		case Double:
-			if v, ok := d.exactDouble(); ok {
+			if v, ok := d.ExactDouble(); ok {
 				c.leaf.addDouble(rep, v)
 				return c.node, true
 			}
 		}
 	}
-	p.i = at
+	p.At = at
 	return nil, true
 }
 
 // value reads the value at the cursor into n. o is the struct that n is or has, or nil.
 func (in *Inferred) value(n *node, o *inferredStruct, rep int16) bool {
-	switch c := in.p.space(); {
+	switch c := in.p.Peek(); {
 	case o != nil && c == '{' && n.kind == Struct:
 		return in.object(o, rep)
 	case o != nil && c == '[' && n.kind == List:
@@ -342,12 +343,12 @@ func (in *Inferred) value(n *node, o *inferredStruct, rep int16) bool {
 // array reads the array at the cursor into n, a list that has the struct o.
 func (in *Inferred) array(n *node, o *inferredStruct, rep int16) bool {
 	p, elements := in.p, 0
-	ok := p.each(func([]byte, int) bool {
+	ok := p.Each(func([]byte, int) bool {
 		if p.absent > absentMax {
-			return p.fail("more than %d fields are left out", absentMax)
+			return p.Fail("more than %d fields are left out", absentMax)
 		}
 		if !in.value(n.elem, o, rep) {
-			return p.under(fmt.Sprintf("[%d]", elements))
+			return p.Under(fmt.Sprintf("[%d]", elements))
 		}
 		rep, elements = n.rep, elements+1
 		return true
@@ -362,19 +363,19 @@ func (in *Inferred) array(n *node, o *inferredStruct, rep int16) bool {
 func (in *Inferred) without(o *inferredStruct, name []byte, from int) bool {
 	p := in.p
 	if o.closed {
-		return p.fail("is not in the schema, and additionalProperties is false") || p.under(string(name))
+		return p.Fail("is not in the schema, and additionalProperties is false") || p.Under(string(name))
 	}
 	// A field that is always null is common, so that case allocates nothing.
-	if o.open && p.space() == 'n' && len(name) <= inferredNameMax {
-		return p.literal("null")
+	if o.open && p.Peek() == 'n' && len(name) <= inferredNameMax {
+		return p.Literal("null")
 	}
-	s := span{in: o, name: string(name), from: from, value: p.i}
-	if !p.skip(0) {
-		return p.under(s.name)
+	s := span{in: o, name: string(name), from: from, value: p.At}
+	if !p.Skip(0) {
+		return p.Under(s.name)
 	}
-	s.to = p.i
+	s.to = p.At
 	if o.open && len(s.name) <= inferredNameMax {
-		p.i = s.value
+		p.At = s.value
 		if in.scratch = p.appendContent(in.scratch[:0]); len(in.scratch) == 0 {
 			return true
 		}

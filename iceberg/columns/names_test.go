@@ -232,7 +232,7 @@ func TestNamesOfColumnsAreBounded(t *testing.T) {
 		!strings.Contains(err.Error(), "use a shorter one") {
 		t.Errorf("JSON: %v", err)
 	}
-	if _, err := CompileAvro(`{"type": "record", "name": "r", "fields": [{"name": "`+long+`", "type": "int"}]}`, nil); err == nil ||
+	if _, err := parseAndCompileAvro(`{"type": "record", "name": "r", "fields": [{"name": "`+long+`", "type": "int"}]}`, nil); err == nil ||
 		!strings.Contains(err.Error(), "use a shorter one") {
 		t.Errorf("Avro: %v", err)
 	}

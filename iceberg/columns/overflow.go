@@ -13,7 +13,7 @@ func (in *Inferred) writeOverflow() {
 		return
 	}
 	leaf := in.overflow.leaf
-	in.p.i = 0
+	in.p.At = 0
 	leaf.Data, _ = in.p.appendSpans(leaf.Data, in.rest)
 	leaf.endBytes(0)
 }
@@ -21,17 +21,17 @@ func (in *Inferred) writeOverflow() {
 // appendSpans reads the object or array at the cursor, and appends the spans that are in it. It
 // returns the later spans.
 func (p *parser) appendSpans(dst []byte, spans []span) ([]byte, []span) {
-	open := p.space()
+	open := p.Peek()
 	dst = append(dst, open)
-	p.each(func(_ []byte, from int) bool {
-		value := p.i
-		p.skip(0)
+	p.Each(func(_ []byte, from int) bool {
+		value := p.At
+		p.Skip(0)
 		switch {
 		case len(spans) > 0 && spans[0].from == from:
-			dst, spans = append(dst, p.b[from:p.i]...), spans[1:]
-		case len(spans) > 0 && spans[0].from < p.i:
-			p.i = value
-			dst, spans = p.appendSpans(append(dst, p.b[from:value]...), spans)
+			dst, spans = append(dst, p.Data[from:p.At]...), spans[1:]
+		case len(spans) > 0 && spans[0].from < p.At:
+			p.At = value
+			dst, spans = p.appendSpans(append(dst, p.Data[from:value]...), spans)
 		case open == '[':
 			dst = append(dst, "null"...)
 		default:
@@ -49,25 +49,25 @@ func (p *parser) appendSpans(dst []byte, spans []span) ([]byte, []span) {
 // had at the time. A text that is not JSON is appended as it is.
 func AppendContent(dst, text []byte) []byte {
 	var p parser
-	if p.begin(text); !p.skip(0) || !p.end() {
+	if p.begin(text); !p.Skip(0) || !p.JSONEnd() {
 		return append(dst, text...)
 	}
-	p.i = 0
+	p.At = 0
 	return p.appendContent(dst)
 }
 
 // appendContent is AppendContent for the valid value at the cursor.
 func (p *parser) appendContent(dst []byte) []byte {
-	open, at := p.space(), p.i
+	open, at := p.Peek(), p.At
 	if open != '{' && open != '[' {
-		if p.skip(0); open == 'n' {
+		if p.Skip(0); open == 'n' {
 			return dst
 		}
-		return append(dst, p.b[at:p.i]...)
+		return append(dst, p.Data[at:p.At]...)
 	}
 	start, empty := len(dst), true
 	dst = append(dst, open)
-	p.each(func(name []byte, _ int) bool {
+	p.Each(func(name []byte, _ int) bool {
 		member := len(dst)
 		dst = AppendBytes(dst, name)
 		value := len(dst)

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"tidewater/internal/record"
+	"tidewater/schema/avro"
+	"tidewater/schema/serde"
 )
 
 // Compiled is a schema that values name by an id: the columns for it, and how values are encoded.
@@ -79,17 +81,13 @@ type layout struct {
 	// parts are the fields of a record or message, the types of a union, or the type of an array's or a
 	// map's elements.
 	parts []*layout
-	// inner is the layout of a wireText. It may lead back to an enclosing one.
-	inner *layout
 	// names are those of the fields. A union has them if its column is a struct.
 	names []string
 
-	// Only for Avro. nothing: its values take no bytes.
-	nothing bool
-	// micros converts a time to microseconds. nil: it has microseconds already, or is not a time.
-	micros  func(int64) (int64, bool)
-	size    int // of a wireFixed
-	symbols []string
+	// Only for Avro.
+	avro  *avro.Type
+	unit  serde.TimeUnit // of a time or timestamp
+	style serde.Style    // of a wireText
 
 	// Only for Protocol Buffers.
 	message protoreflect.MessageDescriptor // of a wireText

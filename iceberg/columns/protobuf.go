@@ -138,18 +138,3 @@ func scalarType(k protoreflect.Kind) *Type {
 	}
 	return &Type{Kind: Long}
 }
-
-// MessageAt returns the message that a value names: indexes lead to it from the file's messages,
-// each within the one before. It is nil when there is none.
-func MessageAt(file protoreflect.FileDescriptor, indexes []int64) protoreflect.MessageDescriptor {
-	var at protoreflect.MessageDescriptor
-	within := file.Messages()
-	for _, i := range indexes {
-		if i < 0 || i >= int64(within.Len()) {
-			return nil
-		}
-		at = within.Get(int(i))
-		within = at.Messages()
-	}
-	return at
-}

@@ -27,6 +27,7 @@ import (
 
 	"tidewater/internal/record"
 	"tidewater/internal/testrace"
+	"tidewater/schema/serde"
 )
 
 // everyMessage has each kind of field, as the descriptor of a .proto file.
@@ -73,7 +74,7 @@ func protobufFile(t testing.TB) protoreflect.FileDescriptor {
 
 func compileMessage(t testing.TB, indexes ...int64) (*Compiled, protoreflect.MessageDescriptor) {
 	t.Helper()
-	m := MessageAt(protobufFile(t), indexes)
+	m := messageAt(protobufFile(t), indexes)
 	c, err := CompileProtobuf(m)
 	if err != nil {
 		t.Fatal(err)
@@ -144,8 +145,8 @@ func TestProtobufMessages(t *testing.T) {
 		t.Errorf("the inner message has %v", c.Type.Fields)
 	}
 	file := protobufFile(t)
-	for _, indexes := range [][]int64{{4}, {-1}, {0, 1}, {}} {
-		if m := MessageAt(file, indexes); m != nil {
+	for _, indexes := range [][]int64{{4}, {-1}, {0, 1}, {0, 0, 0}} {
+		if m := messageAt(file, indexes); m != nil {
 			t.Errorf("%v is %s", indexes, m.FullName())
 		}
 	}
@@ -346,4 +347,14 @@ func TestSymbolsOfAnEnumAreHeldOnce(t *testing.T) {
 	if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 20<<20 {
 		t.Errorf("compiling the message allocated %d bytes", after.TotalAlloc-before.TotalAlloc)
 	}
+}
+
+// messageAt returns the message that a value with these indexes names, or nil.
+func messageAt(file protoreflect.FileDescriptor, indexes []int64) protoreflect.MessageDescriptor {
+	encoded := binary.AppendVarint(nil, int64(len(indexes)))
+	for _, i := range indexes {
+		encoded = binary.AppendVarint(encoded, i)
+	}
+	m, _ := serde.MessageIndexes(encoded).Message(file)
+	return m
 }

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"tidewater/schema/serde"
 )
 
 // freeForm reports whether a message can hold any JSON value, and so has no columns.
@@ -24,15 +26,14 @@ func freeForm(m protoreflect.MessageDescriptor) bool {
 func (w *protobufWalk) text(s *step, rep int16, at int32) bool {
 	var b []byte
 	for ; at != none; at = w.noted[at].next { // a message that is there several times is all of them together
-		b = append(b, w.b[w.noted[at].from:w.noted[at].to]...)
+		b = append(b, w.Data[w.noted[at].from:w.noted[at].to]...)
 	}
-	size := jsonSize{}
-	if !size.message(b, s.message, 0) {
-		return w.fail("its text has more than %d bytes, or the value more than %d messages", textMax, messagesMax)
+	if !serde.ProtobufPrintable(s.message, b) {
+		return w.Fail("its text has more than %d bytes, or the value more than %d messages", serde.TextBytesMax, serde.MessagesMax)
 	}
 	m := dynamicpb.NewMessage(s.message)
 	if err := proto.Unmarshal(b, m); err != nil {
-		return w.fail("the value is no %s: it was not written with this schema", s.message.FullName())
+		return w.Fail("the value is no %s: it was not written with this schema", s.message.FullName())
 	}
 	leaf := s.to.leaf
 	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
@@ -46,7 +47,7 @@ func (w *protobufWalk) text(s *step, rep int16, at int32) bool {
 	// equal text.
 	compact := bytes.NewBuffer(leaf.Data)
 	if err := json.Compact(compact, text); err != nil {
-		return w.fail("its JSON is broken: %v", err)
+		return w.Fail("its JSON is broken: %v", err)
 	}
 	leaf.Data = compact.Bytes()
 	leaf.endBytes(rep)

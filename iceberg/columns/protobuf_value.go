@@ -7,6 +7,8 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/decimal128"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"tidewater/schema/serde"
 )
 
 // protobufWalk walks one value in the binary form of Protocol Buffers into the leaves. Fields
@@ -57,7 +59,7 @@ func (w *protobufWalk) message(s *step, rep int16, at int32) bool {
 	}
 	for i, part := range s.parts {
 		if part.to != nil && !w.field(part, rep) {
-			return w.under(s.names[i])
+			return w.Under(s.names[i])
 		}
 	}
 	for _, f := range s.absent {
@@ -69,12 +71,12 @@ func (w *protobufWalk) message(s *step, rep int16, at int32) bool {
 
 // next reads the field at a place, and moves that behind it.
 func (w *protobufWalk) next(at *int32, end int32) (number protowire.Number, one noted, ok bool) {
-	number, wire, n := protowire.ConsumeTag(w.b[*at:end])
+	number, wire, n := protowire.ConsumeTag(w.Data[*at:end])
 	if n < 0 || number > protowire.MaxValidNumber {
 		return 0, noted{}, w.broken(*at)
 	}
 	from := *at + int32(n)
-	size := protowire.ConsumeFieldValue(number, wire, w.b[from:end])
+	size := protowire.ConsumeFieldValue(number, wire, w.Data[from:end])
 	if size < 0 {
 		return 0, noted{}, w.broken(from)
 	}
@@ -82,7 +84,7 @@ func (w *protobufWalk) next(at *int32, end int32) (number protowire.Number, one 
 	*at = one.to
 	switch wire {
 	case protowire.BytesType:
-		_, prefix := protowire.ConsumeVarint(w.b[from:end])
+		_, prefix := protowire.ConsumeVarint(w.Data[from:end])
 		one.from += int32(prefix)
 	case protowire.StartGroupType: // as a message, which ends before the tag that ends it
 		one.to -= int32(protowire.SizeTag(number))
@@ -103,7 +105,7 @@ func (w *protobufWalk) note(s *step, in noted) bool {
 			continue
 		}
 		if len(w.noted) >= notedMax {
-			return w.fail("more than %d fields", notedMax)
+			return w.Fail("more than %d fields", notedMax)
 		}
 		part, place := s.parts[i], int32(len(w.noted))
 		if w.noted = append(w.noted, one); part.first == none {
@@ -117,7 +119,7 @@ func (w *protobufWalk) note(s *step, in noted) bool {
 }
 
 func (w *protobufWalk) broken(at int32) bool {
-	return w.fail("the value is broken at byte %d: it was not written with this schema", at)
+	return w.Fail("the value is broken at byte %d: it was not written with this schema", at)
 }
 
 // reads reports whether the field may be written so. Numbers that are repeated may be packed.
@@ -128,21 +130,9 @@ func (l *layout) reads(wire protowire.Type) bool {
 	case wireMessage, wireText:
 		return wire == protowire.BytesType || wire == protowire.StartGroupType
 	case wireScalar:
-		return wire == wireType(l.kind)
+		return wire == serde.WireType(l.kind)
 	}
 	return wire == protowire.BytesType
-}
-
-func wireType(k protoreflect.Kind) protowire.Type {
-	switch k {
-	case protoreflect.StringKind, protoreflect.BytesKind:
-		return protowire.BytesType
-	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
-		return protowire.Fixed32Type
-	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
-		return protowire.Fixed64Type
-	}
-	return protowire.VarintType
 }
 
 // field adds what was noted of a field to its columns.
@@ -168,14 +158,14 @@ func (w *protobufWalk) single(s *step, rep int16, at int32) bool {
 	}
 	var b []byte
 	if at != none {
-		b = w.b[w.noted[at].from:w.noted[at].to]
+		b = w.Data[w.noted[at].from:w.noted[at].to]
 	} else {
 		w.absent++
 	}
 	if s.wire == wireMoment {
 		return w.moment(s, rep, b)
 	}
-	if wireType(s.kind) == protowire.BytesType {
+	if serde.WireType(s.kind) == protowire.BytesType {
 		if s.kind == protoreflect.StringKind {
 			return w.addText(s.to.leaf, rep, b)
 		}
@@ -191,7 +181,7 @@ func (w *protobufWalk) single(s *step, rep int16, at int32) bool {
 
 // number reads the first number of b as it is written; n is below 0 when there is none.
 func number(k protoreflect.Kind, b []byte) (v uint64, n int) {
-	switch wireType(k) {
+	switch serde.WireType(k) {
 	case protowire.Fixed32Type:
 		v, n := protowire.ConsumeFixed32(b)
 		return uint64(v), n
@@ -251,11 +241,11 @@ func (w *protobufWalk) moment(s *step, rep int16, b []byte) bool {
 	for len(b) > 0 {
 		id, wire, n := protowire.ConsumeTag(b)
 		if n < 0 {
-			return w.fail("the timestamp is broken")
+			return w.Fail("the timestamp is broken")
 		}
 		size := protowire.ConsumeFieldValue(id, wire, b[n:])
 		if size < 0 {
-			return w.fail("the timestamp is broken")
+			return w.Fail("the timestamp is broken")
 		}
 		if wire == protowire.VarintType {
 			switch v, _ := protowire.ConsumeVarint(b[n:]); id {
@@ -269,7 +259,7 @@ func (w *protobufWalk) moment(s *step, rep int16, b []byte) bool {
 	}
 	const secondsMax = math.MaxInt64/1_000_000 - 1
 	if nanos < 0 || nanos >= 1_000_000_000 || seconds > secondsMax || seconds < -secondsMax {
-		return w.fail("%d seconds and %d nanoseconds are no timestamp", seconds, nanos)
+		return w.Fail("%d seconds and %d nanoseconds are no timestamp", seconds, nanos)
 	}
 	s.to.leaf.addLong(rep, seconds*1_000_000+nanos/1000)
 	return true
@@ -284,20 +274,20 @@ func (w *protobufWalk) repeated(s *step, rep int16) bool {
 	for at := s.first; at != none; {
 		one := w.noted[at]
 		elem := s.parts[0]
-		if s.wire == wireArray && elem.wire == wireScalar && one.wire == protowire.BytesType && wireType(elem.kind) != protowire.BytesType {
-			for b := w.b[one.from:one.to]; len(b) > 0; read++ { // packed
+		if s.wire == wireArray && elem.wire == wireScalar && one.wire == protowire.BytesType && serde.WireType(elem.kind) != protowire.BytesType {
+			for b := w.Data[one.from:one.to]; len(b) > 0; read++ { // packed
 				v, n := number(elem.kind, b)
 				if n < 0 {
 					return w.broken(one.to - int32(len(b)))
 				}
 				if !w.scalar(elem, rep, v) {
-					return w.under("[" + strconv.Itoa(read) + "]")
+					return w.Under("[" + strconv.Itoa(read) + "]")
 				}
 				b, rep = b[n:], s.to.rep
 			}
 		} else {
 			if !w.entry(s, rep, one) {
-				return w.under("[" + strconv.Itoa(read) + "]")
+				return w.Under("[" + strconv.Itoa(read) + "]")
 			}
 			read, rep = read+1, s.to.rep
 		}
@@ -312,7 +302,7 @@ func (w *protobufWalk) repeated(s *step, rep int16) bool {
 // entry adds an element that is not packed, or a key and its value.
 func (w *protobufWalk) entry(s *step, rep int16, one noted) bool {
 	if w.absent > absentMax {
-		return w.fail("more than %d fields are left out", absentMax)
+		return w.Fail("more than %d fields are left out", absentMax)
 	}
 	there := true
 	if s.wire == wireMap {
@@ -345,8 +335,8 @@ func (w *protobufWalk) keyed(s *step, rep int16, entry noted) (value noted, ther
 		switch {
 		case !ok:
 			return value, false, false
-		case number == 1 && one.wire == wireType(s.kind):
-			key = w.b[one.from:one.to]
+		case number == 1 && one.wire == serde.WireType(s.kind):
+			key = w.Data[one.from:one.to]
 		case number == 2 && s.parts[0].reads(one.wire):
 			value, there = one, true
 		}

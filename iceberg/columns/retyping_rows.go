@@ -7,6 +7,8 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
 	ice "github.com/apache/iceberg-go"
+
+	"tidewater/schema/serde"
 )
 
 // InexactError reports a whole number that a double column cannot hold.
@@ -112,7 +114,7 @@ func addArrow(leaf *Column, values arrow.Array, i int, rep int16) error {
 		v := a.Value(i)
 		if leaf.Kind != Double {
 			leaf.addLong(rep, v)
-		} else if v < -wholeDoubleMax || v > wholeDoubleMax {
+		} else if v < -serde.WholeDoubleMax || v > serde.WholeDoubleMax {
 			return &InexactError{leaf.FieldID, v}
 		} else {
 			leaf.addDouble(rep, float64(v))

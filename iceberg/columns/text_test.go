@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"tidewater/internal/record"
+	"tidewater/schema/serde"
 )
 
 // avroRow makes a row of one value in hexadecimal digits, and shows it.
@@ -65,7 +66,7 @@ func TestRecursiveRecordsAreText(t *testing.T) {
 	if got := avroRow(t, kinds, "02 00"+rest+rest); !strings.Contains(got, want) {
 		t.Errorf("got\n%s, want\n%s", got, want)
 	}
-	loop := strings.Repeat("02", nestingMax+2) + "00" + strings.Repeat("02", nestingMax+3)
+	loop := strings.Repeat("02", serde.NestingMax+2) + "00" + strings.Repeat("02", serde.NestingMax+3)
 	if got := avroRow(t, a, loop); !strings.Contains(got, "nested deeper") {
 		t.Errorf("a long chain gives %.100s", got)
 	}
@@ -134,7 +135,7 @@ func TestTextOfMessagesIsBounded(t *testing.T) {
 		"an enum with a long symbol, 100 times": inside(1, inside(3, make([]byte, 100))),
 		"the same in a column":                  inside(3, make([]byte, 100)),
 		"5000 levels of google.protobuf.Any":    inside(1, inside(4, anys(5000))),
-		"a million empty messages":              inside(1, bytes.Repeat(inside(1, nil), messagesMax)),
+		"a million empty messages":              inside(1, bytes.Repeat(inside(1, nil), serde.MessagesMax)),
 	} {
 		if reason, ok := b.AppendValue(0, &record.Record{}, p, value); ok || !strings.Contains(reason, "more than 33554432 bytes") {
 			t.Errorf("%s: %v %.200q", name, ok, reason)
@@ -196,7 +197,7 @@ func TestUnionsAsRoots(t *testing.T) {
 			t.Errorf("%s of %s is %s, want %s", c[1], c[0], got, c[2])
 		}
 	}
-	if _, err := CompileAvro(`["null", "string"]`, nil); err == nil || !strings.Contains(err.Error(), "union of records") {
+	if _, err := parseAndCompileAvro(`["null", "string"]`, nil); err == nil || !strings.Contains(err.Error(), "union of records") {
 		t.Errorf("a text gives %v", err)
 	}
 	for _, text := range []string{`{"oneOf": [{"type": "null"}, {"type": "object", "properties": {"a": {"type": "integer"}}}]}`,

@@ -36,7 +36,7 @@ func (in *Inferred) want() (lacks bool) {
 		if s.in == in.root {
 			room = inferredMax
 		}
-		in.p.i = s.value
+		in.p.At = s.value
 		lacks = in.wantMember(&s.in.wanted, room, s.name, s.in.depth) || lacks
 	}
 	return lacks
@@ -49,7 +49,7 @@ func (in *Inferred) wantDouble(member span) bool {
 	if m == nil || in.settled {
 		return false
 	}
-	in.p.i = member.value
+	in.p.At = member.value
 	s, _ := in.p.shape() // the text was checked
 	isWhole := func(c candidate) bool { return c.inner == Long && c.lists == s.lists }
 	if s.kinds != 1<<Double || !slices.ContainsFunc(m.columns, isWhole) {
@@ -77,7 +77,7 @@ func (in *Inferred) wantMember(into *wantedStruct, room int, name string, depth 
 	p := in.p
 	s, _ := p.shape() // the text was checked
 	if depth += s.lists; s.kinds == 0 || s.kinds == allKinds || depth > inferredDepthMax || len(name) > inferredNameMax {
-		p.skip(0)
+		p.Skip(0)
 		return false
 	}
 	f := into.find(name, s)
@@ -90,7 +90,7 @@ func (in *Inferred) wantMember(into *wantedStruct, room int, name string, depth 
 	if s.kinds.has(Struct) {
 		lacks = in.wantObjects(&f.parts, depth+1)
 	} else {
-		lacks = p.skip(0)
+		lacks = p.Skip(0)
 	}
 	switch {
 	case known:
@@ -112,12 +112,12 @@ func (in *Inferred) wantMember(into *wantedStruct, room int, name string, depth 
 // the array there.
 func (in *Inferred) wantObjects(into *wantedStruct, depth int) (lacks bool) {
 	p := in.p
-	open := p.space()
+	open := p.Peek()
 	if open == 'n' {
-		p.skip(0)
+		p.Skip(0)
 		return false
 	}
-	p.each(func(name []byte, _ int) bool {
+	p.Each(func(name []byte, _ int) bool {
 		if open == '[' {
 			lacks = in.wantObjects(into, depth) || lacks
 		} else {

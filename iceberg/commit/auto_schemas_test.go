@@ -16,6 +16,7 @@ import (
 	"tidewater/iceberg/scan"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 )
 
 // column returns the values of a column as JSON, in the order of the files.
@@ -64,8 +65,8 @@ func TestLogicalTypesOfConnect(t *testing.T) {
 			`"record", "name": "n", ` + fmt.Sprintf(scaledFields, "int"), "\x0a\x04\xfb\x2e", "string", `"-0.01234"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			registry := func(context.Context, mode.SchemaName) (mode.Written, error) {
-				return mode.Written{Language: "AVRO", Text: fmt.Sprintf(
+			registry := func(context.Context, serde.Ref) (*serde.Schema, error) {
+				return &serde.Schema{Language: "AVRO", Text: fmt.Sprintf(
 					`{"type": "record", "name": "r", "fields": [{"name": "v", "type": {"connect.name": %q, "type": %s}}]}`, c.name, c.avro)}, nil
 			}
 			envelope := fmt.Sprintf(`{"schema":{"type":"struct","fields":[{"field":"v","name":%q,"type":%s}]},"payload":{"v":%s}}`,
@@ -100,7 +101,7 @@ func TestWhatIsAnEnvelope(t *testing.T) {
 // not use the registry gets dead letters that say so.
 func TestValuesNameTheirSchemas(t *testing.T) {
 	guid := uuid.UUID{7}
-	registry := func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
+	registry := func(ctx context.Context, name serde.Ref) (*serde.Schema, error) {
 		if name.GUID == guid {
 			name.ID = 1
 		}
@@ -124,9 +125,9 @@ func TestValuesNameTheirSchemas(t *testing.T) {
 
 // Keys of each kind fill one struct. Other keys leave it null, and make no dead letters.
 func TestKeysGetColumns(t *testing.T) {
-	registry := func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
+	registry := func(ctx context.Context, name serde.Ref) (*serde.Schema, error) {
 		if name.ID == 9 {
-			return mode.Written{Language: "AVRO", Text: `"string"`}, nil
+			return &serde.Schema{Language: "AVRO", Text: `"string"`}, nil
 		}
 		return lookUp(ctx, name)
 	}

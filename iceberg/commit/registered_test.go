@@ -13,6 +13,7 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/snapshot"
+	"tidewater/schema/serde"
 )
 
 // schemas are the registry of these tests, by id.
@@ -23,12 +24,12 @@ var schemas = []string{
 	4: `{"name": "carrier", "type": "long"}`,
 }
 
-func lookUp(_ context.Context, name mode.SchemaName) (mode.Written, error) {
+func lookUp(_ context.Context, name serde.Ref) (*serde.Schema, error) {
 	id := name.ID
 	if id <= 0 || int(id) >= len(schemas) {
-		return mode.Written{}, mode.ErrNoSchema
+		return nil, serde.ErrNoSchema
 	}
-	return mode.Written{Language: "AVRO", Text: fmt.Sprintf(`{"type": "record", "name": "r", "fields": [%s]}`, schemas[id])}, nil
+	return &serde.Schema{Language: "AVRO", Text: fmt.Sprintf(`{"type": "record", "name": "r", "fields": [%s]}`, schemas[id])}, nil
 }
 
 // of is a record whose value has the schema of an id.
@@ -116,9 +117,9 @@ func TestTableWaitsForTheRegistry(t *testing.T) {
 	w := newWorld(t, 1, true)
 	w.topic = byRegistry()
 	down := true
-	w.topic.Mode = mode.SchemaID{Schemas: func(ctx context.Context, name mode.SchemaName) (mode.Written, error) {
+	w.topic.Mode = mode.SchemaID{Schemas: func(ctx context.Context, name serde.Ref) (*serde.Schema, error) {
 		if down {
-			return mode.Written{}, errors.New("no answer")
+			return nil, errors.New("no answer")
 		}
 		return lookUp(ctx, name)
 	}}

@@ -12,6 +12,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/iceberg/scan"
 	"tidewater/iceberg/snapshot"
+	"tidewater/schema/serde"
 )
 
 // An engine partitions a topic's table by a uuid, a decimal and a fixed column, with each transform
@@ -21,8 +22,8 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 	text := `{"type": "record", "name": "r", "fields": [{"name": "u", "type": {"type": "fixed", "name": "u", "size": 16, "logicalType": "uuid"}},
 		{"name": "d", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}}, {"name": "big", "type": {"type": "bytes", "logicalType": "decimal", "precision": 38}},
 		{"name": "f", "type": {"type": "fixed", "name": "f", "size": 2}}]}`
-	w.topic = Topic{Mode: mode.SchemaID{Schemas: func(context.Context, mode.SchemaName) (mode.Written, error) {
-		return mode.Written{Language: "AVRO", Text: text}, nil
+	w.topic = Topic{Mode: mode.SchemaID{Schemas: func(context.Context, serde.Ref) (*serde.Schema, error) {
+		return &serde.Schema{Language: "AVRO", Text: text}, nil
 	}}}
 	c := w.committer()
 	n := 0
@@ -69,9 +70,9 @@ func TestEngineAddsPartitionFields(t *testing.T) {
 // A table whose only partition spec cannot be written is made all the same, and has its rows.
 func TestSpecOfSeveralDecimals(t *testing.T) {
 	w := newWorld(t, 1, true)
-	w.topic = Topic{PartitionSpec: "d, truncate(10, e)", Mode: mode.SchemaID{Schemas: func(context.Context, mode.SchemaName) (mode.Written, error) {
+	w.topic = Topic{PartitionSpec: "d, truncate(10, e)", Mode: mode.SchemaID{Schemas: func(context.Context, serde.Ref) (*serde.Schema, error) {
 		decimal := `{"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}`
-		return mode.Written{Language: "AVRO",
+		return &serde.Schema{Language: "AVRO",
 			Text: `{"type": "record", "name": "r", "fields": [{"name": "d", "type": ` + decimal + `}, {"name": "e", "type": ` + decimal + `}]}`}, nil
 	}}}
 	w.parts[0].Append(of(1, "\x02\x05\x02\x06"), of(1, "\x02\x05\x02\x07"))

@@ -9,13 +9,14 @@ import (
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 )
 
 // With substitutes, a table has nothing that Databricks refuses: no uuid or fixed, no required
 // field inside a column, and no write.format.default. The values stay, from Avro and from Connect.
 func TestSubstitutesForUUIDAndFixed(t *testing.T) {
-	registry := func(context.Context, mode.SchemaName) (mode.Written, error) {
-		return mode.Written{Language: "AVRO", Text: `{"type": "record", "name": "r", "fields": [
+	registry := func(context.Context, serde.Ref) (*serde.Schema, error) {
+		return &serde.Schema{Language: "AVRO", Text: `{"type": "record", "name": "r", "fields": [
 			{"name": "text", "type": {"type": "string", "logicalType": "uuid"}},
 			{"name": "raw", "type": ["null", {"type": "fixed", "name": "u", "size": 16, "logicalType": "uuid"}]},
 			{"name": "pairs", "type": {"type": "array", "items": {"type": "fixed", "name": "p", "size": 2}}}]}`}, nil

@@ -2,12 +2,11 @@ package mode
 
 import (
 	"context"
-	"fmt"
-	"slices"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/serde"
 )
 
 // Auto is mode auto: each value decides how it is read.
@@ -51,11 +50,11 @@ func (Auto) FitsAll() bool { return false }
 
 // Rows implements Mode.
 func (m Auto) Rows(to *columns.Builder, table Table) Rows {
-	values := m.newRows(to, table, valueSchemaHeader)
+	values := m.newRows(to, table, serde.ValueHeader)
 	if !m.Keys {
 		return values
 	}
-	return &keyedRows{to: to, values: values, keys: m.newRows(to.Keys(), table, keySchemaHeader)}
+	return &keyedRows{to: to, values: values, keys: m.newRows(to.Keys(), table, serde.KeyHeader)}
 }
 
 func (m Auto) newRows(to *columns.Builder, table Table, header string) *autoRows {
@@ -67,7 +66,7 @@ func (m Auto) newRows(to *columns.Builder, table Table, header string) *autoRows
 type autoRows struct {
 	header    string // may name the schema
 	named     *schemaIDRows
-	envelopes columns.Envelopes
+	envelopes serde.Envelopes
 	plain     *columns.Inferred
 	table     Table
 	// reported and checked are plain.Changes at the last call of Wanted and of canGrow. grows is the
@@ -76,28 +75,16 @@ type autoRows struct {
 	grows             bool
 }
 
-// The headers in which Confluent's serializers put the name of a schema, if not before the data.
-const valueSchemaHeader, keySchemaHeader = "__value_schema_id", "__key_schema_id"
-
-// schemaPrefix returns the bytes that name a value's schema, nil if there are none. The value that
-// is returned begins after them.
-func (r *autoRows) schemaPrefix(rec *record.Record) (prefix, value []byte) {
-	for _, h := range slices.Backward(rec.Headers) {
-		if h.Key == r.header && h.Value != nil {
-			return h.Value, rec.Value
-		}
-	}
-	// No JSON text begins with these bytes.
-	if _, _, ok := cutName(rec.Value); ok {
-		return rec.Value, nil
-	}
-	return nil, rec.Value
+// encoded returns a record's value with the header that may name its schema. In the rows of keys,
+// rec.Value is the key.
+func (r *autoRows) encoded(rec *record.Record) serde.Encoded {
+	return serde.Encoded{Data: rec.Value, Header: serde.LastHeader(rec, r.header)}
 }
 
 // Append implements Rows.
 func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Record) (reason string, ok bool, err error) {
-	if prefix, value := r.schemaPrefix(rec); prefix != nil && rec.Value != nil {
-		return r.appendNamed(ctx, partition, rec, prefix, value)
+	if value := r.encoded(rec); value.HasSchema() {
+		return r.named.appendNamed(ctx, partition, rec, value)
 	}
 	if schema, payload, ok := r.envelopes.Split(rec.Value); ok {
 		return r.named.appendEnvelope(ctx, partition, rec, schema, payload)
@@ -113,26 +100,6 @@ func (r *autoRows) Append(ctx context.Context, partition int32, rec *record.Reco
 	return reason, ok, nil
 }
 
-// appendNamed adds a value with a schema in the registry. value is nil if prefix has it, too.
-func (r *autoRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, prefix, value []byte) (reason string, ok bool, err error) {
-	name, rest, ok := cutName(prefix)
-	if !ok {
-		return fmt.Sprintf("the header %s does not name a schema", r.header), false, nil
-	}
-	if r.named.schemas == nil {
-		return fmt.Sprintf("the value names schema %s, but the topic may not use the schema registry: "+
-			"a user who may read the topic _schemas must set tidewater.iceberg.mode=auto", name), false, nil
-	}
-	// In a header, the name is followed by that of the message, for Protocol Buffers. The value
-	// continues from there.
-	if value != nil && len(rest) == 0 {
-		rest = value
-	} else if value != nil {
-		rest = slices.Concat(rest, value)
-	}
-	return r.named.appendNamed(ctx, partition, rec, name, rest)
-}
-
 // canGrow reports whether the wanted columns change the table. Users can give a table any columns.
 // If those hid a wanted one, each round would end at the same record.
 func (r *autoRows) canGrow() bool {
@@ -146,7 +113,7 @@ func (r *autoRows) canGrow() bool {
 // Lookahead implements Rows.
 func (r *autoRows) Lookahead() func(*record.Record) {
 	return func(rec *record.Record) {
-		if prefix, _ := r.schemaPrefix(rec); prefix != nil {
+		if r.encoded(rec).HasSchema() {
 			return
 		}
 		if schema, _, ok := r.envelopes.Split(rec.Value); ok {

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 
 	"github.com/valyala/fastjson"
@@ -15,6 +13,8 @@ import (
 	"tidewater/internal/guard"
 	"tidewater/internal/record"
 	"tidewater/internal/topicconfig"
+	"tidewater/schema/language"
+	"tidewater/schema/serde"
 )
 
 // Debezium is tidewater.iceberg.upsert=debezium: each value is an event (columns.ChangeEvent).
@@ -50,9 +50,9 @@ func (Debezium) RowField() string { return columns.RowField }
 // Keys implements Upsert. A key's schema does not count, so a key stays the same when its column
 // becomes wider. Avro and JSON write an int as they write a long.
 func (Debezium) Keys() func([]byte) []byte {
-	var envelopes columns.Envelopes
+	var envelopes serde.Envelopes
 	return func(key []byte) []byte {
-		if _, rest, ok := cutName(key); ok {
+		if _, rest, ok := serde.CutRef(key); ok {
 			return rest
 		}
 		if _, payload, ok := envelopes.Split(key); ok {
@@ -64,7 +64,7 @@ func (Debezium) Keys() func([]byte) []byte {
 
 // Changes implements Upsert.
 func (d Debezium) Changes() func(context.Context, *record.Record) (Change, error) {
-	return (&eventReader{Debezium: d, keyOf: d.Keys(), named: map[SchemaName]eventSchema{}}).change
+	return (&eventReader{Debezium: d, keyOf: d.Keys(), named: map[serde.Ref]eventSchema{}}).change
 }
 
 // eventReader reads the events of one round.
@@ -72,8 +72,8 @@ type eventReader struct {
 	Debezium
 	keyOf     func([]byte) []byte
 	events    columns.ChangeEvents
-	envelopes columns.Envelopes
-	named     map[SchemaName]eventSchema
+	envelopes serde.Envelopes
+	named     map[serde.Ref]eventSchema
 	parts     int // of named, up to schemaPartsMax
 	// envelope is the schema of the last envelope, and rowStart what the envelope of its row begins
 	// with.
@@ -94,19 +94,10 @@ func refuse(format string, args ...any) (Change, error) {
 	return Change{Effect: Refuse, Reason: shorten(fmt.Sprintf(format, args...))}, nil
 }
 
-func header(rec *record.Record, name string) []byte {
-	for _, h := range slices.Backward(rec.Headers) {
-		if h.Key == name {
-			return h.Value
-		}
-	}
-	return nil
-}
-
 func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, error) {
 	switch {
 	// Keys cannot tell such a key from one that begins with the id.
-	case header(rec, keySchemaHeader) != nil || header(rec, valueSchemaHeader) != nil:
+	case serde.Key(rec).Header != nil || serde.Value(rec).Header != nil:
 		return refuse("a header names the schema, which upsert=debezium does not read: let the serializer put the id before the data")
 	case rec.Value == nil && rec.Key == nil:
 		return refuse("the tombstone has no key")
@@ -115,7 +106,7 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 	}
 	// Keys leaves out what looks like the id of a schema. Other binary keys would lose their start,
 	// and different ones would count as the same.
-	if name, _, named := cutName(rec.Key); named {
+	if name, _, named := serde.CutRef(rec.Key); named {
 		if s, err := r.schema(ctx, name); err != nil {
 			return Change{}, err
 		} else if !s.registered {
@@ -158,7 +149,7 @@ func (r *eventReader) change(ctx context.Context, rec *record.Record) (Change, e
 // read reads an event, and sets r.row.Value to the value that the mode gets for its row.
 func (r *eventReader) read(ctx context.Context, value []byte) (event columns.ChangeEvent, reason string, _ error) {
 	var start, end []byte // around the row
-	if name, rest, ok := cutName(value); ok {
+	if name, rest, ok := serde.CutRef(value); ok {
 		s, err := r.schema(ctx, name)
 		switch start = value[:len(value)-len(rest)]; {
 		case err != nil || s.refused != "":
@@ -184,26 +175,28 @@ func (r *eventReader) read(ctx context.Context, value []byte) (event columns.Cha
 	return event, reason, nil
 }
 
-func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchema, _ error) {
+func (r *eventReader) schema(ctx context.Context, name serde.Ref) (s eventSchema, _ error) {
 	if known, ok := r.named[name]; ok {
 		return known, nil
 	}
 	if r.Schemas == nil {
 		return eventSchema{refused: "the topic's table does not use the schema registry"}, nil
 	}
-	written, err := r.Schemas(ctx, name)
+	written, refused, err := r.Schemas.lookUp(ctx, name)
 	parts := 1
-	s.registered = err == nil
-	switch {
-	case errors.Is(err, ErrNoSchema):
-		s.refused = err.Error()
+	switch s.registered, s.refused = written != nil, refused; {
 	case err != nil:
-		return s, fmt.Errorf("ask the schema registry for schema %s: %w", name, err)
-	case written.Language == "AVRO":
+		return s, err
+	case refused != "":
+	case written.Language == language.Avro:
 		err = guard.Call(func() error {
-			compiled, err := columns.CompileAvro(written.Text, written.References)
+			root, err := written.Avro()
+			if err != nil {
+				return err
+			}
+			compiled, err := columns.CompileAvro(root, false)
 			if err == nil {
-				parts += compiled.Parts
+				parts += compiled.Parts + written.Bytes()/textBytesPerPart
 				s.avro, err = columns.NewAvroEvent(compiled)
 			}
 			return err
@@ -211,7 +204,7 @@ func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchem
 		if err != nil {
 			s.refused = err.Error()
 		}
-	case written.Language != "JSON":
+	case written.Language != language.JSON:
 		s.refused = fmt.Sprintf("its language is %s, and events must be in Avro or JSON", written.Language)
 	}
 	if r.parts += parts; r.parts > schemaPartsMax {
@@ -225,12 +218,12 @@ func (r *eventReader) schema(ctx context.Context, name SchemaName) (s eventSchem
 // oldKey returns the key that a row had before its primary key changed, as Keys returns it, or nil.
 // Connect writes that header in JSON, whatever the converter for keys is.
 func (r *eventReader) oldKey(rec *record.Record) []byte {
-	old := header(rec, oldKeyHeader)
+	old := serde.LastHeader(rec, oldKeyHeader)
 	if old == nil {
 		return nil
 	}
 	old = r.keyOf(old)
-	if _, _, named := cutName(rec.Key); !named || bytes.HasPrefix(r.keyOf(rec.Key), []byte(`{"`)) {
+	if _, _, named := serde.CutRef(rec.Key); !named || bytes.HasPrefix(r.keyOf(rec.Key), []byte(`{"`)) {
 		return old
 	}
 	// The key is in Avro. Its usual fields are whole numbers and strings, which are never null. For

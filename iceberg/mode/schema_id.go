@@ -2,75 +2,43 @@ package mode
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 
 	ice "github.com/apache/iceberg-go"
-	"github.com/google/uuid"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
 	"tidewater/internal/record"
+	"tidewater/schema/avro"
+	"tidewater/schema/language"
+	"tidewater/schema/serde"
 )
 
-// Written is a schema as the schema registry has it.
-type Written struct {
-	Language string // by Confluent's names: AVRO, JSON, PROTOBUF
-	Text     string
-	// References are the texts of all schemas that it needs, each after those that it needs
-	// itself.
-	References []string
-	// File is what a schema in PROTOBUF says, with its imports; its texts are not read here.
-	File protoreflect.FileDescriptor
-}
+// Schemas returns the schema that is registered under a name. serde.ErrNoSchema makes dead letters
+// of its values, so it must reflect all that was registered before the call. After any other error
+// the round is tried again. A round asks once for most ids, since its records are older than
+// itself.
+type Schemas func(ctx context.Context, name serde.Ref) (*serde.Schema, error)
 
-// SchemaName is how a record names a schema: by its GUID, or by its id if the GUID is zero.
-type SchemaName struct {
-	ID   int32
-	GUID uuid.UUID
-}
-
-func (n SchemaName) String() string {
-	if n.GUID != uuid.Nil {
-		return n.GUID.String()
+// lookUp returns a schema, or else the reason why its values are dead letters.
+func (schemas Schemas) lookUp(ctx context.Context, name serde.Ref) (s *serde.Schema, refused string, err error) {
+	switch s, err = schemas(ctx, name); {
+	case errors.Is(err, serde.ErrNoSchema):
+		return nil, err.Error(), nil
+	case err != nil:
+		return nil, "", fmt.Errorf("ask the schema registry for schema %s: %w", name, err)
+	case s.TooLarge != nil:
+		return s, s.TooLarge.Error(), nil
 	}
-	return strconv.Itoa(int(n.ID))
+	return s, "", nil
 }
-
-// cutName reads the name of a schema as Confluent's serializers write it: the byte 0 and an id, or
-// the byte 1 and a GUID.
-func cutName(b []byte) (name SchemaName, rest []byte, ok bool) {
-	switch {
-	case len(b) >= prefixBytes && b[0] == 0:
-		return SchemaName{ID: int32(binary.BigEndian.Uint32(b[1:]))}, b[prefixBytes:], true
-	case len(b) > len(name.GUID) && b[0] == 1:
-		return SchemaName{GUID: uuid.UUID(b[1:])}, b[1+len(name.GUID):], true
-	}
-	return SchemaName{}, nil, false
-}
-
-// Schemas returns the schema that is registered under a name. ErrNoSchema makes dead letters of
-// its values: it must not be said before all is known that was registered until the call. After
-// any other error the round is tried again. A round asks once for most ids, since its records
-// are older than itself.
-type Schemas func(ctx context.Context, name SchemaName) (Written, error)
-
-// ErrNoSchema: the registry has no schema of that id, and will have none.
-var ErrNoSchema = errors.New("it is not in the schema registry")
-
-// prefixBytes is the length of what stands before a value: a zero byte and the id of its
-// schema, as Confluent's serializers write them.
-const prefixBytes = 5
 
 // schemaPartsMax bounds the parts of the schemas that are held at a time, some hundred bytes each.
 const schemaPartsMax = 200_000
 
-// SchemaID is mode value_schema_id_prefix: each value begins with the id of its schema, and the
+// SchemaID is mode value_schema_id_prefix: each value names a schema of the registry, and the
 // table gets the columns of all these schemas.
 type SchemaID struct {
 	Schemas Schemas
@@ -96,10 +64,10 @@ func (m SchemaID) Rows(to *columns.Builder, table Table) Rows {
 
 func newSchemaIDRows(schemas Schemas, to *columns.Builder, table Table) *schemaIDRows {
 	return &schemaIDRows{schemas: schemas, rows: to, table: table, partsMax: schemaPartsMax,
-		known: map[SchemaName]*known{}, envelopes: map[string]*known{}, columns: map[string]bool{}}
+		known: map[serde.Ref]*known{}, envelopes: map[string]*known{}, columns: map[string]bool{}}
 }
 
-// schemaIDRows adds values that begin with the id of their schema to the rows of a table.
+// schemaIDRows adds values that name their schema to the rows of a table.
 type schemaIDRows struct {
 	schemas Schemas
 	rows    *columns.Builder
@@ -107,7 +75,7 @@ type schemaIDRows struct {
 	// connectTypes makes the logical types of Connect and Debezium count in Avro. It is off in mode
 	// value_schema_id_prefix, whose tables have their plain numbers.
 	connectTypes bool
-	known        map[SchemaName]*known
+	known        map[serde.Ref]*known
 	envelopes    map[string]*known // by the text of Connect's schema
 	// parts are those of known and envelopes, and partsMax is what they may be.
 	parts, partsMax int
@@ -121,7 +89,7 @@ type schemaIDRows struct {
 
 // known is a schema that was asked for.
 type known struct {
-	Written
+	*serde.Schema
 	refused string // why no value of it fits
 	// types are what values of it may be: the one of Avro under "", messages of Protocol Buffers
 	// under the indexes that values name them by.
@@ -154,18 +122,22 @@ func (r *schemaIDRows) Append(ctx context.Context, partition int32, rec *record.
 		r.rows.AppendTombstone(partition, rec)
 		return "", true, nil
 	}
-	name, value, ok := cutName(rec.Value)
-	if !ok || rec.Value[0] != 0 {
-		return "the value does not begin with the id of its schema (a zero byte and four more): " +
-			"it was not written by a serializer of a schema registry", false, nil
-	}
-	return r.appendNamed(ctx, partition, rec, name, value)
+	return r.appendNamed(ctx, partition, rec, serde.Value(rec))
 }
 
 // appendNamed adds a row of a value whose schema is in the registry.
-func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, name SchemaName,
-	value []byte,
-) (reason string, ok bool, err error) {
+func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *record.Record, value serde.Encoded) (reason string, ok bool, err error) {
+	name, named := value.Ref()
+	switch {
+	case !named && value.Header != nil:
+		return "the header " + serde.ValueHeader + " does not name a schema", false, nil
+	case !named:
+		return "the value does not begin with the id of its schema (a zero byte and four more): " +
+			"it was not written by a serializer of a schema registry", false, nil
+	case r.schemas == nil:
+		return fmt.Sprintf("the value names schema %s, but the topic may not use the schema registry: "+
+			"a user who may read the topic _schemas must set tidewater.iceberg.mode=auto", name), false, nil
+	}
 	k := r.known[name]
 	if k == nil {
 		if k, err = r.ask(ctx, name); err != nil {
@@ -173,7 +145,11 @@ func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *re
 		}
 	}
 	if reason = k.refused; reason == "" {
-		reason, ok, err = r.add(ctx, partition, rec, k, value)
+		if message, payload, invalid := value.Payload(k.Language); invalid != nil {
+			reason = invalid.Error()
+		} else {
+			reason, ok, err = r.add(ctx, partition, rec, k, message, payload)
+		}
 	}
 	if reason != "" {
 		reason = fmt.Sprintf("schema %s: %s", name, shorten(reason))
@@ -181,17 +157,17 @@ func (r *schemaIDRows) appendNamed(ctx context.Context, partition int32, rec *re
 	return reason, ok, err
 }
 
-// languageConnect is Written.Language for the schema of an envelope. No registry has it.
+// languageConnect is the language of the schema of an envelope. No registry has it.
 const languageConnect = "CONNECT"
 
-// appendEnvelope adds a row of a value that has its schema with it (columns.Envelopes).
+// appendEnvelope adds a row of a value that has its schema with it (serde.Envelopes).
 func (r *schemaIDRows) appendEnvelope(ctx context.Context, partition int32, rec *record.Record,
 	schema, payload []byte,
 ) (reason string, ok bool, err error) {
-	if len(schema) > writtenBytesMax {
-		return fmt.Sprintf("its schema has %d bytes, the limit is %d", len(schema), writtenBytesMax), false, nil
+	if len(schema) > serde.SchemaBytesMax {
+		return fmt.Sprintf("its schema has %d bytes, the limit is %d", len(schema), serde.SchemaBytesMax), false, nil
 	}
-	if reason, ok, err = r.add(ctx, partition, rec, r.envelope(schema), payload); reason != "" {
+	if reason, ok, err = r.add(ctx, partition, rec, r.envelope(schema), nil, payload); reason != "" {
 		reason = "payload: " + shorten(reason)
 	}
 	return reason, ok, err
@@ -200,8 +176,8 @@ func (r *schemaIDRows) appendEnvelope(ctx context.Context, partition int32, rec 
 func (r *schemaIDRows) envelope(schema []byte) *known {
 	k := r.envelopes[string(schema)]
 	if k == nil {
-		k = &known{Written: Written{Language: languageConnect, Text: string(schema)}, types: map[string]*judged{}}
-		r.hold(1 + k.size()/textBytesPerPart)
+		k = &known{Schema: &serde.Schema{Language: languageConnect, Text: string(schema)}, types: map[string]*judged{}}
+		r.hold(1 + k.Bytes()/textBytesPerPart)
 		r.envelopes[k.Text] = k
 	}
 	return k
@@ -217,7 +193,7 @@ const wantedMax = 1000
 // lookAtEnvelope adds the columns of an envelope's schema to those that Wanted returns. Otherwise
 // each new schema would take two commits, and any producer can make one for each record.
 func (r *schemaIDRows) lookAtEnvelope(schema []byte) {
-	if len(schema) > writtenBytesMax || r.work > 2*roundWorkMax || len(r.wanted) >= wantedMax {
+	if len(schema) > serde.SchemaBytesMax || r.work > 2*roundWorkMax || len(r.wanted) >= wantedMax {
 		return
 	}
 	if k := r.envelope(schema); k.types[""] == nil {
@@ -236,42 +212,20 @@ func shorten(reason string) string {
 	return strings.ToValidUTF8(reason[:reasonBytesMax], "") + "…"
 }
 
-// ask has the registry tell a schema.
-func (r *schemaIDRows) ask(ctx context.Context, name SchemaName) (*known, error) {
-	written, err := r.schemas(ctx, name)
-	k := &known{Written: written, types: map[string]*judged{}}
-	switch {
-	case errors.Is(err, ErrNoSchema):
-		k.refused = err.Error()
-	case err != nil:
-		return nil, fmt.Errorf("ask the schema registry for schema %s: %w", name, err)
-	case written.size() > writtenBytesMax:
-		k.refused = fmt.Sprintf("it has %d bytes with those it refers to, and tables are made of %d at most", written.size(), writtenBytesMax)
-	case written.Language == "PROTOBUF" && written.File == nil, !slices.Contains([]string{"AVRO", "JSON", "PROTOBUF"}, written.Language):
-		k.refused = fmt.Sprintf("its language is %s, which tables are not made of: use mode key_value for such values", written.Language)
+// ask gets a schema from the registry, and keeps it for the round.
+func (r *schemaIDRows) ask(ctx context.Context, name serde.Ref) (*known, error) {
+	s, refused, err := r.schemas.lookUp(ctx, name)
+	if err != nil {
+		return nil, err
 	}
-	if k.refused != "" {
-		k.Written = Written{}
-	}
-	r.hold(1 + k.size()/textBytesPerPart)
+	k := &known{Schema: s, refused: refused, types: map[string]*judged{}}
+	r.hold(1 + s.Bytes()/textBytesPerPart)
 	r.known[name] = k
 	return k, nil
 }
 
-const (
-	// writtenBytesMax bounds the texts of a schema.
-	writtenBytesMax = 1 << 20
-	// textBytesPerPart is how much text takes as much memory, once read, as a part.
-	textBytesPerPart = 20
-)
-
-func (w *Written) size() int {
-	n := len(w.Text)
-	for _, r := range w.References {
-		n += len(r)
-	}
-	return n
-}
+// textBytesPerPart is how much text takes as much memory, once read, as a part.
+const textBytesPerPart = 20
 
 // hold makes room for parts of a schema.
 func (r *schemaIDRows) hold(parts int) {
@@ -283,13 +237,9 @@ func (r *schemaIDRows) hold(parts int) {
 }
 
 // add adds a row of a value of schema k.
-func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Record, k *known, value []byte) (reason string, ok bool, err error) {
-	var message []byte
-	if k.File != nil {
-		if message, value, ok = cutIndexes(value); !ok {
-			return "the value does not name its message, as serializers of a schema registry do", false, nil
-		}
-	}
+func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Record, k *known,
+	message serde.MessageIndexes, value []byte,
+) (reason string, ok bool, err error) {
 	j := k.types[string(message)]
 	if j == nil {
 		// This takes milliseconds in a wide table, and each record may have another schema.
@@ -313,15 +263,10 @@ func (r *schemaIDRows) add(ctx context.Context, partition int32, rec *record.Rec
 }
 
 // judge sees whether the table can have values of a type.
-func (r *schemaIDRows) judge(k *known, message []byte) *judged {
+func (r *schemaIDRows) judge(k *known, message serde.MessageIndexes) *judged {
 	j, parts := &judged{}, 1
 	if err := guard.Call(func() error {
-		compiled, err := k.compile(message, r.connectTypes)
-		if err != nil && r.rows.OfKeys() && k.Language == "AVRO" {
-			// Many keys are one string or number. A record with one field has the same bytes.
-			const record = `{"type": "record", "name": "tidewater.key", "fields": [{"name": "key", "type": %s}]}`
-			compiled, err = columns.CompileConnectAvro(fmt.Sprintf(record, k.Text), k.References)
-		}
+		compiled, err := r.compile(k.Schema, message)
 		if field := r.table.RowField; err == nil && field != "" && !r.rows.OfKeys() && k.Language != languageConnect {
 			compiled, err = compiled.Field(field)
 		}
@@ -341,58 +286,33 @@ func (r *schemaIDRows) judge(k *known, message []byte) *judged {
 	return j
 }
 
-func (w *Written) compile(message []byte, connectTypes bool) (*columns.Compiled, error) {
-	switch w.Language {
+// compile returns the columns for the values of a schema, or of one of its messages.
+func (r *schemaIDRows) compile(s *serde.Schema, message serde.MessageIndexes) (*columns.Compiled, error) {
+	switch s.Language {
 	case languageConnect:
-		return columns.CompileConnect(w.Text)
-	case "AVRO":
-		if connectTypes {
-			return columns.CompileConnectAvro(w.Text, w.References)
+		return columns.CompileConnect(s.Text)
+	case language.JSON:
+		return columns.CompileJSON(s.Text)
+	case language.Protobuf:
+		t, err := s.Type(message)
+		if err != nil {
+			return nil, err
 		}
-		return columns.CompileAvro(w.Text, w.References)
-	case "JSON":
-		return columns.CompileJSON(w.Text)
-	}
-	indexes := readIndexes(message)
-	m := columns.MessageAt(w.File, indexes)
-	if m == nil {
-		return nil, fmt.Errorf("it has no message %v", indexes)
-	}
-	return columns.CompileProtobuf(m)
-}
-
-// indexesMax bounds how deep a message may be within others.
-const indexesMax = 100
-
-// cutIndexes parts a value of Protocol Buffers from what names its message: how many indexes
-// there are, and those. One zero byte stands for the first message.
-func cutIndexes(value []byte) (indexes, rest []byte, ok bool) {
-	count, at := binary.Varint(value)
-	if at <= 0 || count < 0 || count > indexesMax {
-		return nil, nil, false
-	}
-	for range count {
-		_, n := binary.Varint(value[at:])
-		if n <= 0 {
-			return nil, nil, false
+		return columns.CompileProtobuf(t.Message)
+	case language.Avro:
+		root, err := s.Avro()
+		if err != nil {
+			return nil, err
 		}
-		at += n
+		compiled, err := columns.CompileAvro(root, r.connectTypes)
+		if err != nil && r.rows.OfKeys() {
+			// Many keys are one string or number. A record with one field has the same bytes.
+			fields := []*avro.Field{{Name: "key", Type: root}}
+			return columns.CompileAvro(&avro.Type{Kind: "record", Fields: fields, NonEmptyFields: fields}, r.connectTypes)
+		}
+		return compiled, err
 	}
-	return value[:at], value[at:], true
-}
-
-func readIndexes(b []byte) []int64 {
-	count, at := binary.Varint(b)
-	if count == 0 {
-		return []int64{0}
-	}
-	indexes := make([]int64, count)
-	for i := range indexes {
-		var n int
-		indexes[i], n = binary.Varint(b[at:])
-		at += n
-	}
-	return indexes
+	return nil, fmt.Errorf("its language is %s, which tables are not made of: use mode key_value for such values", s.Language)
 }
 
 // fit binds a schema to the table's columns, or notes that it needs others.

@@ -7,17 +7,23 @@ import (
 
 	"tidewater/iceberg/columns"
 	"tidewater/internal/record"
+	"tidewater/schema/avro"
+	"tidewater/schema/serde"
 )
 
 // A client may register many large schemas and write a value of each: they are not all held.
 func TestSchemasHeldAreBounded(t *testing.T) {
 	const text = `{"type": "record", "name": "row", "fields": [{"name": "a", "type": "int"}]}`
 	asked := 0
-	schemas := func(context.Context, SchemaName) (Written, error) {
+	schemas := func(context.Context, serde.Ref) (*serde.Schema, error) {
 		asked++
-		return Written{Language: "AVRO", Text: text}, nil
+		return &serde.Schema{Language: "AVRO", Text: text}, nil
 	}
-	written, err := columns.CompileAvro(text, nil)
+	root, err := avro.ParseType(text, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	written, err := columns.CompileAvro(root, false)
 	if err != nil {
 		t.Fatal(err)
 	}

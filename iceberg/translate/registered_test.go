@@ -8,33 +8,40 @@ import (
 	"testing"
 
 	ice "github.com/apache/iceberg-go"
-	"google.golang.org/protobuf/encoding/prototext"
-	"google.golang.org/protobuf/reflect/protodesc"
-	"google.golang.org/protobuf/types/descriptorpb"
 
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
 	"tidewater/internal/record"
+	"tidewater/schema/avro"
+	"tidewater/schema/serde"
 )
 
 // registry has schemas of records by id.
 type registry map[int32]string
 
-func (r registry) schema(_ context.Context, name mode.SchemaName) (mode.Written, error) {
+func (r registry) schema(_ context.Context, name serde.Ref) (*serde.Schema, error) {
 	id := name.ID
 	switch text, ok := r[id]; {
 	case !ok:
-		return mode.Written{}, mode.ErrNoSchema
+		return nil, serde.ErrNoSchema
 	case text == "":
-		return mode.Written{}, errors.New("the registry sleeps")
+		return nil, errors.New("the registry sleeps")
 	case strings.HasPrefix(text, "syntax"):
-		return mode.Written{Language: "PROTOBUF", Text: text}, nil
+		return &serde.Schema{Language: "THRIFT", Text: text}, nil
 	case strings.Contains(text, "properties"):
-		return mode.Written{Language: "JSON", Text: text}, nil
+		return &serde.Schema{Language: "JSON", Text: text}, nil
 	default:
-		return mode.Written{Language: "AVRO", Text: text}, nil
+		return &serde.Schema{Language: "AVRO", Text: text}, nil
 	}
+}
+
+func compileAvro(text string) (*columns.Compiled, error) {
+	root, err := avro.ParseType(text, nil)
+	if err != nil {
+		return nil, err
+	}
+	return columns.CompileAvro(root, false)
 }
 
 // row is a schema of a record with these fields.
@@ -49,7 +56,7 @@ func registered(id int32, value string) icebergtest.Rec {
 // registeredRequest is for a table that has the columns of the schema of these fields.
 func registeredRequest(t *testing.T, schemas mode.Schemas, fields string, ranges ...Range) Request {
 	t.Helper()
-	a, err := columns.CompileAvro(row(fields), nil)
+	a, err := compileAvro(row(fields))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +112,7 @@ func TestRegisteredReasons(t *testing.T) {
 	for want, rec := range map[string]icebergtest.Rec{
 		"schema 9: it is not in the schema registry": registered(9, ""),
 		"does not begin with the id of its schema":   {Value: []byte(`{"a": 1}`)},
-		"schema 4: its language is PROTOBUF":         registered(4, ""),
+		"schema 4: its language is THRIFT":           registered(4, ""),
 		"schema 5: the Avro schema cannot be read":   registered(5, ""),
 		"schema 1: field a: the value ends":          registered(1, ""),
 	} {
@@ -147,19 +154,9 @@ func TestRegisteredJSON(t *testing.T) {
 
 // Values of Protocol Buffers name a message of their schema, and have its columns.
 func TestRegisteredMessages(t *testing.T) {
-	var file descriptorpb.FileDescriptorProto
-	err := prototext.Unmarshal([]byte(`name: "f.proto" syntax: "proto3"
-		message_type { name: "A" field { name: "a" number: 1 type: TYPE_INT32 label: LABEL_OPTIONAL } }
-		message_type { name: "B" nested_type { name: "C" field { name: "a" number: 2 type: TYPE_SINT32 label: LABEL_OPTIONAL } } }`), &file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	linked, err := protodesc.NewFile(&file, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	schemas := func(context.Context, mode.SchemaName) (mode.Written, error) {
-		return mode.Written{Language: "PROTOBUF", File: linked}, nil
+	const text = `syntax = "proto3"; message A { int32 a = 1; } message B { message C { sint32 a = 2; } }`
+	schemas := func(context.Context, serde.Ref) (*serde.Schema, error) {
+		return &serde.Schema{Language: "PROTOBUF", Text: text}, nil
 	}
 	for value, want := range map[string]string{
 		"\x00" + "\x08\x07":            "",

@@ -23,6 +23,7 @@ import (
 	"tidewater/iceberg/mode"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
+	"tidewater/schema/serde"
 )
 
 const flightSchema = `{"type": "object", "properties": {
@@ -114,8 +115,8 @@ func protobufFlights(b *testing.B) (protoreflect.FileDescriptor, func(int) []byt
 }
 
 // bySchemaID returns a request for values that name one schema by its id.
-func bySchemaID(value *columns.Type, written mode.Written) Request {
-	schemas := func(context.Context, mode.SchemaName) (mode.Written, error) { return written, nil }
+func bySchemaID(value *columns.Type, written *serde.Schema) Request {
+	schemas := func(context.Context, serde.Ref) (*serde.Schema, error) { return written, nil }
 	return Request{Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.SchemaID{Schemas: schemas}}
 }
 
@@ -151,7 +152,7 @@ func BenchmarkTranslate(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	written, err := columns.CompileAvro(avroFlightSchema, nil)
+	written, err := compileAvro(avroFlightSchema)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -164,8 +165,8 @@ func BenchmarkTranslate(b *testing.B) {
 		"noise":     {Table: Target{Schema: columns.TableSchema(columns.KeyValue())}, Mode: mode.KeyValue{}},
 		"key_value": {Table: Target{Schema: columns.TableSchema(columns.KeyValue())}, Mode: mode.KeyValue{}},
 		"json":      {Table: Target{Schema: columns.TableSchema(value)}, Mode: mode.JSON{Value: value}},
-		"avro":      bySchemaID(written.Type, mode.Written{Language: "AVRO", Text: avroFlightSchema}),
-		"protobuf":  bySchemaID(message.Type, mode.Written{Language: "PROTOBUF", File: file}),
+		"avro":      bySchemaID(written.Type, &serde.Schema{Language: "AVRO", Text: avroFlightSchema}),
+		"protobuf":  bySchemaID(message.Type, &serde.Schema{Language: "PROTOBUF", Text: protobufFlightSchema}),
 	} {
 		b.Run(name, func(b *testing.B) {
 			flight, codec := flight, record.Zstd
@@ -226,7 +227,7 @@ func BenchmarkDecode(b *testing.B) {
 		b.Fatal(err)
 	}
 	b.Run("json", func(b *testing.B) { decode(b, n, flight, rows, rows.AppendJSON) })
-	written, err := columns.CompileAvro(avroFlightSchema, nil)
+	written, err := compileAvro(avroFlightSchema)
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -29,6 +29,7 @@ import (
 	"tidewater/iceberg/upsert"
 	"tidewater/internal/record"
 	"tidewater/internal/testrace"
+	"tidewater/schema/serde"
 )
 
 var debeziumSeeds = flag.Uint64("debezium-seeds", 6, "seeds of the random tests of Debezium")
@@ -110,8 +111,8 @@ func newDatabase(t *testing.T, seed uint64, encoding string, partitions int) *da
 	for p := range partitions {
 		d.parts = append(d.parts, icebergtest.NewPartition(topicID, int32(p)))
 	}
-	schemas := func(context.Context, mode.SchemaName) (mode.Written, error) {
-		return mode.Written{Language: "AVRO", Text: avroEvent}, nil
+	schemas := func(context.Context, serde.Ref) (*serde.Schema, error) {
+		return &serde.Schema{Language: "AVRO", Text: avroEvent}, nil
 	}
 	d.topic = commit.Topic{Mode: mode.Auto{Schemas: schemas, Fixed: &columns.Type{Kind: columns.Struct, Overflow: true}},
 		Upsert: mode.Debezium{Schemas: schemas, Envelopes: true}, FormatVersion: 2 + int(seed%2), PartitionSpec: "bucket(2, kafka_offset)"}

@@ -13,6 +13,7 @@ import (
 	"tidewater/iceberg/commit"
 	"tidewater/iceberg/icebergtest"
 	"tidewater/iceberg/mode"
+	"tidewater/schema/serde"
 )
 
 // typed has each kind of column; wider is what it becomes.
@@ -64,12 +65,12 @@ func typedValue(t *testing.T, id uint32, i int) icebergtest.Rec {
 }
 
 func registry(texts ...string) mode.Schemas {
-	return func(_ context.Context, name mode.SchemaName) (mode.Written, error) {
+	return func(_ context.Context, name serde.Ref) (*serde.Schema, error) {
 		id := name.ID
 		if id <= 0 || int(id) > len(texts) {
-			return mode.Written{}, mode.ErrNoSchema
+			return nil, serde.ErrNoSchema
 		}
-		return mode.Written{Language: "AVRO", Text: texts[id-1]}, nil
+		return &serde.Schema{Language: "AVRO", Text: texts[id-1]}, nil
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"tidewater/proxy/fault"
 	"tidewater/proxy/format"
 	"tidewater/proxy/limits"
+	"tidewater/schema/serde"
 )
 
 // room is how much memory one attempt of a poll may use.
@@ -231,26 +232,15 @@ func (pg *page) addBatch(ctx context.Context, p *partition, b record.Batch) erro
 	return pg.reader.Err()
 }
 
-// The headers in which Confluent's serializers can name a schema.
-const keySchemaHeader, valueSchemaHeader = "__key_schema_id", "__value_schema_id"
-
 // appendRecord returns the body with one more record. The field headers is left out if there are
 // none, because some clients refuse fields that they do not know.
 func (pg *page) appendRecord(ctx context.Context, p *partition, r *record.Record) (b []byte, err error) {
-	key, value, room := format.Stored{Data: r.Key}, format.Stored{Data: r.Value}, pg.want.Room.bytes()
-	for _, h := range r.Headers {
-		switch h.Key {
-		case keySchemaHeader:
-			key.Header = h.Value
-		case valueSchemaHeader:
-			value.Header = h.Value
-		}
-	}
+	key, value, room := serde.Key(r), serde.Value(r), pg.want.Room.bytes()
 	if b = append(pg.Body, ','); pg.Records == 0 {
 		b[0] = '['
 	}
 	schemas, who := pg.in.s.cfg.Schemas, &pg.in.kafka.Who
-	b = format.AppendString(append(b, `{"topic":`...), p.Topic.Name)
+	b = serde.AppendQuoted(append(b, `{"topic":`...), p.Topic.Name)
 	if b, err = schemas.AppendJSON(ctx, who, append(b, `,"key":`...), pg.Format, key, room-len(b)); err != nil {
 		return nil, err
 	}
@@ -264,7 +254,7 @@ func (pg *page) appendRecord(ctx context.Context, p *partition, r *record.Record
 		if len(b)+len(`\u0000`)*len(h.Key)+len(h.Value) > room {
 			return nil, format.ErrRoom
 		}
-		b = format.AppendString(append(append(b, separator...), `{"key":`...), h.Key)
+		b = serde.AppendQuoted(append(append(b, separator...), `{"key":`...), h.Key)
 		b, separator = append(format.AppendBase64(append(b, `,"value":`...), h.Value), '}'), ","
 	}
 	if len(r.Headers) > 0 {

@@ -1,24 +1,18 @@
 package format
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"strconv"
-	"unicode/utf8"
 
 	"tidewater/schema/avro"
 )
 
-// This file converts between Avro's binary encoding and its JSON encoding. In the latter, a value
-// of a union is null or {"type": value}, bytes are a string of the characters 0 to 255, and a
-// logical type is the type below it. The Avro library does not limit its work: an array of nulls
-// needs no bytes for its items.
-
-// avroWriter turns JSON into the binary encoding. JSON.checkSize has limited the depth.
+// avroWriter turns Avro's JSON encoding (serde.Standard) into its binary encoding. JSON.checkSize
+// has limited the depth.
 type avroWriter struct {
 	out []byte
 	// compared counts the names of branches and symbols that were searched.
@@ -28,9 +22,7 @@ type avroWriter struct {
 // comparedMax limits that count. A schema can have 100,000 of them.
 const comparedMax = 100 * partsMax
 
-func branchName(t *avro.Type) string { return cmp.Or(t.Name, t.Kind) }
-
-func mismatch(t *avro.Type) error { return fmt.Errorf("want a value of type %.200s", branchName(t)) }
+func mismatch(t *avro.Type) error { return fmt.Errorf("want a value of type %.200s", t.BranchName()) }
 
 func (w *avroWriter) long(n int64) { w.out = binary.AppendVarint(w.out, n) }
 
@@ -66,7 +58,7 @@ func (w *avroWriter) union(t *avro.Type, j JSON) error {
 			name, inner, fields = string(n), v, fields+1
 		}
 	}
-	i := slices.IndexFunc(t.Branches, func(b *avro.Type) bool { return branchName(b) == name })
+	i := slices.IndexFunc(t.Branches, func(b *avro.Type) bool { return b.BranchName() == name })
 	if i < 0 || fields != 1 && !j.IsNull() {
 		return errUnion
 	}
@@ -180,167 +172,4 @@ func floatOf(j JSON, bits int) (float64, bool) {
 	}
 	f, err := strconv.ParseFloat(string(j), bits)
 	return f, err == nil
-}
-
-// avroReader turns the binary encoding into JSON. After the first error it reads only zeros.
-type avroReader struct {
-	in, out []byte
-	outMax  int
-	err     error
-}
-
-var errAvro = errors.New("it does not fit its Avro schema")
-
-// avroJSON appends at most about bytesMax bytes.
-func avroJSON(dst []byte, t *avro.Type, value []byte, bytesMax int) ([]byte, error) {
-	r := &avroReader{in: value, out: dst, outMax: len(dst) + bytesMax}
-	if r.value(t, 0); len(r.in) > 0 {
-		r.fail(errAvro)
-	}
-	return r.out, r.err
-}
-
-func (r *avroReader) fail(err error) { r.in, r.err = nil, cmp.Or(r.err, err) }
-
-func (r *avroReader) long() int64 {
-	n, size := binary.Varint(r.in)
-	if size <= 0 {
-		r.fail(errAvro)
-		return 0
-	}
-	r.in = r.in[size:]
-	return n
-}
-
-func (r *avroReader) take(n int64) (b []byte) {
-	if n < 0 || n > int64(len(r.in)) {
-		r.fail(errAvro)
-		return make([]byte, 8)
-	}
-	b, r.in = r.in[:n], r.in[n:]
-	return b
-}
-
-// index reads the number of a branch or a symbol.
-func (r *avroReader) index(count int) (int, bool) {
-	i := r.long()
-	if i < 0 || i >= int64(count) {
-		r.fail(errAvro)
-	}
-	return int(i), r.err == nil
-}
-
-// value appends text with each call, so outMax limits all work.
-func (r *avroReader) value(t *avro.Type, depth int) {
-	if len(r.out) > r.outMax {
-		r.fail(ErrRoom)
-	} else if depth > depthMax {
-		r.fail(errLimits)
-	}
-	if r.err != nil {
-		return
-	}
-	switch t.Kind {
-	case "union":
-		if i, ok := r.index(len(t.Branches)); ok && t.Branches[i].Kind == "null" {
-			r.out = append(r.out, "null"...)
-		} else if ok {
-			r.out = append(AppendString(append(r.out, '{'), branchName(t.Branches[i])), ':')
-			r.value(t.Branches[i], depth+1)
-			r.out = append(r.out, '}')
-		}
-	case "record":
-		r.out = append(r.out, '{')
-		for i := 0; i < len(t.Fields) && r.err == nil; i++ {
-			r.out = append(AppendString(r.comma(i == 0), t.Fields[i].Name), ':')
-			r.value(t.Fields[i].Type, depth+1)
-		}
-		r.out = append(r.out, '}')
-	case "array":
-		r.blocks(t, "[]", depth)
-	case "map":
-		r.blocks(t, "{}", depth)
-	default:
-		r.scalar(t)
-	}
-}
-
-func (r *avroReader) comma(first bool) []byte {
-	if first {
-		return r.out
-	}
-	return append(r.out, ',')
-}
-
-func (r *avroReader) blocks(t *avro.Type, brackets string, depth int) {
-	r.out = append(r.out, brackets[0])
-	for first, count := true, r.long(); count != 0; count = r.long() {
-		if count < 0 {
-			count = -count
-			r.long() // the size of the block
-		}
-		for ; count > 0 && r.err == nil; count, first = count-1, false {
-			if r.out = r.comma(first); t.Kind == "map" {
-				r.text()
-				r.out = append(r.out, ':')
-			}
-			r.value(t.Element, depth+1)
-		}
-	}
-	r.out = append(r.out, brackets[1])
-}
-
-func (r *avroReader) text() {
-	b := r.take(r.long())
-	if !utf8.Valid(b) {
-		r.fail(errAvro)
-	}
-	r.out = AppendString(r.out, string(b))
-}
-
-func (r *avroReader) scalar(t *avro.Type) {
-	switch t.Kind {
-	case "null":
-		r.out = append(r.out, "null"...)
-	case "boolean":
-		r.out = strconv.AppendBool(r.out, r.take(1)[0] != 0)
-	case "int", "long":
-		n := r.long()
-		if r.out = strconv.AppendInt(r.out, n, 10); t.Kind == "int" && n != int64(int32(n)) {
-			r.fail(errAvro)
-		}
-	case "float":
-		r.float(float64(math.Float32frombits(binary.LittleEndian.Uint32(r.take(4)))), 32)
-	case "double":
-		r.float(math.Float64frombits(binary.LittleEndian.Uint64(r.take(8))), 64)
-	case "enum":
-		if i, ok := r.index(len(t.Symbols)); ok {
-			r.out = AppendString(r.out, t.Symbols[i])
-		}
-	case "string":
-		r.text()
-	default:
-		size := int64(t.Size)
-		if t.Kind == "bytes" {
-			size = r.long()
-		}
-		var text []byte
-		for _, c := range r.take(size) {
-			text = utf8.AppendRune(text, rune(c))
-		}
-		r.out = AppendString(r.out, string(text))
-	}
-}
-
-func (r *avroReader) float(f float64, bits int) {
-	switch {
-	case math.IsNaN(f):
-		r.out = append(r.out, `"NaN"`...)
-	case math.IsInf(f, 1):
-		r.out = append(r.out, `"Infinity"`...)
-	case math.IsInf(f, -1):
-		r.out = append(r.out, `"-Infinity"`...)
-	default:
-		r.out = strconv.AppendFloat(r.out, f, 'g', -1, bits)
-	}
 }

@@ -1,11 +1,10 @@
 // Package format converts between the keys and values in HTTP bodies, which are JSON, and their
 // bytes in a topic. With a schema, these bytes are what Confluent's serializers write: a zero byte,
-// the schema's id, and the data.
+// the schema's id, and the data. Package serde reads them.
 //
 //	json.go     walks JSON without copying it
-//	valid.go    checks its syntax
-//	avro.go     Avro's two encodings
-//	schemas.go  finds, registers and caches schemas, with the rights of the client
+//	avro.go     writes Avro's binary encoding
+//	schemas.go  finds and registers schemas, with the rights of the client
 //
 // Clients choose schemas and data, so the work for each value is limited, and takes turns with that
 // of other clients. Schemas is safe for concurrent use. There are no goroutines.
@@ -14,19 +13,16 @@ package format
 import (
 	"context"
 	"encoding/base64"
-	"encoding/binary"
 	"errors"
 	"fmt"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
 	"tidewater/proxy/fault"
-	"tidewater/schema/protobuf"
+	"tidewater/schema/serde"
 	"tidewater/security/auth"
 )
 
@@ -69,7 +65,8 @@ type Encoder struct {
 	ID, Version int32
 	Subject     string
 
-	schema  *compiled
+	schema  *serde.Schema
+	typ     serde.Type
 	schemas *Schemas
 	who     *auth.Client
 }
@@ -95,10 +92,10 @@ func (e *Encoder) Encode(ctx context.Context, j JSON) ([]byte, error) {
 		return nil, err
 	}
 	defer done()
-	out := binary.BigEndian.AppendUint32(make([]byte, 1, 6+len(j)), uint32(e.ID))
+	out := serde.AppendID(make([]byte, 0, 6+len(j)), e.ID)
 	err = guard.Call(func() (err error) {
 		if err = j.checkSize(); err == nil {
-			out, err = e.schema.encode(ctx, out, j)
+			out, err = e.appendPayload(ctx, out, j)
 		}
 		return err
 	})
@@ -132,37 +129,30 @@ func AppendBase64(dst, b []byte) []byte {
 	return append(base64.StdEncoding.AppendEncode(append(dst, '"'), b), '"')
 }
 
-func (c *compiled) encode(ctx context.Context, dst []byte, j JSON) ([]byte, error) {
-	switch c.format {
+func (e *Encoder) appendPayload(ctx context.Context, dst []byte, j JSON) ([]byte, error) {
+	switch e.Format {
 	case Avro:
 		w := avroWriter{out: dst}
-		err := w.value(c.avro, j)
+		err := w.value(e.typ.Avro, j)
 		return w.out, err
 	case JSONSchema:
-		return append(dst, j.compact()...), c.json.Validate(ctx, j)
+		return append(dst, j.compact()...), e.typ.JSON.Validate(ctx, j)
 	}
 	// Like Confluent's proxy, this writes the first message of the file. A zero stands for it.
-	first, _, err := protobuf.Message(c.protobuf, []byte{0})
+	types, err := e.schema.AnyTypes()
 	if err != nil {
-		return nil, errors.New("the schema has no message")
+		return nil, err
 	}
-	message := dynamicpb.NewMessage(first)
-	if err := (protojson.UnmarshalOptions{Resolver: c.types}).Unmarshal(j, message); err != nil {
+	message := dynamicpb.NewMessage(e.typ.Message)
+	if err := (protojson.UnmarshalOptions{Resolver: types}).Unmarshal(j, message); err != nil {
 		return nil, err
 	}
 	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(append(dst, 0), message)
 }
 
-// Stored is a key or value in a topic.
-type Stored struct {
-	Data []byte
-	// Header is the record header in which a serializer has named the schema; nil for none.
-	Header []byte
-}
-
 // AppendJSON appends a key or value in a format. It returns ErrRoom rather than append much more
 // than bytesMax.
-func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, f Format, v Stored, bytesMax int) ([]byte, error) {
+func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, f Format, v serde.Encoded, bytesMax int) ([]byte, error) {
 	switch {
 	case v.Data == nil:
 		return append(dst, "null"...), nil
@@ -177,16 +167,16 @@ func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, 
 		}
 		return append(dst, j...), nil
 	}
-	path, indexes, data := v.split()
-	if path == "" {
+	ref, named := v.Ref()
+	if !named {
 		return nil, fault.New(fault.BadData, "it does not name a schema")
 	}
-	c, err := s.compiled(ctx, who, path)
+	found, err := s.lookUp(ctx, who, ref)
 	if err != nil {
 		return nil, err
 	}
-	if c.format != f {
-		return nil, fault.New(fault.BadData, "its schema has the format %s", c.format)
+	if has := formatOf[found.Language]; has != f {
+		return nil, fault.New(fault.BadData, "its schema has the format %s", has)
 	}
 	done, err := s.work.Turn(ctx, who)
 	if err != nil {
@@ -194,50 +184,14 @@ func (s *Schemas) AppendJSON(ctx context.Context, who *auth.Client, dst []byte, 
 	}
 	defer done()
 	err = guard.Call(func() (err error) {
-		dst, err = c.decode(dst, append(indexes[:len(indexes):len(indexes)], data...), min(bytesMax, 2*valueBytesMax))
+		dst, err = found.AppendJSON(dst, v, serde.Standard, min(bytesMax, 2*valueBytesMax))
 		return err
 	})
-	if err != nil && !errors.Is(err, ErrRoom) {
+	switch {
+	case errors.Is(err, serde.ErrTooMuchText):
+		return nil, ErrRoom
+	case err != nil:
 		return nil, fault.New(fault.BadData, "%v", err)
 	}
-	return dst, err
-}
-
-// split returns the schema's path in the registry, or "". indexes name the message of a Protobuf
-// schema, if the header has them.
-func (v Stored) split() (path string, indexes, data []byte) {
-	name := v.Data
-	if v.Header != nil {
-		name = v.Header
-	}
-	var guid uuid.UUID
-	switch {
-	case len(name) >= 5 && name[0] == 0:
-		path, name = idPath(int32(binary.BigEndian.Uint32(name[1:]))), name[5:]
-	case len(name) > len(guid) && name[0] == 1:
-		path, name = "/schemas/guids/"+uuid.UUID(name[1:]).String(), name[1+len(guid):]
-	}
-	if v.Header != nil {
-		return path, name, v.Data
-	}
-	return path, nil, name
-}
-
-func (c *compiled) decode(dst, data []byte, bytesMax int) ([]byte, error) {
-	switch c.format {
-	case Avro:
-		return avroJSON(dst, c.avro, data, bytesMax)
-	case JSONSchema:
-		j, err := ParseJSON(data)
-		return append(dst, j...), err
-	}
-	message, data, err := protobuf.Message(c.protobuf, data)
-	if err != nil {
-		return nil, err
-	}
-	text, err := columns.ProtobufJSON(message, data, bytesMax)
-	if errors.Is(err, columns.ErrTooMuchText) {
-		err = ErrRoom
-	}
-	return append(dst, text...), err
+	return dst, nil
 }

@@ -8,10 +8,12 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	library "github.com/twmb/avro"
 
 	"tidewater/schema/avro"
+	"tidewater/schema/serde"
 )
 
 // tree builds from the parts of a value what encoding/json makes of it.
@@ -43,12 +45,12 @@ func tree(j JSON) any {
 func FuzzJSONAgreesWithTheLibrary(f *testing.F) {
 	for _, seed := range []string{` { "a\"" : [ 1 , -2e3,{ },[] ] ,"\\":"x \\\" }", "n":null,"t":true }` + "\n", `"\ud83c"`, `7`, `{"a":`, "\"\xff\"",
 		"", "[1,]", `{"a":1,}`, "[}", "{1:2}", `{"a" 1}`, "01", "-", "1.", "1e+", "-0.5E-7", "nul", "1 2", `"\u12"`, `"\u12g4"`, `"\x"`, "\"\n\"", `"\`, "\v1",
-		strings.Repeat("[", nestingMax+1) + strings.Repeat("]", nestingMax+1)} {
+		strings.Repeat("[", 10_001) + strings.Repeat("]", 10_001)} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if valid(text) != json.Valid(text) {
-			t.Fatalf("valid: %v", valid(text))
+		if err := serde.CheckJSON(text); (err == nil) != (json.Valid(text) && utf8.Valid(text)) {
+			t.Fatalf("got %v", err)
 		}
 		j, err := ParseJSON(text)
 		if err != nil {
@@ -64,18 +66,22 @@ func FuzzJSONAgreesWithTheLibrary(f *testing.F) {
 			t.Errorf("got %s, want %s", j.compact(), &compact)
 		}
 		var back string
-		if json.Unmarshal(AppendString(nil, string(text)), &back) != nil || back != string(text) {
+		if json.Unmarshal(serde.AppendQuoted(nil, string(text)), &back) != nil || back != string(text) {
 			t.Errorf("as a string it becomes %q", back)
 		}
 	})
 }
 
 func avroType(t testing.TB, text string) *avro.Type {
-	parsed, err := avro.Parse(text, nil)
+	parsed, err := avro.ParseType(text, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return parsed.(*avro.Schema).Root()
+	return parsed
+}
+
+func fromAvro(root *avro.Type, payload []byte, bytesMax int) ([]byte, error) {
+	return serde.AppendAvroJSON(nil, root, payload, serde.Standard, bytesMax)
 }
 
 func toAvro(root *avro.Type, text []byte) ([]byte, error) {
@@ -109,7 +115,7 @@ func TestAvroAgreesWithTheLibrary(t *testing.T) {
 	if got, failure := toAvro(root, []byte(allValues)); err != nil || failure != nil || !bytes.Equal(got, want) {
 		t.Fatalf("got %x, %v; want %x, %v", got, failure, want, err)
 	}
-	if got, err := avroJSON(nil, root, want, valueBytesMax); string(got) != allValues {
+	if got, err := fromAvro(root, want, valueBytesMax); string(got) != allValues {
 		t.Errorf("got %s, %v", got, err)
 	}
 	for right, wrong := range map[string]string{
@@ -132,12 +138,12 @@ func FuzzAvro(f *testing.F) {
 		if encoded, err := toAvro(root, data); err == nil {
 			data = encoded
 		}
-		text, err := avroJSON(nil, root, data, 1<<16)
+		text, err := fromAvro(root, data, 1<<16)
 		if err != nil || JSON(text).checkSize() != nil {
 			return
 		}
 		encoded, err := toAvro(root, text)
-		if again, _ := avroJSON(nil, root, encoded, 1<<17); err != nil || !bytes.Equal(again, text) {
+		if again, _ := fromAvro(root, encoded, 1<<17); err != nil || !bytes.Equal(again, text) {
 			t.Errorf("%s becomes %s, %v", text, again, err)
 		}
 	})
@@ -145,11 +151,11 @@ func FuzzAvro(f *testing.F) {
 
 func TestAvroWorkIsLimited(t *testing.T) {
 	endless := []byte{0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}
-	if _, err := avroJSON(nil, avroType(t, `{"type":"array","items":"null"}`), endless, 1<<16); !errors.Is(err, ErrRoom) {
+	if _, err := fromAvro(avroType(t, `{"type":"array","items":"null"}`), endless, 1<<16); !errors.Is(err, serde.ErrTooMuchText) {
 		t.Errorf("an endless array: %v", err)
 	}
 	nested := avroType(t, `{"type":"record","name":"R","fields":[{"name":"r","type":["null","R"]}]}`)
-	if _, err := avroJSON(nil, nested, bytes.Repeat([]byte{2}, 1<<20), 1<<30); !errors.Is(err, errLimits) {
+	if _, err := fromAvro(nested, bytes.Repeat([]byte{2}, 1<<20), 1<<30); err == nil || !strings.Contains(err.Error(), "nested deeper than 100 levels") {
 		t.Errorf("deep nesting: %v", err)
 	}
 	var symbols []string

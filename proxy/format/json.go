@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
-	"unicode/utf8"
 
 	"tidewater/proxy/fault"
+	"tidewater/schema/serde"
 )
 
 // JSON is one valid JSON value without white space around it. Its methods find its parts and copy
@@ -17,11 +17,8 @@ type JSON []byte
 
 // ParseJSON validates a text.
 func ParseJSON(text []byte) (JSON, error) {
-	if !valid(text) {
-		return nil, fault.New(fault.Malformed, "the text is not JSON: %v", json.Unmarshal(text, new(struct{})))
-	}
-	if !utf8.Valid(text) {
-		return nil, fault.New(fault.Malformed, "the text is not UTF-8")
+	if err := serde.CheckJSON(text); err != nil {
+		return nil, fault.New(fault.Malformed, "%v", err)
 	}
 	return bytes.TrimSpace(text), nil
 }
@@ -154,23 +151,6 @@ func (j JSON) checkSize() error {
 		return errLimits
 	}
 	return nil
-}
-
-// AppendString appends a JSON string. Bytes that are not UTF-8 become U+FFFD.
-func AppendString(dst []byte, s string) []byte {
-	const hex = "0123456789abcdef"
-	dst = append(dst, '"')
-	for _, r := range s {
-		switch {
-		case r == '"' || r == '\\':
-			dst = append(dst, '\\', byte(r))
-		case r < ' ':
-			dst = append(dst, '\\', 'u', '0', '0', hex[r>>4], hex[r&15])
-		default:
-			dst = utf8.AppendRune(dst, r)
-		}
-	}
-	return append(dst, '"')
 }
 
 // Decode reads a body that is valid JSON into a struct. An empty body sets no field.

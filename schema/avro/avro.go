@@ -14,22 +14,37 @@ import (
 // Schema is an Avro schema.
 type Schema struct {
 	text, normal string
-	read         *avro.Schema // without defaults
-	root         *node
+	root         *Type
 }
 
-// Parse implements language.Parser.
-func Parse(text string, references []language.Source) (language.Schema, error) {
+// ParseCodec returns a schema as the Avro library has it, without defaults.
+func ParseCodec(text string, references []language.Source) (*avro.Schema, error) {
 	sources := make([]avroschema.Source, len(references))
 	for i, r := range references {
 		sources[i] = avroschema.Source(r)
 	}
-	read, err := avroschema.Parse(text, sources)
+	return avroschema.Parse(text, sources)
+}
+
+// ParseType returns the type of a schema's values. It does not check defaults, which no reader of
+// values needs.
+func ParseType(text string, references []language.Source) (*Type, error) {
+	read, err := ParseCodec(text, references)
+	if err != nil {
+		return nil, fmt.Errorf("the Avro schema cannot be read: %w", err)
+	}
+	root, _, err := typesOf(read)
+	return root, err
+}
+
+// Parse implements language.Parser.
+func Parse(text string, references []language.Source) (language.Schema, error) {
+	read, err := ParseCodec(text, references)
 	if err != nil {
 		return nil, err
 	}
-	s := &Schema{read: read}
-	var records []*node
+	s := &Schema{}
+	var records []*Type
 	if s.root, records, err = typesOf(read); err != nil {
 		return nil, err
 	}
@@ -54,17 +69,4 @@ func (s *Schema) CanRead(written language.Schema) []language.Reason {
 		return []language.Reason{*reason}
 	}
 	return nil
-}
-
-// JSON implements language.Shown.
-func (s *Schema) JSON(value []byte) ([]byte, error) {
-	var v any
-	rest, err := s.read.Decode(value, &v)
-	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%d unexpected bytes follow the value", len(rest))
-	}
-	if err != nil {
-		return nil, err
-	}
-	return s.read.EncodeJSON(v)
 }

@@ -25,20 +25,20 @@ const (
 // nested in the previous one. A recursion of that depth would end the process.
 type comparison struct {
 	pairs []pair
-	known map[[2]*node]bool
+	known map[[2]*Type]bool
 	at    int // the pair that is being compared
 	steps int
 }
 
 type pair struct {
-	reader, writer *node
+	reader, writer *Type
 	inside         int    // the pair that this one is a part of
 	name           string // its name within that pair
 }
 
 // compare returns the first reason why reader cannot read what writer wrote, or nil.
-func compare(reader, writer *node) *language.Reason {
-	c := comparison{known: map[[2]*node]bool{}}
+func compare(reader, writer *Type) *language.Reason {
+	c := comparison{known: map[[2]*Type]bool{}}
 	c.add(reader, writer, "")
 	for ; c.at < len(c.pairs); c.at++ {
 		if len(c.pairs) > pairsMax || c.steps > comparisonStepsMax {
@@ -54,9 +54,9 @@ func compare(reader, writer *node) *language.Reason {
 }
 
 // add queues a pair of types that is nested in the current pair.
-func (c *comparison) add(r, w *node, name string) {
-	if c.steps++; !c.known[[2]*node{r, w}] {
-		c.known[[2]*node{r, w}] = true
+func (c *comparison) add(r, w *Type, name string) {
+	if c.steps++; !c.known[[2]*Type{r, w}] {
+		c.known[[2]*Type{r, w}] = true
 		c.pairs = append(c.pairs, pair{r, w, c.at, name})
 	}
 }
@@ -77,54 +77,54 @@ func reasonOf(kind, format string, args ...any) *language.Reason {
 	return &language.Reason{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-func (c *comparison) types(r, w *node) *language.Reason {
+func (c *comparison) types(r, w *Type) *language.Reason {
 	switch {
-	case w.kind == "union":
-		for _, branch := range w.branches {
-			if r.kind != "union" {
+	case w.Kind == "union":
+		for _, branch := range w.Branches {
+			if r.Kind != "union" {
 				c.add(r, branch, "")
 			} else if reason := c.branch(r, branch); reason != nil {
 				return reason
 			}
 		}
 		return nil
-	case r.kind == "union":
+	case r.Kind == "union":
 		return c.branch(r, w)
-	case r.kind == w.kind:
+	case r.Kind == w.Kind:
 		return c.sameKind(r, w)
 	case promotes(w, r):
 		return nil
 	}
-	return reasonOf("TYPE_MISMATCH", "reader type %s cannot read writer type %s", r.kind, w.kind)
+	return reasonOf("TYPE_MISMATCH", "reader type %s cannot read writer type %s", r.Kind, w.Kind)
 }
 
 // branch pairs w with the branch of union r that reads its values. It prefers a branch with the
 // same full name, then one with the same short name, then a wider type.
-func (c *comparison) branch(r, w *node) *language.Reason {
-	for _, b := range r.branches {
-		if c.steps += 1 + len(b.aliases); c.steps > comparisonStepsMax {
+func (c *comparison) branch(r, w *Type) *language.Reason {
+	for _, b := range r.Branches {
+		if c.steps += 1 + len(b.Aliases); c.steps > comparisonStepsMax {
 			return nil // compare reports the limit
 		}
 	}
-	for _, matches := range []func(w, r *node) bool{sameName, sameShortName, promotes} {
-		if i := slices.IndexFunc(r.branches, func(b *node) bool { return matches(w, b) }); i >= 0 {
-			c.add(r.branches[i], w, "")
+	for _, matches := range []func(w, r *Type) bool{sameName, sameShortName, promotes} {
+		if i := slices.IndexFunc(r.Branches, func(b *Type) bool { return matches(w, b) }); i >= 0 {
+			c.add(r.Branches[i], w, "")
 			return nil
 		}
 	}
-	name := w.kind
-	if w.name != "" {
-		name += " " + w.name
+	name := w.Kind
+	if w.Name != "" {
+		name += " " + w.Name
 	}
 	return reasonOf("MISSING_UNION_BRANCH", "the reader's union has no branch for writer type %.200s", name)
 }
 
-func sameName(w, r *node) bool {
-	return r.kind == w.kind && r.size == w.size && (r.name == w.name || slices.Contains(r.aliases, w.name))
+func sameName(w, r *Type) bool {
+	return r.Kind == w.Kind && r.Size == w.Size && (r.Name == w.Name || slices.Contains(r.Aliases, w.Name))
 }
 
-func sameShortName(w, r *node) bool {
-	return r.kind == w.kind && r.size == w.size && r.name != "" && (short(r.name) == short(w.name) || slices.Contains(r.shortAliases, short(w.name)))
+func sameShortName(w, r *Type) bool {
+	return r.Kind == w.Kind && r.Size == w.Size && r.Name != "" && (short(r.Name) == short(w.Name) || slices.Contains(r.shortAliases, short(w.Name)))
 }
 
 func short(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
@@ -134,37 +134,37 @@ var wider = map[string][]string{
 	"int": {"long", "float", "double"}, "long": {"float", "double"}, "float": {"double"}, "string": {"bytes"}, "bytes": {"string"},
 }
 
-func promotes(w, r *node) bool { return slices.Contains(wider[w.kind], r.kind) }
+func promotes(w, r *Type) bool { return slices.Contains(wider[w.Kind], r.Kind) }
 
-func (c *comparison) sameKind(r, w *node) *language.Reason {
-	if r.name != "" && short(r.name) != short(w.name) && !slices.Contains(r.shortAliases, short(w.name)) && !slices.Contains(r.aliases, w.name) {
-		return reasonOf("NAME_MISMATCH", "%s names do not match: the reader has %.200q, the writer %.200q", r.kind, r.name, w.name)
+func (c *comparison) sameKind(r, w *Type) *language.Reason {
+	if r.Name != "" && short(r.Name) != short(w.Name) && !slices.Contains(r.shortAliases, short(w.Name)) && !slices.Contains(r.Aliases, w.Name) {
+		return reasonOf("NAME_MISMATCH", "%s names do not match: the reader has %.200q, the writer %.200q", r.Kind, r.Name, w.Name)
 	}
 	switch {
-	case r.kind == "array":
-		c.add(r.element, w.element, "items")
-	case r.kind == "map":
-		c.add(r.element, w.element, "values")
-	case r.kind == "record":
+	case r.Kind == "array":
+		c.add(r.Element, w.Element, "items")
+	case r.Kind == "map":
+		c.add(r.Element, w.Element, "values")
+	case r.Kind == "record":
 		return c.records(r, w)
-	case r.kind == "enum" && !r.hasEnumDefault:
+	case r.Kind == "enum" && !r.hasEnumDefault:
 		return c.symbols(r, w)
-	case r.size != w.size:
-		return reasonOf("FIXED_SIZE_MISMATCH", "fixed sizes differ: the reader has %d, the writer %d", r.size, w.size)
-	case r.logical == "decimal" && w.logical == "decimal" && (r.precision != w.precision || r.scale != w.scale):
+	case r.Size != w.Size:
+		return reasonOf("FIXED_SIZE_MISMATCH", "fixed sizes differ: the reader has %d, the writer %d", r.Size, w.Size)
+	case r.Logical == "decimal" && w.Logical == "decimal" && (r.Precision != w.Precision || r.Scale != w.Scale):
 		return reasonOf("TYPE_MISMATCH", "decimal precision or scale differ: the reader has (%d,%d), the writer (%d,%d)",
-			r.precision, r.scale, w.precision, w.scale)
+			r.Precision, r.Scale, w.Precision, w.Scale)
 	}
 	return nil
 }
 
-func (c *comparison) symbols(r, w *node) *language.Reason {
-	c.steps += len(r.symbols) + len(w.symbols)
+func (c *comparison) symbols(r, w *Type) *language.Reason {
+	c.steps += len(r.Symbols) + len(w.Symbols)
 	known := map[string]bool{}
-	for _, s := range r.symbols {
+	for _, s := range r.Symbols {
 		known[s] = true
 	}
-	for _, s := range w.symbols {
+	for _, s := range w.Symbols {
 		if !known[s] {
 			return reasonOf("MISSING_ENUM_SYMBOLS", "the reader lacks enum symbol %.200q, and has no default", s)
 		}
@@ -172,16 +172,16 @@ func (c *comparison) symbols(r, w *node) *language.Reason {
 	return nil
 }
 
-func (c *comparison) records(r, w *node) *language.Reason {
-	c.steps += len(r.fields) + len(w.fields)
-	written := make(map[string]*field, len(w.fields))
-	for _, f := range w.fields {
-		written[f.name] = f
+func (c *comparison) records(r, w *Type) *language.Reason {
+	c.steps += len(r.Fields) + len(w.Fields)
+	written := make(map[string]*Field, len(w.Fields))
+	for _, f := range w.Fields {
+		written[f.Name] = f
 	}
-	for _, f := range r.fields {
-		c.steps += len(f.aliases)
-		from := written[f.name]
-		for _, a := range f.aliases {
+	for _, f := range r.Fields {
+		c.steps += len(f.Aliases)
+		from := written[f.Name]
+		for _, a := range f.Aliases {
 			other := written[a]
 			switch {
 			case other == nil || other == from:
@@ -189,14 +189,14 @@ func (c *comparison) records(r, w *node) *language.Reason {
 				from = other
 			default:
 				return reasonOf("TYPE_MISMATCH", "the writer's fields %.200q and %.200q are both the reader's field %.200q, by its aliases",
-					from.name, a, f.name)
+					from.Name, a, f.Name)
 			}
 		}
 		if from != nil {
-			c.add(f.of, from.of, f.name)
+			c.add(f.Type, from.Type, f.Name)
 		} else if !f.hasDefault {
-			reason := reasonOf("READER_FIELD_MISSING_DEFAULT_VALUE", "reader field %.200q has no default and is missing from the writer", f.name)
-			reason.Path = "/" + f.name
+			reason := reasonOf("READER_FIELD_MISSING_DEFAULT_VALUE", "reader field %.200q has no default and is missing from the writer", f.Name)
+			reason.Path = "/" + f.Name
 			return reason
 		}
 	}

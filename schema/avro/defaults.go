@@ -28,23 +28,23 @@ var errDefaults = errors.New("the defaults of the schema are refused")
 // defaults checks the defaults of a schema, and computes their size without encoding them.
 type defaults struct {
 	// sizes are those of the fields' defaults; -1 stands for one whose size is being computed.
-	sizes        map[*field]int
+	sizes        map[*Field]int
 	steps, depth int
 }
 
 // checkDefaults returns an error if a default does not match the type of its field, or if all
 // defaults together are larger than clients can be asked to encode.
-func checkDefaults(records []*node) error {
-	d := defaults{sizes: map[*field]int{}}
+func checkDefaults(records []*Type) error {
+	d := defaults{sizes: map[*Field]int{}}
 	total := 0
 	for _, r := range records {
-		for _, f := range r.fields {
+		for _, f := range r.Fields {
 			if !f.hasDefault {
 				continue
 			}
 			size, err := d.of(f)
 			if err != nil {
-				return fmt.Errorf("field %.200q of record %.200q: invalid default: %w", f.name, r.name, err)
+				return fmt.Errorf("field %.200q of record %.200q: invalid default: %w", f.Name, r.Name, err)
 			}
 			if total += size; total > defaultBytesMax {
 				return tooManyDefaults()
@@ -61,16 +61,16 @@ func tooManyDefaults() error {
 
 // of returns the size of a field's default. It is computed once, however often the field's record
 // is used.
-func (d *defaults) of(f *field) (int, error) {
+func (d *defaults) of(f *Field) (int, error) {
 	size, known := d.sizes[f]
 	if size < 0 {
-		return 0, fmt.Errorf("%w: the default of field %.200q contains itself", errDefaults, f.name)
+		return 0, fmt.Errorf("%w: the default of field %.200q contains itself", errDefaults, f.Name)
 	}
 	if known {
 		return size, nil
 	}
 	d.sizes[f] = -1
-	size, err := d.size(f.fallback, f.of)
+	size, err := d.size(f.fallback, f.Type)
 	if err != nil {
 		delete(d.sizes, f)
 		return 0, err
@@ -81,7 +81,7 @@ func (d *defaults) of(f *field) (int, error) {
 
 // size returns how many bytes a default of type n has. Each result is at most defaultBytesMax, so
 // that sums of a few cannot overflow.
-func (d *defaults) size(v any, n *node) (size int, err error) {
+func (d *defaults) size(v any, n *Type) (size int, err error) {
 	d.depth++
 	defer func() { d.depth-- }()
 	if text, ok := v.(string); ok {
@@ -90,7 +90,7 @@ func (d *defaults) size(v any, n *node) (size int, err error) {
 	if d.steps++; d.steps > defaultStepsMax || d.depth > defaultDepthMax {
 		return 0, fmt.Errorf("%w: they are nested too deeply, or unions inside unions have too many ways to read them", errDefaults)
 	}
-	switch n.kind {
+	switch n.Kind {
 	case "record":
 		size, err = d.record(v, n)
 	case "array":
@@ -108,7 +108,7 @@ func (d *defaults) size(v any, n *node) (size int, err error) {
 		}
 		return scalar(v, n)
 	default:
-		d.steps += len(n.symbols)
+		d.steps += len(n.Symbols)
 		return scalar(v, n)
 	}
 	if err == nil && size > defaultBytesMax {
@@ -117,22 +117,22 @@ func (d *defaults) size(v any, n *node) (size int, err error) {
 	return size, err
 }
 
-func (d *defaults) record(v any, n *node) (size int, err error) {
+func (d *defaults) record(v any, n *Type) (size int, err error) {
 	values, ok := v.(map[string]any)
 	if !ok {
 		return 0, mismatch(v, "an object")
 	}
-	d.steps += len(n.fields)
-	for _, f := range n.fields {
-		one, given := values[f.name]
+	d.steps += len(n.Fields)
+	for _, f := range n.Fields {
+		one, given := values[f.Name]
 		var of int
 		switch {
 		case given:
-			of, err = d.size(one, f.of)
+			of, err = d.size(one, f.Type)
 		case f.hasDefault:
 			of, err = d.of(f)
 		default:
-			err = fmt.Errorf("it lacks field %.200q, which has no default", f.name)
+			err = fmt.Errorf("it lacks field %.200q, which has no default", f.Name)
 		}
 		if err != nil {
 			return 0, err // without a path: a union may discard it, for each of many ways to read a default
@@ -144,14 +144,14 @@ func (d *defaults) record(v any, n *node) (size int, err error) {
 	return size, nil
 }
 
-func (d *defaults) array(v any, n *node) (int, error) {
+func (d *defaults) array(v any, n *Type) (int, error) {
 	values, ok := v.([]any)
 	if !ok {
 		return 0, mismatch(v, "an array")
 	}
 	size := blockBytes
 	for _, one := range values {
-		of, err := d.size(one, n.element)
+		of, err := d.size(one, n.Element)
 		if err != nil {
 			return 0, err
 		}
@@ -162,14 +162,14 @@ func (d *defaults) array(v any, n *node) (int, error) {
 	return size, nil
 }
 
-func (d *defaults) entries(v any, n *node) (int, error) {
+func (d *defaults) entries(v any, n *Type) (int, error) {
 	values, ok := v.(map[string]any)
 	if !ok {
 		return 0, mismatch(v, "an object")
 	}
 	size := blockBytes
 	for key, one := range values {
-		of, err := d.size(one, n.element)
+		of, err := d.size(one, n.Element)
 		if err != nil {
 			return 0, err
 		}
@@ -182,11 +182,11 @@ func (d *defaults) entries(v any, n *node) (int, error) {
 
 // union returns the largest size among the matching branches, because libraries differ in which one
 // they choose.
-func (d *defaults) union(v any, n *node) (int, error) {
+func (d *defaults) union(v any, n *Type) (int, error) {
 	size := -1
-	for _, b := range n.branches {
+	for _, b := range n.Branches {
 		of, err := 0, error(nil)
-		if b.kind == "float" || b.kind == "double" {
+		if b.Kind == "float" || b.Kind == "double" {
 			of, err = scalar(v, b)
 		} else {
 			of, err = d.size(v, b)
@@ -212,8 +212,8 @@ const (
 )
 
 // scalar returns the size of a default whose type has no parts.
-func scalar(v any, n *node) (int, error) {
-	switch n.kind {
+func scalar(v any, n *Type) (int, error) {
+	switch n.Kind {
 	case "null":
 		if v == nil {
 			return 0, nil
@@ -229,10 +229,10 @@ func scalar(v any, n *node) (int, error) {
 		if f, isFloat := v.(float64); isFloat && f == 0 {
 			i, ok = 0, true // "-0.0"
 		}
-		if ok && (n.kind == "long" || i >= math.MinInt32 && i <= math.MaxInt32) {
+		if ok && (n.Kind == "long" || i >= math.MinInt32 && i <= math.MaxInt32) {
 			return 10, nil
 		}
-		return 0, mismatch(v, "a whole number of type "+n.kind)
+		return 0, mismatch(v, "a whole number of type "+n.Kind)
 	case "float", "double":
 		switch v.(type) {
 		case int64, float64, json.Number:
@@ -244,11 +244,11 @@ func scalar(v any, n *node) (int, error) {
 	switch {
 	case !ok:
 		return 0, mismatch(v, "a string")
-	case n.kind == "enum" && !slices.Contains(n.symbols, text):
+	case n.Kind == "enum" && !slices.Contains(n.Symbols, text):
 		return 0, mismatch(v, "a symbol of the enum")
-	case n.kind == "fixed" && utf8.RuneCountInString(text) != n.size:
-		return 0, mismatch(v, fmt.Sprintf("a string of %d characters", n.size))
-	case n.kind == "bytes" || n.kind == "fixed":
+	case n.Kind == "fixed" && utf8.RuneCountInString(text) != n.Size:
+		return 0, mismatch(v, fmt.Sprintf("a string of %d characters", n.Size))
+	case n.Kind == "bytes" || n.Kind == "fixed":
 		for _, r := range text {
 			if r > math.MaxUint8 {
 				return 0, mismatch(v, "a string of characters up to U+00FF, which stand for bytes")

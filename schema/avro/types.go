@@ -1,6 +1,7 @@
 package avro
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -9,29 +10,41 @@ import (
 	"tidewater/internal/avroschema"
 )
 
-// node is a type of a schema. References to named types are pointers, so that nodes may form
-// cycles.
-type node struct {
-	kind    string   // "record" also for errors
-	name    string   // full, "" for a type without a name
-	aliases []string // full
-	// shortAliases are the aliases that were written without a namespace. They match in any namespace.
-	shortAliases []string
-	logical      string
-	// precision and scale apply to decimals, and size to fixed types.
-	precision, scale, size int
+// Type is a type of a schema. References to named types are pointers, so types can form cycles.
+type Type struct {
+	// Kind is Avro's name: "record" (also for errors), "union", "long" and so on.
+	Kind string
+	// Name is the full name of a record, enum or fixed type, and Aliases are its other full names.
+	Name    string
+	Aliases []string
+	// Logical is the attribute logicalType, and ConnectName the attribute connect.name.
+	Logical, ConnectName string
+	// Precision and Scale apply to decimals, and Size to fixed types.
+	Precision, Scale, Size int
+	// Empty says that its values take no bytes.
+	Empty bool
 
-	fields         []*field
-	symbols        []string
+	// NonEmptyFields are the Fields whose types are not Empty. Thousands of the others would cost a
+	// reader time, and a producer nothing.
+	Fields, NonEmptyFields []*Field
+	Symbols                []string
+	Element                *Type // of arrays and maps
+	Branches               []*Type
+
+	// shortAliases are the aliases that were written without a namespace. They match in any namespace.
+	shortAliases   []string
 	hasEnumDefault bool
-	element        *node // of arrays and maps
-	branches       []*node
 }
 
-type field struct {
-	name       string
-	aliases    []string
-	of         *node
+// BranchName returns the name of the type in a union.
+func (n *Type) BranchName() string { return cmp.Or(n.Name, n.Kind) }
+
+// Field is a field of a record.
+type Field struct {
+	Name    string
+	Aliases []string
+	Type    *Type
+
 	hasDefault bool
 	// fallback is the default as JSON: string, bool, nil, []any, map[string]any, int64, float64 or
 	// json.Number.
@@ -40,30 +53,49 @@ type field struct {
 
 // typesOf returns the types of a schema that package avroschema has parsed, the root first, and all
 // its records.
-func typesOf(schema *avro.Schema) (root *node, records []*node, err error) {
-	b := builder{named: map[string]*node{}}
+func typesOf(schema *avro.Schema) (root *Type, records []*Type, err error) {
+	b := builder{named: map[string]*Type{}}
 	b.build(schema.Root(), "", &root)
 	for _, r := range b.references {
 		if *r.to = b.find(r.name, r.space); *r.to == nil {
 			return nil, nil, fmt.Errorf("unknown type %.200q", r.name)
 		}
 	}
+	visited := map[*Type]bool{}
+	for _, r := range b.records {
+		r.markEmpty(visited)
+	}
 	return root, b.records, nil
 }
 
+// markEmpty sets Empty and NonEmptyFields of a record, after those of the records in its fields. A
+// record that contains itself is not Empty.
+func (n *Type) markEmpty(visited map[*Type]bool) {
+	if n.Kind != "record" || visited[n] {
+		return
+	}
+	visited[n] = true
+	for _, f := range n.Fields {
+		if f.Type.markEmpty(visited); !f.Type.Empty {
+			n.NonEmptyFields = append(n.NonEmptyFields, f)
+		}
+	}
+	n.Empty = len(n.NonEmptyFields) == 0
+}
+
 type builder struct {
-	named      map[string]*node
-	records    []*node
+	named      map[string]*Type
+	records    []*Type
 	references []reference
 }
 
 // reference is the place of a type that is defined elsewhere, maybe further down.
 type reference struct {
 	name, space string
-	to          **node
+	to          **Type
 }
 
-func (b *builder) find(name, space string) *node {
+func (b *builder) find(name, space string) *Type {
 	if !strings.Contains(name, ".") && b.named[space+"."+name] != nil {
 		return b.named[space+"."+name]
 	}
@@ -71,27 +103,28 @@ func (b *builder) find(name, space string) *node {
 }
 
 // build stores the type of n, which is in namespace space, in *to.
-func (b *builder) build(n *avro.SchemaNode, space string, to **node) {
-	out := &node{kind: n.Type, logical: n.LogicalType, precision: n.Precision, scale: n.Scale,
-		size: n.Size, symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault}
+func (b *builder) build(n *avro.SchemaNode, space string, to **Type) {
+	out := &Type{Kind: n.Type, Logical: n.LogicalType, Precision: n.Precision, Scale: n.Scale,
+		Size: n.Size, Symbols: n.Symbols, hasEnumDefault: n.HasEnumDefault, Empty: n.Type == "null" || n.Type == "fixed" && n.Size == 0}
+	out.ConnectName, _ = n.Props["connect.name"].(string)
 	switch n.Type {
 	case "record", "error", "enum", "fixed":
-		out.name, space = n.Name, n.Namespace
+		out.Name, space = n.Name, n.Namespace
 		if i := strings.LastIndexByte(n.Name, '.'); i >= 0 {
-			out.name, space = strings.TrimPrefix(n.Name, "."), n.Name[:i]
+			out.Name, space = strings.TrimPrefix(n.Name, "."), n.Name[:i]
 		} else if space != "" {
-			out.name = space + "." + n.Name
+			out.Name = space + "." + n.Name
 		}
 		out.alias(n.Aliases, space)
-		b.named[out.name] = out
+		b.named[out.Name] = out
 	case "array":
-		b.build(n.Items, space, &out.element)
+		b.build(n.Items, space, &out.Element)
 	case "map":
-		b.build(n.Values, space, &out.element)
+		b.build(n.Values, space, &out.Element)
 	case "union":
-		out.branches = make([]*node, len(n.Branches))
+		out.Branches = make([]*Type, len(n.Branches))
 		for i := range n.Branches {
-			b.build(&n.Branches[i], space, &out.branches[i])
+			b.build(&n.Branches[i], space, &out.Branches[i])
 		}
 	case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
 	default:
@@ -102,22 +135,22 @@ func (b *builder) build(n *avro.SchemaNode, space string, to **node) {
 	if n.Type != "record" && n.Type != "error" {
 		return
 	}
-	out.kind = "record"
+	out.Kind = "record"
 	b.records = append(b.records, out)
 	for i := range n.Fields {
 		f := &n.Fields[i]
-		one := &field{name: f.Name, aliases: f.Aliases}
+		one := &Field{Name: f.Name, Aliases: f.Aliases}
 		one.fallback, one.hasDefault = f.Props[avroschema.DefaultProperty]
 		if !one.hasDefault && len(f.Type.Branches) > 1 {
 			one.hasDefault = f.Type.Branches[0].Type == "null" // same as the Avro library
 		}
-		b.build(&f.Type, space, &one.of)
-		out.fields = append(out.fields, one)
+		b.build(&f.Type, space, &one.Type)
+		out.Fields = append(out.Fields, one)
 	}
 }
 
 // alias adds other names of a type whose namespace is space.
-func (n *node) alias(names []string, space string) {
+func (n *Type) alias(names []string, space string) {
 	for _, a := range names {
 		switch strings.LastIndexByte(a, '.') {
 		case -1:
@@ -128,47 +161,6 @@ func (n *node) alias(names []string, space string) {
 		case 0:
 			a = a[1:]
 		}
-		n.aliases = append(n.aliases, a)
+		n.Aliases = append(n.Aliases, a)
 	}
-}
-
-// Type is a type of a schema, for code that reads values. Types can form cycles.
-type Type struct {
-	// Kind is Avro's name: "record", "union", "long" and so on.
-	Kind string
-	// Name is the full name of a record, enum or fixed type. Logical is the logical type, or empty.
-	Name, Logical string
-	// Scale applies to decimals, and Size to fixed types.
-	Scale, Size int
-
-	Fields   []Field
-	Symbols  []string
-	Element  *Type // of arrays and maps
-	Branches []*Type
-}
-
-// Field is a field of a record.
-type Field struct {
-	Name    string
-	Aliases []string
-	Type    *Type
-}
-
-// Root returns the type of the schema's values.
-func (s *Schema) Root() *Type { return s.root.export(map[*node]*Type{}) }
-
-func (n *node) export(done map[*node]*Type) *Type {
-	if n == nil || done[n] != nil {
-		return done[n]
-	}
-	t := &Type{Kind: n.kind, Name: n.name, Logical: n.logical, Scale: n.scale, Size: n.size, Symbols: n.symbols}
-	done[n] = t
-	t.Element = n.element.export(done)
-	for _, f := range n.fields {
-		t.Fields = append(t.Fields, Field{f.name, f.aliases, f.of.export(done)})
-	}
-	for _, b := range n.branches {
-		t.Branches = append(t.Branches, b.export(done))
-	}
-	return t
 }

@@ -3,8 +3,8 @@
 //
 // Every producer controls these bytes, and they are decoded in the broker's process. So the work
 // for one value is limited by InputBytesMax, TextBytesMax and a depth, and what cannot be decoded
-// within the limits is shown as text or hex, with the reason. Avro and Protocol Buffers use the
-// walks that tables use (iceberg/columns), which have such limits.
+// within the limits is shown as text or hex, with the reason. Package serde prints the values that
+// have a schema, and has such limits.
 //
 // A Decoder has one caller at a time, and starts no goroutine.
 package decode
@@ -12,15 +12,14 @@ package decode
 import (
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
-	"tidewater/iceberg/columns"
 	"tidewater/internal/guard"
+	"tidewater/schema/serde"
 )
 
 // Format is a way to read bytes. Its value is the word in a URL.
@@ -29,7 +28,7 @@ type Format string
 // The formats. Avro, Protobuf and JSONSchema are results of Registry or Auto; the schema decides.
 const (
 	Auto        Format = "auto"
-	Registry    Format = "registry" // a zero byte, four bytes of schema ID, and the value
+	Registry    Format = "registry" // a prefix or a header names the schema
 	JSON        Format = "json"
 	MessagePack Format = "msgpack"
 	CBOR        Format = "cbor"
@@ -75,8 +74,8 @@ type Value struct {
 	Format Format
 	// Text is valid UTF-8: JSON if IsJSON, otherwise the text itself or hex digits.
 	Text string
-	// SchemaID is set for Avro, Protobuf and JSONSchema.
-	SchemaID int32
+	// SchemaID is the id or GUID of the schema, for Avro, Protobuf and JSONSchema.
+	SchemaID string
 	// Cut reports that Text stands for only the first InputBytesMax bytes.
 	Cut bool
 	// Problem says why the value is not shown in the format that was chosen or that it seems to
@@ -106,11 +105,12 @@ func (d *Decoder) LimitGrowth() { d.limited, d.grown = true, 0 }
 
 // New returns a decoder that gets schemas from lookup.
 func New(lookup Lookup) *Decoder {
-	return &Decoder{schemas: schemas{lookup: lookup, known: map[int32]*compiled{}}}
+	return &Decoder{schemas: schemas{lookup: lookup, known: map[serde.Ref]lookupResult{}}}
 }
 
-// Decode decodes b in one of Choices. It never fails: see Value.Problem.
-func (d *Decoder) Decode(ctx context.Context, b []byte, as Format) Value {
+// Decode decodes a value in one of Choices. It never fails: see Value.Problem.
+func (d *Decoder) Decode(ctx context.Context, e serde.Encoded, as Format) Value {
+	b := e.Data
 	switch {
 	case b == nil:
 		return Value{Format: Null, Text: "null"}
@@ -121,11 +121,11 @@ func (d *Decoder) Decode(ctx context.Context, b []byte, as Format) Value {
 	}
 	var v Value
 	err := guard.Call(func() (err error) {
-		v, err = d.structured(ctx, b, as)
+		v, err = d.structured(ctx, e, as)
 		return err
 	})
 	made := len(v.Text)
-	if errors.Is(err, columns.ErrTooMuchText) {
+	if errors.Is(err, serde.ErrTooMuchText) {
 		made = TextBytesMax
 	}
 	d.grown += max(made-growthUsual*len(b), 0)
@@ -141,24 +141,25 @@ func (d *Decoder) Decode(ctx context.Context, b []byte, as Format) Value {
 
 // DecodeKey is Decode for a key. Most keys are texts, so Auto does not take 123, true or null for
 // JSON.
-func (d *Decoder) DecodeKey(ctx context.Context, b []byte, as Format) Value {
-	v := d.Decode(ctx, b, as)
+func (d *Decoder) DecodeKey(ctx context.Context, e serde.Encoded, as Format) Value {
+	v := d.Decode(ctx, e, as)
 	if as == Auto && v.Format == JSON && !strings.ContainsAny(v.Text, `{["`) {
 		v.Format = Text
 	}
 	return v
 }
 
-// structured returns the zero Value if as is Auto and b has no known structure.
-func (d *Decoder) structured(ctx context.Context, b []byte, as Format) (Value, error) {
+// structured returns the zero Value if as is Auto and e has no known structure.
+func (d *Decoder) structured(ctx context.Context, e serde.Encoded, as Format) (Value, error) {
+	b := e.Data
 	if len(b) > InputBytesMax {
 		return Value{}, fmt.Errorf("it has %d bytes, and at most %d are decoded; download it instead", len(b), InputBytesMax)
 	}
 	switch {
 	case d.limited && d.grown >= growthBytesMax:
 		return Value{}, errors.New("the values before it on this page have become very long; open the message to decode it")
-	case as == Registry, as == Auto && hasSchemaID(b):
-		return d.schemas.decode(ctx, b)
+	case as == Registry, as == Auto && e.HasSchema():
+		return d.schemas.decode(ctx, e)
 	case as == Auto:
 		return detect(b), nil
 	}
@@ -197,7 +198,7 @@ func detect(b []byte) Value {
 }
 
 func checkJSON(b []byte) ([]byte, error) {
-	if !json.Valid(b) || !utf8.Valid(b) {
+	if serde.CheckJSON(b) != nil {
 		return nil, errors.New("its syntax is wrong")
 	}
 	return b, nil

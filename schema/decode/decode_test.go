@@ -13,6 +13,7 @@ import (
 
 	"tidewater/schema"
 	"tidewater/schema/language"
+	"tidewater/schema/serde"
 )
 
 var longName = strings.Repeat("n", 100_000)
@@ -37,11 +38,11 @@ var registered = map[int32]schema.Sources{
 		enum State { NEW = 0; SENT = 1; }`},
 }
 
-func lookup(_ context.Context, id int32) (schema.Sources, error) {
-	if s, ok := registered[id]; ok {
-		return s, nil
+func lookup(_ context.Context, id serde.Ref) (*serde.Schema, error) {
+	if s, ok := registered[id.ID]; ok {
+		return serde.NewSchema(s, serde.SchemaBytesMax), nil
 	}
-	return schema.Sources{}, errors.New("not found")
+	return nil, errors.New("not found")
 }
 
 func withID(id uint32, value string) string {
@@ -95,12 +96,12 @@ var examples = []struct {
 func TestFormatsAreDetectedOrChosen(t *testing.T) {
 	d := New(lookup)
 	for _, e := range examples {
-		v := d.Decode(t.Context(), []byte(e.in), e.as)
+		v := d.Decode(t.Context(), serde.Encoded{Data: []byte(e.in)}, e.as)
 		if v.Format != e.format || v.Text != e.text || !strings.Contains(v.Problem, e.problem) || e.problem == "" && v.Problem != "" {
 			t.Errorf("%q as %s: %+v, want %s %s with problem %q", e.in, e.as, v, e.format, e.text, e.problem)
 		}
 	}
-	if v := d.Decode(t.Context(), nil, Text); v.Format != Null {
+	if v := d.Decode(t.Context(), serde.Encoded{Data: nil}, Text); v.Format != Null {
 		t.Errorf("a tombstone is %+v", v)
 	}
 }
@@ -128,7 +129,7 @@ func TestHostileValuesAreRefusedInBoundedMemory(t *testing.T) {
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		v := New(lookup).Decode(t.Context(), []byte(e.in), e.as)
+		v := New(lookup).Decode(t.Context(), serde.Encoded{Data: []byte(e.in)}, e.as)
 		runtime.ReadMemStats(&after)
 		if v.IsJSON() || !strings.Contains(v.Problem, e.problem) {
 			t.Errorf("%s: format %s, problem %q, want %q", name, v.Format, v.Problem, e.problem)
@@ -138,23 +139,23 @@ func TestHostileValuesAreRefusedInBoundedMemory(t *testing.T) {
 		}
 	}
 	// Eleven bytes claim 2^62 elements that take no bytes.
-	if v := New(lookup).Decode(t.Context(), []byte(withID(6, string(binary.AppendVarint(nil, 1<<62))+"\x00")), Auto); len(v.Text) > 100 {
+	if v := New(lookup).Decode(t.Context(), serde.Encoded{Data: []byte(withID(6, string(binary.AppendVarint(nil, 1<<62))+"\x00"))}, Auto); len(v.Text) > 100 {
 		t.Errorf("an array of nulls has %d bytes", len(v.Text))
 	}
 }
 
 func TestUnknownIDsDoNotFloodTheRegistry(t *testing.T) {
 	asked := 0
-	d := New(func(ctx context.Context, id int32) (schema.Sources, error) {
+	d := New(func(ctx context.Context, id serde.Ref) (*serde.Schema, error) {
 		asked++
 		return lookup(ctx, id)
 	})
 	known := []byte(withID(4, "\x00"))
-	d.Decode(t.Context(), known, Auto)
+	d.Decode(t.Context(), serde.Encoded{Data: known}, Auto)
 	for id := range uint32(4 * missesMax) {
-		d.Decode(t.Context(), []byte(withID(1000+id/2, "")), Auto)
+		d.Decode(t.Context(), serde.Encoded{Data: []byte(withID(1000+id/2, ""))}, Auto)
 	}
-	if v := d.Decode(t.Context(), known, Auto); asked != 1+missesMax || v.Format != Avro {
+	if v := d.Decode(t.Context(), serde.Encoded{Data: known}, Auto); asked != 1+missesMax || v.Format != Avro {
 		t.Errorf("%d lookups, want %d; the known schema returns %+v", asked, 1+missesMax, v)
 	}
 }
@@ -188,9 +189,9 @@ func FuzzDecode(f *testing.F) {
 		d := New(lookup)
 		for _, as := range Choices() {
 			if as != Text && as != Hex {
-				_, _ = d.structured(t.Context(), b, as) // Decode would hide a panic
+				_, _ = d.structured(t.Context(), serde.Encoded{Data: b}, as) // Decode would hide a panic
 			}
-			v := d.Decode(t.Context(), b, as)
+			v := d.Decode(t.Context(), serde.Encoded{Data: b}, as)
 			if len(v.Text) > TextBytesMax || !utf8.ValidString(v.Text) || !utf8.ValidString(v.Problem) {
 				t.Fatalf("as %s: %+v", as, v)
 			}
@@ -211,14 +212,14 @@ func FuzzDecode(f *testing.F) {
 // A search sees the value, and not its spelling.
 func TestSearchSeesValues(t *testing.T) {
 	d := New(lookup)
-	v := d.Decode(t.Context(), []byte(`{"city": "Z\u00fcrich \ud83d\ude00", "url": "a\/b"}`), Auto)
+	v := d.Decode(t.Context(), serde.Encoded{Data: []byte(`{"city": "Z\u00fcrich \ud83d\ude00", "url": "a\/b"}`)}, Auto)
 	for text, want := range map[string]bool{"zürich": true, `"city": "zürich 😀"`: true, "a/b": true, `\u00fc`: true, "zurich": false} {
 		if v.Contains(text) != want {
 			t.Errorf("it contains %s: %v", text, !want)
 		}
 	}
 	for key, want := range map[string]Format{"123": Text, "null": Text, `"123"`: JSON, `{"id":1}`: JSON} {
-		if got := d.DecodeKey(t.Context(), []byte(key), Auto); got.Format != want || got.Text != key {
+		if got := d.DecodeKey(t.Context(), serde.Encoded{Data: []byte(key)}, Auto); got.Format != want || got.Text != key {
 			t.Errorf("the key %s is %+v", key, got)
 		}
 	}
@@ -228,13 +229,13 @@ func TestSearchSeesValues(t *testing.T) {
 func TestTextOfAPageIsLimitedByItsInput(t *testing.T) {
 	d := New(lookup)
 	keys := strings.Repeat("\x81", 99) + "\xa1\"" + strings.Repeat("\x01", 99)
-	if v := d.Decode(t.Context(), []byte(keys), MessagePack); v.Format != MessagePack || len(v.Text) > growthUsual*len(keys) {
+	if v := d.Decode(t.Context(), serde.Encoded{Data: []byte(keys)}, MessagePack); v.Format != MessagePack || len(v.Text) > growthUsual*len(keys) {
 		t.Errorf("maps as keys of maps become %d bytes of %s: %s", len(v.Text), v.Format, v.Problem)
 	}
 	d.LimitGrowth()
 	made := 0
 	for range 50 {
-		made += len(d.Decode(t.Context(), []byte(withID(5, "\x3c"+strings.Repeat("\x00", 31))), Auto).Text)
+		made += len(d.Decode(t.Context(), serde.Encoded{Data: []byte(withID(5, "\x3c"+strings.Repeat("\x00", 31)))}, Auto).Text)
 	}
 	if made < growthBytesMax || made > growthBytesMax+TextBytesMax {
 		t.Errorf("50 values of 37 bytes become %d bytes", made)

@@ -72,9 +72,6 @@ func (s *schema) Canonical() string { return s.canonical }
 
 func (s *schema) Normal() string { return s.normal }
 
-// JSON implements language.Shown.
-func (s *schema) JSON(value []byte) ([]byte, error) { return value, nil }
-
 // CanRead follows the rules of Confluent's registry, and is at least as strict for keywords that
 // Confluent does not check. See comparison.
 func (s *schema) CanRead(written language.Schema) []language.Reason {

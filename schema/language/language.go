@@ -40,12 +40,6 @@ type Serialized interface {
 	Serialized() (string, error)
 }
 
-// Shown is a Schema that can decode values for display.
-type Shown interface {
-	// JSON converts a value to JSON. value is what a serializer writes after the schema id.
-	JSON(value []byte) ([]byte, error)
-}
-
 // Reason is one incompatibility between two schemas.
 type Reason struct {
 	Kind string // Confluent's name, such as READER_FIELD_MISSING_DEFAULT_VALUE

@@ -47,8 +47,14 @@ func Parse(text string, references []language.Source) (read language.Schema, err
 func (s *schema) Canonical() string { return s.canonical }
 func (s *schema) Normal() string    { return s.normal }
 
-// File returns the descriptor of a schema that Parse returned. Tables use it.
-func File(s language.Schema) protoreflect.FileDescriptor { return s.(*schema).file }
+// ParseFile is Parse for readers of values. It returns the descriptor of the file.
+func ParseFile(text string, references []language.Source) (protoreflect.FileDescriptor, error) {
+	read, err := Parse(text, references)
+	if err != nil {
+		return nil, err
+	}
+	return read.(*schema).file, nil
+}
 
 // Serialized implements language.Serialized: it is the FileDescriptorProto in base64.
 func (s *schema) Serialized() (string, error) {

@@ -15,8 +15,8 @@ import (
 // from its own folder and from those below it. The key is the parent folder, "" for the root. The
 // package of the parent folder itself is ".". Folders on one line do not import each other.
 var layers = map[string][]string{
-	"": {"cmd", "test", "bench", "demo", "server", "recovery", "readreplica", "console", "proxy", "transform", "broker", "policy", "schema",
-		"iceberg", "tiering", "catalog", "security", "internal"},
+	"": {"cmd", "test", "bench", "demo", "server", "console", "recovery", "readreplica", "proxy", "transform", "broker", "policy", "iceberg",
+		"schema", "tiering", "catalog", "security", "internal"},
 	"broker": {"deadletters", "admin loopback coordinatorhost membership", "kafka topics tables registry policies bucket access", "auditlog replicas",
 		"cluster",
 		"peer coordinator", "log"},
@@ -29,6 +29,7 @@ var layers = map[string][]string{
 		"translate scan deletes", "manifestfile mode", "columns"},
 	"proxy":     {".", "consumer", "client format", "limits", "fault"},
 	"transform": {".", "trial", "api schemas", "guest project"},
+	"schema":    {"decode", "serde", ".", "avro jsonschema protobuf", "language"},
 	"tiering":   {"check compact move", "archive restore", "remote", "manifest"},
 	"catalog":   {"external vendtest", "catalogtest server rest glue", "vend", ". tablefs"},
 }
@@ -92,6 +93,7 @@ func TestWrongImportsAreFound(t *testing.T) {
 	for _, c := range [][2]string{
 		{"catalog/server", "iceberg/commit"}, {"broker/log/journal", "broker/log/partition"}, {"broker/topics", "broker/kafka"},
 		{"readreplica", "readreplica/mirror"}, {"broker/new", "broker/cluster"}, {"cmd/tidewater", "test/sim"},
+		{"recovery/mount", "console/report"}, {"schema/decode", "iceberg/columns"},
 	} {
 		if checkImport(c[0], c[1]) == nil {
 			t.Errorf("%s may import %s", c[0], c[1])

@@ -1,4 +1,4 @@
-package columns
+package serde
 
 import (
 	"bytes"
@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -27,24 +26,21 @@ const (
 	failuresMax = 8
 )
 
-// ProtobufText returns a message in the binary form of Protocol Buffers as JSON of at most bytesMax
-// bytes, with the field names of the schema. It has the form of Protobuf's own JSON, for people and
-// for their filters:
+// protobufJSON returns a message in the binary form of Protocol Buffers as JSON of at most bytesMax
+// bytes. It has the form of Protobuf's own JSON, with two differences:
 //
 //   - A field that is false, 0, empty or the first of its enum is written, unless the schema lets a
 //     reader tell that it is not set.
 //   - A part that Protobuf's JSON cannot express is written field by field, and takes no other part
 //     along: an Any of an unknown type, or a Timestamp out of range.
-func ProtobufText(m protoreflect.MessageDescriptor, value []byte, bytesMax int) ([]byte, error) {
-	return (&protobufWriter{file: m.ParentFile(), bytesMax: bytesMax, name: protoreflect.FieldDescriptor.TextName}).text(m, value)
-}
-
-// ProtobufJSON is ProtobufText with the JSON names of the fields, for programs. Its error wraps
-// ErrTooMuchText whenever a larger bytesMax may help.
-func ProtobufJSON(m protoreflect.MessageDescriptor, value []byte, bytesMax int) ([]byte, error) {
-	w := &protobufWriter{file: m.ParentFile(), bytesMax: bytesMax, name: protoreflect.FieldDescriptor.JSONName}
+func protobufJSON(m protoreflect.MessageDescriptor, value []byte, style Style, bytesMax int) ([]byte, error) {
+	w := &protobufWriter{file: m.ParentFile(), bytesMax: bytesMax, name: protoreflect.FieldDescriptor.TextName}
+	if style == Standard {
+		w.name = protoreflect.FieldDescriptor.JSONName
+	}
 	text, err := w.text(m, value)
-	if err != nil && w.size.messages > bytesMax/shownBytesPerMessage {
+	// A program can try again, so it gets ErrTooMuchText whenever a larger bytesMax may help.
+	if err != nil && style == Standard && w.size.messages > bytesMax/shownBytesPerMessage {
 		err = tooMuchText(bytesMax)
 	}
 	return text, err
@@ -88,7 +84,7 @@ func (w *protobufWriter) read(m protoreflect.MessageDescriptor, value []byte) (p
 		return nil, fmt.Errorf("it has more than %d messages", most)
 	}
 	read := dynamicpb.NewMessage(m)
-	if err := (proto.UnmarshalOptions{RecursionLimit: nestingMax, AllowPartial: true}).Unmarshal(value, read); err != nil {
+	if err := (proto.UnmarshalOptions{RecursionLimit: NestingMax, AllowPartial: true}).Unmarshal(value, read); err != nil {
 		return nil, fmt.Errorf("it is no valid %.200s", m.FullName())
 	}
 	return read, nil
@@ -196,7 +192,7 @@ func (w *protobufWriter) value(f protoreflect.FieldDescriptor, v protoreflect.Va
 		w.scalar(v.String()) // JavaScript would round it
 	case float32, float64:
 		if n := v.Float(); math.IsNaN(n) || math.IsInf(n, 0) {
-			w.scalar(strings.NewReplacer("+Inf", "Infinity", "Inf", "Infinity").Replace(strconv.FormatFloat(n, 'g', -1, 64)))
+			w.out.Write(appendFloat(nil, n, 64))
 		} else {
 			w.scalar(x)
 		}

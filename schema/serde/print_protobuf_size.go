@@ -1,4 +1,4 @@
-package columns
+package serde
 
 import (
 	"strings"
@@ -9,12 +9,18 @@ import (
 )
 
 const (
-	// messagesMax bounds the messages in a value that is kept as text: one of two bytes takes a few
+	// MessagesMax bounds the messages in a value that is kept as text: one of two bytes takes a few
 	// hundred in memory.
-	messagesMax = 1_000_000
+	MessagesMax = 1_000_000
 	// messageDepthMax is how deep the library reads messages.
 	messageDepthMax = 10_000
 )
+
+// ProtobufPrintable reports whether the library can print a message within TextBytesMax and
+// MessagesMax.
+func ProtobufPrintable(m protoreflect.MessageDescriptor, value []byte) bool {
+	return new(jsonSize).message(value, m, 0)
+}
 
 // jsonSize computes about how much JSON the library makes of a message, from its binary form. A
 // byte there can stand for a field or an enum symbol whose name has half a megabyte, and a
@@ -26,7 +32,7 @@ type jsonSize struct {
 // message adds a message, and reports whether all is within the limits. What is no message ends the
 // count: the library stops there, too.
 func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int) bool {
-	if s.messages++; s.messages > messagesMax || depth > messageDepthMax {
+	if s.messages++; s.messages > MessagesMax || depth > messageDepthMax {
 		return false
 	}
 	// The messages of struct.proto and the entries of maps have a form of their own in JSON, without
@@ -35,7 +41,7 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 	isAny := m.FullName() == "google.protobuf.Any"
 	var typeURL string
 	var content []byte
-	for last := protowire.Number(0); len(b) > 0 && s.bytes <= textMax; {
+	for last := protowire.Number(0); len(b) > 0 && s.bytes <= TextBytesMax; {
 		number, wire, n := protowire.ConsumeTag(b)
 		if n < 0 {
 			return true
@@ -75,10 +81,10 @@ func (s *jsonSize) message(b []byte, m protoreflect.MessageDescriptor, depth int
 	}
 	// The library reads what is inside an Any if the program knows its type.
 	s.bytes += len(content)
-	if known, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL); err == nil && s.bytes <= textMax {
+	if known, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL); err == nil && s.bytes <= TextBytesMax {
 		return s.message(content, known.Descriptor(), depth+1)
 	}
-	return s.bytes <= textMax
+	return s.bytes <= TextBytesMax
 }
 
 // scalars adds a value that is no message, or those of a packed list.
@@ -95,10 +101,10 @@ func (s *jsonSize) scalars(b []byte, f protoreflect.FieldDescriptor) {
 	case protoreflect.EnumKind:
 	default:
 		digits := map[protowire.Type]int{protowire.VarintType: 6, protowire.Fixed32Type: 4, protowire.Fixed64Type: 3}
-		s.bytes += digits[wireType(f.Kind())]*len(b) + len(`"",`)
+		s.bytes += digits[WireType(f.Kind())]*len(b) + len(`"",`)
 		return
 	}
-	for len(b) > 0 && s.bytes <= textMax {
+	for len(b) > 0 && s.bytes <= TextBytesMax {
 		v, n := protowire.ConsumeVarint(b)
 		if n < 0 {
 			return
@@ -108,4 +114,17 @@ func (s *jsonSize) scalars(b []byte, f protoreflect.FieldDescriptor) {
 		}
 		s.bytes += len(`"",`)
 	}
+}
+
+// WireType returns how Protocol Buffers encode a scalar of a kind.
+func WireType(k protoreflect.Kind) protowire.Type {
+	switch k {
+	case protoreflect.StringKind, protoreflect.BytesKind:
+		return protowire.BytesType
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
+		return protowire.Fixed32Type
+	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+		return protowire.Fixed64Type
+	}
+	return protowire.VarintType
 }

@@ -1,4 +1,4 @@
-package protobuf
+package serde
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 
 // Shows that values name their message, nested ones too, and that no other bytes are taken.
 func TestValuesAreShown(t *testing.T) {
-	s := read(t, `syntax = "proto3"; message A { string a = 1; } message B { message C { int32 c = 1; } }`)
+	s := &Schema{Language: language.Protobuf, Text: `syntax = "proto3"; message A { string a = 1; } message B { message C { int32 c = 1; } }`}
 	for value, want := range map[string]string{
 		"\x00\x0a\x01x":        `{"a":"x"}`,
 		"\x02\x00\x0a\x01x":    `{"a":"x"}`,
@@ -19,7 +19,7 @@ func TestValuesAreShown(t *testing.T) {
 		"\x00\x0a\x05x":        "",
 		"\x01":                 "",
 	} {
-		got, err := s.(language.Shown).JSON([]byte(value))
+		got, err := s.UnboundedJSON(Encoded{Data: append(AppendID(nil, 1), value...)})
 		if string(got) != want || (err == nil) != (want != "") {
 			t.Errorf("%x is %s, %v; want %s", value, got, err, want)
 		}

@@ -1,0 +1,134 @@
+package serde
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"tidewater/schema"
+)
+
+const (
+	// FreshFor is how long an answer of the registry may be used without asking again.
+	FreshFor = time.Minute
+	// SchemaBytesMax is a broker's limit for the text of a schema with those that it refers to.
+	SchemaBytesMax = 1 << 20
+	// A Cache holds as much text as largestSchemasMax schemas of the largest size have. A compiled
+	// schema takes some tens of times more memory. Each entry counts for entryBytes more.
+	largestSchemasMax, entryBytes = 8, 100
+)
+
+// Registry answers a GET request of the schema registry's API.
+type Registry func(ctx context.Context, path string) (schema.Answer, error)
+
+// ErrNoSchema means that the registry lacks a schema, or one that the schema refers to. Unlike
+// after other errors, it is of no use to ask again for the same record.
+var ErrNoSchema = errors.New("it is not in the schema registry")
+
+// CacheKey is a question to the registry. With an empty Query, it asks for the schema Ref. Callers
+// choose a Query for other questions, such as whether a subject has that schema.
+type CacheKey struct {
+	Ref   Ref
+	Query string
+}
+
+// CacheEntry is a positive answer of the registry. A "no" is never cached, because producers
+// register a schema right before they use it.
+type CacheEntry struct {
+	Schema *Schema
+	// ID and Version answer a question about the version of a subject.
+	ID, Version int32
+
+	bytes int
+	until time.Time
+}
+
+// Cache holds compiled schemas and other answers of one registry, and evicts the least recently
+// used. A broker has one for all its clients, so callers must check a client's rights first.
+type Cache struct {
+	now            func() time.Time
+	schemaBytesMax int
+
+	mu      sync.Mutex
+	entries *simplelru.LRU[CacheKey, CacheEntry]
+	bytes   int
+}
+
+// NewCache returns an empty cache. Schemas with more than schemaBytesMax bytes do not compile.
+func NewCache(now func() time.Time, schemaBytesMax int) *Cache {
+	c := &Cache{now: now, schemaBytesMax: schemaBytesMax}
+	c.entries, _ = simplelru.NewLRU(math.MaxInt32, func(_ CacheKey, e CacheEntry) { c.bytes -= e.bytes }) // the size is valid
+	return c
+}
+
+// Get returns a cached answer. One that is found but not fresh can bridge an outage of the
+// registry.
+func (c *Cache) Get(key CacheKey) (e CacheEntry, found, fresh bool) {
+	c.mu.Lock()
+	e, found = c.entries.Get(key)
+	c.mu.Unlock()
+	return e, found, found && c.now().Before(e.until)
+}
+
+// Put stores an answer, which is then fresh for the given time.
+func (c *Cache) Put(key CacheKey, e CacheEntry, freshFor time.Duration) {
+	e.until, e.bytes = c.now().Add(freshFor), entryBytes+len(key.Query)+e.Schema.Bytes()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.entries.Remove(key) // Add would not subtract the bytes of an entry that it replaces
+	c.entries.Add(key, e)
+	for c.bytes += e.bytes; c.bytes > largestSchemasMax*c.schemaBytesMax; {
+		c.entries.RemoveOldest()
+	}
+}
+
+// Remove drops an answer that the registry has withdrawn.
+func (c *Cache) Remove(key CacheKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.entries.Remove(key)
+}
+
+// Lookup returns a fresh schema from the cache, or else calls Load.
+func (c *Cache) Lookup(ctx context.Context, registry Registry, ref Ref) (*Schema, error) {
+	if e, _, fresh := c.Get(CacheKey{Ref: ref}); fresh {
+		return e.Schema, nil
+	}
+	return c.Load(ctx, registry, ref)
+}
+
+// Load always asks the registry for a schema, and updates the cache. It returns the errors of
+// registry unchanged.
+func (c *Cache) Load(ctx context.Context, registry Registry, ref Ref) (*Schema, error) {
+	key := CacheKey{Ref: ref}
+	a, err := registry(ctx, ref.Path()+"/sources")
+	switch {
+	case err != nil:
+		return nil, err
+	case a.Status == http.StatusNotFound || a.Status == http.StatusUnprocessableEntity:
+		c.Remove(key)
+		return nil, fmt.Errorf("%w: %s", ErrNoSchema, a.Message())
+	case a.Status != http.StatusOK:
+		return nil, fmt.Errorf("the schema registry answers %d: %s", a.Status, a.Message())
+	}
+	var sources schema.Sources
+	if err := json.Unmarshal(a.Body, &sources); err != nil {
+		return nil, fmt.Errorf("read the answer of the schema registry: %w", err)
+	}
+	// Keep the compiled form if the texts are the same. They can differ, because an import or a mount
+	// can use the id of a schema that was deleted permanently.
+	e, found, _ := c.Get(key)
+	if old := e.Schema; !found || old.Language != sources.Language || old.Text != sources.Text || !slices.Equal(old.References, sources.References) {
+		e.Schema = NewSchema(sources, c.schemaBytesMax)
+	}
+	c.Put(key, e, FreshFor)
+	return e.Schema, nil
+}

@@ -1,0 +1,67 @@
+package serde
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"tidewater/schema"
+	"tidewater/schema/language"
+)
+
+// The cache compiles a text once, follows the registry when an id changes or goes, keeps what it
+// has during an outage, and never remembers a "no".
+func TestCacheFollowsTheRegistry(t *testing.T) {
+	now, status, text, asked := time.Unix(1, 0), http.StatusNotFound, `"int"`, 0
+	registry := func(context.Context, string) (schema.Answer, error) {
+		asked++
+		body, err := json.Marshal(schema.Sources{Language: language.Avro, Text: text})
+		return schema.Answer{Status: status, Body: body}, err
+	}
+	c, ctx, ref := NewCache(func() time.Time { return now }, 100), t.Context(), Ref{ID: 1}
+	if _, err := c.Lookup(ctx, registry, ref); !errors.Is(err, ErrNoSchema) {
+		t.Fatalf("an unknown id returns %v", err)
+	}
+	status = http.StatusOK
+	first, err := c.Lookup(ctx, registry, ref)
+	if again, _ := c.Lookup(ctx, registry, ref); err != nil || again != first || asked != 2 {
+		t.Fatalf("%d requests: %v", asked, err)
+	}
+	if again, _ := c.Load(ctx, registry, ref); again != first || asked != 3 {
+		t.Errorf("Load has made request %d, and returns %p instead of %p", asked, again, first)
+	}
+	denied := errors.New("denied")
+	if _, err := c.Load(ctx, func(context.Context, string) (schema.Answer, error) { return schema.Answer{}, denied }, ref); !errors.Is(err, denied) {
+		t.Errorf("a caller without the right gets %v", err)
+	}
+	now, text = now.Add(FreshFor), `"long"`
+	if s, err := c.Lookup(ctx, registry, ref); err != nil || s.Text != text {
+		t.Errorf("a reused id returns %v, %v", s, err)
+	}
+	for _, status = range []int{http.StatusServiceUnavailable, http.StatusNotFound} {
+		_, err := c.Load(ctx, registry, ref)
+		if _, kept, _ := c.Get(CacheKey{Ref: ref}); err == nil || kept != (status != http.StatusNotFound) || kept == errors.Is(err, ErrNoSchema) {
+			t.Errorf("status %d: %v, kept: %v", status, err, kept)
+		}
+	}
+}
+
+func TestCacheIsBounded(t *testing.T) {
+	const bytesMax = 1000
+	c := NewCache(time.Now, bytesMax)
+	for i := range int32(100) {
+		s := NewSchema(schema.Sources{Text: strings.Repeat(" ", bytesMax-entryBytes)}, bytesMax)
+		c.Put(CacheKey{Ref: Ref{ID: i / 2}}, CacheEntry{Schema: s}, FreshFor)
+	}
+	if c.entries.Len() != largestSchemasMax || c.bytes != largestSchemasMax*bytesMax {
+		t.Errorf("it holds %d entries with %d bytes", c.entries.Len(), c.bytes)
+	}
+	large := NewSchema(schema.Sources{Text: `"int"`, References: []language.Source{{Text: strings.Repeat(" ", bytesMax)}}}, bytesMax)
+	if _, err := large.Avro(); large.TooLarge == nil || !errors.Is(err, large.TooLarge) || large.Bytes() != 0 {
+		t.Errorf("a schema above the limit keeps %d bytes: %v", large.Bytes(), err)
+	}
+}

@@ -1,0 +1,143 @@
+package serde
+
+import (
+	"fmt"
+	"sync"
+
+	library "github.com/twmb/avro"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"tidewater/internal/guard"
+	"tidewater/schema"
+	"tidewater/schema/avro"
+	"tidewater/schema/jsonschema"
+	"tidewater/schema/language"
+	"tidewater/schema/protobuf"
+)
+
+// Schema is a schema of the registry. Each of its compiled forms is made at most once, when a
+// caller first needs it. Callers must not change the fields.
+type Schema struct {
+	Language language.Name
+	Text     string
+	// References are all schemas that it needs, each after those that it needs itself.
+	References []language.Source
+	// TooLarge is set instead of the texts if they exceed the limit. It is the error of all forms.
+	TooLarge error
+
+	avro      compiledForm[*avro.Type]
+	decoder   compiledForm[*library.Schema]
+	validator compiledForm[*jsonschema.Validator]
+	file      compiledForm[protoreflect.FileDescriptor]
+	types     compiledForm[*dynamicpb.Types]
+}
+
+// NewSchema returns a schema whose texts may have bytesMax bytes together.
+func NewSchema(from schema.Sources, bytesMax int) *Schema {
+	s := &Schema{Language: from.Language, Text: from.Text, References: from.References}
+	if n := s.Bytes(); n > bytesMax {
+		return &Schema{Language: from.Language, TooLarge: fmt.Errorf("it has %d bytes with those it refers to, and the limit is %d", n, bytesMax)}
+	}
+	return s
+}
+
+// Bytes returns the size of the texts, which is 0 for a nil Schema.
+func (s *Schema) Bytes() int {
+	if s == nil {
+		return 0
+	}
+	n := len(s.Text)
+	for _, r := range s.References {
+		n += len(r.Text)
+	}
+	return n
+}
+
+// compiledForm is one compiled form of a schema, or the reason why it does not compile.
+type compiledForm[T any] struct {
+	once  sync.Once
+	value T
+	err   error
+}
+
+func (f *compiledForm[T]) get(s *Schema, compile func(string, []language.Source) (T, error)) (T, error) {
+	f.once.Do(func() {
+		if f.err = s.TooLarge; f.err == nil {
+			// After a panic in a library, Once would give later callers neither a value nor an error.
+			f.err = guard.Call(func() (err error) {
+				f.value, err = compile(s.Text, s.References)
+				return err
+			})
+		}
+	})
+	return f.value, f.err
+}
+
+// Avro returns the type of the values of an Avro schema.
+func (s *Schema) Avro() (*avro.Type, error) { return s.avro.get(s, avro.ParseType) }
+
+// Validator returns what checks values against a JSON Schema.
+func (s *Schema) Validator() (*jsonschema.Validator, error) {
+	return s.validator.get(s, jsonschema.NewValidator)
+}
+
+// File returns a schema in Protocol Buffers with its imports.
+func (s *Schema) File() (protoreflect.FileDescriptor, error) {
+	return s.file.get(s, protobuf.ParseFile)
+}
+
+// AnyTypes returns the messages of File and its imports, which a google.protobuf.Any may contain.
+func (s *Schema) AnyTypes() (*dynamicpb.Types, error) {
+	return s.types.get(s, func(string, []language.Source) (*dynamicpb.Types, error) {
+		file, err := s.File()
+		if err != nil {
+			return nil, err
+		}
+		files := new(protoregistry.Files)
+		_ = files.RegisterFile(file) // after a conflict, an Any lacks some types
+		for i := range file.Imports().Len() {
+			_ = files.RegisterFile(file.Imports().Get(i).FileDescriptor) // likewise
+		}
+		return dynamicpb.NewTypes(files), nil
+	})
+}
+
+// Type is the type of a payload. One field is set, by the language of its schema.
+type Type struct {
+	Avro    *avro.Type
+	JSON    *jsonschema.Validator
+	Message protoreflect.MessageDescriptor
+}
+
+// Type returns the type of the payloads with these indexes. Without any, a schema in Protocol
+// Buffers stands for its first message.
+func (s *Schema) Type(indexes MessageIndexes) (t Type, err error) {
+	switch s.Language {
+	case language.Avro:
+		t.Avro, err = s.Avro()
+	case language.JSON:
+		t.JSON, err = s.Validator()
+	case language.Protobuf:
+		var file protoreflect.FileDescriptor
+		if file, err = s.File(); err == nil {
+			t.Message, err = indexes.Message(file)
+		}
+	default:
+		err = fmt.Errorf("schemas of type %q are not supported", s.Language)
+	}
+	return t, err
+}
+
+// RecordName returns the name that subject name strategies use: the full name of a record or
+// message, or the title of a JSON Schema. It may be empty.
+func (t Type) RecordName() string {
+	switch {
+	case t.Message != nil:
+		return string(t.Message.FullName())
+	case t.JSON != nil:
+		return t.JSON.Title
+	}
+	return t.Avro.Name
+}
