@@ -8,20 +8,23 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"tidewater/internal/record"
 	"tidewater/schema/language"
 )
 
-// Records name their schemas by id, so a topic that moves to another cluster needs its schemas
-// there under the same ids. Export selects them in the old registry, and Carry adds them to the new
-// one. Only brokers call the two: they are no part of the HTTP API.
+// Records name their schemas by id or GUID, so a topic that moves to another cluster needs its
+// schemas there under the same names. Export selects them in the old registry, and Carry adds them
+// to the new one. Only brokers call the two: they are no part of the HTTP API.
 
 // Selection says which schemas a topic uses.
 type Selection struct {
 	Topic string `json:"topic"`
-	// IDs are those that were found in its records. Sampled says that not all records were read.
-	IDs     []int `json:"ids"`
-	Sampled bool  `json:"sampled"`
+	// IDs and GUIDs were found in its records. Sampled says that not all records were read.
+	IDs     []int       `json:"ids"`
+	GUIDs   []uuid.UUID `json:"guids"`
+	Sampled bool        `json:"sampled"`
 }
 
 // Carried is a version that moves with a topic.
@@ -30,6 +33,8 @@ type Carried struct {
 	// Needed says that records of the topic may have its id, or need it as a reference. The others are
 	// only the rest of their subjects.
 	Needed bool `json:"needed,omitempty"`
+	// NeededGUID is its GUID, if records of the topic may have that.
+	NeededGUID uuid.UUID `json:"needed_guid,omitzero"`
 }
 
 // versionName identifies a version in its registry.
@@ -39,13 +44,18 @@ type versionName struct {
 }
 
 // Export returns all versions of the subjects that are named after the topic or have one of its
-// ids, and the versions that they refer to. Each comes after its references.
+// ids or GUIDs, and the versions that they refer to. Each comes after its references.
 func (r *Registry) Export(ctx context.Context, sel Selection) (out []Carried, err error) {
 	err = r.look(ctx, func(s *state) error {
 		found := map[int]bool{}
 		for _, id := range sel.IDs {
 			found[id] = true
 		}
+		guids := map[guid]bool{}
+		for _, g := range sel.GUIDs {
+			guids[guid(g)] = true
+		}
+		namedByGUID := func(v *Version) bool { return guids[v.guid] }
 		at := map[versionName]int{} // the index in out; -1 while its references are being added
 		var add func(v *Version, needed bool)
 		add = func(v *Version, needed bool) {
@@ -67,11 +77,15 @@ func (r *Registry) Export(ctx context.Context, sel Selection) (out []Carried, er
 		}
 		for _, subject := range s.names(true) {
 			versions := s.find(subject, true)
-			if ownSuffix(subject, sel.Topic) == "" && !slices.ContainsFunc(versions, func(v *Version) bool { return found[v.ID] }) {
+			usesGUIDs := slices.ContainsFunc(versions, namedByGUID)
+			if ownSuffix(subject, sel.Topic) == "" && !usesGUIDs && !slices.ContainsFunc(versions, func(v *Version) bool { return found[v.ID] }) {
 				continue
 			}
 			for _, v := range versions {
 				add(v, found[v.ID] || sel.Sampled)
+				if namedByGUID(v) || usesGUIDs && sel.Sampled {
+					out[at[versionName{v.Subject, v.Version}]].NeededGUID = uuid.UUID(v.guid)
+				}
 			}
 		}
 		return nil
@@ -99,13 +113,15 @@ type Cargo struct {
 	Force  bool `json:"force"`
 }
 
-// Carriage is the result of Carry. The ids are sorted.
+// Carriage is the result of Carry. Its lists are sorted.
 type Carriage struct {
 	// Added are the ids that the registry did not have.
 	Added []int `json:"added"`
 	// Conflicts are the needed ids that belong to other schemas in this registry, or whose references
 	// do.
 	Conflicts []int `json:"conflicts"`
+	// GUIDConflicts are the needed GUIDs for which this registry would return no schema, or another.
+	GUIDConflicts []string `json:"guid_conflicts"`
 }
 
 // Carry adds the schemas of a topic from another registry, under their ids. It changes no version
@@ -117,7 +133,9 @@ func (r *Registry) Carry(ctx context.Context, c Cargo) (Carriage, error) {
 		plan, epoch = carrier{Cargo: c, s: s, placed: map[versionName]*Version{}, byID: map[int]*Schema{}, taken: map[string]bool{}}, r.epoch
 		return plan.decide()
 	}
-	stops := func() bool { return c.DryRun || len(plan.writes) == 0 || len(plan.conflicts) > 0 && !c.Force }
+	stops := func() bool {
+		return c.DryRun || len(plan.writes) == 0 || len(plan.conflicts)+len(plan.guidConflicts) > 0 && !c.Force
+	}
 	// The first look takes no lock for writing, which would create the topic.
 	if err := r.look(ctx, decide); err != nil || stops() {
 		return plan.result(), err
@@ -153,11 +171,14 @@ type carrier struct {
 	byID             map[int]*Schema
 	taken            map[string]bool // subjects that are the home of a carried one
 	added, conflicts []int
+	guidConflicts    []string
 }
 
 func (c *carrier) result() Carriage {
-	return Carriage{Added: slices.Compact(slices.Sorted(slices.Values(c.added))), Conflicts: slices.Compact(slices.Sorted(slices.Values(c.conflicts)))}
+	return Carriage{Added: sortedSet(c.added), Conflicts: sortedSet(c.conflicts), GUIDConflicts: sortedSet(c.guidConflicts)}
 }
+
+func sortedSet[T cmp.Ordered](s []T) []T { return slices.Compact(slices.Sorted(slices.Values(s))) }
 
 func (c *carrier) decide() error {
 	theirs := map[versionName]int{}
@@ -191,7 +212,56 @@ func (c *carrier) decide() error {
 		}
 		c.placed[name], c.byID[v.ID], c.writes = here, one, append(c.writes, here)
 	}
+	c.checkGUIDs()
 	return nil
+}
+
+// checkGUIDs finds the needed GUIDs that would not lead to their schemas after the planned writes.
+// A GUID is a hash of the text, the metadata, and the subjects and versions of the references. So
+// it changes if a reference moves to another subject, and two registries can have the same GUID
+// for schemas whose references differ in content.
+func (c *carrier) checkGUIDs() {
+	// The registry answers a GUID with the lowest id that has it.
+	after := maps.Clone(c.s.byID)
+	maps.Copy(after, c.byID)
+	lowest := map[guid]int{}
+	for _, id := range slices.Backward(slices.Sorted(maps.Keys(after))) {
+		lowest[after[id].guid] = id
+	}
+	carried := map[versionName]*Schema{}
+	for _, v := range c.Versions {
+		carried[versionName{v.Subject, v.Version.Version}] = &v.Schema
+	}
+	for _, v := range c.Versions {
+		if v.NeededGUID == uuid.Nil {
+			continue
+		}
+		id, found := lowest[guid(v.NeededGUID)]
+		// A schema that this Carry places has its own references. Any other must be compared.
+		if !found || c.byID[id] == nil && !c.decodesAlike(after[id], &v.Schema, carried, map[versionName]bool{}) {
+			c.guidConflicts = append(c.guidConflicts, v.NeededGUID.String())
+		}
+	}
+}
+
+// decodesAlike reports whether a schema of this registry has the same text as a carried one, and
+// so have all that they refer to. compared has the references that were followed already.
+func (c *carrier) decodesAlike(here, theirs *Schema, carried map[versionName]*Schema, compared map[versionName]bool) bool {
+	if !sameText(here, theirs) || !slices.Equal(here.References, theirs.References) {
+		return false
+	}
+	for _, ref := range here.References {
+		name := versionName{ref.Subject, ref.Version}
+		if compared[name] {
+			continue
+		}
+		compared[name] = true
+		to := c.s.version(ref.Subject, ref.Version, true)
+		if to == nil || carried[name] == nil || !c.decodesAlike(&to.Schema, carried[name], carried, compared) {
+			return false
+		}
+	}
+	return true
 }
 
 // home returns the subject here for the versions of a carried one. A subject that has versions of

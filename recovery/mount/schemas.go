@@ -2,24 +2,26 @@ package mount
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 
+	"github.com/google/uuid"
+
 	"tidewater/broker/cluster"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/schema"
+	"tidewater/schema/serde"
 	"tidewater/tiering/manifest"
 	"tidewater/tiering/restore"
 )
 
-// Keys and values name their schemas by ids, which each registry assigns by itself. An unmount puts
-// the topic's schemas into its offer. A mount adds them to its registry under the same ids, and
-// refuses if one of those stands for another schema there.
+// Keys and values name their schemas by ids, which each registry assigns by itself, or by GUIDs.
+// An unmount puts the topic's schemas into its offer. A mount adds them to its registry under the
+// same ids. It refuses if an id or GUID of the records would not stand for the same schema there.
 
 // Schemas reaches the cluster's schema registry. schema.Registry describes the functions.
 type Schemas struct {
@@ -32,7 +34,8 @@ const (
 	// each partition. In a larger topic the reads are spread evenly, and every version of the subjects
 	// that they find counts as used.
 	samplesMax, samplesMin, sampleBytes = 512, 4, 1 << 20
-	// idsMax bounds the ids of a topic. Binary values without a schema can look like any id.
+	// idsMax bounds the ids of a topic, and its GUIDs. Binary values without a schema can look like
+	// any of them.
 	idsMax = 10_000
 )
 
@@ -46,17 +49,17 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carrie
 	if j.cfg.Controller.View().TopicByName(schema.Topic) == nil {
 		return &found, nil
 	}
-	sel, ids := schema.Selection{Topic: t.Name}, map[int]bool{}
+	sel, refs := schema.Selection{Topic: t.Name}, schemaRefs{ids: map[int]bool{}, guids: map[uuid.UUID]bool{}}
 	for n := range int32(len(t.Partitions)) {
 		j.step("looking for schema ids in partition %d of %d", n+1, len(t.Partitions))
-		whole, err := j.findIDs(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), max(samplesMax/len(t.Partitions), samplesMin), ids)
+		whole, err := j.findIDs(ctx, dirOf(j.cfg.Layout, t.Name, t.ID, n), max(samplesMax/len(t.Partitions), samplesMin), refs)
 		// The topic has left the cluster by now. Damage must not keep the rest of it from being offered.
 		if err != nil && !restore.IsDamage(err) {
 			return nil, fmt.Errorf("look for schema ids in partition %d: %w", n, err)
 		}
-		sel.Sampled = sel.Sampled || !whole || len(ids) >= idsMax
+		sel.Sampled = sel.Sampled || !whole || max(len(refs.ids), len(refs.guids)) >= idsMax
 	}
-	sel.IDs = slices.Sorted(maps.Keys(ids))
+	sel.IDs, sel.GUIDs = slices.Sorted(maps.Keys(refs.ids)), slices.Collect(maps.Keys(refs.guids))
 	err := j.askRegistry(ctx, func() error {
 		versions, err := j.cfg.Schemas.Export(ctx, sel)
 		found = append(found, versions...)
@@ -68,9 +71,9 @@ func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carrie
 	return &found, nil
 }
 
-// findIDs adds the schema ids in a log to ids. whole is false if the reads were not enough for all
-// records.
-func (j *job) findIDs(ctx context.Context, dir manifest.Dir, reads int, ids map[int]bool) (whole bool, _ error) {
+// findIDs adds the schema ids and GUIDs in a log to refs. whole is false if the reads were not
+// enough for all records.
+func (j *job) findIDs(ctx context.Context, dir manifest.Dir, reads int, refs schemaRefs) (whole bool, _ error) {
 	log, err := openLog(j.cfg.Store, dir)
 	if err != nil {
 		return false, err
@@ -98,18 +101,34 @@ func (j *job) findIDs(ctx context.Context, dir manifest.Dir, reads int, ids map[
 				continue
 			}
 			for r := range reader.Records(b) {
-				addID(ids, r.Key)
-				addID(ids, r.Value)
+				refs.add(serde.Key(r))
+				refs.add(serde.Value(r))
 			}
 		}
 	}
 	return whole && next >= end, nil
 }
 
-// addID adds the id of a key or value that begins as serializers write it: a zero, and four bytes.
-func addID(ids map[int]bool, data []byte) {
-	if len(data) >= 5 && data[0] == 0 && len(ids) < idsMax {
-		ids[int(int32(binary.BigEndian.Uint32(data[1:])))] = true
+// schemaRefs collects the ids and GUIDs that the records of a topic name.
+type schemaRefs struct {
+	ids   map[int]bool
+	guids map[uuid.UUID]bool
+}
+
+// add adds the schema of a key or value. If it has a header and also begins like a prefix, both
+// count, because older consumers read only the prefix.
+func (s schemaRefs) add(e serde.Encoded) {
+	if !e.HasSchema() {
+		return
+	}
+	switch ref, named := e.Ref(); {
+	case named && ref.ByGUID && len(s.guids) < idsMax:
+		s.guids[ref.GUID] = true
+	case named && !ref.ByGUID && len(s.ids) < idsMax:
+		s.ids[int(ref.ID)] = true
+	}
+	if e.Header != nil {
+		s.add(serde.Encoded{Data: e.Data})
 	}
 }
 
@@ -152,6 +171,13 @@ func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.Topic
 	if len(done.Conflicts) > 0 && !j.IgnoreSchemaConflicts {
 		return fmt.Errorf("its records use schema ids that stand for other schemas in this cluster: %s. Mount it in another cluster, or %s",
 			some(done.Conflicts), overrideHelp)
+	}
+	if len(done.GUIDConflicts) > 0 && !j.IgnoreSchemaConflicts {
+		return fmt.Errorf("its records use GUIDs of schemas whose ids or references are taken in this cluster: %s. "+
+			"Register these schemas here, mount it in another cluster, or %s", some(done.GUIDConflicts), overrideHelp)
+	}
+	if len(done.GUIDConflicts) > 0 && !dryRun {
+		j.note("GUIDs that stand for no schema or another one in this cluster: %s", some(done.GUIDConflicts))
 	}
 	if len(done.Added) > 0 && !dryRun {
 		j.note("schema ids that were added to the registry: %s", some(done.Added))
