@@ -48,12 +48,6 @@ func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 	}
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
-	cfg.Upgraded = func() error {
-		if t.cfg.View().FeatureLevel() < cluster.LevelViews {
-			return fmt.Errorf("the cluster needs feature level %d: upgrade all brokers, then run 'tidewater features raise'", cluster.LevelViews)
-		}
-		return nil
-	}
 	if !t.readOnly {
 		cfg.Freshen, cfg.Replay = t.freshenLoad, t.replay
 	}
@@ -169,7 +163,7 @@ func (t *Tables) topicNameOf(on server.Target) string {
 		return on.Topic
 	}
 	if on.Metadata != nil {
-		return t.ownerNameOf(on.Metadata) // an earlier build has written the pointer
+		return t.ownerNameOf(on.Metadata) // the broker that wrote the pointer may not have had the topic in its view
 	}
 	return t.topicNamed(on.Ident())
 }

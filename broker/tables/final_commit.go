@@ -154,8 +154,7 @@ func (f *FinalCommit) run(ctx context.Context, r *recordRemoval) error {
 
 // forced reports whether a topic's operations continue without the commit.
 func (f *FinalCommit) forced(topic *cluster.Topic) bool {
-	// Below this level the property cannot be set, and tables commit every few seconds.
-	return f.t.cfg.Settings(topic).Iceberg.AllowIncomplete || f.t.cfg.View().FeatureLevel() < cluster.LevelTablesOnDemand
+	return f.t.cfg.Settings(topic).Iceberg.AllowIncomplete
 }
 
 func (f *FinalCommit) refusal(topic *cluster.Topic, cause error) error {

@@ -64,13 +64,6 @@ func (l *limitedCatalog) LoadTable(ctx context.Context, ident catalog.Ident) (*c
 	if err := l.hold(ident, t.MetadataBytes); err != nil {
 		return nil, err
 	}
-	if l.own == nil {
-		return t, nil
-	}
-	// The table's ACLs must outlive its topic, also if the topic never gets another record.
-	if err := server.StoreTopic(ctx, l.own, ident); err != nil {
-		return nil, fmt.Errorf("store the topic of table %s: %w", ident, err)
-	}
 	return t, nil
 }
 

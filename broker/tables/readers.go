@@ -148,17 +148,6 @@ func (t *Tables) catchUpAt(ctx context.Context, writer int32, topic *cluster.Top
 		return s, err
 	}
 	answer, err := rpc.CatchUp.Ask(ctx, t.cfg.Network, writer, request)
-	if errors.Is(err, peer.ErrUnknownMethod) {
-		// An earlier build commits every few seconds, and does not say whether waiting would help. Only
-		// an error of its handler is about the table: while that build starts, it knows no call at all.
-		_, err = rpc.Freshen.Ask(ctx, t.cfg.Network, writer, namesOf(t.tableOf(topic)))
-		if failed, ok := errors.AsType[*peer.Error](err); ok && failed.Code == peer.CodeFailed {
-			return stallReason{stallFailing, err.Error()}, nil
-		}
-		if err == nil {
-			return s, nil
-		}
-	}
 	if err != nil {
 		return s, fmt.Errorf("broker %d, which writes the table: %w", writer, err)
 	}
@@ -182,15 +171,4 @@ func (t *Tables) answerCatchUp(ctx context.Context, _ int32, request []byte) ([]
 		return nil, err
 	}
 	return json.Marshal(s)
-}
-
-// answerFreshen answers rpc.Freshen, which earlier builds send.
-func (t *Tables) answerFreshen(ctx context.Context, _ int32, names []string) (rpc.None, error) {
-	if len(names) == 0 {
-		return rpc.None{}, rpc.ErrMessage
-	}
-	if loop := t.loopOf(identOf(names)); loop != nil {
-		return rpc.None{}, loop.Freshen(ctx, commit.Demand{})
-	}
-	return rpc.None{}, nil
 }

@@ -204,7 +204,6 @@ func Open(cfg Config) (*Tables, error) {
 func (t *Tables) Handle(n *peer.Network) {
 	n.Handle(rpc.CatchUp.Answer(t.answerCatchUp))
 	n.Handle(rpc.TableTask.Answer(t.tasks.answer))
-	n.Handle(rpc.Freshen.Answer(t.answerFreshen))
 	n.Handle(rpc.Resolve.Answer(t.answerResolve))
 	n.Handle(rpc.Maintain.Answer(t.answerMaintain))
 }

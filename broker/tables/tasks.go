@@ -50,9 +50,8 @@ func newTasks(t *Tables) *taskRunner {
 func (s *taskRunner) spread(of *tableWriter) commit.Spread {
 	return commit.Spread{Node: s.t.cfg.Node, Bytes: spreadBytes, Cores: runtime.GOMAXPROCS(0),
 		Leader: func(id record.PartitionID) int32 {
-			v := s.t.cfg.View()
 			// Only the owner has the credentials for the files of an external table.
-			if topic := v.Topic(id.Topic); topic != nil && of.external == "" && v.FeatureLevel() >= cluster.LevelTablesOnDemand {
+			if topic := s.t.cfg.View().Topic(id.Topic); topic != nil && of.external == "" {
 				return s.t.leader(topic, id.Partition)
 			}
 			return s.t.cfg.Node

@@ -49,9 +49,7 @@ func rowsOf(s *topicconfig.Settings, registry mode.Schemas) (commit.Topic, error
 	}
 	out.PartitionSpec = strings.Join(terms, ", ")
 	out.Settings = fmt.Sprintf("%s %s %s %x", s.Iceberg.Mode, s.Iceberg.Invalid, s.Iceberg.TimeType, sha256.Sum256([]byte(s.Iceberg.JSONSchema)))
-	if s.Iceberg.UUIDAsString || s.Iceberg.FixedAsBinary { // else the text is that of older brokers
-		out.Settings += fmt.Sprintf(" uuid-as-string=%t fixed-as-binary=%t", s.Iceberg.UUIDAsString, s.Iceberg.FixedAsBinary)
-	}
+	out.Settings += fmt.Sprintf(" uuid-as-string=%t fixed-as-binary=%t", s.Iceberg.UUIDAsString, s.Iceberg.FixedAsBinary)
 	if s.Iceberg.Mode == topicconfig.ModeAuto {
 		out.DeadOnDemand, out.Settings = true, fmt.Sprint(out.Settings, " ", s.Iceberg.Registry, s.Iceberg.KeyFields)
 	}

@@ -41,11 +41,6 @@ type Groups struct {
 // offsetsBytesMax limits the memory for the offsets of a restored topic.
 const offsetsBytesMax = 64 << 20
 
-// carries reports whether all brokers can move offsets and schemas with a topic.
-func (j *job) carries() bool {
-	return j.cfg.Controller.View().FeatureLevel() >= cluster.LevelSuccession
-}
-
 // savedGroups is the object at manifest.Layout.Unmounting.
 type savedGroups struct {
 	Version int                `json:"version"`
@@ -55,10 +50,6 @@ type savedGroups struct {
 // saveOffsets stores the offsets of a closed topic, so that they outlast a crash after its release.
 func (j *job) saveOffsets(ctx context.Context, t *cluster.Topic) error {
 	if j.cfg.Groups == nil {
-		return nil
-	}
-	if !j.carries() {
-		j.note("the offsets of its groups and its schemas do not move along below feature level %d", cluster.LevelSuccession)
 		return nil
 	}
 	saved := savedGroups{Version: formatVersion}
@@ -108,7 +99,7 @@ func (j *job) dropSavedOffsets(ctx context.Context, t *cluster.Topic) {
 // awaitGroups waits until all coordinators answer, if there are offsets for them. Consumers may be
 // waiting for the topic, so the coordinators get ready before it exists.
 func (j *job) awaitGroups(ctx context.Context, topic string, offsets group.TopicOffsets) error {
-	if len(offsets) == 0 || j.cfg.Groups == nil || !j.carries() {
+	if len(offsets) == 0 || j.cfg.Groups == nil {
 		return nil
 	}
 	return j.await(ctx, func() error {
@@ -133,10 +124,6 @@ func (j *job) addOffsets(ctx context.Context, topic string, offsets group.TopicO
 		return nil
 	}
 	groups := slices.Sorted(maps.Keys(offsets))
-	if !j.carries() {
-		j.note("below feature level %d, these groups do not get their offsets: %s", cluster.LevelSuccession, some(groups))
-		return nil
-	}
 	var kept []string
 	if err := j.await(ctx, func() (err error) {
 		kept, err = j.cfg.Groups.Add(ctx, topic, offsets)

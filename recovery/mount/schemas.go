@@ -42,7 +42,7 @@ const (
 // schemasOf returns the schemas of a topic whose records are all in the bucket. The result is nil
 // if they cannot be asked for.
 func (j *job) schemasOf(ctx context.Context, t *cluster.Topic) (*[]schema.Carried, error) {
-	if j.cfg.Schemas == nil || !j.carries() {
+	if j.cfg.Schemas == nil {
 		return nil, nil
 	}
 	found := []schema.Carried{}
@@ -157,7 +157,7 @@ func (j *job) carrySchemas(ctx context.Context, from *source, spec cluster.Topic
 	switch {
 	case j.cfg.Schemas == nil, from.schemas != nil && len(*from.schemas) == 0:
 		return nil
-	case from.schemas == nil || !j.carries():
+	case from.schemas == nil:
 		return j.withoutSchemas(from, spec, dryRun)
 	}
 	var done schema.Carriage
